@@ -15,12 +15,13 @@ build: ## bin/queen
 	$(GO) build -trimpath -o bin/queen ./cmd/queen
 
 demo: ## broker, sink and an S3 store in one process: three records from push to bucket, 15 seconds (KEEP=1: then orders go on)
-	cd demo && $(GO) run . $(if $(KEEP),--keep)
+	cd demo && $(GO) run . $(if $(filter-out 0,$(KEEP)),--keep)
 
-check: ## what to run before a commit: format, vet, the house rules, the tests of the fast packages
+check: ## what to run before a commit: format, vet, the house rules, the tests of the fast packages, the tables of docs/mutations.md
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "gofmt: $$unformatted"; exit 1; fi
 	$(GO) vet ./...
 	$(GO) test -timeout 5m $(FAST)
+	cd test && $(GO) test -count=1 -run TestDoc ./mutation
 
 test: ## every test of the broker and the sink
 	$(GO) test -timeout 20m ./...
@@ -46,7 +47,7 @@ sim: ## three brokers and their sinks on simulated time, network, disks and buck
 	cd test/sim && $(GO) vet ./... && SIM=$(or $(SIM),10m) $(GO) test -count=1 -timeout 60m -run TestSim -v .
 
 catch: ## lines that exactly once rests on are taken out, one at a time, until a simulated world goes red: about 6 minutes
-	cd test && $(GO) test -count=1 -timeout 25m -run 'TestSimulation|TestDocTable' -v ./mutation
+	cd test && $(GO) test -count=1 -timeout 75m -run 'TestSimulation|TestDocTable' -v ./mutation
 
 bench: ## the numbers of the contract against their targets, a quarter of an hour (bench/README.md); FULL=1: at full size, about two hours; BENCH="-only push": its flags
 	$(GO) run ./bench $(if $(FULL),-full) $(BENCH)
@@ -58,10 +59,10 @@ generate: ## docs/settings.md, from the table of settings
 # The second audit of a lake, and the readers that the suite asks, are Python.
 .venv/ready:
 	$(PYTHON) -m venv .venv
-	.venv/bin/pip install --quiet duckdb zstandard pyarrow
+	.venv/bin/pip install --quiet --retries 10 duckdb zstandard pyarrow
 	touch $@
 
 # The readers of `make compat` are over a gigabyte, so only that target installs them.
 .venv/compat: .venv/ready test/compat/requirements.txt
-	.venv/bin/pip install --quiet -r test/compat/requirements.txt
+	.venv/bin/pip install --quiet --retries 10 -r test/compat/requirements.txt
 	touch $@

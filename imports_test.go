@@ -1,5 +1,5 @@
-// Package queen_test checks the house itself: who may import whom, that time is injected, that every package says what it is, and
-// that files and functions stay readable. Each rule carries its reason; a failure prints it.
+// Package queen_test checks the rules of this repository: which package may import which, that time is injected, that every package has a comment,
+// and that files and functions stay short. Each rule has a reason, which a failure prints.
 package queen_test
 
 import (
@@ -19,7 +19,7 @@ import (
 
 const module = "queen"
 
-// Sizes of files and functions outside tests, lines.
+// Maximum lines of files and functions outside of tests.
 const (
 	maxFile     = 400
 	maxFunction = 60
@@ -27,14 +27,14 @@ const (
 
 // source is one Go file of this module.
 type source struct {
-	dir  string // package folder, slashes, "." for the root
+	dir  string // package folder, with slashes; "." for the root
 	path string
 	test bool
 	file *ast.File
 	set  *token.FileSet
 }
 
-// imports are the paths that the file imports.
+// imports returns the paths that the file imports.
 func (s source) imports() []string {
 	var out []string
 	for _, i := range s.file.Imports {
@@ -47,7 +47,7 @@ func (s source) imports() []string {
 	return out
 }
 
-// sources parses every Go file of this module; folders with a go.mod of their own are other modules.
+// sources parses every Go file of this module. Folders with their own go.mod are other modules.
 func sources(t *testing.T) []source {
 	t.Helper()
 	var out []source
@@ -84,15 +84,15 @@ func sources(t *testing.T) []source {
 	return out
 }
 
-// rule forbids some imports to some packages.
+// rule forbids some imports in some packages.
 type rule struct {
 	why   string
-	of    func(dir string) bool // packages that the rule is about
+	of    func(dir string) bool // packages that the rule applies to
 	never func(path string) bool
-	tests bool // it holds for test files too
+	tests bool // whether it applies to test files too
 }
 
-// in matches packages that are one of dirs or below one of them.
+// in matches packages that are in dirs, or below one of them.
 func in(dirs ...string) func(string) bool {
 	return func(dir string) bool {
 		for _, d := range dirs {
@@ -108,7 +108,7 @@ func not(f func(string) bool) func(string) bool { return func(s string) bool { r
 
 func everywhere(string) bool { return true }
 
-// ours matches imports of this module's packages, those in except (and below) left out.
+// ours matches imports of this module's packages, except for those in except and below.
 func ours(except ...string) func(string) bool {
 	return func(path string) bool {
 		dir, ok := strings.CutPrefix(path, module+"/")
@@ -116,7 +116,7 @@ func ours(except ...string) func(string) bool {
 	}
 }
 
-// only matches imports of these packages of ours.
+// only matches imports of these packages of this module.
 func only(dirs ...string) func(string) bool {
 	return func(path string) bool {
 		dir, ok := strings.CutPrefix(path, module+"/")
@@ -124,7 +124,7 @@ func only(dirs ...string) func(string) bool {
 	}
 }
 
-// library matches imports of a module; except are packages of it that are left out.
+// library matches imports of a module, without the packages in except.
 func library(prefix string, except ...string) func(string) bool {
 	return func(path string) bool {
 		return (path == prefix || strings.HasPrefix(path, prefix+"/")) && !slices.Contains(except, path)
@@ -174,21 +174,48 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// A rule that forbids nothing any more, because a folder was renamed, would pass for ever.
+// Every folder named in a rule exists. After a rename, a rule could otherwise forbid nothing and always pass.
 func TestRulesName(t *testing.T) {
-	dirs := map[string]bool{}
+	var dirs, named []string
 	for _, s := range sources(t) {
-		dirs[s.dir] = true
+		dirs = append(dirs, s.dir)
+		if s.path == "imports_test.go" {
+			named = foldersOf(s.file)
+		}
 	}
-	for _, dir := range []string{"stages", "config", "source", "window", "encode", "upload", "commit", "sink", "lake", "node", "cmd/queen",
-		"broker", "broker/raftnode", "broker/state", "internal/fakes3"} {
-		if !dirs[dir] {
+	if len(named) < 20 {
+		t.Errorf("only %d folders found in the rules", len(named))
+	}
+	for _, dir := range named {
+		if !slices.ContainsFunc(dirs, in(dir)) {
 			t.Errorf("the rules name %s, and there is no such package", dir)
 		}
 	}
 }
 
-// Each of these imports must break a rule, and each of those must not.
+// foldersOf returns the texts in func rules that are folders: neither a reason, which has spaces, nor about a library.
+func foldersOf(file *ast.File) (named []string) {
+	ast.Inspect(file, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.GenDecl:
+			return false
+		case *ast.FuncDecl:
+			return n.Name.Name == "rules"
+		case *ast.CallExpr:
+			f, ok := n.Fun.(*ast.Ident)
+			return !ok || f.Name != "library"
+		case *ast.BasicLit:
+			if text, err := strconv.Unquote(n.Value); err == nil && !strings.Contains(text, " ") {
+				named = append(named, text)
+			}
+		}
+		return true
+	})
+	slices.Sort(named)
+	return slices.Compact(named)
+}
+
+// The rules forbid exactly the imports that they should.
 func TestRulesBite(t *testing.T) {
 	for _, c := range []struct {
 		dir, path string
@@ -213,7 +240,7 @@ func TestRulesBite(t *testing.T) {
 	}
 }
 
-// Calls that only a program may make: time is injected (contract R4), and output goes through the logger.
+// Only programs may read the clock, print or exit: elsewhere time is injected (contract R4), and output goes through the logger.
 func TestCallsOfPrograms(t *testing.T) {
 	banned := map[string]string{
 		"time.Now": "the clock is injected", "time.Since": "the clock is injected", "fmt.Print": "log instead", "fmt.Println": "log instead",
@@ -236,10 +263,10 @@ func TestCallsOfPrograms(t *testing.T) {
 	}
 }
 
-// A test that sleeps is slow or wrong, and mostly both.
+// Tests must not sleep in real time: they would be slow, and usually wrong.
 func TestNoSleepInTests(t *testing.T) {
 	files := sources(t)
-	bubbles := map[string]bool{} // a sleep in a bubble takes no time
+	bubbles := map[string]bool{} // a sleep in a synctest bubble takes no time
 	for _, s := range files {
 		bubbles[s.dir] = bubbles[s.dir] || slices.Contains(s.imports(), "testing/synctest")
 	}
@@ -274,7 +301,25 @@ func TestPackageComments(t *testing.T) {
 	}
 }
 
-// size is one file or function.
+// Every fuzz target says which rule it checks, and has a corpus. Otherwise each machine would have to find known inputs again.
+func TestFuzzTargets(t *testing.T) {
+	for _, s := range sources(t) {
+		for _, d := range s.file.Decls {
+			f, ok := d.(*ast.FuncDecl)
+			if !ok || !s.test || !strings.HasPrefix(f.Name.Name, "Fuzz") {
+				continue
+			}
+			if len(f.Doc.Text()) <= 40 {
+				t.Errorf("%s: %s does not say what holds", s.path, f.Name.Name)
+			}
+			if corpus, err := filepath.Glob(filepath.Join(s.dir, "testdata", "fuzz", f.Name.Name, "*")); err != nil || len(corpus) == 0 {
+				t.Errorf("%s: %s has no corpus in testdata/fuzz: %v", s.path, f.Name.Name, err)
+			}
+		}
+	}
+}
+
+// size is the length of one file or function.
 type size struct {
 	lines int
 	what  string

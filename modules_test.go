@@ -10,7 +10,7 @@ import (
 
 var requirement = regexp.MustCompile(`(?m)^(?:require)?\s+([a-z0-9.]+/\S+) (v\S+)( // indirect)?$`)
 
-// required reads a go.mod: version by module, and the modules that are named for their own sake.
+// required reads a go.mod. It returns the version of each module, and the direct dependencies.
 func required(t *testing.T, path string) (versions map[string]string, direct []string) {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -30,8 +30,8 @@ func required(t *testing.T, path string) (versions map[string]string, direct []s
 	return versions, direct
 }
 
-// TestVersionsAgree: the demo links the broker and the suites read its objects; what shapes bytes, talks to a bucket or keeps the log must be
-// the same version there, or they show and test another program.
+// TestVersionsAgree checks that other modules use the same versions of libraries that affect bytes, bucket requests or the log. Otherwise the demo
+// and the suites would show and test another program.
 func TestVersionsAgree(t *testing.T) {
 	broker, _ := required(t, "go.mod")
 	for other, prefixes := range map[string][]string{
@@ -48,7 +48,7 @@ func TestVersionsAgree(t *testing.T) {
 	}
 }
 
-// TestDependenciesAreExplained: each module that go.mod names for its own sake has a line that says why.
+// TestDependenciesAreExplained checks that docs/dependencies.md gives a reason for each direct dependency in go.mod.
 func TestDependenciesAreExplained(t *testing.T) {
 	_, direct := required(t, "go.mod")
 	text, err := os.ReadFile("docs/dependencies.md")

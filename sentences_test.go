@@ -21,12 +21,12 @@ import (
 
 var update = flag.Bool("update", false, "write testdata/sentences.golden")
 
-// unspoken are folders whose texts reach nobody who runs Queen: other modules, and what only tests use.
+// unspoken are folders whose texts no user of Queen sees: other modules, and packages that only tests use.
 var unspoken = []string{"bench", "demo", "test", "internal/certtest", "internal/crashwal", "internal/fakes3", "internal/hostile", "internal/pipenet", "commit/committest", "encode/rowstest"}
 
-// TestSentences collects what people can be told, by a refusal, a row of status, a log line or a command: each text of three words and more in the source, by package. It is to be
-// read as its readers do, at night: does it say what, where, which value, what to do? Whoever changes one looks at the difference. How those of a bucket look when they are put together is in
-// upload/testdata/sentences.golden.
+// TestSentences collects all texts that users can see, in a refusal, a status row, a log line or a command: each text of at least three words in the
+// source, by package. Review each change as somebody on call would read it: does it say what, where, which value, and what to do? The complete
+// sentences about a bucket are in upload/testdata/sentences.golden.
 func TestSentences(t *testing.T) {
 	byPackage := map[string][]string{}
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
@@ -70,7 +70,7 @@ func TestSentences(t *testing.T) {
 	}
 }
 
-// saidIn are the texts of a file in their order, each on one line.
+// saidIn returns the texts of a file in order, each on one line.
 func saidIn(path string) (said []string, err error) {
 	file, err := parser.ParseFile(token.NewFileSet(), path, nil, 0)
 	if err != nil {
@@ -80,7 +80,7 @@ func saidIn(path string) (said []string, err error) {
 		switch n := n.(type) {
 		case *ast.ImportSpec:
 			return false
-		case *ast.Field: // a tag
+		case *ast.Field: // a struct tag
 			return n.Tag == nil
 		case *ast.CallExpr: // a broken invariant
 			if f, ok := n.Fun.(*ast.Ident); ok && f.Name == "panic" {
@@ -99,7 +99,7 @@ func saidIn(path string) (said []string, err error) {
 	return said, nil
 }
 
-// joined is a literal, or a sum with a literal in it: what is not one is … in it.
+// joined returns the text of a literal, or of a sum that has one. Other parts are replaced by "…".
 func joined(e ast.Expr) (text string, ok bool) {
 	switch e := e.(type) {
 	case *ast.BasicLit:
@@ -125,7 +125,7 @@ func joined(e ast.Expr) (text string, ok bool) {
 	return "", false
 }
 
-// words counts what is between spaces and has two letters and more, verbs of a format aside.
+// words counts the words of at least two letters, without format verbs.
 func words(text string) (n int) {
 	for _, w := range strings.Fields(text) {
 		if letters := strings.IndexFunc(w, unicode.IsLetter); letters >= 0 && !strings.HasPrefix(w, "%") && len(w) > 1 {

@@ -1,8 +1,8 @@
 // Command bench measures Queen: `go run ./bench`, or `make bench`. It prints every number of the contract, with its target, its ratio and how
 // to make it again, or what it needs before it can be measured.
 //
-// It is also the processes that a measurement needs beside the broker (roles.go), so that nothing but the go tool is needed. What is
-// measured, and how, is in package measure; what the lines mean is in README.md.
+// It also runs as the other processes that a measurement needs besides the broker (roles.go), so that only the go tool is needed. What is measured,
+// and how, is in package measure; what the lines mean is in README.md.
 package main
 
 import (
@@ -26,7 +26,7 @@ import (
 	"queen/bench/report"
 )
 
-// wholeLimit ends a run that hangs.
+// wholeLimit is the time limit for a run, in case it hangs.
 const wholeLimit = 3 * time.Hour
 
 func main() {
@@ -161,7 +161,7 @@ func bench(ctx context.Context, o options) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
-	load := machine.Load() // before anything of ours runs
+	load := machine.Load() // before anything of the benchmark runs
 	m, err := machine.Read(ctx, ".")
 	if err != nil {
 		return err
@@ -191,7 +191,7 @@ func bench(ctx context.Context, o options) (err error) {
 	return errors.Join(take(ctx, b, o.only), finish(r, o))
 }
 
-// take takes the measurements one after the other. When one fails, what the others say is still worth its lines.
+// take takes the measurements one after the other. When one fails, the others are still taken and reported.
 func take(ctx context.Context, b *measure.Bench, kinds []string) (failed error) {
 	for _, kind := range kinds {
 		began, used := time.Now(), procfs.Ended()

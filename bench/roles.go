@@ -27,10 +27,10 @@ import (
 	"queen/upload"
 )
 
-// roles are what this program is when a measurement starts it; each prints one JSON value at its end, but for the two servers.
+// roles returns what this program can be when a measurement starts it. Each role prints one JSON value at its end, except for the two servers.
 func roles() map[string]func(ctx context.Context, f *flag.FlagSet, args []string) error {
 	return map[string]func(context.Context, *flag.FlagSet, []string) error{
-		"fill": asFill, "load": asLoad, "roofline": asRoofline, "discard": asDiscard, "serve": asServe,
+		"fill": asFill, "load": asLoad, "roofline": asRoofline, "alone": asAlone, "discard": asDiscard, "serve": asServe,
 	}
 }
 
@@ -106,25 +106,51 @@ func asRoofline(ctx context.Context, f *flag.FlagSet, args []string) error {
 		return err
 	}
 	s.Client = upload.ClientOptions{Endpoint: *endpoint, Region: "us-east-1", Bucket: "discard", AccessKey: "bench", SecretKey: "bench-secret", PathStyle: true}
-	text, err := os.ReadFile(*list)
+	windows, err := inMemory(ctx, *dir, *list)
 	if err != nil {
 		return err
 	}
-	var manifests []*upload.Manifest
-	if err := json.Unmarshal(text, &manifests); err != nil {
-		return err
-	}
-	windows, err := roofline.Load(ctx, *dir, manifests)
-	if err != nil {
-		return err
-	}
-	debug.FreeOSMemory() // the folder is closed: what it took must not be in what follows
 	var c measure.Ceiling
 	if c.Send, err = roofline.Send(ctx, windows, s); err != nil {
 		return err
 	}
 	c.Bare, err = roofline.Compress(ctx, windows, s)
 	return printed(c, err)
+}
+
+// inMemory reads the windows that a file of manifests names.
+func inMemory(ctx context.Context, dir, list string) ([]*roofline.Window, error) {
+	text, err := os.ReadFile(list)
+	if err != nil {
+		return nil, err
+	}
+	var manifests []*upload.Manifest
+	if err := json.Unmarshal(text, &manifests); err != nil {
+		return nil, err
+	}
+	windows, err := roofline.Load(ctx, dir, manifests)
+	debug.FreeOSMemory() // the folder is closed: its memory must not count in what follows
+	return windows, err
+}
+
+// asAlone measures an encoder alone. It writes the records to a file, for the writer that it is compared with.
+func asAlone(ctx context.Context, f *flag.FlagSet, args []string) error {
+	dir := f.String("dir", "", "data folder")
+	list := f.String("manifests", "", "file with the manifests of the backfill")
+	file := f.String("records", "", "file that the records are written into")
+	rounds := f.Int("rounds", 1, "how often they are encoded while it is measured; once more before")
+	s := roofline.Settings{Compression: "zstd"}
+	f.StringVar(&s.Format, "format", "parquet", "jsonl or parquet, with zstd")
+	f.IntVar(&s.Readers, "readers", 4, "QUEEN_S3_FETCH_CONCURRENCY")
+	if err := f.Parse(args); err != nil {
+		return err
+	}
+	windows, err := inMemory(ctx, *dir, *list)
+	if err != nil {
+		return err
+	}
+	a, err := roofline.Encode(ctx, windows, s, *rounds)
+	return printed(a, errors.Join(err, roofline.Dump(ctx, *file, windows)))
 }
 
 func asDiscard(ctx context.Context, f *flag.FlagSet, args []string) error {
@@ -157,8 +183,8 @@ func startProfile(file string) error {
 // goroutinesEvery is how often goroutines are counted, which costs nothing.
 const goroutinesEvery = 5 * time.Millisecond
 
-// asServe is the broker inside this program: the same node from the same settings, with a processor profile between SIGUSR1 and SIGUSR2. At
-// its end it says how many goroutines it had at most.
+// asServe is the broker inside this program: the same node from the same settings, with a processor profile between SIGUSR1 and SIGUSR2. At its end
+// it prints the highest number of its goroutines.
 func asServe(ctx context.Context, f *flag.FlagSet, args []string) error {
 	file := f.String("profile", "", "where the profile goes; it is made when the first is taken")
 	if err := f.Parse(args); err != nil {
@@ -169,12 +195,13 @@ func asServe(ctx context.Context, f *flag.FlagSet, args []string) error {
 		return err
 	}
 	fatal := make(chan error, 1)
-	n, err := node.New(node.Options{Config: c, Now: time.Now, Log: logline.New(os.Stderr, c.LogJSON, time.Now), Abort: runtime.Goexit, Fatal: func(err error) {
-		select {
-		case fatal <- err:
-		default:
-		}
-	}})
+	n, err := node.New(node.Options{Config: c, Now: time.Now, Log: logline.New(os.Stderr, c.LogJSON, time.Now), Abort: runtime.Goexit,
+		Memory: node.Memory(), Tune: node.Tune(os.Environ()), Fatal: func(err error) {
+			select {
+			case fatal <- err:
+			default:
+			}
+		}})
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 	"queen/stages"
 )
 
-// alike waits until some nodes have applied the same entries, and finds that each row which follows from these is the same on all of them (state.Shared).
+// alike waits until some nodes have applied the same entries, and checks that all of them have the same shared rows (state.Shared).
 func (c *trio) alike(what string, ids ...int) {
 	c.t.Helper()
 	for range 1000 {
@@ -62,7 +62,7 @@ func (c *trio) row(id int, queue, row, value string, ttl time.Duration) {
 	}
 }
 
-// command proposes through a node.
+// command proposes a command through a node.
 func (c *trio) command(id int, kind command.Kind, body []byte) any {
 	c.t.Helper()
 	answer, err := c.nodes[id].Propose(c.t.Context(), kind, body)
@@ -72,11 +72,12 @@ func (c *trio) command(id int, kind command.Kind, body []byte) any {
 	return answer
 }
 
-// leapProven is when a clock that leapt is believed.
+// leapProven is the time after which a clock that jumped is trusted.
 const leapProven = time.Minute
 
-// TestTheStateOfASnapshot: what a node has from a snapshot is what the others have, row by row: transaction ids in RAM and in rows, a lease that runs out, a queue that was deleted
-// while a window of it was open, what was lost of it. And it stays so: whatever comes after that is made of it on each node is the same. The window lists the same on all of them.
+// TestTheStateOfASnapshot checks that a node that starts from a snapshot has the same rows as the others, and that later entries keep them the same.
+// The rows include transaction ids in RAM and on disk, an expiring lease, a queue that was deleted with an open window, and its lost records. All
+// nodes list that window alike.
 func TestTheStateOfASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := coldTrio(t, 3)
@@ -98,7 +99,7 @@ func TestTheStateOfASnapshot(t *testing.T) {
 		c.more(0, 10)
 		c.alike("three nodes", 1, 2, 3)
 		c.stop(3)
-		const most = 70_000 // ids: more than stay in RAM alone
+		const most = 70_000 // ids: more than can be in RAM alone
 		c.push(1, "many", 1<<20, most, 1)
 		held := func(first uint64) {
 			t.Helper()
@@ -114,7 +115,7 @@ func TestTheStateOfASnapshot(t *testing.T) {
 		id := c.queueID(1, "held")
 		c.command(2, command.KindDelete, command.Delete{Tenant: tenant, Queue: "held"}.Append(nil))
 		held(10)
-		time.Sleep(20 * time.Second) // node 3 is not waited for any more
+		time.Sleep(20 * time.Second) // the others no longer wait for node 3
 		c.snapshots()
 		c.more(10, 10)
 		c.comeBack("behind the log")
@@ -127,7 +128,7 @@ func TestTheStateOfASnapshot(t *testing.T) {
 		if err != nil || len(again.Appends[0].Dups) != 1000 {
 			t.Errorf("pushed again: %+v, %v", again, err)
 		}
-		c.more(5, 15) // of which the youngest are in no row
+		c.more(5, 15) // the youngest of them are in no row
 		c.alike("what was there is known", 1, 2, 3)
 		c.stop(3)
 		c.start(3, false)
@@ -135,7 +136,7 @@ func TestTheStateOfASnapshot(t *testing.T) {
 		c.more(5, 15)
 		c.alike("after another start", 1, 2, 3)
 		ahead.Store(int64(2 * time.Hour))    // transaction ids become rows,
-		time.Sleep(leapProven + time.Second) // and the lease runs out
+		time.Sleep(leapProven + time.Second) // and the lease expires
 		c.row(3, "held", "committed", fmt.Sprintf(`{"k":1,"tEnd":%q,"manifest":"m","records":5,"bytes":9,"committedAtMs":1}`, c.nodes[3].State().Now().ISO()), 0)
 		for n := range 3 {
 			c.push(1+n, "many", uint64(1<<20+most+n), 1, 1)
@@ -150,7 +151,7 @@ func TestTheStateOfASnapshot(t *testing.T) {
 	})
 }
 
-// listed lists the open window of a queue on each node.
+// listed lists the open window of a queue on each node, and checks that the results are the same.
 func (c *trio) listed(queue stages.QueueID, records int64) {
 	c.t.Helper()
 	said := map[string]bool{}
@@ -170,7 +171,7 @@ func (c *trio) listed(queue stages.QueueID, records int64) {
 	}
 }
 
-// queueID finds a queue by its name.
+// queueID returns the id of a queue.
 func (c *trio) queueID(id int, queue string) (found stages.QueueID) {
 	c.t.Helper()
 	tenant, err := tenantID(stages.DefaultTenant)

@@ -10,7 +10,7 @@ import (
 	"queen/stages"
 )
 
-// applied is the sink's rows as this node has applied them.
+// applied shows the sink's rows as this node has applied them.
 type applied struct {
 	state  *state.State
 	tenant [16]byte
@@ -19,7 +19,7 @@ type applied struct {
 
 var _ stages.Applied = (*applied)(nil)
 
-// Applied shows the namespace queen-s3 of one tenant as this node has applied it. The broker must be open.
+// Applied returns the namespace queen-s3 of one tenant as this node has applied it. The broker must be open.
 func (b *Broker) Applied(tenant string) stages.Applied {
 	id, err := tenantID(tenant)
 	return &applied{state: b.state, tenant: id, bad: err}
@@ -28,7 +28,7 @@ func (b *Broker) Applied(tenant string) stages.Applied {
 // rowsAtOnce is how many rows are looked up under one lock.
 const rowsAtOnce = 256
 
-// Rows returns the live rows under keys.
+// Rows returns the live rows with these keys.
 func (a *applied) Rows(ctx context.Context, keys []string) ([]stages.LiveRow, error) {
 	if a.bad != nil {
 		return nil, a.bad

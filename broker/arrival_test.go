@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	behindHas  = 40  // appends that a node has which is behind
-	behindMiss = 60  // and how many more the others have
-	behindAll  = 100 // in their snapshot
+	behindHas  = 40  // appends that node 3 has
+	behindMiss = 60  // further appends that it misses
+	behindAll  = 100 // appends in the snapshot of the others
 )
 
-// behind stops node 3, which has some appends, and goes on without it until the log of the others begins behind its end.
+// behind stops node 3, which has some appends, and continues without it until the log of the others begins after its last entry.
 func (c *trio) behind() {
 	c.t.Helper()
 	c.settled(1, 2, 3)
@@ -30,7 +30,7 @@ func (c *trio) behind() {
 	time.Sleep(time.Second)
 	c.stop(3)
 	c.more(behindHas, behindMiss)
-	time.Sleep(20 * time.Second) // node 3 is not waited for any more
+	time.Sleep(20 * time.Second) // the others no longer wait for node 3
 	c.snapshots()
 }
 
@@ -42,7 +42,7 @@ func (c *trio) more(n, many int) {
 	}
 }
 
-// snapshots takes one on nodes 1 and 2 and cuts their logs.
+// snapshots takes a snapshot on nodes 1 and 2 and truncates their logs.
 func (c *trio) snapshots() {
 	c.t.Helper()
 	for _, id := range []int{1, 2} {
@@ -52,7 +52,7 @@ func (c *trio) snapshots() {
 	}
 }
 
-// sent is the newest snapshot of a node as it is sent.
+// sent returns the newest snapshot of a node, as it is sent.
 func (c *trio) sent(id int) (*snapshot.Manifest, []byte) {
 	c.t.Helper()
 	from := c.nodes[id]
@@ -75,7 +75,7 @@ func pointOf(m *snapshot.Manifest) raftnode.Point {
 	return raftnode.Point{Term: m.Term, MembersAt: m.MembersAt, Members: m.Members}
 }
 
-// take lets a running node take a snapshot in.
+// take installs a snapshot on a running node.
 func (c *trio) take(id int, m *snapshot.Manifest, text []byte) {
 	c.t.Helper()
 	in, err := transfers{c.nodes[id]}.Receive(m.Applied, pointOf(m))
@@ -90,7 +90,7 @@ func (c *trio) take(id int, m *snapshot.Manifest, text []byte) {
 	}
 }
 
-// comeBack starts node 3, as often as it asks for it, until it has what node 1 has.
+// comeBack starts node 3, again whenever it asks for a restart, until it has what node 1 has.
 func (c *trio) comeBack(what string) {
 	c.t.Helper()
 	if c.nodes[3] == nil {
@@ -116,8 +116,8 @@ func (c *trio) comeBack(what string) {
 	}
 }
 
-// TestPowerLossWhileASnapshotComesIn: the power of a node goes before each change on its disks from the moment at which a leader begins to send it a snapshot until it has
-// started again from it. It starts, alone, with the state that it had or with that of the snapshot, and gets the rest from the others.
+// TestPowerLossWhileASnapshotComesIn cuts the power of a node before each change on its disks, from the moment at which a leader sends it a snapshot
+// until it has restarted from it. The node starts alone with its old state or with that of the snapshot, and gets the rest from the others.
 func TestPowerLossWhileASnapshotComesIn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := coldTrio(t, 3)
@@ -167,7 +167,7 @@ func TestPowerLossWhileASnapshotComesIn(t *testing.T) {
 	})
 }
 
-// thin keeps every moment around the steps that give a snapshot its place, and some of the others.
+// thin keeps every moment around the steps that install a snapshot, and some of the others.
 func thin(made []cut) (kept []cut) {
 	for i, m := range made {
 		near := false
@@ -181,8 +181,8 @@ func thin(made []cut) (kept []cut) {
 	return kept
 }
 
-// TestAnEmptyLogBehindASnapshot: a node took a snapshot in and stopped before the first entry behind it was stored. It starts from the snapshot, as often as that happens, and
-// goes on with the others.
+// TestAnEmptyLogBehindASnapshot checks a node that installed a snapshot and stopped before it had stored a later entry. It starts from the snapshot,
+// however often that happens, and then continues with the others.
 func TestAnEmptyLogBehindASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 3)
@@ -211,12 +211,13 @@ func TestAnEmptyLogBehindASnapshot(t *testing.T) {
 		c.start(1, false)
 		c.start(2, false)
 		c.comeBack("with the others")
-		c.push(1, "p0", 9000, 1, 10) // their log may begin behind the snapshot of node 3: then it gets another one
+		c.push(1, "p0", 9000, 1, 10) // their log may begin after the snapshot of node 3: then it gets another one
 		c.comeBack("after another push")
 	})
 }
 
-// TestAnOlderSnapshotWhileANewerOneWaits: a node that has taken a snapshot in, and waits for its restart, refuses an older one, of an earlier leader: RESTORE would name that.
+// TestAnOlderSnapshotWhileANewerOneWaits checks that a node that waits for a restart from a snapshot refuses an older one, and the same one again.
+// Otherwise RESTORE would name the older one.
 func TestAnOlderSnapshotWhileANewerOneWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 3)

@@ -29,7 +29,7 @@ type audit struct {
 	at            stages.Micros
 	next          uint64
 	lakes         []*lake
-	pushed        map[*lake]map[offset]int // what each has to account for
+	pushed        map[*lake]map[offset]int // the records that each lake has to account for
 	lost, objects int
 }
 
@@ -66,9 +66,9 @@ func (a *audit) open(fs *crashdisk.FS) {
 
 func (l *life) close() { _, _ = l.State.Close(), l.segs.Close() }
 
-// crash ends the process. The disk keeps some of what was not synced.
+// crash ends the process. The disk keeps some of the unsynced data.
 func (a *audit) crash() {
-	// What the store does beside us decides how often the disk draws, so it has numbers of its own: a seed takes the same steps each time.
+	// The store's background work decides how often the disk draws random numbers, so the disk has its own: a seed takes the same steps each time.
 	own := rand.New(rand.NewPCG(a.rng.Uint64(), 77))
 	fs := a.n.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 50, 100}[a.rng.IntN(3)], RNG: own})
 	a.n.close()

@@ -16,9 +16,9 @@ import (
 	"queen/broker/state"
 )
 
-// look reads the parts of the folder and refuses those that do not fit together. What the state does not know is removed from the
-// segments for good afterwards: only then may it be, when the log holds it. It changes nothing on the disk, except that a raft log that a
-// power loss left torn is mended, and that state and segments that are behind or lost are replaced from a snapshot.
+// look reads the parts of the folder, and refuses them if they do not fit together. Afterwards everything that the state does not know is removed from the
+// segments for good; that is only allowed if the log holds it. look changes nothing on the disk, with two exceptions: it repairs a raft log that a power loss
+// left torn, and it replaces a state or segments that are lost or behind from a snapshot.
 func (b *Broker) look(seed [16]byte) error {
 	if err := b.finishRestore(seed); err != nil {
 		return err
@@ -45,9 +45,9 @@ func (b *Broker) look(seed [16]byte) error {
 	return withBroken(b.lookAtLog(), broken)
 }
 
-// load opens the segments and reads the state, and changes nothing.
+// load opens the segments and reads the state. It changes nothing.
 func (b *Broker) load(seed [16]byte) error {
-	var generation [4]byte // of references: another one at each boot
+	var generation [4]byte // of references to segments: a new one at each boot
 	_, err := io.ReadFull(b.o.Rand, generation[:])
 	if err != nil {
 		return fmt.Errorf("generation of the segments: %w", err)
@@ -65,7 +65,7 @@ func (b *Broker) load(seed [16]byte) error {
 	if err != nil {
 		return err
 	}
-	return b.sameSeed(seed) // before raft runs: it would apply another cluster's log
+	return b.sameSeed(seed) // before raft runs: it would apply the log of another cluster
 }
 
 // unload closes what load opened.
@@ -79,26 +79,26 @@ func (b *Broker) unload() error {
 	return errors.Join(errs...)
 }
 
-// openLogInside opens the log if there is one.
+// openLogInside opens the raft log if there is one.
 func (b *Broker) openLogInside() error {
 	inside, err := contents(b.disk, filepath.Join(b.o.Dir, raftDir))
 	if err != nil {
 		return err
 	}
-	if len(inside) > 0 || b.o.FS != nil { // opening it makes it; in memory it lies elsewhere, and has to be asked
+	if len(inside) > 0 || b.o.FS != nil { // opening would create a log, so look first; in tests it is in memory, and has to be opened to know
 		return b.openLog()
 	}
 	return nil
 }
 
-// lookAtLog refuses a log that does not hold what the state and the segments came from.
+// lookAtLog refuses a log that does not match the state and the segments.
 func (b *Broker) lookAtLog() error {
 	last, err := raftnode.Check(filepath.Join(b.o.Dir, raftDir), b.store, b.state.Applied(), b.base)
 	if err != nil || last > 0 {
 		return err
 	}
 	queues, err := b.segs.Queues()
-	if err != nil || b.state.Applied() > 0 { // a snapshot that a leader sent, and nothing behind it
+	if err != nil || b.state.Applied() > 0 { // without log entries, the state comes from a snapshot that a leader sent
 		return err
 	}
 	if len(queues) > 0 {
@@ -118,7 +118,7 @@ func (b *Broker) openLog() (err error) {
 	return err
 }
 
-// begin makes what is missing, cuts the segments to the state, and starts raft, which replays the rest.
+// begin creates missing parts, cuts the segments back to the state, and starts raft, which replays the rest.
 func (b *Broker) begin(ctx context.Context, seed [16]byte) error {
 	line := formatWhole
 	if b.o.Cluster != nil {
@@ -145,7 +145,7 @@ func (b *Broker) begin(ctx context.Context, seed [16]byte) error {
 	if err != nil {
 		return err
 	}
-	cache := int64(-1) // one node: no follower reads the log back
+	cache := int64(-1) // a single node has no followers that read the log back
 	if cluster != nil {
 		cache = 0
 	}
@@ -154,7 +154,7 @@ func (b *Broker) begin(ctx context.Context, seed [16]byte) error {
 		Dir: filepath.Join(b.o.Dir, raftDir), NodeID: strconv.Itoa(b.o.NodeID), Now: b.o.Now, Elapsed: b.o.Elapsed, Log: b.o.Log,
 		OpenStore: func(string) (raftnode.Store, error) {
 			store := b.store
-			b.store = nil // the node closes it, also when it does not start
+			b.store = nil // the node closes the store, even if it does not start
 			return store, nil
 		},
 		Rand: b.o.Rand, Fatal: b.fatal,
@@ -163,8 +163,8 @@ func (b *Broker) begin(ctx context.Context, seed [16]byte) error {
 	return err
 }
 
-// ofState runs a part of opening the state. Some damage makes pebble panic, and some gives an error of many lines: the boot ends
-// with one line.
+// ofState runs a step of opening the state. Some damage makes pebble panic, and some gives an error of many lines; ofState turns both into an error of one
+// line.
 func ofState(dir string, open func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -15,19 +15,19 @@ import (
 	"queen/broker/raftnode"
 )
 
-// Cluster is what a node needs to be one of several.
+// Cluster configures a node as one of several.
 type Cluster struct {
-	Self     peer.Member   // its id is the node's, the addresses are those at which others reach it
-	First    []peer.Member // the first voters, this node among them; used when the log is empty
+	Self     peer.Member   // the node's id, and the addresses at which others reach it
+	First    []peer.Member // the first voters, including this node; used when the log is empty
 	Join     bool          // the log is empty: wait until a leader adds this node
-	Token    string        // that every node of the cluster knows
+	Token    string        // shared by all nodes of the cluster
 	Listener net.Listener  // of the raft port
-	TLS      *tls.Config   // of its streams; nil: they are not encrypted
+	TLS      *tls.Config   // for the streams between nodes; nil: not encrypted
 	// Dial opens a connection to host:port; nil: TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
-// Validate reports every problem.
+// Validate reports all problems at once.
 func (c *Cluster) Validate() error {
 	if c == nil {
 		return nil
@@ -42,8 +42,8 @@ func (c *Cluster) Validate() error {
 	return errors.Join(errs...)
 }
 
-// joinCluster opens this node to the others; nil: it is alone. had is the seed that the folder names, zeros: none. It counts before the state has it again, which may take a
-// leader: a founder that lost its disk asks whether there is a cluster.
+// joinCluster opens the raft port to the other nodes. It returns nil for a node that is alone. had is the seed in the folder; zeros: none. It is used until
+// the state has a seed again, which may need a leader: a founder that lost its disk asks whether there is a cluster.
 func (b *Broker) joinCluster(had [16]byte) (*raftnode.Cluster, error) {
 	c := b.o.Cluster
 	if c == nil {
@@ -68,7 +68,7 @@ func (b *Broker) joinCluster(had [16]byte) (*raftnode.Cluster, error) {
 	return &raftnode.Cluster{Port: port, Self: c.Self, First: c.First, Join: c.Join}, nil
 }
 
-// leaveCluster closes the raft port. The node has closed it before, if there is one.
+// leaveCluster closes the raft port. If there is a node, it has closed the port already.
 func (b *Broker) leaveCluster() error {
 	switch {
 	case b.o.Cluster == nil:
@@ -79,11 +79,11 @@ func (b *Broker) leaveCluster() error {
 	return b.o.Cluster.Listener.Close()
 }
 
-// settleEvery is how often a node that waits for its cluster looks.
+// settleEvery is the poll interval of a node that waits for its cluster.
 const settleEvery = 50 * time.Millisecond
 
-// settle waits until this node shows what was in its log at boot and the cluster has a seed, which a leader gives it, and keeps that in the
-// folder. What it cannot keep ends the node.
+// settle waits until this node has applied what was in its log at boot, and has the cluster's seed, which a leader proposes. Then it stores the seed in the
+// folder. If that fails, the node stops.
 func (b *Broker) settle(ctx context.Context, seed [16]byte) {
 	tick := time.NewTicker(settleEvery)
 	defer tick.Stop()
@@ -110,7 +110,7 @@ func (b *Broker) settle(ctx context.Context, seed [16]byte) {
 	}
 }
 
-// tryFound proposes a seed when this node leads. Whatever comes of it shows in the state: the next look, or the next leader, tries again.
+// tryFound proposes a seed if this node leads. The result shows in the state; if nothing came of it, the next round or the next leader tries again.
 func (b *Broker) tryFound(ctx context.Context) {
 	if !b.node.Leads() {
 		return
@@ -132,5 +132,5 @@ func (b *Broker) keepSeed(had, have [16]byte) error {
 	return sayMember(b.disk, b.o.Dir, have)
 }
 
-// Settled is closed when this node shows what was in its log when it started: from then on it may be read, and takes commands.
+// Settled returns a channel that is closed once this node has applied what was in its log at the start. From then on it can be read and accepts commands.
 func (b *Broker) Settled() <-chan struct{} { return b.settled }

@@ -21,7 +21,7 @@ import (
 	"queen/stages"
 )
 
-// trio is some brokers on one network in memory, inside a bubble.
+// trio is some brokers on one in-memory network, in a synctest bubble.
 type trio struct {
 	t     *testing.T
 	net   pipenet.Net
@@ -30,8 +30,8 @@ type trio struct {
 	nodes map[int]*Broker
 	first []peer.Member
 
-	restarts chan int                 // nodes that ask for one
-	change   func(id int, o *Options) // of each node at each start; nil: nothing
+	restarts chan int                 // nodes that ask for a restart
+	change   func(id int, o *Options) // changes the options of each node at each start; nil = no change
 }
 
 func peerOf(id int) peer.Member {
@@ -46,7 +46,7 @@ func newTrio(t *testing.T, n int) *trio {
 	return c
 }
 
-// coldTrio is a trio of which no node has been started.
+// coldTrio returns a trio whose nodes are not started yet.
 func coldTrio(t *testing.T, n int) *trio {
 	c := &trio{t: t, disks: map[int]*crashdisk.FS{}, wals: map[int]*crashwal.FS{}, nodes: map[int]*Broker{}, restarts: make(chan int, 10)}
 	for i := range n {
@@ -115,7 +115,7 @@ func (c *trio) settled(ids ...int) {
 	}
 }
 
-// push pushes through one node, again while nothing of it can have happened, for at most 20 s.
+// push pushes through one node, and retries for at most 20 s if the push cannot have been stored.
 func (c *trio) push(id int, partition string, first uint64, count, size int) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)
@@ -132,7 +132,7 @@ func (c *trio) push(id int, partition string, first uint64, count, size int) {
 	}
 }
 
-// cut cuts a node off from the others, or heals that.
+// cut cuts a node off from the others, or reconnects it.
 func (c *trio) cut(id int, on bool) {
 	for other := range c.disks {
 		if other != id {
@@ -142,7 +142,7 @@ func (c *trio) cut(id int, on bool) {
 	}
 }
 
-// records reads all payloads of a queue on one node.
+// records returns all payloads of a queue on one node.
 func (c *trio) records(id int, queue string) (out []string) {
 	c.t.Helper()
 	b := c.nodes[id]
@@ -159,7 +159,7 @@ func (c *trio) records(id int, queue string) (out []string) {
 	}); err != nil {
 		c.t.Fatal(err)
 	}
-	if qid == 0 { // nothing of it is here yet
+	if qid == 0 { // the queue does not exist here yet
 		return nil
 	}
 	for h, err := range b.Log(stages.DefaultTenant).Headers(c.t.Context(), qid, 0, 1<<62) {
@@ -171,10 +171,11 @@ func (c *trio) records(id int, queue string) (out []string) {
 	return out
 }
 
-// TestClusterOfBrokers: three empty folders become one cluster with one seed; what any of them takes is on all, and is still there after each has started again.
+// TestClusterOfBrokers checks that three empty folders become one cluster with one seed. What any node takes is on all of them, also after each has
+// restarted.
 func TestClusterOfBrokers(t *testing.T) { clusterOfBrokers(t, nil) }
 
-// TestClusterOverTLS: so it is when they speak TLS with each other.
+// TestClusterOverTLS is TestClusterOfBrokers with TLS between the nodes.
 func TestClusterOverTLS(t *testing.T) {
 	ca := certtest.New(t)
 	clusterOfBrokers(t, func(id int, o *Options) {
@@ -238,8 +239,8 @@ func clusterOfBrokers(t *testing.T, change func(id int, o *Options)) {
 	})
 }
 
-// TestFollowerGetsSnapshot: a node that was away until the log it needs was cut gets a snapshot, starts again from it, has what the others have, and goes on. A node
-// that joins a cluster whose log was cut does so too.
+// TestFollowerGetsSnapshot checks a node that needs log entries which the others have truncated. It gets a snapshot, restarts from it and catches up.
+// So does a new node that joins.
 func TestFollowerGetsSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 3)
@@ -256,7 +257,7 @@ func TestFollowerGetsSnapshot(t *testing.T) {
 		push(40)
 		c.stop(3)
 		push(60)
-		time.Sleep(20 * time.Second) // node 3 is not waited for any more
+		time.Sleep(20 * time.Second) // the others no longer wait for node 3
 		for _, id := range []int{1, 2} {
 			if err := c.nodes[id].snapshot(); err != nil {
 				t.Fatal(err)
@@ -305,8 +306,8 @@ func TestFollowerGetsSnapshot(t *testing.T) {
 	})
 }
 
-// TestGrow: a node that was founded alone becomes three: it is started with an address, two empty ones wait to be added, get a snapshot since the log was cut,
-// and are promoted; then the first one is removed, and what is left has everything and goes on.
+// TestGrow checks that a single node can become a cluster of three. It gets an address; two empty nodes are added, get a snapshot because the log was
+// truncated, and are promoted. Then the first node is removed, and the others have everything and continue.
 func TestGrow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &trio{t: t, disks: map[int]*crashdisk.FS{1: crashdisk.New()}, wals: map[int]*crashwal.FS{1: crashwal.New(nil)}, nodes: map[int]*Broker{}, restarts: make(chan int, 10)}
@@ -335,7 +336,7 @@ func TestGrow(t *testing.T) {
 			t.Helper()
 			m, err := c.nodes[by].Node().Change(t.Context(), ch)
 			var refusal *raftnode.ChangeError
-			for range 100 { // the leadership may move, after a change of the voters too
+			for range 100 { // the leadership may move, also after a change of the voters
 				if !errors.As(err, &refusal) || refusal.Code != "leader_changed" && refusal.Code != "leader_unreachable" {
 					break
 				}
@@ -349,7 +350,7 @@ func TestGrow(t *testing.T) {
 				t.Fatalf("%+v: %+v, %v, want %q", ch, m, err, want)
 			}
 		}
-		time.Sleep(time.Second) // it puts its own address among the members
+		time.Sleep(time.Second) // it adds its own address to the members
 		for _, id := range []int{2, 3} {
 			c.start(id, true)
 			add := raftnode.Change{Op: raftnode.OpAdd, IDs: []int{id}, Raft: peerOf(id).Raft, HTTP: peerOf(id).HTTP}

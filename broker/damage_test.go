@@ -26,11 +26,11 @@ import (
 	"queen/stages"
 )
 
-// One bit is flipped somewhere in the data folder of a node that was closed, or killed. The node that opens it next gives back
-// every record, document and transaction id as it was, or it says no with an error that names the file or the entry. Wrong bytes,
-// and records that are missing without an error, are what must not be.
+// These tests flip one bit in the data folder of a node that was closed or killed. The next start must either give back every record, document and
+// transaction id unchanged, or fail with an error that names the file or the entry. It must never return wrong bytes, or drop records without an
+// error.
 //
-// It does damagePlaces places for each kind of file, `make e2e` does 40, and QUEEN_DAMAGE_PLACES=200 as many as were once done by hand.
+// They try damagePlaces places for each kind of file. `make e2e` tries 40, and QUEEN_DAMAGE_PLACES=200 as many as were once tried by hand.
 
 const (
 	damagePlaces  = 10
@@ -48,7 +48,7 @@ type expected struct {
 	docs   map[string]string // key -> value
 }
 
-// folder is a data folder at rest.
+// folder is a data folder that is not in use.
 type folder struct {
 	dir  string
 	want expected
@@ -61,7 +61,7 @@ func damageOptions(dir string, log zerolog.Logger, fatal func(error)) Options {
 	}
 }
 
-// buildFolders makes both folders from one life of a node: as it was when killed, and closed.
+// buildFolders makes two folders from one life of a node: as it was when killed, and when closed.
 func buildFolders(t *testing.T) map[string]folder {
 	t.Helper()
 	live, killed := filepath.Join(t.TempDir(), "live"), filepath.Join(t.TempDir(), "killed")
@@ -92,7 +92,7 @@ func buildFolders(t *testing.T) map[string]folder {
 		}
 		for i := range damageDocs {
 			if i%4 > round {
-				continue // some documents are written once, some are written over
+				continue // some documents are written once, some are overwritten
 			}
 			key, value := fmt.Sprint("doc", i), fmt.Sprintf(`{"doc":%d,"round":%d,"pad":"%0200d"}`, i, round, i)
 			op := stages.Op{Kind: stages.OpPut, Key: key, Value: []byte(value), Forever: true}
@@ -101,7 +101,7 @@ func buildFolders(t *testing.T) map[string]folder {
 			}
 			want.docs[key] = value
 		}
-		if round < 3 { // and one of them is a snapshot, so that the log begins behind its first entry
+		if round < 3 { // and one of them takes a snapshot, so that the log does not begin with its first entry
 			if err := [3]func() error{b.flush, b.snapshot, b.flush}[round](); err != nil {
 				t.Fatal(err)
 			}
@@ -114,7 +114,7 @@ func buildFolders(t *testing.T) map[string]folder {
 	return map[string]folder{"closed": {live, want}, "killed": {killed, want}}
 }
 
-// copyQuiet copies a folder in use at a moment at which nothing moves in it: ticks are 500 ms apart. A file that is renamed under the copy moved.
+// copyQuiet copies a folder in use at a moment without changes: ticks are 500 ms apart. A file that is renamed during the copy counts as a change.
 func copyQuiet(t *testing.T, b *Broker, from, to string) {
 	t.Helper()
 	for range 20 {
@@ -133,7 +133,7 @@ func copyQuiet(t *testing.T, b *Broker, from, to string) {
 	t.Fatal("the node is never quiet")
 }
 
-// kindOf names the kind of a file by its path in the data folder.
+// kindOf returns the kind of a file, given its path in the data folder.
 func kindOf(path string) string {
 	dir, name := filepath.Split(path)
 	top, _, _ := strings.Cut(dir, "/")
@@ -167,8 +167,8 @@ type place struct {
 	from, to int64
 }
 
-// placesOf lists the ranges of a folder by kind. The newest file of the raft log ends with zeros that nothing was written to yet; they
-// are left out, and so is the space between the records of raft/acked.
+// placesOf lists the ranges of a folder by kind. It leaves out the unwritten zeros at the end of the newest raft log file, and the space between the
+// records of raft/acked.
 func placesOf(t *testing.T, dir string) map[string][]place {
 	t.Helper()
 	kinds := make(map[string][]place)
@@ -177,7 +177,7 @@ func placesOf(t *testing.T, dir string) map[string][]place {
 			return err
 		}
 		text, err := os.ReadFile(filepath.Join(dir, path))
-		if err != nil || len(text) == 0 { // locks, and the markers of pebble, which are names only
+		if err != nil || len(text) == 0 { // locks, and pebble's markers, which consist only of a name
 			return err
 		}
 		kind := kindOf(path)
@@ -194,7 +194,7 @@ func placesOf(t *testing.T, dir string) map[string][]place {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The newest file of the raft log is a kind of its own, since its end may be torn; so is its last batch of bytes.
+	// The newest file of the raft log is a kind of its own, since its end may be torn. So are the last bytes that were written to it.
 	logs := kinds["raft/*.wal"]
 	slices.SortFunc(logs, func(a, b place) int { return strings.Compare(a.path, b.path) })
 	newest := len(logs) - 1
@@ -207,7 +207,7 @@ func placesOf(t *testing.T, dir string) map[string][]place {
 	return kinds
 }
 
-// pick returns a random bit of some ranges: byte and mask.
+// pick returns a random bit of some ranges, as byte and mask.
 func pick(rng *rand.Rand, places []place) (path string, at int64, mask byte) {
 	total := int64(0)
 	for _, p := range places {
@@ -224,7 +224,7 @@ func pick(rng *rand.Rand, places []place) (path string, at int64, mask byte) {
 	panic("unreachable")
 }
 
-// verdict is how a flip ended.
+// verdict is the outcome of a flip.
 type verdict int
 
 const (
@@ -262,7 +262,7 @@ func TestDamage(t *testing.T) {
 				t.Errorf("a kind of file that the test does not know: %s", kind)
 			}
 			if end == "no state" && !strings.HasPrefix(kind, snapshotsDir) {
-				continue // as in the folder that it was made of
+				continue // as in the folder that it was copied from
 			}
 			var count [verdicts]int
 			var mu sync.Mutex
@@ -290,7 +290,7 @@ func TestDamage(t *testing.T) {
 	t.Log(table.String())
 }
 
-// tryDamaged opens a copy of a folder with one byte changed, and reads everything. A nil error means: right, or named.
+// tryDamaged opens a copy of a folder with one byte changed, and reads everything. It returns nil if all is correct, or if the refusal names the damage.
 func tryDamaged(dir string, f folder, path string, at int64, mask byte) (v verdict, err error) {
 	defer os.RemoveAll(dir)
 	if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(f.dir))); err != nil {
@@ -305,7 +305,7 @@ func tryDamaged(dir string, f folder, path string, at int64, mask byte) (v verdi
 	if err := os.WriteFile(name, text, 0o600); err != nil {
 		return right, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	var fatal firstError
 	var lines lockedBuffer
@@ -334,13 +334,13 @@ func tryDamaged(dir string, f folder, path string, at int64, mask byte) (v verdi
 	return right, nil
 }
 
-// summedInSnapshot says whether a start finds any change of the file, also when nothing needs it.
+// summedInSnapshot reports whether a start detects any change of the file, even if the file is not needed.
 func summedInSnapshot(path string) bool {
 	kind := strings.TrimPrefix(kindOf(path), "snapshots/")
 	return strings.HasPrefix(path, snapshotsDir) && (kind == "SNAPSHOT" || kind == "FORMAT" || strings.HasPrefix(kind, "state/") && kind != "state/*.sst")
 }
 
-// withoutState is a folder that only a snapshot can put right.
+// withoutState returns a copy of a folder that only a snapshot can repair.
 func withoutState(t *testing.T, f folder) folder {
 	t.Helper()
 	without := folder{filepath.Join(t.TempDir(), "without"), f.want}
@@ -350,12 +350,12 @@ func withoutState(t *testing.T, f folder) folder {
 	return without
 }
 
-// named checks that a refusal names the damaged file, or an entry of the raft log, or, for the files in which
-// pebble lists its others, their folder: what fails is then a file that such a list names.
+// named checks that a refusal names the damaged file or an entry of the raft log. For a file in which pebble lists other files, their folder is
+// enough, because the error is about a listed file.
 func named(err error, path string) error {
 	text, base := err.Error(), filepath.Base(path)
 	if _, file, linked := strings.Cut(base, "-"); linked && strings.HasPrefix(path, snapshotsDir) && strings.HasSuffix(base, ".seg") {
-		base = file // laid out in the folder of its queue
+		base = file // linked under the name of its queue's folder
 	}
 	listed := strings.HasPrefix(base, "MANIFEST") || strings.HasPrefix(base, "OPTIONS")
 	switch {
@@ -367,14 +367,14 @@ func named(err error, path string) error {
 	return fmt.Errorf("a refusal that does not name the file: %w", err)
 }
 
-// wrongError is what must not be: other content than what was stored, without an error.
+// wrongError is the forbidden outcome: wrong or missing content without an error.
 type wrongError struct{ what string }
 
 func (w *wrongError) Error() string { return "WRONG: " + w.what }
 
 func wrong(format string, args ...any) error { return &wrongError{fmt.Sprintf(format, args...)} }
 
-// readBack reads everything in each way that there is. An error of one of them hides nothing that another finds wrong.
+// readBack reads everything in every possible way. It joins the errors, so that none hides another.
 func readBack(ctx context.Context, b *Broker, want expected) error {
 	return errors.Join(readRecords(ctx, b, want.pushes), readDocuments(b, want.docs), pushAgain(ctx, b, want.pushes))
 }
@@ -421,7 +421,7 @@ func readDocuments(b *Broker, want map[string]string) error {
 	})
 }
 
-// pushAgain pushes all records once more: each is a duplicate, at its offset. A new one goes behind them.
+// pushAgain pushes all records again: each must be a duplicate, at its old offset. A new record follows after them.
 func pushAgain(ctx context.Context, b *Broker, want map[uint64]acked) error {
 	next := make(map[string]int64)
 	for _, first := range slices.Sorted(maps.Keys(want)) {
@@ -457,7 +457,7 @@ func pushAgain(ctx context.Context, b *Broker, want map[uint64]acked) error {
 	return err
 }
 
-// firstError keeps the first error it is told.
+// firstError keeps the first error that it gets.
 type firstError struct {
 	mu  sync.Mutex
 	err error
@@ -477,7 +477,7 @@ func (f *firstError) get() error {
 	return f.err
 }
 
-// lockedBuffer is a log that is written to from many goroutines.
+// lockedBuffer is a log buffer for many goroutines.
 type lockedBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer

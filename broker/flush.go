@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	flushEvery  = 5 * time.Second // so that a restart replays little
-	flushSmall  = 16 << 20        // applied bytes below which that is little anyway: then a flush is due only every
+	flushEvery  = 5 * time.Second // keeps the replay after a restart short
+	flushSmall  = 16 << 20        // with fewer applied bytes, a flush waits for flushRounds
 	flushRounds = 6               // rounds of flushEvery
-	flushBytes  = 256 << 20       // and pebble's memory stays small
-	checkBytes  = 64 << 20        // applied bytes after which the loop looks at the disk
-	diskReserve = 512 << 20       // bytes that must stay free: pushes stop before the log, the segments and pebble run out
+	flushBytes  = 256 << 20       // keeps pebble's memory small
+	checkBytes  = 64 << 20        // the loop checks the disk each time this many bytes were applied
+	diskReserve = 512 << 20       // bytes that must stay free: pushes stop before the raft log, the segments and pebble run out of space
 )
 
-// machine is the state as raft drives it; it wakes the flush loop each time checkBytes were applied.
+// machine is the state that raft drives. It wakes the flush loop after every checkBytes of applied entries.
 type machine struct {
 	*state.State
 	wake chan struct{}
@@ -36,9 +36,9 @@ func (m machine) Apply(index uint64, entry []byte) ([]any, error) {
 	return results, err
 }
 
-// flushLoop makes what was applied durable outside the raft log: every 5 s, and every 256 MiB; every 30 s while it is little. A broker that only
-// refreshes leases writes the same rows again and again, and each flush costs pebble a table of them and its share of a compaction, so it waits
-// for more to come. It also watches the disk, and takes snapshots.
+// flushLoop makes the applied state durable outside of the raft log: every 5 s, and after every 256 MiB. If little was applied, it waits up to 30 s: a broker
+// that only refreshes leases writes the same rows again and again, and each flush costs pebble a table and a part of a compaction. The loop also watches the
+// disk, deletes files and takes snapshots.
 func (b *Broker) flushLoop(ctx context.Context) {
 	tick := time.NewTicker(flushEvery)
 	defer tick.Stop()
@@ -73,14 +73,13 @@ func (b *Broker) flushLoop(ctx context.Context) {
 	}
 }
 
-// flushDue says whether a round flushes the state, when so many have passed since the last flush. Files that wait to be removed do not wait for
-// more to come.
+// flushDue says whether to flush the state; rounds counts those since the last flush. If files wait for deletion, it does not wait for more entries.
 func flushDue(unflushed int64, rounds int, reclaiming bool) bool {
 	return unflushed >= flushSmall || unflushed > 0 && (rounds >= flushRounds || reclaiming)
 }
 
-// reclaim removes files of records that retention or a delete took, one round after nothing refers to them any more: whoever looked them up
-// before that can read them in peace. No snapshot is taken meanwhile, which would miss them.
+// reclaim deletes files of records that retention or a delete removed. It does so one round after the last reference is gone, so that readers who found the
+// files earlier can finish. It excludes snapshots, which would miss the files.
 func (b *Broker) reclaim() error {
 	b.snaps.mu.Lock()
 	defer b.snaps.mu.Unlock()
@@ -92,7 +91,7 @@ func (b *Broker) reclaim() error {
 	return err
 }
 
-// flush makes the state durable, and what the raft log does not sync with each entry.
+// flush makes the state durable, and the part of the raft log that is not synced with each entry.
 func (b *Broker) flush() error {
 	if err := b.state.Flush(); err != nil {
 		return err
@@ -100,7 +99,7 @@ func (b *Broker) flush() error {
 	return b.node.Flush()
 }
 
-// watchDisk notes whether the disk still has its reserve. A file system that does not tell (in memory) is never full.
+// watchDisk checks whether the disk still has its reserve. A file system that does not report its free space (in memory) is never full.
 func (b *Broker) watchDisk() {
 	usage, err := b.disk.GetDiskUsage(b.o.Dir)
 	full := err == nil && usage.AvailBytes < diskReserve

@@ -2,7 +2,8 @@ package broker
 
 import "testing"
 
-// TestFlushDue: a round flushes what is much at once, what is little after six rounds, what files wait for at once, and nothing when there is nothing.
+// TestFlushDue checks when a round flushes: much data at once, little data after six rounds, and any data at once if files wait to be deleted.
+// Without data it never flushes.
 func TestFlushDue(t *testing.T) {
 	for _, c := range []struct {
 		unflushed  int64

@@ -28,16 +28,16 @@ const (
 
 	snapshotsDir = "snapshots"
 	restoreFile  = "RESTORE"
-	fromLeader   = "from leader" // its second line when the snapshot came from another node: the raft log goes on from there
+	fromLeader   = "from leader" // second line of RESTORE if the snapshot came from another node: the raft log then continues from it
 
 	formatWhole  = "queen data 1" // the raft log begins with its first entry
-	formatCut    = "queen data 2" // it may begin later, where a snapshot stands
-	formatMember = "queen data 3" // the same, and it is of one node of several
-	noSeed       = "seed -"       // of a node that has not heard of its cluster's founding yet
+	formatCut    = "queen data 2" // the log may begin later, after the entry that a snapshot covers
+	formatMember = "queen data 3" // the same, for one node of several
+	noSeed       = "seed -"       // of a node that does not know its cluster's seed yet
 )
 
-// seedOf reads FORMAT, or makes it with a seed from random when the folder has none. The seed of a cluster is made once: one of several
-// nodes makes none, but waits for the log to tell it, and has zeros until then.
+// seedOf reads the cluster seed from FORMAT. If the folder is new, it creates FORMAT. A single node then takes a new seed from random. One of several nodes
+// creates none: it learns the seed from the log, and has zeros until then.
 func seedOf(disk vfs.FS, dir string, random io.Reader, several bool) (seed [16]byte, err error) {
 	text, err := readFile(disk, filepath.Join(dir, formatFile))
 	switch {
@@ -61,10 +61,10 @@ func seedOf(disk vfs.FS, dir string, random io.Reader, several bool) (seed [16]b
 	return seed, err
 }
 
-// ownParts are the parts that hold a copy of FORMAT: nothing else in them says whose they are. The state has its seed in a row.
+// ownParts are the parts that hold a copy of FORMAT, because nothing else in them says which cluster they belong to. The state has its seed in a row.
 func ownParts() []string { return []string{raftDir, segmentsDir} }
 
-// sameCluster refuses a folder whose parts are not of the cluster with this seed, or do not say so. It changes nothing.
+// sameCluster refuses a folder if one of its parts belongs to another cluster or does not say to which. It changes nothing.
 func sameCluster(disk vfs.FS, dir string, seed [16]byte) error {
 	for _, part := range ownParts() {
 		text, err := readFile(disk, filepath.Join(dir, part, formatFile))
@@ -85,7 +85,7 @@ func sameCluster(disk vfs.FS, dir string, seed [16]byte) error {
 		if err != nil {
 			return err
 		}
-		if have != seed && seed != [16]byte{} && have != [16]byte{} { // zeros: a process stopped while it wrote the seed that it had heard
+		if have != seed && seed != [16]byte{} && have != [16]byte{} { // zeros: a process stopped while it wrote a seed that it had just learned
 			return twoClusters(dir, part, have, seed)
 		}
 	}
@@ -97,7 +97,7 @@ func twoClusters(dir, part string, have, seed [16]byte) error {
 		dir, formatFile, seed, part, have)
 }
 
-// contents lists what a part holds beside its FORMAT. A part that is missing holds nothing.
+// contents lists the files of a part except its FORMAT. A missing part is empty.
 func contents(disk vfs.FS, dir string) ([]string, error) {
 	names, err := disk.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -108,7 +108,7 @@ func contents(disk vfs.FS, dir string) ([]string, error) {
 	return names, nil
 }
 
-// mustBeNew refuses a folder that lost its FORMAT: a second seed would give every id another UUID.
+// mustBeNew refuses a folder that has lost its FORMAT: a new seed would change the UUID of every id.
 func mustBeNew(disk vfs.FS, dir string) error {
 	for _, name := range []string{raftDir, stateDir, segmentsDir, snapshotsDir} {
 		inside, err := disk.List(filepath.Join(dir, name))
@@ -135,7 +135,7 @@ func parseFormat(dir, text string) (seed [16]byte, err error) {
 	return seed, nil
 }
 
-// writeFormat puts FORMAT in place so that a crash leaves the whole file or what was there before.
+// writeFormat replaces FORMAT atomically.
 func writeFormat(disk vfs.FS, dir, line string, seed [16]byte) error {
 	if seed == [16]byte{} {
 		return durable.WriteFile(disk, dir, formatFile, []byte(line+"\n"+noSeed+"\n"))
@@ -143,7 +143,8 @@ func writeFormat(disk vfs.FS, dir, line string, seed [16]byte) error {
 	return durable.WriteFile(disk, dir, formatFile, fmt.Appendf(nil, "%s\nseed %x\n", line, seed))
 }
 
-// sayLogIsCut marks the folder for binaries that need the whole raft log, before it is cut for the first time: the copies first.
+// sayLogIsCut marks the folder before the raft log is cut for the first time, so that binaries which need the whole log refuse it. The copies of FORMAT come
+// first.
 func sayLogIsCut(disk vfs.FS, dir string) error {
 	for _, part := range append(ownParts(), "") {
 		part = filepath.Join(dir, part)
@@ -165,7 +166,7 @@ func sayLogIsCut(disk vfs.FS, dir string) error {
 	return nil
 }
 
-// sayMember marks the folder as that of one node of several, with the seed of its cluster: the copies first.
+// sayMember marks the folder as one node of several, with the seed of its cluster. The copies of FORMAT come first.
 func sayMember(disk vfs.FS, dir string, seed [16]byte) error {
 	for _, part := range append(ownParts(), "") {
 		part = filepath.Join(dir, part)
@@ -196,7 +197,7 @@ func readFile(disk vfs.FS, name string) (string, error) {
 	return string(text), errors.Join(err, f.Close())
 }
 
-// makeFolder makes the data folder itself, durably.
+// makeFolder creates the data folder, durably.
 func makeFolder(disk vfs.FS, dir string) error {
 	if _, err := disk.Stat(dir); err == nil {
 		return nil
@@ -207,8 +208,8 @@ func makeFolder(disk vfs.FS, dir string) error {
 	return durable.SyncDir(disk, filepath.Dir(dir))
 }
 
-// makeParts makes the folders inside it and the copies of FORMAT in them, durably: a raft log that is synced in a folder whose own
-// entry is not could vanish as a whole.
+// makeParts creates the folders inside the data folder and their copies of FORMAT, durably. If the entry of a new folder is not synced, a power loss can
+// remove the folder with a synced raft log in it.
 func makeParts(disk vfs.FS, dir, line string, seed [16]byte) error {
 	for _, name := range []string{raftDir, stateDir, segmentsDir} {
 		if err := disk.MkdirAll(filepath.Join(dir, name), 0o755); err != nil {
@@ -231,10 +232,10 @@ func makeParts(disk vfs.FS, dir, line string, seed [16]byte) error {
 	return nil
 }
 
-// lock is a flock held on LOCK for as long as the node runs. The kernel drops it with the process, however that ends.
+// lock is a flock on the file LOCK, held while the node runs. The kernel releases it when the process ends, in whatever way.
 type lock struct{ file *os.File }
 
-// takeLock locks the data folder, or says who is in the way.
+// takeLock locks the data folder. If another process uses it, the error says so.
 func takeLock(dir string) (*lock, error) {
 	name := filepath.Join(dir, lockFile)
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o644)
@@ -246,7 +247,7 @@ func takeLock(dir string) (*lock, error) {
 		return &lock{file: f}, nil
 	}
 	if errors.Is(err, syscall.EWOULDBLOCK) {
-		err = fmt.Errorf("data folder %s is in use by another process: stop that process, or start this one with another folder", dir)
+		err = fmt.Errorf("data folder %s is in use by another process: stop that process, or set QUEEN_RAFT_DIR to another folder", dir)
 	} else {
 		err = fmt.Errorf("lock %s: %w", name, err)
 	}

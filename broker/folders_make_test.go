@@ -21,17 +21,16 @@ import (
 )
 
 const (
-	listingHead = "now %d applied %d" // first line of a listing: what a start moves on
+	listingHead = "now %d applied %d" // first line of a listing: it changes with each start
 	folderQueue = "заказы/eu 100%"    // the queue that the sink's rows are about
 	folderSink  = "lake"
-	shortLife   = 30 * time.Second // of documents that live as long as a lease
+	shortLife   = 30 * time.Second // TTL of documents that live as long as a lease
 	longLife    = 24 * time.Hour
 	folderSeal  = 4 << 10 // bytes, so that a small folder has sealed segments
 	archiveMost = 300_000 // bytes
 )
 
-// folderID is the message id of a record of these folders: it follows from the transaction id, which is the message id itself where
-// the producer sent none.
+// folderID returns the message id of a record in these folders. It follows from the transaction id, which is the message id itself if the producer sent none.
 func folderID(tx string) [16]byte {
 	if id, err := uuid.Parse(tx); err == nil {
 		return id
@@ -40,7 +39,7 @@ func folderID(tx string) [16]byte {
 	return [16]byte(sum[:16])
 }
 
-// makeArchive writes a folder of this build and what it must give back. The folder is a copy of one in use, so raft replays its end.
+// makeArchive writes a folder of this build and the listing that it must give back. The folder is copied while in use, so raft replays its end.
 func makeArchive(t *testing.T, name string) {
 	t.Helper()
 	archive, golden := filepath.Join(foldersDir, name+".tar.zst"), filepath.Join(foldersDir, name+".txt")
@@ -76,7 +75,7 @@ func makeArchive(t *testing.T, name string) {
 	}
 }
 
-// firstLife is ended by a close.
+// firstLife ends with a close.
 func firstLife(t *testing.T, b *Broker, clock *folderClock, serial *int) {
 	t.Helper()
 	configureFolder(t, b)
@@ -84,7 +83,7 @@ func firstLife(t *testing.T, b *Broker, clock *folderClock, serial *int) {
 	documentRows(t, b, "before")
 }
 
-// secondLife takes a snapshot in its middle, which flushes it, and is then killed: raft replays the rest.
+// secondLife takes a snapshot in the middle, which flushes the state, and is then killed: raft replays the rest.
 func secondLife(t *testing.T, b *Broker, clock *folderClock, serial *int) {
 	t.Helper()
 	pushRounds(t, b, clock, 6, serial)
@@ -99,7 +98,7 @@ func secondLife(t *testing.T, b *Broker, clock *folderClock, serial *int) {
 	pushRounds(t, b, clock, 3, serial)
 }
 
-// pushRounds pushes into every partition, a round every 1.2 seconds: by itself, and then into several queues with one command.
+// pushRounds pushes into every partition, one round every 1.2 seconds: first each by itself, then into several queues with one command.
 func pushRounds(t *testing.T, b *Broker, clock *folderClock, rounds int, serial *int) {
 	t.Helper()
 	for range rounds {
@@ -145,7 +144,7 @@ func configureFolder(t *testing.T, b *Broker) {
 	}
 }
 
-// pushEach pushes into every partition, some of it twice.
+// pushEach pushes into every partition, and some records twice.
 func pushEach(t *testing.T, b *Broker, serial *int) {
 	t.Helper()
 	payloads := []string{`{"total":42.00}`, "{\r\n \"n\": 9007199254740993123\n}", `"é 🛒 \u003c<>&"`, ``, `null`, `""`, ` [ 1 , -0 ] `}
@@ -180,7 +179,7 @@ func pushEach(t *testing.T, b *Broker, serial *int) {
 	}
 }
 
-// sinkRows writes the rows of a sink that has committed window k-1 and has the intent of window k open.
+// sinkRows writes the rows of a sink that has committed window k-1 and has an open intent for window k.
 func sinkRows(t *testing.T, b *Broker, k int) {
 	t.Helper()
 	base := "s3:" + folderSink + ":" + stages.Esc(folderQueue) + ":"
@@ -201,7 +200,7 @@ func sinkRows(t *testing.T, b *Broker, k int) {
 	}
 }
 
-// documentRows writes documents of an application: for ever, with both lives, written over, counted and deleted.
+// documentRows writes documents of an application: some live forever, others for either TTL, and some are overwritten, counted or deleted.
 func documentRows(t *testing.T, b *Broker, round string) {
 	t.Helper()
 	micros := func(d time.Duration) stages.Micros { return stages.Micros(d / time.Microsecond) }
@@ -221,7 +220,7 @@ func documentRows(t *testing.T, b *Broker, round string) {
 	batch(t, b, kv.Op{Kind: kv.Delete, NS: "app", Key: "deleted"})
 }
 
-// listedRecord and listedPartition are what the test goes on with.
+// listedRecord and listedPartition are parts of a listing that the test needs later.
 type listedRecord struct {
 	queue, partition, tx string
 	offset               int64
@@ -233,7 +232,7 @@ type listedPartition struct {
 	next        int64
 }
 
-// everything is what a broker shows: as text, and the parts that a test needs.
+// everything is all that a broker shows: as text, and the parts that a test needs.
 type everything struct {
 	text       string
 	records    []listedRecord
@@ -241,7 +240,7 @@ type everything struct {
 	documents  map[string]kv.Row // by namespace, a space, and key
 }
 
-// list reads everything that the default tenant has. Where a frame lies in which segment is left out: what raft replays is laid anew.
+// list reads everything that the default tenant has. It leaves out where frames lie in segments, because a replay places them anew.
 func list(t *testing.T, b *Broker) *everything {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

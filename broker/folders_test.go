@@ -25,13 +25,13 @@ import (
 	"queen/stages"
 )
 
-// Folders of earlier builds, and what each must give back, lie in testdata/folders (README.md there). A build opens them all.
+// Folders of earlier builds, and what each must give back, are in testdata/folders (see README.md there). Every build must open them all.
 
 const foldersDir = "testdata/folders"
 
 var writeFolder = flag.String("write", "", "name of a folder that TestFolders makes with this build, such as v1-2762678")
 
-// folderClock is a wall clock that moves when it is told to, so that what a folder says about time does not depend on when it is opened.
+// folderClock is a wall clock that only moves when told to, so that the listing of a folder does not depend on the day of the test.
 type folderClock struct{ at time.Time }
 
 func (c *folderClock) options(t testing.TB, dir string) Options {
@@ -42,7 +42,7 @@ func (c *folderClock) options(t testing.TB, dir string) Options {
 	return o
 }
 
-// TestFolders opens the folder of every earlier build, as a kill left it, and goes on with it.
+// TestFolders checks that this build opens the folder of every earlier build, as a kill left it, with all its content, and can continue with it.
 func TestFolders(t *testing.T) {
 	if *writeFolder != "" {
 		makeArchive(t, *writeFolder)
@@ -72,7 +72,7 @@ func TestFolders(t *testing.T) {
 			openEarlier(t, dir, now, want)
 			lost := filepath.Join(t.TempDir(), "lost")
 			unpack(t, archive, lost)
-			if _, err := os.Stat(filepath.Join(lost, snapshotsDir)); err == nil { // and its snapshot is as good as its state
+			if _, err := os.Stat(filepath.Join(lost, snapshotsDir)); err == nil { // and its snapshot can replace its state
 				must(t, os.RemoveAll(filepath.Join(lost, stateDir)))
 				must(t, os.RemoveAll(filepath.Join(lost, segmentsDir)))
 				openEarlier(t, lost, now, want)
@@ -81,7 +81,7 @@ func TestFolders(t *testing.T) {
 	}
 }
 
-// openEarlier opens a folder whose log clock stands at now.
+// openEarlier opens a folder whose log clock is at now, and compares its content.
 func openEarlier(t *testing.T, dir string, now stages.Micros, want string) {
 	clock := &folderClock{now.Time()}
 	b := start(t, clock.options(t, dir))
@@ -103,7 +103,7 @@ func openEarlier(t *testing.T, dir string, now stages.Micros, want string) {
 	same(t, "closed and opened again", list(t, b).text, grown.text)
 	duplicates(t, b, grown)
 
-	// The led clock takes at most a second from each command. What lives as long as a lease is gone after so many of them.
+	// The led clock advances by at most a second per command. After this many commands, documents that live as long as a lease have expired.
 	for range shortLife/time.Second + 1 {
 		clock.at = clock.at.Add(time.Second)
 		if _, err := b.Propose(t.Context(), command.KindTick, nil); err != nil {
@@ -140,7 +140,7 @@ func same(t *testing.T, when, got, want string) {
 	}
 }
 
-// duplicates pushes every transaction id of a listing again, an append for each partition.
+// duplicates pushes every transaction id of a listing again, in one append per partition, and expects only duplicates.
 func duplicates(t *testing.T, b *Broker, l *everything) {
 	t.Helper()
 	for _, p := range l.partitions {
@@ -162,7 +162,7 @@ func duplicates(t *testing.T, b *Broker, l *everything) {
 	}
 }
 
-// windowOpen lists the window whose intent the folder holds.
+// windowOpen lists the window whose intent is in the folder.
 func windowOpen(t *testing.T, b *Broker, l *everything) {
 	t.Helper()
 	q, ok := b.Queues(stages.DefaultTenant, "lake").Find(folderQueue)
@@ -188,7 +188,7 @@ func windowOpen(t *testing.T, b *Broker, l *everything) {
 	}
 }
 
-// grow pushes one record into every partition of a listing and into a new one, and finds every document at its version.
+// grow pushes one record into every partition of a listing and into a new one, and checks the version of every document.
 func grow(t *testing.T, b *Broker, l *everything) {
 	t.Helper()
 	for _, p := range append(slices.Clone(l.partitions), listedPartition{queue: "new queue", name: "new"}) {
@@ -230,7 +230,7 @@ func batch(t *testing.T, b *Broker, ops ...kv.Op) []kv.Result {
 	return answer.(*kv.Outcome).Results
 }
 
-// onePush is a push of one message as a node would make it: the flag of line breaks is of the payload.
+// onePush returns a push of some messages as a node would build it, with the flag for line breaks in payloads.
 func onePush(t testing.TB, queue, partition string, messages ...segment.Message) []byte {
 	t.Helper()
 	tenant, err := tenantID(stages.DefaultTenant)
@@ -248,7 +248,7 @@ func onePush(t testing.TB, queue, partition string, messages ...segment.Message)
 	return p.Append(nil)
 }
 
-// loadedIndex is the raft index that the state of a folder is at before anything is replayed. It changes nothing.
+// loadedIndex returns the raft index of a folder's state before any replay. It changes nothing.
 func loadedIndex(t *testing.T, dir string) uint64 {
 	t.Helper()
 	segs, err := segment.Open(segment.Options{FS: vfs.Default, Dir: filepath.Join(dir, segmentsDir), Generation: 1})
@@ -267,7 +267,7 @@ func loadedIndex(t *testing.T, dir string) uint64 {
 	return s.Applied()
 }
 
-// pack writes a folder as one compressed tar, files in the order of their names.
+// pack writes a folder as one compressed tar, with the files sorted by name.
 func pack(dir, archive string) error {
 	var out bytes.Buffer
 	z, err := zstd.NewWriter(&out, zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithEncoderConcurrency(1))

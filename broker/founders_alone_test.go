@@ -12,7 +12,7 @@ import (
 	"queen/broker/raftnode"
 )
 
-// grown is a cluster that began with one member, whose list of first members it is, and has three.
+// grown returns a cluster of three that began with one node, so the first node's list of first members has only itself.
 func grown(t *testing.T) *trio {
 	c := newTrio(t, 1)
 	c.settled(1)
@@ -21,7 +21,7 @@ func grown(t *testing.T) *trio {
 	return c
 }
 
-// join adds a node that has never been started as a voter.
+// join adds a new node as a voter.
 func (c *trio) join(id int) {
 	c.t.Helper()
 	c.start(id, true)
@@ -31,7 +31,7 @@ func (c *trio) join(id int) {
 	c.members(1, raftnode.Change{Op: raftnode.OpPromote, IDs: []int{id}})
 }
 
-// members changes the members, again while the leadership moves.
+// members changes the members, and retries while the leadership moves.
 func (c *trio) members(by int, ch raftnode.Change) {
 	c.t.Helper()
 	for range 100 {
@@ -48,8 +48,9 @@ func (c *trio) members(by int, ch raftnode.Change) {
 	c.t.Fatalf("%+v: nobody leads", ch)
 }
 
-// TestTheOnlyFounderWithoutItsDisk: the list of first members of node 1 has nobody else, since the cluster grew afterwards. It loses its disk and starts with the same settings: it
-// does not begin a cluster of its own, which would take pushes that nobody has, but gets what the others have. So it is when it reaches nobody and they reach it.
+// TestTheOnlyFounderWithoutItsDisk checks node 1 of a cluster that grew later, so its list of first members has only itself. After it has lost its
+// disk, it must not found a new cluster, whose pushes nobody else would have. It gets the data of the others, even if it cannot reach them and they
+// can reach it.
 func TestTheOnlyFounderWithoutItsDisk(t *testing.T) {
 	for _, deaf := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -80,8 +81,8 @@ func TestTheOnlyFounderWithoutItsDisk(t *testing.T) {
 	}
 }
 
-// TestAFounderWithoutItsDiskInTheFirstMoment: a node that votes stopped when it had a leader's first entry and not the seed yet, and was away while the others acknowledged pushes. It
-// knows by its log that there is a cluster, and one that has lost its disk meanwhile does not begin another one with it.
+// TestAFounderWithoutItsDiskInTheFirstMoment checks a voter that stopped when it had the first entry of a leader but not the seed yet, and missed
+// acknowledged pushes. Its log shows that there is a cluster, so it must not found another one with a node that has lost its disk.
 func TestAFounderWithoutItsDiskInTheFirstMoment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, away := firstMoment(t)
@@ -109,7 +110,8 @@ func TestAFounderWithoutItsDiskInTheFirstMoment(t *testing.T) {
 	})
 }
 
-// firstMoment is a new cluster of which one node was stopped that has an entry of a leader's, votes, and does not know the seed. Which moments there are is chance.
+// firstMoment returns a new cluster of which one node was stopped. That node has an entry of a leader, votes, and does not know the seed. It retries
+// until chance gives such a moment.
 func firstMoment(t *testing.T) (c *trio, stopped int) {
 	t.Helper()
 	for range 200 {
@@ -131,7 +133,7 @@ func firstMoment(t *testing.T) (c *trio, stopped int) {
 	return nil, 0
 }
 
-// unaware waits for a follower that has a leader's entry and does not know the seed; 0: there was none.
+// unaware waits for a follower that has an entry of a leader and does not know the seed; 0 = there was none.
 func (c *trio) unaware() int {
 	c.t.Helper()
 	for range 5000 {
@@ -151,7 +153,7 @@ func (c *trio) unaware() int {
 	return 0
 }
 
-// votes says whether a node that is stopped may vote when it starts again.
+// votes reports whether a stopped node may vote when it starts again.
 func (c *trio) votes(id int) bool {
 	c.t.Helper()
 	store, err := onMemory(c.disks[id], c.wals[id], nil).OpenStore("/data/raft")
@@ -165,7 +167,8 @@ func (c *trio) votes(id int) bool {
 	return fresh == 0
 }
 
-// TestTheOnlyFounderHearsOfAClusterWithoutALeader: the same when one of the others is away, so that the last one leads nobody: it looks for votes, and so node 1 hears of the cluster.
+// TestTheOnlyFounderHearsOfAClusterWithoutALeader is the same while another node is away, so that the last one cannot lead. Node 1 learns of the
+// cluster because that node asks for votes.
 func TestTheOnlyFounderHearsOfAClusterWithoutALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := grown(t)

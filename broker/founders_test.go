@@ -15,7 +15,7 @@ import (
 	"queen/internal/crashwal"
 )
 
-// same waits until some nodes have the same appends, this many.
+// same waits until some nodes have the same n appends.
 func (c *trio) same(n int, ids ...int) {
 	c.t.Helper()
 	want := c.records(ids[0], "orders")
@@ -35,8 +35,8 @@ func (c *trio) same(n int, ids ...int) {
 	}
 }
 
-// TestAFounderWithoutItsDisk: node 3 is away while nodes 1 and 2 acknowledge pushes. Node 2 loses its disk and starts with the settings of a founder while node 1 is away. Its
-// vote would make node 3 a leader without what was acknowledged: it gives none until it has that.
+// TestAFounderWithoutItsDisk checks a founder that has lost its disk. Node 3 misses pushes that nodes 1 and 2 acknowledge. Then node 2 starts with an
+// empty disk while node 1 is away. Its vote would make node 3 the leader and lose those pushes, so it does not vote before it has them.
 func TestAFounderWithoutItsDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 3)
@@ -60,16 +60,17 @@ func TestAFounderWithoutItsDisk(t *testing.T) {
 		c.start(1, false)
 		c.settled(1, 2, 3)
 		c.same(11, 1, 2, 3)
-		c.stop(1) // and from now on node 2 is as good as it was
+		c.stop(1) // from now on node 2 counts fully again
 		c.push(2, "p", 100, 1, 10)
 		c.same(12, 2, 3)
 	})
 }
 
-// allVote waits until a founder that came a moment after the others has seen that it has what they have: until then it does not vote, and with one good disk of three nobody would lead.
+// allVote waits until a founder that came a moment after the others has caught up. Before that it does not vote, and with one good disk of three
+// nobody could lead.
 func allVote() { time.Sleep(time.Second) }
 
-// nobodyLeads sees that none of these nodes leads within half a minute.
+// nobodyLeads checks that none of these nodes leads within half a minute.
 func (c *trio) nobodyLeads(ids ...int) {
 	c.t.Helper()
 	for range 600 {
@@ -82,8 +83,8 @@ func (c *trio) nobodyLeads(ids ...int) {
 	}
 }
 
-// TestAFounderWithoutItsDiskSoonAfterTheBeginning: the same when the power of node 3 went before its state was flushed once. Until there is a leader it only knows from its folder
-// that there is a cluster, and node 2 does not begin another one with it.
+// TestAFounderWithoutItsDiskSoonAfterTheBeginning is the same when node 3 lost power before its state was ever flushed. Without a leader, only its
+// folder tells it that there is a cluster, and it must not found another one with node 2.
 func TestAFounderWithoutItsDiskSoonAfterTheBeginning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := coldTrio(t, 3)
@@ -117,8 +118,8 @@ func TestAFounderWithoutItsDiskSoonAfterTheBeginning(t *testing.T) {
 	})
 }
 
-// TestAFirstMemberComesLate: one of three first members begins nothing alone; two are a cluster; the third one, started for the first time when they have acknowledged pushes,
-// joins and votes.
+// TestAFirstMemberComesLate checks that one of three first members founds nothing alone, but two do. The third starts after they have acknowledged
+// pushes, joins and votes.
 func TestAFirstMemberComesLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := coldTrio(t, 3)
@@ -143,7 +144,8 @@ func TestAFirstMemberComesLate(t *testing.T) {
 	})
 }
 
-// TestAForwardedCommandThatNobodyKnows: a node, of a newer version say, forwards a command that the leader cannot decode. It is refused, and no node ends at its entry.
+// TestAForwardedCommandThatNobodyKnows checks that the leader refuses a forwarded command that it cannot decode, for example from a newer version. In
+// the log it would stop every node.
 func TestAForwardedCommandThatNobodyKnows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 3) // a fatal error of a node fails the test

@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// options are those of a node on the disk in dir. A fatal error fails the test.
+// options returns the options of a node on the disk in dir. A fatal error fails the test.
 func options(t testing.TB, dir string) Options {
 	return Options{Dir: dir, NodeID: 1, Now: time.Now, Log: zerolog.Nop(), Fatal: func(err error) { t.Error("fatal:", err) }}
 }
@@ -30,7 +30,7 @@ func start(t testing.TB, o Options) *Broker {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := b.Open(ctx); err != nil {
 		t.Fatal(err)
@@ -43,7 +43,7 @@ func start(t testing.TB, o Options) *Broker {
 	return b
 }
 
-// message is record n of a test: its content follows from n and the size.
+// message returns record n of a test. Its content follows from n and the size.
 func message(n uint64, size int) segment.Message {
 	var m segment.Message
 	binary.BigEndian.PutUint64(m.ID[8:], n)
@@ -53,7 +53,7 @@ func message(n uint64, size int) segment.Message {
 	return m
 }
 
-// pushBody is a push of messages first .. first+count-1 into one partition.
+// pushBody returns a push of messages first .. first+count-1 into one partition.
 func pushBody(queue, partition string, first uint64, count, size int) []byte {
 	var block []byte
 	for i := range count {

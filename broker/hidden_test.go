@@ -10,7 +10,7 @@ import (
 	"queen/stages"
 )
 
-// names returns what the list of all queues shows a sink.
+// names returns the queues that a sink sees in the list of all queues.
 func (a *audit) names(sink string) []string {
 	var names []string
 	for _, q := range (&queues{state: a.n.State, tenant: a.tenant(), sink: sink}).List() {
@@ -19,12 +19,12 @@ func (a *audit) names(sink string) []string {
 	return names
 }
 
-// TestDeletedQueueIsOfWhoHasItsWindow: a queue that is deleted while a window is open is there for the sink of that window, also in the list of all
-// queues, which is what a sink of `*` finds it by after a restart; and for nobody else, who would have its records in an object and in `lost`.
+// TestDeletedQueueIsOfWhoHasItsWindow checks that a queue deleted during an open window stays visible to the sink of that window, also in the list of
+// all queues, where a sink of `*` finds it after a restart. No other sink sees it: that one would have its records both in an object and in `lost`.
 func TestDeletedQueueIsOfWhoHasItsWindow(t *testing.T) {
 	a := newAudit(t, 1)
 	defer func() { a.n.close() }()
-	open, behind := a.lakes[0], a.lakes[1] // of one queue
+	open, behind := a.lakes[0], a.lakes[1] // of the same queue
 	a.push(open.queue)
 	for _, l := range []*lake{open, behind} {
 		a.put(l, "start", `{"start":"earliest","wait":0}`)
@@ -46,7 +46,7 @@ func TestDeletedQueueIsOfWhoHasItsWindow(t *testing.T) {
 	if got := a.names(behind.sink); len(got) > 0 {
 		t.Errorf("the list of all queues, for another sink: %q", got)
 	}
-	a.push(open.queue) // there is one of the name again
+	a.push(open.queue) // there is a queue of that name again
 	for _, sink := range []string{open.sink, behind.sink} {
 		if got := a.names(sink); !slices.Equal(got, []string{open.queue}) {
 			t.Errorf("the list of all queues with a new one of the name, for %s: %q", sink, got)

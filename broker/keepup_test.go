@@ -10,9 +10,9 @@ import (
 
 const minute = stages.Micros(60_000_000)
 
-// TestRetentionWaitsForASinkThatKeepsUp: retention of 60 s under windows of 5 minutes loses nothing, although every record is past its deadline
-// long before its window closes (contract S10); neither does maxWaitTimeSeconds. A sink that falls further behind than two windows, the guard and a
-// minute loses, and says each offset; with a hold it does not, up to the cap.
+// TestRetentionWaitsForASinkThatKeepsUp checks that retention of 60 s loses nothing with windows of 5 minutes, although every record is past its
+// deadline long before its window closes (contract S10). The same holds for maxWaitTimeSeconds. A sink that is behind by more than two windows, the
+// guard and a minute loses records, and each offset is reported. A hold prevents that, up to its cap.
 func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
@@ -66,7 +66,7 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 	}
 }
 
-// seconds are the options of a queue: retentionSeconds, maxWaitTimeSeconds, and the cap of a hold; 0 = not set.
+// seconds returns the options of a queue: retentionSeconds, maxWaitTimeSeconds, and the cap of a hold; 0 = not set.
 func seconds(retention, most, hold int64) []command.Option {
 	options := []command.Option{{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
 		{Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: retention},

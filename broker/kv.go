@@ -13,10 +13,10 @@ import (
 	"queen/stages"
 )
 
-// sinkNamespace is the KV namespace that the sink's rows are in.
+// sinkNamespace is the KV namespace of the sink's rows.
 const sinkNamespace = state.SinkNamespace
 
-// documents is the sink's KV: each batch is one command of the log, also when it only reads.
+// documents is the sink's KV. Each batch is one command in the raft log, even if it only reads.
 type documents struct {
 	propose func(context.Context, command.Kind, []byte) (any, error)
 	tenant  [16]byte
@@ -52,7 +52,7 @@ func (d *documents) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result
 	return results, nil, nil
 }
 
-// operations writes the sink's operations as those of the store, and checks them: what is in the log must apply.
+// operations converts the sink's operations to those of package kv, and validates them: every command in the log must be applicable.
 func operations(ops []stages.Op) ([]kv.Op, error) {
 	out := make([]kv.Op, len(ops))
 	for i, op := range ops {
@@ -98,7 +98,7 @@ func result(op stages.Op, r kv.Result) stages.Result {
 			out.Rows = append(out.Rows, row(one))
 		}
 	case stages.OpDelete:
-		if !r.Applied { // an applied delete shows what is gone
+		if !r.Applied { // after an applied delete, r holds what was deleted
 			out.Row = stages.Row{Key: op.Key, Value: r.Value, Version: r.Version}
 		}
 	default:

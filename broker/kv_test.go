@@ -14,7 +14,7 @@ import (
 	"queen/stages"
 )
 
-// answered is a documents whose command is decoded into seen and answered with a fixed answer.
+// answered returns a documents whose command is decoded into seen and gets a fixed answer.
 func answered(seen *command.KV, answer any, err error) *documents {
 	d := &documents{propose: func(_ context.Context, kind command.Kind, body []byte) (any, error) {
 		got, decodeErr := command.DecodeKV(body)
@@ -54,7 +54,7 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 	want := []stages.Result{
 		{Applied: true, Row: stages.Row{Key: "lease", Value: []byte(`{}`), Version: 9}},
 		{Reason: "exists", Row: stages.Row{Key: "start", Value: []byte(`1`), Version: 3}},
-		{Applied: true}, // what was deleted is no row any more
+		{Applied: true}, // a deleted document has no row
 		{Found: true, Row: stages.Row{Key: "one", Value: []byte(`3`), Version: 4}},
 		{Rows: []stages.Row{{Key: "a", Value: []byte(`4`), Version: 6}}},
 		{Rows: []stages.Row{{Key: "s3:x", Value: []byte(`5`), Version: 7}}, More: true},
@@ -93,7 +93,7 @@ func TestBatchErrors(t *testing.T) {
 		"unknown kind":  {Kind: "append", Key: "a"},
 		"whole seconds": {Kind: stages.OpPut, Key: "a", Value: []byte(`1`), TTL: 1500 * time.Millisecond},
 		"value of":      {Kind: stages.OpPut, Key: "a", Value: []byte(`{`), Forever: true},
-		"kv batch":      {Kind: stages.OpPut, Key: "a", Value: []byte(`1`)}, // neither a life nor for ever
+		"kv batch":      {Kind: stages.OpPut, Key: "a", Value: []byte(`1`)}, // neither a TTL nor forever
 	}
 	for want, op := range bad {
 		seen = command.KV{}
@@ -107,7 +107,7 @@ func TestBatchErrors(t *testing.T) {
 	}
 }
 
-// TestApplied: rows are shown as this node has applied them, with the led time that they have left; one that ran out is not there.
+// TestApplied checks that rows are shown as this node has applied them, with their remaining led time. Expired rows are not shown.
 func TestApplied(t *testing.T) {
 	b := start(t, options(t, t.TempDir()))
 	store, shown := b.KV(stages.DefaultTenant), b.Applied(stages.DefaultTenant)

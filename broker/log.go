@@ -13,24 +13,24 @@ import (
 	"queen/stages"
 )
 
-// errNoQueue says that a tenant has no queue with this id in the applied state.
+// errNoQueue means that the tenant has no queue with this id in the applied state.
 var errNoQueue = errors.New("queue is not known")
 
-// log is the applied state of one tenant as the sink reads it.
+// log shows the applied state of one tenant to the sink.
 //
-// Invariant: what a call returns comes from one view. The view of a queue's log is taken under the state's read lock, in the
-// same moment as the rows that say what to read, and is read after the lock is gone: appends are never changed.
+// Invariant: everything that a call returns comes from one view. The view of a queue's log is taken under the state's read lock, together with the rows that
+// say what to read. It is read after the lock was released, which is safe because appends never change.
 type log struct {
 	state  *state.State
 	segs   *segment.Store
 	key    *seal.Key
 	tenant [16]byte
-	bad    error // the tenant's name is no UUID: it has no queues
+	bad    error // set if the tenant's name is not a UUID: it has no queues
 }
 
 var _ stages.Log = (*log)(nil)
 
-// ctxEvery is how many headers are read between two looks at the context, namesAtOnce how many names are looked up under one lock.
+// ctxEvery is how many headers are read between two checks of the context. namesAtOnce is how many names are looked up under one lock.
 const (
 	ctxEvery    = 4096
 	namesAtOnce = 4096
@@ -54,7 +54,7 @@ func (l *log) Moved(ctx context.Context, since stages.Micros) (moved []stages.Qu
 	return moved, safe, err
 }
 
-// Headers yields the appends with from <= TS < before in stamp order, without those that were removed.
+// Headers yields the appends with from <= TS < before in stamp order, except removed ones.
 func (l *log) Headers(ctx context.Context, queue stages.QueueID, from, before stages.Micros) iter.Seq2[stages.Header, error] {
 	return func(yield func(stages.Header, error) bool) {
 		var view segment.View
@@ -63,7 +63,7 @@ func (l *log) Headers(ctx context.Context, queue stages.QueueID, from, before st
 			if _, err := l.queue(r, queue); err != nil {
 				return err
 			}
-			if !r.IsHidden(queue) { // else only a window that is open already is there to be listed
+			if !r.IsHidden(queue) { // of a deleted queue, only a window that is already open can still be listed
 				view, live = r.Segments(queue), r.Removed(queue).Live(from, before)
 			}
 			return nil
@@ -86,7 +86,7 @@ func (l *log) Headers(ctx context.Context, queue stages.QueueID, from, before st
 	}
 }
 
-// queue finds a queue of this tenant.
+// queue returns the row of a queue if it belongs to this tenant.
 func (l *log) queue(r *state.Reader, id stages.QueueID) (*state.QueueRow, error) {
 	if l.bad != nil {
 		return nil, l.bad
@@ -98,7 +98,7 @@ func (l *log) queue(r *state.Reader, id stages.QueueID) (*state.QueueRow, error)
 	return row, nil
 }
 
-// Listing lists window k from one view in which its intent is the open one.
+// Listing lists window k. It uses one view, in which the intent of k is the open one.
 func (l *log) Listing(ctx context.Context, queue stages.QueueID, sink string, k uint64) (stages.Listing, error) {
 	list, err := l.list(ctx, queue, sink, k)
 	if err != nil {
@@ -142,7 +142,7 @@ func (l *log) list(ctx context.Context, queue stages.QueueID, sink string, k uin
 	return list, l.name(queue, list.Parts)
 }
 
-// listable refuses a deleted queue that is kept for the windows of others: what this sink had not read of it counts as lost.
+// listable refuses a deleted queue that is kept only for the windows of other sinks: what this sink had not read of it counts as lost.
 func (l *log) listable(r *state.Reader, row *state.QueueRow, sink string) error {
 	if !r.IsHidden(row.ID) {
 		return nil
@@ -154,7 +154,7 @@ func (l *log) listable(r *state.Reader, row *state.QueueRow, sink string) error 
 	return err
 }
 
-// name fills in the names of partitions, a few thousand under one lock. A name never changes.
+// name fills in the names of partitions, a few thousand per lock. Names never change, so several locks are safe.
 func (l *log) name(queue stages.QueueID, parts []stages.Part) error {
 	for len(parts) > 0 {
 		some := parts[:min(len(parts), namesAtOnce)]
@@ -176,12 +176,12 @@ func (l *log) name(queue stages.QueueID, parts []stages.Part) error {
 	return nil
 }
 
-// Bodies reads the bodies of appends of a listing in the order given. Sealed payloads are opened.
+// Bodies reads the bodies of listed appends in the given order, and decrypts sealed payloads.
 func (l *log) Bodies(ctx context.Context, list *stages.Listing, appends []stages.Append, into func(i int, body stages.Body) error) error {
 	sealed := false
 	err := l.state.Read(func(r *state.Reader) error {
 		row, err := l.queue(r, list.Queue)
-		sealed = err == nil && row.Key != 0 // else nothing in it is, and nothing is looked at
+		sealed = err == nil && row.Key != 0 // without a key, no payload of the queue is sealed
 		return err
 	})
 	if err != nil {

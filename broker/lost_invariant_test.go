@@ -17,9 +17,9 @@ import (
 	"queen/stages"
 )
 
-// TestEachRecordOnce is the audit of retention (contract S10, B6; design invariant 2): pushes, retention in small steps, deletes, queues that
-// come again, crashes, files that go, and sinks that fall behind, redo and are adopted late. Whatever happens, an open window is the same
-// whenever it is listed, and in the end each offset of each incarnation of a partition is in one object or in one `lost` range.
+// TestEachRecordOnce is the audit of retention (contract S10, B6; design invariant 2). It mixes pushes, retention in small steps, deleted and
+// recreated queues, crashes, deleted files, and sinks that fall behind, redo windows or are adopted late. An open window always lists the same, and
+// in the end each offset of each incarnation of a partition is in one object or in one `lost` range.
 func TestEachRecordOnce(t *testing.T) {
 	seeds, lost, objects := rounds.Of(24, 4), 0, 0
 	for seed := range uint64(seeds) {
@@ -40,26 +40,26 @@ func TestEachRecordOnce(t *testing.T) {
 	t.Logf("%d records in objects, %d lost", objects, lost)
 }
 
-// offset names a record as a lake does. Incarnations of a partition share offsets.
+// offset identifies a record as a lake does. Incarnations of a partition share offsets.
 type offset struct {
 	Queue, Partition string
 	N                int64
 }
 
-// lake is one sink on one queue: where it stands, and what it has committed.
+// lake is one sink on one queue: its position, and what it has committed.
 type lake struct {
 	sink, queue string
-	start       stages.Micros // records stamped below it are none of its business
+	start       stages.Micros // records stamped below it do not concern the lake
 	adopted     bool
 	k           uint64
 	at          stages.Micros
-	end         stages.Micros // of the open window; 0 = none is open
-	first       *windowSaid   // what its first listing said
+	end         stages.Micros // end of the open window; 0 = none is open
+	first       *windowSaid   // its first listing
 	got         map[offset]int
-	lost, told  int64 // records: in `lost`, and in the answers of the commands that took them
+	lost, told  int64 // number of records: in `lost`, and in the answers of the commands that removed them
 }
 
-// windowSaid is what a listing says of a window.
+// windowSaid is the content of a window's listing.
 type windowSaid struct {
 	Records []offset
 	Lost    []stages.Range
@@ -110,7 +110,7 @@ func (a *audit) configure() {
 	a.apply(command.KindConfigure, c.Append(nil))
 }
 
-// retain removes a little of what is due, and says whether there was anything.
+// retain removes some of what is due, and reports whether there was anything.
 func (a *audit) retain() bool {
 	var due []stages.QueueID
 	err := a.n.Read(func(r *state.Reader) (err error) {
@@ -180,7 +180,7 @@ func (a *audit) mirror(l *lake) {
 	}
 }
 
-// adopt decides where a sink starts: at what there is, or at what comes.
+// adopt decides where a sink starts: at the first record that exists, or at the next one.
 func (a *audit) adopt(l *lake, id stages.QueueID) {
 	l.adopted, l.at = true, stages.Beginning
 	row := `{"start":"earliest","wait":8000000}`
@@ -195,7 +195,7 @@ func (a *audit) adopt(l *lake, id stages.QueueID) {
 		}
 		a.count(kept, l.queue, id, h)
 	}
-	a.pushed[l] = kept // what went before is not remembered
+	a.pushed[l] = kept // earlier records do not count
 	a.put(l, "start", row)
 }
 
@@ -217,11 +217,11 @@ func (a *audit) begin(l *lake, end stages.Micros) {
 	}
 }
 
-// list lists the open window and compares it with what its first listing said.
+// list lists the open window and compares it with its first listing.
 func (a *audit) list(l *lake) {
 	info, ok := a.find(l.sink, l.queue)
 	if !ok {
-		return // it waits until a queue of this name is there
+		return // it waits until there is a queue of this name
 	}
 	list, err := a.log().Listing(a.t.Context(), info.ID, l.sink, l.k+1)
 	if err != nil {
@@ -276,7 +276,7 @@ func (a *audit) commit(l *lake) {
 	}
 }
 
-// end finishes all windows and counts.
+// end finishes all windows and counts the records.
 func (a *audit) end() {
 	for _, l := range a.lakes {
 		if _, ok := a.find(l.sink, l.queue); !ok {
@@ -292,7 +292,7 @@ func (a *audit) end() {
 				a.list(l)
 				a.commit(l)
 			}
-			if _, ok := a.find(l.sink, l.queue); !ok { // the one that is done was deleted
+			if _, ok := a.find(l.sink, l.queue); !ok { // the finished one was deleted
 				a.push(l.queue)
 			}
 			a.at += 1_000_000

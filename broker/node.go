@@ -26,32 +26,32 @@ import (
 
 // Options of a Broker. Dir, NodeID, Now and Fatal are required.
 type Options struct {
-	Dir    string // data folder; made when missing
+	Dir    string // data folder; created if missing
 	NodeID int    // raft id of this node, 1 or more
-	// Cluster makes it one of several nodes; nil: it is alone. The broker closes its listener, also when it does not open.
+	// Cluster makes this node one of several; nil: it is alone. The broker closes the listener in it, even if Open fails.
 	Cluster *Cluster
 	Now     func() time.Time // wall clock
-	// Elapsed is a monotonic clock, from any fixed moment. Nil: what Now's monotonic reading says.
+	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of Now.
 	Elapsed func() time.Duration
 	Log     zerolog.Logger
-	Key     *seal.Key // opens sealed payloads for readers; nil: they see what is stored
-	// FS holds everything but the raft log. Nil: the disk, and then the folder is locked against other processes.
+	Key     *seal.Key // decrypts sealed payloads for readers; nil: they see what is stored
+	// FS holds everything except the raft log. Nil: the disk; the folder is then locked against other processes.
 	FS        vfs.FS
 	OpenStore func(dir string) (raftnode.Store, error) // the raft log; nil: on disk
 	Rand      io.Reader                                // cluster seed and request ids; nil: crypto/rand
 	SealBytes int64                                    // length at which a segment is sealed; 0: 64 MiB
-	// SnapshotBytes is how many bytes of full files the raft log may have before a snapshot takes their place; 0: 512 MiB.
+	// SnapshotBytes is the size of the full raft log files at which a snapshot replaces them; 0: 512 MiB.
 	SnapshotBytes int64
-	// Fatal is told once of an error after which only a restart is safe. It must not wait for Close.
+	// Fatal is called once, with the error after which only a restart is safe. It must not wait for Close.
 	Fatal func(error)
-	// Filters is how many bytes the filters in RAM may take which spare most look-ups of transaction ids; 0 = 512 MiB.
+	// Filters is the RAM for the filters that avoid most look-ups of transaction ids, in bytes; 0: 512 MiB.
 	Filters int64
-	// Restart is told once that this broker has to be closed and another one opened on its folder: a snapshot from another node takes the
-	// state's place. Needed with Cluster; it must not wait for Close.
+	// Restart is called once, when a snapshot from another node is about to replace the state. The owner then has to close this broker and open another one
+	// on the same folder. Required with Cluster; it must not wait for Close.
 	Restart func()
 }
 
-// Validate reports every problem.
+// Validate reports all problems at once.
 func (o Options) Validate() error {
 	var errs []error
 	if o.Dir == "" {
@@ -72,36 +72,35 @@ func (o Options) Validate() error {
 	return errors.Join(append(errs, o.Cluster.Validate())...)
 }
 
-// Broker is one node: the replicated log and the state that it leads to.
+// Broker is one node: the replicated log and the state that results from it.
 //
-// Opening: lock, FORMAT; a look at snapshots, segments, state and raft log, which changes nothing (boot.go), unless state or segments have to
-// be replaced from a snapshot (restore.go); then the state cuts the segments to what it knows, raft replays what the state misses, found.
-// Closing is the reverse: raft, so that nothing is applied any more; state, which flushes; segments; lock.
+// Opening: take the lock and read FORMAT. Check snapshots, segments, state and raft log; this changes nothing (boot.go), unless state or segments must be
+// replaced from a snapshot (restore.go). Then the state cuts the segments back to what it knows, raft replays what the state lacks, and the cluster is
+// founded. Closing is the reverse: raft, so that nothing more is applied; the state, which flushes; the segments; the lock.
 //
-// Invariant: whatever the interfaces below show was applied, and nothing is shown before everything that was in the log at
-// boot is applied.
+// Invariant: the interfaces below only show applied entries, and show nothing before everything that was in the log at boot is applied.
 type Broker struct {
 	o     Options
 	disk  vfs.FS
 	lock  *lock
 	segs  *segment.Store
 	state *state.State
-	store raftnode.Store // the raft log, until node has it
-	base  raftnode.Base  // where the newest whole snapshot stands
+	store raftnode.Store // the raft log; nil once node owns it
+	base  raftnode.Base  // the entry that the newest complete snapshot covers
 	node  *raftnode.Node
-	port  *peer.Port // nil: alone, or the node has it
+	port  *peer.Port // nil: alone
 	snaps snapshots
-	gone  []segment.Gone // files that the next reclaim removes; guarded by snaps.mu
+	gone  []segment.Gone // files that the next reclaim deletes; guarded by snaps.mu
 
-	wake    chan struct{}         // told by the machine when much was applied
-	settled chan struct{}         // closed when what was in the log at boot is applied, and the cluster is founded
-	full    atomic.Bool           // the disk has less than its reserve left
+	wake    chan struct{}         // signals that checkBytes more were applied
+	settled chan struct{}         // closed when the log of the boot is applied and the cluster is founded
+	full    atomic.Bool           // less than the reserve is free on the disk
 	failure atomic.Pointer[error] // the first fatal error
 
-	stop  context.CancelFunc // of the loops
+	stop  context.CancelFunc // stops the loops
 	loop  sync.WaitGroup
 	close sync.Once
-	err   error // of Close
+	err   error // result of Close
 }
 
 // New returns a broker that is not open yet.
@@ -112,7 +111,7 @@ func New(o Options) (*Broker, error) {
 	b := &Broker{o: o, disk: o.FS, wake: make(chan struct{}, 1), settled: make(chan struct{})}
 	if b.disk == nil {
 		b.disk = vfs.Default
-		abs, err := filepath.Abs(o.Dir) // whoever changes the working directory later must not move our files
+		abs, err := filepath.Abs(o.Dir) // a later change of the working directory must not move the files
 		if err != nil {
 			return nil, fmt.Errorf("data folder %s: %w", o.Dir, err)
 		}
@@ -127,8 +126,8 @@ func New(o Options) (*Broker, error) {
 	return b, nil
 }
 
-// Open opens the data folder and returns when this node leads and has applied everything that was in its log; as one of several it returns at
-// once, and Settled tells. When it fails, nothing stays open.
+// Open opens the data folder. For a node that is alone, Open returns once it leads and has applied everything that was in its log. For one of several it
+// returns at once, and Settled tells when it is ready. If Open fails, nothing stays open.
 func (b *Broker) Open(ctx context.Context) error {
 	if err := b.open(ctx); err != nil {
 		return errors.Join(err, b.Close())
@@ -171,7 +170,7 @@ func (b *Broker) open(ctx context.Context) error {
 	return nil
 }
 
-// found gives the cluster its seed, once.
+// found gives the cluster its seed if it has none.
 func (b *Broker) found(ctx context.Context, seed [16]byte) error {
 	if _, known := b.state.Seed(); !known {
 		if _, err := b.node.Propose(ctx, command.KindFound, seed[:]); err != nil {
@@ -182,7 +181,7 @@ func (b *Broker) found(ctx context.Context, seed [16]byte) error {
 	return b.sameSeed(seed)
 }
 
-// sameSeed refuses a state of another cluster. Zeros are the seed of a node that has not heard it.
+// sameSeed refuses the state of another cluster. A node that does not know its seed yet has zeros.
 func (b *Broker) sameSeed(seed [16]byte) error {
 	if have, known := b.state.Seed(); known && have != seed && seed != [16]byte{} {
 		return twoClusters(b.o.Dir, stateDir, have, seed)
@@ -190,14 +189,14 @@ func (b *Broker) sameSeed(seed [16]byte) error {
 	return nil
 }
 
-// fatal ends the node's work: the owner is told, and nothing is flushed any more.
+// fatal ends the node's work: it tells the owner, and nothing is flushed any more.
 func (b *Broker) fatal(err error) {
 	if b.failure.CompareAndSwap(nil, &err) {
 		b.o.Fatal(err)
 	}
 }
 
-// Close stops the node in order and flushes what it applied. It is safe to call twice.
+// Close stops the node in order and flushes what it has applied. It is safe to call twice.
 func (b *Broker) Close() error {
 	b.close.Do(func() {
 		var errs []error
@@ -213,7 +212,7 @@ func (b *Broker) Close() error {
 			errs = append(errs, b.store.Close())
 		}
 		if b.state != nil {
-			errs = append(errs, b.state.Close()) // flushes, unless it failed
+			errs = append(errs, b.state.Close()) // flushes, unless the state has failed
 		}
 		if b.segs != nil {
 			errs = append(errs, b.segs.Close())
@@ -224,8 +223,8 @@ func (b *Broker) Close() error {
 	return b.err
 }
 
-// Propose makes one command durable and applied, and returns what the state made of it (raftnode.Node.Propose). A push is
-// refused with raftnode.ErrDiskFull while the disk has less than its reserve left.
+// Propose makes one command durable, applies it, and returns the state's result (raftnode.Node.Propose). While the disk has less than its reserve free, a
+// push fails with raftnode.ErrDiskFull.
 func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	if err := b.admit(kind); err != nil {
 		return nil, err
@@ -242,7 +241,7 @@ func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (a
 	return answer, err
 }
 
-// admitForwarded refuses what another node forwards and this one may not propose, or does not know.
+// admitForwarded checks a command that another node forwards. It refuses what this node may not propose now, or does not know.
 func (b *Broker) admitForwarded(kind command.Kind, body []byte) error {
 	if err := b.admit(kind); err != nil {
 		return err
@@ -253,7 +252,7 @@ func (b *Broker) admitForwarded(kind command.Kind, body []byte) error {
 	return nil
 }
 
-// admit refuses what this node may not propose now.
+// admit refuses commands that this node may not propose now.
 func (b *Broker) admit(kind command.Kind) error {
 	switch {
 	case b.failure.Load() != nil:
@@ -264,13 +263,13 @@ func (b *Broker) admit(kind command.Kind) error {
 	return nil
 }
 
-// State is the applied state of this node.
+// State returns the applied state of this node.
 func (b *Broker) State() *state.State { return b.state }
 
-// Node is the raft node.
+// Node returns the raft node.
 func (b *Broker) Node() *raftnode.Node { return b.node }
 
-// Status is a picture of this node's replication.
+// Status describes this node's replication.
 func (b *Broker) Status() raftnode.Status {
 	s := b.node.Status()
 	s.Full = s.Full || b.full.Load()
@@ -280,25 +279,25 @@ func (b *Broker) Status() raftnode.Status {
 	return s
 }
 
-// Log is the applied state of one tenant as the sink reads it. The broker must be open.
+// Log returns the applied state of one tenant for the sink. The broker must be open.
 func (b *Broker) Log(tenant string) stages.Log {
 	id, err := tenantID(tenant)
 	return &log{state: b.state, segs: b.segs, key: b.o.Key, tenant: id, bad: err}
 }
 
-// KV is the namespace queen-s3 of one tenant. The broker must be open.
+// KV returns the namespace queen-s3 of one tenant. The broker must be open.
 func (b *Broker) KV(tenant string) stages.KV {
 	id, err := tenantID(tenant)
 	return &documents{propose: b.Propose, tenant: id, bad: err}
 }
 
-// Queues finds the queues of one tenant for one sink. The broker must be open.
+// Queues returns the queues of one tenant as one sink sees them. The broker must be open.
 func (b *Broker) Queues(tenant, sink string) stages.Queues {
 	id, err := tenantID(tenant)
 	return &queues{state: b.state, tenant: id, sink: sink, bad: err}
 }
 
-// tenantID reads a tenant's UUID. A name that is none has no queues and no documents.
+// tenantID parses a tenant's UUID. A tenant whose name is not a UUID has no queues and no documents.
 func tenantID(tenant string) ([16]byte, error) {
 	id, err := uuid.Parse(tenant)
 	if err != nil {

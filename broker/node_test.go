@@ -78,7 +78,7 @@ func TestFoldersOfTwoClustersAreRefused(t *testing.T) {
 	if err := b.Open(t.Context()); err == nil || !strings.Contains(err.Error(), "come from two clusters") {
 		t.Errorf("another FORMAT: %v", err)
 	}
-	// A state that is ahead of its raft log: new entries would be skipped as old ones.
+	// The state is ahead of its raft log: new entries would be skipped as already applied.
 	b, err = New(options(t, one))
 	if err != nil {
 		t.Fatal(err)
@@ -160,7 +160,8 @@ func TestMovedAndHeaders(t *testing.T) {
 	}
 }
 
-// Window 1 is [stamps[1], stamps[3]), window 2 is [stamps[3], stamps[4]].
+// A listing has exactly the appends between the bounds of its window, and Bodies returns their records. Window 1 is [stamps[1], stamps[3]), window 2
+// is [stamps[3], stamps[4]].
 func TestListingAndBodies(t *testing.T) {
 	f, ctx := feed(t), t.Context()
 	if _, err := f.log.Listing(ctx, f.queue.ID, "lake", 1); !errors.Is(err, stages.ErrNoIntent) {

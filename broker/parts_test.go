@@ -18,15 +18,15 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Which cluster a part of a data folder is taken from.
+// The cluster from which a part of a data folder is taken.
 const (
 	partMissing = iota
 	partMine
 	partOther
 )
 
-// partFolders makes the folders of two clusters with one workload, so that their files have the same names and lengths: as they
-// were when the node was killed, and closed.
+// partFolders makes the folders of two clusters from the same workload, so that their files have the same names and lengths: as they were when the
+// node was killed, and when it was closed.
 func partFolders(t *testing.T) map[string][2]folder {
 	t.Helper()
 	out := make(map[string][2]folder)
@@ -58,7 +58,7 @@ func partFolders(t *testing.T) map[string][2]folder {
 	return out
 }
 
-// assemble makes a data folder of parts of two others.
+// assemble makes a data folder from parts of two others.
 func assemble(dir string, pair [2]folder, from map[string]int) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -88,7 +88,7 @@ func assemble(dir string, pair [2]folder, from map[string]int) error {
 	return nil
 }
 
-// fingerprint is every name and byte below a folder.
+// fingerprint returns every file below a folder with its content.
 func fingerprint(dir string) (map[string]string, error) {
 	print := make(map[string]string)
 	return print, fs.WalkDir(os.DirFS(dir), ".", func(path string, e fs.DirEntry, err error) error {
@@ -102,7 +102,7 @@ func fingerprint(dir string) (map[string]string, error) {
 	})
 }
 
-// tryParts starts a node in a folder. It is refused with one line and nothing on the disk is changed, or it holds what is expected.
+// tryParts starts a node in a folder. It must either refuse with one line and leave the disk unchanged, or hold what is expected.
 func tryParts(dir string, want map[uint64]acked) (refusal string, err error) {
 	before, err := fingerprint(dir)
 	if err != nil {
@@ -134,8 +134,8 @@ func tryParts(dir string, want map[uint64]acked) (refusal string, err error) {
 	return "", errors.Join(err, b.Close(), fatal.get())
 }
 
-// TestPartsOfTheFolder: FORMAT, raft, state and segments are each there, gone, or another cluster's. A start holds everything, or
-// says no and leaves what is there as it is.
+// TestPartsOfTheFolder tries every combination in which FORMAT, raft, state and segments are present, missing, or from another cluster. A start
+// either gives back everything, or refuses and leaves the folder unchanged.
 func TestPartsOfTheFolder(t *testing.T) {
 	parts := []string{formatFile, raftDir, stateDir, segmentsDir}
 	for end, pair := range partFolders(t) {
@@ -157,7 +157,7 @@ func TestPartsOfTheFolder(t *testing.T) {
 					return from[part] == owner || orMissing && from[part] == partMissing
 				}
 				none := from[raftDir]+from[stateDir]+from[segmentsDir] == 0
-				// A state that is gone is made again from the log, and so are the segments: without a state nothing is expected of them.
+				// A missing state is rebuilt from the log, and so are the segments: without a state, nothing is expected of them.
 				whole := owner != partMissing && same(raftDir, false) && same(stateDir, true) && same(segmentsDir, from[stateDir] == partMissing)
 				want := map[uint64]acked{}
 				if whole && !none {
@@ -179,7 +179,7 @@ func TestPartsOfTheFolder(t *testing.T) {
 	}
 }
 
-// TestFilesOfAnotherQueue: single files and folders inside the parts are gone or from elsewhere.
+// TestFilesOfAnotherQueue checks single files and folders inside the parts that are missing or from elsewhere.
 func TestFilesOfAnotherQueue(t *testing.T) {
 	const one, two = "segments/0000000000000001", "segments/0000000000000002"
 	pair := partFolders(t)["closed"]
@@ -188,7 +188,7 @@ func TestFilesOfAnotherQueue(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		change func(dir string) error
-		want   string // in the refusal; empty: everything is there
+		want   string // in the refusal; "" = everything is there
 	}{
 		"a queue of another cluster": {func(dir string) error { return replace(dir, one, filepath.Join(pair[1].dir, one)) }, "queue 1"},
 		"another queue":              {func(dir string) error { return replace(dir, one, filepath.Join(pair[0].dir, two)) }, "queue 1"},
@@ -215,8 +215,8 @@ func TestFilesOfAnotherQueue(t *testing.T) {
 	}
 }
 
-// TestSegmentsWithoutALog: what a folder held whose raft log and state were gone is not removed, and the same folder is refused
-// again and again; a folder with nothing in it begins a log, and says so.
+// TestSegmentsWithoutALog checks that segments whose raft log and state are missing are never removed: the folder is refused every time. An empty
+// folder starts a new log, with a line that says so.
 func TestSegmentsWithoutALog(t *testing.T) {
 	pair := partFolders(t)["closed"]
 	dir := t.TempDir()

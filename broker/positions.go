@@ -11,7 +11,7 @@ import (
 	"queen/stages"
 )
 
-// Positions says where each partition of a queue is read on from at a moment of the log clock that is over.
+// Positions returns, for each partition of a queue, the offset at which reading continues from the stamp at. That stamp must be in the past of the log clock.
 func (l *log) Positions(ctx context.Context, queue stages.QueueID, at stages.Micros) ([]stages.Position, error) {
 	var out []stages.Position
 	var after stages.PartitionID
@@ -27,7 +27,7 @@ func (l *log) Positions(ctx context.Context, queue stages.QueueID, at stages.Mic
 				return err
 			}
 			if out == nil {
-				out = make([]stages.Position, 0, r.PartitionCount(queue)) // a list that grows is held twice for a while
+				out = make([]stages.Position, 0, r.PartitionCount(queue)) // allocated once: a slice that grows takes twice the memory for a while
 			}
 			page, more = r.Partitions(queue, after, stages.Beginning, namesAtOnce)
 			view, seed = r.Segments(queue), r.Seed()
@@ -38,7 +38,7 @@ func (l *log) Positions(ctx context.Context, queue stages.QueueID, at stages.Mic
 		}
 		for _, p := range page {
 			after = p.ID
-			if p.Created >= at { // its first record is stamped at its creation
+			if p.Created >= at { // the first record of a partition is stamped at its creation
 				continue
 			}
 			offset, err := positionOf(view, p, at)
@@ -52,7 +52,7 @@ func (l *log) Positions(ctx context.Context, queue stages.QueueID, at stages.Mic
 	return out, nil
 }
 
-// positionOf is the offset of the first record stamped at or above at: everything below it is stamped below.
+// positionOf returns the offset of the first record stamped at or above at.
 func positionOf(view segment.View, p state.Partition, at stages.Micros) (int64, error) {
 	if p.Last < at {
 		return p.Next, nil

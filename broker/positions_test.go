@@ -11,8 +11,8 @@ import (
 	"queen/stages"
 )
 
-// Positions of a moment are the same when they are asked for at once and when the log went on, over segments that are sealed meanwhile and a
-// restart; a partition that came later is not among them.
+// The positions of a moment stay the same while the log grows, segments are sealed and the node restarts. Partitions that were created later are not
+// among them.
 func TestPositions(t *testing.T) {
 	dir := t.TempDir()
 	o := options(t, dir)

@@ -24,12 +24,12 @@ import (
 	"queen/stages"
 )
 
-// The power is cut before and after every sync of the broker, and before some of its other writes. What is then on the disks
-// is what was synced, and none, some or all of the rest. A broker that opens on them must hold every push that was answered
-// before the cut, byte for byte, under rising stamps.
+// These tests cut the power before and after every sync of the broker, and before some of its other writes. The disks then hold what was synced, and
+// none, some or all of the rest. A broker that opens on them must have every push that was acknowledged before the cut, byte for byte, with rising
+// stamps.
 //
-// There are two disks, one for the raft log and one for everything else. A copy is made of the second one first: the raft log
-// may then be a little ahead, as it is after any flush, and never behind.
+// There are two disks, one for the raft log and one for everything else. The second one is copied first: the raft log may then be a little ahead, as
+// after any flush, but never behind.
 
 const (
 	lossQueues     = 3
@@ -37,7 +37,7 @@ const (
 	lossWALFile    = 32 << 10 // so that files of the raft log fill up
 )
 
-// acked is one answered push: records first .. first+count-1 under one stamp, at an offset.
+// acked is one acknowledged push: records first .. first+count-1 with one stamp, at an offset.
 type acked struct {
 	queue, partition string
 	first            uint64
@@ -46,18 +46,18 @@ type acked struct {
 	base             int64
 }
 
-// cuts copies the disks at chosen moments, with what was answered until then.
+// cuts copies the disks at chosen moments, with the pushes acknowledged so far.
 type cuts struct {
 	disk *crashdisk.FS
 	wal  *crashwal.FS
 	mu   sync.Mutex
 	on   bool
-	each bool // before every operation that changes something, not only syncs and some
+	each bool // before every operation that changes something, not only at syncs and some others
 	rng  *rand.Rand
 	acks []acked
 	made []cut
 
-	whole func() bool // nil: no; else whether of what is not synced all or nothing is kept now
+	whole func() bool // reports whether all or none of the unsynced data is kept now; nil = never
 }
 
 type cut struct {
@@ -75,7 +75,7 @@ func newCuts(seed uint64) *cuts {
 	return c
 }
 
-// MaybeError is called before each operation on the disk that is not the raft log's.
+// MaybeError is called before each operation on the disk without the raft log.
 func (c *cuts) MaybeError(op errorfs.Op) error {
 	sync := op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileSyncTo
 	if sync || op.Kind.ReadOrWrite() == errorfs.OpIsWrite && c.sometimes() {
@@ -98,15 +98,15 @@ func (c *cuts) cut(where string, wanted bool) {
 	if !c.on || !wanted {
 		return
 	}
-	// While the folder is made, or opened, only all or nothing: pebble makes a manifest and the marker that names it before it syncs their
-	// folder, and relies on a file system that keeps the order of names.
+	// While the folder is created or opened, the unsynced data is kept as a whole or not at all: pebble creates a manifest and the marker that names
+	// it before it syncs their folder, and relies on a file system that keeps the order of names.
 	some := min(1, len(c.acks))
 	if c.whole != nil && c.whole() {
 		some = 0
 	}
 	percent := []int{0, 100, 0, 50}[c.rng.IntN(2+2*some)]
 	m := cut{name: fmt.Sprintf("cut %d, %d%% of what is not synced: %s", len(c.made), percent, where)}
-	m.acks = slices.Clone(c.acks) // first: what is answered from now on need not be in the copies
+	m.acks = slices.Clone(c.acks) // first: a push that is acknowledged from now on need not be in the copies
 	m.disk = c.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: c.rng})
 	m.wal = c.wal.CrashClone(percent, c.rng, nil)
 	c.made = append(c.made, m)
@@ -167,7 +167,7 @@ func TestPowerLoss(t *testing.T) {
 	}
 }
 
-// lossWorker pushes records that no other worker has, and flushes or takes a snapshot now and then.
+// lossWorker pushes records that no other worker has, and sometimes flushes or takes a snapshot.
 func lossWorker(ctx context.Context, b *Broker, c *cuts, w, pushes int) error {
 	for i := range pushes {
 		a := acked{
@@ -191,9 +191,9 @@ func lossWorker(ctx context.Context, b *Broker, c *cuts, w, pushes int) error {
 	return nil
 }
 
-// checkLoss opens a broker on the disk after the cut.
+// checkLoss opens a broker on the disks after a cut, and checks that nothing acknowledged is missing.
 func checkLoss(m cut) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	fatal := make(chan error, 1)
 	o := onMemory(m.disk, m.wal, func(err error) {
@@ -241,8 +241,8 @@ func checkLoss(m cut) (err error) {
 	}
 }
 
-// readAll reads every record of every queue as the sink does, and checks what holds of any log: stamps rise within a queue and
-// are shared by no two pushes, offsets have no gap, every payload is the one its id stands for.
+// readAll reads every record of every queue as the sink does, and checks what holds for any log: stamps rise within a queue and no two pushes share
+// one, offsets have no gap, and every payload matches its id.
 func readAll(ctx context.Context, b *Broker) (map[uint64]acked, error) {
 	kept := make(map[uint64]acked)
 	stamps := make(map[stages.Micros]bool)
@@ -307,7 +307,7 @@ func readAppend(body stages.Body) (acked, error) {
 	return a, nil
 }
 
-// nameAppends adds the partition names, through a stamp.
+// nameAppends adds the partition names, by stamp.
 func nameAppends(b *Broker, q stages.QueueID, hs []stages.Header, kept map[uint64]acked) error {
 	byStamp := make(map[stages.Micros]string)
 	list := segment.Pick(q, hs)

@@ -5,18 +5,18 @@ import (
 	"queen/stages"
 )
 
-// queues finds queues of one tenant in the applied state, for one sink.
+// queues looks up queues of one tenant for one sink.
 type queues struct {
 	state  *state.State
 	tenant [16]byte
 	sink   string
-	bad    error // the tenant's name is no UUID: it has no queues
+	bad    error // set if the tenant's name is not a UUID: it has no queues
 }
 
 var _ stages.Queues = (*queues)(nil)
 
-// Find returns the queue with this name. One that was deleted while a window of this sink was open comes first, until that window is real: it
-// has to be finished before the sink goes on with whatever has the name now.
+// Find returns the queue with this name. If a queue of that name was deleted while a window of this sink was open, Find returns the deleted one until the
+// window is committed: the sink has to finish it before it continues with the next queue of that name.
 func (q *queues) Find(name string) (found stages.QueueInfo, ok bool) {
 	if q.bad != nil {
 		return found, false
@@ -38,11 +38,11 @@ func (q *queues) Find(name string) (found stages.QueueInfo, ok bool) {
 }
 
 func infoOf(r *state.Reader, row *state.QueueRow) stages.QueueInfo {
-	return stages.QueueInfo{ID: row.ID, Name: row.Name, Partitions: r.PartitionCount(row.ID), Key: row.Key.String()}
+	return stages.QueueInfo{ID: row.ID, Name: row.Name, Born: row.Created, Partitions: r.PartitionCount(row.ID), Key: row.Key.String()}
 }
 
-// List returns all queues in creation order, nil when the state has failed. Those that Find still shows although they were deleted come
-// last: a sink of all queues has to finish their windows, too.
+// List returns all queues in creation order, or nil if the state has failed. Deleted queues that Find still returns come last: a sink of all queues has to
+// finish their windows, too.
 func (q *queues) List() []stages.QueueInfo {
 	if q.bad != nil {
 		return nil

@@ -14,8 +14,8 @@ import (
 	"queen/internal/durable"
 )
 
-// findSnapshots looks which snapshots there are, and returns the newest that is whole. One that is broken is named; while state and log
-// are whole nothing needs it, and a new one takes its place.
+// findSnapshots returns the newest complete snapshot, if there is one. It logs broken ones. Nothing needs them while state and log are intact, and a new
+// snapshot will replace them.
 func (b *Broker) findSnapshots(seed [16]byte) (whole *snapshot.Found, broken error, err error) {
 	found, err := snapshot.Find(b.disk, filepath.Join(b.o.Dir, snapshotsDir), seed)
 	if err != nil {
@@ -35,7 +35,7 @@ func (b *Broker) findSnapshots(seed [16]byte) (whole *snapshot.Found, broken err
 	return nil, broken, nil
 }
 
-// withBroken adds to the reason for which a folder cannot be opened the snapshots that might have helped. One line.
+// withBroken adds the broken snapshots, which might have helped, to the reason why a folder cannot be opened. The result is one line.
 func withBroken(err, broken error) error {
 	if err == nil || broken == nil {
 		return err
@@ -43,9 +43,9 @@ func withBroken(err, broken error) error {
 	return fmt.Errorf("%w; no snapshot helps, what there is is broken: %s", err, strings.ReplaceAll(broken.Error(), "\n", "; "))
 }
 
-// restore puts a snapshot in the place of a state or segments that are behind it or lost, and loads them. why says what is wrong with
-// them, and is nil when the state is only behind. Everything is checked before anything is changed: that the log goes on from
-// there, to the last entry that the old state had, and that the snapshot opens.
+// restore replaces a state or segments that are lost or behind a snapshot with that snapshot, and loads them. why says what is wrong with them; nil means
+// that the state is only behind. Before it changes anything, restore checks that the log continues from the snapshot up to the last entry that the old state
+// had, and that the snapshot can be opened.
 func (b *Broker) restore(whole *snapshot.Found, why error, seed [16]byte) error {
 	if why == nil {
 		why = fmt.Errorf("the state stands at entry %d, behind the snapshot", b.state.Applied())
@@ -77,8 +77,7 @@ func (b *Broker) restore(whole *snapshot.Found, why error, seed [16]byte) error 
 	return b.load(seed)
 }
 
-// tryOut opens the snapshot beside everything else, which verifies what its list of files does not: rows, indexes, places. It
-// leaves nothing behind.
+// tryOut opens the snapshot in a separate folder. This verifies what its list of files cannot: rows, indexes, positions. It leaves nothing behind.
 func (b *Broker) tryOut(whole *snapshot.Found) (err error) {
 	trial := filepath.Join(b.o.Dir, snapshotsDir, snapshot.TrialName)
 	defer func() { err = errors.Join(err, b.disk.RemoveAll(trial)) }()
@@ -119,7 +118,8 @@ func (b *Broker) layOut(whole *snapshot.Found, stateAt, segmentsAt string) error
 	return snapshot.Lay(b.disk, *whole, stateAt, segmentsAt)
 }
 
-// putInPlace does what RESTORE says, from its beginning, however far an earlier process came: the snapshot is never changed by it.
+// putInPlace carries out the replacement that the file RESTORE describes. It always starts from the beginning, however far an earlier process came: this is
+// safe because it never changes the snapshot.
 func (b *Broker) putInPlace(whole *snapshot.Found) error {
 	segmentsAt := filepath.Join(b.o.Dir, segmentsDir)
 	if err := b.layOut(whole, filepath.Join(b.o.Dir, stateDir), segmentsAt); err != nil {
@@ -141,7 +141,7 @@ func (b *Broker) putInPlace(whole *snapshot.Found) error {
 	return durable.SyncDir(b.disk, b.o.Dir)
 }
 
-// continueLog makes the raft log one that goes on from a snapshot that a leader sent.
+// continueLog prepares the raft log to continue from a snapshot that a leader sent.
 func (b *Broker) continueLog(m *snapshot.Manifest) error {
 	if err := b.openLog(); err != nil {
 		return err
@@ -152,7 +152,7 @@ func (b *Broker) continueLog(m *snapshot.Manifest) error {
 	return err
 }
 
-// finishRestore goes on with what a process that stopped had begun.
+// finishRestore completes a restore that an earlier process began.
 func (b *Broker) finishRestore(seed [16]byte) error {
 	path := filepath.Join(b.o.Dir, restoreFile)
 	text, err := readFile(b.disk, path)
@@ -182,7 +182,7 @@ func (b *Broker) finishRestore(seed [16]byte) error {
 		}
 		return b.putInPlace(&found[i])
 	}
-	if strings.HasSuffix(text, "\n"+fromLeader+"\n") { // it was written before the snapshot got its name: nothing has begun
+	if strings.HasSuffix(text, "\n"+fromLeader+"\n") { // RESTORE was written before the snapshot got its name: nothing has begun
 		if err := b.disk.Remove(path); err != nil {
 			return fmt.Errorf("data folder: %w", err)
 		}

@@ -14,12 +14,12 @@ import (
 
 const (
 	retainEvery = 5 * time.Second
-	retainMost  = 20_000 // appends that one command looks at: a few milliseconds
-	retainTimes = 1000   // commands or looks a round: what is left waits for the next one
+	retainMost  = 20_000 // appends that one command may look at: a few milliseconds
+	retainTimes = 1000   // commands or look-ups per round: the rest waits for the next round
 )
 
-// retainLoop asks the log to remove what retention lets go, every 5 s. What goes is decided when the command is applied, by the log clock and
-// the rows that stand there then: this only looks where something would.
+// retainLoop proposes retain commands every 5 s. The loop only finds queues with something to remove. What is removed is decided when the command is applied,
+// by the log clock and the rows at that moment.
 func (b *Broker) retainLoop(ctx context.Context) {
 	tick := time.NewTicker(retainEvery)
 	defer tick.Stop()
@@ -32,7 +32,7 @@ func (b *Broker) retainLoop(ctx context.Context) {
 		if b.failure.Load() != nil {
 			return
 		}
-		if !b.node.Leads() { // the leader does, for all
+		if !b.node.Leads() { // only the leader does this, for all nodes
 			continue
 		}
 		if err := b.retain(ctx); err != nil && ctx.Err() == nil {
@@ -42,7 +42,8 @@ func (b *Broker) retainLoop(ctx context.Context) {
 	}
 }
 
-// retain removes what is due now. Who does not lead, has a full disk, or gets no clear answer, is done: the next round looks again.
+// retain removes everything that is due now. If this node does not lead, its disk is full or the outcome of a command is unclear, it stops: the next round
+// tries again.
 func (b *Broker) retain(ctx context.Context) error {
 	var from stages.QueueID
 	for range retainTimes {
@@ -55,7 +56,7 @@ func (b *Broker) retain(ctx context.Context) error {
 		if err != nil || len(due) == 0 && next == 0 {
 			return err
 		}
-		from = next // after the last one, those of which a command left something
+		from = next // queues from which the last command left something are tried again after all others
 		if len(due) == 0 {
 			continue
 		}
@@ -70,12 +71,12 @@ func (b *Broker) retain(ctx context.Context) error {
 	return nil
 }
 
-// nextRound says whether a command that failed so is worth another try, in five seconds; anything else ends the node.
+// nextRound says whether a command with this error should be tried again in the next round, in five seconds. Any other error ends the node.
 func nextRound(err error) bool {
 	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, raftnode.ErrDiskFull) || errors.Is(err, stages.ErrUnclear)
 }
 
-// sayLost tells, once, what a command removed that a sink had not read: the window that reports it may be far away, or never come.
+// sayLost logs, once, the records that a command removed before a sink had read them. The window that reports them may come much later, or never.
 func (b *Broker) sayLost(answer any) {
 	var went state.Retained
 	by := "retention"

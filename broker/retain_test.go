@@ -13,7 +13,8 @@ import (
 	"queen/stages"
 )
 
-// TestRetentionOutlivesAFullDisk: a command that the log has no room for is no reason to end the node; the next round asks again.
+// TestRetentionOutlivesAFullDisk checks that a retention command fails without ending the node if the disk is full, there is no leader or the outcome
+// is unclear. The next round tries again.
 func TestRetentionOutlivesAFullDisk(t *testing.T) {
 	for _, err := range []error{raftnode.ErrDiskFull, raftnode.ErrNoLeader, raftnode.ErrUnclear} {
 		if !nextRound(fmt.Errorf("propose: %w", err)) {
@@ -25,7 +26,7 @@ func TestRetentionOutlivesAFullDisk(t *testing.T) {
 	}
 }
 
-// TestRetentionReachesTheLastQueue: queues whose records wait for a sink are looked at a few at a time, and do not hide those behind them.
+// TestRetentionReachesTheLastQueue checks that queues whose records wait for a sink don't keep retention from those after them. It looks at a few at a time.
 func TestRetentionReachesTheLastQueue(t *testing.T) {
 	var ahead atomic.Int64
 	o := options(t, t.TempDir())

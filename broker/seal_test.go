@@ -36,7 +36,7 @@ func pushSealed(t testing.TB, b *Broker, k *seal.Key, queue string, payloads ...
 	return answer.(*state.PushResult)
 }
 
-// payloads reads a queue as the sink does, with "!" in front of what could not be opened.
+// payloads reads a queue as the sink does, and puts "!" in front of payloads that could not be opened.
 func payloads(t testing.TB, b *Broker, queue string) (out []string) {
 	t.Helper()
 	info, ok := b.Queues(stages.DefaultTenant, "lake").Find(queue)
@@ -65,8 +65,7 @@ func payloads(t testing.TB, b *Broker, queue string) (out []string) {
 	return out
 }
 
-// Sealed payloads are opened for readers after a restart and from the disk, under the key that the queue was sealed with and no other; the
-// disk holds no plain text.
+// After a restart, sealed payloads are readable only with the key that sealed the queue. The disk holds no plain text.
 func TestSealedRestart(t *testing.T) {
 	dir := t.TempDir()
 	key := sealtest.Key(t, sealtest.Text)
@@ -106,7 +105,7 @@ func TestSealedRestart(t *testing.T) {
 	grep(t, dir, secret)
 }
 
-// grep fails for each file below a folder that holds some bytes.
+// grep fails the test for each file below a folder that contains some bytes.
 func grep(t testing.TB, dir string, secret []byte) {
 	t.Helper()
 	files := 0

@@ -22,7 +22,7 @@ func (noLinks) Link(from, to string) error {
 	return &os.LinkError{Op: "link", Old: from, New: to, Err: os.ErrInvalid}
 }
 
-// lossPushes pushes records from .. to-1 and notes what was answered.
+// lossPushes pushes records from .. to-1 and notes which were acknowledged.
 func lossPushes(ctx context.Context, b *Broker, c *cuts, from, to int) error {
 	for i := from; i < to; i++ {
 		a := acked{queue: fmt.Sprintf("q%d", i%lossQueues), partition: fmt.Sprintf("p%d", i%lossPartitions), first: uint64(i * 100), count: 1 + i%5}
@@ -52,7 +52,7 @@ func (c *cuts) checkAll(t *testing.T, least int) {
 	check.SetLimit(4)
 	for _, m := range c.made {
 		check.Go(func() error {
-			lost := m // and the state is lost as well: snapshot and log have it all
+			lost := m // and the state is lost as well: the snapshot and the log have everything
 			lost.disk, lost.wal = m.disk.CrashClone(vfs.CrashCloneCfg{}), m.wal.CrashClone(0, nil, nil)
 			if err := checkLoss(m); err != nil {
 				t.Errorf("%s: %v", m.name, err)
@@ -72,8 +72,8 @@ func (c *cuts) checkAll(t *testing.T, least int) {
 	}
 }
 
-// TestPowerLossInASnapshot: the power is cut before every operation on a disk that taking two snapshots does, the second of which takes
-// the place of the first, and cutting the log after each.
+// TestPowerLossInASnapshot cuts the power before every disk operation while two snapshots are taken, the second of which replaces the first, and
+// while the log is truncated after each. No acknowledged push may be lost.
 func TestPowerLossInASnapshot(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -96,8 +96,8 @@ func TestPowerLossInASnapshot(t *testing.T) {
 	c.checkAll(t, 100)
 }
 
-// TestPowerLossInARestore: state, segments or both are gone, and the power is cut before every operation of the start that puts the
-// snapshot in their place.
+// TestPowerLossInARestore removes the state, the segments or both, and cuts the power before every operation of the start that restores them from the
+// snapshot. No acknowledged push may be lost.
 func TestPowerLossInARestore(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -115,7 +115,7 @@ func TestPowerLossInARestore(t *testing.T) {
 			}
 			must(t, durable.SyncDir(c.disk, "/data"))
 			begun := false
-			c.whole = func() bool { // pebble opens the state when RESTORE is gone
+			c.whole = func() bool { // pebble opens the state once RESTORE is gone
 				_, err := c.disk.Stat("/data/" + restoreFile)
 				begun = begun || err == nil
 				return begun && err != nil
@@ -131,8 +131,8 @@ func TestPowerLossInARestore(t *testing.T) {
 	}
 }
 
-// TestRestoreNeverGoesBack: segments are lost and the log has lost its end, so snapshot and log together hold less than the state had
-// applied. What was acknowledged is not dropped without a word.
+// TestRestoreNeverGoesBack checks that a node refuses to start if its segments and the end of its log are lost, so that snapshot and log together
+// have less than the state had applied. Acknowledged pushes must not vanish silently.
 func TestRestoreNeverGoesBack(t *testing.T) {
 	c := newCuts(1)
 	c.cutEach(false)

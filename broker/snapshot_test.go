@@ -13,10 +13,10 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// snapLife is a node on the disk that was pushed to, took a snapshot, was pushed to again, and was closed.
+// snapLife is the folder of a node that got pushes, took a snapshot, got more pushes, and was closed.
 type snapLife struct {
 	folder
-	index uint64 // of the snapshot
+	index uint64 // index of the snapshot
 	old   string // copy of state/ from before the snapshot
 }
 
@@ -71,8 +71,7 @@ func buildSnapLife(t *testing.T) snapLife {
 	return l
 }
 
-// reopen opens the folder as it is, reads all records back, and takes a snapshot; with last it also pushes everything again. It
-// returns the log's lines.
+// reopen opens the folder, reads all records back, and takes a snapshot; with last it also pushes everything again. It returns the lines of the log.
 func (l snapLife) reopen(t *testing.T, last bool) (string, error) {
 	t.Helper()
 	var lines lockedBuffer
@@ -115,8 +114,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// TestSnapshotTakesThePlaceOfTheLog: after a snapshot the log begins where it stands, and the folder opens as before; one whose state or
-// segments are lost or old is put right from the snapshot and the rest of the log.
+// TestSnapshotTakesThePlaceOfTheLog checks that a folder opens as before after the log was truncated at a snapshot. If the state or the segments are
+// lost or old, they are restored from the snapshot and the rest of the log.
 func TestSnapshotTakesThePlaceOfTheLog(t *testing.T) {
 	damages := map[string]struct {
 		do       func(t *testing.T, l snapLife)
@@ -172,7 +171,7 @@ func (l snapLife) segment(t *testing.T, i int) string {
 	return names[(i+len(names))%len(names)]
 }
 
-// lengthInSnapshot returns what the snapshot has of the live segment that is newest.
+// lengthInSnapshot returns how many bytes of the newest live segment are in the snapshot.
 func (l snapLife) lengthInSnapshot(t *testing.T) int64 {
 	t.Helper()
 	text, err := os.ReadFile(l.snap("SNAPSHOT"))
@@ -188,8 +187,8 @@ func (l snapLife) lengthInSnapshot(t *testing.T) int64 {
 	return length
 }
 
-// TestBrokenSnapshot: a snapshot that does not check out is named. While state and log are whole the node starts and takes another;
-// when it is needed the node does not start, says which file is at fault, and has changed nothing.
+// TestBrokenSnapshot checks that a damaged snapshot is reported with its file. If state and log are intact, the node starts and takes another one. If
+// the snapshot is needed, the node refuses to start and changes nothing.
 func TestBrokenSnapshot(t *testing.T) {
 	damages := map[string]func(t *testing.T, l snapLife) (file string){
 		"cut list": func(t *testing.T, l snapLife) string {
@@ -237,7 +236,7 @@ func TestBrokenSnapshot(t *testing.T) {
 			l := buildSnapLife(t)
 			file := damages[name](t, l)
 			aside := filepath.Join(t.TempDir(), "state")
-			must(t, os.Rename(l.path(stateDir), aside)) // it is needed
+			must(t, os.Rename(l.path(stateDir), aside)) // now the snapshot is needed
 			before := listing(t, l.dir)
 			_, err := l.reopen(t, false)
 			if err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "restore the folder from a copy") {
@@ -246,7 +245,7 @@ func TestBrokenSnapshot(t *testing.T) {
 			if after := listing(t, l.dir); after != before {
 				t.Errorf("the refusal changed the folder from\n%s\nto\n%s", before, after)
 			}
-			must(t, os.Rename(aside, l.path(stateDir))) // it is not needed
+			must(t, os.Rename(aside, l.path(stateDir))) // now it is not needed
 			lines, err := l.reopen(t, false)
 			if err != nil || !strings.Contains(lines, "a snapshot is broken and is not used") || !strings.Contains(lines, file) {
 				t.Errorf("%v, log: %s", err, lines)
@@ -258,7 +257,7 @@ func TestBrokenSnapshot(t *testing.T) {
 	}
 }
 
-// TestTrial: what the list of files cannot tell is found before anything is changed.
+// TestTrial checks that damage that the file list cannot reveal is found before the restore changes anything.
 func TestTrial(t *testing.T) {
 	l := buildSnapLife(t)
 	names, err := filepath.Glob(l.snap(stateDir, "*.sst"))
@@ -294,8 +293,8 @@ func listing(t *testing.T, dir string) string {
 	return b.String()
 }
 
-// TestOldFolder: a folder with its whole log, as an earlier build left it, opens; FORMAT says that the log is cut from the moment
-// before it is, so that such a build refuses it.
+// TestOldFolder checks that a folder of an earlier build, with its whole log, opens. FORMAT is updated before the log is truncated, so that such a
+// build refuses the folder afterwards.
 func TestOldFolder(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	fatal := func(err error) { t.Error("fatal:", err) }
@@ -325,7 +324,8 @@ func TestOldFolder(t *testing.T) {
 	must(t, b.Close())
 }
 
-// TestSnapshotsBoundTheLog: bytes of the log decide when the flush loop takes one, also bytes from before a restart, and full files go.
+// TestSnapshotsBoundTheLog checks that the size of the log decides when a snapshot is due, including bytes from before a restart, and that full files
+// are removed after it.
 func TestSnapshotsBoundTheLog(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	o := damageOptions(dir, zerolog.Nop(), func(err error) { t.Error("fatal:", err) })
@@ -347,14 +347,16 @@ func TestSnapshotsBoundTheLog(t *testing.T) {
 	if left := b.Node().LogBytes(); left > damageWALFile {
 		t.Errorf("%d bytes of the log are left", left)
 	}
-	if names, err := filepath.Glob(filepath.Join(dir, raftDir, "*.wal")); err != nil || len(names) > 2 {
+	must(t, b.Close())
+	if names, err := filepath.Glob(filepath.Join(dir, raftDir, "*.wal")); err != nil || len(names) > 2 { // they are removed in the background
 		t.Errorf("files of the log: %v, %v", names, err)
 	}
+	b = start(t, o)
 	must(t, readBack(t.Context(), b, want))
 	must(t, b.Close())
 }
 
-// TestNoHardLinks: on a file system without them nothing is copied: no snapshot is taken, the log stays whole, and the node goes on.
+// TestNoHardLinks checks a file system without hard links: no snapshot is taken, the log stays whole, and the node continues.
 func TestNoHardLinks(t *testing.T) {
 	c := newCuts(1)
 	c.on = false

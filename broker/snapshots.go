@@ -4,33 +4,33 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	"queen/broker/snapshot"
 )
 
 const (
-	snapshotBytes = 512 << 20 // of full files of the raft log, after which a snapshot takes their place
-	pinnedBytes   = 1 << 30   // of files that only the snapshot keeps, after which a new one lets go of them
-	snapshotPause = 12        // ticks (flushEvery) until a snapshot that could not be taken is tried again
+	snapshotBytes = 512 << 20 // full files of the raft log that trigger a snapshot, in bytes
+	pinnedBytes   = 1 << 30   // files that only the old snapshot keeps, in bytes; above this, a new snapshot releases them
+	snapshotPause = 12        // ticks (flushEvery) between a failed snapshot and the next attempt
 )
 
-// snapshots says when the next one is due, and which one there is.
+// snapshots holds the newest snapshot and what decides when the next one is due.
 type snapshots struct {
-	mu     sync.Mutex         // one at a time
-	newest *snapshot.Manifest // whole and durable; nil: none
-	wanted bool               // the one that should be there is broken or missing
-	pause  int                // ticks
+	mu     sync.Mutex         // one snapshot at a time
+	newest *snapshot.Manifest // complete and durable; nil: none
+	wanted bool               // the current snapshot is broken or missing
+	pause  int                // ticks until the next attempt
 
-	sending  int    // streams of the newest one to other nodes
-	replaced uint64 // one of this entry came in: state and segments are those of it at the next start, and nothing else may be taken or removed
+	sending  atomic.Int64 // streams of the newest snapshot to other nodes; without mu it may only fall
+	replaced uint64       // entry of a snapshot that was received: it replaces state and segments at the next start. Until then no snapshot is taken and no file removed
 }
 
-// snapshotDue says whether a snapshot is to be taken now. What the log holds beyond the last one is measured in bytes of its files,
-// so a restart does not forget it.
+// snapshotDue says whether to take a snapshot now. The log since the last snapshot is measured by the size of its files, so the decision survives a restart.
 func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	b.snaps.mu.Lock()
 	defer b.snaps.mu.Unlock()
-	if b.snaps.sending > 0 || b.snaps.replaced > 0 {
+	if b.snaps.sending.Load() > 0 || b.snaps.replaced > 0 {
 		return false, nil
 	}
 	if b.snaps.pause > 0 {
@@ -49,8 +49,7 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	return pinned >= pinnedBytes, err
 }
 
-// trySnapshot takes a snapshot when one is due. A node can go on without: the log stays as long as it is then, and another attempt
-// is made after a while.
+// trySnapshot takes a snapshot if one is due. The node can go on without one: the log keeps growing, and trySnapshot tries again after a pause.
 func (b *Broker) trySnapshot(tick bool) {
 	due, err := b.snapshotDue(tick)
 	if err == nil && due && b.failure.Load() == nil {
@@ -64,12 +63,12 @@ func (b *Broker) trySnapshot(tick bool) {
 	}
 }
 
-// snapshot takes one, and cuts off what it stands for. The order matters: it is durable; then older ones go, which need
-// more of the log; then the log is cut.
+// snapshot takes a snapshot and cuts off what it replaces. The order matters: first the snapshot becomes durable, then older snapshots are removed, which
+// need more of the log, and only then is the log cut.
 func (b *Broker) snapshot() error {
 	b.snaps.mu.Lock()
 	defer b.snaps.mu.Unlock()
-	if b.snaps.sending > 0 || b.snaps.replaced > 0 { // since it was due
+	if b.snaps.sending.Load() > 0 || b.snaps.replaced > 0 { // this may have changed since the snapshot was due
 		return nil
 	}
 	source := snapshot.Source{
@@ -88,12 +87,12 @@ func (b *Broker) snapshot() error {
 		b.o.Log.Info().Uint64("entry", m.Applied).Int("files", len(m.Files)).Msg("snapshot taken")
 	}
 	if b.snaps.newest == nil {
-		return nil // an empty state
+		return nil // the state is empty
 	}
 	return b.cutLog(b.snaps.newest.Applied)
 }
 
-// cutLog removes from the raft log, and of older snapshots, what the snapshot at this index stands for.
+// cutLog removes the older snapshots and the part of the raft log that the snapshot at this index replaces.
 func (b *Broker) cutLog(index uint64) error {
 	if err := snapshot.Keep(b.disk, filepath.Join(b.o.Dir, snapshotsDir), index); err != nil {
 		return err
@@ -102,7 +101,7 @@ func (b *Broker) cutLog(index uint64) error {
 		return err
 	}
 	whole, err := b.node.Truncate(index)
-	if err == nil && !whole { // a node that is behind reads what is left; it is asked again after a while
+	if err == nil && !whole { // a follower that is behind still reads the rest: try again after a pause
 		b.snaps.pause = snapshotPause
 	}
 	return err

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"io"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -29,11 +30,10 @@ func (s slow) Write(b []byte) (done int, err error) {
 	return done, err
 }
 
-// streams makes a trio in which a snapshot is on its slow way to node 3, and returns who sends it.
-func streams(t *testing.T) (c *trio, from int, on *atomic.Bool) {
+// behind returns a trio whose node 3 is away and will need a snapshot, which the others have. wrap wraps each connection between them.
+func behind(t *testing.T, wrap func(net.Conn) net.Conn) *trio {
 	t.Helper()
-	on = &atomic.Bool{}
-	c = coldTrio(t, 3)
+	c := coldTrio(t, 3)
 	c.change = func(_ int, o *Options) {
 		dial := o.Cluster.Dial
 		o.Cluster.Dial = func(ctx context.Context, to string) (net.Conn, error) {
@@ -41,7 +41,7 @@ func streams(t *testing.T) (c *trio, from int, on *atomic.Bool) {
 			if err != nil {
 				return nil, err
 			}
-			return slow{conn, on}, nil
+			return wrap(conn), nil
 		}
 	}
 	for id := 1; id <= 3; id++ {
@@ -56,6 +56,14 @@ func streams(t *testing.T) (c *trio, from int, on *atomic.Bool) {
 	}
 	time.Sleep(20 * time.Second)
 	c.snapshots()
+	return c
+}
+
+// streams returns a trio in which a snapshot is slowly being sent to node 3, and the sender.
+func streams(t *testing.T) (c *trio, from int, on *atomic.Bool) {
+	t.Helper()
+	on = &atomic.Bool{}
+	c = behind(t, func(conn net.Conn) net.Conn { return slow{conn, on} })
 	on.Store(true)
 	c.start(3, false)
 	for range 300 {
@@ -71,18 +79,42 @@ func streams(t *testing.T) (c *trio, from int, on *atomic.Bool) {
 	return nil, 0, nil
 }
 
-// sends says whether a snapshot of a node is on its way.
+// sends reports whether a node is sending a snapshot.
 func (c *trio) sends(id int) bool {
-	s := &c.nodes[id].snaps
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.sending > 0
+	return c.nodes[id].snaps.sending.Load() > 0
 }
 
-// closeLimit is how long the stop of a node of a cluster may take: a hand-over that nobody takes, and what is in flight.
+// TestTheEndOfASnapshotWaitsForNothing checks that a snapshot can be read to its end while old files are being removed. That may take longer than 10
+// s, after which the receiver gives up a stalled stream.
+func TestTheEndOfASnapshotWaitsForNothing(t *testing.T) {
+	b := start(t, options(t, t.TempDir()))
+	mustPush(t, b, "q", "p", 0, 1)
+	must(t, b.snapshot())
+	index, _, size, _ := transfers{b}.Newest()
+	r, err := transfers{b}.Send(index)
+	must(t, err)
+	b.snaps.mu.Lock() // as reclaim does
+	read := make(chan int, 1)
+	go func() {
+		all, _ := io.ReadAll(r)
+		read <- len(all)
+	}()
+	select {
+	case n := <-read:
+		if int64(n) != size {
+			t.Errorf("%d of %d bytes", n, size)
+		}
+	case <-time.After(time.Minute):
+		t.Error("the end of the snapshot waits")
+	}
+	b.snaps.mu.Unlock()
+	must(t, r.Close())
+}
+
+// closeLimit is the longest time that a node of a cluster may take to stop: a transfer of the leadership that nobody accepts, and the requests in flight.
 const closeLimit = 20 * time.Second
 
-// TestStopWhileASnapshotStreams: a snapshot on its way, which takes minutes, holds up the stop of neither end.
+// TestStopWhileASnapshotStreams checks that a snapshot transfer, which takes minutes, delays the stop of neither the sender nor the receiver.
 func TestStopWhileASnapshotStreams(t *testing.T) {
 	for _, end := range []string{"sender", "receiver"} {
 		t.Run(end, func(t *testing.T) {
@@ -103,8 +135,8 @@ func TestStopWhileASnapshotStreams(t *testing.T) {
 	}
 }
 
-// TestALeaderVanishesWhileItSendsASnapshot: the node that takes the snapshot in waits for its sender no longer than 10 s, and votes then. The other one leads, sends it a
-// snapshot of its own, and the two go on.
+// TestALeaderVanishesWhileItSendsASnapshot checks that a node that receives a snapshot waits at most 10 s for a sender that has vanished, and then
+// votes. The other node becomes the leader and sends its own snapshot, and both continue.
 func TestALeaderVanishesWhileItSendsASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, from, on := streams(t)
@@ -112,8 +144,8 @@ func TestALeaderVanishesWhileItSendsASnapshot(t *testing.T) {
 		next := 3 - from
 		c.cut(from, true)
 		for began := time.Now(); c.nodes[next].Status().Role != "leader"; time.Sleep(50 * time.Millisecond) {
-			if time.Since(began) > 16*time.Second {
-				t.Fatalf("nobody is elected within 16 s: %+v %+v", c.nodes[next].Status(), c.nodes[3].Status())
+			if time.Since(began) > 30*time.Second { // the 10 s, and elections: once in a thousand times, votes are split for 5 s
+				t.Fatalf("nobody is elected within 30 s: %+v %+v", c.nodes[next].Status(), c.nodes[3].Status())
 			}
 		}
 		on.Store(false)
@@ -131,7 +163,8 @@ func TestALeaderVanishesWhileItSendsASnapshot(t *testing.T) {
 	})
 }
 
-// TestAReceiverVanishesWhileItGetsASnapshot: the sender lets go of the stream, for which it keeps its snapshot and its log, and the receiver gets a whole one when it is back.
+// TestAReceiverVanishesWhileItGetsASnapshot checks that the sender gives up the transfer, which keeps its snapshot and its log from being removed.
+// The receiver gets a whole snapshot when it is back.
 func TestAReceiverVanishesWhileItGetsASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, from, on := streams(t)
@@ -146,5 +179,55 @@ func TestAReceiverVanishesWhileItGetsASnapshot(t *testing.T) {
 		on.Store(false)
 		c.cut(3, false)
 		c.comeBack("after the cut")
+	})
+}
+
+// mute is a connection that returns no answers once much was written while it is on: the other end has got everything, and hangs.
+type mute struct {
+	net.Conn
+	on    *atomic.Bool
+	wrote atomic.Int64
+}
+
+func (m *mute) Write(b []byte) (int, error) {
+	n, err := m.Conn.Write(b)
+	if m.on.Load() {
+		m.wrote.Add(int64(n))
+	}
+	return n, err
+}
+
+func (m *mute) Read(b []byte) (int, error) {
+	for {
+		if n, err := m.Conn.Read(b); err != nil || m.wrote.Load() < 1<<20 {
+			return n, err
+		}
+	}
+}
+
+// TestAReceiverStandsStillWithAWholeSnapshot checks a node that has received a snapshot and never confirms it, for example because its disk hangs.
+// raft may wait for its answer for hours or days. The others take new snapshots meanwhile; otherwise their raft logs would fill the disk.
+func TestAReceiverStandsStillWithAWholeSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var on atomic.Bool
+		c := behind(t, func(conn net.Conn) net.Conn { return &mute{Conn: conn, on: &on} })
+		defer c.stopAll()
+		on.Store(true)
+		c.start(3, false)
+		select {
+		case <-c.restarts: // it has the whole snapshot
+		case <-time.After(time.Minute):
+			t.Fatal("node 3 gets no snapshot")
+		}
+		for _, id := range []int{1, 2} {
+			before, _, _, _ := transfers{c.nodes[id]}.Newest()
+			c.push(id, "p", uint64(1000+id), 1, 10)
+			if err := c.nodes[id].snapshot(); err != nil {
+				t.Fatal(err)
+			}
+			if after, _, _, _ := (transfers{c.nodes[id]}).Newest(); after == before {
+				t.Errorf("node %d takes no snapshot while it waits for node 3", id)
+			}
+		}
 	})
 }

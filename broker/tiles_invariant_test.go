@@ -8,9 +8,8 @@ import (
 	"queen/stages"
 )
 
-// TestWindowsTile: windows whose ends lie on a stamp, or a microsecond behind one, are listed and committed, one after another, through the rows that the sink
-// writes. Every append is in one listing; and once a window is committed nobody can list it again, for a late owner would put what it
-// lists over the object.
+// TestWindowsTile checks that consecutive windows list every append exactly once, whether they end on a stamp or a microsecond after one. A committed
+// window cannot be listed again: a late owner would overwrite its object.
 func TestWindowsTile(t *testing.T) {
 	b := start(t, options(t, t.TempDir()))
 	f := fed{Broker: b, log: b.Log(stages.DefaultTenant)}

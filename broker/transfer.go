@@ -5,14 +5,15 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"sync"
 
 	"queen/broker/raftnode"
 	"queen/broker/snapshot"
 	"queen/internal/durable"
 )
 
-// transfers is where snapshots for other nodes come from, and where one that a leader sends goes. One that came in takes the place of state and segments
-// at the next start, which the owner is asked for: RESTORE names it, so that a crash at any moment ends in the same place.
+// transfers sends snapshots to other nodes and receives one from a leader. A received snapshot replaces state and segments at the next start, for which it
+// asks the owner. The file RESTORE names the snapshot, so that a crash at any moment leads to the same result.
 type transfers struct{ b *Broker }
 
 var _ raftnode.Snapshots = transfers{}
@@ -28,7 +29,7 @@ func (t transfers) Newest() (uint64, raftnode.Point, int64, bool) {
 	return m.Applied, raftnode.Point{Term: m.Term, MembersAt: m.MembersAt, Members: m.Members}, snapshot.StreamSize(m), true
 }
 
-// Send opens the newest snapshot as a stream. While it is open, no other one is taken, which would remove it.
+// Send opens the newest snapshot as a stream. Until the stream is read to its end or closed, no other snapshot is taken, because that would remove this one.
 func (t transfers) Send(index uint64) (io.ReadCloser, error) {
 	s := &t.b.snaps
 	s.mu.Lock()
@@ -40,30 +41,33 @@ func (t transfers) Send(index uint64) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.sending++
+	s.sending.Add(1)
 	t.b.o.Log.Info().Uint64("entry", index).Int64("bytes", snapshot.StreamSize(s.newest)).Msg("a snapshot is sent to a node that is behind the log")
-	return &sending{r, s, false}, nil
+	return &sending{r, sync.OnceFunc(func() { s.sending.Add(-1) })}, nil
 }
 
-// sending is a snapshot on its way.
+// sending is the stream of a snapshot to another node.
 type sending struct {
 	io.ReadCloser
-	of     *snapshots
-	closed bool
+	end func() // releases the snapshot; must not block, because that would delay the last bytes
 }
 
-// Close ends it.
-func (s *sending) Close() error {
-	s.of.mu.Lock()
-	if !s.closed {
-		s.closed = true
-		s.of.sending--
+// Read reads the stream. At its end the snapshot is released. Close may come much later: raft waits hours or days for the other node to confirm.
+func (s *sending) Read(b []byte) (int, error) {
+	n, err := s.ReadCloser.Read(b)
+	if errors.Is(err, io.EOF) {
+		s.end()
 	}
-	s.of.mu.Unlock()
+	return n, err
+}
+
+// Close closes the stream.
+func (s *sending) Close() error {
+	s.end()
 	return s.ReadCloser.Close()
 }
 
-// Receive begins to take a snapshot. This node takes none of its own from the moment at which it came in.
+// Receive begins to receive a snapshot. Once it is complete, this node takes no snapshots of its own until the restart.
 func (t transfers) Receive(index uint64, p raftnode.Point) (raftnode.Arrival, error) {
 	b := t.b
 	seed, _ := b.state.Seed()
@@ -86,8 +90,9 @@ type receiving struct {
 	b *Broker
 }
 
-// Keep makes it the folder's newest snapshot, and says that the next start puts it in place. It is opened before, and RESTORE is written before it
-// gets its name: without that, a snapshot above the state is one of this node's own, and its log has to hold what the state had.
+// Keep makes the received snapshot the newest one in the folder, to be installed at the next start. It first checks that the snapshot opens. It writes
+// RESTORE before the snapshot gets its name: without RESTORE, a start would take a snapshot above the state for one of this node's own, and would expect the
+// log to hold what the state had.
 func (r *receiving) Keep() error {
 	s := &r.b.snaps
 	s.mu.Lock()
@@ -96,13 +101,13 @@ func (r *receiving) Keep() error {
 	if err != nil {
 		return err
 	}
-	if err := r.b.tryOut(&whole); err != nil { // what the old state knows is better than a new one that does not open
+	if err := r.b.tryOut(&whole); err != nil { // the old state is better than a new one that does not open
 		return errors.Join(err, r.Drop())
 	}
 	if err := durable.WriteFile(r.b.disk, r.b.o.Dir, restoreFile, []byte(whole.Name+"\n"+fromLeader+"\n")); err != nil {
 		return errors.Join(err, r.Drop())
 	}
-	if err := r.Incoming.Keep(); err != nil { // RESTORE names what is not there: a start begins without it
+	if err := r.Incoming.Keep(); err != nil { // RESTORE then names a missing snapshot: the next start ignores it
 		return err
 	}
 	s.replaced = whole.Index
@@ -110,7 +115,7 @@ func (r *receiving) Keep() error {
 	return nil
 }
 
-// restart asks the owner to close this broker and to open another one on the folder.
+// restart asks the owner to close this broker and to open another one on the same folder.
 func (b *Broker) restart() {
 	if b.failure.Load() == nil {
 		b.o.Restart()

@@ -6,15 +6,15 @@ import (
 	"queen/stages"
 )
 
-// openWindow returns the bounds [position, tEnd) of window k, read from the rows whose keys begin with base. It fails with
-// ErrNoIntent unless the intent of k is the open one: intent.k = k, and the pointer is at k-1 (k = 1: there is none). The rows say here
-// exactly what they say to package commit, because both read them with package stages (design invariant 2).
+// openWindow returns the bounds [position, tEnd) of window k. It reads them from the rows with the key prefix base. It fails with ErrNoIntent unless the
+// intent of k is the open one: intent.k = k, and the pointer is at k-1 (for k = 1 there is no pointer). Both this function and package commit read the rows
+// with package stages, so they always agree (design invariant 2).
 func openWindow(get func(key string) ([]byte, error), base string, k uint64) (start, end stages.Micros, err error) {
 	row, err := get(base + "intent")
 	if err != nil {
 		return 0, 0, err
 	}
-	// An intent that cannot be read counts as absent: the sink writes over it, and this node has not applied that yet.
+	// An unreadable intent counts as absent: the sink overwrites it, and this node has not applied that yet.
 	intent, err := stages.ParseIntent(row)
 	if err != nil || intent.K != k {
 		return 0, 0, stages.ErrNoIntent
@@ -31,7 +31,7 @@ func openWindow(get func(key string) ([]byte, error), base string, k uint64) (st
 	return start, intent.End, nil
 }
 
-// position returns where window k starts: at the end of the pointer, or, for the first window, where the queue starts.
+// position returns where window k starts: at the end of the pointer, or, for the first window, at the start of the queue.
 func position(get func(key string) ([]byte, error), base string, committed []byte, k uint64) (at stages.Micros, err error) {
 	if committed != nil {
 		pointer, err := stages.ParsePointer(committed)

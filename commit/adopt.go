@@ -6,17 +6,18 @@ import (
 	"queen/stages"
 )
 
-// Position is where a queue goes on.
+// Position is where a queue continues.
 type Position struct {
 	K    uint64         // of the last committed window, 0 before the first
 	At   stages.Micros  // tEnd of the pointer, else where the queue starts
 	Redo *stages.Intent // the intent of window K+1 when it is open already
 
-	Manifest string // key of the last committed window's, "" before the first
+	Manifest string // key of the last committed window's manifest, "" before the first
 }
 
-// Adopt reads the rows of a queue whose lease was just acquired, or whose last pass ended in an error, and says where it goes on. The first
-// adoption ever decides the start (contract S11): under latest it is this node's safe time now, and the setting is never consulted again.
+// Adopt reads the rows of a queue whose lease was just acquired, or whose last pass ended in an error, and returns where it continues. The very first
+// adoption decides where the queue starts (contract S11): with latest at this node's present safe time, otherwise at the beginning. The setting is
+// never consulted again.
 func (g *Ledger) Adopt(ctx context.Context, latest bool) (Position, error) {
 	r, err := g.adoptRows(ctx)
 	if err != nil {
@@ -27,7 +28,7 @@ func (g *Ledger) Adopt(ctx context.Context, latest bool) (Position, error) {
 		if latest {
 			at = g.store().Log.Safe()
 		}
-		// Behind the fence and at version 0: two nodes cannot both decide it.
+		// The write is fenced and expects version 0, so two nodes cannot both decide it.
 		if r.targets[start], err = g.writeStart(ctx, at); err != nil {
 			return Position{}, err
 		}
@@ -75,7 +76,7 @@ func (g *Ledger) adoptRows(ctx context.Context) (rows, error) {
 	return r, nil
 }
 
-// settleDoubt raises the window whose pointer this process sent and never had an answer for, when the row turns out to be that very pointer.
+// settleDoubt reports a window as committed if this process sent its pointer, never got an answer, and the row now holds that very pointer.
 func (g *Ledger) settleDoubt(pointer stages.Row) {
 	if d := g.doubt; d != nil && pointer.Version != 0 && sameJSON(pointer.Value, d.value) {
 		g.listen.Committed(d.window)
@@ -83,7 +84,7 @@ func (g *Ledger) settleDoubt(pointer stages.Row) {
 	g.doubt = nil
 }
 
-// position makes sense of the rows.
+// position derives the queue's position from its rows.
 func (g *Ledger) position(r rows) (Position, error) {
 	g.k, g.end, g.open, g.start = 0, 0, nil, stages.Beginning
 	var pointer stages.Pointer
@@ -95,8 +96,8 @@ func (g *Ledger) position(r rows) (Position, error) {
 		}
 	}
 	g.k, g.end = pointer.K, pointer.End
-	// An honest pointer lies a guard below the safe time of who wrote it, and these rows were read through the log after it. One in the future would
-	// skip every record up to there while the lag is nothing.
+	// A correct pointer is a guard below the safe time of its writer, and these rows were read through the log after it. A pointer in the future
+	// would skip every record up to there, with no lag to show for it.
 	safe := g.store().Log.Safe()
 	if g.k > 0 && g.end > safe {
 		return Position{}, errFatal("the row %s says that the lake is complete through %s and the log's safe time is %s: no sink wrote that; "+
@@ -133,5 +134,5 @@ func (g *Ledger) position0() stages.Micros {
 	return g.start
 }
 
-// Open reports whether a window is between its intent and its pointer. Ask it while no pass runs.
+// Open reports whether a window is between its intent and its pointer. Call it only while no pass runs.
 func (g *Ledger) Open() bool { return g.open != nil }

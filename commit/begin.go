@@ -25,7 +25,7 @@ type Pins struct {
 	Writer, Encoder          string
 }
 
-// Finisher looks for a window that an earlier life uploaded whole.
+// Finisher looks for a window that an earlier life uploaded completely.
 type Finisher interface {
 	// Finished returns the upload that fits the intent, or false when the bucket holds none. A look that failed is an error.
 	Finished(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error)
@@ -53,18 +53,19 @@ type Options struct {
 	Ledger   *Ledger
 	Turns    Turns
 	Pins     Pins
-	Latency  time.Duration // repinning: how long a request of the old owner may still be under way
+	Latency  time.Duration // how long a request of the old owner may still be in flight; a window waits for it before another encoder redoes it
 	Finisher Finisher
 	Sort     func(stages.Listing) []stages.Append
-	// Known says whether this binary can write the intent: as it is, with another encoder (repinned differs), or not at all (a sentence).
+	// Known reports whether this binary can write the intent: as it is, with another encoder (then repinned differs), or not at all (then err is a
+	// whole sentence).
 	Known func(in stages.Intent) (repinned stages.Intent, err error)
 	Crash func(point string)
-	// Check is asked right before the intent of a new window is written, for what the queue is by then; its error ends the pass, and nothing is
-	// written. nil asks nothing: the queue is what it was when it was adopted.
+	// Check is called right before the intent of a new window is written, and returns the queue as it is by then. Its error ends the pass, and
+	// nothing is written. nil = the queue is taken as it was when adopted.
 	Check func(ctx context.Context, w stages.Window) (stages.QueueInfo, error)
-	// After is called when a window has become real, while its turn and its slot are still held. nil does nothing.
+	// After is called when a window is committed, while its turn and its slot are still held. nil does nothing.
 	After func(ctx context.Context, c Committed)
-	// Slot is room to write one window, taken whole before the intent (no hold-and-wait) and given back by Finish.
+	// Slot is the memory to write one window. All of it is taken before the intent (no hold-and-wait), and Finish gives it back.
 	Slot Slot
 }
 
@@ -74,7 +75,7 @@ type Slot interface {
 	Give()
 }
 
-// Begin fixes a window: its intent is written (or found, in a redo), and when this node has applied it the window is listed from a view in
+// Begin fixes a window: it writes the intent (or finds it, in a redo). When this node has applied the intent, Begin lists the window from a view in
 // which that intent is the open one.
 type Begin struct {
 	o Options
@@ -139,7 +140,7 @@ func (b *Begin) first(ctx context.Context, w stages.Window, job *stages.Job) err
 	return nil
 }
 
-// redo goes on with the open intent as it is written, whatever the settings say now.
+// redo continues with the open intent as it was written, whatever the present settings say.
 func (b *Begin) redo(ctx context.Context, w stages.Window, job *stages.Job) error {
 	if b.g.open == nil || b.g.open.K != w.K {
 		return errData("window %d is to be redone and its intent is not open", w.K)
@@ -150,7 +151,7 @@ func (b *Begin) redo(ctx context.Context, w stages.Window, job *stages.Job) erro
 		return errFatal("window %d was begun with values this binary does not know: %w", w.K, err)
 	}
 	if safe := b.g.store().Log.Safe(); job.Intent.End > safe {
-		// Records may still join such a window, so that no two listings of it need be the same (contract S5).
+		// Such a window may still get new records, so two listings of it may differ (contract S5).
 		return errFatal("the row %s ends window %d at %s and the log's safe time is %s: no sink wrote that; restore the row or delete it",
 			b.g.key(intent), w.K, job.Intent.End.ISO(), safe.ISO())
 	}
@@ -163,7 +164,8 @@ func (b *Begin) redo(ctx context.Context, w stages.Window, job *stages.Job) erro
 		return nil
 	}
 	if repinned != job.Intent {
-		// Another encoder would put other bytes under the same keys: say so first, and let what its owner still has under way land before ours.
+		// This encoder puts different bytes under the same keys. So record that first, and let the old owner's requests that are still in flight land
+		// before ours.
 		repinned.NotBefore = b.g.store().Log.Safe().Add(b.o.Latency)
 		job.Intent = repinned
 		if err := b.intent(ctx, repinned); err != nil {
@@ -173,7 +175,7 @@ func (b *Begin) redo(ctx context.Context, w stages.Window, job *stages.Job) erro
 	return b.await(ctx, w, job.Intent.NotBefore)
 }
 
-// known asks Known, after what no binary may take for known (contract B1).
+// known calls Known, unless the intent has something that no binary may accept (contract B1).
 func (b *Begin) known(in stages.Intent) (stages.Intent, error) {
 	if in.Unknown != "" {
 		return in, errors.New(in.Unknown)
@@ -181,12 +183,13 @@ func (b *Begin) known(in stages.Intent) (stages.Intent, error) {
 	return b.o.Known(in)
 }
 
-// await waits until the safe time has reached t, which is the clock of the row: a life that ends in between leaves the rest of the wait to the
-// next one, and a drain does not shorten it. It was not behind our claim of the queue when t was made, because the rows of this pass were
-// read through the log after it; and since that claim the old owner begins nothing. The log clock may leap, and what is under way does not hurry
-// then: so what was left when this process first saw t has to pass on its own clock, too.
+// await waits until the safe time has reached t; before that, a request of the old owner may still be in flight. t is on the log clock: if this
+// process ends, the next one waits for the rest, and a drain does not shorten the wait. The safe time from which t was computed is not older than our
+// claim of the queue, because the rows of this pass were read through the log after the claim, and the old owner begins no request after that. The
+// log clock may leap, which makes no request faster. So whatever was left of the wait when this process first saw t also has to pass on its own
+// clock.
 //
-// Nothing is written meanwhile, so the slot is for others.
+// The slot is given back during the wait, since nothing is written.
 func (b *Begin) await(ctx context.Context, w stages.Window, t stages.Micros) error {
 	store, quiet := b.g.store(), b.g.quietFor(t)
 	for waited := false; ; waited = true {
@@ -247,5 +250,5 @@ func (b *Begin) list(ctx context.Context, job *stages.Job) error {
 	}
 }
 
-// pause waits for d, whatever hurries, or until ctx ends.
+// pause waits for d or until ctx ends, even while the process is stopping.
 func pause(ctx context.Context, d time.Duration) error { return Backoff{}.Wait(ctx, d) }

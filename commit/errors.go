@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Kind says what an error asks of the runtime. It is decided where the error is made.
+// Kind says how the caller has to react to an error. It is set where the error is made.
 type Kind uint8
 
 // The kinds.
@@ -47,7 +47,7 @@ func KindOf(err error) Kind {
 	return Retry
 }
 
-// errMoved ends a pass whose rows are not what it last saw: the next one starts from the rows at once.
+// errMoved ends a pass whose rows have changed since it last saw them: the next one starts from the rows at once.
 func errMoved(format string, args ...any) error {
 	return &Error{Kind: Retry, Err: fmt.Errorf(format, args...)}
 }

@@ -7,7 +7,7 @@ import (
 	"queen/stages"
 )
 
-// Committed is a window that has become real.
+// Committed is a window whose pointer has landed.
 type Committed struct {
 	Intent  stages.Intent
 	Redo    bool // the intent was found, not written, by the pass that committed it
@@ -15,13 +15,13 @@ type Committed struct {
 	Lost    []stages.Range
 }
 
-// doubt is a window whose pointer was sent and not seen in its row. The next adoption sees.
+// doubt is a window whose pointer was sent but not yet seen in its row. The next adoption finds out whether it landed.
 type doubt struct {
 	window Committed
 	value  []byte // of the row
 }
 
-// Finish moves the pointer of an uploaded window behind the fence and gives the turn back. It is the end of the pipeline.
+// Finish moves the pointer of an uploaded window with a fenced write, and gives the turn back. It is the end of the pipeline.
 type Finish struct {
 	o Options
 	g *Ledger
@@ -30,8 +30,8 @@ type Finish struct {
 // NewFinish returns the stage.
 func NewFinish(o Options) *Finish { return &Finish{o: o, g: o.Ledger} }
 
-// Do writes the pointer row of a window. The ledger's listener hears of it at once and here, whatever becomes of the pass: a pipeline that is
-// cancelled hands nothing on. When no answer came and reading the row back failed too, the next Adopt of this ledger tells.
+// Do writes the pointer row of a window. Do itself tells the ledger's listener, at once, because a cancelled pipeline hands nothing on. When no
+// answer came and reading the row back failed too, the next Adopt of this ledger tells the listener.
 func (f *Finish) Do(ctx context.Context, up *stages.Uploaded) error {
 	f.o.Crash(BeforeCommit)
 	p := stages.Pointer{K: up.Job.Intent.K, End: up.Job.Intent.End, Manifest: up.Manifest, Records: up.Records, Bytes: up.Bytes,
@@ -46,7 +46,7 @@ func (f *Finish) Do(ctx context.Context, up *stages.Uploaded) error {
 	if !landed {
 		return fmt.Errorf("commit window %d of %s: %w", p.K, f.g.queue.Name, err)
 	}
-	// The window is real even if the lease is gone by now; whoever writes next finds that out.
+	// The window is committed even if the lease is gone by now; the next write finds that out.
 	f.g.k, f.g.end, f.g.open, f.g.doubt = p.K, p.End, nil, nil
 	f.g.listen.Committed(window)
 	f.o.Crash(AfterCommit)

@@ -35,13 +35,13 @@ type Lease struct {
 	lost     error
 	deadline time.Time
 	unclear  time.Time // when the earliest write without a clear answer was sent; zero = none
-	claimed  bool      // a claim was sent since the row was given back: it may be ours, whatever was answered
+	claimed  bool      // a claim was sent since the last release: the row may be ours, whatever the answer was
 }
 
-// Store is where the rows of a sink are, and who writes them: what all its leases and ledgers share.
+// Store is what all leases and ledgers of a sink share: where its rows are, and who writes them.
 type Store struct {
 	KV       stages.KV
-	Log      stages.Log // leases do without
+	Log      stages.Log // leases do not need it
 	Now      stages.Now
 	Sink     string
 	Instance string        // name of this node; survives a restart
@@ -59,7 +59,7 @@ func (l *Lease) key() string { return l.keys.Lease() }
 
 func (l *Lease) ttl() time.Duration { return WholeTTL(l.store.TTL) }
 
-// WholeTTL is the time to live that the store is given for a configured one.
+// WholeTTL returns the TTL that the store is given for a configured one.
 func WholeTTL(d time.Duration) time.Duration {
 	return max(time.Second, d.Truncate(time.Second))
 }
@@ -71,14 +71,14 @@ type Claim struct {
 	Twin   bool   // the holder carries our own name in another incarnation
 }
 
-// Acquire looks at the row and takes it when it is free or ours. With atStart, the row of an earlier incarnation of this node's name is
-// taken back at once; without, it is somebody else's (two processes under one name would take it from each other for ever).
+// Acquire reads the row and takes it if it is free or ours. With atStart, it also takes over the row of an earlier incarnation of this node. Without,
+// such a row belongs to another process: two processes under one name would otherwise take it from each other for ever.
 func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 	if err := l.lock(ctx); err != nil {
 		return Claim{}, err
 	}
 	defer l.unlock()
-	// An unclear claim is settled by looking again; a lost race too. Three looks are plenty: each one says more.
+	// An unclear claim is settled by looking again, and so is a lost race. Three looks are enough: each one tells more.
 	var err error
 	for range 3 {
 		var c Claim
@@ -127,7 +127,10 @@ func (l *Lease) look(ctx context.Context, atStart bool) (Claim, error) {
 		if results[0].Row.Version == 0 || doc.Incarnation == l.incarnation {
 			return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), stages.ErrUnclear) // it ran out, or our own late write won: look again
 		}
-		return Claim{Holder: doc.Instance, Twin: doc.Instance == l.store.Instance}, nil // losing the race is an answer, not an error
+		l.found(results[0].Row) // the handle may have held the row until now
+
+		// Losing the race is an answer, not an error.
+		return Claim{Holder: doc.Instance, Twin: doc.Instance == l.store.Instance}, nil
 	}
 	l.mu.Lock()
 	l.sinceMs, l.held, l.lost = since, true, nil
@@ -173,7 +176,7 @@ func (l *Lease) Lost() error {
 	return l.lost
 }
 
-// fence is operation 0 of every batch: the lease row, rewritten at the version this handle knows. The turn must be held.
+// fence is operation 0 of every batch: the lease row, rewritten at the version this handle knows. The caller holds the turn.
 func (l *Lease) fence() (stages.Op, error) {
 	l.mu.Lock()
 	version, since := l.version, l.sinceMs
@@ -206,7 +209,7 @@ func (l *Lease) tryLock() bool {
 
 func (l *Lease) unlock() { <-l.turn }
 
-// wrote absorbs a write that succeeded.
+// wrote notes a write that succeeded.
 func (l *Lease) wrote(version uint64, sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -225,14 +228,14 @@ func (l *Lease) sentUnclear(sent time.Time) {
 	}
 }
 
-// found absorbs the row as a read, or a lost write, shows it: ours (true), or not ours any more (the handle is lost).
+// found notes the row as a read, or a failed write, shows it. It returns true if the row is ours; otherwise the lease is lost.
 func (l *Lease) found(row stages.Row) bool {
 	doc := parseLease(row.Value)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case row.Version == 0:
-		// Ran out and nobody took it. Another owner may have come, committed and gone in between.
+		// It expired and nobody holds it. Another owner may have come, committed and gone in between.
 		l.lost = errMoved("lease %s: ran out", l.key())
 	case doc.Instance != l.store.Instance || doc.Incarnation != l.incarnation:
 		l.lost = errFenced(l.key(), doc, doc.Instance == l.store.Instance)

@@ -26,7 +26,7 @@ func leases(kv *committest.KV, n int) (all []*commit.Lease) {
 	return all
 }
 
-// All leases of a node are refreshed and released in batches of 256, and stay live for as long as they are.
+// All leases of a node are refreshed and released in batches of 256, and stay valid as long as they are refreshed.
 func TestRefreshAndReleaseMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -64,7 +64,7 @@ func TestRefreshAndReleaseMany(t *testing.T) {
 	})
 }
 
-// A release that never succeeds ends after ten seconds, and from then on the rows run out: nobody refreshes them.
+// A release that keeps failing ends after ten seconds. Nobody refreshes the rows any more, so they expire.
 func TestReleaseGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -90,7 +90,7 @@ func TestReleaseGivesUp(t *testing.T) {
 	})
 }
 
-// A lease that was never claimed costs the log nothing when it is given back; one whose claims had no answer may be ours, and is.
+// Releasing a lease that was never claimed costs the log nothing. A lease whose claim had no answer may have been acquired, so its row is deleted.
 func TestReleaseOfWhatWasNotClaimed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -115,8 +115,8 @@ func TestReleaseOfWhatWasNotClaimed(t *testing.T) {
 	})
 }
 
-// Refreshes and batches run beside each other on one handle, with a slow store: the handle never fences itself (contract B2), so that no write of
-// either is refused. One that is refused is made good by reading the rows, and would cost two batches more.
+// Concurrent refreshes and batches of one lease never fence each other (contract B2), even on a slow store. A refused write would cost two more
+// batches to read the rows again.
 func TestNeverFencesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -169,7 +169,7 @@ func TestNeverFencesItself(t *testing.T) {
 	})
 }
 
-// A fenced batch that hangs does not hold up the refresh of the other leases.
+// A batch that hangs while it holds one lease does not hold up the refresh of the others.
 func TestRefreshPassesByABusyLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -214,7 +214,7 @@ func (h *hangingKV) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result
 	return h.KV.Batch(ctx, ops)
 }
 
-// one runs a window of one stamp.
+// one runs one window that ends one microsecond after it starts.
 func (p *proc) one(t *testing.T) error {
 	o := commit.Options{Ledger: p.ledger, Turns: commit.NewTurns(), Finisher: p.w, Sort: p.w.sort, Known: p.known, Crash: func(string) {}, Slot: p.w}
 	w := stages.Window{K: p.pos.K + 1, Start: p.pos.At, Shown: p.pos.At, End: p.pos.At + 1}
@@ -250,7 +250,7 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
-// A stop cuts waits to a quarter of a second, those that have begun and those that begin, but not to nothing.
+// A stop shortens waits to a quarter of a second, both those that run and later ones, but never to zero.
 func TestBackoffHurries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hurry := make(chan struct{})

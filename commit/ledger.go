@@ -29,8 +29,8 @@ type Ledger struct {
 
 	known [targets]uint64 // versions of the rows as last seen; guarded by the lease's turn
 
-	// Without a lock: Adopt writes them while no pass runs, and in a pass it is Begin until it has emitted, then Finish, who may touch them. The
-	// pipeline hands the job from one to the other, and Turns lets Begin go on only when Finish is done.
+	// These need no lock. Adopt writes them while no pass runs. In a pass, only Begin touches them until it has emitted its job, and then only
+	// Finish. Turns lets Begin go on only when Finish is done.
 	k     uint64        // of the pointer as last seen; 0 when there is none
 	end   stages.Micros // of the pointer
 	start stages.Micros
@@ -39,13 +39,13 @@ type Ledger struct {
 	quiet quiet
 }
 
-// quiet is the wait of an intent that was rewritten for another encoder, as this process has it.
+// quiet is the wait after an intent was rewritten for another encoder, on this process's own clock.
 type quiet struct {
 	of    stages.Micros // Intent.NotBefore
 	until time.Time
 }
 
-// quietFor is when what was left of a wait, when it was seen first, has passed on this process's own clock.
+// quietFor returns when the wait until t is over on this process's own clock, counted from when this process first saw t.
 func (g *Ledger) quietFor(t stages.Micros) time.Time {
 	if g.quiet.of != t {
 		g.quiet = quiet{t, g.store().Now().Add(t.Sub(g.store().Log.Safe()))}
@@ -53,20 +53,20 @@ func (g *Ledger) quietFor(t stages.Micros) time.Time {
 	return g.quiet.until
 }
 
-// Listener hears what people want to know and no decision depends on.
+// Listener is told what people want to know. No decision depends on it.
 type Listener interface {
 	// PreconditionLost: a batch was sent and rolled back because the lease was not ours any more.
 	PreconditionLost(queue string)
-	// Committed: the pointer of a window is known to have landed. Once for each window of this ledger, except for one whose answer was lost
-	// and whose row nobody could read back before the process ended, the queue was made anew, or another owner moved the pointer on.
+	// Committed: the pointer of a window is known to have landed. Once for each window of this ledger, except for one whose answer was lost and whose
+	// row nobody could read back before the process ended, the queue was recreated, or another owner moved the pointer on.
 	Committed(window Committed)
-	// Waiting: a step could not be done and is tried again by itself.
+	// Waiting: a step failed and is retried automatically.
 	Waiting(queue, step string, err error)
 	// Ignored: a row cannot be read and counts as absent.
 	Ignored(queue, key string)
 }
 
-// NewLedger returns the ledger of a queue, behind its lease; it knows nothing until Adopt.
+// NewLedger returns the ledger of a queue with this lease. It knows nothing until Adopt.
 func NewLedger(lease *Lease, queue stages.QueueInfo, listen Listener) *Ledger {
 	return &Ledger{lease: lease, queue: queue, listen: listen}
 }
@@ -75,8 +75,8 @@ func (g *Ledger) store() *Store { return g.lease.store }
 
 func (g *Ledger) key(t target) string { return g.lease.keys.of(t) }
 
-// write puts value into a row behind the fence. landed is true when the row holds it, even if err says that the lease has gone
-// since: for a pointer that is what counts.
+// write puts value into a row with a fenced write. landed is true when the row holds it, even if err says that the lease has gone since: for a
+// pointer that is what counts.
 func (g *Ledger) write(ctx context.Context, step string, row target, value []byte) (landed bool, err error) {
 	unclear := false
 	for n := 0; ; n++ {
@@ -153,8 +153,8 @@ func (g *Ledger) round(ctx context.Context, row target, value []byte, unclear *b
 	return true, nil
 }
 
-// decide reads the rows and says what they mean for a write of value to a row: landed, or nil and not landed (write again), or why not.
-// The turn must be held.
+// decide reads the rows to find out what became of a write of value to a row: landed; not landed and no error (write again); or an error that says
+// why not. The caller holds the turn.
 func (g *Ledger) decide(ctx context.Context, row target, value []byte) (landed bool, err error) {
 	r, err := readRows(ctx, g.store().KV, g.lease.keys)
 	if err != nil {

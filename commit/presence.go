@@ -11,7 +11,7 @@ import (
 // presencePage is how many presence rows are read at once.
 const presencePage = 1000
 
-// Presence is this process's row among those that say which nodes run a sink (contract S7). It is for one goroutine at a time.
+// Presence is this process's presence row, one of those that say which nodes run a sink (contract S7). It is not safe for concurrent use.
 type Presence struct {
 	store       *Store
 	incarnation string // 16 hex digits, new for each process
@@ -23,15 +23,16 @@ func NewPresence(store *Store, incarnation string) *Presence {
 	return &Presence{store: store, incarnation: incarnation}
 }
 
-// PresencePrefix is what the keys of all presence rows of a sink begin with. No queue's rows do: a queue's name is escaped and has no '='.
+// PresencePrefix is what the keys of all presence rows of a sink begin with. No key of a queue begins with it: the queue's name is escaped and has no
+// '='.
 func PresencePrefix(sink string) string { return "s3:" + sink + ":node=" }
 
 func (p *Presence) key() string {
 	return PresencePrefix(p.store.Sink) + stages.Esc(p.store.Instance)
 }
 
-// Beat writes the row anew and returns the rows of all nodes that are there, this one among them, as one batch shows them; a second batch is
-// needed for more than 1000.
+// Beat rewrites the row and returns the rows of all live nodes, this one included. They come from the same batch; more than 1000 rows take further
+// batches.
 func (p *Presence) Beat(ctx context.Context) ([]stages.Row, error) {
 	if p.since == 0 {
 		p.since = p.store.Now().UnixMilli()
@@ -60,8 +61,7 @@ func (p *Presence) Beat(ctx context.Context) ([]stages.Row, error) {
 	}
 }
 
-// Leave deletes the row if it is of this process. A failure is tried again after 100 ms doubling to 1 s for at most 10 s in all; then the row
-// runs out by itself.
+// Leave deletes the row if it is of this process. A failure is retried after 100 ms, doubling to 1 s, for at most 10 s in all; then the row expires.
 func (p *Presence) Leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -85,7 +85,7 @@ func (p *Presence) leave(ctx context.Context) error {
 	if !results[0].Found || parseLease(row.Value).Incarnation != p.incarnation {
 		return nil
 	}
-	if _, _, err := p.store.KV.Batch(ctx, []stages.Op{{Kind: stages.OpDelete, Key: p.key(), Expect: &row.Version}}); err != nil {
+	if err := deleteRows(ctx, p.store.KV, []stages.Op{{Kind: stages.OpDelete, Key: p.key(), Expect: &row.Version}}); err != nil {
 		return fmt.Errorf("delete presence row %s: %w", p.key(), err)
 	}
 	return nil

@@ -17,7 +17,7 @@ func presence(kv stages.KV, instance, incarnation string) *commit.Presence {
 	return commit.NewPresence(&commit.Store{KV: kv, Now: time.Now, Sink: "default", Instance: instance, TTL: 3500 * time.Millisecond}, incarnation)
 }
 
-// One batch writes the row and reads those of all nodes; there is one for each further thousand.
+// One batch writes the presence row and reads the first thousand rows of the sink's nodes. Each further thousand costs one more batch.
 func TestBeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -56,7 +56,7 @@ func TestBeat(t *testing.T) {
 	})
 }
 
-// forgetful is a store that does not know the cursor.
+// forgetful is a store that ignores the cursor of a read.
 type forgetful struct{ stages.KV }
 
 func (f forgetful) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *stages.Lost, error) {
@@ -66,7 +66,7 @@ func (f forgetful) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result,
 	return f.KV.Batch(ctx, ops)
 }
 
-// A store that gives the same page again is not asked for ever.
+// A beat ends with an error if the store returns the same page again. Otherwise it would read forever.
 func TestBeatEnds(t *testing.T) {
 	kv := committest.New(time.Now)
 	for i := range 1500 {
@@ -77,7 +77,7 @@ func TestBeatEnds(t *testing.T) {
 	}
 }
 
-// A row of the same name that another process wrote is left alone, and a store that fails is asked for ten seconds.
+// Leave does not delete a row that another process wrote under the same name, and gives up after ten seconds if the store keeps failing.
 func TestLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -104,6 +104,25 @@ func TestLeave(t *testing.T) {
 		begun := time.Now()
 		if err := next.Leave(t.Context()); err == nil || time.Since(begun) != 10*time.Second {
 			t.Errorf("gave up after %v: %v", time.Since(begun), err)
+		}
+	})
+}
+
+// Leave deletes the presence row even if a delayed beat arrives between its read and its delete, and changes the version.
+func TestLeaveMeetsALateBeat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		kv := committest.New(time.Now)
+		p := presence(racing{kv, stages.OpDelete, kv.Land}, "n", "a1")
+		if _, err := p.Beat(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		kv.Script(func([]stages.Op) committest.Fault { return committest.Late })
+		if _, err := p.Beat(t.Context()); err == nil {
+			t.Fatal("the answer was not lost")
+		}
+		kv.Script(nil)
+		if err := p.Leave(t.Context()); err != nil || len(kv.Keys()) != 0 {
+			t.Errorf("%v, rows %v", err, kv.Keys())
 		}
 	})
 }

@@ -15,13 +15,12 @@ import (
 // batchOps is how many operations one batch may have.
 const batchOps = 256
 
-// batchesAtOnce is how many batches of refreshes are under way at once: those that wait while the log syncs one entry go into the next one
-// together, so that many leases cost fewer syncs than batches.
+// batchesAtOnce is how many refresh batches are in flight at once. Those that wait while the log syncs one entry go into the next one together, so
+// many leases cost fewer syncs than batches.
 const batchesAtOnce = 4
 
-// Refresh rewrites the rows of all leases that are held and not being written by somebody else at this moment (a fenced batch
-// refreshes its own), 256 to a batch, and returns those that turned out to be lost. An error is of the batches that had no clear answer;
-// their leases are refreshed again next time, and found out then.
+// Refresh rewrites the rows of all held leases, 256 to a batch, and returns those that turned out to be lost. It skips leases that are being written
+// at this moment: a fenced batch refreshes its own. An error concerns the batches that had no clear answer; the next refresh settles their leases.
 func Refresh(ctx context.Context, kv stages.KV, leases []*Lease) (lost []*Lease, err error) {
 	batches := slices.Collect(slices.Chunk(leases, batchOps))
 	losses, errs, panics := make([][]*Lease, len(batches)), make([]error, len(batches)), make([]any, len(batches))
@@ -90,9 +89,9 @@ func refreshSome(ctx context.Context, kv stages.KV, leases []*Lease) (lost []*Le
 	return lost, nil
 }
 
-// Release gives the leases back: each row is read, and deleted at its version if it is of this incarnation. A failure is tried again after
-// 100 ms doubling to 1 s for at most 10 s in all; then the rows run out by themselves, since none of these handles refreshes its row any more.
-// It returns how many it could not give back. A lease that was never claimed, as of a queue whose key this node lacks, costs the log nothing.
+// Release reads each lease row, and deletes it at its version if it belongs to this incarnation. A failure is retried after 100 ms, doubling to 1 s,
+// for at most 10 s in all. After that the rows expire, since none of these handles refreshes its row any more. It returns how many leases it could
+// not release. A lease that was never claimed, such as that of a queue whose encryption key this node lacks, costs the log nothing.
 func Release(ctx context.Context, kv stages.KV, leases []*Lease) (left int, err error) {
 	leases = slices.DeleteFunc(slices.Clone(leases), func(l *Lease) bool { return !l.mayHold() })
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -145,7 +144,7 @@ func releaseSome(ctx context.Context, kv stages.KV, leases []*Lease) error {
 		}
 	}
 	if len(ops) > 0 {
-		if _, _, err := kv.Batch(ctx, ops); err != nil {
+		if err := deleteRows(ctx, kv, ops); err != nil {
 			return fmt.Errorf("release %d leases: %w", len(ops), err) // unclear too: the next look finds out
 		}
 	}
@@ -153,14 +152,29 @@ func releaseSome(ctx context.Context, kv stages.KV, leases []*Lease) error {
 	return nil
 }
 
-// mayHold says whether the row may be ours.
+// deleteRows deletes rows at the versions that were just read. It is an error if one has another version by now: an earlier write of this process,
+// whose answer was lost, may have landed in between, so the caller has to look again.
+func deleteRows(ctx context.Context, kv stages.KV, ops []stages.Op) error {
+	results, _, err := kv.Batch(ctx, ops)
+	if err != nil || len(results) != len(ops) {
+		return cause(err)
+	}
+	for i, r := range results {
+		if !r.Applied && r.Row.Version != 0 {
+			return fmt.Errorf("%s was written meanwhile", ops[i].Key)
+		}
+	}
+	return nil
+}
+
+// mayHold reports whether the row may be ours.
 func (l *Lease) mayHold() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.claimed
 }
 
-// gaveBack makes handles that are not used any more.
+// gaveBack marks the handles as released.
 func gaveBack(leases []*Lease) {
 	for _, l := range leases {
 		l.mu.Lock()

@@ -14,11 +14,11 @@ import (
 	"queen/stages"
 )
 
-// slowly is a store whose batches take a second each. Batches with the row of a lease that has this key fail.
+// slowly is a store whose batches take a second each. A batch that writes the key in fails gets an error.
 type slowly struct {
 	stages.KV
 	fails     string
-	now, most atomic.Int64 // batches under way
+	now, most atomic.Int64 // running batches
 }
 
 func (k *slowly) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *stages.Lost, error) {
@@ -35,7 +35,7 @@ func (k *slowly) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *
 	return k.KV.Batch(ctx, ops)
 }
 
-// Eight batches of refreshes go four at a time. One that fails, and leases that are lost, are told whatever became of the others.
+// Eight refresh batches run four at a time. Refresh reports lost leases and failed batches, whatever happens to the other batches.
 func TestRefreshesTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -72,7 +72,7 @@ func (broken) Batch(context.Context, []stages.Op) ([]stages.Result, *stages.Lost
 	panic("in the store")
 }
 
-// A panic in a batch is one of whoever refreshes, who may guard against it.
+// A panic in a refresh batch reaches the caller's goroutine, where it can be recovered.
 func TestRefreshPanicsWhereItIsCalled(t *testing.T) {
 	kv := committest.New(time.Now)
 	all := leases(kv, 300)
@@ -88,4 +88,59 @@ func TestRefreshPanicsWhereItIsCalled(t *testing.T) {
 	}()
 	lost, err := commit.Refresh(t.Context(), broken{kv}, all)
 	t.Errorf("%d lost, %v", len(lost), err)
+}
+
+// racing is a store that calls before right ahead of each batch whose first operation is of one kind.
+type racing struct {
+	stages.KV
+	kind   stages.OpKind
+	before func()
+}
+
+func (r racing) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *stages.Lost, error) {
+	if ops[0].Kind == r.kind {
+		r.before()
+	}
+	return r.KV.Batch(ctx, ops)
+}
+
+// Release deletes a lease row even if a delayed refresh arrives between its read and its delete, and changes the version.
+func TestReleaseMeetsALateRefresh(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		kv := committest.New(time.Now)
+		all := leases(kv, 2)
+		for _, l := range all {
+			if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
+				t.Fatal(c, err)
+			}
+		}
+		kv.Script(func([]stages.Op) committest.Fault { return committest.Late })
+		if _, err := commit.Refresh(t.Context(), kv, all); err == nil {
+			t.Fatal("the answer was not lost")
+		}
+		kv.Script(nil)
+		if left, err := commit.Release(t.Context(), racing{kv, stages.OpDelete, kv.Land}, all); left != 0 || err != nil || len(kv.Keys()) != 0 {
+			t.Errorf("left %d: %v, rows %v", left, err, kv.Keys())
+		}
+	})
+}
+
+// A node that loses the race for its own expired lease to another node no longer believes that it holds it.
+func TestLostRaceIsNotHeld(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		kv := committest.New(time.Now)
+		key := commit.NewKeys("default", "q").Lease()
+		other := func() { kv.Put(key, `{"instance":"node-2","incarnation":"b","sinceMs":1}`, time.Minute) }
+		race := &racing{KV: kv, kind: stages.OpPut, before: other}
+		l := commit.NewLease(&commit.Store{KV: race, Now: time.Now, Instance: "node-1", TTL: 3 * time.Second}, commit.NewKeys("default", "q"), "a1")
+		if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
+			t.Fatal(c, err)
+		}
+		if c, err := l.Acquire(t.Context(), false); err != nil || c.Held || c.Holder != "node-2" {
+			t.Fatal(c, err)
+		}
+		if l.Held() || commit.KindOf(l.Lost()) != commit.Fenced {
+			t.Errorf("held %v, lost: %v", l.Held(), l.Lost())
+		}
+	})
 }

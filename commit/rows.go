@@ -9,8 +9,7 @@ import (
 	"queen/stages"
 )
 
-// Keys are the keys of one queue of one sink (docs/formats.md section 8). They are made when they are asked for: a sink may have ten thousand
-// queues that do nothing.
+// Keys are the keys of one queue of one sink (docs/formats.md section 8). They are built on demand, since a sink may have ten thousand idle queues.
 type Keys struct {
 	base string // what all of them begin with
 }
@@ -37,7 +36,7 @@ func (k Keys) of(t target) string { return k.base + t.name() }
 // Longest returns the length in bytes of the longest key; a KV store takes 512 (contract B9).
 func (k Keys) Longest() int { return len(k.Committed()) }
 
-// target is a row of a queue that is written behind the fence.
+// target is a row of a queue that only fenced writes change.
 type target int
 
 const (
@@ -65,10 +64,10 @@ func parseLease(value []byte) leaseDoc {
 	return d
 }
 
-// HolderOf is whose a lease row or presence row is: the name of a node. A row that cannot be read is held by "unknown".
+// HolderOf returns the name of the node that a lease row or presence row belongs to. A row that cannot be read is held by "unknown".
 func HolderOf(row stages.Row) string { return parseLease(row.Value).Instance }
 
-// sameJSON reports whether a store that compacts what it is given shows b where a was written.
+// sameJSON reports whether b may be what the store shows for a: it compacts JSON.
 func sameJSON(a, b []byte) bool {
 	if bytes.Equal(a, b) {
 		return true
@@ -105,7 +104,7 @@ func readRows(ctx context.Context, kv stages.KV, k Keys) (rows, error) {
 	return r, nil
 }
 
-// errShape is the cause where a store answered a batch with something that is no answer to it.
+// errShape is the cause when the store's answer does not fit the batch.
 var errShape = errors.New("the answer does not fit the batch")
 
 func cause(err error) error {

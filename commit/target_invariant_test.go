@@ -14,8 +14,8 @@ import (
 	"queen/stages"
 )
 
-// An intent whose answer was lost lands after its pass was given up, and the next refresh learns the lease's new version from it. The fence of
-// the next pass fits then; that the intent row has changed is all that keeps it from being written over unread.
+// An intent that arrives late, after its pass has ended, is not overwritten unread. The next refresh learns the new version of the lease, so the
+// fence of the next pass matches: only the changed intent row reveals it.
 func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -43,7 +43,7 @@ func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 		if err := begin(short, 2_000_000); err == nil {
 			t.Fatal("an intent without an answer is no success")
 		}
-		adopt() // it has not landed: the rows show none
+		adopt() // it has not arrived yet, so the rows show none
 		w.kv.Land()
 		if lost, err := commit.Refresh(t.Context(), w.kv, []*commit.Lease{p.lease}); err != nil || len(lost) != 0 {
 			t.Fatalf("lost %d: %v", len(lost), err)

@@ -16,8 +16,8 @@ import (
 	"queen/stages"
 )
 
-// TestTranscripts steps ledgers by hand and prints every KV batch, every object that would be put, and every listing, in order.
-// Regenerate with -rewrite and review.
+// TestTranscripts steps ledgers by hand and compares every KV batch, every object that would be put, and every listing, in order. Regenerate the
+// transcripts with -rewrite and review them.
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) {
@@ -34,8 +34,8 @@ type world struct {
 	kv     *committest.KV
 	out    strings.Builder
 	safe   stages.Micros
-	since  time.Time // the log clock runs since then; zero: it stands
-	behind int       // listings that this node has not applied the intent for yet
+	since  time.Time // the log clock runs since then; zero = it stands still
+	behind int       // number of listings that find the intent not applied yet
 	bucket map[string]bool
 	procs  map[string]*proc
 	faults []fault
@@ -45,7 +45,7 @@ type world struct {
 }
 
 type fault struct {
-	row  string // the written row that arms it: lease alone, start, intent, committed; or read
+	row  string // the written row that triggers it: lease (alone), start, intent, committed; or read
 	kind committest.Fault
 }
 
@@ -66,7 +66,7 @@ func newWorld() *world {
 
 func (w *world) printf(format string, args ...any) { fmt.Fprintf(&w.out, format+"\n", args...) }
 
-// next returns the first scripted fault that fits the batch.
+// next returns the first scripted fault that matches the batch.
 func (w *world) next(ops []stages.Op) committest.Fault {
 	row := "read"
 	for _, op := range ops {
@@ -123,7 +123,7 @@ func (w *world) step(t *testing.T, d *datadriven.TestData) string {
 	return w.out.String()
 }
 
-// stage runs the commands that set the scene.
+// stage runs the commands that prepare a situation.
 func (w *world) stage(t *testing.T, d *datadriven.TestData, name string) {
 	switch d.Cmd {
 	case "advance":

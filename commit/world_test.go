@@ -15,7 +15,7 @@ import (
 	"queen/stages"
 )
 
-// process opens a process: a lease handle and a ledger, on the one world.
+// process opens a process in this world: a lease and a ledger.
 func (w *world) process(t *testing.T, d *datadriven.TestData) *proc {
 	instance, incarnation, encoder := "node-1", "00000000000000a1", "e1"
 	d.MaybeScanArgs(t, "instance", &instance)
@@ -29,10 +29,10 @@ func (w *world) process(t *testing.T, d *datadriven.TestData) *proc {
 	return p
 }
 
-// errCrash is what a crash point panics with: the process is gone, and so is all that it knew.
+// errCrash is the panic of a crash point. The process is gone, with everything that it knew.
 var errCrash = errors.New("crashed")
 
-// window runs one window from begin to finish; between them stands an uploader that prints what it would put.
+// window runs one window from begin to finish, with an uploader that prints what it would put.
 func (p *proc) window(t *testing.T, d *datadriven.TestData) (err error) {
 	w := stages.Window{K: p.pos.K + 1, Start: p.pos.At, Why: stages.Size}
 	var end, shown int64
@@ -78,7 +78,7 @@ func (p *proc) window(t *testing.T, d *datadriven.TestData) (err error) {
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	if d.HasArg("stop") { // the pass ends while the batch of the pointer is on its way
+	if d.HasArg("stop") { // the pass ends while the pointer batch is in flight
 		p.w.sent = func(row string) {
 			if row == "committed" {
 				cancel()
@@ -92,7 +92,7 @@ func (p *proc) window(t *testing.T, d *datadriven.TestData) (err error) {
 		if up == nil {
 			up = p.upload(job, at, d.HasArg("hold"))
 		}
-		if d.HasArg("lose") { // what happened while the upload ran
+		if d.HasArg("lose") { // another node takes the lease during the upload
 			p.w.kv.Put("s3:default:q:lease", `{"instance":"node-2","incarnation":"b","sinceMs":1}`, time.Minute)
 		}
 		if d.HasArg("stall") {
@@ -119,7 +119,7 @@ func manifestOf(job *stages.Job) string {
 	return fmt.Sprintf("windows/%d.json at=%s encoder=%s", job.Intent.K, job.Intent.At, job.Intent.Encoder)
 }
 
-// Finished implements commit.Finisher over the printed bucket.
+// Finished implements commit.Finisher with the printed bucket.
 func (w *world) Finished(_ context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
 	w.printf("GET %d.json: %v", job.Intent.K, w.bucket[manifestOf(job)])
 	return &stages.Uploaded{Manifest: manifestOf(job), Records: 2, Bytes: 10}, w.bucket[manifestOf(job)], nil
@@ -147,7 +147,7 @@ func (w *world) Waiting(_, step string, err error)     { w.printf("event: %s wai
 func (w *world) Ignored(_, key string)                 { w.printf("event: %s ignored", key) }
 func (w *world) sort(l stages.Listing) []stages.Append { return l.Appends }
 
-// Safe and the rest implement stages.Log over the rows: the intent that is open in the store is open in the applied state.
+// Safe and the methods below implement stages.Log over the rows: an intent in the store counts as applied.
 func (w *world) Safe() stages.Micros {
 	if w.since.IsZero() {
 		return w.safe
@@ -197,7 +197,7 @@ func micros(m stages.Micros) string {
 	return strconv.FormatInt(int64(m), 10)
 }
 
-// shown prints an error with what it asks of the runtime.
+// shown formats an error with its kind and its wait.
 func shown(err error) string {
 	if err == nil {
 		return "ok"

@@ -3,13 +3,14 @@ package config
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 )
 
-// absent lists variables of the product whose wire contract this broker matches, for which there is nothing here. One that is
-// set gets one warning (contract R1), because silence would let its owner believe that it works.
+// absent lists variables of the product whose wire contract this broker matches, which have no function here. Each one that is set gets a warning
+// (contract R1), because otherwise its owner would believe that it works.
 func absent() []string {
 	return []string{
 		"DEFAULT_SUBSCRIPTION_MODE", "JWT_ALGORITHM", "JWT_AUDIENCE", "JWT_CLOCK_SKEW", "JWT_ISSUER", "JWT_JWKS_URL",
@@ -36,10 +37,19 @@ func absent() []string {
 // absentFamilies are prefixes of such variables.
 func absentFamilies() []string { return []string{"QUEEN_RAFT_ADMIT_", "QUEEN_RAFT_SCRUB_"} }
 
-// Leftovers of the standalone sink: named in one warning and ignored (contract S11).
+// leftovers are settings of the standalone sink: named in one warning and ignored (contract S11).
 func leftovers() []string { return []string{"QUEEN_S3_LISTEN", "QUEEN_S3_LOG_FORMAT"} }
 
-// warnings says, one line each, what of the environment has no effect. sink tells whether the sink runs.
+// ofService matches the variables that Kubernetes sets in every pod for a Service named queen or queen-<something>, except <service>_PORT.
+var ofService = regexp.MustCompile(`^QUEEN_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)$`)
+
+// isOfService says whether Kubernetes set a variable, so that its owner need not hear of it. QUEEN_PORT is also what a user may take for the setting PORT:
+// Kubernetes gives it a URL, as in tcp://10.0.0.1:6632.
+func isOfService(name, value string) bool {
+	return ofService.MatchString(name) || strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://")
+}
+
+// warnings returns one line for each variable of the environment that has no effect. sink says whether the sink runs.
 func warnings(env environment, sink bool) []string {
 	known := map[string]bool{"QUEEN_S3_PARTITIONS": true}
 	for _, s := range Settings() {
@@ -50,11 +60,15 @@ func warnings(env environment, sink bool) []string {
 		switch {
 		case slices.Contains(leftovers(), name):
 			left = append(left, name)
-		case known[name]:
+		case known[name], isOfService(name, env[name]):
 		case isAbsent(name):
-			out = append(out, name+" is set, but this build has nothing that it would change: ignored")
+			out = append(out, oneLine(name)+" is set, but this build has nothing that it would change: ignored")
 		case strings.HasPrefix(name, "QUEEN_"):
-			out = append(out, name+" is not a setting, and is ignored; did you mean "+nearest(name)+"?")
+			line := oneLine(name) + " is not a setting, and is ignored"
+			if near := nearest(name); near != "" {
+				line += "; did you mean " + near + "?"
+			}
+			out = append(out, line)
 		}
 	}
 	if len(left) > 0 {
@@ -63,7 +77,7 @@ func warnings(env environment, sink bool) []string {
 	return append(out, noEffect(env, sink)...)
 }
 
-// noEffect names settings that exist and change nothing as things are.
+// noEffect names settings that exist, but have no effect with the other settings as they are.
 func noEffect(env environment, sink bool) []string {
 	if _, ok := env["QUEEN_S3_QUEUES"]; ok && !sink {
 		return []string{"QUEEN_S3_QUEUES is set, but QUEEN_S3_EMBEDDED is not true: the sink does not run"}
@@ -76,11 +90,13 @@ func isAbsent(name string) bool {
 		slices.ContainsFunc(absentFamilies(), func(p string) bool { return strings.HasPrefix(name, p) })
 }
 
-// nearest is the setting whose name is the fewest edits away; the first in the order of the table where several are.
+// nearest is the setting whose name is the fewest edits away; the first in the order of the table where several are. It is "" if more than a third of the name
+// would change. The prefix QUEEN_ does not count: nearly all names have it.
 func nearest(name string) string {
-	best, least := "", -1
+	name = strings.TrimPrefix(name, "QUEEN_")
+	best, least := "", len(name)/3+1
 	for _, s := range Settings() {
-		if d := distance(name, s.Env); least < 0 || d < least {
+		if d := distance(name, strings.TrimPrefix(s.Env, "QUEEN_")); d < least {
 			best, least = s.Env, d
 		}
 	}
@@ -108,8 +124,8 @@ func distance(a, b string) int {
 	return row[len(b)]
 }
 
-// refuseUnsafe ends the boot where ignoring a variable would be worse than not starting: an open door where the owner asked for a
-// closed one.
+// refuseUnsafe ends the boot if ignoring a variable would be worse than not starting: the owner asked for access control, and everyone would have
+// access.
 func refuseUnsafe(env environment) error {
 	if v, ok := env["JWT_ENABLED"]; ok && !isOff(v) {
 		return &Error{Message: "JWT_ENABLED is set, and this build does not check tokens: it would serve everyone"}

@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// defaultRaftPort is that of other nodes where nothing names one.
+// defaultRaftPort is the port for other nodes if no setting names one.
 const defaultRaftPort = "7400"
 
-// several returns the cluster that a setting is about.
+// several returns the settings of the cluster, for a setting to fill in.
 func (c *Config) several() *Cluster {
 	if c.Cluster == nil {
 		c.Cluster = &Cluster{}
@@ -42,6 +42,9 @@ func parsePeers(_ *Setting, c *Config, _ environment, v string) error {
 			cluster.Self = p
 		}
 	}
+	if len(cluster.Peers) == 0 { // each node would begin a cluster of its own
+		return fmt.Errorf("QUEEN_RAFT_PEERS=%s names no node", oneLine(v))
+	}
 	return nil
 }
 
@@ -69,7 +72,7 @@ func parsePeer(text string) (p Peer, err error) {
 func isHostPort(v string) bool {
 	host, port, err := net.SplitHostPort(v)
 	n, err2 := strconv.ParseUint(port, 10, 16)
-	return err == nil && err2 == nil && host != "" && n > 0
+	return err == nil && err2 == nil && host != "" && !strings.Contains(host, " ") && n > 0
 }
 
 func parseJoin(s *Setting, c *Config, _ environment, v string) error {
@@ -100,7 +103,7 @@ func parseTLS(file func(*TLS) *string) func(*Setting, *Config, environment, stri
 	}
 }
 
-// whole reports a file of the three that is missing.
+// whole returns an error if some of the three files are set and others are not.
 func (t TLS) whole() error {
 	var without []string
 	for _, f := range []struct{ env, file string }{{"QUEEN_RAFT_TLS_CERT", t.Cert}, {"QUEEN_RAFT_TLS_KEY", t.Key}, {"QUEEN_RAFT_TLS_CA", t.CA}} {
@@ -114,7 +117,7 @@ func (t TLS) whole() error {
 	return fmt.Errorf("QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_KEY and QUEEN_RAFT_TLS_CA belong together: not set: %s", strings.Join(without, ", "))
 }
 
-// checkCluster looks at the settings of a cluster together, and fills in what follows from them.
+// checkCluster checks the settings of a cluster against each other, and fills in what follows from them.
 func (c *Config) checkCluster() error {
 	k := c.Cluster
 	if k == nil {

@@ -1,13 +1,13 @@
-// Package config is the one table of settings (table.go): name, default, range, scope and sentence of every QUEEN_* variable, from
-// which parsing, refusals, docs/settings.md and `queen settings` are made. FromEnv reads an environment once, at boot.
+// Package config has the one table of settings (table.go): name, default, range, scope and description of every QUEEN_* variable. Parsing, error
+// messages, docs/settings.md and `queen settings` all come from it. FromEnv reads an environment once, at boot.
 //
-// It imports nothing of ours, reads no file and takes no flag. What a value means is said where it is used; here is only
-// what it may be. Read table.go next.
+// It imports no other package of Queen, reads no file and takes no flag. It only says which values are allowed; what they do is explained where they
+// are used. Read table.go next.
 package config
 
 import "time"
 
-// Config is everything a process is told, read once at boot from its environment.
+// Config has all settings of a process, read once at boot from its environment.
 type Config struct {
 	Port    int    // PORT, 6632; 0 = the system picks a free one
 	Bind    string // QUEEN_BIND_ADDR, 0.0.0.0
@@ -24,7 +24,7 @@ type Config struct {
 
 // Cluster is what makes a node one of several (contract R3).
 type Cluster struct {
-	Self   Peer   // the addresses at which others reach this node; empty where nothing names it
+	Self   Peer   // the addresses at which others reach this node; empty if no setting names it
 	Peers  []Peer // QUEEN_RAFT_PEERS
 	Join   bool   // QUEEN_RAFT_JOIN
 	Listen string // QUEEN_RAFT_LISTEN
@@ -41,7 +41,7 @@ type Peer struct {
 	Raft, HTTP string // host:port
 }
 
-// Sink is one mirror of queues into a bucket (contract S11).
+// Sink has the settings of one mirror of queues to a bucket (contract S11).
 type Sink struct {
 	Tenant string // the default tenant for the environment's sink
 	Name   string // QUEEN_S3_SINK, default
@@ -81,5 +81,5 @@ func (s Sink) Codec() string {
 	return s.Compression
 }
 
-// DefaultTenant is the tenant of a broker that runs without tenancy; package stages has the same constant, which a test compares.
+// DefaultTenant is the tenant of a broker without tenancy. Package stages has the same constant; a test compares them.
 const DefaultTenant = "00000000-0000-0000-0000-000000000001"

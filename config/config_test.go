@@ -15,7 +15,7 @@ import (
 	"queen/stages"
 )
 
-// sinkEnv is the least that a sink needs.
+// sinkEnv returns the fewest settings that a sink needs, plus more.
 func sinkEnv(more ...string) []string {
 	return append(more, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://minio:9000",
 		"QUEEN_S3_REGION=us-east-1", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen", "QUEEN_S3_SECRET_KEY=hunter2hunter2",
@@ -58,7 +58,7 @@ func secured(t TLS) func(*Config) {
 	return func(c *Config) { c.Cluster = &Cluster{Listen: "a:1", Token: "raftsecret", TLS: t} }
 }
 
-// TestEverySetting flips each variable of the table and sees exactly its effect. A setting without a case fails.
+// TestEverySetting checks that each variable of the table changes exactly its part of the configuration. A setting without a case fails.
 func TestEverySetting(t *testing.T) {
 	type change func(*Config)
 	cases := map[string]map[string]change{
@@ -191,8 +191,7 @@ func TestSecretShowsNothing(t *testing.T) {
 	}
 }
 
-// Every field of Config and Sink must be reached by the table: a field that is the same whatever is set is a field that
-// nothing fills.
+// Every field of Config and Sink is filled by some setting. A field that no setting changes would be useless.
 func TestEveryFieldIsFilled(t *testing.T) {
 	c, err := FromEnv(sinkEnv("QUEEN_LOG_FORMAT=json", "QUEEN_S3_PATH_STYLE=1", "QUEEN_S3_SSE=kms", "QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t",
 		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true", "QUEEN_RAFT_TOKEN=hunter2hunter2",

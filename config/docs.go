@@ -27,7 +27,7 @@ code 78. A ` + "`QUEEN_*`" + ` variable that is none of these gets one warning w
 	return b.String()
 }
 
-// Table is the text of `queen settings`: one setting a paragraph, fit for a terminal.
+// Table is the text of `queen settings`: one paragraph for each setting, fit for a terminal.
 func Table() string {
 	var b strings.Builder
 	scope := Scope("")
@@ -64,7 +64,7 @@ func about(s Scope) string {
 	case Process:
 		return "Read when QUEEN_S3_EMBEDDED is true, like everything below."
 	case PerSink:
-		return "What one mirror is told. Setting QUEEN_S3_QUEUES is what turns it on."
+		return "What one mirror is told: QUEEN_S3_EMBEDDED starts the sink, QUEEN_S3_QUEUES says what it mirrors."
 	}
 	return "Shared by every sink of the node."
 }

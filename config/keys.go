@@ -2,8 +2,8 @@ package config
 
 import "fmt"
 
-// checkKeys decides whose credentials sign: those that are given, or, when no key is, those of this process (contract B11). What is given by
-// half is refused: the other half would be looked for somewhere else, and the wrong key found.
+// checkKeys decides whose credentials sign requests: the given ones, or those of this process if no key is given (contract B11). It refuses half a
+// key pair: the other half would be looked for elsewhere, and the wrong key might be found.
 func (k *Sink) checkKeys(env environment) error {
 	for _, pair := range [][2]string{{"QUEEN_S3_SECRET_KEY", "QUEEN_S3_ACCESS_KEY"}, {"QUEEN_S3_ACCESS_KEY", "QUEEN_S3_SECRET_KEY"}} {
 		if _, given := env[pair[0]]; given && env[pair[1]] == "" {
@@ -20,8 +20,8 @@ func (k *Sink) checkKeys(env environment) error {
 	return halfGiven(env)
 }
 
-// halfGiven names the first variable of the AWS SDK that says nothing without another one, which is not set. The SDK would go on to the next way
-// of finding credentials, in silence.
+// halfGiven returns an error for the first variable of the AWS SDK that needs another one, which is not set. The SDK would silently try the next
+// source of credentials.
 func halfGiven(env environment) error {
 	first := func(names ...string) string {
 		for _, name := range names {

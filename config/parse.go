@@ -14,8 +14,8 @@ import (
 // ExitCode is the exit code of a boot that a bad setting ended.
 const ExitCode = 78
 
-// Error is a setting that ends the boot. Its text is one line that names the variable; a setting of the sink is preceded by
-// what made it matter (sink settings are read only when the sink runs).
+// Error is a setting that ends the boot. Its text is one line that names the variable. For a setting of the sink, the line begins with why it matters
+// (sink settings are read only when the sink runs).
 type Error struct {
 	Sink    bool   // it is a setting of the sink
 	Message string // without the prefix
@@ -45,10 +45,18 @@ func read(environ []string) environment {
 	return env
 }
 
-// FromEnv reads the settings from an environment in the form of os.Environ. Its error is an *Error: the first setting, in the
-// order of the table, that is missing or wrong.
+// FromEnv reads the settings from an environment in the form of os.Environ. Its error is an *Error: the first setting, in the order of the table,
+// that is missing or wrong. In that case the Config has only the format of log lines.
 func FromEnv(environ []string) (Config, error) {
 	env := read(environ)
+	c, err := fromEnv(env)
+	if err != nil {
+		return Config{LogJSON: strings.EqualFold(env["QUEEN_LOG_FORMAT"], "json")}, err
+	}
+	return c, nil
+}
+
+func fromEnv(env environment) (Config, error) {
 	c := Config{}
 	if err := refuseUnsafe(env); err != nil {
 		return Config{}, err
@@ -90,7 +98,7 @@ func (c *Config) fillSink(env environment) error {
 	return nil
 }
 
-// needQueues names the first setting that only matters to a sink that nothing turns on.
+// needQueues returns an error if settings of the sink are set, but not QUEEN_S3_QUEUES, which turns it on. It names the first of them.
 func needQueues(env environment) error {
 	if _, ok := env["QUEEN_S3_QUEUES"]; ok {
 		return nil
@@ -234,7 +242,7 @@ func article(noun string) string {
 	return "a"
 }
 
-// oneLine keeps a value with control bytes from breaking the one line of a refusal.
+// oneLine quotes a value with control characters, so that an error message stays one line.
 func oneLine(v string) string {
 	if strings.ContainsFunc(v, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return strconv.Quote(v)
@@ -242,8 +250,8 @@ func oneLine(v string) string {
 	return v
 }
 
-// instance is this node's name in lease rows (contract S3): the default names node and host; a name that was given gets
-// /node-<id> so that two nodes with one environment never share it.
+// instance returns this node's name in lease rows (contract S3). The default names node and host. A given name gets /node-<id>, so that two nodes
+// with the same environment never share it.
 func instance(given string, node int, host string) string {
 	if given != "" {
 		suffix := fmt.Sprintf("/node-%d", node)
@@ -252,7 +260,7 @@ func instance(given string, node int, host string) string {
 	return fmt.Sprintf("node-%d@%s", node, host)
 }
 
-// hostname is HOSTNAME, else what the system says, else localhost.
+// hostname returns HOSTNAME, else what the system says, else localhost.
 func hostname(env environment) string {
 	if host := env["HOSTNAME"]; host != "" {
 		return host

@@ -1,13 +1,15 @@
 package config
 
 import (
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
 
-// Each case is put before the least environment that a sink needs, so it is what counts.
+// An invalid setting is refused with exactly this text. Each case comes before the fewest settings that a sink needs, so it takes effect.
 func TestRefusals(t *testing.T) {
 	const sink = "QUEEN_S3_EMBEDDED=true: "
 	long := strings.Repeat("s", 65)
@@ -47,6 +49,8 @@ func TestRefusals(t *testing.T) {
 		{"QUEEN_S3_ENDPOINT=http://minio:9000/lake", sink + "QUEEN_S3_ENDPOINT=http://minio:9000/lake carries a path: put it into QUEEN_S3_PREFIX. *"},
 		{"QUEEN_S3_ENDPOINT=http://minio?x=1", sink + "QUEEN_S3_ENDPOINT=http://minio?x=1 carries a query: *"},
 		{"QUEEN_S3_ENDPOINT=http://me:pass@minio", sink + "QUEEN_S3_ENDPOINT=http://***@minio carries credentials: *"},
+		{"QUEEN_S3_ENDPOINT=me:hunter2@minio:9000", sink + "QUEEN_S3_ENDPOINT=***@minio:9000 has no scheme: *"},
+		{"QUEEN_S3_ENDPOINT=https:/me:hunter2@minio", sink + "QUEEN_S3_ENDPOINT=***@minio has no scheme: *"},
 		{"QUEEN_S3_ENDPOINT=http://minio:70000", sink + "QUEEN_S3_ENDPOINT=http://minio:70000 has no usable port. *"},
 		{"QUEEN_S3_ENDPOINT=http://mi nio", sink + "QUEEN_S3_ENDPOINT=http://mi nio is not an address. *"},
 		{"QUEEN_S3_BUCKET=lake/raw", sink + "QUEEN_S3_BUCKET=lake/raw is not a bucket name: it has no slash or space. A path inside the bucket goes into QUEEN_S3_PREFIX"},
@@ -82,6 +86,8 @@ func TestRefusals(t *testing.T) {
 		{"QUEEN_LOG_FORMAT=xml", "QUEEN_LOG_FORMAT=xml is not a log format: text is one readable line an event, json is one JSON object an event"},
 		{"QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_KEY and QUEEN_RAFT_TLS_CA belong together: not set: QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_CA"},
 		{"QUEEN_RAFT_PEERS=1=a/b,2=c/d", `QUEEN_RAFT_PEERS: "1=a/b": the raft address "a" is no host:port`},
+		{"QUEEN_RAFT_PEERS= , ", "QUEEN_RAFT_PEERS=, names no node"},
+		{"QUEEN_RAFT_PEERS=1=a:1/ b:2", `QUEEN_RAFT_PEERS: "1=a:1/ b:2": the HTTP address " b:2" is no host:port`},
 		{"QUEEN_RAFT_PEERS=1=a:1", `QUEEN_RAFT_PEERS: "1=a:1" is not id=host:raftport/host:httpport`},
 		{"QUEEN_RAFT_PEERS=x=a:1/b:2", `QUEEN_RAFT_PEERS: "x=a:1/b:2": "x" is no node id, it must be a whole number from 1`},
 		{"QUEEN_RAFT_PEERS=1=a:1/b:2,1=c:1/d:2", "QUEEN_RAFT_PEERS names node 1 twice"},
@@ -115,7 +121,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// like compares text with a pattern in which `*` stands for anything.
+// like compares a text with a pattern in which `*` stands for anything.
 func like(pattern, text string) bool {
 	parts := strings.Split(pattern, "*")
 	if !strings.HasPrefix(text, parts[0]) {
@@ -131,7 +137,7 @@ func like(pattern, text string) bool {
 	return text == "" || strings.HasSuffix(pattern, "*")
 }
 
-// B11: without keys the process's own credentials are used; by half, neither.
+// B11: without configured keys, the credentials of the process are used. If only one of the two keys is set, the configuration is refused.
 func TestKeysGivenByHalf(t *testing.T) {
 	none := []string{"QUEEN_S3_ACCESS_KEY=", "QUEEN_S3_SECRET_KEY="}
 	for _, c := range []struct {
@@ -157,7 +163,7 @@ func TestKeysGivenByHalf(t *testing.T) {
 			t.Errorf("%q: %v", c.env, err)
 		}
 	}
-	given, err := FromEnv(sinkEnv("QUEEN_S3_SESSION_TOKEN=t", "AWS_ACCESS_KEY_ID=a")) // keys that are given leave nothing to find
+	given, err := FromEnv(sinkEnv("QUEEN_S3_SESSION_TOKEN=t", "AWS_ACCESS_KEY_ID=a")) // configured keys leave nothing to look for
 	if err != nil || given.Sink.Ambient || given.Sink.SessionToken.Reveal() != "t" {
 		t.Errorf("given keys: %+v %v", given.Sink, err)
 	}
@@ -182,6 +188,39 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
+// A Service named queen, or queen-proxy, puts these variables into every pod of its namespace.
+func TestVariablesOfKubernetes(t *testing.T) {
+	c, err := FromEnv([]string{
+		"QUEEN_SERVICE_HOST=10.0.0.1", "QUEEN_SERVICE_PORT=6632", "QUEEN_SERVICE_PORT_HTTP=6632", "QUEEN_PORT=tcp://10.0.0.1:6632",
+		"QUEEN_PORT_6632_TCP=tcp://10.0.0.1:6632", "QUEEN_PORT_6632_TCP_PROTO=tcp", "QUEEN_PORT_6632_TCP_PORT=6632", "QUEEN_PORT_6632_TCP_ADDR=10.0.0.1",
+		"QUEEN_PROXY_SERVICE_HOST=10.0.0.2", "QUEEN_PROXY_SERVICE_PORT=80", "QUEEN_PROXY_PORT=tcp://10.0.0.2:80", "QUEEN_PROXY_PORT_80_TCP_ADDR=10.0.0.2",
+	})
+	if err != nil || len(c.Warnings) > 0 {
+		t.Errorf("%q %v", c.Warnings, err)
+	}
+	for _, s := range Settings() {
+		if isOfService(s.Env, s.Default) {
+			t.Errorf("the setting %s looks like a variable of Kubernetes", s.Env)
+		}
+	}
+}
+
+func TestNearest(t *testing.T) {
+	for name, want := range map[string]string{
+		"QUEEN_S3_BUKET": "QUEEN_S3_BUCKET", "QUEEN_RAFT_DIRR": "QUEEN_RAFT_DIR", "QUEEN_S3_TARGET_SIZE": "QUEEN_S3_TARGET_MB", "QUEEN_BINDADDR": "QUEEN_BIND_ADDR",
+		"QUEEN_PORT": "PORT", "QUEEN_": "", "QUEEN_URL": "", "QUEEN_HOME": "", "QUEEN_S3_FOO": "", "QUEEN_DASHBOARD_TITLE": "",
+	} {
+		if got := nearest(name); got != want {
+			t.Errorf("%s: %q, want %q", name, got, want)
+		}
+	}
+	c, err := FromEnv([]string{"QUEEN_PORT=7000", "QUEEN_URL=http://a"})
+	want := []string{"QUEEN_PORT is not a setting, and is ignored; did you mean PORT?", "QUEEN_URL is not a setting, and is ignored"}
+	if d := cmp.Diff(want, c.Warnings); err != nil || d != "" {
+		t.Error(err, d)
+	}
+}
+
 func TestDistance(t *testing.T) {
 	for _, c := range []struct {
 		a, b string
@@ -193,20 +232,57 @@ func TestDistance(t *testing.T) {
 	}
 }
 
+// FuzzFromEnv checks that no value of a variable makes a refusal or a warning show a secret. In an accepted configuration, every number is in its
+// range, every choice is one of the table, and nothing required is missing.
 func FuzzFromEnv(f *testing.F) {
 	f.Add("QUEEN_S3_ENDPOINT", "http://a:1/")
 	f.Add("QUEEN_S3_PARTITIONS", "a:0..9,b")
 	f.Add("QUEEN_S3_PREFIX", "/a/./b")
 	f.Fuzz(func(t *testing.T, name, value string) {
-		if strings.ContainsAny(name, "=") || name == "QUEEN_S3_SECRET_KEY" {
+		if strings.Contains(name, "=") || strings.Contains(name+value, "hunter2") { // it stands for the secrets in sinkEnv
 			return
 		}
 		c, err := FromEnv(sinkEnv(name + "=" + value))
-		if err != nil && (strings.Contains(err.Error(), "hunter2") || strings.ContainsAny(err.Error(), "\n\r")) {
-			t.Fatalf("the refusal is not one line without the secret: %q", err)
+		said := c.Warnings
+		if err != nil {
+			said = append(said, err.Error())
 		}
-		if err == nil && c.Sink != nil && (c.Sink.Endpoint == "" || c.Sink.Prefix == "" || c.Sink.TargetBytes <= 0) {
-			t.Fatalf("accepted without a usable value: %+v", c.Sink)
+		for _, line := range said {
+			if strings.Contains(line, "hunter2") || strings.ContainsAny(line, "\n\r") {
+				t.Fatalf("not one line without the secret: %q", line)
+			}
+		}
+		if err == nil && c.Sink != nil {
+			checkValues(t, &c)
 		}
 	})
+}
+
+// checkValues checks a configuration with a sink against the table.
+func checkValues(t *testing.T, c *Config) {
+	for _, s := range Settings() {
+		if s.into == nil {
+			continue
+		}
+		var n int64
+		switch v := s.into(c).(type) {
+		case *int:
+			n = int64(*v)
+		case *int64:
+			n = *v
+		case *time.Duration:
+			n = int64(*v)
+		case *string:
+			known := slices.ContainsFunc(s.Options, func(o Option) bool { return o.Value == *v })
+			if s.Required && *v == "" || s.Kind == Choice && !known && *v != s.Default {
+				t.Fatalf("%s is accepted with %q", s.Env, *v)
+			}
+		}
+		if s.Kind == Number && (n < s.Min*s.Unit || n > s.Max*s.Unit) {
+			t.Fatalf("%s is accepted with %d", s.Env, n)
+		}
+	}
+	if c.Sink.Endpoint == "" || c.Sink.Bucket == "" || c.Sink.Prefix == "" || c.Sink.Name == "" || !c.Sink.All && len(c.Sink.Queues) == 0 {
+		t.Fatalf("accepted without a usable value: %+v", c.Sink)
+	}
 }

@@ -25,7 +25,7 @@ func parseNodeID(s *Setting, c *Config, env environment, v string) error {
 	return nil
 }
 
-// parseEncryptionKey never repeats what it was given: a key with one digit too many is nearly a key.
+// parseEncryptionKey never repeats the value in an error: a key with one digit too many still gives the key away.
 func parseEncryptionKey(s *Setting, c *Config, _ environment, v string) error {
 	if raw, err := hex.DecodeString(v); err != nil || len(raw) != 32 {
 		return fmt.Errorf("%s is not 64 hex digits. It is %s", s.Env, s.Purpose)
@@ -109,14 +109,16 @@ func checkEndpoint(v string) (string, error) {
 	return scheme + "://" + host, nil
 }
 
-// hidePassword leaves out what stands between scheme and host of an address, which may be a password.
+// hidePassword hides what comes before the host of an address, except for the scheme: it may be a password.
 func hidePassword(v string) string {
-	scheme, rest, ok := strings.Cut(v, "://")
-	at := strings.LastIndexByte(rest, '@')
-	if !ok || at < 0 {
+	at := strings.LastIndexByte(v, '@')
+	if at < 0 {
 		return v
 	}
-	return scheme + "://" + stars + rest[at:]
+	if scheme, _, ok := strings.Cut(v[:at], "://"); ok {
+		return scheme + "://" + stars + v[at:]
+	}
+	return stars + v[at:]
 }
 
 func parseBucket(s *Setting, c *Config, _ environment, v string) error {

@@ -5,8 +5,8 @@ import (
 	"io"
 )
 
-// Secret is a string that never shows itself: its String, Go, JSON and text forms are stars, whatever the verb. The one way
-// to the value is Reveal, so that a search for it finds every place that uses one.
+// Secret is a string that is never printed: its String, Go, JSON and text forms are stars, whatever the verb. Only Reveal returns the value, so a
+// search for it finds every use.
 type Secret string
 
 const stars = "***"
@@ -20,7 +20,7 @@ var (
 // Reveal returns the value, for the request signer and for nothing else.
 func (s Secret) Reveal() string { return string(s) }
 
-// Set tells whether there is a value.
+// Set reports whether there is a value.
 func (s Secret) Set() bool { return s != "" }
 
 // String returns stars.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 )
 
-// Scope says whom a setting concerns.
+// Scope says what a setting belongs to.
 type Scope string
 
 // The scopes, in the order of the docs.
@@ -45,23 +45,23 @@ type Setting struct {
 	Shown    string // the default as docs show it, where it is computed
 	Required bool
 	Min, Max int64
-	Unit     int64    // what one of the number is: bytes, nanoseconds, or 1
+	Unit     int64    // what the number counts: bytes, nanoseconds, or 1
 	Noun     string   // Choice: "is not a <noun>"
 	Options  []Option // Choice
 	Integer  bool     // Number: the refusal says "is not an integer in a..=b"
 	Purpose  string   // follows "It is": no capital, no full stop
 
 	into  func(*Config) any                                            // pointer to the field
-	parse func(s *Setting, c *Config, env environment, v string) error // instead of into, where a value has rules of its own
+	parse func(s *Setting, c *Config, env environment, v string) error // instead of into, for a value with its own rules
 }
 
 const (
 	mib = int64(1) << 20
 	ms  = int64(1_000_000)
 
-	// DefaultDir is where the data lies when nothing says otherwise.
+	// DefaultDir is the folder of the data if no setting names one.
 	DefaultDir = "./queen-data"
-	// MaxBodyLimit is the most that QUEEN_MAX_BODY_BYTES may be: an entry of the log is not larger (contract R6).
+	// MaxBodyLimit is the largest value of QUEEN_MAX_BODY_BYTES: an entry of the log cannot be larger (contract R6).
 	MaxBodyLimit = 48 << 20
 )
 
@@ -217,7 +217,7 @@ func shapeSettings() []Setting {
 			Purpose: "the boundary that no window crosses", into: func(c *Config) any { return &c.Sink.Align }},
 		{Env: "QUEEN_S3_START", Scope: PerSink, Kind: Choice, Default: "latest", Noun: "start",
 			Options: []Option{
-				{Value: "latest", Aliases: []string{"now", "end"}, Means: "begins where the sink first finds the queue"},
+				{Value: "latest", Aliases: []string{"now", "end"}, Means: "begins where the sink first finds the queue, but mirrors all of one that is created while the sink runs"},
 				{Value: "earliest", Aliases: []string{"beginning"}, Means: "begins at the first record that is still there"}},
 			Purpose: "where a queue starts that this sink has not adopted yet; it is decided once for each queue",
 			into:    func(c *Config) any { return &c.Sink.Start }},

@@ -11,14 +11,14 @@ import (
 	"github.com/versity/versitygw/embedgw"
 )
 
-// gateway is an S3 store on a folder. Metadata lie in a folder beside it, so that a file system without extended attributes will do.
+// gateway is an S3 store on a folder. Its metadata is in a second folder, so that the file system need not support extended attributes.
 type gateway struct {
 	address string
 	cancel  context.CancelFunc
 	done    chan error
 }
 
-// startGateway returns when the store takes connections.
+// startGateway returns when the store accepts connections.
 func startGateway(ctx context.Context, f folders) (*gateway, error) {
 	address, err := freeAddress()
 	if err != nil {
@@ -32,7 +32,7 @@ func startGateway(ctx context.Context, f folders) (*gateway, error) {
 	if err != nil {
 		return nil, fmt.Errorf("s3 store: %w", err)
 	}
-	run, cancel := context.WithCancel(context.WithoutCancel(ctx)) // it ends after Queen, which still writes while it stops
+	run, cancel := context.WithCancel(context.WithoutCancel(ctx)) // it has to outlive Queen, which still writes while it stops
 	g := &gateway{address: address, cancel: cancel, done: make(chan error, 1)}
 	go func() {
 		g.done <- embedgw.RunVersityGW(run, backend, &embedgw.Config{

@@ -9,29 +9,28 @@ import (
 	"time"
 )
 
-// keep goes on after the tour: two orders a second, and a line whenever a window reaches the bucket, until the person who watches ends it.
-func keep(ctx context.Context, url string, out io.Writer) error {
+// keep goes on after the tour: it pushes an order at each tick, and prints a line whenever a window reaches the bucket, until the user ends it.
+func keep(ctx context.Context, url string, tick <-chan time.Time, out io.Writer) error {
 	fmt.Fprintf(out, "\nOrders go on, two a second, until you press Ctrl-C. Look at %s/status, or at the lake.\n", url)
-	tick := time.NewTicker(500 * time.Millisecond)
-	defer tick.Stop()
 	seen, err := status(ctx, url)
-	for n := 3; err == nil; n++ {
+	for pushed := len(records()); err == nil; { // they are of two orders, so the next one is the third
 		select {
-		case <-tick.C:
+		case <-tick:
 		case <-ctx.Done():
 			return nil
 		}
-		if err = order(ctx, url, n); err != nil {
+		if err = order(ctx, url, pushed); err != nil {
 			break
 		}
+		pushed++
 		var now row
 		if now, err = status(ctx, url); err == nil && now.K > seen.K {
 			seen = now
-			fmt.Fprintf(out, "    window %d is in the bucket: %d orders pushed, %d mirrored\n", now.K, n, now.Records)
+			fmt.Fprintf(out, "    window %d is in the bucket: %d records pushed, %d mirrored\n", now.K, pushed, now.Records)
 		}
 	}
 	if ctx.Err() != nil {
-		return nil // told to end while a request was under way
+		return nil // told to end during a request
 	}
 	return err
 }

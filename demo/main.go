@@ -1,8 +1,7 @@
-// Command demo is Queen and an S3 store in one process: it pushes three records, waits until they are in the bucket, and shows what
-// lies there. Once it is built it needs nothing installed and no network; everything it writes is in one folder, which it names.
+// Command demo is Queen and an S3 store in one process: it pushes three records, waits until they are in the bucket, and shows what is there. Once it
+// is built, it needs no installation and no network. Everything it writes is in one folder, whose name it prints.
 //
-// The store is versitygw on a folder, so that each object is a plain file. It is a module of its own because the broker must not
-// link a store.
+// The store is versitygw on a folder, so that each object is a plain file. The demo is a separate module because the broker must not link a store.
 package main
 
 import (
@@ -24,7 +23,7 @@ import (
 	"queen/node"
 )
 
-// patience bounds the whole tour. The window of the demo is 10 s; the rest is guard, discovery and upload.
+// patience is the time limit for the whole tour. The window of the demo is 10 s; the rest is guard, discovery and upload.
 const patience = 60 * time.Second
 
 const bucket = "lake"
@@ -46,7 +45,7 @@ func main() {
 	}
 }
 
-// folders are where the demo keeps its things, all absolute: the store changes the working directory of the process.
+// folders are the folders of the demo, with absolute paths: the store changes the working directory of the process.
 type folders struct{ root, data, buckets, attributes string }
 
 func makeFolders(dir string) (folders, error) {
@@ -63,7 +62,7 @@ func makeFolders(dir string) (folders, error) {
 	return f, err
 }
 
-// tour does all of it, in the order in which a newcomer would. With goOn it ends when ctx does.
+// tour shows everything, in the order in which a newcomer would do it. With goOn it ends when its context does.
 func tour(whole context.Context, dir string, verbose, goOn bool, out io.Writer) (err error) {
 	ctx, cancel := context.WithTimeout(whole, patience)
 	defer cancel()
@@ -105,10 +104,12 @@ func tour(whole context.Context, dir string, verbose, goOn bool, out io.Writer) 
 	if err := audit(ctx, f, n.URL(), out); err != nil || !goOn {
 		return err
 	}
-	return keep(whole, n.URL(), out)
+	tick := time.NewTicker(500 * time.Millisecond)
+	defer tick.Stop()
+	return keep(whole, n.URL(), tick.C, out)
 }
 
-// settings are the environment that a Queen of one's own would get.
+// settings returns the environment of Queen. Yours would look the same.
 func settings(store string, f folders) []string {
 	return []string{
 		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + f.data,

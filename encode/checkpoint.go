@@ -15,8 +15,8 @@ import (
 // CheckpointType is the media type of a checkpoint.
 const CheckpointType = "application/zstd"
 
-// Checkpoint writes where the window behind window k begins in each partition: compact JSON in one zstd frame (docs/formats.md 7.5). positions are
-// sorted by name. Like a format's, its bytes are a pure function of what it is given. What was written is no checkpoint unless it returned nil.
+// Checkpoint writes where each partition continues after window k: compact JSON in one zstd frame (docs/formats.md 7.5). positions are sorted by
+// name. Like a format's, its bytes are a pure function of what it is given. If it returns an error, what was written is not a checkpoint.
 func (r Registry) Checkpoint(w io.Writer, k uint64, end stages.Micros, positions []stages.Position) error {
 	z, err := r.zstd(w)
 	if err != nil {
@@ -51,7 +51,7 @@ func (r Registry) Checkpoint(w io.Writer, k uint64, end stages.Micros, positions
 // checkpointPiece is about how many bytes are handed to the compressor at once.
 const checkpointPiece = 32 << 10
 
-// zstd starts an object of the codec of a checkpoint, with the encoders that data objects use.
+// zstd starts an object with the codec of checkpoints. It uses the encoders of data objects.
 func (r Registry) zstd(w io.Writer) (codec.Writer, error) {
 	for _, f := range r {
 		if lines, ok := f.(jsonl.Format); ok && lines.Compression() == "zstd" {

@@ -28,14 +28,14 @@ func checkpoint(t testing.TB, k uint64, end stages.Micros, positions ...stages.P
 		t.Fatal(err)
 	}
 	defer z.Close()
-	plain, err := io.ReadAll(z) // one frame, or the reader says so
+	plain, err := io.ReadAll(z) // one frame, otherwise the reader fails
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(plain), out.Bytes()
 }
 
-// The text of a checkpoint, to the byte, as docs/formats.md 7.5 shows it; an incarnation whose id is not known is left out.
+// A checkpoint has exactly the text shown in docs/formats.md 7.5. The id of an incarnation is left out if it is unknown.
 func TestCheckpoint(t *testing.T) {
 	got, _ := checkpoint(t, 20, 1791010800000000, stages.Position{Name: "cust-1", Offset: 12, ID: [16]byte{0x5f, 0x0c, 0x11, 0x22, 0x33, 0x44, 0x8a, 0x55, 0x9b, 0x66, 0x77, 0x88, 0x99, 0xaa, 0xbb, 0xcc}},
 		stages.Position{Name: "a\"\n<ü>", Offset: 1<<63 - 1})
@@ -52,7 +52,7 @@ func TestCheckpoint(t *testing.T) {
 	}
 }
 
-// The same positions are the same bytes on any number of cores. A million of them, with ids, take less than 39 MiB.
+// The same positions give the same bytes on any number of cores. A million of them, with ids, take less than 39 MiB.
 func TestCheckpointIsPure(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	positions := make([]stages.Position, rounds.Of(1_000_000, 50_000))
@@ -78,7 +78,7 @@ func TestCheckpointIsPure(t *testing.T) {
 	}
 }
 
-// A store that fails in the middle fails the checkpoint, and nothing of it goes on.
+// If a write fails, the checkpoint fails with that error.
 func TestCheckpointFails(t *testing.T) {
 	broken := errors.New("broken")
 	positions := make([]stages.Position, 200_000)

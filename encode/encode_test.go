@@ -31,7 +31,7 @@ func encode(t *testing.T, f Format, l *log, readers int) ([]byte, stages.Stats) 
 	return out.Bytes(), stats
 }
 
-// P1 and P25: the line, byte for byte.
+// P1 and P25: lines have exactly these bytes.
 func TestLines(t *testing.T) {
 	f, err := Lookup("jsonl", "none")
 	if err != nil {
@@ -56,8 +56,8 @@ func TestLines(t *testing.T) {
 	}
 }
 
-// golden pins the bytes of each encoder. When one of the sums changes, the Encoder id must change with it (contract B1): a node
-// with the old id and one with the new would otherwise write different bytes under one key.
+// golden has the hash of each encoder's output. If one of them changes, the Encoder id must change too (contract B1). Otherwise nodes with the old
+// and the new encoder would write different bytes under one key.
 var golden = map[string]string{
 	"jsonl/1 klauspost/compress v1.20.4 zstd default w512k jobs": "9b59ad31010882cf1bb4e54c1bd04cf20376df7b7eac135578a6188ca0c77e13",
 	"jsonl/1 klauspost/compress v1.20.4 gzip 6":                  "3e4e7ca3fbf59f182de6f4feac57b4755eef291fa1b56d0b0712a7b9f9efcbac",
@@ -66,7 +66,7 @@ var golden = map[string]string{
 	"parquet/1 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, arrow-go v18.8.0, klauspost/compress v1.20.4 snappy amd64":           "94b55d472de2c0b1a78478fd1e3f0b610468f746e6e7de6f10913b9e0b8aac6e",
 }
 
-// P19: same rows, same bytes: for any number of readers and cores, and as pinned.
+// P19: the same rows give the same bytes, equal to the golden ones, for any number of readers and cores.
 func TestP19GoldenBytes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	l := large(7, 6_000)
@@ -89,7 +89,7 @@ func TestP19GoldenBytes(t *testing.T) {
 	}
 }
 
-// The versions in encoder ids are the ones that are linked, and the major version in manifests is that of the import path.
+// Encoder ids have the versions of the linked libraries, and manifests have the major version of the import path.
 func TestEncoderNamesTheLinkedLibrary(t *testing.T) {
 	compress, arrow := linked(t, "github.com/klauspost/compress"), linked(t, "github.com/apache/arrow-go/v18")
 	for _, f := range formats(t) {
@@ -103,7 +103,7 @@ func TestEncoderNamesTheLinkedLibrary(t *testing.T) {
 	}
 }
 
-// linked is the version of a module in this build.
+// linked returns the version of a module in this build.
 func linked(t *testing.T, module string) string {
 	t.Helper()
 	if info, ok := debug.ReadBuildInfo(); ok {
@@ -123,7 +123,7 @@ func linked(t *testing.T, module string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// What users and stores see of each format.
+// The formats and compressions have exactly these names, levels, extensions and content types.
 func TestRegistry(t *testing.T) {
 	var got []string
 	for _, f := range formats(t) {
@@ -150,7 +150,7 @@ func TestRegistry(t *testing.T) {
 	}
 }
 
-// What was written is read back, record for record.
+// Everything that was written can be read back, record for record.
 func TestRoundTrip(t *testing.T) {
 	for _, f := range formats(t) {
 		for _, l := range []*log{odd(), large(3, rounds.Of(3000, 300)), {}} {
@@ -178,12 +178,12 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// The one frame that two encoders made side by side is read by the zstd command, whole and as one frame.
+// The zstd command can read an object that two encoders made concurrently.
 func TestZstdCommandReadsIt(t *testing.T) {
 	bin, err := exec.LookPath("zstd")
 	switch {
 	case err != nil && os.Getenv("CI") != "":
-		t.Fatal(err) // there it is installed, so that this is seen on every change
+		t.Fatal(err) // it is installed there, so that every change is tested
 	case err != nil:
 		t.Skip("no zstd command here")
 	}
@@ -201,7 +201,7 @@ func TestZstdCommandReadsIt(t *testing.T) {
 	}
 }
 
-// Rows whose places are out of order are refused before the first byte.
+// Appends that are out of order are refused before the first byte is written.
 func TestOrderIsRefused(t *testing.T) {
 	for name, change := range map[string]func(r *Rows){
 		"names":              func(r *Rows) { r.Appends[0], r.Appends[3] = r.Appends[3], r.Appends[0] },
@@ -233,7 +233,7 @@ func TestOrderIsRefused(t *testing.T) {
 	}
 }
 
-// steps is two appends of partition a and two incarnations of b.
+// steps returns a window with two appends of partition a and two incarnations of b.
 func steps() *log {
 	l := &log{}
 	l.add(1, "a", 10, 0, record("x", "1"), record("x", "1"))
@@ -243,8 +243,7 @@ func steps() *log {
 	return l
 }
 
-// Stamps and offsets that are out of order fail the window, also where one run ends and the next begins, and in whatever order the
-// workers come to them.
+// Stamps and offsets that are out of order fail the window, also at the boundary of two runs, and in whatever order the workers read them.
 func TestHeadersOutOfOrder(t *testing.T) {
 	for name, change := range map[string]func(l *log){
 		"stamps": func(l *log) { l.bodies[1].H.TS = 9 },
@@ -254,7 +253,7 @@ func TestHeadersOutOfOrder(t *testing.T) {
 		"incarnations":    func(l *log) { l.bodies[3].H.TS = 11 },
 		"the same stamps": func(l *log) { l.bodies[3].H.TS = 12 },
 	} {
-		for _, large := range []bool{false, true} { // each append a run
+		for _, large := range []bool{false, true} { // each append is a run of its own
 			l := steps()
 			change(l)
 			r := l.rows(2)
@@ -271,7 +270,7 @@ func TestHeadersOutOfOrder(t *testing.T) {
 	}
 }
 
-// Bodies that are not exactly what the headers say fail the window: nothing is ever skipped (design invariant 2).
+// Bodies that differ from their headers fail the window: nothing is ever skipped (design invariant 2).
 func TestBodiesAreChecked(t *testing.T) {
 	for name, change := range map[string]func(l *log, r *Rows){
 		"one record less": func(l *log, _ *Rows) { l.bodies[1].All = l.bodies[1].All[:1] },
@@ -307,7 +306,7 @@ func TestBodiesAreChecked(t *testing.T) {
 	}
 }
 
-// An error of any reader, of the writer or of the context ends the encoding, is what it returns, and leaves no goroutine.
+// An error of a reader, the writer or the context ends the encoding, which returns it and leaves no goroutine behind.
 func TestErrorsEndTheEncoding(t *testing.T) {
 	boom := errors.New("boom")
 	l := large(1, 4_000)
@@ -364,7 +363,7 @@ func (f *failing) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Readers run ahead of the writer by their number and no further.
+// The number of runs read ahead of the writer is limited by the number of readers.
 func TestReadAheadIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := large(1, 12_000)
@@ -403,8 +402,8 @@ func (g *gateWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// What nobody could open is a JSON string of the stored bytes in every format, the text of an envelope too; what was opened is itself
-// (contract S9).
+// A payload that could not be opened is written as a JSON string of the stored bytes in every format, even if these are an envelope. An opened
+// payload is written as it is (contract S9).
 func TestSealedPayloads(t *testing.T) {
 	const envelope = `{"encrypted":"AA==","iv":"AAAAAAAAAAAAAAAAAAAAAA==","authTag":"AAAAAAAAAAAAAAAAAAAAAA=="}`
 	for _, f := range formats(t) {

@@ -10,8 +10,8 @@ import (
 // Layout is how the records of a window are spread over data objects. Its objects are a pure function of the listing, and come in a fixed order.
 type Layout struct {
 	Name string // as in settings, intents and manifests
-	// next returns how many of the sorted appends that are left make the next object, at least 1 of at least 1. nil: all appends make one
-	// object, and so does no append; else no append makes no object.
+	// next returns how many of the remaining sorted appends make the next object: at least 1, and at least 1 remains. nil = each window is one
+	// object, even without appends; otherwise a window without appends has no object.
 	next func(list *stages.Listing, rest []stages.Append) int
 }
 
@@ -33,7 +33,7 @@ func layoutOf(name string) (Layout, error) {
 	return Layout{}, &UnknownError{Layout: name}
 }
 
-// samePartition is one object a partition name: incarnations of one name share it.
+// samePartition makes one object for each partition name. Incarnations of one name share it.
 func samePartition(list *stages.Listing, rest []stages.Append) int {
 	part := rest[0].Part
 	for i, a := range rest {
@@ -44,7 +44,7 @@ func samePartition(list *stages.Listing, rest []stages.Append) int {
 	return len(rest)
 }
 
-// objects writes the objects of a job, one after the other, so that what they take together is what the largest of them takes.
+// objects writes the objects of a job, one after the other, so that together they take no more memory than the largest of them.
 func (s *Stage) objects(ctx context.Context, f Format, w *chunker) error {
 	job := w.job
 	layout, err := layoutOf(job.Intent.Layout)
@@ -73,12 +73,12 @@ func (s *Stage) objects(ctx context.Context, f Format, w *chunker) error {
 	return nil
 }
 
-// object writes one object; list is the listing as far as this object is concerned.
+// object writes one object; list is the part of the listing that belongs to this object.
 func (s *Stage) object(ctx context.Context, f Format, list *stages.Listing, appends []stages.Append, w *chunker, end bool) error {
 	stats, err := f.Encode(ctx, w, Rows{
 		Appends: appends,
 		List:    list,
-		Readers: s.readers,
+		Readers: s.readers(),
 		Queue:   w.job.Queue.Name,
 		Tenant:  s.tenant,
 		Read: func(ctx context.Context, appends []stages.Append, into func(int, stages.Body) error) error {
@@ -93,8 +93,9 @@ func (s *Stage) object(ctx context.Context, f Format, list *stages.Listing, appe
 	return w.emit(last)
 }
 
-// excerpt is the listing of the appends of one object: its Parts are those of these appends, so what a format sees of an object does not depend on what
-// else is in the window. The appends are changed in place to point to them, since a copy would cost a window's list again: a job is encoded once.
+// excerpt is the listing of the appends of one object: its Parts are those of these appends, so what a format sees of an object does not depend on
+// what else is in the window. The appends are changed in place to point to them, because a copy would take as much memory as the list. That is safe
+// since a job is encoded once.
 func excerpt(whole *stages.Listing, appends []stages.Append) *stages.Listing {
 	low, high := appends[0].Part, appends[0].Part
 	for _, a := range appends {
@@ -108,9 +109,9 @@ func excerpt(whole *stages.Listing, appends []stages.Append) *stages.Listing {
 	return &list
 }
 
-// measure reads the headers of the appends of one object: its key names offsets, and the key must be known before the first byte is sent. A listing
-// has none of that (it holds 24 bytes an append), so the frames are read once more; nothing of them is kept. It returns the object, and sets
-// the sums of its listing.
+// measure reads the headers of the appends of one object: its key has offsets in it, and must be known before the first byte is sent. A listing has
+// no offsets (it takes 24 bytes an append), so the frames are read once more, and nothing of them is kept. It returns the object, and sets the sums
+// of its listing.
 func (s *Stage) measure(ctx context.Context, list *stages.Listing) (*stages.Object, error) {
 	object := &stages.Object{Partition: list.Parts[list.Appends[0].Part].Name}
 	n := 0

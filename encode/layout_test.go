@@ -17,7 +17,7 @@ import (
 	"queen/stages"
 )
 
-// object is one object as the stage hands it on.
+// object is one object as the stage emits it.
 type object struct {
 	of    *stages.Object
 	data  []byte
@@ -30,7 +30,7 @@ func objectsOf(t *testing.T, l *log, f Format, layout string, readers int) (all 
 	j := job(l, f)
 	j.Intent.Layout = layout
 	s := newStage(t, l, &stages.Chunks{})
-	s.readers = readers
+	s.readers = func() int { return readers }
 	ended := false
 	cur := object{}
 	err := s.Do(t.Context(), j, func(c stages.Chunk) error {
@@ -55,7 +55,7 @@ func objectsOf(t *testing.T, l *log, f Format, layout string, readers int) (all 
 	return all
 }
 
-// random is a window of random partitions, some of which were deleted and made anew within it.
+// random returns a window of random partitions, some of which were deleted and recreated within it.
 func random(seed uint64) *log {
 	r := rand.New(rand.NewPCG(seed, 7))
 	l := &log{}
@@ -84,8 +84,8 @@ func random(seed uint64) *log {
 	return l
 }
 
-// What is merged into one object, and what is spread over one a partition, are the same records in the same order; each object holds its
-// partition alone, and says which offsets. Neither cores nor readers change a byte of either.
+// Both layouts have the same records in the same order. With one object per partition, each object has only that partition and gives its offsets. The
+// numbers of cores and readers do not change a byte.
 func TestLayoutsHoldTheSame(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for seed := range uint64(25) {
@@ -147,7 +147,7 @@ func compareLayouts(t *testing.T, what string, f Format, merged, spread []object
 	}
 }
 
-// spy is a format that notes what it is shown.
+// spy is a format that records what it gets.
 type spy struct {
 	Format
 	shown []stages.Listing
@@ -158,7 +158,7 @@ func (s *spy) Encode(ctx context.Context, w io.Writer, r Rows) (stages.Stats, er
 	return s.Format.Encode(ctx, w, r)
 }
 
-// What a format is shown of an object is what a window of that partition alone would show it: no name of another one, exact sums.
+// For each object, a format gets the same as for a window of that partition alone: no other names, and exact sums.
 func TestObjectsAreWindowsOfTheirOwn(t *testing.T) {
 	for seed := range uint64(25) {
 		l := random(seed)
@@ -174,7 +174,7 @@ func TestObjectsAreWindowsOfTheirOwn(t *testing.T) {
 				return into(i, b)
 			})
 		}
-		st := New(func(string, string) (Format, error) { return s, nil }, read, 2, &stages.Chunks{}, "tenant")
+		st := New(func(string, string) (Format, error) { return s, nil }, read, func() int { return 2 }, &stages.Chunks{}, "tenant")
 		if err := st.Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil }); err != nil {
 			t.Fatal(err)
 		}
@@ -193,7 +193,7 @@ func TestObjectsAreWindowsOfTheirOwn(t *testing.T) {
 	}
 }
 
-// A layout of a later version is refused by name, before a body is read.
+// An unknown layout, from a later version, is refused by name before a body is read.
 func TestUnknownLayout(t *testing.T) {
 	l := odd()
 	f, _ := Lookup("jsonl", "gzip")
@@ -204,12 +204,12 @@ func TestUnknownLayout(t *testing.T) {
 		return nil
 	}
 	var unknown *UnknownError
-	if err := New(Lookup, read, 1, &stages.Chunks{}, "tenant").Do(t.Context(), j, nil); !errors.As(err, &unknown) || unknown.Layout != "by-hour" {
+	if err := New(Lookup, read, once, &stages.Chunks{}, "tenant").Do(t.Context(), j, nil); !errors.As(err, &unknown) || unknown.Layout != "by-hour" {
 		t.Error(err)
 	}
 }
 
-// A read that comes up short, or brings another append than was asked for, while an object is measured fails the window.
+// While an object is measured, a read that returns too few bodies or another append fails the window.
 func TestMeasuredReadsAreWhole(t *testing.T) {
 	l := odd()
 	f, _ := Lookup("jsonl", "none")
@@ -224,7 +224,7 @@ func TestMeasuredReadsAreWhole(t *testing.T) {
 		read := func(ctx context.Context, _ *stages.Listing, appends []stages.Append, into func(int, stages.Body) error) error {
 			return l.read(ctx, change(appends), into)
 		}
-		err := New(Lookup, read, 1, &stages.Chunks{}, "tenant").Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil })
+		err := New(Lookup, read, once, &stages.Chunks{}, "tenant").Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil })
 		if !errors.Is(err, stages.ErrDamaged) || !strings.Contains(err.Error(), "measure partition") {
 			t.Errorf("%s: %v", name, err)
 		}

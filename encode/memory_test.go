@@ -17,8 +17,8 @@ import (
 	"queen/stages"
 )
 
-// sized is a window of so many appends of so many records, in frames as long as the broker writes them: a record without a transaction id
-// takes 19 bytes beside its payload there, and its message id as text in a line.
+// sized returns a window with this number of appends and records per append, in frames as long as the broker's: there, a record without a transaction
+// id takes 19 bytes besides its payload. In a line, its message id is text.
 func sized(appends, records int, payload string) (*log, []stages.Append) {
 	l := &log{}
 	for i := range appends {
@@ -35,7 +35,7 @@ func sized(appends, records int, payload string) (*log, []stages.Append) {
 	return l, listed
 }
 
-// windows are those whose runs are hard to keep small, and the length of their longest line.
+// windows holds windows whose runs are hard to keep small, with the length of their longest line.
 var windows = map[string]struct {
 	appends, records int
 	payload          string
@@ -47,7 +47,7 @@ var windows = map[string]struct {
 	"large and small in one append":  {3, 4, `"` + string(bytes.Repeat([]byte("x"), 2<<20)) + `"`, 2<<20 + 1<<10},
 }
 
-// While nothing can be written, what is read ahead takes what rows.Memory says, and one record at most.
+// While writes are blocked, reading ahead takes as much memory as rows.Memory says, plus one record at most.
 func TestReadAheadMemory(t *testing.T) {
 	for name, w := range windows {
 		t.Run(name, func(t *testing.T) {
@@ -78,7 +78,7 @@ func readAhead(t *testing.T, r Rows, line int64) {
 	}
 }
 
-// The buffers are made once: no run leaves any garbage.
+// The buffers are allocated once per window, not for each run.
 func TestReadAheadGarbage(t *testing.T) {
 	const readers = 2
 	for name, w := range windows {
@@ -99,7 +99,7 @@ func TestReadAheadGarbage(t *testing.T) {
 	}
 }
 
-// However a window is cut into pieces, its lines are the same, and no piece is larger than a run unless it is one record.
+// The lines are the same however a window is split into pieces. No piece is larger than a run, unless it is a single record.
 func TestPieces(t *testing.T) {
 	f, _ := Lookup("jsonl", "none")
 	for name, w := range windows {
@@ -129,7 +129,7 @@ func TestPieces(t *testing.T) {
 			if most := max(rows.Memory(0), w.line); got.longest > most {
 				t.Errorf("%s, %d readers: a piece of %d bytes, expected at most %d", name, readers, got.longest, most)
 			}
-			if w.records == 1 && got.n != runs.Load() { // else readers would wait for each other
+			if w.records == 1 && got.n != runs.Load() { // otherwise readers would wait for each other
 				t.Errorf("%s, %d readers: %d pieces of %d runs", name, readers, got.n, runs.Load())
 			}
 		}

@@ -1,8 +1,8 @@
 // Package encode turns the sorted appends of a window into the bytes of its object.
 //
-// registry.go is the one list of formats, layout.go that of layouts; stage.go is the step of the pipeline. The formats are folders (jsonl, parquet),
-// the compressors are in codec, and rows holds what all formats share. It uploads nothing: package upload does. A new format
-// is a folder and a line in Formats; read docs/formats.md section 7 first.
+// registry.go has the one list of formats, layout.go the list of layouts; stage.go is the step of the pipeline. Each format is a folder (jsonl,
+// parquet), the compressors are in codec, and rows has what all formats share. Package upload does the uploading. A new format is a folder and a line
+// in NewRegistry; read docs/formats.md section 7 first.
 package encode
 
 import (
@@ -34,7 +34,7 @@ type Format interface {
 	ContentType() string
 	Writer() string  // as in manifests: queen-s3/2.0.0 jsonl+zstd
 	Encoder() string // library, version and every option that shapes bytes
-	Memory() int64   // what encoding one object takes at most beside the rows that are read ahead, bytes
+	Memory() int64   // what encoding one object takes at most besides the rows that are read ahead, bytes
 	// Encode writes one object. Rows out of order are refused before the first byte.
 	Encode(ctx context.Context, w io.Writer, r Rows) (stages.Stats, error)
 	// Decode reads one object back strictly; the first error ends the sequence.
@@ -49,7 +49,7 @@ var (
 // Formats is the one list of everything that this binary can write, the default first.
 func Formats() []Format { return NewRegistry(nil) }
 
-// NewRegistry returns a registry of all formats, whose compressors keep to the pace; nil = none.
+// NewRegistry returns a registry of all formats, whose compressors observe the pace; nil = none.
 func NewRegistry(pace *codec.Pace) Registry {
 	var all Registry
 	for _, c := range codec.List(pace) {
@@ -61,8 +61,8 @@ func NewRegistry(pace *codec.Pace) Registry {
 	return all
 }
 
-// UnknownError says that an intent or a setting names a format or a layout that this binary does not have. A window with such an intent
-// is left to a node that has it.
+// UnknownError says that an intent or a setting names a format or a layout that this binary does not have. Such a window is left to a node that has
+// it.
 type UnknownError struct {
 	Format, Compression string
 	Layout              string // "" = it is the format that is not known
@@ -75,8 +75,7 @@ func (e *UnknownError) Error() string {
 	return fmt.Sprintf("format %q with compression %q is not known to this version of queen: the one that began the window, or a newer one, has to finish it", e.Format, e.Compression)
 }
 
-// Registry is a list of formats whose encoders serve one object after the other: who encodes many keeps one. They go away when they are not used
-// for a while.
+// Registry is a list of formats that reuse their encoders, so keep one to encode many objects. Encoders that are not used for a while are freed.
 type Registry []Format
 
 // Memory is what encoding one object takes at most, in bytes, whatever its format: an intent to redo may ask for any.
@@ -97,7 +96,7 @@ func (r Registry) Lookup(format, compression string) (Format, error) {
 	return nil, &UnknownError{Format: format, Compression: compression}
 }
 
-// Lookup finds a format in a registry of its own: to ask what it is, or to write one object.
+// Lookup finds a format in a new registry, to look at it or to write a single object.
 func Lookup(format, compression string) (Format, error) {
 	return NewRegistry(nil).Lookup(format, compression)
 }

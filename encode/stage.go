@@ -10,8 +10,8 @@ import (
 // ReadFunc reads bodies of appends of a listing, as stages.Log.Bodies does.
 type ReadFunc func(ctx context.Context, list *stages.Listing, appends []stages.Append, into func(i int, body stages.Body) error) error
 
-// EncoderError says that a window's intent pins an encoder which this binary does not have: it would write other bytes under
-// the same key. The intent must be rewritten behind the fence first (contract B1).
+// EncoderError says that a window's intent pins an encoder which this binary does not have: it would write different bytes under the same key. The
+// intent must be rewritten first, with a fenced write (contract B1).
 type EncoderError struct {
 	K          uint64
 	Want, Have string // encoder ids of the intent and of this binary
@@ -21,8 +21,8 @@ func (e *EncoderError) Error() string {
 	return fmt.Sprintf("window %d: its intent asks for the encoder %q, this version has %q", e.K, e.Want, e.Have)
 }
 
-// Stage encodes one job at a time and hands its objects on, one after the other (layout.go), in chunks of stages.ChunkBytes. It uses the intent's
-// format and layout, never a setting. Beside the encoder and what is read ahead it holds one chunk: the one that is being filled or handed on.
+// Stage encodes one job at a time and emits its objects, one after the other (layout.go), in chunks of stages.ChunkBytes. It uses the intent's format
+// and layout, never a setting. Besides the encoder and what is read ahead, it holds one chunk: the one being filled or emitted.
 //
 // The chunks of a job come in order; the last one of an object has Cut or End and Stats set and may be shorter or empty. A job whose upload an
 // earlier life finished passes as one such chunk, without data. Do returns after the encoder has ended, so a job that failed
@@ -30,16 +30,16 @@ func (e *EncoderError) Error() string {
 type Stage struct {
 	lookup  func(format, compression string) (Format, error)
 	read    ReadFunc
-	readers int
+	readers func() int
 	chunks  *stages.Chunks
 	tenant  string
 }
 
 var _ stages.Stage[*stages.Job, stages.Chunk] = (*Stage)(nil)
 
-// New returns the stage for the queues of a tenant. readers is how many body reads are in flight while a job is encoded, at least 1; chunks is where
-// the memory of what it emits comes from, and emit takes a chunk over whether it fails or not.
-func New(lookup func(format, compression string) (Format, error), read ReadFunc, readers int, chunks *stages.Chunks, tenant string) *Stage {
+// New returns the stage for the queues of a tenant. readers is called before each object and returns how many body reads may be in flight, at least
+// 1. The memory of emitted chunks comes from chunks, and emit takes ownership of a chunk whether it fails or not.
+func New(lookup func(format, compression string) (Format, error), read ReadFunc, readers func() int, chunks *stages.Chunks, tenant string) *Stage {
 	return &Stage{lookup: lookup, read: read, readers: readers, chunks: chunks, tenant: tenant}
 }
 
@@ -76,7 +76,7 @@ func (s *Stage) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk)
 	return nil
 }
 
-// Drain has nothing to hand on: Do ends each object.
+// Drain has nothing to emit: Do ends each object.
 func (s *Stage) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
 // chunker cuts what an encoder writes into chunks of exactly stages.ChunkBytes. Each has memory of its own until its receiver releases it.
@@ -117,5 +117,5 @@ func (c *chunker) take() stages.Chunk {
 	return out
 }
 
-// release gives up what is not handed on.
+// release gives up what is not emitted.
 func (c *chunker) release() { c.take().Release() }

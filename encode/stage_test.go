@@ -27,10 +27,10 @@ func newStage(t *testing.T, l *log, chunks *stages.Chunks) *Stage {
 			t.Errorf("reads queue %d", list.Queue)
 		}
 		return l.read(ctx, appends, into)
-	}, 2, chunks, "t")
+	}, func() int { return 2 }, chunks, "t")
 }
 
-// The chunks of a job are its object, cut at each MiB, with the counts on the last.
+// The chunks of a job form its object, cut at each MiB, with the statistics in the last one.
 func TestStageChunks(t *testing.T) {
 	for _, f := range formats(t) {
 		l := large(11, 12_000)
@@ -62,7 +62,7 @@ func TestStageChunks(t *testing.T) {
 	}
 }
 
-// A chunk belongs to its receiver until he releases it: nothing writes to it meanwhile.
+// A chunk belongs to its receiver until it is released. Nothing writes to it before that.
 func TestChunksAreNotShared(t *testing.T) {
 	l := large(11, 12_000)
 	f, _ := Lookup("jsonl", "none")
@@ -82,11 +82,11 @@ func TestChunksAreNotShared(t *testing.T) {
 	}
 }
 
-// A window that is in the bucket already passes as one empty end.
+// A window that is already in the bucket passes as a single empty chunk.
 func TestStageFinishedJob(t *testing.T) {
 	j := &stages.Job{Finished: &stages.Uploaded{}}
 	n := 0
-	err := New(Lookup, nil, 1, &stages.Chunks{}, "t").Do(t.Context(), j, func(c stages.Chunk) error {
+	err := New(Lookup, nil, once, &stages.Chunks{}, "t").Do(t.Context(), j, func(c stages.Chunk) error {
 		n++
 		if c.Job != j || !c.End || c.Data != nil {
 			t.Errorf("%+v", c)
@@ -98,7 +98,7 @@ func TestStageFinishedJob(t *testing.T) {
 	}
 }
 
-// An intent decides the encoder; one that this binary does not have is refused by name, before a body is read.
+// The intent decides the encoder. If this binary does not have it, the error names it, and no body is read.
 func TestStageRefusesOtherEncoders(t *testing.T) {
 	l := odd()
 	f, _ := Lookup("jsonl", "gzip")
@@ -114,22 +114,22 @@ func TestStageRefusesOtherEncoders(t *testing.T) {
 	var unknown *UnknownError
 	j := job(l, f)
 	j.Intent.Encoder = "klauspost/compress v9"
-	if err := New(Lookup, read, 1, &stages.Chunks{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) || enc.K != 4 || enc.Want != "klauspost/compress v9" || enc.Have != f.Encoder() {
+	if err := New(Lookup, read, once, &stages.Chunks{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) || enc.K != 4 || enc.Want != "klauspost/compress v9" || enc.Have != f.Encoder() {
 		t.Errorf("other encoder: %v", err)
 	}
 	j = job(l, f)
 	j.Intent.Level = 9
-	if err := New(Lookup, read, 1, &stages.Chunks{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) {
+	if err := New(Lookup, read, once, &stages.Chunks{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) {
 		t.Errorf("other level: %v", err)
 	}
 	j = job(l, f)
 	j.Intent.Format = "avro"
-	if err := New(Lookup, read, 1, &stages.Chunks{}, "t").Do(t.Context(), j, emit); !errors.As(err, &unknown) || unknown.Format != "avro" {
+	if err := New(Lookup, read, once, &stages.Chunks{}, "t").Do(t.Context(), j, emit); !errors.As(err, &unknown) || unknown.Format != "avro" {
 		t.Errorf("other format: %v", err)
 	}
 }
 
-// When the pipeline stops, Do returns its reason and nothing is emitted any more.
+// When the pipeline stops, Do returns the reason, and no more chunks are emitted.
 func TestStageStops(t *testing.T) {
 	boom := errors.New("boom")
 	for _, f := range formats(t) {

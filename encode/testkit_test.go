@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// log is a sorted window in memory.
+// log is a sorted in-memory window.
 type log struct {
 	bodies []rowstest.Append
 	names  map[stages.PartitionID]string
@@ -27,7 +27,7 @@ func (l *log) rows(readers int) Rows {
 	return Rows{Appends: list.Appends, List: &list, Read: l.read, Readers: readers, Queue: "orders", Tenant: "t"}
 }
 
-// listing is the sorted listing of the window. The place of an append is that in bodies.
+// listing returns the sorted listing of the window. Appends are located by their index in bodies.
 func (l *log) listing() stages.Listing {
 	var list stages.Listing
 	for i, b := range l.bodies {
@@ -74,7 +74,7 @@ func record(txID, payload string) stages.Record {
 	return stages.Record{TxID: []byte(txID), Payload: []byte(payload)}
 }
 
-// large is a window of some megabytes that is always the same: partitions with appends of 1 to 20 records.
+// large returns a window of some megabytes that is always the same: partitions with appends of 1 to 20 records.
 func large(seed uint64, appends int) *log {
 	r := rand.New(rand.NewPCG(seed, 1))
 	l := &log{}
@@ -95,7 +95,7 @@ func large(seed uint64, appends int) *log {
 	return l
 }
 
-// odd is a small window of everything that is hard about a line.
+// odd returns a small window with everything that is difficult in a line.
 func odd() *log {
 	l := &log{}
 	l.add(1, "", 1791009457501942, 0, record("t1", `{ "a" : 1, "h":"<a>&", "n":9007199254740993123, "t":42.00, "u":"\u00e9\/", "ls":"`+"\u2028"+`" }`))
@@ -127,3 +127,6 @@ func collect(t *testing.T, seq iter.Seq2[Row, error]) []Row {
 	}
 	return out
 }
+
+// once returns one as the number of readers.
+func once() int { return 1 }

@@ -21,9 +21,9 @@ import (
 	"queen/window"
 )
 
-// A window out of a real segment store, through listing, sort, reader and format: the loop that a backfill is.
+// These tests take a window from a real segment store through listing, sort, reader and format, as a backfill does.
 
-// stored is a log of so many appends of so many records, of about 300 bytes, over so many partitions.
+// stored returns a log with this number of appends, records per append (of about 300 bytes) and partitions.
 func stored(t testing.TB, o segment.Options, appends, records, partitions int) *segment.Store {
 	t.Helper()
 	o.Generation = 3
@@ -63,7 +63,7 @@ func stored(t testing.TB, o segment.Options, appends, records, partitions int) *
 	return s
 }
 
-// rowsOf lists and sorts all of a store, as window k.
+// rowsOf lists and sorts the whole store as window k.
 func rowsOf(t testing.TB, s *segment.Store, k uint64) encode.Rows {
 	t.Helper()
 	list, err := s.View(1).List(context.Background(), stages.Beginning, 1<<62)
@@ -81,7 +81,7 @@ func rowsOf(t testing.TB, s *segment.Store, k uint64) encode.Rows {
 		}}
 }
 
-// The bytes of an object do not depend on how its bodies were read: mapped, read from the same files, or from a file system in memory.
+// The bytes of an object do not depend on how its bodies were read: mapped, read from the same files, or from an in-memory file system.
 func TestMappedAndReadBytes(t *testing.T) {
 	appends, seal := rounds.Of(30_000, 3_000), int64(rounds.Of(4<<20, 400<<10))
 	const records, partitions = 3, 500
@@ -107,7 +107,8 @@ func TestMappedAndReadBytes(t *testing.T) {
 	}
 }
 
-// A window of one append a partition is listed and sorted in what its appends and partitions are charged, garbage counted. Names are the state's.
+// Listing and sorting a window of one append per partition takes no more memory than is charged for its appends and partitions, garbage included. The
+// names belong to the state.
 func TestListingMemory(t *testing.T) {
 	const n = 100_000
 	s := stored(t, segment.Options{FS: vfs.Default, Dir: t.TempDir()}, n, 1, n)
@@ -142,8 +143,8 @@ func used() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkWindow reports processor time, the least of all rounds, because other programs take caches and cores: of listing, of sorting, and of
-// reading and formatting.
+// BenchmarkWindow reports the processor time of listing, of sorting, and of reading and formatting. Each is the minimum of all rounds, because other
+// programs use caches and cores too.
 func BenchmarkWindow(b *testing.B) {
 	for _, records := range []int{1, 10, 100} {
 		for _, partitions := range []int{100, 100_000} {

@@ -8,7 +8,7 @@ import (
 	"queen/upload"
 )
 
-// bucket serves a lake by a fake store, which first answers by these rules.
+// bucket returns a fake store with a lake. It first answers by these rules.
 func bucket(t *testing.T, m mem, rules ...fakes3.Rule) Bucket {
 	t.Helper()
 	server := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "s"})
@@ -38,7 +38,7 @@ func TestBucket(t *testing.T) {
 	}
 }
 
-// A store that does not answer is an error, never a fault of the lake, and never a clean lake.
+// A store that refuses a request gives an error: neither a fault of the lake nor a clean result.
 func TestBucketRefuses(t *testing.T) {
 	for name, rule := range map[string]fakes3.Rule{
 		"no bucket":       {Op: "list", Status: 404, Code: "NoSuchBucket"},

@@ -10,10 +10,9 @@ import (
 	"slices"
 )
 
-// Cat writes the records of every committed window, queue by queue and in window order, as the JSON lines that the objects hold. It is what
-// `zstd -dc` and its like print for one object, for a whole lake and whatever its compression; a row of a Parquet file is printed as the line that
-// it would be. An object that is damaged, or is not the one
-// that its manifest names, is an error: what came before it has been written.
+// Cat writes the records of every committed window as JSON lines, queue by queue and in window order. It does for a whole lake, whatever its
+// compression, what `zstd -dc` and the like do for one object; a row of a Parquet file is printed as the equivalent line. An object that is damaged,
+// or does not match its manifest, is an error: what came before it has been written. A missing manifest between two windows is a fault.
 func Cat(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Fault) {}}
 	queues, err := a.list(ctx)
@@ -23,7 +22,11 @@ func Cat(ctx context.Context, store Store, o Options, to io.Writer) (Summary, er
 	out := bufio.NewWriterSize(to, 1<<16)
 	for _, q := range queues {
 		a.summary.Queues++
-		for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
+		ks := slices.Sorted(maps.Keys(q.manifests))
+		for i, k := range ks {
+			if i > 0 {
+				a.summary.Faults += int(k - ks[i-1] - 1)
+			}
 			if err := a.cat(ctx, q.manifests[k], out); err != nil {
 				return a.summary, errors.Join(err, out.Flush())
 			}

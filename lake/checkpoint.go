@@ -11,11 +11,14 @@ import (
 	"queen/stages"
 )
 
-// maxCheckpoint bounds the plain text of a checkpoint, bytes.
+// maxCheckpoint is the limit for the decompressed text of a checkpoint, in bytes.
 const maxCheckpoint = 512 << 20
 
-// checkpoint audits the checkpoint of a window (docs/formats.md 7.5); end is that of its manifest. Nothing in a lake is read by it, so a fault in one
-// is a fault of that object and of no record.
+// maxPosition is the limit for one position, in bytes: an escaped name has less than 3 KB. A parsed position takes 16 times as much memory and more.
+const maxPosition = 64 << 10
+
+// checkpoint audits the checkpoint of a window (docs/formats.md 7.5); end is that of its manifest. Nothing in a lake depends on a checkpoint, so a
+// fault in one concerns that object and no record.
 func (a *audit) checkpoint(ctx context.Context, key string, k uint64, end stages.Micros) error {
 	a.summary.Checkpoints++
 	body, err := a.store.Open(ctx, key)
@@ -40,7 +43,7 @@ func (a *audit) checkpoint(ctx context.Context, key string, k uint64, end stages
 	return nil
 }
 
-// checkpointHead is what a checkpoint says beside its positions.
+// checkpointHead is what a checkpoint says besides its positions.
 type checkpointHead struct {
 	k   uint64
 	end stages.Micros
@@ -111,10 +114,17 @@ func positions(d *json.Decoder) error {
 	}
 	last := ""
 	for n := 0; d.More(); n++ {
+		var text json.RawMessage
 		var entry []json.RawMessage
 		var name string
 		var offset int64
-		if err := d.Decode(&entry); err != nil {
+		if err := d.Decode(&text); err != nil {
+			return err
+		}
+		if len(text) > maxPosition {
+			return fmt.Errorf("position %d has %d bytes", n, len(text))
+		}
+		if err := json.Unmarshal(text, &entry); err != nil {
 			return err
 		}
 		if len(entry) < 2 {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -18,16 +19,34 @@ const (
 	largestPage = 8 << 20
 )
 
-// comparison walks the log beside the lake. Both are read in the order of partition and offset, so one page of the log at a
-// time is held.
+// comparison reads the log in parallel with the lake. Both are in the order of partition and offset, so only one page of the log is held at a time.
 type comparison struct {
 	log       Log
 	queue     string
-	born      stages.Micros // when the queue of this name was made that the log has
+	safe      stages.Micros // up to here the log was complete when it was asked last
+	born      stages.Micros // when the queue that the log has under this name was created
 	partition string
 	page      []Row
 	last      int64 // offset of the row before, in this partition
 	size      int64 // of the newest page
+	// low is where the log of each partition began when it was read last, if that is not 0.
+	low map[string]int64
+}
+
+// reach makes sure that the broker's log has all that a window can hold. A node that has not caught up would make good records look foreign.
+func (c *comparison) reach(ctx context.Context, m *Manifest) (err error) {
+	if c == nil || m.End <= c.safe {
+		return nil
+	}
+	if c.safe, err = c.log.Safe(ctx, c.queue); err != nil {
+		return err
+	}
+	if m.End > c.safe {
+		return fmt.Errorf("%w: this node has it up to %s, and window %d of queue %q ends at %s: ask again when the node has caught up, or ask another one",
+			errLog, iso(c.safe), m.K, c.queue, iso(m.End))
+	}
+	c.born, err = c.log.Born(ctx, c.queue)
+	return err
 }
 
 // read gets the page that begins at a row of the lake.
@@ -39,13 +58,23 @@ func (c *comparison) read(ctx context.Context, row Row) (low int64, err error) {
 	}
 	c.partition = row.Partition
 	c.page, low, _, err = c.log.Fetch(ctx, c.queue, row.Partition, row.Offset, c.size)
+	if low > 0 {
+		if c.low == nil {
+			c.low = map[string]int64{}
+		}
+		c.low[row.Partition] = low
+	}
 	return low, err
 }
 
-// row compares one record of the lake with the log. What retention has taken from the log since cannot be compared, nor what is of a queue that was deleted.
+// row compares one record of the lake with the log. Records that retention has removed from the log since, or that belong to a deleted queue, cannot
+// be compared.
 func (c *comparison) row(ctx context.Context, r *reader, n int64, row Row) error {
 	if row.TS < c.born {
 		r.audit.summary.Earlier++
+		return nil
+	}
+	if row.Offset < c.low[row.Partition] {
 		return nil
 	}
 	if row.Partition != c.partition || len(c.page) == 0 || c.page[0].Offset != row.Offset {
@@ -77,8 +106,8 @@ func (c *comparison) row(ctx context.Context, r *reader, n int64, row Row) error
 	return nil
 }
 
-// holds tells whether a payload of the log stands in an object of this format as it must. The log's API has one spelling, null, for no payload and for
-// the payload null, which a Parquet file tells apart.
+// holds reports whether an object of this format has a payload of the log in the right form. The log's API has one spelling, null, for no payload and
+// for the payload null; a Parquet file tells them apart.
 func (m *Manifest) holds(want, got []byte) bool {
 	if m.Format == "parquet" {
 		return bytes.Equal(want, got) || got == nil && (len(want) == 0 || string(want) == "null")
@@ -86,7 +115,7 @@ func (m *Manifest) holds(want, got []byte) bool {
 	return bytes.Equal(flat(want), got)
 }
 
-// flat is a payload as a line holds it: each raw line break is one space, and nothing is null (contract S9).
+// flat returns a payload as it is in a line: each raw line break is one space, and no payload is null (contract S9).
 func flat(payload []byte) []byte {
 	if len(payload) == 0 {
 		return []byte("null")
@@ -99,8 +128,8 @@ func flat(payload []byte) []byte {
 	}, payload)
 }
 
-// rest looks for records of the log that should be in the lake and are not: stamped between the start of the first window and
-// the end of the last one, before the first offset or behind the last one that the lake has of their partition.
+// rest looks for records of the log that should be in the lake and are not: stamped between the start of the first window and the end of the last
+// one, before the first offset or after the last one that the lake has of their partition.
 func (a *audit) rest(ctx context.Context, q *queueKeys, h *history) error {
 	c := h.compare
 	if c == nil || h.end == stages.Beginning {

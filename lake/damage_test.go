@@ -11,7 +11,7 @@ import (
 	"queen/upload"
 )
 
-// Each damage is done to a whole lake, and must be found, and named.
+// Each kind of damage in a lake is found and named.
 func TestDamage(t *testing.T) {
 	swap := func(m mem, key, from, to string) {
 		if !bytes.Contains(m[key], []byte(from)) {
@@ -21,9 +21,10 @@ func TestDamage(t *testing.T) {
 	}
 	side := func(k string) string { return sides + "000000000" + k + ".json" }
 	l1 := strings.SplitAfter(lines1, "\n")
+	long := ",1" + strings.Repeat(",0", maxPosition/2) + "]"
 	cases := map[string]struct {
 		do   func(m mem)
-		want string // of the one fault, or of the first of several
+		want string // the only fault, or the first of several
 	}{
 		"manifest missing":             {func(m mem) { delete(m, side("2")) }, "windows 2 to 2 have no manifest"},
 		"first manifest missing":       {func(m mem) { delete(m, side("1")) }, "windows 1 to 1 have no manifest"},
@@ -40,6 +41,7 @@ func TestDamage(t *testing.T) {
 		"checkpoint not sorted":        {func(m mem) { m[point] = packZstd(t, strings.Replace(checkpoint1, "cust-2", "a", 1)) }, `position 1, "a" at 1, stands behind "cust-1"`},
 		"checkpoint negative":          {func(m mem) { m[point] = packZstd(t, strings.Replace(checkpoint1, `",2`, `",-2`, 1)) }, `"cust-1" at -2`},
 		"checkpoint without an offset": {func(m mem) { m[point] = packZstd(t, strings.Replace(checkpoint1, `["cust-2",1]`, `["cust-2"]`, 1)) }, "position 1 has 1 members"},
+		"checkpoint with long entry":   {func(m mem) { m[point] = packZstd(t, strings.Replace(checkpoint1, `,1]`, long, 1)) }, "position 1 has 65548 bytes"},
 		"checkpoint without k":         {func(m mem) { m[point] = packZstd(t, strings.Replace(checkpoint1, `"k":1,`, ``, 1)) }, "it has no k"},
 		"checkpoint cut":               {func(m mem) { m[point] = m[point][:len(m[point])-6] }, point + ": cannot be read"},
 		"checkpoint is no zstd":        {func(m mem) { m[point] = []byte(checkpoint1) }, point + ": cannot be read"},
@@ -118,7 +120,7 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// The walk over a frame must end where the frame does, whatever its blocks are and however its bytes come.
+// The walk over a frame ends exactly at its end, whatever blocks it has and in whatever pieces its bytes arrive.
 func TestFrame(t *testing.T) {
 	random := make([]byte, 400_000)
 	for i, x := 0, uint32(1); i < len(random); i++ {
@@ -143,6 +145,17 @@ func TestFrame(t *testing.T) {
 	}
 }
 
+// Some KB may unpack to an endless line. No more of it is held in memory than a line may have.
+func TestEndlessLine(t *testing.T) {
+	m := whole(t)
+	m[key1] = packZstd(t, strings.Repeat("x", maxLine+1<<20))
+	m.describe(1)
+	_, faults := verify(t, m, Options{})
+	if !strings.Contains(strings.Join(faults, "\n"), key1+": cannot be read: line 1 is longer than 67108864 bytes") {
+		t.Errorf("%.300q", faults)
+	}
+}
+
 func TestManyFaultsAreCapped(t *testing.T) {
 	m := whole(t)
 	m.put(t, 3, strings.Repeat("nonsense\n", 1000))
@@ -163,6 +176,7 @@ func TestAlignNone(t *testing.T) {
 	}
 }
 
+// FuzzLine checks that an accepted line is exactly what the format makes of its values: each record has only one possible line.
 func FuzzLine(f *testing.F) {
 	for line := range strings.SplitSeq(lines1+lines2+lines3, "\n") {
 		f.Add([]byte(line))
@@ -172,7 +186,6 @@ func FuzzLine(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// What is accepted is exactly what its values are written as.
 		again := quote([]byte(`{"partition":`), row.Partition)
 		again = append(again, `,"offset":`...)
 		again = append(again, itoa(row.Offset)...)
@@ -185,8 +198,8 @@ func FuzzLine(f *testing.F) {
 	})
 }
 
-// FuzzManifest: the audit and the sink read manifests with code of their own: both accept the same texts, and what they accept is what they
-// write for it. A text that the audit refuses because its values make no sense, the sink may take.
+// FuzzManifest checks that the audit and the sink, which read manifests with separate code, accept the same texts, and write back exactly what they
+// accept. Only the audit may refuse a text because its values make no sense.
 func FuzzManifest(f *testing.F) {
 	m := whole(f)
 	for _, k := range []string{"1", "2", "3"} {
@@ -210,7 +223,7 @@ func FuzzManifest(f *testing.F) {
 	})
 }
 
-// FuzzKey: a key that is read is spelled in the one way that its parts are written in, below the prefix; names in it come back.
+// FuzzKey checks that an accepted key is written in the only possible way for its parts, below the prefix, and that names in it are decoded correctly.
 func FuzzKey(f *testing.F) {
 	for _, key := range []string{
 		"tenant=t/queue=a%2Fb/dt=2026-10-03/hour=06/w-0000000001-1791007200000000-1791010800000000.jsonl.zst",

@@ -19,7 +19,7 @@ type Place struct {
 	Folder   string // path of the folder, where Bucket is ""
 }
 
-// Engines are what DDL knows, by the name that --for takes.
+// Engines returns the engines that DDL supports, by the names that --for takes.
 func Engines() []string { return slices.Sorted(maps.Keys(dialects())) }
 
 // dialects write the statements for one queue.
@@ -27,8 +27,8 @@ func dialects() map[string]func(t *table) string {
 	return map[string]func(*table) string{"duckdb": duckDB, "clickhouse": clickHouse, "spark": spark, "athena": athena, "trino": trino}
 }
 
-// DDL prints the statements that make each queue of a lake a view or a table of the engine: what stands in the manifests decides, so a queue whose format or
-// alignment was changed is read whole. Columns are those of docs/formats.md section 7, and dt and hour of the path.
+// DDL prints the statements that make each queue of a lake a view or a table of the engine. They follow from the manifests, so a queue whose format
+// or alignment was changed is read completely. The columns are those of docs/formats.md section 7, and dt and hour from the path.
 func DDL(ctx context.Context, store Store, o Options, engine string, at Place, to io.Writer) (Summary, error) {
 	write := dialects()[engine]
 	if write == nil {
@@ -54,10 +54,12 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Place, t
 			t.first = "2000-01-01"
 		}
 		base := t.name
-		for n := 2; names[t.name]; n++ {
+		for n := 2; slices.ContainsFunc(t.names(), func(name string) bool { return names[name] }); n++ {
 			t.name = fmt.Sprintf("%s_%d", base, n)
 		}
-		names[t.name] = true
+		for _, name := range t.names() {
+			names[name] = true
+		}
 		if _, err := fmt.Fprintf(to, "-- %s\n%s\n", q, write(t)); err != nil {
 			return a.summary, err
 		}
@@ -74,7 +76,8 @@ type table struct {
 	shapes map[shape][]string // the extensions of each, sorted
 }
 
-// identifier makes a queue's name one that every engine takes without quotes.
+// identifier turns a queue's name into one that every engine takes without quotes, unless it is an SQL keyword. Because of those, statements quote
+// it.
 func identifier(name string) string {
 	out := strings.Map(func(r rune) rune {
 		switch {
@@ -91,10 +94,10 @@ func identifier(name string) string {
 	return out
 }
 
-// quoted is a text as SQL has it.
+// quoted returns a text as an SQL string.
 func quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 
-// url is the path behind a scheme of s3 (s3, s3a), or in the folder.
+// url returns the path with a scheme of S3 (s3, s3a), or in the folder.
 func (t *table) url(scheme string) string {
 	if t.place.Bucket == "" {
 		return strings.TrimSuffix(t.place.Folder, "/") + "/" + t.path
@@ -102,8 +105,8 @@ func (t *table) url(scheme string) string {
 	return scheme + "://" + t.place.Bucket + "/" + t.path
 }
 
-// glob matches the objects of a shape with an extension, and nothing under _queen. The extension is whole, since a partition's name in a key may end
-// like one.
+// glob matches the objects of a shape with an extension, and nothing under _queen. It needs the whole extension, since a partition's name in a key
+// may end like one.
 func (s shape) glob(ext string) string {
 	if s.hour {
 		return "/dt=*/hour=*/w-*." + ext
@@ -131,6 +134,11 @@ func (t *table) suffix(s shape) string {
 	return suffix
 }
 
+// names returns all names that the queue may get, whatever the engine.
+func (t *table) names() []string {
+	return append(t.each(func(s shape) string { return t.name + t.suffix(s) }), t.name)
+}
+
 func (t *table) each(write func(s shape) string) []string {
 	var out []string
 	for _, s := range slices.SortedFunc(maps.Keys(t.shapes), func(x, y shape) int { return strings.Compare(fmt.Sprint(x), fmt.Sprint(y)) }) {
@@ -139,7 +147,8 @@ func (t *table) each(write func(s shape) string) []string {
 	return out
 }
 
-// one writes a table for an engine that takes every object below a location for the table's: it cannot have two over one queue's.
+// one writes a table for an engine that reads every object below a location as part of the table. Such an engine cannot have two tables for one
+// queue.
 func (t *table) one(engine string, write func(s shape) string) string {
 	if len(t.shapes) > 1 {
 		return "-- no table: its objects differ in format or alignment, and " + engine + " reads all that lie under one location alike\n"
@@ -147,7 +156,7 @@ func (t *table) one(engine string, write func(s shape) string) string {
 	return strings.Join(t.each(write), "")
 }
 
-// idColumn is what a format calls the transaction id.
+// idColumn returns the column of the transaction id in a format.
 func (s shape) idColumn() string {
 	if s.format == "parquet" {
 		return "transaction_id"
@@ -171,7 +180,7 @@ func (s shape) columns(y types) string {
 	return strings.Join(out, ", ")
 }
 
-// partitions are the columns that the path gives.
+// partitions returns the columns that come from the path.
 func (s shape) partitions() []string {
 	if s.hour {
 		return []string{"dt", "hour"}
@@ -180,7 +189,7 @@ func (s shape) partitions() []string {
 }
 
 func view(t *table, selects []string) string {
-	return "CREATE OR REPLACE VIEW " + t.name + " AS\n" + strings.Join(selects, "\nUNION ALL\n") + ";\n"
+	return "CREATE OR REPLACE VIEW \"" + t.name + "\" AS\n" + strings.Join(selects, "\nUNION ALL\n") + ";\n"
 }
 
 func duckDB(t *table) string {
@@ -217,7 +226,7 @@ func clickHouse(t *table) string {
 	}))
 }
 
-// address is where ClickHouse finds the bucket.
+// address returns where ClickHouse finds the bucket.
 func (p Place) address() string {
 	if p.Endpoint == "" {
 		return "https://" + p.Bucket + ".s3." + p.Region + ".amazonaws.com"
@@ -229,7 +238,7 @@ func spark(t *table) string {
 	return strings.Join(t.each(func(s shape) string {
 		using := map[string]string{"jsonl": "json", "parquet": "parquet"}[s.format]
 		columns := s.columns(types{"STRING", "BIGINT", "TIMESTAMP", "STRING", "`", "` ", ""})
-		return fmt.Sprintf("CREATE OR REPLACE TEMPORARY VIEW %s (%s)\nUSING %s\nOPTIONS (path %s,\n  basePath %s);\n",
+		return fmt.Sprintf("CREATE OR REPLACE TEMPORARY VIEW `%s` (%s)\nUSING %s\nOPTIONS (path %s,\n  basePath %s);\n",
 			t.name+t.suffix(s), columns, using, quoted(t.url("s3a")+t.any(s)), quoted(t.url("s3a")))
 	}), "")
 }
@@ -246,7 +255,7 @@ func athena(t *table) string {
 			template += "/hour=${hour}"
 			projected += "\n  'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', 'projection.hour.digits' = '2',"
 		}
-		return fmt.Sprintf("CREATE EXTERNAL TABLE %s (%s)\nPARTITIONED BY (%s string)\n%s\nLOCATION %s\nTBLPROPERTIES (%s\n  'storage.location.template' = %s);\n",
+		return fmt.Sprintf("CREATE EXTERNAL TABLE `%s` (%s)\nPARTITIONED BY (%s string)\n%s\nLOCATION %s\nTBLPROPERTIES (%s\n  'storage.location.template' = %s);\n",
 			t.name, s.columns(y), strings.Join(s.partitions(), " string, "), kind, quoted(t.url("s3")+"/"), projected, quoted(template+"/"))
 	})
 }
@@ -257,7 +266,7 @@ func trino(t *table) string {
 		if s.format == "parquet" {
 			format, y.stamp = "PARQUET", "timestamp(6)"
 		}
-		return fmt.Sprintf("CREATE TABLE hive.default.%s (%s, %s varchar)\nWITH (external_location = %s, format = '%s', partitioned_by = ARRAY['%s']);\n"+
+		return fmt.Sprintf("CREATE TABLE hive.default.\"%s\" (%s, %s varchar)\nWITH (external_location = %s, format = '%s', partitioned_by = ARRAY['%s']);\n"+
 			"CALL hive.system.sync_partition_metadata('default', '%s', 'ADD');\n",
 			t.name, s.columns(y), strings.Join(s.partitions(), " varchar, "), quoted(t.url("s3")), format, strings.Join(s.partitions(), "', '"), t.name)
 	})

@@ -2,6 +2,7 @@ package lake
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -19,7 +20,14 @@ var _ Store = Folder("")
 // List implements Store. Symbolic links are not followed.
 func (f Folder) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
+		if _, err := os.Stat(string(f)); err != nil {
+			yield(Object{}, err)
+			return
+		}
 		base := filepath.Join(string(f), filepath.FromSlash(prefix[:strings.LastIndexByte(prefix, '/')+1]))
+		if _, err := os.Stat(base); errors.Is(err, fs.ErrNotExist) {
+			return // no key begins like that, which is no error in a bucket either
+		}
 		err := filepath.WalkDir(base, func(path string, entry fs.DirEntry, err error) error {
 			if err != nil || entry.IsDir() {
 				return err

@@ -2,8 +2,8 @@ package lake
 
 import "github.com/klauspost/compress/zstd"
 
-// frame follows the first zstd frame of what is written to it, block by block, and counts what lies behind: a decoder reads
-// frames one after another, and the lake has one an object.
+// frame follows the first zstd frame of what is written to it, block by block, and counts the bytes after it: a decoder reads frames one after
+// another, but an object of the lake has only one.
 type frame struct {
 	head     []byte // of the frame, or of a block, as far as it has come
 	inBlocks bool   // the frame's header is read
@@ -14,7 +14,7 @@ type frame struct {
 	behind   int64
 }
 
-// Write implements io.Writer. It never fails: damage is the decoder's to report.
+// Write implements io.Writer. It never fails, because the decoder reports damage.
 func (f *frame) Write(p []byte) (int, error) {
 	n := len(p)
 	for len(p) > 0 {

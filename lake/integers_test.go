@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// beyond is a whole number that no float64 holds.
+// beyond is an integer that float64 cannot represent.
 const beyond = 1<<53 + 1
 
-// What `queen lake` prints is exact: an offset and a payload by cat, from lines and from Parquet; counts and bytes by ls and stats; and verify tells an offset above 2^53 from its neighbour.
+// `queen lake` rounds no integer: cat prints exact offsets and payloads, from lines and from Parquet, ls and stats exact counts and bytes, and verify
+// distinguishes an offset above 2^53 from its neighbour.
 func TestP60NoIntegerIsRounded(t *testing.T) {
 	record := func(offset int64) string {
 		return fmt.Sprintf(`{"partition":"p","offset":%d,"transactionId":"x","ts":"2026-10-03T06:37:37.501942Z","payload":{"n":%d}}`+"\n", offset, beyond)

@@ -12,7 +12,7 @@ import (
 	"queen/stages"
 )
 
-// kind is what a key says its object is.
+// kind is the kind of an object, according to its key.
 type kind uint8
 
 const (
@@ -28,7 +28,7 @@ type parsed struct {
 	tenant, queue string // as in the key, percent-encoded
 	k             uint64
 	start, end    stages.Micros // data
-	part          string        // data, per-partition: what stands between -p- and .ext; "" when merged
+	part          string        // data, per-partition: what is between -p- and .ext; "" when merged
 	ext           string        // data
 	hour          bool          // data: the path has hour=
 	day           string        // data: YYYY-MM-DD, with /HH when hour is set
@@ -42,8 +42,8 @@ var (
 	pointPattern = regexp.MustCompile(`^_queen/tenant=` + name + `/queue=` + name + `/checkpoint/(\d{10,20})\.json\.zst$`)
 )
 
-// parseKey reads a key below prefix (which ends in a slash). What is none of ours is of kind unknownKey; so is a name that is spelled in
-// another way than ours, such as %41 for A: it would be a second queue of one name.
+// parseKey reads a key below prefix (which ends in a slash). A key that the sink does not write is of kind unknownKey. So is one whose names are
+// spelled differently, such as %41 for A: it would be a second queue of one name.
 func parseKey(prefix, key string) parsed {
 	p := split(strings.TrimPrefix(key, prefix))
 	if stages.Esc(unescapeName(p.tenant)) != p.tenant || stages.Esc(unescapeName(p.queue)) != p.queue {
@@ -83,7 +83,7 @@ func split(rest string) parsed {
 	return parsed{}
 }
 
-// partOf is how a key names the object of a partition, after -p- (docs/formats.md 7.1).
+// partOf returns how a key names the object of a partition, after -p- (docs/formats.md 7.1).
 func partOf(partition string, first, last int64) string {
 	name := stages.Esc(partition)
 	if len(name) > 120 {
@@ -98,7 +98,7 @@ func micros(digits string) stages.Micros {
 	return stages.Micros(n)
 }
 
-// dayOf is what dt= and hour= of a window that starts at t must be.
+// dayOf returns what dt= and hour= must be for a window that starts at t.
 func dayOf(t stages.Micros, hour bool) string {
 	at := time.UnixMicro(int64(max(t, 0))).UTC()
 	if hour {
@@ -107,7 +107,7 @@ func dayOf(t stages.Micros, hour bool) string {
 	return at.Format("2006-01-02")
 }
 
-// dayEnd is where the hour or day of t ends.
+// dayEnd returns the end of the hour or day of t.
 func dayEnd(t stages.Micros, hour bool) stages.Micros {
 	unit := stages.Micros(24 * time.Hour / time.Microsecond)
 	if hour {

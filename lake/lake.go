@@ -1,8 +1,8 @@
 // Package lake reads a lake: the data objects and manifests that the sink writes, in a bucket or in a folder (docs/formats.md
 // section 7). List says what is there; Verify audits all of it, and can compare each record with the broker's log (contract B12).
 //
-// It writes nothing, and shares no code with the writer on purpose: keys, manifests and lines are read here by rules of their
-// own, so that a mistake of the writer cannot excuse itself. Read verify.go for the order of an audit.
+// It writes nothing, and on purpose shares no code with the writer but the escaping of names (stages.Esc): it has its own rules for keys, manifests
+// and lines, so that a mistake of the writer cannot hide itself. Read verify.go for the order of an audit.
 package lake
 
 import (
@@ -26,7 +26,7 @@ type Store interface {
 	Open(ctx context.Context, key string) (io.ReadCloser, error)
 }
 
-// Fault is one thing that is not as it must be.
+// Fault is one thing that is wrong in a lake.
 type Fault struct {
 	Where string // object key, or tenant and queue
 	What  string
@@ -40,7 +40,7 @@ type Summary struct {
 	Checkpoints              int
 	Records, Bytes, Lost     int64 // Bytes: stored, after compression
 	Compared                 int64 // records that were compared with the log
-	Earlier                  int64 // and those that were not: of a queue that was deleted and made again since
+	Earlier                  int64 // and those that were not: of a queue that was deleted and created again since
 	Faults                   int
 }
 

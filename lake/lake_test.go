@@ -16,11 +16,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 )
 
-// mem is a lake in memory.
+// mem is an in-memory lake.
 type mem map[string][]byte
 
 var _ Store = mem(nil)
@@ -46,13 +47,13 @@ const (
 	tenant = "00000000-0000-0000-0000-000000000001"
 	orders = "queen/tenant=" + tenant + "/queue=orders/dt=2026-10-03/"
 	sides  = "queen/_queen/tenant=" + tenant + "/queue=orders/windows/"
-	// Window 1 is 06:00:00 to 06:37:38.377855, window 2 goes on to 07:00:00, window 3 begins there.
+	// Window 1 is 06:00:00 to 06:37:38.377855, window 2 continues to 07:00:00, and window 3 starts there.
 	key1 = orders + "hour=06/w-0000000001-1791007200000000-1791009458377855.jsonl.zst"
 	key2 = orders + "hour=06/w-0000000002-1791009458377855-1791010800000000.jsonl.gz"
 	key3 = orders + "hour=07/w-0000000003-1791010800000000-1791010801000000.jsonl"
 )
 
-// The records of the user guide, and a few that are harder.
+// The records of the user guide, and a few more difficult ones.
 const (
 	lines1 = `{"partition":"cust-1","offset":0,"transactionId":"01a1007b-855d-7001-8107-adfdabd3e51c","ts":"2026-10-03T06:37:37.501942Z","payload":{"order":1,"status":"new","total":42.00}}
 {"partition":"cust-1","offset":1,"transactionId":"01a1007b-855d-7003-ab83-e480f30b0bb6","ts":"2026-10-03T06:37:37.501942Z","payload":{"order":1,"status":"paid","total":42.00}}
@@ -99,7 +100,7 @@ func manifest(k int, start, end string, codec, key string, data []byte, records,
 		tenant, k, start, end, codec, key, len(data), records, sha256.Sum256(data), records, len(data), partitions, minTS, maxTS, lost, writer)
 }
 
-// put lays a window whose object holds these bytes.
+// put adds a window whose object has these bytes.
 func (m mem) put(t testing.TB, k int, text string) {
 	t.Helper()
 	switch k {
@@ -113,7 +114,7 @@ func (m mem) put(t testing.TB, k int, text string) {
 	m.describe(k)
 }
 
-// describe writes the manifest that fits the object of window k as it is in a whole lake.
+// describe writes the manifest that matches the object of window k in a whole lake.
 func (m mem) describe(k int) {
 	side := fmt.Sprintf("%s%010d.json", sides, k)
 	switch k {
@@ -185,7 +186,7 @@ func TestWholeLake(t *testing.T) {
 	}
 }
 
-// TestCat: the lines of all windows in order, whatever their compression, and no silence about an object that is not what it was.
+// TestCat checks that cat prints the lines of all windows in order, whatever their compression, and reports a changed object.
 func TestCat(t *testing.T) {
 	m := whole(t)
 	var out strings.Builder
@@ -221,6 +222,45 @@ func TestList(t *testing.T) {
 	}
 }
 
+// If the manifest of a window between others is gone, cat and ls lack its records and say so. An incomplete export is no success.
+func TestGapIsSaid(t *testing.T) {
+	m := whole(t)
+	delete(m, sides+"0000000002.json")
+	var out strings.Builder
+	if s, err := List(t.Context(), m, Options{Prefix: "queen"}, &out); err != nil || s.Faults != 1 || !strings.Contains(out.String(), "\n           2  to 2 have no manifest\n") {
+		t.Errorf("ls: %v %+v\n%s", err, s, out.String())
+	}
+	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Faults != 1 {
+		t.Errorf("cat: %v %+v", err, s)
+	}
+	delete(m, sides+"0000000001.json") // the first ones may be under another prefix
+	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Faults != 0 || s.Records != 1 {
+		t.Errorf("cat of the last window: %v %+v", err, s)
+	}
+}
+
+// After a change of prefix or bucket, the new place starts with a later window, which is no fault. A gap after that one is.
+func TestMoved(t *testing.T) {
+	m := whole(t)
+	for _, key := range []string{key1, point, sides + "0000000001.json"} {
+		delete(m, key)
+	}
+	if _, faults := verify(t, m, Options{}); len(faults) != 1 || !strings.Contains(faults[0], "windows 1 to 1 have no manifest: somebody removed them, or they lie under another prefix") {
+		t.Errorf("%q", faults)
+	}
+	if _, faults := verify(t, m, Options{Moved: true}); len(faults) > 0 {
+		t.Errorf("%q", faults)
+	}
+	if s, err := Stats(t.Context(), m, Options{Prefix: "queen", Moved: true}, time.Now(), io.Discard); err != nil || s.Faults > 0 {
+		t.Errorf("%v %+v", err, s)
+	}
+	m = whole(t)
+	delete(m, sides+"0000000002.json")
+	if _, faults := verify(t, m, Options{Moved: true}); len(faults) == 0 || !strings.Contains(faults[0], "windows 2 to 2 have no manifest") {
+		t.Errorf("%q", faults)
+	}
+}
+
 func TestEmptyAndAbsent(t *testing.T) {
 	if s, faults := verify(t, mem{}, Options{}); len(faults) > 0 || s.Queues != 0 {
 		t.Errorf("empty: %v %v", s, faults)
@@ -228,10 +268,13 @@ func TestEmptyAndAbsent(t *testing.T) {
 	if _, err := Verify(t.Context(), Folder(filepath.Join(t.TempDir(), "nothing")), Options{Prefix: "queen"}, func(Fault) {}); err == nil {
 		t.Error("a folder that is not there is not an error")
 	}
+	if s, err := Verify(t.Context(), Folder(t.TempDir()), Options{Prefix: "queen"}, func(Fault) {}); err != nil || s.Queues != 0 {
+		t.Errorf("a folder without the prefix is not an empty lake, as a bucket is: %v %v", s, err)
+	}
 }
 
-// TestLostInAnEarlierWindow: what was lost of a partition stands in the manifest of the window in which its first record would have been. That may hold no record of the
-// partition, or none at all: the next one that is there, windows later, goes on behind it.
+// TestLostInAnEarlierWindow checks losses that are listed in the manifest of the window in which the first lost record would have been. That window
+// may have no record of the partition, or none at all. The next record, windows later, continues after the loss.
 func TestLostInAnEarlierWindow(t *testing.T) {
 	move := func(first, second string) mem {
 		m := whole(t)

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// The partitions of the per-partition lake, in order, with their lines in window 1: one name that is escaped, one that is cut, and one that was deleted and
-// made anew in the window.
+// The partitions of the per-partition lake, in order, with their lines in window 1. One name is escaped, one is shortened, and one partition was
+// deleted and recreated in the window.
 var parts = []struct{ name, key, first, last, lines string }{
 	{"a b", "a%20b-000000000000-000000000001", "0", "1",
 		`{"partition":"a b","offset":0,"transactionId":"t0","ts":"2026-10-03T06:10:00.000000Z","payload":1}` + "\n" +
@@ -28,7 +28,7 @@ const (
 	emptyMark = `"layout":"per-partition","objects":[],"records":0,"bytes":0,"partitions":0,"lost":[{"partition":"b","from":1,"to":4}]`
 )
 
-// partitioned is a lake of two windows in the per-partition layout; the second one holds nothing but what was lost.
+// partitioned returns a lake of two windows in the per-partition layout. The second one only has losses.
 func partitioned(t testing.TB) mem {
 	m := mem{}
 	var entries []string
@@ -64,7 +64,7 @@ func TestPartitionedLake(t *testing.T) {
 	}
 }
 
-// A queue whose windows hold nothing but what was lost has no object to read, and so no statement: a view of nothing is none.
+// A queue whose windows only have losses has no object to read, so there is no statement for it.
 func TestDDLWithoutObjects(t *testing.T) {
 	for _, read := range []bool{false, true} {
 		m := partitioned(t)
@@ -87,7 +87,7 @@ func TestDDLWithoutObjects(t *testing.T) {
 	}
 }
 
-// Each damage that only this layout can have is found, and named.
+// Each kind of damage that only this layout can have is found and named.
 func TestPartitionedDamage(t *testing.T) {
 	const side = sides + "0000000001.json"
 	swap := func(from, to string) func(m mem) {
@@ -149,7 +149,7 @@ func TestPartitionedDamage(t *testing.T) {
 	}
 }
 
-// swapEntries lets the first two objects of a manifest change places.
+// swapEntries swaps the first two objects of a manifest.
 func swapEntries(m mem, side string) {
 	text := string(m[side])
 	begin := strings.Index(text, `"objects":[`) + len(`"objects":[`)

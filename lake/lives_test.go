@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The second life of the queue: window 2 of the lake has a record of its partition cust-1, which begins at 0 again.
+// The second life of the queue: window 2 of the lake has a record of its partition cust-1, which starts at 0 again.
 const (
 	secondBorn = "2026-10-03T06:50:00.000000Z"
 	second0    = `{"partition":"cust-1","offset":0,"transactionId":"n0","ts":"2026-10-03T06:50:00.000000Z","payload":10}`
@@ -16,7 +16,7 @@ const (
 	secondTwo  = `{"partition":"cust-2","offset":0,"transactionId":"n2","ts":"2026-10-03T06:52:00.000000Z","payload":12}`
 )
 
-// twice is a lake of two lives of one queue, as two windows.
+// twice returns a lake with two lives of one queue, as two windows.
 func twice(t *testing.T, lines ...string) mem {
 	t.Helper()
 	m := mem{}
@@ -27,8 +27,8 @@ func twice(t *testing.T, lines ...string) mem {
 	return m
 }
 
-// A queue that was deleted and made again: the log has its last life alone. What the lake has of earlier ones is no fault and is counted, and the last one is compared as
-// ever: what it lacks or has otherwise is said, also where an earlier life had more records.
+// After a queue was deleted and recreated, the log has only its last life. Records of earlier lives in the lake are counted, and are no fault. The
+// last life is compared as usual: missing and different records are reported, even if an earlier life had more records.
 func TestLogOfAQueueMadeAgain(t *testing.T) {
 	for name, c := range map[string]struct {
 		lake     []string

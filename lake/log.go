@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"net/url"
 	"strings"
@@ -19,16 +20,19 @@ type Log interface {
 	// Partitions returns the names of all partitions of a queue; known is false when the broker has no such queue. The error
 	// wraps ErrNoPartitions where the broker cannot list them.
 	Partitions(ctx context.Context, queue string) (names []string, known bool, err error)
-	// Born is when the queue was made, on the clock of the stamps: what is stamped before is of another queue of that name, which was deleted. It is
+	// Safe returns up to when the broker has applied its log: records stamped at or before it can be read. If the broker does not tell, it is the
+	// largest stamp.
+	Safe(ctx context.Context, queue string) (stages.Micros, error)
+	// Born returns when the queue was created, on the clock of the stamps: earlier stamps belong to a deleted queue of that name. It is
 	// stages.Beginning when there is no such queue, or the broker does not tell.
 	Born(ctx context.Context, queue string) (stages.Micros, error)
-	// Fetch returns records from offset on, about most bytes of them and at least one, and the bounds of what the log holds:
-	// low <= offset < high can be read.
+	// Fetch returns records from offset on, about `most` bytes of them and at least one, and the bounds of what the log has: low <= offset < high can
+	// be read.
 	Fetch(ctx context.Context, queue, partition string, offset, most int64) (rows []Row, low, high int64, err error)
 }
 
-// ErrNoPartitions says that a broker has no route that lists the partitions of a queue. Those that the lake holds are compared
-// all the same; one that never reached the lake cannot be seen.
+// ErrNoPartitions says that a broker has no route that lists the partitions of a queue. Partitions that the lake has are compared all the same; one
+// that never reached the lake goes unnoticed.
 var ErrNoPartitions = errors.New("the broker does not list partitions")
 
 // errLog wraps every failure to read the log, so that it is not taken for a fault of the lake.
@@ -59,7 +63,7 @@ func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]string, bool, 
 		if after != "" {
 			entry["after"] = after
 		}
-		if err := l.post(ctx, changedPath, entry, &answer); err != nil {
+		if err := l.post(ctx, changedPath, entry, func(d *json.Decoder) error { return d.Decode(&answer) }); err != nil {
 			return nil, false, err
 		}
 		if len(answer.Entries) != 1 {
@@ -80,6 +84,23 @@ func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]string, bool, 
 		}
 		after = *e.Next
 	}
+}
+
+// Safe implements Log.
+func (l HTTPLog) Safe(ctx context.Context, queue string) (stages.Micros, error) {
+	var answer struct{ SafeTime string }
+	err := l.post(ctx, changedPath, map[string]any{"queue": queue, "limit": 1}, func(d *json.Decoder) error { return d.Decode(&answer) })
+	if errors.Is(err, ErrNoPartitions) || err == nil && answer.SafeTime == "" {
+		return math.MaxInt64, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	at, err := parseISO(answer.SafeTime)
+	if err != nil {
+		return 0, fmt.Errorf("%w: %s: %w", errLog, changedPath, err)
+	}
+	return at, nil
 }
 
 // Born implements Log.
@@ -106,7 +127,7 @@ func (l HTTPLog) Born(ctx context.Context, queue string) (stages.Micros, error) 
 	return at, nil
 }
 
-// born reads the answer up to when the queue was made. All of its partitions come behind that, and are not waited for.
+// born reads the answer up to the time when the queue was created. It does not wait for the partitions, which come after that.
 func born(d *json.Decoder) (stages.Micros, error) {
 	if err := delim(d, '{'); err != nil {
 		return 0, err
@@ -132,50 +153,119 @@ func born(d *json.Decoder) (stages.Micros, error) {
 	return stages.Beginning, nil
 }
 
-// refusal is an answer that is none.
+// refusal is the error for an answer other than 200.
 func refusal(path string, resp *http.Response) error {
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 300))
 	return fmt.Errorf("%w: %s answered %s: %s", errLog, path, resp.Status, text)
 }
 
-// Fetch implements Log.
-func (l HTTPLog) Fetch(ctx context.Context, queue, partition string, offset, most int64) ([]Row, int64, int64, error) {
-	var answer struct {
-		Entries []struct {
-			Error         string
-			HighWatermark int64
-			LogStart      int64 `json:"logStartOffset"`
-			Records       []struct {
-				Offset  int64
-				TxID    string `json:"transactionId"`
-				TS      string
-				Payload json.RawMessage // the producer's own text: never parsed and printed again
-			}
-		}
-	}
-	entry := map[string]any{"queue": queue, "partition": partition, "offset": offset, "maxBytes": most}
-	if err := l.post(ctx, "/api/v1/fetch", entry, &answer); err != nil {
-		return nil, 0, 0, err
-	}
-	if len(answer.Entries) != 1 {
-		return nil, 0, 0, fmt.Errorf("%w: %d entries in the answer for one", errLog, len(answer.Entries))
-	}
-	e := answer.Entries[0]
-	if e.Error != "" && e.Error != "OFFSET_OUT_OF_RANGE" {
-		return nil, 0, 0, fmt.Errorf("%w: %s of %s: %s", errLog, partition, queue, e.Error)
-	}
-	rows := make([]Row, len(e.Records))
-	for i, r := range e.Records {
-		ts, err := parseISO(r.TS)
-		if err != nil {
-			return nil, 0, 0, fmt.Errorf("%w: %w", errLog, err)
-		}
-		rows[i] = Row{Partition: partition, Offset: r.Offset, TxID: r.TxID, TS: ts, Payload: r.Payload}
-	}
-	return rows, e.LogStart, e.HighWatermark, nil
+// fetched is the one entry of an answer to a fetch.
+type fetched struct {
+	entries   int
+	fault     string
+	low, high int64
+	rows      []Row
 }
 
-func (l HTTPLog) post(ctx context.Context, path string, entry, answer any) error {
+// Fetch implements Log.
+func (l HTTPLog) Fetch(ctx context.Context, queue, partition string, offset, most int64) ([]Row, int64, int64, error) {
+	var e fetched
+	entry := map[string]any{"queue": queue, "partition": partition, "offset": offset, "maxBytes": most}
+	if err := l.post(ctx, "/api/v1/fetch", entry, e.read); err != nil {
+		return nil, 0, 0, err
+	}
+	if e.entries != 1 {
+		return nil, 0, 0, fmt.Errorf("%w: %d entries in the answer for one", errLog, e.entries)
+	}
+	if e.fault != "" && e.fault != "OFFSET_OUT_OF_RANGE" {
+		return nil, 0, 0, fmt.Errorf("%w: %s of %s: %s", errLog, partition, queue, e.fault)
+	}
+	for i := range e.rows {
+		e.rows[i].Partition = partition
+	}
+	return e.rows, e.low, e.high, nil
+}
+
+// read reads an answer member by member: a payload may be as deeply nested as encoding/json allows, and would be too deep inside of the answer.
+func (e *fetched) read(d *json.Decoder) error {
+	entry := func(name string) error {
+		switch name {
+		case "error":
+			return d.Decode(&e.fault)
+		case "highWatermark":
+			return d.Decode(&e.high)
+		case "logStartOffset":
+			return d.Decode(&e.low)
+		case "records":
+			return elements(d, func() error { return e.record(d) })
+		}
+		return d.Decode(new(json.RawMessage))
+	}
+	return members(d, func(name string) error {
+		if name != "entries" {
+			return d.Decode(new(json.RawMessage))
+		}
+		return elements(d, func() error {
+			e.entries++
+			return members(d, entry)
+		})
+	})
+}
+
+func (e *fetched) record(d *json.Decoder) error {
+	var r Row
+	var ts string
+	err := members(d, func(name string) error {
+		switch name {
+		case "offset":
+			return d.Decode(&r.Offset)
+		case "transactionId":
+			return d.Decode(&r.TxID)
+		case "ts":
+			return d.Decode(&ts)
+		case "payload":
+			return d.Decode((*json.RawMessage)(&r.Payload)) // the producer's own text: never parsed and printed again
+		}
+		return d.Decode(new(json.RawMessage))
+	})
+	if err == nil {
+		r.TS, err = parseISO(ts)
+	}
+	e.rows = append(e.rows, r)
+	return err
+}
+
+// members calls member for each member of the object that comes next, with the decoder before its value.
+func members(d *json.Decoder, member func(name string) error) error {
+	if err := delim(d, '{'); err != nil {
+		return err
+	}
+	for d.More() {
+		name, err := d.Token()
+		if err != nil {
+			return err
+		}
+		if err := member(fmt.Sprint(name)); err != nil {
+			return err
+		}
+	}
+	return delim(d, '}')
+}
+
+// elements calls element for each element of the array that comes next, with the decoder before it.
+func elements(d *json.Decoder, element func() error) error {
+	if err := delim(d, '['); err != nil {
+		return err
+	}
+	for d.More() {
+		if err := element(); err != nil {
+			return err
+		}
+	}
+	return delim(d, ']')
+}
+
+func (l HTTPLog) post(ctx context.Context, path string, entry any, read func(*json.Decoder) error) error {
 	body, err := json.Marshal(map[string]any{"entries": []any{entry}})
 	if err != nil {
 		return fmt.Errorf("%w: %w", errLog, err)
@@ -196,7 +286,7 @@ func (l HTTPLog) post(ctx context.Context, path string, entry, answer any) error
 	if resp.StatusCode != http.StatusOK {
 		return refusal(path, resp)
 	}
-	if err := json.NewDecoder(resp.Body).Decode(answer); err != nil {
+	if err := read(json.NewDecoder(resp.Body)); err != nil {
 		return fmt.Errorf("%w: %s: %w", errLog, path, err)
 	}
 	return nil

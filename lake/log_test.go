@@ -12,13 +12,13 @@ import (
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 
-// broker answers the reads by offset from lines of a lake, two records a page.
+// broker answers reads by offset from the lines of a lake, with two records per page.
 type broker map[string][]string // partition -> lines, offset i at i
 
 func (b broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.Method == http.MethodGet { // of the queue itself: this one is older than its records
+	if r.Method == http.MethodGet { // of the queue itself, which is older than its records
 		fmt.Fprint(w, `{"id":"x","name":"orders","options":{"a":[1]},"createdAt":"2026-10-03T06:37:37.501942Z","partitions":[`)
-		return // the answer does not have to be read to its end
+		return // the answer need not be read to its end
 	}
 	var ask struct {
 		Entries []struct {
@@ -52,7 +52,7 @@ func (b broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		e.Queue, e.Partition, strings.Join(page, ","), len(all), low)
 }
 
-// logOf is the log that the whole lake without its window 2 mirrors.
+// logOf returns the log that a whole lake without its window 2 mirrors.
 func logOf() (mem, broker) {
 	l := strings.Split(lines1, "\n")
 	return mem{}, broker{"cust-1": {l[0], l[1]}, "cust-2": {l[2]}}
@@ -92,7 +92,46 @@ func TestLog(t *testing.T) {
 	}
 }
 
-// A broker that cannot list partitions is compared as far as the lake knows them.
+// If the node is behind, good records would look foreign. The audit reports that it is behind, and stops.
+func TestLogBehind(t *testing.T) {
+	m, b := logOf()
+	m.put(t, 1, lines1)
+	safe := "2026-10-03T06:37:38.000000Z"
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == changedPath {
+			fmt.Fprintf(w, `{"safeTime":%q,"entries":[{"queue":"orders","partitions":[{"name":"cust-1"},{"name":"cust-2"}],"next":null}]}`, safe)
+			return
+		}
+		b.ServeHTTP(w, r)
+	}))
+	defer server.Close()
+	o := Options{Prefix: "queen", Log: HTTPLog{URL: server.URL, Client: server.Client()}}
+	_, err := Verify(t.Context(), m, o, func(f Fault) { t.Errorf("fault %v", f) })
+	if err == nil || !strings.Contains(err.Error(), "this node has it up to "+safe+", and window 1 of queue \"orders\" ends at") {
+		t.Errorf("behind: %v", err)
+	}
+	safe = "2026-10-03T06:40:00.000000Z"
+	if s, err := Verify(t.Context(), m, o, func(f Fault) { t.Errorf("fault %v", f) }); err != nil || s.Compared != 3 {
+		t.Errorf("caught up: %d compared, %v", s.Compared, err)
+	}
+}
+
+// A payload may have the full depth that a push allows, 10,000 levels. The levels of the answer around it do not count.
+func TestDeepPayload(t *testing.T) {
+	deep := strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000)
+	m, b := logOf()
+	lines := strings.Replace(lines1, "42.00", deep[1:len(deep)-1], 1)
+	b["cust-1"][0] = strings.Split(lines, "\n")[0]
+	m.put(t, 1, lines)
+	server := httptest.NewServer(b)
+	defer server.Close()
+	s, faults := verify(t, m, Options{Log: HTTPLog{URL: server.URL, Client: server.Client()}})
+	if s.Compared != 3 || len(faults) > 0 {
+		t.Errorf("%d compared, %.300q", s.Compared, faults)
+	}
+}
+
+// If the broker cannot list partitions, only those that the lake knows are compared.
 func TestLogWithoutPartitions(t *testing.T) {
 	m, b := logOf()
 	m.put(t, 1, lines1)

@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// List prints one line an object: number and bounds of its window, records, bytes and its key. A window without an object has a line, too, and so has a checkpoint. The summary
-// counts them. Only manifests are read.
+// List prints one line for each object: number and bounds of its window, records, bytes and its key. A window without an object has a line too, and
+// so has a checkpoint. The summary counts them, and counts missing windows between others as faults. Only manifests are read.
 func List(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Fault) {}}
 	queues, err := a.list(ctx)
@@ -19,7 +19,12 @@ func List(ctx context.Context, store Store, o Options, to io.Writer) (Summary, e
 	for _, q := range queues {
 		a.summary.Queues++
 		fmt.Fprintf(to, "%s\n", q)
-		for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
+		ks := slices.Sorted(maps.Keys(q.manifests))
+		for i, k := range ks {
+			if i > 0 && k != ks[i-1]+1 {
+				a.summary.Faults += int(k - ks[i-1] - 1)
+				fmt.Fprintf(to, "  %10d  to %d have no manifest\n", ks[i-1]+1, k-1)
+			}
 			if err := a.show(ctx, q.manifests[k], k, to); err != nil {
 				return a.summary, err
 			}

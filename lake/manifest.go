@@ -44,14 +44,14 @@ type DataObject struct {
 	Last      *int64  `json:"lastOffset"`
 }
 
-// LostRange names records that retention took before the sink read them; both ends are included.
+// LostRange names records that retention removed before the sink read them; both ends are included.
 type LostRange struct {
 	Partition string `json:"partition"`
 	From      int64  `json:"from"`
 	To        int64  `json:"to"`
 }
 
-// parseManifest reads a manifest strictly: it must be, byte for byte, what its own values are written as.
+// parseManifest reads a manifest strictly: it must be, byte for byte, what the sink writes for its values.
 func parseManifest(text []byte) (Manifest, error) {
 	var m Manifest
 	dec := json.NewDecoder(bytes.NewReader(text))
@@ -131,7 +131,7 @@ func (m *Manifest) bytes() []byte {
 	return append(b, '}')
 }
 
-// check compares a manifest with its key and with itself, and says all that is wrong.
+// check compares a manifest with its key and with itself, and returns everything that is wrong.
 func (m *Manifest) check(at parsed) []string {
 	var bad []string
 	want := func(ok bool, format string, args ...any) {
@@ -173,7 +173,7 @@ func (m *Manifest) check(at parsed) []string {
 	return bad
 }
 
-// writer is what wrote objects of this format.
+// writer returns what the manifest must name as the writer of its format.
 func (m *Manifest) writer() string {
 	switch {
 	case m.Format == "parquet":
@@ -200,7 +200,7 @@ func (m *Manifest) key(prefix string, o DataObject, hour bool) string {
 		strings.Replace(dayOf(at, hour), "/", "/hour=", 1), m.K, max(m.Start, 0), max(m.End, 0), part, m.ext())
 }
 
-// ext is empty for a compression that the format does not have.
+// ext returns the extension; it is empty for a compression that the format does not have.
 func (m *Manifest) ext() string {
 	if m.Format == "parquet" {
 		return map[string]string{"zstd": "parquet", "snappy": "parquet"}[m.Compression]

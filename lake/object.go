@@ -18,7 +18,10 @@ import (
 // maxLineFaults is how many faults of the lines of one object are listed before the rest is only counted.
 const maxLineFaults = 10
 
-// errStore wraps what the store answered instead of an object: that says nothing about the lake.
+// maxLine is the limit for one line, in bytes: a record is at most a push (48 MiB). A few KB in a bucket may decompress to an endless line.
+const maxLine = 64 << 20
+
+// errStore wraps an error of the store, which says nothing about the lake.
 var errStore = errors.New("store")
 
 // seen is what reading one data object found.
@@ -28,7 +31,7 @@ type seen struct {
 	sum     string
 }
 
-// readObject streams one data object, decompresses it, and hands each line to row, without its LF.
+// readObject streams one data object, decompresses it, and passes each line to row, without its LF.
 func readObject(ctx context.Context, store Store, key, compression string, row func(n int64, line []byte) error) (seen, error) {
 	body, err := store.Open(ctx, key)
 	if err != nil {
@@ -70,7 +73,9 @@ func lines(from io.Reader, row func(n int64, line []byte) error) (int64, error) 
 	for n := int64(0); ; {
 		part, err := in.ReadSlice('\n')
 		if errors.Is(err, bufio.ErrBufferFull) {
-			long = append(long, part...)
+			if long = append(long, part...); len(long) > maxLine {
+				return n, fmt.Errorf("line %d is longer than %d bytes", n+1, maxLine)
+			}
 			continue
 		}
 		if len(long) > 0 {
@@ -93,8 +98,8 @@ func lines(from io.Reader, row func(n int64, line []byte) error) (int64, error) 
 	}
 }
 
-// decompress unwraps a stored object. Beyond what its codec accepts, the one spelling of the lake is asked for: a zstd frame
-// has a checksum, a gzip member has neither name nor time and is the only one.
+// decompress unwraps a stored object. It is stricter than the codec, and accepts only what the sink writes: a zstd frame has a checksum, a gzip
+// member has neither name nor time and is the only one.
 func decompress(stored *meter, compression string) (io.Reader, func() error, error) {
 	nothing := func() error { return nil }
 	switch compression {
@@ -132,7 +137,7 @@ func decompress(stored *meter, compression string) (io.Reader, func() error, err
 	return z, func() error { z.Close(); return nil }, nil
 }
 
-// single is one gzip member with nothing behind it.
+// single is one gzip member with nothing after it.
 type single struct {
 	member io.Reader
 	after  *bufio.Reader

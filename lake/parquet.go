@@ -9,7 +9,7 @@ import (
 	"queen/internal/parquetfile"
 )
 
-// readParquet copies one data object to a temporary file, since the footer that says where everything is stands at its end, and hands each row to row,
+// readParquet copies one data object to a temporary file, since its footer, which says where everything is, comes last. It passes each row to row,
 // counted from 1.
 func readParquet(ctx context.Context, store Store, key string, m *Manifest, row func(n int64, row Row) error) (seen, error) {
 	body, err := store.Open(ctx, key)
@@ -19,7 +19,7 @@ func readParquet(ctx context.Context, store Store, key string, m *Manifest, row 
 	defer body.Close()
 	stored := &meter{from: body, sum: sha256.New()}
 	object, err := parquetfile.Spool(stored)
-	if err != nil { // the store's, or that of this machine's disk: no fault of the lake
+	if err != nil { // an error of the store or of this machine's disk, not a fault of the lake
 		return seen{}, fmt.Errorf("%w: read %s: %w", errStore, key, err)
 	}
 	defer object.Close()
@@ -46,7 +46,7 @@ func readParquet(ctx context.Context, store Store, key string, m *Manifest, row 
 	return s, nil
 }
 
-// appendLine appends a record as the JSON line that it would be.
+// appendLine appends a record as the equivalent JSON line.
 func appendLine(dst []byte, row Row) []byte {
 	dst = quote(append(dst, `{"partition":`...), row.Partition)
 	dst = fmt.Appendf(dst, `,"offset":%d,"transactionId":`, row.Offset)

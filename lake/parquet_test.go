@@ -42,7 +42,7 @@ func packParquet(t testing.TB, codec, queue string, all []Row) []byte {
 
 var parquetKey = strings.Replace(key1, "jsonl.zst", "parquet", 1)
 
-// parquetLake is a lake of one window, in a Parquet file, whose manifest fits it.
+// parquetLake returns a lake of one window in a Parquet file, with a matching manifest.
 func parquetLake(t testing.TB, codec string, object []byte) mem {
 	t.Helper()
 	m := mem{parquetKey: object}
@@ -54,7 +54,7 @@ func parquetLake(t testing.TB, codec string, object []byte) mem {
 	return m
 }
 
-// parquetRows are records whose payloads a line could not hold as they are.
+// parquetRows returns records whose payloads a line could not hold unchanged.
 func parquetRows() []Row {
 	const ts = 1791009457501942
 	return []Row{
@@ -86,7 +86,7 @@ func TestParquetLake(t *testing.T) {
 	}
 }
 
-// What is wrong with a Parquet object is found, with the row where there is one.
+// Each fault of a Parquet object is found, and named with its row if there is one.
 func TestParquetDamage(t *testing.T) {
 	good := packParquet(t, "zstd", "orders", parquetRows())
 	changed := func(change func(rows []Row)) []byte {
@@ -132,7 +132,7 @@ func flip(b []byte, at int) []byte {
 	return b
 }
 
-// A manifest of Parquet has its own codecs and writers.
+// A manifest for Parquet only accepts the codecs and writers of that format.
 func TestParquetManifest(t *testing.T) {
 	for _, change := range [][2]string{{`"compression":"zstd"`, `"compression":"gzip"`}, {`"compression":"zstd"`, `"compression":"none"`},
 		{"parquet/18 zstd", "parquet/59 zstd"}, {"parquet/18 zstd", "parquet+zstd"}, {`"format":"parquet"`, `"format":"jsonl"`}} {
@@ -145,7 +145,8 @@ func TestParquetManifest(t *testing.T) {
 	}
 }
 
-// Cells are compared with the log byte for byte, line breaks included; no payload and the payload null are one to the log's API.
+// Parquet cells are compared with the log byte for byte, line breaks included. A missing payload and the payload null count as equal, because the
+// log's API does not distinguish them.
 func TestParquetAgainstTheLog(t *testing.T) {
 	const ts = `"ts":"2026-10-03T06:37:37.501942Z"`
 	log := broker{"a\n\"": {`{"partition":"p","offset":0,"transactionId":"t\u0001",` + ts + ",\"payload\":{\r\n \"a\":\r1\n}}"},

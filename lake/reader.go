@@ -14,7 +14,7 @@ type reader struct {
 	key      string
 	history  *history
 	limit    int // faults of lines that may still be listed
-	hidden   int // and those that were not
+	hidden   int // and those that were not listed
 
 	last       Row // payload not kept
 	any        bool
@@ -135,7 +135,7 @@ func (r *reader) offset(n int64, row Row) {
 	at.next, at.ts = row.Offset+1, row.TS
 }
 
-// passed drops what was lost in front of a record. Offsets that begin again leave nothing of what an earlier partition of the name lost.
+// passed drops the lost ranges before a record. When offsets begin again, it also drops what an earlier partition of that name lost.
 func (r *reader) passed(row Row, again bool) {
 	from := r.history.lost[row.Partition]
 	if again {
@@ -152,7 +152,7 @@ func (r *reader) passed(row Row, again bool) {
 	}
 }
 
-// lost tells whether manifests say that all of from..to of a partition is lost.
+// lost reports whether, according to manifests, all of from..to of a partition is lost.
 func (r *reader) lost(partition string, from, to int64) bool {
 	for from <= to {
 		moved := false

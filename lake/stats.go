@@ -14,7 +14,7 @@ import (
 
 // queueStats is what the manifests of a queue add up to.
 type queueStats struct {
-	windows, gaps, objects int   // gaps: windows that have no manifest, or one that cannot be read
+	windows, gaps, objects int   // gaps: windows without a valid manifest
 	records, bytes, lost   int64 // bytes: stored, after compression
 	first, last            stages.Micros
 	shapes                 map[shape][]string // the extensions of each, sorted
@@ -26,8 +26,8 @@ type shape struct {
 	hour   bool   // the path has hour=
 }
 
-// Stats prints one line a queue, with a header: windows, windows that are missing, records, stored bytes, lost records, the end of the last window, and how
-// long before now that was. Only manifests are read.
+// Stats prints one line for each queue, with a header: windows, windows that are missing, records, stored bytes, lost records, the end of the last
+// window, and how long before now that was. Only manifests are read.
 func Stats(ctx context.Context, store Store, o Options, now time.Time, to io.Writer) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Fault) {}}
 	queues, err := a.list(ctx)
@@ -51,11 +51,11 @@ func Stats(ctx context.Context, store Store, o Options, now time.Time, to io.Wri
 	return a.summary, table.Flush()
 }
 
-// stats reads the manifests of a queue and counts them in the summary. A window that has none, or one that cannot be read, is a fault.
+// stats reads the manifests of a queue and counts them in the summary. A window without a valid manifest is a fault.
 func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 	a.summary.Queues++
 	s := queueStats{shapes: map[shape][]string{}}
-	next := uint64(1)
+	next := a.first(q)
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		s.gaps += int(k - next)
 		next = k + 1
@@ -64,7 +64,7 @@ func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 			return s, err
 		}
 		m, err := parseManifest(text)
-		if err != nil {
+		if err != nil || len(m.check(parsed{tenant: q.tenant, queue: q.queue, k: k})) > 0 { // its content becomes SQL
 			s.gaps++
 			continue
 		}

@@ -12,7 +12,7 @@ import (
 
 var update = flag.Bool("update", false, "write the statements of testdata/ddl anew")
 
-// TestStats: what the manifests add up to, a window without one, and one that cannot be read.
+// TestStats checks the sums over the manifests, also with a missing manifest and with one that cannot be read.
 func TestStats(t *testing.T) {
 	now := time.UnixMicro(1791010801000000).Add(90 * time.Second)
 	m := whole(t)
@@ -40,19 +40,21 @@ func TestStats(t *testing.T) {
 	}
 }
 
-// TestDDL: the statements of every engine, for a lake with several queues, formats and alignments. DuckDB and ClickHouse run theirs in test/compat.
+// TestDDL checks the statements for every engine, for a lake with several queues, formats and alignments. test/compat runs those for DuckDB and ClickHouse.
 func TestDDL(t *testing.T) {
 	m := whole(t)
-	for key, data := range whole(t) { // more queues, whose names are one identifier; one has no hours
+	for key, data := range whole(t) { // more queues whose names give the same identifier; one has no hours
 		if strings.Contains(key, "queue=orders") {
 			m[asQueue(key, "a%2Fb.c")] = []byte(asQueue(string(data), "a%2Fb.c"))
-			m[asQueue(key, "a_b_c_2")] = []byte(asQueue(string(data), "a_b_c_2")) // what the second of them is called
+			m[asQueue(key, "order")] = []byte(asQueue(string(data), "order"))     // a reserved word of SQL
+			m[asQueue(key, "a_b_c_2")] = []byte(asQueue(string(data), "a_b_c_2")) // the name that the second of them gets
 			m[strings.Replace(asQueue(key, "a_b_c"), "/hour=06", "", 1)] = []byte(strings.Replace(asQueue(string(data), "a_b_c"), "/hour=06", "", 1))
 		}
 	}
 	for key, data := range parquetLake(t, "zstd", packParquet(t, "zstd", "orders", parquetRows())) { // one of Parquet, and one whose format was changed
 		m[asQueue(key, "events")] = []byte(asQueue(string(data), "events"))
 		m[asQueue(key, "mixed")] = []byte(asQueue(string(data), "mixed"))
+		m[asQueue(key, "mixed_parquet")] = []byte(asQueue(string(data), "mixed_parquet")) // the name of one half of it for Spark
 	}
 	for _, key := range []string{key2, sides + "0000000002.json"} {
 		m[asQueue(key, "mixed")] = []byte(asQueue(string(m[key]), "mixed"))
@@ -78,7 +80,21 @@ func TestDDL(t *testing.T) {
 	}
 }
 
-// asQueue is a key or a manifest of the queue orders, for one with this name, which is encoded.
+// TestHostileManifest checks that whoever can write to a lake cannot inject SQL into the statements for its tables.
+func TestHostileManifest(t *testing.T) {
+	m := whole(t)
+	side := sides + "0000000002.json"
+	m[side] = []byte(strings.Replace(string(m[side]), `"format":"jsonl"`, `"format":"x (a INT); DROP TABLE orders; --"`, 1))
+	for _, engine := range Engines() {
+		var out strings.Builder
+		s, err := DDL(t.Context(), m, Options{Prefix: "queen"}, engine, Place{Bucket: "lake", Region: "r"}, &out)
+		if err != nil || s.Faults != 1 || strings.Contains(out.String(), "DROP") {
+			t.Errorf("%v, %s\n%s", err, s, out.String())
+		}
+	}
+}
+
+// asQueue changes a key or a manifest of the queue orders to another queue, whose name is given encoded.
 func asQueue(text, name string) string {
 	return strings.NewReplacer("queue=orders", "queue="+name, `"queue":"orders"`, `"queue":"`+unescapeName(name)+`"`).Replace(text)
 }
@@ -103,7 +119,7 @@ func golden(t *testing.T, name, got string) {
 	}
 }
 
-// TestIdentifiers: any queue has a name that needs no quotes, and none has the SQL that it holds.
+// TestIdentifiers checks that every queue gets a name that needs no quotes and cannot contain SQL.
 func TestIdentifiers(t *testing.T) {
 	for name, want := range map[string]string{"orders": "orders", "Orders.EU-1": "orders_eu_1", "1x": "queue_1x", "_": "queue_", "": "queue_", "клиент": "queue_", "a'; DROP TABLE x": "a___drop_table_x"} {
 		if got := identifier(name); got != want {

@@ -12,11 +12,11 @@ import (
 	"queen/stages"
 )
 
-// Align is what the lake's windows may not cross.
+// Align is the boundary that the lake's windows must not cross.
 type Align string
 
-// By default the path decides: with hour= a window stays inside its hour, without inside its day. A lake that was written with
-// alignment none has hour= too, so it must be said.
+// By default the path decides: with hour= a window stays inside its hour, without inside its day. A lake that was written with alignment none has
+// hour= too, so that has to be given.
 const (
 	AlignByPath Align = ""
 	AlignNone   Align = "none"
@@ -27,20 +27,20 @@ type Options struct {
 	Prefix string // root of the keys, without outer slashes
 	Queue  string // only this queue; empty = all
 	Align  Align
-	Log    Log // nil: the records are not compared with the log
+	Moved  bool // the first windows of its queues are under another prefix or in another bucket, because the settings were changed
+	Log    Log  // nil: the records are not compared with the log
 }
 
 // maxManifest bounds what is read of a manifest: one that is larger is a fault, not an allocation.
 const maxManifest = 512 << 20
 
-// Verify audits a lake and hands every fault to report, each once. The error is about reading the store itself; faults are not
-// errors.
+// Verify audits a lake and passes every fault to report, each once. The error is about reading the store itself; faults are not errors.
 //
-// In order, for each queue (contract S2, S8, B12): every key is one that the sink writes; windows count from 1 without a gap
-// and tile; each manifest parses strictly, fits its key and its sums; its objects are those of its layout, are there, have the sizes and the hashes that it
-// names; every line has the one envelope; lines are in order, inside the window and the path; offsets continue where the window
-// before ended, except over `lost`; nothing lies there that no manifest names; checkpoints read, and are of their windows. With a log, every record equals the log's, and
-// what the log holds below the last end is in the lake. Records of a queue that was deleted and made again since are in the lake alone, and are counted.
+// In order, for each queue (contract S2, S8, B12): every key is one that the sink writes; windows count from 1 without a gap and tile; each manifest
+// parses strictly, fits its key and its sums; its objects are those of its layout, are there, have the sizes and the hashes that it names; every line
+// has the one envelope; lines are in order, inside the window and the path; offsets continue where the window before ended, except over `lost`; there
+// is no object that no manifest names; checkpoints can be read and belong to their windows. With a log, every record equals the log's, and what the
+// log has below the last end is in the lake. Records of a queue that was deleted and created again since are only in the lake, and are counted.
 func Verify(ctx context.Context, store Store, o Options, report func(Fault)) (Summary, error) {
 	a := &audit{store: store, options: o, report: report}
 	queues, err := a.list(ctx)
@@ -84,6 +84,9 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 		if err != nil {
 			return nil, err
 		}
+		if object.Key == prefix && object.Size == 0 {
+			continue // a folder, as S3 consoles and the probe of the sink create it
+		}
 		p := parseKey(prefix, object.Key)
 		if p.kind == unknownKey {
 			a.fault(object.Key, "is not a key of a lake: something else than queen wrote it, give it another prefix")
@@ -124,15 +127,16 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 type place struct {
 	next int64 // offset that comes next
 	ts   stages.Micros
-	// first is what the lake holds of it first, for the comparison with the log.
+	// first is the first offset that the lake has of it, for the comparison with the log.
 	first int64
 }
 
-// history is what the windows of a queue that were read so far say together.
+// history is what the windows of a queue say together, as far as they were read.
 type history struct {
 	end, begin stages.Micros // end of the last window; start of the first
 	places     map[string]*place
-	// lost is what manifests say of a partition and no record has come behind yet: it stands in the window of its first record, which may hold nothing else.
+	// lost has the ranges, by partition, after which no record has come yet. A range is in the manifest of the window of its first record, which may
+	// have no other records.
 	lost    map[string][]LostRange
 	compare *comparison // nil without a log
 }
@@ -141,16 +145,15 @@ func (a *audit) queue(ctx context.Context, q *queueKeys) error {
 	a.summary.Queues++
 	h := &history{end: stages.Beginning, places: map[string]*place{}, lost: map[string][]LostRange{}}
 	if a.options.Log != nil {
-		h.compare = &comparison{log: a.options.Log, queue: unescapeName(q.queue)}
-		var err error
-		if h.compare.born, err = h.compare.log.Born(ctx, h.compare.queue); err != nil {
-			return err
-		}
+		h.compare = &comparison{log: a.options.Log, queue: unescapeName(q.queue), safe: stages.Beginning}
 	}
 	named := map[string]bool{}
-	next := uint64(1)
+	next := a.first(q)
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
-		if k != next {
+		switch {
+		case k != next && next == 1:
+			a.fault(q.String(), "windows 1 to %d have no manifest: somebody removed them, or they lie under another prefix or in another bucket (then use --moved)", k-1)
+		case k != next:
 			a.fault(q.String(), "windows %d to %d have no manifest: somebody removed them, and what they held is not part of the lake", next, k-1)
 		}
 		next = k + 1
@@ -169,6 +172,14 @@ func (a *audit) queue(ctx context.Context, q *queueKeys) error {
 		}
 	}
 	return a.rest(ctx, q, h)
+}
+
+// first returns the first window in the lake of a queue.
+func (a *audit) first(q *queueKeys) uint64 {
+	if a.options.Moved && len(q.manifests) > 0 {
+		return slices.Min(slices.Collect(maps.Keys(q.manifests)))
+	}
+	return 1
 }
 
 // window reads one manifest and its objects.
@@ -202,6 +213,9 @@ func (a *audit) window(ctx context.Context, q *queueKeys, k uint64, h *history, 
 	for _, l := range m.Lost {
 		a.summary.Lost += l.To - l.From + 1
 		h.lost[l.Partition] = append(h.lost[l.Partition], l)
+	}
+	if err := h.compare.reach(ctx, &m); err != nil {
+		return err
 	}
 	if err := a.objects(ctx, q, key, &m, h); err != nil {
 		return err
@@ -251,7 +265,7 @@ func (a *audit) read(ctx context.Context, key string) ([]byte, error) {
 	return text, nil
 }
 
-// object checks where a data object lies, and then what is in it. The reader is nil when it could not be read.
+// object checks the key and the size of a data object, and then its content. The reader is nil when it could not be read.
 func (a *audit) object(ctx context.Context, q *queueKeys, m *Manifest, o DataObject, h *history) (*reader, error) {
 	found, ok := q.data[o.Key]
 	if !ok {

@@ -21,7 +21,7 @@ func (n *Node) openBroker(ctx context.Context) error {
 	if c := n.o.Config.Cluster; c != nil {
 		l, err := net.Listen("tcp", c.Listen)
 		if err != nil {
-			return fmt.Errorf("listen for other nodes on %s: %w", c.Listen, err)
+			return cannotListen(c.Listen, "QUEEN_RAFT_LISTEN", err)
 		}
 		if o.Cluster, err = cluster(n.o.Config, l); err != nil {
 			return errors.Join(err, l.Close())
@@ -60,7 +60,7 @@ func member(p config.Peer) peer.Member {
 	return peer.Member{ID: strconv.Itoa(p.ID), Raft: p.Raft, HTTP: p.HTTP}
 }
 
-// announceCluster says who the others are.
+// announceCluster logs who the other nodes are.
 func (n *Node) announceCluster(log zerolog.Logger) {
 	c := n.o.Config.Cluster
 	if c == nil {
@@ -78,7 +78,7 @@ func (n *Node) announceCluster(log zerolog.Logger) {
 	e.Ints("nodes", ids).Msg("one node of a cluster")
 }
 
-// filters is how many bytes filters of transaction ids may take on a machine with so much memory; 0 when that is not known.
+// filters returns how many bytes the filters of transaction ids may take on a machine with this much memory; 0 when that is not known.
 func filters(memory uint64) int64 {
 	if memory == 0 {
 		return 0

@@ -14,18 +14,18 @@ import (
 	"queen/sink"
 )
 
-// mirror runs the sink beside the broker: it starts it, and lets it drain within its grace. Its methods on nil do nothing.
+// mirror runs the sink next to the broker: it starts the sink, and lets it drain within its grace. Its methods on nil do nothing.
 type mirror struct {
 	o      Options
 	sink   *sink.Supervisor
-	mu     sync.Mutex // over start and drain, which may come at once
+	mu     sync.Mutex // for start and drain, which may be called at the same time
 	ended  bool       // drained before it was started
 	cancel context.CancelFunc
 	done   chan struct{} // closed when Run has returned
 	err    error         // of Run; readable once done is closed
 }
 
-// newMirror joins the sink to the broker's applied state and documents. The broker must be open; key is the fingerprint of its encryption key.
+// newMirror connects the sink to the broker's applied state and documents. The broker must be open; key is the fingerprint of its encryption key.
 func newMirror(o Options, b *broker.Broker, key string) (*mirror, error) {
 	tenant := o.Config.Sink.Tenant
 	log := b.Log(tenant)
@@ -67,7 +67,7 @@ func (m *mirror) start() {
 	}()
 }
 
-// end says whether the sink was started. It will not be any more.
+// end reports whether the sink was started. After this call, it cannot be started any more.
 func (m *mirror) end() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

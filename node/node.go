@@ -1,8 +1,7 @@
-// Package node is one Queen: it joins the broker, its HTTP surface and the sink, made from one Config. The program, the demo and
-// tests of whole processes start here; broker and sink know nothing of each other and meet through the interfaces of package
-// stages that this package passes on.
+// Package node is one running Queen: it connects the broker, its HTTP API and the sink, all made from one Config. The program, the demo and tests of
+// whole processes start here. The broker and the sink do not know each other: this package connects them through the interfaces of package stages.
 //
-// It holds no queue, no window and no rule of its own. Read Open for the order of a start, Close for that of a stop.
+// It has no queues, windows or rules of its own. Read Open for the order of a start, and Close for that of a stop.
 package node
 
 import (
@@ -16,6 +15,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -28,7 +28,7 @@ import (
 	"queen/internal/logline"
 )
 
-// Version is the version of this program. The sink has one of its own, which is part of the lake's format.
+// Version is the version of this program, as /health shows it. The sink has one of its own, which is part of the lake's format.
 const Version = "0.1.0"
 
 // Options of a Node.
@@ -37,12 +37,11 @@ type Options struct {
 	Now     func() time.Time // wall clock
 	Log     zerolog.Logger
 	Rand    io.Reader    // nil: crypto/rand
-	Fatal   func(error)  // told once of an error after which only a restart is safe; must not wait for Close
-	Restart func()       // told once that this node has to be closed and another one opened with the same options: a snapshot from another node came in; needed with a cluster
+	Fatal   func(error)  // called once with an error after which only a restart is safe; must not wait for Close
+	Restart func()       // called once when a snapshot replaces this node's state: close it, and open another one with the same options; needed with a cluster
 	Abort   func()       // ends the process at once at a crash point; nil: QUEEN_S3_CRASH_AT is refused
 	Memory  uint64       // bytes that the process may use, an eighth of which filters of transaction ids may take; 0: unknown
-	Tune    func(Tuning) // sets Go's runtime while windows are written, or nothing is pushed; nil: it is left alone
-	Version string       // shown by /health; empty: Version
+	Tune    func(Tuning) // sets Go's runtime to fit what the sink does; nil: the runtime is left alone
 }
 
 // Validate reports every problem.
@@ -87,9 +86,6 @@ func New(o Options) (*Node, error) {
 	if o.Rand == nil {
 		o.Rand = rand.Reader
 	}
-	if o.Version == "" {
-		o.Version = Version
-	}
 	var key *seal.Key
 	if text := o.Config.EncryptionKey; text.Set() {
 		var err error
@@ -111,17 +107,28 @@ func (n *Node) Open(ctx context.Context) error {
 	return nil
 }
 
+// cannotListen names the address once, and the setting that changes it.
+func cannotListen(address, setting string, err error) error {
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return fmt.Errorf("listen on %s: another process has this port: stop that process, or set %s to another port", address, setting)
+	}
+	if op := (*net.OpError)(nil); errors.As(err, &op) {
+		err = op.Err
+	}
+	return fmt.Errorf("listen on %s: %w", address, err)
+}
+
 func (n *Node) open(ctx context.Context) (err error) {
 	for _, w := range n.o.Config.Warnings {
 		n.o.Log.Warn().Str(logline.Component, "boot").Msg(w)
 	}
-	// The port first: one that is taken must not cost a replay of the log.
+	// Take the port first: if it is in use, that should show before the log is replayed.
 	address := net.JoinHostPort(n.o.Config.Bind, strconv.Itoa(n.o.Config.Port))
 	if n.listener, err = net.Listen("tcp", address); err != nil {
-		return fmt.Errorf("listen on %s: %w", address, err)
+		return cannotListen(address, "PORT", err)
 	}
 	if err := n.openBroker(ctx); err != nil {
-		return err // it names the folder, or the raft port
+		return err // the error names the folder, or the raft port
 	}
 	if n.o.Config.Sink != nil {
 		if n.sink, err = newMirror(n.o, n.broker, n.key.Fingerprint().String()); err != nil {
@@ -143,7 +150,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// startSink starts the sink when this node shows what was in its log: a node that is alone does when it is open.
+// startSink starts the sink once this node has applied what was in its log. A node that is alone has done so when it is open.
 func (n *Node) startSink() {
 	select {
 	case <-n.broker.Settled():
@@ -153,7 +160,7 @@ func (n *Node) startSink() {
 }
 
 func (n *Node) handler() (http.Handler, error) {
-	o := api.Options{Broker: n.broker, Members: n.broker.Node(), MaxBody: n.o.Config.MaxBody, Now: n.o.Now, Rand: n.o.Rand, Key: n.key, Version: n.o.Version,
+	o := api.Options{Broker: n.broker, Members: n.broker.Node(), MaxBody: n.o.Config.MaxBody, Memory: n.o.Memory, Now: n.o.Now, Rand: n.o.Rand, Key: n.key, Version: Version,
 		Log: logline.Named(n.o.Log, "api"), Stop: n.stopping, Settled: n.broker.Settled()}
 	if n.sink != nil {
 		o.Status, o.Gatherers = n.sink.status, []prometheus.Gatherer{n.sink.metrics()}
@@ -161,14 +168,17 @@ func (n *Node) handler() (http.Handler, error) {
 	return api.New(o)
 }
 
-// announce says where the node listens, where its data lies, and what the sink does.
+// announce logs where the node listens, where its data is, and what the sink does.
 func (n *Node) announce() {
 	log := logline.Named(n.o.Log, "queen")
 	dir, err := filepath.Abs(n.o.Config.Dir)
 	if err != nil {
 		dir = n.o.Config.Dir
 	}
-	log.Info().Str("url", n.URL()).Str("version", n.o.Version).Msg("listening")
+	log.Info().Str("url", n.URL()).Str("listen", n.Addr().String()).Str("version", Version).Msg("listening")
+	if at, ok := n.Addr().(*net.TCPAddr); ok && !at.IP.IsLoopback() {
+		log.Warn().Str("listen", at.String()).Msg("other machines can reach this address, and nobody is asked for a password: set QUEEN_BIND_ADDR=127.0.0.1 to accept local clients only")
+	}
 	log.Info().Str("dir", dir).Int("node", n.o.Config.NodeID).Msg("data")
 	n.announceCluster(log)
 	if n.key != nil {
@@ -188,10 +198,10 @@ func (n *Node) announce() {
 	event.Str("to", "s3://"+s.Bucket+"/"+s.Prefix).Str("endpoint", s.Endpoint).Msg("the S3 sink mirrors")
 }
 
-// Addr is the address that the node listens on, with the port that the system picked where none was set.
+// Addr returns the address that the node listens on, with the port that the system picked if none was set.
 func (n *Node) Addr() net.Addr { return n.listener.Addr() }
 
-// URL is where a client on this machine reaches the node.
+// URL returns where a client on this machine reaches the node.
 func (n *Node) URL() string {
 	host, port, err := net.SplitHostPort(n.Addr().String())
 	if err != nil {
@@ -202,6 +212,3 @@ func (n *Node) URL() string {
 	}
 	return "http://" + net.JoinHostPort(host, port)
 }
-
-// Broker is the broker inside, for the demo and for tests.
-func (n *Node) Broker() *broker.Broker { return n.broker }

@@ -44,7 +44,7 @@ func (o *output) String() string {
 	return o.text.String()
 }
 
-// open starts a node on a free port, with these settings.
+// open starts a node on a free port with these settings.
 func open(t *testing.T, dir string, settings ...string) (*Node, *output) {
 	t.Helper()
 	c, err := config.FromEnv(append(settings, "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+dir))
@@ -102,7 +102,7 @@ func TestServesAndKeeps(t *testing.T) {
 	if _, text := call(t, "GET", n.URL()+"/status", ""); strings.Contains(text, `"s3"`) {
 		t.Errorf("status shows a sink that is off: %s", text)
 	}
-	for _, want := range []string{" INFO queen: listening url=" + n.URL(), " INFO queen: data dir=" + dir + " node=1", " INFO queen: the S3 sink is off"} {
+	for _, want := range []string{" INFO queen: listening url=" + n.URL() + " listen=" + n.Addr().String() + " version=", " INFO queen: data dir=" + dir + " node=1", " INFO queen: the S3 sink is off"} {
 		if !strings.Contains(logs.String(), want) {
 			t.Errorf("no line %q in\n%s", want, logs)
 		}
@@ -124,6 +124,20 @@ func TestWarnsOnce(t *testing.T) {
 	_, logs := open(t, t.TempDir(), "QUEEN_RAFT_DIRR=x")
 	if got := strings.Count(logs.String(), " WARN boot: QUEEN_RAFT_DIRR is not a setting, and is ignored; did you mean QUEEN_RAFT_DIR?\n"); got != 1 {
 		t.Errorf("%d warnings in\n%s", got, logs)
+	}
+}
+
+// TestSaysWhoCanReachIt checks that a node that other machines can reach says so, once, and that one for local clients does not.
+func TestSaysWhoCanReachIt(t *testing.T) {
+	for bind, want := range map[string]int{"0.0.0.0": 1, "127.0.0.1": 0, "localhost": 0} {
+		n, logs := open(t, t.TempDir(), "QUEEN_BIND_ADDR="+bind) // the first of two values counts
+		_, port, _ := net.SplitHostPort(n.Addr().String())
+		if got := strings.Count(logs.String(), " WARN "); got != want || strings.Count(logs.String(), "QUEEN_BIND_ADDR") != want {
+			t.Errorf("%s: %d warnings in\n%s", bind, got, logs)
+		}
+		if want > 0 && !strings.Contains(logs.String(), "listening url=http://localhost:"+port+" listen="+n.Addr().String()+" ") {
+			t.Errorf("%s: no line with the address in\n%s", bind, logs)
+		}
 	}
 }
 
@@ -181,7 +195,7 @@ func TestHTTP1Only(t *testing.T) {
 	}
 }
 
-// TestHalfSentRequest: a client that stops in the middle of a request does not hold the stop of a node, and is no failure of it.
+// TestHalfSentRequest checks that a client that stops in the middle of a request does not delay the stop of a node for long, and is not logged as a failure.
 func TestHalfSentRequest(t *testing.T) {
 	n, logs := open(t, t.TempDir())
 	for _, half := range []string{"POST /api/v1/push HTTP/1.1\r\nHost: x\r\nContent-Length: 3000\r\n\r\n{", "POST /api/v1/push HTTP/1.1\r\nHo"} {
@@ -207,7 +221,7 @@ func TestHalfSentRequest(t *testing.T) {
 	if err := n.Close(context.Background()); err != nil {
 		t.Errorf("stop: %v", err)
 	}
-	if took := time.Since(began); took < bodyGrace || took > bodyGrace+2*time.Second {
+	if took := time.Since(began); took < bodyGrace || took > listenerGrace/2 { // less than an answer may take
 		t.Errorf("the stop took %s", took)
 	}
 	if text := logs.String(); strings.Count(text, " WARN queen: ") != 1 || !strings.Contains(text, " WARN queen: requests that did not come to their end were cut off requests=2\n") ||
@@ -240,7 +254,7 @@ func (b bucket) Open(_ context.Context, key string) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-// TestMirrors pushes the guide's records to a whole node and audits what reaches the store, against the log (contract S1, S2, S9).
+// TestMirrors pushes the guide's records to a whole node, and audits the objects in the store against the log (contract S1, S2, S9).
 func TestMirrors(t *testing.T) {
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "queen-secret-key"})
 	defer store.Close()

@@ -13,8 +13,8 @@ import (
 	"queen/lake"
 )
 
-// TestSealedQueue: payloads of a queue with encryptionEnabled are plain text in every answer and in the lake, and nowhere on the disk; the key is
-// in nothing that the node writes. A node without the key leaves the queue alone and says so; with it, it goes on (contract R5, B1).
+// TestSealedQueue checks a queue with encryptionEnabled. Its payloads are plain text in every answer and in the lake, and nowhere on disk; nothing
+// that the node writes contains the key. A node without the key leaves the queue alone and says so; with the key it continues (contract R5, B1).
 func TestSealedQueue(t *testing.T) {
 	const key = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "queen-secret-key"})
@@ -62,7 +62,7 @@ func TestSealedQueue(t *testing.T) {
 	}
 	awaitText(t, n, "this node has none: start this node with that QUEEN_ENCRYPTION_KEY")
 	say(n, "POST", "/api/v1/push", `{"items":[{"queue":"plain","payload":2}]}`)
-	awaitRecords(t, n, 1) // the queue beside it is mirrored as ever
+	awaitRecords(t, n, 1) // the other queue is still mirrored
 	end(n, logs)
 
 	n, logs = life("QUEEN_ENCRYPTION_KEY=" + key)
@@ -90,7 +90,7 @@ func verify(t *testing.T, n *Node, store *fakes3.Server, records int64) {
 	}
 }
 
-// awaitText waits until /status holds a text.
+// awaitText waits until /status contains a text.
 func awaitText(t *testing.T, n *Node, text string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -110,7 +110,7 @@ func awaitText(t *testing.T, n *Node, text string) {
 	}
 }
 
-// grep fails for each file below a folder that holds a text.
+// grep fails the test for each file below a folder that contains a text.
 func grep(t *testing.T, dir, secret string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {

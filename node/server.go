@@ -22,14 +22,14 @@ const (
 	maxHeaderBytes    = 64 << 10
 )
 
-// incoming knows the requests that have not come in whole. A client that stops sending in the middle of one would hold the stop of
-// the node for as long as it likes: cut ends such reads, and no others. A request that came in whole gets its answer.
+// incoming tracks the requests that have not arrived completely. A client that stops sending in the middle of one could delay the stop of the node
+// for as long as it likes. cut ends such reads, and no others: a request that has arrived completely gets its answer.
 type incoming struct {
 	next http.Handler
 
 	mu      sync.Mutex
-	reading map[*body]struct{}    // bodies that have not been read to their end
-	fresh   map[net.Conn]struct{} // connections without a whole header yet
+	reading map[*body]struct{}    // bodies that have not been read completely
+	fresh   map[net.Conn]struct{} // connections without a complete header yet
 }
 
 func newIncoming(next http.Handler) *incoming {
@@ -38,7 +38,7 @@ func newIncoming(next http.Handler) *incoming {
 
 var _ http.Handler = (*incoming)(nil)
 
-// body is a request body that tells when it has been read to its end.
+// body is a request body that notes when it has been read completely.
 type body struct {
 	io.ReadCloser
 	of   *incoming
@@ -61,7 +61,7 @@ func (b *incoming) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.next.ServeHTTP(w, &own)
 }
 
-// state is told by the server how its connections are.
+// state is called by the server when the state of a connection changes.
 func (b *incoming) state(c net.Conn, s http.ConnState) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -87,23 +87,23 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// cut ends the reads that are under way, and says how many.
+// cut ends the reads in progress, and returns how many there were.
 func (b *incoming) cut() (n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for one := range b.reading {
-		if one.conn.SetReadDeadline(time.Unix(1, 0)) == nil { // it fails when the connection is gone
+		if one.conn.SetReadDeadline(time.Unix(1, 0)) == nil { // fails when the connection is gone
 			n++
 		}
 	}
 	for c := range b.fresh {
-		_ = c.Close() // whoever reads there finds out
+		_ = c.Close() // its reader gets an error
 		n++
 	}
 	return n
 }
 
-// newServer returns a server of HTTP/1.1 only. The handler gets every request as it came: no mux cleans paths before it.
+// newServer returns a server of HTTP/1.1 only. The handler gets every request unchanged: no mux cleans its path first.
 func newServer(handler *incoming, logger zerolog.Logger) *http.Server {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
@@ -121,7 +121,7 @@ func newServer(handler *incoming, logger zerolog.Logger) *http.Server {
 	}
 }
 
-// lines hands net/http's own complaints (a broken connection, a handler that panicked) to our log, one line each.
+// lines writes net/http's own messages (a broken connection, a handler that panicked) to our log, one line each.
 type lines struct{ to zerolog.Logger }
 
 // Write implements io.Writer.

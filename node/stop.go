@@ -8,15 +8,15 @@ import (
 	"queen/internal/logline"
 )
 
-// Once the node stops, long polls are answered at once, and others have this long.
+// When the node stops, long polls are answered at once. Other requests have this much time.
 const (
-	bodyGrace     = 2 * time.Second  // for a request to come in: who has sent no more until then is cut off
-	listenerGrace = 30 * time.Second // for an answer to be made and to be read
+	bodyGrace     = 2 * time.Second  // for a request to arrive completely; after that it is cut off
+	listenerGrace = 30 * time.Second // for an answer to be made and read
 )
 
-// Close stops the node in order: nothing is accepted any more, /health is 503 and long polls are answered; the sink drains
-// beside that and releases its leases, for at most QUEEN_S3_SHUTDOWN_GRACE_MS; then the broker flushes and closes. When ctx ends
-// before, what is left is cut short, which loses nothing (contract S13). It is safe to call twice.
+// Close stops the node in order. First, nothing is accepted any more, /health is 503 and long polls are answered. Meanwhile the sink drains and
+// releases its leases, for at most QUEEN_S3_SHUTDOWN_GRACE_MS. Then the broker flushes and closes. If ctx ends earlier, what is left is cut short,
+// which loses nothing (contract S13). It is safe to call twice.
 func (n *Node) Close(ctx context.Context) error {
 	n.close.Do(func() {
 		close(n.stopping)
@@ -51,7 +51,7 @@ func (n *Node) stopServing(ctx context.Context) error {
 	defer late.Stop()
 	err := n.server.Shutdown(patience)
 	if err != nil {
-		if patience.Err() != nil { // the clients are what is slow, which is no failure of the stop
+		if patience.Err() != nil { // the clients are slow, which is no failure of the stop
 			log.Warn().Msg("connections that were still in use were cut off")
 			err = nil
 		}

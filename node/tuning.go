@@ -9,21 +9,20 @@ import (
 
 // Two settings of Go's runtime follow what the sinks do.
 //
-// The collector lets the heap grow by a share of what lives on it before it collects. What the sink holds is counted to the byte
-// (QUEEN_S3_MEMORY_MB), but the growth it causes is not: at the usual share of 100 % it would be as much again. So while the sinks hold
-// much, the share is lowered, such that what they hold makes the heap grow by no more than 32 MiB, up to 512 MiB held. That is half of
-// what the contract (section 4) leaves the process beside the number: the other half goes to what Go keeps of freed memory (a tenth of the
-// heap) and to what becomes garbage while a collection runs. Their memory is mostly buffers that the collector need not look into, so that
-// collecting more often costs little.
+// The garbage collector lets the heap grow by a percentage of its live data before it collects. What the sink holds is counted to the byte
+// (QUEEN_S3_MEMORY_MB), but the growth it causes is not: at the usual share of 100 % it would be as much again. So while the sinks hold much, the
+// share is lowered, such that what they hold makes the heap grow by no more than 32 MiB, up to 512 MiB held. That is half of what the contract
+// (section 4) leaves the process besides the number: the other half goes to what Go keeps of freed memory (a tenth of the heap) and to what becomes
+// garbage while a collection runs. Their memory is mostly buffers that the collector need not look into, so that collecting more often costs little.
 //
-// While nothing is pushed and no window is written, little garbage is made, so that collecting it at half the usual growth costs little too:
-// ten thousand queues that only stand there are to cost less than 50 MB (contract section 4), and their rows count as often as the heap grows.
+// While nothing is pushed and no window is written, little garbage is made, so that collecting it at half the usual growth costs little too: ten
+// thousand idle queues must cost less than 50 MB (contract section 4), and what the heap may grow comes on top of their rows.
 //
-// While a window is written beside pushes, the scheduler has one processor more than there are (internal/processors). Without pushes that would make
-// a backfill 3 % slower.
+// While a window is written and there are pushes, the scheduler has more processors than there are (internal/processors). Without pushes that would
+// make a backfill 3 % slower.
 //
-// Each change stops all goroutines for a moment, and the share waits for a collection that is under way. So what the sinks hold only lowers the
-// share and gives the processor; the next look for moved queues, every two seconds, takes back what is not needed any more.
+// A change of the processors stops all goroutines for a moment, and waits for a collection in progress. So what the sinks hold only lowers the share
+// and gives processors; the next look for moved queues, every two seconds, takes back what is not needed any more.
 
 // tuning follows what the sinks hold, and whether anything is pushed.
 type tuning struct {
@@ -33,14 +32,14 @@ type tuning struct {
 	bytes  int64 // held
 	most   int64 // held since the last look
 	pushed bool  // between the last two looks
-	quiet  bool  // nothing was, and nothing is held since
+	quiet  bool  // nothing was pushed, and nothing is held since
 	now    Tuning
 }
 
-// Tuning is how Go's runtime is to be set.
+// Tuning is a setting of Go's runtime.
 type Tuning struct {
 	Percent int  // of the collector (GOGC)
-	Extra   bool // one processor more than there are
+	Extra   bool // more processors than there are
 }
 
 const (
@@ -50,11 +49,14 @@ const (
 	mayGrow       = 32 << 20 // bytes
 )
 
+// newTuning starts with the usual setting: an earlier node of this process may have left another one.
 func newTuning(set func(Tuning)) *tuning {
-	return &tuning{set: set, now: Tuning{Percent: usualPercent}}
+	t := &tuning{set: set, now: Tuning{Percent: usualPercent}}
+	set(t.now)
+	return t
 }
 
-// held hears how many bytes the sinks hold.
+// held is called with the number of bytes that the sinks hold.
 func (t *tuning) held(bytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,7 +65,7 @@ func (t *tuning) held(bytes int64) {
 	t.decide()
 }
 
-// looked hears after each look for moved queues how many there were.
+// looked is called after each look for moved queues, with their number.
 func (t *tuning) looked(moved int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -73,7 +75,7 @@ func (t *tuning) looked(moved int) {
 	t.decide()
 }
 
-// decide sets what changes. The lock is held.
+// decide changes the setting if needed. The caller holds the lock.
 func (t *tuning) decide() {
 	wanted := Tuning{Percent: share(t.most), Extra: t.pushed && t.most > 0}
 	if t.quiet {
@@ -85,7 +87,7 @@ func (t *tuning) decide() {
 	}
 }
 
-// share is the collector's percentage: halved for each doubling of what is held beyond mayGrow, so that it changes seldom.
+// share returns the collector's percentage: halved for each doubling of what is held beyond mayGrow, so that it changes seldom.
 func share(held int64) int {
 	percent := usualPercent
 	for most := int64(mayGrow); held > most && percent > lowestPercent; most *= 2 {
@@ -94,7 +96,7 @@ func share(held int64) int {
 	return percent
 }
 
-// observed is a log that tells of each look for moved queues.
+// observed is a log that reports each look for moved queues.
 type observed struct {
 	stages.Log
 	tuning *tuning

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// What the sinks hold makes the heap grow by 32 MiB at most, up to 512 MiB held.
+// Memory held by the sinks makes the heap grow by at most 32 MiB, up to 512 MiB held.
 func TestShare(t *testing.T) {
 	for _, c := range []struct{ held, percent int }{ // MiB
 		{0, 100}, {32, 100}, {33, 50}, {64, 50}, {65, 25}, {128, 25}, {256, 12}, {257, 6}, {512, 6}, {1 << 20, 6},
@@ -19,7 +19,7 @@ func TestShare(t *testing.T) {
 	}
 }
 
-// The runtime is told of changes only: of what is held at once while it grows, and at the next look when it shrinks.
+// The runtime is told only of changes: at once when the held memory grows, and at the next look when it shrinks.
 func TestTuning(t *testing.T) {
 	var told []Tuning
 	u := newTuning(func(n Tuning) { told = append(told, n) })
@@ -30,6 +30,7 @@ func TestTuning(t *testing.T) {
 		}
 		told = nil
 	}
+	want("a start, behind whatever an earlier node left", Tuning{100, false})
 	u.looked(1)
 	for _, held := range []int64{0, 10 << 20, 100 << 20, 110 << 20, 700 << 20, 10 << 20, 0, 10 << 20, 0} {
 		u.held(held)
@@ -42,7 +43,7 @@ func TestTuning(t *testing.T) {
 	u.looked(1)
 	want("a look while none is", Tuning{100, false})
 
-	// While nothing is pushed it collects at half the growth; a window that is written ends that at once, and its end does not bring it back.
+	// Without pushes, garbage is collected at half the growth. A window that is being written ends that at once, and its end does not bring it back.
 	for _, step := range []func(){
 		func() { u.looked(1) }, func() { u.looked(0) }, func() { u.looked(0) }, func() { u.held(1) }, func() { u.held(0) }, func() { u.looked(0) },
 		func() { u.held(1) }, func() { u.looked(0) }, func() { u.held(0) }, func() { u.looked(2) }, func() { u.looked(0) }, func() { u.looked(2) },

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// activity is what a queue's row is doing. Of the five exactly one holds, and these are all ways between them:
+// activity is what a queue's row is doing. A row is in exactly one of these five states. All transitions:
 //
-//	idle, sleeping -> live       wake: a window is due, or the row is new; its timer; lostLease; a drain that has to finish something
-//	idle, sleeping -> in line    the same, while as many are live as may be
+//	idle, sleeping -> live       wake (a window is due, or the row is new), its timer, lostLease, or a drain with something to finish
+//	idle, sleeping -> in line    the same, while mostLive rows are live already
 //	in line        -> live       its turn
 //	live           -> in line    makeWay: it has adopted, or written a window, and others are in line
 //	live           -> idle       rest: nothing left to do
@@ -24,19 +24,18 @@ const (
 	forgotten
 )
 
-// mostLive bounds how many rows are live at once: more would only wait for memory, each with a pipeline. Who is live for long, with a backlog,
-// goes back in line after each window while others are there.
+// mostLive is how many rows may be live at once. More of them would only wait for memory, each with a pipeline of its own. A row with a long backlog
+// goes back in line after each window while others wait there.
 const mostLive = 32
 
-// crew is the goroutines of the rows that are live, and the rows in line for one.
+// crew holds the number of live rows, each of which has a goroutine, and the rows in line for one.
 type crew struct {
 	live   int
 	line   []*queue
-	closed bool // nobody new: the sink waits for those that there are
+	closed bool // no new goroutines: the sink waits for those that run
 }
 
-// wake says that there is something to do. Discovery calls it; it does not block. Who sleeps is not woken: it looks by itself when its time has
-// come.
+// wake tells the row that there is something to do. Discovery calls it, so it does not block. A sleeping row keeps sleeping until its timer ends.
 func (q *queue) wake() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -46,7 +45,7 @@ func (q *queue) wake() {
 	}
 }
 
-// start makes a row live that is not, or puts it in line. The lock is held.
+// start makes an idle or sleeping row live, or puts it in line. The caller holds the lock.
 func (q *queue) start() {
 	if q.activity != idle && q.activity != sleeping || q.s.stopping() && !q.unfinished() {
 		return
@@ -57,13 +56,13 @@ func (q *queue) start() {
 	}
 }
 
-// unfinished says that something of the row has to be done before the sink ends: a window whose intent is written, or one that the drain
-// wants closed. The lock is held.
+// unfinished reports whether the row has to finish a window before the sink ends: one whose intent is written, or one that the drain wants closed.
+// The caller holds the lock.
 func (q *queue) unfinished() bool {
 	return q.adopted != nil && (q.adopted.ledger.Open() || !q.adopted.stale && q.adopted.cutter.Wanted())
 }
 
-// enlist gives a row a goroutine or a place in line. It does neither when the sink is over.
+// enlist gives a row a goroutine or a place in line. It does neither when the sink has ended.
 func (s *Sink) enlist(q *queue) (activity, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,7 +83,7 @@ func (s *Sink) enlist(q *queue) (activity, bool) {
 	return live, true
 }
 
-// nextInLine takes the row whose turn it is; nil ends the goroutine that asked.
+// nextInLine removes the first row from the line and returns it. When it returns nil, the calling goroutine has to end.
 func (s *Sink) nextInLine() *queue {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,17 +96,17 @@ func (s *Sink) nextInLine() *queue {
 	return q
 }
 
-// lined says that rows are in line.
+// lined reports whether rows are in line.
 func (s *Sink) lined() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.crew.line) > 0
 }
 
-// wanted says that somebody waits for memory or for a turn: a pass whose request ran into a time limit has to end.
+// wanted reports whether somebody waits for memory or for a turn. If so, a request that runs into a time limit ends its pass.
 func (s *Sink) wanted() bool { return s.lined() || s.shared.budget.Waiting() }
 
-// makeWay puts a live row at the end of the line, if there is one. Its window and its feed stay as they are.
+// makeWay moves a live row to the end of the line, if others wait there. Its window and its feed stay as they are.
 func (q *queue) makeWay() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -121,8 +120,8 @@ func (q *queue) makeWay() bool {
 	return true
 }
 
-// attend begins a turn of live: whatever wakes the row from now on makes it look again. It is false when the sink stops and the row has
-// nothing to finish.
+// attend begins a round of live: if the row is woken from now on, another round follows. It returns false when the sink stops and the row has nothing
+// to finish.
 func (q *queue) attend() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -135,7 +134,7 @@ func (q *queue) attend() bool {
 	return true
 }
 
-// rest ends live if nothing has come up meanwhile.
+// rest makes the row idle. It returns false when something has come up meanwhile, and live has to go on.
 func (q *queue) rest(a *adopted) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -153,8 +152,8 @@ func (q *queue) rest(a *adopted) bool {
 // never is a wait that only a stop or a restart of the sink ends.
 const never = time.Duration(math.MaxInt64)
 
-// sleep ends live until a timer starts it again. It is false while the sink stops and the attempt is to be repeated: the sink waits for
-// goroutines, and not for timers.
+// sleep ends live until a timer starts the row again. It returns false when the sink is stopping and the attempt has to be repeated: a stopping sink
+// waits for goroutines, not for timers.
 func (q *queue) sleep(v verdict) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -163,13 +162,13 @@ func (q *queue) sleep(v verdict) bool {
 	}
 	q.activity = sleeping
 	if v.rest {
-		q.failures = 0 // who has rested begins anew
+		q.failures = 0 // a rest resets the count
 		if v.wait != never {
 			q.called = false
-			q.s.unwant(q.name) // until it is back
+			q.s.unwant(q.name) // until the timer wakes the row
 		}
 	}
-	if v.wait == never && (q.called || q.leaving) { // it was called, or told to leave, before it slept
+	if v.wait == never && (q.called || q.leaving) { // call or giveBack came before the sleep
 		v.wait = 0
 	}
 	if v.wait == never || q.s.stopping() {
@@ -180,7 +179,7 @@ func (q *queue) sleep(v verdict) bool {
 		q.s.guarded("queue "+q.name, func() {
 			q.mu.Lock()
 			defer q.mu.Unlock()
-			if q.timer == timer { // else it was stopped too late
+			if q.timer == timer { // otherwise stopTimer came too late
 				q.start()
 			}
 		})
@@ -189,7 +188,7 @@ func (q *queue) sleep(v verdict) bool {
 	return true
 }
 
-// stopTimer ends the wait of a sleeping row. The lock is held.
+// stopTimer ends the wait of a sleeping row. The caller holds the lock.
 func (q *queue) stopTimer() {
 	if q.timer != nil {
 		q.timer.Stop()
@@ -197,7 +196,7 @@ func (q *queue) stopTimer() {
 	}
 }
 
-// outdate makes the next attempt adopt again. The lock is held.
+// outdate marks what was adopted as stale, so that the next attempt adopts again. The caller holds the lock.
 func (q *queue) outdate() {
 	if a := q.adopted; a != nil && !a.stale {
 		a.stale = true
@@ -206,7 +205,7 @@ func (q *queue) outdate() {
 	q.woken = true
 }
 
-// current is what was adopted, nil when it is stale. The lock is held.
+// current returns what was adopted, or nil when that is stale. The caller holds the lock.
 func (q *queue) current() *adopted {
 	if q.adopted == nil || q.adopted.stale {
 		return nil
@@ -214,14 +213,14 @@ func (q *queue) current() *adopted {
 	return q.adopted
 }
 
-// drained tells the end of a queue that this process owned, once the drain has come to it. The lock is held.
+// drained reports in status and log that the queue has drained, if this process owned it and the drain has reached it. The caller holds the lock.
 func (q *queue) drained() {
 	if q.owned && q.draining && q.status.now() != stateDrained {
 		q.s.raise(q, drained{})
 	}
 }
 
-// disown notes that this process does not own the queue any more.
+// disown notes that this process no longer owns the queue.
 func (q *queue) disown() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

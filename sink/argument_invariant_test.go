@@ -18,8 +18,8 @@ import (
 	"queen/stages"
 )
 
-// The tests of this file take the argument for exactly once apart, step by step (docs/guarantees.md). Each tells a story that the argument
-// says is harmless, and audits the bucket at its end. test/mutation takes the step out and expects the audit to fail.
+// Each test in this file takes one step of the argument for exactly once (docs/guarantees.md), plays a failure that the step makes harmless, and
+// audits the bucket. test/mutation removes the step and expects the audit to fail.
 
 const (
 	intentKey    = "s3:default:orders:intent"
@@ -27,10 +27,10 @@ const (
 	committedKey = "s3:default:orders:committed"
 )
 
-// quick cuts a window at every look.
+// quick makes a sink cut a window at every look.
 func quick(c *config.Sink) { c.MaxWindow = time.Second }
 
-// settled waits until the pointer is past everything that was pushed and nothing runs, and audits then; when that does not come about, it audits
+// settled waits until the pointer is past all pushed records and no pass runs, then drains the sink and audits the bucket. After 10 minutes it audits
 // what is there.
 func (w *world) settled(l *life) {
 	w.t.Helper()
@@ -48,7 +48,7 @@ func (w *world) settle(l *life) {
 	l.stop()
 }
 
-// settledAnew is settled for stories in which an encoder changed: one key has rightly had two contents.
+// settledAnew is settled for tests in which the encoder changes: there, one key may have had two contents.
 func (w *world) settledAnew(l *life) {
 	w.t.Helper()
 	w.settle(l)
@@ -62,8 +62,8 @@ func (m *memory) last(queue string) stages.Micros {
 	return appends[len(appends)-1].h.TS
 }
 
-// Records of several partitions keep coming while windows are cut: none is stamped into a window that has been listed. The guard is a margin;
-// without it the same holds.
+// No record is stamped into a window that is already listed, even while several partitions receive records. This holds without the guard too, which
+// is only a margin.
 func TestNothingJoinsAListedWindow(t *testing.T) {
 	for _, guard := range []time.Duration{2 * time.Second, 0} {
 		inWorld(t, func(w *world) {
@@ -80,7 +80,7 @@ func TestNothingJoinsAListedWindow(t *testing.T) {
 	}
 }
 
-// A window was begun and its object put; then settings change and more records come. The redo has the same bounds, settings and keys.
+// A redo keeps the bounds, settings and keys of its intent, although settings have changed and more records have come since the first upload.
 func TestRedoKeepsTheIntent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -93,7 +93,7 @@ func TestRedoKeepsTheIntent(t *testing.T) {
 	})
 }
 
-// The node that redoes a window has another number of cores and of readers, and its wall clock has moved: the same bytes under every key.
+// A redo writes the same bytes under every key, even on a node with other numbers of cores and readers, and at a later time.
 func TestRedoIsTheSameOnAnyNode(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	for _, point := range []string{"mid_upload", "after_upload"} {
@@ -115,7 +115,7 @@ func TestRedoIsTheSameOnAnyNode(t *testing.T) {
 	}
 }
 
-// Where a queue starts was decided by a life that ended before its first window; the next one has another setting.
+// The start of a queue is decided once: a life with another setting keeps the decision of the one before, which ended before its first window.
 func TestStartIsDecidedOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -131,7 +131,7 @@ func TestStartIsDecidedOnce(t *testing.T) {
 	})
 }
 
-// shortLog loses the last body of one read.
+// shortLog drops the last body of the first read.
 type shortLog struct {
 	*memory
 	reads int
@@ -144,7 +144,7 @@ func (s *shortLog) Bodies(ctx context.Context, list *stages.Listing, appends []s
 	return s.memory.Bodies(ctx, list, appends, into)
 }
 
-// A read that comes up short fails the window; the next try has all of it.
+// A read that returns too few bodies fails the window, and the retry writes all of its records.
 func TestShortReadFailsTheWindow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for range 3 {
@@ -154,7 +154,7 @@ func TestShortReadFailsTheWindow(t *testing.T) {
 		ctx, cancel := context.WithCancel(w.t.Context())
 		defer cancel()
 		l := &life{w: w, cancel: cancel, ended: make(chan struct{})}
-		s, err := New(Options{Config: cfg, Log: &shortLog{memory: w.mem}, KV: w.mem.kv, Queues: w.mem, Now: time.Now,
+		s, err := New(Options{Config: cfg, Log: &shortLog{memory: w.mem}, KV: w.mem.kv, Applied: w.mem.kv, Queues: w.mem, Now: time.Now,
 			Logger: zerolog.New(&w.logs), Dial: l.dial, Abort: l.kill})
 		if err != nil {
 			t.Fatal(err)
@@ -168,7 +168,7 @@ func TestShortReadFailsTheWindow(t *testing.T) {
 	})
 }
 
-// The batch that moves the pointer had no answer and has not happened. The node reads the row back; it does not go on as if it had.
+// After an unclear answer to the batch that moves the pointer, the node reads the row back. Here the batch was not applied, so going on would skip a window.
 func TestUnclearPointerIsReadBack(t *testing.T) {
 	inWorld(t, func(w *world) {
 		pointers := 0
@@ -193,7 +193,7 @@ func TestUnclearPointerIsReadBack(t *testing.T) {
 	})
 }
 
-// late runs a sink up to the batch that writes a row and kills it there: the batch is still on its way.
+// late runs a sink until it sends the batch that writes the given row, and kills it there. The batch arrives later, with Land.
 func (w *world) late(row string) {
 	var sent atomic.Bool
 	w.mem.kv.Script(func(ops []stages.Op) committest.Fault {
@@ -209,8 +209,8 @@ func (w *world) late(row string) {
 	w.mem.kv.Script(nil)
 }
 
-// The pointer of an owner that was taken for dead is still on its way when the next owner, whose encoder is another, has put its object under
-// the key and died before its manifest. The pointer must not move: it would make real a manifest that speaks of other bytes.
+// The delayed pointer batch of an old owner must fail once the next owner has rewritten the intent. That owner has another encoder, and died between
+// its object and its manifest, so the pointer would commit a manifest with the hash of other bytes.
 func TestLatePointerOfAnOldOwner(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -245,7 +245,7 @@ func (w *world) otherOwner() {
 	}
 }
 
-// The same with the batch of an intent: who lost the lease moves nothing (contract S4).
+// The delayed intent batch of an old owner fails too: without the lease, a node writes nothing (contract S4).
 func TestLateIntentOfAnOldOwner(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -264,7 +264,7 @@ func TestLateIntentOfAnOldOwner(t *testing.T) {
 	})
 }
 
-// A manifest is in the bucket that speaks of another owner's intent of the same window. It is not taken for this one's.
+// A redo does not accept a manifest that belongs to another owner's intent of the same window.
 func TestForeignManifestIsNotTaken(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -277,7 +277,7 @@ func TestForeignManifestIsNotTaken(t *testing.T) {
 	})
 }
 
-// A node with another encoder takes a window over while a PUT of the old owner is still on its way, which lands half a minute later.
+// A node with another encoder waits before it redoes a window, so a PUT of the old owner that lands half a minute later does no harm.
 func TestLatePutOfAnotherEncoder(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -296,7 +296,7 @@ func TestLatePutOfAnotherEncoder(t *testing.T) {
 	})
 }
 
-// The manifest is refused: the pointer waits for it.
+// The pointer does not move before the manifest is in the bucket, here after two refused PUTs.
 func TestPointerWaitsForTheManifest(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -308,7 +308,7 @@ func TestPointerWaitsForTheManifest(t *testing.T) {
 	})
 }
 
-// There is a backlog, and the pointer of window 1 cannot move: nothing of window 2 is sent, neither to the log nor to the bucket.
+// While the pointer of window 1 cannot move, nothing of window 2 is sent, neither to the log nor to the bucket, even with a backlog.
 func TestNextWindowWaitsForThePointer(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for range 40 {
@@ -322,7 +322,7 @@ func TestNextWindowWaitsForThePointer(t *testing.T) {
 			}
 			return committest.None
 		})
-		l := w.start(func(c *config.Sink) { c.TargetBytes, c.MemoryBytes = 16<<10, 1<<30 }) // room for many windows: it is not memory that they wait for
+		l := w.start(func(c *config.Sink) { c.TargetBytes, c.MemoryBytes = 16<<10, 1<<30 }) // room for many windows, so that they do not wait for memory
 		elapse(time.Minute)
 		if n := w.requests("put"); n != 2 {
 			t.Errorf("%d requests while window 1 waits for its pointer, its object and its manifest were to be expected", n)
@@ -338,7 +338,7 @@ func TestNextWindowWaitsForThePointer(t *testing.T) {
 	})
 }
 
-// A large object goes up in parts, side by side, one of them twice: its manifest has the hash of what is there.
+// The manifest of an object that is uploaded in concurrent parts has the hash of the whole object, even when one part is sent twice.
 func TestManifestHasTheHashOfTheObject(t *testing.T) {
 	inWorld(t, func(w *world) {
 		change := large(w)

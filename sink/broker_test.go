@@ -14,7 +14,7 @@ import (
 	"queen/stages"
 )
 
-// memory is a broker in memory: its log clock is the clock of the test, and every push is applied at once.
+// memory is an in-memory broker. Its log clock is the clock of the test, and it applies every push at once.
 type memory struct {
 	kv *committest.KV
 
@@ -24,14 +24,15 @@ type memory struct {
 	nextID stages.QueueID
 	parts  stages.PartitionID
 	behind bool                   // this node has not applied the intents yet
-	broken error                  // bodies cannot be read
+	hidden bool                   // all queues are deleted: their appends are only visible to the listing of an open window
+	broken error                  // error of every read of bodies
 	panics bool                   // reading bodies panics
-	deaf   error                  // what moved cannot be asked
+	deaf   error                  // error of Moved
 	faults faults                 // at "moved" and "list"
-	looks  int                    // how often it was asked
-	stuck  chan struct{}          // reads of bodies wait for it
-	reads  map[stages.QueueID]int // of bodies, that wait, by queue
-	pad    int                    // length of a field of payloads
+	looks  int                    // number of calls of Moved
+	stuck  chan struct{}          // reads of bodies wait until it is closed
+	reads  map[stages.QueueID]int // number of reads that had to wait, by queue
+	pad    int                    // minimum length of the text field in payloads
 }
 
 type memQueue struct {
@@ -43,7 +44,7 @@ type memQueue struct {
 	lost    []memLost
 }
 
-// shown is the queue as it is now.
+// shown returns the queue's info with its present number of partitions.
 func (q *memQueue) shown() stages.QueueInfo {
 	info := q.info
 	info.Partitions = len(q.parts)
@@ -78,7 +79,7 @@ func (m *memory) safe() stages.Micros {
 	return m.clock
 }
 
-// leap moves the log clock forward, as a leader does whose wall clock was set. Nothing else runs on it here.
+// leap moves the log clock forward, as a leader does after its wall clock was set. Nothing else in this broker uses that clock.
 func (m *memory) leap(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -92,7 +93,7 @@ func (m *memory) push(queue, partition string, n int) {
 	q := m.queue(queue)
 	if q == nil {
 		m.nextID++
-		q = &memQueue{info: stages.QueueInfo{ID: m.nextID, Name: queue}, parts: map[string]stages.PartitionID{},
+		q = &memQueue{info: stages.QueueInfo{ID: m.nextID, Name: queue, Born: m.safe() + 1}, parts: map[string]stages.PartitionID{},
 			names: map[stages.PartitionID]string{}, next: map[stages.PartitionID]int64{}}
 		m.queues = append(m.queues, q)
 	}
@@ -115,7 +116,7 @@ func (m *memory) push(queue, partition string, n int) {
 	q.appends = append(q.appends, a)
 }
 
-// trim removes all that is stored of a queue, as an overrun of retention does.
+// trim removes all stored records of a queue, as retention does when it overtakes the sink.
 func (m *memory) trim(queue string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -126,7 +127,7 @@ func (m *memory) trim(queue string) {
 	q.appends = nil
 }
 
-// seal says that a queue holds payloads that are sealed with a key.
+// seal marks a queue as one whose payloads are sealed with a key.
 func (m *memory) seal(queue, key string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -205,6 +206,9 @@ func (m *memory) between(id stages.QueueID, from, before stages.Micros) []memApp
 func (m *memory) Headers(_ context.Context, id stages.QueueID, from, before stages.Micros) iter.Seq2[stages.Header, error] {
 	m.mu.Lock()
 	appends := m.between(id, from, before)
+	if m.hidden {
+		appends = nil
+	}
 	m.mu.Unlock()
 	return func(yield func(stages.Header, error) bool) {
 		for _, a := range appends {
@@ -215,7 +219,7 @@ func (m *memory) Headers(_ context.Context, id stages.QueueID, from, before stag
 	}
 }
 
-// Positions counts what is stamped below a moment, and what retention took of that.
+// Positions returns the next offset of each partition at a stamp.
 func (m *memory) Positions(_ context.Context, id stages.QueueID, at stages.Micros) (out []stages.Position, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -267,7 +271,7 @@ func (m *memory) Listing(_ context.Context, id stages.QueueID, sink string, k ui
 		l.MaxTS = a.h.TS
 		l.Records += int64(a.h.Count)
 		l.Weight += int64(a.h.Weight)
-		// The place of an append is its stamp.
+		// An append is located by its stamp.
 		l.Appends = append(l.Appends, stages.Append{Part: part, Seg: uint32(uint64(a.h.TS) >> 32), Off: uint32(a.h.TS), Len: uint32(a.h.Weight)})
 	}
 	for _, lost := range q.lost {
@@ -278,7 +282,7 @@ func (m *memory) Listing(_ context.Context, id stages.QueueID, sink string, k ui
 	return l, nil
 }
 
-// reading waits while bodies cannot be read, and counts who does.
+// reading blocks while reads of bodies are stuck, and counts those that had to wait.
 func (m *memory) reading(ctx context.Context, id stages.QueueID) error {
 	m.mu.Lock()
 	stuck := m.stuck

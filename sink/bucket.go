@@ -8,7 +8,7 @@ import (
 // bucketPeriod is how often a bucket that answers is probed again (contract B8).
 const bucketPeriod = 60 * time.Second
 
-// nudgedWait is how soon it is probed when a queue's request has failed.
+// nudgedWait is how soon the bucket is probed after a queue's request has failed.
 const nudgedWait = time.Second
 
 // probe asks the bucket once, and notes the answer.
@@ -21,7 +21,8 @@ func (s *Sink) probe(ctx context.Context) bool {
 	return err == nil
 }
 
-// reach probes until the bucket answers, 1 s doubling to 60 s. It is false when the sink stops first. No queue is claimed before.
+// reach probes until the bucket answers, with waits that double from 1 s to 60 s. It returns false when the sink stops first. No queue is claimed
+// before the bucket answers.
 func (s *Sink) reach(ctx context.Context) bool {
 	for n := 0; !s.probe(ctx); n++ {
 		if s.stopping() || s.backoff.Wait(ctx, s.backoff.Delay(n)) != nil || s.stopping() {
@@ -31,7 +32,7 @@ func (s *Sink) reach(ctx context.Context) bool {
 	return !s.stopping()
 }
 
-// nudge has the bucket probed soon: what failed for one queue may be a fault of all, and then status says so.
+// nudge makes the next probe come soon: what failed for one queue may affect all of them, and then status has to say so.
 func (s *Sink) nudge() {
 	select {
 	case s.nudged <- struct{}{}:
@@ -39,7 +40,7 @@ func (s *Sink) nudge() {
 	}
 }
 
-// watchBucket probes again and again, quicker while there is no answer, and soon after a request of a queue has failed, yet at most once a
+// watchBucket probes the bucket periodically: more often while it does not answer, and soon after a queue's request has failed, but at most once a
 // second.
 func (s *Sink) watchBucket(ctx context.Context) {
 	for n := 0; ; {
@@ -58,7 +59,7 @@ func (s *Sink) watchBucket(ctx context.Context) {
 	}
 }
 
-// untilProbe waits for the next probe; false is the end of ctx.
+// untilProbe waits until the next probe is due. It returns false when ctx ends.
 func (s *Sink) untilProbe(ctx context.Context, wait time.Duration) bool {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()

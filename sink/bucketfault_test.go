@@ -12,15 +12,15 @@ import (
 	"queen/internal/fakes3"
 )
 
-// TestBucketFaults breaks the bucket for two minutes under a sink with the real client and a queue that is written to. While it is broken the lag grows, status
-// says why in a sentence, and the memory of each failed window is given back; when it is whole again everything arrives once, and nothing is charged.
-// test/e2e has the same with processes.
+// TestBucketFaults breaks the bucket for two minutes while a queue is written to, with the real client. During the fault the lag grows, status
+// explains the cause, and failed windows release their memory. Afterwards every record arrives once, and no memory is charged. test/e2e does the same
+// with processes.
 func TestBucketFaults(t *testing.T) {
 	const data = "queen/tenant=*/*/*/*/*"
-	ahead := time.Date(2000, 1, 1, 2, 0, 0, 0, time.UTC).Format(http.TimeFormat) // two hours: a bubble begins at midnight
+	ahead := time.Date(2000, 1, 1, 2, 0, 0, 0, time.UTC).Format(http.TimeFormat) // two hours ahead: a synctest bubble starts at midnight
 	for _, f := range []struct {
 		name, says string
-		lag        float64 // seconds at least, at the end of it
+		lag        float64 // minimum lag in seconds at the end of the fault
 		rule       fakes3.Rule
 	}{
 		{"down", "the connection was closed: EOF (check that http://fakes3.test can be reached from here)", 110, fakes3.Rule{Cut: fakes3.CutBefore}},
@@ -54,7 +54,7 @@ func TestBucketFaults(t *testing.T) {
 					lag, _ := l.row("orders")["lagSeconds"].(float64)
 					worst = max(worst, lag)
 					said = said || strings.Contains(wordsOf(l), f.says)
-					// A hanging request keeps its memory for a second attempt, since nobody waits for it here: TestP28OneDeadBucket has one who does.
+					// A hanging request keeps its memory for a second attempt, since nobody waits for it here. TestP28OneDeadBucket covers the other case.
 					released = released || said && (w.shared.budget.Used() == 0 || f.name == "hangs")
 				}
 				if worst < f.lag || !said || !released {
@@ -74,7 +74,7 @@ func TestBucketFaults(t *testing.T) {
 	}
 }
 
-// wordsOf is what status says of a fault, of the bucket or of the queue.
+// wordsOf returns the errors that status shows for the bucket and for the queue.
 func wordsOf(l *life) string {
 	return fmt.Sprint(l.report()["bucket"].(map[string]any)["error"], "; ", l.row("orders")["lastError"])
 }

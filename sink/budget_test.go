@@ -14,7 +14,7 @@ import (
 	"queen/internal/fakes3"
 )
 
-// steady pushes to a queue every 200 ms until the returned function is called.
+// steady pushes to the queues every 200 ms until stop is called.
 func (w *world) steady(queues ...string) (stop func()) {
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -35,7 +35,7 @@ func (w *world) steady(queues ...string) (stop func()) {
 	return func() { close(done); <-ended }
 }
 
-// complete says that the last record of each queue lies below what its status calls complete.
+// complete reports whether status shows each queue as complete beyond its last record.
 func (w *world) complete(l *life, queues ...string) bool {
 	for _, q := range l.s.all() {
 		if !slices.Contains(queues, q.name) {
@@ -51,8 +51,8 @@ func (w *world) complete(l *life, queues ...string) bool {
 	return true
 }
 
-// One bucket takes requests and answers none, another is healthy, and both share memory that is enough for one window: the healthy one's queue
-// is never two windows behind, for ten minutes, and in the end nothing is charged.
+// A bucket that never answers does not hold up a healthy one, although they share memory for only one window. For ten minutes the healthy bucket's
+// queue stays less than two windows behind, and in the end no memory is charged.
 func TestP28OneDeadBucket(t *testing.T) {
 	for name, hole := range map[string]fakes3.Rule{
 		"everything":           {},
@@ -61,8 +61,8 @@ func TestP28OneDeadBucket(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(well *world) {
-				const span = 90 * time.Second // longer than a request that is never answered
-				t := well.t                   // of the bubble
+				const span = 90 * time.Second // longer than the time limit of a request
+				t := well.t                   // the t of the bubble
 				dead := &world{t: t, mem: newMemory(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret}), shared: NewShared(SharedOptions{Memory: 64 << 20, Threads: 1})}
 				defer dead.s3.Close()
 				well.shared = dead.shared
@@ -106,7 +106,7 @@ func TestP28OneDeadBucket(t *testing.T) {
 	}
 }
 
-// Thousands of queues that have work at once fill as rows and are written by a few at a time.
+// Hundreds of queues with work at once need no goroutine while they fill, and only a few are written at a time.
 func TestManyQueuesAtOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const n = 400
@@ -115,7 +115,7 @@ func TestManyQueuesAtOnce(t *testing.T) {
 			names = append(names, fmt.Sprintf("q%04d", i))
 			w.mem.push(names[i], "p", 1)
 		}
-		w.s3.Script(fakes3.Rule{Op: "put", Delay: time.Second}) // so that passes are seen beside each other
+		w.s3.Script(fakes3.Rule{Op: "put", Delay: time.Second}) // so that passes overlap
 		base := runtime.NumGoroutine()
 		l := w.start(func(c *config.Sink) { c.Queues, c.MemoryBytes = names, 512<<20 })
 		most, passes := 0, 0
@@ -146,7 +146,7 @@ func TestManyQueuesAtOnce(t *testing.T) {
 	})
 }
 
-// Queues with long backlogs go back in line after each window: those behind them are claimed and written too.
+// Queues with long backlogs go back in line after each turn. Otherwise the queues behind them would never be claimed and written.
 func TestBacklogsTakeTurns(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const n = mostLive + 10
@@ -158,7 +158,7 @@ func TestBacklogsTakeTurns(t *testing.T) {
 			}
 		}
 		hold := make(chan struct{})
-		w.s3.Script(fakes3.Rule{Op: "put", Hold: hold}) // until everybody is live or in line: who is alone need not make way
+		w.s3.Script(fakes3.Rule{Op: "put", Hold: hold}) // until every queue is live or in line: a queue that is alone need not make way
 		l := w.start(func(c *config.Sink) { c.Queues, c.TargetBytes = names, 4<<10 })
 		w.until(30*time.Second, "a line", func() bool {
 			l.s.mu.Lock()
@@ -168,8 +168,8 @@ func TestBacklogsTakeTurns(t *testing.T) {
 		w.s3.Unscript()
 		close(hold)
 		w.until(5*time.Minute, "all", func() bool { return w.complete(l, names...) })
-		// A turn is two windows at most: the one that is committed, and the one behind it that was cut already. A row that has just adopted gives up
-		// one turn, so the others have two before its first.
+		// A turn is two windows at most: the committed one, and the next one if it was cut already. A row that has just adopted gives up one turn, so
+		// the others have two before its first.
 		const ahead = 2 * 2
 		firsts, most := 0, map[string]int{}
 		for line := range strings.Lines(w.logs.String()) {
@@ -194,7 +194,7 @@ func TestBacklogsTakeTurns(t *testing.T) {
 	})
 }
 
-// A bucket that gave no answer when the drain began is asked again during it.
+// A drain asks a bucket again that did not answer when the drain began.
 func TestDrainOutlastsAMuteBucket(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -225,7 +225,7 @@ func TestDrainOutlastsAMuteBucket(t *testing.T) {
 	})
 }
 
-// A lease that is lost while its row is live between two passes is seen before the row rests, and a sink that is over starts nothing.
+// A row that loses its lease between two passes does not rest as if it still held it, and a sink that has ended starts no row.
 func TestLeaseLostBetweenPasses(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -256,7 +256,7 @@ func TestLeaseLostBetweenPasses(t *testing.T) {
 	})
 }
 
-// A queue whose window fails again and again has no goroutine while it waits.
+// A queue whose window keeps failing has no goroutine and no memory while it waits for the next attempt.
 func TestFailingQueueIsARow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)

@@ -15,7 +15,7 @@ import (
 	"queen/stages"
 )
 
-// The number that users see is one: in status, in the start line and in every manifest.
+// Manifests of every format name the version that status shows.
 func TestOneVersion(t *testing.T) {
 	for _, f := range encode.Formats() {
 		if want := "queen-s3/" + Version + " "; !strings.HasPrefix(f.Writer(), want) {
@@ -24,7 +24,7 @@ func TestOneVersion(t *testing.T) {
 	}
 }
 
-// breakReads makes the reading of bodies fail until the returned function is called.
+// breakReads makes reads of bodies fail until mend is called.
 func (w *world) breakReads(err error) (mend func()) {
 	set := func(err error) {
 		w.mem.mu.Lock()
@@ -35,8 +35,8 @@ func (w *world) breakReads(err error) (mend func()) {
 	return func() { set(nil) }
 }
 
-// A queue that is so busy that no pass of it ends by itself has a blip now and then. Each is the first one again: what was long ago, and made
-// good since, does not lengthen the wait.
+// A committed window resets the count of failures. Otherwise rare faults would lengthen the wait more and more in a queue so busy that its pass never
+// ends by itself.
 func TestCommittedWindowEndsTheFailures(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -45,7 +45,7 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 		most  time.Duration // from the blip to the next window
 	}{
 		{"a blip", errors.New("blip"), 10, 10 * time.Second},
-		{"damage", stages.ErrDamaged, 3, 75 * time.Second}, // two times to live, and what a window takes
+		{"damage", stages.ErrDamaged, 3, 75 * time.Second}, // two TTLs, and the time that a window takes
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inWorld(t, func(w *world) {
@@ -83,8 +83,8 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 	}
 }
 
-// A pass ends while the batch of a pointer is on its way. The window is real, and it is counted, shown and logged, once: when the answer
-// comes, and when it is lost and the next adoption finds the row.
+// A window is counted, shown and logged once, even when its pass ends before the answer to the pointer batch. If the answer is lost, the next
+// adoption finds the row.
 func TestCommittedIsTold(t *testing.T) {
 	for name, fault := range map[string]committest.Fault{"answered": committest.None, "answer lost": committest.UnclearApplied} {
 		t.Run(name, func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestCommittedIsTold(t *testing.T) {
 	}
 }
 
-// A pointer that is refused because another process holds the queue is one batch that was rolled back. Looking at the lease again is none.
+// A pointer that is refused because another process holds the queue counts as one lost precondition. Later looks at the lease do not count.
 func TestRefusedPointerIsCounted(t *testing.T) {
 	inWorld(t, func(w *world) {
 		hold := make(chan struct{})
@@ -144,7 +144,7 @@ func TestRefusedPointerIsCounted(t *testing.T) {
 	})
 }
 
-// The wait of a failed queue is begun anew each time: the timer of an earlier wait, which something else has ended, does not cut it.
+// Each wait after a failure has its full length. The timer of an earlier wait, which something else has ended, does not cut it short.
 func TestOldTimerDoesNotCutTheWait(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -163,7 +163,7 @@ func TestOldTimerDoesNotCutTheWait(t *testing.T) {
 	})
 }
 
-// Only what was owned here is drained: a queue of another node, and one that does not exist, are what they were.
+// A drain reports only the queues that this process owned. A queue of another node and a missing one keep their states.
 func TestDrainedIsWhatWasOwned(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -192,8 +192,7 @@ func TestDrainedIsWhatWasOwned(t *testing.T) {
 	})
 }
 
-// A panic below the pipeline ends the queue for a minute: its gauges go, its lag goes on growing for health, the line has the stack, the others
-// go on, and it comes back.
+// A panic in the pipeline stops only its queue, for a minute. Its gauges disappear, status still shows its lag, and the log has the stack.
 func TestCrashedQueue(t *testing.T) {
 	inWorld(t, func(w *world) {
 		l := w.start(nil)
@@ -230,7 +229,7 @@ func TestCrashedQueue(t *testing.T) {
 	})
 }
 
-// The number of partitions follows the queue.
+// Status and metrics follow the number of partitions of a queue.
 func TestPartitions(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "a", 1)
@@ -246,7 +245,7 @@ func TestPartitions(t *testing.T) {
 	})
 }
 
-// A panic while a queue is claimed ends that attempt, and not the process.
+// A panic while a queue is claimed ends that attempt, not the process.
 func TestCrashedClaim(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)

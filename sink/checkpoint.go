@@ -10,20 +10,20 @@ import (
 	"queen/upload"
 )
 
-// A checkpoint is an object beside the manifests that says where each partition is read on from behind a window. Nothing here reads one: a queue's
-// position is its pointer's tEnd. It is for whoever moves to another mirror, or reads the log from where the lake ends.
+// A checkpoint is an object beside the manifests that says where each partition continues after a window. Queen never reads one: a queue's position
+// is its pointer's tEnd. Checkpoints are for moving to another mirror, and for programs that continue in the log where the lake ends.
 
-// A checkpoint that cannot be written is tried again, with waits that double from the first one; then it is left out.
+// A checkpoint that cannot be written is retried, with waits that double from the first one, and then skipped.
 const (
 	checkpointAttempts = 3
 	checkpointWait     = time.Second
 )
 
-// checkpointDue says whether a window has a checkpoint.
+// checkpointDue reports whether a window has a checkpoint.
 func (s *Sink) checkpointDue(k uint64) bool { return k%uint64(max(1, s.cfg.CheckpointEvery)) == 0 }
 
-// checkpointing is what follows a window that has become real. It runs in the memory of the window, before the next one begins; while it waits
-// it holds none. Whatever comes of it, the window stands.
+// checkpointing returns what runs after the commit of a window: it writes the checkpoint if one is due. It uses the memory of that window, before the
+// next one begins, and gives it back while it waits. If it fails, the window stays committed.
 func (q *queue) checkpointing(slot *slot) func(ctx context.Context, c commit.Committed) {
 	return func(ctx context.Context, c commit.Committed) {
 		if !q.s.checkpointDue(c.Pointer.K) {
@@ -34,7 +34,7 @@ func (q *queue) checkpointing(slot *slot) func(ctx context.Context, c commit.Com
 			slot.Give()
 			q.s.nudge()
 			if q.s.backoff.Wait(ctx, checkpointWait<<(n-1)) != nil || slot.retake(ctx) != nil {
-				return // what cut the pass off is told elsewhere
+				return // why the pass was cut off is reported elsewhere
 			}
 			positions, err = q.tryCheckpoint(ctx, c)
 		}

@@ -16,10 +16,10 @@ import (
 	"queen/upload"
 )
 
-// every sets how many windows lie between two checkpoints.
+// every sets the number of windows from one checkpoint to the next.
 func every(n int) func(*config.Sink) { return func(c *config.Sink) { c.CheckpointEvery = n } }
 
-// checkpoint reads the checkpoint of a window; "" = there is none.
+// checkpoint returns the checkpoint of a window, or "" if there is none.
 func (w *world) checkpoint(queue string, k uint64) string {
 	w.t.Helper()
 	data, ok := w.s3.Object(upload.CheckpointKey("queen", stages.DefaultTenant, queue, k))
@@ -38,7 +38,7 @@ func (w *world) checkpoint(queue string, k uint64) string {
 	return string(text)
 }
 
-// windows pushes one record a window into p and waits for each, up to k.
+// windows pushes one record per window and waits for each window, up to k.
 func (w *world) windows(l *life, k uint64) {
 	w.t.Helper()
 	for l.k("orders") < k {
@@ -58,8 +58,8 @@ func (w *world) age(l *life) string {
 	return ""
 }
 
-// Checkpoints land on their windows and never ahead of the commit: with 2 between them, on 2 and 4. Each says where its window ends, in all
-// partitions of the queue, and a restart says which one this process wrote last: none.
+// With CheckpointEvery at 2, windows 2 and 4 have checkpoints. Each gives the end of its window and the positions of all partitions. After a restart
+// the log says that this process has written none yet.
 func TestCheckpoints(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "q", 3)
@@ -116,7 +116,7 @@ func TestCheckpoints(t *testing.T) {
 	})
 }
 
-// A checkpoint that the store does not take is tried three times, costs its window nothing and is one warning; the age says that it is missing.
+// A checkpoint that the store refuses is tried three times and logged as one warning. Its window stays committed, and the age metric shows the gap.
 func TestCheckpointNotWritten(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 1)
@@ -147,7 +147,7 @@ func TestCheckpointNotWritten(t *testing.T) {
 	})
 }
 
-// Whatever lies where a checkpoint belongs stops nothing: it is not read, and the sink's own is written over it.
+// A foreign object under the key of a checkpoint does no harm: the sink never reads it, and overwrites it.
 func TestForeignCheckpoint(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for k := range uint64(3) {
@@ -169,7 +169,7 @@ func TestForeignCheckpoint(t *testing.T) {
 	})
 }
 
-// A redo writes the checkpoint of its window too, with the same bytes, and a drain writes a due one.
+// A redo writes the checkpoint of its window with the same bytes. After a crash between the commit and the checkpoint, there is none.
 func TestCheckpointOfARedo(t *testing.T) {
 	content := map[string]bool{}
 	for _, crash := range []string{"never", "before_commit", "after_commit"} {

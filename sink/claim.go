@@ -36,13 +36,13 @@ func (q *queue) keys() commit.Keys { return commit.NewKeys(q.s.cfg.Name, stages.
 // client is the bucket as this queue uses it: permitted by its lease.
 func (q *queue) client() *upload.Client { return q.s.client.Permitted(q.lease.Check) }
 
-// prepare makes the queue ready for a pass: it exists, its keys fit, the lease is ours and the rows are read; fresh says that they were read
-// now. It does nothing when all of that is so already.
+// prepare makes the queue ready for a pass: it checks that the queue exists and that its keys fit, acquires the lease and reads the rows. fresh
+// reports whether it has read the rows now. If everything is in place already, it does nothing.
 func (q *queue) prepare(ctx context.Context) (a *adopted, fresh bool, err error) {
 	q.mu.Lock()
 	last := q.adopted
 	if q.current() != nil && q.lease.Check() != nil {
-		q.outdate() // it was lost while nobody looked
+		q.outdate() // the lease was lost since the last attempt
 	}
 	current := q.current()
 	q.mu.Unlock()
@@ -71,16 +71,16 @@ func (q *queue) adopt(ctx context.Context, info stages.QueueInfo, last *adopted)
 	q.s.raise(q, entered{stateRestoring})
 	a := &adopted{q: q, info: info}
 	if last != nil && last.info.ID == info.ID {
-		a.ledger = last.ledger // it may be this adoption that finds what became of the last pointer
+		a.ledger = last.ledger // this adoption may be the one that finds out what became of the last pointer
 	} else {
 		a.ledger = commit.NewLedger(q.lease, info, listener{q})
 	}
-	at, err := a.ledger.Adopt(ctx, q.s.cfg.Start == "latest")
+	at, err := a.ledger.Adopt(ctx, q.s.latest(info))
 	if err != nil {
 		return nil, fmt.Errorf("adopt queue %q: %w", q.name, err)
 	}
 	a.moveTo(at)
-	a.first = at.K == 0 && at.Redo == nil
+	a.unread = at.K == 0 && at.Redo == nil
 	if a.cutter, err = window.New(q.s.rules(info.Partitions), a.at.At, a.at.K+1, a.at.Redo); err != nil {
 		return nil, &commit.Error{Kind: commit.Fatal, Err: err}
 	}
@@ -93,6 +93,23 @@ func (q *queue) adopt(ctx context.Context, info stages.QueueInfo, last *adopted)
 	return a, nil
 }
 
+// latest reports whether a queue that no sink has adopted yet starts at the present time. One that was created while the sink runs does not: it has
+// no backlog, only the records of the few seconds until it was found, and those belong in the lake.
+func (s *Sink) latest(info stages.QueueInfo) bool {
+	s.mu.Lock()
+	since := s.since
+	s.mu.Unlock()
+	// A node that was away starts its sink before it has applied what it missed, so that safe time may be old. By now this node has caught up: the
+	// claim of the queue went through the log. So count back from the present safe time.
+	began := max(since.safe, s.o.Log.Safe().Add(-s.o.Now().Sub(since.at)))
+	s.place.mu.Lock()
+	defer s.place.mu.Unlock()
+	if s.place.book.NodeCount() > 1 { // the sink runs on other nodes, too, and they may not have found the queue yet
+		began = began.Add(-2 * s.listPeriod())
+	}
+	return s.cfg.Start == "latest" && info.Born <= began
+}
+
 var _ source.Filler = (*adopted)(nil)
 
 // From, Fill and Open implement source.Filler: the row's window as discovery fills it.
@@ -103,24 +120,24 @@ func (a *adopted) Fill(b stages.Batch) (due bool, err error) {
 	return a.cutter.Fill(b)
 }
 
-// reading notes the first record of a queue that starts at its beginning: up to there the lake is complete. It belongs to whoever fills the
-// window, discovery or the pass.
+// reading notes the first record of a queue that starts at its beginning: the lake is complete up to there. Only the goroutine that fills the window,
+// of discovery or of the pass, calls it.
 func (a *adopted) reading(b stages.Batch) {
-	if a.first && len(b.Marks) > 0 {
+	if a.unread && len(b.Marks) > 0 {
 		a.q.s.raise(a.q, firstSeen{b.Marks[0].TS})
-		a.first = false
+		a.unread = false
 	}
 }
 
-// moveTo notes where the last committed window ends. Of its manifest only that is kept which the next window has to know.
+// moveTo notes where the last committed window ends. Of the manifest's key it keeps only whether it is under the present prefix (entering).
 func (a *adopted) moveTo(at commit.Position) {
 	cfg := a.q.s.cfg
-	a.enters = at.K == 0 || at.Manifest != upload.ManifestKey(cfg.Prefix, cfg.Tenant, a.q.name, at.K)
+	a.entering = at.K == 0 || at.Manifest != upload.ManifestKey(cfg.Prefix, cfg.Tenant, a.q.name, at.K)
 	at.Manifest = ""
 	a.at = at
 }
 
-// vanish gives back what is held of a queue that does not exist. Its rows stay: should it come back, k goes on.
+// vanish releases the lease of a queue that does not exist. The queue's rows stay, so that k continues if it comes back.
 func (q *queue) vanish(ctx context.Context) error {
 	if q.lease.Held() {
 		q.s.tryRelease(ctx, []*queue{q})
@@ -139,8 +156,8 @@ func (q *queue) checkKeys() error {
 	return nil
 }
 
-// checkSeal refuses a queue whose payloads this node cannot open (contract B1): it would write envelopes where a node with the key writes what
-// they hold. What is held of the queue is given back.
+// checkSeal refuses a queue whose payloads this node cannot open (contract B1): it would write the sealed envelopes where a node with the key writes
+// their content. The lease is released.
 func (q *queue) checkSeal(info stages.QueueInfo) error {
 	if info.Key == "" || info.Key == q.s.o.Key {
 		return nil
@@ -157,39 +174,38 @@ func (s *Sink) ownKey() string {
 	return "this node has another, " + s.o.Key
 }
 
-// checkFresh refuses to count where an earlier life of this queue has counted already: windows would be written over, and what they held would
-// be in the lake twice or in no manifest. It asks at the start of a pass, so that a refusal shows soon, also when the window is to be redone,
-// since its intent may be older than the first look that had an answer.
+// checkFresh refuses a queue when the bucket already has a window with its next number, from an earlier life of the queue. That window would be
+// overwritten, and its records would be in the lake twice or in no manifest. The check runs at the start of a pass, so that a refusal shows early. It
+// also runs before a redo, whose intent may have been written while the bucket did not answer.
 func (q *queue) checkFresh(ctx context.Context, a *adopted) error {
 	q.mu.Lock()
-	at, enters := a.at, a.enters
+	at, entering := a.at, a.entering
 	q.mu.Unlock()
-	if !enters {
+	if !entering {
 		return nil
 	}
 	return q.checkPlace(ctx, at.K, at.Redo)
 }
 
-// checkBegin asks once more right before the intent is written: the pass may have waited for long, for its records or for memory. It returns
-// what the queue is by now. Whatever lies in the window was applied here before its end was found, so if any of it is sealed the queue has its
-// key by now.
+// checkBegin repeats the check right before the intent is written, since the pass may have waited long for its records or for memory. It returns the
+// queue as it is now, with the key of its sealed payloads: everything in the window has been applied here, and the first sealed payload sets the key.
 func (q *queue) checkBegin(ctx context.Context, w stages.Window) (stages.QueueInfo, error) {
 	q.mu.Lock()
-	at, enters, info := q.adopted.at, q.adopted.enters, q.adopted.info
+	at, entering, info := q.adopted.at, q.adopted.entering, q.adopted.info
 	q.mu.Unlock()
-	if now, ok := q.s.o.Queues.Find(q.name); ok && now.ID == info.ID { // else the listing will say so
+	if now, ok := q.s.o.Queues.Find(q.name); ok && now.ID == info.ID { // otherwise the listing reports it
 		info = now
 	}
 	if err := q.checkSeal(info); err != nil {
 		return info, err
 	}
-	if w.K != at.K+1 || !enters {
+	if w.K != at.K+1 || !entering {
 		return info, nil
 	}
 	return info, q.checkPlace(ctx, at.K, nil)
 }
 
-// checkPlace looks at the place of the manifest behind window k; redo is the intent of that window when it is open.
+// checkPlace looks for a manifest of window k+1 from another life of the queue; redo is the intent of that window if it is open.
 func (q *queue) checkPlace(ctx context.Context, k uint64, redo *stages.Intent) error {
 	cfg := q.s.cfg
 	prefix := cfg.Prefix
@@ -209,8 +225,8 @@ func (q *queue) checkPlace(ctx context.Context, k uint64, redo *stages.Intent) e
 		"use another QUEEN_S3_PREFIX, or move the old objects away", q.name, key, how))
 }
 
-// claim acquires the lease unless it is held. What was held here and nobody is known to have taken is claimed at once; anything else when
-// placement says so. An own row of an earlier incarnation is taken back at the first look of a process only.
+// claim acquires the lease unless it is held. A queue that this process held, and that no other node is known to have taken, is claimed at once; any
+// other when placement says so. A lease row of an earlier incarnation of this node is taken over only at the first claim, soon after the start.
 func (q *queue) claim(ctx context.Context) error {
 	if q.lease.Held() && q.lease.Check() == nil {
 		return nil
@@ -247,8 +263,8 @@ func (q *queue) claim(ctx context.Context) error {
 	return nil
 }
 
-// turn is nil when the queue may be claimed now. Else it says why not: another node has taken it from this one, and people have not been told; or
-// placement has not called it, which it does later.
+// turn returns nil when this node may claim the queue now. Otherwise it returns the reason: another node has taken the queue from this one, which has
+// to be shown first; or placement has not called for it yet, and will.
 func (q *queue) turn() error {
 	q.mu.Lock()
 	owned, called := q.owned, q.called
@@ -274,7 +290,8 @@ func (q *queue) call() {
 	q.start()
 }
 
-// show tells people who holds a queue that waits to be claimed here; "" is nobody. It is false when the row does something else at the moment.
+// show puts the holder of a queue that waits to be claimed here into status and log; "" = nobody holds it. It returns false when the row is busy
+// with something else, and shows nothing then.
 func (q *queue) show(holder string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -283,17 +300,16 @@ func (q *queue) show(holder string) bool {
 	}
 	if holder != "" {
 		q.s.raise(q, heldElsewhere{holder})
-	} else if q.status.now() != stateReleased { // until another node has it, or this one claims it
+	} else if q.status.now() != stateReleased { // stays until another node has it, or this one claims it
 		q.s.raise(q, entered{stateClaiming})
 	}
 	return true
 }
 
-// list keeps the rows in step with the queues that there are: under `*`, new ones get a row and deleted ones lose theirs; a named one that
-// was deleted, or made anew under its name, ends its pass.
+// list keeps the rows in step with the queues of the log. Under `*`, new queues get a row and deleted ones lose theirs. The pass of a queue that was
+// deleted, or deleted and recreated, ends in any case.
 func (s *Sink) list(ctx context.Context) {
-	period := max(time.Second, 10*s.cfg.DiscoveryInterval)
-	tick := time.NewTicker(period)
+	tick := time.NewTicker(s.listPeriod())
 	defer tick.Stop()
 	for {
 		s.listOnce(ctx)
@@ -305,9 +321,11 @@ func (s *Sink) list(ctx context.Context) {
 	}
 }
 
+func (s *Sink) listPeriod() time.Duration { return max(time.Second, 10*s.cfg.DiscoveryInterval) }
+
 func (s *Sink) listOnce(ctx context.Context) {
 	if s.cfg.All {
-		var fresh []*queue // rows that stay are made together, and not among what a claim leaves to the collector
+		var fresh []*queue // long-lived rows are allocated together, apart from the garbage of claims
 		for _, info := range s.o.Queues.List() {
 			q, err := s.add(info.Name)
 			if err != nil {
@@ -318,7 +336,7 @@ func (s *Sink) listOnce(ctx context.Context) {
 			}
 		}
 		for _, q := range fresh {
-			s.begin(ctx, q)
+			q.wake()
 		}
 	}
 	for _, q := range s.all() {
@@ -330,7 +348,7 @@ func (s *Sink) listOnce(ctx context.Context) {
 	}
 }
 
-// compare ends what runs for a queue that is gone, or is another one now.
+// compare notes how many partitions the queue has now. If it was deleted, or recreated under the same name, its pass ends and the row looks again.
 func (q *queue) compare(info stages.QueueInfo, exists bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -338,7 +356,11 @@ func (q *queue) compare(info stages.QueueInfo, exists bool) {
 	if exists {
 		q.partitions = info.Partitions
 	}
-	if a == nil || exists && info.ID == a.info.ID {
+	if a != nil && exists && info.ID == a.info.ID {
+		a.cutter.Limit(q.s.rules(info.Partitions).MaxAppends) // each partition of a list takes memory, too
+		return
+	}
+	if a == nil {
 		return
 	}
 	q.outdate()
@@ -349,7 +371,7 @@ func (q *queue) compare(info stages.QueueInfo, exists bool) {
 	q.start()
 }
 
-// forget ends the row of a queue of which nothing is held or runs here. It is false when something is.
+// forget ends the row of a queue. It returns false when something of the queue is still held or running here.
 func (q *queue) forget() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -21,12 +21,12 @@ type season struct {
 	rng    *rand.Rand
 	change func(*config.Sink)
 	cfg    *config.Sink
-	most   int64         // appends that a window may hold
-	caught stages.Micros // the ceiling when the first sink began: what lies below is backlog
+	most   int64         // maximum number of appends in a window
+	caught stages.Micros // the ceiling when the first sink started: what lies below is backlog
 
 	mu    sync.Mutex
 	wrote map[uint64]stages.Micros // ends of the intents, by window
-	late  []string                 // intents that end above safeTime - guard
+	late  []string                 // faults: intents that end above safeTime - guard, or that changed their end
 }
 
 func newSeason(w *world, seed uint64) *season {
@@ -50,7 +50,7 @@ func newSeason(w *world, seed uint64) *season {
 	return s
 }
 
-// intent checks one as it is written. A burst of pushes puts the log's clock ahead of the test's by a few microseconds a push.
+// intent checks an intent when it is written. A burst of pushes puts the log clock ahead of the test's by a few microseconds per push.
 func (s *season) intent(value []byte) {
 	in, err := stages.ParseIntent(value)
 	s.mu.Lock()
@@ -64,7 +64,7 @@ func (s *season) intent(value []byte) {
 	s.wrote[in.K] = in.End
 }
 
-// burst is the most that is pushed at once.
+// burst is the largest number of appends pushed at once.
 const burst = 300
 
 func (s *season) push() {
@@ -73,13 +73,13 @@ func (s *season) push() {
 	}
 }
 
-// pause lets time pass, now and then hours of it.
+// pause lets time pass, sometimes more than an hour.
 func (s *season) pause() {
 	most := []time.Duration{time.Second, 10 * time.Second, time.Minute, 70 * time.Minute}[s.rng.IntN(4)]
 	elapse(time.Millisecond + time.Duration(s.rng.Int64N(int64(most))))
 }
 
-// live runs sinks one after the other, some of which drain and some of which die, and ends when all is in the bucket.
+// live runs sinks one after another, some of which drain and some of which die, and returns when all records are in the bucket.
 func (s *season) live() {
 	for range s.rng.IntN(12) {
 		s.push()
@@ -113,7 +113,7 @@ func (s *season) live() {
 	l.stop()
 }
 
-// checkWindows reads all manifests and says what of contract S5 and B7 does not hold.
+// checkWindows reads all manifests and reports what violates contract S5 or B7. It returns the number of windows.
 func (s *season) checkWindows() (n int) {
 	t := s.t
 	end := stages.Beginning
@@ -157,7 +157,7 @@ func (s *season) checkWindows() (n int) {
 	return n
 }
 
-// unitOf is the beginning of the hour or day of a stamp.
+// unitOf returns the start of the hour or day of a stamp.
 func unitOf(align string, ts stages.Micros) stages.Micros {
 	switch align {
 	case "hour":
@@ -168,8 +168,8 @@ func unitOf(align string, ts stages.Micros) stages.Micros {
 	return 0
 }
 
-// Whatever comes, and however sinks come and go: no window ends above safeTime - guard or holds records of two hours or days, windows tile over
-// whole stamps, none is empty, each record is in one, and a backlog is never cut by age (contract S5, B7).
+// The rules for closing windows hold in random histories (contract S5, B7): no window ends above safeTime - guard or crosses an hour or a day,
+// windows tile over whole stamps, none is empty, each record is in one, and age never cuts a backlog.
 func TestClosingAnyhow(t *testing.T) {
 	windows, seasons := 0, rounds.Of(16, 3)
 	for seed := range uint64(seasons) {
@@ -191,7 +191,7 @@ func TestClosingAnyhow(t *testing.T) {
 	}
 }
 
-// B7: a backlog that is old, and longer than what is read at once, is one window up to the ceiling, not a tiny one for each read.
+// B7: an old backlog becomes one window up to the ceiling, even when it is longer than one read. Otherwise each read would make a tiny window.
 func TestBacklogIsOneWindow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for range 130 {
@@ -209,8 +209,7 @@ func TestBacklogIsOneWindow(t *testing.T) {
 	})
 }
 
-// A window whose list would take half of the memory is closed, at a whole stamp, and no other queue's: a filling window holds nothing that a close
-// would give back.
+// Memory pressure closes only the window whose list would take half of the memory, at a whole stamp. Closing another queue's window would free nothing.
 func TestPressureClosesOneQueue(t *testing.T) {
 	inWorld(t, func(w *world) {
 		small := func(c *config.Sink) {
@@ -233,6 +232,33 @@ func TestPressureClosesOneQueue(t *testing.T) {
 		if n := w.logged("memory budget reached: closing this queue's window early"); n != 2 || w.logged(`"queue":"large","k":2,`) != 2 {
 			t.Errorf("%d lines: %s", n, w.logs.String())
 		}
+		l.stop()
+	})
+}
+
+// The list of a window fits the memory even when the queue got its partitions after it was adopted.
+func TestPressureOfNewPartitions(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.mem.push("orders", "p", 1)
+		l := w.start(func(c *config.Sink) { c.MemoryBytes, c.TargetBytes, c.MaxWindow = 1<<20, 1<<30, time.Hour })
+		w.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		const partitions = 4000
+		for i := range partitions {
+			w.mem.push("orders", fmt.Sprint(i), 1)
+		}
+		w.until(time.Minute, "counted", func() bool { return l.row("orders")["partitions"] == partitions+1 })
+		most := l.s.need.appends(partitions+1, "merged")
+		for i := range partitions {
+			w.mem.push("orders", fmt.Sprint(i), 1)
+		}
+		w.until(time.Minute, "a window", func() bool { return l.k("orders") > 0 })
+		elapse(10 * time.Second)
+		q := l.s.all()[0]
+		q.mu.Lock()
+		if open := q.adopted.cutter.Status().Appends; open >= most {
+			t.Errorf("the open window has %d appends, %d fit", open, most)
+		}
+		q.mu.Unlock()
 		l.stop()
 	})
 }

@@ -14,9 +14,9 @@ import (
 	"queen/stages"
 )
 
-// The tests of this file are of several nodes: whole sinks over one store and one bucket. The rules by themselves are tested in placement.
+// The tests in this file run several nodes: whole sinks over one store and one bucket. Package placement tests its rules separately.
 
-// ttl is the time to live of leases in a cluster.
+// ttl is the TTL of leases in a cluster.
 const ttl = 6 * time.Second
 
 // node starts a sink of a cluster.
@@ -30,7 +30,7 @@ func (w *world) node(n int, queues []string, change func(*config.Sink)) *life {
 	})
 }
 
-// pushing pushes a record into each queue now and then every 500 ms, until stop is called.
+// pushing pushes a record into each queue at once and then every 500 ms, until stop is called.
 func (w *world) pushing(queues []string) (stop func()) {
 	for _, q := range queues {
 		w.mem.push(q, "p", 1)
@@ -78,7 +78,7 @@ func names(n int) (queues []string) {
 	return queues
 }
 
-// finished waits until everything that was pushed is committed, stops the sinks and audits all queues.
+// finished waits until all pushed records are committed, stops the sinks and audits all queues.
 func (w *world) finished(queues []string, lives ...*life) {
 	w.t.Helper()
 	w.until(10*time.Minute, "everything is committed", func() bool {
@@ -101,8 +101,8 @@ func (w *world) finished(queues []string, lives ...*life) {
 	}
 }
 
-// Three nodes share six queues under traffic. One is killed, starts again, and one stops: each time the others have its queues in time, and every
-// record is in the lake once.
+// Three nodes share six queues under traffic. When one is killed, restarted or stopped, the queues move to their new owners in time, and every record
+// is in the lake once.
 func TestCluster(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(6)
@@ -145,7 +145,7 @@ func TestCluster(t *testing.T) {
 
 		c.gone()
 		elapse(time.Second)
-		c = w.node(3, queues, nil) // back within its time to live
+		c = w.node(3, queues, nil) // back before its leases expire
 		w.until(time.Second, "its own", holds(2, 2, 2)(a, b, c))
 
 		b.stop()
@@ -158,7 +158,7 @@ func TestCluster(t *testing.T) {
 	})
 }
 
-// unmoved lets time go by in which no queue may move.
+// unmoved lets time pass in which no queue may move.
 func (w *world) unmoved(d time.Duration, lives ...*life) {
 	w.t.Helper()
 	claims := w.logged("this node owns the queue")
@@ -168,12 +168,12 @@ func (w *world) unmoved(d time.Duration, lives ...*life) {
 	}
 }
 
-// A queue that goes to another node drains, its lease is released and it says so; the giver has it in `held` afterwards.
+// A node that holds more than its share drains one queue, releases its lease and logs it. Afterwards its status shows the queue as held by the other node.
 func TestGiveBack(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(2)
 		change := func(c *config.Sink) { c.MaxWindow, c.TargetBytes = time.Hour, 64<<20 }
-		for range 900 { // over a MiB: worth finishing, and more than in the other
+		for range 900 { // over a MiB, which is worth finishing, but less than in q2
 			w.mem.push("q1", "p", 10)
 		}
 		for range 1000 {
@@ -208,7 +208,7 @@ func TestGiveBack(t *testing.T) {
 	})
 }
 
-// The bucket takes nothing of the queue that is to be given back. That ends with the grace, and the next owner redoes its window.
+// A queue whose uploads fail is given back after the grace all the same, and the next owner redoes its window.
 func TestGiveBackOfWhatCannotFinish(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(2)
@@ -242,8 +242,8 @@ func TestGiveBackOfWhatCannotFinish(t *testing.T) {
 	})
 }
 
-// The owner stands still in the middle of an upload, and so does its clock: it cannot know that its lease ran out. Another node takes the queue, writes
-// this window and the next. Then the first goes on: its late PUT has the same bytes, and its pointer is refused.
+// An owner that is paused during an upload, together with its clock, cannot know that its lease has expired. Another node takes the queue and writes
+// this window and the next. When the first goes on, its late PUT has the same bytes, and its pointer is refused.
 func TestPausedOwnerIsRefused(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := []string{"orders"}
@@ -281,7 +281,7 @@ func TestPausedOwnerIsRefused(t *testing.T) {
 	})
 }
 
-// The same with a clock that goes on, as after SIGSTOP: the first owner sends nothing at all any more.
+// A paused owner whose clock goes on, as after SIGSTOP, sends nothing more once its lease has expired.
 func TestPausedOwnerSendsNothing(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := []string{"orders"}
@@ -313,7 +313,7 @@ func TestPausedOwnerSendsNothing(t *testing.T) {
 	})
 }
 
-// muteRefresh makes the refreshes of a node fail. That one of them comes first when the node goes on, and says that the lease is lost, is another story.
+// muteRefresh makes the lease refreshes of a node fail. Otherwise a refresh could come first when the node goes on, and report the lost lease.
 func (w *world) muteRefresh(node int) {
 	name := fmt.Sprintf("node-%d@h", node)
 	w.mem.kv.Script(func(ops []stages.Op) committest.Fault {
@@ -324,7 +324,7 @@ func (w *world) muteRefresh(node int) {
 	})
 }
 
-// Nodes whose first batches fail end up with their shares all the same.
+// Nodes whose first batches fail still end up with their shares.
 func TestFirstBatchesFail(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(6)
@@ -344,7 +344,7 @@ func TestFirstBatchesFail(t *testing.T) {
 	})
 }
 
-// Nodes are killed, stopped, paused and started again at random while records come: none is lost, none is doubled, no two contents under a key.
+// Nodes are killed, stopped, paused and restarted at random while records come. No record is lost or doubled, and no key has two contents.
 func TestClusterOfMisfortunes(t *testing.T) {
 	for seed := range uint64(rounds.Of(4, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"queen/stages"
+	"queen/upload"
 )
 
 // untilDrain returns a context that ends with ctx or when a drain begins.
@@ -29,13 +30,13 @@ func (s *Sink) finish() {
 		q.beginDrain()
 	}
 	s.mu.Lock()
-	s.crew.closed = true // the refresh goes on, and a lease that it finds lost must start nothing
+	s.crew.closed = true // the lease refresh goes on, and a lease that it finds lost must not start a queue
 	s.mu.Unlock()
 	s.running.Wait()
 }
 
-// ending says what a drain has left undone: a queue that is owned here and has not drained was cut off, or has failed in an open window. Ask it
-// when no queue runs and before the leases are given back.
+// ending returns what a drain has left undone: a queue that is owned here and has not drained was cut off, or has failed in an open window. Call it
+// when no queue runs any more, and before the leases are released.
 func (s *Sink) ending() stopped {
 	var e stopped
 	for _, q := range s.all() {
@@ -57,7 +58,7 @@ func (s *Sink) ending() stopped {
 	return e
 }
 
-// release gives all leases back, unless the stop was an abort that wants none of it.
+// release releases all leases, except after an abort.
 func (s *Sink) release(ctx context.Context) {
 	var held []*queue
 	for _, q := range s.all() {
@@ -70,11 +71,21 @@ func (s *Sink) release(ctx context.Context) {
 	}
 }
 
-// errGrace is the cause of passes that a drain could not wait for.
+// cleanup is the time limit for aborting a failed upload. In a drain, two of these aborts (of an object and of its manifest) fit into half of the
+// time that is left after the windows are cut off; the other half is for the leases.
+func (s *Sink) cleanup() time.Duration {
+	if s.stopping() {
+		return min(upload.LongestAbort, s.cfg.ShutdownGrace/40)
+	}
+	return upload.LongestAbort
+}
+
+// errGrace is the cancellation cause of passes that a drain could not wait for.
 var errGrace = errors.New("the grace of the shutdown is over")
 
-// Drain stops the reading, finishes the windows that are worth it or begun, gives the leases back and waits for Run to return. Nine tenths
-// of the configured grace are for the windows; what is left of them then is cut off and redone by the next life. ctx ends it at once.
+// Drain stops reading, finishes the windows that are begun or worth it (windDown), releases the leases and waits for Run to return. The windows have
+// nine tenths of the configured grace. Those that are not finished by then are cut off, and the next life redoes them. The end of ctx ends the drain
+// at once. Drain does not wait for a sink that failed and cannot end: the broker has to close all the same.
 func (s *Sink) Drain(ctx context.Context) error {
 	s.drain.Do(func() { close(s.draining) })
 	s.mu.Lock()
@@ -89,23 +100,28 @@ func (s *Sink) Drain(ctx context.Context) error {
 		select {
 		case <-s.ended:
 			return nil
+		case <-s.stuck:
+			return nil
 		case <-timer.C:
 			s.cut(errGrace)
 		case <-ctx.Done():
 			s.abort(context.Cause(ctx))
-			<-s.ended
+			select {
+			case <-s.ended:
+			case <-s.stuck:
+			}
 			return context.Cause(ctx)
 		}
 	}
 }
 
-// beginDrain ends a queue because the sink stops.
+// beginDrain starts to drain a queue because the sink is stopping.
 func (q *queue) beginDrain() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.stopTimer()
 	q.draining = true
-	if !q.leaving { // else that was done
+	if !q.leaving { // otherwise giveBack did it
 		q.windDown()
 	}
 	switch {
@@ -118,8 +134,8 @@ func (q *queue) beginDrain() {
 	}
 }
 
-// windDown ends the reading of a queue. An open window of a MiB or more, or of a queue that is behind, is closed and finished, and so is
-// whatever has an intent; a smaller window is left to the next life. The lock is held.
+// windDown stops reading a queue. An open window is closed and finished if it has a MiB or more, or if the queue is 10 s behind. So is any window
+// that has an intent. A smaller window is left to the next life. The caller holds the lock.
 func (q *queue) windDown() {
 	if a := q.current(); a != nil && (q.pass != nil || a.cutter.Open()) {
 		buffered := a.cutter.Status().Weight

@@ -13,7 +13,7 @@ import (
 	"queen/stages"
 )
 
-// A window of a MiB is worth finishing, a small young one is left to the next life, and nothing is lost either way.
+// A drain finishes a window of a MiB and leaves a small young one to the next life. Nothing is lost either way.
 func TestDrain(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -49,7 +49,7 @@ func TestDrain(t *testing.T) {
 	}
 }
 
-// A window that is on its way when the drain begins is finished, through a leaderless moment and failing PUTs.
+// A drain finishes a window whose upload has begun, even when the PUT hangs for 2 s and the log then has no leader for a moment.
 func TestDrainFinishesTheOpenWindow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		hold := make(chan struct{})
@@ -79,7 +79,7 @@ func TestDrainFinishesTheOpenWindow(t *testing.T) {
 	})
 }
 
-// A PUT that hangs cannot hold the drain longer than the grace; the lease is given back all the same, and the next life redoes the window.
+// A hanging PUT cannot hold the drain longer than the grace. The lease is still released, and the next life redoes the window.
 func TestDrainIsCutAtTheGrace(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: make(chan struct{})})
@@ -107,7 +107,7 @@ func TestDrainIsCutAtTheGrace(t *testing.T) {
 	})
 }
 
-// A queue that has failed in an open window has not drained, and what drained beside it is not named.
+// A queue that failed in an open window does not count as drained. The warning names this queue only, not those that did drain.
 func TestFailedQueueIsNotDrained(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -147,7 +147,7 @@ func TestDrainIsAborted(t *testing.T) {
 	})
 }
 
-// A drain while the bucket has never answered has nothing to do.
+// A drain ends at once if the bucket has never answered.
 func TestDrainBeforeTheBucketAnswers(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.s3.Deaf(true)
@@ -161,7 +161,7 @@ func TestDrainBeforeTheBucketAnswers(t *testing.T) {
 	})
 }
 
-// With `*` every queue is mirrored, one made later too; one that is deleted is forgotten.
+// With `*` every queue is mirrored, also one created later. A deleted queue disappears from status, and its k continues if it comes back.
 func TestAllQueues(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("a", "p", 1)
@@ -176,13 +176,13 @@ func TestAllQueues(t *testing.T) {
 		if row := w.mem.kv.Get("s3:default:b:committed"); row.Version == 0 {
 			t.Error("the pointer of a deleted queue is gone")
 		}
-		w.mem.push("b", "p", 4) // made anew: k goes on
+		w.mem.push("b", "p", 4) // recreated: k continues
 		w.until(2*time.Minute, "it is back", func() bool { return l.k("b") == 2 })
 		l.stop()
 	})
 }
 
-// An idle queue has no goroutine, stays green and has a small lag for as long as it is idle.
+// An idle queue has no pipeline, stays healthy and keeps a small lag. It costs the log only refreshes and presence rows.
 func TestIdle(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 1)
@@ -225,5 +225,28 @@ func TestStatusAndMetrics(t *testing.T) {
 				t.Errorf("gauges of a queue that does not run here:\n%s", text)
 			}
 		}
+	})
+}
+
+// The grace also limits a drain during an upload in parts, even when the store does not answer the abort either.
+func TestDrainOfPartsIsCutAtTheGrace(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.mem.pad = 500_000
+		w.mem.push("orders", "p", 50)
+		l := w.start(func(c *config.Sink) { c.Compression, c.TargetBytes = "none", 64<<20 })
+		w.s3.Script(fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})}, fakes3.Rule{Op: "multipart_abort", Hold: make(chan struct{})})
+		w.until(time.Minute, "the upload", func() bool { return w.requests("multipart_part") > 0 })
+		begun := time.Now()
+		ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second) // as the node does
+		defer cancel()
+		err := l.s.Drain(ctx)
+		<-l.ended
+		if took := time.Since(begun); err != nil || took > 30*time.Second {
+			t.Errorf("drained in %v: %v", took, err)
+		}
+		if row := w.mem.kv.Get("s3:default:orders:lease"); row.Version != 0 {
+			t.Error("the lease is not given back")
+		}
+		l.cancel()
 	})
 }

@@ -14,7 +14,7 @@ import (
 	"queen/upload"
 )
 
-// earlierLife leaves two windows in the bucket and a broker that knows nothing of them, and returns what is in the bucket.
+// earlierLife leaves two windows in the bucket, replaces the broker by one that does not know them, and returns the objects in the bucket.
 func (w *world) earlierLife() map[string]string {
 	w.t.Helper()
 	l := w.start(nil)
@@ -30,7 +30,7 @@ func (w *world) earlierLife() map[string]string {
 	return w.objects()
 }
 
-// refusedAsEarlier waits until the queue says why it stands, and for some time after.
+// refusedAsEarlier waits until the queue is refused because of an earlier life, and checks for ten more minutes that nothing is written.
 func (w *world) refusedAsEarlier(l *life, before map[string]string) {
 	w.t.Helper()
 	w.until(10*time.Minute, "the refusal", func() bool {
@@ -51,7 +51,7 @@ func (w *world) refusedAsEarlier(l *life, before map[string]string) {
 	}
 }
 
-// A look at the earlier life that failed is no "no", whatever the store said.
+// A failed request for the manifest of an earlier life does not count as "there is none", whatever the error. Otherwise the sink would overwrite that life.
 func TestEarlierLifeIsSeenThroughFaults(t *testing.T) {
 	for name, rule := range map[string]fakes3.Rule{
 		"403 signature":  {Op: "get", Key: "queen/_queen/*/*/*/*", Times: 3, Status: 403, Code: "SignatureDoesNotMatch"},
@@ -78,7 +78,7 @@ func TestEarlierLifeIsSeenThroughFaults(t *testing.T) {
 	}
 }
 
-// The store refused everything, so that the look was hidden and the intent of window 1 was written; its redo must not write over what is there.
+// A redo checks for an earlier life too. Here the store refused every request, which hid the earlier manifest until the intent of window 1 was written.
 func TestEarlierLifeIsSeenAtTheRedo(t *testing.T) {
 	for name, change := range map[string]func(in *stages.Intent, m *upload.Manifest){
 		"other bounds": func(*stages.Intent, *upload.Manifest) {},
@@ -121,7 +121,7 @@ func TestEarlierLifeIsSeenAtTheRedo(t *testing.T) {
 	}
 }
 
-// What an own attempt at window 1 has left is no earlier life, nor is a store that hides what it may not list.
+// Objects that this queue's own first attempt at window 1 has left are not taken for an earlier life, even if the store at first refuses to show them.
 func TestOwnFirstAttemptGoesOn(t *testing.T) {
 	for _, point := range []string{"after_intent", "mid_upload", "after_upload", "before_commit"} {
 		t.Run(point, func(t *testing.T) {
@@ -139,7 +139,7 @@ func TestOwnFirstAttemptGoesOn(t *testing.T) {
 	}
 }
 
-// The pass waits for its records; meanwhile another broker counts on this prefix.
+// The check for an earlier life is repeated right before the intent: another broker may write to the prefix while the pass waits for records.
 func TestEarlierLifeIsSeenRightBeforeTheIntent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -156,7 +156,7 @@ func TestEarlierLifeIsSeenRightBeforeTheIntent(t *testing.T) {
 	})
 }
 
-// The prefix is changed to one that holds an earlier life: a queue that has windows elsewhere does not write over those either.
+// After a change of prefix, a queue does not overwrite the earlier life that it finds there, although it has windows of its own elsewhere.
 func TestEarlierLifeUnderAChangedPrefix(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.earlierLife()
@@ -189,7 +189,7 @@ func TestEarlierLifeUnderAChangedPrefix(t *testing.T) {
 	})
 }
 
-// A row in the future, written by hand, is not green: the queue stops and names the row, and goes on when it is mended.
+// A row with a time in the future, written by hand, stops the queue with an error that names the row. The queue continues when the row is gone.
 func TestRowsInTheFuture(t *testing.T) {
 	const far = "4102444800000000" // 2100
 	for key, value := range map[string]string{

@@ -9,8 +9,8 @@ import (
 	"queen/upload"
 )
 
-// What happens in a sink. Whoever does something raises an event and decides nothing by it; status, metrics and log lines listen. A queue
-// of nil is the sink as a whole. Listeners take no lock but their own, so that an event may be raised under any.
+// Events of a sink. They only inform: status, metrics and log lines listen, and nothing else depends on them. A nil queue stands for the sink as a
+// whole. Listeners take no lock but their own, so an event may be raised while any lock is held.
 type (
 	starting struct{}
 	fell     struct { // the sink as a whole
@@ -24,7 +24,7 @@ type (
 		why  error    // what cut them off; nil when nothing did
 	}
 	seen        struct{}            // discovery has looked
-	lookFailed  struct{ err error } // it could not: told to each queue, since none of them gets on
+	lookFailed  struct{ err error } // discovery failed: raised for each queue, since none can go on
 	notReleased struct {
 		left int
 		err  error
@@ -40,7 +40,7 @@ type (
 	claimed       struct{}
 	restored      struct {
 		at  commit.Position
-		due uint64 // the last window that was to have a checkpoint; 0 = none
+		due uint64 // the last window that was due for a checkpoint; 0 = none
 	}
 	waiting struct {
 		step string
@@ -56,10 +56,10 @@ type (
 		err   error
 		stack []byte
 	}
-	preconditionLost  struct{} // a batch that was sent was rolled back
+	preconditionLost  struct{} // a KV batch was rolled back
 	rowIgnored        struct{ key string }
 	bodiesRead        struct{ err error }
-	firstSeen         struct{ ts stages.Micros } // a queue that starts at its beginning starts here
+	firstSeen         struct{ ts stages.Micros } // first record of a queue that starts at its beginning
 	windowCut         struct{ w stages.Window }
 	windowCommitted   struct{ c commit.Committed }
 	checkpointWritten struct {
@@ -73,7 +73,7 @@ type (
 	bucketChanged struct{ in stages.Intent }
 	foundFinished struct{ k uint64 }
 	nameTaken     struct{ as string }    // what readers may take the queue's name for
-	nameLike      struct{ other string } // a queue whose name differs in case alone
+	nameLike      struct{ other string } // a queue whose name differs only in case
 	draining      struct {
 		buffered int64
 		aged     bool // behind for 10 s or more
@@ -82,16 +82,16 @@ type (
 		leaving  bool // it is given to another node
 	}
 	drained  struct{}
-	parked   struct{} // it waits to be called
+	parked   struct{} // it waits until placement calls it
 	excess   struct{ held, share, nodes, queues int }
 	released struct{}
-	settled  struct{ holder string } // of a queue that was given back: who took it, "" = nobody
+	settled  struct{ holder string } // the new holder of a queue that was given back; "" = none
 )
 
-// twinHint is what to do about a queue whose lease has this node's name and is not its own.
+// twinHint is the advice for a queue whose lease another process holds under this node's name.
 const twinHint = "another process runs under this node's name; give each its own QUEEN_S3_INSTANCE"
 
-// raise tells the listeners.
+// raise passes an event to the listeners.
 func (s *Sink) raise(q *queue, event any) {
 	if q == nil {
 		s.bucket.hear(event, s.o.Now())
@@ -102,7 +102,7 @@ func (s *Sink) raise(q *queue, event any) {
 	s.logs.hear(q, event)
 }
 
-// listener hands what package commit says on.
+// listener turns what package commit reports into events.
 type listener struct{ q *queue }
 
 var _ commit.Listener = listener{}

@@ -11,8 +11,8 @@ import (
 	"queen/config"
 )
 
-// created are the events that a bucket would send for data objects: one for each upload that ended well, as "<key> <sha256 of what was sent>". The hash of an upload
-// in parts is not in its last request.
+// created returns the events that a bucket would send for data objects: one for each successful upload, as "<key> <sha256 of the body>". For an
+// upload in parts, the hash is not that of the object.
 func (w *world) created() (events []string) {
 	for _, r := range w.s3.Requests() {
 		if (r.Op == "put" || r.Op == "multipart_complete") && r.Status == 200 && strings.Contains(r.Key, "/dt=") {
@@ -22,12 +22,12 @@ func (w *world) created() (events []string) {
 	return events
 }
 
-// Whoever loads objects when the bucket tells of them hears of a redone window twice at most. What it hears is the same key and the same bytes, so that telling
-// events apart by key is enough; and a window that was uploaded whole before the crash is not sent again.
+// A loader that follows the bucket's events gets at most two for an object of a redone window, with the same key and bytes, so it can deduplicate by
+// key. An object that was uploaded completely before the crash is not sent again.
 func TestP50EventsOfARedo(t *testing.T) {
 	for _, c := range []struct {
 		point string
-		most  int // events of a redone object
+		most  int // maximum number of events for an object
 		large bool
 	}{
 		{"after_intent", 1, false}, {"mid_upload", 2, false}, {"after_upload", 1, false}, {"before_commit", 1, false}, {"after_commit", 1, false},

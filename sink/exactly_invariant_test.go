@@ -14,20 +14,20 @@ import (
 	"queen/upload"
 )
 
-// exactly is the audit that the tests of the invariants end with. It reads the bucket as any reader of the lake does, by its keys, and asks:
+// exactly is the audit at the end of the invariant tests. It reads the bucket by its keys, as any reader of the lake does, and checks:
 //
-//   - is every record that was pushed in one object, once, byte for byte, and nothing else there;
-//   - does every manifest give the hash of what is under its keys, and does every object stand in a manifest;
-//   - does the pointer name a manifest that is there, and so for every window below it;
-//   - was no data object and no manifest ever sent twice with different bytes.
+//   - every pushed record is in one object, once, byte for byte, and nothing else is there;
+//   - every manifest gives the hashes of the objects under its keys, and every object is in a manifest;
+//   - the pointer names a manifest that exists, and every window below it has one too;
+//   - no data object and no manifest was ever sent twice with different bytes.
 //
-// Call it when everything that was pushed should have been committed. Nothing may have been trimmed.
+// Call it when all pushed records should be committed. Retention must not have removed any.
 func (w *world) exactly(queue string) {
 	w.t.Helper()
 	w.report(append(w.contentFaults(queue), w.sentFaults()...))
 }
 
-// contentFaults is all of the audit but its last question.
+// contentFaults runs all checks of the audit except the last.
 func (w *world) contentFaults(queue string) []string {
 	keys := w.s3.Keys()
 	return slices.Concat(w.recordFaults(queue, keys), w.manifestFaults(queue, keys), w.pointerFaults(queue))
@@ -40,7 +40,7 @@ func (w *world) report(faults []string) {
 	}
 }
 
-// few keeps a list of faults readable.
+// few shortens a long list of faults.
 func few(faults []string, what string) []string {
 	slices.Sort(faults)
 	if n := len(faults); n > 3 {
@@ -49,7 +49,7 @@ func few(faults []string, what string) []string {
 	return faults
 }
 
-// pointerFaults are windows at or below the pointer that have no manifest.
+// pointerFaults returns windows up to the pointer that have no manifest.
 func (w *world) pointerFaults(queue string) []string {
 	row := w.mem.kv.Get(commit.NewKeys("default", stages.Esc(queue)).Committed())
 	if row.Version == 0 {
@@ -72,7 +72,7 @@ func (w *world) pointerFaults(queue string) []string {
 	return few(faults, "windows")
 }
 
-// manifestFaults are manifests that do not say what is under their keys, and objects that stand in none.
+// manifestFaults returns manifests whose hashes do not match their objects, and objects that are in no manifest.
 func (w *world) manifestFaults(queue string, keys []string) []string {
 	var faults []string
 	named := map[string]bool{}
@@ -106,7 +106,7 @@ func isData(key, queue string) bool {
 	return !strings.Contains(key, "/_queen/") && strings.Contains(key, "/queue="+stages.Esc(queue)+"/")
 }
 
-// recordFaults are records that are lost, doubled or not what was pushed.
+// recordFaults returns records that are lost, doubled, changed or were never pushed.
 func (w *world) recordFaults(queue string, keys []string) []string {
 	var faults []string
 	found := map[string][]string{} // payloads by partition and offset
@@ -154,7 +154,7 @@ func (w *world) recordFaults(queue string, keys []string) []string {
 	return few(faults, fmt.Sprintf("of %d records", pushed))
 }
 
-// sentFaults are keys that were sent with more than one content. The client signs the hash of every body it puts.
+// sentFaults returns keys that were put with more than one content. The client signs the hash of every body.
 func (w *world) sentFaults() []string {
 	sent := map[string]map[string]bool{}
 	for _, r := range w.s3.Requests() {

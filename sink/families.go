@@ -11,12 +11,12 @@ import (
 type family struct {
 	name    string
 	kind    dto.MetricType
-	labels  []string // behind the tenant's, in the order in which they are shown
+	labels  []string // after the tenant's, in output order
 	buckets []float64
 	help    string
 }
 
-// tenantLabel comes first on each series but the two of the node, and is not there for the default tenant.
+// tenantLabel is the first label of every series, except for the two of the node. The default tenant has no such label.
 const tenantLabel = "tenant"
 
 // families are the 15 metrics of contract S12, in the order in which a scrape has them.
@@ -46,7 +46,7 @@ func families() []family {
 	}
 }
 
-// named is a row of the table. The name is one of this package's own.
+// named returns a row of the table. It panics on an unknown name, since all callers are in this package.
 func named(name string) family {
 	for _, f := range families() {
 		if f.name == name {
@@ -71,8 +71,8 @@ func histogram(name string) prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: f.name, Help: f.help, Buckets: f.buckets})
 }
 
-// complete gathers a registry as the table has it: every family, in its order, and the labels of each series in theirs. A library that gathers
-// sorts both by name, and leaves out what has no series yet.
+// complete gathers a registry in the order of the table: every family, and the labels of each series. The library alone would sort both by name and
+// leave out families without series.
 type complete struct{ registry *prometheus.Registry }
 
 var _ prometheus.Gatherer = complete{}

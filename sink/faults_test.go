@@ -33,7 +33,7 @@ func TestUnreachableBucket(t *testing.T) {
 	})
 }
 
-// A bucket that is lost later is said so without a queue that writes.
+// The bucket is probed periodically, so status reports its loss even if no queue writes.
 func TestBucketIsProbedAgain(t *testing.T) {
 	inWorld(t, func(w *world) {
 		l := w.start(nil)
@@ -67,7 +67,7 @@ func TestP17FiftyFailedPuts(t *testing.T) {
 	})
 }
 
-// A refusal that will not pass by itself stops the queue for a minute at a time; the lease stays, the others go on.
+// A refused PUT stops only its own queue, which keeps its lease and tries again later.
 func TestRefusedPut(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -85,8 +85,8 @@ func TestRefusedPut(t *testing.T) {
 	})
 }
 
-// Two processes and one queue: the second leaves it alone, takes it after the first stalled for longer than the time to live, and the first
-// is fenced when it wakes, with nothing put twice.
+// A second process leaves a queue alone until the lease of the first has expired. The first is fenced when it reaches the log again, and every record
+// is in the lake once.
 func TestFencedByAnotherInstance(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -97,7 +97,7 @@ func TestFencedByAnotherInstance(t *testing.T) {
 		if row := second.row("orders"); row["heldBy"] != "node-1@h" || row["completeThrough"] != nil || row["lagSeconds"] != nil {
 			t.Errorf("row %v", row)
 		}
-		// The first one's store is out of reach for a while.
+		// The first process cannot reach the log for a while.
 		w.mem.kv.Script(func(ops []stages.Op) committest.Fault {
 			if strings.Contains(string(ops[0].Value), "node-1@h") {
 				return committest.NotLeader
@@ -122,7 +122,7 @@ func TestFencedByAnotherInstance(t *testing.T) {
 	})
 }
 
-// Every batch that writes intent or pointer has an unclear answer, applied or not: no window is skipped, nobody is fenced.
+// Unclear answers to batches that write an intent or a pointer, applied or not, neither skip a window nor fence the queue.
 func TestUnclearAnswers(t *testing.T) {
 	inWorld(t, func(w *world) {
 		n := 0
@@ -154,14 +154,14 @@ func TestUnclearAnswers(t *testing.T) {
 	})
 }
 
-// The node is behind its own intent: nothing is listed, encoded or put before it has applied it.
+// A node that has not applied its own intent yet puts nothing: it could not list the window completely.
 func TestWaitsForItsOwnIntent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.behind = true
 		w.mem.push("orders", "p", 5)
 		l := w.start(nil)
 		w.until(time.Minute, "the intent", hasState(l, "orders", "intent"))
-		elapse(time.Minute) // longer than the lease: refreshing goes on meanwhile
+		elapse(time.Minute) // longer than the lease, which is refreshed meanwhile
 		if w.requests("put") != 0 {
 			t.Error("put before the intent was applied")
 		}
@@ -174,7 +174,7 @@ func TestWaitsForItsOwnIntent(t *testing.T) {
 	})
 }
 
-// What this node cannot read it gives back, and stays away for longer each time.
+// A queue whose data this node cannot read is given back, and claimed again later.
 func TestDamagedData(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.broken = fmt.Errorf("segment 3: %w", stages.ErrDamaged)
@@ -193,7 +193,7 @@ func TestDamagedData(t *testing.T) {
 	})
 }
 
-// A name that no store would take is refused for that queue alone.
+// A queue name that is too long for the store fails only that queue.
 func TestRefusedName(t *testing.T) {
 	inWorld(t, func(w *world) {
 		long := strings.Repeat("é", 60)
@@ -208,7 +208,7 @@ func TestRefusedName(t *testing.T) {
 	})
 }
 
-// An intent of a newer binary is left to a node that knows its values: the lease is given back, the queue says why, and nothing is sent.
+// An intent of a newer binary is left to a node that understands it. This node releases the lease, says why, and sends nothing.
 func TestUnknownIntent(t *testing.T) {
 	const start = `{"k":1,"tStart":0,"tEnd":946684900000000,"at":"x",`
 	for _, c := range []struct{ intent, says string }{
@@ -236,7 +236,7 @@ func TestUnknownIntent(t *testing.T) {
 	}
 }
 
-// Settings that changed between the intent and its redo: the redo uses the intent's, the next window the new ones.
+// A redo uses the settings of its intent, even if they have changed since. The next window uses the new ones.
 func TestChangedSettings(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -257,7 +257,7 @@ func TestChangedSettings(t *testing.T) {
 	})
 }
 
-// Records that retention took before they were read are named in the manifest, counted and logged.
+// Records that retention removed before they were read are counted and logged, never dropped silently.
 func TestLostIsNeverSilent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		l := w.start(func(c *config.Sink) { c.MaxWindow = time.Minute })
@@ -271,6 +271,18 @@ func TestLostIsNeverSilent(t *testing.T) {
 		}
 		if w.logged("records went away before the sink read them") != 1 {
 			t.Error(w.logs.String())
+		}
+		for n := range 25 { // the log names some ranges, the manifest all
+			w.mem.push("orders", fmt.Sprint("p", n), 1)
+		}
+		w.mem.trim("orders")
+		w.mem.push("orders", "p", 1)
+		w.until(5*time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+		if named := w.logged("records went away before the sink read them"); named != 1+10 || w.logged(`"more":15`) != 1 {
+			t.Error(w.logs.String())
+		}
+		if row := l.row("orders"); row["recordsLost"] != int64(5+25) {
+			t.Errorf("row %v", row)
 		}
 		l.stop()
 	})

@@ -7,7 +7,7 @@ import (
 	"queen/sink/placement"
 )
 
-// hurried is the longest wait of a queue that is being given back.
+// hurried is the longest wait between two attempts of a queue that is being given back.
 const hurried = 250 * time.Millisecond
 
 // giveOne picks the queue of this node that has the least to finish, and begins to give it back.
@@ -31,7 +31,7 @@ func (s *Sink) giveOne(now placement.Moment, e excess) {
 	q.giveBack()
 }
 
-// giveBack lets a queue go to another node: it drains as in a stop, then its lease is released.
+// giveBack starts to hand a queue over to another node: it drains as in a shutdown, then its lease is released.
 func (q *queue) giveBack() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -40,7 +40,8 @@ func (q *queue) giveBack() {
 	q.start()
 }
 
-// cutOff ends the drain of a queue that is being given back and cannot finish, as with a bucket that is dead: the next owner redoes its window.
+// cutOff ends the drain of a queue that is being given back but cannot finish, for example because the bucket is down. The next owner redoes its
+// window.
 func (q *queue) cutOff() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -55,14 +56,14 @@ func (q *queue) cutOff() {
 	q.start()
 }
 
-// leaves says that the queue is being given back.
+// leaves reports whether the queue is being given back.
 func (q *queue) leaves() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.leaving
 }
 
-// left says that a queue which is being given back has nothing more to finish here.
+// left reports whether a queue which is being given back has nothing more to finish here.
 func (q *queue) left() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -72,7 +73,8 @@ func (q *queue) left() bool {
 	return q.cutShort || !q.unfinished()
 }
 
-// stays ends the giving back of a queue whose lease is not held any more: there is nothing to give. The lock is held.
+// stays reports whether the lease of a queue is no longer held. Then there is nothing to give back, and the giving back ends. The caller holds the
+// lock.
 func (q *queue) stays() bool {
 	if q.lease.Held() {
 		return false
@@ -84,7 +86,8 @@ func (q *queue) stays() bool {
 	return true
 }
 
-// hasten shortens the wait after a failed attempt of a queue that is being given back. What would rest is not waited for.
+// hasten shortens the wait after a failed attempt of a queue that is being given back. If the queue would rest, it leaves without finishing its
+// window.
 func (q *queue) hasten(v verdict) verdict {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -95,7 +98,7 @@ func (q *queue) hasten(v verdict) verdict {
 	return verdict{wait: min(v.wait, hurried)}
 }
 
-// handOver releases the lease of a queue that has left. This node claims it again only when nobody else does for long.
+// handOver releases the lease of a queue that has nothing left to finish. This node claims it again only when no other node does for a long time.
 func (q *queue) handOver(ctx context.Context) {
 	q.mu.Lock()
 	q.outdate()

@@ -16,7 +16,7 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files anew")
 
-// golden compares with a file of testdata.
+// golden compares a text with a file in testdata.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -48,7 +48,7 @@ func metricsText(t *testing.T, s *Sink) string {
 	return gathered(t, s.Registry())
 }
 
-// gathered is a scrape.
+// gathered returns the metrics as a scrape does.
 func gathered(t *testing.T, g prometheus.Gatherer) string {
 	t.Helper()
 	var b strings.Builder

@@ -13,7 +13,7 @@ import (
 	"queen/stages"
 )
 
-// A node that cannot refresh its lease stops sending when its own clock says that the lease may have run out.
+// A node that cannot refresh its lease stops sending when the lease may have expired by its own clock.
 func TestNothingIsSentAfterTheDeadline(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -35,13 +35,13 @@ func TestNothingIsSentAfterTheDeadline(t *testing.T) {
 	})
 }
 
-// A node that is cut off does not say that it owns what others may have by now; when the log answers again, it does.
+// A node that is cut off from the log stops reporting queues as its own when their leases may have expired. It does so again when the log answers.
 func TestCutOffOwnsNothing(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.LeaseTTL = 6 * time.Second })
 		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		elapse(10 * time.Second) // it rests
+		elapse(10 * time.Second) // the row is idle
 		if row := l.row("orders"); row["ownedHere"] != true || row["state"] != stateFilling {
 			t.Fatal(row)
 		}
@@ -57,7 +57,7 @@ func TestCutOffOwnsNothing(t *testing.T) {
 	})
 }
 
-// While a window is on its way the lake is complete through the last pointer, not through what was cut.
+// While a window is being written, completeThrough stays at the last pointer, not at the end of the cut window.
 func TestCompleteThroughWaitsForThePointer(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -82,14 +82,14 @@ func TestCompleteThroughWaitsForThePointer(t *testing.T) {
 	})
 }
 
-// large makes windows that go up in parts.
+// large makes windows that are uploaded in parts.
 func large(w *world) func(*config.Sink) {
 	w.mem.pad = 500_000
 	w.mem.push("orders", "p", 45)
 	return func(c *config.Sink) { c.Compression, c.TargetBytes, c.MultipartThreshold = "none", 64<<20, 5<<20 }
 }
 
-// A crash between two parts: the next life writes the same object.
+// After a crash between two parts, the next life writes the whole object.
 func TestCrashBetweenParts(t *testing.T) {
 	inWorld(t, func(w *world) {
 		change := large(w)
@@ -107,7 +107,7 @@ func TestCrashBetweenParts(t *testing.T) {
 	})
 }
 
-// A pass that loses its lease between two parts gives up its upload, and no other, and leaves nothing running.
+// A pass that loses its lease between two parts aborts its upload and leaves no goroutine behind.
 func TestLostLeaseAbortsTheUpload(t *testing.T) {
 	inWorld(t, func(w *world) {
 		change := large(w)
@@ -125,7 +125,7 @@ func TestLostLeaseAbortsTheUpload(t *testing.T) {
 	})
 }
 
-// The binary that redoes a window has another encoder: it says so in the intent, waits one request deadline, and uploads all.
+// A redo by a binary with another encoder first records that in the intent, and waits one request deadline before it uploads anything.
 func TestAnotherEncoder(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -161,8 +161,8 @@ func TestAnotherEncoder(t *testing.T) {
 	})
 }
 
-// The process stood still for longer than its time to live, between two tries of a PUT, and none of its timers has noticed: its own clock is
-// asked before the next try, and nothing is sent.
+// An owner that stalled between two tries of a PUT, for longer than the TTL, sends nothing more. It checks its own clock before each try, since no
+// timer may have fired yet.
 func TestP31StalledOwnerSendsNothing(t *testing.T) {
 	inWorld(t, func(w *world) {
 		var stood atomic.Int64
@@ -175,7 +175,7 @@ func TestP31StalledOwnerSendsNothing(t *testing.T) {
 		w.mem.kv.Script(func([]stages.Op) committest.Fault { return committest.NotLeader })
 		stood.Store(int64(time.Minute))
 		close(hold)
-		elapse(5 * time.Second) // the second try is due after a second at most, the timer of the lease not before
+		elapse(5 * time.Second) // the second try is due after at most a second, the timer of the lease is not
 		if n := w.requests("put"); n != 1 {
 			t.Errorf("%d requests, the second after the lease's time to live", n)
 		}
@@ -187,7 +187,8 @@ func TestP31StalledOwnerSendsNothing(t *testing.T) {
 	})
 }
 
-// rewritten is a world in which another encoder took a window over and has just rewritten its intent: until the old owner's requests are over it sends nothing.
+// rewritten is a world in which a node with another encoder has just rewritten the intent of a window. It sends nothing until the old owner's
+// requests must have ended.
 type rewritten struct {
 	*world
 	begun time.Time
@@ -206,7 +207,7 @@ func (w *world) rewritten() (rewritten, *life) {
 	return rewritten{w, time.Now(), puts}, l
 }
 
-// waits sees that nothing is sent before the wait is over, and the window is written after it.
+// waits checks that nothing is sent before the wait is over, and that the window is written afterwards.
 func (r rewritten) waits(l *life) {
 	r.t.Helper()
 	for time.Since(r.begun) < requestDeadline-time.Second {
@@ -219,7 +220,7 @@ func (r rewritten) waits(l *life) {
 	r.settledAnew(l)
 }
 
-// A drain while the wait for an old encoder's requests runs does not shorten it, and neither does the life after it.
+// Neither a drain nor a restart shortens the wait for the requests of an owner with another encoder.
 func TestStopDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r, l := w.rewritten()
@@ -229,13 +230,13 @@ func TestStopDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
 	})
 }
 
-// The log clock leaps while the wait for an old encoder's requests runs: what may still land is bounded by time that passes, so the wait goes on,
-// also when the pass that began it has failed meanwhile.
+// A leap of the log clock does not shorten the wait for the requests of an owner with another encoder, since those take real time. This holds even if
+// the pass that began the wait has failed.
 func TestLeapDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
 	for _, failing := range []bool{false, true} {
 		inWorld(t, func(w *world) {
 			r, l := w.rewritten()
-			if failing { // its lease runs out, and it claims it again
+			if failing { // its lease expires, and it claims the queue again
 				w.mem.kv.Script(func([]stages.Op) committest.Fault { return committest.NotLeader })
 				elapse(40 * time.Second)
 				w.mem.kv.Script(nil)

@@ -32,26 +32,25 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const secret = "never-to-be-seen"
 
-// world is a broker and a bucket, both in memory, and the lives of the sinks that use them.
+// world is an in-memory broker and bucket, and the lives of the sinks that use them.
 type world struct {
 	t    *testing.T
 	mem  *memory
 	s3   *fakes3.Server
 	logs lockedBuffer
-	now  stages.Now // of the sinks; nil = the test's
-	rand io.Reader  // of the sinks; nil = the system's
+	now  stages.Now // clock of the sinks; nil = the test's
+	rand io.Reader  // randomness of the sinks; nil = the system's
 
-	shared *Shared // of the lives; nil = each has its own
-	blind  bool    // the broker shows no applied rows
+	shared *Shared // shared by all lives; nil = each has its own
 	key    string  // fingerprint of the encryption key of the next life
 }
 
-// inWorld runs a test on simulated time.
+// inWorld runs a test in simulated time, and checks that the log does not show the secret.
 func inWorld(t *testing.T, test func(w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, mem: newMemory(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})}
-		defer w.s3.Close()
+		defer func() { w.s3.Close() }() // a test may have put another one in its place
 		test(w)
 		if strings.Contains(w.logs.String(), secret) {
 			t.Error("the log shows the secret")
@@ -59,7 +58,7 @@ func inWorld(t *testing.T, test func(w *world)) {
 	})
 }
 
-// life is one process's sink.
+// life is the sink of one process.
 type life struct {
 	w      *world
 	s      *Sink
@@ -102,27 +101,23 @@ func (w *world) start(change func(*config.Sink)) *life {
 	return l
 }
 
-// options are those of a sink of a life.
+// options returns the options for the sink of a life.
 func (w *world) options(l *life, cfg *config.Sink) Options {
 	now := w.now
 	if now == nil {
 		now = l.stall.now
 	}
-	var applied stages.Applied
-	if !w.blind {
-		applied = view{w.mem.kv, l}
-	}
-	return Options{Config: cfg, Log: w.mem, KV: gate{w.mem.kv, l}, Applied: applied, Queues: w.mem, Now: now, Rand: w.rand, Logger: zerolog.New(&w.logs),
+	return Options{Config: cfg, Log: w.mem, KV: gate{w.mem.kv, l}, Applied: view{w.mem.kv, l}, Queues: w.mem, Now: now, Rand: w.rand, Logger: zerolog.New(&w.logs),
 		Dial: l.dial, Abort: l.kill, Shared: w.shared, Key: w.key}
 }
 
-// kill ends the process: from now on nothing of it reaches the broker or the bucket.
+// kill ends the process: nothing it sends reaches the broker or the bucket any more.
 func (l *life) kill() {
 	l.dead.Store(true)
 	l.cancel()
 }
 
-// gone waits until nothing of a dead process runs.
+// gone kills the process and waits until none of its goroutines run.
 func (l *life) gone() {
 	l.kill()
 	<-l.ended
@@ -141,7 +136,7 @@ func (l *life) stop() {
 	l.cancel()
 }
 
-// gate is the way to the store, which a dead process has not.
+// gate is the connection of a life to the KV store. A dead process has none.
 type gate struct {
 	stages.KV
 	l *life
@@ -158,7 +153,7 @@ func (g gate) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *sta
 	return g.KV.Batch(ctx, ops)
 }
 
-// view is what the node has applied.
+// view is the applied state of the node.
 type view struct {
 	kv *committest.KV
 	l  *life
@@ -209,10 +204,10 @@ func (c wire) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// elapse lets time go by.
+// elapse lets simulated time pass.
 func elapse(d time.Duration) { <-time.After(d) }
 
-// until waits for cond, at most for a limit of simulated time.
+// until waits for cond, for at most limit of simulated time.
 func (w *world) until(limit time.Duration, what string, cond func() bool) {
 	w.t.Helper()
 	for end := time.Now().Add(limit); ; elapse(50 * time.Millisecond) {
@@ -226,7 +221,7 @@ func (w *world) until(limit time.Duration, what string, cond func() bool) {
 	}
 }
 
-// row is the queue's row in status.
+// row returns the queue's row in status.
 func (l *life) row(queue string) map[string]any {
 	for _, r := range l.report()["queues"].([]any) {
 		if row := r.(map[string]any); row["name"] == queue {
@@ -245,7 +240,7 @@ func (l *life) k(queue string) uint64 {
 	return k
 }
 
-// objects returns key and sha256 of everything in the bucket.
+// objects returns the key and sha256 of every object in the bucket.
 func (w *world) objects() map[string]string {
 	all := map[string]string{}
 	for _, key := range w.s3.Keys() {
@@ -256,8 +251,8 @@ func (w *world) objects() map[string]string {
 	return all
 }
 
-// audit decodes all objects: every record of the queue that is committed is in one object, once, byte for byte, and every object is named
-// by a manifest, with its hash. It returns how many records there are.
+// audit decodes all objects. It checks that no record is there twice or unknown, and that every object is in a manifest with its hash. It returns the
+// number of records.
 func (w *world) audit(queue string) int {
 	w.t.Helper()
 	seen := map[string]int{}

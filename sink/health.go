@@ -6,14 +6,15 @@ import (
 	"sync"
 	"time"
 
+	"queen/stages"
 	"queen/upload"
 )
 
-// leastLimit is the shortest lag in which a queue may be and healthy all the same.
+// leastLimit is the lag up to which a queue is always healthy, however short its windows are.
 const leastLimit = 30 * time.Second
 
-// health is the verdict of contract S12: red when the lag of a queue that runs here is above three times the longest window, or above 30 s
-// if that is more. Time in which discovery could not look counts too, and so does the time before a queue has told anything.
+// health is the verdict of contract S12: not ok when a queue that runs here lags by more than three times the longest window, or by more than 30 s if
+// that is longer. Time in which discovery could not look counts as lag, and so does the time before anything is known of a queue.
 func (s *Sink) health() (verdict map[string]any, ok bool) {
 	limit := max(3*s.cfg.MaxWindow, leastLimit)
 	watched := 0
@@ -30,7 +31,8 @@ func (s *Sink) health() (verdict map[string]any, ok bool) {
 	return map[string]any{"ok": true, "queues": watched}, true
 }
 
-// stale is how long the lake has been without news of a queue.
+// stale returns how far the lake is behind a queue, including the time in which discovery could not look. counts is false when the queue does not run
+// here.
 func (q *queue) stale() (stale time.Duration, counts bool) {
 	q.mu.Lock()
 	lag, known := q.lag()
@@ -46,12 +48,49 @@ func (q *queue) stale() (stale time.Duration, counts bool) {
 	return lag + max(0, now.Sub(q.s.bucket.lookedAt(since))-2*q.s.cfg.DiscoveryInterval), counts
 }
 
-// bucketStatus is what people see of the sink as a whole: the bucket, and when discovery looked last.
+// lag updates the time through which the lake is complete for the queue, and returns how far that is behind this node's safe time; ok is false while
+// nothing is known. The caller holds the queue's lock.
+func (q *queue) lag() (lag time.Duration, ok bool) {
+	safe := q.s.o.Log.Safe()
+	through, known := q.through()
+	q.status.mu.Lock()
+	defer q.status.mu.Unlock()
+	if known && q.status.watched {
+		q.status.raiseThrough(through)
+	}
+	if q.status.through == stages.Beginning {
+		return 0, false
+	}
+	return max(0, safe.Sub(q.status.through)), true
+}
+
+// through returns the time up to which the lake has all records of the queue; ok is false while some are known that it lacks. The caller holds the
+// queue's lock.
+func (q *queue) through() (through stages.Micros, ok bool) {
+	a := q.current()
+	if a == nil || a.at.Redo != nil {
+		return 0, false
+	}
+	// Discovery fills the window concurrently, so the feed is asked first: what it hands over after that shows in the cutter.
+	through, quiet := a.feed.Through()
+	st := a.cutter.Status()
+	if st.Appends != 0 || st.K != a.at.K+1 { // between cut and commit, the cutter is ahead of the committed windows
+		return 0, false
+	}
+	if !quiet {
+		through = st.Ceiling
+	}
+	// This is checked last: if the queue is recreated after the check, its new records have later timestamps, and none is read before it is adopted.
+	now, there := q.s.o.Queues.Find(q.name)
+	return through, there && now.ID == a.info.ID && through != stages.Beginning
+}
+
+// bucketStatus is the status of the sink as a whole: of the bucket, and when discovery last looked.
 type bucketStatus struct {
 	mu      sync.Mutex
 	checked time.Time
 	err     error
-	mute    chan struct{} // closed by the next probe that is answered; nil while the last one was
+	mute    chan struct{} // closed by the next probe that gets an answer; nil if the last one did
 	looked  time.Time
 }
 
@@ -67,13 +106,13 @@ func (b *bucketStatus) hear(event any, now time.Time) {
 	}
 }
 
-// silent says that the store gave no answer at all. Whatever it answers, a window may still find its way.
+// silent reports whether the store gave no answer at all. After any answer, even an error, a window may still get through.
 func silent(err error) bool {
 	e, ok := errors.AsType[*upload.Error](err)
 	return ok && e.Status == 0
 }
 
-// setMute notes whether the last probe had no answer. The lock is held.
+// setMute notes whether the last probe had no answer. The caller holds the lock.
 func (b *bucketStatus) setMute(mute bool) {
 	switch {
 	case mute && b.mute == nil:
@@ -84,7 +123,7 @@ func (b *bucketStatus) setMute(mute bool) {
 	}
 }
 
-// answering waits while the bucket is mute: a window that waited for such a store with memory in its hands would slow every other bucket.
+// answering waits while the bucket does not answer: a window that held memory while it waited for such a store would slow down all other buckets.
 func (b *bucketStatus) answering(ctx context.Context) error {
 	b.mu.Lock()
 	mute := b.mute
@@ -100,7 +139,7 @@ func (b *bucketStatus) answering(ctx context.Context) error {
 	}
 }
 
-// lookedAt is when discovery last looked with success, at least since.
+// lookedAt returns when discovery last succeeded, or since if that is later.
 func (b *bucketStatus) lookedAt(since time.Time) time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()

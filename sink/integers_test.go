@@ -11,15 +11,15 @@ import (
 	"queen/upload"
 )
 
-// beyond is a whole number that no float64 holds: whoever reads it as one shows its neighbour.
+// beyond is an integer that float64 cannot represent: read as a float64, it turns into its neighbour.
 const beyond = 1<<53 + 1
 
-// What people see of a sink is exact: a window's number, offsets and counts above 2^53 are in status, in the log, in the manifest and in the object as they are, and so is a
-// number in a payload.
+// No integer of a sink is rounded: window numbers and offsets above 2^53 are exact in status, the log, the manifest and the object, and so are
+// numbers in payloads.
 func TestP60NoIntegerIsRounded(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.kv.Put(committedKey, fmt.Sprintf(`{"k":%d,"tEnd":"1999-12-31T23:00:00.000000Z","manifest":"m","records":1,"bytes":1,"committedAtMs":1}`, beyond-1), 0)
-		w.mem.push("orders", "p", 1) // there is a partition
+		w.mem.push("orders", "p", 1) // creates the partition
 		w.mem.from("orders", "p", beyond)
 		w.mem.push("orders", "p", 2)
 		w.mem.trim("orders")
@@ -54,7 +54,7 @@ func TestP60NoIntegerIsRounded(t *testing.T) {
 	})
 }
 
-// from has the next record of a partition get this offset.
+// from sets the offset of the next record of a partition.
 func (m *memory) from(queue, partition string, offset int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

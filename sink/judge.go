@@ -12,17 +12,17 @@ import (
 	"queen/upload"
 )
 
-// Waits of a queue that does not go on by itself.
+// Waits before the next attempt.
 const (
 	missingWait     = 5 * time.Second
 	failedWait      = 60 * time.Second
-	requestDeadline = 120 * time.Second // of one request to the store: how long an old owner's may still be under way
+	requestDeadline = 120 * time.Second // of one request to the store: a former owner's may still be in flight for so long
 )
 
-// verdict is what follows an error: when to try again, and whether that is a new beginning or the same attempt once more.
+// verdict is what follows an error: when to try again, and how.
 type verdict struct {
 	wait time.Duration
-	rest bool
+	rest bool // the next attempt starts afresh, and earlier failures do not count; otherwise this one is repeated
 }
 
 // standstill is the sink's own reason why a queue cannot go on here: what people are shown, and when to look again.
@@ -39,7 +39,7 @@ func (e *standstill) Unwrap() error { return e.err }
 // refuse is the standstill of a queue that must not be mirrored as it is: its names fit no store, or it would write over an earlier life.
 func refuse(err error) error { return &standstill{failed{err}, failedWait, err} }
 
-// judge decides what follows the end of an attempt that failed. Whatever it was, the next attempt starts from the rows.
+// judge decides what follows a failed attempt. The next attempt always starts by reading the rows.
 func (q *queue) judge(ctx context.Context, err error) verdict {
 	open, n := q.fault()
 	if ctx.Err() != nil {
@@ -99,13 +99,14 @@ func (q *queue) judgeCommit(ctx context.Context, err error, ce *commit.Error, n 
 		return q.again(err, ce.Wait)
 	}
 	wait := max(ce.Wait, q.s.backoff.Delay(n))
-	if !q.lease.Held() { // a claim that failed: others may not want the queue either
+	if !q.lease.Held() { // the claim failed: perhaps no other node claims the queue either
 		wait = min(wait, commit.WholeTTL(q.s.cfg.LeaseTTL))
 	}
 	return q.again(err, wait)
 }
 
-// fault counts a failure and forgets what the rows said. It reports whether a window was open, and how many failures there were before.
+// fault counts a failure and makes the next attempt read the rows again. It reports whether a window was open, and how many failures there were
+// before.
 func (q *queue) fault() (open bool, before int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -116,7 +117,7 @@ func (q *queue) fault() (open bool, before int) {
 	return open, before
 }
 
-// stepOf names what failed, for the log: what went to the bucket by its operation.
+// stepOf names the failed step for the log. A request to the bucket is named by its operation.
 func stepOf(err error) string {
 	if e, ok := errors.AsType[*upload.Error](err); ok {
 		return string(e.Op)
@@ -133,20 +134,20 @@ func (q *queue) again(err error, wait time.Duration) verdict {
 	return verdict{wait: wait}
 }
 
-// fail leaves the queue for a while; its lease stays.
+// fail stops the queue for a while and keeps its lease.
 func (q *queue) fail(err error, wait time.Duration) verdict {
 	q.s.raise(q, failed{err})
 	return verdict{wait, true}
 }
 
-// abandon gives the lease back too: another node may be able to do what this one cannot.
+// abandon stops the queue for a while and releases its lease: another node may be able to do what this one cannot.
 func (q *queue) abandon(ctx context.Context, err error, wait time.Duration) verdict {
 	q.s.raise(q, failed{err})
 	q.s.tryRelease(ctx, []*queue{q})
 	return verdict{wait, true}
 }
 
-// faultWait is how long this node stays away from a queue whose data it cannot read: 2 times to live, doubling to an hour.
+// faultWait is how long this node stays away from a queue whose data it cannot read: two TTLs, doubling up to an hour.
 func (q *queue) faultWait() time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()

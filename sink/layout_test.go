@@ -14,17 +14,17 @@ import (
 	"queen/upload"
 )
 
-// spreading writes one object a partition.
+// spreading writes one object per partition.
 func spreading(c *config.Sink) { c.Layout, c.Compression = "per-partition", "none" }
 
-// pushed puts n partitions with records into the queue.
+// pushed pushes records into each of n partitions.
 func (w *world) pushed(partitions, records int) {
 	for i := range partitions {
 		w.mem.push("orders", fmt.Sprintf("p%05d", i), records)
 	}
 }
 
-// A window of 16 partitions is 16 objects, each with its offsets in its key, and one manifest that names them.
+// A window of 16 partitions becomes 16 objects, each with its offsets in the key, and one manifest that names them.
 func TestPerPartition(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.pushed(16, 4)
@@ -51,8 +51,8 @@ func TestPerPartition(t *testing.T) {
 	})
 }
 
-// Settings change between the intent and its redo, in twelve ways: the redo keeps the intent's, so that the bucket holds each record once, under one key
-// with one content; the windows after it have the new settings.
+// A redo keeps the settings of its intent, whatever changed in between (twelve combinations), so each record is in the bucket once, under one key
+// with one content. The windows after it use the new settings.
 func TestRedoAcrossSettings(t *testing.T) {
 	set := func(format, compression, layout, align, prefix string) func(*config.Sink) {
 		return func(c *config.Sink) {
@@ -117,7 +117,8 @@ func TestRedoAcrossSettings(t *testing.T) {
 	}
 }
 
-// A process dies while object n of m is on its way. The next one, with other cores, readers and memory, puts the same bytes to the same keys.
+// After a crash during the upload of any object of a window, the next process puts the same bytes under the same keys, even with other numbers of
+// cores and readers and other memory.
 func TestCrashBetweenObjects(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, n := range []int{0, 1, 17, 38, 39, 40} {
@@ -137,7 +138,7 @@ func TestCrashBetweenObjects(t *testing.T) {
 	}
 }
 
-// What is written depends on the log and the settings that an intent holds, not on the node: neither its cores nor its memory.
+// The objects depend only on the log and the settings in the intent, not on the node's cores, memory or readers.
 func TestObjectsDoNotDependOnTheNode(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, layout := range []string{"merged", "per-partition"} {
@@ -170,8 +171,7 @@ func TestObjectsDoNotDependOnTheNode(t *testing.T) {
 	}
 }
 
-// A window of very many partitions is written in the memory that there is, whatever their number: it takes what it charges, and the
-// charge is within the limit.
+// A window with very many partitions is written within the memory limit, and its chunks stay within what is charged for them.
 func TestManyPartitionsInAWindow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const partitions = 3000
@@ -194,7 +194,7 @@ func TestManyPartitionsInAWindow(t *testing.T) {
 	})
 }
 
-// A partition whose name no store would take in a key does not stop its queue, nor another one.
+// Partition names that are too long or unsafe for a key do not stop their queue: the keys stay within the limits of stores.
 func TestLongPartitionNames(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for _, name := range []string{strings.Repeat("ж", 200), strings.Repeat("ж", 199) + "я", strings.Repeat("x", 411), "a/b", ".."} {
@@ -212,8 +212,8 @@ func TestLongPartitionNames(t *testing.T) {
 	})
 }
 
-// Retention took all of a window between its intent and its redo: merged it is one object of nothing, per partition it is none. Both are windows, and name
-// what is lost.
+// A window whose records were all removed by retention, between its intent and its redo, is still committed, and its manifest names the lost ranges.
+// It has one empty object when merged, and none per partition.
 func TestWindowOfNothing(t *testing.T) {
 	for _, layout := range []string{"merged", "per-partition"} {
 		for _, codec := range []string{"zstd", "gzip", "none"} {

@@ -8,8 +8,7 @@ import (
 	"queen/stages"
 )
 
-// refresh rewrites the lease rows of all queues that this node owns, every third of their time to live, until ctx ends. It goes on while
-// the sink drains.
+// refresh rewrites the lease rows of all queues that this node owns, every third of their TTL, until ctx ends. It goes on during a drain.
 func (s *Sink) refresh(ctx context.Context) {
 	tick := time.NewTicker(max(100*time.Millisecond, s.cfg.LeaseTTL/3))
 	defer tick.Stop()
@@ -31,7 +30,7 @@ func (s *Sink) refreshOnce(ctx context.Context) {
 			leases = append(leases, q.lease)
 		}
 	}
-	// A batch that hangs must not eat the time of the next one.
+	// A batch that hangs must not use up the time of the next one.
 	try, cancel := context.WithTimeout(ctx, max(time.Second, s.cfg.LeaseTTL/3))
 	defer cancel()
 	lost, err := commit.Refresh(try, s.o.KV, leases)
@@ -58,12 +57,12 @@ func (q *queue) lostLease(cause error) {
 		q.pass.cancel(cause)
 		return
 	}
-	q.outdate() // who is live without a pass looks again before it rests; anyone else is started. It finds the lease lost and decides
+	q.outdate() // a live row without a pass looks again before it rests; any other is started. It then finds the lease lost
 	q.start()
 }
 
-// guardLease cancels a pass at the moment when its lease is older than its time to live by our own clock, so that no request to the store
-// leaves after it. The fence protects the rows; this keeps a stalled node from sending at all. The returned function ends it.
+// guardLease cancels a pass as soon as its lease has expired by this node's own clock, so that no request to the store is sent after that. The fence
+// protects the rows; this keeps a stalled node from sending at all. The returned function ends the guard.
 func (q *queue) guardLease(ctx context.Context, cancel context.CancelCauseFunc) func() {
 	done := make(chan struct{})
 	stop := make(chan struct{})
@@ -94,10 +93,10 @@ func (q *queue) guardLease(ctx context.Context, cancel context.CancelCauseFunc) 
 	}
 }
 
-// kvBudget is how long one batch may take. A batch that takes longer has no clear answer, and the rows are read.
+// kvBudget is the time limit of one batch. The outcome of a batch that takes longer is unknown, so the rows are read again.
 const kvBudget = 10 * time.Second
 
-// timed is the store with a time limit for each batch, so that a hanging one does not hold a lease's turn for ever.
+// timed is the store with a time limit for each batch, so that one that hangs does not block a lease for ever.
 type timed struct{ stages.KV }
 
 var _ stages.KV = timed{}
@@ -109,7 +108,7 @@ func (k timed) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *st
 	return k.KV.Batch(ctx, ops)
 }
 
-// tryRelease gives leases back as well as it can; what is left runs out by itself.
+// tryRelease releases leases as far as it can; the others expire.
 func (s *Sink) tryRelease(ctx context.Context, queues []*queue) {
 	var leases []*commit.Lease
 	for _, q := range queues {

@@ -15,7 +15,8 @@ import (
 	"queen/stages"
 )
 
-// Two processes under one name do not take the queue from each other for ever: the one that started last has it, the other says so.
+// Two processes with the same name do not keep taking the queue from each other: the one that started last keeps it, and the other asks for its own
+// QUEEN_S3_INSTANCE.
 func TestTwins(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -40,7 +41,7 @@ func TestTwins(t *testing.T) {
 	})
 }
 
-// A node that starts again under its name has its queue back at once.
+// A node that restarts under its name gets its queue back at once, without waiting for its old lease to expire.
 func TestOwnRowIsTakenBackAtOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -53,7 +54,7 @@ func TestOwnRowIsTakenBackAtOnce(t *testing.T) {
 	})
 }
 
-// The row of an idle queue is taken: the node notices at its next refresh.
+// A node notices at its next refresh that it has lost the lease of an idle queue.
 func TestIdleQueueIsFenced(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -70,7 +71,7 @@ func TestIdleQueueIsFenced(t *testing.T) {
 		if w.logged("queue fenced") != 1 {
 			t.Error(w.logs.String())
 		}
-		// Each row of a refresh stands for itself: nothing was rolled back.
+		// The rows of a refresh are independent of each other, so nothing was rolled back.
 		if text := metricsText(t, l.s); !strings.Contains(text, "queen_s3_commit_precondition_lost_total 0") {
 			t.Error(text)
 		}
@@ -79,10 +80,10 @@ func TestIdleQueueIsFenced(t *testing.T) {
 	})
 }
 
-// A drain meets a bucket that fails: the open window is tried again every quarter of a second, and finished.
+// A drain keeps retrying the open window while the bucket fails, and finishes it.
 func TestDrainRetriesTheOpenWindow(t *testing.T) {
 	inWorld(t, func(w *world) {
-		for range 40 { // enough for several windows: only the open one is finished
+		for range 40 { // enough for several windows, of which only the open one is finished
 			w.mem.push("orders", "p", 10)
 		}
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 500, Times: 9})
@@ -96,7 +97,7 @@ func TestDrainRetriesTheOpenWindow(t *testing.T) {
 	})
 }
 
-// A queue is deleted and made anew under its name: k goes on, and the new records are shipped.
+// When a queue is deleted and recreated under its name, k continues and the new records are shipped.
 func TestQueueMadeAnew(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -119,7 +120,7 @@ func TestQueueMadeAnew(t *testing.T) {
 	})
 }
 
-// The rows in KV are gone and the bucket is not empty: counting from 1 again would write over what is there.
+// A queue without KV rows does not write to a prefix that already has windows: it would count from 1 again and overwrite them.
 func TestFreshRowsOnAnOldPrefix(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -137,7 +138,7 @@ func TestFreshRowsOnAnOldPrefix(t *testing.T) {
 	})
 }
 
-// A redo that goes to another bucket than its intent names says which keys stay behind.
+// A redo in another bucket than the one in its intent logs once where objects are left behind.
 func TestBucketChanged(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -159,7 +160,7 @@ func TestBucketChanged(t *testing.T) {
 	})
 }
 
-// A backlog of several queues is worked off with one slot, and all memory that was charged is given back.
+// The backlog of 30 queues is written within the memory limit, and all memory is given back at the end.
 func TestSlots(t *testing.T) {
 	inWorld(t, func(w *world) {
 		var names []string
@@ -190,12 +191,12 @@ func TestSlots(t *testing.T) {
 	})
 }
 
-// The start line has every setting of a sink, and the secret in no form.
+// The start line has every setting of the sink, but no secrets.
 func TestStartLine(t *testing.T) {
 	var b bytes.Buffer
 	cfg := settings("http://s3.example")
 	cfg.SSE, cfg.SSEKMSKeyID = "aws:kms", "arn:key/1234abcd"
-	s, err := New(Options{Config: cfg, Log: newMemory(), KV: newMemory().kv, Queues: newMemory(), Now: time.Now, Logger: zerolog.New(&b)})
+	s, err := New(Options{Config: cfg, Log: newMemory(), KV: newMemory().kv, Applied: newMemory().kv, Queues: newMemory(), Now: time.Now, Logger: zerolog.New(&b)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,7 +207,7 @@ func TestStartLine(t *testing.T) {
 	}
 }
 
-// Repeated lines are written once in five seconds, whatever number of queues fails, and say how many were left out.
+// A repeated line is logged about once in five seconds, however many queues fail, with the number of lines left out.
 func TestThrottledLines(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 1)

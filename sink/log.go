@@ -20,13 +20,14 @@ const (
 	keyWhy    = "why"
 )
 
-// Distances of repeated lines, over all queues of a sink: what fails for one mostly fails for all, and each row of status has its own error.
+// Minimum intervals between repeated lines, over all queues of a sink: what fails for one mostly fails for all, and each row of status has its own
+// error.
 const (
 	everyFault = 5 * time.Second
 	everyProbe = 30 * time.Second
 )
 
-// manyKinds is how many throttled lines are remembered before those are forgotten that may be written again anyway.
+// manyKinds is how many kinds of throttled lines are remembered. Beyond that, kinds that may be written again anyway are forgotten.
 const manyKinds = 1024
 
 // logs writes lines for events. Texts and fields are read by people's scripts (contract S12).
@@ -37,6 +38,8 @@ type logs struct {
 	mu   sync.Mutex
 	last map[string]time.Time // of throttled lines, by kind
 	left map[string]int       // lines of a kind that were left out since
+
+	swept time.Time // when old kinds were forgotten
 }
 
 func newLogs(s *Sink) *logs {
@@ -47,7 +50,7 @@ func newLogs(s *Sink) *logs {
 	return &logs{s: s, l: with.Logger(), last: map[string]time.Time{}, left: map[string]int{}}
 }
 
-// due says whether a line of a kind may be written again, and how many were left out since the last one.
+// due reports whether a line of a kind may be written again, and how many were left out since the last one.
 func (g *logs) due(kind string, distance time.Duration) (left int, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -58,7 +61,8 @@ func (g *logs) due(kind string, distance time.Duration) (left int, ok bool) {
 	}
 	left = g.left[kind]
 	delete(g.left, kind)
-	if len(g.last) >= manyKinds { // queues come and go
+	if len(g.last) >= manyKinds && now.Sub(g.swept) >= everyProbe { // queues come and go; nothing is old enough to be forgotten sooner
+		g.swept = now
 		maps.DeleteFunc(g.last, func(_ string, last time.Time) bool { return now.Sub(last) >= everyProbe })
 		maps.DeleteFunc(g.left, func(kind string, _ int) bool { _, ok := g.last[kind]; return !ok })
 	}
@@ -66,7 +70,7 @@ func (g *logs) due(kind string, distance time.Duration) (left int, ok bool) {
 	return left, true
 }
 
-// at begins a line of a queue.
+// at adds the name of the queue to a line, if there is one.
 func at(e *zerolog.Event, q *queue) *zerolog.Event {
 	if q == nil {
 		return e
@@ -127,7 +131,7 @@ func (g *logs) hear(q *queue, event any) {
 	}
 }
 
-// stopping is why the reading of a queue ends.
+// stopping says why reading a queue ends.
 func stopping(leaving bool) string {
 	if leaving {
 		return "giving the queue back: stopping the reads"
@@ -179,12 +183,19 @@ func (g *logs) hearWindow(q *queue, event any) {
 	}
 }
 
+// mostLost is how many ranges of lost records a window may name in the log: retention may overtake a million partitions at once.
+const mostLost = 10
+
 func (g *logs) committed(q *queue, c commit.Committed) {
 	p := c.Pointer
 	lag := g.s.o.Log.Safe().Sub(p.End)
 	at(g.l.Info(), q).Uint64("k", p.K).Int64("records", p.Records).Int64("bytes", p.Bytes).Str("t_end", p.End.ISO()).
-		Float64("lag_seconds", lag.Seconds()).Int64("lost", lostRecords(c.Lost)).Msg("window committed")
-	for _, r := range c.Lost {
+		Float64("lag_seconds", seconds(lag)).Int64("lost", lostRecords(c.Lost)).Msg("window committed")
+	for i, r := range c.Lost {
+		if i == mostLost {
+			at(g.l.Warn(), q).Uint64("k", p.K).Int("more", len(c.Lost)-i).Msg("and so did records of more partitions: the window's manifest names all")
+			break
+		}
 		at(g.l.Warn(), q).Uint64("k", p.K).Str("partition", r.Partition).Int64("from", r.From).Int64("to", r.To).
 			Msg("records went away before the sink read them")
 	}
@@ -200,7 +211,7 @@ func (g *logs) probe(err error) {
 	}
 }
 
-// fell says what ended the sink, for who reports it.
+// fell logs what ended the sink, with the stack for a bug report.
 func (g *logs) fell(e fell) {
 	line := g.l.Error().Str(keyWhy, e.err.Error()).Dur("again_in", e.wait)
 	if p, ok := errors.AsType[*stages.PanicError](e.err); ok {
@@ -222,7 +233,7 @@ func (g *logs) stop(e stopped) {
 	line.Msg("the sink has stopped before these queues drained; the next start goes on with them and nothing is lost")
 }
 
-// start is the one line with every setting; of the secret it says nothing.
+// start logs one line with every setting, except the secret.
 func (g *logs) start() {
 	c := g.s.cfg
 	queues := c.Queues
@@ -245,7 +256,7 @@ func (g *logs) start() {
 		Msg("starting the S3 sink in-process")
 }
 
-// sse is the encryption that is asked for; of a key id only the end is shown.
+// sse describes the requested encryption; it shows only the end of a key id.
 func sse(mode, key string) string {
 	if key == "" {
 		return mode
@@ -253,7 +264,7 @@ func sse(mode, key string) string {
 	return mode + " " + "***" + key[max(0, len(key)-4):]
 }
 
-// credentials says whose keys sign, and nothing of them.
+// credentials says where the keys come from, and nothing about the keys.
 func credentials(ambient bool) string {
 	if ambient {
 		return "of this process"

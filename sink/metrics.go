@@ -8,14 +8,14 @@ import (
 	"queen/stages"
 )
 
-// metrics are the families of contract S12 (families.go). What has a queue label is made at a scrape from the rows of the queues, so none
-// outlives its queue, and nothing is kept for one beside its row; the others are counted as events come.
+// metrics are the families of contract S12 (families.go). Series with a queue label are computed from the rows of the queues at each scrape, so none
+// outlives its queue or needs memory beside its row. The others are counted as events arrive.
 type metrics struct {
 	*counters
 	registry *prometheus.Registry
 }
 
-// counters are the families without a queue label, which a sink that begins anew goes on with.
+// counters are the families without a queue label. The sink that replaces a failed one continues them.
 type counters struct {
 	requests                   *prometheus.CounterVec
 	precondition, givenBack    prometheus.Counter
@@ -104,12 +104,12 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(g.checkpoint, prometheus.GaugeValue, float64(age), q.name)
 		}
 		if known {
-			ch <- prometheus.MustNewConstMetric(g.lag, prometheus.GaugeValue, lag.Seconds(), q.name)
+			ch <- prometheus.MustNewConstMetric(g.lag, prometheus.GaugeValue, seconds(lag), q.name)
 		}
 	}
 }
 
-// counters shows what this process has done for a queue; what has not happened yet has no sample.
+// counters sends what this process has done for a queue. What has not happened yet has no sample.
 func (g *queueMetrics) counters(ch chan<- prometheus.Metric, queue string, done figures) {
 	count := func(d *prometheus.Desc, n int64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), append([]string{queue}, labels...)...)
@@ -160,6 +160,6 @@ func (g *nodeGauges) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(g.buffer, prometheus.GaugeValue, float64(buffered))
 	if watched {
 		lag := stages.MicrosOf(g.s.o.Now()).Sub(g.s.o.Log.Safe())
-		ch <- prometheus.MustNewConstMetric(g.safe, prometheus.GaugeValue, lag.Seconds())
+		ch <- prometheus.MustNewConstMetric(g.safe, prometheus.GaugeValue, seconds(lag))
 	}
 }

@@ -14,8 +14,7 @@ import (
 	"queen/stages"
 )
 
-// The counters of a queue are those of its row: each format has its bytes, failed calls are told from the others, and what has not happened has
-// no sample.
+// The counters of a queue come from its row: bytes are counted by format and calls by result. A counter that never counted has no sample.
 func TestCountersOfARow(t *testing.T) {
 	var row status
 	window := func(format string, records, bytes int64, lost ...stages.Range) {
@@ -39,7 +38,7 @@ func TestCountersOfARow(t *testing.T) {
 	}
 }
 
-// oneRow collects the counters of a row.
+// oneRow collects the counters of one row.
 type oneRow struct {
 	*queueMetrics
 	row *status
@@ -50,7 +49,7 @@ func (r oneRow) Collect(ch chan<- prometheus.Metric) {
 	r.counters(ch, "q", done)
 }
 
-// samples are the lines of a scrape of a row, without help and types.
+// samples returns the lines of a row's scrape, without HELP and TYPE.
 func samples(t *testing.T, row *status) (lines []string) {
 	t.Helper()
 	r := prometheus.NewRegistry()
@@ -63,8 +62,7 @@ func samples(t *testing.T, row *status) (lines []string) {
 	return lines
 }
 
-// A scrape has all 15 families from the first moment on, with or without samples, and in a tenant's sink each series begins with its tenant, but
-// for those of the node.
+// A scrape has all 15 metric families from the start. With a tenant, each series has the tenant as its first label, except for the series of the node.
 func TestMetricsOfATenant(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 7)

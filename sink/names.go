@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// spellings finds those queues whose names are another's but for the case of letters.
+// spellings finds queues whose names differ only in case.
 type spellings struct {
 	mu     sync.Mutex
 	folded map[string][]string // of the queues that have a row, by their name in lower case
@@ -33,7 +33,7 @@ func (n *spellings) remove(name string) {
 	}
 }
 
-// like is a queue whose name differs from this one in case alone, the first in order; "" = there is none.
+// like returns the queue whose name differs from this one only in case, the first in order; "" = there is none.
 func (n *spellings) like(name string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -51,8 +51,8 @@ var (
 	dates   = regexp.MustCompile(`^[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}([T ][0-9:.]+([zZ]|[+-][0-9:]+)?)?$`)
 )
 
-// takenFor says what readers make of a name in a path when they guess its type; "" = a text, which it is. Each of them is one for some reader: DuckDB,
-// Polars, Spark or pandas.
+// takenFor says what readers take a name in a path for when they infer its type; "" = text, which is correct. Each case applies to at least one of
+// DuckDB, Polars, Spark and pandas.
 func takenFor(name string) string {
 	switch {
 	case strings.EqualFold(name, "null"), name == "__HIVE_DEFAULT_PARTITION__":
@@ -67,11 +67,11 @@ func takenFor(name string) string {
 	return ""
 }
 
-// noteName warns of a name once, when the queue is adopted first: nothing is wrong with it, but with what readers may make of it.
+// noteName warns once, when the queue is first adopted, if readers may misinterpret its name. The name itself is valid.
 func (q *queue) noteName() {
 	q.mu.Lock()
-	noted := q.noted
-	q.noted = true
+	noted := q.nameNoted
+	q.nameNoted = true
 	q.mu.Unlock()
 	if noted {
 		return

@@ -8,7 +8,7 @@ import (
 	"queen/internal/fakes3"
 )
 
-// TestTakenFor: names that some reader re-types in a path, and names that look like them.
+// TestTakenFor checks which names some readers convert to another type when they are part of a path, and that similar names are not reported.
 func TestTakenFor(t *testing.T) {
 	for as, list := range map[string][]string{
 		"NULL":      {"null", "NULL", "__HIVE_DEFAULT_PARTITION__"},
@@ -25,7 +25,8 @@ func TestTakenFor(t *testing.T) {
 	}
 }
 
-// TestOddNames: a name that readers take for something else, or for another queue's, is one warning, when its queue is adopted first. A queue that is gone is like no other.
+// TestOddNames checks that a name is logged as one warning if readers take it for another type, or if it equals another queue's except for case. A
+// deleted queue does not count.
 func TestOddNames(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for _, name := range []string{"2024-01-01", "Orders", "orders", "plain", "ÄRGER"} {
@@ -50,7 +51,7 @@ func TestOddNames(t *testing.T) {
 		w.mem.push("PLAIN", "p", 1)
 		w.until(time.Minute, "new ones", func() bool { return l.k("ärger") == 1 && l.k("PLAIN") == 1 })
 		warned(map[string]int{`"level":"warn"`: 4, `"queue":"PLAIN","other":"plain"`: 1})
-		w.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied", Times: 1}) // what fails is adopted again
+		w.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied", Times: 1}) // a queue that fails is adopted again
 		w.mem.push("2024-01-01", "p", 1)
 		w.until(5*time.Minute, "window 2", func() bool { return l.k("2024-01-01") == 2 })
 		if n := w.logged(`"queue":"2024-01-01","committed_k"`); n < 2 {

@@ -1,10 +1,8 @@
 package sink
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -19,38 +17,34 @@ import (
 // watchPeriod is how often placement looks at what this node has applied.
 const watchPeriod = 250 * time.Millisecond
 
-// place is what the sink knows of the other nodes. Its lock is a leaf: under it nobody waits and no other lock is taken.
+// place is what the sink knows about the other nodes. Do not wait while holding its lock, and take no other lock under it but the sink's (for
+// jitter).
 type place struct {
-	presence *commit.Presence // of the goroutine that beats
+	presence *commit.Presence // used only by the goroutine of beat
 	nudged   chan struct{}
-	quick    bool           // rows are looked at in own applied state
-	moved    atomic.Bool    // what is held has changed: size is to be counted anew. Set after the change
-	size     placement.Size // as counted last; of the goroutine that watches, as is what follows
+	moved    atomic.Bool    // the number of queues, or of those held, has changed: size has to be counted again. Set it after the change
+	size     placement.Size // the last count; like counted, used only by the goroutine of watch
 	counted  int            // queues held, as counted into the process's load
 
 	mu   sync.Mutex
 	book *placement.Book
 }
 
-func (s *Sink) newPlace(quick bool) error {
+func (s *Sink) newPlace() error {
 	incarnation := make([]byte, 8)
 	if _, err := io.ReadFull(s.o.Rand, incarnation); err != nil {
 		return fmt.Errorf("sink: incarnation of the presence row: %w", err)
 	}
 	s.place.presence = commit.NewPresence(s.store, hex.EncodeToString(incarnation))
-	s.place.nudged, s.place.quick = make(chan struct{}, 1), quick
-	o := placement.Options{Instance: s.cfg.Instance, TTL: commit.WholeTTL(s.cfg.LeaseTTL), Jitter: s.random}
-	if !quick {
-		o.Look = o.TTL / 3
-	}
-	s.place.book = placement.New(o)
+	s.place.nudged = make(chan struct{}, 1)
+	s.place.book = placement.New(placement.Options{Instance: s.cfg.Instance, TTL: commit.WholeTTL(s.cfg.LeaseTTL), Jitter: s.random})
 	return nil
 }
 
-// moment is now, as placement counts.
+// moment returns the present time as placement measures it.
 func (s *Sink) moment() placement.Moment { return s.age() }
 
-// want notes that a queue is to be claimed here when its turn comes.
+// want notes that a queue has to be claimed here when its turn comes.
 func (s *Sink) want(queue string) {
 	s.place.mu.Lock()
 	s.place.book.Want(queue)
@@ -66,7 +60,7 @@ func (s *Sink) unwant(queue string) {
 	s.place.book.Drop(queue)
 }
 
-// outrun notes that another node was quicker.
+// outrun notes that another node was faster to claim the queue.
 func (s *Sink) outrun(queue, holder string) {
 	now := s.moment()
 	s.place.mu.Lock()
@@ -82,8 +76,8 @@ func (p *place) nudge() {
 	}
 }
 
-// beat writes this node's presence row every third of its time to live and reads those of the others, until ctx ends. After a failure it tries
-// again after 1 s, doubling up to that period, and the nodes are those that were read last.
+// beat writes this node's presence row every third of its TTL and reads those of the others, until ctx ends. After a failure it retries after 1 s,
+// doubling up to that period. Until then, the nodes that were read last count.
 func (s *Sink) beat(ctx context.Context) {
 	period := max(100*time.Millisecond, s.cfg.LeaseTTL/3)
 	for n := 0; ; {
@@ -130,7 +124,7 @@ func placementRow(r stages.LiveRow) placement.Row {
 	return placement.Row{Node: commit.HolderOf(r.Row), Version: r.Version, Left: r.Left}
 }
 
-// tryLeave deletes the presence row once all queues are given back; if it cannot, the row runs out by itself.
+// tryLeave deletes the presence row once all queues are given back; if it cannot, the row expires.
 func (s *Sink) tryLeave(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
@@ -140,15 +134,19 @@ func (s *Sink) tryLeave(ctx context.Context) {
 	}
 }
 
-// watch looks at what other nodes hold and does what follows, until ctx ends.
+// watch looks at what other nodes hold and acts on it, until ctx ends.
 func (s *Sink) watch(ctx context.Context) {
 	defer func() { s.load(0) }()
 	for {
 		now := s.moment()
-		if err := s.look(ctx, now); err != nil && ctx.Err() == nil {
-			s.raise(nil, waiting{"placement", err})
+		soonest := time.Millisecond
+		if err := s.look(ctx, now); err != nil {
+			soonest = watchPeriod // the rows stay due, so the book would ask for them again at once
+			if ctx.Err() == nil {
+				s.raise(nil, waiting{"placement", err})
+			}
 		}
-		timer := time.NewTimer(max(time.Millisecond, s.decide(now)))
+		timer := time.NewTimer(max(soonest, s.decide(now)))
 		select {
 		case <-ctx.Done():
 			timer.Stop()
@@ -160,23 +158,19 @@ func (s *Sink) watch(ctx context.Context) {
 	}
 }
 
-// look reads the rows that are due.
+// look reads the presence rows, and the lease rows that are due.
 func (s *Sink) look(ctx context.Context, now placement.Moment) error {
 	p := &s.place
-	if p.quick {
-		rows, err := s.o.Applied.Prefix(ctx, commit.PresencePrefix(s.cfg.Name))
-		if err != nil {
-			return fmt.Errorf("presence rows: %w", err)
-		}
-		nodes := make([]placement.Row, 0, len(rows))
-		for _, r := range rows {
-			nodes = append(nodes, placementRow(r))
-		}
-		p.mu.Lock()
-		p.book.Nodes(now, nodes)
-		p.mu.Unlock()
+	rows, err := s.o.Applied.Prefix(ctx, commit.PresencePrefix(s.cfg.Name))
+	if err != nil {
+		return fmt.Errorf("presence rows: %w", err)
+	}
+	nodes := make([]placement.Row, 0, len(rows))
+	for _, r := range rows {
+		nodes = append(nodes, placementRow(r))
 	}
 	p.mu.Lock()
+	p.book.Nodes(now, nodes)
 	due := p.book.Due(now)
 	p.mu.Unlock()
 	if len(due) == 0 {
@@ -186,8 +180,7 @@ func (s *Sink) look(ctx context.Context, now placement.Moment) error {
 	for i, queue := range due {
 		keys[i] = commit.NewKeys(s.cfg.Name, stages.Esc(queue)).Lease()
 	}
-	rows, err := s.o.Applied.Rows(ctx, keys)
-	if err != nil {
+	if rows, err = s.o.Applied.Rows(ctx, keys); err != nil {
 		return fmt.Errorf("lease rows: %w", err)
 	}
 	found := make(map[string]placement.Row, len(rows))
@@ -202,7 +195,7 @@ func (s *Sink) look(ctx context.Context, now placement.Moment) error {
 	return nil
 }
 
-// decide does what the book says, and returns how long nothing will follow.
+// decide acts on what the book says, and returns how long to wait before the next call.
 func (s *Sink) decide(now placement.Moment) time.Duration {
 	p, size := &s.place, s.size()
 	p.mu.Lock()
@@ -263,7 +256,7 @@ func (s *Sink) row(name string) *queue {
 	return s.queues[name]
 }
 
-// load counts the queues held by this sink into those of all sinks of the process, which it returns.
+// load adds the queues that this sink holds to the count of all sinks of the process, and returns that count.
 func (s *Sink) load(held int) int {
 	all := s.shared.load.Add(int64(held - s.place.counted))
 	s.place.counted = held
@@ -279,30 +272,3 @@ func (s *Sink) placement(queues, held int) map[string]any {
 	return map[string]any{"nodes": s.place.book.NodeCount(), "queues": queues, "share": s.place.book.Share(queues), "held": held,
 		"givingBack": text(giving)}
 }
-
-// throughLog stands in for applied rows that nobody shows.
-type throughLog struct{ kv stages.KV }
-
-var _ stages.Applied = throughLog{}
-
-// readAtOnce is how many rows one batch asks for.
-const readAtOnce = 256
-
-// Rows implements stages.Applied.
-func (t throughLog) Rows(ctx context.Context, keys []string) (rows []stages.LiveRow, err error) {
-	for len(keys) > 0 {
-		n := min(len(keys), readAtOnce)
-		results, _, err := t.kv.Batch(ctx, []stages.Op{{Kind: stages.OpGetMany, Keys: keys[:n]}})
-		if err != nil || len(results) != 1 {
-			return nil, cmp.Or(err, errors.New("the answer does not fit the batch"))
-		}
-		for _, r := range results[0].Rows {
-			rows = append(rows, stages.LiveRow{Row: r, Left: -1})
-		}
-		keys = keys[n:]
-	}
-	return rows, nil
-}
-
-// Prefix implements stages.Applied. Presence rows come with each beat.
-func (throughLog) Prefix(context.Context, string) ([]stages.LiveRow, error) { return nil, nil }

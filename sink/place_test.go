@@ -1,8 +1,11 @@
 package sink
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,11 +15,10 @@ import (
 	"queen/stages"
 )
 
-// A presence row that cannot be written is tried again after 1 s, doubling up to a third of its time to live; the nodes stay those that were read
-// last.
+// A presence row that cannot be written is retried after 1 s, with waits that double up to a third of the TTL. Meanwhile the node keeps the nodes
+// that it read last.
 func TestBeatBacksOff(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.blind = true // rows come through the log, so only with a beat
 		queues := names(4)
 		for _, q := range queues {
 			w.mem.push(q, "p", 1)
@@ -34,7 +36,10 @@ func TestBeatBacksOff(t *testing.T) {
 			}
 			return committest.None
 		})
-		elapse(70 * time.Second)
+		fewest := 2
+		for begun := time.Now(); time.Since(begun) < 70*time.Second; elapse(50 * time.Millisecond) { // a look at the applied rows follows soon
+			fewest = min(fewest, placed(a)["nodes"].(int))
+		}
 		var waits []string
 		for i := range beats[1:] {
 			waits = append(waits, fmt.Sprint(beats[i+1].Sub(beats[i])))
@@ -42,39 +47,35 @@ func TestBeatBacksOff(t *testing.T) {
 		if got := strings.Join(waits, " "); !strings.HasPrefix(got, "1s 2s 4s 8s 10s 10s") {
 			t.Errorf("waits %s", got)
 		}
-		if n := placed(a)["nodes"]; n != 2 {
-			t.Errorf("%v nodes, 2 were read last", n)
+		if fewest != 2 {
+			t.Errorf("%d nodes, 2 were read last", fewest)
 		}
 		w.mem.kv.Script(nil)
 		w.finished(queues, a, b)
 	})
 }
 
-// A broker that shows no applied rows: the queues of a dead node are taken all the same, a look later.
-func TestWithoutAppliedRows(t *testing.T) {
+// Nodes watch each other's leases in the rows that they have applied: nothing is read through the log.
+func TestWatchingReadsNoLog(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.blind = true
 		queues := names(4)
 		quiet := w.pushing(queues)
-		a := w.node(1, queues, nil)
-		w.until(5*time.Second, "all", holds(4)(a))
-		b := w.node(2, queues, nil)
-		w.until(4*ttl, "two each", holds(2, 2)(a, b))
+		a, b := w.node(1, queues, nil), w.node(2, queues, nil)
+		w.until(5*time.Second, "two each", holds(2, 2)(a, b))
+		elapse(time.Second)
 		reads := 0
-		w.mem.kv.Trace(func(line string) { reads += strings.Count(line, "kv getMany") })
+		w.mem.kv.Trace(func(line string) { reads += strings.Count(line, "kv get") })
 		w.unmoved(3*ttl, a, b)
 		w.mem.kv.Trace(nil)
-		if reads > 2*(9+1) {
-			t.Errorf("%d reads by two nodes in three times to live, want one each third of it", reads)
+		if reads != 0 {
+			t.Errorf("%d reads by two nodes in three times to live", reads)
 		}
-		b.gone()
-		w.until(2*ttl, "those of the dead one", holds(4)(a))
 		quiet()
-		w.finished(queues, a)
+		w.finished(queues, a, b)
 	})
 }
 
-// A node alone asks the log for nothing but its own rows: ten thousand idle queues that it holds cost one batch for each 256, and one presence row.
+// A single node only writes its own rows to the log: every 10 s, 300 idle queues cost two batches, since one holds 256 leases, and one presence row.
 func TestAloneAndIdle(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(300)
@@ -97,7 +98,7 @@ func TestAloneAndIdle(t *testing.T) {
 	})
 }
 
-// The load of a process counts the queues of all its sinks, and none of one that has ended.
+// The load of a process counts the queues of all its running sinks.
 func TestLoadOfAProcess(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 1)
@@ -114,7 +115,7 @@ func TestLoadOfAProcess(t *testing.T) {
 	})
 }
 
-// A stop gives the queues back first, those that have something to finish too; the presence row is there until then, and goes last.
+// A sink that stops keeps its presence row until it has finished and released its queues, and deletes it last.
 func TestPresenceGoesLast(t *testing.T) {
 	inWorld(t, func(w *world) {
 		hold := make(chan struct{})
@@ -143,7 +144,7 @@ func TestPresenceGoesLast(t *testing.T) {
 	})
 }
 
-// The sink stops while a queue is being given back: it is drained as the others, and released once.
+// A queue that is being given back when the sink stops is drained like the others.
 func TestStopWhileGivingBack(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(2)
@@ -170,5 +171,39 @@ func TestStopWhileGivingBack(t *testing.T) {
 		}
 		w.until(2*time.Second, "both", holds(2)(b))
 		w.finished(queues, b)
+	})
+}
+
+// unreadable is an applied state that cannot be read, and counts the attempts.
+type unreadable struct {
+	stages.Applied
+	asked atomic.Int64
+}
+
+func (u *unreadable) Prefix(context.Context, string) ([]stages.LiveRow, error) {
+	u.asked.Add(1)
+	return nil, errors.New("the state cannot be read")
+}
+
+// A node that cannot read its applied state retries at its usual pace, not a thousand times a second, although all rows are overdue.
+func TestFailedLookIsNotHurried(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.mem.push("orders", "p", 1)
+		l, blind := &life{w: w}, &unreadable{}
+		o := w.options(l, settings(w.s3.Endpoint()))
+		o.Applied = blind
+		s, err := New(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ended := make(chan error, 1)
+		go func() { ended <- s.Run(w.t.Context()) }()
+		elapse(10 * time.Second)
+		if n := blind.asked.Load(); n < 10 || n > 50 {
+			t.Errorf("it looked %d times in 10 s", n)
+		}
+		if err := s.Drain(w.t.Context()); err != nil || <-ended != nil {
+			t.Error(err)
+		}
 	})
 }

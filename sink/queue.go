@@ -15,24 +15,24 @@ import (
 
 // queue is one queue of a sink.
 //
-// A queue that has nothing to do, or whose window only fills, is this row and nothing else: discovery reads the headers of what is new into
-// the row's window. It has a goroutine, live, when there is something to do (a claim, a redo, a window that is due) until there is nothing
-// left; inside it, a pass is one run of the pipeline. Only so many rows are live at once; the others are in line (activity.go).
+// Most queues have nothing to do most of the time, so a queue is a row (this struct) and has no goroutine: discovery reads the headers of new appends
+// into the row's open window. When there is work (a lease to claim, a window that is due or has to be redone) the row gets a goroutine, which runs
+// live until nothing is left to do. One run of the pipeline is a pass. The number of live rows is limited; the others wait in line (activity.go).
 //
-//	look ---- missing, held, keys refused ----> timer, look again
+//	look ---- missing, held by another node, name refused ----> timer, look again
 //	  | lease acquired
-//	adopt (rows) --- no window due ---> row; discovery fills its window and wakes it
+//	adopt (read the rows) --- no window due ---> idle row; discovery fills its window and wakes it
 //	  | a window is due
 //	pass: headers -> window -> begin -> encode -> upload -> finish
-//	  | no window due -> row
+//	  | all due windows committed -> idle row
 //	  | retry         -> timer, adopt again, next pass: an open intent is redone
-//	  | lease lost    -> wait a time to live, look again
+//	  | lease lost    -> wait a TTL, look again
 //	  | failed        -> wait 60 s, look again
 //
-// Locks. What stands above mu never changes, or guards itself. What stands below is read and written with mu held, by live and by those who
-// come from outside: discovery (wake), the refresh (lostLease), the list of queues (compare, forget), a drain, people (status, metrics). Under
-// mu nobody waits for the store, the bucket or a goroutine. The locks of feeds, the cutter, the sink and the listeners are taken inside of it,
-// never around it: discovery calls wake without one. An adopted value is made by prepare and handed to run by live.
+// Locking: the fields above mu never change, or have a lock of their own. live shares those below it with discovery (wake), the refresh of leases
+// (lostLease), the list of queues (compare, forget), a drain, and status and metrics. Do not wait for a request or a goroutine while holding mu. The
+// locks of feeds, the cutter, the sink, the listeners and the broker's applied state may be taken under mu, never the other way round. So discovery
+// holds no lock when it calls wake.
 type queue struct {
 	s      *Sink
 	name   string
@@ -41,48 +41,50 @@ type queue struct {
 
 	mu         sync.Mutex
 	activity   activity
-	woken      bool        // there is something to do, or somebody has to look whether there is
-	draining   bool        // the drain has come to this row
-	leaving    bool        // it is being given back to the other nodes
-	cutShort   bool        // of one that leaves: what is open is left to the next owner
-	owned      bool        // this process held the lease when it looked last
-	called     bool        // placement says that it is to be claimed
-	looked     bool        // a claim of this process had an answer
-	adopted    *adopted    // what was adopted last; nil before the first time
-	pass       *pass       // the one that runs
-	timer      *time.Timer // of sleeping
-	partitions int         // as counted last
-	failures   int         // failed attempts since the goroutine started, a window was committed or a pass ended by itself
-	faults     int         // data faults since a window was committed or a pass ended by itself
-	noted      bool        // its name was looked at
-	leftIn     uint64      // window whose change of bucket was told
+	woken      bool        // there is something new since live last looked
+	draining   bool        // the sink stops, and this row has been told
+	leaving    bool        // it is being given back to the other nodes (give.go)
+	cutShort   bool        // it leaves without finishing its open window: the next owner redoes that
+	owned      bool        // this process held the lease when it last looked
+	called     bool        // placement wants this node to claim it
+	looked     bool        // a claim by this process has been answered
+	adopted    *adopted    // from the last adoption; nil before the first
+	pass       *pass       // the one that is running; nil when none is
+	timer      *time.Timer // ends the sleep
+	partitions int         // at the last count
+	failures   int         // consecutive failed attempts; a committed window, a finished pass or a rest resets it
+	faults     int         // the same for data faults, but a rest does not reset it
+	nameNoted  bool        // noteName has looked at its name
+	bucketTold uint64      // last window for which a changed bucket was logged
 }
 
-// adopted is what a pass goes on from. Position, enters and stale change, under the queue's lock.
+// adopted is what the rows said when this process last read them, and the open window that goes on from there. prepare makes it, and run uses it.
+// The fields at, entering and stale change, under the queue's lock.
 type adopted struct {
 	q      *queue
 	info   stages.QueueInfo
 	ledger *commit.Ledger
 	cutter *window.Cutter // the open window: filled by discovery, or by the pass that runs
 	feed   *source.Feed
-	at     commit.Position // where the last committed window ends; without its manifest
-	enters bool            // the next window is this life's first one under the prefix: the first of all, or the prefix was changed since
-	stale  bool            // the rows may say something else by now, or speak of another queue: adopt again
-	first  bool            // no record has been read of a queue that starts at its beginning; see reading
+	at     commit.Position // where the last committed window ends; its Manifest is not kept
+
+	entering bool // no window is committed under the present prefix yet: another life of the queue may have left some there (checkFresh)
+	stale    bool // the rows may have changed, or the queue is another one now: adopt again
+	unread   bool // the queue starts at its beginning, and none of its records has been read yet (reading)
 }
 
-// pass is one run of the pipeline.
+// pass is the handle on one run of the pipeline, for those who may have to end it.
 type pass struct {
 	cancel context.CancelCauseFunc
-	stop   chan struct{} // closed to end the source
+	stop   chan struct{} // closed by drain
 	once   sync.Once
 }
 
-// drain ends the source; what is in the pipeline is finished.
+// drain ends the reading. What is in the pipeline already is finished.
 func (p *pass) drain() { p.once.Do(func() { close(p.stop) }) }
 
-// run is one pass: the queue's records from where its window is filled up to the ceiling, and every window that is due by then. A nil error
-// says that all of these are committed.
+// run is one pass. It reads on from where the open window has been filled, up to the ceiling, and writes every window that is due. It returns nil
+// when all of these are committed.
 func (q *queue) run(ctx context.Context, a *adopted) error {
 	if err := q.checkFresh(ctx, a); err != nil {
 		return err
@@ -111,50 +113,60 @@ func (q *queue) run(ctx context.Context, a *adopted) error {
 	return r.Wait()
 }
 
-// live is the queue's goroutine: it ends when there is nothing to do, or nothing to do before a timer.
+// live is what the queue's goroutine runs. It returns when there is nothing to do, or nothing before a timer ends, or when others in line go first.
 func (q *queue) live(ctx context.Context) {
 	for q.attend() {
 		if q.left() {
 			q.handOver(ctx)
 			return
 		}
-		var a *adopted
-		var fresh, due bool
-		err := stages.Guard(func() (err error) { // a fault in one queue is no end of the others, or of the broker
-			if a, fresh, err = q.prepare(ctx); err == nil {
-				due, err = q.due(ctx, a)
-			}
-			return err
-		})
-		switch {
-		case err != nil:
-		case due && fresh && q.makeWay(): // others are to be claimed first
+		ended, err := q.attempt(ctx)
+		if ended {
 			return
-		case due:
-			err = stages.Guard(func() error { return q.run(ctx, a) })
-		case q.rest(a):
-			return
-		default:
-			continue
 		}
 		if err == nil {
-			if q.settle(); q.makeWay() {
-				return
-			}
 			continue
 		}
 		v := q.hasten(q.judge(ctx, err))
 		if q.sleep(v) {
 			return
 		}
-		if q.s.backoff.Wait(ctx, v.wait) != nil { // what is open when the sink stops is tried until the end of its grace
+		// The sink stops and a window is open: it is tried again until the grace is over.
+		if q.s.backoff.Wait(ctx, v.wait) != nil {
 			q.sleep(verdict{never, true})
 			return
 		}
 	}
 }
 
-// due says whether a pass has to run. While the sink stops, only what is open or forced is worth one.
+// attempt prepares the queue and runs a pass if one is due. ended says that the goroutine is not needed any more: the row rests, or is back in line.
+// A panic comes back as an error, so that it stops this queue and neither the others nor the broker.
+func (q *queue) attempt(ctx context.Context) (ended bool, err error) {
+	var a *adopted
+	var fresh, due bool
+	err = stages.Guard(func() (err error) {
+		if a, fresh, err = q.prepare(ctx); err == nil {
+			due, err = q.due(ctx, a)
+		}
+		return err
+	})
+	switch {
+	case err != nil:
+		return false, err
+	case !due:
+		return q.rest(a), nil
+	case fresh && q.makeWay(): // queues in line may only have to be claimed, which is quick; writing this window is not
+		return true, nil
+	}
+	if err := stages.Guard(func() error { return q.run(ctx, a) }); err != nil {
+		return false, err
+	}
+	q.settle()
+	return q.makeWay(), nil
+}
+
+// due reports whether a pass has to run. When the sink stops or the queue leaves, only a window that has to be redone or was forced to close is worth
+// one.
 func (q *queue) due(ctx context.Context, a *adopted) (bool, error) {
 	if q.s.stopping() || q.leaves() {
 		return a.cutter.Wanted(), nil
@@ -162,7 +174,7 @@ func (q *queue) due(ctx context.Context, a *adopted) (bool, error) {
 	return a.feed.Fill(ctx)
 }
 
-// enter makes the pass that starts now. It only drains when what was adopted is stale already.
+// enter notes that a pass begins. If reading has to end anyway, it does not start, and the pass only finishes what is open.
 func (q *queue) enter(a *adopted, cancel context.CancelCauseFunc) *pass {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -174,6 +186,7 @@ func (q *queue) enter(a *adopted, cancel context.CancelCauseFunc) *pass {
 	return q.pass
 }
 
+// leave notes that the pass has ended.
 func (q *queue) leave() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -181,7 +194,7 @@ func (q *queue) leave() {
 	q.pass = nil
 }
 
-// settle takes a pass that ended with all its windows committed.
+// settle notes that a pass has committed all its windows.
 func (q *queue) settle() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -198,10 +211,10 @@ func (q *queue) read(ctx context.Context, list *stages.Listing, appends []stages
 }
 
 func (q *queue) encoder() *encode.Stage {
-	return encode.New(q.s.shared.formats.Lookup, q.read, q.s.need.readers, &q.s.shared.chunks, q.s.cfg.Tenant)
+	return encode.New(q.s.shared.formats.Lookup, q.read, q.s.shared.pace.Readers(q.s.need.readers), &q.s.shared.chunks, q.s.cfg.Tenant)
 }
 
-// committing is the end of the pipeline.
+// committing is the last step of the pipeline: it commits an uploaded window.
 func (q *queue) committing(finish *commit.Finish) func(context.Context, *stages.Uploaded) error {
 	return func(ctx context.Context, up *stages.Uploaded) error {
 		q.s.raise(q, entered{stateCommit})
@@ -209,14 +222,14 @@ func (q *queue) committing(finish *commit.Finish) func(context.Context, *stages.
 	}
 }
 
-// committed hears that a window is real. Whatever failed before is over: the next failure is a first one, also in a queue so busy that no pass
-// of it ever ends by itself.
+// committed is called when a window is committed. It resets the count of failures. The end of a pass alone would not do: the pass of a busy queue may
+// never end.
 func (q *queue) committed(c commit.Committed) {
 	q.mu.Lock()
 	q.adopted.moveTo(commit.Position{K: c.Pointer.K, At: c.Pointer.End, Manifest: c.Pointer.Manifest})
 	q.failures, q.faults = 0, 0
 	if q.pass != nil && q.s.lined() {
-		q.pass.drain() // the rest of a backlog waits for the next turn
+		q.pass.drain() // others are in line: the rest of this backlog waits for its next turn
 		q.adopted.cutter.Pause(true)
 	}
 	q.mu.Unlock()
@@ -228,14 +241,14 @@ func (q *queue) commitOptions(ledger *commit.Ledger, slot *slot) commit.Options 
 		Sort: window.Sort, Known: q.s.known, Crash: q.s.crash, Slot: slot, Check: q.checkBegin, After: q.checkpointing(slot)}
 }
 
-// finisher looks for finished uploads of this queue.
+// finisher looks in the bucket for windows that an earlier life has uploaded completely.
 type finisher struct{ q *queue }
 
 var _ commit.Finisher = finisher{}
 
 func (f finisher) Finished(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
 	s := f.q.s
-	if in := job.Intent; (in.Bucket != s.pins.Bucket || in.Endpoint != s.pins.Endpoint) && f.q.first(in.K) {
+	if in := job.Intent; (in.Bucket != s.pins.Bucket || in.Endpoint != s.pins.Endpoint) && f.q.tellBucket(in.K) {
 		s.raise(f.q, bucketChanged{in})
 	}
 	up, ok, err := f.q.client().Finished(ctx, upload.Identity{Sink: s.cfg.Name, Tenant: s.cfg.Tenant, Queue: f.q.name}, job.Intent)
@@ -245,11 +258,12 @@ func (f finisher) Finished(ctx context.Context, job *stages.Job) (*stages.Upload
 	return up, ok, err
 }
 
-// first is true once for a window.
-func (q *queue) first(k uint64) bool {
+// tellBucket reports whether the log still has to say that the bucket has changed since window k was begun. That is so once, however often the window
+// is redone.
+func (q *queue) tellBucket(k uint64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	was := q.leftIn
-	q.leftIn = k
-	return was != k
+	told := q.bucketTold
+	q.bucketTold = k
+	return told != k
 }

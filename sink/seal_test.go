@@ -15,7 +15,7 @@ const (
 	otherKey = "ffffffffffffffff"
 )
 
-// failedFor says that a queue is failed here, is not owned, and that its error says something.
+// failedFor reports whether a queue is failed and not owned here, with an error that contains says.
 func failedFor(l *life, queue, says string) func() bool {
 	return func() bool {
 		row := l.row(queue)
@@ -23,8 +23,8 @@ func failedFor(l *life, queue, says string) func() bool {
 	}
 }
 
-// C8a, contract B1: a queue whose payloads are sealed is of nodes that have its key. Another leaves it alone, whether it holds the queue's first
-// window or the redo of one, and mirrors what it can open; the node with the key writes all of it, and its intent names the key.
+// C8a, contract B1: only a node with the key mirrors a queue with sealed payloads, and its intent names the key. Another node leaves such a queue
+// alone, even when a window has to be redone, and mirrors the others.
 func TestC8KeyOfAQueue(t *testing.T) {
 	for _, c := range []struct{ key, says string }{{"", "this node has none"}, {otherKey, "this node has another, " + otherKey}} {
 		inWorld(t, func(w *world) {
@@ -51,7 +51,7 @@ func TestC8KeyOfAQueue(t *testing.T) {
 			}
 			before := w.requests("put")
 			w.key = c.key
-			elapse(time.Minute) // the lease of the dead process runs out
+			elapse(time.Minute) // the lease of the dead process expires
 			l = w.start(queues)
 			w.until(time.Minute, "the redo left alone", failedFor(l, "orders", c.says))
 			elapse(10 * time.Minute)
@@ -74,7 +74,7 @@ func TestC8KeyOfAQueue(t *testing.T) {
 	}
 }
 
-// The first sealed payload of a queue comes while a node without the key has it: its window is not begun, and the queue is given back.
+// A node without the key gives a queue back when the first sealed payload arrives, and does not begin its window.
 func TestC8KeyComesWhileOwned(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 1)

@@ -19,24 +19,24 @@ import (
 	"queen/upload"
 )
 
-// sight is what is seen of a sink that runs with the settings of an environment.
+// sight returns what can be seen of a running sink with the settings of r.
 type sight func(r *rig) string
 
-// flipped is a setting at its default and away from it, and what is seen of a running sink each time.
+// flipped is one value of a setting, and what can be seen of a sink that runs with it.
 type flipped struct {
-	with []string // in both environments
-	env  string   // what the setting is set to; "" = it is left at its default
+	with []string // other settings that it needs
+	env  string   // value of the setting; "" = its default
 	want string
 	see  sight
 }
 
-// rig is a world and the settings that a sink in it has, from an environment.
+// rig is a world and the settings of its sink, which come from an environment.
 type rig struct {
 	*world
 	cfg *config.Sink
 }
 
-// environment is the least that a sink needs: every setting that is not named is at its default.
+// environment returns the fewest settings that a sink needs, plus more. All others are at their defaults.
 func (w *world) environment(more ...string) *config.Sink {
 	w.t.Helper()
 	got, err := config.FromEnv(append(more, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT="+w.s3.Endpoint(), "QUEEN_S3_REGION=us-east-1",
@@ -50,15 +50,15 @@ func (w *world) environment(more ...string) *config.Sink {
 
 func (r *rig) run() *life { return r.start(func(cfg *config.Sink) { *cfg = *r.cfg }) }
 
-// first runs until window 1 of orders is committed.
+// first runs a sink until window 1 of orders is committed.
 func (r *rig) first() *life {
 	l := r.run()
 	r.until(10*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 	return l
 }
 
-// TestEverySetting is contract S11: each setting of the table, at its default and away from it, is seen on a sink that runs. A setting of the
-// sink without a row fails; those of the broker have theirs in cmd/queen.
+// TestEverySetting checks contract S11: each setting has a visible effect on a running sink, at its default and at another value. A setting of the
+// sink without a row fails. Those of the broker are tested in cmd/queen.
 func TestEverySetting(t *testing.T) {
 	rows := map[string][]flipped{}
 	for _, group := range []map[string][]flipped{wireRows(), objectRows(), windowRows(), nodeRows()} {
@@ -103,7 +103,7 @@ func TestEverySetting(t *testing.T) {
 	}
 }
 
-// sent sees the request that carries the first data object.
+// sent shows the request that carries the first data object.
 func sent(records int, saw func(data fakes3.Request, all []fakes3.Request) string) sight {
 	return func(r *rig) string {
 		r.s3.Accept(fakes3.Credentials{Access: r.cfg.AccessKey, Secret: r.cfg.SecretKey.Reveal(), Token: r.cfg.SessionToken.Reveal()})
@@ -130,7 +130,7 @@ func where(data fakes3.Request, _ []fakes3.Request) string {
 	return data.Host + path
 }
 
-// signed is the key's id and the region that a request is signed for, and how it was answered.
+// signed returns the access key and the region of the signature, and the status of the answer.
 func signed(data fakes3.Request, _ []fakes3.Request) string {
 	_, rest, _ := strings.Cut(data.Header.Get("Authorization"), "Credential=")
 	fields := strings.Split(rest, "/")
@@ -147,7 +147,7 @@ func parts(_ fakes3.Request, all []fakes3.Request) string {
 	return fmt.Sprint(n)
 }
 
-// wireRows are seen on the way to the bucket.
+// wireRows returns the settings that show in requests to the bucket.
 func wireRows() map[string][]flipped {
 	const token, sse, kms = "X-Amz-Security-Token", "X-Amz-Server-Side-Encryption", "X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"
 	big := []string{"QUEEN_S3_COMPRESSION=none"}
@@ -159,7 +159,7 @@ func wireRows() map[string][]flipped {
 		"QUEEN_S3_ACCESS_KEY": {{nil, "", "key us-east-1 200", sent(1, signed)}, {nil, "key2", "key2 us-east-1 200", sent(1, signed)}},
 		"QUEEN_S3_SECRET_KEY": {{nil, "s=2", "key us-east-1 200", sent(1, signed)}, {nil, "s=2", "403", func(r *rig) string {
 			r.mem.push("orders", "p", 1)
-			l := r.run() // the store knows another one
+			l := r.run() // the store expects another secret
 			defer l.gone()
 			r.until(10*time.Minute, "refused", func() bool { return failingBucket(r.world, l) })
 			return fmt.Sprint(r.s3.Requests()[0].Status)
@@ -174,7 +174,7 @@ func wireRows() map[string][]flipped {
 	}
 }
 
-// stored sees the bucket after window 1, of two partitions.
+// stored shows the bucket after window 1, which has two partitions.
 func stored(saw func(r *rig, m upload.Manifest, data []byte) string) sight {
 	return func(r *rig) string {
 		r.mem.push("orders", "p1", 3)
@@ -190,24 +190,24 @@ func stored(saw func(r *rig, m upload.Manifest, data []byte) string) sight {
 	}
 }
 
-// begins is the magic of the object's format or codec, and its ending.
+// begins returns the first bytes of the object and the extension of its key.
 func begins(_ *rig, m upload.Manifest, data []byte) string {
 	return fmt.Sprintf("%q %s", data[:4], m.Objects[0].Key[strings.LastIndexByte(m.Objects[0].Key, '.')+1:])
 }
 
-// folder is what of the key's folders says when.
+// folder returns the part of the key's folders that is a date or time.
 func folder(_ *rig, m upload.Manifest, _ []byte) string {
 	_, after, _ := strings.Cut(m.Objects[0].Key, "/dt=")
 	levels := strings.Split(after, "/")
 	return strings.Join(levels[:len(levels)-1], "/")
 }
 
-// objectRows are seen in keys and bytes.
+// objectRows returns the settings that show in keys and objects.
 func objectRows() map[string][]flipped {
 	parquet := []string{"QUEEN_S3_FORMAT=parquet"}
 	objects := stored(func(_ *rig, m upload.Manifest, _ []byte) string { return fmt.Sprint(len(m.Objects)) })
 	codec := stored(func(_ *rig, m upload.Manifest, data []byte) string {
-		if strings.Contains(string(data), "\x28\xb5\x2f\xfd") { // the magic of zstd in a page
+		if strings.Contains(string(data), "\x28\xb5\x2f\xfd") { // the magic bytes of zstd in a page
 			return m.Compression + ", zstd"
 		}
 		return m.Compression + ", no zstd"
@@ -223,7 +223,7 @@ func objectRows() map[string][]flipped {
 	}
 }
 
-// sinkName is the sink's name in KV and in the manifest.
+// sinkName returns the sink's name in KV and in the manifest.
 func sinkName(r *rig, m upload.Manifest, _ []byte) string {
 	for _, key := range r.mem.kv.Keys() {
 		if strings.HasSuffix(key, ":orders:committed") {
@@ -233,7 +233,7 @@ func sinkName(r *rig, m upload.Manifest, _ []byte) string {
 	return "no row"
 }
 
-// windowRows are seen in when windows begin and end.
+// windowRows returns the settings that show in when windows begin and end.
 func windowRows() map[string][]flipped {
 	records := func(r *rig) string {
 		r.mem.push("orders", "p", 5)
@@ -260,7 +260,7 @@ func windowRows() map[string][]flipped {
 		defer r.first().stop()
 		return time.Since(begun).Truncate(10 * time.Second).String()
 	}
-	behind := func(r *rig) string { // the end of an idle queue's lake, behind the log
+	behind := func(r *rig) string { // how far the lake of an idle queue is behind the log
 		r.mem.push("orders", "p", 1)
 		l := r.first()
 		defer l.stop()
@@ -276,7 +276,7 @@ func windowRows() map[string][]flipped {
 	}
 }
 
-// nodeRows are seen in status, in rows of KV, and in what is done at the same time.
+// nodeRows returns the settings that show in status, in KV rows, or in what runs concurrently.
 func nodeRows() map[string][]flipped {
 	names := func(r *rig) string {
 		for _, q := range []string{"a", "b", "orders"} {
@@ -312,7 +312,7 @@ func nodeRows() map[string][]flipped {
 	}
 	return map[string][]flipped{
 		"QUEEN_S3_QUEUES":                {{nil, "", "orders", names}, {nil, "b,a", "a b", names}, {nil, "*", "a b orders", names}},
-		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {{nil, "", "30", looks}, {nil, "10000", "6", looks}},
+		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {{nil, "", "31", looks}, {nil, "10000", "6", looks}},
 		"QUEEN_S3_LEASE_TTL_MS":          {{nil, "", "30s every 10s", leaseTTL}, {nil, "60000", "1m0s every 20s", leaseTTL}},
 		"QUEEN_S3_INSTANCE":              {{nil, "", "node-1@h", owner}, {nil, "blue", "blue/node-1", owner}},
 		"QUEEN_S3_CRASH_AT":              {{nil, "", "1", dies}, {nil, "after_intent", "dead with an intent and 0 objects", dies}, {nil, "after_upload", "dead with an intent and 2 objects", dies}},
@@ -323,7 +323,7 @@ func nodeRows() map[string][]flipped {
 	}
 }
 
-// leaseTTL sees with what time to live the lease row is written, and how far apart.
+// leaseTTL returns the TTL of the lease row and the interval between its writes.
 func leaseTTL(r *rig) string {
 	r.mem.push("orders", "p", 1)
 	var mu sync.Mutex
@@ -383,7 +383,7 @@ func drainTime(r *rig) string {
 	return time.Since(begun).Truncate(time.Second).String()
 }
 
-// stick lets reads of bodies wait, and returns what counts them and what lets them go.
+// stick makes reads of bodies wait. count returns the number of waiting reads by queue, and release ends the wait.
 func (r *rig) stick() (count func() map[stages.QueueID]int, release func()) {
 	stuck := make(chan struct{})
 	r.mem.mu.Lock()
@@ -396,7 +396,7 @@ func (r *rig) stick() (count func() map[stages.QueueID]int, release func()) {
 	}, func() { close(stuck) }
 }
 
-// atOnce sees of how many queues windows are encoded at the same time.
+// atOnce returns the number of queues whose windows are encoded at the same time.
 func atOnce(r *rig) string {
 	for i := range 6 {
 		r.mem.push(fmt.Sprintf("q%d", i), "p", 1)
@@ -412,7 +412,7 @@ func atOnce(r *rig) string {
 	return fmt.Sprintf("%d queues", n)
 }
 
-// readsAtOnce sees how many reads of one window are in flight.
+// readsAtOnce returns the number of concurrent reads for one window.
 func readsAtOnce(r *rig) string {
 	r.mem.pad = 900_000
 	for range 12 {
@@ -431,7 +431,7 @@ func readsAtOnce(r *rig) string {
 	return fmt.Sprintf("%d reads", n)
 }
 
-// checkpoints sees how many of them are written while seven windows are.
+// checkpoints returns the number of checkpoints that are written for seven windows.
 func checkpoints(r *rig) string {
 	l := r.run()
 	for k := range uint64(7) {

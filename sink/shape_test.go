@@ -12,12 +12,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// shape is what each field of the block `s3` holds, by its name within its object: a word of kinds, "|null" where it may be null.
+// shape gives the type of each field of an object in the `s3` block, by name. A type that ends with "|null" may be null.
 type shape map[string]string
 
 var stamp = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z$`)
 
-// isKind says whether a value is of a kind. Numbers come as encoding/json reads them.
+// isKind reports whether a value has a type. Numbers are json.Number.
 func isKind(kind string, v any) bool {
 	kind, nullable := strings.CutSuffix(kind, "|null")
 	if v == nil {
@@ -51,7 +51,7 @@ func isKind(kind string, v any) bool {
 	return isText && slices.Contains(strings.Split(kind, "/"), text)
 }
 
-// shapes are those of the contract (S12).
+// shapes returns the shapes of contract S12.
 func shapes() (block, sink, bucket, placement, memory, row shape) {
 	block = shape{"mode": "in-process", "phase": "starting/running/stopped", "threads": "int", "controlPlane": "object", "sinks": "list"}
 	sink = shape{"tenant": "text", "source": "env/cp", "cluster": "text|null", "phase": "starting/running/backoff/stopped/error", "error": "short|null",
@@ -68,7 +68,7 @@ func shapes() (block, sink, bucket, placement, memory, row shape) {
 	return block, sink, bucket, placement, memory, row
 }
 
-// checkReport checks a whole block: the names of its fields, what they hold, and what goes together.
+// checkReport checks a whole block: the names and types of its fields, and which values go together.
 func checkReport(t *testing.T, status any) {
 	t.Helper()
 	text, err := json.Marshal(status)
@@ -130,7 +130,7 @@ func checkShape(t *testing.T, what string, want shape, got any) {
 	}
 }
 
-// checkRow checks a queue's row, and what goes together in it.
+// checkRow checks a queue's row, and which of its values go together.
 func checkRow(t *testing.T, want shape, row map[string]any) {
 	t.Helper()
 	checkShape(t, "queue", want, row)

@@ -37,8 +37,7 @@ type Options struct {
 	Log    stages.Log
 	KV     stages.KV
 	Queues stages.Queues
-	// Applied shows the rows of KV as this node has applied them, so that what other nodes hold can be watched for nothing. nil = they are read
-	// through the log, a third of a time to live apart.
+	// Applied shows the KV rows that this node has applied, so that it costs nothing to watch what other nodes hold.
 	Applied stages.Applied
 	Now     stages.Now
 	Key     string                                                            // fingerprint of the encryption key that Log opens payloads with; "" = it has none
@@ -48,7 +47,7 @@ type Options struct {
 	Abort   func()                                                            // ends the process at QUEEN_S3_CRASH_AT; nil = nothing
 	Shared  *Shared                                                           // with the other sinks of the process; nil = there are none
 
-	former *former // the sink whose place this one takes; nil = it is the first
+	former *former // from the sink that this one replaces; nil = it is the first
 }
 
 // Sink mirrors the queues of one tenant into one bucket.
@@ -71,10 +70,11 @@ type Sink struct {
 
 	mu      sync.Mutex
 	queues  map[string]*queue
-	sorted  []*queue // the same by name; nil = to be sorted anew
+	sorted  []*queue // queues by name; nil = has to be sorted again
 	phase   string
 	unit    unit
 	started time.Time
+	since   birth           // of the first sink of this process
 	work    context.Context // of the queues' goroutines; nil before Run
 	crew    crew
 	abort   context.CancelCauseFunc // ends everything
@@ -87,17 +87,18 @@ type Sink struct {
 	drain    sync.Once
 	ended    chan struct{}
 	fall     sync.Once
-	fell     chan struct{} // closed when a fault of its own code ends the sink
-	fault    *fallen       // it; set before that
+	fell     chan struct{} // closed when a fault in its own code ends the sink
+	fault    *fallen       // that fault; set before fell is closed
+	stuck    chan struct{} // closed when a failed sink takes too long to end: nobody waits for it any more
 }
 
 // claimsAtOnce bounds how many queues are claimed at the same time.
 const claimsAtOnce = 16
 
-// New checks what it is given and opens nothing.
+// New checks its options and opens nothing.
 func New(o Options) (*Sink, error) {
-	if o.Config == nil || o.Log == nil || o.KV == nil || o.Queues == nil || o.Now == nil {
-		return nil, errors.New("sink: config, log, kv, queues and clock are needed")
+	if o.Config == nil || o.Log == nil || o.KV == nil || o.Applied == nil || o.Queues == nil || o.Now == nil {
+		return nil, errors.New("sink: config, log, kv, applied rows, queues and clock are needed")
 	}
 	if o.Rand == nil {
 		o.Rand = rand.Reader
@@ -106,16 +107,12 @@ func New(o Options) (*Sink, error) {
 		o.Abort = func() {}
 	}
 	o.KV = timed{o.KV}
-	quick := o.Applied != nil
-	if !quick {
-		o.Applied = throughLog{o.KV}
-	}
 	var seed [16]byte
 	if _, err := io.ReadFull(o.Rand, seed[:]); err != nil {
 		return nil, fmt.Errorf("sink: seed of the jitter: %w", err)
 	}
 	s := &Sink{o: o, cfg: o.Config, phase: phaseStarting, queues: map[string]*queue{}, claims: newSemaphore(claimsAtOnce),
-		nudged: make(chan struct{}, 1), draining: make(chan struct{}), ended: make(chan struct{}), fell: make(chan struct{}),
+		nudged: make(chan struct{}, 1), draining: make(chan struct{}), ended: make(chan struct{}), fell: make(chan struct{}), stuck: make(chan struct{}),
 		jitters: mathrand.New(mathrand.NewPCG(binary.LittleEndian.Uint64(seed[:8]), binary.LittleEndian.Uint64(seed[8:])))}
 	s.backoff = commit.Backoff{First: time.Second, Max: time.Minute, Jitter: s.random, Hurry: s.draining}
 	s.store = &commit.Store{KV: o.KV, Log: o.Log, Now: o.Now, Sink: s.cfg.Name, Instance: s.cfg.Instance, TTL: s.cfg.LeaseTTL, Backoff: s.backoff,
@@ -124,7 +121,7 @@ func New(o Options) (*Sink, error) {
 	if s.shared = o.Shared; s.shared == nil {
 		s.shared = NewShared(SharedOptions{Memory: s.cfg.MemoryBytes, Threads: s.cfg.Threads})
 	}
-	if err := s.newPlace(quick); err != nil {
+	if err := s.newPlace(); err != nil {
 		return nil, err
 	}
 	s.need = needOf(s.shared.budget.Limit(), s.cfg.MultipartThreshold, s.cfg.FetchConcurrency, s.shared.formats.Memory())
@@ -159,7 +156,7 @@ func New(o Options) (*Sink, error) {
 func (s *Sink) clientOptions() upload.ClientOptions {
 	return upload.ClientOptions{Endpoint: s.cfg.Endpoint, Region: s.cfg.Region, Bucket: s.cfg.Bucket, AccessKey: s.cfg.AccessKey,
 		SecretKey: upload.Secret(s.cfg.SecretKey.Reveal()), SessionToken: upload.Secret(s.cfg.SessionToken.Reveal()), Ambient: s.cfg.Ambient, PathStyle: s.cfg.PathStyle, SSE: s.cfg.SSE, KMSKeyID: s.cfg.SSEKMSKeyID,
-		Dial: s.o.Dial, Random: s.random, Wanted: s.wanted, Observe: func(op upload.Op, code int) { s.raise(nil, requested{op, code}) }}
+		Dial: s.o.Dial, Random: s.random, Wanted: s.wanted, AbortTimeout: s.cleanup, Observe: func(op upload.Op, code int) { s.raise(nil, requested{op, code}) }}
 }
 
 func (s *Sink) uploadOptions(client *upload.Client) upload.StageOptions {
@@ -174,12 +171,13 @@ func (s *Sink) uploadOptions(client *upload.Client) upload.StageOptions {
 }
 
 func (s *Sink) rules(partitions int) window.Rules {
-	// The cutter's clock is the ceiling, the guard behind the log clock on which a window's age counts (contract S5).
+	// The cutter's clock is the ceiling, which is the guard behind the log clock. A window's age counts on the log clock (contract S5).
 	age := s.cfg.MaxWindow - s.cfg.SafeGuard
 	return window.Rules{Target: max(1, s.cfg.TargetBytes), MaxAge: age, Align: window.Align(s.cfg.Align), MaxAppends: s.need.appends(int64(partitions), s.cfg.Layout)}
 }
 
-// known says whether this binary can write the window of an intent (contract B1).
+// known checks that this binary can write the window of an intent (contract B1). It returns the intent, with this binary's encoder if another one
+// began the window.
 func (s *Sink) known(in stages.Intent) (stages.Intent, error) {
 	if in.Key != "" && in.Key != s.o.Key {
 		return in, fmt.Errorf("its payloads are sealed with the encryption key %s and %s", in.Key, s.ownKey())
@@ -195,7 +193,7 @@ func (s *Sink) known(in stages.Intent) (stages.Intent, error) {
 	if err != nil {
 		return in, err
 	}
-	// `at` is new too: a manifest that the first encoder's owner may still send must not speak for our object.
+	// `at` changes too: the owner of the first encoder may still send its manifest, which must not stand for our object.
 	in.Writer, in.Encoder, in.Level, in.At = f.Writer(), f.Encoder(), f.Level(), stages.MicrosOf(s.o.Now()).ISO()
 	return in, nil
 }
@@ -216,7 +214,7 @@ func (s *Sink) Run(ctx context.Context) error {
 	defer close(s.ended)
 	defer s.client.Close()
 	s.mu.Lock()
-	s.work, s.abort, s.cut, s.started = work, abort, cut, s.o.Now()
+	s.work, s.abort, s.cut, s.started, s.since = work, abort, cut, s.o.Now(), cmp.Or(s.o.former.since, birth{s.o.Now(), s.o.Log.Safe()})
 	s.mu.Unlock()
 	s.raise(nil, starting{})
 	defer s.setPhase(phaseStopped)
@@ -245,18 +243,14 @@ func (s *Sink) serve(ctx, serving context.Context) stopped {
 	}
 	refresh, stop := context.WithCancel(ctx)
 	for part, loop := range map[string]func(context.Context){"refresh": s.refresh,
-		"presence": s.beat,        // who drains still holds its queues
+		"presence": s.beat,        // a draining node still holds its queues
 		"bucket":   s.watchBucket, // what is open at a drain may wait for the bucket
 	} {
 		refreshing.Go(func() { s.guarded(part, func() { loop(refresh) }) })
 	}
-	loops.Go(func() {
-		s.guarded("begin", func() {
-			for _, q := range s.all() {
-				s.begin(serving, q)
-			}
-		})
-	})
+	for _, q := range s.all() {
+		q.wake()
+	}
 	<-serving.Done()
 	loops.Wait()
 	s.finish()
@@ -296,10 +290,6 @@ func (s *Sink) random() float64 {
 	return s.jitters.Float64()
 }
 
-func (s *Sink) jitter(most time.Duration) time.Duration {
-	return time.Duration(s.random() * float64(most))
-}
-
 // all returns the rows sorted by name.
 func (s *Sink) all() []*queue {
 	s.mu.Lock()
@@ -329,24 +319,16 @@ func (s *Sink) add(name string) (*queue, error) {
 	return q, nil
 }
 
-// begin starts a new row. It waits while as many claims run as may, so that ten thousand queues are not ten thousand goroutines at a start.
-func (s *Sink) begin(ctx context.Context, q *queue) {
-	if s.claims.take(ctx) != nil {
-		return
-	}
-	s.claims.give()
-	q.wake()
-}
-
 func (s *Sink) remove(q *queue) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.queues, q.name)
 	s.names.remove(q.name)
 	s.sorted = nil
+	s.place.moved.Store(true)
 }
 
-// looked hears of every look of the discovery.
+// looked is called after each look of discovery.
 func (s *Sink) looked(err error) {
 	if err != nil {
 		s.raise(nil, waiting{"discovery", err})
@@ -358,5 +340,5 @@ func (s *Sink) looked(err error) {
 	s.raise(nil, seen{})
 }
 
-// Registry returns the metrics of this sink: all families of contract S12 in its order, those too that have no samples.
+// Registry returns the metrics of this sink: all families of contract S12 in its order, including those without samples.
 func (s *Sink) Registry() prometheus.Gatherer { return complete{s.metrics.registry} }

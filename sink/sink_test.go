@@ -7,6 +7,7 @@ import (
 
 	"queen/commit/committest"
 	"queen/config"
+	"queen/internal/fakes3"
 	"queen/stages"
 )
 
@@ -60,7 +61,7 @@ func TestLatestSkipsTheBacklog(t *testing.T) {
 		w.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
 		w.mem.push("orders", "p1", 6)
 		elapse(time.Second)
-		l.gone() // before anything was committed: the next life must not forget the six
+		l.gone() // before any commit: the next life must not skip these six
 		elapse(time.Minute)
 		l = w.start(latest)
 		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
@@ -71,7 +72,100 @@ func TestLatestSkipsTheBacklog(t *testing.T) {
 	})
 }
 
-// Windows close by size while there is a backlog, by age when they get old, and never across a boundary.
+// With QUEEN_S3_START=latest, a queue that is created while the sink runs is mirrored from its first record, which always comes before the sink finds
+// the queue.
+func TestLatestTakesAYoungQueueWhole(t *testing.T) {
+	inWorld(t, func(w *world) {
+		for _, all := range []bool{false, true} {
+			name := map[bool]string{false: "orders", true: "clicks"}[all]
+			l := w.start(func(c *config.Sink) { c.Start, c.All, c.Queues = "latest", all, []string{name} })
+			elapse(time.Minute)
+			w.mem.push(name, "p1", 5)
+			w.until(5*time.Minute, "window 1", func() bool { return l.k(name) == 1 })
+			if n := w.audit(name); n != 5 {
+				t.Errorf("%d records of %s, want 5", n, name)
+			}
+			l.stop()
+		}
+	})
+}
+
+// awayLog is the log of a node that was away for long: it shows what it missed once the first claim is applied.
+type awayLog struct {
+	stages.Log
+	kv *committest.KV
+}
+
+func (a awayLog) Safe() stages.Micros {
+	if a.kv.Get("s3:default:orders:lease").Version == 0 {
+		return 1
+	}
+	return a.Log.Safe()
+}
+
+// A node that starts its sink before it has caught up with the log leaves out a backlog all the same.
+func TestLatestOnANodeThatWasAway(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.mem.push("orders", "p1", 12)
+		elapse(time.Minute)
+		l := &life{w: w}
+		o := w.options(l, settings(w.s3.Endpoint()))
+		o.Config.Start, o.Log = "latest", awayLog{w.mem, w.mem.kv}
+		var err error
+		if l.s, err = New(o); err != nil {
+			t.Fatal(err)
+		}
+		ended := make(chan error, 1)
+		go func() { ended <- l.s.Run(w.t.Context()) }()
+		w.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		elapse(time.Second)
+		w.mem.push("orders", "p1", 6)
+		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		if n := w.audit("orders"); n != 6 {
+			t.Errorf("%d records, want 6", n)
+		}
+		if err := l.s.Drain(w.t.Context()); err != nil || <-ended != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A queue is created while the sink runs on one node. Another node that starts right after that, as in a rolling restart, finds it first.
+func TestLatestOnANodeThatBegins(t *testing.T) {
+	inWorld(t, func(w *world) {
+		latest := func(c *config.Sink) { c.Start, c.All = "latest", true }
+		a := w.node(1, nil, latest)
+		elapse(time.Minute + time.Second)
+		w.mem.push("orders", "p1", 5)
+		elapse(time.Second)
+		b := w.node(2, nil, latest)
+		w.until(5*time.Minute, "window 1", func() bool { return b.k("orders") == 1 })
+		if n := w.audit("orders"); n != 5 {
+			t.Errorf("%d records, want 5", n)
+		}
+		a.stop()
+		b.stop()
+	})
+}
+
+// An access key that may put and get, but not list, gets 403 for every object that is not there. The sink needs no more than that, also after a crash
+// with an open window.
+func TestWithoutTheRightToList(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.s3.Close()
+		w.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret, Hide: true})
+		w.mem.push("orders", "p", 5)
+		l := w.start(func(c *config.Sink) { c.CrashAt = "after_upload" })
+		<-l.ended
+		elapse(time.Minute)
+		l = w.start(nil)
+		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.mem.push("orders", "p", 5)
+		w.settled(l)
+	})
+}
+
+// Windows close by size during a backlog, by age otherwise, and always at a boundary.
 func TestClosingRules(t *testing.T) {
 	inWorld(t, func(w *world) {
 		elapse(59*time.Minute + 30*time.Second)
@@ -103,7 +197,7 @@ func TestClosingRules(t *testing.T) {
 	})
 }
 
-// A sink dies at each of the five points. The next life ends with the same keys and the same bytes as a run that never died.
+// After a crash at any of the five points, the next life ends with the same keys and bytes as a run without a crash.
 func TestCrashPoints(t *testing.T) {
 	run := func(t *testing.T, point string) (objects map[string]string) {
 		inWorld(t, func(w *world) {
@@ -160,7 +254,7 @@ func TestMissingQueueAppearsLater(t *testing.T) {
 		}
 		w.mem.push("orders", "p", 5)
 		begun := time.Now()
-		blips := 0 // the first failure after many looks is a first one
+		blips := 0 // the looks before this failure do not count as failures
 		w.mem.kv.Script(func([]stages.Op) committest.Fault {
 			if blips++; blips > 1 {
 				return committest.None

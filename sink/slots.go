@@ -14,21 +14,22 @@ import (
 	"queen/upload"
 )
 
-// Shared is what the sinks of one process share: the one number of bytes that they may hold, and how many windows are encoded at once.
+// Shared is what the sinks of one process share, such as the memory budget and the number of windows encoded at once.
 type Shared struct {
 	budget   *stages.Budget
 	encoders permits
-	chunks   stages.Chunks   // of all objects on their way
+	chunks   stages.Chunks   // of all objects being written
 	formats  encode.Registry // with the encoders of all objects
 	load     atomic.Int64    // queues that the sinks hold
+	pace     *codec.Pace     // nil: nobody counts pushes
 }
 
 // SharedOptions are what a process gives its sinks.
 type SharedOptions struct {
 	Memory  int64             // bytes (QUEEN_S3_MEMORY_MB)
 	Threads int               // windows encoded at once (QUEEN_S3_THREADS)
-	Held    func(bytes int64) // told how many bytes are held each time that changes, in order; must return at once. nil = nobody asks
-	Pushes  func() uint64     // how many pushes the broker has applied: compressors leave a processor to them. nil = they take all
+	Held    func(bytes int64) // called with the bytes held each time they change, in order; must return at once. May be nil
+	Pushes  func() uint64     // how many pushes the broker has applied: compressors leave a processor to them. nil = they use all processors
 
 	Processors func() int // how many the process may use; needed with Pushes
 }
@@ -39,28 +40,27 @@ func NewShared(o SharedOptions) *Shared {
 	if o.Pushes != nil {
 		pace = codec.NewPace(o.Pushes, o.Processors)
 	}
-	return &Shared{budget: stages.NewBudget(o.Memory, o.Held), encoders: permits{newSemaphore(max(1, o.Threads))}, formats: encode.NewRegistry(pace)}
+	return &Shared{pace: pace, budget: stages.NewBudget(o.Memory, o.Held), encoders: permits{newSemaphore(max(1, o.Threads))}, formats: encode.NewRegistry(pace)}
 }
 
-// chunksBetween is how many chunks are between encoder and upload: the one that is filled, and the one behind it.
+// chunksBetween is how many chunks are between encoder and upload: the one being filled, and the one after it.
 const chunksBetween = 2
 
-// need says what a window takes while it is written. A filling window takes nothing: it is a few sums.
+// need is the memory that a window takes while it is written. While it fills, it is only a few counters.
 type need struct {
 	part      int64 // bytes of a part of an upload
 	threshold int64 // bytes up to which an object goes in one request
-	slot      int64 // bytes beside the list: encoder, records read ahead, parts
+	slot      int64 // bytes besides the list: encoder, records read ahead, parts
 	readers   int   // reads of bodies in flight
 	memory    int64
 }
 
-// promisedBytes is what an append may cost at most, but for its partition: a window whose list is smaller than half of the memory at that is never
-// closed for it (contract B3).
+// promisedBytes is the most memory that an append in a window's list may take, without its partition. The length of its list never closes a window
+// while the list, at this size per append, fits into half of the memory (contract B3).
 const promisedBytes = 40
 
-// needOf divides a memory limit. A part is a twelfth of it, so that what writing takes leaves room for lists in 64 MiB; no more is read ahead
-// than an eighth of it. Below some 52 MiB a window needs more than there is, or 58 in a layout
-// of many objects: one is written at a time all the same.
+// needOf divides a memory limit. A part of an upload is a twelfth of it, which leaves room for lists at 64 MiB, and at most an eighth is read ahead.
+// With less than some 52 MiB (58 in a layout of many objects) a window needs more than there is; then one is still written at a time.
 func needOf(memory, threshold int64, readers int, encoder int64) need {
 	n := need{memory: memory, part: min(max(memory/12, upload.MinPart), upload.MaxPart) &^ (stages.ChunkBytes - 1)}
 	n.threshold = min(threshold, 3*n.part)
@@ -69,8 +69,8 @@ func needOf(memory, threshold int64, readers int, encoder int64) need {
 	return n
 }
 
-// beside is what writing a window in a layout takes beside its list. A merged one sends its manifest when its object is gone, another one while
-// its objects are made.
+// beside is what writing a window takes besides its list. In the merged layout the manifest is made when the object has been sent; in any other both
+// are in memory at the same time.
 func (n need) beside(layout string) int64 {
 	if layout == "merged" {
 		return n.slot
@@ -78,8 +78,8 @@ func (n need) beside(layout string) int64 {
 	return n.slot + upload.ManifestMemory
 }
 
-// appends is how many a window of a queue with so many partitions may have. Its list takes at most half of the memory, and not more than what
-// is beside it leaves, unless that is less than what is promised.
+// appends returns how many appends a window may hold when its queue has this many partitions. Its list takes at most half of the memory, and at most
+// what the rest of the writing leaves free, but never less than what is promised (promisedBytes).
 func (n need) appends(partitions int64, layout string) int64 {
 	room := max(min(n.memory/2, n.memory-n.beside(layout)), n.memory/2/promisedBytes*stages.AppendBytes)
 	most := (room - partitions*stages.PartBytes) / stages.AppendBytes
@@ -94,10 +94,10 @@ func (n need) window(appends, partitions int64, layout string) int64 {
 	return n.beside(layout) + appends*stages.AppendBytes + min(appends, partitions)*stages.PartBytes
 }
 
-// slot is one pass's hold on memory; it implements commit.Slot. Each window takes all that it needs in one request, from before its intent
-// until its pointer has moved, and asks for no more meanwhile, so no two windows can wait for each other. A pass that fails gives its memory back
-// before it waits; while somebody waits for memory, a request that ran into a time limit ends its pass (upload.ClientOptions.Wanted); and a
-// bucket that gives no answer at all gets none (bucketStatus.answering).
+// slot is one pass's hold on memory; it implements commit.Slot. Each window takes all that it needs in one request, from before its intent until its
+// pointer has moved, and asks for no more meanwhile, so no two windows can wait for each other. A pass that fails gives its memory back before it
+// waits. While somebody waits for memory, a request that runs into a time limit ends its pass (upload.ClientOptions.Wanted); and no window takes
+// memory while its bucket does not answer at all (bucketStatus.answering).
 type slot struct {
 	q *queue
 
@@ -108,7 +108,7 @@ type slot struct {
 
 var _ commit.Slot = (*slot)(nil)
 
-// Take waits for the memory of a window. The queue is seen to wait: its window is cut and not begun.
+// Take waits for the memory of a window. Status shows that the queue waits: its window is cut but not begun.
 func (s *slot) Take(ctx context.Context, w stages.Window) error {
 	sink := s.q.s
 	sink.raise(s.q, entered{stateIntent})
@@ -128,6 +128,9 @@ func (s *slot) Take(ctx context.Context, w stages.Window) error {
 		layout = in.Layout
 	}
 	s.q.mu.Unlock()
+	if appends == 0 { // the queue was deleted: only the listing shows the open window
+		appends = sink.need.appends(int64(partitions), layout)
+	}
 	wanted := sink.need.window(appends, int64(partitions), layout)
 	if sink.checkpointDue(w.K) {
 		wanted += int64(partitions) * stages.PositionBytes
@@ -138,7 +141,7 @@ func (s *slot) Take(ctx context.Context, w stages.Window) error {
 	return s.retake(ctx)
 }
 
-// retake waits for the memory that the last window wanted, of which nothing may be held.
+// retake waits for the memory of the last window again. The slot must hold none when it is called.
 func (s *slot) retake(ctx context.Context) error {
 	s.mu.Lock()
 	wanted := s.wanted
@@ -175,9 +178,9 @@ func (s *slot) Give() {
 	s.held = 0
 }
 
-// permits bound how many windows are encoded at once, by all sinks of a process. One is held while an encoder makes bytes and reads bodies for
-// them, and not while they wait for the upload. Who holds one waits for nothing but the log; who waits for one may hold a slot, which nobody needs to give a permit back. So
-// there is no circle. Bytes do not depend on it: an encoder stands still and goes on.
+// permits bound how many windows all sinks of a process encode at once. An encoder holds a permit while it reads bodies and makes bytes, and not while a
+// chunk of them waits for the upload. This cannot deadlock: whoever holds a permit waits for the log alone, and gives it back without needing a slot. The
+// bytes do not depend on it either: an encoder without a permit stands still, and then goes on.
 type permits struct{ free semaphore }
 
 // around bounds a stage that encodes.
@@ -215,7 +218,7 @@ func (e encoding) Do(ctx context.Context, job *stages.Job, emit func(stages.Chun
 	})
 }
 
-// semaphore lets as many through as it has room for; who waits longest is next.
+// semaphore limits how many run at once; whoever waits longest is next.
 type semaphore chan struct{}
 
 func newSemaphore(n int) semaphore { return make(semaphore, n) }

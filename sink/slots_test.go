@@ -15,7 +15,7 @@ import (
 	"queen/stages"
 )
 
-// Memory is divided so that a window whose list takes half of it fits, whatever the other settings are, and no list that is promised is refused.
+// Memory is divided so that a window whose list takes half of it fits, whatever the other settings are.
 func TestNeedOfMemory(t *testing.T) {
 	for _, c := range []struct{ memory, threshold, part, limit int64 }{ // MiB
 		{1, 64, 5, 15}, {64, 64, 5, 15}, {64, 5, 5, 5}, {128, 64, 10, 30}, {256, 64, 16, 48}, {512, 64, 16, 48}, {512, 5, 16, 5}, {65536, 5120, 16, 48},
@@ -31,7 +31,7 @@ func TestNeedOfMemory(t *testing.T) {
 					if partitions == 1 && appends < c.memory<<20/2/40-4 {
 						t.Errorf("%d MiB, %d readers, %d partitions, %s: a window may have %d appends only", c.memory, readers, partitions, l.Name, appends)
 					}
-					// In 64 MiB, what is promised is a little more than fits beside an encoder that is at its worst, and a manifest that is sent meanwhile.
+					// With 64 MiB, the largest window can need a little more than the limit, if the encoder is at its worst while a manifest is sent.
 					over, little := n.window(appends, partitions, l.Name)-c.memory<<20, int64(9<<20)
 					if l.Name != "merged" {
 						little += 6 << 20
@@ -45,12 +45,12 @@ func TestNeedOfMemory(t *testing.T) {
 	}
 }
 
-// An object larger than the threshold goes up in parts of 16 MiB of which the last, or only one, is smaller.
+// An object larger than the threshold is uploaded in parts of 16 MiB, of which the last or only one may be smaller.
 func TestThresholdBelowAPart(t *testing.T) {
 	for _, c := range []struct {
 		threshold int64 // MiB
 		parts     int
-	}{{5, 1}, {8, 1}, {9, 0}, {15, 0}} { // the object has 9,000,000 bytes and a little more
+	}{{5, 1}, {8, 1}, {9, 0}, {15, 0}} { // the object has a little more than 9,000,000 bytes
 		t.Run(fmt.Sprint(c.threshold), func(t *testing.T) {
 			inWorld(t, func(w *world) {
 				w.mem.pad = 500_000
@@ -71,7 +71,7 @@ func TestThresholdBelowAPart(t *testing.T) {
 
 const three = 3
 
-// hungQueue starts three queues of which the first one's data objects are never answered, and pushes to the others once it hangs.
+// hungQueue starts three queues. The store never answers uploads of q0; once q0 hangs, records are pushed to the others.
 func (w *world) hungQueue(memory int64) *life {
 	w.mem.push("q0", "p", 5)
 	w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/tenant=*/queue=q0/*/*/*", Hold: make(chan struct{})})
@@ -82,7 +82,7 @@ func (w *world) hungQueue(memory int64) *life {
 	return l
 }
 
-// A store that accepts the objects of one queue and never answers does not hold up the others.
+// A queue whose uploads are never answered does not hold up the others.
 func TestHungQueueHoldsUpNobody(t *testing.T) {
 	inWorld(t, func(w *world) {
 		l := w.hungQueue(512 << 20)
@@ -99,7 +99,7 @@ func TestHungQueueHoldsUpNobody(t *testing.T) {
 	})
 }
 
-// With memory for one window, the others go on between its attempts, and it is seen that they wait.
+// With memory for only one window, the others proceed between the attempts of the hanging queue, and status shows that they wait.
 func TestHungQueueSharesTheOnlySlot(t *testing.T) {
 	inWorld(t, func(w *world) {
 		l := w.hungQueue(64 << 20)
@@ -129,7 +129,7 @@ func TestHungQueueSharesTheOnlySlot(t *testing.T) {
 	})
 }
 
-// chunky is an encoder that makes chunks and counts how many run at once.
+// chunky is an encoder that emits n chunks and counts how many encoders run at once.
 type chunky struct {
 	n    int
 	now  *int
@@ -156,7 +156,7 @@ func (c chunky) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk)
 
 func (chunky) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
-// One permit is enough for any number of windows, also when one waits for its upload for ever, fails in the middle or is cancelled.
+// One permit is enough for any number of windows, even when one waits for its upload forever, fails halfway or is cancelled.
 func TestPermits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := permits{newSemaphore(1)}
@@ -192,7 +192,7 @@ func TestPermits(t *testing.T) {
 	})
 }
 
-// A fault of the whole bucket that a queue meets is said of the bucket soon, not at the next probe of the minute.
+// When a queue meets a fault of the whole bucket, status reports it for the bucket within seconds, not at the next regular probe.
 func TestBucketFaultIsSaidSoon(t *testing.T) {
 	for _, c := range []struct {
 		code   string
@@ -225,7 +225,7 @@ func TestBucketFaultIsSaidSoon(t *testing.T) {
 	}
 }
 
-// The wait for what an old owner's requests may still do holds nobody else up.
+// A queue that waits for the requests of an owner with another encoder does not hold up other queues.
 func TestWaitForAnotherEncoderGivesTheSlot(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -243,5 +243,32 @@ func TestWaitForAnotherEncoderGivesTheSlot(t *testing.T) {
 		if n := l.s.shared.budget.Used(); n != 0 {
 			t.Errorf("%d bytes are charged", n)
 		}
+	})
+}
+
+// The redo of a deleted queue's window is charged enough memory for its list, although its records can no longer be counted beforehand.
+func TestMemoryOfADeletedQueue(t *testing.T) {
+	inWorld(t, func(w *world) {
+		const appends = 50_000
+		for range appends {
+			w.mem.push("orders", "p", 1)
+		}
+		all := func(c *config.Sink) { c.TargetBytes, c.MemoryBytes = 1<<30, 512<<20 }
+		l := w.start(func(c *config.Sink) { all(c); c.CrashAt = "after_intent" })
+		<-l.ended
+		w.mem.mu.Lock()
+		w.mem.hidden = true
+		w.mem.mu.Unlock()
+		hold := make(chan struct{})
+		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: hold})
+		l = w.start(all)
+		w.until(time.Minute, "the upload", func() bool { return w.requests("put") == 1 })
+		if used, need := l.s.shared.budget.Used(), l.s.need.window(appends, 1, "merged"); used < need {
+			t.Errorf("%d bytes are charged, the window takes %d", used, need)
+		}
+		close(hold)
+		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.exactly("orders")
+		l.stop()
 	})
 }

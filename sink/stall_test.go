@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// stall is a process that stands still for a while: nothing that it sends leaves, and nothing that comes reaches it.
+// stall is a process that can be paused: meanwhile nothing that it sends leaves, and nothing that is sent to it arrives.
 type stall struct {
 	mu     sync.Mutex
-	over   chan struct{} // closed when it goes on; nil = it does not stand
-	frozen bool          // its own clock stands too, as that of a virtual machine that is moved
+	over   chan struct{} // closed when the process goes on; nil = not paused
+	frozen bool          // its own clock stops too, as that of a virtual machine during a migration
 	begun  time.Time
-	lost   time.Duration // that its clock is behind
+	lost   time.Duration // how far its clock is behind
 }
 
 func (s *stall) begin(frozen bool) {
@@ -44,7 +44,7 @@ func (s *stall) wait(ctx context.Context) {
 	}
 }
 
-// now is the clock of the process.
+// now returns the time on the clock of the process.
 func (s *stall) now() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()

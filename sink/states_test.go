@@ -17,19 +17,19 @@ import (
 	"queen/stages"
 )
 
-// picture is a sink in one state, as somebody finds it who is called at night.
+// picture is a sink in one state, as somebody on call finds it.
 type picture struct {
 	name    string
-	state   string              // of the queue
-	ok      bool                // of the sink
-	says    string              // part of the sentence that says what is wrong and what to do; "" = nothing is wrong
+	state   string              // state of the queue
+	ok      bool                // whether the sink is ok
+	says    string              // part of the text that says what is wrong and what to do; "" = nothing is wrong
 	change  func(*config.Sink)  // settings
-	prepare func(w *world)      // before the sink starts; nil = five records are there
-	then    func(*world, *life) // after it has started; nil = nothing
+	prepare func(w *world)      // runs before the sink starts; nil = push five records
+	then    func(*world, *life) // runs after the start; nil = nothing
 	until   func(*world, *life) bool
 }
 
-// refusing makes the store answer a kind of request, of window 1 and later, with an error.
+// refusing makes the store answer one kind of request with an error.
 func refusing(op string, status int, code string, more ...fakes3.Rule) func(w *world) {
 	return func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -37,7 +37,7 @@ func refusing(op string, status int, code string, more ...fakes3.Rule) func(w *w
 	}
 }
 
-// leaderless makes batches fail that the function picks.
+// leaderless makes the batches fail for which pick returns true.
 func leaderless(pick func(ops []stages.Op) bool) func(w *world) {
 	return func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -63,7 +63,7 @@ func red(_ *world, l *life) bool { return l.report()["health"].(map[string]any)[
 
 const otherLease = `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`
 
-// healthy are the pictures of a sink that needs nobody.
+// healthyPictures returns the pictures of a sink that needs no help.
 func healthyPictures() []picture {
 	large := func(c *config.Sink) { c.TargetBytes, c.MaxWindow = 1<<30, time.Hour }
 	hold := func(op string) func(*world) {
@@ -109,7 +109,7 @@ func healthyPictures() []picture {
 	}
 }
 
-// kvPictures are those of rows and leases.
+// kvPictures returns the pictures for rows and leases.
 func kvPictures() []picture {
 	return []picture{
 		{name: "no leader when it is claimed", state: "claiming", ok: true, says: "no leader", prepare: leaderless(func(ops []stages.Op) bool { return ops[0].Key == leaseKey }), until: failing},
@@ -163,7 +163,7 @@ func kvPictures() []picture {
 
 var longName = strings.Repeat("é", 60)
 
-// bucketPictures are those of the store.
+// bucketPictures returns the pictures for the store.
 func bucketPictures() []picture {
 	return []picture{
 		{name: "the store is busy", state: "filling", ok: true, says: "it is asked again", change: func(c *config.Sink) { c.MaxWindow = time.Minute },
@@ -193,8 +193,8 @@ func failingBucket(_ *world, l *life) bool {
 	return l.report()["bucket"].(map[string]any)["reachable"] == false
 }
 
-// Each state as status shows it, with the lines that the log has about it, in one file to be read from top to bottom. What is no state of the
-// sink (stamps, seconds) is left out; that every field has its type, and is null when it has to be, is checked for each of them.
+// TestPictures writes each state as status and the log show it into one file, which is easy to review. Values that differ from run to run are
+// replaced. For each state it also checks the types of all fields, and which may be null.
 func TestPictures(t *testing.T) {
 	var all strings.Builder
 	for _, p := range append(append(healthyPictures(), kvPictures()...), bucketPictures()...) {
@@ -210,7 +210,7 @@ func (w *world) picture(p picture) string {
 	if p.prepare == nil {
 		p.prepare = func(w *world) { w.mem.push("orders", "p", 5) }
 	}
-	w.rand = rand.NewChaCha8([32]byte{}) // waits are the same in each run
+	w.rand = rand.NewChaCha8([32]byte{}) // so that waits are the same in each run
 	p.prepare(w)
 	before := w.logs.Len()
 	l := w.start(p.change)
@@ -241,7 +241,7 @@ func (w *world) picture(p picture) string {
 	return text + "\n"
 }
 
-// telling is each line of the log that warns, once, and those that say what was done about memory or an upload.
+// telling returns each warning or error in the log once, and the lines about memory and redone uploads.
 func (w *world) telling(from int) (text string) {
 	for line := range strings.Lines(w.logs.String()[from:]) {
 		var fields map[string]any
@@ -262,7 +262,7 @@ func (w *world) telling(from int) (text string) {
 
 var unsteady = regexp.MustCompile(`"(at|tEnd|completeThrough|safeTime|checkedAt)":"2[^"]*"|"(lagSeconds|staleMs|left_out)":[0-9][0-9.e-]*|number [0-9]+`)
 
-// asJSON is a value as text, without what differs from run to run.
+// asJSON returns a value as text, without what differs from run to run.
 func asJSON(t *testing.T, v any) string {
 	t.Helper()
 	text, err := json.Marshal(v)

@@ -15,7 +15,7 @@ const (
 	phaseStarting = "starting"
 	phaseRunning  = "running"
 	phaseStopped  = "stopped"
-	phaseBackoff  = "backoff" // of the sink's entry: it fell, and begins anew
+	phaseBackoff  = "backoff" // only in the sink's entry: it failed and will be replaced
 
 	stateClaiming  = "claiming"
 	stateHeld      = "held"
@@ -50,7 +50,7 @@ type status struct {
 
 // point is the last checkpoint of a queue.
 type point struct {
-	k         uint64 // its window; 0 = there is none. Who adopts a queue takes the last one that was due for written
+	k         uint64 // its window; 0 = there is none. An adoption assumes that the last one that was due was written
 	written   bool   // by this process
 	positions int    // in it
 	missed    uint64 // window of the last one that this process could not write
@@ -95,7 +95,7 @@ func (f *figures) window(c commit.Committed) {
 	f.bytes[i].n += c.Pointer.Bytes
 }
 
-// allBytes are those of all formats.
+// allBytes is the sum over all formats.
 func (f *figures) allBytes() (n int64) {
 	for _, b := range f.bytes {
 		n += b.n
@@ -161,7 +161,7 @@ func (t *status) hear(event any, now time.Time) {
 	}
 }
 
-// hearFault is for what goes wrong while the queue stays this node's. The lock is held.
+// hearFault is for what goes wrong while the queue stays this node's. The caller holds the lock.
 func (t *status) hearFault(event any, now time.Time) {
 	switch e := event.(type) {
 	case failed:
@@ -188,10 +188,10 @@ func (t *status) hearFault(event any, now time.Time) {
 
 func (t *status) fail(err error, now time.Time) { t.fault = &fault{err.Error(), now} }
 
-// forget clears what is only known of a queue that runs here.
+// forget clears what is known only of a queue that runs here.
 func (t *status) forget() { t.watched, t.through, t.redo = false, stages.Beginning, false }
 
-// doing returns the figures to add to. The lock is held.
+// doing returns the figures to add to. The caller holds the lock.
 func (t *status) doing() *figures {
 	if t.done == nil {
 		t.done = &figures{}
@@ -199,7 +199,7 @@ func (t *status) doing() *figures {
 	return t.done
 }
 
-// figures returns what was done for the queue, and whether it has gauges: it is run here, and not only waited for.
+// figures returns what was done for the queue, and whether it runs here, which gives it gauges.
 func (t *status) figures() (done figures, runs bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -210,14 +210,14 @@ func (t *status) figures() (done figures, runs bool) {
 	return done, t.watched && t.state != stateCrashed
 }
 
-// checkpoint returns the last checkpoint, and how many windows came behind it.
+// checkpoint returns the last checkpoint, and how many windows came after it.
 func (t *status) checkpoint() (p point, age uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.point, t.k - min(t.k, t.point.k)
 }
 
-// now is the state.
+// now returns the state.
 func (t *status) now() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -233,7 +233,7 @@ func (t *status) leave() {
 	}
 }
 
-// raiseThrough raises what the queue is complete through. The lock is held.
+// raiseThrough raises what the queue is complete through. The caller holds the lock.
 func (t *status) raiseThrough(m stages.Micros) {
 	t.through = max(t.through, m)
 }
@@ -243,32 +243,6 @@ func lostRecords(lost []stages.Range) (n int64) {
 		n += r.To - r.From + 1
 	}
 	return n
-}
-
-// lag brings what the queue is complete through up to date and returns how far that lies behind this node's safe time; ok is false while
-// nothing is known. The queue's lock is held.
-func (q *queue) lag() (lag time.Duration, ok bool) {
-	safe := q.s.o.Log.Safe()
-	through, known := stages.Micros(0), false
-	if a := q.current(); a != nil && a.at.Redo == nil {
-		// Between the cut and the pointer the cutter is ahead of what is real.
-		if st := a.cutter.Status(); st.Appends == 0 && st.K == a.at.K+1 {
-			quiet, ok := a.feed.Through()
-			through, known = st.Ceiling, st.Ceiling != stages.Beginning
-			if ok {
-				through, known = quiet, true
-			}
-		}
-	}
-	q.status.mu.Lock()
-	defer q.status.mu.Unlock()
-	if known && q.status.watched {
-		q.status.raiseThrough(through)
-	}
-	if q.status.through == stages.Beginning {
-		return 0, false
-	}
-	return max(0, safe.Sub(q.status.through)), true
 }
 
 // Status returns the block `s3` of GET /status. Its keys come out in alphabetical order.
@@ -327,8 +301,7 @@ func (s *Sink) report() map[string]any {
 
 // report is the queue's row.
 func (q *queue) report() (row map[string]any, owned bool) {
-	owned = q.lease.Check() == nil // a node that is cut off learns of nothing, and its lease runs out all the same
-	safe := q.s.o.Log.Safe()
+	owned = q.lease.Check() == nil // a node that is cut off is told nothing, but its lease expires all the same
 	q.mu.Lock()
 	lag, lagKnown := q.lag()
 	buffered, partitions := q.buffered(), q.partitions
@@ -337,9 +310,10 @@ func (q *queue) report() (row map[string]any, owned bool) {
 	done, _ := t.figures()
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	safe := q.s.o.Log.Safe() // read under the lock, so that completeThrough is never above it
 	state := t.state
 	if !owned && slices.Contains([]string{stateRestoring, stateFilling, stateIntent, stateUpload, stateCommit}, state) {
-		state = stateClaiming // which it does as soon as the log answers
+		state = stateClaiming // it claims the queue as soon as the log answers
 	}
 	row = map[string]any{
 		"name": q.name, "ownedHere": owned, "heldBy": text(t.heldBy), "state": state, "k": t.k, "tEnd": moment(t.end),
@@ -350,7 +324,7 @@ func (q *queue) report() (row map[string]any, owned bool) {
 		row["safeTime"], row["partitions"] = moment(safe), partitions
 	}
 	if lagKnown {
-		row["lagSeconds"] = lag.Seconds()
+		row["lagSeconds"] = seconds(lag)
 	}
 	if t.fault != nil {
 		row["lastError"] = map[string]any{"at": iso(t.fault.at), "message": t.fault.message}
@@ -358,7 +332,10 @@ func (q *queue) report() (row map[string]any, owned bool) {
 	return row, owned
 }
 
-// buffered is the weight of the open window in bytes. The lock is held.
+// seconds is a duration of whole microseconds as people write it: 2.595, where Duration.Seconds says 2.5949999999999998.
+func seconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1e6 }
+
+// buffered is the weight of the open window in bytes. The caller holds the lock.
 func (q *queue) buffered() int64 {
 	a := q.current()
 	if a == nil {
@@ -367,7 +344,7 @@ func (q *queue) buffered() int64 {
 	return a.cutter.Status().Weight
 }
 
-// shortest is how much of a text status shows, characters.
+// shortest is how many characters of a text status shows.
 const shortest = 512
 
 // short cuts a text to what status shows of it.

@@ -13,19 +13,19 @@ import (
 	"queen/stages"
 )
 
-// A fault in the code of one queue stops that queue for a minute. One in what serves all queues (discovery, leases, placement, the probe) would stop all of them, or end the
-// broker's process. Here it ends the sink alone, as an abort does, and another one takes its place: each begins from the rows, so it makes no difference which
-// process it runs in.
+// A fault in the code of one queue stops that queue for a minute. A fault in what serves all queues (discovery, leases, placement, the probe) would
+// stop all of them, or end the broker's process. So it ends only the sink, as an abort does, and a new sink replaces it. A sink always starts from
+// the rows, so a new one in the same process is as good as a restart.
 
-// Waits before a sink that fell begins anew (reference 10.1).
+// Waits before a failed sink is replaced (reference 10.1).
 const (
 	firstRestart = time.Second
 	lastRestart  = 30 * time.Second
-	steadyAfter  = time.Hour // a sink that ran so long has the first wait again
+	steadyAfter  = time.Hour // a sink that ran for so long gets the first wait again
 	fallLimit    = 30 * time.Second
 )
 
-// fallen is the end of a sink by a fault of its own code.
+// fallen is the error of a sink that a fault in its own code has ended.
 type fallen struct {
 	part string
 	err  error // a *stages.PanicError
@@ -45,11 +45,11 @@ func (s *Sink) guarded(part string, fn func()) {
 	s.abort(fault) // the first one is the reason
 }
 
-// unit is what status says of the lives of a sink.
+// unit is what status says about restarts of the sink.
 type unit struct {
 	restarts int
 	lastExit string
-	backoff  time.Duration // how long it stands still now; 0 = it does not
+	backoff  time.Duration // the present wait before a restart; 0 = there is none
 }
 
 // former is what a sink takes over from the one before it in its process: what was counted, and the last errors.
@@ -58,17 +58,24 @@ type former struct {
 	unit     unit
 	done     map[string]*figures
 	faults   map[string]*fault
+	since    birth
 }
 
-// leaveBehind makes what the next sink takes over. Nothing of this one runs any more.
+// birth is when a sink began: on its own clock, and the log's safe time at that moment.
+type birth struct {
+	at   time.Time
+	safe stages.Micros
+}
+
+// leaveBehind makes what the next sink takes over. Nothing of this sink may run any more.
 func (s *Sink) leaveBehind() *former {
 	f := &former{counters: s.metrics.counters, done: map[string]*figures{}, faults: map[string]*fault{}}
 	s.mu.Lock()
-	f.unit = s.unit
+	f.unit, f.since = s.unit, s.since
 	s.mu.Unlock()
 	for _, q := range s.all() {
 		q.status.mu.Lock()
-		if done := q.status.done; done != nil { // somebody may still be shown this one
+		if done := q.status.done; done != nil { // status may still read this one
 			again := *done
 			again.bytes = slices.Clone(done.bytes)
 			f.done[q.name] = &again
@@ -79,7 +86,7 @@ func (s *Sink) leaveBehind() *former {
 	return f
 }
 
-// Supervisor runs a sink, and another one in its place when a fault of its own code has ended it.
+// Supervisor runs a sink, and replaces it when a fault in its own code ends it.
 type Supervisor struct {
 	o Options
 
@@ -89,7 +96,7 @@ type Supervisor struct {
 	drained  chan struct{} // closed by Drain
 }
 
-// NewSupervisor checks what it is given and opens nothing.
+// NewSupervisor checks its options and opens nothing.
 func NewSupervisor(o Options) (*Supervisor, error) {
 	if o.Shared == nil && o.Config != nil {
 		o.Shared = NewShared(SharedOptions{Memory: o.Config.MemoryBytes, Threads: o.Config.Threads})
@@ -101,13 +108,14 @@ func NewSupervisor(o Options) (*Supervisor, error) {
 	return &Supervisor{o: o, sink: s, drained: make(chan struct{})}, nil
 }
 
-// Run runs sinks until Drain has finished, or until ctx ends; see Sink.Run. An error that is not of ctx says that no sink can go on in this process.
+// Run runs sinks until Drain has finished, or until ctx ends; see Sink.Run. Any error other than that of ctx means that no sink can go on in this
+// process.
 func (v *Supervisor) Run(ctx context.Context) error {
 	wait := firstRestart
 	for {
 		s := v.current()
 		err := s.runGuarded(ctx)
-		fault, ok := err.(*fallen) // not errors.As: one inside of another error is that of a sink which has not ended
+		fault, ok := err.(*fallen) // not errors.As: a wrapped one comes from a sink that has not ended
 		if !ok {
 			return err
 		}
@@ -122,7 +130,8 @@ func (v *Supervisor) Run(ctx context.Context) error {
 	}
 }
 
-// runGuarded runs a sink to its end. A part of one that fell may hold a lock which the others wait for: then there is no going on, and the error says so.
+// runGuarded runs a sink to its end. A part that panicked may still hold a lock that the others wait for. Then the sink cannot end, and the error
+// says so.
 func (s *Sink) runGuarded(ctx context.Context) error {
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx) }()
@@ -137,11 +146,12 @@ func (s *Sink) runGuarded(ctx context.Context) error {
 	case err := <-ended:
 		return err
 	case <-limit.C:
+		close(s.stuck)
 		return fmt.Errorf("it fell (%w) and has not ended %v later, please report it: nothing is lost, the next start of this node goes on", s.fault, fallLimit)
 	}
 }
 
-// another waits and returns the sink that takes the place of one that fell; none when a drain or the end of ctx comes first.
+// another waits and returns the sink that replaces a failed one, or nil when a drain or the end of ctx comes first.
 func (v *Supervisor) another(ctx context.Context, s *Sink, fault *fallen, wait time.Duration) (*Sink, error) {
 	s.mu.Lock()
 	s.phase, s.unit.lastExit, s.unit.backoff = phaseBackoff, fault.Error(), wait
@@ -173,7 +183,7 @@ func (v *Supervisor) another(ctx context.Context, s *Sink, fault *fallen, wait t
 	return next, nil
 }
 
-// Drain drains the sink that runs; see Sink.Drain. One that fell is not begun anew.
+// Drain drains the present sink; see Sink.Drain. A failed one is not replaced any more.
 func (v *Supervisor) Drain(ctx context.Context) error {
 	v.mu.Lock()
 	if !v.draining {
@@ -194,7 +204,7 @@ func (v *Supervisor) current() *Sink {
 // Status returns the block `s3` of GET /status.
 func (v *Supervisor) Status() any { return v.current().Status() }
 
-// Registry returns the metrics of the sink that runs, in which those before it are counted.
+// Registry returns the metrics of the present sink, including the counts of those before it.
 func (v *Supervisor) Registry() prometheus.Gatherer { return gathererOf{v} }
 
 type gathererOf struct{ v *Supervisor }

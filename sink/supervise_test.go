@@ -14,7 +14,7 @@ import (
 	"queen/stages"
 )
 
-// supervised is a supervisor of sinks.
+// supervised is a supervisor and its sinks.
 type supervised struct {
 	*life
 	v *Supervisor
@@ -39,7 +39,7 @@ func (w *world) supervise(change func(*config.Sink)) supervised {
 	return supervised{l, v}
 }
 
-// unit is the sink's entry of status.
+// unit returns the sink's entry in status.
 func (s supervised) unit() map[string]any {
 	return s.v.Status().(map[string]any)["sinks"].([]any)[0].(map[string]any)
 }
@@ -49,13 +49,13 @@ func (s supervised) committed() uint64 {
 	return s.k("orders")
 }
 
-// faults are functions that are called at places of what a sink stands on.
+// faults holds functions that are called at named places in the fakes.
 type faults struct {
 	mu sync.Mutex
 	by map[string]func()
 }
 
-// set has a function called at a place; nil mends it.
+// set sets the function for a place; nil removes it.
 func (f *faults) set(place string, fault func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -76,8 +76,25 @@ func (f *faults) at(place string) {
 
 func lookPanics() { panic("in a look") }
 
-// A fault in what serves all queues ends the sink and not the process. Status says so; a second later another one goes on from the rows, with the counters of the
-// first one; and what is read is in the lake once.
+// A queue that is created while the sink waits to begin anew is mirrored from its first record, too.
+func TestFallenSinkTakesAYoungQueueWhole(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.mem.faults.set("moved", lookPanics)
+		l := w.supervise(func(c *config.Sink) { c.Start = "latest" })
+		w.until(time.Minute, "backoff", func() bool { return l.unit()["phase"] == "backoff" })
+		w.mem.push("orders", "p", 5)
+		w.mem.faults.set("moved", nil)
+		w.until(time.Minute, "window 1", func() bool { return l.committed() == 1 })
+		if n := w.audit("orders"); n != 5 {
+			t.Errorf("%d records, want 5", n)
+		}
+		l.v.Drain(w.t.Context())
+		<-l.ended
+	})
+}
+
+// A panic in a part that serves all queues ends the sink, not the process. After a second a new sink continues from the rows and keeps the counters,
+// and every record is in the lake once.
 func TestFallenSinkBeginsAnew(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -115,7 +132,7 @@ func TestFallenSinkBeginsAnew(t *testing.T) {
 	})
 }
 
-// requestsCounted is what the metrics say of PUTs.
+// requestsCounted returns the number of PUTs in the metrics.
 func requestsCounted(t *testing.T, l supervised) (n int) {
 	t.Helper()
 	for line := range strings.Lines(gathered(t, l.v.Registry())) {
@@ -126,7 +143,7 @@ func requestsCounted(t *testing.T, l supervised) (n int) {
 	return n
 }
 
-// drained drains it and wants no error.
+// drained drains the supervisor and expects no error.
 func (s supervised) drained() {
 	s.w.t.Helper()
 	if err := s.v.Drain(s.w.t.Context()); err != nil {
@@ -139,7 +156,7 @@ func (s supervised) drained() {
 	s.cancel()
 }
 
-// A sink that falls again and again waits 1 s, doubling to 30 s; after an hour without a fault it waits 1 s again. A drain does not wait for it.
+// The wait before a restart doubles from 1 s to 30 s, and is 1 s again after an hour without a fault. A drain does not wait for it.
 func TestFallenSinkWaitsLonger(t *testing.T) {
 	inWorld(t, func(w *world) {
 		l := w.supervise(nil)
@@ -183,7 +200,7 @@ func TestFallenSinkWaitsLonger(t *testing.T) {
 	})
 }
 
-// Each part that serves all queues is guarded: a panic in it is an end of the sink, which names it.
+// A panic in any part that serves all queues ends only the sink, and status names the part.
 func TestEachPartIsGuarded(t *testing.T) {
 	for part, place := range map[string]string{"discovery": "moved", "list": "list", "placement": "applied", "bucket": "the bucket cannot be reached", "refresh": leaseKey,
 		"presence": commit.PresencePrefix("default") + stages.Esc("node-1@h")} {
@@ -216,7 +233,7 @@ func TestEachPartIsGuarded(t *testing.T) {
 	}
 }
 
-// A sink that cannot end after its fall is the end of the process: nobody else gets its locks back.
+// If a sink does not end after a panic, the process has to end: nothing else can release the sink's locks.
 func TestFallThatDoesNotEnd(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -224,7 +241,7 @@ func TestFallThatDoesNotEnd(t *testing.T) {
 		w.until(time.Minute, "window 1", func() bool { return l.committed() == 1 })
 		held := make(chan struct{})
 		l.faults.set(leaseKey, func() { <-held })
-		elapse(20 * time.Second) // a refresh has come
+		elapse(20 * time.Second) // a refresh has started
 		w.mem.faults.set("moved", lookPanics)
 		before := time.Now()
 		<-l.ended
@@ -233,6 +250,12 @@ func TestFallThatDoesNotEnd(t *testing.T) {
 		}
 		if took := time.Since(before); took < fallLimit || took > fallLimit+5*time.Second {
 			t.Errorf("it took %v", took)
+		}
+		before = time.Now()
+		ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
+		defer cancel()
+		if err := l.v.Drain(ctx); err != nil || time.Since(before) > 0 {
+			t.Errorf("the stop of the process waits %v for it: %v", time.Since(before), err)
 		}
 		close(held)
 		<-l.v.current().ended

@@ -16,8 +16,8 @@ import (
 type Options struct {
 	Log      stages.Log
 	Guard    time.Duration   // how far ceilings stay below the safe time
-	Interval time.Duration   // between looks
-	Looked   func(err error) // told the outcome of every look, nil or why the log could not be asked; may be nil
+	Interval time.Duration   // from one look to the end of the next, at most
+	Looked   func(err error) // called with the outcome of every look: nil, or why it failed; may be nil
 }
 
 // Validate says what is wrong with the options.
@@ -35,17 +35,16 @@ func (o Options) Validate() error {
 
 // Filler is the open window of a queue: window.Cutter.
 type Filler interface {
-	// From is the stamp from which it wants to be filled; what lies below has been handed to it.
+	// From returns the stamp from which it has to be filled; it has everything below that.
 	From() stages.Micros
-	// Fill takes the next appends and says whether a window is due.
+	// Fill takes the next appends and reports whether a window is due.
 	Fill(stages.Batch) (due bool, err error)
-	// Open says whether time alone may make a window due.
+	// Open reports whether time alone may make a window due.
 	Open() bool
 }
 
-// Discovery looks for new appends, once an interval for all queues of a sink, fills the open windows of those that have no pipeline, and
-// starts the pipelines of those whose window is due. So a queue that only fills a window costs a row too, and reading its headers is all
-// that it costs in time.
+// Discovery looks for new appends, once an interval for all queues of a sink. It fills the open windows of queues whose pipeline does not run, and
+// starts the pipelines of those whose window is due. So a queue that only fills a window costs a row and the reading of its headers, no more.
 //
 // Why a queue cannot be missed: a look asks for stamps above the safe time of the look before, and what that look could not see is
 // stamped above it. A queue that is reported stays due until it has been read up to a ceiling above the safe time of that look; a queue
@@ -84,9 +83,13 @@ func NewDiscovery(o Options) (*Discovery, error) {
 	}, nil
 }
 
-// Run looks at once and then every interval, until ctx ends. A look that fails is told to Looked, and the next one makes up for it.
+// early is the part of an interval by which looks begin sooner. A queue's lag grows until a look has ended, so neither the look itself nor a timer
+// that fires late may add to the interval (contract 4: an idle queue lags by the guard and 2 s).
+const early = 40
+
+// Run looks at once and then once an interval, until ctx ends. A failed look is reported to Looked, and the next one makes up for it.
 func (d *Discovery) Run(ctx context.Context) {
-	tick := time.NewTicker(d.o.Interval)
+	tick := time.NewTicker(d.o.Interval - d.o.Interval/early)
 	defer tick.Stop()
 	for {
 		err := d.Look(ctx)
@@ -104,7 +107,7 @@ func (d *Discovery) Run(ctx context.Context) {
 	}
 }
 
-// Look looks once. Run calls it; a test may instead. It is not for two goroutines at once.
+// Look looks once. Run calls it; a test may instead. It is not safe for concurrent use.
 func (d *Discovery) Look(ctx context.Context) error {
 	moved, safe, err := d.o.Log.Moved(ctx, d.since())
 	if err != nil {
@@ -123,8 +126,8 @@ func (d *Discovery) Look(ctx context.Context) error {
 	return nil
 }
 
-// look fills one quiet feed up to the ceiling and says whether its pipeline has to run. A read that fails says so too: the pipeline will
-// meet the error and report it.
+// look fills one quiet feed up to the ceiling and reports whether its pipeline has to run. That is so after a failed read too: the pipeline will meet
+// the error and report it.
 func (d *Discovery) look(ctx context.Context, f *Feed, ceiling stages.Micros) bool {
 	d.mu.Lock()
 	_, unread := d.due[f]
@@ -173,8 +176,8 @@ func (d *Discovery) Watch(queue stages.QueueID, filler Filler, start func()) *Fe
 // ceiling is the ceiling of the last look. The caller holds the lock.
 func (d *Discovery) ceiling() stages.Micros { return d.safe.Add(-d.o.Guard) }
 
-// since is the first stamp that no look has asked for yet. The first look asks for what comes after it: older stamps are found by the
-// reading that each new feed gets.
+// since returns the first stamp that no look has covered yet. The first look begins right above the present safe time: older stamps are found when
+// each new feed is read.
 func (d *Discovery) since() stages.Micros {
 	safe := d.o.Log.Safe()
 	d.mu.Lock()
@@ -241,16 +244,16 @@ func (d *Discovery) forget(f *Feed) {
 	}
 }
 
-// fillMarks is how much of a backlog a row reads before its pipeline does.
+// fillMarks is how many appends of a backlog are read into a row before its pipeline takes over.
 const fillMarks = 4096
 
-// Fill hands on what lies below the present ceiling, as far as a row does that, and says whether the pipeline has to run: a window is due, or
-// there is more. For the owner of a running feed.
+// Fill fills the window up to the present ceiling, as far as a row does that (fillMarks), and reports whether the pipeline has to run: a window is
+// due, or there is more to read. Only the owner of a running feed calls it.
 func (f *Feed) Fill(ctx context.Context) (due bool, err error) {
 	return f.fill(ctx, f.d.o.Log.Safe().Add(-f.d.o.Guard), true) // safe time first, then the view: nothing below is missed
 }
 
-// fill reads only if there may be something to read. Only whole stamps are handed on, so that whoever reads next begins with a new one.
+// fill reads only if there may be something to read. Only whole stamps are passed on, so that the next read begins with a new one.
 func (f *Feed) fill(ctx context.Context, ceiling stages.Micros, unread bool) (due bool, err error) {
 	batch, more := stages.Batch{Ceiling: ceiling}, false
 	if from := f.filler.From(); unread && from < ceiling {
@@ -269,7 +272,7 @@ func (f *Feed) fill(ctx context.Context, ceiling stages.Micros, unread bool) (du
 	return due || more, err
 }
 
-// Done says that the pipeline has ended, whatever the reason. It may be started again from the next look on.
+// Done notes that the pipeline has ended, for whatever reason. It may be started again from the next look on.
 func (f *Feed) Done() {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
@@ -280,7 +283,7 @@ func (f *Feed) Done() {
 	f.d.due[f] = struct{}{}
 }
 
-// Through says up to where a quiet queue is known to be complete, apart from what its open window holds. ok is false while its pipeline runs.
+// Through returns up to where a quiet queue is known to be complete, apart from what its open window holds. ok is false while its pipeline runs.
 func (f *Feed) Through() (through stages.Micros, ok bool) {
 	from := f.filler.From()
 	f.d.mu.Lock()
@@ -294,7 +297,7 @@ func (f *Feed) Through() (through stages.Micros, ok bool) {
 	return max(from, f.d.ceiling()), true
 }
 
-// Close forgets the feed: its start is not called again, unless a Look is calling it right now. A pipeline that runs is the sink's to end.
+// Close forgets the feed: its start is not called again, unless a Look is calling it right now. The sink has to end a running pipeline itself.
 func (f *Feed) Close() {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()

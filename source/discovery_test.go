@@ -15,7 +15,7 @@ import (
 
 const guard = 5 * time.Microsecond
 
-// watched is a Discovery that is stepped by hand; started collects what it starts.
+// watched is a Discovery that the test steps by hand. started has the pipelines that it starts.
 type watched struct {
 	*source.Discovery
 	log     *memLog
@@ -30,7 +30,7 @@ func newWatched(t *testing.T, log *memLog) *watched {
 	return &watched{Discovery: d, log: log}
 }
 
-// bucket is a window that is due at a weight of 100; every batch that it was filled with is text.
+// bucket is a window that is due at a weight of 100. It records every batch as text.
 type bucket struct {
 	from   stages.Micros
 	weight int64
@@ -56,7 +56,7 @@ func (b *bucket) take() string {
 	return b.got.String()
 }
 
-// watch adds a queue that has no pipeline.
+// watch adds a queue without a pipeline.
 func (w *watched) watch(q stages.QueueID, from stages.Micros) (*source.Feed, *bucket) {
 	b := &bucket{from: from}
 	f := w.Watch(q, b, func() { w.started = append(w.started, q) })
@@ -64,7 +64,7 @@ func (w *watched) watch(q stages.QueueID, from stages.Micros) (*source.Feed, *bu
 	return f, b
 }
 
-// look looks at the given safe time and returns what was started.
+// look performs one look at the given safe time, and returns what was started.
 func (w *watched) look(t *testing.T, safe stages.Micros) []stages.QueueID {
 	w.log.tick(safe)
 	w.started = nil
@@ -94,13 +94,13 @@ func TestDiscovery(t *testing.T) {
 			t.Errorf("filled with %s, want %s", got, want)
 		}
 	}
-	step(20, 1) // 10 lies below the ceiling 15, and is enough
+	step(20, 1) // 10 is below the ceiling 15, and is enough
 	filled(second, "[<15]")
 	filled(third, "[<15]")
-	step(30) // what 2 has is not enough; 3 was told up to where there is nothing, once for each ceiling that the look before could not know
+	step(30) // queue 2 has too little; 3 gets an empty batch, once for each ceiling that the look before could not know
 	filled(second, "[20:40 <25]")
 	filled(third, "[<25]")
-	step(40) // time passes for a window that holds something, and nothing is read
+	step(40) // time passes for a window with content, and nothing is read
 	filled(second, "[<35]")
 	filled(third, "")
 	if through, ok := three.Through(); !ok || through != 35 {
@@ -109,7 +109,7 @@ func TestDiscovery(t *testing.T) {
 	if _, ok := one.Through(); ok {
 		t.Error("running, but quiet")
 	}
-	log.push(2, 41, 60) // not below the ceiling yet, whatever a look says
+	log.push(2, 41, 60) // not below the ceiling yet, whatever a look reports
 	step(41)
 	step(46)
 	if through, ok := two.Through(); !ok || through != 41 {
@@ -117,13 +117,13 @@ func TestDiscovery(t *testing.T) {
 	}
 	step(47, 2)
 	filled(second, "[<36][<41][41:60 <42]")
-	step(60) // it runs: nobody else fills it
+	step(60) // its pipeline runs: nobody else fills the window
 	filled(second, "")
 	if due, err := two.Fill(t.Context()); !due || err != nil {
 		t.Error(due, err)
 	}
 	filled(second, "[<55]")
-	second.weight = 0 // its pipeline committed the window
+	second.weight = 0 // its pipeline has committed the window
 	two.Done()
 	one.Done()
 	step(61, 1)
@@ -145,7 +145,7 @@ func TestDiscovery(t *testing.T) {
 	}
 }
 
-// A row reads a backlog in whole stamps up to some thousand appends and leaves the rest to its pipeline.
+// Discovery reads a backlog in whole stamps, up to some thousand appends, and leaves the rest to the pipeline.
 func TestDiscoveryLeavesABacklog(t *testing.T) {
 	log := newLog()
 	for i := range stages.Micros(5000) {
@@ -168,7 +168,7 @@ func TestDiscoveryLeavesABacklog(t *testing.T) {
 	}
 }
 
-// A look whose ceiling lies below what a pipeline has read meanwhile says nothing.
+// A look has no effect if its ceiling is below what a pipeline has read meanwhile.
 func TestDiscoveryBehindAPipeline(t *testing.T) {
 	log := newLog()
 	w := newWatched(t, log)
@@ -183,7 +183,7 @@ func TestDiscoveryBehindAPipeline(t *testing.T) {
 	}
 }
 
-// A pipeline that failed left its records below the ceiling: it is started at the look after Done, and not before.
+// After a failure, the records of a pipeline are still below the ceiling. It is started again at the look after Done, not earlier.
 func TestDiscoveryStartsAgain(t *testing.T) {
 	log := newLog()
 	log.push(1, 10, 100)
@@ -200,7 +200,7 @@ func TestDiscoveryStartsAgain(t *testing.T) {
 	}
 }
 
-// Every look asks only for what no look has asked for.
+// Each look asks only for the time that no earlier look has covered.
 func TestDiscoveryAsksOnce(t *testing.T) {
 	log := newLog()
 	log.push(1, 10, 1)
@@ -214,7 +214,7 @@ func TestDiscoveryAsksOnce(t *testing.T) {
 	}
 }
 
-// What fails in the filling starts the pipeline, which meets the same and reports it.
+// An error while a window is filled starts the pipeline, which meets the same error and reports it.
 func TestDiscoveryErrors(t *testing.T) {
 	log, fault := newLog(), errors.New("fault")
 	w := newWatched(t, log)
@@ -242,7 +242,7 @@ func TestDiscoveryErrors(t *testing.T) {
 	}
 }
 
-// A newer feed of a queue takes the place of the old one.
+// A new feed of a queue replaces the old one.
 func TestDiscoveryReplaces(t *testing.T) {
 	log := newLog()
 	log.push(1, 10, 100)

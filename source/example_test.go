@@ -10,7 +10,7 @@ import (
 	"queen/window"
 )
 
-// queue is what a sink keeps of one queue: where it stands, and how its pipeline runs.
+// queue is what a sink keeps for one queue: its position, and how its pipeline runs.
 type queue struct {
 	log    stages.Log
 	id     stages.QueueID
@@ -33,7 +33,7 @@ func (q *queue) live(ctx context.Context) error {
 	}
 }
 
-// run is the pipeline: it ends when all windows that are due are committed, or with an error.
+// run is the pipeline. It ends when all due windows are committed, or with an error.
 func (q *queue) run(ctx context.Context) error {
 	headers := source.Headers{Log: q.log, Queue: q.id, From: q.cutter.From(), Guard: q.guard}
 	run := stages.NewRun(ctx)
@@ -77,7 +77,7 @@ func ExampleDiscovery() {
 
 	look(10) // nothing there: no pipeline
 	log.push(1, 11, 70)
-	look(20) // it lies below the ceiling, 15, and is read; its window is not due
+	look(20) // it is below the ceiling, 15, and is read; its window is not due
 	log.push(1, 21, 70)
 	look(30) // together they are over the target
 	fmt.Println("ended:", <-ended)

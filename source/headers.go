@@ -10,7 +10,7 @@ import (
 // BatchMarks is how many marks a batch holds at most.
 const BatchMarks = 1024
 
-// Headers reads the append headers of one queue for one pipeline: everything from where the queue stands up to the ceiling, once.
+// Headers reads the append headers of one queue for one pipeline: everything from the queue's position up to the ceiling, once.
 type Headers struct {
 	Log   stages.Log
 	Queue stages.QueueID
@@ -22,8 +22,8 @@ type Headers struct {
 	Drain <-chan struct{}
 }
 
-// Generate is the generator for stages.Source. Each batch says in its ceiling how far the reading got: in the middle that is the stamp of
-// its last mark, of which there may be more; at the end it is the ceiling. A stream that is drained from the start is empty.
+// Generate is the generator for stages.Source. The ceiling of each batch says how far the reading got: in the middle, it is the stamp of the last
+// mark, which further marks may share; at the end, it is the real ceiling. A stream that is drained from the start is empty.
 func (h Headers) Generate(ctx context.Context, emit func(stages.Batch) error) error {
 	if h.Batch <= 0 {
 		h.Batch = BatchMarks
@@ -38,7 +38,7 @@ func (h Headers) Generate(ctx context.Context, emit func(stages.Batch) error) er
 	return context.Cause(ctx)
 }
 
-// stopped says that the drain began.
+// stopped reports whether the drain began.
 func (h Headers) stopped() bool {
 	select {
 	case <-h.Drain:
@@ -48,7 +48,7 @@ func (h Headers) stopped() bool {
 	}
 }
 
-// look hands on the appends with From <= TS < ceiling. When the drain begins it stops early, with no batch that claims the ceiling.
+// look emits the appends with From <= TS < ceiling. When the drain begins it stops early, with no batch that claims the ceiling.
 func (h Headers) look(ctx context.Context, ceiling stages.Micros, emit func(stages.Batch) error) error {
 	var marks []stages.Mark
 	if h.From < ceiling {

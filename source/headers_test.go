@@ -49,7 +49,7 @@ func TestHeaders(t *testing.T) {
 		want string
 	}{
 		{30, "[10:0 10:1 20:2 <20][20:3 <25]"},
-		{35, "[10:0 10:1 20:2 <20][20:3 <30]"}, // its own stamp never lies below the ceiling
+		{35, "[10:0 10:1 20:2 <20][20:3 <30]"}, // its own stamp is never below the ceiling
 		{36, "[10:0 10:1 20:2 <20][20:3 30:4 <31]"},
 		{100, "[10:0 10:1 20:2 <20][20:3 30:4 <95]"},
 	} {
@@ -87,7 +87,7 @@ func TestHeadersFrom(t *testing.T) {
 	}
 }
 
-// A drain in the middle of a backlog ends the stream at the batch it stands at; no batch claims what was not read.
+// A drain during a backlog ends the stream after the current batch. No batch claims more than was read.
 func TestHeadersDrainInBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, drain := newLog(), make(chan struct{})

@@ -15,8 +15,8 @@ import (
 	"queen/window"
 )
 
-// An hour of a queue that is busy at times, with a pipeline that fails now and then: every record is in one window, there is never
-// more than one pipeline, an idle stretch has none, and in the end nothing is left behind.
+// For an hour, a queue is busy at times and its pipeline sometimes fails. Every record is in exactly one window, there is never more than one
+// pipeline, none runs while the queue is idle, and in the end nothing is left over.
 func TestLife(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) { life(t, rand.New(rand.NewPCG(seed, 3))) })
@@ -40,7 +40,7 @@ func life(t *testing.T, rng *rand.Rand) {
 	q := &queue{log: log, id: 1, guard: guard}
 	rules := window.Rules{Target: 200, MaxAge: time.Minute, Align: window.Hour, MaxAppends: 50}
 	position, k := stages.Beginning, uint64(1)
-	adopt := func() { // as after every failure: what was filled is forgotten
+	adopt := func() { // as after every failure: the filled window is dropped
 		if q.cutter, err = window.New(rules, position, k, nil); err != nil {
 			t.Error(err)
 		}
@@ -82,7 +82,7 @@ func life(t *testing.T, rng *rand.Rand) {
 			<-time.After(time.Duration(rng.Int64N(int64(time.Second))))
 			log.push(1, clock(), 1+rng.Int32N(50))
 		}
-		for range 40 { // quiet for ten minutes: the clock goes on
+		for range 40 { // quiet for ten minutes, in which the clock advances
 			<-time.After(15 * time.Second)
 			log.tick(clock())
 		}
@@ -115,7 +115,7 @@ func checkWindows(t *testing.T, appends []stages.Header, windows []stages.Window
 	}
 }
 
-// Ten thousand queues that are idle or fill cost rows, and no goroutine; a look in which nothing moved reads nothing.
+// Ten thousand idle or filling queues need no goroutines, and a look in which nothing moved reads nothing.
 func TestIdleQueues(t *testing.T) {
 	log := newLog()
 	d, err := source.NewDiscovery(source.Options{Log: log, Interval: time.Second})
@@ -127,7 +127,7 @@ func TestIdleQueues(t *testing.T) {
 		log.push(q, stages.Micros(q), 1)
 		position := stages.Micros(q) + 1
 		if q%2 == 0 {
-			position-- // half of them hold a record in a window that is not due
+			position-- // half of them have a record in a window that is not due
 		}
 		cutter, err := window.New(window.Rules{Target: 100, MaxAge: time.Hour, Align: window.None}, position, 1, nil)
 		if err != nil {

@@ -15,16 +15,16 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// memLog is a log in memory: only what source asks for.
+// memLog is an in-memory log with only the methods that source needs.
 type memLog struct {
-	stages.Log // nil: anything else is a fault of the test
+	stages.Log // nil = any other call is an error of the test
 
 	mu      sync.Mutex
 	safe    stages.Micros
 	appends map[stages.QueueID][]stages.Header
-	fault   error           // what Moved and Headers answer, when set
-	since   []stages.Micros // what Moved was asked
-	reads   int             // calls of Headers
+	fault   error           // returned by Moved and Headers if set
+	since   []stages.Micros // arguments of Moved
+	reads   int             // number of calls of Headers
 }
 
 func newLog() *memLog { return &memLog{appends: map[stages.QueueID][]stages.Header{}} }

@@ -12,8 +12,7 @@ import (
 // errGone is the error of a stage that ended its goroutine instead of returning.
 var errGone = errors.New("ended its goroutine")
 
-// box is one source, stage or sink of a pipeline, with the edge in front of it. Its constructors return it as the interface that it
-// is meant to be.
+// box is one source, stage or sink of a pipeline, with the edge in front of it. Its constructors return it as the interface for its role.
 type box struct {
 	run             *Run
 	name            string
@@ -21,7 +20,7 @@ type box struct {
 	in              chan any     // the edge in front; nil for a source
 	out             chan<- any   // the edge behind: the next box's in; nil for a sink
 	outside         chan any     // out, when it was asked for from outside
-	prev, next      *box         // neighbours of ours
+	prev, next      *box         // neighbours, if they are boxes too
 	work            func(ctx context.Context) error
 	done            chan struct{} // closed when the box has ended
 	started         bool
@@ -33,10 +32,10 @@ var (
 	_ streams.Sink   = (*box)(nil)
 )
 
-// In is the edge in front of the box, for an outlet that is not ours. Who sends there closes it.
+// In returns the edge in front of the box, for an outlet from outside of this package. The sender closes it.
 func (b *box) In() chan<- any { return b.in }
 
-// Out is the edge behind the box, for an inlet that is not ours. Asking for it starts the boxes up to here.
+// Out returns the edge behind the box, for an inlet from outside of this package. Asking for it starts the boxes up to here.
 func (b *box) Out() <-chan any {
 	if b.outside == nil {
 		b.outside = make(chan any)
@@ -46,7 +45,7 @@ func (b *box) Out() <-chan any {
 	return b.outside
 }
 
-// Via joins the next flow. A flow that is not ours starts the boxes up to here, since it started itself.
+// Via joins the next flow. If that is not a box, it has started already, so Via starts the boxes up to here.
 func (b *box) Via(f streams.Flow) streams.Flow {
 	next, ours := f.(*box)
 	b.join(f.In(), next)
@@ -70,7 +69,7 @@ func (b *box) To(s streams.Sink) {
 // AwaitCompletion waits until the box has ended.
 func (b *box) AwaitCompletion() { <-b.done }
 
-// join sets the edge behind b; next is nil when the receiver is not ours. A mistake stops the run before it started.
+// join sets the edge behind b; next is nil when the receiver is not a box. A mistake stops the run before it starts.
 func (b *box) join(edge chan<- any, next *box) {
 	switch {
 	case b.out != nil:
@@ -95,7 +94,7 @@ func (b *box) join(edge chan<- any, next *box) {
 	}
 }
 
-// label is the name of a box, or what to call a neighbour that is not ours.
+// label returns the name of a box, or a name for a neighbour that is none.
 func (b *box) label() string {
 	if b == nil {
 		return "a flow from outside"
@@ -103,7 +102,7 @@ func (b *box) label() string {
 	return b.name
 }
 
-// start starts the box and all boxes of ours in front of it.
+// start starts the box and all boxes in front of it.
 func (b *box) start() {
 	for ; b != nil && !b.started; b = b.prev {
 		b.started = true
@@ -112,7 +111,7 @@ func (b *box) start() {
 	}
 }
 
-// live is the box's goroutine: work, then throw away what is left of the input, then close the edge behind.
+// live is the box's goroutine: it works, discards the rest of the input, and closes the edge behind.
 func (b *box) live() {
 	defer b.run.boxes.Done()
 	defer close(b.done)
@@ -146,7 +145,7 @@ func (b *box) try() error {
 	return Guard(func() error { return b.work(ctx) })
 }
 
-// send hands v to the edge behind, or fails with the reason why the run stopped. It takes v over either way.
+// send passes v to the edge behind, or fails with the reason why the run stopped. It takes ownership of v either way.
 func (b *box) send(ctx context.Context, v any) error {
 	if ctx.Err() != nil {
 		discard(v)
@@ -161,7 +160,7 @@ func (b *box) send(ctx context.Context, v any) error {
 	}
 }
 
-// discard ends an element that nobody will work on. One that holds counted memory (Chunk) gives it back.
+// discard drops an element that nobody will work on, and releases its memory if it has some to give back (Chunk).
 func discard(v any) {
 	if r, ok := v.(interface{ Release() }); ok {
 		r.Release()

@@ -59,7 +59,7 @@ func TestWiringMistakes(t *testing.T) {
 	}
 }
 
-// An interface in front of a wider interface fits; nil is a value of it.
+// A stage for an interface accepts elements of a wider interface, and nil is a valid element.
 func TestInterfaceElements(t *testing.T) {
 	run := NewRun(t.Context())
 	gen := func(_ context.Context, emit func(error) error) error {
@@ -122,7 +122,7 @@ func TestForeignFlows(t *testing.T) {
 	}
 }
 
-// foreignSource is a source that knows no run: only a reader gets it to its end.
+// foreignSource is a source that does not know the run: it only ends when somebody reads it.
 type foreignSource chan any
 
 func (s foreignSource) Out() <-chan any { return s }
@@ -131,7 +131,7 @@ func (s foreignSource) Via(f streams.Flow) streams.Flow {
 	return f
 }
 
-// A stage that stopped keeps taking what comes, for a sender in front of it may know nothing of the run.
+// A stopped stage keeps receiving, because a sender before it may not know the run and would block.
 func TestStoppedStageTakesTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		run, fault := NewRun(t.Context()), errors.New("fault")
@@ -151,7 +151,7 @@ func TestStoppedStageTakesTheRest(t *testing.T) {
 	})
 }
 
-// A reader from outside that stopped reading cannot hold up the end of a run that was cancelled.
+// A reader outside of the run that stopped reading does not block the end of a cancelled run.
 func TestNobodyReads(t *testing.T) {
 	run, fault := NewRun(t.Context()), errors.New("fault")
 	out := Source(run, "numbers", count(0)).Out()
@@ -162,7 +162,7 @@ func TestNobodyReads(t *testing.T) {
 	}
 }
 
-// After a cancel a stage is not called again, not even to drain.
+// After a cancel, a stage is not called again, not even to drain.
 func TestNoDrainAfterCancel(t *testing.T) {
 	fault := errors.New("fault")
 	run := NewRun(t.Context())
@@ -180,7 +180,7 @@ func TestNoDrainAfterCancel(t *testing.T) {
 	}
 }
 
-// What asks for Out itself gets the elements too.
+// A consumer that uses Out directly gets the elements too.
 func TestFanOut(t *testing.T) {
 	run := NewRun(t.Context())
 	var sums [2]int

@@ -8,16 +8,16 @@ import (
 	"sync"
 )
 
-// Budget is the one number of bytes that the sinks of a node may hold together (contract B3).
+// Budget is the limit for the memory that the sinks of a node hold together, in bytes (contract B3).
 //
-// Who needs memory takes all of it in one request and asks for no more while it holds it, so no two can wait for each other. Requests are
-// granted to the owner (a sink, with its bucket) whose last grant is the oldest, and in order within one: an owner whose requests pile up,
-// because its bucket does not answer, delays another by one grant at most.
+// Whoever needs memory takes all of it in one request, and asks for no more while holding it. So no two can wait for each other. Requests are granted
+// to the owner (a sink, with its bucket) whose last grant is the oldest, and in order within one: an owner whose requests pile up because its bucket
+// does not answer delays another by one grant at most.
 //
 // Invariants:
 //
 //  1. Used is the sum of what was granted and not given back. It is at most Limit.
-//  2. A request larger than Limit is one of Limit: it is granted when nothing else is held, so whoever asks gets its turn.
+//  2. A request larger than Limit counts as one of Limit: it is granted when nothing else is held, so every request gets its turn.
 //  3. The request whose turn it is waits for room and no other passes it, so that large ones do not starve.
 type Budget struct {
 	limit int64
@@ -36,8 +36,8 @@ type request struct {
 	granted chan struct{} // closed when it is
 }
 
-// NewBudget returns a budget of that many bytes, at least 1. held is told the sum each time it changes, in order and under the budget's lock; it
-// may be nil.
+// NewBudget returns a budget of that many bytes, at least 1. held is called with the sum each time it changes, in order and under the budget's lock;
+// it may be nil.
 func NewBudget(limit int64, held func(bytes int64)) *Budget {
 	if held == nil {
 		held = func(int64) {}
@@ -55,7 +55,7 @@ func (b *Budget) Used() int64 {
 	return b.used
 }
 
-// Waiting says that somebody waits for memory.
+// Waiting reports whether somebody waits for memory.
 func (b *Budget) Waiting() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -101,7 +101,7 @@ func (b *Budget) Give(charged int64) {
 	b.grant()
 }
 
-// charge changes what is held. The lock is held.
+// charge changes the sum of what is held. The caller holds the lock.
 func (b *Budget) charge(bytes int64) {
 	if b.used += bytes; b.used < 0 {
 		panic(fmt.Sprintf("budget: %d bytes more were given back than taken", -b.used))
@@ -109,7 +109,7 @@ func (b *Budget) charge(bytes int64) {
 	b.held(b.used)
 }
 
-// grant serves the turns for which there is room. The lock is held.
+// grant grants requests in turn while there is room. The caller holds the lock.
 func (b *Budget) grant() {
 	for len(b.owners) > 0 {
 		owner := b.turn()
@@ -128,12 +128,12 @@ func (b *Budget) grant() {
 	}
 }
 
-// turn is the waiting owner whose last grant is the oldest. The lock is held.
+// turn returns the waiting owner whose last grant is the oldest. The caller holds the lock.
 func (b *Budget) turn() any {
 	return slices.MinFunc(b.owners, func(x, y any) int { return cmp.Compare(b.served[x], b.served[y]) })
 }
 
-// withdraw removes a request from its owner's line, and the owner with the last of them. The lock is held.
+// withdraw removes a request from its owner's line, and the owner with the last of them. The caller holds the lock.
 func (b *Budget) withdraw(owner any, r *request) {
 	rest := slices.DeleteFunc(b.waiting[owner], func(x *request) bool { return x == r })
 	if len(rest) > 0 {

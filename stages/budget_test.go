@@ -15,7 +15,7 @@ import (
 	"queen/stages"
 )
 
-// taker asks for memory on a goroutine of its own.
+// taker asks for memory in a goroutine of its own.
 type taker struct {
 	charged int64
 	err     error
@@ -37,7 +37,7 @@ func take(t *testing.T, b *stages.Budget, owner string, bytes int64, then func()
 	return x
 }
 
-// One bucket's requests pile up; another's is served as soon as what is held is given back.
+// Requests for one bucket may pile up, but one for another bucket is served as soon as memory is returned.
 func TestBudgetGoesRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
@@ -61,7 +61,7 @@ func TestBudgetGoesRound(t *testing.T) {
 	})
 }
 
-// A large request is passed by small ones that would fit once for each other owner at most, and one above the limit gets all of it.
+// Small requests can overtake a large one at most once per other owner, so the large one is served. A request above the limit gets all memory.
 func TestBudgetDoesNotStarveTheLarge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
@@ -87,7 +87,7 @@ func TestBudgetDoesNotStarveTheLarge(t *testing.T) {
 	})
 }
 
-// Who gives up waiting holds nothing and is in nobody's way.
+// A request that is cancelled while it waits holds nothing and blocks nobody.
 func TestBudgetCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var held []int64
@@ -111,7 +111,7 @@ func TestBudgetCancel(t *testing.T) {
 	})
 }
 
-// Whatever is asked for, cancelled and given back: never more than the limit, everyone is served, and in the end nothing is held.
+// In random sequences of requests, cancels and returns, the limit is never exceeded, every request is served, and in the end nothing is held.
 func TestBudgetHolds(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {

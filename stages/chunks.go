@@ -5,18 +5,17 @@ import (
 	"sync/atomic"
 )
 
-// Release gives the chunk's memory back. Data must not be touched from then on. A second release of a chunk is a panic: its bytes would be
-// another window's already.
+// Release gives the chunk's memory back. Data must not be touched after that. Releasing a chunk twice panics: its memory may belong to another window
+// by then.
 func (c Chunk) Release() {
 	if c.Buffer != nil {
 		c.Buffer.release()
 	}
 }
 
-// Chunks is where the memory of chunks comes from and goes back to: without it each MiB of an object would be garbage, and what the collector
-// lets lie counts as memory. It never refuses, since who encodes has its memory reserved before it begins; it holds no more than was out at
-// once, and what is not used goes away with the collections of garbage, so that an idle sink holds none. The zero value is ready; it is safe
-// for concurrent use.
+// Chunks is the pool of the memory for chunks. Without it, each MiB of an object would become garbage, and garbage that is not collected yet counts
+// as memory. It never refuses, since an encoder reserves its memory before it begins. It keeps no more than was in use at once, and garbage
+// collections free what is not used, so that an idle sink holds none. The zero value is ready to use, also by several goroutines.
 type Chunks struct {
 	free sync.Pool // of *Buffer
 	out  atomic.Int64
@@ -29,7 +28,7 @@ type Buffer struct {
 	taken atomic.Bool
 }
 
-// Take returns a buffer that nobody else has. What it holds is what was left in it.
+// Take returns a buffer that nobody else has. Its content is whatever was left in it.
 func (c *Chunks) Take() *Buffer {
 	b, ok := c.free.Get().(*Buffer)
 	if !ok {
@@ -40,7 +39,7 @@ func (c *Chunks) Take() *Buffer {
 	return b
 }
 
-// Out is how many bytes are taken and not released.
+// Out returns how many bytes are taken and not released.
 func (c *Chunks) Out() int64 { return c.out.Load() * ChunkBytes }
 
 // Bytes is the memory itself, ChunkBytes long.

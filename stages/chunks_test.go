@@ -14,7 +14,7 @@ func TestChunks(t *testing.T) {
 		t.Errorf("two buffers of %d and %d bytes, %d out", len(a.Bytes()), len(b.Bytes()), c.Out())
 	}
 	Chunk{Buffer: a, Data: a.Bytes()[:3]}.Release()
-	Chunk{}.Release() // has nothing to give back
+	Chunk{}.Release() // has nothing to release
 	if c.Out() != ChunkBytes {
 		t.Errorf("%d bytes out", c.Out())
 	}
@@ -32,7 +32,7 @@ func TestChunks(t *testing.T) {
 	Chunk{Buffer: b}.Release()
 }
 
-// passing hands its input on, and fails with err behind the first when it has one.
+// passing passes its input on, and fails after the first element if it has an error.
 type passing struct{ err error }
 
 func (p passing) Do(_ context.Context, in Chunk, emit func(Chunk) error) error {
@@ -44,13 +44,13 @@ func (p passing) Do(_ context.Context, in Chunk, emit func(Chunk) error) error {
 
 func (passing) Drain(context.Context, func(Chunk) error) error { return nil }
 
-// Whatever stops a pipeline, what lies on its edges and what cannot be handed on is released, once.
+// However a pipeline ends, elements between the stages and those that cannot be passed on are released exactly once.
 func TestWhatIsThrownAwayIsReleased(t *testing.T) {
 	boom := errors.New("boom")
 	for name, c := range map[string]struct {
-		stage  error // of the stage in the middle
+		stage  error // of the middle stage
 		end    error // of the sink
-		cancel bool  // while the sink stands still
+		cancel bool  // while the sink is blocked
 	}{"cancelled": {cancel: true}, "a stage fails": {stage: boom}, "the end fails": {end: boom}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -42,8 +42,8 @@ func TestEsc(t *testing.T) {
 	}
 }
 
-// Whatever the bytes of a name, its escaped form holds only kept bytes and % with two upper-case digits, decodes to the name, so no other name
-// has it, and is made of the forms of its parts.
+// FuzzEsc checks that an escaped name has only allowed bytes and % with two upper-case digits. It decodes to the name, so no two names share it, and
+// escaping the parts of a name gives the same result.
 func FuzzEsc(f *testing.F) {
 	f.Add("a b/ключ%2F~\x00")
 	escaped := regexp.MustCompile(`^([A-Za-z0-9._-]|%[0-9A-F]{2})*$`)

@@ -46,7 +46,7 @@ func TestParseISORefuses(t *testing.T) {
 	}
 }
 
-// What is read comes out the same, and ISO agrees with the time package.
+// FuzzISO checks that a time that can be read is written back unchanged, and that ISO agrees with the time package.
 func FuzzISO(f *testing.F) {
 	f.Add("2026-10-03T06:37:37.501942Z", int64(0))
 	f.Add("x", int64(math.MinInt64))

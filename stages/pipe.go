@@ -11,11 +11,10 @@ import (
 	"github.com/reugn/go-streams"
 )
 
-// Stage is one step of a pipeline. It starts no goroutine and owns no channel: the pipeline does. Do is called once for each
-// input, in order, and Drain once after the last of them, from one goroutine; after an error, a panic or a cancel neither is
-// called again. emit hands a value on and blocks while the edge behind it is full; its error is the reason why the pipeline
-// stops, and the stage returns it. What was emitted belongs to the receiver, and what Do was called with to the stage, whether the
-// call fails or not: who throws away an element with a method Release calls it.
+// Stage is one step of a pipeline. It starts no goroutine and owns no channel: the pipeline does. Do is called once for each input, in order, and
+// Drain once after the last of them, from one goroutine; after an error, a panic or a cancel neither is called again. emit passes a value on and
+// blocks while the edge behind it is full; its error is the reason why the pipeline stops, and the stage returns it. An emitted value belongs to the
+// receiver, and the input of Do to the stage, whether the call fails or not. Whoever discards an element that has a method Release calls it.
 type Stage[I, O any] interface {
 	Do(ctx context.Context, in I, emit func(O) error) error
 	Drain(ctx context.Context, emit func(O) error) error
@@ -44,15 +43,15 @@ type Stage[I, O any] interface {
 //  1. Order is kept. At most one element is in each box and as many on each edge as its buffer says.
 //  2. Drain: when gen returns nil, its edge closes; each stage takes what is left, runs its Drain, and closes the next edge. Nothing
 //     is lost on that way.
-//  3. Stop: the first error, the first panic, or the end of the parent context cancels all boxes. From then on nothing is worked on;
-//     each box throws away its input until that is closed, so that no sender blocks for ever, whoever the sender is. What is thrown
-//     away, or could not be handed on, is released if it has memory to give back.
+//  3. Stop: the first error, the first panic, or the end of the parent context cancels all boxes. From then on nothing is worked on. Each box
+//     discards its input until that is closed, so that no sender blocks for ever, whoever it is. What is discarded, or could not be passed on, is
+//     released if it has memory to give back.
 //  4. Wait returns nil only if every stage saw all of its input and ended its Drain.
 //  5. Nothing runs before To: the types of all edges are compared first, and a mistake is the run's error, naming both stages.
 //
-// The joints are the interfaces of go-streams, so flows and sinks made for that library fit between ours. It has neither errors nor a
-// context, and its own flows panic on a wrong type; what stands here is what it lacks. An element costs about a microsecond an edge:
-// move batches and chunks, never single records.
+// The boxes implement the interfaces of go-streams, so flows and sinks made for that library fit between them. That library has neither errors nor a
+// context, and its own flows panic on a wrong type; this file adds what it lacks. An element costs about a microsecond an edge: move batches and
+// chunks, never single records.
 type Run struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -60,7 +59,7 @@ type Run struct {
 	failed atomic.Bool
 }
 
-// NewRun returns the run of a pipeline that is cancelled when parent is. Wait frees what it holds.
+// NewRun returns the run of a pipeline that is cancelled when parent is. Wait frees its resources.
 func NewRun(parent context.Context) *Run {
 	r := &Run{}
 	r.ctx, r.cancel = context.WithCancelCause(parent)
@@ -135,7 +134,7 @@ func Via[I, O any](run *Run, name string, stage Stage[I, O], buffer int) streams
 	return b
 }
 
-// Sink ends a pipeline: fn is called for each element, in order. Its edge holds no element beside the one fn works on.
+// Sink ends a pipeline: fn is called for each element, in order. Its edge buffers no element.
 func Sink[I any](run *Run, name string, fn func(ctx context.Context, in I) error) streams.Sink {
 	b := &box{run: run, name: name, inType: reflect.TypeFor[I](), in: make(chan any), done: make(chan struct{})}
 	b.work = func(ctx context.Context) error {
@@ -167,8 +166,8 @@ func each[I any](ctx context.Context, b *box, fn func(I) error) error {
 	return context.Cause(ctx)
 }
 
-// Guard calls fn and turns a panic into a *PanicError, on the goroutine that has the stack: a stage that starts goroutines of its own calls it
-// in each. One that ends its goroutine (runtime.Goexit) is reported by the caller.
+// Guard calls fn and turns a panic into a *PanicError with its stack. A panic can be caught only on its own goroutine, so a stage that starts
+// goroutines calls Guard in each. If fn ends its goroutine (runtime.Goexit), the caller has to report that.
 func Guard(fn func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -33,7 +33,7 @@ func (s step[I, O]) Drain(ctx context.Context, emit func(O) error) error {
 	return s.drain(ctx, emit)
 }
 
-// count gives 0 .. n-1, or numbers for ever when n is 0.
+// count emits 0 .. n-1, or numbers forever if n is 0.
 func count(n int) func(context.Context, func(int) error) error {
 	return func(_ context.Context, emit func(int) error) error {
 		for i := 0; n == 0 || i < n; i++ {
@@ -45,7 +45,7 @@ func count(n int) func(context.Context, func(int) error) error {
 	}
 }
 
-// pass is a stage that hands on what it gets and, at the drain, its mark.
+// pass is a stage that passes its input on, and emits its mark at the drain.
 func pass(mark int) Stage[int, int] {
 	return step[int, int]{
 		do:    func(_ context.Context, in int, emit func(int) error) error { return emit(in) },
@@ -77,7 +77,7 @@ func TestDrainKeepsAllInOrder(t *testing.T) {
 	}
 }
 
-// faulty runs an endless source through two stages into a sink; the box called at does bad to its 100th element, or at its drain.
+// faulty runs an endless source through two stages into a sink. The part named at calls bad for its 100th element, or at its drain.
 func faulty(t *testing.T, parent context.Context, at string, drains bool, bad func() error) error {
 	run := NewRun(parent)
 	maybe := func(name string, n int) error {
@@ -178,7 +178,7 @@ func TestFirstErrorWins(t *testing.T) {
 	})
 }
 
-// A slow sink holds the source back: never more elements are between them than edges and boxes can hold.
+// A slow sink slows the source down: the elements in between never exceed what edges and stages can hold.
 func TestBackPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const bufferA, bufferB, boxes = 5, 3, 4
@@ -196,7 +196,7 @@ func TestBackPressure(t *testing.T) {
 		}
 		sink := func(_ context.Context, in int) error {
 			if in < 200 {
-				<-time.After(time.Second) // everything in front comes to rest before it goes on
+				<-time.After(time.Second) // everything before it comes to rest first
 				synctest.Wait()
 				taken++
 			}

@@ -9,11 +9,11 @@ import (
 	"slices"
 )
 
-// The sink's rows, as everyone who decides by them reads them (docs/formats.md section 8). Package commit goes on from what they say, and the
-// broker lists a window by them: a row that one of the two could read in another way would break design invariant 2, so there is this one
-// reader. It takes what is written there and nothing else.
+// This is the one reader of the sink's rows (docs/formats.md section 8), for everyone who decides by them. Package commit goes on from what they say,
+// and the broker lists a window by them. If the two could read a row differently, that would break design invariant 2. It accepts only what is
+// specified there.
 
-// Pointer is the row that makes a window real.
+// Pointer is the row that commits a window.
 type Pointer struct {
 	K             uint64 // at least 1
 	End           Micros
@@ -41,8 +41,8 @@ func (p Pointer) Encode() ([]byte, error) {
 	return MarshalRow(pointerRow{K: p.K, TEnd: tEnd, Manifest: p.Manifest, Records: p.Records, Bytes: p.Bytes, CommittedAtMs: p.CommittedAtMs})
 }
 
-// ParsePointer reads a committed row. tEnd is what ISO writes, or an integer of microseconds as an earlier product wrote it. Members that it
-// does not know are left alone: bounds and manifest are all that a pointer decides.
+// ParsePointer reads a committed row. tEnd is what ISO writes, or an integer of microseconds as an earlier product wrote it. Unknown members are
+// ignored: bounds and manifest are all that a pointer decides.
 func ParsePointer(value []byte) (Pointer, error) {
 	members, err := object(value)
 	if err != nil {
@@ -77,9 +77,9 @@ func ParsePointer(value []byte) (Pointer, error) {
 	return p, nil
 }
 
-// ParseIntent reads an intent row. An error says that it is no object with k, tStart and tEnd: nothing can have been uploaded under such a
-// row, so it counts as absent. A row of a newer binary, with members or types that are not known here, is none of those: its bounds are
-// read, and Unknown says what is not (contract B1).
+// ParseIntent reads an intent row. It fails if the row is not an object with k, tStart and tEnd: nothing can have been uploaded under such a row, so
+// it counts as absent. It does not fail for a row of a newer binary, with members or types that are not known here: its bounds are read, and Unknown
+// says what is not known (contract B1).
 func ParseIntent(value []byte) (Intent, error) {
 	members, err := object(value)
 	if err != nil {
@@ -108,15 +108,15 @@ func ParseIntent(value []byte) (Intent, error) {
 type Start struct {
 	Start string  `json:"start"` // earliest or latest
 	T     *Micros `json:"t,omitempty"`
-	// Wait is how long retention of every kind waits for this sink past a record's deadline (contract S10), microseconds. It follows the
-	// settings of who owns the queue.
+	// Wait is how long retention of every kind waits for this sink past a record's deadline (contract S10), microseconds. It follows the settings of
+	// the queue's owner.
 	Wait Micros `json:"wait"`
 }
 
-// DefaultWait counts for a row without a wait, as an earlier build wrote it: two windows, the guard and a minute under default settings.
+// DefaultWait is used for a row without a wait, as an earlier build wrote it: two windows, the guard and a minute under default settings.
 const DefaultWait = Micros((2*300 + 5 + 60) * 1_000_000)
 
-// StartAt is the row of a queue that is read from t on, Beginning for all that there is.
+// StartAt returns the row of a queue that is read from t on; Beginning = from its first record.
 func StartAt(t, wait Micros) Start {
 	if t == Beginning {
 		return Start{Start: "earliest", Wait: wait}
@@ -179,7 +179,7 @@ func object(value []byte) (map[string]json.RawMessage, error) {
 	return members, nil
 }
 
-// need reads a member that must be there; null is not.
+// need reads a member that must be there; null counts as missing.
 func need(members map[string]json.RawMessage, name string, into any) error {
 	text, there := members[name]
 	if !there || string(text) == "null" {

@@ -8,7 +8,7 @@ import (
 	"queen/stages"
 )
 
-// What commit and the broker read in the sink's rows, and what they refuse: both by this one reader.
+// commit and the broker read the sink's rows with the same code: both accept and refuse the same.
 func TestRows(t *testing.T) {
 	pointer := func(text string) (string, error) {
 		p, err := stages.ParsePointer([]byte(text))
@@ -29,8 +29,8 @@ func TestRows(t *testing.T) {
 	for _, c := range []struct {
 		read func(string) (string, error)
 		row  string
-		want string // of a row that is read
-		err  string // of one that is not
+		want string // for a row that is accepted
+		err  string // for one that is refused
 	}{
 		{pointer, `{"k":7,"tEnd":` + iso + `,"manifest":"m","records":1,"bytes":2,"committedAtMs":3}`, "k=7 end=1795946400000005", ""},
 		{pointer, `{"k":7,"tEnd":-900,"newer":[1]}`, "k=7 end=-900", ""},
@@ -80,7 +80,7 @@ func TestRows(t *testing.T) {
 	}
 }
 
-// What is written is read back.
+// Rows are read back as they were written.
 func TestRowsRoundTrip(t *testing.T) {
 	from := stages.Micros(5)
 	p := stages.Pointer{K: 9, End: 1795946400000005, Manifest: "a&b/9.json", Records: 3, Bytes: 4, CommittedAtMs: 5}
@@ -116,8 +116,8 @@ func TestRowsRoundTrip(t *testing.T) {
 	}
 }
 
-// Property: whatever stands in a row, reading it gives a value or an error and never a panic; and a pointer or an intent that was read says
-// the same when its bounds are written as numbers.
+// FuzzRows checks that reading a row gives a value or an error, never a panic. A pointer or an intent keeps its meaning when its bounds are written
+// as numbers.
 func FuzzRows(f *testing.F) {
 	f.Add([]byte(`{"k":7,"tEnd":"2026-10-03T06:37:37.501942Z","manifest":"m","records":3,"bytes":9,"committedAtMs":1}`))
 	f.Add([]byte(`{"k":7,"tEnd":1791009458377855}`))

@@ -1,9 +1,8 @@
-// Package stages holds the words that every stage of the sink shares (this file) and the small runtime that joins stages
-// into a pipeline (pipe.go).
+// Package stages has the types that all stages of the sink share (this file), and the small runtime that joins stages into a pipeline (pipe.go).
 //
-// It imports nothing of ours. The broker and the sink never import each other: they meet in package node through the four
-// interfaces below (Log, KV, Queues, and the wall clock Now), so the sink is tested without a broker and the broker without
-// a sink. Read this file first; then sink/queue.go, which is the pipeline from top to bottom.
+// It imports no other package of Queen. The broker and the sink never import each other: they meet in package node, through the four interfaces below
+// (Log, KV, Queues, Applied) and the wall clock Now. So the sink is tested without a broker, and the broker without a sink. Read this file first;
+// then sink/queue.go, which is the pipeline from top to bottom.
 package stages
 
 import (
@@ -21,11 +20,11 @@ type Micros int64
 // Beginning stands for "before every stamp": where a queue starts under `earliest`. Arithmetic on it saturates.
 const Beginning = Micros(math.MinInt64)
 
-// DefaultTenant is the tenant of a broker that runs without tenancy.
+// DefaultTenant is the tenant of a broker without tenancy.
 const DefaultTenant = "00000000-0000-0000-0000-000000000001"
 
-// QueueID and PartitionID are counters of the replicated state and are never reused. A PartitionID names one incarnation:
-// a partition deleted and created again under its name has another id.
+// QueueID and PartitionID are counters of the replicated state and are never reused. A PartitionID names one incarnation: a partition that is deleted
+// and created again under its name has another id.
 type (
 	QueueID     uint64
 	PartitionID uint64
@@ -68,7 +67,7 @@ type Record struct {
 	Offset  int64
 	TxID    []byte // transaction id as text; the message id where the producer sent none
 	Payload []byte // the producer's own text, byte for byte; empty means "no payload"
-	Sealed  bool   // nobody here could open it: Payload is what is stored, the envelope and not the producer's text (contract S9)
+	Sealed  bool   // this node could not open it: Payload is the stored envelope, not the producer's text (contract S9)
 }
 
 // RecordWeight is what one record counts towards TARGET_MB, MEMORY_MB and bufferedBytes: 64 + transaction id + partition
@@ -87,14 +86,14 @@ type Body interface {
 	Records() iter.Seq2[Record, error]
 }
 
-// Range names records of one partition that are in no object because retention took them first; both ends are included.
+// Range names records of one partition that are in no object because retention removed them first; both ends are included.
 type Range struct {
 	Partition string
 	From, To  int64
 }
 
-// Append is one append of a Listing: where its frame lies, and what must be found there. A window holds millions of them, so it
-// holds no header: whoever reads the frame has one.
+// Append is one append of a Listing: where its frame is, and how to verify it. A window has millions of them, so it holds no header: that is in the
+// frame.
 type Append struct {
 	Part uint32 // place of its partition in the listing's Parts
 	Seg  uint32 // number of the segment file of the queue
@@ -112,8 +111,8 @@ type Part struct {
 	Name string
 }
 
-// PartBytes is what one partition of a listing costs at most in memory, bytes: the Part, and 48 more while the listing is made (what finds partitions
-// by their ids, when those lie far apart) or sorted. The bytes of its name are not among them: they are the broker's, Name refers to them.
+// PartBytes is what one partition of a listing costs at most in memory, bytes: the Part, and 48 more while the listing is made (an index of
+// partitions by id, when the ids are far apart) or sorted. The bytes of its name are not included: Name refers to the broker's.
 const PartBytes = 24 + 48
 
 // Listing is the content of window K as one view of this node's applied state shows it, a view in which the intent of K is
@@ -158,11 +157,11 @@ type Window struct {
 	Why     Reason
 }
 
-// Batch is what the source hands to the window stage: appends in stamp order, and the ceiling below which it has read
-// everything. An empty batch with a higher ceiling is how time passes for a window.
+// Batch is what the source passes to the window stage: appends in stamp order, and the ceiling below which it has read everything. An empty batch
+// with a higher ceiling is how time passes for a window.
 type Batch struct {
 	Marks   []Mark
-	Ceiling Micros // safe time minus guard: everything below it has been handed on
+	Ceiling Micros // safe time minus guard: everything below it has been passed on
 }
 
 // Intent is the row that fixes window k before anything is uploaded: bounds, and every value that shapes bytes or keys
@@ -185,11 +184,10 @@ type Intent struct {
 	Encoder     string  `json:"encoder"`  // library, version and options: the same encoder writes the same bytes
 	// Key is the fingerprint of the encryption key that the queue's payloads are sealed with (QueueInfo.Key); "" = none is.
 	Key string `json:"key,omitempty"`
-	// NotBefore is set when an intent is rewritten for another encoder: nothing is sent under it until the safe time is there, so that
-	// what the first encoder's owner still has under way lands first. 0 = never rewritten.
+	// NotBefore is set when an intent is rewritten for another encoder: nothing is sent under it until the safe time has reached it, so that requests
+	// of the first encoder's owner that are still in flight land first. 0 = never rewritten.
 	NotBefore Micros `json:"notBefore,omitempty"`
-	// Unknown says what of the row this binary does not know, as part of a sentence; "" = nothing. Such a window is left to a node that
-	// does know it.
+	// Unknown says what in the row this binary does not know, as part of a sentence; "" = nothing. Such a window is left to a node that knows it.
 	Unknown string `json:"-"`
 }
 
@@ -200,7 +198,7 @@ type Job struct {
 	Redo     bool      // the intent was found, not written, by this run
 	Listing  Listing   // empty when Finished is set; its Parts are sorted by name
 	Sorted   []Append  // Listing.Appends in the order of the object: partition name bytes, then stamp; used up by encoding
-	Finished *Uploaded // an earlier life uploaded all of it: only the pointer is left to move
+	Finished *Uploaded // an earlier life uploaded all of it: only the pointer has to move
 }
 
 // Object names one of the data objects of a window whose layout makes several.
@@ -209,13 +207,13 @@ type Object struct {
 	First, Last int64 // lowest and highest offset in it
 }
 
-// Chunk is a piece of the encoded objects of a job, in order: all chunks of one object, then those of the next. It belongs to its receiver, who
+// Chunk is a piece of the encoded objects of a job, in order: all chunks of one object, then those of the next. It belongs to its receiver, which
 // releases it once nothing reads Data any more.
 type Chunk struct {
 	Job    *Job
 	Object *Object // which object it is of; nil = the only one of the window (or, with End and without Data, none: the window holds nothing)
 	Data   []byte
-	Buffer *Buffer // what Data lies in; nil = in memory that is nobody's to give back
+	Buffer *Buffer // the memory of Data; nil = it need not be given back
 	Cut    bool    // the last chunk of its object, and another object follows; Stats is set
 	End    bool    // the last chunk of the job, and of its object; Stats is set
 	Stats  Stats   // of the object
@@ -240,21 +238,22 @@ type Uploaded struct {
 	Lost     []Range
 }
 
-// Position is where a partition is read on from.
+// Position is where reading a partition continues.
 type Position struct {
 	Name   string
 	Offset int64
 	ID     [16]byte // of the incarnation, as users see it: a UUID
 }
 
-// PositionBytes is what a Position costs in memory, bytes. Those of its name are not among them: they are the broker's.
+// PositionBytes is what a Position costs in memory, bytes. The bytes of its name are not included: they are the broker's.
 const PositionBytes = 16 + 8 + 16
 
-// QueueInfo is what the sink must know of a queue.
+// QueueInfo is what the sink needs to know about a queue.
 type QueueInfo struct {
 	ID         QueueID
 	Name       string
-	Partitions int // how many there were at the moment of asking
+	Born       Micros // when it was created: earlier stamps are of another queue of that name
+	Partitions int    // how many there were at the time of the call
 	// Key is the fingerprint of the encryption key that its sealed payloads are sealed with; "" = it holds none. Once set it stays.
 	Key string
 }
@@ -271,12 +270,12 @@ type Log interface {
 	// ErrNoIntent when this node has not applied that intent, or has applied its pointer.
 	Listing(ctx context.Context, queue QueueID, sink string, k uint64) (Listing, error)
 	// Positions returns the partitions of a queue that had a record stamped below at, sorted by name (as bytes), each with the offset of its first
-	// record stamped at or above it: of the one that is there, or comes next. Whoever asks, and whenever, gets the same, as long as retention has
-	// taken nothing that is stamped at or above it, and the safe time has reached it.
+	// record stamped at or above it, whether that exists already or comes next. The answer is the same on every node and at any time, if the safe
+	// time has reached `at` and retention has removed nothing stamped at or above it.
 	Positions(ctx context.Context, queue QueueID, at Micros) ([]Position, error)
-	// Bodies calls into once for each append, in the order given; list is the listing that they are of. It never skips one: a listing
-	// of another generation is an error (ErrStaleRef), and so is a frame that is damaged, or is not the one that was listed, or holds
-	// other records than its header says (ErrDamaged). A Body is good until into returns.
+	// Bodies calls into once for each append, in the order given; list is the listing that they belong to. It never skips one: a listing of another
+	// generation is an error (ErrStaleRef), and so is a frame that is damaged, or is not the one that was listed, or holds other records than its
+	// header says (ErrDamaged). A Body is valid until into returns.
 	Bodies(ctx context.Context, list *Listing, appends []Append, into func(i int, body Body) error) error
 }
 
@@ -351,14 +350,13 @@ type KV interface {
 // LiveRow is a live KV row as this node has applied it.
 type LiveRow struct {
 	Row
-	Left time.Duration // led time until it runs out; negative = not known, or never
+	Left time.Duration // time until it expires, on the led clock; negative = not known, or never
 }
 
-// Applied reads KV rows, of the same namespace and tenant as a KV, in this node's applied state. It costs no log entry and waits for nobody; the
-// node may be behind, so what it shows decides nothing but when to ask the log (contract S7). Rows that ran out are not there. What it returns is
-// the caller's.
+// Applied reads KV rows, of the same namespace and tenant as a KV, in this node's applied state. It costs no log entry and never waits. The node may
+// be behind, so what it shows only decides when to ask the log (contract S7). Expired rows are left out. The caller owns the result.
 type Applied interface {
-	// Rows returns the live rows under keys, in any order; who has none is left out.
+	// Rows returns the live rows under keys, in any order; keys without one are left out.
 	Rows(ctx context.Context, keys []string) ([]LiveRow, error)
 	// Prefix returns all live rows whose keys begin with prefix, in byte order.
 	Prefix(ctx context.Context, prefix string) ([]LiveRow, error)

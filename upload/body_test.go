@@ -14,8 +14,8 @@ import (
 	"queen/stages"
 )
 
-// earlyConn is a connection to a store that answers as soon as it has seen the start of a request. Its writes are slow: the one that holds the
-// first bytes of the body ends only when late is closed, and then well, although the connection was closed in between.
+// earlyConn is a connection to a store that answers as soon as it has seen the start of a request. Its writes are slow: the one with the first bytes
+// of the body returns only when late is closed, and reports success although the connection was closed in between.
 type earlyConn struct {
 	answer string
 	late   chan struct{}
@@ -71,8 +71,8 @@ func (*earlyConn) SetDeadline(time.Time) error      { return nil }
 func (*earlyConn) SetReadDeadline(time.Time) error  { return nil }
 func (*earlyConn) SetWriteDeadline(time.Time) error { return nil }
 
-// A store may answer before it has read the body, while the transport still sends it. Then the chunks are released and soon another window's:
-// no byte of that may go out under the first one's name.
+// No byte of a body is read after the request has ended. A store may answer before it has read the body, while the transport still sends it. The
+// chunks are then reused for another window, whose bytes must not go out under the first one's key.
 func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 	const yes = "HTTP/1.1 200 OK\r\nETag: \"x\"\r\nContent-Length: 0\r\n\r\n"
 	const no = "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n"
@@ -102,7 +102,7 @@ func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 				for i := range chunk {
 					chunk[i] = '!'
 				}
-				close(conn.late) // and the transport goes on
+				close(conn.late) // and the transport continues
 				synctest.Wait()
 				conn.mu.Lock()
 				defer conn.mu.Unlock()
@@ -117,7 +117,7 @@ func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 	}
 }
 
-// A body whose attempt is over reads nothing, wherever it stood.
+// A detached body returns no more bytes, wherever it was.
 func TestDetachedBody(t *testing.T) {
 	b := newBody([][]byte{[]byte("ab"), []byte("cd")})
 	buf := make([]byte, 3)

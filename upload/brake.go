@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// brake bounds how many requests to one bucket are under way at once, after the store has said that they are too many. Waits between the attempts
-// of one request slow that request down; this slows the bucket down, and no other.
+// brake limits how many requests to one bucket are in flight at once, after the store has said that they are too many. The waits between attempts
+// slow down one request; brake slows down all requests to this bucket, and to no other.
 //
-// Each 503 or 429 halves the number of requests that may be under way, down to one; each request that succeeds allows one more. Above
-// `plenty` there is no bound again. Who waits gets its turn in order.
+// Each 503 or 429 halves the limit, down to one; each request that succeeds raises it by one. Above `plenty` there is no limit again. Waiting
+// requests get their turn in order.
 type brake struct {
 	mu      sync.Mutex
 	limit   int // 0 = no bound
@@ -20,7 +20,7 @@ type brake struct {
 	waiting []chan struct{} // closed when it is the waiter's turn, which then counts as busy
 }
 
-// plenty is more requests than a node has under way to one bucket.
+// plenty is more requests than a node has in flight to one bucket.
 const plenty = 64
 
 // errBusy is a request that did not get its turn.
@@ -84,7 +84,7 @@ func (b *brake) leave(e *Error) {
 	}
 }
 
-// throttled says that the store wants fewer requests.
+// throttled reports whether the store wants fewer requests.
 func throttled(e *Error) bool {
 	return e.Status == 429 || e.Status == 503 || e.Code == "SlowDown"
 }

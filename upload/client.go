@@ -1,9 +1,9 @@
-// Package upload carries bytes into a bucket: object keys, the S3 client, multipart uploads and manifests.
+// Package upload writes to a bucket: object keys, the S3 client, multipart uploads and manifests.
 //
-// It is the only place that knows the AWS SDK. Client is one bucket with its retry policy; object.go streams one object into
-// it; stage.go is the step of the pipeline that uploads a window: its object, then its manifest. Nothing is ever deleted, and
-// nothing is asked of a store but PUT, GET, multipart and HEAD for the probe (contract S2); List and Open are for tools that read
-// a lake. The package moves no pointer and decides nothing about windows: package commit does. Formats: docs/formats.md 7.
+// It is the only package that uses the AWS SDK. Client is one bucket with its retry policy; object.go streams one object to it; stage.go is the step
+// of the pipeline that uploads a window: its objects, then its manifest. Nothing is ever deleted. The sink uses only PUT, GET, multipart uploads, and
+// HEAD as a check (contract S2); List and Open are for tools that read a lake. Package commit moves the pointers and decides about windows. Formats:
+// docs/formats.md 7.
 package upload
 
 import (
@@ -41,8 +41,8 @@ type ClientOptions struct {
 	SecretKey Secret
 	// SessionToken belongs to temporary keys.
 	SessionToken Secret
-	// Ambient takes the credentials of this process instead of given ones (credentials.go). They are the operator's: a bucket that somebody
-	// else names must never be written with them.
+	// Ambient uses the credentials of this process instead of given ones (credentials.go). They belong to the operator: never write with them to a
+	// bucket that somebody else names.
 	Ambient   bool
 	PathStyle bool // bucket in the path and not in the host name
 
@@ -54,11 +54,12 @@ type ClientOptions struct {
 	Attempts       int                                                               // tries of one request; 6
 	RequestTimeout time.Duration                                                     // of one attempt, body included; 120 s
 	AnswerTimeout  time.Duration                                                     // from the end of a request to the start of its answer; 60 s
+	AbortTimeout   func() time.Duration                                              // for aborting a failed upload, asked each time; nil = 10 s
 	Random         func() float64                                                    // in [0, 1), for waits; math/rand/v2
-	Wanted         func() bool                                                       // see retry.go: what the caller holds is waited for; nil = never
+	Wanted         func() bool                                                       // see retry.go: somebody waits for what the caller holds; nil = never
 }
 
-// Secret is a string that never shows itself.
+// Secret is a string that is never printed.
 type Secret string
 
 // String, GoString and MarshalText hide the secret from every way of printing it.
@@ -88,6 +89,9 @@ func (o *ClientOptions) defaults() {
 	if o.AnswerTimeout == 0 {
 		o.AnswerTimeout = 60 * time.Second
 	}
+	if o.AbortTimeout == nil {
+		o.AbortTimeout = func() time.Duration { return LongestAbort }
+	}
 	if o.Random == nil {
 		o.Random = rand.Float64
 	}
@@ -113,7 +117,7 @@ func (o *ClientOptions) Validate() error {
 	return errors.Join(append(problems, o.validateKeys()...)...)
 }
 
-// New returns the client of a bucket. It talks to nobody.
+// New returns the client of a bucket. It sends nothing.
 func New(o ClientOptions) (*Client, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -148,8 +152,8 @@ func New(o ClientOptions) (*Client, error) {
 	return c, nil
 }
 
-// Permitted returns this client with a permit: before each attempt of a request permit is called, on the goroutine of the request, and its error
-// ends the call and nothing is sent. So a process whose lease may have run out while it stood still sends nothing when it wakes.
+// Permitted returns this client with a permit: permit is called before each attempt, on the goroutine of the request. Its error ends the call, and
+// nothing is sent. So a process that stood still while its lease expired sends nothing when it wakes.
 func (c *Client) Permitted(permit func() error) *Client {
 	with := *c
 	with.permit = permit

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -14,13 +15,13 @@ import (
 	"queen/internal/fakes3"
 )
 
-// P18: a store that accepts and never answers, one that never reads, and one that stops in the middle of a body.
+// P18: an attempt has a time limit if the store accepts it and never answers, never reads, or stops reading in the middle of a body.
 func TestP18SilenceIsBounded(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		rule fakes3.Rule
 		deaf bool
-		most time.Duration // of one attempt
+		most time.Duration // for one attempt
 	}{
 		{name: "held", rule: fakes3.Rule{Hold: make(chan struct{})}, most: 60 * time.Second},
 		{name: "stalled body", rule: fakes3.Rule{Stall: make(chan struct{})}, most: 120 * time.Second},
@@ -51,7 +52,7 @@ func TestP18SilenceIsBounded(t *testing.T) {
 	}
 }
 
-// P18: the end of the context ends a hung request at once.
+// P18: when its context ends, a hanging request ends at once.
 func TestP18CancelEndsAHungRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -67,7 +68,7 @@ func TestP18CancelEndsAHungRequest(t *testing.T) {
 	})
 }
 
-// P27: ten minutes of 503 are waited out with growing pauses; the SDK adds no retries of its own.
+// P27: a client gets through ten minutes of 503 with growing waits, and the SDK adds no retries of its own.
 func TestP27TenMinutesOf503(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -99,12 +100,12 @@ func TestP27TenMinutesOf503(t *testing.T) {
 	})
 }
 
-// P27: waits are spread over [step/10, step], and Retry-After is a floor of at most a minute.
+// P27: waits are random in [step/10, step]. Retry-After is a lower limit, of at most a minute.
 func TestP27Waits(t *testing.T) {
 	for _, c := range []struct {
 		random     float64
 		retryAfter string
-		want       time.Duration // six attempts
+		want       time.Duration // for six attempts
 	}{
 		{0, "", 3100 * time.Millisecond},
 		{1, "", 31 * time.Second},
@@ -135,8 +136,8 @@ func TestP27Waits(t *testing.T) {
 	}
 }
 
-// An answer that no store gives for an object that it holds is not a success, whatever its status: something between answered. The number of
-// parts in a tag must be that of the parts sent.
+// An answer that no store gives for a stored object is not a success, whatever its status: it may come from a proxy. The number of parts in an ETag
+// must match the parts sent.
 func TestAnswersThatAreNoSuccess(t *testing.T) {
 	md5 := strings.Repeat("0", 32)
 	for name, rule := range map[string]fakes3.Rule{
@@ -164,7 +165,7 @@ func TestAnswersThatAreNoSuccess(t *testing.T) {
 	}
 }
 
-// An access key or a bucket that a store does not know is not an absent object: who looks must hear of it.
+// An access key or a bucket that the store does not know is an error, not an absent object.
 func TestAbsentIsTheKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -180,7 +181,7 @@ func TestAbsentIsTheKey(t *testing.T) {
 	})
 }
 
-// P36: the probe needs no more than the sink does, and a refused look is told from an absent object.
+// P36: the probe needs no more rights than the sink, and tells a refused request from an absent object.
 func TestP36Probe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -196,7 +197,7 @@ func TestP36Probe(t *testing.T) {
 				t.Errorf("404 %s: %v", code, err)
 			}
 		}
-		b.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied", Times: 1}) // no leave to list, and none is needed
+		b.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied", Times: 1}) // no right to list, which is not needed
 		if err := b.Probe(t.Context(), "queen"); err != nil {
 			t.Errorf("403 where the key is absent: %v", err)
 		}
@@ -216,7 +217,32 @@ func TestP36Probe(t *testing.T) {
 	})
 }
 
-// P40: a body is sent again from its first byte, whole and with its length.
+// P36: an access key that may not list gets 403 for every key that is not there. That is enough for the sink. Without the right to read or to write it is
+// not, and the probe names what is missing.
+func TestP36ProbeWithoutListing(t *testing.T) {
+	for op, right := range map[string]string{"put": "s3:PutObject", "head": "s3:GetObject"} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBucket(t, fakes3.Options{Hide: true}, nil)
+			b.s3.Script(fakes3.Rule{Op: op, Status: 403, Code: "AccessDenied", Body: "Access Denied"})
+			if err := b.Probe(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), right+" on this bucket and prefix") {
+				t.Errorf("without %s: %v", right, err)
+			}
+		})
+	}
+	synctest.Test(t, func(t *testing.T) {
+		b := newBucket(t, fakes3.Options{Hide: true}, nil)
+		for range 2 {
+			if err := b.Probe(t.Context(), "queen"); err != nil {
+				t.Error(err)
+			}
+		}
+		if n := len(b.s3.Requests()); n != 5 || !slices.Equal(b.s3.Keys(), []string{"queen/"}) {
+			t.Errorf("%d requests, keys %q", n, b.s3.Keys())
+		}
+	})
+}
+
+// P40: a retry sends the whole body again from its first byte, with its length.
 func TestP40BodyIsReplayed(t *testing.T) {
 	for _, cut := range []fakes3.Cut{fakes3.CutBefore, fakes3.CutMid, fakes3.CutAfter} {
 		synctest.Test(t, func(t *testing.T) {
@@ -237,7 +263,7 @@ func TestP40BodyIsReplayed(t *testing.T) {
 	}
 }
 
-// A GET whose body breaks in the middle is asked for again as a whole.
+// A GET whose body breaks off is repeated as a whole.
 func TestHalfReadAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)

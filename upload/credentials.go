@@ -19,10 +19,10 @@ import (
 
 // keys is where the credentials of a client come from.
 //
-// Fixed ones are what the settings say. Ambient ones are those of this process, in the ways and the order of the AWS SDK: the AWS_ variables, a
-// web identity token, the shared files (static keys, a role, a credential_process), a container's address, the instance's profile. Temporary
-// ones are fetched again a minute before they expire. When the store refuses what is used, all of that is read again, files included, since keys
-// in a file are replaced without a date on which they end.
+// Fixed ones come from the settings. Ambient ones are those of this process, found in the ways and the order of the AWS SDK: the AWS_ variables, a
+// web identity token, the shared files (static keys, a role, a credential_process), a container's address, the instance's profile. Temporary ones are
+// fetched again a minute before they expire. When the store refuses the credentials, all sources are read again, including files, since keys in a
+// file are replaced without an expiry date.
 type keys struct {
 	load func(ctx context.Context) (aws.CredentialsProvider, error) // nil: they are fixed
 
@@ -30,14 +30,14 @@ type keys struct {
 
 	mu    sync.Mutex
 	from  aws.CredentialsProvider // nil: not loaded yet
-	loads int                     // how often from was set: it tells one from from another
+	loads int                     // how often from was set, to tell one source from another
 	last  aws.Credentials         // what was handed out last
-	gen   int                     // how often renew found others
+	gen   int                     // how often renew found other credentials
 }
 
 var _ aws.CredentialsProvider = (*keys)(nil)
 
-// earlier is how long before their end temporary credentials are fetched again: a request is signed once and may wait a little on its way.
+// earlier is how long before their expiry temporary credentials are fetched again: a request is signed once and may wait a little before it is sent.
 const earlier = time.Minute
 
 // noCredentials is why a request could not be signed.
@@ -55,7 +55,7 @@ func (o *ClientOptions) keys() *keys {
 	}
 	region := o.Region
 	return &keys{renewing: make(chan struct{}, 1), load: func(ctx context.Context) (aws.CredentialsProvider, error) {
-		// Connections are not kept: this is asked for once an hour. What a proxy variable says is not used, as for the store itself.
+		// Connections are not kept, since this runs about once an hour. Proxy variables are ignored, as for the store itself.
 		client := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) { t.Proxy, t.DisableKeepAlives = nil, true })
 		c, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client), awsconfig.WithDefaultRegion(region),
 			awsconfig.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = earlier }))
@@ -63,7 +63,7 @@ func (o *ClientOptions) keys() *keys {
 	}}
 }
 
-// Retrieve implements aws.CredentialsProvider: it is asked for each request. Its error is a *noCredentials.
+// Retrieve implements aws.CredentialsProvider: it is called for each request. Its error is a *noCredentials.
 func (k *keys) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	from, n, err := k.source(ctx)
 	if err != nil {
@@ -84,7 +84,7 @@ func (k *keys) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	return got, nil
 }
 
-// source loads what has not been loaded: that reads files and asks nobody.
+// source returns the source of credentials, and loads it first if needed. Loading reads files and sends no request.
 func (k *keys) source(ctx context.Context) (from aws.CredentialsProvider, load int, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -97,13 +97,13 @@ func (k *keys) source(ctx context.Context) (from aws.CredentialsProvider, load i
 	return k.from, k.loads, nil
 }
 
-// set takes a loaded source. The lock is held.
+// set takes a loaded source. The caller holds the lock.
 func (k *keys) set(from aws.CredentialsProvider) {
 	k.from = from
 	k.loads++
 }
 
-// generation is what renew is told.
+// generation returns the value that renew needs.
 func (k *keys) generation() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -141,8 +141,8 @@ func (k *keys) renew(ctx context.Context, gen int) bool {
 	return true
 }
 
-// signer signs with the SDK's. That one keeps what it has derived from a secret by the id of the key alone, so that a secret which is replaced
-// under the same id would never be used: each secret has a signer of its own here.
+// signer signs with the SDK's signer. That one caches what it derives from a secret by the id of the key alone, so it would never use a new secret
+// under the same id. So each secret gets an SDK signer of its own here.
 type signer struct {
 	mu     sync.Mutex
 	secret string
@@ -169,7 +169,7 @@ func same(a, b aws.Credentials) bool {
 	return a.AccessKeyID == b.AccessKeyID && a.SecretAccessKey == b.SecretAccessKey && a.SessionToken == b.SessionToken
 }
 
-// refused says that an answer is about the credentials, so that others may help.
+// refused reports whether an answer is about the credentials, so that new ones may help.
 func refused(e *Error) bool {
 	switch e.Code {
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAccessKeyId", "UnknownAccessKey", "XAdminUserNotFound", "SignatureDoesNotMatch":

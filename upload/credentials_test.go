@@ -20,7 +20,7 @@ import (
 	"queen/internal/fakes3"
 )
 
-// alone leaves the test no credentials but those it makes: no variable, no file of the machine, no metadata service.
+// alone removes all credentials from the test's environment: variables, files of the machine, and the metadata service.
 func alone(t *testing.T) (dir string) {
 	t.Helper()
 	for _, line := range os.Environ() {
@@ -36,7 +36,7 @@ func alone(t *testing.T) (dir string) {
 	return dir
 }
 
-// ambient is a bucket whose client uses the credentials of the process. It runs on real time, since some of them are asked for over TCP.
+// ambient returns a bucket whose client uses the credentials of the process. It runs in real time, since some of them are fetched over TCP.
 func ambient(t *testing.T, c fakes3.Credentials) *bucket {
 	t.Helper()
 	b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) {
@@ -55,7 +55,7 @@ func write(t *testing.T, dir, name, text string) {
 	}
 }
 
-// B11: each way in which a process gets credentials from the AWS SDK signs requests, session token included.
+// B11: requests are signed with credentials from every source of the AWS SDK, including the session token.
 func TestB11Sources(t *testing.T) {
 	want := fakes3.Credentials{Access: "AKIDSOURCE", Secret: "source-secret", Token: "source-token"}
 	for name, prepare := range map[string]func(t *testing.T, dir string){
@@ -122,7 +122,7 @@ func serveHTTP(t *testing.T, h http.HandlerFunc) *httptest.Server {
 	return s
 }
 
-// sts hands out credentials for a web token; n counts from 1.
+// sts returns credentials for a web token; n counts from 1.
 func sts(t *testing.T, give func(n int) fakes3.Credentials, life time.Duration) *httptest.Server {
 	t.Helper()
 	var n atomic.Int64
@@ -139,7 +139,7 @@ func sts(t *testing.T, give func(n int) fakes3.Credentials, life time.Duration) 
 	})
 }
 
-// B11: the keys that are given are what signs, whatever else the process has; and temporary ones carry their token.
+// B11: configured keys take precedence over all other credentials of the process, and temporary ones include their token.
 func TestB11GivenKeysComeFirst(t *testing.T) {
 	alone(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "other")
@@ -155,7 +155,7 @@ func TestB11GivenKeysComeFirst(t *testing.T) {
 	}
 }
 
-// B11: without any, the error says what is missing and what to do, and as soon as there are some, they are used.
+// B11: without credentials, the error says what is missing and what to do. They are used as soon as they exist.
 func TestB11None(t *testing.T) {
 	dir := alone(t)
 	b := ambient(t, fakes3.Credentials{Access: "A", Secret: "S"})
@@ -174,7 +174,7 @@ func TestB11None(t *testing.T) {
 	}
 }
 
-// P26: temporary credentials are fetched again before they end: with no refused request in between, and not for each request.
+// P26: temporary credentials are renewed before they expire, so that no request is refused, and not for each request.
 func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
 	dir := alone(t)
 	var mu sync.Mutex
@@ -183,13 +183,13 @@ func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
 		return fakes3.Credentials{Access: fmt.Sprint("A", n), Secret: fmt.Sprint("S", n), Token: fmt.Sprint("T", n)}
 	}
 	var b *bucket
-	life := earlier - time.Second // they are as good as expired when they come
+	life := earlier - time.Second // they count as expired when they arrive
 	server := sts(t, func(n int) fakes3.Credentials {
 		mu.Lock()
 		defer mu.Unlock()
 		given = n
 		if n == 3 {
-			n = 2 // what is handed out does not change any more
+			n = 2 // from now on they stay the same
 		}
 		b.s3.Accept(creds(n))
 		return creds(n)
@@ -211,7 +211,7 @@ func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
 	}
 }
 
-// P26: when the store refuses the credentials, all sources are read again: the window under way goes up with the new ones, its parts and its
+// P26: when the store refuses the credentials, all sources are read again. The current window continues with the new ones, its parts and its
 // manifest, and nothing is restarted.
 func TestP26RotatedWhileAWindowIsOnItsWay(t *testing.T) {
 	dir := alone(t)
@@ -239,7 +239,7 @@ func TestP26RotatedWhileAWindowIsOnItsWay(t *testing.T) {
 	}
 }
 
-// P26: an answer that is about the credentials never counts as anything else: nothing is dropped, and the same request succeeds when they are right.
+// P26: a refusal because of credentials is always reported as such. Nothing is dropped, and the same request succeeds once they are right.
 func TestP26RefusedUntilRotated(t *testing.T) {
 	for name, to := range map[string]fakes3.Credentials{
 		"unknown key": {Access: "A2", Secret: "S2"}, "wrong secret": {Access: "A1", Secret: "S2"}, "expired token": {Access: "A1", Secret: "S1", Token: "T2"},
@@ -271,7 +271,7 @@ func TestP26RefusedUntilRotated(t *testing.T) {
 	}
 }
 
-// slow is a source that takes as long as its caller's context.
+// slow is a source that only returns when the caller's context ends.
 type slow struct{}
 
 func (slow) Retrieve(ctx context.Context) (aws.Credentials, error) {
@@ -279,7 +279,7 @@ func (slow) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	return aws.Credentials{}, context.Cause(ctx)
 }
 
-// A source of credentials that hangs holds no request longer than its own limit, and none behind another.
+// A hanging source of credentials holds no request beyond its own deadline, and no request waits behind another.
 func TestSlowSourceIsBounded(t *testing.T) {
 	k := &keys{renewing: make(chan struct{}, 1), load: func(context.Context) (aws.CredentialsProvider, error) { return slow{}, nil }}
 	first, endFirst := context.WithCancel(t.Context())

@@ -16,7 +16,7 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// Error is what a store, or the way to it, said to a request.
+// Error is a request that failed, at the store or on the way to it.
 type Error struct {
 	Op         Op
 	Bucket     string
@@ -62,7 +62,7 @@ func (e *Error) Error() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// named says of which request an error is that no store gave.
+// named adds the request to an error that does not come from the store.
 func (c *Client) named(op Op, key string, err error) error {
 	return fmt.Errorf("%s s3://%s/%s: %w", op, c.o.Bucket, key, err)
 }
@@ -74,13 +74,13 @@ func firstOf(a, b string) string {
 	return b
 }
 
-// What is kept of a store's own words, characters: it may send anything, and they go into logs and status.
+// Limits for a store's own words, in characters: it may send anything, and they go into logs and status.
 const (
 	maxMessage = 300
 	maxWord    = 80
 )
 
-// shown makes one line of what a store wrote, at most so many characters of it.
+// shown turns a store's text into one line, and cuts it to a number of characters.
 func shown(text string, most int) string {
 	var b strings.Builder
 	n := 0
@@ -139,7 +139,7 @@ func (c *Client) failure(op Op, key string, err error) *Error {
 	return e
 }
 
-// silence says why there is no answer, without the SDK's and the transport's words for the request, which Op and Key say already.
+// silence returns why there is no answer. It leaves out how the SDK and the transport name the request, since Op and Key do that already.
 func (c *Client) silence(err error) error {
 	if none, ok := errors.AsType[*noCredentials](err); ok {
 		return none
@@ -168,10 +168,10 @@ type shortAnswer struct {
 
 func (s *shortAnswer) Error() string { return s.err.Error() }
 
-// retryable decides by what happened, not by who said it: no answer, 408, 429, 5xx and broken answers pass; every other 4xx stays.
+// retryable decides by what happened, not by which layer reported it: no answer, 408, 429, 5xx and broken answers may pass; every other 4xx is final.
 func retryable(e *Error, err error) bool {
 	switch e.Code {
-	// Stores give these a status of 400, but they mean a body that was damaged or stalled on its way, or that it is too much now.
+	// Stores give these a status of 400, but they mean that a body was damaged or stalled in transit, or that the store is overloaded.
 	case "RequestTimeout", "BadDigest", "IncompleteBody", "XAmzContentSHA256Mismatch", "SlowDown", "InternalError", "ServiceUnavailable":
 		return true
 	// And these one of 409: something else was done to the key at the same moment, a late request of our own for example.
@@ -187,7 +187,7 @@ func retryable(e *Error, err error) bool {
 		return true // a good status with an answer that cannot be read
 	}
 	if _, ok := errors.AsType[*noCredentials](err); ok {
-		return true // who gives them may be away for a moment
+		return true // their source may be down for a moment
 	}
 	var send *smithyhttp.RequestSendError
 	var cancelled *smithy.CanceledError

@@ -11,7 +11,7 @@ import (
 	"queen/internal/fakes3"
 )
 
-// What is tried again and what is not, and the words that go with it (contract B8).
+// Each failure is classified as retryable or not, and its error says what to do (contract B8).
 func TestErrorsSayWhatToDo(t *testing.T) {
 	for _, c := range []struct {
 		status    int

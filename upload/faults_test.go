@@ -16,7 +16,7 @@ import (
 	"queen/internal/fakes3"
 )
 
-// B8: a clock that is an hour off. The store's time is taken from its first refusal; what follows is signed with it, and is not refused.
+// B8: if the clock is off by an hour, the client learns the store's time from the first refusal. Later requests are signed with it and accepted.
 func TestWrongClockIsLearned(t *testing.T) {
 	for _, ahead := range []time.Duration{time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -35,7 +35,7 @@ func TestWrongClockIsLearned(t *testing.T) {
 	}
 }
 
-// B8: a store that refuses its own time says so once more and no oftener, and the sentence has the distance.
+// B8: if the store refuses even its own time, the client retries only once, and the error gives the difference of the clocks.
 func TestWrongClockIsSaid(t *testing.T) {
 	for ahead, words := range map[time.Duration]string{
 		2 * time.Hour:     "this machine's clock is 2h0m0s behind the store's",
@@ -52,7 +52,7 @@ func TestWrongClockIsSaid(t *testing.T) {
 	}
 }
 
-// P18: an answer that comes byte by byte ends with the attempt, whatever it is of.
+// P18: an answer that arrives byte by byte ends with the attempt, for every kind of request.
 func TestP18TrickledAnswers(t *testing.T) {
 	for name, c := range map[string]struct {
 		rule fakes3.Rule
@@ -91,7 +91,7 @@ func TestP18TrickledAnswers(t *testing.T) {
 	}
 }
 
-// P18: an opened object may take as long as it likes while bytes come, and no longer than the limit while none do.
+// P18: reading an opened object has no total time limit, but fails if no byte comes within the limit.
 func TestP18OpenedObjectStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -120,7 +120,71 @@ func TestP18OpenedObjectStops(t *testing.T) {
 	})
 }
 
-// What answers may send without end: of a document 16 MiB are read, and no more. An object has its own limit.
+// A body that breaks off is continued at the same offset, but not if the object has changed, and not forever.
+func TestOpenReadsOn(t *testing.T) {
+	want := pattern(1000)
+	half := fakes3.Rule{Op: "get", Cut: fakes3.CutAnswer}
+	once, twice := half, half
+	once.Times, twice.Times = 1, 2
+	for name, c := range map[string]struct {
+		rules []fakes3.Rule
+		moved bool // the key gets another object meanwhile
+		gets  int
+		says  string
+	}{
+		"broken twice":              {rules: []fakes3.Rule{twice}, gets: 3},
+		"broken for ever":           {rules: []fakes3.Rule{half}, gets: 11, says: "EOF"}, // 500, 750, ... 999 bytes, and then half of one, which is none
+		"another object":            {rules: []fakes3.Rule{once}, moved: true, gets: 2, says: "412 PreconditionFailed"},
+		"a store that has no rests": {rules: []fakes3.Rule{once, {Op: "get", Status: 200, Body: string(want)}}, says: errNotRest.Error()},
+		"a store that sends less": {rules: []fakes3.Rule{once, {Op: "get", Status: 206, Body: string(want[500:800]),
+			Header: http.Header{"Content-Range": {"bytes 500-799/1000"}}}}, says: errNotRest.Error()},
+		"a store that sends another part": {rules: []fakes3.Rule{once, {Op: "get", Status: 206, Body: string(want[400:]),
+			Header: http.Header{"Content-Range": {"bytes 400-999/1000"}}}}, says: errNotRest.Error()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBucket(t, fakes3.Options{}, nil)
+				b.s3.Put("k", want)
+				b.s3.Script(c.rules...)
+				body, err := b.Open(t.Context(), "k")
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer body.Close()
+				if c.moved {
+					b.s3.Put("k", pattern(999))
+				}
+				got, err := io.ReadAll(body)
+				if c.says == "" && (err != nil || !bytes.Equal(got, want)) || c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says)) {
+					t.Errorf("%d bytes, %v", len(got), err)
+				}
+				if n := len(b.s3.Requests()); c.gets > 0 && n != c.gets {
+					t.Errorf("%d requests, want %d", n, c.gets)
+				}
+			})
+		})
+	}
+}
+
+// Opening an object is retried like any other request, so that a store that is busy once does not end an audit of hours.
+func TestOpenIsTriedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBucket(t, fakes3.Options{}, nil)
+		b.s3.Put("k", pattern(20))
+		b.s3.Script(fakes3.Rule{Op: "get", Status: 503, Code: "SlowDown", Times: 1}, fakes3.Rule{Op: "get", Cut: fakes3.CutBefore, Times: 1})
+		body, err := b.Open(t.Context(), "k")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer body.Close()
+		time.Sleep(b.o.AnswerTimeout / 2) // the limits of the attempts have ended with them
+		if got, err := io.ReadAll(body); err != nil || len(got) != 20 {
+			t.Errorf("%d bytes, %v", len(got), err)
+		}
+	})
+}
+
+// The client reads at most 16 MiB of a document, however much the store sends.
 func TestEndlessDocuments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("x", maxDocument+1)
@@ -137,7 +201,7 @@ func TestEndlessDocuments(t *testing.T) {
 	})
 }
 
-// A store's words are shown as one printable line of bounded length.
+// A store's message is shown as one printable line of limited length.
 func TestStoresWordsAreTamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -150,7 +214,7 @@ func TestStoresWordsAreTamed(t *testing.T) {
 	})
 }
 
-// A redirect is not followed: it would carry bytes and a signature to wherever somebody says.
+// Redirects are not followed: they would send data and a signature to any address.
 func TestRedirectsAreNotFollowed(t *testing.T) {
 	for _, status := range []int{301, 302, 303, 307, 308} {
 		synctest.Test(t, func(t *testing.T) {
@@ -168,7 +232,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 	}
 }
 
-// B8: a bucket in another region, seen by the probe, whose first question has no body in its answer.
+// B8: the probe names the bucket's region, although the answer to its first request has no body.
 func TestProbeNamesTheRegion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -180,7 +244,7 @@ func TestProbeNamesTheRegion(t *testing.T) {
 	})
 }
 
-// P36: each right that is missing is named, and none is asked for that is not needed: a window goes up with PutObject and GetObject alone.
+// P36: the error names each missing right, and no unnecessary right is needed: PutObject and GetObject are enough to upload a window.
 func TestP36MissingRight(t *testing.T) {
 	for op, right := range map[string]string{"put": "s3:PutObject", "multipart_create": "s3:PutObject", "multipart_part": "s3:PutObject",
 		"multipart_complete": "s3:PutObject", "list": "s3:ListBucket", "multipart_abort": "s3:AbortMultipartUpload", "get": "s3:GetObject", "head": "s3:GetObject"} {
@@ -211,7 +275,7 @@ func TestP36MissingRight(t *testing.T) {
 	}
 }
 
-// P34: only what this attempt began is aborted. An upload of somebody else, for the same key too, stays; the next attempt has a new one.
+// P34: an attempt aborts only its own upload. Uploads of others stay, even for the same key, and the next attempt starts a new one.
 func TestP34ForeignUploadsStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -249,13 +313,13 @@ func TestP34ForeignUploadsStay(t *testing.T) {
 	})
 }
 
-// P37: a store that refuses encryption headers where they do not belong, and one that has no encryption at all.
+// P37: encryption headers are sent only where stores accept them, and not at all if no encryption is set.
 func TestP37RefusedEncryption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct{ sse, key string }{{"", ""}, {"AES256", ""}, {"aws:kms", ""}, {"aws:kms", "key-1"}} {
 			b := newBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
 				if opOf(r) != OpPut && opOf(r) != OpMultipartCreate && r.Header.Get("X-Amz-Server-Side-Encryption") != "" {
-					r.Header.Set("X-Amz-Content-Sha256", "refused") // it fails the signature
+					r.Header.Set("X-Amz-Content-Sha256", "refused") // so that the signature fails
 				}
 			}}, func(o *ClientOptions) { o.SSE, o.KMSKeyID = c.sse, c.key })
 			if _, err := send(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
@@ -270,7 +334,7 @@ func TestP37RefusedEncryption(t *testing.T) {
 	})
 }
 
-// P56: nothing is asked of a store in which stores differ: no DELETE of an object, no condition, no listing, and no key that is the folder of
+// P56: the client uses only what works alike in all stores: no DELETE of an object, no condition, no listing, and no key that is the folder of
 // another, which a store on a file system could not hold.
 func TestP56OnlyWhatAllStoresHave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -305,7 +369,8 @@ func TestP56OnlyWhatAllStoresHave(t *testing.T) {
 	})
 }
 
-// P57: two completions at once, of which a gateway lets one lose with 404 or 409: the object decides, or a new attempt.
+// P57: when two completions race and a gateway answers one with 404 or 409, the object decides whether the upload succeeded. Otherwise there is a new
+// attempt.
 func TestP57RacingCompletes(t *testing.T) {
 	for name, rules := range map[string][]fakes3.Rule{
 		"the winner's answer was lost":  {{Op: "multipart_complete", Times: 1, Cut: fakes3.CutAfter}},
@@ -323,7 +388,7 @@ func TestP57RacingCompletes(t *testing.T) {
 			data := pattern(17 << 20)
 			s := newTestStage(b, 5<<20, nil)
 			_, err := send(t.Context(), s, testJob(), data)
-			if e, ok := errors.AsType[*Error](err); ok && e.Retryable { // the sink begins the window anew
+			if e, ok := errors.AsType[*Error](err); ok && e.Retryable { // the sink starts the window again
 				_, err = send(t.Context(), s, testJob(), data)
 			}
 			if got, _ := b.s3.Object(testData); err != nil || !bytes.Equal(got, data) || b.s3.OpenUploads() != 0 {
@@ -333,7 +398,7 @@ func TestP57RacingCompletes(t *testing.T) {
 	}
 }
 
-// P61: a thousand failures of every kind leave no connection and no goroutine (TestMain looks for those).
+// P61: a thousand failures of every kind leave no connection and no goroutine behind (TestMain checks for goroutines).
 func TestP61NothingIsLeft(t *testing.T) {
 	b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts, o.Dial = 1, nil })
 	endpoint, err := b.s3.ListenTCP()
@@ -361,7 +426,7 @@ func TestP61NothingIsLeft(t *testing.T) {
 				_, _, _ = client.Get(t.Context(), "long", 10)
 				_ = client.Probe(t.Context(), "queen")
 			}
-			if b.s3.Unscript(); i%10 == 0 { // the answer is left where the limit is
+			if b.s3.Unscript(); i%10 == 0 { // the rest of the answer is not read
 				if _, _, err := client.Get(t.Context(), "long", 10); err == nil {
 					t.Fatal("an object over the limit is read")
 				}
@@ -371,7 +436,7 @@ func TestP61NothingIsLeft(t *testing.T) {
 	run(10)
 	before := openFiles(t)
 	run(1000)
-	if after := openFiles(t); after > before+8 { // connections that wait for the next request, on both sides
+	if after := openFiles(t); after > before+8 { // idle connections, on both sides
 		t.Errorf("%d open files, %d before", after, before)
 	}
 	client.Close()
@@ -386,7 +451,7 @@ func openFiles(t *testing.T) int {
 	return len(entries)
 }
 
-// P17: nothing that was handed over is lost by a fault that passes: fifty broken answers of every kind, and the window is there.
+// P17: fifty temporary faults of all kinds lose nothing: in the end the whole window is there.
 func TestP17FiftyFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)

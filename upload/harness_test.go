@@ -21,12 +21,12 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const testSecret = "the-secret-of-the-tests"
 
-// bucket is a client with a scripted store behind it; the real SDK runs in between.
+// bucket is a client with a scripted store. The real SDK runs in between.
 type bucket struct {
 	*Client
 	s3   *fakes3.Server
 	mu   sync.Mutex
-	seen map[string]int // "op code" -> attempts
+	seen map[string]int // number of attempts, by "op code"
 }
 
 func newBucket(t *testing.T, server fakes3.Options, change func(*ClientOptions)) *bucket {
@@ -67,7 +67,7 @@ func (b *bucket) counted(what string) int {
 	return b.seen[what]
 }
 
-// transcript lists requests, parts that follow each other by number, as "op key status" with the named headers.
+// transcript lists requests as "op key status" with the named headers. Consecutive parts are sorted by number.
 func transcript(reqs []fakes3.Request, headers ...string) string {
 	var out strings.Builder
 	slices.SortStableFunc(reqs, func(a, b fakes3.Request) int {
@@ -107,7 +107,7 @@ func sha(data []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// pattern is n bytes that differ from place to place.
+// pattern returns n bytes that differ from place to place.
 func pattern(n int) []byte {
 	out := make([]byte, n)
 	x := uint32(1)
@@ -151,8 +151,7 @@ func newTestStage(b *bucket, threshold int64, hook func(string)) *Stage {
 	return NewStage(StageOptions{Client: b.Client, Sink: "default", Tenant: testTenant, Threshold: threshold, Describe: describe, Hook: hook})
 }
 
-// send pushes an object through the stage in chunks as an encoder makes them, and returns what came out. However it ends, the stage holds no
-// chunk then.
+// send uploads an object through the stage in chunks, as an encoder makes them, and returns the result. Afterwards it checks that the stage holds no chunk.
 func send(ctx context.Context, s *Stage, job *stages.Job, data []byte) (*stages.Uploaded, error) {
 	var out *stages.Uploaded
 	emit := func(u *stages.Uploaded) error {
@@ -176,20 +175,20 @@ func send(ctx context.Context, s *Stage, job *stages.Job, data []byte) (*stages.
 	return out, nil
 }
 
-// taken is a chunk of the pool that holds data.
+// taken returns a chunk from the pool that holds data.
 func taken(pool *stages.Chunks, job *stages.Job, data []byte) stages.Chunk {
 	b := pool.Take()
 	return stages.Chunk{Job: job, Buffer: b, Data: b.Bytes()[:copy(b.Bytes(), data)]}
 }
 
-// atRest ends the test when chunks are out.
+// atRest panics if chunks are still in use.
 func atRest(pool *stages.Chunks) {
 	if n := pool.Out(); n != 0 {
 		panic(fmt.Sprintf("%d bytes of chunks are out, and nothing is under way", n))
 	}
 }
 
-// within fails the test when fn took longer than d of the bubble's time, or shorter than atLeast.
+// within fails the test if fn took less than atLeast or more than d of simulated time.
 func within(t *testing.T, atLeast, d time.Duration, fn func()) {
 	t.Helper()
 	start := time.Now()

@@ -11,7 +11,7 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// hint says what to do, in words (contract B8). What the store said stands beside it.
+// hint says what to do about an error (contract B8). The store's own words are shown beside it.
 func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	if e.Status == 0 {
 		return c.silenceHint(e)
@@ -43,7 +43,7 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	return c.statusHint(e, resp)
 }
 
-// statusHint goes by the status of an answer whose code says nothing more.
+// statusHint decides by the status, for an answer whose code says nothing more.
 func (c *Client) statusHint(e *Error, resp *smithyhttp.ResponseError) string {
 	switch {
 	case strings.HasPrefix(e.Code, "KMS"):
@@ -60,6 +60,8 @@ func (c *Client) statusHint(e *Error, resp *smithyhttp.ResponseError) string {
 		return "the access key needs " + permission(e.Op) + " on this bucket and prefix; a wrong secret or clock can look the same"
 	case e.Status == http.StatusNotFound:
 		return fmt.Sprintf("check that there is a bucket %q at %s, and that QUEEN_S3_PATH_STYLE is as the store wants it", c.o.Bucket, c.o.Endpoint)
+	case e.Status == http.StatusPreconditionFailed && e.Op == OpGet:
+		return "the object was written again while it was read: start anew"
 	case e.Status == http.StatusNotImplemented:
 		return "the store does not have what was asked for: unset QUEEN_S3_SSE if it is set, or use another store"
 	case e.Status >= 500, e.Status == http.StatusTooManyRequests:

@@ -18,19 +18,19 @@ const (
 // worstExt is the longest extension of a data object that this or a later version writes.
 const worstExt = "jsonl.zst"
 
-// A partition name that takes more than maxPartition bytes in a key is cut to keptPartition bytes and told apart by a hash (contract S8), so that
-// no producer can make a key that a store refuses.
+// A partition name that takes more than maxPartition bytes in a key is cut to keptPartition bytes and gets a hash (contract S8), so that no producer
+// can make a key that a store refuses.
 const (
 	maxPartition  = 120
 	keptPartition = 100
 )
 
-// Names is what beside its intent decides the key of a data object.
+// Names is what decides the key of a data object, besides the intent.
 type Names struct {
 	Tenant, Queue string
 	Ext           string         // extension of the format, without its dot
 	Object        *stages.Object // which of the window's objects; nil = its only one
-	// First is the lowest stamp of the window. It counts only where the intent starts before every stamp; Beginning = there is no record.
+	// First is the lowest stamp of the window. It matters only if the intent has no start of its own; Beginning = there is no record.
 	First stages.Micros
 }
 
@@ -50,7 +50,7 @@ func DataKey(in stages.Intent, n Names) (string, error) {
 	return stem + "." + n.Ext, nil
 }
 
-// DataPattern is a glob that matches the keys of all data objects of a window, and of no other. It fails where DataKey would whatever the names.
+// DataPattern is a glob that matches the keys of all data objects of a window, and of no other. It fails if DataKey would fail for any names.
 func DataPattern(in stages.Intent, tenant, queue string) (string, error) {
 	stem, err := dataStem(in, Names{Tenant: tenant, Queue: queue, First: stages.Beginning})
 	if in.Layout == "per-partition" {

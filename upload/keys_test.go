@@ -1,7 +1,9 @@
 package upload
 
 import (
+	"bytes"
 	"errors"
+	"io"
 	"os"
 	"strings"
 	"testing"
@@ -11,7 +13,7 @@ import (
 	"queen/stages"
 )
 
-// The keys of the published example and their variants.
+// Keys are those of the published example and its variants.
 func TestKeys(t *testing.T) {
 	key := func(change func(*stages.Intent)) string {
 		in := testIntent()
@@ -49,7 +51,7 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-// P14: names that other encoders confuse have distinct keys.
+// P14: names that other encoders confuse have different keys.
 func TestP14DistinctKeys(t *testing.T) {
 	seen := map[string]string{}
 	for _, name := range []string{"a b", "a%20b", "a/b", "a=b", "a:b", "a+b", "a~b", "..", "ключ", "a"} {
@@ -67,12 +69,12 @@ func TestP14DistinctKeys(t *testing.T) {
 	}
 }
 
-// P15 and contract B9: a queue whose keys no store would take is refused when it is adopted.
+// P15 and contract B9: a queue whose keys are too long for stores is refused when it is adopted.
 func TestP15LongNames(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		prefix, queue string
-		words         string // "" = taken
+		words         string // "" = accepted
 	}{
 		{"plain", "queen", "orders", ""},
 		{"longest plain name", "queen", strings.Repeat("q", 255-len("queue=")), ""},
@@ -104,7 +106,7 @@ func goldenManifest() *Manifest {
 	}
 }
 
-// The manifest of the published example, byte for byte.
+// The manifest of the published example is written byte for byte, and read back.
 func TestManifestGolden(t *testing.T) {
 	want, err := os.ReadFile("testdata/manifest.golden")
 	if err != nil {
@@ -122,7 +124,7 @@ func TestManifestGolden(t *testing.T) {
 	}
 }
 
-// Every string that a manifest can hold comes back, and is escaped as the format says and no further.
+// Every string in a manifest is read back unchanged, and escaped only where the format requires it.
 func TestManifestStrings(t *testing.T) {
 	m := goldenManifest()
 	m.Queue = "a\"\\/\b\f\n\r\t\x00\x1f\x7f<&>\u2028é😀"
@@ -142,7 +144,7 @@ func TestManifestStrings(t *testing.T) {
 	}
 }
 
-// Only the exact bytes of the writer are a manifest.
+// Only the exact bytes that the writer produces are accepted as a manifest.
 func TestManifestIsStrict(t *testing.T) {
 	good := string(goldenManifest().Append(nil))
 	for name, bad := range map[string]string{
@@ -157,7 +159,7 @@ func TestManifestIsStrict(t *testing.T) {
 	}
 }
 
-// What ParseManifest accepts, Append writes back to the byte.
+// FuzzParseManifest checks that Append writes back exactly what ParseManifest accepts.
 func FuzzParseManifest(f *testing.F) {
 	f.Add(goldenManifest().Append(nil))
 	f.Add([]byte(`{"sink":""}`))
@@ -172,30 +174,46 @@ func FuzzParseManifest(f *testing.F) {
 	})
 }
 
+// FuzzBodySeeks checks that a body can be read again from any byte, given in any of the three ways, however it is split into chunks. A position
+// outside of the object is refused and changes nothing.
 func FuzzBodySeeks(f *testing.F) {
 	f.Add([]byte("hello world"), 3, 5)
 	f.Fuzz(func(t *testing.T, data []byte, size, at int) {
-		if size < 1 || at < 0 || at > len(data) {
+		if size < 1 {
 			return
 		}
 		b := newBody(chunked(data, size))
-		if n, err := b.Seek(int64(at), 0); err != nil || n != int64(at) {
-			t.Fatal(n, err)
+		if at < 0 || at > len(data) {
+			if n, err := b.Seek(int64(at), io.SeekStart); err == nil {
+				t.Errorf("seek to %d of %d bytes: %d", at, len(data), n)
+			}
+			if rest := restOf(t, b); !bytes.Equal(rest, data) {
+				t.Errorf("after a seek that was refused: %q, want %q", rest, data)
+			}
+			return
 		}
-		var rest []byte
-		buf := make([]byte, 3)
-		for {
-			n, err := b.Read(buf)
-			rest = append(rest, buf[:n]...)
-			if err != nil {
-				break
+		for whence, offset := range []int{io.SeekStart: at, io.SeekCurrent: at - len(data), io.SeekEnd: at - len(data)} { // each read ends at the end
+			if n, err := b.Seek(int64(offset), whence); err != nil || n != int64(at) {
+				t.Fatalf("seek %d by %d: %d, %v", whence, offset, n, err)
+			}
+			if rest := restOf(t, b); !bytes.Equal(rest, data[at:]) {
+				t.Errorf("from %d: %q, want %q", at, rest, data[at:])
 			}
 		}
-		if string(rest) != string(data[at:]) {
-			t.Errorf("from %d: %q, want %q", at, rest, data[at:])
-		}
-		if n, err := b.Seek(0, 1); err != nil || n != int64(len(data)) {
-			t.Errorf("position %d, %v", n, err)
-		}
 	})
+}
+
+// restOf reads a body to its end, three bytes at a time.
+func restOf(t *testing.T, b *body) (rest []byte) {
+	buf := make([]byte, 3)
+	for {
+		n, err := b.Read(buf)
+		rest = append(rest, buf[:n]...)
+		if errors.Is(err, io.EOF) {
+			return rest
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
 }

@@ -16,7 +16,7 @@ import (
 	"queen/stages"
 )
 
-// spread is a window of one object a partition.
+// spread is a window with one object per partition.
 type spread struct {
 	job     *stages.Job
 	objects []piece
@@ -37,7 +37,7 @@ func newSpread() *spread {
 	return s
 }
 
-// many is a spread of n partitions with small objects.
+// many returns a spread of n partitions with small objects.
 func many(n int) *spread {
 	s := newSpread()
 	for i := range n {
@@ -46,7 +46,7 @@ func many(n int) *spread {
 	return s
 }
 
-// send pushes the window through a stage; most is told how many bytes of chunks the stage holds after each.
+// send pushes the window through a stage, and calls most after each chunk.
 func (s *spread) send(ctx context.Context, st *Stage, pool *stages.Chunks, most func()) (up *stages.Uploaded, err error) {
 	defer atRest(pool)
 	emit := func(u *stages.Uploaded) error { up = u; return nil }
@@ -75,7 +75,7 @@ func (s *spread) send(ctx context.Context, st *Stage, pool *stages.Chunks, most 
 	return up, nil
 }
 
-// stored fails unless the bucket holds every object of the window, and a manifest that says so.
+// stored fails the test unless the bucket holds every object of the window and a matching manifest.
 func (s *spread) stored(t *testing.T, b *bucket, up *stages.Uploaded) {
 	t.Helper()
 	text, _ := b.s3.Object(testManifest)
@@ -106,7 +106,7 @@ func (s *spread) stored(t *testing.T, b *bucket, up *stages.Uploaded) {
 	}
 }
 
-// The keys of partitions, also of names that other encoders confuse and of long ones. testdata/partitions.golden has them.
+// The keys of partitions match testdata/partitions.golden and never collide, even for long names and names that other encoders confuse.
 func TestPartitionKeys(t *testing.T) {
 	in := testIntent()
 	in.Layout = "per-partition"
@@ -136,7 +136,7 @@ func TestPartitionKeys(t *testing.T) {
 	}
 }
 
-// Keys follow the alignment, and where an intent starts before every stamp, the first record, or else the end of the window.
+// The date in a key follows the alignment. If an intent starts before every stamp, it is that of the first record, or else of the window's end.
 func TestPathTime(t *testing.T) {
 	const first, end = 1791003600000000, 1791093600000000 // 2026-10-03T05:00, 2026-10-04T06:00
 	for _, c := range []struct {
@@ -174,7 +174,7 @@ func TestPathTime(t *testing.T) {
 	}
 }
 
-// The longest key of a queue counts at its adoption, in the layout that is set.
+// When a queue is adopted, the longest possible key is checked for the configured layout.
 func TestLongestPartitionKey(t *testing.T) {
 	prefix := strings.Repeat("pppppppppppp/", 40) + "p"
 	for layout, fits := range map[string]bool{"merged": true, "per-partition": false} {
@@ -184,7 +184,7 @@ func TestLongestPartitionKey(t *testing.T) {
 	}
 }
 
-// Small objects travel side by side, large ones in parts by themselves; the manifest is last, in the order of the partitions.
+// Small objects are uploaded concurrently, large ones in parts and alone. The manifest comes last and lists them in the order of the partitions.
 func TestSpreadWindow(t *testing.T) {
 	for name, sizes := range map[string][]int{"none": {}, "one": {10}, "small": {10, 20, 30}, "large between": {10, 7 << 20, 20}, "large first": {12 << 20, 1}, "all large": {6 << 20, 6 << 20},
 		"many": make([]int, 100)} {
@@ -219,10 +219,10 @@ func TestSpreadWindow(t *testing.T) {
 	}
 }
 
-// While a store is slow, no more objects travel at once than may, and what is held is what Memory and ManifestMemory say, whatever the sizes
-// of the objects and however many there are.
+// With a slow store, the number of concurrent objects is limited, and memory stays within Memory and ManifestMemory, whatever the number and sizes of
+// the objects.
 func TestSpreadMemory(t *testing.T) {
-	for _, c := range []struct{ part, threshold, objects int64 }{{5, 64, 12}, {5, 5, 12}, {16, 64, putsInFlight}}[:rounds.Of(3, 1)] { // MiB, MiB, objects at once at least
+	for _, c := range []struct{ part, threshold, objects int64 }{{5, 64, 12}, {5, 5, 12}, {16, 64, putsInFlight}}[:rounds.Of(3, 1)] { // MiB, MiB, least number of concurrent objects
 		synctest.Test(t, func(t *testing.T) {
 			b := newBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: time.Second}, fakes3.Rule{Op: "put", Delay: time.Second})
@@ -263,8 +263,8 @@ func TestSpreadMemory(t *testing.T) {
 	}
 }
 
-// Object n of m cannot be stored: the window fails with that object's name and has no manifest, nothing stays behind, and the next attempt
-// sends the same bytes to the same keys.
+// If any object of a window cannot be stored, the window fails with the name of that object, without a manifest, and releases everything. The next
+// attempt puts the same bytes under the same keys.
 func TestSpreadFaults(t *testing.T) {
 	for _, n := range []int{0, 1, 20, 38, 39} {
 		for name, rule := range map[string]fakes3.Rule{
@@ -310,7 +310,7 @@ func TestSpreadFaults(t *testing.T) {
 	}
 }
 
-// A part of a long manifest, or its end, fails: no manifest, no open upload, and the next attempt stores it.
+// If a part of a long manifest or its completion fails, there is no manifest and no open upload, and the next attempt stores it.
 func TestLongManifestFaults(t *testing.T) {
 	for _, op := range []string{"multipart_create", "multipart_part", "multipart_complete"}[:rounds.Of(3, 1)] {
 		synctest.Test(t, func(t *testing.T) {
@@ -338,7 +338,7 @@ func TestLongManifestFaults(t *testing.T) {
 	}
 }
 
-// A redo that finds its window uploaded sends nothing, though it has hundreds of objects; one that finds another window's manifest sends all.
+// A redo sends nothing if its window is already uploaded, even with hundreds of objects. If the manifest is that of another window, it sends everything.
 func TestSpreadRedo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -367,7 +367,7 @@ func TestSpreadRedo(t *testing.T) {
 	})
 }
 
-// The end of a pass ends what is on its way.
+// When a pass ends, its running uploads end too.
 func TestSpreadIsCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -385,7 +385,7 @@ func TestSpreadIsCut(t *testing.T) {
 	})
 }
 
-// A manifest of very many objects is read without keeping them, and as strictly as any.
+// A very long manifest is read without keeping its objects in memory, and as strictly as a short one.
 func TestLongManifestIsRead(t *testing.T) {
 	m := goldenManifest()
 	m.Layout, m.Objects = "per-partition", nil

@@ -37,7 +37,7 @@ type Object struct {
 	Bytes   int64  `json:"bytes"` // stored, after compression
 	Records int64  `json:"records"`
 	SHA256  string `json:"sha256"` // lower-case hex of the stored bytes
-	// Of says which of several objects of the window it is: partition, firstOffset, lastOffset. nil = its only one: the three are left out.
+	// Of says which of several objects of the window it is: partition, firstOffset, lastOffset. nil = it is the only one, and the three are left out.
 	Of *stages.Object `json:"-"`
 }
 
@@ -57,7 +57,7 @@ func (m *Manifest) Append(dst []byte) []byte {
 	return m.appendTail(dst)
 }
 
-// appendHead writes what stands before the objects.
+// appendHead writes what comes before the objects.
 func (m *Manifest) appendHead(dst []byte) []byte {
 	dst = strField(dst, `{"sink":`, m.Sink)
 	dst = strField(dst, `,"tenant":`, m.Tenant)
@@ -89,8 +89,17 @@ func (o *Object) append(dst []byte, first bool) []byte {
 	return append(dst, '}')
 }
 
-// appendTail writes what stands behind the objects.
+// appendTail writes what comes after the objects.
 func (m *Manifest) appendTail(dst []byte) []byte {
+	dst = m.appendSums(dst)
+	for i, l := range m.Lost {
+		dst = l.append(dst, i == 0)
+	}
+	return m.appendEnd(dst)
+}
+
+// appendSums writes what comes between the objects and `lost`.
+func (m *Manifest) appendSums(dst []byte) []byte {
 	dst = intField(dst, `],"records":`, m.Records)
 	dst = intField(dst, `,"bytes":`, m.Bytes)
 	dst = intField(dst, `,"partitions":`, int64(m.Partitions))
@@ -98,16 +107,22 @@ func (m *Manifest) appendTail(dst []byte) []byte {
 		dst = intField(dst, `,"minTs":`, int64(*m.MinTS))
 		dst = intField(dst, `,"maxTs":`, int64(*m.MaxTS))
 	}
-	dst = append(dst, `,"lost":[`...)
-	for i, l := range m.Lost {
-		if i > 0 {
-			dst = append(dst, ',')
-		}
-		dst = strField(dst, `{"partition":`, l.Partition)
-		dst = intField(dst, `,"from":`, l.From)
-		dst = intField(dst, `,"to":`, l.To)
-		dst = append(dst, '}')
+	return append(dst, `,"lost":[`...)
+}
+
+// append writes one entry of lost.
+func (l Lost) append(dst []byte, first bool) []byte {
+	if !first {
+		dst = append(dst, ',')
 	}
+	dst = strField(dst, `{"partition":`, l.Partition)
+	dst = intField(dst, `,"from":`, l.From)
+	dst = intField(dst, `,"to":`, l.To)
+	return append(dst, '}')
+}
+
+// appendEnd writes what comes after `lost`.
+func (m *Manifest) appendEnd(dst []byte) []byte {
 	dst = strField(dst, `],"writer":`, m.Writer)
 	dst = strField(dst, `,"committedAt":`, m.CommittedAt)
 	return append(dst, '}')

@@ -17,7 +17,7 @@ import (
 
 const mib = 1 << 20
 
-// While a store is slow, the encoder runs as far ahead as it may: what the stage holds then is what Memory says, to the byte, and never more.
+// With a slow store, the encoder runs ahead as far as it may. Then the stage holds exactly as much as Memory says, and never more.
 func TestMemoryIsKnown(t *testing.T) {
 	for _, c := range []struct{ part, threshold, size, want int64 }{ // MiB
 		{16, 64, 66, 49}, {16, 5, 66, 48}, {5, 64, 26, 16}, {5, 5, 26, 15}, {5, 12, 26, 15}, {8, 20, 33, 24}, {5, 64, 15, 16},
@@ -52,7 +52,7 @@ func TestMemoryIsKnown(t *testing.T) {
 	}
 }
 
-// Parts have the size that they are given, all but the last; one PUT carries at most three of them.
+// Parts have the configured size, except for the last. A single PUT carries at most three times that size.
 func TestPartSize(t *testing.T) {
 	for _, c := range []struct {
 		part, threshold int64 // MiB
@@ -92,7 +92,7 @@ func TestPartSize(t *testing.T) {
 	}
 }
 
-// A size that no upload can have fails the window before a byte of it is sent, and says what can be had.
+// An impossible part size fails the window before anything is sent, and the error gives the allowed range.
 func TestImpossibleParts(t *testing.T) {
 	for _, part := range []int64{1, 4 * mib, 5*mib + 1, 17 * mib, -1} {
 		synctest.Test(t, func(t *testing.T) {
@@ -108,7 +108,7 @@ func TestImpossibleParts(t *testing.T) {
 	}
 }
 
-// Nothing is hashed behind the last byte, and no byte of the first part is hashed twice.
+// Parts are hashed while they fill, so that nothing is left to hash after the last byte, and no byte of the first part is hashed twice.
 func TestHashesAreReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -129,7 +129,7 @@ func TestHashesAreReady(t *testing.T) {
 	})
 }
 
-// The MD5 of one PUT is that of its bytes whether it was guessed that there would be one or not; behind an object in parts it is not guessed.
+// The MD5 of a single PUT is correct whether it was computed ahead or not. After an object in parts it is not computed ahead.
 func TestMD5IsGuessed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -164,6 +164,34 @@ func TestMD5IsGuessed(t *testing.T) {
 			if r := reqs[len(reqs)-2]; r.Op != "put" || r.Key != testData || r.Header.Get("Content-Md5") != base64.StdEncoding.EncodeToString(sum[:]) {
 				t.Errorf("object %d: %s %s with Content-MD5 %s", i, r.Op, r.Key, r.Header.Get("Content-Md5"))
 			}
+		}
+	})
+}
+
+// The manifest is written in pieces, however many records were lost.
+func TestManifestOfManyLosses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBucket(t, fakes3.Options{}, nil)
+		job := testJob()
+		for i := range 150_000 {
+			job.Listing.Lost = append(job.Listing.Lost, stages.Range{Partition: fmt.Sprint("partition ", i), From: int64(i), To: int64(2 * i)})
+		}
+		s := newTestStage(b, 5*mib, nil)
+		first, second := stages.Chunk{Job: job, Data: []byte("a")}, stages.Chunk{Job: job, Data: []byte("b"), End: true}
+		if err := s.Do(t.Context(), first, nil); err != nil {
+			t.Fatal(err)
+		}
+		sheet := s.cur.sheet
+		if err := s.Do(t.Context(), second, func(*stages.Uploaded) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+		text, _ := b.s3.Object(testManifest)
+		m, err := ParseManifest(text)
+		if err != nil || len(m.Lost) != len(job.Listing.Lost) || m.Lost[7] != (Lost{"partition 7", 7, 14}) {
+			t.Fatalf("a manifest of %d bytes: %v", len(text), err)
+		}
+		if n := cap(sheet.text); n > 64<<10 {
+			t.Errorf("%d bytes were held beside the chunks", n)
 		}
 	})
 }

@@ -15,13 +15,13 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
-// abortTimeout bounds the clean-up of an upload that failed: it must outlive the cancel that made it fail, and end soon.
-const abortTimeout = 10 * time.Second
+// LongestAbort is the time limit for aborting a failed upload. The abort must outlive the cancellation that made the upload fail, and end soon.
+const LongestAbort = 10 * time.Second
 
 // errNoETag is an answer without the tag that completing the upload needs.
 var errNoETag = errors.New("its answer has no ETag")
 
-// create begins a multipart upload. Encryption is asked for here and nowhere else in it.
+// create begins a multipart upload. Encryption is requested here, and not again for its parts.
 func (c *Client) create(ctx context.Context, key, contentType string) (id string, err error) {
 	err = c.retry(ctx, OpMultipartCreate, key, func(ctx context.Context) error {
 		out, err := c.api.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
@@ -41,8 +41,8 @@ func (c *Client) create(ctx context.Context, key, contentType string) (id string
 	return id, err
 }
 
-// part sends part number n (from 1), whose hash is sha256Hex, and returns its tag as the store wrote it: an opaque string, never a checksum.
-// Nothing reads the chunks any more when it has returned.
+// part sends part number n (from 1), whose hash is sha256Hex, and returns its tag as the store wrote it: an opaque string, never a checksum. After it
+// has returned, nothing reads the chunks.
 func (c *Client) part(ctx context.Context, key, id string, n int32, chunks [][]byte, sha256Hex string) (etag string, err error) {
 	err = c.retry(ctx, OpMultipartPart, key, func(ctx context.Context) error {
 		b := newBody(chunks)
@@ -62,9 +62,8 @@ func (c *Client) part(ctx context.Context, key, id string, n int32, chunks [][]b
 	return etag, err
 }
 
-// complete joins the parts. A good status proves nothing: the answer can be an error document, and one attempt can have landed
-// whose answer was lost, so that the next finds no such upload. Then the object decides: it is there with all its bytes, or it
-// is not.
+// complete joins the parts. A good status proves nothing, since the answer can be an error document. An earlier attempt may also have succeeded with
+// its answer lost, so that the next one finds no such upload. Then the object decides: either it is there with all its bytes, or it is not.
 func (c *Client) complete(ctx context.Context, key, id string, etags []string, size int64) error {
 	parts := make([]types.CompletedPart, len(etags))
 	for i, tag := range etags {
@@ -87,6 +86,9 @@ func (c *Client) complete(ctx context.Context, key, id string, etags []string, s
 		return err
 	}
 	got, found, headErr := c.Head(ctx, key)
+	if h, ok := errors.AsType[*Error](headErr); ok && h.Status == http.StatusForbidden {
+		headErr = nil // without s3:ListBucket, an object that is not there is refused
+	}
 	switch {
 	case headErr != nil:
 		return headErr
@@ -98,8 +100,8 @@ func (c *Client) complete(ctx context.Context, key, id string, etags []string, s
 	return nil
 }
 
-// checkCompleted looks at the tag of a completed upload. Tags are opaque; but one that is a digest and the number of its parts, as most are,
-// must not name another number: then what was completed is not what was sent.
+// checkCompleted checks the ETag of a completed upload. ETags are opaque, but most are a digest and the number of parts. If that number is wrong, the
+// store has not completed what was sent.
 func checkCompleted(etag string, parts int) error {
 	if etag == "" {
 		return &shortAnswer{http.StatusOK, errNoETag}
@@ -112,9 +114,10 @@ func checkCompleted(etag string, parts int) error {
 	return nil
 }
 
-// tryAbort frees the parts of an upload that this process began. Nobody waits for its outcome: what is left is what a bucket's
-// lifecycle rule for incomplete uploads removes. It works although ctx has ended.
+// tryAbort aborts an upload that this process began, to free its parts. Its outcome does not matter, since the bucket's lifecycle rule for incomplete
+// uploads removes what is left. It works although ctx has ended.
 func (c *Client) tryAbort(ctx context.Context, key, id string) {
+	abortTimeout := c.o.AbortTimeout()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
 	defer cancel()
 	_ = c.retry(ctx, OpMultipartAbort, key, func(ctx context.Context) error {

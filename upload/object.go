@@ -12,16 +12,15 @@ import (
 	"queen/stages"
 )
 
-// object streams one data object into a bucket: one PUT while it is not above the limit, else parts that travel while the next
-// ones are still being made.
+// object streams one data object to a bucket: in one PUT up to the limit, above it in parts that are sent while the next ones are being made.
 //
 // Invariants:
-//   - The bytes are hashed in the order in which they came, so the hash is that of the object however it travelled. Nothing is hashed
-//     behind the last byte: whatever a request says of its body is known when the body is whole. (One guess is in that: an MD5 ahead of
-//     time is wasted on an object that goes up in parts, so it is made when the window before went in one PUT.)
-//   - No request leaves before begin has returned nil.
-//   - At most Memory bytes are held. Chunks are kept, not copied, and are released when the request that carries them is over and
-//     nothing can read them any more, or when the object is given up.
+//   - The bytes are hashed in the order in which they come, so the hash is that of the object, however it is sent. All digests of a request are ready
+//     when the body is whole. (The MD5 is a guess: an object that is sent in parts does not need it, so it is computed on the way only if the last
+//     object went in one PUT.)
+//   - No request is sent before begin has returned nil.
+//   - At most Memory bytes are held. Chunks are kept, not copied, and are released when the request that carries them is over and nothing can read
+//     them any more, or when the object is aborted.
 //   - The first failing part fails the object. Every goroutine ends before finish or abort returns, and no chunk is held then.
 //   - A failed object aborts the upload it created, and no other.
 //
@@ -38,21 +37,21 @@ type object struct {
 	limit       int64                           // bytes up to which one PUT carries all
 	begin       func(ctx context.Context) error // once, right before the first request
 	hook        func(point string)              // the crash point between two parts
-	alone       bool                            // one part travels at a time, and write waits for it
+	alone       bool                            // one part is sent at a time, and write waits for it
 
 	sha    hash.Hash
-	md5    hash.Hash // only one PUT says it; of no use above the limit; nil = made when the PUT is
+	md5    hash.Hash // only a single PUT needs it; nil = computed when the PUT is sent
 	size   int64
 	held   []*span // parts not sent yet; all but the last are whole
 	upload *parts  // nil until the limit is passed
 }
 
-// put1 is the most that one PUT carries, in bytes: what would take more memory than parts on their way do goes up in parts.
+// put1 is the most that one PUT carries, in bytes. An object that would need more memory than parts in flight do is sent in parts.
 func put1(part, threshold int64) int64 { return min(threshold, (partsInFlight+1)*part) }
 
-// Memory is how many bytes of chunks a stage with these options holds at most: what one PUT may carry and the chunk that is too much for it, or
-// the parts that travel and the one that is filled. What the encoder and the edge in front of the stage hold is not in it, nor are the buffers of
-// connections (some 50 KB a request).
+// Memory returns how many bytes of chunks a stage with these options holds at most: a full PUT and the chunk that exceeds it, or the parts in flight
+// and the one being filled. It does not include what the encoder and the edge before the stage hold, nor the buffers of connections (some 50 KB a
+// request).
 func Memory(part, threshold int64) int64 {
 	return max(put1(part, threshold)/stages.ChunkBytes+1, (partsInFlight+1)*part/stages.ChunkBytes) * stages.ChunkBytes
 }
@@ -67,7 +66,7 @@ func newObject(o StageOptions, key, contentType string, small bool, begin func(c
 	return obj
 }
 
-// write takes a chunk over, whether it fails or not. It blocks while as many parts travel as may.
+// write takes ownership of a chunk, whether it fails or not. It blocks while the maximum number of parts is in flight.
 func (o *object) write(ctx context.Context, chunk stages.Chunk) error {
 	if len(chunk.Data) == 0 {
 		chunk.Release()
@@ -92,7 +91,7 @@ func (o *object) write(ctx context.Context, chunk stages.Chunk) error {
 			return err
 		}
 		if o.alone {
-			o.upload.group.Wait() // how it went is what the next send, or wait, says
+			o.upload.group.Wait() // the next send, or wait, returns its error
 		}
 	}
 	if len(o.held) > 0 && !o.held[0].first {
@@ -141,10 +140,10 @@ type sent struct {
 	sha256 string
 }
 
-// whole is what a manifest says of an object whose last chunk has come.
+// whole returns what a manifest says of an object whose last chunk has come.
 func (o *object) whole() sent { return sent{bytes: o.size, sha256: o.sum()} }
 
-// chunks is how many chunks are held and not on their way.
+// chunks returns how many chunks are held and not being sent.
 func (o *object) chunks() (n int64) {
 	for _, s := range o.held {
 		n += int64(len(s.chunks))

@@ -11,14 +11,13 @@ import (
 	"io"
 	"iter"
 	"net/http"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
-// Put writes one object in one request. Content-MD5 lets the store refuse a body that was damaged on its way.
+// Put writes one object in one request. Content-MD5 lets the store refuse a body that was damaged in transit.
 func (c *Client) Put(ctx context.Context, key, contentType string, data []byte) error {
 	sha, sum := sha256.Sum256(data), md5.Sum(data)
 	return c.put(ctx, key, contentType, [][]byte{data}, digests{hex.EncodeToString(sha[:]), base64.StdEncoding.EncodeToString(sum[:])})
@@ -30,7 +29,7 @@ type digests struct {
 	md5    string // base64
 }
 
-// put sends chunks as one object. Nothing reads them any more when it has returned.
+// put sends chunks as one object. After it has returned, nothing reads them.
 func (c *Client) put(ctx context.Context, key, contentType string, chunks [][]byte, sums digests) error {
 	return c.retry(ctx, OpPut, key, func(ctx context.Context) error {
 		b := newBody(chunks)
@@ -44,7 +43,7 @@ func (c *Client) put(ctx context.Context, key, contentType string, chunks [][]by
 			SSEKMSKeyId:          c.kmsKey(),
 		}, signedHash(sums.sha256))
 		if err == nil && aws.ToString(out.ETag) == "" {
-			return &shortAnswer{http.StatusOK, errNoETag} // no store says so of an object that it has: something between answered
+			return &shortAnswer{http.StatusOK, errNoETag} // a store that has the object sends a tag, so something else has answered
 		}
 		return err
 	})
@@ -80,57 +79,11 @@ func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte,
 	return data, err == nil, err
 }
 
-// Open streams an object. Its body can break in the middle, or no byte of it may come for AnswerTimeout, which is an error of the reader's;
-// an object that is not there is an error that IsAbsent reports. For tools: the sink reads nothing large.
-func (c *Client) Open(ctx context.Context, key string) (io.ReadCloser, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	idle := time.AfterFunc(c.o.AnswerTimeout, func() { cancel(errIdle) })
-	out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.o.Bucket), Key: aws.String(key)})
-	if err != nil {
-		idle.Stop()
-		defer cancel(nil)
-		if context.Cause(ctx) == errIdle {
-			return nil, c.unsent(OpGet, key, fmt.Errorf("%w: over %v", errDeadline, c.o.AnswerTimeout))
-		}
-		return nil, c.failure(OpGet, key, err)
-	}
-	return &watched{out.Body, ctx, cancel, idle, c.o.AnswerTimeout, func(err error) error { return c.named(OpGet, key, err) }}, nil
-}
-
-// errIdle is a body of which nothing comes any more.
-var errIdle = errors.New("the object has stopped in the middle")
-
-// watched is a body that is given up when no byte of it comes for a while.
-type watched struct {
-	io.ReadCloser
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	idle   *time.Timer
-	limit  time.Duration
-	named  func(error) error
-}
-
-func (w *watched) Read(p []byte) (int, error) {
-	w.idle.Reset(w.limit)
-	n, err := w.ReadCloser.Read(p)
-	w.idle.Stop()
-	if err != nil && context.Cause(w.ctx) == errIdle {
-		err = w.named(fmt.Errorf("%w: no byte of it has come for %v", errIdle, w.limit))
-	}
-	return n, err
-}
-
-func (w *watched) Close() error {
-	w.idle.Stop()
-	w.cancel(nil)
-	return w.ReadCloser.Close()
-}
-
 // IsAbsent reports whether err says that an object does not exist.
 func IsAbsent(err error) bool { return absent(err) }
 
-// absent: the store must say that the key is not there. Some say 404 of a bucket or of an access key that they do not know. The answer to a
-// HEAD has no body, so that its status is all it says.
+// absent reports whether the store says that the key does not exist. Some stores also answer 404 for an unknown bucket or access key, so the code
+// counts too. The answer to a HEAD has no body, so for that only the status counts.
 func absent(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Status == http.StatusNotFound && (e.Code == "" || e.Code == "NoSuchKey" || e.Code == "NotFound")
@@ -157,8 +110,8 @@ type Listed struct {
 	Size int64
 }
 
-// List yields the objects under a prefix in key order, from the first key behind `after`. For tools and the audit: nothing that
-// the sink commits depends on a listing (contract S2).
+// List yields the objects under a prefix in key order, starting after the key `after`. For tools and the audit: nothing that the sink commits depends
+// on a listing (contract S2).
 func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[Listed, error] {
 	return func(yield func(Listed, error) bool) {
 		for {

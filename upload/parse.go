@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// maxString bounds a string of a manifest, bytes: no name or key comes near.
+	// maxString is the limit for a string of a manifest, in bytes: no name or key comes near it.
 	maxString = 1 << 20
-	// maxLost bounds what is kept of `lost`, bytes of its text.
+	// maxLost is the limit for what is kept of `lost`, in bytes of its text.
 	maxLost = 256 << 20
 )
 
@@ -30,8 +30,8 @@ func ParseManifest(text []byte) (*Manifest, error) {
 	return m, nil
 }
 
-// readManifest reads a manifest as strictly as ParseManifest and hands its objects on one by one, so that it takes no memory for them: a window of
-// 100,000 partitions has tens of megabytes of them. Sums and numbers are not compared with each other.
+// readManifest reads a manifest as strictly as ParseManifest and passes its objects on one by one, so that they take no memory: a window of 100,000
+// partitions has tens of megabytes of them. Sums and numbers are not compared with each other.
 func readManifest(from io.Reader, object func(Object)) (*Manifest, error) {
 	p := &manifestParser{r: bufio.NewReaderSize(from, 32<<10)}
 	m := &Manifest{Lost: []Lost{}}
@@ -71,7 +71,7 @@ type manifestParser struct {
 	r    *bufio.Reader
 	read int64 // bytes
 	raw  []byte
-	list bool // in a list, behind an element
+	list bool // in a list, after an element
 	err  error
 }
 
@@ -132,12 +132,12 @@ func (p *manifestParser) lost() (l Lost) {
 	return l
 }
 
-// more says that another element of a list begins here, which open does, and steps over the comma before it; close ends the list.
+// more reports whether another element of a list begins here, and skips the comma before it. An element begins with open; close ends the list.
 func (p *manifestParser) more(open, close byte) bool {
 	b, err := p.r.Peek(1)
 	if p.err != nil || err != nil || b[0] == close {
 		p.list = false
-		return false // what is there is for the caller's literal to complain about
+		return false // if it is something else, the caller's literal reports it
 	}
 	if p.list {
 		p.literal(`,`)
@@ -148,7 +148,7 @@ func (p *manifestParser) more(open, close byte) bool {
 	return p.err == nil
 }
 
-// next steps over text if it stands here.
+// next skips text if it comes here, and reports whether it did.
 func (p *manifestParser) next(text string) bool {
 	if b, err := p.r.Peek(len(text)); p.err != nil || err != nil || string(b) != text {
 		return false
@@ -166,7 +166,7 @@ func (p *manifestParser) literal(text string) {
 	p.skip(len(text))
 }
 
-// integer reads a whole number in its one spelling.
+// integer reads a whole number, which must be in canonical form.
 func (p *manifestParser) integer() int64 {
 	n, err := strconv.ParseInt(string(p.digits()), 10, 64)
 	p.check(err == nil && strconv.FormatInt(n, 10) == string(p.raw))
@@ -187,7 +187,7 @@ func (p *manifestParser) digits() []byte {
 	return p.raw
 }
 
-// text reads a string in its one spelling.
+// text reads a string, which must be in canonical form.
 func (p *manifestParser) text() (s string) {
 	p.literal(`"`)
 	p.raw = append(p.raw[:0], '"')
@@ -215,7 +215,7 @@ func (p *manifestParser) skip(n int) {
 	}
 }
 
-// end reads to the end, at which it must be.
+// end checks that nothing follows.
 func (p *manifestParser) end() {
 	if p.err == nil {
 		_, err := p.r.ReadByte()

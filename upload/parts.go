@@ -13,11 +13,11 @@ import (
 
 // Limits of multipart uploads.
 const (
-	// MinPart and MaxPart bound the size of every part but the last, bytes: the protocol takes none below, and more makes no upload
-	// faster. It does not shape the object's bytes, only how they travel.
+	// MinPart and MaxPart are the limits for the size of every part but the last, in bytes: the protocol allows no smaller ones, and larger ones make
+	// no upload faster. The size does not change the object's bytes, only how they are sent.
 	MinPart = 5 << 20
 	MaxPart = 16 << 20
-	// partsInFlight is how many parts of one object travel at once.
+	// partsInFlight is how many parts of one object are sent at once.
 	partsInFlight = 2
 	// maxParts is the protocol's limit on parts of one upload.
 	maxParts = 10_000
@@ -27,7 +27,7 @@ const (
 type span struct {
 	chunks []stages.Chunk
 	size   int64
-	first  bool      // it begins where the object does, so the object's hash is its own and no byte is hashed twice
+	first  bool      // the first part of the object: its hash is the object's so far, so no byte is hashed twice
 	sha    hash.Hash // of the first `hashed` chunks; nil = of none
 	hashed int
 	sum    string // of all of it, hex; "" = not known yet
@@ -38,7 +38,7 @@ func (s *span) add(c stages.Chunk) {
 	s.size += int64(len(c.Data))
 }
 
-// digest hashes what has come since it was called last.
+// digest hashes the chunks added since the last call.
 func (s *span) digest() {
 	if s.sha == nil {
 		s.sha = sha256.New()
@@ -73,7 +73,7 @@ func (s *span) release() {
 	s.chunks = nil
 }
 
-// parts sends the parts of one upload side by side.
+// parts sends the parts of one upload in parallel.
 type parts struct {
 	c      *Client
 	key    string
@@ -95,14 +95,14 @@ func newParts(ctx context.Context, c *Client, key, id string, hook func(string))
 	return p
 }
 
-// send starts the next part and waits only for room. It takes the span over, whether it fails or not.
+// send starts to send the next part, and waits only for room. It takes ownership of the span, whether it fails or not.
 func (p *parts) send(s *span) error {
 	n, err := p.enter()
 	if err != nil {
 		s.release()
 		return err
 	}
-	p.group.Go(func() {
+	beside(&p.group, p.cancel, func() {
 		etag, err := p.c.part(p.ctx, p.key, p.id, int32(n+1), s.data(), s.sha256())
 		s.release()
 		if err != nil {
@@ -120,6 +120,15 @@ func (p *parts) send(s *span) error {
 		<-p.slots
 	})
 	return nil
+}
+
+// beside runs fn on its own goroutine. A panic there ends the upload and not the process; what fn held is left to the garbage collector.
+func beside(group *sync.WaitGroup, fail context.CancelCauseFunc, fn func()) {
+	group.Go(func() {
+		if err := stages.Guard(func() error { fn(); return nil }); err != nil {
+			fail(err)
+		}
+	})
 }
 
 // enter waits for room for one more part and returns its number, from 0.

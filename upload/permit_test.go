@@ -10,7 +10,7 @@ import (
 	"queen/internal/fakes3"
 )
 
-// Every attempt of every request asks for its permit first: what is refused is not sent, whether it is the first try or a later one.
+// P31: each attempt of each request needs a permit, also a retry. Without one it is not sent.
 func TestP31PermitIsAskedBeforeEachAttempt(t *testing.T) {
 	refused := errors.New("the lease may have run out")
 	for _, c := range []struct {
@@ -51,7 +51,7 @@ func TestP31PermitIsAskedBeforeEachAttempt(t *testing.T) {
 	}
 }
 
-// An attempt that ran into a time limit is the last one while what the caller holds is waited for; one that fails soon is made again.
+// While somebody waits for the caller's memory, an attempt that reached a time limit is the last one. One that fails fast is still retried.
 func TestSlowAttemptIsTheLastWhileWanted(t *testing.T) {
 	for _, c := range []struct {
 		name   string

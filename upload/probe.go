@@ -12,17 +12,18 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// probeReach is how long connecting and sending may take a probe.
+// probeReach is how long a probe may take to connect and send.
 const probeReach = 5 * time.Second
 
-// Probe asks whether the bucket answers: a HEAD of "<prefix>/", for which "not found" is as good as "found" (contract B8). Since a HEAD
-// cannot say what was not found, or why it is refused, a GET of the same key does: a missing bucket and an unknown access key are faults, named
-// with the store's own code. Each is one attempt; whoever probes decides when to ask again.
+// Probe checks whether the bucket answers, with a HEAD of "<prefix>/"; "not found" is as good as "found" (contract B8). The answer to a HEAD cannot
+// say what was not found, or why it was refused. So a GET of the same key follows in these cases, and a missing bucket or an unknown access key
+// becomes an error with the store's own code. Each request is one attempt; the caller decides when to probe again.
 //
-// A clock that is wrong is learned from the answer (the SDK signs with the store's time from then on), so a refused HEAD is then made once more.
+// If this machine's clock is wrong, the SDK learns the store's time from the answer and signs with it from then on. So a HEAD that was refused for
+// that is sent once more.
 func (c *Client) Probe(ctx context.Context, prefix string) error {
 	key := prefix + "/"
-	limit := c.o.AnswerTimeout + probeReach // so that an answer that does not begin is told from a request that is not taken
+	limit := c.o.AnswerTimeout + probeReach // tells an answer that does not begin from a request that is not accepted
 	try, cancel := context.WithTimeoutCause(ctx, limit, errDeadline)
 	defer cancel()
 	gen := c.keys.generation()
@@ -49,6 +50,9 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 		return c.Probe(ctx, prefix)
 	}
 	e, _ := errors.AsType[*Error](get)
+	if e != nil && head.Status == http.StatusForbidden && hidden(get) == nil {
+		return c.probeHidden(try, key, e)
+	}
 	switch {
 	case ctx.Err() != nil:
 		return c.named(OpGet, key, context.Cause(ctx))
@@ -60,7 +64,20 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 	return get
 }
 
-// skewed is how far a clock must be off to be taken for the reason of a refusal.
+// probeHidden tells a store that hides absent keys from one that refuses to read. AWS answers 403 to both when the access key lacks s3:ListBucket, which
+// the sink does not need. So it creates the key that it looked for: an empty object, like the folders that S3 consoles create. If it can be read, all
+// is well, and the next probe finds it at once.
+func (c *Client) probeHidden(ctx context.Context, key string, refused *Error) error {
+	if err := c.Put(ctx, key, "application/x-directory", nil); err != nil {
+		return err
+	}
+	if c.probeHead(ctx, key) != nil {
+		return refused
+	}
+	return nil
+}
+
+// skewed is how far a clock must be off to count as the reason of a refusal.
 const skewed = 4 * time.Minute
 
 func (c *Client) probeHead(ctx context.Context, key string) error {
@@ -73,7 +90,7 @@ func (c *Client) probeHead(ctx context.Context, key string) error {
 	return err
 }
 
-// probeGet returns an *Error, or what closing the answer said.
+// probeGet returns an *Error, or the error of closing the answer.
 func (c *Client) probeGet(ctx context.Context, key string) error {
 	out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.o.Bucket), Key: aws.String(key)})
 	if err != nil {

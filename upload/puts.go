@@ -5,15 +5,15 @@ import (
 	"sync"
 )
 
-// putsInFlight is how many objects of a window travel at once, each in one request: as many as the client keeps connections for.
+// putsInFlight is how many objects of a window are sent at once, each in one request: as many as the client keeps connections.
 const putsInFlight = 16
 
-// puts sends whole objects of one window side by side, each in one request.
+// puts sends whole objects of one window in parallel, each in one request.
 //
 // Invariants:
-//   - What they hold and the chunks that room was asked for are at most `most` together.
+//   - The chunks that they hold, and those that room has granted, are at most `most` together.
 //   - The first that fails ends the others, and its error is what each later call returns.
-//   - After idle without an error the store has answered for all of them. After stop no goroutine runs and no chunk is held.
+//   - When idle returns nil, the store has confirmed all of them. After stop no goroutine runs and no chunk is held.
 //
 // start, room, idle and stop are called by one goroutine.
 type puts struct {
@@ -22,7 +22,7 @@ type puts struct {
 	most   int64 // chunks
 	hook   func(point string)
 	slots  chan struct{}
-	ended  chan struct{} // one has ended since somebody looked
+	ended  chan struct{} // signals that one has ended
 	group  sync.WaitGroup
 
 	mu   sync.Mutex
@@ -35,7 +35,7 @@ func newPuts(ctx context.Context, most int64, hook func(string)) *puts {
 	return p
 }
 
-// start sends an object and waits only for its turn. It takes the object over, whether it fails or not.
+// start starts to send an object, and waits only for its turn. It takes ownership of the object, whether it fails or not.
 func (p *puts) start(o *object) error {
 	select {
 	case p.slots <- struct{}{}:
@@ -47,7 +47,7 @@ func (p *puts) start(o *object) error {
 	}
 	n := o.chunks()
 	p.add(n)
-	p.group.Go(func() {
+	beside(&p.group, p.cancel, func() {
 		if _, err := o.finish(p.ctx); err != nil {
 			p.cancel(err)
 		} else {
@@ -69,18 +69,18 @@ func (p *puts) add(chunks int64) {
 	p.held += chunks
 }
 
-// room waits until so many chunks can be held beside what is on its way.
+// room waits until this many more chunks can be held beside those in flight.
 func (p *puts) room(chunks int64) error {
 	return p.until(func(held int64) bool { return held+chunks <= p.most })
 }
 
-// idle waits until nothing is on its way.
+// idle waits until nothing is in flight.
 func (p *puts) idle() error {
 	return p.until(func(held int64) bool { return held == 0 })
 }
 
-// until looks at what is held before it looks for a failure: an object that fails says so before it gives its chunks back, so nothing that is found
-// free here was left behind by one. The other way round one could fail in between, and the window would count as sent without it.
+// until reads what is held before it checks for a failure. An object that fails reports that before it releases its chunks, so chunks that are free
+// here were not freed by a failure. The other way round, an object could fail in between, and the window would count as sent without it.
 func (p *puts) until(free func(held int64) bool) error {
 	for {
 		p.mu.Lock()
@@ -99,7 +99,7 @@ func (p *puts) until(free func(held int64) bool) error {
 	}
 }
 
-// stop ends what is on its way and waits for it. It is safe to call twice.
+// stop cancels what is in flight and waits for it. It is safe to call twice.
 func (p *puts) stop() {
 	p.cancel(errAborted)
 	p.group.Wait()

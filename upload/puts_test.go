@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// between is a context that something happens to right behind the first look at it.
+// between is a context that runs a function right after the first look at it.
 type between struct {
 	context.Context
 	happen func()
@@ -21,7 +21,7 @@ func (b *between) Err() error {
 	return err
 }
 
-// An object fails while the window looks whether it waits for anything: it must not pass for sent, or a manifest would name it.
+// An object that fails while the window checks whether it has to wait must not count as sent: the manifest would name it.
 func TestFailureBetweenTwoLooks(t *testing.T) {
 	for name, wait := range map[string]func(p *puts) error{
 		"idle": (*puts).idle,

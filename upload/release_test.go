@@ -14,7 +14,7 @@ import (
 	"queen/stages"
 )
 
-// encoder stands for the stage in front: it makes a window of n chunks, and fails behind the last when it shall.
+// encoder is a fake of the stage before: it makes a window of n chunks, and then fails if it has an error.
 type encoder struct {
 	pool *stages.Chunks
 	n    int
@@ -35,8 +35,8 @@ func (e encoder) Do(_ context.Context, job *stages.Job, emit func(stages.Chunk) 
 
 func (encoder) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
-// However a window dies, and wherever its chunks are then (the encoder's hand, the edge, a part that hangs, a part that waits), all of them come
-// back, once the pipeline has ended and the stage is closed.
+// All chunks of a failed window are released when the pipeline has ended and the stage is closed, wherever they were: in the encoder, between the
+// stages, in a hanging part, or in a waiting one.
 func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 	gone := errors.New("the lease is lost")
 	for _, c := range []struct {
@@ -92,7 +92,7 @@ func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 	}
 }
 
-// A window that turns out to be uploaded needs no memory: not for what came before, and not for what still comes.
+// A window that turns out to be uploaded already holds no memory, neither for earlier chunks nor for later ones.
 func TestFinishedWindowHoldsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -122,8 +122,7 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 	atRest(&pool)
 }
 
-// Memory goes round: windows one after the other take no more of it than one, or not much: under the race detector a pool throws a quarter of
-// what it is given away.
+// Memory is reused: consecutive windows take little more of it than one. (With the race detector, a pool drops a quarter of what is put into it.)
 func TestChunksGoRound(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection may empty the pool
 	synctest.Test(t, func(t *testing.T) {
@@ -146,4 +145,42 @@ func TestChunksGoRound(t *testing.T) {
 			t.Errorf("%d chunks for 3 windows of 20", len(seen))
 		}
 	})
+}
+
+// A panic in a request ends its window, not the process, on whichever goroutine the request runs.
+func TestPanicBelowARequest(t *testing.T) {
+	for _, c := range []struct {
+		op     Op
+		layout string
+		size   int
+	}{{OpMultipartPart, "merged", 20 << 20}, {OpPut, "merged", 1000}, {OpPut, "per-partition", 1000}} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) {
+				o.Observe = func(op Op, _ int) {
+					if op == c.op {
+						panic("in the client")
+					}
+				}
+			})
+			job := testJob()
+			job.Intent.Layout = c.layout
+			s := newTestStage(b, 5<<20, nil)
+			err := stages.Guard(func() error { // as the pipeline does
+				for i, data := range chunked(pattern(c.size), stages.ChunkBytes) {
+					in := stages.Chunk{Job: job, Data: data, End: (i+1)*stages.ChunkBytes >= c.size}
+					if c.layout != "merged" {
+						in.Object = &stages.Object{Partition: "p"}
+					}
+					if err := s.Do(t.Context(), in, nil); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
+			s.Close(t.Context())
+			if fault, ok := errors.AsType[*stages.PanicError](err); !ok || fault.Value != "in the client" {
+				t.Errorf("%s, %s: %v", c.op, c.layout, err)
+			}
+		})
+	}
 }

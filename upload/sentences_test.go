@@ -35,14 +35,14 @@ const sentenceKey = "queen/k"
 
 var update = flag.Bool("update", false, "write testdata/sentences.golden")
 
-// TestSentences holds every sentence of this package that a person can see: in a row's lastError, in bucket.error, in a log line or from `queen
-// lake`. testdata/sentences.golden is to be read as its readers do, at night; a literal of the source that is in no sentence fails the test.
+// TestSentences collects every text of this package that users can see: in a row's lastError, in bucket.error, in a log line or from `queen lake`.
+// Review testdata/sentences.golden as somebody on call would read it. The test fails if a literal of the source is in none of them.
 func TestSentences(t *testing.T) {
 	var b strings.Builder
 	section := func(title string, lines []string) {
 		fmt.Fprintf(&b, "# %s\n", title)
 		for _, line := range lines {
-			line = strings.ReplaceAll(line, "io: read/write on closed pipe", "unexpected EOF") // which of the two ends closed first
+			line = strings.ReplaceAll(line, "io: read/write on closed pipe", "unexpected EOF") // depends on which of the two ends closed first
 			fmt.Fprintf(&b, "%s\n", ports.ReplaceAllString(line, "127.0.0.1:PORT"))
 		}
 		b.WriteString("\n")
@@ -75,7 +75,7 @@ func TestSentences(t *testing.T) {
 
 var ports = regexp.MustCompile(`127\.0\.0\.1:\d+(->127\.0\.0\.1:\d+)?`)
 
-// saidByStores are refusals with a document.
+// saidByStores returns the errors for refusals with a document.
 func saidByStores(t *testing.T) []string {
 	var out []string
 	id := http.Header{"X-Amz-Request-Id": {"4442587FB7D0A2F9"}}
@@ -133,7 +133,7 @@ func saidByStores(t *testing.T) []string {
 	return out
 }
 
-// failureOf is what a client says of a refused request of one kind.
+// failureOf returns the client's error for a refused request of one kind.
 func (b *bucket) failureOf(t *testing.T, op Op) error {
 	return b.retry(t.Context(), op, sentenceKey, func(ctx context.Context) error {
 		_, err := b.api.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &b.o.Bucket, Key: aws.String(sentenceKey), UploadId: aws.String("id")})
@@ -141,7 +141,7 @@ func (b *bucket) failureOf(t *testing.T, op Op) error {
 	})
 }
 
-// brokenAnswers are those of something else than a store, or of one that is broken.
+// brokenAnswers returns the errors for answers of a broken store, or of something that is not a store.
 func brokenAnswers(t *testing.T) []string {
 	var out []string
 	synctest.Test(t, func(t *testing.T) {
@@ -194,7 +194,7 @@ func completing(b *bucket) error {
 	return b.complete(context.Background(), sentenceKey, "upload-1", []string{"x"}, 1)
 }
 
-// silences are requests without an answer. Those of the network are real.
+// silences returns the errors for requests without an answer. Network faults are real here.
 func silences(t *testing.T) []string {
 	var out []string
 	put := func(c *Client) string {
@@ -252,14 +252,25 @@ func silences(t *testing.T) []string {
 	return out
 }
 
-// missingKeys is a process without credentials.
+// missingKeys returns the errors of a process without credentials.
 func missingKeys(t *testing.T) []string {
 	alone(t)
 	b := ambient(t, fakes3.Credentials{Access: "A", Secret: "S"})
 	return []string{b.Put(t.Context(), sentenceKey, "text/plain", []byte("x")).Error(), b.Probe(t.Context(), "queen").Error()}
 }
 
-// ownWords are errors that no store gave.
+// readAll reads an object whose body breaks off, and returns the final error.
+func readAll(t *testing.T, b *bucket, key string) error {
+	body, err := b.Open(t.Context(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer body.Close()
+	_, err = io.ReadAll(body)
+	return err
+}
+
+// ownWords returns the errors that do not come from a store.
 func ownWords(t *testing.T) []string {
 	var out []string
 	say := func(err error) { out = append(out, err.Error()) }
@@ -312,13 +323,12 @@ func ownWords(t *testing.T) []string {
 		b.s3.Unscript()
 		b.s3.Put("k", []byte("some bytes"))
 		b.s3.Script(fakes3.Rule{Op: "get", Trickle: 70 * time.Second})
-		body, err := b.Open(t.Context(), "k")
-		if err != nil {
-			t.Fatal(err)
+		say(readAll(t, b, "k"))
+		for _, rest := range []fakes3.Rule{{Status: 412, Code: "PreconditionFailed"}, {Status: 200, Body: "some bytes"}} {
+			b.s3.Unscript()
+			b.s3.Script(fakes3.Rule{Cut: fakes3.CutAnswer, Times: 1}, rest)
+			say(readAll(t, b, "k"))
 		}
-		_, err = io.ReadAll(body)
-		say(err)
-		body.Close()
 		b.s3.Deaf(true)
 		b.Client.Close()
 		fresh := newBucket(t, fakes3.Options{}, nil)
@@ -341,7 +351,7 @@ func optionWords() []string {
 	return out
 }
 
-// unseen are literals with spaces that no person is shown, and why.
+// unseen maps literals with spaces that users never see to the reason.
 var unseen = map[string]string{
 	"AWS4":                                          "protocol",
 	"%s: request is a %T":                           "a mistake in wiring the SDK",
@@ -354,7 +364,7 @@ var unseen = map[string]string{
 	"the attempt that this body belongs to is over": "what the transport sees, after the answer",
 }
 
-// complete fails for a literal of the source whose words are in no sentence.
+// complete fails the test for each literal of the source that is in no sentence.
 func complete(t *testing.T, golden string) {
 	t.Helper()
 	files, err := filepath.Glob("*.go")

@@ -21,9 +21,16 @@ func (s *sheet) object(ctx context.Context, o Object) error {
 	return s.write(ctx)
 }
 
-// finish writes what stands behind the objects and sends all that is left. When it returns nil, the store has the manifest.
+// finish writes what comes after the objects and sends the rest. When it returns nil, the store has the manifest.
 func (s *sheet) finish(ctx context.Context, m *Manifest) error {
-	s.text = m.appendTail(s.text)
+	s.text = m.appendSums(s.text)
+	for i, l := range m.Lost { // retention may have taken something of each partition
+		s.text = l.append(s.text, i == 0)
+		if err := s.write(ctx); err != nil {
+			return err
+		}
+	}
+	s.text = m.appendEnd(s.text)
 	if err := s.write(ctx); err != nil {
 		return err
 	}

@@ -12,8 +12,8 @@ const SidecarMemory = MinPart + stages.ChunkBytes
 // ManifestMemory is what the manifest takes while a window with several objects is uploaded.
 const ManifestMemory = SidecarMemory
 
-// Sidecar is an object that stands beside the data: a manifest or a checkpoint, written from front to back in little memory. A short one goes in one
-// request, a long one in parts of MinPart, each of which is waited for. Nothing of it is an object before Finish.
+// Sidecar is an object beside the data: a manifest or a checkpoint. It is written sequentially and takes little memory. A short one is sent in one
+// request, a long one in parts of MinPart, one at a time. The object does not exist before Finish.
 type Sidecar struct {
 	out    *object
 	chunks *stages.Chunks
@@ -31,7 +31,7 @@ func NewSidecar(o StageOptions, key, contentType string) *Sidecar {
 	return s
 }
 
-// Write moves text into chunks and hands on those that are full.
+// Write copies text into chunks and passes on the full ones.
 func (s *Sidecar) Write(ctx context.Context, text []byte) error {
 	for len(text) > 0 {
 		if s.buf == nil {
@@ -49,7 +49,7 @@ func (s *Sidecar) Write(ctx context.Context, text []byte) error {
 	return nil
 }
 
-// hand hands the chunk on that is being filled.
+// hand passes on the chunk that is being filled.
 func (s *Sidecar) hand(ctx context.Context) error {
 	if s.buf == nil {
 		return nil
@@ -59,7 +59,7 @@ func (s *Sidecar) hand(ctx context.Context) error {
 	return s.out.write(ctx, c)
 }
 
-// Finish sends all that is left. When it returns nil, the store has the object.
+// Finish sends the rest. When it returns nil, the store has the object.
 func (s *Sidecar) Finish(ctx context.Context) error {
 	if err := s.hand(ctx); err != nil {
 		return err
@@ -68,7 +68,7 @@ func (s *Sidecar) Finish(ctx context.Context) error {
 	return err
 }
 
-// Abort gives the object up if it is not finished, and everything back that is held for it.
+// Abort gives up the object if it is not finished, and releases everything held for it.
 func (s *Sidecar) Abort(ctx context.Context) {
 	stages.Chunk{Buffer: s.buf}.Release()
 	s.buf = nil

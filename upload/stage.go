@@ -9,22 +9,22 @@ import (
 
 // The crash points of this package (contract S15).
 const (
-	PointMidUpload   = "mid_upload"   // between two parts; for an object of one request: behind it, before the manifest
-	PointAfterUpload = "after_upload" // behind the manifest
+	PointMidUpload   = "mid_upload"   // between two parts; for an object sent in one request, after it and before the manifest
+	PointAfterUpload = "after_upload" // after the manifest
 )
 
 // StageOptions are what a sink knows about its uploads.
 type StageOptions struct {
 	Client       *Client
 	Sink, Tenant string
-	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT; three parts are the most whatever it says.
+	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT; it is never more than three parts.
 	Threshold int64
 	// Part is the size in bytes of every part but the last, a whole number of chunks from MinPart to MaxPart; 0 = MaxPart. With Threshold
 	// it decides what the stage holds (Memory).
 	Part int64
 	// Chunks is where the memory for manifests comes from; nil = a pool of its own.
 	Chunks *stages.Chunks
-	// Describe returns the extension and the media type of a format: the registry's, which this package does not know.
+	// Describe returns the extension and the media type of a format. They come from the registry, which this package does not know.
 	Describe func(format, compression string) (ext, contentType string, err error)
 	// Hook is called at each crash point; nil does nothing.
 	Hook func(point string)
@@ -34,12 +34,12 @@ type StageOptions struct {
 // the one marked End makes it emit what was uploaded.
 //
 // Invariants:
-//   - A redo looks for a finished upload once more right before its first request, because the old owner's may have landed since;
-//     if it is there, nothing is sent and its manifest is what is committed.
-//   - The manifest is there only after the store has answered for all of every object, and holds the hashes of the bytes that were sent. (Parts of a
-//     long one travel before: they are no object until the upload is completed, which is done last.)
+//   - A redo looks for a finished upload once more right before its first request, because the old owner's may have landed since; if it is there,
+//     nothing is sent and its manifest is committed.
+//   - The manifest exists only after the store has confirmed all objects completely, and has the hashes of the bytes that were sent. (Parts of a long
+//     manifest are sent earlier; they are no object until the upload is completed, which is done last.)
 //   - Nothing is deleted. A failed upload is aborted, the one that this stage began and no other.
-//   - While a window has one object the stage holds at most Memory, else ManifestMemory more, however many objects it has.
+//   - For a window with one object the stage holds at most Memory; with several, ManifestMemory more, however many they are.
 //   - Between windows, after a window that failed, and after Close it holds no chunk.
 //
 // Close must be called when the pipeline has ended: a pipeline that is cancelled calls neither Do nor Drain again.
@@ -110,7 +110,7 @@ func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploa
 	return emit(up)
 }
 
-// Drain has nothing to hand on; a window that did not come to its end is given up.
+// Drain has nothing to emit; it gives up an unfinished window.
 func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error {
 	if s.cur == nil {
 		return nil
@@ -120,8 +120,8 @@ func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error
 	return fmt.Errorf("upload: window %d ended in the middle", k)
 }
 
-// Close gives up the window on its way, if there is one: it waits for the stage's goroutines and aborts the upload it began, which
-// takes at most some seconds, although ctx has ended. It is safe to call twice.
+// Close gives up the window in progress, if there is one: it waits for the stage's goroutines and aborts the upload it began, which takes at most
+// some seconds, although ctx has ended. It is safe to call twice.
 func (s *Stage) Close(ctx context.Context) {
 	if s.cur != nil {
 		s.cur.abort(ctx)

@@ -17,8 +17,8 @@ import (
 	"queen/stages"
 )
 
-// The transcripts in testdata/stage print every request of a window in the order in which it arrived, parts that travel together by
-// their numbers. DATA and MANIFEST stand for the two keys, which TestKeys pins. Commands:
+// The transcripts in testdata/stage list every request of a window in order of arrival, and concurrent parts by number. DATA and MANIFEST stand for
+// the two keys, which TestKeys checks. Commands:
 //
 //	upload bytes=<n> threshold=<n> [redo] [lost] [script=<name>]
 func TestTranscripts(t *testing.T) {
@@ -74,8 +74,7 @@ func slowParts(seconds ...int) []fakes3.Rule {
 	return out
 }
 
-// scripts are the store's behaviours in the transcripts. Each part is answered at a time of its own, so that the transcript is
-// always the same.
+// scripts returns the rules of the store in the transcripts. Each part is answered at its own time, so that the transcript is always the same.
 func scripts(name string) []fakes3.Rule {
 	switch name {
 	case "":
@@ -95,7 +94,7 @@ func scripts(name string) []fakes3.Rule {
 	panic("no script " + name)
 }
 
-// P8: a complete that answers 200 with an error document is tried again, and the object decides when the upload is gone.
+// P8: a completion that answers 200 with an error document is retried. If the upload is gone then, the object decides whether it succeeded.
 func TestP8CompleteAnswersErrorWith200(t *testing.T) {
 	const broken = `<?xml version="1.0" encoding="UTF-8"?>` + "\n<Error><Code>InternalError</Code><Message>We encountered an internal error.</Message></Error>"
 	for _, c := range []struct {
@@ -144,7 +143,7 @@ func TestP8CompleteAnswersErrorWith200(t *testing.T) {
 	}
 }
 
-// P34: a cancelled upload is aborted although its context has ended; uploads of others are not touched.
+// P34: a cancelled upload is aborted even though its context has ended. Uploads of others are not touched.
 func TestP34AbortOutlivesTheCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -171,7 +170,7 @@ func TestP34AbortOutlivesTheCancel(t *testing.T) {
 	})
 }
 
-// P34: a pipeline that is cancelled between two chunks calls its stages no more; Close gives the upload up.
+// P34: Close aborts the upload of a pipeline that was cancelled between two chunks, because its stages are not called again.
 func TestP34CloseAborts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -211,7 +210,7 @@ func TestDrainRefusesHalfAWindow(t *testing.T) {
 	})
 }
 
-// A window that an earlier life uploaded passes without a request.
+// A window that an earlier life has uploaded passes without a request.
 func TestFinishedJobPasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -225,7 +224,7 @@ func TestFinishedJobPasses(t *testing.T) {
 	})
 }
 
-// The same job sends the same bytes under the same keys, whatever the threshold and however often it is done.
+// The same job puts the same bytes under the same keys, whatever the threshold and however often it runs.
 func TestRedoIsIdentical(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -247,7 +246,7 @@ func TestRedoIsIdentical(t *testing.T) {
 	})
 }
 
-// A redo whose window was finished by the old owner meanwhile sends nothing and commits from that manifest (both paths).
+// If the old owner has finished a window meanwhile, its redo sends nothing and uses that manifest, both for one PUT and for parts.
 func TestRedoFindsAFinishedUpload(t *testing.T) {
 	for _, threshold := range []int64{64 << 20, 5 << 20} {
 		synctest.Test(t, func(t *testing.T) {
@@ -271,7 +270,7 @@ func TestRedoFindsAFinishedUpload(t *testing.T) {
 	}
 }
 
-// What counts as a finished upload of an intent.
+// An upload counts as finished only if its manifest matches the intent.
 func TestFinished(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {
@@ -302,7 +301,7 @@ func TestFinished(t *testing.T) {
 		} {
 			other, in := id, testIntent()
 			change(&other, &in)
-			// Whatever the difference, the manifest that is found under that key is this one.
+			// The manifest found under that key is this one, whatever the difference
 			text, _ := b.s3.Object(testManifest)
 			b.s3.Put(ManifestKey(in.Prefix, other.Tenant, other.Queue, in.K), text)
 			if found, err := look(other, in); found || err != nil {
@@ -317,7 +316,7 @@ func TestFinished(t *testing.T) {
 	})
 }
 
-// P36: a refused look is "not there"; a failed look is not.
+// P36: AccessDenied for a missing manifest counts as "not there". Any other failure is an error.
 func TestP36RefusedLookIsAbsent(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {
@@ -337,7 +336,7 @@ func TestP36RefusedLookIsAbsent(t *testing.T) {
 	})
 }
 
-// What the place of a manifest says of an earlier life: with an intent of our own, the same bounds are our own attempt.
+// A manifest from another life of the queue is recognized. If there is an own intent, a manifest with the same bounds comes from an own attempt.
 func TestOtherLife(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// realStore is a client of a store that runs: its address and keys are in the environment. test/e2e starts one and runs this file's tests.
+// realStore returns a client of a running store, whose address and keys are in the environment. test/e2e starts one and runs the tests of this file.
 func realStore(t *testing.T, change func(*ClientOptions)) *Client {
 	t.Helper()
 	o := ClientOptions{Endpoint: os.Getenv("STORE_ENDPOINT"), Region: "us-east-1", Bucket: os.Getenv("STORE_BUCKET"), AccessKey: os.Getenv("STORE_ACCESS_KEY"),
@@ -27,14 +27,14 @@ func realStore(t *testing.T, change func(*ClientOptions)) *Client {
 	return c
 }
 
-// hostileKeys are as hostile as a prefix and an escaped name can be, and more.
+// hostileKeys returns keys that are as hostile as a prefix and an escaped name can be, and more.
 func hostileKeys() []string {
 	return []string{"plain", "a b", "a+b", "a%20b", "a%2Fb", "50%", "a=b", "a:b", "a~b", "a&b=c;d", "a,b", "a@b$c", "!*'()", "a#b?c", `a"b<c>d`, "a|b^c`d",
 		"{json}", "[0]", "ключ", "注文", "🛒", "e\u0301", "\u00e9", "é%C3%A9", "..a", "a..", "...", "queue=..", "tenant=../x", "tenant=x/queue=_queen/w",
 		strings.Repeat("s", 255), strings.Repeat("d/", 400) + "k"}
 }
 
-// P14: each key is signed as it is sent and comes back as itself: by PUT, GET, HEAD and in a listing, in the order of bytes.
+// P14: a real store accepts each key with its signature and returns it unchanged, with PUT, GET, HEAD and in a listing in byte order.
 func TestP14RealStoreTakesEveryKey(t *testing.T) {
 	c := realStore(t, nil)
 	prefix := "names/"
@@ -69,7 +69,7 @@ func TestP14RealStoreTakesEveryKey(t *testing.T) {
 	}
 }
 
-// Keys that no setting and no name leads to, because stores resolve them: the signature fits all the same, so what they answer is about the key.
+// No setting and no name produces these keys, because stores resolve them. Their signature is still valid: the store's answer is about the key.
 func TestRealStoreAndResolvedKeys(t *testing.T) {
 	c := realStore(t, nil)
 	for _, key := range []string{"x/../y", "x//y", "./z", "..", "a/./b", "/lead"} {
@@ -80,7 +80,7 @@ func TestRealStoreAndResolvedKeys(t *testing.T) {
 	}
 }
 
-// B8: what is wrong is said in words by a store that runs, too.
+// B8: errors also explain the cause with a real store.
 func TestRealStoreFaultsAreSaid(t *testing.T) {
 	for words, change := range map[string]func(*ClientOptions){
 		"there is no bucket \"other\"":          func(o *ClientOptions) { o.Bucket = "other" },
@@ -108,7 +108,7 @@ func TestRealStoreFaultsAreSaid(t *testing.T) {
 	}
 }
 
-// A window in parts, with each encryption setting; what is completed twice, given up, or not there.
+// A real store takes windows in parts with each encryption setting. Completing twice, aborting and missing uploads work as expected.
 func TestRealStoreWindows(t *testing.T) {
 	for i, sse := range []string{"", "AES256", "aws:kms"} {
 		c := realStore(t, func(o *ClientOptions) { o.SSE, o.Attempts = sse, 6 })
@@ -116,7 +116,7 @@ func TestRealStoreWindows(t *testing.T) {
 		job.Intent.Prefix = "windows" + string(rune('a'+i))
 		data := pattern(23 << 20)
 		s := NewStage(StageOptions{Client: c, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, Part: MinPart, Describe: describe})
-		for range 2 { // the second time over the first
+		for range 2 { // the second one overwrites the first
 			up, err := send(t.Context(), s, job, data)
 			if err != nil || up == nil {
 				t.Fatalf("sse %q: %v", sse, err)

@@ -12,7 +12,7 @@ import (
 	"queen/internal/fakes3"
 )
 
-// forever puts as the sink does: what may pass is tried again, one second later at the soonest.
+// forever puts as the sink does: it repeats what may succeed later, after at least a second.
 func (b *bucket) forever(t *testing.T, key string, data []byte) {
 	for {
 		err := b.Put(t.Context(), key, "text/plain", data)
@@ -29,8 +29,8 @@ func (b *bucket) forever(t *testing.T, key string, data []byte) {
 	}
 }
 
-// P27: 2 minutes in which nine of ten requests are answered 503. The rate falls to a trickle, everything arrives, and then the whole
-// bandwidth is used again.
+// P27: when nine of ten requests are answered 503 for 2 minutes, the rate drops to a trickle and everything still arrives. Afterwards the client uses
+// the whole bandwidth again.
 func TestP27NineOfTenAre503(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Random = func() float64 { return 0.5 } })
@@ -69,7 +69,7 @@ func TestP27NineOfTenAre503(t *testing.T) {
 		if n := len(b.s3.Keys()); n != 400 {
 			t.Errorf("%d objects of 400", n)
 		}
-		// Without a bound there are 340 to 400 in each.
+		// Without the limit there are 340 to 400 in each.
 		if len(rates) < 4 || rates[0] > 100 || rates[1] > 50 || rates[3] > 50 {
 			t.Errorf("requests in each half minute: %v", rates)
 		}
@@ -84,7 +84,7 @@ func TestP27NineOfTenAre503(t *testing.T) {
 	})
 }
 
-// P27: after a 503 to each of many, they come one by one, and one more at a time with each success.
+// P27: after many requests got a 503, they are sent one by one, and with each success one more at a time.
 func TestP27OneByOneAfter503(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Random = func() float64 { return 1 } })
@@ -96,7 +96,7 @@ func TestP27OneByOneAfter503(t *testing.T) {
 		}
 		synctest.Wait()
 		close(all)
-		time.Sleep(1200 * time.Millisecond) // their waits are over, and the first one is under way
+		time.Sleep(1200 * time.Millisecond) // their waits are over, and the first one is running
 		synctest.Wait()
 		if n := len(b.s3.Requests()); n != 33 {
 			t.Errorf("%d requests are under way, want 1", n-32)
@@ -113,12 +113,12 @@ func TestP27OneByOneAfter503(t *testing.T) {
 	})
 }
 
-// A request that does not get its turn is given up like one that gets no answer, so that nothing is held for ever behind a store that hangs.
+// A request that does not get its turn fails after a while, like one without an answer. Otherwise it would wait forever for a store that hangs.
 func TestTurnIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Wanted = func() bool { return true } })
 		b.s3.Script(fakes3.Rule{Times: 1, Status: 429})
-		if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil { // throttled once: the bound is 2 now
+		if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil { // throttled once: the limit is 2 now
 			t.Fatal(err)
 		}
 		b.s3.Script(fakes3.Rule{Stall: make(chan struct{})}) // each holds its turn for the 120 s of an attempt

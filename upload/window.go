@@ -8,14 +8,14 @@ import (
 	"queen/stages"
 )
 
-// current is the window on its way: the object whose chunks come, those that are on their way in one request each, and the manifest.
+// current is the window in progress: the object whose chunks are arriving, the objects in flight in one request each, and the manifest.
 //
 // Outline:
 //
 //	open   -> the first chunk of an object
 //	close  -> its last one: send what is left of it, note it in the manifest
 //	finish -> the last chunk of the window: wait for all objects, complete the manifest
-//	abort  -> give up whatever is on its way
+//	abort  -> give up whatever is in progress
 type current struct {
 	s                *Stage
 	job              *stages.Job
@@ -23,13 +23,13 @@ type current struct {
 	m                *Manifest // without its objects
 	many             bool      // the layout may make several objects
 	obj              *object   // whose chunks come; nil = none
-	puts             *puts     // whole objects on their way
+	puts             *puts     // whole objects in flight
 	sheet            *sheet    // where the manifest goes
 	begun            bool      // a request may be sent
 	done             *stages.Uploaded
 }
 
-// errFinished ends a window that turned out to be uploaded.
+// errFinished ends a window that turned out to be uploaded already.
 var errFinished = errors.New("the window is uploaded already")
 
 // start prepares a window; it sends nothing.
@@ -53,7 +53,7 @@ func (s *Stage) start(ctx context.Context, job *stages.Job) (*current, error) {
 	return w, nil
 }
 
-// take handles one chunk, which is the window's or released from then on. Behind the last one done is set.
+// take handles one chunk and takes ownership of it. After the last one, done is set.
 func (w *current) take(ctx context.Context, in stages.Chunk) error {
 	if w.done != nil {
 		in.Release()
@@ -106,7 +106,7 @@ func (w *current) open(of *stages.Object) error {
 	return nil
 }
 
-// room waits until the chunk can be held beside what is on its way. An object that goes up in parts takes all the memory that there is.
+// room waits until the chunk can be held beside what is in flight. An object that is sent in parts takes all the memory.
 func (w *current) room(in stages.Chunk) error {
 	if !w.many {
 		return nil
@@ -137,11 +137,12 @@ func (w *current) begin(ctx context.Context) error {
 	return nil
 }
 
-// close sends what is left of an object whose chunks have all come. One of several that needs one request only gets it beside what comes next.
+// close sends the rest of an object whose chunks have all come. If it is one of several and needs only one request, it is sent while the next ones
+// come.
 func (w *current) close(ctx context.Context, of *stages.Object, st stages.Stats) error {
 	obj := w.obj
 	s := obj.whole()
-	if s.bytes == 0 && w.job.Listing.Records > 0 { // plain text of a window that holds nothing has none
+	if s.bytes == 0 && w.job.Listing.Records > 0 { // the uncompressed text of an empty window has none
 		return obj.c.named(OpPut, obj.key, fmt.Errorf("the encoder made an object without a byte of a window with %d records: nothing is written", w.job.Listing.Records))
 	}
 	if w.many && obj.upload == nil {
@@ -198,7 +199,7 @@ func (w *current) finish(ctx context.Context) error {
 	return nil
 }
 
-// abort gives up what is on its way. It is safe at any time and works although ctx has ended.
+// abort gives up what is in progress. It is safe at any time and works although ctx has ended.
 func (w *current) abort(ctx context.Context) {
 	w.puts.stop()
 	if w.obj != nil {

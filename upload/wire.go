@@ -81,8 +81,8 @@ func (o *observer) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// maxDocument bounds an answer that is not an object, bytes: whatever answers, such an answer is read into memory whole. The largest there is is
-// a page of a listing, 1000 keys of 1 KiB.
+// maxDocument is the limit for an answer that is not an object, in bytes: such an answer is read into memory as a whole, whoever sent it. The largest
+// one is a page of a listing, 1000 keys of 1 KiB.
 const maxDocument = 16 << 20
 
 // document is the body of such an answer.
@@ -142,12 +142,12 @@ func finalize(id string, change func(context.Context, *smithyhttp.Request) conte
 	})
 }
 
-// body reads a list of chunks as one stream that can be rewound, so that an object need not be joined and an attempt can be
-// made again from its first byte.
+// body reads a list of chunks as one stream that can be rewound. So the chunks need not be joined, and an attempt can start again from the first
+// byte.
 //
-// An attempt can be over while the transport still sends its body: the store answered early, or the attempt was cancelled. So whoever made the
-// attempt detaches the body when it returns, and from then on no byte of the chunks is read: they may be another window's by now. (This version
-// of the SDK closes its hold on a body too; whose memory it is must not depend on that.)
+// An attempt can end while the transport still sends its body: the store answered early, or the attempt was cancelled. So the caller detaches the
+// body when the attempt returns, and from then on no byte of the chunks is read: they may belong to another window by now. (This version of the SDK
+// closes its hold on a body too, but memory safety must not depend on that.)
 type body struct {
 	size int64
 
@@ -161,7 +161,7 @@ type body struct {
 
 var _ io.ReadSeeker = (*body)(nil)
 
-// errDetached is what a transport finds that reads the body of an attempt which is over.
+// errDetached is the error of reading the body of an attempt that has ended.
 var errDetached = errors.New("the attempt that this body belongs to is over")
 
 func newBody(chunks [][]byte) *body {
@@ -172,7 +172,7 @@ func newBody(chunks [][]byte) *body {
 	return b
 }
 
-// detach waits for a read that is under way; later ones fail.
+// detach waits for a read in progress; later ones fail.
 func (b *body) detach() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"queen/internal/fakes3"
 )
 
-// P6: stores refuse the SDK's default checksums, trailers and chunked bodies.
+// P6: requests have no default checksums, trailers or chunked bodies of the SDK, which some stores refuse.
 func TestP6NoChecksumHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -35,7 +35,7 @@ func TestP6NoChecksumHeaders(t *testing.T) {
 	})
 }
 
-// P7: a front end rewrites Accept-Encoding on the way, and what it rewrites must not be signed.
+// P7: Accept-Encoding is not signed, because some front ends rewrite it on the way.
 func TestP7AcceptEncodingIsNotSigned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
@@ -64,7 +64,7 @@ func TestP7AcceptEncodingIsNotSigned(t *testing.T) {
 	})
 }
 
-// P14: the key is percent-encoded once more on the wire, `=` and `%` included.
+// P14: a key is percent-encoded once more on the wire, including `=` and `%`.
 func TestP14KeyOnTheWire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -80,7 +80,7 @@ func TestP14KeyOnTheWire(t *testing.T) {
 	})
 }
 
-// P35: a tag is an opaque string, whatever it looks like and however its header is spelled.
+// P35: an ETag is an opaque string, whatever it looks like.
 func TestP35OpaqueETags(t *testing.T) {
 	for _, tag := range []string{`"abc-2"`, "unquoted", `"` + strings.Repeat("f", 32) + `"`, `W/"x<&>'y"`} {
 		synctest.Test(t, func(t *testing.T) {
@@ -96,7 +96,7 @@ func TestP35OpaqueETags(t *testing.T) {
 	}
 }
 
-// P37: encryption is asked for on PUT and on multipart create, and nowhere else.
+// P37: encryption headers are sent with PUT and multipart create only.
 func TestP37EncryptionHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.SSE, o.KMSKeyID = "aws:kms", "key-1" })
@@ -114,7 +114,7 @@ func TestP37EncryptionHeaders(t *testing.T) {
 	})
 }
 
-// P38 and P39: no Content-Encoding on an object, no header without a value, none that nobody asked for.
+// P38 and P39: objects have no Content-Encoding, and no request has an empty or unwanted header.
 func TestP38P39NoUnwantedHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -135,7 +135,7 @@ func TestP38P39NoUnwantedHeaders(t *testing.T) {
 	})
 }
 
-// Every operation is counted under its name with the code that came back.
+// Every request is counted under its operation and status code.
 func TestObserve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -157,7 +157,7 @@ func TestObserve(t *testing.T) {
 	})
 }
 
-// The bucket is part of the host name when path style is off.
+// Without path style, the bucket is part of the host name.
 func TestVirtualHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.PathStyle = false })

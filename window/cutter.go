@@ -51,11 +51,10 @@ func (a Align) floor(t stages.Micros) stages.Micros {
 
 // Cutter is the window stage of one queue: Batches in, Windows out. It is pure: no clock, no I/O, no goroutine.
 //
-// A window fills without a pipeline (Fill) and is cut in one (Do). What is kept does not grow with the window: for the open window the sums
-// over the appends strictly below the ceiling, and beside them
-// one (stamp, weight, count) for each stamp at or above the ceiling. A source that never hands on more than it says in its ceiling leaves
-// at most one such stamp, the one it is in the middle of. This works because every closing rule can be decided at the moment a new
-// stamp turns up, from the sums below it.
+// A window is filled without a pipeline (Fill), and closed in one (Do). What the cutter keeps does not grow with the window: the sums over all
+// appends below the ceiling, and one (stamp, weight, count) for each stamp at or above it. There is at most one of those when the source keeps to its
+// ceiling: the stamp that it is in the middle of. The sums are enough because every closing rule can be decided when a new stamp turns up, from what lies
+// below it.
 //
 // Invariants:
 //
@@ -79,7 +78,7 @@ func (a Align) floor(t stages.Micros) stages.Micros {
 type Cutter struct {
 	rules Rules
 
-	mu       sync.Mutex // Do and Drain run on one goroutine; status and Force come from others
+	mu       sync.Mutex // Do and Drain run on one goroutine; status, Force and Limit come from others
 	k        uint64     // number of the next window
 	position stages.Micros
 	start    stages.Micros // position, or the last boundary stepped over; Beginning until the first stamp is known
@@ -134,16 +133,16 @@ func New(rules Rules, position stages.Micros, nextK uint64, redo *stages.Intent)
 	return c, nil
 }
 
-// From is the stamp from which the source has to read: the position, or the end of the window that is redone, or the ceiling up to which
-// it has been filled.
+// From returns the stamp from which the source has to read: the position, or the end of the window that is redone, or the ceiling up to which it has
+// been filled.
 func (c *Cutter) From() stages.Micros {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return max(c.filter, c.ceiling)
 }
 
-// Fill takes a batch like Do, but closes nothing: due says that Do, with whatever batch, will emit a window. So a window can fill without
-// a pipeline behind it.
+// Fill takes a batch like Do, but closes nothing: due reports whether Do would emit a window now, whatever batch it gets. So a window can fill
+// without a pipeline.
 func (c *Cutter) Fill(in stages.Batch) (due bool, err error) {
 	if err := c.take(in); err != nil {
 		return false, err
@@ -175,7 +174,7 @@ func (c *Cutter) Do(_ context.Context, in stages.Batch, emit func(stages.Window)
 	return nil
 }
 
-// Pause makes Do close nothing, as Fill does, until it is taken back: what is due then is closed by the next batch. Drain does not mind it.
+// Pause(true) makes Do close nothing, as Fill does. After Pause(false) the next batch closes what has become due. Drain ignores it.
 func (c *Cutter) Pause(on bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -213,6 +212,13 @@ func (c *Cutter) Force(why stages.Reason) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.force = why
+}
+
+// Limit changes how many appends a window may hold (Rules.MaxAppends), the open one too.
+func (c *Cutter) Limit(appends int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.rules.MaxAppends = appends
 }
 
 // take adds the marks of a batch to the held stamps and raises the ceiling.
@@ -265,7 +271,7 @@ type cut struct {
 	why stages.Reason
 }
 
-// decide lets held stamps join the open window up to the first close that is due, and says which that is. Asked again, it says the same.
+// decide lets held stamps join the open window up to the first close that is due, and returns that close. Asked again, it returns the same.
 func (c *Cutter) decide() (cut, bool) {
 	taken := 0
 	defer func() { c.held = c.held[taken:] }()
@@ -285,7 +291,7 @@ func (c *Cutter) decide() (cut, bool) {
 	return c.atCeiling(len(c.held) > taken && c.held[taken].ts == c.ceiling)
 }
 
-// trim gives back the room that a batch's stamps took while they were looked at.
+// trim frees the memory that the stamps of a batch took.
 func (c *Cutter) trim() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -301,7 +307,7 @@ func (c *Cutter) again() stages.Window {
 	return w
 }
 
-// before says whether the open window has to close before stamp g joins it, and steps over boundaries below g if nothing is open.
+// before reports whether the open window has to close before stamp g joins it, and steps over boundaries below g if nothing is open.
 func (c *Cutter) before(g group) (cut, bool) {
 	if c.open.appends == 0 {
 		c.step(g.ts)
@@ -316,7 +322,7 @@ func (c *Cutter) before(g group) (cut, bool) {
 	return cut{}, false
 }
 
-// atCeiling tries the rules that close at the ceiling. reading says that the source stands in the middle of the stamp there.
+// atCeiling tries the rules that close at the ceiling. reading says that the source is in the middle of the stamp there.
 func (c *Cutter) atCeiling(reading bool) (cut, bool) {
 	if c.open.appends == 0 {
 		if c.start != stages.Beginning {

@@ -145,7 +145,7 @@ func parseTime(t *testing.T, s string) stages.Micros {
 	return stages.Micros(n)
 }
 
-// show writes small stamps as numbers and others as days and hours.
+// show writes small stamps as numbers, and others as days and hours.
 func show(m stages.Micros) string {
 	switch {
 	case m == stages.Beginning:
@@ -182,7 +182,7 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// An emit that fails ends Do with that error.
+// An error of emit ends Do and is returned.
 func TestEmitError(t *testing.T) {
 	stop := errors.New("stop")
 	c, err := New(Rules{Target: 1, Align: None}, 0, 1, nil)

@@ -12,7 +12,7 @@ import (
 	"queen/stages"
 )
 
-// trial is one random queue: what was pushed, and under which rules it is cut.
+// trial is one random queue: what was pushed, and the rules for its windows.
 type trial struct {
 	rules    Rules
 	position stages.Micros
@@ -55,7 +55,7 @@ func newTrial(rng *rand.Rand) trial {
 	return tr
 }
 
-// asSource cuts like package source: in the middle of a look the ceiling is the last mark's stamp.
+// asSource makes batches like package source: in the middle of a look, the ceiling is the stamp of the last mark.
 func (tr trial) asSource(rng *rand.Rand) []stages.Batch {
 	var out []stages.Batch
 	rest := tr.marks
@@ -67,7 +67,7 @@ func (tr trial) asSource(rng *rand.Rand) []stages.Batch {
 	return append(out, stages.Batch{Ceiling: tr.ceiling})
 }
 
-// anyhow cuts at any place with any ceiling that a batch may have, also below marks that it holds.
+// anyhow splits the marks anywhere, with any ceiling that a batch may have, even below marks in it.
 func (tr trial) anyhow(rng *rand.Rand) []stages.Batch {
 	var out []stages.Batch
 	rest, low := tr.marks, stages.Beginning
@@ -87,12 +87,12 @@ func (tr trial) anyhow(rng *rand.Rand) []stages.Batch {
 	return append(out, stages.Batch{Ceiling: tr.ceiling})
 }
 
-// run cuts and checks what holds for every window, whatever closed it.
+// run cuts windows and checks the rules for every window, whatever closed it.
 func (tr trial) run(t *testing.T, batches []stages.Batch) []stages.Window {
 	return tr.cut(t, batches, false)
 }
 
-// fill does the same with a pipeline only where a window is due.
+// fill does the same, with a pipeline only when a window is due.
 func (tr trial) fill(t *testing.T, batches []stages.Batch) []stages.Window {
 	return tr.cut(t, batches, true)
 }
@@ -161,7 +161,7 @@ func (tr trial) checkContent(t *testing.T, w stages.Window) {
 	}
 }
 
-// content says which stamps share a window.
+// content returns the stamps of each window.
 func (tr trial) content(windows []stages.Window) [][]stages.Micros {
 	var out [][]stages.Micros
 	for _, w := range windows {
@@ -176,7 +176,7 @@ func (tr trial) content(windows []stages.Window) [][]stages.Micros {
 	return out
 }
 
-// want is the content by size, boundary and number of appends, told without ceilings or batches.
+// want computes the windows by size, boundary and number of appends, without ceilings or batches.
 func (tr trial) want() [][]stages.Micros {
 	var out [][]stages.Micros
 	var open []stages.Micros
@@ -235,8 +235,8 @@ func checkTrial(t *testing.T, seed uint64) {
 	}
 }
 
-// However a sequence is cut into batches: windows tile, hold whole stamps of one calendar unit, end below the ceiling, and where only
-// size, boundary and number close them they hold the same records.
+// However a sequence is split into batches, windows tile, have whole stamps of one calendar unit, and end below the ceiling. If only size, boundary
+// and number of appends close them, they always have the same records.
 func TestAnyCutting(t *testing.T) {
 	for seed := range uint64(2000) {
 		checkTrial(t, seed)
@@ -246,12 +246,13 @@ func TestAnyCutting(t *testing.T) {
 	}
 }
 
+// FuzzCutting checks the rules of TestAnyCutting for any seed: windows tile the sequence, and have the same records however it is split into batches.
 func FuzzCutting(f *testing.F) {
 	f.Add(uint64(1))
 	f.Fuzz(checkTrial)
 }
 
-// What a cutter keeps does not grow with the window.
+// The memory of a cutter does not grow with the window.
 func TestMemory(t *testing.T) {
 	c, err := New(Rules{Target: math.MaxInt64, MaxAge: math.MaxInt64, Align: None}, 0, 1, nil)
 	if err != nil {

@@ -7,14 +7,13 @@ import (
 	"queen/stages"
 )
 
-// Sort puts a listing in the order of the object: partition name as bytes, then stamp, then offset. Two incarnations of one name are one
-// partition here and interleave by stamp. Parts is sorted too, by name and then by id, and the appends point to the new places: so Part never
-// falls but between incarnations of one name, and within a name (Seg, Off) rises.
+// Sort puts a listing in the order of the object: partition name as bytes, then stamp, then offset. Two incarnations of one name are one partition
+// here and interleave by stamp. Parts is sorted too, by name and then by id, and the appends point to the new places: so Part falls only between
+// incarnations of one name, and within a name (Seg, Off) rises.
 //
-// It works in place: the result is l.Appends itself, l.Parts is changed in place too, and beside them 4 bytes an append (stages.AppendBytes)
-// and 36 bytes a partition (stages.PartBytes) are held while it runs. Within a partition, stamp order is the order of places, which is that of
-// a listing; so ranking the names and one stable counting sort by rank is all of the work. A listing in another order comes out right too, only
-// slower.
+// It works in place: the result is l.Appends itself, l.Parts is changed in place too, and beside them 4 bytes an append (stages.AppendBytes) and 36
+// bytes a partition (stages.PartBytes) are held while it runs. Within a partition, stamp order is the order of places, which is that of a listing; so
+// ranking the names and one stable counting sort by rank is all of the work. A listing in another order is sorted correctly too, only slower.
 func Sort(l stages.Listing) []stages.Append {
 	now, ranks := rank(l)
 	next, inOrder := count(l.Appends, now, ranks)
@@ -32,15 +31,15 @@ func comparePlaces(a, b stages.Append) int {
 	return cmp.Or(cmp.Compare(a.Seg, b.Seg), cmp.Compare(a.Off, b.Off))
 }
 
-// named is a partition while the names are sorted: eight bytes of its name behind what all names begin with, and where it was. The key is no
-// integer because those would take 16 bytes together.
+// named is a partition while the names are sorted: eight bytes of its name after the common prefix of all names, and its old place. The key is an
+// array, since with an integer the struct would take 16 bytes.
 type named struct {
 	key [8]byte
 	at  uint32
 }
 
-// rank sorts the partitions by name and id, and returns where each is now, and the rank of the name of each that is there. Names of many
-// partitions mostly differ in a few bytes behind a common prefix, so most of the work is to sort keys.
+// rank sorts the partitions by name and id, and returns the new place of each, and the rank of the name at each new place. Names of many partitions
+// mostly differ in a few bytes after a common prefix, so most of the work is to sort keys.
 func rank(l stages.Listing) (now, ranks []uint32) {
 	order := sortNames(l.Parts)
 	now, ranks = make([]uint32, len(order)), make([]uint32, len(order))
@@ -57,7 +56,7 @@ func rank(l stages.Listing) (now, ranks []uint32) {
 	return now, ranks
 }
 
-// gather moves the partitions to their places, following the cycles; order is used up.
+// gather moves the partitions to their places, following the cycles; it overwrites order.
 func gather(parts []stages.Part, order []named) {
 	for i := range order {
 		first, at := parts[i], i
@@ -69,7 +68,7 @@ func gather(parts []stages.Part, order []named) {
 	}
 }
 
-// sortNames says where the partitions were that come first, second and so on by name and id.
+// sortNames returns the old places of the partitions, ordered by name and id.
 func sortNames(parts []stages.Part) []named {
 	common := commonPrefix(parts)
 	order := make([]named, len(parts))
@@ -122,7 +121,7 @@ func sortKeys(order []named) []named {
 	return order
 }
 
-// commonPrefix is how many bytes all names begin with.
+// commonPrefix returns the length of the prefix that all names share.
 func commonPrefix(parts []stages.Part) int {
 	if len(parts) == 0 {
 		return 0
@@ -162,7 +161,7 @@ func count(appends []stages.Append, now, ranks []uint32) (next []uint32, inOrder
 	return next, inOrder
 }
 
-// places returns the places of a stable sort by rank; next is used up.
+// places returns the places of a stable sort by rank; it overwrites next.
 func places(appends []stages.Append, ranks, next []uint32) []uint32 {
 	place := make([]uint32, len(appends))
 	for i := range appends {
@@ -173,7 +172,7 @@ func places(appends []stages.Append, ranks, next []uint32) []uint32 {
 	return place
 }
 
-// permute moves each append to its place, following the cycles; place is used up.
+// permute moves each append to its place, following the cycles; it overwrites place.
 func permute(appends []stages.Append, place []uint32) {
 	for i := range appends {
 		for place[i] != uint32(i) {

@@ -13,7 +13,7 @@ import (
 	"queen/stages"
 )
 
-// listing makes n appends in stamp order over parts partitions; every tenth name has two incarnations. Sum tells them apart.
+// listing returns n appends in stamp order over parts partitions. Every tenth name has two incarnations, which Sum distinguishes.
 func listing(rng *rand.Rand, n, parts int) stages.Listing {
 	l := stages.Listing{K: 1, Parts: make([]stages.Part, parts)}
 	for i := range l.Parts {
@@ -34,7 +34,7 @@ func clone(l stages.Listing) stages.Listing {
 	return l
 }
 
-// sorted is what Sort must make of a listing, by comparing names.
+// sorted returns the expected result of Sort, computed by comparing names.
 func sorted(l stages.Listing) stages.Listing {
 	l = clone(l)
 	was := slices.Clone(l.Parts)
@@ -70,7 +70,7 @@ func TestSort(t *testing.T) {
 	}
 }
 
-// The names are compared as bytes, and a name that was deleted and created again is one partition in the object.
+// Names are compared as bytes. A partition that was deleted and recreated counts as one in the object.
 func TestSortNames(t *testing.T) {
 	for prefix, want := range map[string]string{
 		"":       " 7, B 6, a 2, a\x00 9, b 1, b 3, b 5, b 8, bb 10, ä 4, ",
@@ -94,7 +94,7 @@ func TestSortNames(t *testing.T) {
 	}
 }
 
-// Names that are equal in the eight bytes that are compared first, or are not even as long.
+// Names that share their first eight bytes, which are compared first, or that are shorter are sorted correctly.
 func TestSortLongNames(t *testing.T) {
 	l := stages.Listing{}
 	for i, name := range []string{"aaaaaaaaaaz", "b", "aaaaaaaaaay", "aaaaaaaa", "aaaaaaaa\x00", "aaaaaaa", ""} {
@@ -110,7 +110,7 @@ func TestSortLongNames(t *testing.T) {
 	}
 }
 
-// Names of any bytes and lengths, many of them twice.
+// Names of any bytes and lengths are sorted correctly, also when many of them are equal.
 func TestSortRandomNames(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for _, prefix := range []string{"", "customer-"} {
@@ -135,7 +135,7 @@ func TestSortRandomNames(t *testing.T) {
 	}
 }
 
-// What Sort holds beside the listing is 4 bytes an append, as stages.AppendBytes says.
+// Besides the listing, Sort takes 4 bytes per append, as stages.AppendBytes says.
 func TestSortScratch(t *testing.T) {
 	const appends, parts = 1 << 20, 10
 	l := listing(rand.New(rand.NewPCG(1, 2)), appends, parts)

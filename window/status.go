@@ -7,12 +7,12 @@ type Status struct {
 	K       uint64        // number that it will have
 	Start   stages.Micros // as it would be shown: its start, or the last boundary stepped over; Beginning when not known yet
 	First   stages.Micros // stamp of its first append; meaningless when Appends is 0
-	Weight  int64         // bytes: of all appends handed on and not cut yet
+	Weight  int64         // bytes: of all appends received and not cut yet
 	Appends int64         // how many these are
 	Ceiling stages.Micros // ceiling of the last batch
 }
 
-// Status says where the cutter stands.
+// Status returns the state of the cutter.
 func (c *Cutter) Status() Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -27,14 +27,14 @@ func (c *Cutter) Status() Status {
 	return s
 }
 
-// Open says that the cutter holds appends, or a window that is to be redone: time alone may make a window due.
+// Open reports whether the cutter holds appends, or a window that is to be redone: time alone may make a window due.
 func (c *Cutter) Open() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.open.appends > 0 || len(c.held) > 0 || c.redo != nil
 }
 
-// Wanted says that Drain would emit a window: one that is to be redone, or one that Force asked for.
+// Wanted reports whether Drain would emit a window: one that is to be redone, or one that Force asked for.
 func (c *Cutter) Wanted() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

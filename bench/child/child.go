@@ -1,7 +1,7 @@
 // Package child starts the processes that a benchmark needs, reads what they print, and ends them again.
 //
-// Each ends by its own pid and no other way: when it is told to, when its context ends, or when the benchmark that started it does. It
-// knows no program in particular; package measure does.
+// Each process is ended by its own pid and in no other way: when it is told to end, when its context ends, or when the benchmark that started it
+// does. The programs themselves are up to package measure.
 package child
 
 import (
@@ -37,8 +37,7 @@ type Process struct {
 	hear  func(Line)
 }
 
-// Start starts a process whose two outputs are read line by line. It is killed when ctx ends. hear, when not nil, is called for each line
-// as it comes.
+// Start starts a process whose two outputs are read line by line. It is killed when ctx ends. hear, if not nil, is called for each line as it comes.
 func Start(ctx context.Context, name string, args, env []string, hear func(Line)) (*Process, error) {
 	p := &Process{cmd: exec.CommandContext(ctx, name, args...), name: name, done: make(chan struct{}), grew: make(chan struct{}), hear: hear}
 	p.cmd.Env = env

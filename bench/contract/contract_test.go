@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The table of section 4, row by row, with how many numbers each row holds: none may be lost from the list, and none counted twice.
+// Every row of the table in section 4 is in the list, in order, with the right number of figures: none is missing or counted twice.
 func TestEveryRowOnce(t *testing.T) {
 	want := []struct {
 		part    string
@@ -24,8 +24,8 @@ func TestEveryRowOnce(t *testing.T) {
 			t.Errorf("%s, %q: twice", r.ID, r.What)
 		}
 		names[r.ID], whats[r.What] = true, true
-		if r.What == "" || r.Must == "" || (r.Kind == "") == (r.Needs == "") {
-			t.Errorf("%+v: a row has either a measurement or what it needs first", r)
+		if r.What == "" || r.Must == "" || r.Kind == "" {
+			t.Errorf("%+v: a row has a measurement", r)
 		}
 	}
 	for i, w := range want {

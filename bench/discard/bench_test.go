@@ -21,7 +21,7 @@ import (
 	"queen/upload"
 )
 
-// serving names the variable by which this test binary becomes the server, so that its work is in nobody's figures.
+// serving is the variable that makes this test binary the server, so that the server's work does not count in the figures.
 const serving = "QUEEN_BENCH_DISCARD"
 
 func TestMain(m *testing.M) {
@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 	}
 	fmt.Println("http://" + l.Addr().String())
 	go func() { _ = http.Serve(l, &Server{}) }()
-	_, _ = os.Stdin.Read(make([]byte, 1)) // until the parent is gone
+	_, _ = os.Stdin.Read(make([]byte, 1)) // until the parent has ended
 }
 
 // far starts the server in a process of its own.
@@ -69,7 +69,7 @@ func far(b *testing.B) *upload.Client {
 	return client
 }
 
-// cpu is the processor time of this process so far.
+// cpu returns the processor time of this process so far.
 func cpu() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
@@ -78,7 +78,7 @@ func cpu() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// append100 is an append of 100 records in memory: those of a body under other offsets.
+// append100 is an append of 100 records in memory: those of a body with other offsets.
 type append100 struct {
 	h stages.Header
 	r []stages.Record
@@ -96,10 +96,10 @@ func (a append100) Records() iter.Seq2[stages.Record, error] {
 	}
 }
 
-// distinct is how many bytes of records come before the same payloads come again, far outside of any compressor's window.
+// distinct is the number of bytes of records before the same payloads repeat, far more than any compressor's window.
 const distinct = 16 << 20
 
-// window is a job of about `size` bytes of records in appends of 100, and how its bodies are read. The place of an append is its number.
+// window returns a job of about `size` bytes of records in appends of 100, and a function that reads its bodies. Appends are located by number.
 func window(size int, payload func(r *rand.Rand) []byte) (*stages.Job, encode.ReadFunc) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var bodies [][]stages.Record
@@ -149,7 +149,7 @@ func incompressible(r *rand.Rand) []byte {
 	return fmt.Appendf(nil, `"%s"`, base64.StdEncoding.EncodeToString(raw))
 }
 
-// What encoding and sending a window costs: processor seconds of this process by GB of records, and what it allocates.
+// BenchmarkWindow measures the cost of encoding and sending a window: processor seconds of this process per GB of records, and allocations.
 func BenchmarkWindow(b *testing.B) {
 	client := far(b)
 	formats := encode.NewRegistry(nil)
@@ -183,7 +183,7 @@ func BenchmarkWindow(b *testing.B) {
 				}
 				return nil
 			}).
-				Via(stages.Via(r, "encode", encode.New(formats.Lookup, read, 4, &stages.Chunks{}, stages.DefaultTenant), 0)).
+				Via(stages.Via(r, "encode", encode.New(formats.Lookup, read, func() int { return 4 }, &stages.Chunks{}, stages.DefaultTenant), 0)).
 				Via(stages.Via(r, "upload", up, 1)).
 				To(stages.Sink(r, "done", func(context.Context, *stages.Uploaded) error { return nil }))
 			if err := r.Wait(); err != nil {

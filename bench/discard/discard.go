@@ -1,6 +1,6 @@
-// Package discard is an S3 server that reads what it is sent and throws it away: the far end of a benchmark, in a process of its own so
-// that its work is in nobody's figures. It answers PUT, multipart uploads and HEAD as a store does, and keeps the manifests of windows,
-// since they say what was uploaded and when.
+// Package discard is an S3 server that reads what it is sent and discards it. It is the store of the benchmarks, and runs in its own process so that
+// its work does not count in their figures. It answers PUT, multipart uploads and HEAD as a store does, and keeps the manifests of windows, since
+// they say what was uploaded and when.
 //
 // It is not a store and checks no signature. Tests of correctness use internal/fakes3 and a real gateway.
 package discard
@@ -27,15 +27,15 @@ type Seen struct {
 	Requests  int64             `json:"requests"`
 	Bytes     int64             `json:"bytes"`     // of bodies
 	Manifests []json.RawMessage `json:"manifests"` // in the order of their arrival
-	// Spans are how long the upload of each manifest's window took: from the start of the first request that sends something, since the
-	// manifest before, to the end of this one. They say something only while one queue is mirrored, whose windows follow each other.
+	// Spans are how long the upload of each manifest's window took: from the start of the first request that sends something, since the manifest
+	// before, to the end of this one. They are meaningful only while a single queue is mirrored, whose windows follow each other.
 	Spans []time.Duration `json:"spans"`
 }
 
 // manifestMark is part of the key of every manifest and of no data object.
 const manifestMark = "/_queen/"
 
-// mostManifest bounds a manifest, in bytes.
+// mostManifest is the limit for a manifest, in bytes.
 const mostManifest = 64 << 20
 
 // Server is the handler. The zero value is ready.
@@ -80,12 +80,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}{ETag: `"` + query.Get("uploadId") + `-1"`})
 	case r.Method == http.MethodDelete:
 		w.WriteHeader(http.StatusNoContent)
-	default: // whatever was put is gone
+	default: // nothing that was put is kept
 		refuse(w, http.StatusNotFound, "NoSuchKey", errors.New("nothing is kept here"))
 	}
 }
 
-// take reads a body to its end and returns its length; what it holds only when it is to be kept.
+// take reads a body to its end and returns its length, and its content only if keep is set.
 func take(r io.Reader, keep bool) ([]byte, int64, error) {
 	if !keep {
 		n, err := io.Copy(io.Discard, r)
@@ -124,13 +124,13 @@ func (s *Server) control(w http.ResponseWriter, r *http.Request) {
 	}
 	s.mu.Unlock()
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(seen) // the asker is gone
+	_ = json.NewEncoder(w).Encode(seen) // an error means that the client is gone
 }
 
 func answer(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/xml")
 	_, _ = io.WriteString(w, xml.Header)
-	_ = xml.NewEncoder(w).Encode(v) // the asker is gone
+	_ = xml.NewEncoder(w).Encode(v) // an error means that the client is gone
 }
 
 func refuse(w http.ResponseWriter, status int, code string, why error) {

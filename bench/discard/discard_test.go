@@ -15,7 +15,7 @@ import (
 	"queen/upload"
 )
 
-// The product's own client must take the server for a store: a window of one PUT and one of several parts.
+// The real client accepts the server as a store, for a window of one PUT and for one in several parts.
 func TestUploads(t *testing.T) {
 	server := httptest.NewServer(&Server{})
 	defer server.Close()
@@ -83,7 +83,7 @@ func ask(t *testing.T, url, method string) (seen Seen) {
 	return seen
 }
 
-// An upload's time begins with its first request and ends with its manifest; the pause before the next one is nobody's.
+// The time of an upload runs from its first request to its manifest. The pause before the next upload does not count.
 func TestSpans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Server{}

@@ -1,7 +1,7 @@
 // Package fill makes the data folder that a benchmark starts from: one queue with a given number of records in appends of a given size
 // over a given number of partitions, or many queues with a record each.
 //
-// It writes through the broker itself, as commands of its log, and leaves out only HTTP and JSON. It is no load test: package load is.
+// It writes through the broker itself, as commands of its log, and leaves out only HTTP and JSON. The load test is package load.
 package fill
 
 import (
@@ -36,13 +36,13 @@ type Shape struct {
 	Partitions int
 	Payload    int    // bytes
 	Run        uint64 // numbers the transaction ids
-	Queues     int    // when not 0: so many queues, idle-0 and so on, with one record each, instead of all the above
+	Queues     int    // if not 0: this many queues, idle-0 and so on, with one record each, instead of all the above
 }
 
 const (
-	writers   = 64         // pushes under way at once
+	writers   = 64         // pushes in flight at once
 	pushBytes = 128 << 10  // of payload in one push, at most, unless one append has more
-	stride    = 2654435761 // odd and large: walks partitions in an order that is not theirs
+	stride    = 2654435761 // odd and large: visits partitions in a scattered order
 )
 
 // Make fills the folder and closes it in order.

@@ -98,8 +98,8 @@ func connection(ctx context.Context, o Options, number int, began time.Time, p *
 	return nil
 }
 
-// turn waits until push n of a connection is due and says when that was. A push that is late because the one before took long is
-// counted from when it was due, or a slow broker would be asked less and look fast.
+// turn waits until push n of a connection is due and says when that was. A push that is late because the one before took long is counted from when it
+// was due. Otherwise a slow broker would get fewer pushes and look fast.
 func turn(ctx context.Context, o Options, number int, n uint64, began time.Time) (time.Time, bool) {
 	if o.Rate == 0 {
 		return time.Now(), true

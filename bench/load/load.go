@@ -1,8 +1,8 @@
-// Package load pushes messages to a broker over HTTP with connections that stay open, and measures how long each push takes. It runs in a
-// process of its own, so that its work is not in the broker's figures.
+// Package load pushes messages to a broker over HTTP with connections that stay open, and measures how long each push takes. It runs in its own
+// process, so that its work does not count in the broker's figures.
 //
-// Bodies are made once and only ids and partitions are written into them, since what the client costs is taken from the broker's cores.
-// Every answer is read and counted: a push that was not stored whole is an error, never a fast push.
+// Bodies are made once, and only ids and partitions are written into them, since the client takes its processor time from the broker's cores. Every
+// answer is read and counted: a push that was not stored completely is an error, never a fast push.
 package load
 
 import (
@@ -35,7 +35,7 @@ type Options struct {
 	Queue       string        // what is pushed to
 }
 
-// Queue is what is pushed to where nothing else is said.
+// Queue is the default queue.
 const Queue = "pushed"
 
 // Validate reports every problem.
@@ -74,7 +74,7 @@ type phase struct {
 	took     []time.Duration
 }
 
-// note takes a push that was due at one time and answered at another. Only what lies wholly inside the measured time counts.
+// note takes a push that was due at one time and answered at another. Only pushes completely inside the measured time count.
 func (p *phase) note(due, answered time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

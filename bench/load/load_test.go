@@ -21,7 +21,7 @@ type request struct {
 	}
 }
 
-// stub answers as a broker does and remembers what it was sent.
+// stub answers like a broker and records what it gets.
 type stub struct {
 	mu     sync.Mutex
 	bodies []request
@@ -92,7 +92,7 @@ func TestDuplicatesAreAnError(t *testing.T) {
 	}
 }
 
-// A push is counted from when it was due.
+// The latency of a push is measured from the time at which it was due.
 func TestRate(t *testing.T) {
 	o := Options{Queue: "q-7", Connections: 2, Batch: 10, Rate: 1000}
 	began := time.Now().Add(-time.Hour)

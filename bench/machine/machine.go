@@ -1,6 +1,6 @@
-// Package machine says on what and from what a number was measured: the machine, the state of it, and the commit.
+// Package machine says where a number was measured: on which machine, under which load, and at which commit.
 //
-// A number without this line is not worth printing. Only Linux is known here, as everywhere in the benchmarks.
+// A number without this line is not worth printing. Only Linux is supported, as everywhere in the benchmarks.
 package machine
 
 import (
@@ -97,7 +97,7 @@ func Load() string {
 
 const tmpfs = 0x01021994
 
-// OnDisk refuses a folder in memory: fsync costs nothing there, and a number measured so would not be one of a broker.
+// OnDisk refuses a folder in memory: fsync costs nothing there, so the number would say nothing about a real broker.
 func OnDisk(dir string) error {
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(dir, &s); err != nil {

@@ -166,11 +166,7 @@ func (b *Bench) backfillLimit() time.Duration {
 // roofline sends the same windows from memory and makes sure that the objects are the same.
 func (b *Bench) roofline(ctx context.Context, s *store, dir string, manifests []*upload.Manifest) (Ceiling, error) {
 	var c Ceiling
-	list := b.folder("manifests") + ".json"
-	text, err := json.Marshal(manifests)
-	if err == nil {
-		err = os.WriteFile(list, text, 0o600)
-	}
+	list, err := b.listed(manifests)
 	if err != nil {
 		return c, err
 	}
@@ -193,6 +189,16 @@ func (b *Bench) roofline(ctx context.Context, s *store, dir string, manifests []
 		}
 	}
 	return c, nil
+}
+
+// listed writes manifests into a new file, for a process that reads their windows.
+func (b *Bench) listed(manifests []*upload.Manifest) (string, error) {
+	file := b.folder("manifests") + ".json"
+	text, err := json.Marshal(manifests)
+	if err != nil {
+		return "", err
+	}
+	return file, os.WriteFile(file, text, 0o600)
 }
 
 // column takes one number of each sample.

@@ -1,7 +1,8 @@
-// Package measure takes the measurements of `make bench`, one file for each kind: backfill, push, memory, idle queues, lag, restart.
+// Package measure takes the measurements of `make bench`, one file for each kind: backfill, the encoder against another, push, memory, idle queues,
+// lag, restart, takeover.
 //
-// Everything that is measured is a real queen process on a real disk; the load, the object store and the roofline are processes of their
-// own. This package starts and ends them, reads their figures, and makes report lines of those. bench/README.md says what each line means.
+// Everything that is measured is a real queen process on a real disk; the load, the object store and the roofline are processes of their own. This
+// package starts and ends them, reads their figures, and turns those into report lines. bench/README.md says what each line means.
 package measure
 
 import (
@@ -20,7 +21,7 @@ import (
 	"queen/bench/report"
 )
 
-// Sizes are how much is measured.
+// Sizes say how much is measured.
 type Sizes struct {
 	Runs         int
 	BackfillMB   int   // payload of a backfill, MB of 10^6 bytes
@@ -67,13 +68,14 @@ type Bench struct {
 
 // Kinds are the measurements by the name that -only takes, in their order.
 func Kinds() []string {
-	return []string{"backfill", "parquet", "push", "latency", "memory", "parquet-memory", "idle", "lag", "restart"}
+	return []string{"backfill", "parquet", "push", "latency", "memory", "parquet-memory", "parquet-encoder", "idle", "lag", "restart", "takeover"}
 }
 
 // Run takes the measurements of one kind.
 func (b *Bench) Run(ctx context.Context, kind string) error {
 	run := map[string]func(context.Context) error{
-		"backfill": b.backfills, "parquet": b.backfills, "parquet-memory": b.memory, "push": b.pushes, "latency": b.busy, "memory": b.memory, "idle": b.idle, "lag": b.lag, "restart": b.restarts,
+		"backfill": b.backfills, "parquet": b.backfills, "parquet-memory": b.memory, "parquet-encoder": b.encoders, "push": b.pushes, "latency": b.busy, "memory": b.memory,
+		"idle": b.idle, "lag": b.lag, "restart": b.restarts, "takeover": b.takeovers,
 	}[kind]
 	if run == nil {
 		return fmt.Errorf("no measurement %q: there are %s", kind, strings.Join(Kinds(), ", "))
@@ -88,7 +90,7 @@ func (b *Bench) Run(ctx context.Context, kind string) error {
 	return nil
 }
 
-// add reports a line. flags are those that, with the sizes, make it again.
+// add reports a line. flags are those that, with the sizes, reproduce it.
 func (b *Bench) add(l report.Line, flags ...string) error {
 	l.Command = strings.Join(append([]string{"go run ./bench -runs", strconv.Itoa(b.Sizes.Runs)}, flags...), " ")
 	l.Load = machine.Load()
@@ -102,14 +104,19 @@ func (b *Bench) folder(name string) string {
 	return filepath.Join(b.Work, fmt.Sprintf("%s-%d", name, b.folders))
 }
 
-// helperLimit ends a process that hangs; making 10 GB of log on a slow disk must fit.
+// helperLimit is the time limit for a process, in case it hangs; making 10 GB of log on a slow disk must fit.
 const helperLimit = 30 * time.Minute
 
-// helper runs this program as something else to its end and reads its result.
+// helper runs this program in another role to its end and reads its result.
 func (b *Bench) helper(ctx context.Context, into any, args ...string) error {
+	return result(ctx, into, b.Self, args...)
+}
+
+// result runs a program to its end and reads its result.
+func result(ctx context.Context, into any, program string, args ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, helperLimit)
 	defer cancel()
-	p, err := child.Start(ctx, b.Self, args, environ(nil), nil)
+	p, err := child.Start(ctx, program, args, environ(nil), nil)
 	if err != nil {
 		return err
 	}

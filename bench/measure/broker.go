@@ -37,7 +37,7 @@ type broker struct {
 // address is host:port.
 func (q *broker) address() string { return strings.TrimPrefix(q.url, "http://") }
 
-// manyLines is room for what a broker logs while nobody reads: ten thousand queues say several lines each.
+// manyLines is room for what a broker logs while nobody reads: ten thousand queues log several lines each.
 const manyLines = 1 << 17
 
 // start runs a broker on a folder. It returns as soon as the process runs; see ready.
@@ -152,6 +152,8 @@ type status struct {
 		Sinks []struct {
 			Queues []struct {
 				Name       string
+				OwnedHere  bool
+				K          int64 // the last window in the lake
 				LagSeconds *float64
 			}
 		}
@@ -215,7 +217,7 @@ func (s *store) manifests(ctx context.Context) ([]*upload.Manifest, error) {
 	return out, nil
 }
 
-// Settings of the sink in a benchmark. The keys are nobody's.
+// Settings of the sink in a benchmark. The keys are made up.
 const (
 	region    = "us-east-1"
 	bucket    = "discard"
@@ -246,7 +248,7 @@ func with(settings map[string]string, pairs ...string) map[string]string {
 	return out
 }
 
-// shown prints settings as a command line, without the address of the store, which is another one in each run.
+// shown prints settings as a command line, without the address of the store, which differs in each run.
 func shown(settings map[string]string) string {
 	var out []string
 	for k, v := range settings {
@@ -260,7 +262,7 @@ func shown(settings map[string]string) string {
 	return strings.Join(append(out, "queen"), " ")
 }
 
-// field returns the number behind key= in a log line.
+// field returns the number after key= in a log line.
 func field(line, key string) (int64, bool) {
 	_, rest, ok := strings.Cut(line, " "+key+"=")
 	if !ok {

@@ -32,7 +32,7 @@ const (
 // adoptLimit is how long ten thousand queues may take to be mirrored, or taken back.
 const adoptLimit = 8 * time.Minute
 
-// LineGoroutines is what a broker inside this program (role serve) prints before the most goroutines that it had.
+// LineGoroutines is what a broker inside this program (role serve) prints before the highest number of its goroutines.
 const LineGoroutines = "most goroutines: "
 
 // quiet is what a process cost while nothing happened.
@@ -43,7 +43,7 @@ type quiet struct {
 	lags       []float64 // s, the most that each queue had, sorted
 }
 
-// burst is what a process had at most while all queues had work at once.
+// burst has the maxima of a process while all queues had work at once.
 type burst struct {
 	took       time.Duration // until all are mirrored
 	anon       float64       // MB, most
@@ -126,7 +126,7 @@ func mostGoroutines(lines []string) (int, error) {
 	return 0, fmt.Errorf("the broker did not print %q", LineGoroutines)
 }
 
-// rest starts a broker, waits until its sink, if it has one, has all queues, and then looks on.
+// rest starts a broker, waits until its sink, if it has one, has all queues, and then measures it at rest.
 func (b *Bench) rest(ctx context.Context, dir string, settings map[string]string) (o quiet, err error) {
 	q, err := b.startReady(ctx, dir, settings)
 	if err != nil {
@@ -173,7 +173,7 @@ func (b *Bench) rest(ctx context.Context, dir string, settings map[string]string
 	return o, nil
 }
 
-// adopted waits until the sink has read the rows of so many queues.
+// adopted waits until the sink has read the rows of this many queues.
 func adopted(ctx context.Context, q *broker, queues int) error {
 	ctx, cancel := context.WithTimeout(ctx, adoptLimit)
 	defer cancel()
@@ -224,7 +224,7 @@ func (b *Bench) idleLines(on, off []quiet, all burst, settings map[string]string
 	stated := b.Sizes.IdleQueues >= 10_000
 	known := column(on, func(q quiet) float64 { return float64(len(q.lags)) })
 	if slices.Min(known) < float64(b.Sizes.IdleQueues) {
-		lag = math.Inf(1) // a queue without a lag has none that could be good
+		lag = math.Inf(1) // a queue without a known lag fails the target
 	}
 	base := numbers.Median(column(off, anon))
 	lines := []report.Line{

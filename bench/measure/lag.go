@@ -26,7 +26,7 @@ const (
 	lagPushMost = 10 * time.Minute
 )
 
-// lags are the most that two queues of one sink lagged, s, and the longest upload of the busy one, s.
+// lags has the largest lags of two queues of one sink, and the longest upload of the busy one, all in s.
 type lags struct {
 	idle, busy, upload float64
 }
@@ -58,7 +58,7 @@ func (b *Bench) lag(ctx context.Context) (err error) {
 	return b.lagLines(all, settings)
 }
 
-// lagOnce watches a queue that nothing comes into any more and one that is pushed to all the time, from the first window of the second on.
+// lagOnce watches two queues, one that gets nothing any more and one that is pushed to all the time, from the first window of the second on.
 func (b *Bench) lagOnce(ctx context.Context, s *store, dir string, settings map[string]string, records int64, run int) (o lags, err error) {
 	q, err := b.startReady(ctx, dir, settings)
 	if err != nil {

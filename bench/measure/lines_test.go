@@ -27,7 +27,7 @@ func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Se
 
 func cost(s float64) roofline.Cost { return roofline.Cost{Wall: seconds(s), CPU: seconds(2 * s)} }
 
-// filled reports one line of each sort from figures that are easy to work out.
+// filled reports one line of each kind, from figures that are easy to check.
 func filled(t *testing.T) *Bench {
 	t.Helper()
 	b := newBench()
@@ -62,6 +62,12 @@ func filled(t *testing.T) *Bench {
 		func() error { return b.lagLines([]lags{{6.5, 9, 1.5}}, nil) },
 		func() error { return b.restartLines([]float64{4}, []float64{6}) },
 		func() error {
+			return b.takeoverLines([]taken{{2, 10, 11}, {1, 15, 16}, {1, 8, 9}}, []taken{{0, 10, 15}})
+		},
+		func() error {
+			return b.encodersLine([]pair{{roofline.Alone{Records: 1000, Bytes: 80_000, Cost: cost(1)}, roofline.Alone{Records: 1000, Bytes: 90_000, Cost: cost(0.8)}}})
+		},
+		func() error {
 			b.kind, b.format = "parquet", "parquet"
 			_, err := b.backfillLines(samples, []*upload.Manifest{{Bytes: 1e9}}, nil, 100, 10, nil)
 			return err
@@ -79,13 +85,11 @@ func filled(t *testing.T) *Bench {
 	return b
 }
 
-// Every number of the contract has a line when all measurements are done, and those that have none say what they need.
+// Every figure of the contract has a line when all measurements are done.
 func TestEveryRowHasALine(t *testing.T) {
 	b := filled(t)
 	for _, gap := range b.Report.Gaps() {
-		if gap.Row.Needs == "" {
-			t.Errorf("%s: %s", gap.Row.ID, gap.Why)
-		}
+		t.Errorf("%s: %s", gap.Row.ID, gap.Why)
 	}
 	have := map[string]bool{}
 	for _, l := range b.Report.Lines() {
@@ -95,7 +99,7 @@ func TestEveryRowHasALine(t *testing.T) {
 		}
 	}
 	for _, row := range contract.Rows() {
-		if have[row.ID] != (row.Needs == "") || (row.Needs == "" && !slices.Contains(Kinds(), row.Kind)) {
+		if !have[row.ID] || !slices.Contains(Kinds(), row.Kind) {
 			t.Errorf("%+v: has a line: %v", row, have[row.ID])
 		}
 	}
@@ -122,6 +126,9 @@ func TestFigures(t *testing.T) {
 		{"lag of a busy queue", "9.00 s", "0.95", report.Pass},
 		{"restart with 10.0 GB of log, after a stop", "4.00 s", "0.80", report.Pass},
 		{"restart with 10.0 GB of log, after kill -9 3s into full pushes", "6.00 s", "1.20", "short by 20.0 %"},
+		{"a killed leader's queues are taken", "11.00 s", "0.92", report.Pass},
+		{"a killed follower's queues are taken", "15.00 s", "1.25", "short by 25.0 %"},
+		{"encoder alone, Parquet, against parquet-go", "500 against 625 records/CPU-s", "0.80", "short by 11.1 %"},
 	} {
 		i := slices.IndexFunc(lines, func(l report.Line) bool { return l.What == want.what })
 		if i < 0 {
@@ -134,7 +141,7 @@ func TestFigures(t *testing.T) {
 	}
 }
 
-// A size below the one that a target is stated for shows in the verdict.
+// A measurement with a smaller size than its target requires is marked as such.
 func TestSmallSizes(t *testing.T) {
 	b := newBench()
 	b.Sizes.RestartMB = 9_999
@@ -146,7 +153,18 @@ func TestSmallSizes(t *testing.T) {
 	}
 }
 
-// A queue without a lag must not pass for one with a small lag.
+// If the other writer cannot be built, its row says so instead of giving a number.
+func TestNoOtherWriter(t *testing.T) {
+	b := newBench()
+	if err := b.noEncoderLine("no such module"); err != nil {
+		t.Fatal(err)
+	}
+	if l := b.Report.Lines()[0]; l.Result != report.Nothing || !strings.Contains(l.Notes[0], "no such module") {
+		t.Errorf("%+v", l)
+	}
+}
+
+// A queue without a lag does not count as one with a small lag.
 func TestQueueWithoutLag(t *testing.T) {
 	b := newBench()
 	if err := b.idleLines([]quiet{{lags: make([]float64, 9_999)}}, []quiet{{}}, burst{}, nil); err != nil {
@@ -159,7 +177,7 @@ func TestQueueWithoutLag(t *testing.T) {
 	}
 }
 
-// What is counted is the time from when the queue's rows are read; lines of other queues and those before do not count.
+// The time is measured from when the queue's rows are read. Earlier lines and those of other queues do not count.
 func TestMirror(t *testing.T) {
 	p, err := child.Start(t.Context(), "/bin/sh", []string{"-c", "exec tail -f /dev/null"}, nil, nil)
 	if err != nil {
@@ -188,6 +206,25 @@ func TestMirror(t *testing.T) {
 	}
 }
 
+// The time ends with the last queue. Lines from before the kill and those of other queues do not count.
+func TestFollow(t *testing.T) {
+	killed := time.Unix(1000, 0)
+	nodes := []*broker{{lines: make(chan child.Line, 10)}, {lines: make(chan child.Line, 10)}}
+	for _, l := range []struct {
+		node  int
+		after float64
+		text  string
+	}{
+		{0, -1, lineCommitted + " queue=q1 k=1"}, {0, 1, lineOwned + " queue=q10"}, {0, 2, lineOwned + " queue=q1"}, {1, 3, lineOwned + " queue=q2"},
+		{1, 1.5, lineLeads + " term=3"}, {0, 4, lineCommitted + " queue=q1 k=2"}, {1, 5, lineCommitted + " queue=q2 k=2"}, {1, 9, lineCommitted + " queue=q2 k=3"},
+	} {
+		nodes[l.node].lines <- child.Line{Text: l.text, At: killed.Add(seconds(l.after))}
+	}
+	if got, err := follow(t.Context(), nodes, []string{"q1", "q2"}, killed); err != nil || got != (taken{1.5, 3, 5}) {
+		t.Errorf("%+v %v", got, err)
+	}
+}
+
 func TestLagsOfStatus(t *testing.T) {
 	const page = `{"s3":{"sinks":[{"queues":[{"name":"a","lagSeconds":5.5},{"name":"b","lagSeconds":null}]},{"queues":[{"name":"c","lagSeconds":0}]}]}}`
 	var s status
@@ -210,7 +247,7 @@ func TestMostGoroutines(t *testing.T) {
 	}
 }
 
-// Each combination of budget and window size once; the smallest appends over the most partitions.
+// Each combination of memory and window size is measured once, with the smallest appends over the most partitions.
 func TestMemoryShapes(t *testing.T) {
 	b := &Bench{Sizes: Sizes{Budgets: []int{64, 128, 512}, Targets: []int{128, 2048}}}
 	got := b.memoryShapes(1, true)

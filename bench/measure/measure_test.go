@@ -32,7 +32,7 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-// What a broker of the caller's environment is told must not reach the one that is measured.
+// Settings in the caller's environment do not reach the measured broker.
 func TestEnviron(t *testing.T) {
 	t.Setenv("QUEEN_S3_TARGET_MB", "1")
 	t.Setenv("PORT", "1")

@@ -16,7 +16,7 @@ import (
 	"queen/bench/report"
 )
 
-// memorySlack is what the sink may take beside what it was given (contract 4): 64 MB, and some times the largest record.
+// memorySlack is what the sink may take on top of its budget (contract 4): 64 MB, and some times the largest record.
 func memorySlack(format string) int {
 	if format == "parquet" {
 		return 64<<20 + 8*backfillPayload
@@ -30,10 +30,10 @@ const (
 	defaultTarget = 128
 )
 
-// sampleEvery is the distance of two looks at a process's memory.
+// sampleEvery is the interval between two samples of a process's memory.
 const sampleEvery = 10 * time.Millisecond
 
-// restWait is how long a process is still watched when its work is done.
+// restWait is how long a process is still watched after its work is done.
 const restWait = 500 * time.Millisecond
 
 // memoryShape is one memory measurement.
@@ -131,7 +131,7 @@ func (b *Bench) warmLog(ctx context.Context, dir string) error {
 	return q.Stop(stopLimit)
 }
 
-// settings are those of one run. Each has a sink and, under pushes, a pushed queue of its own: what earlier runs pushed is not its business.
+// settings are those of one run. Each has its own sink and, under pushes, its own pushed queue, so that what earlier runs pushed does not matter.
 func (m memoryShape) settings(s *store, run int) map[string]string {
 	name := fmt.Sprintf("memory%d", run)
 	out := with(sinkOn(s, name), "QUEEN_S3_TARGET_MB", strconv.Itoa(m.target), "QUEEN_S3_MEMORY_MB", strconv.Itoa(m.budget))

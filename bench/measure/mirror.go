@@ -11,7 +11,7 @@ import (
 	"queen/bench/roofline"
 )
 
-// Texts of the sink's log lines that are waited for.
+// Texts of the sink's log lines that mirror waits for.
 const (
 	lineStart     = "starting the S3 sink in-process"
 	lineCommitted = "window committed"
@@ -19,7 +19,7 @@ const (
 	linePressure  = "memory budget reached"
 )
 
-// mirrored is one mirroring of a backlog, from when the queue's rows are read, so that its first record may be, to its last pointer.
+// mirrored is one mirroring of a backlog, from when the queue's rows are read, right before its first record, to its last pointer.
 type mirrored struct {
 	cost     roofline.Cost
 	ready    time.Duration // from the sink's start to that moment: not in cost
@@ -28,7 +28,7 @@ type mirrored struct {
 	pressure int // windows that memory closed
 }
 
-// mirror waits until a broker that was just started has mirrored so many records of a queue, or of any when it is "".
+// mirror waits until a broker that was just started has mirrored this many records of a queue, or of all queues if it is "".
 func mirror(ctx context.Context, q *broker, queue string, records int64, limit time.Duration) (mirrored, error) {
 	var (
 		m              mirrored
@@ -76,7 +76,7 @@ func mirror(ctx context.Context, q *broker, queue string, records int64, limit t
 	return m, err
 }
 
-// of says whether a log line is of a queue; "" is any.
+// of reports whether a log line is of a queue; "" is any.
 func of(line, queue string) bool {
 	return queue == "" || strings.Contains(line+" ", " queue="+queue+" ")
 }

@@ -18,7 +18,7 @@ import (
 // restartTarget is how long a node with 10 GB of log may take until it serves (contract 4), s.
 const restartTarget = 5.0
 
-// healthEvery is the distance of two requests to /health.
+// healthEvery is the interval between two requests to /health.
 const healthEvery = 2 * time.Millisecond
 
 // killAfter is how long pushes run before the broker is killed.
@@ -74,10 +74,11 @@ func (b *Bench) restartLines(clean, killed []float64) error {
 
 // restart starts a broker on a folder and measures how long it takes to be healthy.
 func (b *Bench) restart(ctx context.Context, dir string) (time.Duration, *broker, error) {
-	port, err := freePort()
+	ports, err := freePorts(1)
 	if err != nil {
 		return 0, nil, err
 	}
+	port := ports[0]
 	began := time.Now()
 	q, err := b.start(ctx, dir, map[string]string{"PORT": strconv.Itoa(port)})
 	if err != nil {
@@ -114,11 +115,16 @@ func healthy(ctx context.Context, url string) bool {
 	return resp.StatusCode == http.StatusOK
 }
 
-func freePort() (int, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
+// freePorts returns so many ports that nothing listens on, all different.
+func freePorts(n int) ([]int, error) {
+	var out []int
+	for range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return nil, err
+		}
+		defer l.Close()
+		out = append(out, l.Addr().(*net.TCPAddr).Port)
 	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port, nil
+	return out, nil
 }

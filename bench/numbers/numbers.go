@@ -37,7 +37,7 @@ func Percentile[T cmp.Ordered](sorted []T, p float64) T {
 	return sorted[min(max(at, 0), len(sorted)-1)]
 }
 
-// Ratio is a/b, NaN when b is 0.
+// Ratio returns a/b, or NaN when b is 0.
 func Ratio(a, b float64) float64 {
 	if b == 0 {
 		return math.NaN()

@@ -1,6 +1,6 @@
-// Package procfs reads what Linux says of a process: processor time, anonymous memory, and the goroutines of a stack dump.
+// Package procfs reads what Linux says about a process: processor time, anonymous memory, and the goroutines of a stack dump.
 //
-// It only reads, and only files of one pid. Parsing is apart from reading, so that it is tested on stored text.
+// It only reads, and only files of one pid. Parsing is separate from reading, so that it can be tested on stored text.
 package procfs
 
 import (
@@ -26,7 +26,7 @@ func CPU(pid int) (time.Duration, error) {
 	return ParseStat(string(text))
 }
 
-// Ended is the processor time of all processes that this one started and that have ended.
+// Ended returns the processor time of all processes that this one started and that have ended.
 func Ended() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_CHILDREN, &u) != nil {
@@ -103,8 +103,8 @@ func ParseStatus(text string) (Memory, error) {
 	return m, nil
 }
 
-// HighWater samples the memory of a process until ctx ends or the process is gone, and returns the most that was seen of each value.
-// What comes and goes between two samples is not seen.
+// HighWater samples the memory of a process until ctx ends or the process is gone, and returns the maximum of each value. It misses peaks between two
+// samples.
 func HighWater(ctx context.Context, pid int, every time.Duration) Memory {
 	var high Memory
 	tick := time.NewTicker(every)

@@ -1,7 +1,7 @@
-// Package profile sums a processor profile up: how much each package took, and which of our lines the time is spent under.
+// Package profile summarizes a processor profile: how much time each package took, and under which lines of Queen's code it was spent.
 //
-// It reads the text that `go tool pprof -top` prints, so it needs the go tool and no library. What it is given is a profile of a whole
-// process; package measure says of which stretch of its life.
+// It reads the text that `go tool pprof -top` prints, so it needs the go tool and no library. The profile is of a whole process; package measure
+// decides when it starts and ends.
 package profile
 
 import (
@@ -50,12 +50,12 @@ func ParseTop(text string) ([]Row, error) {
 	return rows, nil
 }
 
-// Package is the import path of a function as a profile names it.
+// Package returns the import path of a function as a profile names it.
 func Package(function string) string {
 	path, rest := "", function
 	if i := strings.LastIndexByte(function, '/'); i >= 0 && !strings.ContainsAny(function[:i], "([") {
 		path, rest = function[:i+1], function[i+1:]
-	} else if i := strings.IndexAny(function, "(["); i >= 0 { // a slash only in what a generic is made of, or in a receiver
+	} else if i := strings.IndexAny(function, "(["); i >= 0 { // the last slash is in a type argument or a receiver
 		if j := strings.LastIndexByte(function[:i], '/'); j >= 0 {
 			path, rest = function[:j+1], function[j+1:]
 		}
@@ -64,7 +64,7 @@ func Package(function string) string {
 	return path + name
 }
 
-// ByPackage adds the flat shares of each package up, the largest first, and keeps the first n.
+// ByPackage adds up the flat shares of each package and returns the n largest, the largest first.
 func ByPackage(rows []Row, n int) []Entry {
 	sums := map[string]float64{}
 	for _, r := range rows {
@@ -101,7 +101,7 @@ func work(function string) string {
 	return "other"
 }
 
-// Packages sums a profile up by package: who burned the time itself.
+// Packages summarizes a profile by package: who used the time itself.
 func Packages(ctx context.Context, file string, n int) ([]Entry, error) {
 	text, err := top(ctx, "-nodecount=100000", "-nodefraction=0", "-edgefraction=0", file)
 	if err != nil {
@@ -114,8 +114,8 @@ func Packages(ctx context.Context, file string, n int) ([]Entry, error) {
 	return ByPackage(rows, n), nil
 }
 
-// Lines sums a profile up by lines of our own code: what a library or the runtime does is charged to the line of ours that called it.
-// What no code of ours called (the collector, mostly) is in none.
+// Lines summarizes a profile by lines of Queen's own code: what a library or the runtime does is charged to the line that called it. What no line of
+// Queen called (mostly the garbage collector) is left out.
 func Lines(ctx context.Context, file string, n int) ([]Entry, error) {
 	text, err := top(ctx, "-lines", "-show=^queen/", "-nodecount="+strconv.Itoa(n), file)
 	if err != nil {

@@ -23,7 +23,7 @@ var (
 		"invoice", "separate", "thanks", "garden", "blue", "door", "office", "desk", "spare", "parts", "urgent", "sample"}
 )
 
-// random is splitmix64: small, quick and the same on every machine.
+// random is splitmix64: small, fast and the same on every machine.
 type random uint64
 
 func (r *random) next() uint64 {
@@ -100,5 +100,5 @@ func PutTxID(dst []byte, run, i uint64) {
 	hex.Encode(dst[24:36], id[10:16])
 }
 
-// Partition is the name of partition number n.
+// Partition returns the name of partition number n.
 func Partition(n int) string { return "customer-" + strconv.Itoa(n) }

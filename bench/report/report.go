@@ -1,7 +1,7 @@
 // Package report prints the results of the benchmarks and keeps them: a table for people, JSON lines for programs.
 //
-// It compares a value with its limit and knows neither: package measure has both. What the contract asks for and is not here, it says
-// (package contract). A line without its command, machine and commit cannot be made.
+// It compares values with their limits; both come from package measure. It also names the numbers of the contract that are missing (package
+// contract). Every line has its command, machine and commit.
 package report
 
 import (
@@ -21,7 +21,7 @@ import (
 	"queen/bench/machine"
 )
 
-// Verdict says how a line stands to its target: one of those below, or by how much it falls short.
+// Verdict says how a line compares with its target: one of those below, or by how much it falls short.
 type Verdict string
 
 // The verdicts. A line that falls short says "short by 4.2 %", at whatever size it was measured.
@@ -29,7 +29,7 @@ const (
 	Pass    Verdict = "PASS"
 	Small   Verdict = "PASS, small" // at a size below the one that the target is stated for: it says little
 	Shown   Verdict = "reported"    // there is no target
-	Nothing Verdict = "NO FIGURE"   // what was measured makes no number
+	Nothing Verdict = "NO FIGURE"   // the measurement gives no number
 )
 
 // AtLeast judges a value that must reach a limit above 0; stated says that it was measured at the size that the target is stated for, or at a
@@ -79,13 +79,13 @@ type Report struct {
 	lines   []Line
 }
 
-// Add takes a line. One without a command, or of no number that the contract asks for and that can be measured, is a mistake of the caller's.
+// Add takes a line. One without a command, or of no number that the contract asks for, is a mistake of the caller.
 func (r *Report) Add(l Line) error {
 	if l.What == "" || l.Command == "" || l.Measured == "" || l.Target == "" || l.Ratio == "" || l.Result == "" {
 		return fmt.Errorf("report: a line is not complete: %+v", l)
 	}
-	if row, ok := contract.Find(l.Row); !ok || row.Needs != "" {
-		return fmt.Errorf("report: line %q is of row %q, which is not measured", l.What, l.Row)
+	if _, ok := contract.Find(l.Row); !ok {
+		return fmt.Errorf("report: line %q is of row %q, which the contract does not have", l.What, l.Row)
 	}
 	r.lines = append(r.lines, l)
 	return nil
@@ -100,8 +100,8 @@ type Gap struct {
 	Why string
 }
 
-// Gaps are the rows of the contract without a line of their own that is judged (or, where the contract asks for no more, reported), and
-// why each is not there. No row is left out silently.
+// Gaps returns the rows of the contract without a judged line (or a reported one, where the contract asks for no more), and why each is missing. No
+// row is left out silently.
 func (r *Report) Gaps() []Gap {
 	have := map[string]bool{}
 	for _, l := range r.lines {
@@ -112,8 +112,6 @@ func (r *Report) Gaps() []Gap {
 	for _, row := range contract.Rows() {
 		switch {
 		case have[row.ID]:
-		case row.Needs != "":
-			out = append(out, Gap{row, "not measured yet: needs " + row.Needs})
 		case !slices.Contains(r.Taken, row.Kind):
 			out = append(out, Gap{row, "not in this run: -only " + row.Kind})
 		case slices.Contains(r.Failed, row.Kind):
@@ -166,7 +164,7 @@ func (r *Report) Write(w io.Writer) error {
 	return err
 }
 
-// sorted are the lines in the order of the contract; those of one row keep their order.
+// sorted returns the lines in the order of the contract; those of one row keep their order.
 func (r *Report) sorted() []Line {
 	order := map[string]int{}
 	for i, row := range contract.Rows() {

@@ -35,7 +35,7 @@ func TestWrite(t *testing.T) {
 	for _, want := range []string{
 		"queen bench, 2026-01-02 03:04 UTC, quick\nX, 2 cores, 1 GiB, Linux 6, go1, commit abc, load average at start 0.50 2 3\n\nwhat ",
 		"\na    ", "  >= 0.95 ", "  200 MB/s  0.96   PASS\n",
-		"\nencoder alone, Parquet ", "  not measured yet: needs a writer of another library beside ours\n", "  not measured yet: needs more than one node\n",
+		"\nencoder alone, Parquet ", "  not in this run: -only parquet-encoder\n",
 		"\npush p99, sink at full speed against none ", "  FAILED: the measurement ended before it\n", "  not in this run: -only idle\n", "  not in this run: the flags leave it out\n",
 		"a: 200 MB/s; target >= 0.95, ratio 0.96: PASS\n    runs 1 2 3\n    $ go run ./bench -only a\n    X, 2 cores, 1 GiB, Linux 6, go1, commit abc, load 1 2 3\n",
 	} {
@@ -48,7 +48,7 @@ func TestWrite(t *testing.T) {
 	}
 }
 
-// A machine that does something else is named in the output, at the top.
+// If the machine is busy with something else, the output says so at the top.
 func TestWarning(t *testing.T) {
 	for load, want := range map[string]bool{"0.50 9 9": false, "0.51 0 0": true, "12.00 1 1": true, "unknown": false, "": false} {
 		r := sample(t)
@@ -63,7 +63,7 @@ func TestWarning(t *testing.T) {
 	}
 }
 
-// Every row of the contract is in the report, measured or not; one that is only reported where a target is asked for counts as absent.
+// The report has every row of the contract, measured or not. A row without a comparison to its target counts as missing.
 func TestGaps(t *testing.T) {
 	r := sample(t)
 	why := map[string]string{}
@@ -73,7 +73,7 @@ func TestGaps(t *testing.T) {
 	if len(why) != len(contract.Rows())-1 {
 		t.Errorf("%d rows are absent: %v", len(why), why)
 	}
-	for id, part := range map[string]string{"push.cpu": "", "push.spread": "FAILED", "restart.ready": "-only restart", "restart.takeover": "more than one node"} {
+	for id, part := range map[string]string{"push.cpu": "", "push.spread": "FAILED", "restart.ready": "-only restart", "restart.takeover": "-only takeover"} {
 		if got := why[id]; (got == "") != (part == "") || !strings.Contains(got, part) {
 			t.Errorf("%s: %q", id, got)
 		}
@@ -91,7 +91,7 @@ func TestIncomplete(t *testing.T) {
 		t.Error(err)
 	}
 	for what, change := range map[string]func(*Line){
-		"no command": func(l *Line) { l.Command = "" }, "no row": func(l *Line) { l.Row = "" }, "a row that cannot be measured": func(l *Line) { l.Row = "encoder.parquet" },
+		"no command": func(l *Line) { l.Command = "" }, "no row": func(l *Line) { l.Row = "" }, "a row that the contract does not have": func(l *Line) { l.Row = "push" },
 	} {
 		l := whole
 		change(&l)

@@ -10,7 +10,7 @@ import (
 	"queen/encode/codec"
 )
 
-// What the benchmark calls bare is klauspost's zstd with the documented options and nothing else: the same bytes come out.
+// The benchmark's "bare" codec gives the same bytes as klauspost's zstd with only the documented options.
 func TestBareIsTheLibrary(t *testing.T) {
 	var lines []byte
 	for i := range uint64(20_000) {

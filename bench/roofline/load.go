@@ -52,7 +52,7 @@ func load(ctx context.Context, b *broker.Broker, m *upload.Manifest, from stages
 		return nil, err
 	}
 	sorted := window.Sort(list)
-	size := int(list.Weight) + len(sorted)*headerLen // the weight of a record is above what it takes here
+	size := int(list.Weight) + len(sorted)*headerLen // a record takes less than its weight here
 	room, err := memory(size)
 	if err != nil {
 		return nil, fmt.Errorf("%d bytes for records: %w", size, err)
@@ -82,7 +82,7 @@ func load(ctx context.Context, b *broker.Broker, m *upload.Manifest, from stages
 	return w, err
 }
 
-// list is the content of a window, as the sink lists it.
+// list returns the content of a window, as the sink lists it.
 func list(ctx context.Context, b *broker.Broker, queue stages.QueueID, m *upload.Manifest, from stages.Micros) (stages.Listing, error) {
 	var view segment.View
 	err := b.State().Read(func(r *state.Reader) error {

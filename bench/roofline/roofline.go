@@ -1,9 +1,9 @@
 // Package roofline measures the best that a backfill could be: the same windows, with their records in memory in the order of the
 // object, through the same encode and upload stages to the same server. No log is read, nothing is listed or sorted, no row is written.
 //
-// load.go takes the records out of a data folder into memory, before any clock runs; run.go sends them, and compresses the same bytes
-// with the bare library. Which windows there are, the manifests of a backfill say, so that both make the same objects: their hashes are
-// compared. See bench/README.md for what the numbers mean.
+// load.go takes the records out of a data folder into memory, before any clock runs; run.go sends them, and compresses the same bytes with the bare
+// library. The manifests of a backfill say which windows there are, so that both make the same objects; their hashes are compared. See
+// bench/README.md for what the numbers mean.
 package roofline
 
 import (
@@ -28,8 +28,8 @@ type Window struct {
 	data     []byte          // all appends in the same order: header, then records
 }
 
-// memory is space outside the collector's heap: with the records on the heap the collector would run far less often than in the
-// process that this is the roofline of.
+// memory allocates outside of the collector's heap. With the records on the heap, the collector would run far less often than in the process that is
+// compared with this roofline.
 func memory(size int) ([]byte, error) {
 	if size == 0 {
 		return nil, nil
@@ -37,7 +37,7 @@ func memory(size int) ([]byte, error) {
 	return syscall.Mmap(-1, 0, size, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_ANON|syscall.MAP_PRIVATE)
 }
 
-// appendSpace is room for n appends outside the heap. An Append holds no pointer.
+// appendSpace allocates n appends outside of the heap. An Append holds no pointer.
 func appendSpace(n int) ([]stages.Append, error) {
 	raw, err := memory(n * int(unsafe.Sizeof(stages.Append{})))
 	if err != nil || n == 0 {
@@ -63,7 +63,7 @@ func (w *Window) free() error {
 // headerLen is the length of a header in memory, bytes.
 const headerLen = 36
 
-// appendHeader is how the header of an append lies in memory.
+// appendHeader writes the header of an append as it is kept in memory.
 func appendHeader(dst []byte, h stages.Header) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.TS))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.Partition))
@@ -80,7 +80,7 @@ func readHeader(b []byte) stages.Header {
 	}
 }
 
-// appendRecord is how a record lies in memory: the two lengths, then transaction id and payload.
+// appendRecord writes a record as it is kept in memory: the two lengths, then transaction id and payload.
 func appendRecord(dst []byte, r stages.Record) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(r.TxID)))
 	dst = binary.AppendUvarint(dst, uint64(len(r.Payload)))
@@ -125,7 +125,7 @@ func (b *body) each(yield func(stages.Record, error) bool) {
 	}
 }
 
-// read hands out bodies as stages.Log.Bodies does.
+// read passes bodies to into, as stages.Log.Bodies does.
 func (w *Window) read(ctx context.Context, appends []stages.Append, into func(int, stages.Body) error) error {
 	b := &body{}
 	b.seq = b.each
@@ -140,7 +140,7 @@ func (w *Window) read(ctx context.Context, appends []stages.Append, into func(in
 	return ctx.Err()
 }
 
-// rows is the window as an encoder takes it.
+// rows returns the window as an encoder takes it.
 func (w *Window) rows(readers int) encode.Rows {
 	return encode.Rows{Appends: w.appends, List: &w.list, Read: w.read, Readers: readers}
 }

@@ -1,7 +1,10 @@
 package roofline
 
 import (
+	"encoding/binary"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"queen/bench/discard"
@@ -11,7 +14,7 @@ import (
 	"queen/upload"
 )
 
-// A folder's records come out of memory as they lie in the log, and go through the stages as one window each.
+// The records of a folder are loaded as they are in the log, and pass through the stages as one window each.
 func TestLoadAndSend(t *testing.T) {
 	dir := t.TempDir()
 	shape := fill.Shape{Dir: dir, Records: 2500, Append: 10, Partitions: 7, Payload: 300}
@@ -45,6 +48,7 @@ func TestLoadAndSend(t *testing.T) {
 		t.Errorf("%d records, %v", records, err)
 	}
 	send(t, windows, m, f)
+	alone(t, windows)
 	if err := w.free(); err != nil {
 		t.Error(err)
 	}
@@ -78,6 +82,24 @@ func size(t *testing.T, w *Window, f encode.Format) int64 {
 	return int64(n)
 }
 
-type counter int64
-
-func (c *counter) Write(p []byte) (int, error) { *c += counter(len(p)); return len(p), nil }
+// alone checks that the encoder writes the same without a bucket, and that the other writer gets all records.
+func alone(t *testing.T, windows []*Window) {
+	t.Helper()
+	f, err := encode.Lookup("parquet", "zstd")
+	if err != nil {
+		t.Fatal(err)
+	}
+	a, err := Encode(t.Context(), windows, Settings{Format: "parquet", Compression: "zstd", Readers: 4}, 2)
+	if err != nil || a.Records != 2500 || a.Bytes != size(t, windows[0], f) || a.Cost.CPU <= 0 {
+		t.Errorf("%+v %v", a, err)
+	}
+	file := filepath.Join(t.TempDir(), "records")
+	if err := Dump(t.Context(), file, windows); err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(file)
+	const each = 5*8 + len("customer-0") + 36 + 300
+	if err != nil || len(text) != 8+2500*each || binary.LittleEndian.Uint64(text) != 2500 || string(text[8+3*8:][:len("customer-0")]) != "customer-0" {
+		t.Errorf("%d bytes, %v", len(text), err)
+	}
+}

@@ -31,7 +31,7 @@ type Cost struct {
 
 func (c Cost) plus(d Cost) Cost { return Cost{c.Wall + d.Wall, c.CPU + d.CPU} }
 
-// clock measures from its making on.
+// clock measures from its creation on.
 type clock struct {
 	wall time.Time
 	cpu  time.Duration
@@ -41,7 +41,7 @@ func begin() clock { return clock{time.Now(), used()} }
 
 func (c clock) stop() Cost { return Cost{time.Since(c.wall), used() - c.cpu} }
 
-// used is the processor time of this process so far.
+// used returns the processor time of this process so far.
 func used() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
@@ -50,7 +50,7 @@ func used() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// job is a window as the sink would begin it.
+// job returns a window as the sink would begin it.
 func (w *Window) job(f encode.Format, s Settings) *stages.Job {
 	m := w.Manifest
 	in := stages.Intent{K: m.K, Start: m.Start, End: m.End, At: m.CommittedAt, Format: f.Name(), Compression: f.Compression(), Level: f.Level(),
@@ -59,8 +59,8 @@ func (w *Window) job(f encode.Format, s Settings) *stages.Job {
 		Listing: w.list, Sorted: w.appends}
 }
 
-// Send runs all windows through the pipeline's encode and upload stages. Windows follow each other without a pause: while the end of one
-// is on its way, the next is already being encoded.
+// Send runs all windows through the pipeline's encode and upload stages. Windows follow each other without a pause: while the end of one is being
+// sent, the next is already being encoded.
 func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 	f, err := encode.Lookup(s.Format, s.Compression)
 	if err != nil {
@@ -93,7 +93,7 @@ func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 		}
 		return nil
 	}).
-		Via(stages.Via(r, "encode", encode.New(encode.NewRegistry(nil).Lookup, read, s.Readers, &stages.Chunks{}, stages.DefaultTenant), 0)).
+		Via(stages.Via(r, "encode", encode.New(encode.NewRegistry(nil).Lookup, read, func() int { return s.Readers }, &stages.Chunks{}, stages.DefaultTenant), 0)).
 		Via(stages.Via(r, "upload", up, 1)).
 		To(stages.Sink(r, "done", func(_ context.Context, u *stages.Uploaded) error {
 			done = append(done, u)
@@ -120,7 +120,7 @@ func compare(windows []*Window, done []*stages.Uploaded) error {
 	return nil
 }
 
-// Bare is what encoding costs beside what the compression alone costs.
+// Bare compares the cost of encoding with that of the compression alone.
 type Bare struct {
 	Lines  int64 `json:"lines"`  // bytes of all lines
 	Encode Cost  `json:"encode"` // records in memory to compressed bytes, through the format
@@ -130,8 +130,8 @@ type Bare struct {
 // writeBytes is the size of the writes to the bare compressor.
 const writeBytes = 1 << 20
 
-// Compress encodes each window to nowhere, and compresses the same lines with the library alone: the codec's own constructor, which
-// is the library's encoder with the options that objects are written with (codec_test.go of this package holds it to that).
+// Compress encodes each window, discards the result, and compresses the same lines with the library alone: the codec's own constructor, which is the
+// library's encoder with the options that objects are written with (codec_test.go of this package holds it to that).
 func Compress(ctx context.Context, windows []*Window, s Settings) (Bare, error) {
 	var b Bare
 	if s.Format != "jsonl" {

@@ -19,36 +19,37 @@ import (
 	"queen/stages"
 )
 
-// Broker is what the routes need of a broker.
+// Broker is what the routes need from a broker.
 type Broker interface {
-	// Propose makes one command durable and applied, and returns what the state made of it. An error that wraps
-	// stages.ErrUnclear means that it may have happened; with any other it has not.
+	// Propose makes one command durable, applies it, and returns the state's result. An error that wraps stages.ErrUnclear means that the command may have
+	// happened; any other error means that it did not.
 	Propose(ctx context.Context, kind command.Kind, body []byte) (any, error)
-	// State is this node's applied state.
+	// State returns this node's applied state.
 	State() *state.State
 	// Log reads bodies for one tenant.
 	Log(tenant string) stages.Log
-	// Status is a picture of this node's replication.
+	// Status describes this node's replication.
 	Status() raftnode.Status
 }
 
-// Options of the HTTP surface. Broker, MaxBody, Now and Rand are required.
+// Options of the HTTP interface. Broker, MaxBody, Now and Rand are required.
 type Options struct {
 	Broker    Broker
-	Members   Members          // of the cluster; nil: this node is alone for good, and has no such routes
-	MaxBody   int64            // largest request body, bytes
-	Now       func() time.Time // wall clock: message ids and uptime, nothing else
-	Rand      io.Reader        // message ids, and what payloads are sealed with
-	Key       *seal.Key        // seals payloads of queues with encryptionEnabled; nil: they are stored as they are
+	Members   Members          // manages the members of the cluster; nil: this node is always alone, and has no membership routes
+	MaxBody   int64            // largest request body, in bytes
+	Memory    uint64           // memory limit of the process in bytes, of which large bodies may use a part; 0: unknown
+	Now       func() time.Time // wall clock, only for message ids and uptime
+	Rand      io.Reader        // for message ids and for sealing payloads
+	Key       *seal.Key        // seals payloads of queues with encryptionEnabled; nil: they are stored in plain text
 	Log       zerolog.Logger
 	Version   string                // of the program, shown by /health
-	Status    func() any            // block `s3` of /status; nil, or a nil answer, leaves it out
-	Gatherers []prometheus.Gatherer // joined in /metrics/prometheus
-	Settled   <-chan struct{}       // closed when the node shows what was in its log: until then /api is 503; nil = it does
-	Stop      <-chan struct{}       // closed when the node stops: long polls are answered, /health is 503; nil = never
+	Status    func() any            // the block `s3` of /status; if it is nil or returns nil, there is no block
+	Gatherers []prometheus.Gatherer // added to /metrics/prometheus
+	Settled   <-chan struct{}       // closed when the node has applied what was in its log at the start; until then /api returns 503; nil: it has
+	Stop      <-chan struct{}       // closed when the node stops: pending long polls are answered, and /health returns 503; nil: never
 }
 
-// Validate reports every problem.
+// Validate reports all problems at once.
 func (o Options) Validate() error {
 	var errs []error
 	if o.Broker == nil {
@@ -66,21 +67,22 @@ func (o Options) Validate() error {
 	return errors.Join(errs...)
 }
 
-// server answers requests. It holds nothing that a request changes but the counter of message ids and the figures of /metrics.
+// server answers requests. Its only mutable state is counters, buffers and the room for large bodies.
 type server struct {
 	o       Options
 	tenant  [16]byte
 	routes  []compiled
 	ids     *minter
 	buffers buffers
+	room    *room
 	pushes  sync.Pool // of *pushRequest, cleared
 	metrics []prometheus.Gatherer
 
 	started  time.Time
-	requests atomic.Int64 // that came in
-	messages atomic.Int64 // that were stored
+	requests atomic.Int64 // received requests
+	messages atomic.Int64 // stored messages
 
-	saidPlain atomic.Int64 // when sayPlain warned last, nanoseconds since the epoch; 0 = never
+	saidPlain atomic.Int64 // time of the last warning of sayPlain, nanoseconds since the epoch; 0: never
 }
 
 var _ http.Handler = (*server)(nil)
@@ -95,7 +97,7 @@ func New(o Options) (http.Handler, error) {
 		return nil, errors.New("api: the default tenant is no UUID")
 	}
 	s := &server{o: o, tenant: tenant, routes: compile(routesFor(o)), ids: &minter{now: o.Now, rand: o.Rand},
-		started: o.Now()}
+		started: o.Now(), room: newRoom(o.Memory, o.MaxBody)}
 	metrics, err := s.gatherers()
 	if err != nil {
 		return nil, err
@@ -104,7 +106,7 @@ func New(o Options) (http.Handler, error) {
 	return s, nil
 }
 
-// settled says whether the node shows what was in its log when it started.
+// settled says whether the node has applied what was in its log at the start.
 func (s *server) settled() bool {
 	if s.o.Settled == nil {
 		return true
@@ -117,7 +119,7 @@ func (s *server) settled() bool {
 	}
 }
 
-// ServeHTTP finds the route and answers; an error of the handler is written in the shape of the route's family.
+// ServeHTTP finds the route and runs its handler. It writes an error in the format of the route's family.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.requests.Add(1)
 	route, params, allow := find(s.routes, r.Method, rawPath(r.URL))
@@ -137,13 +139,16 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = raftnode.ErrNoLeader
 	}
 	if err == nil {
+		if r.ContentLength < 0 || r.ContentLength > prealloc {
+			defer s.room.leave(r)
+		}
 		err = route.handle(s, w, r, params)
 	}
 	if err == nil {
 		return
 	}
 	e := asError(err)
-	if e.Code == codeInternal { // the others are states of the node, which shows them elsewhere
+	if e.Code == codeInternal { // other errors are states of the node, which are reported elsewhere
 		s.o.Log.Error().Err(err).Str("route", route.Method+" "+route.Pattern).Msg("request failed")
 	}
 	route.family.write(w, r, e)

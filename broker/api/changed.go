@@ -14,16 +14,16 @@ import (
 
 const (
 	badCursor      = "BAD_CURSOR"
-	maxChangedPage = 1000 // partitions in one entry's page
+	maxChangedPage = 1000 // partitions per page of one entry
 )
 
-// changedEntry asks for the partitions of one queue, page by page.
+// changedEntry asks for one page of a queue's partitions.
 type changedEntry struct {
 	queue  string
-	since  stages.Micros // stages.Beginning = all
+	since  stages.Micros // stages.Beginning: all
 	after  jsontext.Value
 	limit  int64
-	cursor stages.PartitionID // what after says
+	cursor stages.PartitionID // decoded from after
 }
 
 // page is the answer to one entry.
@@ -33,8 +33,10 @@ type page struct {
 	fault string
 }
 
-// changed is POST /api/v1/partitions/changed: the partitions of a queue in creation order, all of them or those written since a time, from
-// this node's applied state. safeTime is taken before the first page, so a page misses nothing that is stamped at or below it.
+// changed is POST /api/v1/partitions/changed. It lists the partitions of a queue in creation order, all of them or those written since some time, from this
+// node's applied state. safeTime is read before the first page, so the pages miss nothing that is stamped at or below it.
+//
+// An entry may have to scan a million partitions, and pushes wait while the state is read: so each entry takes the lock separately.
 func (s *server) changed(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.body(w, r)
 	if err != nil {
@@ -44,27 +46,27 @@ func (s *server) changed(w http.ResponseWriter, r *http.Request, _ []string) err
 	if err != nil {
 		return err
 	}
+	st := s.o.Broker.State()
 	var safe stages.Micros
-	var seed [16]byte
-	pages := make([]page, len(entries))
-	err = s.o.Broker.State().Read(func(rd *state.Reader) error {
-		safe = rd.Safe()
-		for i := range entries {
-			pages[i] = s.page(rd, &entries[i])
-		}
-		return nil
-	})
-	if err != nil {
+	if err := st.Read(func(rd *state.Reader) error { safe = rd.Safe(); return nil }); err != nil {
 		return err
 	}
-	seed, _ = s.o.Broker.State().Seed()
+	seed, _ := st.Seed()
 	out := &stream{w: w, status: http.StatusOK}
 	out.buf = append(appendISO6(append(out.buf, `{"safeTime":`...), safe), `,"safeTimeDegraded":false,"entries":[`...)
 	for i := range entries {
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		out.buf = pages[i].append(out.buf, entries[i].queue, seed)
+		var p page
+		err := r.Context().Err() // the client may have disconnected
+		if err == nil {
+			err = st.Read(func(rd *state.Reader) error { p = s.page(rd, &entries[i]); return nil })
+		}
+		if err != nil {
+			return s.abort(out, err)
+		}
+		out.buf = p.append(out.buf, entries[i].queue, seed)
 		if !out.spill() {
 			return nil
 		}
@@ -74,7 +76,7 @@ func (s *server) changed(w http.ResponseWriter, r *http.Request, _ []string) err
 	return nil
 }
 
-// page looks up one entry. An unknown queue is told before a bad cursor.
+// page answers one entry. An unknown queue is reported before a bad cursor.
 func (s *server) page(rd *state.Reader, e *changedEntry) page {
 	q, ok := rd.Queue(s.tenant, e.queue)
 	if !ok {
@@ -88,7 +90,7 @@ func (s *server) page(rd *state.Reader, e *changedEntry) page {
 	return page{parts: parts, full: len(parts) == limit}
 }
 
-// readCursor reads `p|` and a decimal id; absent, null and "" are the beginning.
+// readCursor parses `p|` and a decimal id. Absent, null and "" mean the beginning.
 func (e *changedEntry) readCursor() bool {
 	if e.after.Absent() {
 		return true
@@ -134,7 +136,7 @@ func (p *page) append(b []byte, queue string, seed [16]byte) []byte {
 	return append(b, `"}`...)
 }
 
-// parseChanged checks the body. Every error is an *Error.
+// parseChanged parses the body. Every error is an *Error.
 func parseChanged(body []byte) ([]changedEntry, error) {
 	var entries []changedEntry
 	err := parseEntries(body, nil, func(c *jsontext.Cursor, i int) error {
@@ -174,12 +176,12 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 	return e, err
 }
 
-// timeLayouts are the forms of a time that are taken; one without a zone is UTC. A fraction may follow the seconds.
+// timeLayouts are the accepted formats of a time. Without a zone it is UTC. The seconds may have a fraction.
 func timeLayouts() []string {
 	return []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02 15:04:05", "2006-01-02"}
 }
 
-// parseTime reads a time in one of these forms.
+// parseTime parses a time in one of the accepted formats.
 func parseTime(v jsontext.Value) (time.Time, bool) {
 	if v.Kind() != jsontext.String {
 		return time.Time{}, false

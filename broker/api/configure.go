@@ -3,7 +3,9 @@ package api
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,13 +17,13 @@ import (
 
 const configureTimeout = 30 * time.Second
 
-// configure is POST /api/v1/configure: makes a queue or changes its options, and echoes all of them.
+// configure is POST /api/v1/configure. It creates a queue or changes its options, and returns all of them.
 func (s *server) configure(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.body(w, r)
 	if err != nil {
 		return err
 	}
-	cmd, err := parseConfigure(body)
+	cmd, unknown, err := parseConfigure(body)
 	if err != nil {
 		return err
 	}
@@ -37,6 +39,9 @@ func (s *server) configure(w http.ResponseWriter, r *http.Request, _ []string) e
 		return fmt.Errorf("configure: the state answered %T", answer)
 	}
 	s.warnIdle(row, cmd.Options)
+	for _, name := range unknown {
+		s.o.Log.Warn().Str("queue", row.Name).Str("option", name).Msg("no option of a queue has this name, and it is ignored")
+	}
 	b := member([]byte(`{"configured":true,`), "queueId", s.queueUUID(row))
 	b = member(append(b, `,"partitionId":null,`...), "queue", row.Name)
 	b = member(append(b, ','), "namespace", row.Namespace)
@@ -46,8 +51,7 @@ func (s *server) configure(w http.ResponseWriter, r *http.Request, _ []string) e
 	return nil
 }
 
-// warnIdle says in the log which options were set that nothing here acts on, in this version or without a key: who sets them counts on
-// what they promise.
+// warnIdle logs which of the options that were set have no effect, in this version or without a key: the user may rely on them.
 func (s *server) warnIdle(row *state.QueueRow, set []command.Option) {
 	specs := state.OptionSpecs()
 	for _, o := range set {
@@ -65,51 +69,69 @@ func (s *server) warnIdle(row *state.QueueRow, set []command.Option) {
 	}
 }
 
-// queueUUID is the id of a queue as users see it.
+// queueUUID returns the id of a queue as users see it.
 func (s *server) queueUUID(row *state.QueueRow) string {
-	seed, _ := s.o.Broker.State().Seed() // a cluster that holds a queue was founded
+	seed, _ := s.o.Broker.State().Seed() // ok does not matter: a cluster with a queue has a seed
 	return state.UUID(seed, state.KindQueue, uint64(row.ID))
 }
 
-// parseConfigure checks the body. Every error is an *Error.
-func parseConfigure(body []byte) (*command.Configure, error) {
+// parseConfigure parses the body. It also returns the names among the options that do not exist. Every error is an *Error.
+func parseConfigure(body []byte) (_ *command.Configure, unknown []string, _ error) {
 	top, err := membersOf(jsontext.Value{Text: body})
 	if err != nil {
-		return nil, badBody(err)
+		return nil, nil, badBody(err)
 	}
 	queue, err := text(top["queue"], "queue")
 	if err != nil {
-		return nil, badBody(err)
+		return nil, nil, badBody(err)
 	}
 	if len(queue) == 0 {
-		return nil, badBodyAt(0, "queue is missing")
+		return nil, nil, badBodyAt(0, "queue is missing")
 	}
 	cmd := &command.Configure{Queue: string(queue)}
 	if err := checkNames(cmd.Queue, ""); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	mode, err := text(top["mode"], "mode")
 	if err != nil {
-		return nil, badBody(err)
+		return nil, nil, badBody(err)
 	}
 	switch string(mode) {
 	case "", "merge":
 	case "replace":
 		cmd.Mode = command.Replace
 	default:
-		return nil, refuse(codeBadRequest, `mode must be "merge" or "replace"`)
+		return nil, nil, refuse(codeBadRequest, `mode must be "merge" or "replace"`)
 	}
 	options, err := optionsOf(top)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if cmd.Options, err = parseOptions(options); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return cmd, parseLabels(cmd, top, options)
+	if !top["options"].Absent() {
+		unknown = unknownOptions(options)
+	}
+	return cmd, unknown, parseLabels(cmd, top, options)
 }
 
-// membersOf returns the members of an object by their decoded names; of several with one name the last counts.
+// unknownOptions returns a few of the names that are not options. They are logged, because a misspelled retention option would silently remove nothing.
+func unknownOptions(members map[string]jsontext.Value) []string {
+	known := map[string]bool{"namespace": true, "task": true}
+	for _, spec := range state.OptionSpecs() {
+		known[spec.Name], known[spec.Alias] = true, true
+	}
+	var out []string
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		if !known[name] && len(out) < 8 && len(name) <= 64 {
+			out = append(out, name)
+		}
+	}
+	return out
+}
+
+// membersOf returns the members of an object by decoded name. If a name occurs several times, the last one counts.
 func membersOf(object jsontext.Value) (map[string]jsontext.Value, error) {
 	out := make(map[string]jsontext.Value)
 	c := jsontext.NewCursor(object.Text)
@@ -119,7 +141,7 @@ func membersOf(object jsontext.Value) (map[string]jsontext.Value, error) {
 			return err
 		}
 		v.Offset += object.Offset
-		if key, ok := name.Text(); ok { // a name without UTF-8 form is none that we know
+		if key, ok := name.Text(); ok { // a name without a UTF-8 form cannot be a known one
 			out[string(key)] = v
 		}
 		return nil
@@ -130,7 +152,7 @@ func membersOf(object jsontext.Value) (map[string]jsontext.Value, error) {
 	return out, err
 }
 
-// optionsOf returns where the options stand: in their object, or without one at the top.
+// optionsOf returns the members that hold the options: the object `options`, or else the top level.
 func optionsOf(top map[string]jsontext.Value) (map[string]jsontext.Value, error) {
 	v := top["options"]
 	switch {
@@ -142,7 +164,7 @@ func optionsOf(top map[string]jsontext.Value) (map[string]jsontext.Value, error)
 	return membersOf(v)
 }
 
-// parseOptions reads every option that is named. Names that are no option are ignored.
+// parseOptions parses all options that are present.
 func parseOptions(members map[string]jsontext.Value) ([]command.Option, error) {
 	var out []command.Option
 	for _, spec := range state.OptionSpecs() {
@@ -167,7 +189,7 @@ func parseOptions(members map[string]jsontext.Value) ([]command.Option, error) {
 	return out, nil
 }
 
-// parseOption reads a value of the option's type.
+// parseOption parses a value of the option's type.
 func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) error {
 	o.Type = spec.Type
 	switch spec.Type {
@@ -192,8 +214,8 @@ func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) err
 	return nil
 }
 
-// parseLabels reads namespace and task: members of the top, or else options. At the top null means "not named", as the clients
-// send it; as an option it means the default, which the queue's name gives.
+// parseLabels reads namespace and task from the top level, or else from the options. At the top level, null means "not set", because clients send it that
+// way. As an option, null means the default, which comes from the queue's name.
 func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value) error {
 	namespace, rest, _ := strings.Cut(cmd.Queue, ".")
 	task, _, _ := strings.Cut(rest, ".")
@@ -225,7 +247,7 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 	return nil
 }
 
-// appendOptions appends all options of a queue with the values that they have.
+// appendOptions appends all options of a queue with their current values.
 func appendOptions(b []byte, row *state.QueueRow) []byte {
 	b = append(b, '{')
 	for _, spec := range state.OptionSpecs() {

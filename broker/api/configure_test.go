@@ -10,20 +10,21 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestIdleOptionsAreSaid: an option that is stored and does nothing yet is one line in the log each time it is set to something
-// else than its default; encryption says what that means.
+// TestIdleOptionsAreSaid checks that an option without effect yet is logged each time it is set to something else than its default. For encryption
+// the line says what that means.
 func TestIdleOptionsAreSaid(t *testing.T) {
 	for options, want := range map[string][]string{
 		`{}`: nil,
 		`{"leaseTime":300,"retentionEnabled":false,"encryptionEnabled":false,"retentionSinkHold":""}`: nil, // defaults
 		`{"leaseTime":null}`:         nil,
-		`{"dedupWindowSeconds":60}`:  nil, // works
+		`{"dedupWindowSeconds":60}`:  nil, // has an effect
 		`{"minPopWaitTime":-5}`:      nil, // clamped to the default
 		`{"encryptionEnabled":true}`: {"encryptionEnabled: encryptionEnabled is on and this node has no QUEEN_ENCRYPTION_KEY: payloads are stored unencrypted"},
 		`{"retentionEnabled":true,"retentionSeconds":60,"completedRetentionSeconds":5,"maxWaitTimeSeconds":7}`: {
 			"completedRetentionSeconds: stored; has no effect in this version"},
 		`{"retentionSinkHold":"lake","leaseTime":30}`: {
 			"leaseTime: stored; has no effect in this version"},
+		`{"retentionSecond":60,"maxQueueSize":0,"task":"t"}`: {"retentionSecond: no option of a queue has this name, and it is ignored"},
 	} {
 		var lines bytes.Buffer
 		f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&lines) })

@@ -9,7 +9,7 @@ import (
 	"queen/broker/state"
 )
 
-// deleteQueue is DELETE /api/v1/resources/queues/:queue. A queue that is not there is no error: whoever repeats a delete is answered as well.
+// deleteQueue is DELETE /api/v1/resources/queues/:queue. Deleting a missing queue is not an error, so that a delete can be repeated.
 func (s *server) deleteQueue(w http.ResponseWriter, r *http.Request, params []string) error {
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()

@@ -9,7 +9,7 @@ import (
 	"queen/stages"
 )
 
-// TestBelowStart: what retention took is below logStart in every answer, and a reader that asks for it is told where to go on.
+// TestBelowStart checks that removed records are below logStart in every answer, and that a reader that asks for one learns where to continue.
 func TestBelowStart(t *testing.T) {
 	f := newFixture(t, nil)
 	f.ok(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":4}}`)
@@ -34,7 +34,42 @@ func TestBelowStart(t *testing.T) {
 	}
 }
 
-// TestDelete: a queue is gone at once; a push makes another one, whose offsets begin at 0 under another id.
+// TestSegmentsThatAreThere checks that queues report the number of segments that exist, not of those that ever existed.
+func TestSegmentsThatAreThere(t *testing.T) {
+	f := newFixture(t, nil)
+	f.ok(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":1}}`)
+	check := func(want string) {
+		t.Helper()
+		for _, target := range []string{"/api/v1/resources/queues", "/api/v1/resources/queues/q"} {
+			if got := f.ok(t, http.StatusOK, "GET", target, ""); !strings.Contains(got, `"segments":{"segments":`+want+`,`) {
+				t.Errorf("%s: %s, want %s segments", target, got, want)
+			}
+		}
+	}
+	check("0")
+	for range 3 {
+		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
+		check("1")
+		for range 2 { // a second each; the second one removes all
+			if _, err := f.Propose(t.Context(), command.KindRetain, command.Retain{Most: 100, Queues: []stages.QueueID{1}}.Append(nil)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := f.st.Flush(); err != nil { // a segment that a boot would read stays
+			t.Fatal(err)
+		}
+		gone, err := f.st.Reclaim()
+		if err != nil || len(gone) != 1 {
+			t.Fatalf("%+v, %v", gone, err)
+		}
+		if err := f.segments.Remove(gone); err != nil {
+			t.Fatal(err)
+		}
+		check("0")
+	}
+}
+
+// TestDelete checks that a deleted queue is gone at once. A push creates a new one with another id, whose offsets start at 0.
 func TestDelete(t *testing.T) {
 	f := newFixture(t, nil)
 	const push = `{"items":[{"queue":"a/b","payload":1,"transactionId":"t"}]}`

@@ -10,12 +10,12 @@ import (
 	"queen/stages"
 )
 
-// detailPage is how many partitions are read under one hold of the state's lock, and then looked up and written.
+// detailPage is how many partitions are read per lock of the state. They are looked up and written after the lock is released.
 const detailPage = 1024
 
 // queue is GET /api/v1/resources/queues/:queue: one queue with all its partitions, in creation order.
 //
-// As in the listing, every message that is kept is pending, and what the broker does not count is null.
+// As in the list of queues, every stored message is pending, and values that the broker does not count are null.
 func (s *server) queue(w http.ResponseWriter, r *http.Request, params []string) error {
 	var row *state.QueueRow
 	var segments int64
@@ -24,7 +24,7 @@ func (s *server) queue(w http.ResponseWriter, r *http.Request, params []string) 
 		if row, ok = rd.Queue(s.tenant, params[0]); !ok {
 			return refuse(codeNotFound, "Queue not found")
 		}
-		segments = int64(rd.Segments(row.ID).Tail().Seg)
+		segments = int64(rd.Segments(row.ID).Segments())
 		return nil
 	})
 	if err != nil {
@@ -50,12 +50,12 @@ func (s *server) queue(w http.ResponseWriter, r *http.Request, params []string) 
 	return nil
 }
 
-// appendPartitions writes the partitions of a queue and returns how many messages they keep.
+// appendPartitions writes the partitions of a queue and returns how many messages they hold.
 func (s *server) appendPartitions(ctx context.Context, out *stream, id stages.QueueID) (messages int64, err error) {
 	seed, _ := s.o.Broker.State().Seed()
 	first, after, more := true, stages.PartitionID(0), true
 	for more {
-		if err := ctx.Err(); err != nil { // the client has left
+		if err := ctx.Err(); err != nil { // the client has disconnected
 			return 0, err
 		}
 		var page []state.Partition
@@ -85,7 +85,7 @@ func (s *server) appendPartitions(ctx context.Context, out *stream, id stages.Qu
 	return messages, nil
 }
 
-// appendPartition writes one partition. Its oldest message is looked up in the view: no append of it is stamped before it was made.
+// appendPartition writes one partition. Its oldest message is looked up in the view, from the creation of the partition on: no append is stamped earlier.
 func appendPartition(b []byte, seed [16]byte, p state.Partition, view segment.View) ([]byte, error) {
 	kept := p.Next - p.Start
 	b = member(append(b, '{'), "id", state.UUID(seed, state.KindPartition, uint64(p.ID)))
@@ -111,7 +111,7 @@ func appendPartition(b []byte, seed [16]byte, p state.Partition, view segment.Vi
 	return append(b, `,"retainedBytes":null}`...), nil
 }
 
-// appendStats writes how many messages are in which state.
+// appendStats writes the number of messages in each state.
 func appendStats(b []byte, kept int64) []byte {
 	b = appendInt(append(b, `{"total":`...), kept)
 	b = appendInt(append(b, `,"pending":`...), kept)

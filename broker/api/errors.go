@@ -12,10 +12,10 @@ import (
 	"queen/stages"
 )
 
-// Code names a refusal; clients branch on it.
+// Code identifies an error; clients branch on it.
 type Code string
 
-// The codes of the engine's families. Where a family has codes of its own (kv.go) they stand next to it.
+// Error codes. Codes that only one family uses are next to its code (kv.go).
 const (
 	codeBadBody        Code = "bad_body"
 	codeBadRequest     Code = "bad_request"
@@ -37,15 +37,15 @@ const (
 	codeInternal       Code = "internal"
 )
 
-// row is what the table of errors says about a code.
+// row is one line of the error table.
 type row struct {
 	code       Code
 	status     int
-	retryAfter int    // seconds; 0 = no header
-	text       string // the sentence when the place of the error has none of its own
+	retryAfter int    // seconds; 0: no header
+	text       string // used if the error has no text of its own
 }
 
-// errorTable is the one list of codes. Docs and tests read it.
+// errorTable is the complete list of codes. Docs and tests read it.
 func errorTable() []row {
 	return []row{
 		{codeBadBody, http.StatusBadRequest, 0, "bad body"},
@@ -69,18 +69,18 @@ func errorTable() []row {
 	}
 }
 
-// Error is a refusal on its way to the client.
+// Error is a refusal that is sent to the client.
 type Error struct {
 	Code       Code
 	Status     int
 	Text       string // one sentence for a person
-	RetryAfter int    // seconds; 0 = do not say
-	Reason     string // the finer code of the KV family
+	RetryAfter int    // seconds; 0: no header
+	Reason     string // the detailed reason of the KV family
 }
 
 func (e *Error) Error() string { return string(e.Code) + ": " + e.Text }
 
-// refuse makes an Error of the table's row for code. An empty text takes the row's.
+// refuse returns an Error with the table's values for code. An empty text is replaced by the one in the table.
 func refuse(code Code, text string) *Error {
 	for _, r := range errorTable() {
 		if r.code == code {
@@ -93,7 +93,7 @@ func refuse(code Code, text string) *Error {
 	panic("api: code " + string(code) + " is not in the table of errors")
 }
 
-// badBody words a fault of the body with its byte offset in the request.
+// badBody reports an invalid body with the byte offset of the problem.
 func badBody(err error) *Error {
 	var at *jsontext.Error
 	if errors.As(err, &at) {
@@ -106,15 +106,15 @@ func badBodyAt(offset int, reason string) *Error {
 	return refuse(codeBadBody, "bad body: "+reason+" at byte "+strconv.Itoa(offset))
 }
 
-// asError finds the refusal in err, or makes one of what the broker said. Only an outcome that is really unknown is called so.
+// asError returns the Error in err, or converts an error of the broker. Only a truly unknown outcome is reported as unknown.
 func asError(err error) *Error {
 	var e *Error
 	switch {
 	case errors.As(err, &e):
 		return e
-	case errors.Is(err, raftnode.ErrDiskFull): // comes before unclear, which it is too
+	case errors.Is(err, raftnode.ErrDiskFull): // checked before ErrUnclear, which the same error may also match
 		return refuse(codeStorageFull, "")
-	case errors.Is(err, stages.ErrUnclear), errors.Is(err, state.ErrFailed): // this node is ending; another one, or the next process, answers
+	case errors.Is(err, stages.ErrUnclear), errors.Is(err, state.ErrFailed): // this node is ending; another node, or this one after its restart, can answer
 		return refuse(codeOutcomeUnknown, "")
 	case errors.Is(err, raftnode.ErrNoLeader):
 		return refuse(codeNoLeader, "")
@@ -128,22 +128,22 @@ func asError(err error) *Error {
 	return refuse(codeInternal, "")
 }
 
-// family is the shape of a route's errors.
+// family is the format of a route's errors.
 type family uint8
 
 const (
 	engine family = iota // {"error":text,"code":code}
 	kvForm               // {"error":code,"reason":finer code,"detail":text}
 	plain                // {"error":text}
-	noPath               // {"code":code,"error":text,"path":path}: 404 of the router
+	noPath               // {"code":code,"error":text,"path":path}: 404 for an unknown path
 )
 
-// write answers e in the family's shape.
+// write sends e in the family's format.
 func (f family) write(w http.ResponseWriter, r *http.Request, e *Error) {
 	if e.RetryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(e.RetryAfter))
 	}
-	if e.Code == codeBodyTooLarge { // refused before the body is looked at: clients know it without the JSON shape
+	if e.Code == codeBodyTooLarge { // refused before the body is parsed; clients expect this one as plain text
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		w.Header().Set("Connection", "close")
 		w.WriteHeader(e.Status)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"queen/broker/segment"
@@ -13,25 +14,25 @@ import (
 	"queen/stages"
 )
 
-// Errors of one entry, as on the wire.
+// Errors of a single entry.
 const (
 	unknownPartition = "UNKNOWN_TOPIC_OR_PARTITION"
 	outOfRange       = "OFFSET_OUT_OF_RANGE"
 )
 
-// found is what is there for one entry of a fetch: bounds, and the first appends, all from one view of the state. Bodies are read
-// when the answer is written.
+// found is what exists for one entry of a fetch: its bounds and the first appends, all from one view of the state. Bodies are read later, while the answer is
+// written.
 type found struct {
 	queue     stages.QueueID
 	part      stages.PartitionID
 	view      segment.View
-	low, high int64           // lowest readable offset, next offset to be written
-	appends   []stages.Header // listed and not yet read
-	next      int64           // offset behind them
-	fault     string          // of the entry
+	low, high int64           // lowest readable offset; offset of the next write
+	appends   []stages.Header // listed but not read yet
+	next      int64           // offset after them
+	fault     string          // error code of the entry
 }
 
-// fetch is POST /api/v1/fetch: records by offset from this node's applied state, with no lease and no cursor.
+// fetch is POST /api/v1/fetch. It reads records by offset from this node's applied state, without a lease or a cursor.
 func (s *server) fetch(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.body(w, r)
 	if err != nil {
@@ -59,12 +60,12 @@ func (s *server) fetch(w http.ResponseWriter, r *http.Request, _ []string) error
 	return nil
 }
 
-// await looks until at least minBytes are there, an entry is in error, or the time is up.
+// await waits until at least minBytes are available, an entry has an error, or the time is up.
 func (s *server) await(ctx context.Context, f *fetchRequest) ([]found, error) {
 	limit := time.NewTimer(time.Duration(f.waitMs) * time.Millisecond)
 	defer limit.Stop()
 	for {
-		changed := s.o.Broker.State().Changed() // before looking, so that nothing slips between
+		changed := s.o.Broker.State().Changed() // before the look-up, so that no change is missed
 		all, size, err := s.look(f)
 		if err != nil || f.waitMs == 0 || size < 0 || size >= f.minBytes {
 			return all, err
@@ -81,7 +82,10 @@ func (s *server) await(ctx context.Context, f *fetchRequest) ([]found, error) {
 	}
 }
 
-// look finds what is there for each entry. size is about how many bytes of records that is; less than 0 when an entry is in error.
+// keptAppends is how many listed appends of an entry are kept until the entry is written; the rest is listed again.
+const keptAppends = 100
+
+// look finds what exists for each entry. size is the approximate number of record bytes, or negative if an entry has an error.
 func (s *server) look(f *fetchRequest) (all []found, size int64, err error) {
 	all = make([]found, len(f.entries))
 	err = s.o.Broker.State().Read(func(rd *state.Reader) error {
@@ -100,12 +104,17 @@ func (s *server) look(f *fetchRequest) (all []found, size int64, err error) {
 			fault = true
 			continue
 		}
-		// No more than the decision to wait needs: the rest is listed when it is written, one entry at a time.
+		// Only list what the decision to wait needs. The rest is listed while the answer is written, one entry at a time.
 		n, err := at.list(min(max(f.minBytes-size, 1), int64(e.maxBytes)), maxFetchRecords)
 		if err != nil {
 			return nil, 0, fmt.Errorf("fetch %s/%s: %w", e.queue, e.partition, err)
 		}
 		size += n
+		if len(at.appends) > keptAppends { // a high byte limit and tiny records can list millions
+			at.appends = slices.Clone(at.appends[:keptAppends])
+			last := at.appends[keptAppends-1]
+			at.next = last.Base + int64(last.Count)
+		}
 	}
 	if fault {
 		size = -1
@@ -113,7 +122,7 @@ func (s *server) look(f *fetchRequest) (all []found, size int64, err error) {
 	return all, size, nil
 }
 
-// bounds fills in where the partition begins and ends, and what is there at the offset.
+// bounds fills in the bounds of the partition, and the view to read from if there is something at the offset.
 func (s *server) bounds(rd *state.Reader, e *fetchEntry, at *found) {
 	if s.extent(rd, e.queue, e.partition, at); at.fault != "" {
 		return
@@ -128,7 +137,7 @@ func (s *server) bounds(rd *state.Reader, e *fetchEntry, at *found) {
 	}
 }
 
-// extent fills in where a partition begins and ends. One that was never written is empty, from 0 to 0, and not ok.
+// extent fills in the bounds of a partition. A partition that was never written is empty, from 0 to 0, and ok is false.
 func (s *server) extent(rd *state.Reader, queue, partition string, at *found) (p state.Partition, ok bool) {
 	q, ok := rd.Queue(s.tenant, queue)
 	if !ok {
@@ -151,8 +160,8 @@ func (at *found) appendExtent(b []byte) []byte {
 	return b
 }
 
-// list finds the next appends, enough for so many bytes and records, and returns about how many bytes they hold: a record counts
-// its weight without the fixed part.
+// list finds the next appends, enough for this many bytes and records. It returns their approximate size: each record counts its weight without the fixed
+// part.
 func (at *found) list(bytes, records int64) (size int64, err error) {
 	at.appends = at.appends[:0]
 	for at.next < at.high && size < bytes && records > 0 {
@@ -160,7 +169,7 @@ func (at *found) list(bytes, records int64) (size int64, err error) {
 		if err != nil {
 			return 0, err
 		}
-		if !ok { // offsets are gapless below the high watermark
+		if !ok { // offsets have no gaps below the high watermark
 			return 0, fmt.Errorf("offset %d of partition %d: %w", at.next, at.part, stages.ErrDamaged)
 		}
 		wanted := h.Base + int64(h.Count) - at.next
@@ -173,10 +182,10 @@ func (at *found) list(bytes, records int64) (size int64, err error) {
 	return size, nil
 }
 
-// recordOverhead is what stages.RecordWeight adds to every record.
+// recordOverhead is the fixed part that stages.RecordWeight adds to every record.
 const recordOverhead = 64
 
-// errFull ends the reading of an entry that has all it may return.
+// errFull stops reading when an entry has reached its limits.
 var errFull = errors.New("entry is full")
 
 // appendEntry writes one entry.
@@ -207,10 +216,10 @@ type records struct {
 	out  *stream
 	e    *fetchEntry
 	n    int // records written
-	size int // and the bytes of their payloads
+	size int // payload bytes written
 }
 
-// append writes the records of one append. Payloads are spliced as they are stored.
+// append writes the records of one append. Payloads are copied as they are stored.
 func (rs *records) append(_ int, body stages.Body) error {
 	ts := appendISO6(make([]byte, 0, 32), body.Header().TS)
 	for rec, err := range body.Records() {
@@ -226,7 +235,7 @@ func (rs *records) append(_ int, body stages.Body) error {
 			rs.out.buf = append(rs.out.buf, ',')
 		}
 		rs.n, rs.size = rs.n+1, rs.size+len(rec.Payload)
-		rs.out.buf = appendRecord(rs.out.buf, rec, ts)
+		rs.out.record(rec, ts)
 		if !rs.out.spill() {
 			return rs.out.err
 		}
@@ -234,20 +243,19 @@ func (rs *records) append(_ int, body stages.Body) error {
 	return nil
 }
 
-func appendRecord(b []byte, rec stages.Record, ts []byte) []byte {
-	b = appendInt(append(b, `{"offset":`...), rec.Offset)
+func (s *stream) record(rec stages.Record, ts []byte) {
+	b := appendInt(append(s.buf, `{"offset":`...), rec.Offset)
 	b = jsontext.AppendQuoted(append(b, `,"transactionId":`...), rec.TxID)
-	b = append(b, `,"payload":`...)
+	s.buf = append(b, `,"payload":`...)
 	switch {
 	case len(rec.Payload) == 0:
-		b = append(b, "null"...)
-	case rec.Sealed && !wellFormed(rec.Payload): // an envelope is, and is shown as it is stored
-		b = jsontext.AppendLossy(b, rec.Payload)
+		s.buf = append(s.buf, "null"...)
+	case rec.Sealed && !wellFormed(rec.Payload): // an envelope is well-formed JSON, and is shown as it is stored
+		s.buf = jsontext.AppendLossy(s.buf, rec.Payload)
 	default:
-		b = append(b, rec.Payload...)
+		s.splice(rec.Payload)
 	}
-	b = append(append(b, `,"ts":`...), ts...)
-	return append(b, '}')
+	s.buf = append(append(append(s.buf, `,"ts":`...), ts...), '}')
 }
 
 func wellFormed(b []byte) bool {

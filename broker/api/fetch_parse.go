@@ -12,26 +12,26 @@ import (
 const (
 	maxFetchEntries = 1024
 	maxFetchRecords = 10_000  // per entry
-	defaultMaxBytes = 1 << 20 // per entry, bytes of payload
+	defaultMaxBytes = 1 << 20 // per entry, in payload bytes
 	maxMaxBytes     = 8 << 20
 	maxWaitMillis   = 30_000
 )
 
-// fetchEntry asks for records of one partition from an offset on.
+// fetchEntry asks for the records of one partition, starting at an offset.
 type fetchEntry struct {
 	queue, partition string
 	offset           int64
 	maxBytes         int
 }
 
-// fetchRequest is a checked fetch.
+// fetchRequest is a validated fetch.
 type fetchRequest struct {
 	entries  []fetchEntry
 	waitMs   int64
 	minBytes int64
 }
 
-// parseFetch checks the body of a fetch. Every error is an *Error.
+// parseFetch parses the body of a fetch. Every error is an *Error.
 func parseFetch(body []byte) (*fetchRequest, error) {
 	f := &fetchRequest{minBytes: 1}
 	fields := map[string]*int64{"maxWaitMs": &f.waitMs, "minBytes": &f.minBytes}
@@ -43,8 +43,8 @@ func parseFetch(body []byte) (*fetchRequest, error) {
 	return f, nil
 }
 
-// parseEntries checks the body of a read by offset or time: an object with a list of at most maxFetchEntries entries, and whole numbers
-// beside it. Every error is an *Error.
+// parseEntries parses the body of a read by offset or time: an object with a list of at most maxFetchEntries entries and some integer fields. Every error is
+// an *Error.
 func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.Cursor, i int) error) error {
 	c := jsontext.NewCursor(body)
 	seen := false
@@ -108,7 +108,7 @@ func (f *fetchRequest) parseEntry(c *jsontext.Cursor, i int) error {
 	return nil
 }
 
-// readPlace reads queue and partition of an entry; err is that of reading v. Other members are ignored.
+// readPlace stores the queue or the partition of an entry. err is the error from reading v. Other members are ignored.
 func readPlace(name jsontext.Name, v jsontext.Value, err error, queue, partition *string) error {
 	switch {
 	case err != nil:
@@ -116,14 +116,14 @@ func readPlace(name jsontext.Name, v jsontext.Value, err error, queue, partition
 	case name.Is("queue"):
 		return setText(queue, v, "queue")
 	case name.Is("partition") && v.Kind() == jsontext.Number:
-		*partition = string(v.Text) // a name that looks like a number, sent as one
+		*partition = string(v.Text) // a name that looks like a number and was sent as one
 	case name.Is("partition"):
 		return setText(partition, v, "partition")
 	}
 	return nil
 }
 
-// setText sets a name; absent, null and empty keep what is there.
+// setText sets a name. Absent, null and empty values leave it unchanged.
 func setText(to *string, v jsontext.Value, field string) error {
 	b, err := text(v, field)
 	if err == nil && len(b) > 0 {
@@ -132,13 +132,13 @@ func setText(to *string, v jsontext.Value, field string) error {
 	return err
 }
 
-// integer reads a whole number; null keeps what is there. One beyond 64 bits is taken as the largest.
+// integer reads a whole number. null leaves the value unchanged. A number beyond 64 bits becomes the largest or smallest one.
 func integer(c *jsontext.Cursor, field string, to *int64) error {
 	v, err := c.Value()
 	if err != nil || v.Kind() == jsontext.Null {
 		return err
 	}
-	n, perr := strconv.ParseInt(string(v.Text), 10, 64) // which saturates
+	n, perr := strconv.ParseInt(string(v.Text), 10, 64) // saturates when out of range
 	if perr != nil && (v.Kind() != jsontext.Number || !errors.Is(perr, strconv.ErrRange)) {
 		return &jsontext.Error{Offset: v.Offset, Reason: field + " must be an integer"}
 	}

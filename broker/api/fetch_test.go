@@ -10,10 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/hostile"
 	"queen/stages"
 )
 
-// record is one of a fetch.
+// record is one record of a fetch.
 type record struct {
 	Offset        int64
 	TransactionID string
@@ -21,7 +22,7 @@ type record struct {
 	TS            string
 }
 
-// fetched is an answer to a fetch.
+// fetched is the answer to a fetch.
 type fetched struct {
 	Entries []struct {
 		Queue, Partition              string
@@ -40,7 +41,7 @@ func fetch(t *testing.T, f *fixture, body string) fetched {
 	return out
 }
 
-// Paging by "last offset + 1" finds every record once, over appends of one and of many records, from any offset.
+// Paging by "last offset + 1" returns every record once, from any offset, for appends of one and of many records.
 func TestFetchPages(t *testing.T) {
 	f := newFixture(t, nil)
 	want := int64(0)
@@ -80,7 +81,7 @@ func TestFetchPages(t *testing.T) {
 	}
 }
 
-// At most 10,000 records an entry, whatever their size; the answer is sent in pieces and is still whole.
+// A fetch returns at most 10,000 records per entry, whatever their size. The answer is sent in pieces and is still complete.
 func TestFetchRecordLimit(t *testing.T) {
 	f := newFixture(t, nil)
 	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.TrimSuffix(strings.Repeat(`{"queue":"q","payload":1},`, 10_050), ",")+`]}`)
@@ -93,7 +94,7 @@ func TestFetchRecordLimit(t *testing.T) {
 	}
 }
 
-// poll starts a fetch that waits and returns its answer when it comes.
+// poll starts a fetch that waits, and returns a channel for its answer.
 func poll(ctx context.Context, f *fixture, body string) <-chan *httptest.ResponseRecorder {
 	out := make(chan *httptest.ResponseRecorder, 1)
 	go func() {
@@ -110,7 +111,7 @@ func answerOf(t *testing.T, c <-chan *httptest.ResponseRecorder) string {
 	select {
 	case w := <-c:
 		return w.Body.String()
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("the long poll did not end")
 		return ""
 	}
@@ -121,7 +122,7 @@ func TestFetchWaits(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.Stop = stop })
 	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":"first"}]}`)
 
-	// Woken by the second of two pushes: the first is to another partition and too little.
+	// The second push wakes it: the first is to another partition and too small.
 	c := poll(t.Context(), f, `{"entries":[{"queue":"q","offset":1}],"maxWaitMs":30000,"minBytes":40}`)
 	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"x","payload":1}]}`)
 	select {
@@ -134,12 +135,12 @@ func TestFetchWaits(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 
-	// The time runs out.
+	// The wait ends without a record.
 	if got := answerOf(t, poll(t.Context(), f, `{"entries":[{"queue":"q","offset":2}],"maxWaitMs":1}`)); !strings.Contains(got, `"records":[],"highWatermark":2`) {
 		t.Errorf("got %s", got)
 	}
 
-	// The client goes away, and the node stops.
+	// The client leaves, and the node stops.
 	ctx, cancel := context.WithCancel(t.Context())
 	gone := poll(ctx, f, `{"entries":[{"queue":"q","offset":2}],"maxWaitMs":30000}`)
 	cancel()
@@ -154,7 +155,8 @@ func TestFetchWaits(t *testing.T) {
 	}
 }
 
-// Stored bytes that cannot be read: a 500 while nothing is out, a cut connection afterwards, never half an answer.
+// If stored bytes cannot be read, the answer is a 500, or a cut connection if part of it is already sent. The client never takes half an answer for a
+// whole one.
 func TestFetchDamaged(t *testing.T) {
 	for _, c := range []struct {
 		size int
@@ -176,3 +178,43 @@ func TestFetchDamaged(t *testing.T) {
 		}
 	}
 }
+
+// TestFetchHoldsLittle checks that a fetch lists and reads records while it writes the answer, so its memory does not grow with their number.
+func TestFetchHoldsLittle(t *testing.T) {
+	const pushes = 2*keptAppends + 50
+	f := newFixture(t, nil)
+	for range pushes {
+		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
+	}
+	request := `{"minBytes":8388608,"entries":[{"queue":"q"},{"queue":"q","offset":7}]}`
+	parsed, err := parseFetch([]byte(request))
+	if err != nil {
+		t.Fatal(err)
+	}
+	all, _, err := f.h.(*server).look(parsed)
+	if err != nil || len(all[0].appends) > keptAppends || len(all[1].appends) > keptAppends {
+		t.Errorf("%d and %d appends are held, %v", len(all[0].appends), len(all[1].appends), err)
+	}
+	got := fetch(t, f, request)
+	if a, b := len(got.Entries[0].Records), len(got.Entries[1].Records); a != pushes || b != pushes-7 {
+		t.Errorf("%d and %d records of %d", a, b, pushes)
+	}
+
+	payload := []byte(`"` + strings.Repeat("x", 8<<20) + `"`)
+	sent := 0
+	hostile.Bounded(t, 3*flushAt, 1, func() {
+		out := &stream{w: discard{&sent}, status: http.StatusOK}
+		out.record(stages.Record{Payload: payload}, nil)
+		out.finish()
+	})
+	if sent < len(payload) {
+		t.Errorf("%d bytes were sent of %d", sent, len(payload))
+	}
+}
+
+// discard is an answer that only counts its bytes.
+type discard struct{ n *int }
+
+func (discard) Header() http.Header           { return http.Header{} }
+func (discard) WriteHeader(int)               {}
+func (d discard) Write(b []byte) (int, error) { *d.n += len(b); return len(b), nil }

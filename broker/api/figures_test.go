@@ -13,7 +13,7 @@ func TestFigures(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.Now = func() time.Time { return now } })
 	two := `{"items":[{"queue":"q","payload":1,"transactionId":"a"},{"queue":"q","payload":2,"transactionId":"b"}]}`
 	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", two)
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", two) // duplicates are not messages
+	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", two) // duplicates do not count as messages
 	now = now.Add(4 * time.Second)
 	var got struct {
 		Uptime             float64
@@ -41,7 +41,7 @@ func TestFigures(t *testing.T) {
 	}
 }
 
-// A disk that is nearly full refuses pushes and nothing else: the node is healthy, and says that it cannot store.
+// A nearly full disk only refuses pushes. The node stays healthy, and reports that it cannot store.
 func TestFullDiskShows(t *testing.T) {
 	f := newFixture(t, nil)
 	f.report.Full = true

@@ -18,7 +18,7 @@ import (
 	"queen/stages"
 )
 
-// refusedWell: a refusal of a body is a 4xx, and the place it names lies in the body.
+// refusedWell checks that a refused body gets a 4xx, and that the reported position lies in the body.
 func refusedWell(t *testing.T, body []byte, err error) {
 	t.Helper()
 	var e *Error
@@ -32,14 +32,14 @@ func refusedWell(t *testing.T, body []byte, err error) {
 	}
 }
 
-// isJSON says what the standard library does of a body. Our limit of 10,000 levels is that of a value in the body, its limit that of the whole.
+// isJSON reports whether the standard library accepts a body. Its limit of 10,000 levels is for the whole body, ours for each value in it.
 func isJSON(body []byte) bool {
 	const levels = 10_000
 	return utf8.Valid(body) && (json.Valid(body) || bytes.Count(body, []byte("["))+bytes.Count(body, []byte("{")) > levels)
 }
 
-// plainEntries are what encoding/json makes of the entries of a read, where it can be compared with: names of members apart from their case
-// are one to it, and so are a raw and an escaped one.
+// plainEntries returns the entries of a read as encoding/json decodes them, where that can be compared: it takes member names that differ only in
+// case, or in escapes, for the same.
 func plainEntries(body []byte) []struct{ Queue string } {
 	var ref struct {
 		Entries []struct{ Queue string }
@@ -52,9 +52,8 @@ func plainEntries(body []byte) []struct{ Queue string } {
 	return ref.Entries
 }
 
-// FuzzReads: the bodies of fetch, fetch/offsets and partitions/changed. What is accepted is JSON and UTF-8, has as many entries with the same
-// queues as encoding/json says, within the limits; what is refused has a 4xx and a place in the body. Parsing allocates a bounded
-// multiple of the body.
+// FuzzReads checks the bodies of fetch, fetch/offsets and partitions/changed. An accepted body is JSON and UTF-8, is within the limits, and has the
+// same queues as encoding/json finds. A refused one gets a 4xx and a position in the body. Parsing allocates at most a fixed multiple of the body.
 func FuzzReads(f *testing.F) {
 	for kind, bodies := range [][]string{
 		{`{"entries":[{"queue":"q","partition":7,"offset":3,"maxBytes":0}],"maxWaitMs":99999999999999999999,"minBytes":-1}`, `{"entries":[{"queue":"q","offset":-1}]}`},
@@ -118,8 +117,8 @@ func parseRead(kind byte, body []byte) (queues []string, err error) {
 	return queues, nil
 }
 
-// FuzzConfigure: what is accepted is JSON and UTF-8, names a queue, and goes through the log unchanged with options that the state takes;
-// what is refused has a 4xx and a place in the body.
+// FuzzConfigure checks that an accepted body is JSON and UTF-8, names a queue, and passes through the log unchanged, with options that the state
+// accepts. A refused one gets a 4xx and a position in the body.
 func FuzzConfigure(f *testing.F) {
 	for _, body := range []string{
 		`{"queue":"q"}`, `{"queue":"shop.orders","namespace":null,"task":"t","mode":"replace","options":{"leaseTime":60,"retentionSinkHold":"lake","encryptionEnabled":false}}`,
@@ -131,7 +130,7 @@ func FuzzConfigure(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var cmd *command.Configure
 		var err error
-		hostile.Bounded(t, len(body), 512, func() { cmd, err = parseConfigure(body) })
+		hostile.Bounded(t, len(body), 512, func() { cmd, _, err = parseConfigure(body) })
 		if err != nil {
 			refusedWell(t, body, err)
 			return
@@ -153,8 +152,8 @@ func FuzzConfigure(f *testing.F) {
 	})
 }
 
-// FuzzPaths: a name that is escaped as a client, or the lake, escapes it reaches the handler as it is, whatever it holds, and only as one
-// segment; a path as it comes leads to one route or none, and its segments are decoded as the standard library does.
+// FuzzPaths checks that any name, escaped as a client or the lake does it, reaches the handler unchanged and as one segment. A raw path leads to at
+// most one route, and its segments are decoded as by the standard library.
 func FuzzPaths(f *testing.F) {
 	for _, s := range [][2]string{
 		{"a/b", "/api/v1/kv/ns/a%2Fb//c/"}, {"..", "/api/v1/kv/../.."}, {"50%", "/api/v1/kv/n/%zz"}, {"ключ+ ", "/%61pi/v1/push"},

@@ -23,18 +23,18 @@ import (
 	"queen/stages"
 )
 
-// direct is a broker without raft: what is proposed is applied at once, to a real state machine in memory. Its clock moves one
-// second a command, from 2026-10-02T10:00:00Z.
+// direct is a broker without raft. It applies proposals at once to a real in-memory state machine. Its clock starts at 2026-10-02T10:00:00Z and
+// advances one second per command.
 type direct struct {
 	mu       sync.Mutex
 	st       *state.State
 	segments *segment.Store
 	index    uint64
 	clock    stages.Micros
-	refusal  error // answers the next proposals when set
-	stale    int   // so many pushes are answered as stale
-	hushed   bool  // and nothing is applied with it
-	damage   error // ends a read of bodies after its first frame
+	refusal  error // answers the next proposals if set
+	stale    int   // number of pushes that are answered as stale
+	hushed   bool  // and nothing is applied with such an answer
+	damage   error // ends a read of bodies after the first frame
 	key      *seal.Key
 	proposed int
 	report   raftnode.Status
@@ -51,7 +51,7 @@ func (d *direct) Propose(_ context.Context, kind command.Kind, body []byte) (any
 	}
 	if d.stale > 0 && kind == command.KindPush {
 		d.stale--
-		if d.hushed { // as a state would be that answers before it shows anything
+		if d.hushed { // like a state that answers before it shows anything new
 			return &state.PushResult{Stale: true}, nil
 		}
 		if _, err := d.apply(command.KindTick, nil); err != nil { // the entry of a stale push is applied too
@@ -80,7 +80,7 @@ func (d *direct) State() *state.State     { return d.st }
 func (d *direct) Status() raftnode.Status { return d.report }
 func (d *direct) Log(string) stages.Log   { return bodies{d} }
 
-// bodies is a Log of which only Bodies is used here.
+// bodies is a Log of which only Bodies is used.
 type bodies struct{ d *direct }
 
 func (bodies) Safe() stages.Micros { panic("not used") }
@@ -105,7 +105,7 @@ func (b bodies) Bodies(ctx context.Context, list *stages.Listing, appends []stag
 	}))
 }
 
-// counting is a source of "random" bytes that is the same in each run.
+// counting is a source of "random" bytes that are the same in each run.
 type counting struct{ n uint64 }
 
 func (c *counting) Read(p []byte) (int, error) {
@@ -118,7 +118,7 @@ func (c *counting) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// fixture is a handler in front of a fresh state.
+// fixture is a handler with a new state.
 type fixture struct {
 	*direct
 	h http.Handler
@@ -172,7 +172,7 @@ func (f *fixture) do(method, target string, body []byte) *httptest.ResponseRecor
 	return w
 }
 
-// ok sends a request that must be answered with the status.
+// ok sends a request and checks the status of the answer.
 func (f *fixture) ok(t testing.TB, status int, method, target, body string) string {
 	t.Helper()
 	w := f.do(method, target, []byte(body))
@@ -182,7 +182,7 @@ func (f *fixture) ok(t testing.TB, status int, method, target, body string) stri
 	return w.Body.String()
 }
 
-// untouched fails when anything was proposed since the fixture began.
+// untouched fails the test if anything was proposed since the fixture was created.
 func (f *fixture) untouched(t testing.TB, what string) {
 	t.Helper()
 	if f.proposed != 0 {

@@ -1,16 +1,11 @@
 package api
 
 import (
-	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"queen/broker/raftnode"
-	"queen/internal/exposition"
 	"queen/internal/jsontext"
 )
 
@@ -21,7 +16,7 @@ func (s *server) root(w http.ResponseWriter, _ *http.Request, _ []string) error 
 	return nil
 }
 
-// stopping reports whether the node is on its way out.
+// stopping reports whether the node is shutting down.
 func (s *server) stopping() bool {
 	select {
 	case <-s.o.Stop:
@@ -31,11 +26,11 @@ func (s *server) stopping() bool {
 	}
 }
 
-// health is GET /health: 200 when a client may send its requests here.
+// health is GET /health. It returns 200 if clients may send requests to this node.
 func (s *server) health(w http.ResponseWriter, _ *http.Request, _ []string) error {
 	st := s.o.Broker.Status()
 	word, status := "healthy", http.StatusOK
-	ready := st.Ready || st.Role != "leader" && st.Leader != "" // a leader also has to take proposals
+	ready := st.Ready || st.Role != "leader" && st.Leader != "" // a leader must also be accepting proposals
 	if !ready || !s.settled() || st.Failure != "" || s.stopping() {
 		word, status = "settling", http.StatusServiceUnavailable
 	}
@@ -47,8 +42,8 @@ func (s *server) health(w http.ResponseWriter, _ *http.Request, _ []string) erro
 	return nil
 }
 
-// appendRaft appends the block of /health and /metrics. Storage is ready when what is pushed can be stored: no error has ended that,
-// and the disk has its reserve left.
+// appendRaft appends the raft block of /health and /metrics. storageReady means that a push can be stored: there was no fatal error, and the disk has its
+// reserve free.
 func appendRaft(b []byte, st raftnode.Status) []byte {
 	b = member(append(b, '{'), "role", st.Role)
 	b = appendBool(append(b, `,"leader":`...), st.Role == "leader")
@@ -66,7 +61,7 @@ func appendRaft(b []byte, st raftnode.Status) []byte {
 	return append(b, `,"skipped":[]}}`...)
 }
 
-// status is GET /status. The sink's block is its own; it holds no payload.
+// status is GET /status. The sink provides its own block, which contains no payloads.
 func (s *server) status(w http.ResponseWriter, _ *http.Request, _ []string) error {
 	b := []byte(`{"status":"ok","engine":"raft"`)
 	if s.o.Status != nil {
@@ -79,55 +74,5 @@ func (s *server) status(w http.ResponseWriter, _ *http.Request, _ []string) erro
 		}
 	}
 	writeJSON(w, http.StatusOK, append(b, '}'))
-	return nil
-}
-
-// gatherers are the broker's few gauges and the registries it was given.
-func (s *server) gatherers() ([]prometheus.Gatherer, error) {
-	own := prometheus.NewRegistry()
-	for _, g := range []struct {
-		kind  string
-		value func() float64
-	}{
-		{"log", func() float64 { return float64(s.o.Broker.Status().LastLog) }},
-		{"committed", func() float64 { return float64(s.o.Broker.Status().Commit) }},
-		{"applied", func() float64 { return float64(s.o.Broker.Status().Applied) }},
-	} {
-		err := own.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name:        "queen_raft_index",
-			Help:        "Index of the newest raft entry in the log, committed, and applied.",
-			ConstLabels: prometheus.Labels{"kind": g.kind},
-		}, g.value))
-		if err != nil {
-			return nil, fmt.Errorf("metrics: %w", err)
-		}
-	}
-	err := errors.Join(own.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "queen_raft_inflight",
-		Help: "Commands that wait for raft or are in flight.",
-	}, func() float64 { return float64(s.o.Broker.Status().Waiting) })),
-		own.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "queen_raft_storage_full",
-			Help: "1 while pushes are refused because the disk is nearly full.",
-		}, func() float64 {
-			if s.o.Broker.Status().Full {
-				return 1
-			}
-			return 0
-		})))
-	if err != nil {
-		return nil, fmt.Errorf("metrics: %w", err)
-	}
-	return append([]prometheus.Gatherer{own}, s.o.Gatherers...), nil
-}
-
-// prometheus is GET /metrics/prometheus, always in the text format 0.0.4 whatever the scraper would prefer.
-func (s *server) prometheus(w http.ResponseWriter, _ *http.Request, _ []string) error {
-	var text bytes.Buffer
-	if err := exposition.Write(&text, s.metrics); err != nil {
-		return fmt.Errorf("metrics: %w", err)
-	}
-	w.Header().Set("Content-Type", exposition.ContentType)
-	w.Write(text.Bytes())
 	return nil
 }

@@ -8,35 +8,39 @@ import (
 	"time"
 )
 
-// minter makes message ids: UUIDv7, strictly increasing on this node. An id is 48 bits of milliseconds, 12 bits that count within
-// the millisecond, and 62 random bits. A clock that stands or steps back does not show: the count then runs on into the next
-// millisecond.
+// minter creates message ids: UUIDv7, strictly increasing on this node. An id has 48 bits of milliseconds, a 12-bit counter within the millisecond, and 62
+// random bits. If the clock stands still or steps back, the counter carries over into the next millisecond, so the ids keep increasing.
 type minter struct {
 	now  func() time.Time
 	rand io.Reader
 
 	mu   sync.Mutex
-	tick uint64 // milliseconds << 12 | count of the last id
+	tick uint64 // of the last id: milliseconds << 12 | counter
 }
 
-// mint returns n ids in order.
-func (m *minter) mint(n int) ([][16]byte, error) {
+// minted holds consecutive ids.
+type minted struct {
+	first uint64 // tick of the first id; each later id has the next tick
+	noise []byte // 8 random bytes per id
+}
+
+// mint returns n ids.
+func (m *minter) mint(n int) (minted, error) {
 	noise := make([]byte, 8*n)
 	first, err := m.take(noise)
-	if err != nil {
-		return nil, err
-	}
-	ids := make([][16]byte, n)
-	for i := range ids {
-		tick := first + uint64(i)
-		binary.BigEndian.PutUint64(ids[i][:8], tick>>12<<16|0x7000|tick&0xfff)
-		copy(ids[i][8:], noise[8*i:8*i+8])
-		ids[i][8] = ids[i][8]&0x3f | 0x80
-	}
-	return ids, nil
+	return minted{first, noise}, err
 }
 
-// random fills b from the source of the ids, which may be one that only one goroutine at a time can read.
+// at returns id i.
+func (m minted) at(i int) (id [16]byte) {
+	tick := m.first + uint64(i)
+	binary.BigEndian.PutUint64(id[:8], tick>>12<<16|0x7000|tick&0xfff)
+	copy(id[8:], m.noise[8*i:8*i+8])
+	id[8] = id[8]&0x3f | 0x80
+	return id
+}
+
+// random fills b from the random source of the ids, under a lock because the source may not allow concurrent reads.
 func (m *minter) random(b []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -46,7 +50,7 @@ func (m *minter) random(b []byte) error {
 	return nil
 }
 
-// take fills noise and takes one tick for each 8 bytes of it.
+// take fills noise and reserves one tick for each 8 bytes of it.
 func (m *minter) take(noise []byte) (first uint64, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -71,10 +75,10 @@ func appendUUID(b []byte, id [16]byte) []byte {
 	return b
 }
 
-// uuidText is where each byte of an id stands in its text.
+// uuidText is the position of each byte of an id in its text form.
 var uuidText = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
 
-// parseUUID reads the text form, hyphens in place, either case.
+// parseUUID parses the text form with hyphens, in upper or lower case.
 func parseUUID(s []byte) (id [16]byte, ok bool) {
 	if len(s) != 36 {
 		return id, false

@@ -10,29 +10,30 @@ import (
 	"github.com/google/uuid"
 )
 
-// TestMint: ids are UUIDv7, rise whatever the clock does, and carry its milliseconds.
+// TestMint checks that ids are UUIDv7, always rise, and contain the milliseconds of the clock.
 func TestMint(t *testing.T) {
 	at := time.UnixMilli(1_790_000_000_123)
 	m := &minter{now: func() time.Time { return at }, rand: &counting{}}
 	var last [16]byte
 	for round, step := range []time.Duration{0, 0, time.Millisecond, -time.Hour, 2 * time.Second} {
 		at = at.Add(step)
-		ids, err := m.mint(5000) // more than the 4096 that a millisecond counts
+		ids, err := m.mint(5000) // more than the 4096 that fit one millisecond
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, id := range ids {
+		for i := range 5000 {
+			id := ids.at(i)
 			if bytes.Compare(id[:], last[:]) <= 0 {
 				t.Fatalf("round %d: id %d is not above the one before", round, i)
 			}
 			last = id
 		}
-		u := uuid.UUID(ids[0])
+		u := uuid.UUID(ids.at(0))
 		if u.Version() != 7 || u.Variant() != uuid.RFC4122 {
 			t.Fatalf("%v is version %d variant %v", u, u.Version(), u.Variant())
 		}
-		text := string(appendUUID(nil, ids[0]))
-		if back, ok := parseUUID([]byte(text)); text != u.String() || !ok || back != ids[0] {
+		text := string(appendUUID(nil, ids.at(0)))
+		if back, ok := parseUUID([]byte(text)); text != u.String() || !ok || back != ids.at(0) {
 			t.Errorf("%s is written %s, read %v", u, text, ok)
 		}
 	}

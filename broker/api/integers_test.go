@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A whole number that no float64 holds is answered as it was sent, whoever asks for it: as a payload, in a document, and as what a counter has come to.
+// An integer that float64 cannot represent is returned as it was sent: in a payload, in a document, and as the value of a counter.
 func TestP60NoIntegerIsRounded(t *testing.T) {
 	const beyond = 1<<53 + 1
 	value := fmt.Sprintf(`{"n":%d}`, beyond)

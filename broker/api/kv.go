@@ -11,23 +11,20 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
+	"queen/broker/state"
 	"queen/internal/jsontext"
 )
-
-// sinkNamespace is where the sink keeps its leases, intents and pointers. Clients read it but do not write it, also while the sink is
-// off: the sink that is started next believes these rows, and a moved pointer would be a hole in the lake.
-const sinkNamespace = "queen-s3"
 
 // kvTimeout is how long a batch may wait for its command to be applied.
 const kvTimeout = 30 * time.Second
 
-// kvBatch is POST /api/v1/kv. A lost predicate is a 200: the status speaks of the call.
+// kvBatch is POST /api/v1/kv. A failed precondition is a 200, because the status describes the call and not its operations.
 func (s *server) kvBatch(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.body(w, r)
 	if err != nil {
 		return err
 	}
-	if _, err := jsontext.Scan(body); err != nil { // the fault with its byte offset
+	if _, err := jsontext.Scan(body); err != nil { // to report the byte offset of an error
 		return kvBadBody(err.Error())
 	}
 	ops, err := kv.ParseBatch(body)
@@ -55,10 +52,13 @@ func (s *server) kvBatch(w http.ResponseWriter, r *http.Request, _ []string) err
 	return nil
 }
 
-// runKV proposes a batch and waits until it is applied. Reads go through the log too: that is what makes them linearizable.
+// runKV proposes a batch and waits until it is applied. Reads go through the log too, which makes them linearizable.
+//
+// Clients can read the sink's leases, intents and pointers but never write them, even while the sink is off: the next sink trusts these rows, and a moved
+// pointer would leave a hole in the lake.
 func (s *server) runKV(ctx context.Context, ops []kv.Op) (*kv.Outcome, error) {
 	for i := range ops {
-		if ops[i].NS == sinkNamespace && ops[i].Kind.Writes() {
+		if ops[i].NS == state.SinkNamespace && ops[i].Kind.Writes() {
 			e := refuse(codeReadOnly, "")
 			e.Reason = "kv_sink_namespace"
 			return nil, e
@@ -100,8 +100,8 @@ func (s *server) kvDelete(w http.ResponseWriter, r *http.Request, p []string) er
 	return s.kvOne(w, r, "delete", p, body)
 }
 
-// kvOne runs a path form: one operation whose namespace and key are in the path and whose other members are the body. The answer
-// is the single element; a read has its version as ETag.
+// kvOne handles the routes with the key in the path: one operation, whose other members are in the body. The answer is its single result. A read returns the
+// version as ETag.
 func (s *server) kvOne(w http.ResponseWriter, r *http.Request, op string, p []string, body []byte) error {
 	if r.URL.RawQuery != "" || r.URL.ForceQuery {
 		return kvRefused(&kv.Error{Status: http.StatusBadRequest, Code: kv.CodeBadRequest, Reason: kv.NoQueryString, Detail: "a query string is not allowed here"})
@@ -135,8 +135,7 @@ func (s *server) kvOne(w http.ResponseWriter, r *http.Request, op string, p []st
 	return nil
 }
 
-// pathMembers returns what stands between the braces of a path form's body, after a check that it names nothing that the path
-// names already.
+// pathMembers returns the text between the braces of the body. It refuses members that the path sets already.
 func pathMembers(body []byte) ([]byte, error) {
 	if body == nil {
 		return nil, nil
@@ -169,7 +168,7 @@ func kvBadBody(detail string) error {
 	return kvRefused(&kv.Error{Status: http.StatusBadRequest, Code: kv.CodeBadRequest, Reason: kv.BadBody, Detail: detail})
 }
 
-// kvRefused turns a refusal of the kv package into one of this.
+// kvRefused converts a refusal of package kv to an Error of this package.
 func kvRefused(err error) error {
 	var e *kv.Error
 	if !errors.As(err, &e) {
@@ -178,7 +177,7 @@ func kvRefused(err error) error {
 	return &Error{Code: Code(e.Code), Status: e.Status, Text: e.Detail, Reason: e.Reason}
 }
 
-// kvUnavailable words an engine refusal in the family's codes: an outcome that is unknown is a timeout here.
+// kvUnavailable converts an engine error to the codes of the KV family. An unknown outcome is reported as a timeout.
 func kvUnavailable(e *Error) *Error {
 	reason := "kv_retry"
 	switch e.Code {

@@ -7,7 +7,7 @@ import (
 	"queen/internal/jsontext"
 )
 
-// appendResult appends the answer to one operation. Values are spliced.
+// appendResult appends the answer to one operation. Values are copied unchanged.
 func appendResult(b []byte, index int, r *kv.Result) []byte {
 	b = appendInt(append(b, `{"index":`...), int64(index))
 	b = member(append(b, ','), "op", r.Kind.String())
@@ -68,7 +68,7 @@ func appendRows(b []byte, r *kv.Result) []byte {
 	return b
 }
 
-// appendRow appends the members of a row, without its braces. A row that was asked for without its value has none.
+// appendRow appends the members of a row, without braces. A row that was read without its value has no value member.
 func appendRow(b []byte, row *kv.Row) []byte {
 	b = member(b, "key", row.Key)
 	if row.Value != nil {
@@ -84,7 +84,7 @@ func appendRow(b []byte, row *kv.Row) []byte {
 	return appendISOPG(append(b, `,"updatedAt":`...), row.Updated)
 }
 
-// appendLost appends the answer of a call that wrote nothing because a required operation lost.
+// appendLost appends the answer to a batch that wrote nothing because a required operation failed.
 func appendLost(b []byte, l *kv.Lost) []byte {
 	b = appendInt(append(b, `{"ok":false,"reason":"kv_precondition","failedIndex":`...), int64(l.FailedIndex))
 	b = member(append(b, ','), "kvReason", l.Reason)

@@ -11,21 +11,21 @@ import (
 	"queen/broker/raftnode"
 )
 
-// Members is what the routes of membership need of a node.
+// Members is what the membership routes need from a node.
 type Members interface {
 	Membership() raftnode.Membership
-	// Change changes the members; a refusal is a *raftnode.ChangeError.
+	// Change changes the members. A refusal is a *raftnode.ChangeError.
 	Change(ctx context.Context, c raftnode.Change) (raftnode.Membership, error)
 }
 
-// How long a change may take (`?timeoutMs=`), milliseconds.
+// How long a change may take (`?timeoutMs=`), in milliseconds.
 const (
 	changeDefault = 30_000
 	changeMost    = 120_000
-	maxMembers    = 1 << 20 // bytes of a change
+	maxMembers    = 1 << 20 // body limit of a change, in bytes
 )
 
-// changeStatus is the status of a refusal's code.
+// changeStatus returns the HTTP status for the code of a refusal.
 func changeStatus(code string) int {
 	switch code {
 	case "in_flight", "no_quorum", "last_voter", "learner_behind", "already_voter", "address_mismatch", "membership_changed", "leader_changed":
@@ -40,7 +40,7 @@ func changeStatus(code string) int {
 	return http.StatusBadRequest
 }
 
-// members is GET /api/v1/system/raft/membership: what this node knows.
+// members is GET /api/v1/system/raft/membership: the members as this node knows them.
 func (s *server) members(w http.ResponseWriter, r *http.Request, _ []string) error {
 	if s.claimsTenant(w, r) {
 		return nil
@@ -108,7 +108,7 @@ func (s *server) removeMember(w http.ResponseWriter, r *http.Request, params []s
 	})
 }
 
-// claimsTenant refuses whoever speaks for a tenant: the members are the operator's.
+// claimsTenant refuses requests on behalf of a tenant: only the operator manages members.
 func (s *server) claimsTenant(w http.ResponseWriter, r *http.Request) bool {
 	if r.Header.Get("X-Queen-Tenant") == "" {
 		return false
@@ -117,7 +117,7 @@ func (s *server) claimsTenant(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-// change reads the body into ask, when there is one, and asks the node.
+// change decodes the body into ask, if there is one, and passes the change to the node.
 func (s *server) change(w http.ResponseWriter, r *http.Request, ask any, of func() (raftnode.Change, error)) error {
 	if s.claimsTenant(w, r) {
 		return nil

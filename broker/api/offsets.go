@@ -12,15 +12,15 @@ import (
 	"queen/stages"
 )
 
-// offsetsEntry asks for the first record of one partition that is stamped at or after a time.
+// offsetsEntry asks for the first record of a partition that is stamped at or after a time.
 type offsetsEntry struct {
 	queue, partition string
 	from             stages.Micros
-	given            bool // from was sent
+	given            bool // the request has a timestamp
 }
 
-// offsets is POST /api/v1/fetch/offsets: from times to offsets, from this node's applied state. A time behind the last record has
-// neither offset nor ts: they are null.
+// offsets is POST /api/v1/fetch/offsets. It converts times to offsets, from this node's applied state. For a time after the last record, offset and ts are
+// null.
 func (s *server) offsets(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.body(w, r)
 	if err != nil {
@@ -73,7 +73,7 @@ func (e *offsetsEntry) append(b []byte, at *found) ([]byte, error) {
 	return append(at.appendExtent(b), '}'), nil
 }
 
-// parseOffsets checks the body. Every error is an *Error.
+// parseOffsets parses the body. Every error is an *Error.
 func parseOffsets(body []byte) ([]offsetsEntry, error) {
 	var entries []offsetsEntry
 	err := parseEntries(body, nil, func(c *jsontext.Cursor, i int) error {
@@ -102,8 +102,8 @@ func parseOffsets(body []byte) ([]offsetsEntry, error) {
 	return entries, err
 }
 
-// parseTimestamp reads whole milliseconds since the epoch, or a time as `since` takes it. What lies between two microseconds is the
-// later one: the records wanted are stamped at or after it.
+// parseTimestamp parses whole milliseconds since the epoch, or a time in the format of `since`. It rounds up to the next microsecond, because the wanted
+// records are stamped at or after the time.
 func parseTimestamp(v jsontext.Value) (stages.Micros, bool) {
 	if v.Kind() != jsontext.Number {
 		t, ok := parseTime(v)
@@ -113,7 +113,7 @@ func parseTimestamp(v jsontext.Value) (stages.Micros, bool) {
 		}
 		return at, ok
 	}
-	ms, err := strconv.ParseInt(string(v.Text), 10, 64) // which saturates
+	ms, err := strconv.ParseInt(string(v.Text), 10, 64) // saturates when out of range
 	if err != nil && !errors.Is(err, strconv.ErrRange) {
 		return 0, false
 	}

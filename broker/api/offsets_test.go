@@ -12,7 +12,7 @@ import (
 	"queen/stages"
 )
 
-// What fetch/offsets says is what a walk through all records finds, for every stamp and the moments beside it.
+// fetch/offsets gives the same offsets as a walk through all records, for every stamp and the moments next to it.
 func TestOffsetsAgreeWithFetch(t *testing.T) {
 	f := newFixture(t, nil)
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -54,7 +54,7 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 	}
 }
 
-// The detail of a queue names every partition once, over several pages, and its sums are those of the listing.
+// The detail of a queue names every partition once, over several pages, and its sums equal those of the listing.
 func TestDetailPages(t *testing.T) {
 	f := newFixture(t, nil)
 	n := detailPage*2 + 7

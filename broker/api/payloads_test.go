@@ -14,7 +14,7 @@ import (
 	"queen/stages"
 )
 
-// payloadCase is a payload that producers send, and whether it is taken.
+// payloadCase is a payload, and whether it is accepted.
 type payloadCase struct {
 	name     string
 	payload  string
@@ -69,7 +69,7 @@ func noise(n int) string {
 	return base64.StdEncoding.EncodeToString(raw)
 }
 
-// TestPayloads: what is taken comes back byte for byte, through the log format and the state; what is not leaves no trace.
+// TestPayloads checks that an accepted payload is returned byte for byte, and that a refused one stores nothing.
 func TestPayloads(t *testing.T) {
 	for _, c := range payloadCases() {
 		t.Run(c.name, func(t *testing.T) {
@@ -129,7 +129,7 @@ func fetchOne(t *testing.T, f *fixture, queue, partition string, offset int64) [
 	return payload
 }
 
-// checkBreaks looks at the flag of the one append in queue 1.
+// checkBreaks checks the line break flag of the only append in queue 1.
 func checkBreaks(t *testing.T, f *fixture, want bool) {
 	t.Helper()
 	view := f.segments.View(1)

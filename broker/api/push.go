@@ -15,14 +15,14 @@ import (
 // pushTimeout is how long a push may wait for its command to be stored.
 const pushTimeout = 30 * time.Second
 
-// push is POST /api/v1/push: one command, all or nothing, one stamp for all its partitions (contract R6). The body is walked once;
-// payloads are its own bytes up to the record blocks of the command.
+// push is POST /api/v1/push. A push is one command: all or nothing, with one stamp for all its partitions (contract R6). The body is parsed in one pass.
+// Payloads are not copied until they are written to the record blocks of the command.
 func (s *server) push(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.bodyInto(w, r, s.buffers.get)
 	if err != nil {
 		return err
 	}
-	defer func() { s.buffers.put(body) }() // nothing is left of the push by then
+	defer func() { s.buffers.put(body) }() // the push no longer refers to body by then
 	p, ok := s.pushes.Get().(*pushRequest)
 	if !ok {
 		p = newPushRequest()
@@ -49,16 +49,17 @@ func (s *server) push(w http.ResponseWriter, r *http.Request, _ []string) error 
 	if err != nil {
 		return err
 	}
-	s.messages.Add(int64(len(p.items)))
+	stored := len(p.items)
 	for _, a := range result.Appends {
-		s.messages.Add(-int64(len(a.Dups)))
+		stored -= len(a.Dups)
 	}
+	s.messages.Add(int64(stored)) // in one step: Prometheus takes a counter that falls for a restart
 	return p.render(out, &s.buffers, ids, result)
 }
 
-// propose stores a push. A push that was prepared against settings which no longer hold has stored nothing: it is prepared again,
-// once something was applied here since it was prepared, which is how it became stale.
-func (s *server) propose(ctx context.Context, p *pushRequest, ids [][16]byte) (*state.PushResult, error) {
+// propose stores a push. If the push is stale, because it was prepared for settings that have changed, nothing was stored, and propose prepares it again.
+// Before that it waits until this node has applied something new: that is what made the push stale.
+func (s *server) propose(ctx context.Context, p *pushRequest, ids minted) (*state.PushResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
 	for {
@@ -67,8 +68,7 @@ func (s *server) propose(ctx context.Context, p *pushRequest, ids [][16]byte) (*
 		if err != nil {
 			return nil, err
 		}
-		answer, err := s.o.Broker.Propose(ctx, command.KindPush, cmd)
-		s.buffers.put(cmd)
+		answer, err := s.submit(ctx, cmd)
 		if err != nil {
 			return nil, err
 		}
@@ -88,8 +88,19 @@ func (s *server) propose(ctx context.Context, p *pushRequest, ids [][16]byte) (*
 	}
 }
 
+// submit proposes a command that lies in a buffer of the pool, and returns the buffer. If the buffer is too large for the pool, submit keeps no reference to
+// it: the log soon has its own copy, and storing and applying such a push takes longer than everything else.
+func (s *server) submit(ctx context.Context, cmd []byte) (any, error) {
+	if cap(cmd) > keepBuffer {
+		return s.o.Broker.Propose(ctx, command.KindPush, cmd)
+	}
+	answer, err := s.o.Broker.Propose(ctx, command.KindPush, cmd)
+	s.buffers.put(cmd)
+	return answer, err
+}
+
 // pushCommand encodes the push into a buffer of the pool.
-func (s *server) pushCommand(p *pushRequest, ids [][16]byte) ([]byte, error) {
+func (s *server) pushCommand(p *pushRequest, ids minted) ([]byte, error) {
 	total, overhead := 0, 64
 	for _, g := range p.groups {
 		overhead += len(g.partition) + 32
@@ -131,17 +142,14 @@ func (s *server) pushCommand(p *pushRequest, ids [][16]byte) ([]byte, error) {
 	}
 	for i := range p.items {
 		it := &p.items[i]
-		m := segment.Message{ID: ids[i], TxID: it.tx, Payload: it.payload}
-		if it.trace != nil {
-			m.Trace = it.trace[:]
-		}
+		m := segment.Message{ID: ids.at(i), TxID: p.bytes(it.tx), Trace: p.bytes(it.trace), Payload: p.bytes(it.payload)}
 		if sealing.on {
 			sealing.seal(&m, p.groups[it.group].queue, i)
 		}
 		blocks[it.group] = segment.AppendMessage(blocks[it.group], m)
 	}
 	for i, g := range p.groups {
-		if len(blocks[i]) != sizes[i] { // then it is not in out, and what is there instead may be of another push
+		if len(blocks[i]) != sizes[i] { // then the block was moved out of out, which may hold bytes of another push in its place
 			return nil, fmt.Errorf("push: partition %q has %d bytes of records, %d were expected", g.partition, len(blocks[i]), sizes[i])
 		}
 	}
@@ -152,15 +160,15 @@ func pushTooLarge(n int) error {
 	return refuse(codeTooLarge, fmt.Sprintf("the push has %d bytes encoded, at most %d are allowed", n, command.MaxEntry))
 }
 
-// tally walks the records of one append while its items are rendered.
+// tally follows the records of one append while its items are rendered.
 type tally struct {
-	index int // of the next record in the append
+	index int // position of the next record in the append
 	dups  []state.Dup
-	next  int64 // offset of the next record that was stored
+	next  int64 // offset of the next stored record
 }
 
-// render writes one element per item, in input order. A duplicate shows the message that was stored first.
-func (p *pushRequest) render(out *stream, buffers *buffers, ids [][16]byte, result *state.PushResult) error {
+// render writes one element per item, in input order. A duplicate gets the id and offset of the message that was stored first.
+func (p *pushRequest) render(out *stream, buffers *buffers, ids minted, result *state.PushResult) error {
 	at := make([]tally, len(p.groups))
 	for i, a := range result.Appends {
 		at[i] = tally{dups: a.Dups, next: a.Base}
@@ -174,7 +182,7 @@ func (p *pushRequest) render(out *stream, buffers *buffers, ids [][16]byte, resu
 	for i := range p.items {
 		it := &p.items[i]
 		t := &at[it.group]
-		id, offset, status := ids[i], t.next, "queued"
+		id, offset, status := ids.at(i), t.next, "queued"
 		if len(t.dups) > 0 && t.dups[0].Index == t.index {
 			id, offset, status = t.dups[0].ID, t.dups[0].Offset, "duplicate"
 			t.dups = t.dups[1:]
@@ -185,9 +193,9 @@ func (p *pushRequest) render(out *stream, buffers *buffers, ids [][16]byte, resu
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		out.buf = appendPushed(out.buf, i, id, it, names[p.groups[it.group].queue], status, offset)
+		out.buf = p.appendPushed(out.buf, i, id, it, names[p.groups[it.group].queue], status, offset)
 		if !out.spill() {
-			return nil // the client is gone; what was pushed is stored
+			return nil // the client has disconnected; the push is stored
 		}
 	}
 	out.buf = append(out.buf, ']')
@@ -195,17 +203,17 @@ func (p *pushRequest) render(out *stream, buffers *buffers, ids [][16]byte, resu
 	return nil
 }
 
-func appendPushed(b []byte, index int, id [16]byte, it *item, queue []byte, status string, offset int64) []byte {
+func (p *pushRequest) appendPushed(b []byte, index int, id [16]byte, it *item, queue []byte, status string, offset int64) []byte {
 	b = appendInt(append(b, `{"index":`...), int64(index))
 	b = appendUUID(append(b, `,"message_id":"`...), id)
 	b = append(b, `","transaction_id":`...)
 	switch {
-	case len(it.tx) == 0:
+	case it.tx.size == 0:
 		b = append(appendUUID(append(b, '"'), id), '"')
-	case it.quoted != nil:
-		b = append(b, it.quoted...)
+	case int(it.tx.at) < len(p.body): // still as in the request, without escapes, so nothing needs to be escaped
+		b = append(append(append(b, '"'), p.bytes(it.tx)...), '"')
 	default:
-		b = jsontext.AppendQuoted(b, it.tx)
+		b = jsontext.AppendQuoted(b, p.bytes(it.tx))
 	}
 	b = append(append(b, `,"queueName":`...), queue...)
 	b = append(append(append(b, `,"status":"`...), status...), '"')

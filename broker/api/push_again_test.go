@@ -7,19 +7,18 @@ import (
 	"testing"
 )
 
-// TestARequestIsUsedAgain: a push is parsed into what an earlier one has left, and nothing of that shows, whether that one was accepted or refused
-// in its middle.
+// TestARequestIsUsedAgain checks that a reused request shows nothing of the push before, whether that was accepted or refused halfway.
 func TestARequestIsUsedAgain(t *testing.T) {
 	bodies := []string{
 		`{"items":[{"queue":"a","partition":"p","payload":1,"transactionId":"t1","traceId":"0190a0b0-0000-7000-8000-0000000000ff"},{"queue":"b","payload":[1,` + "\n" + `2]},{"queue":"a","partition":"p","payload":{}}]}`,
 		`{"items":[{"queue":"b","payload":2}]}`,
-		`{"items":[{"queue":"a","partition":"p","payload":3},{"queue":"a","partition":"p","payload":4}`, // cut
+		`{"items":[{"queue":"a","partition":"p","payload":3},{"queue":"a","partition":"p","payload":4}`, // truncated
 		`{"items":[{"queue":"a","partition":"p","payload":3},{"queue":"a","partition":"q","transactionId":5,"payload":4}]}`,
 		`{"items":[]}`,
 		`{"items":[{"queue":"a","partition":"x","payload":1},{"queue":"a","partition":"y","payload":1}]}`,
 		`{"items":[{"queue":"a","partition":"z","payload":1},{"queue":"a","partition":"y","payload":1}]}`,
 		`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"c","partition":"p","payload":"x"},`, 300), ",") + `]}`,
-		`{"items":[{"payload":5}]}`, // no queue, though the one before had one
+		`{"items":[{"payload":5}]}`, // no queue, though the item before had one
 		`{"items":[{"queue":"c","payload":5},{"queue":"c","partition":null,"payload":5},{"queue":"c","partition":"Default","payload":5}]}`,
 	}
 	for i, first := range bodies {
@@ -45,7 +44,8 @@ func TestARequestIsUsedAgain(t *testing.T) {
 	}
 }
 
-// TestNamesLikeTheItemBefore: what names the queue and the partition in the same bytes as the item before is in its group, and nothing else is.
+// TestNamesLikeTheItemBefore checks the shortcut for items that name their queue and partition in the same bytes as the item before: they get the
+// same group, and no others do.
 func TestNamesLikeTheItemBefore(t *testing.T) {
 	names := []string{`"queue":"a"`, `"queue":"a","partition":null`, `"queue":"a","partition":"Default"`, `"queue":"a","partition":""`, `"queue":"a","partition":"p"`,
 		`"queue":"a","partition":"\u0070"`, `"queue":"a","partition":"q"`, `"queue":"b","partition":"q"`, `"queue":"\u0062","partition":"q"`, `"queue":"b"`}
@@ -65,7 +65,7 @@ func TestNamesLikeTheItemBefore(t *testing.T) {
 	}
 }
 
-// TestALargeRequestIsNotKept: one huge push must not hold its memory for ever.
+// TestALargeRequestIsNotKept checks that the memory of a huge push is not kept for reuse.
 func TestALargeRequestIsNotKept(t *testing.T) {
 	for _, body := range []string{
 		`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"c","payload":1},`, keepItems+1), ",") + `]}`,

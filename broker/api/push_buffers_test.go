@@ -1,15 +1,21 @@
 package api
 
 import (
+	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
+	"weak"
+
+	"queen/broker/command"
 )
 
-// TestPushedTransactionID: an answer shows a transaction id in one form, however the producer escaped it.
+// TestPushedTransactionID checks that answers show a transaction id in one form, however the producer escaped it.
 func TestPushedTransactionID(t *testing.T) {
 	f := newFixture(t, nil)
 	for sent, shown := range map[string]string{`A\u0042/é`: `AB/é`, `A\/\"`: `A/\"`, `plain \u0001\n`: `plain \u0001\n`, "é\u2028": "é\u2028"} {
@@ -20,7 +26,7 @@ func TestPushedTransactionID(t *testing.T) {
 	}
 }
 
-// TestPushBuffers: pushes of all sizes at once, whose buffers are used again and again, store their own bytes and get their own answers.
+// TestPushBuffers checks that concurrent pushes of all sizes, which reuse buffers, store their own bytes and get their own answers.
 func TestPushBuffers(t *testing.T) {
 	f := newFixture(t, nil)
 	payload := func(g, i int) string {
@@ -56,5 +62,29 @@ func TestPushBuffers(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// forgetful is a broker that drops a command once it has its copy, as a real one does, and checks whether anybody else still holds it.
+type forgetful struct {
+	*direct
+	held bool
+}
+
+func (f *forgetful) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
+	first := weak.Make(&body[0])
+	body = bytes.Clone(body)
+	runtime.GC()
+	f.held = first.Value() != nil
+	return f.direct.Propose(ctx, kind, body)
+}
+
+// TestLargeCommandIsLetGo checks that a large push is not in memory twice while its command is stored and applied.
+func TestLargeCommandIsLetGo(t *testing.T) {
+	broker := &forgetful{}
+	f := newFixture(t, func(o *Options) { broker.direct = o.Broker.(*direct); o.Broker = broker })
+	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"`+strings.Repeat("x", 2*keepBuffer)+`"`))))
+	if broker.held {
+		t.Error("it is held while the broker works on its copy")
 	}
 }

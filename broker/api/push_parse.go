@@ -11,7 +11,7 @@ import (
 	"queen/stages"
 )
 
-// Limits of names and ids, bytes.
+// Limits of names and ids, in bytes.
 const (
 	maxTransactionID = 65_535
 	nameBudget       = 447 // tenant + queue + the longer of partition and group
@@ -19,33 +19,41 @@ const (
 
 const defaultPartition = "Default"
 
-// item is one message of a push, in input order. Its slices are the request's own bytes, except a transaction id with escapes.
+// item is one message of a push, in input order. A push may have more than a million items. So an item stores positions, not pointers, which the garbage
+// collector would have to follow.
 type item struct {
-	group   int       // index into pushRequest.groups
-	tx      []byte    // empty = not sent
-	quoted  []byte    // tx as an answer shows it; nil = it has to be made
-	trace   *[16]byte // nil = not sent
-	payload []byte
+	payload span
+	tx      span   // empty: not sent
+	trace   span   // 16 bytes; empty: not sent
+	group   uint32 // index into pushRequest.groups
 }
 
-// group is the messages of one (queue, partition), in input order.
+// span is a range of bytes, see pushRequest.bytes. 32 bits are enough, because a body is far smaller than 4 GiB.
+type span struct{ at, size uint32 }
+
+func spanOf(v jsontext.Value) span { return span{uint32(v.Offset), uint32(len(v.Text))} }
+
+// group holds the totals of all messages for one (queue, partition).
 type group struct {
 	queue     int // index into pushRequest.queues
 	partition string
 	flags     uint32
 	count     int
-	size      int // of its record block, bytes
+	size      int // length of its record block, in bytes
 }
 
-// pushRequest is a checked push.
+// pushRequest is a validated push.
 type pushRequest struct {
 	queues []string // in order of first appearance
 	groups []group  // likewise
 	items  []item
 
+	body  []byte
+	extra []byte // bytes of items that are not in the body in this form; their spans begin after the end of the body
+
 	byQueue map[string]int
 	byGroup map[groupKey]int
-	// How the newest item names its queue and partition, in the request's own bytes: most pushes stay in one partition for a while.
+	// Queue and partition of the last item, as raw bytes of the request: consecutive items mostly go to the same partition.
 	queueText, partitionText []byte
 
 	cursor jsontext.Cursor
@@ -56,15 +64,31 @@ type groupKey struct {
 	partition string
 }
 
-// usualItem is less than what most messages take of a push, bytes.
+// usualItem is a lower estimate of the size of a message in a push, in bytes.
 const usualItem = 256
 
 func newPushRequest() *pushRequest {
 	return &pushRequest{byQueue: make(map[string]int), byGroup: make(map[groupKey]int)}
 }
 
-// parse checks and cuts the body of a push in one pass, into a request that is new or was cleared. Every error is an *Error.
+// bytes returns the bytes of a span.
+func (p *pushRequest) bytes(s span) []byte {
+	from, at := p.body, int(s.at)
+	if at >= len(from) {
+		from, at = p.extra, at-len(from)
+	}
+	return from[at : at+int(s.size)]
+}
+
+// own stores bytes that are not in the body and returns their span.
+func (p *pushRequest) own(b []byte) span {
+	p.extra = append(p.extra, b...)
+	return span{uint32(len(p.body) + len(p.extra) - len(b)), uint32(len(b))}
+}
+
+// parse validates and splits the body of a push in one pass. The request must be new or cleared. Every error is an *Error.
 func (p *pushRequest) parse(body []byte) error {
+	p.body = body
 	p.items = slices.Grow(p.items, len(body)/usualItem+1)
 	c := &p.cursor
 	c.Reset(body)
@@ -95,29 +119,29 @@ func (p *pushRequest) parse(body []byte) error {
 	return nil
 }
 
-// Requests that had more items or groups than this are not kept for the next push.
+// A request that had more items or groups than this is not reused for the next push.
 const (
 	keepItems  = 4096
 	keepGroups = 1024
 )
 
-// clear makes the request ready for another body, and says whether what it takes is worth keeping. Nothing of the old body stays.
+// clear prepares the request for another body, and says whether it is worth reusing. No reference to the old body remains.
 func (p *pushRequest) clear() bool {
-	if cap(p.items) > keepItems || cap(p.groups) > keepGroups {
+	if cap(p.items) > keepItems || cap(p.groups) > keepGroups || cap(p.extra) > keepBuffer {
 		return false
 	}
-	clear(p.items)
 	clear(p.groups)
 	clear(p.queues)
 	clear(p.byQueue)
 	clear(p.byGroup)
 	p.queues, p.groups, p.items = p.queues[:0], p.groups[:0], p.items[:0]
+	p.body, p.extra = nil, p.extra[:0]
 	p.queueText, p.partitionText = nil, nil
 	p.cursor.Reset(nil)
 	return true
 }
 
-// fields are the members of an item that mean something.
+// fields are the known members of an item.
 type fields struct {
 	queue, partition, payload, tx, trace jsontext.Value
 }
@@ -168,17 +192,22 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	if err != nil {
 		return err
 	}
-	it := item{payload: f.payload.Text}
-	if it.tx, err = text(f.tx, "transactionId"); err != nil {
+	it := item{payload: spanOf(f.payload)}
+	tx, err := text(f.tx, "transactionId")
+	if err != nil {
 		return err
 	}
-	if len(it.tx)+2 == len(f.tx.Text) { // it holds no escape, so nothing that would have to be escaped
-		it.quoted = f.tx.Text
+	if len(tx) > maxTransactionID {
+		return refuse(codeBadRequest, fmt.Sprintf("transactionId of item %d has %d bytes, at most %d are allowed", len(p.items), len(tx), maxTransactionID))
 	}
-	if len(it.tx) > maxTransactionID {
-		return refuse(codeBadRequest, fmt.Sprintf("transactionId of item %d has %d bytes, at most %d are allowed", len(p.items), len(it.tx), maxTransactionID))
+	if len(tx)+2 == len(f.tx.Text) { // it has no escapes
+		it.tx = span{uint32(f.tx.Offset) + 1, uint32(len(tx))}
+	} else if len(tx) > 0 {
+		it.tx = p.own(tx)
 	}
-	it.trace = traceOf(f.trace)
+	if id, ok := traceOf(f.trace); ok {
+		it.trace = p.own(id[:])
+	}
 	if again {
 		it.group = p.items[len(p.items)-1].group
 	} else if it.group, err = p.groupOf(queue, partition); err != nil {
@@ -189,8 +218,8 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	return nil
 }
 
-// names decodes the queue and the partition of an item that starts at a byte of the body; again says instead that they are those of the item
-// before.
+// names decodes the queue and the partition of an item that starts at this byte of the body. again means that they are the same as for the previous item, and
+// were not decoded.
 func (p *pushRequest) names(f *fields, start int) (queue, partition []byte, again bool, err error) {
 	if len(p.items) > 0 && bytes.Equal(f.queue.Text, p.queueText) && bytes.Equal(f.partition.Text, p.partitionText) {
 		return nil, nil, true, nil
@@ -205,25 +234,29 @@ func (p *pushRequest) names(f *fields, start int) (queue, partition []byte, agai
 	return queue, partition, false, err
 }
 
-// add puts an item into its group.
+// add adds an item to its group.
 func (p *pushRequest) add(it *item, breaks bool) {
 	at := &p.groups[it.group]
 	at.count++
-	at.size += recordSize(it, len(it.payload))
+	at.size += recordSize(it, int(it.payload.size))
 	if breaks {
 		at.flags |= stages.FlagLineBreaks
+	}
+	if len(p.items) == cap(p.items) { // grow to the estimated total: repeated doubling would take several times as much memory in the end
+		all, done := len(p.body), p.cursor.Offset()
+		p.items = slices.Grow(p.items, len(p.items)*(all-done)/done+1)
 	}
 	p.items = append(p.items, *it)
 }
 
-func (p *pushRequest) groupOf(queue, partition []byte) (int, error) {
+func (p *pushRequest) groupOf(queue, partition []byte) (uint32, error) {
 	if len(partition) == 0 {
 		partition = []byte(defaultPartition)
 	}
 	q, known := p.byQueue[string(queue)]
 	if known {
 		if g, ok := p.byGroup[groupKey{q, string(partition)}]; ok {
-			return g, nil
+			return uint32(g), nil
 		}
 	}
 	if err := checkNames(string(queue), string(partition)); err != nil {
@@ -240,10 +273,10 @@ func (p *pushRequest) groupOf(queue, partition []byte) (int, error) {
 	g := len(p.groups)
 	p.groups = append(p.groups, group{queue: q, partition: string(partition)})
 	p.byGroup[groupKey{q, p.groups[g].partition}] = g
-	return g, nil
+	return uint32(g), nil
 }
 
-// text decodes a string member; absent and null are empty.
+// text decodes a string member. Absent and null count as empty.
 func text(v jsontext.Value, field string) ([]byte, error) {
 	if v.Absent() {
 		return nil, nil
@@ -258,19 +291,15 @@ func text(v jsontext.Value, field string) ([]byte, error) {
 	return b, nil
 }
 
-// traceOf reads a trace id. What is no UUID is ignored, as transactions always did.
-func traceOf(v jsontext.Value) *[16]byte {
+// traceOf parses a trace id. A value that is not a UUID is ignored, as it always was.
+func traceOf(v jsontext.Value) (id [16]byte, ok bool) {
 	if v.Kind() != jsontext.String {
-		return nil
+		return id, false
 	}
-	id, ok := parseUUID(v.Text[1 : len(v.Text)-1])
-	if !ok {
-		return nil
-	}
-	return &id
+	return parseUUID(v.Text[1 : len(v.Text)-1])
 }
 
-// checkNames keeps names within what a key of the store holds, and names the longest.
+// checkNames enforces the limit on the combined length of the names. The error names the longest one.
 func checkNames(queue, partition string) error {
 	tenant := len(stages.DefaultTenant)
 	if tenant+len(queue)+len(partition) <= nameBudget {
@@ -283,16 +312,12 @@ func checkNames(queue, partition string) error {
 	return refuse(codeNameTooLong, fmt.Sprintf("%s is too long: %d bytes; queue and partition may have %d together", field, n, nameBudget-tenant))
 }
 
-// recordSize is the size of the item's record when its payload is stored in so many bytes (docs/formats.md section 3).
+// recordSize returns the size of the item's record if its stored payload has this many bytes (docs/formats.md section 3).
 func recordSize(it *item, payload int) int {
-	n := 17 + prefixed(len(it.tx)) + prefixed(payload)
-	if it.trace != nil {
-		n += 16
-	}
-	return n
+	return 17 + prefixed(int(it.tx.size)) + int(it.trace.size) + prefixed(payload)
 }
 
-// prefixed is the size of n bytes behind their uvarint length.
+// prefixed returns the size of n bytes with their uvarint length in front.
 func prefixed(n int) int {
 	size := n + 1
 	for n >= 0x80 {

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"queen/broker/segment"
+	"queen/internal/hostile"
 	"queen/stages"
 )
 
@@ -38,7 +39,7 @@ func TestParsePushGroups(t *testing.T) {
 	var got []string
 	for _, it := range p.items {
 		g := p.groups[it.group]
-		got = append(got, fmt.Sprintf("%s/%s tx=%q trace=%v %s", p.queues[g.queue], g.partition, it.tx, it.trace != nil, it.payload))
+		got = append(got, fmt.Sprintf("%s/%s tx=%q trace=%v %s", p.queues[g.queue], g.partition, p.bytes(it.tx), it.trace.size == 16, p.bytes(it.payload)))
 	}
 	want := []string{
 		`a/Default tx="" trace=false 1`, "a/Default tx=\"t1\" trace=false [1,\n\t\t\t2]", `b/p tx="" trace=true null`,
@@ -52,15 +53,12 @@ func TestParsePushGroups(t *testing.T) {
 	}
 }
 
-// TestBlocksFit: the size that is computed for a record is the size that it gets.
+// TestBlocksFit checks that the computed size of a record is its actual size.
 func TestBlocksFit(t *testing.T) {
 	for _, n := range []int{0, 1, 127, 128, 16383, 16384, 65535} {
-		for _, trace := range []*[16]byte{nil, {1}} {
-			it := item{tx: bytes.Repeat([]byte("t"), n), payload: bytes.Repeat([]byte("1"), n), trace: trace}
-			m := segment.Message{TxID: it.tx, Payload: it.payload}
-			if trace != nil {
-				m.Trace = trace[:]
-			}
+		for _, trace := range [][]byte{nil, make([]byte, 16)} {
+			it := item{tx: span{size: uint32(n)}, trace: span{size: uint32(len(trace))}}
+			m := segment.Message{TxID: bytes.Repeat([]byte("t"), n), Payload: bytes.Repeat([]byte("1"), n), Trace: trace}
 			if got := len(segment.AppendMessage(nil, m)); got != recordSize(&it, n) {
 				t.Errorf("record of %d bytes, computed %d", got, recordSize(&it, n))
 			}
@@ -68,8 +66,8 @@ func TestBlocksFit(t *testing.T) {
 	}
 }
 
-// FuzzPushParse: what is accepted is JSON and UTF-8 by the standard library, its payloads are slices of the body that are valid
-// on their own, and groups add up; what is refused has a 4xx and a fault inside the body.
+// FuzzPushParse checks that an accepted body is JSON and UTF-8 by the standard library, its payloads are valid slices of the body, and the groups add
+// up. A refused one gets a 4xx and a position in the body.
 func FuzzPushParse(f *testing.F) {
 	for _, s := range []string{
 		`{"items":[]}`, `{"items":[{"queue":"q","payload":{"total":42.00}}]}`, `{"items":[{"queue":"q","payload":1},{"queue":"q","partition":"p","payload":[
@@ -108,27 +106,28 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 		Items []struct{ Payload json.RawMessage }
 	}
 	if err := json.Unmarshal(body, &ref); err != nil || len(ref.Items) != len(p.items) {
-		// Members that differ only in case are one to encoding/json; then there is nothing to compare with.
+		// encoding/json does not distinguish members that differ only in case. Then there is nothing to compare.
 		ref.Items = nil
 	}
 	counts, sizes := make([]int, len(p.groups)), make([]int, len(p.groups))
 	rest := body
 	for _, it := range p.items {
-		if !json.Valid(it.payload) || !utf8.Valid(it.payload) {
-			t.Fatalf("payload %q", it.payload)
+		payload := p.bytes(it.payload)
+		if !json.Valid(payload) || !utf8.Valid(payload) {
+			t.Fatalf("payload %q", payload)
 		}
-		i := bytes.Index(rest, it.payload) // payloads follow one another in the body
+		i := bytes.Index(rest, payload) // payloads follow each other in the body
 		if i < 0 {
-			t.Fatalf("payload %q is not in what is left of the body", it.payload)
+			t.Fatalf("payload %q is not in what is left of the body", payload)
 		}
-		rest = rest[i+len(it.payload):]
+		rest = rest[i+len(payload):]
 		counts[it.group]++
-		sizes[it.group] += recordSize(&it, len(it.payload))
+		sizes[it.group] += recordSize(&it, len(payload))
 	}
 	if ref.Items != nil && !bytes.Contains(bytes.ToLower(body), []byte(`\u`)) && bytes.Count(bytes.ToLower(body), []byte(`"payload"`)) == len(p.items) {
 		for i, it := range p.items {
-			if ref.Items[i].Payload != nil && !bytes.Equal(ref.Items[i].Payload, it.payload) {
-				t.Fatalf("payload %d is %q, encoding/json says %q", i, it.payload, ref.Items[i].Payload)
+			if ref.Items[i].Payload != nil && !bytes.Equal(ref.Items[i].Payload, p.bytes(it.payload)) {
+				t.Fatalf("payload %d is %q, encoding/json says %q", i, p.bytes(it.payload), ref.Items[i].Payload)
 			}
 		}
 	}
@@ -137,6 +136,17 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 			t.Fatalf("group %d is %+v, counted %d records of %d bytes", i, g, counts[i], sizes[i])
 		}
 	}
+}
+
+// TestMillionsOfItems checks that parsing a push of the smallest records takes little more memory than its body (twice that with the race detector,
+// where slices.Grow makes two lists). It once took 18 times as much.
+func TestMillionsOfItems(t *testing.T) {
+	body := []byte(`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"q","payload":1},`, 1<<17), ",") + `]}`)
+	hostile.Bounded(t, 5*len(body)/2, 1, func() {
+		if _, err := parsePush(body); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func BenchmarkParsePush100(b *testing.B) {

@@ -16,7 +16,7 @@ import (
 	"queen/internal/rounds"
 )
 
-// pushed is one element of a push's answer.
+// pushed is one element of the answer to a push.
 type pushed struct {
 	Index         int
 	MessageID     string `json:"message_id"`
@@ -26,7 +26,7 @@ type pushed struct {
 	Offset        int64
 }
 
-// A push that is larger than an entry may be is refused whole.
+// A push that exceeds the limit of an entry is refused as a whole.
 func TestPushEncodedLimit(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.MaxBody = command.MaxEntry })
 	wrapper := len(pushBody([]byte(`""`)))
@@ -38,7 +38,7 @@ func TestPushEncodedLimit(t *testing.T) {
 	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"`+strings.Repeat("x", command.MaxEntry-wrapper-200)+`"`))))
 }
 
-// The most partitions that a push may have, and more items than one write of the answer holds.
+// A push may have the maximum number of partitions, and more items than fit one write of the answer.
 func TestPushLarge(t *testing.T) {
 	f, n := newFixture(t, nil), rounds.Of(100_000, 10_000)
 	answer := f.ok(t, http.StatusCreated, "POST", "/api/v1/push", manyPartitions(n))
@@ -56,7 +56,7 @@ func TestPushLarge(t *testing.T) {
 	}
 }
 
-// A stale push has stored nothing and is prepared again, with the same ids.
+// A stale push has stored nothing, so it is prepared again, with the same ids.
 func TestPushStale(t *testing.T) {
 	f := newFixture(t, nil)
 	f.stale = 2
@@ -66,8 +66,8 @@ func TestPushStale(t *testing.T) {
 	}
 }
 
-// Between two tries something has to be applied here: a state that answers "stale" and shows nothing new is not asked again and
-// again, and the wait ends with the request.
+// After a stale answer, the push waits until this node has applied something new. It does not repeat the command in a loop, and the wait ends with
+// the request.
 func TestPushStaleWaits(t *testing.T) {
 	f := newFixture(t, nil)
 	f.stale, f.hushed = 1<<30, true
@@ -103,7 +103,7 @@ func TestPushStaleWaits(t *testing.T) {
 	}
 }
 
-// Transaction ids and names at their limits, with escapes.
+// Transaction ids and names are accepted up to their limits, with escapes.
 func TestPushLimits(t *testing.T) {
 	f := newFixture(t, nil)
 	tx := strings.Repeat("é", 32_767) + "x" // 65,535 bytes
@@ -116,7 +116,7 @@ func TestPushLimits(t *testing.T) {
 	}
 }
 
-// Many pushes at once keep offsets gapless and ids unique.
+// Concurrent pushes keep offsets without gaps and ids unique.
 func TestPushConcurrent(t *testing.T) {
 	f := newFixture(t, nil)
 	const clients, rounds = 8, 20
@@ -146,7 +146,7 @@ func TestPushConcurrent(t *testing.T) {
 	}
 }
 
-// BenchmarkPush100 is a push of 100 messages of about 250 bytes through handler and state, without raft.
+// BenchmarkPush100 pushes 100 messages of about 250 bytes through handler and state, without raft.
 func BenchmarkPush100(b *testing.B) {
 	f := newFixture(b, nil)
 	payload := `{"orderId":"ord-2026-000123456","customer":{"id":482910,"name":"Maria Rossi","vip":true},"items":[{"sku":"A-1002","qty":2,"price":19.90},{"sku":"B-77","qty":1,"price":5.00}],"total":44.80,"currency":"EUR","note":null,"ts":"2026-10-03T06:37:37.501942Z"}`

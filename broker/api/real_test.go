@@ -15,7 +15,7 @@ import (
 
 var _ Broker = (*broker.Broker)(nil)
 
-// TestRealBroker: the routes over a broker with raft and a disk, across a restart.
+// TestRealBroker checks the routes with a real broker, with raft and a disk, across a restart.
 func TestRealBroker(t *testing.T) {
 	dir := t.TempDir()
 	open := func() (*fixture, *broker.Broker) {

@@ -17,7 +17,7 @@ import (
 
 func newRecorder() *httptest.ResponseRecorder { return httptest.NewRecorder() }
 
-// manyPartitions is a push to n partitions.
+// manyPartitions returns a push to n partitions.
 func manyPartitions(n int) string {
 	var b strings.Builder
 	b.WriteString(`{"items":[`)
@@ -31,7 +31,7 @@ func manyPartitions(n int) string {
 	return b.String()
 }
 
-// refusal is a request that must be refused, and how; want is a part of the answer.
+// refusal is a request that must be refused, with the expected answer; want is a part of it.
 type refusal struct {
 	method, target, body string
 	status               int
@@ -121,7 +121,7 @@ func configureRefusals() []refusal {
 	}
 }
 
-// TestRefusals: each bad request gets its answer and stores nothing.
+// TestRefusals checks that each bad request gets its answer and stores nothing.
 func TestRefusals(t *testing.T) {
 	for _, c := range slices.Concat(pushRefusals(), fetchAndKVRefusals(), configureRefusals()) {
 		f := newFixture(t, nil)
@@ -137,7 +137,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestBrokerErrors: what the broker says when it can't, in the shapes of the families.
+// TestBrokerErrors checks how errors of the broker are answered by each family of routes.
 func TestBrokerErrors(t *testing.T) {
 	push, get := `{"items":[{"queue":"q","payload":1}]}`, `[{"op":"get","ns":"n","key":"k"}]`
 	for _, c := range []struct {
@@ -176,7 +176,7 @@ func TestBrokerErrors(t *testing.T) {
 	}
 }
 
-// TestErrorTable: every code once, with a status and a sentence.
+// TestErrorTable checks that the table has every code once, with a status and a text.
 func TestErrorTable(t *testing.T) {
 	seen := map[Code]bool{}
 	for _, r := range errorTable() {
@@ -187,7 +187,7 @@ func TestErrorTable(t *testing.T) {
 	}
 }
 
-// TestFailedState: a node whose state stopped at an error is ending. What it is asked meanwhile is 503, so that clients ask again elsewhere.
+// TestFailedState checks that a node whose state has failed answers 503 until it ends, so that clients try another node.
 func TestFailedState(t *testing.T) {
 	f := newFixture(t, nil)
 	f.ok(t, 201, "POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"p","payload":1}]}`)

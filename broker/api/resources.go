@@ -7,12 +7,12 @@ import (
 	"queen/stages"
 )
 
-// countPage is how many partitions are counted under one hold of the state's lock.
+// countPage is how many partitions are counted per lock of the state.
 const countPage = 4096
 
-// queues is GET /api/v1/resources/queues: all queues in creation order. With ?stats=lanes nothing is counted but partitions.
+// queues is GET /api/v1/resources/queues: all queues in creation order. With ?stats=lanes only partitions are counted.
 //
-// Nothing consumes yet, so every message that is kept is pending; what the broker does not count is null.
+// Nothing consumes yet, so every stored message is pending. Values that the broker does not count are null.
 func (s *server) queues(w http.ResponseWriter, r *http.Request, _ []string) error {
 	lanes := r.URL.Query().Get("stats") == "lanes"
 	var rows []*state.QueueRow
@@ -55,7 +55,7 @@ func (s *server) queues(w http.ResponseWriter, r *http.Request, _ []string) erro
 	return nil
 }
 
-// count adds up the messages that a queue keeps, a page of partitions at a time, and its segments.
+// count returns how many messages and segments a queue has. It reads one page of partitions at a time.
 func (s *server) count(id stages.QueueID) (messages, segments int64, err error) {
 	after, more := stages.PartitionID(0), true
 	for more && err == nil {
@@ -66,7 +66,7 @@ func (s *server) count(id stages.QueueID) (messages, segments int64, err error) 
 				messages += p.Next - p.Start
 				after = p.ID
 			}
-			segments = int64(rd.Segments(id).Tail().Seg)
+			segments = int64(rd.Segments(id).Segments())
 			return nil
 		})
 	}

@@ -8,7 +8,7 @@ import (
 	"queen/stages"
 )
 
-// writeJSON writes a whole answer. A client that has gone away is no error of the broker: the server notices it by itself.
+// writeJSON writes a complete answer. A disconnected client is not an error of the broker; the HTTP server notices it.
 func writeJSON(w http.ResponseWriter, status int, body []byte) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
@@ -17,15 +17,15 @@ func writeJSON(w http.ResponseWriter, status int, body []byte) {
 	w.Write(body)
 }
 
-// appendISO6 appends a stamp as "2026-10-02T10:00:00.123456Z", quoted.
+// appendISO6 appends a stamp as a quoted string, such as "2026-10-02T10:00:00.123456Z".
 func appendISO6(b []byte, t stages.Micros) []byte {
 	b = append(b, '"')
 	b = time.UnixMicro(int64(t)).UTC().AppendFormat(b, "2006-01-02T15:04:05.000000Z")
 	return append(b, '"')
 }
 
-// appendISOPG appends a stamp as "2026-10-02T10:00:00.1234+00:00", quoted: the fraction has no trailing zeros and is left out when
-// it is zero.
+// appendISOPG appends a stamp as a quoted string, such as "2026-10-02T10:00:00.1234+00:00". The fraction has no trailing zeros, and is left out if it is
+// zero.
 func appendISOPG(b []byte, t stages.Micros) []byte {
 	b = append(b, '"')
 	b = time.UnixMicro(int64(t)).UTC().AppendFormat(b, "2006-01-02T15:04:05.999999")

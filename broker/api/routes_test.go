@@ -11,7 +11,7 @@ func TestFind(t *testing.T) {
 	routes := compile(Routes())
 	for _, c := range []struct {
 		method, path string
-		pattern      string   // of the route that answers; empty = none
+		pattern      string   // of the route that answers; "" = none
 		params       []string // decoded
 		allow        string
 	}{
@@ -36,7 +36,7 @@ func TestFind(t *testing.T) {
 		{"POST", "/api/v1/./push", "", nil, ""},
 		{"POST", "/api/v1/x/../push", "", nil, ""},
 		{"POST", "/api/v1%2Fpush", "", nil, ""},
-		{"POST", "/api/v1/pus%68", "", nil, ""}, // a fixed segment is matched as it is sent
+		{"POST", "/api/v1/pus%68", "", nil, ""}, // a fixed segment must match as it is sent
 		{"POST", "/API/v1/push", "", nil, ""},
 		{"GET", "/", "/", nil, ""},
 		{"GET", "", "", nil, ""},
@@ -65,7 +65,7 @@ func TestDecodeOnce(t *testing.T) {
 	}
 }
 
-// A path with a raw non-ASCII byte and %2F keeps its %2F, and nothing is ever redirected.
+// A path with a raw non-ASCII byte and %2F keeps its %2F.
 func TestPathsAsSent(t *testing.T) {
 	u, err := url.ParseRequestURI("/api/v1/kv/ns/é%2Fb")
 	if err != nil {
@@ -89,12 +89,12 @@ func TestPathsAsSent(t *testing.T) {
 	}
 }
 
-// Every route has a level, a handler and a pattern that matches itself; no two lines are the same.
+// Every route has a handler and a valid pattern, and none is listed twice.
 func TestRouteTable(t *testing.T) {
 	seen := map[string]bool{}
 	for _, r := range Routes() {
 		key := r.Method + " " + r.Pattern
-		if seen[key] || r.handle == nil || r.Level == "" || !strings.HasPrefix(r.Pattern, "/") {
+		if seen[key] || r.handle == nil || !strings.HasPrefix(r.Pattern, "/") {
 			t.Errorf("route %s is wrong", key)
 		}
 		seen[key] = true

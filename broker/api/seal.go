@@ -10,19 +10,19 @@ import (
 	"queen/stages"
 )
 
-// sealing is what becomes of the payloads of one push that is being prepared: those of queues with encryptionEnabled are sealed, if this node
-// has the key. Its zero value seals nothing, which is all that a push without such a queue pays for.
+// sealing decides which payloads of a push are sealed: those of queues with encryptionEnabled, if this node has the key. The zero value seals nothing, so a
+// push without such a queue costs nothing extra.
 type sealing struct {
 	on    bool
 	queue []bool // by index of pushRequest.queues
 	rows  []*state.QueueRow
 	key   *seal.Key
-	ivs   []byte // of all items
+	ivs   []byte // for all items
 	text  []byte
 	work  seal.Work
 }
 
-// want notes a queue that seals.
+// want marks a queue whose payloads must be sealed.
 func (g *sealing) want(i, queues int, row *state.QueueRow) {
 	if g.queue == nil {
 		g.queue = make([]bool, queues)
@@ -31,8 +31,8 @@ func (g *sealing) want(i, queues int, row *state.QueueRow) {
 	g.rows = append(g.rows, row)
 }
 
-// prepareSealing decides whether the payloads are sealed. A queue that has been sealed takes nothing in plain text, and nothing that another
-// key sealed: it would never be opened again. One that has not is served as it is by a node without a key, which says so (wire contract 7.4).
+// prepareSealing decides whether payloads are sealed. A queue that was ever sealed accepts neither plain text nor payloads sealed with another key: those
+// could never be opened again. For any other queue, a node without a key stores plain text and logs a warning (wire contract 7.4).
 func (s *server) prepareSealing(g *sealing, p *pushRequest) error {
 	for _, row := range g.rows {
 		if row.Key == 0 || row.Key == s.o.Key.Fingerprint() {
@@ -57,10 +57,10 @@ func (s *server) prepareSealing(g *sealing, p *pushRequest) error {
 	return s.ids.random(g.ivs)
 }
 
-// plainEvery is how often a node without a key says that it stores what was to be encrypted.
+// plainEvery is how often a node without a key warns that it stores plain text.
 const plainEvery = time.Minute
 
-// sayPlain warns that payloads which were to be sealed are stored as they are.
+// sayPlain warns that payloads are stored unencrypted although the queue wants encryption.
 func (s *server) sayPlain(queue string) {
 	now := s.o.Now().UnixNano()
 	if last := s.saidPlain.Load(); last != 0 && now-last < int64(plainEvery) || !s.saidPlain.CompareAndSwap(s.saidPlain.Load(), now) {
@@ -69,10 +69,10 @@ func (s *server) sayPlain(queue string) {
 	s.o.Log.Warn().Str("queue", queue).Msg(plainText)
 }
 
-// plainText is what a node without a key says of a queue with encryptionEnabled.
+// plainText is the warning of a node without a key about a queue with encryptionEnabled.
 const plainText = "encryptionEnabled is on and this node has no QUEEN_ENCRYPTION_KEY: payloads are stored unencrypted"
 
-// flag is the frame flag of appends to a queue of the push.
+// flag returns the frame flag for appends to a queue of the push.
 func (g *sealing) flag(queue int) uint32 {
 	if g.queue == nil || !g.queue[queue] {
 		return 0
@@ -91,14 +91,14 @@ func (g *sealing) sizes(p *pushRequest) []int {
 	if g.on {
 		for i := range p.items {
 			if it := &p.items[i]; g.flag(p.groups[it.group].queue) != 0 {
-				sizes[it.group] += recordSize(it, seal.SealedLen(len(it.payload)))
+				sizes[it.group] += recordSize(it, seal.SealedLen(int(it.payload.size)))
 			}
 		}
 	}
 	return sizes
 }
 
-// seal puts the envelope of item i in the place of its payload, if its queue seals. It is good until the next call.
+// seal replaces the payload of item i with its envelope, if its queue seals. The result is valid until the next call.
 func (g *sealing) seal(m *segment.Message, queue, i int) {
 	if g.flag(queue) == 0 {
 		return

@@ -23,7 +23,7 @@ func withKey(t testing.TB, text string) func(*Options) {
 	return func(o *Options) { o.Key = sealtest.Key(t, text) }
 }
 
-// node is the same broker behind another node, which has another key or none.
+// node returns the same broker behind another node, with another key or none.
 func (f *fixture) node(t testing.TB, key *seal.Key, logs *bytes.Buffer) *fixture {
 	t.Helper()
 	o := Options{Broker: f.direct, MaxBody: 32 << 20, Rand: &counting{n: 1 << 32}, Log: zerolog.New(logs), Now: func() time.Time { return time.Unix(1e9, 0) }, Key: key}
@@ -40,7 +40,7 @@ func (f *fixture) encrypt(t testing.TB, queue string, on bool) {
 	f.ok(t, http.StatusOK, "POST", "/api/v1/configure", fmt.Sprintf(`{"queue":%q,"options":{"encryptionEnabled":%v}}`, queue, on))
 }
 
-// stored returns the payloads of a queue as they lie in its log, and the flags of their appends.
+// stored returns the payloads of a queue as they are in its log, and the flags of their appends.
 func (f *fixture) stored(t testing.TB, queue string) (payloads []string, flags []uint32) {
 	t.Helper()
 	var view segment.View
@@ -86,7 +86,7 @@ func (f *fixture) row(t testing.TB, queue string) (row state.QueueRow) {
 	return row
 }
 
-// Every payload that is taken is stored sealed, with the weight and the flags that it has in plain text, and comes back byte for byte.
+// In a queue with encryption, every payload is stored sealed, with the same weight and flags as in plain text, and returned byte for byte.
 func TestSealedPayloads(t *testing.T) {
 	for _, c := range payloadCases() {
 		if !c.accepted {
@@ -117,8 +117,7 @@ func TestSealedPayloads(t *testing.T) {
 	}
 }
 
-// Two queues of one push: what one of them seals, the other stores as it is. Two payloads that are the same are sealed as two texts, and a
-// repeated push is a duplicate although its texts differ again.
+// One push can go to a queue with encryption and to one without. Equal payloads are sealed as different texts, and a repeated push is still a duplicate.
 func TestSealedBesideOpen(t *testing.T) {
 	f := newFixture(t, withKey(t, sealtest.Text))
 	f.encrypt(t, "secret", true)
@@ -138,7 +137,7 @@ func TestSealedBesideOpen(t *testing.T) {
 	}
 }
 
-// A key that is turned on, off and on again: each payload is stored as the queue was configured when its push was taken, and all are read.
+// Each payload is stored as the queue was configured at the time of its push, even if encryption is turned on, off and on again. All of them can be read.
 func TestSealingFollowsTheOption(t *testing.T) {
 	f := newFixture(t, withKey(t, sealtest.Text))
 	push := func(n int) { f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody(fmt.Append(nil, n)))) }
@@ -160,8 +159,8 @@ func TestSealingFollowsTheOption(t *testing.T) {
 	}
 }
 
-// A node without the key, or with another one, shows what is stored, takes no payload for a queue that is sealed, and says what to do. Without
-// the option it takes them again.
+// A node without the right key returns sealed payloads as they are stored, refuses pushes to the queue, and says what to do. When encryption is
+// turned off, it accepts them again.
 func TestWrongAndMissingKey(t *testing.T) {
 	f := newFixture(t, withKey(t, sealtest.Text))
 	f.encrypt(t, "q", true)
@@ -199,7 +198,7 @@ func TestWrongAndMissingKey(t *testing.T) {
 	}
 }
 
-// No node ever had a key: payloads are stored as they are, and one line a minute says so. A key that comes later seals from then on.
+// Without any key, payloads are stored in plain text, and one line a minute says so. A key that is added later seals from then on.
 func TestKeyThatComesLater(t *testing.T) {
 	var logs bytes.Buffer
 	f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&logs) })
@@ -224,7 +223,7 @@ func TestKeyThatComesLater(t *testing.T) {
 	}
 }
 
-// configureFirst lets a configure be applied between the preparation of a push and its command.
+// configureFirst applies a configure between the preparation of a push and its command.
 type configureFirst struct {
 	*direct
 	then func()
@@ -238,8 +237,7 @@ func (c *configureFirst) Propose(ctx context.Context, kind command.Kind, body []
 	return c.direct.Propose(ctx, kind, body)
 }
 
-// H10: encryption is switched on, and answered, after a push was prepared in plain text and before its command comes: nothing of it is stored
-// in plain text.
+// H10: a push is prepared in plain text, and encryption is turned on and acknowledged before its command arrives. Nothing of it may be stored in plain text.
 func TestH10SealingRace(t *testing.T) {
 	f := newFixture(t, withKey(t, sealtest.Text))
 	f.encrypt(t, "q", false)
@@ -258,7 +256,7 @@ func TestH10SealingRace(t *testing.T) {
 	}
 }
 
-// What is too large sealed is 413, as every push that is too large.
+// A push that is too large once sealed gets a 413, like any other that is too large.
 func TestSealedTooLarge(t *testing.T) {
 	f := newFixture(t, withKey(t, sealtest.Text))
 	f.encrypt(t, "q", true)
@@ -277,7 +275,7 @@ func TestSealedTooLarge(t *testing.T) {
 	}
 }
 
-// A push to queues that are not sealed allocates as much with a key as without.
+// For queues without encryption, a push allocates as much with a key as without.
 func TestNoCostWithoutSealing(t *testing.T) {
 	push := func(change func(*Options)) float64 {
 		f := newFixture(t, change)
@@ -287,7 +285,7 @@ func TestNoCostWithoutSealing(t *testing.T) {
 		}
 		s := &server{o: Options{Broker: f.direct, Key: f.key}, ids: &minter{rand: &counting{}}}
 		return testing.AllocsPerRun(100, func() {
-			cmd, err := s.pushCommand(p, make([][16]byte, 1))
+			cmd, err := s.pushCommand(p, minted{noise: make([]byte, 8)})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -7,14 +7,19 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
+
+	"queen/broker/state"
 )
 
-// raw sends bytes to a real server, on a connection of their own, and returns the answer and its body.
+// raw sends bytes to a real server on a connection of its own, and returns the answer and its body.
 func raw(t *testing.T, addr, request string) (*http.Response, string) {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
@@ -37,7 +42,7 @@ func raw(t *testing.T, addr, request string) (*http.Response, string) {
 	return r, string(body)
 }
 
-// Over a real connection nothing is redirected or cleaned either, and a body that is too large ends the connection.
+// Over a real connection, too, paths are neither redirected nor cleaned, and a body that is too large ends the connection.
 func TestRealServer(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.MaxBody = 1000 })
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent()) // pebble's own goroutines end later, in the cleanup
@@ -68,26 +73,46 @@ func TestRealServer(t *testing.T) {
 	}
 }
 
+// TestMetrics compares a whole scrape. The first families of the broker and those of the sink keep their order, and newer ones follow them.
 func TestMetrics(t *testing.T) {
 	other := prometheus.NewRegistry()
 	lag := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "queen_s3_lag_seconds", Help: "lag"}, []string{"queue"})
 	other.MustRegister(lag)
 	lag.WithLabelValues("a\"b\nc").Set(3)
-	f := newFixture(t, func(o *Options) { o.Gatherers = []prometheus.Gatherer{other} })
+	now := time.Date(2026, 10, 2, 10, 0, 4, 500_000_000, time.UTC)
+	f := newFixture(t, func(o *Options) {
+		o.Gatherers = []prometheus.Gatherer{other}
+		o.Now = func() time.Time { return now }
+	})
+	two := `{"items":[{"queue":"q","payload":1,"transactionId":"a"},{"queue":"q","payload":2,"transactionId":"b"}]}`
+	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", two) // at 10:00:01 on the log's clock
+	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", two) // at 10:00:02, only duplicates
 	r := httptest.NewRequest("GET", "/metrics/prometheus", nil)
 	r.Header.Set("Accept", "application/openmetrics-text; version=1.0.0, application/vnd.google.protobuf")
 	w := httptest.NewRecorder()
 	f.h.ServeHTTP(w, r)
-	for _, want := range []string{
-		`queen_raft_index{kind="applied"} 7`, `queen_raft_index{kind="committed"} 8`, `queen_raft_index{kind="log"} 9`, "queen_raft_inflight 3",
-		`queen_s3_lag_seconds{queue="a\"b\nc"} 3`,
-	} {
-		if !strings.Contains(w.Body.String(), want+"\n") {
-			t.Errorf("%s is missing in\n%s", want, w.Body)
-		}
+	want, err := os.ReadFile("testdata/metrics.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if d := cmp.Diff(string(want), w.Body.String()); d != "" {
+		t.Errorf("testdata/metrics.txt (-want +got):\n%s", d)
 	}
 	if ct := w.Header().Get("Content-Type"); !strings.HasPrefix(ct, "text/plain; version=0.0.4") {
 		t.Errorf("content type %s", ct)
+	}
+}
+
+// A follower does not lead, and a node that has applied nothing yet has no safe time that could lag.
+func TestMetricsOfAFollower(t *testing.T) {
+	f := newFixture(t, nil)
+	f.report.Role, f.report.Leader = "follower", "2"
+	if text := f.ok(t, http.StatusOK, "GET", "/metrics/prometheus", ""); !strings.Contains(text, "\nqueen_raft_leader 0\n") || !strings.Contains(text, "\nqueen_raft_safe_lag_seconds 0\n") {
+		t.Error(text)
+	}
+	f.st = new(state.State)
+	if text := f.ok(t, http.StatusOK, "GET", "/metrics/prometheus", ""); strings.Contains(text, "queen_raft_safe_lag_seconds") {
+		t.Error(text)
 	}
 }
 
@@ -108,7 +133,7 @@ func TestStatusBlock(t *testing.T) {
 	}
 }
 
-// TestHealth: what makes a node not ready.
+// TestHealth checks when a node reports that it is not ready.
 func TestHealth(t *testing.T) {
 	for _, c := range []struct {
 		role, leader string
@@ -117,7 +142,7 @@ func TestHealth(t *testing.T) {
 		status       int
 	}{
 		{"leader", "1", true, "", 200},
-		{"leader", "1", false, "", 503}, // its term's barrier is not applied
+		{"leader", "1", false, "", 503}, // the barrier of its term is not applied yet
 		{"follower", "2", false, "", 200},
 		{"follower", "", false, "", 503},
 		{"candidate", "", false, "", 503},

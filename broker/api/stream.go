@@ -5,26 +5,36 @@ import (
 	"strconv"
 )
 
-// flushAt is how much of an answer is held before it is sent, bytes.
+// flushAt is how many bytes of an answer are buffered before they are sent.
 const flushAt = 256 << 10
 
-// stream writes one JSON answer of any length. Up to flushAt it is one write with a Content-Length; beyond, it goes out in pieces.
-// The handler appends to buf and calls spill between elements.
+// stream writes a JSON answer of any length. An answer below flushAt is sent in one write with a Content-Length, a longer one in pieces. The handler appends
+// to buf and calls spill between elements.
 type stream struct {
 	w      http.ResponseWriter
 	status int
 	buf    []byte
-	begun  bool // the status is out: what fails from here on can only end the connection
+	begun  bool // the status is sent: a later error can only end the connection
 	err    error
 }
 
-// spill sends what is held when that is much. It reports false when the client is gone.
+// spill sends the buffer if it has reached flushAt. It returns false if the client has disconnected.
 func (s *stream) spill() bool {
 	if len(s.buf) < flushAt {
 		return s.err == nil
 	}
 	s.send()
 	return s.err == nil
+}
+
+// splice appends any number of bytes, sending them in pieces so that the buffer stays small.
+func (s *stream) splice(b []byte) {
+	for len(b) > flushAt {
+		s.buf = append(s.buf, b[:flushAt]...)
+		b = b[flushAt:]
+		s.spill()
+	}
+	s.buf = append(s.buf, b...)
 }
 
 func (s *stream) send() {
@@ -47,13 +57,13 @@ func (s *stream) finish() {
 	s.send()
 }
 
-// abort ends the answer after an error: as that error while nothing is out, else by cutting the connection, so that no client
-// takes half an answer for a whole one.
+// abort ends the answer after an error. If nothing was sent yet, it returns the error. Otherwise it cuts the connection, so that no client takes half an
+// answer for a complete one.
 func (s *server) abort(out *stream, err error) error {
 	if !out.begun {
 		return err
 	}
-	if out.err == nil { // the client is still there
+	if out.err == nil { // the client is still connected
 		s.o.Log.Error().Err(err).Msg("answer cut short")
 	}
 	panic(http.ErrAbortHandler)

@@ -1,10 +1,9 @@
-// Package command is the codec of what the raft log holds: entries, the commands in them and the bodies of commands, exactly
-// as docs/formats.md section 2 has them.
+// Package command is the codec for the content of the raft log: entries, their commands and the bodies of commands, exactly as defined in docs/formats.md
+// section 2.
 //
-// It is only a codec. What a command does is broker/state; who proposes one is broker/raftnode and broker/api. Decoders are
-// strict, because every node must read an entry the same way: an unknown version, kind, flag or option, a checksum that
-// differs and a byte too many are errors, and whatever is accepted encodes back to the same bytes. Read push.go, kvbody.go
-// and configure.go next.
+// It is only a codec. broker/state defines what a command does; broker/raftnode and broker/api propose commands. Decoders are strict, because every node must
+// read an entry the same way. They refuse an unknown version, kind, flag or option, a wrong checksum and extra bytes. Whatever they accept is encoded to the
+// same bytes again. Read push.go, kvbody.go and configure.go next.
 package command
 
 import (
@@ -32,8 +31,8 @@ const (
 
 // Sizes, in bytes.
 const (
-	MaxEntry   = 48 << 20 // an entry of raft's log; larger ones are refused before they are proposed (contract R6)
-	HeaderSize = 36       // what precedes the body of a command
+	MaxEntry   = 48 << 20 // largest entry of the raft log; larger ones are refused before they are proposed (contract R6)
+	HeaderSize = 36       // length of a command before its body
 )
 
 const (
@@ -42,16 +41,16 @@ const (
 	crcOffset      = 32
 )
 
-// ErrVersion is wrapped by errors about a version or kind that this build does not know: a newer build wrote the entry.
+// ErrVersion matches errors about a version or kind that this build does not know: a newer build wrote the entry.
 var ErrVersion = errors.New("unknown version or kind")
 
-// ErrChecksum is wrapped by errors about bytes that differ from what was written.
+// ErrChecksum matches errors about bytes that differ from what was written.
 var ErrChecksum = errors.New("checksum differs")
 
 // Command is one command. Body aliases the entry it was decoded from.
 type Command struct {
 	Kind    Kind
-	Time    stages.Micros // proposed time; the stamp is decided when the command is applied
+	Time    stages.Micros // proposed time; the actual stamp is set when the command is applied
 	Request [16]byte      // random, made by the proposer
 	Body    []byte
 }
@@ -91,7 +90,7 @@ func AppendCommand(dst []byte, c Command) []byte {
 	return append(dst, c.Body...)
 }
 
-// Decode returns the commands of an entry. Bodies are checked by their checksum only; DecodePush and the others read them.
+// Decode returns the commands of an entry. It only verifies the checksums of the bodies; DecodePush and the other functions decode them.
 func Decode(entry []byte) ([]Command, error) {
 	if len(entry) > MaxEntry {
 		return nil, fmt.Errorf("entry of %d bytes: at most %d", len(entry), MaxEntry)
@@ -114,7 +113,7 @@ func Decode(entry []byte) ([]Command, error) {
 	return commands, nil
 }
 
-// Requests returns the request ids of an entry's commands. The entry was decoded before: it is not checked again.
+// Requests returns the request ids of an entry's commands. The entry must have been decoded before: it is not verified again.
 func Requests(entry []byte) [][16]byte {
 	var ids [][16]byte
 	for rest := entry[min(1, len(entry)):]; len(rest) >= HeaderSize; {
@@ -125,7 +124,7 @@ func Requests(entry []byte) [][16]byte {
 	return ids
 }
 
-// decodeOne returns the command at the front of b and its size.
+// decodeOne decodes the first command in b and returns it with its length.
 func decodeOne(b []byte) (Command, int, error) {
 	if len(b) < HeaderSize {
 		return Command{}, 0, fmt.Errorf("%d bytes of a header of %d", len(b), HeaderSize)
@@ -153,13 +152,13 @@ func decodeOne(b []byte) (Command, int, error) {
 	return c, end, nil
 }
 
-// checksum is CRC32C of the header up to its checksum and of the body.
+// checksum returns the CRC32C of the header up to its checksum field, and of the body.
 func checksum(header, body []byte) uint32 {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	return crc32.Update(crc32.Checksum(header[:crcOffset], table), table, body)
 }
 
-// DecodeFound returns the cluster seed of a found command. A seed of zeros is refused: it stands for "none" in the state.
+// DecodeFound returns the cluster seed of a found command. A seed of zeros is refused, because the state uses it for "none".
 func DecodeFound(body []byte) (seed [16]byte, err error) {
 	if len(body) != len(seed) {
 		return seed, fmt.Errorf("found body of %d bytes, not %d", len(body), len(seed))

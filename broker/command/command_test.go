@@ -99,7 +99,7 @@ func exampleEntry() []byte {
 	return entry
 }
 
-// TestGolden pins the bytes of docs/formats.md section 2.
+// TestGolden compares an entry with the bytes of docs/formats.md section 2.
 func TestGolden(t *testing.T) {
 	entry := exampleEntry()
 	var text strings.Builder
@@ -123,7 +123,7 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestFirstBytes spells the header of a command out by hand, so that the golden file can't be wrong from the start.
+// TestFirstBytes spells out the header of a command by hand, so that a wrong golden file would be noticed.
 func TestFirstBytes(t *testing.T) {
 	got := command.AppendCommand(command.AppendEntry(nil), command.Command{Kind: command.KindTick, Time: 0x0102, Request: id(0)})
 	want := "01" + "01" + "02" + "0000" + "00000000" + "0000000000000102" + "000102030405060708090a0b0c0d0e0f"
@@ -165,7 +165,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestDamage: no flipped bit and no cut anywhere in an entry is accepted, except a cut between two commands.
+// TestDamage checks that an entry with a flipped bit or a truncated one is refused, except if it ends between two commands.
 func TestDamage(t *testing.T) {
 	entry := exampleEntry()
 	ends := map[int]bool{1: true}
@@ -187,7 +187,7 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// reseal returns an entry of one command whose header was changed and whose checksum is right all the same.
+// reseal returns an entry of one command with a changed header and a correct checksum.
 func reseal(change func(header []byte)) []byte {
 	entry := command.AppendCommand(command.AppendEntry(nil), command.Command{Kind: command.KindTick})
 	change(entry[1:])
@@ -283,7 +283,7 @@ func TestRefusedBodies(t *testing.T) {
 	}
 }
 
-// TestForeignFields: fields that a kind of operation does not have never reach the bytes, whatever a caller sets.
+// TestForeignFields checks that fields which a kind of operation does not have are never encoded, whatever a caller sets.
 func TestForeignFields(t *testing.T) {
 	body := command.KV{Ops: []kv.Op{{Kind: kv.Get, NS: "n", Key: "k", Required: true, Expect: ptr(uint64(1)), Forever: true, Limit: 3}}}
 	got, err := command.DecodeKV(body.Append(nil))

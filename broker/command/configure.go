@@ -9,7 +9,7 @@ import (
 	"queen/broker/command/wire"
 )
 
-// Option numbers, as docs/formats.md section 2 lists them. Names, defaults and ranges are in broker/state/options.go.
+// Option numbers, as in docs/formats.md section 2. Names, defaults and ranges are in broker/state/options.go.
 const (
 	OptLeaseTime uint64 = iota + 1
 	OptRetryLimit
@@ -37,13 +37,13 @@ type OptionType uint8
 
 // The types of option values.
 const (
-	TypeDefault OptionType = 0 // back to the default; only in a configure command
+	TypeDefault OptionType = 0 // resets the option to its default; only in a configure command
 	TypeInt     OptionType = 1
 	TypeBool    OptionType = 2
 	TypeString  OptionType = 3
 )
 
-// Option is one option of a queue with a value of its type; the fields of the other types are zero.
+// Option is an option of a queue with its value. Only the field of its type is set.
 type Option struct {
 	Number uint64
 	Type   OptionType
@@ -52,7 +52,7 @@ type Option struct {
 	Str    string
 }
 
-// OptionTypeOf returns the type that the values of an option have; ok is false for a number that is no option.
+// OptionTypeOf returns the type of an option's values; ok is false if there is no option with this number.
 func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	switch number {
 	case OptDeadLetterQueue, OptDLQAfterMaxRetries, OptRetentionEnabled, OptEncryptionEnabled:
@@ -63,7 +63,7 @@ func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	return TypeInt, number >= OptLeaseTime && number <= OptRetentionSinkHoldMaxSeconds
 }
 
-// AppendOptions appends an option list, sorted by number; of several values for one option the last counts.
+// AppendOptions appends a list of options, sorted by number. If an option occurs several times, the last value counts.
 func AppendOptions(dst []byte, options []Option) []byte {
 	sorted := slices.Clone(options)
 	slices.Reverse(sorted)
@@ -85,7 +85,7 @@ func AppendOptions(dst []byte, options []Option) []byte {
 	return dst
 }
 
-// ReadOptions reads an option list. Numbers must rise, be known, and have a value of their type or none.
+// ReadOptions decodes a list of options. The numbers must be known and rising, and each value must have the option's type or be the default.
 func ReadOptions(r *wire.Reader) []Option {
 	var options []Option
 	last := uint64(0)
@@ -116,7 +116,7 @@ func ReadOptions(r *wire.Reader) []Option {
 	return options
 }
 
-// Mode says what happens to the options that a configure command does not name.
+// Mode says what happens to options that a configure command does not name.
 type Mode uint8
 
 // The modes of a configure command.
@@ -125,13 +125,13 @@ const (
 	Replace Mode = 1 // they go back to their defaults
 )
 
-// Configure is the body of a configure command. It creates the queue when there is none.
+// Configure is the body of a configure command. It creates the queue if there is none.
 type Configure struct {
 	Tenant    [16]byte
 	Queue     string
 	Mode      Mode
-	Namespace *string // nil = not named
-	Task      *string // nil = not named
+	Namespace *string // nil: not set by this command
+	Task      *string // nil: not set by this command
 	Options   []Option
 }
 
@@ -149,7 +149,7 @@ func (c Configure) Append(dst []byte) []byte {
 	return AppendOptions(dst, c.Options)
 }
 
-// DecodeConfigure reads the body of a configure command.
+// DecodeConfigure decodes the body of a configure command.
 func DecodeConfigure(body []byte) (Configure, error) {
 	r := wire.NewReader(body)
 	c := Configure{Tenant: r.ID(), Queue: r.String(), Mode: Mode(r.U8())}
@@ -176,7 +176,7 @@ func boolByte(b bool) byte {
 	return 0
 }
 
-// readBool reads a byte that is 0 or 1.
+// readBool reads a byte that must be 0 or 1.
 func readBool(r *wire.Reader) bool {
 	b := r.U8()
 	if b > 1 {

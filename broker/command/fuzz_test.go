@@ -16,7 +16,7 @@ func checksum(b []byte) []byte {
 
 const commandHead = 36 // bytes before the body
 
-// sealed puts the checksums of the commands of an entry right, as far as their lengths make sense: the fuzzer need not guess them.
+// sealed corrects the checksums of an entry's commands, as far as their lengths make sense, because the fuzzer would not guess them.
 func sealed(entry []byte) []byte {
 	out := bytes.Clone(entry)
 	for at := 1; len(out)-at >= commandHead; {
@@ -31,8 +31,7 @@ func sealed(entry []byte) []byte {
 	return out
 }
 
-// FuzzDecode: whatever is accepted is what the encoder writes for it, allocates a few times its own size, and with one bit changed,
-// wherever it is, is refused.
+// FuzzDecode checks that an accepted entry encodes back to the same bytes, allocates at most a few times its size, and is refused with any one bit changed.
 func FuzzDecode(f *testing.F) {
 	f.Add(exampleEntry(), uint32(0))
 	f.Add([]byte{1}, uint32(3))
@@ -49,7 +48,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		same(t, commands, entry)
 		bad := hostile.Flip(entry, bit)
-		if len(commands) > 0 || bad[0] != entry[0] { // an entry without commands is its version byte
+		if len(commands) > 0 || bad[0] != entry[0] { // an entry without commands consists of its version byte
 			if c, err := command.Decode(bad); err == nil {
 				t.Fatalf("%x with bit %d changed is accepted as %+v", entry, bit, c)
 			}
@@ -68,8 +67,7 @@ func same(t *testing.T, commands []command.Command, entry []byte) {
 	}
 }
 
-// FuzzBodies: whatever is accepted as a body is what the encoder writes for it, and allocates a few times its own size. A checksum is
-// beside a body and not in it.
+// FuzzBodies checks that an accepted body encodes back to the same bytes, and allocates at most a few times its size. Its checksum is outside of the body.
 func FuzzBodies(f *testing.F) {
 	f.Add(byte(0), examplePush().Append(nil))
 	f.Add(byte(1), exampleKV().Append(nil))

@@ -28,7 +28,7 @@ type KV struct {
 	Ops    []kv.Op
 }
 
-// Append appends the encoded body. The caller has checked the operations (kv.Validate).
+// Append appends the encoded body. The operations must be valid (kv.Validate).
 func (k KV) Append(dst []byte) []byte {
 	dst = slices.Grow(dst, k.size())
 	dst = append(dst, k.Tenant[:]...)
@@ -39,7 +39,7 @@ func (k KV) Append(dst []byte) []byte {
 	return dst
 }
 
-// size is about what the encoded body has, in bytes.
+// size estimates the length of the encoded body in bytes.
 func (k KV) size() int {
 	const fixed = 48 // kind, flags, lengths, numbers
 	n := fixed
@@ -105,7 +105,7 @@ func opFlags(op *kv.Op) (flags byte) {
 	return flags
 }
 
-// allowedFlags returns the flags that an operation of this kind may have.
+// allowedFlags returns the flags that are valid for this kind of operation.
 func allowedFlags(kind kv.Kind) byte {
 	switch kind {
 	case kv.GetPrefix:
@@ -122,7 +122,7 @@ func allowedFlags(kind kv.Kind) byte {
 	return 0
 }
 
-// DecodeKV reads the body of a KV command. Limits of the HTTP interface (lengths, numbers) are not checked again.
+// DecodeKV decodes the body of a KV command. It does not check the limits of the HTTP interface (lengths, numbers) again.
 func DecodeKV(body []byte) (KV, error) {
 	r := wire.NewReader(body)
 	k := KV{Tenant: r.ID()}
@@ -167,7 +167,7 @@ func decodeOp(r *wire.Reader) kv.Op {
 	return op
 }
 
-// decodeFields reads what follows the key, up to the expiry.
+// decodeFields decodes the fields between the key and the expiry.
 func decodeFields(r *wire.Reader, op *kv.Op, flags byte) {
 	switch op.Kind {
 	case kv.GetMany:

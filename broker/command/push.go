@@ -9,36 +9,36 @@ import (
 	"queen/stages"
 )
 
-// MaxAppends is the most appends that one push may hold (contract R6).
+// MaxAppends is the maximum number of appends in one push (contract R6).
 const MaxAppends = 100_000
 
 const knownFrameFlags = stages.FlagLineBreaks | stages.FlagSealed
 
-// Push is the body of a push: one command, all or nothing, one stamp for all its partitions.
+// Push is the body of a push command: all or nothing, with one stamp for all its partitions.
 type Push struct {
 	Tenant  [16]byte
-	Queues  []PushQueue // each named once
+	Queues  []PushQueue // no queue twice
 	Appends []PushAppend
-	// Key is the fingerprint of the key that payloads are sealed with: not 0 when an append has stages.FlagSealed, and else 0.
+	// Key is the fingerprint of the key that sealed the payloads. It is 0 unless an append has stages.FlagSealed.
 	Key uint64
 }
 
-// PushQueue names a queue and the config version that the push was prepared against; 0 = the queue did not exist.
+// PushQueue names a queue and the configuration version for which the push was prepared; 0: the queue did not exist.
 type PushQueue struct {
 	Name   string
 	Config uint64
 }
 
-// PushAppend is what a push puts into one partition. One append per (queue, partition).
+// PushAppend holds the records for one partition. A push has at most one per (queue, partition).
 type PushAppend struct {
 	Queue     int    // index into Push.Queues
 	Partition string // name
-	Flags     uint32 // of the frame: stages.FlagLineBreaks, stages.FlagSealed
-	Count     int    // records in Block, at least 1
-	Block     []byte // record block (docs/formats.md section 3); aliases the body it was decoded from
+	Flags     uint32 // frame flags: stages.FlagLineBreaks, stages.FlagSealed
+	Count     int    // number of records in Block, at least 1
+	Block     []byte // record block (docs/formats.md section 3); aliases the body after decoding
 }
 
-// Append appends the encoded body. The caller keeps the rules stated on the fields; DecodePush checks them.
+// Append appends the encoded body. The caller must follow the rules on the fields; DecodePush verifies them.
 func (p Push) Append(dst []byte) []byte {
 	sizes := make([]int, len(p.Appends))
 	for i, a := range p.Appends {
@@ -51,8 +51,8 @@ func (p Push) Append(dst []byte) []byte {
 	return dst
 }
 
-// AppendRoom is Append with room for a block of so many bytes instead of each Block. The caller appends the bytes to the empty
-// blocks, exactly as many: what was in dst's room before is in the encoded body otherwise.
+// AppendRoom is like Append, but only reserves room for blocks of these sizes. The caller must append exactly that many bytes to each of the returned empty
+// blocks: otherwise old content of dst's memory ends up in the body.
 func (p Push) AppendRoom(dst []byte, sizes []int) (body []byte, blocks [][]byte) {
 	start, total := make([]int, len(sizes)), 0
 	for _, n := range sizes {
@@ -87,7 +87,7 @@ func (p Push) AppendRoom(dst []byte, sizes []int) (body []byte, blocks [][]byte)
 	return dst, blocks
 }
 
-// DecodePush reads the body of a push. Blocks are not looked into.
+// DecodePush decodes the body of a push. It does not verify the content of the blocks.
 func DecodePush(body []byte) (Push, error) {
 	r := wire.NewReader(body)
 	p := Push{Tenant: r.ID()}
@@ -125,7 +125,7 @@ func DecodePush(body []byte) (Push, error) {
 	return p, nil
 }
 
-// decodeAppend reads one append of a push that names so many queues.
+// decodeAppend decodes one append of a push with this many queues.
 func decodeAppend(r *wire.Reader, queues int) PushAppend {
 	queue := r.Uvarint()
 	if r.Err() == nil && queue >= uint64(queues) {
@@ -144,7 +144,7 @@ func decodeAppend(r *wire.Reader, queues int) PushAppend {
 	return a
 }
 
-// checkOnce refuses two appends to one partition.
+// checkOnce refuses a push with two appends to one partition.
 func (p Push) checkOnce() error {
 	if len(p.Appends) < 2 {
 		return nil

@@ -11,13 +11,13 @@ import (
 // MaxRetain is how many queues one retain command may name.
 const MaxRetain = 256
 
-// Retain asks for what the retention of some queues may remove now. What that is follows from the state when it is applied.
+// Retain asks to remove what the retention rules of some queues allow. The state decides what that is when the command is applied.
 type Retain struct {
-	Most   uint64 // appends that are looked at, at most, except that those of one stamp go together; the rest is left to the next command
+	Most   uint64 // limit of appends to look at, but those with the same stamp stay together; the rest is left to the next command
 	Queues []stages.QueueID
 }
 
-// Append appends the body.
+// Append appends the encoded body.
 func (r Retain) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, r.Most)
 	dst = binary.AppendUvarint(dst, uint64(len(r.Queues)))
@@ -27,7 +27,7 @@ func (r Retain) Append(dst []byte) []byte {
 	return dst
 }
 
-// DecodeRetain reads a body: 1 to MaxRetain queues, in rising order.
+// DecodeRetain decodes a body: 1 to MaxRetain queues, in rising order.
 func DecodeRetain(body []byte) (Retain, error) {
 	in := wire.NewReader(body)
 	r := Retain{Most: in.Uvarint()}
@@ -54,12 +54,12 @@ type Delete struct {
 	Queue  string
 }
 
-// Append appends the body.
+// Append appends the encoded body.
 func (d Delete) Append(dst []byte) []byte {
 	return wire.AppendString(append(dst, d.Tenant[:]...), d.Queue)
 }
 
-// DecodeDelete reads a body.
+// DecodeDelete decodes a body.
 func DecodeDelete(body []byte) (Delete, error) {
 	in := wire.NewReader(body)
 	d := Delete{Tenant: in.ID(), Queue: in.String()}

@@ -6,8 +6,8 @@ import (
 	"queen/stages"
 )
 
-// TestCapacity: with an eighth of a machine of 16 GiB, 360 million ids an hour, hour after hour, all have filters of 8 bits an id and more; with
-// a quarter of that they have some still, and what ends gives its memory back. Filters that nobody writes to take no memory of the machine.
+// TestCapacity checks the filters for 360 million ids an hour. With an eighth of the memory of a 16 GiB machine, each id gets at least 8 bits; with a
+// quarter of that there are still some. Expired filters return their memory, and unused ones take none.
 func TestCapacity(t *testing.T) {
 	const hourly, batch = 360_000_000, 16 << 10
 	for memory, least := range map[int64]float64{2 << 30: 8, 512 << 20: 1.5} {
@@ -29,6 +29,9 @@ func TestCapacity(t *testing.T) {
 				last.room -= min(last.room, batch)
 				b.stored += batch
 			}
+			if shared.heap > onHeap+4*smallFilter {
+				t.Errorf("%d MiB: %d bytes on the heap", memory>>20, shared.heap)
+			}
 			if bits := float64(b.bytes()) * 8 / hourly; bits < least {
 				t.Errorf("%d MiB: %.1f bits an id in hour %d, want %.1f", memory>>20, bits, hour, least)
 			}
@@ -41,13 +44,13 @@ func TestCapacity(t *testing.T) {
 		for i := range x.buckets {
 			x.buckets[i].release(shared)
 		}
-		if shared.Left != memory {
-			t.Errorf("%d MiB: %d bytes did not come back", memory>>20, memory-shared.Left)
+		if shared.Left != memory || shared.heap != 0 {
+			t.Errorf("%d MiB: %d bytes did not come back, %d on the heap", memory>>20, memory-shared.Left, shared.heap)
 		}
 	}
 }
 
-// bytes is what the filters of a bucket take.
+// bytes returns the size of a bucket's filters.
 func (b *bucket) bytes() (n int64) {
 	for i := range b.levels {
 		for _, f := range b.levels[i].filter {
@@ -57,12 +60,12 @@ func (b *bucket) bytes() (n int64) {
 	return n
 }
 
-// TestOutside: a filter outside of Go's heap is zero at first and holds what it is given.
+// TestOutside checks that a filter outside of Go's heap starts empty and keeps what is added.
 func TestOutside(t *testing.T) {
 	const ids = 1 << 20
-	shared := &Shared{}
+	shared := &Shared{heap: onHeap}
 	f := &bloom{set: 8}
-	if !f.allocate(outside / blockBytes) {
+	if !f.allocate(shared, ids*8/blockBytes) {
 		t.Fatal("no memory")
 	}
 	at := func(i int) place { return shared.placeOf(stages.PartitionID(i), Hash{}) }

@@ -1,14 +1,14 @@
-// Package dedup remembers transaction ids, so that a producer may repeat a push: per partition, for a window on the log clock,
-// in buckets of an hour of which whole ones are dropped (docs/formats.md section 5, tables I, U and D).
+// Package dedup remembers transaction ids, so that a producer can safely repeat a push. It keeps them per partition, for a time window on the log clock, in
+// buckets of one hour that are dropped as a whole (docs/formats.md section 5, tables I, U and D).
 //
-// It is pure over a small Tx. It decides nothing about a push: broker/state/push.go asks for each record and stores what was
-// not found. Read this file, then recent.go (ids that are in RAM alone), store.go (how they become rows), filter.go (what
-// spares look-ups), memory.go (where that lies), load.go (boot) and refill.go (behind it).
+// The package is pure, over a small Tx. It decides nothing about a push: broker/state/push.go looks up each record and stores the ones that are new. Read
+// this file, then recent.go (ids that are only in RAM), store.go (how they become rows), filter.go (Bloom filters, which avoid most look-ups), memory.go
+// (memory of the filters), load.go (boot) and refill.go (filters that are rebuilt after the boot).
 //
-// A row an id would cost more than all else that is done for a record. So the newest ids of all queues, some thousands, are
-// in RAM alone: the frames of the segments say them, and a boot reads them again. Now and then they all become rows, and rows
-// hold many ids: those whose hashes begin with the same bits. When a bucket has grown, later ids go to rows that share
-// more bits, so a row stays small however many ids there are (hundreds of millions an hour do not fit a map).
+// One row per id would cost more than everything else that is done for a record. So the newest ids of all queues, some thousands, are only in RAM; a boot
+// reads them again from the frames in the segments. From time to time they are all moved to rows. A row holds many ids: those whose hashes begin with the
+// same bits. As a bucket grows, later ids go to rows that share more bits. So a row stays small however many ids there are (hundreds of millions per hour do
+// not fit a map).
 package dedup
 
 import (
@@ -22,10 +22,10 @@ import (
 )
 
 const (
-	span   = stages.Micros(3600) * second // of a bucket
+	span   = stages.Micros(3600) * second // length of a bucket
 	second = stages.Micros(1_000_000)
 
-	// minHorizon is the least time for which an id is kept, in seconds: an ack finds its message by it too.
+	// minHorizon is the minimum time for which an id is kept, in seconds: an ack also uses it to find its message.
 	minHorizon = 900
 )
 
@@ -38,86 +38,89 @@ func HashOf(txID []byte) Hash {
 	return Hash(sum[:16])
 }
 
-// Record is the message that an id was first seen with.
+// Record is the message that was stored first under an id.
 type Record struct {
 	Offset int64
 	Stamp  stages.Micros
 	ID     [16]byte // message id
 }
 
-// Tx is what this package needs of the state.
+// Tx is the part of the state that this package needs.
 type Tx interface {
-	// Get calls read with the row of a key as it was before the entry that is being applied; not when there is none.
+	// Get calls read with the row of a key as it was before the current entry. It does not call read if there is no row.
 	Get(key []byte, read func(row []byte) error) error
-	// Append appends to the row of a key, or begins it.
+	// Append appends to the row of a key, or creates it.
 	Append(key, value []byte) error
 	// DeleteRange removes the rows with lower <= key < upper.
 	DeleteRange(lower, upper []byte) error
 }
 
-// Shared is what the indexes of all queues of a state have in common. Its fields are set before the first id comes.
+// Shared is what the indexes of all queues have in common. Its fields must be set before the first id is inserted.
 type Shared struct {
-	Seed [16]byte // of the cluster: who chooses ids must not choose which rows they go to
-	Left int64    // bytes that filters may still take. Ids whose filter would not fit have none
+	Seed [16]byte // of the cluster: producers choose the ids, but must not be able to choose their rows
+	Left int64    // bytes that filters may still take. Ids whose filter does not fit have none
 
-	recent int // ids that are in RAM alone
+	heap   int64 // bytes of filters on Go's heap
+	recent int   // ids that are only in RAM
 }
 
-// Recent returns how many ids of all queues are in RAM alone.
+// Recent returns how many ids of all queues are only in RAM.
 func (s *Shared) Recent() int { return s.recent }
 
 // Index finds the ids of one queue.
 //
-// Invariants: an id is in recent or in a row, and what is in recent is newer than any row. Between two entries, the ids in
-// recent are all of the newest bucket, and are those of the frames behind the place in the queue's U row; broker/state
-// stores them in the entry that begins a bucket. Nothing but an insert begins or drops a bucket, so the buckets can be read off
-// the rows. Filters decide nothing: without them the same ids are found.
+// Invariants:
+//   - An id is either in recent or in a row, and everything in recent is newer than any row.
+//   - Between two entries, the ids in recent all belong to the newest bucket. They are the ids of the frames after the position in the queue's U row:
+//     broker/state stores them in the entry that begins a new bucket.
+//   - Only an insert begins or drops a bucket, so the buckets can be read from the rows.
+//   - Filters decide nothing: without them the same ids are found.
 type Index struct {
 	queue   stages.QueueID
 	shared  *Shared
 	buckets []bucket // in rising order
 	recent  recent
-	begun   bool // a bucket was begun since the last Store
+	begun   bool // a new bucket has begun since the last Store
 }
 
 type bucket struct {
 	number uint32
-	stored uint64  // ids in its levels; known of the newest bucket only
-	levels []level // in rising order, which is the order in which they were filled
-	single *level  // rows of one id each, older than the levels; nil = there are none
+	stored uint64  // ids in its levels; only known for the newest bucket
+	levels []level // in rising order, the order in which they were filled
+	single *level  // rows with one id each, older than the levels; nil: there are none
 }
 
-// level is rows that share the same number of bits.
+// level is a set of rows whose ids share the same number of bits.
 type level struct {
 	number uint8
-	filter filter  // nil = there is none
-	refill *Refill // nil, or what makes one: it is told of all ids that are stored meanwhile
+	filter filter  // nil: there is none
+	refill *Refill // rebuilds the filter, and is told of all ids that are stored meanwhile; nil: none is running
 }
 
-// NewIndex returns the index of a queue without ids.
+// NewIndex returns an empty index for a queue.
 func NewIndex(queue stages.QueueID, shared *Shared) *Index {
 	return &Index{queue: queue, shared: shared}
 }
 
-// Find looks for an id among what was stored less than window ago; a record exactly as old as the window is outside. Of
-// records with one id the newest counts.
+// Find looks for an id that was stored less than window ago; a record exactly as old as the window does not count. If an id has several records, the newest
+// counts.
 func (x *Index) Find(tx Tx, p stages.PartitionID, h Hash, now, window stages.Micros) (Record, bool, error) {
 	at := x.shared.placeOf(p, h)
 	if r, found := x.recent.find(id{at, p, h}); found {
-		kept := BucketOf(r.Stamp) >= x.buckets[0].number // false when this very entry dropped its bucket
+		kept := BucketOf(r.Stamp) >= x.buckets[0].number // false if this entry has just dropped the bucket
 		return r, kept && now-r.Stamp < window, nil
 	}
 	oldest := BucketOf(max(now-window, 0))
 	for i := len(x.buckets) - 1; i >= 0 && x.buckets[i].number >= oldest; i-- {
 		r, found, err := x.inBucket(tx, &x.buckets[i], at, p, h)
 		if err != nil || found {
-			return r, found && now-r.Stamp < window, err // older rows hold only older records
+			return r, found && now-r.Stamp < window, err // older rows only hold older records
 		}
 	}
 	return Record{}, false, nil
 }
 
-// inBucket looks for an id in the rows of a bucket. Nearly always the filters say that there is none.
+// inBucket looks for an id in the rows of a bucket. In most cases the filters rule it out without a read.
 func (x *Index) inBucket(tx Tx, b *bucket, at place, p stages.PartitionID, h Hash) (Record, bool, error) {
 	for i := len(b.levels) - 1; i >= 0; i-- {
 		l := &b.levels[i]
@@ -134,7 +137,7 @@ func (x *Index) inBucket(tx Tx, b *bucket, at place, p stages.PartitionID, h Has
 	return inRow(tx, singleKey(x.queue, b.number, p, h), p, h)
 }
 
-// inRow looks for an id in a row of either table.
+// inRow looks for an id in a row of table I or D.
 func inRow(tx Tx, key []byte, p stages.PartitionID, h Hash) (r Record, found bool, err error) {
 	err = tx.Get(key, func(row []byte) (err error) {
 		if key[0] == tableGroup {
@@ -151,8 +154,11 @@ func inRow(tx Tx, key []byte, p stages.PartitionID, h Hash) (r Record, found boo
 	return r, found, nil
 }
 
-// Insert remembers an id with the record that it came with, which is the newest of the queue. When the record begins a bucket,
-// buckets that ended at least a horizon ago are dropped.
+// Expect announces that this many ids are about to be inserted. It only saves memory while lists of very many ids grow.
+func (x *Index) Expect(ids int) { x.recent.expect(ids) }
+
+// Insert remembers an id with its record, which must be the newest of the queue. If the record begins a new bucket, buckets that ended at least a horizon ago
+// are dropped.
 func (x *Index) Insert(tx Tx, p stages.PartitionID, h Hash, r Record, horizon stages.Micros) error {
 	if err := x.begin(tx, r.Stamp, horizon); err != nil {
 		return err
@@ -166,8 +172,8 @@ func (x *Index) remember(p stages.PartitionID, h Hash, r Record) {
 	x.shared.recent++
 }
 
-// Recall remembers an id of a frame that was stored in an earlier life and that no row has yet. The index was loaded, and the
-// bucket is the newest one.
+// Recall remembers an id from a frame that was stored before the boot and is not in a row yet. The index must be loaded, and the id must belong to the newest
+// bucket.
 func (x *Index) Recall(p stages.PartitionID, h Hash, r Record) error {
 	if n := len(x.buckets); n == 0 || x.buckets[n-1].number != BucketOf(r.Stamp) {
 		return fmt.Errorf("ids of a frame at %d are in no row, and their bucket is not the newest: %w", r.Stamp, stages.ErrDamaged)
@@ -176,7 +182,7 @@ func (x *Index) Recall(p stages.PartitionID, h Hash, r Record) error {
 	return nil
 }
 
-// begin makes the bucket of now the newest one.
+// begin makes sure that the newest bucket is the one of now.
 func (x *Index) begin(tx Tx, now, horizon stages.Micros) error {
 	current := BucketOf(now)
 	if n := len(x.buckets); n > 0 && x.buckets[n-1].number == current {
@@ -200,7 +206,7 @@ func (x *Index) begin(tx Tx, now, horizon stages.Micros) error {
 	return nil
 }
 
-// release gives back what the filters of a bucket take.
+// release returns the memory of a bucket's filters to the budget.
 func (b *bucket) release(shared *Shared) {
 	for i := range b.levels {
 		l := &b.levels[i]
@@ -215,10 +221,10 @@ func (b *bucket) release(shared *Shared) {
 	}
 }
 
-// place says where an id goes: its high bits choose rows and the block of a filter, both words the bits in the block.
+// place says where an id is stored. high selects the row and the block of a filter, low the bits in the block.
 type place struct{ high, low uint64 }
 
-// placeOf mixes a partition and a hash with the seed: 128-bit products, both halves xored.
+// placeOf mixes a partition and a hash with the seed: 128-bit products, with both halves xored.
 func (s *Shared) placeOf(p stages.PartitionID, h Hash) place {
 	a := binary.BigEndian.Uint64(h[:8]) ^ binary.BigEndian.Uint64(s.Seed[:8])
 	b := binary.BigEndian.Uint64(h[8:]) ^ binary.BigEndian.Uint64(s.Seed[8:]) ^ uint64(p)*0x9e3779b97f4a7c15
@@ -230,16 +236,16 @@ func fold(a, b uint64) uint64 {
 	return high ^ low
 }
 
-// Horizon returns for how long ids of a queue are kept, given two of its options in seconds.
+// Horizon returns how long ids of a queue are kept. Its arguments are two options of the queue, in seconds.
 func Horizon(dedupWindow, completedRetention int64) stages.Micros {
 	return Seconds(max(dedupWindow, completedRetention, minHorizon))
 }
 
-// Seconds returns a span that an option gives in seconds; negative ones count as 0, and it never overflows.
+// Seconds converts an option in seconds to a span. Negative values count as 0, and it never overflows.
 func Seconds(n int64) stages.Micros {
 	const most = int64(1) << 62 / int64(second)
 	return stages.Micros(min(max(n, 0), most)) * second
 }
 
-// BucketOf returns the bucket of a stamp, which is not negative.
+// BucketOf returns the bucket of a stamp. The stamp must not be negative.
 func BucketOf(stamp stages.Micros) uint32 { return uint32(stamp / span) }

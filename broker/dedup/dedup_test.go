@@ -15,7 +15,7 @@ import (
 	"queen/stages"
 )
 
-// TestWindow: a record as old as the window is outside, one a microsecond younger is inside, also over the edge of a bucket.
+// TestWindow checks the edge of the dedup window: a record exactly as old as the window is outside, one a microsecond younger is inside, also across buckets.
 func TestWindow(t *testing.T) {
 	for _, m := range modes() {
 		for _, stamp := range []stages.Micros{1, hour - 1, hour, 5*hour + 17} {
@@ -32,10 +32,10 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-// TestNewestCounts: when an id was stored again after its window, the younger record decides and answers, wherever both are.
+// TestNewestCounts checks that the younger record decides if an id was stored again after its window, wherever the two are.
 func TestNewestCounts(t *testing.T) {
 	for i, first := range modes() {
-		for _, then := range modes()[:i+1] { // what was in RAM first is not followed by a row of an earlier build
+		for _, then := range modes()[:i+1] { // ids that were first in RAM are not followed by a row of an earlier build
 			if first == inRAM {
 				then = inRows
 			}
@@ -54,7 +54,7 @@ func TestNewestCounts(t *testing.T) {
 	}
 }
 
-// TestNewestLevelCounts: an id that is in two levels of a bucket is answered from the one that was filled later.
+// TestNewestLevelCounts checks that an id in two levels of a bucket is answered from the one that was filled later.
 func TestNewestLevelCounts(t *testing.T) {
 	s := newStore(t, inRows, newTx(), 1)
 	s.insert("a", 1, 10, hour)
@@ -81,8 +81,8 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
-// TestDrop: a bucket goes when the queue moves on to a new one and the bucket ended a horizon ago, not before; other queues
-// keep theirs; rows of an earlier build go like the others.
+// TestDrop checks that a bucket is dropped when the queue starts a new one and the old one ended a full horizon ago, not earlier. Other queues keep
+// theirs, and rows of an earlier build are dropped in the same way.
 func TestDrop(t *testing.T) {
 	for _, m := range modes() {
 		horizon := 2 * hour
@@ -96,7 +96,7 @@ func TestDrop(t *testing.T) {
 		if len(s.tx.rows) != 4 {
 			t.Fatalf("%s: %d rows", m, len(s.tx.rows))
 		}
-		s.insert("d", 5, 3*hour, horizon) // now it is
+		s.insert("d", 5, 3*hour, horizon) // now it is that long ago
 		if len(s.tx.rows) != 4 {
 			t.Fatalf("%s: %d rows", m, len(s.tx.rows))
 		}
@@ -110,8 +110,7 @@ func TestDrop(t *testing.T) {
 	}
 }
 
-// TestDropOfRecent: an id in RAM goes with its bucket, before and after it would have become a row, and an id in RAM whose bucket
-// stays becomes a row of that bucket.
+// TestDropOfRecent checks that an id in RAM is dropped with its bucket, whether or not it has become a row. If its bucket stays, it becomes a row there.
 func TestDropOfRecent(t *testing.T) {
 	s := newStore(t, inRAM, newTx(), 1)
 	s.insert("first", 0, 1, hour)
@@ -140,7 +139,7 @@ func TestDropOfRecent(t *testing.T) {
 	}
 }
 
-// TestLoad: an index read off the rows finds what the one that made them finds, with all, some and none of the filters.
+// TestLoad checks that an index loaded from the rows finds the same ids as the one that wrote them, with all, some or none of the filters.
 func TestLoad(t *testing.T) {
 	for _, m := range []mode{inRows, single} {
 		s := newStore(t, m, newTx(), 2)
@@ -174,7 +173,7 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestRecall: ids that were in RAM alone are found again after a boot; those of another bucket than the newest are damage.
+// TestRecall checks that ids that were only in RAM are found again after a boot. If they belong to another bucket than the newest, that is damage.
 func TestRecall(t *testing.T) {
 	s := newStore(t, inRAM, newTx(), 1)
 	s.insert("first", 0, 5*hour, hour)
@@ -195,8 +194,8 @@ func TestRecall(t *testing.T) {
 	}
 }
 
-// TestManyIDs: however many ids a bucket has, all are found and no others, a row stays small, few look-ups are in vain, the memory
-// is kept to and comes back, and an index read off the rows does as well and goes on in the same rows.
+// TestManyIDs checks a bucket with many ids: all of them are found and no others, rows stay small, few lookups are in vain, and memory stays within
+// its limit and is returned. An index loaded from the rows does as well and continues in the same rows.
 func TestManyIDs(t *testing.T) {
 	const n = 30_000
 	s := newStore(t, inRAM, newTx(), 1)
@@ -257,7 +256,7 @@ func TestManyIDs(t *testing.T) {
 	}
 }
 
-// TestRowBytes pins docs/formats.md section 5, spelled out by hand.
+// TestRowBytes compares rows with docs/formats.md section 5, spelled out by hand.
 func TestRowBytes(t *testing.T) {
 	s := newStore(t, inRows, newTx(), 0x0102030405060708)
 	s.shared.Seed = [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
@@ -287,7 +286,7 @@ func TestRowBytes(t *testing.T) {
 	}
 }
 
-// placeByHand computes the first four bits of a record's place as docs/formats.md says.
+// placeByHand computes the first four bits of a record's place as described in docs/formats.md.
 func placeByHand(seed [16]byte, row string) int {
 	u64 := func(s string) uint64 { return binary.BigEndian.Uint64([]byte(s)) }
 	a := u64(row[9:17]) ^ u64(string(seed[:8])) ^ 0x2d358dccaa6c78a5

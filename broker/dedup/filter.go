@@ -6,20 +6,20 @@ import (
 	"sync/atomic"
 )
 
-// filter says of an id that it is surely not in a level of a bucket, or that it may be: a look-up on disk costs more than all the
-// rest of storing a record. It holds every id of its level, or is nil: then each new id is looked for on disk.
+// filter says that an id is certainly not in a level of a bucket, or that it may be. It avoids look-ups on disk, each of which costs more than everything
+// else that is done to store a record. A filter holds every id of its level, or is nil: then each new id is looked up on disk.
 //
-// It is one Bloom filter, or several one behind the other in a large level, of which nobody knows whether it will be filled; the last one takes
-// ids. When there is no memory for one more, the last one takes them still, and more look-ups are in vain.
+// It is one Bloom filter. In a large level, which may never fill up, it is several: they are created one after the other, and ids are added to the last one.
+// If there is no memory for another one, the last one takes all further ids, and more look-ups find nothing.
 type filter []*bloom
 
-// partIDs is for how many ids of a large level a Bloom filter is made at once: a quarter of the largest levels that are met would be
-// half a gigabyte, and to look into twenty small ones for each id would take time.
+// partIDs is the number of ids for which one Bloom filter of a large level is created: a quarter of the level, within limits. Even a quarter of the largest
+// levels seen in practice would take half a gigabyte, and checking twenty small filters for each id would take too long.
 func partIDs(number uint8) uint64 {
 	return min(max(levelIDs(max(number, 1)-1), 1<<24), 1<<26)
 }
 
-// grow makes room for more ids of a level, of which ahead may still come. When more come than that, the last filter takes them.
+// grow makes room for more ids of a level; ahead is how many may still come in total. If more come, the last filter takes them.
 func (f *filter) grow(shared *Shared, number uint8, more, ahead uint64) {
 	if n := len(*f); n > 0 && ((*f)[n-1].room >= more || ahead == 0) {
 		return
@@ -29,7 +29,7 @@ func (f *filter) grow(shared *Shared, number uint8, more, ahead uint64) {
 	}
 }
 
-// add notes an id, for which grow has made room.
+// add adds an id. Call grow first.
 func (f filter) add(at place) {
 	b := f[len(f)-1]
 	b.add(at)
@@ -46,34 +46,36 @@ func (f filter) has(at place) bool {
 	return false
 }
 
-// release gives the memory back.
+// release returns the memory to the budget.
 func (f filter) release(shared *Shared) {
 	for _, b := range f {
 		b.release(shared)
 	}
 }
 
-// bloom is a Bloom filter of blocks of one cache line: an id sets some bits of one block. With 16 bits of memory an id, one look-up in 700
-// is in vain once it is full; with 8 bits one in 40, with 4 one in 6, with 2 two in 5. It gets the most for which there is memory, and every
-// step down is still better than nothing.
+// bloom is a Bloom filter with blocks of one cache line: an id sets a few bits in one block. When it is full, the share of look-ups that find nothing depends
+// on the memory per id: one in 700 with 16 bits, one in 40 with 8, one in 6 with 4, and two in 5 with 2. It gets the highest density for which there is
+// memory; even the lowest is better than no filter.
 type bloom struct {
 	blocks []block
-	set    int    // bits that an id sets
-	room   uint64 // ids that it may still take
+	set    int    // bits set per id
+	room   uint64 // how many more ids it is sized for
+	heap   bool   // the blocks are on Go's heap
 }
 
 type block [8]uint64 // 512 bits
 
 const blockBytes = 64
 
-// densities is how much memory an id may take, in bits, and how many of them it sets then: about 0.7 of it would be best; less is read faster.
+// densities lists the memory per id, in bits, with the number of bits that an id sets. The optimum would be about 0.7 times the memory; fewer bits are faster
+// to read.
 var densities = []struct {
 	bits uint64
 	set  int
 }{{16, 8}, {8, 5}, {4, 3}, {2, 1}}
 
-// newBloom returns an empty filter for so many ids, nil when there is no memory for it. It takes no more than an eighth of what is left, so that
-// those that follow get some too; the least that is worth having may take all.
+// newBloom returns an empty filter for this many ids, or nil if there is no memory for it. It takes at most an eighth of the remaining budget, so that later
+// filters get some too. Only the lowest density may use all of it.
 func newBloom(shared *Shared, ids uint64) *bloom {
 	for i, d := range densities {
 		n := max(ids*d.bits/8/blockBytes, 1)
@@ -85,7 +87,7 @@ func newBloom(shared *Shared, ids uint64) *bloom {
 			continue
 		}
 		b := &bloom{set: d.set, room: ids}
-		if !b.allocate(n) {
+		if !b.allocate(shared, n) {
 			return nil
 		}
 		shared.Left -= int64(n) * blockBytes
@@ -94,7 +96,7 @@ func newBloom(shared *Shared, ids uint64) *bloom {
 	return nil
 }
 
-// add notes an id.
+// add adds an id.
 func (b *bloom) add(at place) {
 	to, bit := b.block(at)
 	for range b.set {
@@ -104,7 +106,7 @@ func (b *bloom) add(at place) {
 	runtime.KeepAlive(b)
 }
 
-// addBeside notes an id, beside others who do. Nobody may ask has meanwhile.
+// addBeside adds an id while other goroutines do the same. has must not be called meanwhile.
 func (b *bloom) addBeside(at place) {
 	to, bit := b.block(at)
 	for range b.set {
@@ -127,16 +129,20 @@ func (b *bloom) has(at place) bool {
 	return true
 }
 
-// block returns the block of an id and what picks its bits: nine bits of low for each, the last ones with bits of high, of which
-// the block's number takes others.
+// block returns the block of an id, and the word that selects its bits: nine bits of low for each. The number of the block comes from high.
 func (b *bloom) block(at place) (to *block, bit uint64) {
 	i, _ := bits.Mul64(at.high, uint64(len(b.blocks)))
 	return &b.blocks[i], at.low
 }
 
-// release gives the memory back.
+// release returns the memory to the budget.
 func (b *bloom) release(shared *Shared) {
-	if b != nil {
-		shared.Left += int64(len(b.blocks)) * blockBytes
+	if b == nil {
+		return
+	}
+	n := int64(len(b.blocks)) * blockBytes
+	shared.Left += n
+	if b.heap {
+		shared.heap -= n
 	}
 }

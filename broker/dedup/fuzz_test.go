@@ -9,8 +9,8 @@ import (
 	"queen/stages"
 )
 
-// FuzzRow: a row of many ids that is read is, record by record, what is written for what was read of it, and of several records of one id the
-// last counts; a row of one id is read when it has its one length and version. Reading allocates nothing but errors.
+// FuzzRow checks that a row of many ids that can be read gives the same bytes when its records are written again, and that the last record of an id
+// counts. A row of one id needs the right length and version. Reading allocates nothing but errors.
 func FuzzRow(f *testing.F) {
 	e := entry{id: id{partition: 3, hash: HashOf([]byte("tx"))}, record: Record{Offset: 7, Stamp: 9, ID: [16]byte{1}}}
 	one := appendRecord(nil, &e)
@@ -48,7 +48,7 @@ func FuzzRow(f *testing.F) {
 	})
 }
 
-// whole says what docs/formats.md says of a row of many ids: records of one size, each with the version.
+// whole reports whether a row of many ids is as docs/formats.md says: records of one size, each with the version.
 func whole(row []byte) bool {
 	for i := range row {
 		if i%recordSize == 0 && row[i] != rowVersion {

@@ -10,10 +10,10 @@ import (
 	"queen/stages"
 )
 
-// numbered is the hash of one of many ids.
+// numbered returns the hash of the i-th id.
 func numbered(i int) dedup.Hash { return dedup.HashOf([]byte{byte(i), byte(i >> 8), byte(i >> 16)}) }
 
-// memTx is a Tx in a map. Gets counts look-ups.
+// memTx is a Tx in a map. It counts lookups.
 type memTx struct {
 	rows map[string]string
 	gets int
@@ -55,18 +55,18 @@ const (
 	hour   = 3600 * second
 )
 
-// mode says when a store moves its ids from RAM to rows.
+// mode is where a store keeps its ids.
 type mode string
 
 const (
-	inRAM  mode = "ids in RAM" // but for the first of a bucket, as in broker/state
+	inRAM  mode = "ids in RAM" // except for the first of a bucket, as in broker/state
 	inRows mode = "ids in rows"
-	single mode = "rows of an earlier build" // those that are inserted while it is set
+	single mode = "rows of an earlier build" // for ids that are inserted while it is set
 )
 
 func modes() []mode { return []mode{inRAM, inRows, single} }
 
-// store is one queue's ids.
+// store holds the ids of one queue.
 type store struct {
 	t      *testing.T
 	mode   mode
@@ -104,7 +104,7 @@ func (s *store) store() {
 	}
 }
 
-// insertSingle writes the row that earlier builds wrote of an id, and reads the index anew.
+// insertSingle writes the row that earlier builds wrote for an id, and loads the index again.
 func (s *store) insertSingle(tx string, r dedup.Record) {
 	h := dedup.HashOf([]byte(tx))
 	key := binary.BigEndian.AppendUint64([]byte{'D'}, uint64(s.queue))
@@ -127,7 +127,7 @@ func (s *store) want(tx string, now, window stages.Micros, offset int64) {
 	}
 }
 
-// load is the index that a boot makes of the rows.
+// load returns the index that a boot builds from the rows.
 func (s *store) load(queue stages.QueueID, since stages.Micros, memory int64, budget int) *dedup.Index {
 	s.t.Helper()
 	s.shared = &dedup.Shared{Left: memory, Seed: s.shared.Seed}

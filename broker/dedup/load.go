@@ -8,12 +8,12 @@ import (
 	"queen/stages"
 )
 
-// Rows reads the state at boot: it calls fn for the rows with lower <= key < upper, in byte order, until fn returns false. Keys
-// and values are valid until fn returns.
+// Rows reads the state at boot. It calls fn for the rows with lower <= key < upper, in byte order, until fn returns false. Keys and values are only valid
+// until fn returns.
 type Rows func(lower, upper []byte, fn func(key, value []byte) bool) error
 
-// Load returns the index of a queue as the rows have it; stored is what Stored said when its newest rows were written.
-// Buckets that are younger than since get their filters back while budget, a number of ids over all queues, lasts.
+// Load reads the index of a queue from its rows. stored is what Stored returned when the newest rows were written. Buckets from since on get their filters
+// back until budget is used up, a number of ids shared by all queues.
 func Load(queue stages.QueueID, shared *Shared, rows Rows, since stages.Micros, budget *int, stored uint64) (*Index, error) {
 	x := NewIndex(queue, shared)
 	for next := uint64(0); next <= math.MaxUint32; {
@@ -38,7 +38,7 @@ func Load(queue stages.QueueID, shared *Shared, rows Rows, since stages.Micros, 
 	return x, nil
 }
 
-// nextBucket returns the first bucket from a number on, without filters.
+// nextBucket returns the first bucket at or after a number, without filters.
 func (x *Index) nextBucket(rows Rows, from uint32) (b bucket, found bool, err error) {
 	for _, table := range []byte{tableSingle, tableGroup} {
 		err := rows(bucketKey(table, x.queue, from), bucketKey(table, x.queue+1, 0), func(key, _ []byte) bool {
@@ -80,9 +80,9 @@ func bucketOfKey(key []byte) (uint32, bool) {
 	return binary.BigEndian.Uint32(key[9:]), true
 }
 
-// loadFilters builds the filters of a bucket of its rows.
+// loadFilters rebuilds the filters of a bucket from its rows.
 func (x *Index) loadFilters(b *bucket, rows Rows, budget *int) error {
-	for i := range b.levels { // small ones first: a large one would leave them no memory, and each is asked for every id
+	for i := range b.levels { // small levels first: a large one would leave no memory for them, and every look-up asks each level
 		if err := x.loadFilter(b, &b.levels[i], rows, budget); err != nil {
 			return err
 		}
@@ -112,13 +112,13 @@ func (x *Index) loadFilters(b *bucket, rows Rows, budget *int) error {
 	return nil
 }
 
-// singleCost is how much more it takes to read a row of one id than an id in a row of many.
+// singleCost is how much more it costs to read a row with a single id than an id in a row of many.
 const singleCost = 8
 
-// loadFilter builds the filter of a level.
+// loadFilter rebuilds the filter of a level.
 func (x *Index) loadFilter(b *bucket, l *level, rows Rows, budget *int) error {
 	if x.held(b, l) > max(*budget, 0) {
-		return nil // what was read would be thrown away
+		return nil // the budget would end halfway, and an incomplete filter is useless
 	}
 	var f filter
 	from, end := levelRows(x.queue, b.number, l.number)
@@ -151,8 +151,8 @@ func (x *Index) loadFilter(b *bucket, l *level, rows Rows, budget *int) error {
 	return nil
 }
 
-// expected is for how many ids a filter of what a level holds is made. A level begins with all the ids that are stored at once, of which the first may
-// belong to the one before.
+// expected is the number of ids for which the filter of a level is sized. The first batch that is stored in a level may contain ids that still count for the
+// level before; atOnce covers them.
 func (x *Index) expected(b *bucket, l *level) uint64 {
 	most := levelIDs(l.number)
 	if n := x.held(b, l); n > 0 {
@@ -161,25 +161,25 @@ func (x *Index) expected(b *bucket, l *level) uint64 {
 	return most
 }
 
-// atOnce is more ids than are stored at once.
+// atOnce is more than the number of ids that are ever stored at once.
 const atOnce = 1 << 17
 
-// held is about how many ids a level holds, 0 when that is not known.
+// held returns the approximate number of ids in a level, or 0 if it is not known.
 func (x *Index) held(b *bucket, l *level) int {
-	before := uint64(0) // ids with which the level began
+	before := uint64(0) // ids in the levels before this one
 	if l.number > 0 {
 		before = levelIDs(l.number - 1)
 	}
 	switch last := l == &b.levels[len(b.levels)-1]; {
 	case !last:
 		return int(levelIDs(l.number) - before)
-	case b.stored > before: // of the newest bucket
+	case b.stored > before: // only known for the newest bucket
 		return int(b.stored - before)
 	}
 	return 0
 }
 
-// levelRows returns the range of the rows of a level.
+// levelRows returns the key range of a level's rows.
 func levelRows(queue stages.QueueID, bucket uint32, level uint8) (from, end []byte) {
 	from, end = groupKey(queue, bucket, level, 0), bucketEnd(tableGroup, queue, bucket)
 	if level < math.MaxUint8 {
@@ -188,7 +188,7 @@ func levelRows(queue stages.QueueID, bucket uint32, level uint8) (from, end []by
 	return from, end
 }
 
-// bucketEnd returns the first key behind the rows of a bucket.
+// bucketEnd returns the first key after the rows of a bucket.
 func bucketEnd(table byte, queue stages.QueueID, bucket uint32) []byte {
 	if bucket == math.MaxUint32 {
 		return bucketKey(table, queue+1, 0)

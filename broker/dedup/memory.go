@@ -7,20 +7,25 @@ import (
 	"unsafe"
 )
 
-// outside is from how many bytes on the blocks of a filter lie outside of Go's heap. They may come to gigabytes, and the heap may grow by as much as
-// lies on it before it is collected. Smaller ones stay on it: without them it is collected more often, and pushes cost 3 to 7 % more.
-const outside = 64 << 20
+// onHeap is how many bytes of filters of all queues lie on Go's heap. All filters may take gigabytes, and the heap may grow by its live size before the next
+// garbage collection, so the rest is outside of the heap. The first filters stay on it: without them the collector runs more often, and pushes cost 3 to 7 %
+// more.
+const onHeap = 64 << 20
 
-// allocate gives a filter so many blocks, all zero. It reports whether there is memory for them; large ones are given back to the system when
-// the filter is no longer used.
-func (b *bloom) allocate(blocks uint64) bool {
-	if blocks*blockBytes < outside {
-		b.blocks = make([]block, blocks)
+// smallFilter is the size below which a filter is always on the heap: a mapping takes whole pages, and a process may have only some ten thousand mappings.
+const smallFilter = 1 << 20
+
+// allocate gives a filter this many zeroed blocks. It returns false if there is no memory for them. Memory outside of the heap is returned to the system once
+// the filter is unreachable.
+func (b *bloom) allocate(shared *Shared, blocks uint64) bool {
+	if n := int64(blocks * blockBytes); n < smallFilter || shared.heap+n <= onHeap {
+		shared.heap += n
+		b.blocks, b.heap = make([]block, blocks), true
 		return true
 	}
 	memory, err := syscall.Mmap(-1, 0, int(blocks*blockBytes), syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_ANON|syscall.MAP_PRIVATE)
 	if err != nil {
-		return false // a limit of the system's: as if the number were smaller
+		return false // a limit of the system: treated as if the memory budget were used up
 	}
 	b.blocks = unsafe.Slice((*block)(unsafe.Pointer(unsafe.SliceData(memory))), blocks)
 	runtime.AddCleanup(b, unmap, memory)
@@ -29,6 +34,6 @@ func (b *bloom) allocate(blocks uint64) bool {
 
 func unmap(memory []byte) {
 	if err := syscall.Munmap(memory); err != nil {
-		panic(fmt.Sprintf("dedup: give %d bytes back: %v", len(memory), err)) // it is a whole mapping of ours
+		panic(fmt.Sprintf("dedup: give %d bytes back: %v", len(memory), err)) // cannot fail: it is a whole mapping that we created
 	}
 }

@@ -1,8 +1,13 @@
 package dedup
 
-import "queen/stages"
+import (
+	"math/bits"
+	"slices"
 
-// id is a transaction id of a partition; at follows from the other two.
+	"queen/stages"
+)
+
+// id is a transaction id of a partition. at is computed from the other two fields.
 type id struct {
 	at        place
 	partition stages.PartitionID
@@ -15,14 +20,14 @@ type entry struct {
 	record Record
 }
 
-// recent is the ids of a queue that are in RAM alone: the entries in the order in which they came, and an open hash table of
-// places in that list. A slot holds bits of the id too, so that hardly any entry is looked at that is not the one.
+// recent holds the ids of a queue that are only in RAM: a list of entries in order of arrival, and an open hash table of positions in that list. A slot also
+// holds some bits of the id, so that a look-up rarely compares a wrong entry.
 type recent struct {
 	entries []entry
-	slots   []slot // a power of two, at least twice the entries
+	slots   []slot // length: a power of two, at least twice the number of entries
 }
 
-// slot is 32 bits of an id's place, and 1 + the place of its entry in the list; 0 = free.
+// slot has 32 bits of an id's place, and 1 + the position of its entry in the list; 0: free.
 type slot uint64
 
 func slotOf(at place, n int) slot { return slot(at.high<<32) | slot(n) }
@@ -42,7 +47,7 @@ func (t *recent) find(wanted id) (Record, bool) {
 	return Record{}, false
 }
 
-// place returns the number of the slot that holds an id, or of the free one where it belongs.
+// place returns the index of the slot that holds an id, or of the free slot where it belongs.
 func (t *recent) place(wanted *id) uint64 {
 	mask, bits := uint64(len(t.slots)-1), slotOf(wanted.at, 0)
 	for i := wanted.at.low & mask; ; i = (i + 1) & mask {
@@ -53,20 +58,33 @@ func (t *recent) place(wanted *id) uint64 {
 	}
 }
 
-// add appends an entry, which hides an older one of the same id.
+// add appends an entry. It hides an older entry with the same id.
 func (t *recent) add(e entry) {
 	t.entries = append(t.entries, e)
 	if 2*len(t.entries) <= len(t.slots) {
 		t.slots[t.place(&e.id)] = slotOf(e.at, len(t.entries))
 		return
 	}
-	t.slots = make([]slot, max(firstSlots, 2*len(t.slots)))
+	t.spread(len(t.entries))
+}
+
+// expect makes room for this many more entries at once.
+func (t *recent) expect(more int) {
+	t.entries = slices.Grow(t.entries, more)
+	if n := len(t.entries) + more; 2*n > len(t.slots) {
+		t.spread(n)
+	}
+}
+
+// spread rebuilds the table with room for this many entries.
+func (t *recent) spread(entries int) {
+	t.slots = make([]slot, max(firstSlots, 1<<bits.Len(uint(2*entries-1))))
 	for i := range t.entries {
 		t.slots[t.place(&t.entries[i].id)] = slotOf(t.entries[i].at, i+1)
 	}
 }
 
-// clear removes all entries. What it takes is kept for as many again when keep is set.
+// clear removes all entries. With keep, their memory is kept for new ones.
 func (t *recent) clear(keep bool) {
 	if !keep {
 		*t = recent{}

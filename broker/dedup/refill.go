@@ -2,29 +2,28 @@ package dedup
 
 import "fmt"
 
-// Refill makes the filter of one level anew from its rows, beside everything else: at boot no more ids are read than a boot may take, and
-// without its filter every new id would be looked for on disk until its bucket is too old. A level that began when there was no memory
-// gets its filter that way too, when there is some.
+// Refill rebuilds the filter of one level from its rows while everything else goes on. It is for two cases: a boot reads only as many ids as it has time for,
+// and a level may have begun when there was no memory for its filter. Without a filter, each new id is looked up on disk until the bucket is too old.
 //
-// The owner of the index calls Refill, Grow, Wanted and Done under the lock under which it inserts and finds. After Refill it reads the rows and calls
-// Add without it: pushes do not wait. An id that is stored meanwhile is put into the new filter by Store, so that it does not matter whether the
-// reader meets its row. Nobody asks the filter before Done.
+// The owner of the index calls Refill, Grow, Wanted and Done under the same lock as inserts and look-ups. Between them it reads the rows and calls Add
+// without the lock, so pushes do not wait. Store adds ids that are stored meanwhile to the new filter, so it does not matter whether the reader sees their
+// rows. The filter is not used before Done.
 type Refill struct {
 	index    *Index
-	filter   filter // at least one
+	filter   filter // has at least one element
 	level    uint8
-	ahead    uint64 // ids that may still be read
-	From, To []byte // the rows to read: From <= key < To
+	ahead    uint64 // how many ids may still follow
+	From, To []byte // range of the rows to read: From <= key < To
 }
 
-// Missing reports whether a level of a bucket that is not older than since has no filter.
+// Missing reports whether some level has no filter, in a bucket that is not older than since.
 func (x *Index) Missing(since uint32) bool {
 	_, l := x.unfiltered(since)
 	return l != nil
 }
 
-// Refill begins with the smallest level that has no filter, of the newest bucket with such a level that is not older than since. It
-// returns nil when there is none, or no memory for it.
+// Refill starts to rebuild one filter: that of the smallest level without one, in the newest bucket that has such a level and is not older than since. It
+// returns nil if there is none, or no memory for it.
 func (x *Index) Refill(since uint32) *Refill {
 	b, l := x.unfiltered(since)
 	if l == nil {
@@ -39,7 +38,7 @@ func (x *Index) Refill(since uint32) *Refill {
 	return r
 }
 
-// unfiltered returns the level that Refill begins with, and its bucket.
+// unfiltered returns the level that Refill would start with, and its bucket.
 func (x *Index) unfiltered(since uint32) (*bucket, *level) {
 	for i := len(x.buckets) - 1; i >= 0 && x.buckets[i].number >= since; i-- {
 		levels := x.buckets[i].levels
@@ -52,13 +51,18 @@ func (x *Index) unfiltered(since uint32) (*bucket, *level) {
 	return nil, nil
 }
 
-// Full reports whether Grow is to be called. It needs no lock.
+// Full reports whether Grow must be called. It needs no lock.
 func (r *Refill) Full() bool { return r.filter[len(r.filter)-1].room == 0 && r.ahead > 0 }
 
-// Grow makes room for more ids.
-func (r *Refill) Grow() { r.filter.grow(r.index.shared, r.level, 1, r.ahead) }
+// Grow makes room for more ids. If there is no memory for that, the last filter takes all remaining ids.
+func (r *Refill) Grow() {
+	n := len(r.filter)
+	if r.filter.grow(r.index.shared, r.level, 1, r.ahead); len(r.filter) == n {
+		r.ahead = 0
+	}
+}
 
-// Add notes the ids of a row. It needs no lock.
+// Add adds the ids of a row. It needs no lock.
 func (r *Refill) Add(key, row []byte) error {
 	if err := checkGroup(row); err != nil {
 		return fmt.Errorf("dedup row %x: %w", key, err)
@@ -72,20 +76,20 @@ func (r *Refill) Add(key, row []byte) error {
 	return nil
 }
 
-// beside notes an id that is stored meanwhile.
+// beside adds an id that is stored meanwhile.
 func (r *Refill) beside(at place) { r.filter[len(r.filter)-1].addBeside(at) }
 
-// Wanted reports whether the filter is still needed: its bucket may be dropped.
+// Wanted reports whether the filter is still needed. It is not if its bucket was dropped.
 func (r *Refill) Wanted() bool { return r.at() != nil }
 
-// Done ends it: all rows are read, and the filter is used from now on.
+// Done ends the refill after all rows were read. The filter is used from now on.
 func (r *Refill) Done() {
 	if l := r.at(); l != nil {
 		l.filter, l.refill = r.filter, nil
 	}
 }
 
-// at returns the level, nil when it is gone.
+// at returns the level of this refill, or nil if it no longer exists.
 func (r *Refill) at() *level {
 	for i := range r.index.buckets {
 		levels := r.index.buckets[i].levels

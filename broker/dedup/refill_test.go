@@ -7,7 +7,7 @@ import (
 	"queen/stages"
 )
 
-// many is an index of n ids, as a boot reads it that has no time for filters.
+// many returns an index of n ids after a boot that had no time for filters.
 func many(t *testing.T, n int) *store {
 	s := newStore(t, inRAM, newTx(), 1)
 	s.insertMany(0, n)
@@ -27,7 +27,7 @@ func (s *store) insertMany(from, end int) {
 	}
 }
 
-// vain looks for n ids that are there and n that are not, and returns how many rows were looked at for the latter.
+// vain looks up n ids that exist and n that don't, and returns the number of rows read for the latter.
 func (s *store) vain(n int) int {
 	s.t.Helper()
 	for i := range n {
@@ -44,7 +44,7 @@ func (s *store) vain(n int) int {
 	return s.tx.gets
 }
 
-// rows are the rows that a refill has to read, as they are now.
+// rows returns the rows that a refill has to read, as they are now.
 func (s *store) rows(r *dedup.Refill) (keys, rows []string) {
 	s.t.Helper()
 	err := s.tx.scan(r.From, r.To, func(key, row []byte) bool {
@@ -57,8 +57,8 @@ func (s *store) rows(r *dedup.Refill) (keys, rows []string) {
 	return keys, rows
 }
 
-// TestRefill: filters that are made behind a boot hold what was stored before they were begun and what is stored while they are made, are
-// used once they are whole and not before, and give their memory back.
+// TestRefill checks filters that are built in the background after a boot. They hold the ids stored before and during that time, are used only once
+// they are complete, and return their memory.
 func TestRefill(t *testing.T) {
 	const before, step = 3000, 100
 	s := many(t, before)
@@ -78,7 +78,7 @@ func TestRefill(t *testing.T) {
 			break
 		}
 		keys, rows := s.rows(r)
-		s.insertMany(all, all+step) // into the last level, which is made last
+		s.insertMany(all, all+step) // into the last level, which is built last
 		all += step
 		if got := s.vain(all); got < all {
 			t.Fatalf("%d look-ups with half a filter, for %d ids", got, all)
@@ -98,7 +98,7 @@ func TestRefill(t *testing.T) {
 	}
 }
 
-// TestRefillOfWhatGoes: a bucket that is dropped while a filter of it is made takes the filter with it.
+// TestRefillOfWhatGoes checks that a bucket that is dropped while its filter is being built takes the filter with it.
 func TestRefillOfWhatGoes(t *testing.T) {
 	for _, whole := range []bool{false, true} {
 		s := many(t, 2000)
@@ -133,7 +133,7 @@ func TestRefillOfWhatGoes(t *testing.T) {
 	}
 }
 
-// TestFilterDensities: with less memory more look-ups are in vain, and never all of them while any filter fits.
+// TestFilterDensities checks that less memory means more lookups in vain, but never all of them as long as any filter fits.
 func TestFilterDensities(t *testing.T) {
 	const n = 5000
 	vain := map[int64]int{}

@@ -19,11 +19,11 @@ const (
 	singleKeySize   = 1 + 8 + 4 + 8 + 16
 	singleValueSize = 1 + 8 + 8 + 16
 
-	firstLevelIDs = 64   // up to so many ids of a bucket go to level 0, and to each later level four times as many
-	groupIDs      = 1024 // a level has a row for so many of them
+	firstLevelIDs = 64   // level 0 takes the first ids of a bucket, up to this number; each later level is four times as large
+	groupIDs      = 1024 // a level has one row for this many ids
 )
 
-// levelOf returns the level to which ids go that fill a bucket up to so many.
+// levelOf returns the level for ids that fill a bucket up to this number.
 func levelOf(ids uint64) (number uint8) {
 	for number < 18 && levelIDs(number) < ids {
 		number++
@@ -31,19 +31,26 @@ func levelOf(ids uint64) (number uint8) {
 	return number
 }
 
-// levelIDs is up to how many ids of a bucket go to a level.
+// levelIDs returns the number of ids in a bucket up to which they go to this level or a lower one.
 func levelIDs(number uint8) uint64 { return firstLevelIDs << (2 * number) }
 
-// groupBits is how many bits the ids in a row of a level share: a row for every groupIDs.
+// groupBits returns how many leading bits the ids in a row of this level share. That gives one row per groupIDs ids.
 func groupBits(number uint8) int { return max(0, 2*int(number)-4) }
 
-// group returns the row of a level in which an id is.
+// group returns the row of a level that holds an id.
 func (at place) group(level uint8) uint32 { return uint32(at.high >> (64 - groupBits(level))) }
 
-// Pending returns how many ids are in RAM alone, and whether they have to be stored before the entry ends.
+// Pending returns how many ids are only in RAM, and whether they must be stored before the entry ends.
 func (x *Index) Pending() (ids int, begun bool) { return len(x.recent.entries), x.begun }
 
-// Stored returns how many ids of the newest bucket are in rows. Load needs it again.
+// Bytes returns about how many bytes Store will write to the batch.
+func (x *Index) Bytes() int {
+	n := len(x.recent.entries)
+	rows := min(n, 1<<groupBits(levelOf(x.Stored()+uint64(n))))
+	return n*recordSize + rows*(groupKeySize+8)
+}
+
+// Stored returns how many ids of the newest bucket are in rows. Load needs this number.
 func (x *Index) Stored() uint64 {
 	if n := len(x.buckets); n > 0 {
 		return x.buckets[n-1].stored
@@ -51,10 +58,14 @@ func (x *Index) Stored() uint64 {
 	return 0
 }
 
-// Store moves the ids that are in RAM alone to rows.
+// Store moves the ids that are only in RAM to rows.
 func (x *Index) Store(tx Tx) error {
 	entries := x.recent.entries
-	for i := range x.buckets { // those of dropped buckets are left out
+	keep := len(entries) > keepEntries && len(entries) <= mostKept
+	if !keep { // nothing more is looked up, and encoding a large number of rows needs the memory
+		x.recent.slots = nil
+	}
+	for i := range x.buckets { // this leaves out ids of dropped buckets
 		b := &x.buckets[i]
 		from, _ := slices.BinarySearchFunc(entries, int64(b.number), compareBucket)
 		end, _ := slices.BinarySearchFunc(entries, int64(b.number)+1, compareBucket)
@@ -66,12 +77,12 @@ func (x *Index) Store(tx Tx) error {
 		}
 	}
 	x.shared.recent -= len(entries)
-	x.recent.clear(len(entries) > keepEntries && len(entries) <= mostKept)
+	x.recent.clear(keep)
 	x.begun = false
 	return nil
 }
 
-// Drop removes all ids of a queue that is deleted.
+// Drop removes all ids of a deleted queue.
 func (x *Index) Drop(tx Tx) error {
 	for _, table := range []byte{tableGroup, tableSingle} {
 		if err := tx.DeleteRange(bucketKey(table, x.queue, 0), bucketKey(table, x.queue+1, 0)); err != nil {
@@ -86,18 +97,17 @@ func (x *Index) Drop(tx Tx) error {
 	return nil
 }
 
-// keepEntries is how many ids a queue must have had in RAM to keep their memory: it is so busy that it needs it again at once. Few
-// queues can be.
+// keepEntries is the number of ids in RAM above which a queue keeps their memory: it is so busy that it needs it again at once. Only few queues can be.
 const keepEntries = 4 << 10
 
-// mostKept is how many ids' memory is kept at most: one huge push must not leave it to a queue that then falls silent.
+// mostKept is the number of ids above which the memory is released anyway: a queue must not keep the memory of one huge push and then fall silent.
 const mostKept = 32 << 10
 
 func compareBucket(e entry, number int64) int {
 	return cmp.Compare(int64(BucketOf(e.record.Stamp)), number)
 }
 
-// storeIn writes the rows of a bucket.
+// storeIn writes ids to the rows of their bucket.
 func (x *Index) storeIn(tx Tx, b *bucket, entries []entry) error {
 	l := x.levelFor(b, uint64(len(entries)))
 	var row []byte
@@ -123,7 +133,7 @@ func (x *Index) storeIn(tx Tx, b *bucket, entries []entry) error {
 	return nil
 }
 
-// levelFor returns the level for so many more ids of a bucket, which is the newest one or becomes it.
+// levelFor returns the level for this many more ids of a bucket, and adds the level if it does not exist yet.
 func (x *Index) levelFor(b *bucket, more uint64) *level {
 	number := levelOf(b.stored + more)
 	n := len(b.levels)
@@ -132,20 +142,20 @@ func (x *Index) levelFor(b *bucket, more uint64) *level {
 		b.levels = append(b.levels, level{number: number})
 	}
 	l := &b.levels[len(b.levels)-1]
-	if begins || l.filter != nil { // a filter that lacks ids would be none
+	if begins || l.filter != nil { // a filter that lacks some ids would be wrong
 		l.filter.grow(x.shared, l.number, more, levelIDs(l.number)-min(b.stored, levelIDs(l.number)))
 	}
 	return l
 }
 
-// byGroup returns the groups of entries, shifted by 32 bits, with the places of the entries behind them, in the order of the groups.
-// Entries of one group stay in their order.
+// byGroup sorts entries by their group. Each element has the group in the upper 32 bits and the position of the entry in the lower 32 bits. Entries of the
+// same group keep their order.
 func byGroup(entries []entry, level uint8) []uint64 {
 	order, next := make([]uint64, len(entries)), make([]uint64, len(entries))
 	for i := range entries {
 		order[i] = uint64(entries[i].at.group(level))<<32 | uint64(i)
 	}
-	for done, bits := 0, groupBits(level); done < bits; done += 8 { // a pass for each byte of the groups
+	for done, bits := 0, groupBits(level); done < bits; done += 8 { // radix sort: one pass for each byte of the group
 		shift := 32 + done
 		var ends [257]uint32
 		for _, o := range order {
@@ -176,7 +186,7 @@ func recordAt(b []byte) (p stages.PartitionID, h Hash) {
 	return stages.PartitionID(binary.BigEndian.Uint64(b[1:])), Hash(b[9:25])
 }
 
-// checkGroup refuses a row that is not records of the known version.
+// checkGroup returns an error unless the row consists of records of the known version.
 func checkGroup(row []byte) error {
 	if len(row) == 0 || len(row)%recordSize != 0 {
 		return fmt.Errorf("%d bytes, not a multiple of %d", len(row), recordSize)
@@ -189,7 +199,7 @@ func checkGroup(row []byte) error {
 	return nil
 }
 
-// newestIn finds the last record of an id in a row: rows grow at their end.
+// newestIn returns the last record of an id in a row. It is the newest, because rows grow at their end.
 func newestIn(row []byte, p stages.PartitionID, h Hash) (r Record, found bool, err error) {
 	if err := checkGroup(row); err != nil {
 		return r, false, err
@@ -208,7 +218,7 @@ func newestIn(row []byte, p stages.PartitionID, h Hash) (r Record, found bool, e
 	return r, false, nil
 }
 
-// decodeSingle reads a row of one id.
+// decodeSingle decodes a row with a single id.
 func decodeSingle(row []byte) (Record, error) {
 	if len(row) != singleValueSize {
 		return Record{}, fmt.Errorf("%d bytes, not %d", len(row), singleValueSize)

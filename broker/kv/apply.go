@@ -9,50 +9,53 @@ import (
 	"queen/stages"
 )
 
-// MaxRead is how many bytes of keys and values the multi-key reads of one batch return together; what is above is left out
-// and Truncated says so. The first row always comes.
+// MaxRead is the maximum size of the keys and values that all multi-key reads of a batch return together. Anything above it is left out, and Truncated says
+// so; but the first row is always returned. In a getPrefix, expired documents and values that were not requested count too, because nothing else is applied
+// while they are read.
 const MaxRead = 4 << 20
 
-// Tx is what Apply needs of the state: ordered rows of bytes, in which reads see earlier writes, and the version counter.
+// Tx is the part of the state that Apply needs: ordered rows, in which reads see earlier writes, and the version counter.
 type Tx interface {
-	// Get returns a row, nil when there is none. The caller may keep it and does not change it.
+	// Get returns a row, or nil if there is none. The caller may keep it but must not change it.
 	Get(key []byte) ([]byte, error)
 	Set(key, value []byte) error
 	Delete(key []byte) error
-	// Scan calls fn for each row with lower <= key < upper, in byte order, until fn returns false. fn copies what it keeps, and
-	// changes nothing while it is called.
+	// Scan calls fn for each row with lower <= key < upper, in byte order, until fn returns false. fn must copy what it keeps, and must not change rows.
 	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
-	// NextVersion is the version that the next write gets. Versions are never reused.
+	// NextVersion returns the version for the next write. Versions are never reused.
 	NextVersion() uint64
 	SetNextVersion(version uint64)
 }
 
 // batch is one run of Apply.
 //
-// Invariants: nothing is written before every single-key operation was decided, so a lost required operation leaves no trace,
-// not even a used version; staged holds at most one write per key; versions are given in the order of evaluation.
+// Invariants:
+//   - Nothing is written before all single-key operations are decided. So a failed required operation leaves no trace, not even a used version.
+//   - staged has at most one write per key.
+//   - Versions are assigned in the order of evaluation.
 //
 // Outline:
-//  1. single-key operations by (namespace, key, place in the batch): read the document, through what is staged, decide,
-//     stage the write; a required operation that loses ends the run;
-//  2. staged writes go to the Tx, the version counter moves;
-//  3. getMany and getPrefix in batch order, so they see all writes.
+//  1. Decide the single-key operations in the order of (namespace, key, index in the batch): read the document, including staged changes, decide, and stage
+//     the write. A required operation that fails ends the run.
+//  2. Write the staged changes to the Tx and move the version counter.
+//  3. Run getMany and getPrefix in batch order. They see all writes.
 type batch struct {
 	tx       Tx
 	tenant   [16]byte
 	now, led stages.Micros
 	results  []Result
 	next     uint64             // version of the next write
-	order    []string           // keys of staged, in order of evaluation
-	staged   map[string]*change // decided writes by document key
+	order    []string           // keys of staged, in the order of evaluation
+	staged   map[string]*change // decided writes, by document key
 	budget   int                // bytes that multi-key reads may still return
+	begun    bool               // some multi-key read has returned a row
 }
 
-// change is a decided write: the document that is in the rows, live or expired, and the one that takes its place; nil = none.
+// change is a decided write: the stored document, live or expired, and its replacement; nil: none.
 type change struct{ old, next *document }
 
-// Apply runs a batch of operations of one tenant at the given times of the log clock and the led clock. An error is a fault
-// of the store or of a stored row, never of an operation.
+// Apply runs a batch of operations of one tenant at these times of the log clock and the led clock. An error means that the store or a stored row is at
+// fault, never an operation.
 func Apply(tx Tx, tenant [16]byte, now, led stages.Micros, ops []Op) (Outcome, error) {
 	b := &batch{
 		tx: tx, tenant: tenant, now: now, led: led, budget: MaxRead,
@@ -82,7 +85,7 @@ func Apply(tx Tx, tenant [16]byte, now, led stages.Micros, ops []Op) (Outcome, e
 	return Outcome{Results: b.results}, nil
 }
 
-// evaluationOrder returns the places of the single-key operations by (namespace, key, place).
+// evaluationOrder returns the indexes of the single-key operations, sorted by (namespace, key, index).
 func evaluationOrder(ops []Op) []int {
 	var order []int
 	for i := range ops {
@@ -96,7 +99,7 @@ func evaluationOrder(ops []Op) []int {
 	return order
 }
 
-// single decides one single-key operation. lost is true when it is required and was not applied.
+// single decides one single-key operation. lost is true if it is required and was not applied.
 func (b *batch) single(i int, op *Op) (lost bool, err error) {
 	key := string(documentKey(b.tenant, op.NS, op.Key))
 	stored, err := b.stored(key)
@@ -139,7 +142,7 @@ func (b *batch) single(i int, op *Op) (lost bool, err error) {
 	return false, nil
 }
 
-// decide returns the document that the operation leaves behind (its version and time are set later), or why it loses.
+// decide returns the document that the operation writes (version and time are set later), or the reason why it fails.
 func (b *batch) decide(op *Op, live *document) (next document, reason string) {
 	if reason := precondition(op, live); reason != "" {
 		return document{}, reason
@@ -153,7 +156,7 @@ func (b *batch) decide(op *Op, live *document) (next document, reason string) {
 	return document{}, ""
 }
 
-// precondition returns why an operation may not act on what is live, "" when it may.
+// precondition returns the reason why an operation must not be applied to the live document, or "".
 func precondition(op *Op, live *document) string {
 	expect := op.Expect
 	if op.Kind == PutIfAbsent {
@@ -176,7 +179,7 @@ func precondition(op *Op, live *document) string {
 	return ""
 }
 
-// incr adds to an integer, or creates it; only creating sets the expiry.
+// incr adds to an integer, or creates it. Only creating it sets the expiry.
 func (b *batch) incr(op *Op, live *document) (next document, reason string) {
 	old, expires := int64(0), b.expiry(op)
 	if live != nil {
@@ -194,7 +197,7 @@ func (b *batch) incr(op *Op, live *document) (next document, reason string) {
 	return document{expires: expires, text: strconv.AppendInt(nil, sum, 10)}, ""
 }
 
-// expiry returns when a document that the operation writes is gone, on the led clock.
+// expiry returns the time on the led clock at which a document written by this operation expires.
 func (b *batch) expiry(op *Op) stages.Micros {
 	if op.Forever {
 		return Never
@@ -202,7 +205,7 @@ func (b *batch) expiry(op *Op) stages.Micros {
 	return saturate(b.led, op.TTL)
 }
 
-// stored returns the document under a key as the batch has left it so far, live or expired; nil = none.
+// stored returns the document with this key, including staged changes. It may be live or expired; nil: none.
 func (b *batch) stored(key string) (*document, error) {
 	if c := b.staged[key]; c != nil {
 		return c.next, nil
@@ -210,7 +213,7 @@ func (b *batch) stored(key string) (*document, error) {
 	return load(b.tx, []byte(key))
 }
 
-// stage notes a write in the place of what stored has returned; nil deletes.
+// stage records a write that replaces the result of stored. A nil next deletes the document.
 func (b *batch) stage(key string, stored, next *document) {
 	if c := b.staged[key]; c != nil {
 		c.next = next
@@ -220,7 +223,7 @@ func (b *batch) stage(key string, stored, next *document) {
 	b.staged[key] = &change{stored, next}
 }
 
-// write makes the staged writes, each with its expiry row.
+// write writes the staged changes, each with its expiry row.
 func (b *batch) write() error {
 	for _, key := range b.order {
 		if err := replace(b.tx, []byte(key), *b.staged[key]); err != nil {

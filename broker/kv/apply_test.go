@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,8 +15,7 @@ import (
 	"queen/stages"
 )
 
-// TestApply runs the transcripts. Commands: batch (arguments now and led in µs, tenant; the body is the HTTP form), fill,
-// sweep, find, list and dump.
+// TestApply runs the transcripts. Commands: batch (arguments now and led in µs, tenant; the body is the HTTP form), fill, sweep, find, list and dump.
 func TestApply(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		tx := newMemTx()
@@ -75,7 +75,7 @@ func run(t *testing.T, tx *memTx, d *datadriven.TestData) string {
 	return ""
 }
 
-// TestReadsAreBounded: the multi-key reads of a batch return 4 MiB together, at least one row, and say that there is more.
+// TestReadsAreBounded checks that the multi-key reads of a batch return at most 4 MiB together, but at least one row, and report that there is more.
 func TestReadsAreBounded(t *testing.T) {
 	tx := newMemTx()
 	var keys []string
@@ -110,9 +110,72 @@ func TestReadsAreBounded(t *testing.T) {
 	}
 }
 
-// TestInvariants runs random batches and checks after each: a lost batch changes nothing; every expiry row has its document
-// and the other way round; versions on one key strictly rise, also over deletes; the same batch on the same rows gives the
-// same outcome.
+// scanned is a Tx that counts the bytes of the rows it reads.
+type scanned struct {
+	*memTx
+	bytes int
+}
+
+func (s *scanned) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {
+	return s.memTx.Scan(lower, upper, func(key, value []byte) bool {
+		s.bytes += len(key) + len(value)
+		return fn(key, value)
+	})
+}
+
+// TestLooksAreBounded checks that the rows a batch reads are limited like those it returns, because it runs under a lock. This also holds if only
+// keys are requested, or if expired documents are not swept yet. Following the cursor gives every key.
+func TestLooksAreBounded(t *testing.T) {
+	tx := &scanned{memTx: newMemTx()}
+	put := func(key string, ttl stages.Micros) {
+		op := kv.Op{Kind: kv.Put, NS: "n", Key: key, Value: bytes.Repeat([]byte("1"), kv.MaxValue), TTL: ttl, Forever: ttl == 0}
+		if _, err := kv.Apply(tx, [16]byte{}, 1, 1, []kv.Op{op}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var want []string
+	for i := range 200 {
+		put(fmt.Sprintf("expired%03d", i), 1)
+		put(fmt.Sprintf("live%03d", i), 0)
+		want = append(want, fmt.Sprintf("live%03d", i))
+	}
+	put("expired050x", 0)
+	want = append([]string{"expired050x"}, want...)
+	for _, prefix := range []string{"live", "expired"} {
+		ops := make([]kv.Op, 10)
+		for i := range ops {
+			ops[i] = kv.Op{Kind: kv.GetPrefix, NS: "n", Key: prefix, Limit: 1000, KeysOnly: true}
+		}
+		tx.bytes = 0
+		if _, err := kv.Apply(tx, [16]byte{}, 5, 5, ops); err != nil || tx.bytes > kv.MaxRead+11*(kv.MaxValue+100) {
+			t.Errorf("%s: %d bytes were looked at, %v", prefix, tx.bytes, err)
+		}
+	}
+	var got []string
+	for _, prefix := range []string{"expired", "live"} {
+		op := kv.Op{Kind: kv.GetPrefix, NS: "n", Key: prefix, Limit: 1000, KeysOnly: true}
+		for more := true; more; {
+			out, err := kv.Apply(tx, [16]byte{}, 5, 5, []kv.Op{op})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, row := range out.Results[0].Rows {
+				got = append(got, row.Key)
+			}
+			after, on := out.Results[0].NextAfter()
+			if more = out.Results[0].Truncated; more && (!on || op.After != nil && after <= *op.After) {
+				t.Fatalf("after %q there is more, and the cursor is %q", got, after)
+			}
+			op.After = &after
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+// TestInvariants checks after each random batch: a lost batch changes nothing, expiry rows match their documents, the versions of a key strictly rise
+// even across deletes, and the same batch on the same rows has the same outcome.
 func TestInvariants(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	tx, twin := newMemTx(), newMemTx()

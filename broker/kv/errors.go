@@ -2,7 +2,7 @@ package kv
 
 import "fmt"
 
-// Limits of a batch as the HTTP interface states them.
+// Limits of a batch in the HTTP interface.
 const (
 	MaxValue     = 64 << 10 // bytes of compact JSON
 	MaxKey       = 512      // bytes
@@ -12,20 +12,20 @@ const (
 	MaxLimit     = 1000     // rows of a getPrefix
 	DefaultLimit = 100
 
-	// MaxStoreKey bounds tenant (36 bytes of UUID text), namespace and key together, in batches that come in over HTTP.
+	// MaxStoreKey limits the combined length of tenant (36 bytes of UUID text), namespace and key in batches that come over HTTP.
 	MaxStoreKey = 511
 
-	// MaxTTL is the longest life that is not "forever", in seconds: a hundred years.
+	// MaxTTL is the longest time to live except "forever", in seconds: a hundred years.
 	MaxTTL = 100 * 366 * 24 * 3600
 )
 
-// Codes of refused batches (the member "error").
+// Codes of refused batches (member "error" of the answer).
 const (
 	CodeBadRequest = "kv_bad_request"    // 400
 	CodeTooLarge   = "payload_too_large" // 413
 )
 
-// Finer reasons of refused batches (the member "reason").
+// Detailed reasons of refused batches (member "reason" of the answer).
 const (
 	BadBody          = "kv_bad_body"
 	BadNamespace     = "kv_bad_namespace"
@@ -39,16 +39,16 @@ const (
 	TooManyKeys      = "kv_too_many_keys"
 	DuplicateKey     = "kv_duplicate_key_in_call"
 	TenantNotAnInput = "kv_tenant_not_an_input"
-	NoQueryString    = "kv_no_query_string" // path forms only
-	FieldInPath      = "kv_field_in_path"   // path forms only
+	NoQueryString    = "kv_no_query_string" // only for requests with the key in the path
+	FieldInPath      = "kv_field_in_path"   // only for requests with the key in the path
 	ValueTooLarge    = "kv_value_too_large"
 )
 
-// Error is a batch that was refused before it became a command. Nothing was stored.
+// Error is the refusal of a batch before it became a command. Nothing was stored.
 type Error struct {
 	Status int    // HTTP status
 	Code   string // CodeBadRequest or CodeTooLarge
-	Reason string // one of the finer reasons
+	Reason string // one of the detailed reasons
 	Detail string // one sentence
 }
 
@@ -56,12 +56,12 @@ var _ error = (*Error)(nil)
 
 func (e *Error) Error() string { return e.Reason + ": " + e.Detail }
 
-// refuse returns a 400.
+// refuse returns an Error with status 400.
 func refuse(reason, format string, args ...any) *Error {
 	return &Error{Status: 400, Code: CodeBadRequest, Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }
 
-// at says which operation an error is about.
+// at adds the index of the operation to an error.
 func (e *Error) at(i int) *Error {
 	if e != nil {
 		e.Detail = fmt.Sprintf("operation %d: %s", i, e.Detail)

@@ -8,7 +8,7 @@ import (
 	"queen/stages"
 )
 
-// FuzzDocumentRow: a document row that is read is, written again, the same bytes, and what is shown of it lives as long as it does.
+// FuzzDocumentRow checks that a document row that can be read gives the same bytes when written again, and is shown as long as it lives.
 func FuzzDocumentRow(f *testing.F) {
 	row := document{version: 7, expires: 9, updated: 11, text: []byte(`{"n":42.00}`)}.append(nil)
 	f.Add(row, int64(8), int64(3))

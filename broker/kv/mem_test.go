@@ -52,7 +52,7 @@ func (m *memTx) Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 func (m *memTx) NextVersion() uint64     { return m.next }
 func (m *memTx) SetNextVersion(v uint64) { m.next = v }
 
-// dump writes all rows as people read them.
+// dump writes all rows in readable form.
 func (m *memTx) dump() string {
 	var b strings.Builder
 	for _, k := range slices.Sorted(maps.Keys(m.rows)) {
@@ -72,13 +72,13 @@ func (m *memTx) dump() string {
 	return b.String()
 }
 
-// docName takes tenant, namespace and key apart.
+// docName splits a key into tenant, namespace and key.
 func docName(k string) string {
 	n := int(k[16])
 	return fmt.Sprintf("%d/%s/%s", k[0], k[17:17+n], k[17+n:])
 }
 
-// show writes an outcome as people read it.
+// show writes an outcome in readable form.
 func show(out kv.Outcome) string {
 	var b strings.Builder
 	if l := out.Lost; l != nil {

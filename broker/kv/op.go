@@ -21,7 +21,7 @@ const (
 	Check       Kind = 8
 )
 
-// Never is the expiry of a document that does not expire, on the led clock.
+// Never is the expiry of a document that does not expire.
 const Never = stages.Micros(math.MaxInt64)
 
 // Op is one operation of a batch. Fields that do not belong to its kind are zero.
@@ -31,18 +31,18 @@ type Op struct {
 	Key      string        // getPrefix: the prefix; getMany: empty
 	Keys     []string      // getMany
 	Value    []byte        // put, putIfAbsent: compact JSON
-	TTL      stages.Micros // put, putIfAbsent, incr: life on the led clock, > 0; 0 with Forever
+	TTL      stages.Micros // put, putIfAbsent, incr: time to live on the led clock, > 0; 0 with Forever
 	Forever  bool
-	Expect   *uint64 // put, delete, check: the version to find; 0 = there must be no live document
-	Required bool    // writes and check: when it loses, the batch writes nothing
-	Limit    int     // getPrefix: most rows
+	Expect   *uint64 // put, delete, check: the expected version; 0: there must be no live document
+	Required bool    // writes and check: if it fails, the whole batch writes nothing
+	Limit    int     // getPrefix: maximum number of rows
 	After    *string // getPrefix: only keys above this one
 	KeysOnly bool    // getPrefix: rows without values
 	Delta    int64   // incr
-	Min, Max *int64  // incr: bounds of the new value, both allowed
+	Min, Max *int64  // incr: inclusive bounds of the new value
 }
 
-// String returns the name of the kind as it is on the wire of the HTTP interface.
+// String returns the name of the kind in the HTTP interface.
 func (k Kind) String() string {
 	if k < Get || k > Check {
 		return "unknown"
@@ -73,33 +73,33 @@ func (k Kind) Multi() bool { return k == GetMany || k == GetPrefix }
 // Expires reports whether operations of this kind carry an expiry.
 func (k Kind) Expires() bool { return k == Put || k == PutIfAbsent || k == Incr }
 
-// Reasons why a write or check was not applied, as on the wire.
+// Reasons why a write or check was not applied, as in the HTTP interface.
 const (
-	ReasonExists  = "exists"  // there is a live document, and there must be none
-	ReasonAbsent  = "absent"  // there is none, and there must be one
+	ReasonExists  = "exists"  // there is a live document, but there must be none
+	ReasonAbsent  = "absent"  // there is no live document, but there must be one
 	ReasonVersion = "version" // the live document has another version
 	ReasonLimit   = "limit"   // incr: the sum is out of bounds
 	ReasonType    = "type"    // incr: the live value is not an integer
 )
 
-// Row is a live document as a reader sees it.
+// Row is a live document as readers see it.
 type Row struct {
 	Key     string
-	Value   []byte // compact JSON; nil when only keys were asked for
+	Value   []byte // compact JSON; nil if only keys were requested
 	Version uint64
-	Expires stages.Micros // when it will expire if no time is lost, on the log clock; Never = it does not
-	Updated stages.Micros // stamp of the command that wrote it
+	Expires stages.Micros // expected expiry on the log clock; later if the led clock falls behind; Never: it does not expire
+	Updated stages.Micros // stamp of the command that wrote the document
 }
 
-// Result answers the operation at the same place.
+// Result is the result of the operation at the same index.
 type Result struct {
 	Kind Kind
 	Key  string // single-key operations
 
-	// Writes and check: the winner's own value and version, or the current ones of who won (nil and 0 = no live document). An
-	// applied delete shows what it removed.
+	// Writes and check: the new value and version if applied, otherwise the current ones (nil and 0: no live document). An applied delete returns what it
+	// removed.
 	Applied bool
-	Reason  string // set when not applied
+	Reason  string // set if not applied
 	Value   []byte
 	Version uint64
 
@@ -108,26 +108,30 @@ type Result struct {
 
 	Rows      []Row    // getMany, getPrefix: in byte order of their keys
 	Missing   []string // getMany: keys without a live document, in byte order
-	Truncated bool     // getMany, getPrefix: there is more than was returned
+	Truncated bool     // getMany, getPrefix: there are more rows than were returned
+	passed    string   // getPrefix: the expired document at which the scan stopped; "": it stopped at a live one
 }
 
-// NextAfter is the cursor of the page after a getPrefix result that is truncated.
+// NextAfter returns the cursor for the page after a truncated getPrefix result.
 func (r Result) NextAfter() (after string, ok bool) {
+	if r.passed != "" {
+		return r.passed, true
+	}
 	if r.Kind != GetPrefix || !r.Truncated || len(r.Rows) == 0 {
 		return "", false
 	}
 	return r.Rows[len(r.Rows)-1].Key, true
 }
 
-// Lost says that a required operation lost and the batch wrote nothing.
+// Lost says that a required operation failed, so the batch wrote nothing.
 type Lost struct {
 	FailedIndex int
 	Reason      string
-	Version     uint64 // of the live document; 0 = there is none
-	Value       []byte // of the live document; nil = there is none
+	Version     uint64 // of the live document; 0: there is none
+	Value       []byte // of the live document; nil: there is none
 }
 
-// Outcome is what a batch did: one result per operation, or Lost.
+// Outcome is the outcome of a batch: one result per operation, or Lost.
 type Outcome struct {
 	Results []Result
 	Lost    *Lost

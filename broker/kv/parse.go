@@ -4,21 +4,20 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strconv"
 	"unicode/utf16"
 	"unicode/utf8"
 
+	"queen/internal/jsontext"
 	"queen/stages"
 )
 
-// ParseBatch reads the HTTP form of a batch: {"operations":[...]} or the bare list. The error is always an *Error.
+// ParseBatch parses the HTTP form of a batch: {"operations":[...]} or just the list. The error is always an *Error.
 func ParseBatch(body []byte) ([]Op, error) {
 	list, fault := operations(body)
 	if fault != nil {
 		return nil, fault
-	}
-	if len(list) > MaxOps {
-		return nil, refuse(TooManyOps, "%d operations, at most %d", len(list), MaxOps)
 	}
 	ops := make([]Op, len(list))
 	for i, raw := range list {
@@ -32,7 +31,7 @@ func ParseBatch(body []byte) ([]Op, error) {
 	return ops, nil
 }
 
-// operations returns the list of operations of a body.
+// operations returns the operations in a body, not decoded yet.
 func operations(body []byte) ([]json.RawMessage, *Error) {
 	if at := invalidUTF8(body); at >= 0 {
 		return nil, refuse(BadBody, "byte %d: not UTF-8", at)
@@ -45,22 +44,61 @@ func operations(body []byte) ([]json.RawMessage, *Error) {
 		}
 		return nil, refuse(BadBody, "not JSON")
 	}
-	body = bytes.TrimLeft(body, " \t\r\n")
-	if body[0] == '{' {
-		var outer map[string]json.RawMessage
-		if err := json.Unmarshal(body, &outer); err != nil {
-			return nil, refuse(BadBody, "not JSON: %v", err)
-		}
-		body = outer["operations"]
+	all := body
+	if members := membersOf(body, "operations"); members != nil {
+		all = members["operations"]
 	}
-	var list []json.RawMessage
-	if len(body) == 0 || body[0] != '[' || json.Unmarshal(body, &list) != nil {
+	list, n, ok := elements(all, MaxOps)
+	if !ok {
 		return nil, refuse(BadBody, `a body is {"operations":[...]} or a list of operations`)
+	}
+	if n > MaxOps {
+		return nil, refuse(TooManyOps, "%d operations, at most %d", n, MaxOps)
 	}
 	return list, nil
 }
 
-// invalidUTF8 returns the place of the first byte that is not UTF-8, -1 when there is none.
+// membersOf returns the members of an object that have one of these names. If a name occurs several times, the last one counts. The result is nil if the
+// text, which must be valid JSON, is not an object. Other members are skipped without decoding: a body with millions of them would take fifty times its size
+// in memory.
+func membersOf(text []byte, names ...string) map[string]json.RawMessage {
+	c := jsontext.NewCursor(text)
+	if kind, _ := c.Peek(); kind != jsontext.Object {
+		return nil
+	}
+	out := make(map[string]json.RawMessage)
+	err := c.Object(func(name jsontext.Name) error {
+		v, err := c.Value()
+		text, ok := name.Text() // decoded only once, because it may have escapes
+		if i := slices.IndexFunc(names, func(n string) bool { return ok && n == string(text) }); i >= 0 {
+			out[names[i]] = v.Text
+		}
+		return err
+	})
+	if err != nil {
+		return nil
+	}
+	return out
+}
+
+// elements returns the first elements of a list, at most this many, and the length of the list. ok is false if the text, which must be valid JSON, is not a
+// list. The other elements are skipped as in membersOf.
+func elements(text []byte, most int) (list []json.RawMessage, n int, ok bool) {
+	c := jsontext.NewCursor(text)
+	if kind, _ := c.Peek(); kind != jsontext.Array {
+		return nil, 0, false
+	}
+	err := c.Array(func(int) error {
+		v, err := c.Value()
+		if n++; n <= most {
+			list = append(list, v.Text)
+		}
+		return err
+	})
+	return list, n, err == nil
+}
+
+// invalidUTF8 returns the index of the first byte that is not UTF-8, or -1.
 func invalidUTF8(b []byte) int {
 	for i := 0; i < len(b); {
 		if b[i] < utf8.RuneSelf {
@@ -76,18 +114,20 @@ func invalidUTF8(b []byte) int {
 	return -1
 }
 
-// fields is one operation on its way in. The first fault sticks. A member that is null counts as not given, except value.
+// fields holds the members of an operation while it is parsed. The first error is kept. A member that is null counts as missing, except value.
 type fields struct {
 	m     map[string]json.RawMessage
 	fault *Error
 }
 
 func parseOp(raw json.RawMessage, op *Op) *Error {
-	f := fields{}
-	if err := json.Unmarshal(raw, &f.m); err != nil || f.m == nil {
+	tenant := []string{"tenant", "tenantId", "tenant_id"}
+	f := fields{m: membersOf(raw, append(tenant, "op", "ns", "key", "keys", "prefix", "after", "keysOnly", "limit", "required", "expect", "ttlSeconds", "forever",
+		"value", "delta", "min", "max")...)}
+	if f.m == nil {
 		return refuse(BadBody, "an operation is a JSON object")
 	}
-	for _, name := range []string{"tenant", "tenantId", "tenant_id"} {
+	for _, name := range tenant {
 		if _, given := f.m[name]; given {
 			return refuse(TenantNotAnInput, "%s can't be named in an operation", name)
 		}
@@ -102,6 +142,9 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 	f.read("ns", BadNamespace, "a string", &op.NS)
 	switch kind {
 	case GetMany:
+		if _, n, _ := elements(f.m["keys"], 0); n > MaxKeys {
+			return refuse(TooManyKeys, "more than %d keys", MaxKeys)
+		}
 		f.read("keys", BadBody, "a list of strings", &op.Keys)
 		if f.fault == nil && f.missing("keys") {
 			return refuse(BadBody, "keys is missing")
@@ -121,7 +164,7 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 	return f.fault
 }
 
-// write reads what operations other than reads have.
+// write parses the members that only writes and checks have.
 func (f *fields) write(op *Op) {
 	if op.Kind == Get || op.Kind.Multi() {
 		return
@@ -144,7 +187,7 @@ func (f *fields) write(op *Op) {
 	}
 }
 
-// read decodes a member into a pointer; a member that is not what it has to be is refused with the reason.
+// read decodes a member into a pointer. A member of the wrong type is refused with this reason.
 func (f *fields) read(name, reason, what string, into any) {
 	if f.missing(name) {
 		return
@@ -152,18 +195,18 @@ func (f *fields) read(name, reason, what string, into any) {
 	switch raw := f.m[name]; {
 	case json.Unmarshal(raw, into) != nil:
 		f.fail(refuse(reason, "%s is not %s", name, what))
-	case halfPair(raw): // the decoder makes U+FFFD of each: two names would become one
+	case halfPair(raw): // the decoder replaces each with U+FFFD, which would make two different names equal
 		f.fail(refuse(reason, "%s holds half a surrogate pair", name))
 	}
 }
 
-// halfPair says whether JSON text holds an escape for half of a surrogate pair, which has no UTF-8 form.
+// halfPair says whether JSON text has an escape for half of a surrogate pair, which has no UTF-8 form.
 func halfPair(raw []byte) bool {
 	for i := 0; i < len(raw); i++ {
 		if raw[i] != '\\' {
 			continue
 		}
-		i++ // what is escaped
+		i++ // skip the escaped character
 		first := escaped(raw[i-1:])
 		if !utf16.IsSurrogate(first) {
 			continue
@@ -176,7 +219,7 @@ func halfPair(raw []byte) bool {
 	return false
 }
 
-// escaped returns the code unit of the escape \\uXXXX at the front of valid JSON text, -1 when there is none.
+// escaped returns the code unit of an escape \\uXXXX at the start of valid JSON text, or -1.
 func escaped(raw []byte) rune {
 	if len(raw) < 6 || raw[0] != '\\' || raw[1] != 'u' {
 		return -1
@@ -199,14 +242,14 @@ func (f *fields) fail(e *Error) {
 	}
 }
 
-// limit reads the limit of a getPrefix, which is clamped and not refused.
+// limit parses the limit of a getPrefix. A value out of range is clamped, not refused.
 func (f *fields) limit(op *Op) {
 	limit := int64(DefaultLimit)
 	f.read("limit", BadBody, "an integer", &limit)
 	op.Limit = int(min(max(limit, 1), MaxLimit))
 }
 
-// expiry reads ttlSeconds and forever.
+// expiry parses ttlSeconds and forever.
 func (f *fields) expiry(op *Op) {
 	f.read("forever", BadTTL, "a boolean", &op.Forever)
 	if f.missing("ttlSeconds") {
@@ -221,7 +264,7 @@ func (f *fields) expiry(op *Op) {
 	op.TTL = stages.Micros(seconds) * 1_000_000
 }
 
-// value keeps the producer's text without the space between tokens.
+// value keeps the producer's text, without whitespace between tokens.
 func (f *fields) value(op *Op) {
 	raw, given := f.m["value"]
 	if !given {
@@ -236,7 +279,7 @@ func (f *fields) value(op *Op) {
 	op.Value = text.Bytes()
 }
 
-// storeKeys checks the bound on tenant, namespace and key together.
+// storeKeys checks the limit on the combined length of tenant, namespace and key.
 func (f *fields) storeKeys(op *Op) {
 	const tenantText = 36
 	longest := len(op.Key)

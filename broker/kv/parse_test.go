@@ -49,10 +49,10 @@ func TestParseBatch(t *testing.T) {
 	}
 }
 
-// many is a list of n times the same.
+// many returns a list with the same element n times.
 func many(n int, op string) string { return "[" + strings.Repeat(op+",", n-1) + op + "]" }
 
-// value is the text of the longest string that a document may hold.
+// value returns the content of the longest string that a document may hold.
 func value() string { return strings.Repeat("a", kv.MaxValue-2) }
 
 func TestParseBatchRefuses(t *testing.T) {
@@ -104,7 +104,7 @@ func TestParseBatchRefuses(t *testing.T) {
 	}
 }
 
-// TestParseBatchEdges: what lies exactly at a limit is accepted.
+// TestParseBatchEdges checks that values exactly at a limit are accepted.
 func TestParseBatchEdges(t *testing.T) {
 	for _, body := range []string{
 		many(256, `{"op":"get","ns":"n","key":"k"}`),
@@ -119,7 +119,20 @@ func TestParseBatchEdges(t *testing.T) {
 	}
 }
 
-// TestOffsets: a body that is not JSON is refused with the place of the fault.
+// TestMillionsAreNotDecoded checks that elements that are refused or ignored, however many there are, take no more memory than the body.
+func TestMillionsAreNotDecoded(t *testing.T) {
+	const n = 1 << 20
+	var members strings.Builder
+	for i := range n / 8 {
+		fmt.Fprintf(&members, `"%x":0,"\u0061":0,`, i)
+	}
+	for _, body := range []string{many(n, "0"), many(n, "{}"), `{` + members.String() + `"operations":[]}`, `[{` + members.String() + `"op":"get","ns":"n","key":"k"}]`,
+		`[{"op":"getMany","ns":"n","keys":` + many(n, `""`) + `}]`} {
+		hostile.Bounded(t, len(body), 2, func() { _, _ = kv.ParseBatch([]byte(body)) }) // once for the copy, once for escaped names
+	}
+}
+
+// TestOffsets checks that a refusal of invalid JSON gives the position of the error.
 func TestOffsets(t *testing.T) {
 	for body, place := range map[string]string{"[{\"op\":\xff}]": "byte 7", `[{"op":}]`: "byte 8"} {
 		if _, err := kv.ParseBatch([]byte(body)); err == nil || !strings.Contains(err.Error(), place) {
@@ -141,8 +154,8 @@ func TestKindNames(t *testing.T) {
 	}
 }
 
-// FuzzParseBatch: what is accepted is JSON and UTF-8, passes Validate, and goes through the log unchanged: its encoded form is read back as
-// the same operations. Parsing allocates a bounded multiple of the body.
+// FuzzParseBatch checks that an accepted batch is JSON and UTF-8, passes Validate, and is the same after it was encoded for the log and decoded.
+// Parsing allocates at most a fixed multiple of the body.
 func FuzzParseBatch(f *testing.F) {
 	f.Add([]byte(`{"operations":[{"op":"put","ns":"n","key":"k","value":{"a":1},"ttlSeconds":3,"expect":1,"required":true}]}`))
 	f.Add([]byte(`[{"op":"getMany","ns":"n","keys":["a"]},{"op":"getPrefix","ns":"n","prefix":"p","after":"q","limit":3}]`))
@@ -170,7 +183,7 @@ func FuzzParseBatch(f *testing.F) {
 	})
 }
 
-// A key that holds half a surrogate pair has no UTF-8 form; decoded as U+FFFD it would be the same key as another one.
+// A key with half a surrogate pair is refused: it has no UTF-8 form, and as U+FFFD it would be the same as another key.
 func TestHalfPair(t *testing.T) {
 	for text, want := range map[string]bool{
 		`"a"`: false, `"\u0041"`: false, `"\ud83d\ude00"`: false, `"\\ud800"`: false, `"\\\ud800"`: true, `"\ud83d\ude00\ud83d"`: true,

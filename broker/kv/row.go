@@ -17,11 +17,11 @@ const (
 	rowHeader  = 1 + 8 + 8 + 8
 )
 
-// document is a stored document. Its text aliases what it was decoded from.
+// document is a stored document. Its text aliases the decoded row.
 type document struct {
 	version uint64
-	expires stages.Micros // led clock
-	updated stages.Micros // log clock
+	expires stages.Micros // on the led clock
+	updated stages.Micros // on the log clock
 	text    []byte
 }
 
@@ -66,10 +66,10 @@ func decodeDocument(row []byte) (document, error) {
 	}, nil
 }
 
-// live reports whether the document exists at this time of the led clock: at exactly its expiry it is gone.
+// live reports whether the document exists at this time of the led clock. At exactly its expiry it no longer does.
 func (d document) live(led stages.Micros) bool { return d.expires > led }
 
-// shown returns the document as readers see it. The expiry is on the log clock: now plus the led time that is left.
+// shown returns the document as readers see it. Its expiry is converted to the log clock: now plus the remaining time on the led clock.
 func (d document) shown(key string, now, led stages.Micros) Row {
 	row := Row{Key: key, Value: d.text, Version: d.version, Expires: Never, Updated: d.updated}
 	if d.expires != Never {
@@ -78,7 +78,7 @@ func (d document) shown(key string, now, led stages.Micros) Row {
 	return row
 }
 
-// saturate adds a positive span to a moment and stays below Never.
+// saturate adds a positive span to a time. The result stays below Never.
 func saturate(at, span stages.Micros) stages.Micros {
 	if span >= Never-at {
 		return Never - 1
@@ -86,8 +86,7 @@ func saturate(at, span stages.Micros) stages.Micros {
 	return at + span
 }
 
-// FormatTime writes a moment as documents show it: ISO with the offset +00:00 and a fraction without trailing zeros, which is
-// left out when it is zero.
+// FormatTime formats a time as documents show it: ISO with the offset +00:00. The fraction has no trailing zeros, and is left out if it is zero.
 func FormatTime(at stages.Micros) string {
 	return time.UnixMicro(int64(at)).UTC().Format("2006-01-02T15:04:05.999999+00:00")
 }

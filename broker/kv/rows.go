@@ -9,10 +9,10 @@ import (
 	"queen/stages"
 )
 
-// MaxSweep is the most expired documents that one sweep removes (docs/formats.md 5.2).
+// MaxSweep is the maximum number of expired documents that one sweep removes (docs/formats.md 5.2).
 const MaxSweep = 512
 
-// getter is the part of a Tx that looks rows up.
+// getter is the part of a Tx that reads single rows.
 type getter interface {
 	Get(key []byte) ([]byte, error)
 }
@@ -22,7 +22,7 @@ type scanner interface {
 	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 }
 
-// load returns the stored document under a document key, live or expired; nil = none.
+// load returns the stored document with this document key, live or expired, or nil.
 func load(tx getter, key []byte) (*document, error) {
 	row, err := tx.Get(key)
 	if err != nil || row == nil {
@@ -35,7 +35,7 @@ func load(tx getter, key []byte) (*document, error) {
 	return &d, nil
 }
 
-// replace makes a change under a document key and keeps the expiry rows right.
+// replace writes a change of a document and updates its expiry row.
 func replace(tx Tx, key []byte, c change) error {
 	old, next := c.old, c.next
 	if old != nil && old.expires != Never {
@@ -57,7 +57,7 @@ func replace(tx Tx, key []byte, c change) error {
 	return tx.Set(key, next.append(nil))
 }
 
-// multi answers one multi-key read.
+// multi runs an operation that reads several documents.
 func (b *batch) multi(i int, op *Op) error {
 	r := &b.results[i]
 	r.Kind = op.Kind
@@ -67,7 +67,7 @@ func (b *batch) multi(i int, op *Op) error {
 	return b.prefix(b.tx, op, r)
 }
 
-// prefix answers a getPrefix.
+// prefix runs a getPrefix.
 func (b *batch) prefix(tx scanner, op *Op, r *Result) error {
 	lower := documentKey(b.tenant, op.NS, op.Key)
 	upper := prefixEnd(lower)
@@ -85,18 +85,19 @@ func (b *batch) prefix(tx scanner, op *Op, r *Result) error {
 			fault = fmt.Errorf("row %q: %w", key, err)
 			return false
 		}
-		if !d.live(b.led) {
-			return true
+		if !d.live(b.led) { // expired but not swept yet: it must be skipped, and there may be millions of these
+			if b.budget -= len(key) + len(value); b.budget <= 0 {
+				r.Truncated, r.passed = true, string(key[cut:])
+			}
+			return !r.Truncated
 		}
-		if op.KeysOnly {
-			d.text = nil
+		r.Truncated = len(r.Rows) == op.Limit || !b.fits(d.shown(string(key[cut:]), b.now, b.led), r)
+		if n := len(r.Rows); !r.Truncated && op.KeysOnly {
+			r.Rows[n-1].Value = nil
+		} else if !r.Truncated {
+			r.Rows[n-1].Value = bytes.Clone(d.text)
 		}
-		d.text = bytes.Clone(d.text)
-		if len(r.Rows) == op.Limit || !b.fits(d.shown(string(key[cut:]), b.now, b.led), r) {
-			r.Truncated = true
-			return false
-		}
-		return true
+		return !r.Truncated
 	})
 	if err == nil {
 		err = fault
@@ -104,7 +105,7 @@ func (b *batch) prefix(tx scanner, op *Op, r *Result) error {
 	return err
 }
 
-// many answers a getMany: every key once, in byte order.
+// many runs a getMany. It returns each key once, in byte order.
 func (b *batch) many(op *Op, r *Result) error {
 	keys := slices.Clone(op.Keys)
 	slices.Sort(keys)
@@ -125,18 +126,18 @@ func (b *batch) many(op *Op, r *Result) error {
 	return nil
 }
 
-// fits adds a row to a result unless the batch has returned enough. The first row of all always fits.
+// fits adds a row to a result, unless the batch has reached its read limit. The first row always fits.
 func (b *batch) fits(row Row, r *Result) bool {
 	size := len(row.Key) + len(row.Value)
-	if size > b.budget && b.budget < MaxRead {
+	if size > b.budget && b.begun {
 		return false
 	}
-	b.budget -= size
+	b.budget, b.begun = b.budget-size, true
 	r.Rows = append(r.Rows, row)
 	return true
 }
 
-// prefixEnd returns the first key above all keys with this prefix; prefix begins with a table byte, so there is one.
+// prefixEnd returns the first key above all keys with this prefix. There always is one, because a prefix begins with a table byte.
 func prefixEnd(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	for len(end) > 0 && end[len(end)-1] == 0xff {
@@ -146,7 +147,7 @@ func prefixEnd(prefix []byte) []byte {
 	return end
 }
 
-// Sweep removes up to MaxSweep documents whose life is over at this time of the led clock, lowest expiry first.
+// Sweep removes up to MaxSweep documents that have expired at this time of the led clock, earliest expiry first.
 func Sweep(tx Tx, led stages.Micros) error {
 	var gone [][]byte
 	upper := binary.BigEndian.AppendUint64([]byte{tableExpiry}, uint64(led)+1)
@@ -169,7 +170,7 @@ func Sweep(tx Tx, led stages.Micros) error {
 	return nil
 }
 
-// NextExpiry returns the lowest expiry that is stored, on the led clock; Never when nothing will expire.
+// NextExpiry returns the earliest stored expiry on the led clock, or Never if there is none.
 func NextExpiry(tx scanner) (stages.Micros, error) {
 	next := Never
 	err := tx.Scan([]byte{tableExpiry}, []byte{tableExpiry + 1}, func(key, _ []byte) bool {
@@ -179,7 +180,7 @@ func NextExpiry(tx scanner) (stages.Micros, error) {
 	return next, err
 }
 
-// Find returns one live document as it is at the given times of the log clock and the led clock.
+// Find returns a live document at these times of the log clock and the led clock.
 func Find(tx getter, tenant [16]byte, now, led stages.Micros, ns, key string) (Row, bool, error) {
 	d, err := load(tx, documentKey(tenant, ns, key))
 	if err != nil || d == nil || !d.live(led) {
@@ -188,7 +189,7 @@ func Find(tx getter, tenant [16]byte, now, led stages.Micros, ns, key string) (R
 	return d.shown(key, now, led), true, nil
 }
 
-// NextKey returns the first key of a namespace at or above another, of a document that is live or not.
+// NextKey returns the first key of a namespace at or above from. The document may have expired.
 func NextKey(tx scanner, tenant [16]byte, ns, from string) (next string, ok bool, err error) {
 	base := documentKey(tenant, ns, "")
 	err = tx.Scan(documentKey(tenant, ns, from), prefixEnd(base), func(key, _ []byte) bool {
@@ -198,7 +199,7 @@ func NextKey(tx scanner, tenant [16]byte, ns, from string) (next string, ok bool
 	return next, ok, err
 }
 
-// List returns up to limit live documents whose keys begin with a prefix, in byte order; more says that there are others.
+// List returns up to limit live documents whose keys have this prefix, in byte order of the keys. more says that there are others.
 func List(tx scanner, tenant [16]byte, now, led stages.Micros, ns, prefix string, limit int) (rows []Row, more bool, err error) {
 	r := Result{}
 	b := batch{tenant: tenant, now: now, led: led, budget: MaxRead}

@@ -6,7 +6,7 @@ import (
 	"queen/stages"
 )
 
-// Validate returns why a batch may not become a command, nil when it may. Values are taken to be compact JSON.
+// Validate returns the reason why a batch must not become a command, or nil. Values must be compact JSON already.
 func Validate(ops []Op) error {
 	if err := validate(ops); err != nil {
 		return err

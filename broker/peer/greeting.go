@@ -13,11 +13,11 @@ import (
 // The greeting (docs/formats.md section 9):
 //
 //	acceptor: "QPEER" version nonce[32]
-//	dialler:  kind, nonce[32], seed[16], len+id of the dialler, len+id of whom it wants, proof[32]
+//	dialler:  kind, nonce[32], seed[16], len+id of the dialler, len+id of the wanted node, proof[32]
 //	acceptor: result, seed[16], proof[32]
 //
-// A proof is HMAC-SHA256 with the token over a word for the side, both nonces, both ids, the kind and the side's seed, so that it is good for one stream in
-// one direction. The token itself never travels.
+// A proof is an HMAC-SHA256 with the token as key, over a word for the side, both nonces, both ids, the kind and the side's seed. So it is valid for one
+// stream in one direction. The token itself is never sent.
 const (
 	greetingMagic   = "QPEER"
 	greetingVersion = 1
@@ -26,17 +26,17 @@ const (
 	maxID           = 255
 )
 
-// Kind says what a stream carries.
+// Kind is the kind of a stream: what it carries.
 type Kind byte
 
 // The kinds of streams.
 const (
 	Raft    Kind = 1 // raft's own calls
 	Forward Kind = 2 // HTTP: commands and membership changes for the leader
-	Ask     Kind = 3 // nothing: the greeting says whether the acceptor has heard of a cluster
+	Ask     Kind = 3 // nothing more: the greeting already tells whether the acceptor has heard of a cluster
 )
 
-// results of a greeting.
+// results of a greeting
 const (
 	welcome   = 0
 	badProof  = 1
@@ -50,7 +50,7 @@ var errNoSeed = errors.New("it knows of a cluster and not of its seed yet: it ha
 
 var errProof = errors.New("it does not know the cluster's token, or has another one: QUEEN_RAFT_TOKEN must be the same on every node")
 
-// refusal is the sentence for a result.
+// refusal returns the error for a result.
 func refusal(result byte) error {
 	switch result {
 	case welcome:
@@ -69,7 +69,7 @@ func refusal(result byte) error {
 	return fmt.Errorf("it refuses the stream (%d)", result)
 }
 
-// hello is what the dialler says.
+// hello is the dialler's message.
 type hello struct {
 	kind     Kind
 	nonce    [nonceLen]byte
@@ -85,7 +85,7 @@ func (h hello) proof(token string, side string, theirs [nonceLen]byte, seed [see
 	return m.Sum(nil)
 }
 
-// greet is the dialler's side. It returns the acceptor's seed.
+// greet is the dialler's side of the greeting. It returns the acceptor's seed.
 func greet(c io.ReadWriter, token string, h hello) (seed [seedLen]byte, err error) {
 	if len(h.from) > maxID || len(h.to) > maxID {
 		return seed, fmt.Errorf("a node id of over %d bytes", maxID)
@@ -132,8 +132,8 @@ func greet(c io.ReadWriter, token string, h hello) (seed [seedLen]byte, err erro
 	return seed, nil
 }
 
-// answer is the acceptor's side. What it refuses it says, so that the other node's log has the reason. begun: there is a cluster. Who asks must not
-// take this node for one that has heard of none while it does not know the seed.
+// answer is the acceptor's side of the greeting. It sends the reason of a refusal, so that it appears in the other node's log. begun says that there is a
+// cluster: while this node does not know its seed, an Ask is refused, so that the asking node does not conclude that there is no cluster.
 func answer(c io.ReadWriter, token, self string, seed [seedLen]byte, begun bool) (hello, error) {
 	var nonce [nonceLen]byte
 	if _, err := rand.Read(nonce[:]); err != nil {
@@ -160,7 +160,7 @@ func answer(c io.ReadWriter, token, self string, seed [seedLen]byte, begun bool)
 		result, err = noSeed, errNoSeed
 	}
 	out := append([]byte{result}, seed[:]...)
-	if result == badProof { // a stranger is told nothing
+	if result == badProof { // tell a stranger nothing
 		out = append(make([]byte, 0, cap(out)), result)
 		out = append(out, make([]byte, seedLen+sha256.Size)...)
 	} else {
@@ -196,7 +196,7 @@ func readHello(c io.Reader) (h hello, proof []byte, err error) {
 	return h, proof, err
 }
 
-// sameSeed says whether two nodes may be of one cluster: a seed of zeros is one that is not known yet.
+// sameSeed says whether two nodes may belong to one cluster. A seed of zeros is not known yet and matches any other.
 func sameSeed(a, b [seedLen]byte) bool {
 	var none [seedLen]byte
 	return a == b || a == none || b == none

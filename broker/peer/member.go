@@ -12,11 +12,11 @@ type Member struct {
 	HTTP string // host:port of its HTTP API
 }
 
-// Address is how raft's configuration names where the member is: `raft/http`, as QUEEN_RAFT_PEERS has it.
+// Address returns the member's address as in raft's configuration: `raft/http`, the format of QUEEN_RAFT_PEERS.
 func (m Member) Address() string { return m.Raft + "/" + m.HTTP }
 
-// Parse reads an address of raft's configuration. That of a node which was founded alone is its id: it can be reached by nobody, and
-// both parts are empty then.
+// Parse parses an address from raft's configuration. A node that was founded alone has its id as address: no other node can reach it, and both parts are
+// empty.
 func Parse(id, address string) Member {
 	raft, http, found := strings.Cut(address, "/")
 	if !found {
@@ -25,7 +25,7 @@ func Parse(id, address string) Member {
 	return Member{ID: id, Raft: raft, HTTP: http}
 }
 
-// errUnreachable says that no address of a member is known.
+// errUnreachable reports that no address of a member is known.
 func errUnreachable(id, address string) error {
 	return fmt.Errorf("node %s: no address of it is known (%q): it was founded alone, and has to be started with QUEEN_RAFT_PEERS that name it", id, address)
 }

@@ -15,13 +15,15 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// greetingLimit is how long a greeting may take; dialLimit is how long a connection may take to come about.
+// greetingLimit is the time limit of a greeting, dialLimit that of connecting and greeting together.
 const (
 	greetingLimit = 5 * time.Second
 	dialLimit     = 5 * time.Second
-	saysEvery     = time.Minute // between two lines about refused streams
-	maxGreetings  = 64          // that go on at once; beyond it the oldest ends
+	saysEvery     = time.Minute // minimum time between two log lines about refused streams
+	maxGreetings  = 64          // at the same time; above this, the oldest greeting is cancelled
 )
+
+var errSilent = fmt.Errorf("it did not greet within %s: it is overloaded or stopped, or something else answers there", dialLimit)
 
 // Options of a Port. All but Dial and TLS are required.
 type Options struct {
@@ -30,34 +32,34 @@ type Options struct {
 	Listener net.Listener // the port closes it
 	// Dial opens a connection to host:port. Nil: TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	TLS  *tls.Config // both ends show certificates; nil: streams are not encrypted
-	// Seed is that of the cluster, zeros while it is not known.
+	TLS  *tls.Config // both ends must show certificates; nil: streams are not encrypted
+	// Seed returns the seed of the cluster, or zeros while it is not known.
 	Seed func() [16]byte
-	// Begun says that the node's log shows a cluster of which it may not know the seed.
+	// Begun says that the node's log belongs to a cluster, even if its seed is not known.
 	Begun bool
 	Now   func() time.Time
 	Log   zerolog.Logger
 }
 
-// Port is a node's place in its cluster: it accepts streams of other nodes and opens streams to them. Close ends it.
+// Port accepts streams from the other nodes of a cluster and opens streams to them.
 type Port struct {
 	o       Options
 	raft    *lane
 	forward *lane
-	heard   atomic.Bool // another node has said that its cluster has a seed
-	begun   atomic.Bool // there is a cluster, and a seed or none yet
+	heard   atomic.Bool // another node has reported the seed of its cluster
+	begun   atomic.Bool // there is a cluster, even if its seed is not known
 	stop    chan struct{}
 	once    sync.Once
 	done    sync.WaitGroup
 
 	mu    sync.Mutex
-	open  map[net.Conn]Kind // accepted connections; 0 while the greeting goes on
-	fresh []net.Conn        // of them, those whose greeting goes on, the oldest first
+	open  map[net.Conn]Kind // accepted connections; 0 during the greeting
+	fresh []net.Conn        // those still in the greeting, oldest first
 	said  time.Time
 	quiet int
 }
 
-// New returns a port that accepts.
+// New returns a port that is accepting streams.
 func New(o Options) (*Port, error) {
 	if o.Self.ID == "" || o.Token == "" || o.Listener == nil || o.Seed == nil || o.Now == nil {
 		return nil, errors.New("peer port: id, token, listener, seed and clock are needed")
@@ -72,7 +74,7 @@ func New(o Options) (*Port, error) {
 	p := &Port{o: o, stop: make(chan struct{}), open: map[net.Conn]Kind{}}
 	p.begun.Store(o.Begun)
 	address := named(o.Self.Address())
-	if o.Self.Raft == "" { // nothing tells its address yet: it is added to a cluster with one
+	if o.Self.Raft == "" { // its address is not known yet: the cluster that adds this node will tell
 		address = named(o.Self.ID)
 	}
 	p.raft = &lane{port: p, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
@@ -81,7 +83,7 @@ func New(o Options) (*Port, error) {
 	return p, nil
 }
 
-// Lane gives the streams of one kind, as a listener. Closing it leaves the port open.
+// Lane returns a listener for the streams of one kind. Closing it does not close the port.
 func (p *Port) Lane(k Kind) net.Listener {
 	if k == Raft {
 		return p.raft
@@ -89,7 +91,7 @@ func (p *Port) Lane(k Kind) net.Listener {
 	return p.forward
 }
 
-// Seed asks a member for the seed of its cluster: zeros when it has heard of none. One that knows of a cluster and not of its seed is an error.
+// Seed asks a member for the seed of its cluster. Zeros mean that it has heard of none. If the member knows of a cluster but not its seed, that is an error.
 func (p *Port) Seed(ctx context.Context, to, address string) ([16]byte, error) {
 	c, seed, err := p.dial(ctx, to, address, Ask)
 	if err != nil {
@@ -98,45 +100,46 @@ func (p *Port) Seed(ctx context.Context, to, address string) ([16]byte, error) {
 	return seed, ignoreClosed(c.Close())
 }
 
-// Begin notes that there is a cluster: a leader has called.
+// Begin records that there is a cluster, because a leader has called.
 func (p *Port) Begin() { p.begun.Store(true) }
 
-// Heard says whether there is a cluster: a leader has called, or a node that looks for this one, or was found by it, knows a seed.
+// Heard says whether this node has heard of a cluster: a leader has called, or another node reported a seed in a greeting.
 func (p *Port) Heard() bool { return p.heard.Load() || p.begun.Load() }
 
-// hear notes the seed of another node, after its proof.
+// hear records the seed of another node, after its proof was verified.
 func (p *Port) hear(seed [16]byte) {
 	if seed != [16]byte{} {
 		p.heard.Store(true)
 	}
 }
 
-// Dial opens a stream of one kind to a member, whose address is that of raft's configuration.
+// Dial opens a stream of one kind to a member. address is the one in raft's configuration.
 func (p *Port) Dial(ctx context.Context, to, address string, k Kind) (net.Conn, error) {
 	c, _, err := p.dial(ctx, to, address, k)
 	return c, err
 }
 
-func (p *Port) dial(ctx context.Context, to, address string, k Kind) (c net.Conn, seed [16]byte, err error) {
+func (p *Port) dial(ctx context.Context, to, address string, k Kind) (net.Conn, [seedLen]byte, error) {
+	var seed [seedLen]byte
 	m := Parse(to, address)
 	if m.Raft == "" {
 		return nil, seed, errUnreachable(to, address)
 	}
-	ctx, cancel := context.WithTimeout(ctx, dialLimit)
+	ctx, cancel := context.WithTimeoutCause(ctx, dialLimit, errSilent)
 	defer cancel()
-	if c, err = p.o.Dial(ctx, m.Raft); err != nil {
+	c, err := p.o.Dial(ctx, m.Raft)
+	if err != nil {
 		return nil, seed, err
 	}
-	stop := context.AfterFunc(ctx, func() { drop(c) })
-	defer stop()
+	stop := context.AfterFunc(ctx, func() { drop(c) }) // c must not be reassigned: this may still run after the return
 	seed, err = greet(c, p.o.Token, hello{kind: k, seed: p.o.Seed(), from: p.o.Self.ID, to: to})
+	if !stop() { // the deadline closed the stream, which is all that greet noticed
+		err = context.Cause(ctx)
+	}
 	if err != nil {
 		return nil, seed, errors.Join(fmt.Errorf("node %s at %s: %w", to, m.Raft, err), ignoreClosed(c.Close()))
 	}
 	p.hear(seed)
-	if !stop() {
-		return nil, seed, fmt.Errorf("node %s at %s: %w", to, m.Raft, ctx.Err())
-	}
 	return c, seed, nil
 }
 
@@ -154,7 +157,7 @@ func (p *Port) accept() {
 			}
 			p.o.Log.Error().Err(err).Msg("a connection of another node was not accepted")
 			select {
-			case <-time.After(time.Second): // out of descriptors: others close meanwhile
+			case <-time.After(time.Second): // out of file descriptors: some will be released meanwhile
 				continue
 			case <-p.stop:
 				return
@@ -192,7 +195,7 @@ func (p *Port) receive(c net.Conn) {
 	drop(c)
 }
 
-// greeted says that a greeting has ended.
+// greeted records the end of a greeting.
 func (p *Port) greeted(c net.Conn, k Kind) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -200,7 +203,7 @@ func (p *Port) greeted(c net.Conn, k Kind) {
 	p.fresh = slices.DeleteFunc(p.fresh, func(one net.Conn) bool { return one == c })
 }
 
-// stream is an accepted connection, which its user, or the port, closes.
+// stream is an accepted connection. Its user or the port closes it.
 type stream struct {
 	net.Conn
 	port *Port
@@ -212,7 +215,7 @@ func (s *stream) Close() error {
 	return s.Conn.Close()
 }
 
-// note adds or removes an accepted connection; false: the port is closed, and so is the connection.
+// note adds or removes an accepted connection. It returns false if the port is closed; then it has closed the connection.
 func (p *Port) note(c net.Conn, add bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -226,7 +229,7 @@ func (p *Port) note(c net.Conn, add bool) bool {
 		return false
 	default:
 	}
-	if len(p.fresh) == maxGreetings { // strangers may not use up the process's descriptors, and a node greets at once: it is not the oldest
+	if len(p.fresh) == maxGreetings { // strangers must not use up the file descriptors; a real node greets at once, so it is never the oldest
 		drop(p.fresh[0])
 		p.fresh = p.fresh[1:]
 	}
@@ -235,7 +238,7 @@ func (p *Port) note(c net.Conn, add bool) bool {
 	return true
 }
 
-// CloseAccepted closes the streams of one kind that were accepted: their other ends open new ones.
+// CloseAccepted closes all accepted streams of one kind. The other ends will open new ones.
 func (p *Port) CloseAccepted(k Kind) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -246,7 +249,7 @@ func (p *Port) CloseAccepted(k Kind) {
 	}
 }
 
-// say tells of a refused stream, at most once a minute: whoever finds the port may not fill the log.
+// say logs a refused stream, at most once a minute, so that strangers cannot fill the log.
 func (p *Port) say(c net.Conn, h hello, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return // a port scan, or a node that stops
@@ -269,7 +272,7 @@ func (p *Port) say(c net.Conn, h hello, err error) {
 	e.Msg("a stream of another node was refused")
 }
 
-// Close stops accepting, and closes the streams that were accepted: raft leaves them open. Those that were dialled are their users'.
+// Close stops accepting and closes the accepted streams, because raft leaves them open. Dialled streams belong to their users.
 func (p *Port) Close() error {
 	var err error
 	p.once.Do(func() {
@@ -285,7 +288,7 @@ func (p *Port) Close() error {
 	return err
 }
 
-// drop closes a stream that nobody uses: its other end sees that, and there is nothing on it to lose.
+// drop closes a connection that nobody uses. The other end notices, and nothing can be lost.
 func drop(c net.Conn) { _ = c.Close() }
 
 func ignoreClosed(err error) error {
@@ -295,7 +298,7 @@ func ignoreClosed(err error) error {
 	return err
 }
 
-// lane is the listener of one kind.
+// lane is the listener for streams of one kind.
 type lane struct {
 	port    *Port
 	address named
@@ -323,7 +326,7 @@ func (l *lane) Close() error {
 	return nil
 }
 
-// Addr is the node's address as raft's configuration has it.
+// Addr returns the node's address as in raft's configuration.
 func (l *lane) Addr() net.Addr { return l.address }
 
 // named is an address of raft's configuration.

@@ -33,7 +33,7 @@ func open(t *testing.T, id, token string, seed byte) (*Port, string) {
 	return p, self.Address()
 }
 
-// TestStream: a stream of each kind carries bytes both ways, to the listener of its kind.
+// TestStream checks that a stream of each kind reaches the listener of its kind and carries bytes both ways.
 func TestStream(t *testing.T) {
 	a, _ := open(t, "1", "secret", 7)
 	b, address := open(t, "2", "secret", 0)
@@ -68,7 +68,7 @@ func TestStream(t *testing.T) {
 	}
 }
 
-// TestRefused: whoever does not know the token, looks for another node, or is of another cluster gets no stream, and is told why.
+// TestRefused checks that a node with a wrong token, of another cluster, or that looks for another node gets no stream, and is told why.
 func TestRefused(t *testing.T) {
 	b, address := open(t, "2", "secret", 7)
 	go func() {
@@ -102,7 +102,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestImpostor: an acceptor that does not know the token is found out, whatever it answers.
+// TestImpostor checks that an acceptor without the token is detected, whatever it answers.
 func TestImpostor(t *testing.T) {
 	for _, say := range []func(c net.Conn, h hello){
 		func(c net.Conn, h hello) { io.WriteString(c, strings.Repeat("\x00", 1+16+32)) },
@@ -129,7 +129,7 @@ func TestImpostor(t *testing.T) {
 	}
 }
 
-// TestReplay: what a dialler said once is worth nothing a second time.
+// TestReplay checks that a recorded greeting is refused when it is sent again.
 func TestReplay(t *testing.T) {
 	record := func() []byte {
 		here, there := net.Pipe()
@@ -167,7 +167,7 @@ func TestReplay(t *testing.T) {
 	drop(here)
 }
 
-// TestSilent: a connection that says nothing does not hold up a close, nor others.
+// TestSilent checks that a silent connection delays neither other connections nor a close.
 func TestSilent(t *testing.T) {
 	b, address := open(t, "2", "secret", 7)
 	silent, err := net.Dial("tcp", Parse("2", address).Raft)

@@ -12,8 +12,8 @@ import (
 	"queen/internal/pipenet"
 )
 
-// TestSilentStrangers: whoever opens connections to the port and says nothing holds no more than maxGreetings of them, each for no longer than a greeting may take, and
-// keeps no node of the cluster out, not even one moment.
+// TestSilentStrangers checks that silent connections from strangers occupy at most maxGreetings places, each only as long as a greeting may take, and
+// never keep a node of the cluster out.
 func TestSilentStrangers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n pipenet.Net

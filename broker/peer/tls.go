@@ -10,13 +10,13 @@ import (
 	"os"
 )
 
-// Files are what a node needs to speak TLS with the others: files in PEM. All nodes of a cluster have it, or none.
+// Files names the PEM files that a node needs to use TLS with the others. Either all nodes of a cluster use TLS, or none.
 type Files struct {
-	Cert, Key string // this node's certificate, for the host of its raft address, with the chain behind it; and its key
-	CA        string // who signs the certificates of all nodes
+	Cert, Key string // this node's certificate, issued for the host of its raft address, followed by its chain; and its key
+	CA        string // the CA that signs the certificates of all nodes
 }
 
-// Load reads the files. Both ends of a stream have to show a certificate that the CA signed; the greeting goes on behind that, as without TLS.
+// Load reads the files. Both ends of a stream must show a certificate signed by the CA. The greeting then follows as it does without TLS.
 func (f Files) Load() (*tls.Config, error) {
 	own, err := tls.LoadX509KeyPair(f.Cert, f.Key)
 	if err != nil {
@@ -39,7 +39,7 @@ func (f Files) Load() (*tls.Config, error) {
 	}, nil
 }
 
-// secure puts TLS under the streams that are accepted and those that are dialled.
+// secure adds TLS to accepted and dialled connections.
 func (o *Options) secure() {
 	if o.TLS == nil {
 		return
@@ -65,7 +65,7 @@ func (o *Options) secure() {
 	}
 }
 
-// listener puts TLS under what it accepts. The handshake is a part of the greeting, and of its limit.
+// listener adds TLS to accepted connections. The handshake counts towards the time limit of the greeting.
 type listener struct {
 	net.Listener
 	config *tls.Config
@@ -80,7 +80,8 @@ func (l listener) Accept() (net.Conn, error) {
 	return encrypted{tls.Server(c, l.config)}, nil
 }
 
-// encrypted is a stream that ends as others do, at once: TLS would wait until the other end takes its last words, and whatever is spoken here says itself where it ends.
+// encrypted is a TLS stream that closes at once. TLS would wait until the other end accepts its closing message, which is not needed: every protocol here
+// marks its own end.
 type encrypted struct{ *tls.Conn }
 
 // Close closes the connection.

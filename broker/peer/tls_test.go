@@ -19,7 +19,7 @@ import (
 	"queen/internal/pipenet"
 )
 
-// node is what a node at an IP address loads.
+// node returns the TLS configuration of a node at an IP address.
 func node(t *testing.T, a *certtest.Authority, ip string) *tls.Config {
 	t.Helper()
 	cert, key := a.Node(t, ip)
@@ -30,7 +30,7 @@ func node(t *testing.T, a *certtest.Authority, ip string) *tls.Config {
 	return c
 }
 
-// TestTLS: with TLS on both ends a stream carries bytes both ways, and no byte of them is to be seen between.
+// TestTLS checks that a stream with TLS carries bytes both ways, and that nothing of them is readable on the wire.
 func TestTLS(t *testing.T) {
 	ca := certtest.New(t)
 	a, _, _ := openTLS(t, nil, "1", node(t, ca, "127.0.0.1"))
@@ -64,11 +64,11 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// TestTLSRefused: a node without TLS, with a certificate that another authority signed, or of another host gets no stream.
+// TestTLSRefused checks that a node gets no stream without TLS, with a certificate of another authority, or with that of another host.
 func TestTLSRefused(t *testing.T) {
 	ca, other := certtest.New(t), certtest.New(t)
 	good := node(t, ca, "127.0.0.1")
-	strangerTrusts := node(t, other, "127.0.0.1") // it trusts the cluster's authority and cannot show what that signed
+	strangerTrusts := node(t, other, "127.0.0.1") // it trusts the cluster's authority, but has no certificate from it
 	strangerTrusts.RootCAs = good.RootCAs
 	for _, c := range []struct {
 		name         string
@@ -88,7 +88,7 @@ func TestTLSRefused(t *testing.T) {
 	}
 }
 
-// TestTLSWanted: a node without TLS is not let in, and is told what may be the reason when the other's patience ends.
+// TestTLSWanted checks that a node without TLS is refused, and that its error names the likely reason after the other side gives up.
 func TestTLSWanted(t *testing.T) {
 	ca := certtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -105,7 +105,7 @@ func TestTLSWanted(t *testing.T) {
 	drop(here)
 }
 
-// refused sees that b lets no stream of a in.
+// refused checks that b accepts no stream from a.
 func refused(t *testing.T, a, b *Port, address, want string) {
 	t.Helper()
 	go func() {
@@ -124,7 +124,7 @@ func refused(t *testing.T, a, b *Port, address, want string) {
 	}
 }
 
-// TestTLSFiles: what is wrong with a file is said with its name.
+// TestTLSFiles checks that an error about a file names the file.
 func TestTLSFiles(t *testing.T) {
 	ca, dir := certtest.New(t), t.TempDir()
 	cert, key := ca.Node(t, "127.0.0.1")
@@ -142,7 +142,7 @@ func TestTLSFiles(t *testing.T) {
 	}
 }
 
-// openTLS opens a port, on TCP when there is no other network, and a function that gives what came in on it.
+// openTLS opens a port, on TCP unless there is another network, and returns a function that gives the bytes received on it.
 func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Port, string, func() string) {
 	t.Helper()
 	listen, dial := func() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }, (func(context.Context, string) (net.Conn, error))(nil)
@@ -167,7 +167,7 @@ func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Port, str
 	return p, self.Address(), tap.text
 }
 
-// tapped keeps what its connections read.
+// tapped records what its connections read.
 type tapped struct {
 	net.Listener
 	mu   sync.Mutex

@@ -11,12 +11,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"queen/broker/peer"
 	"queen/stages"
 )
 
-// TestFullDiskAfterTheEndWasTakenBack: a follower whose end of the log is overruled meets a full disk before it has stored what takes its place. raft would go on with
-// a log that is not what it thinks: the node ends, and has what the others have once it has started again.
+// TestFullDiskAfterTheEndWasTakenBack checks a follower that has deleted the overruled end of its log, and then meets a full disk before it has
+// stored the new entries. raft would go on with a wrong view of the log, so the node ends. After a restart it catches up with the others.
 func TestFullDiskAfterTheEndWasTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fatal := make(chan error, 3)
@@ -67,7 +69,8 @@ func TestFullDiskAfterTheEndWasTakenBack(t *testing.T) {
 	})
 }
 
-// TestLargeEntriesToAFollowerThatIsBehind: one call carries at most 8 MiB of entries, or one entry, and the follower gets all of them.
+// TestLargeEntriesToAFollowerThatIsBehind checks that one call carries at most 8 MiB of entries, or a single larger entry, and that the follower gets
+// all of them.
 func TestLargeEntriesToAFollowerThatIsBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -111,8 +114,8 @@ func TestLargeEntriesToAFollowerThatIsBehind(t *testing.T) {
 	})
 }
 
-// TestANewLeaderProvesItsLeap: the wall clock of a node goes an hour ahead while it follows. When it leads, it is believed after 60 s of it and not at once, for it
-// has heard another clock.
+// TestANewLeaderProvesItsLeap checks a node whose wall clock jumps ahead by an hour while it follows. When it becomes the leader, its clock is
+// trusted after 60 s, not at once.
 func TestANewLeaderProvesItsLeap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead [4]atomic.Int64
@@ -147,6 +150,42 @@ func TestANewLeaderProvesItsLeap(t *testing.T) {
 				t.Fatalf("after %s of leading its wall clock is not believed: %s", since, off)
 			}
 			time.Sleep(time.Second)
+		}
+	})
+}
+
+// TestFullDiskWhileTheMembersChange checks a leader whose disk is full when it changes the members. raft takes the change as made, so the node ends.
+// After a restart it has the members that its log names.
+func TestFullDiskWhileTheMembersChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fatal := make(chan error, 3)
+		c := newClusterOf(t, 3, func(_ string, _ *peer.Options, o *Options) { o.Fatal = func(err error) { fatal <- err } })
+		defer c.stopAll()
+		leader := c.leader(c.ids()...)
+		for _, id := range c.ids() {
+			c.caughtUp(id)
+		}
+		full := error(syscall.ENOSPC)
+		c.stores[leader].fail.Store(&full)
+		other := c.others(leader)[0]
+		if m, err := c.nodes[leader].Change(t.Context(), Change{Op: OpRemove, IDs: []int{number(raft.ServerID(other))}}); err == nil {
+			t.Errorf("node %s is removed: %+v", other, m)
+		}
+		c.stores[leader].fail.Store(nil) // there is room again
+		if len(fatal) > 0 {
+			<-fatal
+			c.stop(leader)
+			c.start(leader, false)
+		}
+		time.Sleep(10 * time.Second)
+		synctest.Wait()
+		for _, id := range c.ids() {
+			if m := c.nodes[id].Membership(); len(m.Voters) != 3 || m.ChangeInFlight {
+				t.Errorf("nobody was removed, and node %s knows the voters %v, a change is in flight: %v", id, m.Voters, m.ChangeInFlight)
+			}
+		}
+		if len(fatal) > 0 {
+			t.Errorf("fatal: %v", <-fatal)
 		}
 	})
 }

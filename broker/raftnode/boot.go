@@ -8,11 +8,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Check says whether a log may be what follows a state that has applied this index, and returns the index of its last entry: the log
-// goes on where the state stands, and every entry from there on can be read. It changes nothing. Whoever is about to remove
-// what the state does not know asks first: only the log has it then. A nil store is a log that does not exist; dir is for the error.
+// Check verifies that a log continues a state that has applied this index, and that every entry after it can be read. It returns the index of the last entry,
+// and changes nothing. Call it before removing something that the state does not know: from then on only the log has it. A nil store stands for a log that
+// does not exist; dir is for the error.
 //
-// base is the entry at which a whole snapshot stands, if there is one: the log may begin right behind it.
+// base is the entry that a complete snapshot covers, if there is one: the log may begin right after it.
 func Check(dir string, s Store, applied uint64, base Base) (last uint64, err error) {
 	if s == nil {
 		return 0, ends(dir, 0, applied, base)
@@ -30,10 +30,10 @@ func Check(dir string, s Store, applied uint64, base Base) (last uint64, err err
 	return last, nil
 }
 
-// Base is the entry at which a snapshot stands. Zeros: there is none.
+// Base is the last entry that a snapshot covers. Zeros: there is no snapshot.
 type Base struct{ Index, Term uint64 }
 
-// bounds refuses a log that does not continue the state: raft would silently skip what is between them.
+// bounds refuses a log that does not continue the state: raft would silently skip the entries between them.
 func bounds(dir string, s Store, applied uint64, base Base) (last uint64, err error) {
 	first, err := s.FirstIndex()
 	if err != nil {
@@ -42,13 +42,13 @@ func bounds(dir string, s Store, applied uint64, base Base) (last uint64, err er
 	if last, err = s.LastIndex(); err != nil {
 		return 0, fmt.Errorf("read the raft log in %s: %w", dir, err)
 	}
-	if first > 1 && first > applied && (first > applied+1 || base.Index != applied) { // the term of the last applied entry is needed too
+	if first > 1 && first > applied && (first > applied+1 || base.Index != applied) { // raft also needs the term of the last applied entry, from the log or from base
 		return 0, fmt.Errorf("the raft log in %s begins at entry %d but the state ends at entry %d: what lies between is missing, restore the folder from a copy", dir, first, applied)
 	}
 	return last, ends(dir, last, applied, base)
 }
 
-// ends refuses a log that ends before the state. An empty one goes on from a snapshot.
+// ends refuses a log that ends before the state. An empty log may continue from a snapshot.
 func ends(dir string, last, applied uint64, base Base) error {
 	if last < applied && (last > 0 || base.Index != applied) {
 		return fmt.Errorf("the raft log in %s ends at entry %d but the state has applied entry %d: the end of the log is lost, restore the folder from a copy", dir, last, applied)
@@ -58,13 +58,12 @@ func ends(dir string, last, applied uint64, base Base) error {
 
 const (
 	currentTerm = "CurrentTerm" // raft's name for the term in its stable store
-	notFound    = "not found"   // so does raft tell an absent value
+	notFound    = "not found"   // raft's error text for a missing value
 )
 
-// begin makes an empty log the beginning of a cluster: entry 1, of term 1, names its members. raft.BootstrapCluster does the
-// same, but a power loss between its two writes leaves a term without members, which it then takes for a cluster, and nobody
-// ever leads. No election can have been held without entry 1: a later term says that the log is gone. One of several nodes begins nothing here
-// (fresh.go).
+// begin founds a cluster in an empty log: entry 1, of term 1, names its members. raft.BootstrapCluster does the same, but a power loss between its two writes
+// leaves a term without members; raft takes that for a cluster, and no node ever leads. Without entry 1 no election can have taken place, so a later term
+// means that the log is lost. One of several nodes does not found its cluster here (fresh.go).
 func (n *Node) begin() error {
 	last, err := n.store.LastIndex()
 	if err != nil || last > 0 || n.o.Cluster != nil {
@@ -83,8 +82,7 @@ func (n *Node) begin() error {
 	return n.logs.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(members)})
 }
 
-// belong reads the members of the cluster, and refuses the folder of another node: raft would wait for ever for a leader that it may not
-// become.
+// belong reads the members of the cluster, and refuses the folder of another node: raft would wait forever for a leader, which this node may not become.
 func (n *Node) belong(id raft.ServerID) (err error) {
 	if n.members, err = readMembers(n.logs, n.store); err != nil {
 		return err
@@ -97,15 +95,15 @@ func (n *Node) belong(id raft.ServerID) (err error) {
 	case n.o.Cluster == nil && found && len(names) > 1:
 		return fmt.Errorf("the raft log in %s is of a cluster of the nodes %s: start this one with QUEEN_RAFT_TOKEN and the address that the others know (QUEEN_RAFT_PEERS or QUEEN_RAFT_LISTEN)",
 			n.o.Dir, strings.Join(names, ", "))
-	case found, n.o.Cluster != nil: // it waits for a beginning or to be added, or it was removed; whose log it is, sameNode knows
+	case found, n.o.Cluster != nil: // it waits to be added or for the cluster to begin, or it was removed; sameNode checks whose log it is
 		return nil
 	}
 	return fmt.Errorf("the raft log in %s is that of node %s, and this is node %s: give it its own number again (QUEEN_RAFT_NODE_ID), or use another folder",
 		n.o.Dir, strings.Join(names, ", "), id)
 }
 
-// Continue makes a log one that goes on from a snapshot which a leader sent: entries that belong to what the node had before it are removed, and
-// the members are those that the snapshot names. It may be called again.
+// Continue prepares a log to go on from a snapshot that a leader sent. It removes entries of the history that the snapshot replaces, and stores the members
+// that the snapshot names. It is safe to call again.
 func Continue(dir string, s Store, index uint64, p Point) error {
 	l := &logs{store: s, shared: true, applied: func() uint64 { return 0 }}
 	first, err := l.FirstIndex()

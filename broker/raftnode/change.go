@@ -14,24 +14,24 @@ import (
 	"queen/broker/peer"
 )
 
-// Change is what the API asks of the members.
+// Change is a request of the API to change the members.
 type Change struct {
 	Op    string // add, promote, voters, remove
 	IDs   []int
 	Raft  string // add: host:port
 	HTTP  string // add: host:port
-	Force bool   // promote, voters: a learner may be far behind
+	Force bool   // promote, voters: allow a learner that is far behind
 }
 
-// The operations.
+// The operations of Change.
 const (
-	OpAdd     = "add"     // IDs[0] becomes a learner: it gets the log and does not vote
+	OpAdd     = "add"     // IDs[0] becomes a learner: it receives the log but does not vote
 	OpPromote = "promote" // learners become voters
-	OpVoters  = "voters"  // these are the voters: others become learners, or are promoted
-	OpRemove  = "remove"  // IDs[0] is a member no more
+	OpVoters  = "voters"  // exactly these are the voters: learners among them are promoted, other voters become learners
+	OpRemove  = "remove"  // IDs[0] is no longer a member
 )
 
-// ChangeError is why a change was refused, by the codes of the API.
+// ChangeError is a refused change. Code is an error code of the API.
 type ChangeError struct {
 	Code string
 	Text string
@@ -45,8 +45,8 @@ func refused(code, format string, args ...any) *ChangeError {
 	return &ChangeError{code, fmt.Sprintf(format, args...)}
 }
 
-// Change changes the members, on the leader: another node hands it on. Each step changes one member, so that any two majorities meet; a change of
-// several is as far as it came when one fails. It names the membership that it was checked against, and repeating it is safe.
+// Change changes the members. The leader does it; any other node forwards the request. Each step changes one member, so that the majorities before and after
+// it overlap. If a step fails, the earlier ones stay done. Each step names the membership that it was checked against, and repeating a change is safe.
 func (n *Node) Change(ctx context.Context, c Change) (Membership, error) {
 	if n.o.Cluster == nil {
 		return n.Membership(), refused("bad_request", "this node is alone: start it with QUEEN_RAFT_PEERS that name it, and QUEEN_RAFT_TOKEN, so that others can reach it")
@@ -179,7 +179,7 @@ func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
 func (n *Node) remove(ctx context.Context, m Membership, id int) error {
 	one, ok := find(m, id)
 	if !ok {
-		return nil // whoever repeats it is answered as well
+		return nil // so that a repeated request succeeds
 	}
 	if one.Voter {
 		rest := slices.DeleteFunc(slices.Clone(m.Voters), func(v int) bool { return v == id })
@@ -193,7 +193,7 @@ func (n *Node) remove(ctx context.Context, m Membership, id int) error {
 	return n.settle(ctx, n.raft.RemoveServer(raft.ServerID(strconv.Itoa(id)), m.MembershipIndex, left(ctx)))
 }
 
-// enough refuses a change unless both the voters of now and those of then have a majority that answers.
+// enough refuses a change unless a majority answers both among the current voters and among the new ones.
 func enough(m Membership, then []int) error {
 	for _, voters := range [][]int{m.Voters, then} {
 		seen := map[int]bool{}
@@ -219,7 +219,7 @@ func find(m Membership, id int) (Member, bool) {
 	return m.Members[i], true
 }
 
-// left is how long ctx still gives.
+// left returns the time until the deadline of ctx.
 func left(ctx context.Context) time.Duration {
 	if at, set := ctx.Deadline(); set {
 		return max(time.Millisecond, time.Until(at))
@@ -227,7 +227,7 @@ func left(ctx context.Context) time.Duration {
 	return changeLimit
 }
 
-// applied waits until the members that an entry names are what this node shows.
+// applied waits until this node has applied the entry that names the new members.
 func (n *Node) applied(ctx context.Context, index uint64) error {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
@@ -241,7 +241,7 @@ func (n *Node) applied(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// settle waits for a step and sorts out what its end means.
+// settle waits for one step and maps its error to a ChangeError.
 func (n *Node) settle(ctx context.Context, f raft.IndexFuture) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()

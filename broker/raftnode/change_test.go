@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// TestChangeInItsTime: whoever asks for a change of the members, of whichever node, waits as long as was said, and not for a change before it.
+// TestChangeInItsTime checks that a membership change, asked of any node, waits no longer than its deadline while another change runs.
 func TestChangeInItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
 		leader := c.leader(c.ids()...)
 		c.caughtUp(c.others(leader)[0])
-		c.nodes[leader].changing <- struct{}{} // another one is under way
+		c.nodes[leader].changing <- struct{}{} // another change is running
 		ask := Change{Op: OpAdd, IDs: []int{4}, Raft: "raft-4:1", HTTP: "http-4:1"}
 		for _, id := range []string{leader, c.others(leader)[0]} {
 			for _, limit := range []time.Duration{time.Second, 100 * time.Second} {
@@ -33,7 +33,7 @@ func TestChangeInItsTime(t *testing.T) {
 				}
 			}
 		}
-		time.Sleep(time.Second) // of the leader's own clock for them, nothing is left
+		time.Sleep(time.Second) // the leader's own deadline for them leaves nothing behind
 		<-c.nodes[leader].changing
 		for _, id := range []string{c.others(leader)[0], leader} {
 			if m, err := c.nodes[id].Change(t.Context(), ask); err != nil || len(m.Learners) != 1 {

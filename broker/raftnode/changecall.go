@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// A change of the members goes to the leader as JSON, and comes back as the picture of the members, or with the code of a refusal.
+// A membership change goes to the leader as JSON. The answer is the resulting Membership, or the code of a refusal.
 const changePath = "/members"
 
-// handedOn is a change on its way to the leader, with how long its asker waits: 0, of an earlier build, is changeLimit.
+// handedOn is a change on its way to the leader. LimitMs is how long the caller waits; 0, from an earlier build, means changeLimit.
 type handedOn struct {
 	Change
 	LimitMs int64
@@ -25,7 +25,7 @@ type changed struct {
 	Text       string
 }
 
-// takeChange is the leader's side.
+// takeChange handles a forwarded change on the leader.
 func (c *calls) takeChange(w http.ResponseWriter, r *http.Request) {
 	var ask handedOn
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxChange)).Decode(&ask); err != nil {
@@ -35,7 +35,7 @@ func (c *calls) takeChange(w http.ResponseWriter, r *http.Request) {
 	var out changed
 	var refusal *ChangeError
 	var err error
-	if !c.node.Leads() { // it is not handed on twice
+	if !c.node.Leads() { // a change is forwarded only once
 		err = refused("leader_changed", "node %s does not lead", c.node.o.NodeID)
 	} else {
 		ctx := r.Context()
@@ -55,12 +55,12 @@ func (c *calls) takeChange(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(text) // who asked may be gone
+	_, _ = w.Write(text) // the caller may be gone
 }
 
 const maxChange = 1 << 20 // bytes of a change or of its answer
 
-// change asks the leader.
+// change forwards a membership change to the leader.
 func (c *calls) change(ctx context.Context, ask Change) (Membership, error) {
 	ctx, cancel := withLimit(ctx)
 	defer cancel()

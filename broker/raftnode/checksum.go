@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft-wal keeps checksums of batches, and looks at none but the last one. So every entry carries its own, in the extensions
-// that raft leaves to the store (docs/formats.md section 2.1): a version byte, a CRC32C of the entry, and the extensions that
-// it came with. It covers all that raft acts on. AppendedAt is left out: raft only measures with it.
+// raft-wal stores a checksum per batch, and verifies only the last one. So each entry carries its own checksum, in the extensions field that raft leaves to
+// the store (docs/formats.md section 2.1): a version byte, a CRC32C of the entry, then the original extensions. It covers everything that raft acts on.
+// AppendedAt is left out, because raft only uses it for metrics.
 const (
 	sumVersion = 1
 	sumLen     = 1 + 4
@@ -29,7 +29,7 @@ func entrySum(e *raft.Log, ext []byte) uint32 {
 	return crc32.Update(crc32.Update(crc32.Update(0, table, head[:]), table, e.Data), table, ext)
 }
 
-// summed returns a copy of an entry that carries its checksum: raft still uses the entry itself.
+// summed returns a copy of an entry with its checksum added. It is a copy because raft still uses the entry itself.
 func summed(e *raft.Log) *raft.Log {
 	c := *e
 	c.Extensions = binary.BigEndian.AppendUint32(append(make([]byte, 0, sumLen+len(e.Extensions)), sumVersion), entrySum(e, e.Extensions))
@@ -37,7 +37,7 @@ func summed(e *raft.Log) *raft.Log {
 	return &c
 }
 
-// unsum verifies that e is entry index as it was stored, and takes the checksum off it.
+// unsum verifies that e is the entry with this index, unchanged since it was stored, and removes the checksum from it.
 func unsum(index uint64, e *raft.Log) error {
 	switch x := e.Extensions; {
 	case e.Index != index:

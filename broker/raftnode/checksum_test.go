@@ -25,8 +25,7 @@ func TestChecksumRoundTrip(t *testing.T) {
 	}
 }
 
-// Every bit of an entry as raft-wal stores it, in the places that no checksum of raft-wal's is read for: it is found, or raft
-// acts on none of what changed.
+// A flipped bit in a stored entry, where raft-wal does not check a checksum, is either detected or changes nothing that raft uses.
 func TestEveryBitOfAnEntry(t *testing.T) {
 	s := newMemStore()
 	l := &logs{store: s, limit: -1}
@@ -56,7 +55,7 @@ func TestEveryBitOfAnEntry(t *testing.T) {
 			t.Fatalf("bit %d: served as %+v", bit, got)
 		}
 	}
-	if passed > 8*15 { // the time of 15 bytes
+	if passed > 8*15 { // the 15 bytes of the time
 		t.Errorf("%d bits pass", passed)
 	}
 }

@@ -8,34 +8,33 @@ import (
 
 // The limits of the log clock (contract R4, design invariant 1).
 const (
-	leapLimit = 10 * time.Second // a wall clock further ahead than this is a leap
+	leapLimit = 10 * time.Second // a wall clock that is further ahead than this has leapt
 	leapProof = 60 * time.Second // how long a leap must last before it is believed
 )
 
-// Clock decides which time a leader proposes. It is pure: it reads no clock, and it is not safe for concurrent use.
+// Clock decides which time a leader proposes. It reads no clock itself, and is not safe for concurrent use.
 //
-// It remembers one point: where the log clock stood at a monotonic moment. Two lines rise from there, one at half the
-// monotonic rate (the floor) and one at the full rate (steady). A proposal is the wall clock, but
+// It remembers one point: the value of the log clock at a monotonic moment. Two lines rise from this point: the floor at half the monotonic rate, and steady
+// at the full rate. A proposal is the wall clock, with two exceptions:
 //
-//   - never below the floor, so that the log clock never runs slower than half the monotonic clock, however far the wall clock
-//     went back;
-//   - when the wall clock is more than 10 s above steady, it has leapt. A leap is believed once it has lasted for 60 s; until
-//     then the log clock goes on along steady, so that a leap which is taken back leaves no trace. The first proposal of a
-//     process believes its wall clock at once: there is no monotonic time to compare with.
+//   - It is never below the floor: the log clock never runs slower than half the monotonic clock, however far the wall clock was set back.
+//   - If the wall clock is more than 10 s above steady, it has leapt. A leap is believed once it has lasted for 60 s. Until then the log clock follows
+//     steady, so that a leap which is corrected leaves no trace. The first proposal of a process believes the wall clock at once, because there is no
+//     monotonic time to compare with.
 //
-// Every proposal becomes the point. So does an applied entry that lies above the floor (it came from another leader, or its
-// commands were spread); one below it does not: the time an entry takes from proposal to apply must not slow the clock.
+// Each proposal becomes the new point. So does an applied entry above the floor (it came from another leader, or its commands were spread over time). An
+// applied entry below the floor does not: the time from proposal to apply must not slow the clock.
 type Clock struct {
-	last   stages.Micros // the point: the log clock
-	lastAt time.Duration // and the monotonic moment
+	last   stages.Micros // the point: value of the log clock
+	lastAt time.Duration // the point: monotonic moment
 
-	begun   bool          // a proposal was made: from now on a leap has to last
-	leaping bool          // the wall clock is ahead, and not believed yet
-	leapAt  time.Duration // since when
-	leapOff stages.Micros // wall minus monotonic at that moment: another value is another leap
+	begun   bool          // a proposal was made: from now on a leap has to last to be believed
+	leaping bool          // the wall clock has leapt, and is not believed yet
+	leapAt  time.Duration // monotonic moment of the leap
+	leapOff stages.Micros // wall minus monotonic at that moment; a different value means another leap
 }
 
-// Applied notes that the log clock stands at now, at the monotonic moment mono.
+// Applied records that the log clock has the value now, at the monotonic moment mono.
 func (c *Clock) Applied(now stages.Micros, mono time.Duration) {
 	if now > c.floor(mono) {
 		c.last, c.lastAt = now, mono

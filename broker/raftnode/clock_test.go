@@ -7,7 +7,7 @@ import (
 	"queen/stages"
 )
 
-// A step applies (when apply is set) and then proposes. Times are milliseconds after T = 1,000,000 s; mono counts from 0.
+// clockStep is one step of a clock test: it applies (if apply is set) and then proposes. Times are milliseconds after T = 1,000,000 s; mono counts from 0.
 type clockStep struct {
 	mono  int64 // ms
 	apply int64 // log clock applied at this moment, ms after T; -1 = nothing
@@ -68,8 +68,8 @@ func TestClock(t *testing.T) {
 	}
 }
 
-// Under load an entry is applied some time after it was proposed, and others are proposed meanwhile. That must slow neither
-// the floor (wall clock far behind) nor the steady line (a leap that is not believed yet).
+// Under load, an entry is applied some time after it was proposed, and others are proposed meanwhile. That slows neither the floor (wall clock far
+// behind) nor the steady line (a jump that is not trusted yet).
 func TestClockUnderLoad(t *testing.T) {
 	const start = stages.Micros(1 << 50)
 	for _, tt := range []struct {
@@ -104,7 +104,7 @@ func TestClockUnderLoad(t *testing.T) {
 	}
 }
 
-// Whatever the wall clock does, and however late entries are applied, a proposal never lies below half the monotonic time.
+// FuzzClock checks that a proposed time never falls behind half the monotonic time, whatever the wall clock does and however late entries are applied.
 func FuzzClock(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 250, 128, 7})
 	f.Fuzz(func(t *testing.T, jumps []byte) {
@@ -115,7 +115,7 @@ func FuzzClock(f *testing.F) {
 		now, before, mono := start, start, time.Duration(0)
 		for _, j := range jumps {
 			mono += time.Duration(j) * 10 * time.Millisecond
-			now = max(before, now+1) // the entry before this one is applied only now
+			now = max(before, now+1) // the entry before this one is only applied now
 			c.Applied(now, mono)
 			wall := start + micros(mono) + stages.Micros(int8(j))*stages.Micros(j)*1_000_000
 			before = c.Propose(wall, mono)

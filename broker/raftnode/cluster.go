@@ -12,21 +12,21 @@ import (
 	"queen/broker/peer"
 )
 
-// Timeouts of a cluster. A leader that is gone is missed after 1 to 2 s, and an election takes about one more: clients see 503 for at
-// most about 4 s (contract R3).
+// Timeouts of a cluster. The others miss a dead leader after 1 to 2 s, and an election takes about one more second: clients see 503 for at most about 4 s
+// (contract R3).
 const (
 	heartbeatTimeout = time.Second
-	leaseTimeout     = 500 * time.Millisecond // a leader that hears no majority for so long steps down
-	commitEvery      = 10 * time.Millisecond  // how late a follower hears of a commit when nothing else is sent
-	callTimeout      = 10 * time.Second       // of one of raft's calls
-	handOverLimit    = 3 * time.Second        // for another node to take the leadership when this one stops
+	leaseTimeout     = 500 * time.Millisecond // a leader that hears from no majority for this long steps down
+	commitEvery      = 10 * time.Millisecond  // how late a follower learns of a commit when nothing else is sent
+	callTimeout      = 10 * time.Second       // limit of one raft call
+	handOverLimit    = 3 * time.Second        // how long a stopping leader waits for another node to take over
 )
 
 // Cluster makes a node one of several. A nil Cluster is a cluster of one, which opens no port.
 type Cluster struct {
 	Port  *peer.Port
 	Self  peer.Member
-	First []peer.Member // the first voters, this node among them; read when the log is empty
+	First []peer.Member // the first voters, including this node; read only when the log is empty
 	Join  bool          // the log is empty: wait until a leader adds this node
 }
 
@@ -51,7 +51,7 @@ func (o Options) validateCluster() error {
 	return errors.Join(errs...)
 }
 
-// founders is what entry 1 says in an empty log: the same bytes on each of the first nodes. Empty: this node waits to be added.
+// founders are the members that entry 1 names in an empty log: the same bytes on each of the first nodes. Empty: this node waits to be added.
 func (o Options) founders() raft.Configuration {
 	var list raft.Configuration
 	if o.Cluster == nil {
@@ -66,7 +66,7 @@ func (o Options) founders() raft.Configuration {
 	return list
 }
 
-// address is this node's in raft's configuration: its id while nobody else can reach it.
+// address is this node's address in raft's configuration. It is the node's id while no other node can reach it.
 func (o Options) address() raft.ServerAddress {
 	if o.Cluster == nil || o.Cluster.Self.Raft == "" {
 		return raft.ServerAddress(o.NodeID)
@@ -74,7 +74,7 @@ func (o Options) address() raft.ServerAddress {
 	return raft.ServerAddress(o.Cluster.Self.Address())
 }
 
-// transport is how raft calls other nodes.
+// transport returns the transport for raft's calls to other nodes.
 func (n *Node) transport() raft.Transport {
 	if n.o.Cluster == nil {
 		_, t := raft.NewInmemTransport(n.o.address())
@@ -90,7 +90,7 @@ func (n *Node) transport() raft.Transport {
 	return n.carrier
 }
 
-// tune sets what differs in a cluster.
+// tune sets the options that differ in a cluster of several nodes.
 func (n *Node) tune(c *raft.Config) {
 	if n.o.Cluster == nil {
 		return
@@ -100,7 +100,7 @@ func (n *Node) tune(c *raft.Config) {
 	if n.fresh.holds() {
 		c.HeartbeatTimeout, c.ElectionTimeout = neverElect, neverElect
 	}
-	c.ShutdownOnRemove = false // it says so in its status, and serves what it has
+	c.ShutdownOnRemove = false // a removed node says so in its status, and serves what it has
 }
 
 // Members are the nodes of the cluster as this node knows them.
@@ -118,7 +118,7 @@ func (n *Node) addressOf(id string) (string, bool) {
 	return "", false
 }
 
-// handOver gives the leadership to another voter, so that a stop costs no election. It may fail: then one is held.
+// tryHandOver passes the leadership to another voter, so that a stop costs no election. If that fails, the others hold an election.
 func (n *Node) tryHandOver() {
 	if n.o.Cluster == nil || n.raft.State() != raft.Leader || len(n.Members()) < 2 {
 		return
@@ -137,8 +137,8 @@ func (n *Node) tryHandOver() {
 	}
 }
 
-// tryRename puts the address at which others reach this node into the configuration: one that was founded alone has none there, and
-// one that moved has an old one. It is best effort, at the beginning of each term. It may wait, so it runs beside everything else.
+// tryRename stores this node's reachable address in the configuration: a node that was founded alone has none there, and a node that moved has an old one. It
+// is best effort, at the beginning of each term, and runs beside everything else because it may wait.
 func (n *Node) tryRename() {
 	if n.o.Cluster == nil || n.o.Cluster.Self.Raft == "" {
 		return
@@ -147,5 +147,5 @@ func (n *Node) tryRename() {
 	if !ok || have == string(n.o.address()) {
 		return
 	}
-	n.raft.AddVoter(raft.ServerID(n.o.NodeID), n.o.address(), 0, callTimeout) // its end changes nothing here: the next term tries again
+	n.raft.AddVoter(raft.ServerID(n.o.NodeID), n.o.address(), 0, callTimeout) // the result does not matter: the next term tries again
 }

@@ -19,7 +19,7 @@ import (
 	"queen/stages"
 )
 
-// cluster is some nodes on one network in memory, inside a bubble: its clock is the bubble's.
+// cluster is some nodes on one in-memory network, in a synctest bubble.
 type cluster struct {
 	t      *testing.T
 	net    pipenet.Net
@@ -27,10 +27,10 @@ type cluster struct {
 	tapes  map[string]*tape
 	nodes  map[string]*Node
 	first  []peer.Member
-	change func(id string, p *peer.Options, o *Options) // of each node at each start; nil: nothing
+	change func(id string, p *peer.Options, o *Options) // changes the options of each node at each start; nil = no change
 }
 
-// noSnapshots is an owner without any.
+// noSnapshots is an owner without snapshots.
 type noSnapshots struct{}
 
 func (noSnapshots) Newest() (uint64, Point, int64, bool)   { return 0, Point{}, 0, false }
@@ -54,7 +54,7 @@ func newClusterOf(t *testing.T, n int, change func(string, *peer.Options, *Optio
 	return c
 }
 
-// start opens a node with the log and the machine that it had, if it had any.
+// start opens a node with the log and the machine that it had, if any.
 func (c *cluster) start(id string, join bool) {
 	c.t.Helper()
 	if c.stores[id] == nil {
@@ -107,14 +107,17 @@ func (c *cluster) ids() []string {
 	return ids
 }
 
-// leader waits until one of the nodes leads, in the bubble's time.
+// leader waits until one of the nodes leads, the others know it, and all may vote. A node that has just been founded may not vote for a moment, so a
+// cluster that loses its leader by then gets no other.
 func (c *cluster) leader(among ...string) string {
 	c.t.Helper()
 	for range 2000 {
-		for _, id := range among {
-			if c.nodes[id].Leads() {
-				return id
-			}
+		at := slices.IndexFunc(among, func(id string) bool { return c.nodes[id].Leads() })
+		if at >= 0 && !slices.ContainsFunc(among, func(id string) bool {
+			_, known := c.nodes[id].raft.LeaderWithID()
+			return string(known) != among[at] || c.nodes[id].fresh.holds()
+		}) {
+			return among[at]
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -122,12 +125,12 @@ func (c *cluster) leader(among ...string) string {
 	return ""
 }
 
-// others are the running nodes without one.
+// others returns the running nodes except one.
 func (c *cluster) others(id string) []string {
 	return slices.DeleteFunc(c.ids(), func(other string) bool { return other == id })
 }
 
-// cut cuts a node off from some others, or heals that.
+// cut cuts a node off from others, or reconnects it.
 func (c *cluster) cut(id string, from []string, on bool) {
 	for _, other := range from {
 		c.net.Cut(member(id).Raft, member(other).Raft, on)
@@ -135,7 +138,7 @@ func (c *cluster) cut(id string, from []string, on bool) {
 	}
 }
 
-// push waits for at most 5 s.
+// push proposes a text and waits for at most 5 s.
 func (c *cluster) push(id, text string) error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
 	defer cancel()
@@ -152,7 +155,7 @@ func (c *cluster) caughtUp(id string) {
 	}
 }
 
-// TestThreeNodes: a command that any node takes is applied on all, in one order and with one stamp, and answered by the node that took it.
+// TestThreeNodes checks that a command given to any node is applied on all, in one order and with one stamp, and that the node that took it answers.
 func TestThreeNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -189,7 +192,7 @@ func TestThreeNodes(t *testing.T) {
 	})
 }
 
-// TestLeaderStops: whoever is left goes on with all that was answered; the one that returns gets what it missed.
+// TestLeaderStops checks that the remaining nodes keep everything that was acknowledged, and go on within 4 s. The old leader catches up when it returns.
 func TestLeaderStops(t *testing.T) {
 	for _, cut := range []bool{false, true} {
 		t.Run(fmt.Sprintf("cut %v", cut), func(t *testing.T) {

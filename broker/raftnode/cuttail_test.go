@@ -16,13 +16,13 @@ import (
 	"queen/internal/crashwal"
 )
 
-// told is what a log has answered: entries 1..last, each of a term. While the end is being taken back, entries from cutting on may be there or not.
+// told is what a log has acknowledged: entries 1..last, each with its term. While the end is deleted, entries from cutting on may or may not exist.
 type told struct {
-	terms   []uint64 // of entry i+1
-	cutting uint64   // 0: no
+	terms   []uint64 // term of entry i+1
+	cutting uint64   // 0 = nothing is being deleted
 }
 
-// tailCut is a disk at the moment at which the power went.
+// tailCut is a disk at the moment of a power loss.
 type tailCut struct {
 	at   crashwal.Event
 	disk *crashwal.FS
@@ -33,10 +33,10 @@ func termEntry(index, term uint64) *raft.Log {
 	return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(index), byte(term)}, 150+int(index*37%200))}
 }
 
-// TestPowerLossWhileTheEndIsTakenBack: a follower stores entries, a later leader overrules the end of them, over files of the log and to the very beginning, and others
-// take their place, while the power may go at every event of the disk. The log opens again, with what was stored last at each index, and goes on.
+// TestPowerLossWhileTheEndIsTakenBack checks a follower that stores entries, deletes an overruled end, across files and back to the very beginning,
+// and stores others. After a power loss at any disk event, the log opens with the last entry stored at each index, and takes new ones.
 func TestPowerLossWhileTheEndIsTakenBack(t *testing.T) {
-	var mu sync.Mutex // the log begins its files in a goroutine of its own
+	var mu sync.Mutex // the log creates its files in a goroutine of its own
 	var now told
 	var made []tailCut
 	var disk *crashwal.FS
@@ -67,7 +67,7 @@ func TestPowerLossWhileTheEndIsTakenBack(t *testing.T) {
 			continue
 		}
 		from := next - min(step.back, next-1)
-		if err := s.(syncer).Sync(); err != nil { // as a flush does: the disk knows the mark now
+		if err := s.(syncer).Sync(); err != nil { // as a flush does: the mark is on disk now
 			t.Fatal(err)
 		}
 		update(func() { now.cutting = from })
@@ -90,7 +90,7 @@ func TestPowerLossWhileTheEndIsTakenBack(t *testing.T) {
 	}
 }
 
-// checkTail opens the log of a moment, looks for what was told, and stores more.
+// checkTail opens the log of a moment, compares it with what was acknowledged, and stores more.
 func checkTail(m tailCut) error {
 	s, err := OpenWAL(crashwal.Dir, m.disk, m.disk.Meta(), smallFile, zerolog.Nop())
 	if err != nil {
@@ -124,7 +124,7 @@ func checkTail(m tailCut) error {
 	return s.Close()
 }
 
-// TestContinueRefusesADamagedEntry: a log is not emptied for a snapshot because the entry at which the snapshot stands cannot be read.
+// TestContinueRefusesADamagedEntry checks that Continue does not empty the log when it cannot read the entry at the snapshot's index.
 func TestContinueRefusesADamagedEntry(t *testing.T) {
 	s, m := filled(t, 10)
 	p := Point{Term: 1, MembersAt: 1, Members: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "1", Address: "1"}}})}
@@ -162,8 +162,8 @@ func TestContinueRefusesADamagedEntry(t *testing.T) {
 	}
 }
 
-// TestTheEndBehindASnapshotIsTakenBack: all that a node has stored behind a snapshot that it took in is overruled, and the power goes when it is taken back. The node starts
-// with an empty log, where the snapshot stands.
+// TestTheEndBehindASnapshotIsTakenBack checks a node whose entries after an installed snapshot are all overruled, and which loses power while it
+// deletes them. It starts with an empty log at the snapshot's index.
 func TestTheEndBehindASnapshotIsTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const stands = 100

@@ -21,9 +21,9 @@ import (
 	"queen/stages"
 )
 
-// A node that does not lead hands its commands to the one that does, over HTTP on a stream of their own (docs/formats.md section 9). The leader answers
-// when the command is applied there, and says no more than that: the result is what this node's machine makes of the command, which it
-// knows by its request id. So a follower answers from the state that it shows, and no result needs an encoding.
+// A follower forwards its commands to the leader, over HTTP on a separate stream (docs/formats.md section 9). The leader answers once it has applied the
+// command, and sends no result. The follower takes the result from its own machine when the command, known by its request id, is applied here. So a follower
+// answers from the state that it shows, and results need no encoding.
 const (
 	proposePath   = "/propose"
 	headerKind    = "Queen-Command"
@@ -34,7 +34,7 @@ const (
 	idleLimit     = time.Minute
 )
 
-// Statuses of an answer.
+// HTTP statuses of the leader's answer.
 const (
 	statusApplied  = http.StatusNoContent
 	statusNoLeader = http.StatusServiceUnavailable
@@ -44,7 +44,7 @@ const (
 	statusUnknown  = http.StatusBadRequest
 )
 
-// errNotSent marks calls of which nobody can have seen anything.
+// errNotSent marks calls that cannot have reached the leader.
 var errNotSent = errors.New("the leader could not be reached")
 
 // calls is the client and the server of forwarded commands.
@@ -80,7 +80,7 @@ func newCalls(n *Node) *calls {
 	return c
 }
 
-const hostPrefix = "node-" // a host name that is no number
+const hostPrefix = "node-" // the prefix keeps a node id from being read as an IP address
 
 func (c *calls) start(l net.Listener) {
 	c.done.Go(func() {
@@ -100,7 +100,7 @@ func (c *calls) close() error {
 	return err
 }
 
-// take is the leader's side: it proposes what a follower forwards, as if it were its own.
+// take handles a forwarded command on the leader: it proposes it like one of its own.
 func (c *calls) take(w http.ResponseWriter, r *http.Request) {
 	kind, err := strconv.ParseUint(r.Header.Get(headerKind), 10, 8)
 	id, err2 := hex.DecodeString(r.Header.Get(headerRequest))
@@ -108,12 +108,13 @@ func (c *calls) take(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "a command needs a kind and a request id", http.StatusBadRequest)
 		return
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, command.MaxEntry))
-	if err != nil {
+	var body bytes.Buffer
+	body.Grow(int(min(max(r.ContentLength, 0), command.MaxEntry)) + bytes.MinRead) // avoids copies while a large push is received
+	if _, err := body.ReadFrom(http.MaxBytesReader(w, r.Body, command.MaxEntry)); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	status, text := c.propose(r.Context(), command.Kind(kind), [requestBytes]byte(id), body)
+	status, text := c.propose(r.Context(), command.Kind(kind), [requestBytes]byte(id), body.Bytes())
 	if status != statusApplied {
 		http.Error(w, text, status)
 		return
@@ -145,23 +146,23 @@ func statusOf(err error) int {
 	case errors.Is(err, ErrUnknown):
 		return statusUnknown
 	}
-	return statusNoLeader // it did not happen
+	return statusNoLeader // the command did not happen
 }
 
-// lent is a body that belongs to the caller again once it is closed.
+// lent is a request body that the caller may reuse once it is closed.
 type lent struct {
 	*bytes.Reader
 	once   sync.Once
 	closed chan struct{}
 }
 
-// Close gives the body back.
+// Close returns the body to the caller.
 func (l *lent) Close() error {
 	l.once.Do(func() { close(l.closed) })
 	return nil
 }
 
-// send hands a command to the leader. Errors are those of Propose; nil means that it was applied there.
+// send forwards a command to the leader. Its errors are those of Propose; nil means that the leader has applied the command.
 func (c *calls) send(ctx context.Context, leader string, kind command.Kind, request [16]byte, body []byte) error {
 	l := &lent{Reader: bytes.NewReader(body), closed: make(chan struct{})}
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+leader+proposePath, l)
@@ -205,13 +206,13 @@ func (c *calls) send(ctx context.Context, leader string, kind command.Kind, requ
 	return fmt.Errorf("%w (%s)", ErrUnclear, why)
 }
 
-// drain reads what is left of an answer, so that its stream can be used again.
+// drain reads the rest of an answer, so that its stream can be reused.
 func drain(body io.ReadCloser) {
-	_, _ = io.Copy(io.Discard, io.LimitReader(body, maxRefusal)) // what it says does not matter any more
+	_, _ = io.Copy(io.Discard, io.LimitReader(body, maxRefusal)) // the content does not matter any more
 	_ = body.Close()
 }
 
-// forward hands a command to the leader and waits until it is applied here.
+// forward sends a command to the leader and waits until it is applied on this node.
 func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	if 1+command.HeaderSize+len(body) > command.MaxEntry {
 		return nil, ErrTooLarge
@@ -230,7 +231,7 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	defer n.machine.forget(request)
 	if err := n.hand(limit, leader, kind, request, body); err != nil {
 		select {
-		case r := <-result: // it was applied here before the leader's answer was lost
+		case r := <-result: // applied here although the leader's answer was lost
 			return r, nil
 		default:
 			return nil, err
@@ -248,18 +249,18 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	}
 }
 
-// hand sends a command to the leader, and waits for its answer for as long as no other node leads.
+// hand sends a command to the leader and waits for the answer, but only while no other node becomes leader.
 func (n *Node) hand(ctx context.Context, leader raft.ServerID, kind command.Kind, request [16]byte, body []byte) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer n.handed.to(string(leader), end)()
-	if _, now := n.raft.LeaderWithID(); now != leader { // it changed before that was noted
+	if _, now := n.raft.LeaderWithID(); now != leader { // the leader changed before the call was registered
 		return ErrNoLeader
 	}
 	return n.calls.send(ctx, string(leader), kind, request, body)
 }
 
-// request makes the id of a command.
+// request creates a random command id.
 func (n *Node) request() (id [16]byte, err error) {
 	if _, err := io.ReadFull(n.o.Rand, id[:]); err != nil {
 		return id, fmt.Errorf("request id: %w", err)

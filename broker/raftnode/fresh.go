@@ -11,31 +11,31 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A node with an empty log may be one that is new, or one that lost its disk: then it has voted and has acknowledged entries that it does not know of any more, and a
-// vote of it could elect a leader without them. The two cannot be told apart. So such a node neither votes nor stands for election until it has what the cluster
-// had when it came: then it is as good as it ever was. It keeps that in the stable store (freshKey), before anything else.
+// A node with an empty log is either new or has lost its disk. In the second case it has voted, and has acknowledged entries that it no longer has: its vote
+// could elect a leader without them. The two cases look the same. So such a node neither votes nor stands for election until it has everything that the
+// cluster had when the node came. It stores this rule in the stable store (freshKey) before anything else.
 //
-// A cluster begins where a majority of its first members, this node among them, can be reached and none of them has heard of a founding. Members that
-// came later are in no list of first members; but they call each other, and this node, at least every dial's limit. So it begins nothing once a node of a cluster has called it, and when it
-// is the only one in its list, which asks nobody, it first gives others the time to call.
+// A cluster begins when a node reaches a majority of its first members, itself included, and none of them has heard of an existing cluster. Members that were
+// added later are in no list of first members, but they call each other and this node at least once per dial timeout. So a node founds nothing once a node of
+// a cluster has called it. If it is the only one in its list, it has nobody to ask, and first gives others the time to call.
 const (
 	freshKey   = "Fresh"
-	aloneFor   = 6 * time.Second // longer than others, who call again and again, try one call (peer: 5 s)
+	aloneFor   = 6 * time.Second // longer than one dial of the other nodes, which retry all the time (peer: 5 s)
 	askEvery   = 200 * time.Millisecond
 	askLimit   = 2 * time.Second
-	neverElect = 24 * time.Hour // the timeouts of a node that may not stand for election
+	neverElect = 24 * time.Hour // the election timeout of a node that may not stand for election
 )
 
-// FreshEntries is how many entries a founder writes by itself: in a log with more there is one of a leader.
+// FreshEntries is how many entries a founder writes by itself. A longer log holds an entry of a leader.
 const FreshEntries = 1
 
 var errFresh = errors.New("this node came with an empty log and does not vote before it has what the cluster has")
 
-// fresh is whether this node is one, and how far its leader has committed.
+// fresh holds whether this node is fresh (see above), and what the leader has committed.
 type fresh struct {
 	mu     sync.Mutex
 	is     bool
-	commit uint64 // the newest that a leader told
+	commit uint64 // the newest commit index that a leader sent
 	term   uint64 // of that leader
 }
 
@@ -53,14 +53,14 @@ func (f *fresh) heard(commit, term uint64) {
 	}
 }
 
-// told is the newest that heard was called with.
+// told returns the values of the last call of heard.
 func (f *fresh) told() (commit, term uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.commit, f.term
 }
 
-// readFresh says whether this node may not vote yet, and keeps it when its log is empty.
+// readFresh reads whether this node may not vote yet. With an empty log it also stores that rule.
 func (n *Node) readFresh(applied uint64) error {
 	if n.o.Cluster == nil {
 		return nil
@@ -86,8 +86,8 @@ func (n *Node) readFresh(applied uint64) error {
 	return n.forgetHalfBeginning()
 }
 
-// forgetHalfBeginning takes back what a power loss between the two writes of raft.BootstrapCluster leaves: term 1 without entry 1, which raft would take for a cluster, and nobody
-// would ever lead. No vote is given in term 1: the first election is for term 2.
+// forgetHalfBeginning undoes what a power loss between the two writes of raft.BootstrapCluster leaves: term 1 without entry 1. raft would take that for a
+// cluster, and no node would ever lead. This is safe because no vote is given in term 1: the first election is for term 2.
 func (n *Node) forgetHalfBeginning() error {
 	switch term, err := n.store.GetUint64([]byte(currentTerm)); {
 	case err != nil && err.Error() != notFound:
@@ -98,7 +98,7 @@ func (n *Node) forgetHalfBeginning() error {
 	return nil
 }
 
-// ripen waits until this node may vote: because it begins a cluster with others, or because it has what the cluster has.
+// ripen waits until this node may vote: either it founds a cluster with others, or it has caught up with an existing one.
 func (n *Node) ripen(ctx context.Context) {
 	tick := time.NewTicker(askEvery)
 	defer tick.Stop()
@@ -128,7 +128,7 @@ func (n *Node) ripen(ctx context.Context) {
 	}
 }
 
-// vote ends it.
+// vote lets this node vote and stand for election from now on.
 func (n *Node) vote() error {
 	if err := n.store.SetUint64([]byte(freshKey), 0); err != nil {
 		return err
@@ -144,8 +144,8 @@ func (n *Node) vote() error {
 	return nil
 }
 
-// caughtUpFresh says whether this node has all that was committed when it came. What a leader says is committed counts once that is an entry of the
-// leader's own term: then everything that was committed before lies below it.
+// caughtUpFresh says whether this node has everything that was committed when it came. A leader's commit index counts once it points to an entry of that
+// leader's own term: everything that was committed earlier lies below it.
 func (n *Node) caughtUpFresh() (bool, error) {
 	commit, term := n.fresh.told()
 	if commit == 0 || n.raft.CommitIndex() < commit {
@@ -153,7 +153,7 @@ func (n *Node) caughtUpFresh() (bool, error) {
 	}
 	var e raft.Log
 	switch err := n.logs.GetLog(commit, &e); {
-	case errors.Is(err, raft.ErrLogNotFound): // a snapshot stands for it, of an earlier term than what follows
+	case errors.Is(err, raft.ErrLogNotFound): // covered by a snapshot, so it is of an earlier term
 		return false, nil
 	case err != nil:
 		return false, err
@@ -161,12 +161,12 @@ func (n *Node) caughtUpFresh() (bool, error) {
 	return e.Term == term, nil
 }
 
-// tryBegin begins a cluster when a majority of its first members answers and nobody has heard of one.
+// tryBegin founds a cluster if a majority of the first members answers and none has heard of an existing one.
 func (n *Node) tryBegin(ctx context.Context) (bool, error) {
 	first := n.o.Cluster.First
 	var asking sync.WaitGroup
-	var known atomic.Bool // one has heard of a cluster
-	var live atomic.Int64 // members that answer, this one among them
+	var known atomic.Bool // a member has heard of a cluster
+	var live atomic.Int64 // members that answer, including this one
 	live.Store(1)
 	for _, m := range first {
 		if m.ID == n.o.NodeID {
@@ -176,7 +176,7 @@ func (n *Node) tryBegin(ctx context.Context) (bool, error) {
 			ctx, cancel := context.WithTimeout(ctx, askLimit)
 			defer cancel()
 			seed, err := n.o.Cluster.Port.Seed(ctx, m.ID, m.Address())
-			if err != nil { // it is not there yet; the next round asks again
+			if err != nil { // it is not up yet; the next round asks again
 				return
 			}
 			live.Add(1)
@@ -189,7 +189,7 @@ func (n *Node) tryBegin(ctx context.Context) (bool, error) {
 	if known.Load() || n.o.Cluster.Port.Heard() || ctx.Err() != nil || int(live.Load()) < len(first)/2+1 {
 		return false, nil
 	}
-	if n.raft.LastIndex() > 0 { // it was interrupted between the beginning and its end, or a leader was quicker
+	if n.raft.LastIndex() > 0 { // an earlier attempt was interrupted halfway, or a leader was quicker
 		return true, nil
 	}
 	if err := n.raft.BootstrapCluster(n.o.founders()).Error(); err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
@@ -198,7 +198,7 @@ func (n *Node) tryBegin(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// sameNode keeps whose log this is, and refuses another node: it would vote a second time where the other one has voted.
+// sameNode stores which node owns this log, and refuses any other node: it could vote a second time in a term in which the owner has voted.
 func (n *Node) sameNode() error {
 	const key = "Node"
 	value, err := n.store.Get([]byte(key))
@@ -214,5 +214,5 @@ func (n *Node) sameNode() error {
 	return n.store.Set([]byte(key), []byte(n.o.NodeID))
 }
 
-// encodePeer is a node's identity in raft's calls and in its vote: two nodes never have the same, whatever addresses they were given.
+// encodePeer is a node's identity in raft's calls and votes. It is unique even if two nodes were given the same address.
 func encodePeer(id raft.ServerID, address raft.ServerAddress) []byte { return []byte(at(id, address)) }

@@ -11,7 +11,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// full is a disk on which, once on is set, no file can be made (names), or that is found full when what was written is synced.
+// full is a disk that, once on is set, has no room for a new file (names), or reports that it is full at a sync.
 type full struct {
 	types.VFS
 	names bool
@@ -43,8 +43,8 @@ func (f fullFile) Sync() error {
 	return f.WritableFile.Sync()
 }
 
-// TestAFullDiskTookNothing: an entry for which the disk is full is one that may be pushed again, so it must not be in the log that the next process reads. One whose bytes were written
-// and could not be synced may be, so that is no full disk: the node ends.
+// TestAFullDiskTookNothing checks when a full disk is reported as such. The caller may then push the entry again, so it must not be in the log after
+// a restart. An entry that was written and could not be synced may be there, so that is another error, and the node ends.
 func TestAFullDiskTookNothing(t *testing.T) {
 	for _, names := range []bool{true, false} {
 		dir, on := t.TempDir(), false

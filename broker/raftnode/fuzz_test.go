@@ -11,8 +11,8 @@ import (
 	"queen/internal/hostile"
 )
 
-// FuzzDecodeMeta: a file that is read is, written again, the same bytes; it allocates a few times its size; one changed bit is refused.
-// With the checksum put right too, since the fuzzer would not guess it.
+// FuzzDecodeMeta checks that a file that can be read gives the same bytes when written again, allocates at most a few times its size, and is refused
+// with one bit changed. It also tries each file with a correct checksum, which the fuzzer would not guess.
 func FuzzDecodeMeta(f *testing.F) {
 	f.Add(encodeMeta(metaState(3), map[string][]byte{"a": []byte("b")}), uint32(0))
 	f.Add(encodeMeta(metaState(0), nil), uint32(99))
@@ -39,7 +39,7 @@ func FuzzDecodeMeta(f *testing.F) {
 	})
 }
 
-// FuzzMark: a record of the acknowledged index that is read is what is written for that index, and is refused with one bit changed.
+// FuzzMark checks that a record of the acknowledged index is read as it was written, and is refused with one bit changed.
 func FuzzMark(f *testing.F) {
 	f.Add(encodeMark(1<<40), uint64(7), uint32(5))
 	f.Add(make([]byte, markLen), ^uint64(0), uint32(159))
@@ -53,7 +53,7 @@ func FuzzMark(f *testing.F) {
 		if len(record) != markLen {
 			return
 		}
-		// With magic and checksum right, only version and reserved bytes are left to be wrong.
+		// With magic and checksum correct, only the version and the reserved bytes can be wrong.
 		record = bytes.Clone(record)
 		copy(record, markMagic)
 		binary.BigEndian.PutUint32(record[markLen-4:], crc32.Checksum(record[:markLen-4], crc32.MakeTable(crc32.Castagnoli)))
@@ -63,7 +63,7 @@ func FuzzMark(f *testing.F) {
 	})
 }
 
-// FuzzEntry: an entry that carries its checksum comes back as it went in, and not in another's place, nor with any bit of it changed.
+// FuzzEntry checks that an entry with a checksum is read as it was written. It is refused at another index, and with one bit changed.
 func FuzzEntry(f *testing.F) {
 	f.Add(uint64(5), uint64(2), byte(0), []byte("data"), []byte(nil), uint32(3))
 	f.Add(uint64(0), ^uint64(0), byte(3), []byte(nil), []byte("extensions"), uint32(77))

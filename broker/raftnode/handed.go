@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// handed are the commands that this node has handed to a leader and that are not answered. A leader that stands still answers none, and others elect another one meanwhile: whoever
-// waits for the old one would wait for all of answerLimit. Whether such a command is in the log nobody can say yet, so its outcome is unknown.
+// handed tracks the commands that this node has forwarded to a leader and that are not answered yet. If that leader hangs, the others elect a new one;
+// without this, callers would wait for the old one until answerLimit. Nobody can say yet whether such a command is in the log, so its outcome is unknown.
 type handed struct {
 	mu    sync.Mutex
 	calls map[*handedCall]struct{}
@@ -18,7 +18,7 @@ type handedCall struct {
 	end    context.CancelCauseFunc
 }
 
-// to notes a call to a leader: end is called when another node leads, unless done came before.
+// to registers a call to a leader. end is called when another node becomes leader, unless done was called before.
 func (h *handed) to(leader string, end context.CancelCauseFunc) (done func()) {
 	c := &handedCall{leader, end}
 	h.mu.Lock()
@@ -34,7 +34,7 @@ func (h *handed) to(leader string, end context.CancelCauseFunc) (done func()) {
 	}
 }
 
-// leads ends the calls to every other node.
+// leads cancels the calls to every node except the new leader.
 func (h *handed) leads(leader string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

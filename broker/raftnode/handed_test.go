@@ -9,15 +9,15 @@ import (
 	"queen/stages"
 )
 
-// TestALeaderThatStandsStill: a command that was handed to a leader which does not answer any more is answered when the others have another one, and not when its time is over. Nobody knows
-// whether it is in the log; the next one is.
+// TestALeaderThatStandsStill checks a command that was forwarded to a leader that no longer answers. The caller is told that the outcome is unclear
+// as soon as there is a new leader, not at its deadline. The next command succeeds.
 func TestALeaderThatStandsStill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
 		leader := c.leader(c.ids()...)
 		others := c.others(leader)
-		for _, id := range c.ids() { // streams are open
+		for _, id := range c.ids() { // so that the streams are open
 			if err := c.push(id, "before, from "+id); err != nil {
 				t.Fatal(err)
 			}

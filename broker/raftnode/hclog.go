@@ -3,6 +3,7 @@ package raftnode
 import (
 	"errors"
 	"io"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -12,20 +13,22 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// expected are warnings and errors that a node makes when nothing is wrong: a lone node at every start, one of several at every stop of
-// another, and what this package tells itself (lead, watchLeader).
+// expected matches warnings and errors that raft logs when nothing is wrong: on a lone node at every start, in a cluster whenever another node stops, and
+// events that this package logs itself (lead, watchLeader).
 func expected(message string, args []any) bool {
 	switch message {
 	case "heartbeat timeout reached, starting election", "no known peers, aborting election", "failed to decode incoming command", "peer has newer term, stopping replication",
-		"appendEntries rejected, sending older logs", "rejecting pre-vote request since we have a leader", "rejecting vote request since we have a leader":
+		"Election timeout reached, restarting election", "appendEntries rejected, sending older logs", "rejecting pre-vote request since we have a leader", "rejecting vote request since we have a leader":
 		return true
-	case "failed to get previous log", "failed to get log": // of a node that is behind; anything else is damage
+	case "failed to get previous log", "failed to get log": // the follower is behind; any other error is damage
 		return slices.ContainsFunc(args, func(a any) bool { err, ok := a.(error); return ok && errors.Is(err, raft.ErrLogNotFound) })
+	case "failed to accept connection": // when a member stops: its port is closed first
+		return slices.ContainsFunc(args, func(a any) bool { err, ok := a.(error); return ok && errors.Is(err, net.ErrClosed) })
 	}
 	return false
 }
 
-// absentPeer are messages about a node that does not answer. raft repeats them several times a second and a node.
+// absentPeer matches messages about a node that does not answer. raft repeats them several times a second for each such node.
 func absentPeer(message string) bool {
 	switch message {
 	case "failed to appendEntries to", "failed to heartbeat to", "failed to contact", "failed to make requestVote RPC", "failed to make prevote RPC", "failed to pipeline appendEntries",
@@ -35,13 +38,16 @@ func absentPeer(message string) bool {
 	return false
 }
 
-// absentEvery is how often a node that does not answer is named.
+// voteless is what raft logs, once, on a node that hears from no leader and has no vote to elect one.
+const voteless = "heartbeat timeout reached, not part of a stable configuration or a non-voter, not triggering a leader election"
+
+// absentEvery is how often a node that does not answer is reported.
 const absentEvery = 30 * time.Second
 
-// logger returns raft's logger: what raft says goes to log at debug, its warnings and errors at their own level.
+// logger returns raft's logger. It writes to log: warnings and errors at their own level, everything else at debug.
 func logger(log zerolog.Logger, now func() time.Time) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Output: io.Discard, Level: hclog.Off})
-	l.RegisterSink(&logSink{log: log, now: now}) // a pointer: sinks are keys of a map
+	l.RegisterSink(&logSink{log: log, now: now}) // a pointer, because sinks are map keys
 	return l
 }
 
@@ -62,6 +68,8 @@ func (s *logSink) Accept(_ string, level hclog.Level, message string, args ...an
 	case expected(message, args):
 	case absentPeer(message):
 		s.sayAbsent(args)
+	case message == voteless:
+		s.log.Warn().Msg("this node hears from no leader and has no vote in the cluster: if it was removed from the cluster, stop it")
 	case level >= hclog.Error:
 		at = zerolog.ErrorLevel
 	case level == hclog.Warn:
@@ -88,7 +96,7 @@ func (s *logSink) Accept(_ string, level hclog.Level, message string, args ...an
 	e.Msg(message)
 }
 
-// sayAbsent names a node that does not answer, now and then.
+// sayAbsent reports a node that does not answer, at most once per absentEvery.
 func (s *logSink) sayAbsent(args []any) {
 	id, why := "", error(nil)
 	for i := 0; i+1 < len(args); i += 2 {
@@ -101,7 +109,10 @@ func (s *logSink) sayAbsent(args []any) {
 			why = v
 		}
 	}
-	if id == "" { // a line about the same that names only an address
+	if id == "" { // a second message about the same node that only has its address
+		return
+	}
+	if why != nil && why.Error() == errFresh.Error() { // the node does answer: this is the first election of a new cluster (over the wire, an error is only its text)
 		return
 	}
 	s.mu.Lock()

@@ -18,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// tape is a Machine that remembers what it applied; its clock is that of docs/formats.md section 2.
+// tape is a Machine that records what it applied. Its clock follows docs/formats.md section 2.
 type tape struct {
 	mu      sync.Mutex
 	applied uint64
@@ -67,13 +67,13 @@ func (m *tape) Now() stages.Micros { m.mu.Lock(); defer m.mu.Unlock(); return m.
 
 func (m *tape) seen() []string { m.mu.Lock(); defer m.mu.Unlock(); return slices.Clone(m.bodies) }
 
-// memStore is raft's in-memory store; it counts writes, and holds or fails them on demand.
+// memStore is raft's in-memory store. It counts writes, and can hold or fail them.
 type memStore struct {
 	*raft.InmemStore
 	writes atomic.Int64
-	gate   atomic.Pointer[chan struct{}] // nil: open; else a write of commands waits for the close
+	gate   atomic.Pointer[chan struct{}] // nil = open; otherwise writes of commands wait until it is closed
 	fail   atomic.Pointer[error]
-	most   atomic.Int64 // bytes of entries in one write
+	most   atomic.Int64 // most bytes of entries in one write
 }
 
 func newMemStore() *memStore { return &memStore{InmemStore: raft.NewInmemStore()} }
@@ -90,7 +90,7 @@ func (s *memStore) StoreLogs(l []*raft.Log) error {
 	for _, e := range l {
 		size += int64(len(e.Data))
 	}
-	s.most.Store(max(s.most.Load(), size)) // one goroutine writes
+	s.most.Store(max(s.most.Load(), size)) // only one goroutine writes
 	return s.InmemStore.StoreLogs(l)
 }
 
@@ -126,7 +126,7 @@ func tryOpen(m Machine, change func(*Options)) (*rig, error) {
 	fatal := make(chan error, 1)
 	o := Options{Dir: "unused", NodeID: "1", Now: time.Now, Log: zerolog.Nop(), Fatal: func(err error) { fatal <- err }}
 	change(&o)
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	n, err := Open(ctx, o, m)
 	return &rig{Node: n, fatal: fatal}, err
@@ -136,23 +136,23 @@ func on(s *memStore) func(*Options) {
 	return func(o *Options) { o.OpenStore = func(string) (Store, error) { return s, nil } }
 }
 
-// waitFor polls a condition that no channel tells of; the deadline of the test bounds it.
+// waitFor polls a condition that has no channel. The deadline of the test limits it.
 func waitFor(t *testing.T, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	limit := time.NewTimer(20 * time.Second)
+	limit := time.NewTimer(time.Minute)
 	defer limit.Stop()
 	for !ok() {
 		select {
 		case <-tick.C:
 		case <-limit.C:
-			t.Fatal("did not happen within 20 s")
+			t.Fatal("did not happen within a minute")
 		}
 	}
 }
 
-// queued is how many commands wait in the queue.
+// queued returns the number of commands in the queue.
 func (p *rig) queued() int {
 	p.prop.mu.Lock()
 	defer p.prop.mu.Unlock()

@@ -7,13 +7,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// barrierEvery is how often a leader that could not begin its term tries again.
+// barrierEvery is how often a new leader retries the barrier that begins its term.
 const barrierEvery = 20 * time.Millisecond
 
-// lead follows the leadership, and begins each term of this node's. raft says once that a term has begun, and refuses the barrier while it still ends a transfer of
-// an earlier one (up to callTimeout, when the node that it went to does not answer): as long as this node is raft's leader nobody else will be, so it tries again.
+// lead follows the leadership, and begins each term in which this node leads. raft announces a term only once. It refuses the barrier while it still ends an
+// earlier leadership transfer (up to callTimeout, if the target does not answer). So lead retries for as long as raft leads here: no other node will become
+// leader meanwhile.
 func (n *Node) lead(ctx context.Context) {
-	var again <-chan time.Time // nil: there is nothing to try again
+	var again <-chan time.Time // nil: nothing to retry
 	for {
 		leader, said := true, again != nil
 		select {
@@ -30,7 +31,7 @@ func (n *Node) lead(ctx context.Context) {
 		if !leader || n.dead() {
 			continue
 		}
-		// Whoever is not raft's leader any more, or not yet, hears of the next term when it begins.
+		// A node that is not raft's leader now is told again when its next term begins.
 		if err := n.beginTerm(); err != nil && n.raft.State() == raft.Leader {
 			if !said {
 				n.o.Log.Warn().Err(err).Uint64("term", n.raft.CurrentTerm()).Msg("this node was elected and cannot take commands yet: it tries until it can")
@@ -40,7 +41,7 @@ func (n *Node) lead(ctx context.Context) {
 	}
 }
 
-// beginTerm takes proposals from the moment at which a barrier of this term is applied: then the state holds all that earlier leaders committed.
+// beginTerm accepts proposals once a barrier of this term is applied: then the state holds everything that earlier leaders committed.
 func (n *Node) beginTerm() error {
 	if err := n.raft.Barrier(0).Error(); err != nil {
 		return err
@@ -48,7 +49,7 @@ func (n *Node) beginTerm() error {
 	if n.dead() {
 		return nil
 	}
-	if n.machine.replaced.Load() { // it has nothing to decide by until it has started again
+	if n.machine.replaced.Load() { // a snapshot replaces the state at the next start: until then this node cannot decide anything
 		n.done.Go(n.tryHandOver)
 		return nil
 	}
@@ -65,7 +66,7 @@ func (n *Node) beginTerm() error {
 	return nil
 }
 
-// watchLeader says who leads, and when nobody is known to. Commands that were handed to another node are not waited for any more.
+// watchLeader logs who leads, or that no leader is known. It also ends the wait for commands that were forwarded to an earlier leader.
 func (n *Node) watchLeader(ctx context.Context) {
 	seen := make(chan raft.Observation, 8)
 	o := raft.NewObserver(seen, false, func(o *raft.Observation) bool { _, ok := o.Data.(raft.LeaderObservation); return ok })
@@ -83,7 +84,7 @@ func (n *Node) watchLeader(ctx context.Context) {
 			switch string(l.LeaderID) {
 			case "":
 				n.o.Log.Warn().Uint64("term", n.raft.CurrentTerm()).Msg("no leader is known: commands wait for an election")
-			case n.o.NodeID: // lead says so, once it takes commands
+			case n.o.NodeID: // lead logs this, once the node accepts commands
 			default:
 				n.o.Log.Info().Str("node", string(l.LeaderID)).Uint64("term", n.raft.CurrentTerm()).Msg("another node leads the cluster")
 			}

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// give has one node ask another to take the leadership, as raft does when it hands it over, and waits until what follows at once has happened.
+// give makes one node ask another to take the leadership, as raft does in a transfer, and waits for the immediate effects.
 func (c *cluster) give(from, to string) {
 	c.t.Helper()
 	ask := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3}}
@@ -18,8 +18,9 @@ func (c *cluster) give(from, to string) {
 	synctest.Wait()
 }
 
-// TestALeaderWhileItsOldTransferEnds: a node hands the leadership to one that it cannot reach, loses it to a third one and gets it back, all before the call to the first one has ended. raft refuses
-// commands until then, also the barrier of the new term. Afterwards the node leads: nobody else would, because the others hear that there is a leader.
+// TestALeaderWhileItsOldTransferEnds checks a leader that starts a transfer to a node it cannot reach, loses the leadership to a third one and gets
+// it back, all before the call to the first ends. Until then raft refuses all commands, even the barrier of the new term. Afterwards the node must
+// lead: nobody else would, because the others know a leader.
 func TestALeaderWhileItsOldTransferEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -28,7 +29,7 @@ func TestALeaderWhileItsOldTransferEnds(t *testing.T) {
 		if err := c.push(leader, "before"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(200 * time.Millisecond) // all have it, and the leader's clock does not tick yet: the transfer has nothing to wait for but its call
+		time.Sleep(200 * time.Millisecond) // all have it, and the leader's clock does not tick yet: the transfer only waits for its call
 		away, third := c.others(leader)[0], c.others(leader)[1]
 		c.net.Cut(member(leader).Raft, member(away).Raft, true)
 		n := c.nodes[leader]

@@ -15,7 +15,7 @@ import (
 	"queen/stages"
 )
 
-// A disk that never answers: the caller is told after 30 s what is known, not earlier and not never.
+// If the disk never answers, each caller gets an answer after 30 s, not earlier: unclear, or refused if its command was not taken.
 func TestDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()

@@ -3,6 +3,7 @@ package raftnode
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -10,31 +11,34 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// defaultCacheBytes is how many bytes of the newest entries stay in memory for followers that read them back.
+// defaultCacheBytes is how much of the newest entries stays in memory for followers.
 const defaultCacheBytes = 64 << 20
 
-// entryOverhead is what a cached entry costs beside its data, bytes.
+// entryOverhead is the memory that a cached entry takes beside its data, in bytes.
 const entryOverhead = 160
 
 var errLogBroken = errors.New("the raft log has failed before")
 
-// logs is the raft.LogStore that raft sees: the store on disk, behind a cache of the newest entries that is bounded in bytes
-// (raft.LogCache counts entries, and an entry may have 48 MiB), a guard that tells a full disk from a broken one, and a
-// checksum with each entry, so that a damaged one is an error that names its index (contract R7).
+// logs is the raft.LogStore that raft sees. It adds three things to the store on disk:
 //
-// The cache holds a contiguous run of entries that ends with the newest one stored here, or nothing.
+//   - a cache of the newest entries, bounded in bytes (raft.LogCache counts entries, and one entry may have 48 MiB);
+//   - a guard that tells a full disk from a broken one;
+//   - a checksum with each entry, so that a damaged entry is an error that names its index (contract R7).
+//
+// The cache is either empty or holds a contiguous run of entries that ends with the newest one stored here.
 type logs struct {
 	store raft.LogStore
 	limit int64       // bytes; below 1 nothing is kept
-	fatal func(error) // called when a write failed in a way after which the disk cannot be trusted
+	fatal func(error) // called when a write failed and the disk can no longer be trusted
 
-	shared  bool                 // other nodes may lead: entries at the end that were never committed may be taken back
-	applied func() uint64        // by the machine: no such entry
-	base    atomic.Pointer[Base] // an entry of which the term is known though the log may begin behind it; nil: none
+	shared  bool                 // other nodes may lead: uncommitted entries at the end may be removed
+	applied func() uint64        // last index that the machine applied: it must never be removed
+	base    atomic.Pointer[Base] // the entry that a snapshot covers: its term is known even if the log begins after it; nil: none
+	leads   func() bool          // says whether raft leads here; nil: it does not
 
-	full   atomic.Bool // the newest write found the disk full
-	cut    atomic.Bool // the end was taken back, and nothing was stored since: raft thinks that it is still there
-	broken atomic.Bool // a write failed, and it is unknown what the disk holds: nothing is written any more
+	full   atomic.Bool // the last write found the disk full
+	cut    atomic.Bool // the end was removed and nothing stored since: raft thinks that it is still there
+	broken atomic.Bool // a write failed and it is unknown what the disk holds: no more writes
 
 	mu    sync.Mutex
 	run   []*raft.Log
@@ -58,7 +62,7 @@ func (l *logs) IsMonotonic() bool {
 	return ok && m.IsMonotonic()
 }
 
-// GetLog reads one entry, from memory when it is among the newest.
+// GetLog reads one entry, from memory if it is cached.
 func (l *logs) GetLog(index uint64, into *raft.Log) error {
 	if e := l.cached(index); e != nil {
 		*into = *e
@@ -66,11 +70,11 @@ func (l *logs) GetLog(index uint64, into *raft.Log) error {
 	}
 	e, err := unpanicked(func() (e raft.Log, err error) { err = l.store.GetLog(index, &e); return e, err })
 	if errors.Is(err, raft.ErrLogNotFound) {
-		if base := l.base.Load(); base != nil && index == base.Index && index > 0 { // its term is all that anybody needs
+		if base := l.base.Load(); base != nil && index == base.Index && index > 0 { // nobody needs more than its term
 			*into = raft.Log{Index: index, Term: base.Term, Type: raft.LogNoop}
 			return nil
 		}
-		return err // raft compares it
+		return err // unwrapped: raft compares it with ==
 	}
 	if err == nil {
 		err = unsum(index, &e)
@@ -94,8 +98,8 @@ func (l *logs) cached(index uint64) *raft.Log {
 // StoreLog makes one entry durable.
 func (l *logs) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs makes entries durable with one fsync. A full disk is ErrDiskFull and can be tried again; after any other error
-// it is unknown what the disk holds, so the node ends (design section 4).
+// StoreLogs makes entries durable with one fsync. A full disk is ErrDiskFull and can be retried, except where raft already assumes a different log. After any
+// other error it is unknown what the disk holds, so the node stops (design section 4).
 func (l *logs) StoreLogs(entries []*raft.Log) error {
 	if l.broken.Load() { // raft itself would go on, as the leader of another term
 		return errLogBroken
@@ -106,7 +110,7 @@ func (l *logs) StoreLogs(entries []*raft.Log) error {
 	}
 	if err := l.store.StoreLogs(stored); err != nil {
 		l.forget()
-		if errors.Is(err, syscall.ENOSPC) && !l.cut.Load() {
+		if errors.Is(err, syscall.ENOSPC) && !l.cut.Load() && !l.changesMembers(entries) {
 			l.full.Store(true)
 			return fmt.Errorf("%w: %w", ErrDiskFull, err)
 		}
@@ -121,7 +125,13 @@ func (l *logs) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
-// DeleteRange removes a prefix or a suffix of the log. A suffix is what another leader overrules, and nothing in it was applied.
+// changesMembers says whether a leader stores a membership change. raft uses the new members even if storing fails, and would go on with members that no log
+// names.
+func (l *logs) changesMembers(entries []*raft.Log) bool {
+	return l.leads != nil && l.leads() && slices.ContainsFunc(entries, func(e *raft.Log) bool { return e.Type == raft.LogConfiguration })
+}
+
+// DeleteRange removes a prefix or a suffix of the log. A suffix is removed when another leader overrules it; nothing in it was applied.
 func (l *logs) DeleteRange(from, to uint64) error {
 	if l.broken.Load() {
 		return errLogBroken
@@ -147,7 +157,7 @@ func (l *logs) DeleteRange(from, to uint64) error {
 	return nil
 }
 
-// stopAt ends the node: raft would go on with a log that is not what it thinks.
+// stopAt stops the node: raft would go on with a wrong idea of the log.
 func (l *logs) stopAt(err error) error {
 	l.broken.Store(true)
 	if l.fatal != nil {
@@ -156,7 +166,7 @@ func (l *logs) stopAt(err error) error {
 	return err
 }
 
-// tailCutter is a store that keeps a mark of its end, which has to be taken back first.
+// tailCutter is a store that keeps a mark of its end, which has to be lowered before the end is removed.
 type tailCutter interface{ CutTail(from uint64) error }
 
 func (l *logs) keep(entries []*raft.Log) {

@@ -64,7 +64,7 @@ func TestCacheHoldsARunOrNothing(t *testing.T) {
 		}
 	}
 	must(l.StoreLogs(entries(1, 10, 8)))
-	must(l.DeleteRange(8, 10)) // a follower's conflict: 8..10 come again with other content
+	must(l.DeleteRange(8, 10)) // a conflict on a follower: 8..10 come again with other content
 	if l.cached(5) != nil || l.cached(9) != nil {
 		t.Error("entries survived a deletion")
 	}
@@ -76,7 +76,7 @@ func TestCacheHoldsARunOrNothing(t *testing.T) {
 	if e.Term != 7 {
 		t.Errorf("entry 8 is the deleted one: term %d", e.Term)
 	}
-	must(l.StoreLogs(entries(20, 1, 8))) // a gap: what lies before is no run any more
+	must(l.StoreLogs(entries(20, 1, 8))) // a gap: the entries before it no longer belong to the run
 	if l.cached(9) != nil || l.cached(19) != nil || l.cached(20) == nil {
 		t.Error("the run has a gap")
 	}

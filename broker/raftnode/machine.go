@@ -2,7 +2,6 @@ package raftnode
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"sync"
 	"sync/atomic"
@@ -15,40 +14,38 @@ import (
 
 // Machine is the state that entries are applied to. Only one goroutine calls Apply.
 type Machine interface {
-	// Apply applies the entry with this raft index and returns one result per command in it. An index at or below Applied
-	// changes nothing. An error means that the state cannot go on; it names the index.
+	// Apply applies the entry with this raft index and returns one result per command in it. An index at or below Applied changes nothing. An error names the
+	// index, and means that the state cannot go on.
 	Apply(index uint64, entry []byte) ([]any, error)
-	// Applied returns the index of the newest entry that the state holds. It may lie below what is stored on disk.
+	// Applied returns the index of the newest entry that the state has applied. It may be lower than the end of the stored log.
 	Applied() uint64
 	// Now returns the log clock after that entry.
 	Now() stages.Micros
 }
 
-// errBroken answers what comes after an error of the machine: the entry is in the log, and is applied after a restart.
+// errBroken is the outcome of entries after a machine error. They are in the log, and are applied after a restart.
 var errBroken = errors.New("the state stopped at an error")
 
-// outcome is what the machine made of one entry.
+// outcome is the machine's result for one entry.
 type outcome struct {
 	results []any
 	err     error
 }
 
-// machine is the raft.FSM around a Machine. It stops at the first error: what follows in the log must not be applied to a
-// state that misses an entry.
+// machine is the raft.FSM around a Machine. It stops at the first error: later entries must not be applied to a state that lacks one.
 //
-// It also tells the members of the cluster as entries name them, and gives results to those who forwarded a command and wait for it to be
-// applied here.
+// It also reports the members that entries name, and passes results to callers that forwarded a command and wait until it is applied here.
 type machine struct {
 	to      Machine
 	applied func() // called after each entry that was applied
 	members func(index uint64, list raft.Configuration)
 	fatal   func(error)
 	broken  atomic.Bool
-	// replaced: a snapshot came in that takes the state's place at the next start. What follows in the log is applied then.
+	// replaced: a snapshot was received and replaces the state at the next start. The entries after it are applied then.
 	replaced atomic.Bool
 
 	mu      sync.Mutex
-	waiting map[[16]byte]chan any // by request id; each holds one result
+	waiting map[[16]byte]chan any // by request id; each channel holds one result
 }
 
 var (
@@ -56,7 +53,7 @@ var (
 	_ raft.ConfigurationStore = (*machine)(nil)
 )
 
-// expect returns what the result of a command will be sent to when it is applied here.
+// expect returns a channel that receives the result of a command when it is applied here.
 func (m *machine) expect(request [16]byte) <-chan any {
 	c := make(chan any, 1)
 	m.mu.Lock()
@@ -68,14 +65,14 @@ func (m *machine) expect(request [16]byte) <-chan any {
 	return c
 }
 
-// forget ends expect.
+// forget ends the wait that expect began.
 func (m *machine) forget(request [16]byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.waiting, request)
 }
 
-// tell gives the results of an entry to those who wait for them.
+// tell sends the results of an entry to the callers that wait for them.
 func (m *machine) tell(entry []byte, results []any) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -101,7 +98,6 @@ func (m *machine) Apply(entry *raft.Log) any {
 	results, err := m.to.Apply(entry.Index, entry.Data)
 	if err != nil {
 		m.broken.Store(true)
-		err = fmt.Errorf("apply raft entry %d: %w", entry.Index, err)
 		m.fatal(err)
 		return outcome{err: err}
 	}
@@ -110,7 +106,7 @@ func (m *machine) Apply(entry *raft.Log) any {
 	return outcome{results: results}
 }
 
-// StoreConfiguration notes the members that a committed entry names.
+// StoreConfiguration reports the members that a committed entry names.
 func (m *machine) StoreConfiguration(index uint64, list raft.Configuration) {
 	if !m.broken.Load() && !m.replaced.Load() {
 		m.members(index, list)
@@ -120,7 +116,7 @@ func (m *machine) StoreConfiguration(index uint64, list raft.Configuration) {
 // Snapshot refuses: raft is never asked for one (truncate.go).
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) { return nil, errNoStream }
 
-// Restore is called when a snapshot came in, which the owner puts in place when it starts again.
+// Restore is called after a snapshot was received. It reads nothing: the owner installs the snapshot at the next start.
 func (m *machine) Restore(r io.ReadCloser) error {
 	if !m.replaced.Load() {
 		return errNoStream

@@ -18,37 +18,37 @@ import (
 const (
 	markFile    = "acked"
 	markSlots   = 2
-	markSpacing = 512 // bytes from slot to slot, so that a torn sector takes one of them
+	markSpacing = 512 // bytes between slots, so that a torn sector damages only one of them
 	markLen     = 20
 	markMagic   = "QACK"
 	markVersion = 1
 )
 
-// mark is the side file that tells a damaged end of the raft log from a torn one. When the last batch of the log is not whole,
-// its bytes cannot say whether the power went while it was written, and nobody was told of it, or whether it was whole once
-// and acknowledged. The mark can: it is the highest index that was stored, written before anybody is answered.
+// mark is a side file that tells a damaged end of the raft log from a torn write. When the last batch of the log is incomplete, its bytes cannot say which of
+// two things happened: the power failed during the write, and nobody was answered; or the batch was complete and acknowledged, and was damaged later. The
+// mark decides: it is the highest stored index, and is written before anybody is answered.
 //
-// It is a lower bound, written in place and not synced with each entry:
+// The mark is a lower bound. It is written in place, and not synced with each entry:
 //
-//   - after a kill the page cache still has it: it is exact;
-//   - after a power loss it may be older, and never newer, since the entry was synced before the mark was written.
+//   - After a kill it is exact, because the page cache still has it.
+//   - After a power loss it may be too old, but never too new: the entry was synced before the mark was written.
 //
-// It alternates between two slots, so that a torn write leaves the other one. A damaged slot is named in the log and written
-// again; when both are damaged, or the mark is not there while the log has entries, the node does not start.
+// Writes alternate between two slots, so that a torn write leaves the other slot intact. A damaged slot is logged and written again. If both are damaged, or
+// the mark is missing while the log has entries, the node does not start.
 //
-// On one node nothing that was stored is ever taken back. With more nodes a follower stores entries, and says so, which a later leader
-// may overrule: then the mark is lowered, durably in both slots, before they are removed (lower). A power loss between leaves a mark
-// that is too low, which is a weaker bound and no wrong one.
+// On a single node a stored entry is never taken back. In a cluster a follower stores and acknowledges entries that a later leader may overrule. Before they
+// are removed, the mark is lowered, durably in both slots (lower). A power loss in between leaves a mark that is too low: a weaker bound, but not a wrong
+// one.
 type mark struct {
 	path  string
 	file  types.WritableFile
-	index atomic.Uint64   // noted
-	slots [markSlots]bool // which slots hold a whole record
-	next  int             // slot that is written next
+	index atomic.Uint64   // the highest index noted
+	slots [markSlots]bool // which slots hold a valid record
+	next  int             // slot for the next write
 	blank bool            // neither slot was ever written
 }
 
-// openMark reads the mark. What it changes on the disk is at most an empty file, so that a refusal leaves all as it was.
+// openMark reads the mark. It changes nothing on the disk, so a refusal leaves everything as it was.
 func openMark(dir string, files types.VFS, log zerolog.Logger) (*mark, error) {
 	m := &mark{path: filepath.Join(dir, markFile)}
 	var err error
@@ -68,7 +68,7 @@ func openMark(dir string, files types.VFS, log zerolog.Logger) (*mark, error) {
 
 func (m *mark) read(log zerolog.Logger) error {
 	text := make([]byte, markSlots*markSpacing)
-	if _, err := m.file.ReadAt(text, 0); err != nil && !errors.Is(err, io.EOF) { // a short file has blank slots
+	if _, err := m.file.ReadAt(text, 0); err != nil && !errors.Is(err, io.EOF) { // in a short file the missing slots are blank
 		return fmt.Errorf("read %s: %w", m.path, err)
 	}
 	m.blank = true
@@ -126,7 +126,7 @@ func decodeMark(b []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(b[8:]), nil
 }
 
-// check refuses a log that ends before the mark. where names what was read.
+// check refuses a log that ends before the mark. where says for the error what was read.
 func (m *mark) check(where string, last uint64) error {
 	switch {
 	case last < m.index.Load():
@@ -139,7 +139,7 @@ func (m *mark) check(where string, last uint64) error {
 	return nil
 }
 
-// begin brings the file into order for notes: both slots hold a record, durably, before anything is acknowledged.
+// begin prepares the file for note: both slots hold a durable record before anything is acknowledged.
 func (m *mark) begin(dir string, files types.VFS) (err error) {
 	if m.file == nil {
 		if m.file, err = files.Create(dir, markFile, markSlots*markSpacing); err != nil {
@@ -163,7 +163,7 @@ func (m *mark) begin(dir string, files types.VFS) (err error) {
 	return m.sync()
 }
 
-// note says that all entries up to index are stored for good. One goroutine calls it.
+// note records that all entries up to index are durable. Only one goroutine may call it.
 func (m *mark) note(index uint64) error {
 	if index <= m.index.Load() {
 		return nil
@@ -172,7 +172,7 @@ func (m *mark) note(index uint64) error {
 	return m.write(index)
 }
 
-// lower takes the mark back to index, durably, before entries behind it are removed. The goroutine of note calls it.
+// lower takes the mark back to index, durably, before the entries after it are removed. It runs on the goroutine that calls note.
 func (m *mark) lower(index uint64) error {
 	if index >= m.index.Load() {
 		return nil
@@ -198,7 +198,7 @@ func (m *mark) write(index uint64) error {
 	return nil
 }
 
-// sync makes what was noted durable. It may run beside note.
+// sync makes the mark durable. It may run concurrently with note.
 func (m *mark) sync() error {
 	if err := m.file.Sync(); err != nil {
 		return fmt.Errorf("sync %s: %w", m.path, err)

@@ -16,7 +16,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// setMark makes the mark of a folder say that nothing above index was acknowledged, as an older one does after a power loss.
+// setMark makes the mark of a folder say that nothing above index was acknowledged, like an older mark after a power loss.
 func setMark(t *testing.T, dir string, index uint64) {
 	t.Helper()
 	text := make([]byte, markSlots*markSpacing)
@@ -28,7 +28,7 @@ func setMark(t *testing.T, dir string, index uint64) {
 	}
 }
 
-// content is every file of a folder.
+// content returns every file of a folder.
 func content(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := make(map[string]string)
@@ -46,7 +46,7 @@ func content(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// mustRefuse opens a folder and finds all words in the error, which is one line, and the files as they were.
+// mustRefuse checks that a folder is refused with a one-line error that contains all words, and that its files stay as they were.
 func mustRefuse(t *testing.T, dir string, words ...string) {
 	t.Helper()
 	before := content(t, dir)
@@ -103,7 +103,7 @@ func TestTheMarkFollowsTheLog(t *testing.T) {
 	checkLog(t, dir, 30)
 }
 
-// Every bit of the last batch: an end that was acknowledged is refused, or right.
+// A flipped bit in the last batch is either detected, so that the log is refused, or does no harm.
 func TestEveryBitOfTheLastBatch(t *testing.T) {
 	dir := t.TempDir()
 	name := fullLog(t, dir, 3)
@@ -163,7 +163,7 @@ func TestLostFilesAreRefused(t *testing.T) {
 func TestHeadOfAFullFile(t *testing.T) {
 	dir := t.TempDir()
 	fullLog(t, dir, filling)
-	checkLog(t, dir, filling) // begins the next files
+	checkLog(t, dir, filling) // creates the next files
 	names, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 	if err != nil || len(names) < 2 {
 		t.Fatal(names, err)
@@ -210,7 +210,7 @@ func TestDamagedMark(t *testing.T) {
 	checkLog(t, func() string { d := t.TempDir(); fullLog(t, d, 3); return d }(), 3)
 }
 
-// A power loss while the folder is made leaves a mark without records beside an empty log: that is a beginning, not damage.
+// A power loss while the folder is created leaves an empty mark beside an empty log. That counts as a new log, not as damage.
 func TestBlankMarkOfAnEmptyLog(t *testing.T) {
 	for _, size := range []int{0, markSlots * markSpacing} {
 		dir := t.TempDir()
@@ -261,7 +261,7 @@ type noWrite struct{ types.WritableFile }
 
 func (noWrite) WriteAt([]byte, int64) (int, error) { return 0, syscall.ENOSPC }
 
-// Entries that are stored but not noted are not answered, and are not tried again: they are in the log.
+// If entries are stored but the mark cannot be written, they are not acknowledged. The error does not invite a retry, because the entries are in the log.
 func TestAMarkThatCannotBeWritten(t *testing.T) {
 	dir := t.TempDir()
 	fullLog(t, dir, 1)

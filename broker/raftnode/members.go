@@ -8,22 +8,22 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// membersKey names the members of the cluster in the stable store: u64 raft index of the entry that named them, then that entry's
-// data. It is there once an entry behind the first one named them, or the log no longer begins at entry 1 (docs/formats.md section 1.2).
+// membersKey stores the members of the cluster in the stable store: u64 raft index of the entry that named them, then the data of that entry. The key exists
+// once an entry after the first one named members, or once the log no longer begins at entry 1 (docs/formats.md section 1.2).
 //
-// A snapshot has them too, for whoever has nothing else. They are not read from there: a broken snapshot beside a state that is
-// whole must not keep a node from starting.
+// A snapshot holds the members too, for nodes that have nothing else. They are not read from there: a broken snapshot beside an intact state must not keep a
+// node from starting.
 const membersKey = "Members"
 
-// members are who belongs to the cluster.
+// members are the nodes of the cluster, as one log entry names them.
 type members struct {
-	index uint64 // of the entry that names them
-	data  []byte // of that entry
+	index uint64 // index of the entry that names them
+	data  []byte // data of that entry
 	list  raft.Configuration
 }
 
-// readMembers finds the members of the cluster: the newest entry that named them and was applied is kept, else entry 1 names them. Entries
-// behind it are read by raft itself. A node that waits to be added has neither.
+// readMembers reads the members of the cluster: those of the newest applied entry that named them, or else those of entry 1. raft itself reads the entries
+// that are not applied yet. A node that waits to be added has neither.
 func readMembers(l *logs, s Store) (members, error) {
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -50,7 +50,7 @@ func readMembers(l *logs, s Store) (members, error) {
 	return members{1, e.Data, list}, err
 }
 
-// keptMembers reads what was kept.
+// keptMembers decodes the value of membersKey.
 func keptMembers(value []byte) (members, error) {
 	if len(value) <= 8 {
 		return members{}, errors.New("the raft log begins behind its entry 1, and raft/meta does not name the members of the cluster: restore the folder from a copy")
@@ -59,7 +59,7 @@ func keptMembers(value []byte) (members, error) {
 	return members{binary.BigEndian.Uint64(value), value[8:], list}, err
 }
 
-// noteMembers keeps the members that a committed entry names. It is durable before the log may be cut behind that entry (Truncate).
+// noteMembers stores the members that a committed entry names. They are durable before the log may be cut after that entry (Truncate).
 func (n *Node) noteMembers(index uint64, list raft.Configuration) {
 	n.membersMu.Lock()
 	defer n.membersMu.Unlock()
@@ -84,7 +84,7 @@ func (m members) encode() []byte {
 	return append(binary.BigEndian.AppendUint64(nil, m.index), m.data...)
 }
 
-// decodeMembers reads raft's encoding; raft panics on what it cannot read.
+// decodeMembers decodes raft's configuration, and turns a panic of raft into an error.
 func decodeMembers(data []byte) (list raft.Configuration, err error) {
 	defer func() {
 		if p := recover(); p != nil {

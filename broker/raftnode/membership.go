@@ -10,16 +10,16 @@ import (
 	"queen/broker/peer"
 )
 
-// What a change of the members is checked against.
+// Limits that a membership change is checked against.
 const (
-	memberLive    = 3 * heartbeatTimeout // a node that answered so long ago counts as there
-	promoteMaxLag = 1000                 // entries that a learner may lack when it becomes a voter
+	memberLive    = 3 * heartbeatTimeout // a node counts as live if its last answer is no older than this
+	promoteMaxLag = 1000                 // how many entries a learner may lack when it becomes a voter
 )
 
-// Membership is a picture of who is in the cluster, in the shape of the API (contract R3).
+// Membership describes the members of the cluster, in the format of the API (contract R3).
 type Membership struct {
 	NodeID              int      `json:"nodeId"`
-	Source              string   `json:"source"` // leader: what follows is what it knows; follower: what this node has heard
+	Source              string   `json:"source"` // leader: the leader's own knowledge; follower: what this node has heard
 	ViewAgeMs           int64    `json:"viewAgeMs"`
 	Leader              *int     `json:"leader"`
 	Term                uint64   `json:"term"`
@@ -36,7 +36,7 @@ type Membership struct {
 	Members             []Member `json:"members"`
 }
 
-// Member is one node of a Membership. What only the leader knows is null elsewhere.
+// Member is one node of a Membership. Values that only the leader knows are null on other nodes.
 type Member struct {
 	NodeID    int     `json:"nodeId"`
 	Voter     bool    `json:"voter"`
@@ -48,11 +48,11 @@ type Member struct {
 	Live      *bool   `json:"live"`
 }
 
-// Membership returns the picture that this node has.
+// Membership returns the members as this node knows them.
 func (n *Node) Membership() Membership {
 	kept, latest := n.kept(), n.raft.GetConfiguration().Configuration()
 	committed := n.raft.CommitIndex()
-	inFlight := !slices.Equal(latest.Servers, kept.list.Servers) // raft knows the entry that names them before it is committed and applied
+	inFlight := !slices.Equal(latest.Servers, kept.list.Servers) // raft uses new members before their entry is committed and applied
 	_, leader := n.raft.LeaderWithID()
 	m := Membership{
 		NodeID: number(raft.ServerID(n.o.NodeID)), Source: "follower", Term: n.raft.CurrentTerm(), Voters: []int{}, Learners: []int{},
@@ -110,7 +110,7 @@ func (n *Node) heard(id string) (follower, bool) {
 	return n.followers.of(id)
 }
 
-// number is a node's id, which is one here.
+// number converts a node id, which is a number in this product.
 func number(id raft.ServerID) int {
 	n, err := strconv.Atoi(string(id))
 	if err != nil {
@@ -119,5 +119,5 @@ func number(id raft.ServerID) int {
 	return n
 }
 
-// changeLimit is how long a change may take where the caller does not say.
+// changeLimit is how long a change may take when the caller sets no deadline.
 const changeLimit = 30 * time.Second

@@ -26,15 +26,14 @@ const (
 	metaMagic   = "QUEENMET"
 	metaVersion = 1
 	metaHeader  = 16
-	metaSegment = 68 // bytes of a file of the log
+	metaSegment = 68 // bytes of one log file's record
 )
 
-// metaFile is the meta store of raft-wal: which files the log has, and raft's term and vote. It is one small file, replaced whole
-// at each change (temporary name, sync, rename, folder sync), so it is never torn: bytes that do not fit its checksum are
-// damage, and refused. raft-wal's own store, bbolt, falls back to an older state when its newest one is damaged, and
-// raft-wal then removes the files of the log that this older state does not know.
+// metaFile is the meta store of raft-wal. It holds the list of log files, and raft's term and vote. It is one small file that is replaced whole at each
+// change (temporary name, sync, rename, folder sync), so it is never torn: bytes that do not match the checksum are damage, and are refused. raft-wal's own
+// store, bbolt, falls back to an older state when its newest one is damaged; raft-wal then removes the log files that the older state does not list.
 //
-// Changes are rare: an election, a new file of the log.
+// Changes are rare: an election, a new log file.
 type metaFile struct {
 	fs vfs.FS
 
@@ -49,7 +48,7 @@ var _ types.MetaStore = (*metaFile)(nil)
 
 var errMetaClosed = errors.New("the meta file is not open")
 
-// Load reads the file, or makes it in a folder that holds no log.
+// Load reads the file. If the file is missing and the folder holds no log, Load creates it.
 func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -77,7 +76,7 @@ func (m *metaFile) read() ([]byte, error) {
 	return text, errors.Join(err, f.Close())
 }
 
-// make writes the first, empty file. A folder that holds a log has lost its meta file: going on would remove that log.
+// make writes the first, empty file. If the folder holds a log, its meta file was lost: make refuses, because going on would remove that log.
 func (m *metaFile) make() error {
 	names, err := m.fs.List(m.dir)
 	if err != nil {
@@ -91,7 +90,7 @@ func (m *metaFile) make() error {
 	return m.replace(m.state, m.stable)
 }
 
-// replace puts a new content on the disk and then in memory. It needs mu.
+// replace writes new content to the disk, then updates memory. The caller holds mu.
 func (m *metaFile) replace(s types.PersistentState, stable map[string][]byte) error {
 	if m.path == "" {
 		return errMetaClosed
@@ -103,14 +102,14 @@ func (m *metaFile) replace(s types.PersistentState, stable map[string][]byte) er
 	return nil
 }
 
-// CommitState replaces the list of the log's files.
+// CommitState replaces the list of log files.
 func (m *metaFile) CommitState(s types.PersistentState) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.replace(cloneState(s), m.stable)
 }
 
-// GetStable returns a value, nil when there is none.
+// GetStable returns a value, or nil if there is none.
 func (m *metaFile) GetStable(key []byte) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -133,7 +132,7 @@ func (m *metaFile) SetStable(key, value []byte) error {
 	return m.replace(m.state, stable)
 }
 
-// Close ends the use of the store; nothing is open in between.
+// Close ends the use of the store. There is no open file to close.
 func (m *metaFile) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -167,7 +166,7 @@ func encodeMeta(s types.PersistentState, stable map[string][]byte) []byte {
 	return b
 }
 
-// metaSum is the CRC32C of everything but the place of the checksum itself.
+// metaSum is the CRC32C of all bytes except the checksum field.
 func metaSum(b []byte) uint32 {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	return crc32.Update(crc32.Checksum(b[:metaHeader-4], table), table, b[metaHeader:])
@@ -204,7 +203,7 @@ func decodeMeta(b []byte) (s types.PersistentState, stable map[string][]byte, er
 	return s, stable, r.End()
 }
 
-// nanos writes the zero time, which raft-wal takes for "not yet", as 0.
+// nanos encodes the zero time, which means "not yet" to raft-wal, as 0.
 func nanos(t time.Time) uint64 {
 	if t.IsZero() {
 		return 0

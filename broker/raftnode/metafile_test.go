@@ -87,7 +87,7 @@ func TestMetaFileKeeps(t *testing.T) {
 	}
 }
 
-// Every bit of the file: refused, by name.
+// Every flipped bit of the meta file and every truncation is detected, and the error names the file.
 func TestEveryBitOfTheMetaFile(t *testing.T) {
 	whole := encodeMeta(metaState(3), map[string][]byte{"CurrentTerm": {1, 2, 3}, "LastVoteCand": []byte("1")})
 	if _, _, err := decodeMeta(whole); err != nil {
@@ -121,7 +121,7 @@ func TestEveryBitOfTheMetaFile(t *testing.T) {
 	}
 }
 
-// The power goes before any operation: the file holds what was committed, or what was about to be.
+// After a power loss before any write operation, the meta file holds either the last committed state or the one that was being committed.
 func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 	disk, rng := metaDisk(t), rand.New(rand.NewPCG(3, 4))
 	committed := -1 // nothing, not even the empty file
@@ -161,7 +161,7 @@ func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 	}
 }
 
-// A write that failed changes nothing in memory either: a later one must not carry it to the disk.
+// A failed write changes nothing in memory either. Otherwise a later write would bring the change to disk.
 func TestMetaFileThatCannotBeWritten(t *testing.T) {
 	broken := errors.New("input/output error")
 	var fail bool

@@ -10,16 +10,15 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// named is a file system for raft-wal on which a synced file keeps its name. raft-wal v0.4.2 syncs the folder at the first Sync of a
-// file that it made; when the process stops before that, the file is opened instead of made by the next one, and its
-// name is never synced: a power loss may then take the file with all that was acknowledged in it. So before the first bytes go to an opened
-// file the folder is synced.
+// named is a file system for raft-wal that makes file names durable. raft-wal v0.4.2 syncs the folder at the first Sync of a file that it created. If the
+// process stops before that, the next process opens the file instead of creating it, and never syncs its name: a power loss may then remove the file with
+// everything that was acknowledged in it. So named syncs the folder before the first write to an opened file.
 //
-// It also keeps apart where a full disk is met. Before bytes are written, or while they are, it means that nothing was stored, and whoever asked may ask again (logs.go). What was written
-// and not synced may be found by the next process, so that is no full disk, whatever the system calls it.
+// It also separates two cases of a full disk. If it shows up before or during a write, nothing was stored, and the caller may try again (logs.go). If it
+// shows up in the sync after a write, the next process may find those bytes, so the error must not count as a full disk, whatever the system calls it.
 type named struct {
 	types.VFS
-	mu sync.Mutex // one folder sync at a time: they share a name
+	mu sync.Mutex // one folder sync at a time: all use the same temporary name
 }
 
 var _ types.VFS = (*named)(nil)
@@ -31,7 +30,7 @@ func (n *named) Create(dir, name string, size uint64) (types.WritableFile, error
 		return nil, err
 	}
 	made := &namedFile{WritableFile: f, files: n, dir: dir}
-	made.done.Store(true) // whoever made it syncs the folder at its first Sync
+	made.done.Store(true) // raft-wal syncs the folder at the first Sync of a file that it created
 	return made, nil
 }
 
@@ -44,7 +43,7 @@ func (n *named) OpenWriter(dir, name string) (types.WritableFile, error) {
 	return &namedFile{WritableFile: f, files: n, dir: dir}, nil
 }
 
-// folderTemp is made and removed to sync a folder: removing is the one operation of types.VFS that always syncs it.
+// folderTemp is created and removed to sync a folder: Delete is the only operation of types.VFS that always syncs it.
 const folderTemp = "sync.tmp"
 
 func (n *named) syncFolder(dir string) error {
@@ -53,7 +52,7 @@ func (n *named) syncFolder(dir string) error {
 	f, err := n.VFS.Create(dir, folderTemp, 0)
 	if err == nil {
 		err = f.Close()
-	} else if errors.Is(err, fs.ErrExist) { // a process stopped between the two
+	} else if errors.Is(err, fs.ErrExist) { // left by a process that stopped between the two steps
 		err = nil
 	}
 	if err != nil {
@@ -69,7 +68,7 @@ type namedFile struct {
 	done  atomic.Bool
 }
 
-// WriteAt writes, once the name is durable.
+// WriteAt makes the name durable first, then writes.
 func (f *namedFile) WriteAt(p []byte, off int64) (int, error) {
 	if !f.done.Load() {
 		if err := f.files.syncFolder(f.dir); err != nil {
@@ -83,7 +82,7 @@ func (f *namedFile) WriteAt(p []byte, off int64) (int, error) {
 // Sync makes the bytes durable.
 func (f *namedFile) Sync() error {
 	if err := f.WritableFile.Sync(); err != nil {
-		return fmt.Errorf("after the bytes were written: %v", err) // %v: not even a full disk may be tried again
+		return fmt.Errorf("after the bytes were written: %v", err) // %v: hides ENOSPC, because this must not be retried even if the disk is full
 	}
 	return nil
 }

@@ -10,8 +10,8 @@ import (
 	"queen/internal/crashwal"
 )
 
-// A file of the log is made, the process stops before it was synced, the next process opens it, stores in it, and the power goes.
-// raft-wal by itself syncs the bytes and not the name: what was acknowledged is gone with the file.
+// A process stops after it has created a log file and before it has synced the folder. The next process stores entries in that file, and then the
+// power fails. raft-wal alone syncs only the content and loses the file with its acknowledged entries.
 func TestAnOpenedFileKeepsItsName(t *testing.T) {
 	ours := func(disk *crashwal.FS) (Store, error) {
 		return OpenWAL(crashwal.Dir, disk, disk.Meta(), smallFile, zerolog.Nop())
@@ -41,7 +41,7 @@ func TestAnOpenedFileKeepsItsName(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			<-made // the second file, which nothing is written to
+			<-made // the second file, which is still empty
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
@@ -72,7 +72,7 @@ func TestAnOpenedFileKeepsItsName(t *testing.T) {
 	}
 }
 
-// A process that stopped inside a folder sync leaves a file that is in nobody's way.
+// A temporary file that is left by a process that stopped during a folder sync does no harm.
 func TestFolderSyncAfterAStop(t *testing.T) {
 	disk := crashwal.New(nil)
 	n := &named{VFS: disk}

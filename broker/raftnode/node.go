@@ -19,40 +19,40 @@ import (
 	"queen/stages"
 )
 
-// Timeouts of one node. Nobody else can lead, so an election only costs the time that it waits for a leader to be heard.
+// Timeouts of a cluster of one. No other node can lead, so an election costs only the wait for a leader's heartbeat.
 const (
 	electionTimeout = 20 * time.Millisecond
-	drainLimit      = 10 * time.Second // how long Close waits for what is in flight
+	drainLimit      = 10 * time.Second // how long Close waits for commands in flight
 )
 
 // Options of a Node. Dir, NodeID, Now and Fatal are required.
 type Options struct {
-	Dir    string // folder of the raft log; made when missing
+	Dir    string // folder of the raft log; created if missing
 	NodeID string // also the node's raft address while it is the only one
-	// Cluster makes it one of several nodes. Nil: a cluster of one, which opens no port.
+	// Cluster makes this node one of several. Nil: a cluster of one, which opens no port.
 	Cluster *Cluster
-	// Snapshots is where snapshots for followers come from and go to; needed with Cluster. Base is what is known of the entry at which the newest one
-	// stands: the log may begin behind it.
+	// Snapshots stores the snapshots that are sent to followers or received from a leader; required with Cluster. Base is the entry that the newest snapshot
+	// covers: the log may begin right after it.
 	Snapshots Snapshots
 	Base      Base
-	// Restart is told, once, that a snapshot came in whole: the owner closes everything and starts again. It must not wait for Close.
+	// Restart is called once, when a complete snapshot was received: the owner then closes everything and starts again. It must not wait for Close.
 	Restart func()
-	// Admit refuses commands that another node forwards, before they are proposed; nil: none. What cannot be applied must be refused with ErrUnknown: in the
-	// log it would stop every node.
+	// Admit checks commands that another node forwards, before they are proposed; nil: none is refused. It must refuse a command that cannot be applied with
+	// ErrUnknown: in the log, that command would stop every node.
 	Admit func(kind command.Kind, body []byte) error
 	Now   func() time.Time // wall clock
-	// Elapsed is a monotonic clock, from any fixed moment. Nil: what Now's monotonic reading says.
+	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of Now.
 	Elapsed    func() time.Duration
 	Log        zerolog.Logger
 	OpenStore  func(dir string) (Store, error) // nil: raft-wal on disk
 	Rand       io.Reader                       // request ids; nil: crypto/rand
-	CacheBytes int64                           // newest entries kept in memory for followers; 0: 64 MiB, less than 0: none
-	// Fatal is told once of an error after which the node cannot go on: the state refused an entry, or the log's disk failed.
-	// It must not wait for Close.
+	CacheBytes int64                           // memory for the newest entries, which followers read back; 0: 64 MiB, below 0: none
+	// Fatal is called once, with the error after which the node cannot go on: the state refused an entry, or the log's disk failed. It must not wait for
+	// Close.
 	Fatal func(error)
 }
 
-// Validate reports every problem.
+// Validate reports all problems at once.
 func (o Options) Validate() error {
 	var errs []error
 	if o.Dir == "" {
@@ -88,8 +88,8 @@ func (o Options) defaults() Options {
 	return o
 }
 
-// Node is one member of the cluster. Its goroutines are raft's own and three of ours: lead (follows the leadership), pack and
-// answer (proposer.go); in a cluster also the server of forwarded commands (forward.go) and catchUp. Close waits for all of them.
+// Node is one member of the cluster. Beside raft's goroutines it runs lead (follows the leadership), pack and answer (proposer.go) and catchUp; in a cluster
+// also the server of forwarded commands (forward.go), watchLeader and ripen. Close waits for all of them.
 type Node struct {
 	o         Options
 	store     Store
@@ -103,24 +103,23 @@ type Node struct {
 	fresh     fresh
 	handed    handed
 
-	changing  chan struct{} // holds one while the members are being changed: one change at a time
+	changing  chan struct{} // holds one token during a membership change: one change at a time
 	membersMu sync.Mutex
-	members   members // as of the newest entry that names them and was applied
+	members   members // of the newest applied entry that names them
 
 	clockMu sync.Mutex
 	clock   Clock
 
 	leads  atomic.Bool   // leader, and the barrier of this term is applied
 	led    chan struct{} // closed when leads becomes true for the first time
-	caught chan struct{} // closed when the machine has what was in the log at boot
+	caught chan struct{} // closed when the machine has applied what was in the log at boot
 	closed chan struct{} // closed by Close
 	failed chan struct{} // closed by the first fatal error
 	cause  error         // that error; readable once failed is closed
 	fail1  sync.Once
 
-	heldSince atomic.Int64               // since when the log is kept for a follower, monotonic; 0: it is not
-	runs      atomic.Bool                // raft has started
-	restart   atomic.Pointer[time.Timer] // set when a snapshot came in
+	runs    atomic.Bool                // raft has started
+	restart atomic.Pointer[time.Timer] // set when a snapshot was received
 
 	stop    context.CancelFunc
 	done    sync.WaitGroup
@@ -128,9 +127,9 @@ type Node struct {
 	closing error
 }
 
-// Open starts the node in o.Dir and returns when it leads and the machine has applied everything that was in the log. An
-// empty folder becomes a cluster of one. A node of several returns at once: CaughtUp tells when the machine has applied what was in the log.
-// It fails with a sentence when log and machine do not fit together.
+// Open starts the node in o.Dir. An empty folder becomes a cluster of one. For a cluster of one, Open returns once the node leads and the machine has applied
+// everything that was in the log. For one of several nodes it returns at once, and CaughtUp tells when the machine has applied the log. If log and machine do
+// not fit together, the error is a sentence for the operator.
 func Open(ctx context.Context, o Options, m Machine) (*Node, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -145,11 +144,12 @@ func Open(ctx context.Context, o Options, m Machine) (*Node, error) {
 	n.logs = &logs{store: store, limit: o.CacheBytes, fatal: n.fail, shared: o.Cluster != nil}
 	n.logs.base.Store(&o.Base)
 	n.logs.applied = func() uint64 {
-		if n.machine.replaced.Load() { // what is there now counts for nothing
+		if n.machine.replaced.Load() { // the next start replaces the current state, so it does not count
 			return 0
 		}
 		return m.Applied()
 	}
+	n.logs.leads = func() bool { return n.runs.Load() && n.raft.State() == raft.Leader }
 	n.machine = &machine{to: m, applied: n.noteTime, members: n.noteMembers, fatal: n.fail}
 	n.noteTime()
 	if err := n.start(m.Applied()); err != nil {
@@ -168,7 +168,7 @@ func Open(ctx context.Context, o Options, m Machine) (*Node, error) {
 	}
 }
 
-// start checks that the log continues the state, and runs raft.
+// start checks that the log continues the state, and starts raft.
 func (n *Node) start(applied uint64) error {
 	last, err := bounds(n.o.Dir, n.store, applied, n.o.Base)
 	if err != nil {
@@ -213,8 +213,8 @@ func (n *Node) start(applied uint64) error {
 	return nil
 }
 
-// run starts raft. It reads all entries first that the state does not have, and panics on one that it cannot read: that is an
-// error here, so that the boot ends with one line.
+// run starts raft. raft first reads all entries that the state lacks, and panics on one that it cannot read. run turns the panic into an error, so that the
+// boot ends with one line.
 func (n *Node) run(state standing) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -232,7 +232,7 @@ func (n *Node) config() *raft.Config {
 	c.HeartbeatTimeout = electionTimeout
 	c.ElectionTimeout = electionTimeout
 	c.LeaderLeaseTimeout = electionTimeout
-	c.MaxAppendEntries = maxEntries     // bounds an RPC and one StoreLogs; entries have up to 48 MiB
+	c.MaxAppendEntries = maxEntries     // bounds an RPC and one StoreLogs; an entry may have up to 48 MiB
 	c.BatchApplyCh = true               // entries in flight wait inside raft, so one fsync takes all of them
 	c.SnapshotInterval = 24 * time.Hour // raft takes no snapshots (truncate.go)
 	c.SnapshotThreshold = math.MaxUint64
@@ -243,9 +243,9 @@ func (n *Node) config() *raft.Config {
 	return c
 }
 
-// Propose makes one command durable and applied, and returns what the machine made of it. It waits for at most 30 s.
-// Errors: ErrTooLarge, ErrNoLeader and the end of ctx (nothing happened); ErrUnclear (it may have happened, and may still).
-// A full disk is ErrDiskFull; the command that met it first is unclear as well. The body must not be changed until it returned.
+// Propose makes one command durable, applies it, and returns the machine's result. It waits for at most 30 s. ErrTooLarge, ErrNoLeader and the end of ctx
+// mean that nothing happened. ErrUnclear means that the command may have happened, or may still happen. A full disk is ErrDiskFull; for the command that
+// meets it first the outcome is unclear as well. The caller must not change the body before Propose returns.
 func (n *Node) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	if n.calls != nil && !n.Leads() {
 		return n.forward(ctx, kind, body)
@@ -257,16 +257,16 @@ func (n *Node) Propose(ctx context.Context, kind command.Kind, body []byte) (any
 	return n.own(ctx, kind, request, body)
 }
 
-// own proposes on this node.
+// own proposes a command on this node.
 func (n *Node) own(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (any, error) {
 	result, err := n.prop.propose(ctx, kind, request, body)
 	if errors.Is(err, ErrNoLeader) && n.logs.full.Load() {
-		return nil, ErrDiskFull // a log that cannot be written makes its node step down
+		return nil, ErrDiskFull // a leader that cannot write its log steps down
 	}
 	return result, err
 }
 
-// Leads says whether this node takes proposals.
+// Leads says whether this node accepts proposals.
 func (n *Node) Leads() bool {
 	return n.leads.Load() && !n.dead() && !n.machine.replaced.Load()
 }
@@ -294,7 +294,7 @@ func (n *Node) noteTime() {
 	n.clock.Applied(now, mono)
 }
 
-// fail ends the node's work and tells the owner, once.
+// fail stops the node's work and tells the owner, once.
 func (n *Node) fail(err error) {
 	n.fail1.Do(func() {
 		n.leads.Store(false)
@@ -304,8 +304,7 @@ func (n *Node) fail(err error) {
 	})
 }
 
-// Flush makes durable what the log keeps beside its entries and does not sync with each of them (mark.go). A failure of the disk is
-// fatal.
+// Flush makes the mark durable, which is not synced with each entry (mark.go). A disk failure is fatal.
 func (n *Node) Flush() error {
 	s, ok := n.store.(syncer)
 	if !ok || n.dead() {
@@ -319,7 +318,7 @@ func (n *Node) Flush() error {
 	return nil
 }
 
-// Close answers what is in flight, refuses what waits, and stops raft and its store. It is safe to call twice.
+// Close answers the commands in flight, refuses those in the queue, and stops raft and its store. It is safe to call twice.
 func (n *Node) Close() error {
 	n.close1.Do(func() {
 		close(n.closed)
@@ -334,12 +333,12 @@ func (n *Node) Close() error {
 		limit := time.NewTimer(drainLimit)
 		defer limit.Stop()
 		select {
-		case <-drained: // while raft still runs, so that answers are true
+		case <-drained: // while raft still runs, so that the answers are true
 		case <-limit.C:
 		}
 		down := n.raft.Shutdown()
 		var err error
-		if n.calls != nil { // raft waits for streams that it reads and writes: they end first
+		if n.calls != nil { // raft waits for streams that it reads and writes: end them first
 			err = errors.Join(n.calls.close(), n.o.Cluster.Port.Close())
 			n.carrier.interrupt()
 		}

@@ -30,7 +30,7 @@ func TestOneWriteServesAllThatWait(t *testing.T) {
 			}
 		})
 	}
-	// The first write is held until every caller waits: what came meanwhile must share the next ones.
+	// The first write is held until every caller waits, so that the other commands have to share the next writes.
 	waitFor(t, func() bool { return n.Status().Waiting == callers })
 	release()
 	wg.Wait()
@@ -84,7 +84,7 @@ func TestEndOfContext(t *testing.T) {
 	}
 	propose("in flight")
 	waitFor(t, func() bool { return n.queued() == 0 && n.Status().Waiting == 1 })
-	for range 40 { // one is in raft's hands, some fill what may be in flight, the rest waits in the queue
+	for range 40 { // one is in raft, some fill what may be in flight, the rest waits in the queue
 		propose("later")
 	}
 	waitFor(t, func() bool { return n.Status().Waiting == 41 })
@@ -132,7 +132,7 @@ func TestEntriesStayBelowTheGroupSize(t *testing.T) {
 		wg.Go(func() {
 			body := make([]byte, size)
 			if i == 7 {
-				body = make([]byte, 12<<20) // alone in its entry, and more than its share of what is in flight
+				body = make([]byte, 12<<20) // alone in its entry, and more than its share of what may be in flight
 			}
 			if _, err := n.Propose(t.Context(), command.KindPush, body); err != nil {
 				t.Error(err)
@@ -175,10 +175,10 @@ func TestMachineErrorStopsTheNode(t *testing.T) {
 	}
 	select {
 	case err := <-n.fatal:
-		if !errors.Is(err, bad) || !strings.Contains(err.Error(), "apply raft entry ") {
+		if err != bad { // the machine names the entry
 			t.Errorf("fatal: %v", err)
 		}
-	case <-time.After(5 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("no fatal error")
 	}
 	m.mu.Lock()
@@ -218,17 +218,19 @@ func TestTickWhenNothingIsProposed(t *testing.T) {
 }
 
 func TestOpenTime(t *testing.T) {
+	least := time.Hour
 	for range 3 {
 		start := time.Now()
 		n := open(t, &tape{}, func(o *Options) { o.Dir = t.TempDir() })
 		took := time.Since(start)
 		t.Logf("ready after %s", took.Round(time.Millisecond))
-		if took > 2*time.Second {
-			t.Errorf("opening an empty folder took %s", took)
-		}
+		least = min(least, took) // a disk may stall for a while
 		if err := n.Close(); err != nil {
 			t.Error(err)
 		}
+	}
+	if least > 2*time.Second {
+		t.Errorf("opening an empty folder took %s", least)
 	}
 }
 

@@ -25,8 +25,9 @@ func (l layer) Dial(to raft.ServerAddress, limit time.Duration) (net.Conn, error
 	return l.net.Dialer("a")(ctx, string(to))
 }
 
-// TestNobodyReadsThePipeline: raft's reader of the answers has ended, at one that says that the follower is not where it was thought to be or that there is a newer term, and its sender
-// goes on for a while. It must not wait for ever: then the follower would get nothing more, and the node could not stop.
+// TestNobodyReadsThePipeline checks that the sender of a pipeline does not block when raft no longer reads its answers. raft stops reading at an
+// answer that reveals a gap or a newer term, while it still sends. If the sender blocked, the follower would get nothing more, and the node could not
+// stop.
 func TestNobodyReadsThePipeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n pipenet.Net
@@ -75,7 +76,7 @@ func TestNobodyReadsThePipeline(t *testing.T) {
 			t.Error("the sender still waits for somebody to read the answers")
 		}
 		synctest.Wait()
-		for i := range uint64(looked) { // and whoever reads has them in order
+		for i := range uint64(looked) { // a reader gets them in order
 			if got := (<-p.Consumer()).Request().PrevLogEntry; got != i {
 				t.Errorf("answer %d is that of call %d", i, got)
 			}

@@ -15,17 +15,17 @@ import (
 	"queen/stages"
 )
 
-// What a proposer keeps to (design section 4).
+// Limits of a proposer (design section 4).
 const (
-	groupBytes    = 256 << 10              // commands that wait are joined into one entry up to this size
+	groupBytes    = 256 << 10              // waiting commands are joined into one entry up to this size
 	maxEntries    = 8                      // entries in flight
-	inflightBytes = 64 << 20               // and their bytes
-	entryShare    = inflightBytes >> 3     // what an entry takes of them, at least
-	tickEvery     = 500 * time.Millisecond // without a command, a tick moves the log clock
-	answerLimit   = 30 * time.Second       // after this long a proposal's outcome is called unknown
+	inflightBytes = 64 << 20               // total bytes of the entries in flight
+	entryShare    = inflightBytes >> 3     // each entry counts for at least this much of inflightBytes
+	tickEvery     = 500 * time.Millisecond // without commands, a tick moves the log clock this often
+	answerLimit   = 30 * time.Second       // after this time the outcome of a proposal counts as unknown
 )
 
-// Errors of Propose. Only ErrUnclear leaves open what happened.
+// Errors of Propose. Only ErrUnclear means that the outcome is unknown.
 var (
 	ErrNoLeader = errors.New("this node does not lead the cluster")
 	ErrUnclear  = fmt.Errorf("raft: %w", stages.ErrUnclear)
@@ -34,28 +34,27 @@ var (
 	ErrDiskFull = errors.New("the disk of the raft log is full")
 )
 
-// applier is what the proposer needs of raft.
+// applier is the part of raft that the proposer needs.
 type applier interface {
 	Apply(entry []byte, timeout time.Duration) raft.ApplyFuture
 }
 
-// proposer turns commands into entries. It is one goroutine that packs and one that answers:
+// proposer turns commands into entries. Callers run propose; one goroutine runs pack, another runs answer:
 //
 //	propose: put the command into the queue, wait for its answer
-//	pack:    wait for a command and for room in flight; take all that wait, up to 256 KiB or one larger command;
+//	pack:    wait for a command and for room in flight; take all waiting commands, up to 256 KiB or one larger command;
 //	         give them a time and encode them; hand the entry to raft
 //	answer:  entries come back in log order; give each command its result
 //
-// Because raft's channel holds all entries in flight, whatever was packed while one fsync ran goes into the next one: the
-// number of fsyncs does not grow with the number of callers.
+// raft's channel has room for all entries in flight, so everything that was packed during one fsync shares the next one: the number of fsyncs does not grow
+// with the number of callers.
 //
-// Invariants: a command leaves the queue once, either packed or withdrawn; a withdrawn one was never seen by raft. Every
-// command that was packed gets exactly one answer. A body is read under mu only, until the command is packed: who waits
-// may give up at any moment, and its body is its own again then.
+// Invariants: a command leaves the queue once, either packed or withdrawn. raft never sees a withdrawn command. Each packed command gets exactly one answer.
+// A body is only read under mu and before its command is packed: the caller may give up at any moment, and may then reuse the body.
 type proposer struct {
 	log   applier
-	time  func() stages.Micros // the time that the next entry carries
-	ready func() bool          // this node leads, and its term's barrier is applied
+	time  func() stages.Micros // returns the time for the next entry
+	ready func() bool          // this node leads and has applied the barrier of its term
 
 	mu     sync.Mutex
 	queue  []*proposal
@@ -67,13 +66,13 @@ type proposer struct {
 	busy   atomic.Int64 // commands queued or in flight
 }
 
-// proposal is one command on its way.
+// proposal is one queued or packed command.
 type proposal struct {
 	kind    command.Kind
 	body    []byte
 	request [16]byte
-	packed  bool        // under proposer.mu
-	done    chan answer // holds one
+	packed  bool        // guarded by proposer.mu
+	done    chan answer // buffered: holds one answer
 }
 
 type answer struct {
@@ -81,7 +80,7 @@ type answer struct {
 	err    error
 }
 
-// flight is one entry that raft has.
+// flight is one entry that was handed to raft.
 type flight struct {
 	group  []*proposal
 	future raft.ApplyFuture
@@ -140,7 +139,7 @@ func (p *proposer) poke() {
 	}
 }
 
-// giveUp ends the wait for a command: withdrawn when raft has not seen it, else its outcome is unknown.
+// giveUp ends the wait for a command. If raft has not seen the command, it is withdrawn; otherwise its outcome is unknown.
 func (p *proposer) giveUp(c *proposal, why error) (any, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -155,14 +154,14 @@ func (p *proposer) giveUp(c *proposal, why error) (any, error) {
 		}
 	}
 	select {
-	case a := <-c.done: // the proposer closed meanwhile
+	case a := <-c.done: // the proposer was closed meanwhile
 		return a.result, a.err
 	default:
 		return nil, fmt.Errorf("propose: %w", why)
 	}
 }
 
-// pack runs until ctx ends; then nothing is in the queue and nothing is taken any more.
+// pack runs until ctx ends. Afterwards the queue is empty and accepts nothing more.
 func (p *proposer) pack(ctx context.Context) {
 	defer close(p.flight)
 	defer p.refuse()
@@ -186,7 +185,7 @@ func (p *proposer) pack(ctx context.Context) {
 	}
 }
 
-// tick queues a tick when this node leads. Nobody waits for its answer.
+// tick queues a tick command if this node leads. Nobody waits for its answer.
 func (p *proposer) tick() {
 	if p.ready() {
 		p.enqueue(&proposal{kind: command.KindTick, done: make(chan answer, 1)})
@@ -205,16 +204,16 @@ func (p *proposer) send(ctx context.Context) bool {
 		return false
 	}
 	group, entry := p.take()
-	if len(group) == 0 { // withdrawn meanwhile
+	if len(group) == 0 { // all were withdrawn meanwhile
 		p.room.Release(entryShare)
 		return true
 	}
 	weight := int64(entryShare)
 	if extra := int64(len(entry)) - weight; extra > 0 {
-		// Only this goroutine acquires, so waiting here with a share in hand cannot deadlock. The group is packed already:
-		// a close must not lose it, so the wait does not end with ctx. Room comes with the answers of what is in flight.
+		// Only this goroutine acquires room, so waiting while it holds a share cannot deadlock. The wait does not end with ctx: the group is packed already,
+		// and a close must not lose it. Room is released as entries in flight are answered.
 		if err := p.room.Acquire(context.WithoutCancel(ctx), extra); err != nil {
-			panic(err) // cannot happen: no deadline, and extra is below the whole
+			panic(err) // cannot happen: there is no deadline, and extra is less than the total
 		}
 		weight += extra
 	}
@@ -222,7 +221,7 @@ func (p *proposer) send(ctx context.Context) bool {
 	return true
 }
 
-// take removes from the queue what goes into the next entry, and encodes it.
+// take removes the commands of the next entry from the queue and encodes them.
 func (p *proposer) take() ([]*proposal, []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -246,7 +245,7 @@ func (p *proposer) take() ([]*proposal, []byte) {
 	return group, p.entry(group, size)
 }
 
-// entry encodes a group. All its commands carry one time; applying them spreads it. It needs mu.
+// entry encodes a group. All its commands carry the same time; it is spread when they are applied. The caller holds mu.
 func (p *proposer) entry(group []*proposal, size int) []byte {
 	at := p.time()
 	entry := command.AppendEntry(make([]byte, 0, size))
@@ -257,7 +256,7 @@ func (p *proposer) entry(group []*proposal, size int) []byte {
 	return entry
 }
 
-// refuse answers what still waits when the proposer closes.
+// refuse answers the commands that are still queued when the proposer closes.
 func (p *proposer) refuse() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -269,7 +268,7 @@ func (p *proposer) refuse() {
 	p.queue = nil
 }
 
-// answer gives each command its result; it ends when pack has ended and all that was in flight is answered.
+// answer gives each command its result. It ends when pack has ended and everything in flight is answered.
 func (p *proposer) answer() {
 	for f := range p.flight {
 		results, err := settle(f.future, len(f.group))
@@ -285,12 +284,12 @@ func (p *proposer) answer() {
 	}
 }
 
-// settle waits for an entry and sorts out what its end means.
+// settle waits for an entry and maps the outcome to results or an error of Propose.
 func settle(f raft.ApplyFuture, n int) ([]any, error) {
 	switch err := f.Error(); {
 	case err == nil:
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return nil, ErrNoLeader // raft answers these before it writes anything
+		return nil, ErrNoLeader // raft returns these before it writes anything
 	default:
 		return nil, fmt.Errorf("%w (%w)", ErrUnclear, err)
 	}

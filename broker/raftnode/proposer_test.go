@@ -20,13 +20,13 @@ func (l oneEntry) Apply(entry []byte, _ time.Duration) raft.ApplyFuture {
 	return endless{}
 }
 
-// endless is answered when the test is over: with an error, which nobody waits for.
+// endless never succeeds: it ends with an error after the test, which nobody waits for.
 type endless struct{ raft.ApplyFuture }
 
 func (endless) Error() error { return errors.New("over") }
 
-// TestBodyIsTheCallersAgain: a caller gives up while its command is being packed, and writes over the body as soon as Propose
-// returned. The entry holds what was proposed. (Run with -race this is told even when the bytes happen to be right.)
+// TestBodyIsTheCallersAgain checks that the caller may reuse the body once Propose has returned, even if it gave up while the command was being
+// packed. The entry holds what was proposed. (With -race the test fails even if the bytes happen to be right.)
 func TestBodyIsTheCallersAgain(t *testing.T) {
 	packing := make(chan struct{})
 	log := oneEntry{got: make(chan []byte, 1)}
@@ -34,7 +34,7 @@ func TestBodyIsTheCallersAgain(t *testing.T) {
 	now := func() stages.Micros { // the moment between taking a command and encoding it
 		close(packing)
 		select {
-		case <-returned: // must not be: the body has not been read yet
+		case <-returned: // must not happen: the body has not been read yet
 		case <-time.After(50 * time.Millisecond):
 		}
 		return 1

@@ -47,7 +47,7 @@ func TestRestartReplays(t *testing.T) {
 	}
 }
 
-// The folder of node 1 is not that of node 2, and both are named.
+// A node refuses the folder of another node, and the error names both.
 func TestFolderOfAnotherNode(t *testing.T) {
 	s := newMemStore()
 	n, err := tryOpen(&tape{}, on(s))

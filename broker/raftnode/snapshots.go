@@ -11,44 +11,47 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Snapshots is where the owner keeps snapshots. Only followers that are too far behind for the log need them.
+// Snapshots stores the owner's snapshots. Only followers that are too far behind for the log need them.
 type Snapshots interface {
 	// Newest describes the newest durable snapshot; ok is false when there is none.
 	Newest() (index uint64, p Point, size int64, ok bool)
-	// Send opens the snapshot at an index as a stream of the size that Newest told. It stays until the stream is closed.
+	// Send opens the snapshot at this index as a stream of the size that Newest returned. The snapshot is kept until the stream is read to its end or closed.
 	Send(index uint64) (io.ReadCloser, error)
-	// Receive begins to take one that a leader sends. The state is to be replaced by it once Keep has returned.
+	// Receive begins to store a snapshot that a leader sends. Once Keep has returned, this snapshot must replace the state.
 	Receive(index uint64, p Point) (Arrival, error)
 }
 
-// Arrival is a snapshot that comes in.
+// Arrival is a snapshot that is being received.
 type Arrival interface {
 	io.Writer
-	Keep() error // it came in whole
-	Drop() error // it did not
+	Keep() error // the snapshot is complete
+	Drop() error // the snapshot is incomplete
 }
 
-// restartDelay is how long after a snapshot came in the owner is told to start again: raft answers the leader meanwhile, which would
-// send it once more else.
+// restartDelay is the time between receiving a snapshot and telling the owner to restart. raft answers the leader meanwhile; without an answer the leader
+// would send the snapshot again.
 const restartDelay = 500 * time.Millisecond
 
-// standing is the snapshot store that raft sees. At a start it shows the state as it stands on this node's disk. raft never opens that
-// (NoSnapshotRestoreOnStart): it only takes from it that entries up to that index are applied, and neither reads nor replays them. Afterwards it
-// shows the newest snapshot that the owner has, which raft sends to a follower that is behind the log. raft is never asked to make one (truncate.go): Create
-// is only reached when a leader sends one. It must refuse to make one, not discard it: raft would take a discarded snapshot for a good one
-// and cut the log below it.
+// standing is the snapshot store that raft sees.
+//
+// At a start it presents the state on this node's disk as a snapshot. raft never opens it (NoSnapshotRestoreOnStart): it only learns that the entries up to
+// that index are applied, and neither reads nor replays them. Later it shows the owner's newest snapshot, which raft sends to a follower that is behind the
+// log.
+//
+// raft is never asked to take a snapshot (truncate.go), so Create is only called when a leader sends one. Otherwise Create must return an error, not a sink
+// that discards: raft would take the discarded snapshot for a good one and truncate the log below it.
 type standing struct {
 	at   *raft.SnapshotMeta // nil: the state is empty
-	of   Snapshots          // nil: this node is alone
+	of   Snapshots          // nil: a cluster of one
 	runs *atomic.Bool       // raft has started
-	kept func(Base)         // called when one came in whole
+	kept func(Base)         // called when a snapshot was received completely
 }
 
 var _ raft.SnapshotStore = standing{}
 
 const stateID = "state"
 
-// standingAt describes a state that has applied the entry with this index, which the log still holds, or a snapshot stands for.
+// standingAt describes a state that has applied this index. The log still holds that entry, or a snapshot covers it.
 func standingAt(l *logs, m members, applied uint64) (standing, error) {
 	if applied == 0 {
 		return standing{}, nil
@@ -63,7 +66,7 @@ func standingAt(l *logs, m members, applied uint64) (standing, error) {
 	}}, nil
 }
 
-// Create begins to take a snapshot from a leader.
+// Create begins to receive a snapshot from a leader.
 func (s standing) Create(_ raft.SnapshotVersion, index, term uint64, list raft.Configuration, listIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	if s.of == nil {
 		return nil, errNoStream
@@ -75,7 +78,7 @@ func (s standing) Create(_ raft.SnapshotVersion, index, term uint64, list raft.C
 	return &arrival{Arrival: a, id: fmt.Sprint(index), kept: func() { s.kept(Base{index, term}) }}, nil
 }
 
-// List returns at most one.
+// List returns at most one snapshot.
 func (s standing) List() ([]*raft.SnapshotMeta, error) {
 	if s.runs == nil || !s.runs.Load() {
 		if s.at == nil {
@@ -106,8 +109,8 @@ func (s standing) newest() (*raft.SnapshotMeta, error) {
 		Configuration: list, ConfigurationIndex: p.MembersAt, Size: size}, nil
 }
 
-// Open opens the newest one for a follower. One that has just come in is opened too, to restore the state from it, which the owner does
-// when it starts again: there is nothing to read in it.
+// Open opens the newest snapshot for a follower. raft also opens one that was just received, to restore the state from it. The owner does that at the next
+// start, so raft gets an empty stream.
 func (s standing) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if s.of == nil {
 		return nil, nil, errNoStream
@@ -128,7 +131,7 @@ type nothing struct{}
 
 func (nothing) Read([]byte) (int, error) { return 0, io.EOF }
 
-// arrival is what raft writes a snapshot to.
+// arrival is the sink that raft writes a received snapshot to.
 type arrival struct {
 	Arrival
 	id   string
@@ -142,7 +145,7 @@ var _ raft.SnapshotSink = (*arrival)(nil)
 // ID names it.
 func (a *arrival) ID() string { return a.id }
 
-// Close ends it when it came in whole.
+// Close keeps the complete snapshot.
 func (a *arrival) Close() error {
 	a.once.Do(func() {
 		if a.err = a.Keep(); a.err == nil {
@@ -152,13 +155,13 @@ func (a *arrival) Close() error {
 	return a.err
 }
 
-// Cancel ends it when it did not.
+// Cancel drops an incomplete snapshot.
 func (a *arrival) Cancel() error {
 	a.once.Do(func() { a.err = a.Drop() })
 	return a.err
 }
 
-// arrived stops the machine: from now on the state is that of the snapshot, which is put in its place when the owner starts again.
+// arrived stops the machine: the snapshot replaces the state at the next start.
 func (n *Node) arrived(at Base) {
 	n.logs.base.Store(&at)
 	n.machine.replaced.Store(true)

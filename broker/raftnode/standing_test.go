@@ -13,7 +13,7 @@ import (
 	"queen/broker/command"
 )
 
-// readCounter counts what is read of a log.
+// readCounter counts the entries that are read from a log.
 type readCounter struct {
 	*memStore
 	reads atomic.Int64
@@ -39,7 +39,7 @@ func filled(t *testing.T, entries int) (*memStore, *tape) {
 	return s, m
 }
 
-// TestStartReadsWhatTheStateMisses: a start reads of the log what the state does not have, and little more, however long the log is.
+// TestStartReadsWhatTheStateMisses checks that a start reads little more than the entries that the state lacks, however long the log is.
 func TestStartReadsWhatTheStateMisses(t *testing.T) {
 	s, m := filled(t, 300)
 	for _, misses := range []uint64{0, 7} {
@@ -91,8 +91,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestNothingIsWrittenAfterAFailure: raft takes a failed write for a reason to elect again, and would write on to a disk of which
-// nobody knows what it holds.
+// TestNothingIsWrittenAfterAFailure checks that nothing is written after a failed write. raft would hold another election and go on writing, to a
+// disk whose content nobody knows.
 func TestNothingIsWrittenAfterAFailure(t *testing.T) {
 	s := newMemStore()
 	told := 0

@@ -2,17 +2,17 @@ package raftnode
 
 import "strings"
 
-// Status is a picture of the node for /status and /health.
+// Status describes the node for /status and /health.
 type Status struct {
 	ID       string
 	Role     string // leader, follower, candidate, shutdown
 	Leader   string // id of the leader, empty when none is known
-	Ready    bool   // this node leads and takes proposals
+	Ready    bool   // this node leads and accepts proposals
 	Term     uint64
 	FirstLog uint64 // lowest index kept, 0 when there is none
 	LastLog  uint64
 	Commit   uint64
-	Applied  uint64 // by the machine, not by raft's count (which moves before the machine has applied)
+	Applied  uint64 // by the machine; raft's own count moves before the machine has applied
 	Waiting  int64  // commands queued or in flight
 	Full     bool   // the disk is full, or nearly: pushes are refused
 	Failure  string // the fatal error, if there was one

@@ -17,17 +17,17 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// segmentBytes is the size of the files of the raft log. They are preallocated, so a small log takes this much of the disk.
+// segmentBytes is the size of one file of the raft log. Files are preallocated, so even a small log takes this much disk space.
 const segmentBytes = 64 << 20
 
-// Store keeps the raft log and the few values (term, vote) that raft must not lose. StoreLogs returns when all is durable.
+// Store keeps the raft log and the few values (term, vote) that raft must not lose. StoreLogs returns once everything is durable.
 type Store interface {
 	raft.LogStore
 	raft.StableStore
 	io.Closer
 }
 
-// syncer is a Store that also keeps something which only has to be durable now and then.
+// syncer is a Store that also keeps data which only needs to be durable from time to time.
 type syncer interface{ Sync() error }
 
 var (
@@ -41,12 +41,13 @@ var (
 // store is raft-wal with the mark beside it.
 type store struct {
 	*wal.WAL
-	mark  *mark
-	bytes atomic.Int64 // of its full files
+	mark    *mark
+	removed *remover
+	bytes   atomic.Int64 // of its full files
 }
 
-// OpenDisk opens the log in a folder of the disk, and makes the folder (its parent exists) when it is missing. fileBytes is the
-// size of new files of the log, 0: 64 MiB.
+// OpenDisk opens the log in a folder on disk, and creates the folder if it is missing (its parent must exist). fileBytes is the size of new log files; 0: 64
+// MiB.
 func OpenDisk(dir string, fileBytes int, log zerolog.Logger) (Store, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -57,20 +58,20 @@ func OpenDisk(dir string, fileBytes int, log zerolog.Logger) (Store, error) {
 	return OpenWAL(dir, fs.New(), &metaFile{fs: vfs.Default}, fileBytes, log)
 }
 
-// OpenWAL opens raft-wal in a folder that exists, on any file system and meta store, with files of the given size. It repairs
-// what a power loss may have left (repairing), and refuses a log that lost what was acknowledged (mark); a refusal
-// leaves the files as they were.
+// OpenWAL opens raft-wal in an existing folder, on any file system and meta store, with files of the given size. It repairs what a power loss may have left
+// (repairing), and refuses a log that lost acknowledged entries (mark). A refusal leaves the files unchanged.
 func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, log zerolog.Logger) (Store, error) {
-	files = &named{VFS: files}
+	disk := files
+	files = &named{VFS: disk}
 	m, err := openMark(dir, files, log)
 	if err != nil {
 		return nil, fmt.Errorf("open raft log: %w", err)
 	}
-	s := &store{mark: m}
+	s := &store{mark: m, removed: newRemover(files, disk, log)}
 	meta = sizing{repairing{MetaStore: meta, files: files, mark: m}, &s.bytes}
 	w, err := unpanicked(func() (*wal.WAL, error) {
 		return wal.Open(dir, wal.WithLogger(logger(log, nil).Named("wal")), wal.WithSegmentSize(fileBytes),
-			wal.WithSegmentFiler(segment.NewFiler(dir, files)), wal.WithMetaStore(meta))
+			wal.WithSegmentFiler(segment.NewFiler(dir, s.removed)), wal.WithMetaStore(meta))
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open raft log %s: %w", dir, err), meta.Close(), m.close())
@@ -84,12 +85,14 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 		err = m.begin(dir, files)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open raft log: %w", err), w.Close(), m.close())
+		err = errors.Join(fmt.Errorf("open raft log: %w", err), w.Close())
+		s.removed.close()
+		return nil, errors.Join(err, m.close())
 	}
 	return s, nil
 }
 
-// unpanicked runs raft-wal, which takes what it reads for right and may panic on what is not.
+// unpanicked turns a panic of raft-wal into an error: raft-wal trusts the bytes that it reads and may panic on damaged ones.
 func unpanicked[T any](run func() (T, error)) (got T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -102,18 +105,18 @@ func unpanicked[T any](run func() (T, error)) (got T, err error) {
 // StoreLog stores one entry.
 func (s *store) StoreLog(e *raft.Log) error { return s.StoreLogs([]*raft.Log{e}) }
 
-// StoreLogs stores entries with one fsync, and notes the last one before anybody can be answered.
+// StoreLogs stores entries with one fsync, and notes the last one in the mark before any caller is answered.
 func (s *store) StoreLogs(entries []*raft.Log) error {
 	if err := s.WAL.StoreLogs(entries); err != nil || len(entries) == 0 {
 		return err
 	}
 	if err := s.mark.note(entries[len(entries)-1].Index); err != nil {
-		return fmt.Errorf("after the entries were stored: %v", err) // %v: not even a full disk may be tried again
+		return fmt.Errorf("after the entries were stored: %v", err) // %v: hides ENOSPC, because this must not be retried even if the disk is full
 	}
 	return nil
 }
 
-// DeleteRange removes entries from either end of the log, but none that was acknowledged last: nothing may take that back.
+// DeleteRange removes entries from either end of the log. It refuses a range that holds the last acknowledged entry: that one must never be lost.
 func (s *store) DeleteRange(from, to uint64) error {
 	if noted := s.mark.index.Load(); from <= noted && noted <= to {
 		return fmt.Errorf("raft log: entries %d to %d may not be removed, entry %d was acknowledged", from, to, noted)
@@ -121,7 +124,7 @@ func (s *store) DeleteRange(from, to uint64) error {
 	return s.WAL.DeleteRange(from, to)
 }
 
-// CutTail removes the entries from this index to the end, which were stored here and never committed.
+// CutTail removes the entries from this index to the end. They were stored here but never committed.
 func (s *store) CutTail(from uint64) error {
 	last, err := s.WAL.LastIndex()
 	if err != nil || from > last {
@@ -133,7 +136,7 @@ func (s *store) CutTail(from uint64) error {
 	}
 	left := from - 1
 	if from <= first {
-		left = 0 // it will be empty
+		left = 0 // the log will be empty
 	}
 	if err := s.mark.lower(left); err != nil {
 		return err
@@ -144,12 +147,14 @@ func (s *store) CutTail(from uint64) error {
 // Bytes returns the size of the full files of the log.
 func (s *store) Bytes() int64 { return s.bytes.Load() }
 
-// Sync makes the mark durable, which is not synced with each entry.
+// Sync makes the mark durable; it is not synced with each entry.
 func (s *store) Sync() error { return s.mark.sync() }
 
 // Close closes the log.
 func (s *store) Close() error {
-	return errors.Join(s.WAL.Close(), s.mark.sync(), s.mark.close())
+	err := s.WAL.Close()
+	s.removed.close()
+	return errors.Join(err, s.mark.sync(), s.mark.close())
 }
 
 // logFile names a file of the log.

@@ -15,18 +15,17 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// repairing is a meta store of raft-wal that puts the newest file of the log right before raft-wal v0.4.2 opens it. After a
-// power loss, or a close at the wrong moment, that library leaves two things as they are that make a log unusable:
+// repairing is a meta store of raft-wal that repairs the newest log file before raft-wal v0.4.2 opens it. After a power loss, or a close at the wrong moment,
+// raft-wal leaves two problems that make a log unusable:
 //
-//   - The batch that fills a file ends with an index frame; the next file is begun after it was answered. When that did not
-//     happen any more, the file is sealed but the meta store says it is not, and every later append fails.
-//   - What a torn batch left behind the last whole one stays there. An index frame in it makes the file look sealed, and
-//     other bytes may be taken for frames once shorter batches are written over them.
+//   - The batch that fills a file ends with an index frame, and raft-wal begins the next file only after it has answered that batch. If the process stops in
+//     between, the file is sealed but the meta store says that it is not, and every later append fails.
+//   - The remains of a torn batch stay behind the last whole batch. An index frame in them makes the file look sealed, and other bytes may be taken for
+//     frames once shorter batches are written over them.
 //
-// So Load reads the newest file once: it seals it in the meta store when its last whole batch says so, and overwrites what
-// lies behind that batch with zeros. A batch whose checksum differs and that has a whole batch behind it is no torn write but
-// damage, and so is whatever makes the log end before the mark: an error that names the file, and nothing is changed then
-// (contract R7).
+// So Load reads the newest file once. If its last whole batch seals the file, Load records that in the meta store; and it overwrites everything after that
+// batch with zeros. A batch with a wrong checksum and a whole batch after it is damage, not a torn write. So is anything that makes the log end before the
+// mark. Damage is an error that names the file, and then nothing is changed (contract R7).
 type repairing struct {
 	types.MetaStore
 	files types.VFS
@@ -35,13 +34,13 @@ type repairing struct {
 
 var _ types.MetaStore = repairing{}
 
-// Load reads the meta data, repaired.
+// Load reads the meta data and repairs the newest file.
 func (r repairing) Load(dir string) (types.PersistentState, error) {
 	s, err := r.MetaStore.Load(dir)
 	if err != nil {
 		return s, err
 	}
-	end := uint64(0) // the last entry of the files before the newest one
+	end := uint64(0) // the last entry before the newest file
 	for _, f := range s.Segments {
 		if f.SealTime.IsZero() {
 			break
@@ -57,8 +56,8 @@ func (r repairing) Load(dir string) (types.PersistentState, error) {
 	return r.repair(dir, s, end)
 }
 
-// checkSealed looks at the header of a full file: raft-wal does so too, but its errors name no file. What the file holds is
-// verified entry by entry when it is read (checksum.go).
+// checkSealed verifies the header of a full file. raft-wal does so too, but its errors do not name the file. The entries are verified one by one when they
+// are read (checksum.go).
 func (r repairing) checkSealed(dir string, info types.SegmentInfo) error {
 	name := logFile(dir, info)
 	f, err := r.files.OpenReader(dir, segment.FileName(info))
@@ -76,13 +75,13 @@ func (r repairing) checkSealed(dir string, info types.SegmentInfo) error {
 	return nil
 }
 
-// repair puts the newest file right; end is the last entry before it.
+// repair repairs the newest file. end is the last entry before it.
 func (r repairing) repair(dir string, s types.PersistentState, end uint64) (types.PersistentState, error) {
 	last := &s.Segments[len(s.Segments)-1]
 	name := logFile(dir, *last)
 	f, err := r.files.OpenWriter(dir, segment.FileName(*last))
 	if errors.Is(err, os.ErrNotExist) {
-		return s, r.mark.check(name+" is missing", end) // else raft-wal makes it
+		return s, r.mark.check(name+" is missing", end) // if the mark allows it, raft-wal creates the file
 	}
 	if err != nil {
 		return s, fmt.Errorf("open raft log: %w", err)
@@ -103,7 +102,7 @@ func (r repairing) repair(dir string, s types.PersistentState, end uint64) (type
 	if tail.indexStart == 0 {
 		return s, nil
 	}
-	last.SealTime = time.Unix(0, 1) // raft-wal only asks whether it is zero
+	last.SealTime = time.Unix(0, 1) // raft-wal only checks whether it is zero
 	last.MaxIndex = end
 	last.IndexStart = tail.indexStart
 	next := types.SegmentInfo{
@@ -124,10 +123,10 @@ func walHead(info types.SegmentInfo) []byte {
 	return head
 }
 
-// The frames of raft-wal's files: 8 bytes of header (type, 3 zeros, u32 little-endian length or checksum), the payload, zeros
-// up to a multiple of 8. The file begins with 32 bytes of header, which belong to the first batch.
+// Frames in the files of raft-wal: a header of 8 bytes (type, 3 zeros, u32 little-endian length or checksum), the payload, then zeros up to a multiple of 8.
+// The file begins with a header of 32 bytes, which belongs to the first batch.
 const (
-	walMagic       = 0x58eb6b0d // and version 0 in the last byte of its eight
+	walMagic       = 0x58eb6b0d // the last of its eight bytes is version 0
 	walHeader      = 32
 	walFrameHeader = 8
 	frameEntry     = 1
@@ -135,17 +134,17 @@ const (
 	frameCommit    = 3
 )
 
-// tail is what the whole batches of a file hold.
+// tail describes the whole batches of a file.
 type tail struct {
-	end        int64  // place behind the last one; 0 = there is none
-	entries    uint64 // entries in them
-	indexStart uint64 // where the index begins when they seal the file, else 0
+	end        int64  // offset after the last one; 0: there is none
+	entries    uint64 // number of entries in them
+	indexStart uint64 // offset of the index if they seal the file, else 0
 }
 
 // scanTail reads a file up to its last whole batch.
 func scanTail(f io.ReaderAt) (tail, error) {
 	var good, now tail // now: the batch being read
-	var torn bool      // a batch with another checksum was met
+	var torn bool      // a batch with a wrong checksum was found
 	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	in := bufio.NewReaderSize(io.NewSectionReader(f, 0, math.MaxInt64), 256<<10)
 	at, err := io.CopyN(sum, in, walHeader)
@@ -178,7 +177,7 @@ func scanTail(f io.ReaderAt) (tail, error) {
 			var n int64
 			n, err = io.CopyN(sum, in, size)
 			at += walFrameHeader + n
-		default: // zeros, or a torn header
+		default: // zeros, or a torn frame header
 			return good, nil
 		}
 	}
@@ -188,7 +187,7 @@ func scanTail(f io.ReaderAt) (tail, error) {
 	return good, nil
 }
 
-// clearBehind overwrites what is not zero from a place to the end of the file, and syncs it.
+// clearBehind overwrites the file with zeros from an offset to its end, if it is not zero already, and syncs it.
 func clearBehind(f types.WritableFile, from int64) error {
 	buf, zeros := make([]byte, 256<<10), make([]byte, 256<<10)
 	changed := false

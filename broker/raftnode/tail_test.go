@@ -18,8 +18,7 @@ import (
 
 const smallFile = 4 << 10 // so that a few entries fill it
 
-// brokenOff is a file system on which no second file can be made: a file that is full stays the newest, as after a power loss
-// before the next one was begun.
+// brokenOff is a file system on which no second file can be created. A full file stays the newest one, as after a power loss before the next was created.
 type brokenOff struct {
 	types.VFS
 	made int
@@ -49,7 +48,7 @@ func walEntry(i uint64) *raft.Log {
 	return &raft.Log{Index: i, Term: 1, Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i)}, 500)}
 }
 
-// fullLog makes a folder whose log has one file: full, when n entries fill it, and not followed by another. It returns the file.
+// fullLog creates a folder whose log has n entries in one file, without a next file even if it is full. It returns the file.
 func fullLog(t *testing.T, dir string, n uint64) string {
 	t.Helper()
 	w, err := OpenWAL(dir, &brokenOff{VFS: fs.New()}, deaf{&metaFile{fs: vfs.Default}}, smallFile, zerolog.Nop())
@@ -75,7 +74,7 @@ func reopen(dir string) (Store, error) {
 	return OpenWAL(dir, fs.New(), &metaFile{fs: vfs.Default}, smallFile, zerolog.Nop())
 }
 
-// checkLog finds entries 1..n in the log, appends more over a file boundary, and finds all of them after another opening.
+// checkLog checks that the log has entries 1..n, appends more across a file boundary, and checks all of them after reopening.
 func checkLog(t *testing.T, dir string, n uint64) {
 	t.Helper()
 	w, err := reopen(dir)
@@ -105,7 +104,7 @@ func checkLog(t *testing.T, dir string, n uint64) {
 	}
 }
 
-// filling is the number of entries that fill a file: the batch of the last one ends with the index.
+// filling is the number of entries that fill a file. The batch of the last one ends with the index.
 const filling = 8
 
 func TestFilling(t *testing.T) {
@@ -130,7 +129,7 @@ func TestFullFileThatWasNotFollowed(t *testing.T) {
 	checkLog(t, dir, filling)
 }
 
-// The same bytes are a torn batch when nobody was told of it, and damage when its entry was acknowledged.
+// The same bytes count as a torn batch if its entry was never acknowledged, and as damage if it was.
 func TestTornBatchOfAFullFile(t *testing.T) {
 	for _, where := range []string{"in the entry", "in the commit"} {
 		t.Run(where, func(t *testing.T) {
@@ -205,7 +204,7 @@ func flip(t *testing.T, name string, at int64) {
 	}
 }
 
-// Whatever a file holds, scanning it ends, and what it calls whole lies inside it.
+// FuzzScanTail checks that a scan ends on any content, and that the part it calls whole lies within the file.
 func FuzzScanTail(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(append(make([]byte, walHeader), frameCommit, 0, 0, 0, 1, 2, 3, 4))
@@ -223,7 +222,7 @@ func FuzzScanTail(f *testing.F) {
 
 func TestLostLogIsRefused(t *testing.T) {
 	s := newMemStore()
-	if err := s.SetUint64([]byte(currentTerm), 1); err != nil { // power went between the two writes of the beginning
+	if err := s.SetUint64([]byte(currentTerm), 1); err != nil { // the power failed between the first two writes of a new log
 		t.Fatal(err)
 	}
 	n := open(t, &tape{}, on(s))
@@ -243,7 +242,7 @@ func TestLostLogIsRefused(t *testing.T) {
 	}
 }
 
-// withTerm is a store with nothing but the term of another.
+// withTerm returns a store with only the term of another.
 func withTerm(t *testing.T, of *memStore) *raft.InmemStore {
 	t.Helper()
 	term, err := of.GetUint64([]byte(currentTerm))

@@ -14,7 +14,7 @@ type sickStore struct {
 	*memStore
 	key   string
 	err   error
-	times atomic.Int64 // how often it fails
+	times atomic.Int64 // number of failures to come
 }
 
 func (s *sickStore) Set(key, value []byte) error {
@@ -31,7 +31,7 @@ func (s *sickStore) SetUint64(key []byte, value uint64) error {
 	return s.memStore.SetUint64(key, value)
 }
 
-// elect opens a node whose log begins already, so that what fails, fails in its election.
+// elect opens a node that already has a log, so that the failure happens in its election.
 func elect(t *testing.T, s *sickStore) (*rig, error) {
 	t.Helper()
 	m := &tape{}
@@ -45,8 +45,8 @@ func elect(t *testing.T, s *sickStore) (*rig, error) {
 	return tryOpen(m, func(o *Options) { o.OpenStore = func(string) (Store, error) { return s, nil } })
 }
 
-// TestTermNotStored: a term or a vote that the disk did not take ends the node with an error, not the process with a panic, and not never. No
-// room for a vote is no vote: the node tries again.
+// TestTermNotStored checks that a node ends with an error if the disk fails to store a term or a vote. It must neither panic nor hang. If there is no
+// room for a vote, the node does not vote, and tries again.
 func TestTermNotStored(t *testing.T) {
 	for _, c := range []struct {
 		key  string
@@ -80,7 +80,7 @@ func TestTermNotStored(t *testing.T) {
 	}
 }
 
-// TestSameTermIsNotWritten: a boot writes no term, so it needs no room on a full disk, and cannot end where nobody waits for it.
+// TestSameTermIsNotWritten checks that a boot does not write the term again. It needs no room on a full disk then, and cannot fail where nobody waits for it.
 func TestSameTermIsNotWritten(t *testing.T) {
 	s := &sickStore{memStore: newMemStore(), key: currentTerm, err: syscall.EIO}
 	if err := s.memStore.SetUint64([]byte(currentTerm), 7); err != nil {

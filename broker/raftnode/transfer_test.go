@@ -11,8 +11,8 @@ import (
 	"queen/broker/command"
 )
 
-// TestLeadershipMovesWithWritesOnTheirWay: the leadership goes round while every node takes commands. Whatever was answered is applied once, on all nodes;
-// what was refused is applied nowhere, so that whoever is told so may send it again; and what is unclear is applied once or not at all.
+// TestLeadershipMovesWithWritesOnTheirWay checks commands on every node while the leadership moves. An acknowledged command is applied once, on all
+// nodes. A refused one is applied nowhere, so it may be sent again. An unclear one is applied once or not at all.
 func TestLeadershipMovesWithWritesOnTheirWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -51,7 +51,7 @@ func TestLeadershipMovesWithWritesOnTheirWay(t *testing.T) {
 		}
 		for i := range 6 {
 			time.Sleep(50 * time.Millisecond)
-			if others := c.others(leader); i%3 == 2 { // the others get what they do not answer for, and go on with it
+			if others := c.others(leader); i%3 == 2 { // the others get entries but cannot answer, and go on with them
 				deafen(leader, others, true)
 				next := c.leader(others...)
 				deafen(leader, others, false)
@@ -69,7 +69,7 @@ func TestLeadershipMovesWithWritesOnTheirWay(t *testing.T) {
 	})
 }
 
-// judge compares what each command was answered with what every node applied.
+// judge compares the answer to each command with what every node applied.
 func (c *cluster) judge(answers map[string]error) {
 	c.t.Helper()
 	done, unclear := 0, 0

@@ -13,7 +13,7 @@ import (
 	"queen/broker/peer"
 )
 
-// streams is the StreamLayer of raft's transport. Addresses are `id=address` here: a stream is opened to a node, not to a place.
+// streams is the StreamLayer of raft's transport. Its addresses have the form `id=address`, so that a stream goes to a certain node and not just to a place.
 type streams struct {
 	net.Listener
 	port *peer.Port
@@ -38,7 +38,7 @@ func at(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 	return raft.ServerAddress(id) + "=" + address
 }
 
-// carrier is raft's transport, which says whom it calls, and notes what followers answer: raft itself does not tell how far they are.
+// carrier is raft's transport. It names the target node in each call, and records what followers answer, because raft does not tell how far they are.
 type carrier struct {
 	*raft.NetworkTransport
 	seen     *followers
@@ -60,17 +60,17 @@ func (c *carrier) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byt
 	return encodePeer(id, address)
 }
 
-// interrupt ends whatever waits for another node. raft has to be shutting down.
+// interrupt ends everything that waits for another node. Call it only while raft shuts down.
 func (c *carrier) interrupt() {
 	c.arriving.close()
 	c.open.close()
 }
 
-// maxAppend is how many bytes of entries one call carries, if that is more than one entry: what a follower that is behind costs in memory, and
-// what has to get through within callTimeout.
+// maxAppend limits the bytes of entries in one call (a single entry may be larger). It bounds the memory that a lagging follower costs, and what has to
+// arrive within callTimeout.
 const maxAppend = 8 << 20
 
-// shorten takes from a call what is too much for it. raft looks afterwards at what it carries, and goes on from there.
+// shorten drops the entries of a call that exceed maxAppend. raft reads the call again afterwards, and continues after the last entry in it.
 func shorten(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range args.Entries {
@@ -108,8 +108,8 @@ func (c *carrier) RequestPreVote(id raft.ServerID, target raft.ServerAddress, ar
 	return c.NetworkTransport.RequestPreVote(id, at(id, target), args, resp)
 }
 
-// InstallSnapshot sends a snapshot, unless the follower turns out to have the entry at which it stands: it may have started again before its
-// answer to an earlier one arrived.
+// InstallSnapshot sends a snapshot, unless the follower already has the entry that the snapshot covers: it may have restarted before its answer to an earlier
+// snapshot arrived.
 func (c *carrier) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	ask := &raft.AppendEntriesRequest{RPCHeader: args.RPCHeader, Term: args.Term, Leader: args.Leader, PrevLogEntry: args.LastLogIndex, PrevLogTerm: args.LastLogTerm}
 	var has raft.AppendEntriesResponse
@@ -120,10 +120,11 @@ func (c *carrier) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, a
 		*resp = raft.InstallSnapshotResponse{RPCHeader: has.RPCHeader, Term: has.Term, Success: true}
 		return nil
 	}
+	c.seen.send(string(id), args.LastLogIndex)
 	return c.NetworkTransport.InstallSnapshot(id, at(id, target), args, resp, data)
 }
 
-// TimeoutNow asks a node to take the leadership.
+// TimeoutNow asks a node to take over the leadership.
 func (c *carrier) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	return c.NetworkTransport.TimeoutNow(id, at(id, target), args, resp)
 }
@@ -132,7 +133,7 @@ func (c *carrier) note(id raft.ServerID, args *raft.AppendEntriesRequest, resp *
 	if err != nil || resp.Term > args.Term {
 		return
 	}
-	matched := uint64(0)
+	matched := resp.LastLog // a follower that refuses has at most this
 	if resp.Success {
 		matched = args.PrevLogEntry
 		if k := len(args.Entries); k > 0 {
@@ -142,9 +143,9 @@ func (c *carrier) note(id raft.ServerID, args *raft.AppendEntriesRequest, resp *
 	c.seen.note(string(id), matched, resp.Success)
 }
 
-// pipeline passes the answers of a pipeline on, and has each looked at. It always takes what is answered: raft ends its reader of the answers before its sender, and the
-// sender may send more then, which the pipeline below would take only when somebody reads. Then raft's goroutine would wait for ever: nothing more would be sent to
-// that follower, and the node could not stop.
+// pipeline passes the answers of a raft pipeline on, and shows each to a callback. It keeps reading answers even when raft does not: raft stops its reader of
+// answers before its sender, and the pipeline below accepts the sender's last calls only while somebody reads. Otherwise raft's goroutine would wait forever:
+// nothing more would be sent to that follower, and the node could not stop.
 type pipeline struct {
 	raft.AppendPipeline
 	out  chan raft.AppendFuture
@@ -160,7 +161,7 @@ func newPipeline(inner raft.AppendPipeline, look func(raft.AppendFuture)) *pipel
 
 // pass gives the answers to raft in order.
 func (p *pipeline) pass(look func(raft.AppendFuture)) {
-	var waiting []raft.AppendFuture // few: raft reads at once, and sends little more once it does not
+	var waiting []raft.AppendFuture // few: raft reads at once, and sends little after it stops reading
 	for {
 		var out chan raft.AppendFuture
 		var next raft.AppendFuture
@@ -169,7 +170,7 @@ func (p *pipeline) pass(look func(raft.AppendFuture)) {
 		}
 		select {
 		case f := <-p.AppendPipeline.Consumer():
-			look(f) // it is answered by now
+			look(f) // it has its answer by now
 			waiting = append(waiting, f)
 		case out <- next:
 			waiting = waiting[1:]
@@ -194,23 +195,32 @@ func (p *pipeline) Close() error {
 	return p.AppendPipeline.Close()
 }
 
-// follower is what a leader has heard of another node.
+// follower is what this node knows about another node.
 type follower struct {
 	matched uint64        // the highest entry that it is known to have
-	at      time.Duration // when it answered last, monotonic
+	at      time.Duration // time of its last answer, monotonic
+	sent    uint64        // the entry that the newest snapshot sent to it covers: it only lacks later ones
 }
 
-// followers is what this node heard of others since it leads, and before.
+// held describes a part of the log that is kept for a follower.
+type held struct {
+	since time.Duration // monotonic
+	below uint64        // the entry at which the log was to be cut at that time
+}
+
+// followers records what this node heard from the others.
 type followers struct {
 	elapsed func() time.Duration
 	mu      sync.Mutex
 	by      map[string]follower
+	held    map[string]held
 }
 
 func newFollowers(elapsed func() time.Duration) *followers {
-	return &followers{elapsed: elapsed, by: map[string]follower{}}
+	return &followers{elapsed: elapsed, by: map[string]follower{}, held: map[string]held{}}
 }
 
+// note records an answer. A follower that refuses entries may have lost its disk, and has no more than it says.
 func (f *followers) note(id string, matched uint64, success bool) {
 	now := f.elapsed()
 	f.mu.Lock()
@@ -218,8 +228,42 @@ func (f *followers) note(id string, matched uint64, success bool) {
 	one := f.by[id]
 	if one.at = now; success {
 		one.matched = max(one.matched, matched)
+	} else {
+		one.matched = min(one.matched, matched)
 	}
 	f.by[id] = one
+}
+
+// send records that a node is being sent a snapshot. Once it has all of it, the node is silent for a while.
+func (f *followers) send(id string, index uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	one := f.by[id]
+	one.sent = index
+	f.by[id] = one
+}
+
+// hold returns where the log may be cut for this node, when it is to be cut at index: at index, or lower if the node still needs entries. The time limit
+// applies to each node separately, so that one that answers but makes no progress does not cost the others their log.
+func (f *followers) hold(id string, index uint64) uint64 {
+	now := f.elapsed()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	one, heard := f.by[id]
+	has := max(one.matched, one.sent)
+	if !heard || now-one.at > liveWithin || has >= index {
+		delete(f.held, id)
+		return index
+	}
+	h, ok := f.held[id]
+	if !ok || has >= h.below { // the entries that were kept until now have arrived
+		h = held{now, index}
+		f.held[id] = h
+	}
+	if now-h.since > holdLimit {
+		return index
+	}
+	return has
 }
 
 // of returns what was heard of a node.
@@ -230,9 +274,10 @@ func (f *followers) of(id string) (follower, bool) {
 	return one, ok
 }
 
-// forget drops all: what a node had under an earlier leader it may have lost under another.
+// forget drops all records: what a node had under an earlier leader it may have lost under another.
 func (f *followers) forget() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	clear(f.by)
+	clear(f.held)
 }

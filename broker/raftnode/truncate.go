@@ -10,21 +10,22 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Snapshots are taken and the log is cut by the broker, not by raft. raft would do both when asked (raft.Snapshot), but what it
-// knows does not fit: it counts entries where disks count bytes; its snapshot stands at the last entry that went to the machine, which may be a
-// barrier that no state has seen, while the state on disk stands at some later command; and it cuts the log as soon as
-// the snapshot is there, before older ones are gone. The index at which the state stands decides everything here: which entries
-// may go (Truncate), what a start reads (standing), and whether a log continues a state (Check). raft learns nothing of it and needs
-// nothing: it reads no entry below what was applied, except for a follower that is behind, to which it then sends a snapshot.
+// The broker takes the snapshots and cuts the log, not raft. raft could do both (raft.Snapshot), but not in the way that is needed here. It counts entries,
+// while disks count bytes. Its snapshot stands at the last entry that went to the machine: that may be a barrier, which no state has seen, while the state on
+// disk stands at another command. And it cuts the log as soon as the new snapshot exists, before older ones are removed.
+//
+// Everything here depends on the index that the state has applied: which entries may be removed (Truncate), what a start reads (standing), and whether a log
+// continues a state (Check). raft does not need to know: it never reads entries below the applied index, except for a follower that is behind; to that one it
+// sends a snapshot instead.
 
-// Point is what a snapshot at an index has to know of the log.
+// Point is what a snapshot at an index must store about the log.
 type Point struct {
-	Term      uint64 // of the entry with that index
+	Term      uint64 // term of the entry with that index
 	MembersAt uint64 // raft index of the entry that named the members of the cluster
 	Members   []byte // data of that entry
 }
 
-// Point describes the entry with this index, which was applied and has not been cut off.
+// Point describes the entry with this index. The entry must be applied and still be in the log.
 func (n *Node) Point(index uint64) (Point, error) {
 	var e raft.Log
 	if err := n.logs.GetLog(index, &e); err != nil {
@@ -34,9 +35,9 @@ func (n *Node) Point(index uint64) (Point, error) {
 	return Point{Term: e.Term, MembersAt: m.index, Members: m.data}, nil
 }
 
-// Truncate removes the entries below index from the log, which a durable snapshot at index stands for. The entry itself stays: its
-// term is needed, and a log is never empty. So do, on a leader, those that a follower which answers still lacks, for holdLimit: it is whole then
-// or not. It may run beside Propose. After an error the log holds what it held, or less by what was to go, and Truncate may be called again.
+// Truncate removes the log entries below index, which a durable snapshot at index replaces. The entry itself stays: its term is needed, and a log is never
+// empty. A leader also keeps, for up to holdLimit, the entries that a live follower still lacks; whole says whether everything was removed. Truncate may run
+// concurrently with Propose. After an error it may be called again: the log is unchanged, or has lost only entries that were to be removed.
 func (n *Node) Truncate(index uint64) (whole bool, err error) {
 	first, err := n.logs.FirstIndex()
 	if err != nil {
@@ -61,35 +62,23 @@ func (n *Node) Truncate(index uint64) (whole bool, err error) {
 }
 
 const (
-	liveWithin = 10 * time.Second // a follower that answered so long ago is not waited for
-	holdLimit  = 10 * time.Minute // and none is waited for longer: it gets a snapshot then
+	liveWithin = 10 * time.Second // the log is not kept for a follower whose last answer is older than this
+	holdLimit  = 10 * time.Minute // nor longer than this for any follower: it gets a snapshot then
 )
 
-// holdFor returns the entry below which nothing is needed by followers that answer, at most index.
+// holdFor returns the entry at which the log may be cut, at most index: no live follower needs the entries below it.
 func (n *Node) holdFor(index uint64) uint64 {
 	if n.followers == nil || n.raft.State() != raft.Leader {
-		n.heldSince.Store(0)
 		return index
 	}
-	now, cut := n.o.Elapsed(), index
+	cut := index
 	for _, s := range n.Members() {
-		if f, ok := n.followers.of(string(s.ID)); ok && now-f.at <= liveWithin {
-			cut = min(cut, f.matched)
-		}
-	}
-	if cut == index {
-		n.heldSince.Store(0)
-		return index
-	}
-	n.heldSince.CompareAndSwap(0, int64(now))
-	if now-time.Duration(n.heldSince.Load()) > holdLimit {
-		return index
+		cut = min(cut, n.followers.hold(string(s.ID), index))
 	}
 	return cut
 }
 
-// LogBytes returns how many bytes the full files of the log have, which is what of it a snapshot could give back, to within one file. 0
-// when the store does not tell.
+// LogBytes returns the size of the full log files: about what a snapshot could free, to within one file. It is 0 if the store does not know its size.
 func (n *Node) LogBytes() int64 {
 	if s, ok := n.store.(measured); ok {
 		return s.Bytes()
@@ -100,7 +89,7 @@ func (n *Node) LogBytes() int64 {
 // measured is a Store that knows its size.
 type measured interface{ Bytes() int64 }
 
-// sizing is a meta store of raft-wal that notes how large the full files of the log are.
+// sizing is a meta store of raft-wal that records the total size of the full log files.
 type sizing struct {
 	types.MetaStore
 	bytes *atomic.Int64
@@ -115,7 +104,7 @@ func (z sizing) Load(dir string) (types.PersistentState, error) {
 	return s, err
 }
 
-// CommitState replaces the list of the log's files.
+// CommitState replaces the list of log files.
 func (z sizing) CommitState(s types.PersistentState) error {
 	err := z.MetaStore.CommitState(s)
 	if err == nil {
@@ -124,7 +113,7 @@ func (z sizing) CommitState(s types.PersistentState) error {
 	return err
 }
 
-// note counts sealed files up to their index, which ends them.
+// note adds up the sealed files. Each counts up to its index, which is at its end.
 func (z sizing) note(s types.PersistentState) {
 	n := int64(0)
 	for _, f := range s.Segments {

@@ -12,8 +12,8 @@ import (
 	"queen/broker/command"
 )
 
-// TestTruncate: a log that was cut opens for a state that has what is gone, and for no other; members and term are still known, and
-// what goes on is stored behind what was left.
+// TestTruncate checks that a truncated log opens only for a state that has the removed entries. The members and the term are still known, and new
+// entries follow the remaining ones.
 func TestTruncate(t *testing.T) {
 	dir, m := t.TempDir(), &tape{}
 	disk := func(o *Options) {
@@ -73,7 +73,7 @@ func TestTruncate(t *testing.T) {
 	}
 }
 
-// TestMembersLost: a log without entry 1, and nothing that names the members.
+// TestMembersLost checks that a log without entry 1 is refused if nothing else names the members.
 func TestMembersLost(t *testing.T) {
 	s, m := filled(t, 10)
 	if err := s.DeleteRange(1, m.applied-1); err != nil {
@@ -90,7 +90,7 @@ func TestMembersLost(t *testing.T) {
 	}
 }
 
-// TestRaftTakesNoSnapshots: raft must not be led to cut the log.
+// TestRaftTakesNoSnapshots checks that raft cannot take a snapshot itself, after which it would truncate the log.
 func TestRaftTakesNoSnapshots(t *testing.T) {
 	s, m := newMemStore(), &tape{}
 	n := open(t, m, on(s))

@@ -19,20 +19,20 @@ import (
 	"queen/broker/peer"
 )
 
-// nameless makes nodes that were not told an address of their own, as those that wait to be added may be.
+// nameless makes nodes without an address of their own, like those that wait to be added.
 func nameless(id string, p *peer.Options, o *Options) {
 	p.Self = peer.Member{ID: id}
 	o.Cluster.Self = p.Self
 }
 
-// TestOneVoteATerm: a node that has given its vote of a term to one node gives it to no other, also when none of them has an address of its own.
+// TestOneVoteATerm checks that a node votes for only one node per term, even if none of them has an address of its own.
 func TestOneVoteATerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterOf(t, 3, nameless)
 		defer c.stopAll()
 		leader := c.leader(c.ids()...)
 		voter := c.others(leader)[0]
-		time.Sleep(time.Second) // nobody is fresh any more
+		time.Sleep(time.Second) // no node is fresh any more
 		var granted []string
 		for _, id := range c.others(voter) {
 			by := c.nodes[id].carrier
@@ -71,13 +71,13 @@ func lagging(p *peer.Options) {
 	}
 }
 
-// reign notes who leads in which term.
+// reign records which nodes lead in which term.
 type reign struct {
 	mu sync.Mutex
 	of map[uint64]map[string]bool
 }
 
-// watch is told by raft of each node that becomes the leader, in the moment it does.
+// watch records each new leader. raft reports it at that moment.
 func (r *reign) watch(c *cluster) {
 	for id, n := range c.nodes {
 		n.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
@@ -95,12 +95,12 @@ func (r *reign) leads(t *testing.T, term uint64, id string) {
 	if r.of[term] == nil {
 		r.of[term] = map[string]bool{}
 	}
-	if r.of[term][id] = true; len(r.of[term]) > 1 { // at once: what follows from it may end the test first
+	if r.of[term][id] = true; len(r.of[term]) > 1 { // fail at once: the consequences may end the test first
 		t.Errorf("term %d has the leaders %v", term, r.of[term])
 	}
 }
 
-// pushAll pushes from every node while ctx lives, and returns what was acknowledged.
+// pushAll pushes from every node until ctx ends, and returns what was acknowledged.
 func (c *cluster) pushAll(ctx context.Context) map[string]bool {
 	var mu sync.Mutex
 	acked := map[string]bool{}
@@ -125,8 +125,8 @@ func (c *cluster) pushAll(ctx context.Context) map[string]bool {
 	return acked
 }
 
-// TestOneLeaderATerm: two nodes without an address of their own stand for election at the same moment, again and again, under load and on a slow network. A term
-// has one leader at most, what was acknowledged is applied everywhere, and in one order.
+// TestOneLeaderATerm checks that a term has at most one leader, when two nodes without addresses of their own repeatedly start elections at the same
+// moment, under load and on a slow network. Acknowledged commands are applied on all nodes, in one order.
 func TestOneLeaderATerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterOf(t, 3, func(id string, p *peer.Options, o *Options) { nameless(id, p, o); lagging(p) })
@@ -136,7 +136,7 @@ func TestOneLeaderATerm(t *testing.T) {
 		r := &reign{of: map[uint64]map[string]bool{}}
 		ctx, stop := context.WithCancel(t.Context())
 		var work sync.WaitGroup
-		defer func() { stop(); work.Wait() }() // before the nodes go, also when the test ends early
+		defer func() { stop(); work.Wait() }() // before the nodes stop, even if the test ends early
 		var acked map[string]bool
 		r.watch(c)
 		work.Go(func() { acked = c.pushAll(ctx) })
@@ -163,7 +163,7 @@ func TestOneLeaderATerm(t *testing.T) {
 	})
 }
 
-// sameEverywhere finds that every node applied the same commands in the same order, and all of these among them.
+// sameEverywhere checks that every node applied the same commands in the same order, including all acknowledged ones.
 func (c *cluster) sameEverywhere(acked map[string]bool) {
 	c.t.Helper()
 	want := c.tapes[c.ids()[0]].seen()
@@ -184,7 +184,7 @@ func (c *cluster) sameEverywhere(acked map[string]bool) {
 	}
 }
 
-// TestAReplacedNodeDoesNotLead: a node that waits for its restart, after which its state is another one, hands the leadership on when it is given to it.
+// TestAReplacedNodeDoesNotLead checks that a node that waits for a restart, because its state is being replaced, passes the leadership on if it gets it.
 func TestAReplacedNodeDoesNotLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		restarts := make(chan string, 1)
@@ -217,7 +217,8 @@ func TestAReplacedNodeDoesNotLead(t *testing.T) {
 	})
 }
 
-// TestPowerLossAtTheBeginning: the power of some or all founders goes when they have written the term of the beginning and not yet its entry. They begin again.
+// TestPowerLossAtTheBeginning checks that a cluster starts even if some or all founders lost power after they wrote the first term, and before the
+// first entry.
 func TestPowerLossAtTheBeginning(t *testing.T) {
 	for half := 1; half <= 3; half++ {
 		t.Run(fmt.Sprint(half), func(t *testing.T) {
@@ -244,7 +245,7 @@ func TestPowerLossAtTheBeginning(t *testing.T) {
 	}
 }
 
-// TestAnotherNodesFolder: a node of a cluster does not start on the log of another one, whose votes it would give again.
+// TestAnotherNodesFolder checks that a node does not start on the log of another one. It could vote a second time in the same term.
 func TestAnotherNodesFolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

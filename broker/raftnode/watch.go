@@ -11,12 +11,12 @@ import (
 	"queen/broker/peer"
 )
 
-// stallLimit is how long a stream between nodes may stand still in the middle of something: a node that is gone without a word must not hold what waits for
-// it. raft gives a snapshot a deadline for all of it, days long, on one end and none on the other, and its loop neither votes nor stops meanwhile.
+// stallLimit is how long a stream between nodes may stall in the middle of a transfer, so that a node that vanished does not block the others. raft does not
+// help: for a snapshot it sets a deadline of days on one end and none on the other, and its main loop neither votes nor stops meanwhile.
 const stallLimit = 10 * time.Second
 
-// arriving is the side of carrier on which other nodes call: it keeps votes back while this node may not give any (fresh.go), notes how far the leader has
-// committed, and watches over a snapshot that comes in.
+// arriving filters the calls that other nodes make to this one. It refuses vote requests while this node may not vote (fresh.go), records how far the leader
+// has committed, and watches a snapshot that is being received.
 type arriving struct {
 	in    <-chan raft.RPC
 	out   chan raft.RPC
@@ -75,35 +75,35 @@ func (a *arriving) close() {
 	a.done.Wait()
 }
 
-// watched is a stream that another node sends: when it stands still, the streams of raft that were accepted are closed, which ends the wait; the nodes open new
-// ones. When this node stops, its port closes them.
+// watched is a snapshot stream from another node. If it stalls, all accepted raft streams are closed, which ends the wait; the nodes then open new ones. When
+// this node stops, its port closes the streams.
 type watched struct {
 	io.Reader
 	port *peer.Port
 }
 
-// Read waits for bytes, and no longer than stallLimit.
+// Read waits for bytes, but no longer than stallLimit.
 func (w *watched) Read(b []byte) (int, error) {
 	limit := time.AfterFunc(stallLimit, func() { w.port.CloseAccepted(peer.Raft) })
 	defer limit.Stop()
 	return w.Reader.Read(b)
 }
 
-// dialled is a stream of raft's calls to another node. A write that stands still ends it, whatever deadline raft gives to all of a call. The carrier closes those
-// that are open when the node stops.
+// dialled is an outgoing raft stream. A stalled write closes it, whatever deadline raft has set for the whole call. The carrier closes the open ones when the
+// node stops.
 type dialled struct {
 	net.Conn
 	of *links
 }
 
-// writePiece is how many bytes have to get through within stallLimit.
+// writePiece is how many bytes must be sent within stallLimit.
 const writePiece = 256 << 10
 
 // Write sends bytes.
 func (d *dialled) Write(b []byte) (n int, err error) {
 	for n < len(b) && err == nil {
 		var m int
-		limit := time.AfterFunc(stallLimit, func() { _ = d.Conn.Close() }) // the write fails then
+		limit := time.AfterFunc(stallLimit, func() { _ = d.Conn.Close() }) // makes the write fail
 		m, err = d.Conn.Write(b[n:min(len(b), n+writePiece)])
 		limit.Stop()
 		n += m
@@ -117,7 +117,7 @@ func (d *dialled) Close() error {
 	return d.Conn.Close()
 }
 
-// links are the streams that were dialled.
+// links are the open outgoing streams.
 type links struct {
 	mu    sync.Mutex
 	conns map[*dialled]bool
@@ -129,7 +129,7 @@ func (o *links) add(c net.Conn) net.Conn {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.ended {
-		_ = c.Close() // the node stops
+		_ = c.Close() // the node is stopping
 	} else {
 		if o.conns == nil {
 			o.conns = map[*dialled]bool{}
@@ -145,7 +145,7 @@ func (o *links) forget(d *dialled) {
 	delete(o.conns, d)
 }
 
-// close ends all of them: what waits on one fails.
+// close closes all streams, so that everything that waits on them fails.
 func (o *links) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -1,11 +1,11 @@
-// Package retention says which records of a queue may go, and remembers which went. It is pure: options, positions of sinks and the log clock
-// in, spans of stamps out. What that does to rows is in broker/state/retain.go, what it does to files in broker/state/reclaim.go, and who asks
-// for it, and when, in broker/retain.go.
+// Package retention decides which records of a queue may be removed, and remembers which were. It is pure: it computes spans of stamps from options,
+// positions of sinks and the log clock. broker/state/retain.go applies the result to rows, broker/state/reclaim.go to files, and broker/retain.go decides
+// when to ask.
 //
-// A queue's log is in stamp order and retention goes by age, so what went is everything below one stamp. There is one exception: a window whose
-// intent is open stays as it is, whatever retention, a delete or anybody says (design invariant 2). When the stamp moves over such a window,
-// the window is kept, an island, until its pointer has moved. Whether the window itself was whole when its intent came does not matter: what
-// had gone before is in its `lost`, and nothing goes while it is open, so each listing of it is the same.
+// A queue's log is in stamp order and retention goes by age, so the removed records are those below one stamp. There is one exception: a window whose intent
+// is open does not change, whatever retention or a delete demands (design invariant 2). When the stamp moves past such a window, the window is kept as an
+// island until its pointer has moved. Records may have been removed from the window before its intent came. They are listed in its `lost`, and nothing is
+// removed while it is open, so every listing of it is the same.
 //
 // Read this file, then rules.go.
 package retention
@@ -17,23 +17,23 @@ import (
 	"queen/stages"
 )
 
-// Span is the stamps with From <= ts < To.
+// Span is the range of stamps From <= ts < To.
 type Span struct{ From, To stages.Micros }
 
-// Empty says that no stamp is in it.
+// Empty says whether the span contains no stamp.
 func (s Span) Empty() bool { return s.From >= s.To }
 
 func (s Span) and(o Span) Span { return Span{max(s.From, o.From), min(s.To, o.To)} }
 
-// Removed says what went of a queue: all stamps below Below that are in no span of Kept.
+// Removed says what was removed from a queue: all stamps below Below, except those in the spans of Kept.
 //
-// Invariant: the spans of Kept are not empty, in order, apart from each other, and end at or below Below, which only rises.
+// Invariant: the spans of Kept are not empty, are in order, do not touch, and end at or below Below. Below only rises.
 type Removed struct {
-	Below stages.Micros // 0: nothing ever went
+	Below stages.Micros // 0: nothing was ever removed
 	Kept  []Span
 }
 
-// Live returns the stamps that did not go, from <= ts < before, in order.
+// Live returns the spans that still exist within from <= ts < before, in order.
 func (r Removed) Live(from, before stages.Micros) []Span {
 	var live []Span
 	wanted := Span{from, before}
@@ -48,7 +48,7 @@ func (r Removed) Live(from, before stages.Micros) []Span {
 	return live
 }
 
-// Has says whether the records of a stamp are there.
+// Has says whether records with this stamp still exist.
 func (r Removed) Has(ts stages.Micros) bool {
 	return ts >= r.Below || holds(r.Kept, ts)
 }
@@ -57,16 +57,16 @@ func holds(spans []Span, ts stages.Micros) bool {
 	return slices.ContainsFunc(spans, func(s Span) bool { return s.From <= ts && ts < s.To })
 }
 
-// Go returns what goes, in order, when everything below a stamp is to go except what is frozen.
+// Go returns the spans that will be removed, in order, if everything below before is removed except what is frozen.
 func (r Removed) Go(before stages.Micros, frozen []Span) []Span {
 	return without(r.Live(stages.Beginning, before), frozen)
 }
 
-// Remove returns what has gone after that.
+// Remove returns the state after that removal.
 func (r Removed) Remove(before stages.Micros, frozen []Span) Removed {
 	var kept []Span
 	for _, k := range r.Kept {
-		kept = append(kept, Span{max(k.From, before), k.To}) // what of an island lies beyond
+		kept = append(kept, Span{max(k.From, before), k.To}) // the part of an island above the new cut-off
 	}
 	for _, live := range r.Live(stages.Beginning, before) {
 		for _, f := range frozen {
@@ -79,7 +79,7 @@ func (r Removed) Remove(before stages.Micros, frozen []Span) Removed {
 	return out
 }
 
-// without returns what of some spans, in order, is in none of others.
+// without returns the parts of spans that are in none of others. spans must be in order.
 func without(spans, others []Span) []Span {
 	for _, o := range union(others) {
 		var rest []Span
@@ -95,7 +95,7 @@ func without(spans, others []Span) []Span {
 	return spans
 }
 
-// union sorts spans and joins those that touch.
+// union sorts spans and merges those that touch.
 func union(spans []Span) []Span {
 	spans = slices.DeleteFunc(slices.Clone(spans), Span.Empty)
 	slices.SortFunc(spans, func(a, b Span) int { return cmp.Compare(a.From, b.From) })

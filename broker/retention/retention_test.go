@@ -21,7 +21,7 @@ func TestCutoff(t *testing.T) {
 	for name, tc := range map[string]struct {
 		rules retention.Rules
 		sinks []retention.Sink
-		end   int64 // of the pointer that the queue is held for; 0 = not known
+		end   int64 // end of the pointer that the queue is held for; 0 = not known
 		want  int64
 	}{
 		"nothing is set":              {retention.Rules{}, nil, 0, 0},
@@ -52,7 +52,7 @@ func TestCutoff(t *testing.T) {
 	}
 }
 
-// TestRemoved: what is there and what goes, against a set of stamps.
+// TestRemoved compares Removed with a plain set of stamps: what exists and what is removed.
 func TestRemoved(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	const top = 60

@@ -9,33 +9,35 @@ import (
 const (
 	second = stages.Micros(1_000_000)
 
-	// holdSlack is how far below the pointer of the sink that it waits for a held queue keeps its records (reference: the floor of the hold).
+	// holdSlack is the safety margin of a held queue: it keeps its records down to this far below the pointer of the sink that it waits for (reference: the
+	// floor of the hold).
 	holdSlack = 60 * second
 
-	// Forever is a cut-off above every stamp: of a queue that was deleted.
+	// Forever is a cut-off above every stamp. It is used for a deleted queue.
 	Forever = stages.Micros(math.MaxInt64)
 )
 
-// Rules is what the options of a queue say.
+// Rules are the retention options of a queue.
 type Rules struct {
-	Seconds int64  // records older than that go; 0 = none
-	MaxWait int64  // the same, and the hold does not matter; 0 = none
-	Hold    string // name of the sink that Seconds waits for; "" = none
-	HoldMax int64  // for how long it waits at most
+	Seconds int64  // records older than this are removed; 0: never
+	MaxWait int64  // the same, but without regard to the hold; 0: never
+	Hold    string // name of the sink that Seconds waits for; "": none
+	HoldMax int64  // how long it waits at most, in seconds
 }
 
-// Any says whether anything ever goes.
+// Any says whether the rules ever remove anything.
 func (r Rules) Any() bool { return r.Seconds > 0 || r.MaxWait > 0 }
 
-// Sink is where a sink that has adopted the queue stands, read off its rows.
+// Sink says how far a sink that has adopted the queue is, according to its rows.
 type Sink struct {
 	Name     string
-	Position stages.Micros // everything below is in the lake, or was not wanted; stages.Beginning: nothing is
-	Open     Span          // the window whose intent is open, from Position on; empty: there is none
-	Wait     stages.Micros // retention of every kind waits for it so long (contract S10)
+	Position stages.Micros // everything below is in the lake or was not wanted; stages.Beginning: nothing is
+	Open     Span          // the open window, which begins at Position; empty: none
+	Wait     stages.Micros // how long all kinds of retention wait for this sink (contract S10)
 }
 
-// Cutoff returns the stamp below which records go. end is the tEnd of the pointer of the sink that the queue is held for, if that is known.
+// Cutoff returns the stamp below which records are removed. end is the tEnd of the pointer of the sink for which the queue is held; known says whether there
+// is one.
 func (r Rules) Cutoff(now stages.Micros, sinks []Sink, end stages.Micros, known bool) stages.Micros {
 	cutoff := stages.Micros(0)
 	if r.Seconds > 0 {
@@ -54,7 +56,7 @@ func (r Rules) Cutoff(now stages.Micros, sinks []Sink, end stages.Micros, known 
 	return await(cutoff, sinks)
 }
 
-// await lowers a cut-off to where the sinks stand, by the wait of each at most.
+// await lowers a cut-off to the position of the slowest sink, but for each sink by no more than its Wait.
 func await(cutoff stages.Micros, sinks []Sink) stages.Micros {
 	least := cutoff
 	for _, s := range sinks {
@@ -63,7 +65,7 @@ func await(cutoff stages.Micros, sinks []Sink) stages.Micros {
 	return max(least, 0)
 }
 
-// Frozen returns what must not go: the open windows of all sinks.
+// Frozen returns what must not be removed: the open windows of all sinks.
 func Frozen(sinks []Sink) []Span {
 	var frozen []Span
 	for _, s := range sinks {
@@ -74,7 +76,7 @@ func Frozen(sinks []Sink) []Span {
 	return frozen
 }
 
-// ago is the stamp so many seconds before now, 0 when that is before the epoch.
+// ago returns the stamp this many seconds before now, or 0 if that is before the epoch.
 func ago(now stages.Micros, seconds int64) stages.Micros {
 	if seconds > int64(now/second) {
 		return 0

@@ -6,8 +6,8 @@ import (
 	"queen/stages"
 )
 
-// Opening makes a reader of bodies see payloads as the producer sent them. What this key cannot open is handed on as it is stored, and marked
-// (stages.Record.Sealed). It is for one goroutine, as a call of stages.Log.Bodies is.
+// Opening wraps a reader of bodies, so that it sees payloads as the producer sent them. A payload that this key cannot open is passed on as it is stored, and
+// marked (stages.Record.Sealed). Use one per goroutine, as for a call of stages.Log.Bodies.
 func Opening(k *Key, into func(i int, body stages.Body) error) func(i int, body stages.Body) error {
 	o := &opened{key: k}
 	o.records, o.each = o.all, o.one
@@ -20,20 +20,20 @@ func Opening(k *Key, into func(i int, body stages.Body) error) func(i int, body 
 	}
 }
 
-// opened is the body of one append whose payloads are sealed. One serves all appends of a call.
+// opened is the body of an append with sealed payloads. It is reused for all appends of a call.
 type opened struct {
 	stages.Body
 	key  *Key
 	work Work
 
 	records iter.Seq2[stages.Record, error]
-	each    func(stages.Record, error) bool // one, bound once: a loop would allocate for each append
+	each    func(stages.Record, error) bool // the method one, bound once: a closure would be allocated for each append
 	yield   func(stages.Record, error) bool
 }
 
 var _ stages.Body = (*opened)(nil)
 
-// Records yields the records opened; a payload is good until the next record is asked for.
+// Records yields the records with opened payloads. A payload is valid until the next record is read.
 func (o *opened) Records() iter.Seq2[stages.Record, error] { return o.records }
 
 func (o *opened) all(yield func(stages.Record, error) bool) {

@@ -1,11 +1,10 @@
-// Package seal is encryption at rest: AES-256-GCM in the envelope of the wire contract (docs/formats.md section 10), under the one key that all
-// nodes of a cluster share.
+// Package seal is encryption at rest: AES-256-GCM in the envelope of the wire contract (docs/formats.md section 10). All nodes of a cluster share one key.
 //
-// A push is sealed when its command is prepared, before it is proposed, so what is stored is decided by the bytes of the command and not by
-// who applies it. Sealing is random: nothing that has to come out the same twice (offsets, transaction ids, objects of the lake) looks at an
-// envelope. Payloads are opened where bodies leave the broker (opening.go), once for every reader.
+// A push is sealed when its command is prepared, before it is proposed. So the bytes of the command decide what is stored, not the node that applies it.
+// Sealing is random, so nothing that must be reproducible (offsets, transaction ids, objects of the lake) depends on an envelope. Payloads are opened where
+// bodies leave the broker (opening.go), in one place for all readers.
 //
-// It keeps no key but the one it is given, and says of it no more than its fingerprint. Which queues seal, and under whose key, is the state's:
+// The package stores no key except the one it is given, and reveals only its fingerprint. The state decides which queues seal, and with which key:
 // broker/state/push.go.
 package seal
 
@@ -23,9 +22,9 @@ import (
 )
 
 const (
-	// KeyBytes is the length of a key; it is written with twice as many hex digits.
+	// KeyBytes is the length of a key. It is written as twice as many hex digits.
 	KeyBytes = 32
-	// IVBytes is how many random bytes an envelope takes and stores. The first 12 of them are the nonce of GCM, the others are only stored.
+	// IVBytes is the number of random bytes in an envelope. The first 12 are the GCM nonce; the others are stored but not used.
 	IVBytes = 16
 
 	nonceBytes = 12
@@ -36,14 +35,14 @@ const (
 	partTag  = `","authTag":"`
 	partEnd  = `"}`
 
-	shortText = (IVBytes + 2) / 3 * 4 // 16 bytes in base64: iv and tag
+	shortText = (IVBytes + 2) / 3 * 4 // base64 length of 16 bytes: iv and tag
 	around    = len(partText) + len(partIV) + shortText + len(partTag) + shortText + len(partEnd)
 )
 
-// Fingerprint names a key and says nothing else about it; 0 names none.
+// Fingerprint identifies a key without revealing it; 0: no key.
 type Fingerprint uint64
 
-// String is 16 hex digits, empty for none.
+// String returns 16 hex digits, or "" for no key.
 func (f Fingerprint) String() string {
 	if f == 0 {
 		return ""
@@ -51,16 +50,16 @@ func (f Fingerprint) String() string {
 	return fmt.Sprintf("%016x", uint64(f))
 }
 
-// Key seals and opens. A nil Key is that of a node which was given none. It may be used by many goroutines.
+// Key seals and opens payloads. A node without a key has a nil Key. A Key is safe for concurrent use.
 type Key struct {
 	aead  cipher.AEAD
 	print Fingerprint
 }
 
-// ErrKey is what a key that cannot be read is refused with; the text never holds any of it.
+// ErrKey is the error for a key that cannot be parsed. Its text never contains any part of the key.
 var ErrKey = errors.New("is not 64 hex digits")
 
-// ParseKey reads a key from its 64 hex digits.
+// ParseKey parses a key from its 64 hex digits.
 func ParseKey(text string) (*Key, error) {
 	raw, err := hex.DecodeString(text)
 	if err != nil || len(raw) != KeyBytes {
@@ -79,7 +78,7 @@ func ParseKey(text string) (*Key, error) {
 	return &Key{aead: aead, print: Fingerprint(max(1, binary.BigEndian.Uint64(mac.Sum(nil))))}, nil
 }
 
-// Fingerprint names the key; it is 0 for a nil Key.
+// Fingerprint returns the fingerprint of the key, or 0 for a nil Key.
 func (k *Key) Fingerprint() Fingerprint {
 	if k == nil {
 		return 0
@@ -87,35 +86,40 @@ func (k *Key) Fingerprint() Fingerprint {
 	return k.print
 }
 
-// String is the fingerprint, so that a key which ends up in a text shows no more than that.
+// String returns the fingerprint, so that a key that ends up in some text reveals nothing more.
 func (k *Key) String() string { return k.Fingerprint().String() }
 
-// Format writes String for every verb.
+// Format writes the result of String for every verb.
 func (k *Key) Format(f fmt.State, _ rune) { fmt.Fprint(f, k.String()) }
 
-// MarshalText is String; encoding/json uses it too.
+// MarshalText returns the result of String. encoding/json uses it too.
 func (k *Key) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
-// SealedLen is the length of the envelope of so many bytes of payload.
+// SealedLen returns the length of the envelope for a payload of this length.
 func SealedLen(plain int) int { return around + base64.StdEncoding.EncodedLen(plain) }
 
-// PlainLen is how many bytes of payload an envelope holds, which takes no key; ok is false for what does not have the form of an envelope.
+// PlainLen returns the length of the payload in an envelope. It needs no key. ok is false if the bytes do not have the form of an envelope.
 func PlainLen(stored []byte) (n int, ok bool) {
 	text, _, _, ok := split(stored)
 	if !ok {
 		return 0, false
 	}
-	n = len(text) / 4 * 3
+	return decodedLen(text), true
+}
+
+// decodedLen returns the decoded length of a base64 text.
+func decodedLen(text []byte) int {
+	n := len(text) / 4 * 3
 	for i := 1; i <= 2 && i <= len(text) && text[len(text)-i] == '='; i++ {
 		n--
 	}
-	return n, true
+	return n
 }
 
-// Work is memory for one call after the other of one goroutine; its zero value is ready.
+// Work is scratch memory for successive calls on one goroutine. Its zero value is ready for use.
 type Work struct{ buf []byte }
 
-// Seal appends the envelope of a payload to dst. The iv must be random and never used again under this key.
+// Seal appends the envelope of a payload to dst. The iv must be random and must never be reused with this key.
 func (k *Key) Seal(dst, plain []byte, iv [IVBytes]byte, w *Work) []byte {
 	w.buf = append(w.buf[:0], iv[:]...)
 	w.buf = k.aead.Seal(w.buf, w.buf[:nonceBytes], plain, nil)
@@ -127,8 +131,8 @@ func (k *Key) Seal(dst, plain []byte, iv [IVBytes]byte, w *Work) []byte {
 	return append(dst, partEnd...)
 }
 
-// Open returns the payload of an envelope, which lies in w and is good until w is used again. ok is false when this key did not seal it, or
-// when it is none.
+// Open returns the payload of an envelope. The payload lies in w and is valid until w is used again. ok is false if the bytes are not an envelope, or were
+// not sealed with this key.
 func (k *Key) Open(stored []byte, w *Work) (plain []byte, ok bool) {
 	text, iv, tag, ok := split(stored)
 	if k == nil || !ok {
@@ -136,13 +140,14 @@ func (k *Key) Open(stored []byte, w *Work) (plain []byte, ok bool) {
 	}
 	w.buf = w.buf[:0]
 	var err error
-	for _, part := range [][]byte{iv, text, tag} {
-		if w.buf, err = strict.AppendDecode(w.buf, part); err != nil {
+	for _, part := range []struct {
+		text   []byte
+		length int
+	}{{iv, IVBytes}, {text, decodedLen(text)}, {tag, tagBytes}} {
+		end := len(w.buf) + part.length
+		if w.buf, err = strict.AppendDecode(w.buf, part.text); err != nil || len(w.buf) != end { // the length differs if the decoder skipped line breaks
 			return nil, false
 		}
-	}
-	if len(w.buf) < IVBytes+tagBytes {
-		return nil, false
 	}
 	sealed := w.buf[IVBytes:]
 	if plain, err = k.aead.Open(sealed[:0], w.buf[:nonceBytes], sealed, nil); err != nil {
@@ -151,10 +156,10 @@ func (k *Key) Open(stored []byte, w *Work) (plain []byte, ok bool) {
 	return plain, true
 }
 
-// strict takes one spelling of each text.
+// strict accepts only one encoding of each text.
 var strict = base64.StdEncoding.Strict()
 
-// split cuts an envelope into its three base64 texts: of the sealed payload, of the iv and of the tag.
+// split splits an envelope into its three base64 texts: the sealed payload, the iv and the tag.
 func split(stored []byte) (text, iv, tag []byte, ok bool) {
 	n := len(stored) - around
 	if n < 0 || n%4 != 0 {

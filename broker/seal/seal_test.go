@@ -32,7 +32,7 @@ func iv(first byte) (out [IVBytes]byte) {
 	return out
 }
 
-// The example of docs/formats.md section 10, made again.
+// Sealing reproduces the example of docs/formats.md section 10.
 func TestExample(t *testing.T) {
 	k := key(t, text)
 	doc, err := os.ReadFile("../../docs/formats.md")
@@ -48,7 +48,7 @@ func TestExample(t *testing.T) {
 	}
 }
 
-// Payloads of every kind and length come back byte for byte; neither another key nor a changed byte of the envelope opens anything.
+// Payloads of every kind and length are returned byte for byte. An envelope does not open with another key or with a changed byte.
 func TestRoundTrip(t *testing.T) {
 	k, other := key(t, text), key(t, "ff"+text[2:])
 	var seal, open, wrong Work
@@ -82,13 +82,13 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// ivTail says that a place of an envelope holds one of the four bytes that are stored with the nonce and used for nothing.
+// ivTail reports whether a position of an envelope is in the four bytes that are stored with the nonce and not used.
 func ivTail(stored []byte, at int) bool {
 	first := bytes.Index(stored, []byte(partIV)) + len(partIV)
 	return at >= first+16 && at < first+shortText
 }
 
-// Two envelopes of one payload differ, since their ivs do.
+// Two envelopes of the same payload differ, because their ivs do.
 func TestIV(t *testing.T) {
 	k := key(t, text)
 	a, b := k.Seal(nil, []byte("1"), iv(1), new(Work)), k.Seal(nil, []byte("1"), iv(2), new(Work))
@@ -97,7 +97,7 @@ func TestIV(t *testing.T) {
 	}
 }
 
-// A key that is not 64 hex digits is refused, and no text of a key or of its refusal shows it.
+// A key that is not 64 hex digits is refused. No text about a key shows it.
 func TestKeyIsNeverShown(t *testing.T) {
 	for _, bad := range []string{"", text[2:], text + "00", "zz" + text[2:], strings.Repeat(" ", 64)} {
 		if k, err := ParseKey(bad); err == nil || k != nil || bad != "" && strings.Contains(err.Error(), bad) {
@@ -124,7 +124,7 @@ func TestKeyIsNeverShown(t *testing.T) {
 	}
 }
 
-// stored is a body in memory.
+// stored is an in-memory body.
 type stored struct {
 	flags   uint32
 	records []stages.Record
@@ -148,7 +148,8 @@ func (b stored) Records() iter.Seq2[stages.Record, error] {
 	}
 }
 
-// A reader sees what producers sent; what cannot be opened as it is stored, and marked. What was never sealed is not looked at, whatever it says.
+// A reader gets the payloads as producers sent them. One that cannot be opened is returned as stored, and marked. Payloads that were never sealed are
+// not touched, whatever they contain.
 func TestOpening(t *testing.T) {
 	k := key(t, text)
 	sealed := k.Seal(nil, []byte(`{"a":1}`), iv(1), new(Work))
@@ -172,7 +173,7 @@ func TestOpening(t *testing.T) {
 	if strings.Join(got, "|") != want {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "|"), want)
 	}
-	first := Opening(k, func(_ int, b stages.Body) error { // who stops reading is asked no more
+	first := Opening(k, func(_ int, b stages.Body) error { // a reader that stops is not called again
 		for range b.Records() {
 			break
 		}
@@ -183,19 +184,37 @@ func TestOpening(t *testing.T) {
 	}
 }
 
-// FuzzOpen: nothing opens that the key did not seal, and what it sealed does; neither takes more memory than a few times its input.
+// FuzzOpen checks that an envelope that opens is exactly what the key makes of its payload and iv. A sealed payload opens only with its key, and not
+// with one bit changed. Both take at most a few times the memory of their input.
 func FuzzOpen(f *testing.F) {
-	k := key(f, text)
+	k, other := key(f, text), key(f, "ff"+text[2:])
 	f.Add([]byte(`{"a":1}`), uint32(3))
 	f.Add(k.Seal(nil, []byte("1"), iv(1), new(Work)), uint32(0))
 	f.Fuzz(func(t *testing.T, b []byte, bit uint32) {
-		if _, ok := k.Open(b, new(Work)); ok {
-			return // a mutator may put an envelope together from pieces it was given
+		var plain, sealed []byte
+		var ok bool
+		hostile.Bounded(t, len(b), 8, func() { plain, ok = k.Open(b, new(Work)) })
+		if ok {
+			_, ivText, _, _ := split(b)
+			raw, err := strict.AppendDecode(nil, ivText)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if again := k.Seal(nil, plain, [IVBytes]byte(raw), new(Work)); !bytes.Equal(again, b) {
+				t.Errorf("%q opens, and would be sealed as %q", b, again)
+			}
 		}
-		sealed := k.Seal(nil, b, iv(byte(bit)), new(Work))
+		hostile.Bounded(t, len(b), 8, func() { sealed = k.Seal(nil, b, iv(byte(bit)), new(Work)) })
 		if got, ok := k.Open(sealed, new(Work)); !ok || !bytes.Equal(got, b) {
 			t.Errorf("%q came back as %q, %v", b, got, ok)
 		}
-		hostile.Bounded(t, len(b), 8, func() { k.Open(b, new(Work)) })
+		if _, ok := other.Open(sealed, new(Work)); ok {
+			t.Errorf("another key opens %q", sealed)
+		}
+		if at := int(uint64(bit) % (8 * uint64(len(sealed))) / 8); !ivTail(sealed, at) {
+			if _, ok := k.Open(hostile.Flip(sealed, bit), new(Work)); ok {
+				t.Errorf("%q opens with a bit of byte %d changed", sealed, at)
+			}
+		}
 	})
 }

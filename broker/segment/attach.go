@@ -15,14 +15,13 @@ import (
 	"queen/stages"
 )
 
-// attachment is one queue at boot. Attach verifies everything below the tail and changes nothing on the disk; Settle does the
-// rest, once the caller knows that the log holds what is about to go. Each step of it leaves a folder that the next boot with
-// the same tail brings to the same end:
+// attachment is one queue at boot. Attach verifies everything below the tail and changes nothing on the disk. Settle makes the changes, once the caller knows
+// that the raft log holds what is about to be removed. After a crash between any two steps, the next boot with the same tail reaches the same result:
 //
-//	temporary files go             nobody reads them
-//	missing indexes are rebuilt    each is written to a temporary name, synced, renamed
-//	indexes behind the tail go, folder synced    before the cut, so that no index outlives the frames it names
-//	higher segments go, last is cut, folder synced
+//	remove temporary files                           nobody reads them
+//	rebuild missing indexes                          each is written to a temporary name, synced, renamed
+//	remove indexes after the tail, sync the folder   before the cut, so that no index outlives its frames
+//	remove higher segments, cut the last one, sync the folder
 type attachment struct {
 	s        *Store
 	q        *queueLog
@@ -31,21 +30,21 @@ type attachment struct {
 	segments map[uint32]int64 // number -> length of the .seg file
 	indexes  map[uint32]bool
 	temps    []string  // names of temporary files
-	lost     []lost    // indexes that have to be written again
-	behind   []string  // names that go
-	free     sync.Pool // buffers of index files
+	lost     []lost    // indexes that must be rebuilt
+	behind   []string  // names of files that will be removed
+	free     sync.Pool // buffers for reading index files
 }
 
 // lost is a sealed segment without a usable index.
 type lost struct {
 	seg uint32
-	end int64 // of its frames
+	end int64 // end of its frames
 }
 
-// Attach takes over the files of a queue at boot: `to` and `dropped` are what the state stores. Files may hold more, which Settle removes from
-// the disk for good, and so may segments that were dropped; but not less (ErrShort). Damage below the tail in anything that is scanned, and a tail that is not the
-// end of a frame, wraps stages.ErrDamaged and names file and place. Nothing on the disk is changed. Between Attach and Settle
-// the queue's last stamp can be read, and nothing else.
+// Attach takes over the files of a queue at boot. to and dropped are what the state stores. The files may hold more: Settle removes that for good, and also
+// segments that were dropped. If they hold less, the error is ErrShort. Damage below the tail in anything that is scanned, or a tail that is not the end of a
+// frame, is an error that wraps stages.ErrDamaged and names file and position. Attach changes nothing on the disk. Until Settle, only the queue's last stamp
+// can be read.
 func (s *Store) Attach(queue stages.QueueID, to Tail, dropped Dropped) error {
 	s.mu.Lock()
 	known, err := s.queues[queue], s.usable()
@@ -71,7 +70,7 @@ func (s *Store) Attach(queue stages.QueueID, to Tail, dropped Dropped) error {
 	return nil
 }
 
-// Last returns the stamp of the last frame of an attached queue, stages.Beginning when it has none.
+// Last returns the stamp of the last frame of an attached queue, or stages.Beginning if it has none.
 func (s *Store) Last(queue stages.QueueID) stages.Micros {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,9 +80,8 @@ func (s *Store) Last(queue stages.QueueID) stages.Micros {
 	return stages.Beginning
 }
 
-// Settle brings the disk to what was attached: for each such queue everything behind its tail goes, and indexes that were
-// missing are written; the folders of all other queues go too, since they were made by entries that the state will apply
-// again. Call it once, after the last Attach and before the first Append.
+// Settle makes the disk match what was attached. In each attached queue it removes everything after the tail and writes missing indexes. It removes the
+// folders of all other queues: they were created by entries that the state will apply again. Call it once, after the last Attach and before the first Append.
 func (s *Store) Settle() error {
 	if err := s.makeDir(s.o.Dir); err != nil {
 		return err
@@ -116,7 +114,7 @@ func (a *attachment) settle() error {
 	return a.cut()
 }
 
-// list reads the folder, and notes what lies behind the tail.
+// list reads the folder and notes the files that lie after the tail.
 func (a *attachment) list() error {
 	fsys, dir := a.s.o.FS, a.q.dir
 	names, err := fsys.List(dir)
@@ -153,8 +151,7 @@ func (a *attachment) list() error {
 
 func (a *attachment) path(name string) string { return a.s.o.FS.PathJoin(a.q.dir, name) }
 
-// verify fills the log with what lies below the tail. Sealed segments are looked at beside each other: there may be thousands, and a start
-// waits for them.
+// verify reads the log up to the tail. It reads segments in parallel, because there may be thousands and the start waits for them.
 func (a *attachment) verify() error {
 	found := make([]attached, a.to.Seg)
 	var work errgroup.Group
@@ -172,7 +169,7 @@ func (a *attachment) verify() error {
 		return err
 	}
 	for _, x := range found {
-		if x.seg == 0 { // dropped
+		if x.seg == 0 { // the segment was dropped
 			continue
 		}
 		if x.first < a.q.last {
@@ -183,17 +180,17 @@ func (a *attachment) verify() error {
 	return nil
 }
 
-// attached is what was found of one segment.
+// attached is the result of look for one segment.
 type attached struct {
 	seg         uint32
 	first, last stages.Micros
-	sealed      *sealed // nil: it takes appends
-	lost        bool    // and its index has to be written again
-	end         int64   // of its frames
-	entries     []byte  // of the one that takes appends
+	sealed      *sealed // nil: the segment is open
+	lost        bool    // its index must be rebuilt
+	end         int64   // end of its frames
+	entries     []byte  // only of the open segment
 }
 
-// take adds a segment to the log, in rising order.
+// take adds a segment to the log. Segments must be added in rising order.
 func (a *attachment) take(x attached) {
 	a.q.last = x.last
 	if x.sealed == nil {
@@ -209,7 +206,7 @@ func (a *attachment) take(x attached) {
 	}
 }
 
-// look reads one segment, and changes nothing: it runs beside others.
+// look reads one segment. It changes nothing, because it runs in parallel with others.
 func (a *attachment) look(seg uint32) (attached, error) {
 	size, ok := a.segments[seg]
 	wanted := int64(segmentHeaderLen + frameHeaderLen)
@@ -225,7 +222,7 @@ func (a *attachment) look(seg uint32) (attached, error) {
 	return a.lookLast(seg)
 }
 
-// lookSealed takes a sealed segment by its index, or by scanning it when the index is no use.
+// lookSealed reads the index of a sealed segment, or scans the segment if the index is missing or unusable.
 func (a *attachment) lookSealed(seg uint32, size int64) (attached, error) {
 	end := size
 	if seg == a.to.Seg {
@@ -251,7 +248,7 @@ func (a *attachment) lookSealed(seg uint32, size int64) (attached, error) {
 	return attached{seg: seg, first: x.first, last: x.last, sealed: x, lost: missing, end: end}, nil
 }
 
-// readIndex returns nil when there is no usable index.
+// readIndex returns nil if there is no usable index.
 func (a *attachment) readIndex(seg uint32) (*sealed, error) {
 	if !a.indexes[seg] {
 		return nil, nil
@@ -267,7 +264,7 @@ func (a *attachment) readIndex(seg uint32) (*sealed, error) {
 		return nil, fmt.Errorf("close %s: %w", path, err)
 	}
 	if readErr != nil {
-		return nil, nil // unreadable is as good as missing
+		return nil, nil // an unreadable index counts as missing
 	}
 	x, err := decodeIndex(b, a.q.id, seg)
 	if err != nil {
@@ -276,7 +273,7 @@ func (a *attachment) readIndex(seg uint32) (*sealed, error) {
 	return x, nil
 }
 
-// read reads a whole file into a buffer that is used again: there are thousands, of megabytes each.
+// read reads a whole file into a reused buffer: there are thousands of files, of megabytes each.
 func (a *attachment) read(f vfs.File) ([]byte, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -319,8 +316,8 @@ func (a *attachment) index(seg uint32, entries []byte) []byte {
 	return encodeIndex(a.q.id, seg, entries, sortedPositions(entries))
 }
 
-// rebuild writes the index of a sealed segment again. The segment is scanned once more: all indexes of a log that lost
-// them would take too much memory from Attach to here.
+// rebuild writes the index of a sealed segment again. It scans the segment a second time: keeping all lost indexes of a log since Attach would take too much
+// memory.
 func (a *attachment) rebuild(l lost) error {
 	entries, err := a.scan(l.seg, l.end)
 	if err != nil {
@@ -329,13 +326,13 @@ func (a *attachment) rebuild(l lost) error {
 	return a.s.writeFile(a.q, indexName(l.seg), a.index(l.seg, entries))
 }
 
-// lookLast takes the open segment up to the tail.
+// lookLast scans the open segment up to the tail.
 func (a *attachment) lookLast(seg uint32) (attached, error) {
 	path := a.path(segmentName(seg))
 	entries, err := a.scan(seg, a.to.Len)
 	if err != nil {
 		var short *ShortError
-		if errors.As(err, &short) { // the file is long enough: the tail is not the end of a frame
+		if errors.As(err, &short) { // the file is long enough, so the tail is not the end of a frame
 			return attached{}, damaged(path, a.to.Len, errors.New("the tail that the state stores lies inside a frame"))
 		}
 		return attached{}, err
@@ -343,7 +340,7 @@ func (a *attachment) lookLast(seg uint32) (attached, error) {
 	return attached{seg: seg, first: entryTS(entries), last: entryTS(entryAt(entries, len(entries)/entryLen-1)), entries: entries}, nil
 }
 
-// cut removes what lies behind the tail and makes that, and the rebuilt indexes, durable.
+// cut removes everything after the tail, and makes this and the rebuilt indexes durable.
 func (a *attachment) cut() error {
 	slices.SortFunc(a.behind, func(x, y string) int { return compareNames(y, x) }) // indexes first, highest number first
 	for i, name := range a.behind {

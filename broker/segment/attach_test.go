@@ -26,7 +26,7 @@ func readFile(t testing.TB, fsys vfs.FS, path string) []byte {
 	return b
 }
 
-// putFile writes a file over what is there, durably.
+// putFile durably replaces a file.
 func putFile(t testing.TB, fsys vfs.FS, path string, b []byte) {
 	t.Helper()
 	f, err := fsys.Create(path, vfs.WriteCategoryUnspecified)
@@ -41,8 +41,7 @@ func putFile(t testing.TB, fsys vfs.FS, path string, b []byte) {
 
 const dir1 = "data/segments/0000000000000001/"
 
-// The file ends at every byte of the last frame, as a torn write leaves it: to the tail before it Attach cuts, to the tail behind
-// it Attach says what is missing.
+// A torn write may end at any byte of the last frame. Attach cuts the file to the tail before that frame, and reports the missing data for the tail after it.
 func TestTornTail(t *testing.T) {
 	fsys := vfs.NewMem()
 	s, m := open(t, fsys, 0), newMaker(1, 3)
@@ -89,7 +88,7 @@ func TestTornTail(t *testing.T) {
 	}
 }
 
-// Attach to every tail there ever was, on memory and on the file system of this machine: files are cut, higher segments go.
+// Attach can go back to every earlier tail, in memory and on disk: it truncates the file and removes higher segments.
 func TestAttachToEveryTail(t *testing.T) {
 	for _, kind := range []string{"memory", "disk"} {
 		t.Run(kind, func(t *testing.T) {
@@ -225,7 +224,7 @@ func TestAttachNamesWhatIsMissing(t *testing.T) {
 	}
 }
 
-// An index that is from another life of the segment (same name, other frames) is not believed.
+// An index from another life of the segment (same name, other frames) is detected and rebuilt.
 func TestStaleIndexIsRebuilt(t *testing.T) {
 	a, b := vfs.NewMem(), vfs.NewMem()
 	sa, ma := open(t, a, 600), newMaker(1, 3)
@@ -248,8 +247,8 @@ func TestStaleIndexIsRebuilt(t *testing.T) {
 	mustRead(t, s, 1, want)
 }
 
-// Attach alone changes nothing: whether the log holds what lies behind the tails is asked between Attach and Settle. What goes
-// then is the temporary file, the lost index comes back, the file behind the tail is cut, and the queue nobody knows is gone.
+// Attach alone changes nothing, because the caller checks between Attach and Settle whether the log has the data after the tails. Settle then removes
+// the temporary file and the unknown queue, rebuilds the lost index, and truncates the file at the tail.
 func TestAttachChangesNothing(t *testing.T) {
 	fsys := vfs.NewMem()
 	s, m := open(t, fsys, 600), newMaker(1, 3)

@@ -9,7 +9,7 @@ import (
 	"queen/stages"
 )
 
-// benchStore appends n frames of so many records of about 300 bytes to the file system of this machine.
+// benchStore appends n frames with this number of records, of about 300 bytes, on disk.
 func benchStore(b *testing.B, records, n int) (*Store, int64) {
 	b.Helper()
 	s, err := Open(Options{FS: vfs.Default, Dir: b.TempDir()})

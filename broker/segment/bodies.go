@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"io/fs"
 	"runtime/debug"
+	"slices"
 	"sync"
 
 	"queen/stages"
 )
 
-// togetherBytes is how much adjacent frames may share one read.
+// togetherBytes is the most that adjacent frames may have together to be read at once.
 const togetherBytes = 1 << 20
 
 // buffers is a pool of read buffers.
@@ -30,15 +31,17 @@ func (p *buffers) put(b []byte) {
 	}
 }
 
-// Bodies calls into once for each append, in the order given; the Body is good until into returns. Before that the frame is verified:
-// header and block checksums, that it is of this queue and partition, and that its header is the one that was listed. That its body decodes
-// to as many records as the header says is verified while they are read, or behind into when it did not read them all.
-// A listing of another generation is stages.ErrStaleRef; whatever else does not fit wraps stages.ErrDamaged and names file and place. An
-// error of into is returned as it is. It may run in many goroutines.
+// Bodies calls into once for each append, in the given order. The Body is valid until into returns.
 //
-// A window (list.K > 0) is read whole, and in another order than it was written in: its segments are mapped, and the frames of a group are
-// touched before the first is used, so that their cache misses overlap. What was picked, and what can't be mapped, is read, frames that lie
-// behind each other in one read. The bytes that into sees are the same.
+// Each frame is verified first: the header and block checksums, its queue and partition, and that its header is the one that was listed. Whether the body
+// decodes to as many records as the header says is verified while into reads them, or afterwards if into did not read them all. A listing of another
+// generation is stages.ErrStaleRef. Any other mismatch wraps stages.ErrDamaged and names file and position. An error of into is returned unchanged. Bodies
+// may run on many goroutines.
+//
+// A window (list.K > 0) is read completely, and in another order than it was written. So its segments are mapped, and the frames of a group are touched
+// before the first one is used: that way their cache misses overlap. Other listings, and segments that can't be mapped, are read from the files, with one
+// read for adjacent frames. The exception is a listing with a frame that is too large for the buffer pool: its segments are mapped too, because a slow client
+// would otherwise hold a buffer of up to 48 MiB. into sees the same bytes in all cases.
 func (s *Store) Bodies(ctx context.Context, list *stages.Listing, appends []stages.Append, into func(i int, b stages.Body) error) error {
 	if len(appends) == 0 {
 		return nil
@@ -48,7 +51,7 @@ func (s *Store) Bodies(ctx context.Context, list *stages.Listing, appends []stag
 	}
 	r := &reader{s: s, list: list, into: into}
 	r.body.init()
-	if list.K > 0 {
+	if list.K > 0 || slices.ContainsFunc(appends, func(a stages.Append) bool { return a.Len > keepBuffer }) {
 		r.openAll(ctx, appends)
 	}
 	defer r.closeAll()
@@ -62,25 +65,25 @@ type reader struct {
 	into   func(i int, b stages.Body) error
 	body   body
 	buf    []byte
-	low    uint32   // segment of files[0]
-	files  []source // by segment, when they are not too many
-	one    source   // else the one that was used last
-	mapped bool     // one of files at least
+	low    uint32   // number of the segment in files[0]
+	files  []source // by segment, unless there are too many
+	one    source   // used otherwise: the last segment that was read
+	mapped bool     // at least one of files is mapped
 	frames [touchTogether][]byte
-	seen   byte // what touch read, so that the loads are not left out
+	seen   byte // result of touch, kept so that the compiler does not remove the loads
 }
 
-// source is where the frames of one segment come from, for one call: a mapping, or else a file that is opened at the first read of it.
+// source provides the frames of one segment for one call: from a mapping, or from a file that is opened at the first read.
 type source struct {
-	seg  uint32 // 0 = not used yet
+	seg  uint32 // 0: not used yet
 	path string
 	m    *mapping
 	f    *handle
 }
 
-// source returns that of a segment.
+// source returns the source of a segment.
 func (r *reader) source(seg uint32) *source {
-	if i := seg - r.low; uint64(i) < uint64(len(r.files)) { // segments below low are far above it here
+	if i := seg - r.low; uint64(i) < uint64(len(r.files)) { // a segment below low wraps around to a huge index
 		return &r.files[i]
 	}
 	if r.one.seg != seg {
@@ -114,8 +117,8 @@ func (r *reader) closeAll() {
 	}
 }
 
-// read reads all appends. A page of a mapping that the disk can't give back, or that was cut off the file, is a fault of this goroutine; it
-// becomes an error that names the file.
+// read reads all appends. If the disk cannot return a mapped page, or the file was cut, this goroutine gets a fault; read converts it to an error that names
+// the file.
 func (r *reader) read(ctx context.Context, appends []stages.Append) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(r.mapped))
 	defer func() {
@@ -136,7 +139,7 @@ func (r *reader) read(ctx context.Context, appends []stages.Append) (err error) 
 	return nil
 }
 
-// readSome reads some appends from first on and returns the one behind them.
+// readSome reads some appends, starting with first, and returns the index after the last of them.
 func (r *reader) readSome(appends []stages.Append, first int) (end int, err error) {
 	x := r.source(appends[first].Seg)
 	if x.m != nil {
@@ -146,7 +149,7 @@ func (r *reader) readSome(appends []stages.Append, first int) (end int, err erro
 	return end, r.readTogether(x, appends, first, end, size)
 }
 
-// together finds the frames from first on that lie behind each other in one segment.
+// together returns how many frames, starting with first, are adjacent in one segment.
 func together(appends []stages.Append, first int) (end int, size int64) {
 	last := appends[first]
 	size = int64(last.Len)
@@ -161,7 +164,7 @@ func together(appends []stages.Append, first int) (end int, size int64) {
 	return end, size
 }
 
-// readTogether reads frames that lie behind each other.
+// readTogether reads adjacent frames with one read.
 func (r *reader) readTogether(x *source, appends []stages.Append, first, end int, size int64) (err error) {
 	off := int64(appends[first].Off)
 	if x.f == nil {
@@ -193,7 +196,7 @@ func (r *reader) readTogether(x *source, appends []stages.Append, first, end int
 	return nil
 }
 
-// hand verifies the frame of append i and hands its body on.
+// hand verifies the frame of append i and passes its body to into.
 func (r *reader) hand(i int, a stages.Append, frame []byte, path string) error {
 	b := &r.body
 	b.path, b.whole = path, false
@@ -213,7 +216,7 @@ func (r *reader) hand(i int, a stages.Append, frame []byte, path string) error {
 	return nil
 }
 
-// open verifies that these bytes are the frame that was listed.
+// open verifies that the bytes are the listed frame.
 func (b *body) open(frame []byte, list *stages.Listing, a stages.Append) error {
 	h, block, err := decodeFrame(frame)
 	if err != nil {

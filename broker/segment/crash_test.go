@@ -12,7 +12,7 @@ import (
 	"queen/internal/rounds"
 )
 
-// moments calls do before every operation that changes a disk: each is a moment at which the machine may stop.
+// moments calls do before every operation that changes a disk: the machine may stop at each of them.
 type moments struct{ do func(op errorfs.Op) }
 
 func (*moments) String() string { return "moments" }
@@ -48,21 +48,21 @@ func syncRoot(t *testing.T, disk *vfs.MemFS) {
 	}
 }
 
-// state is what a state machine had when the machine stopped: how many frames, ending at which tail.
+// state is what a state machine had at the stop: the number of frames, and the tail at their end.
 type state struct {
 	frames int
 	tail   Tail
 }
 
-// crash is a disk after a stop, with the states it may be attached to: all whose tail was synced before. The latest is
-// what pebble would hold; an earlier one is what it holds when its own flush did not come to an end.
+// crash is a disk after a stop, with the states it may be attached to: all whose tail had been synced. Pebble would hold the latest one, or an
+// earlier one if its own flush did not finish.
 type crash struct {
 	disk   *vfs.MemFS
 	synced []state
 	at     string
 }
 
-// clones returns the disk with exactly what was synced, and twice with some of the rest.
+// clones returns the disk with exactly the synced data, and twice with some of the rest.
 func clones(disk *vfs.MemFS, rng *rand.Rand) []*vfs.MemFS {
 	return []*vfs.MemFS{
 		disk.CrashClone(vfs.CrashCloneCfg{}),
@@ -71,7 +71,7 @@ func clones(disk *vfs.MemFS, rng *rand.Rand) []*vfs.MemFS {
 	}
 }
 
-// crashRun appends and syncs on a crashable disk and returns a crash for every moment between two changes of the disk.
+// crashRun appends and syncs on a crashable disk, and returns a crash for every moment between two changes of the disk.
 func crashRun(t *testing.T, seed uint64, seal int64, payload int) ([]Frame, []crash) {
 	disk := newDisk(t)
 	rng := rand.New(rand.NewPCG(seed, 7))
@@ -102,8 +102,7 @@ func crashRun(t *testing.T, seed uint64, seal int64, payload int) ([]Frame, []cr
 	return all, crashes
 }
 
-// After a crash at any moment every state whose tail was synced finds all its frames, whatever else the disk kept, and the log
-// goes on from there as if nothing had been.
+// After a crash at any moment, every state whose tail was synced finds all its frames, whatever else the disk kept, and the log continues normally.
 func TestCrashEverywhere(t *testing.T) {
 	for _, c := range []struct {
 		seed    uint64
@@ -154,8 +153,7 @@ func recoverAt(t *testing.T, disk vfs.FS, seal int64, st state, all []Frame) err
 	return s.Close()
 }
 
-// A machine may stop again while Attach puts the folder right: the next Attach to the same tail finds the same frames. After
-// that other frames are appended and synced than the ones that were cut, and only they are there.
+// If the machine stops again during Attach, the next Attach to the same tail finds the same frames. New frames can then replace those that were cut.
 func TestCrashInAttach(t *testing.T) {
 	const seal = 700
 	all, crashes := crashRun(t, 5, seal, 60)
@@ -185,7 +183,7 @@ func TestCrashInAttach(t *testing.T) {
 	t.Logf("%d attaches after a second crash", attaches)
 }
 
-// otherHistory appends other frames than before behind st and crashes once more after Sync.
+// otherHistory appends other frames than before after st, and crashes once more after Sync.
 func otherHistory(t *testing.T, disk *vfs.MemFS, seal int64, st state, all []Frame) error {
 	s, err := Open(Options{FS: disk, Dir: "data/segments", SealBytes: seal})
 	if err != nil {

@@ -22,8 +22,8 @@ func lastOf(frames []Frame) map[stages.PartitionID]Frame {
 	return last
 }
 
-// One flipped bit in any file, before the boot or while the store is open: whatever is read is right, or an error names the
-// file. Nothing wrong is served and nothing is left out silently.
+// With one flipped bit in any file, before the boot or while the store is open, every read is either correct or fails with an error that names the
+// file. Wrong data is never returned, and nothing is silently left out.
 func TestOneFlippedBit(t *testing.T) {
 	fsys := vfs.NewMem()
 	s, m := open(t, fsys, 8_000), newMaker(4, 5)
@@ -38,7 +38,7 @@ func TestOneFlippedBit(t *testing.T) {
 	if tail.Seg < 3 {
 		t.Fatal(tail)
 	}
-	flips := rounds.Of(200, 20) // in each file: enough that every kind of field is met
+	flips := rounds.Of(200, 20) // in each file: enough to hit every kind of field
 	files := []string{"00000001.seg", "00000002.idx", "00000001.idx", segmentName(tail.Seg)}
 	for _, name := range files {
 		t.Run(name, func(t *testing.T) {
@@ -95,7 +95,7 @@ func readFlipped(t *testing.T, fsys *vfs.MemFS, name string, whole, bad []byte, 
 	return err
 }
 
-// readEachWay lets no way of reading hide behind the error of another: each must be right or fail by itself.
+// readEachWay checks every way of reading separately, so that an error of one does not hide a wrong result of another.
 func readEachWay(v View, want []Frame) error {
 	var errs []error
 	for i, f := range want {
@@ -109,7 +109,7 @@ func readEachWay(v View, want []Frame) error {
 			errs = append(errs, differs(h, f))
 		}
 		if i%3 > 0 {
-			continue // it reads what Find reads
+			continue // it reads the same as Find
 		}
 		h, ok, err = v.First(f.Partition, stages.Beginning, f.Base)
 		switch {

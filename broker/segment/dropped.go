@@ -10,10 +10,10 @@ import (
 	"queen/stages"
 )
 
-// Run is the segments From to To, both included.
+// Run is the range of segments From to To, both inclusive.
 type Run struct{ From, To uint32 }
 
-// Dropped is the segments of a queue that are not there any more, in rising order, no two runs touching.
+// Dropped lists the segments of a queue that no longer exist. The runs are in rising order and do not touch.
 type Dropped []Run
 
 // Has says whether a segment was dropped.
@@ -21,7 +21,7 @@ func (d Dropped) Has(seg uint32) bool {
 	return slices.ContainsFunc(d, func(r Run) bool { return r.From <= seg && seg <= r.To })
 }
 
-// With returns d with these segments too.
+// With returns d with these segments added.
 func (d Dropped) With(segs ...uint32) Dropped {
 	var all Dropped
 	all = append(all, d...)
@@ -40,14 +40,14 @@ func (d Dropped) With(segs ...uint32) Dropped {
 	return out
 }
 
-// Gone is files that Remove removes: segments of a queue, or all of it.
+// Gone names files for Remove: segments of a queue, or the whole queue.
 type Gone struct {
 	Queue    stages.QueueID
-	Segments []uint32 // nil = the whole folder
+	Segments []uint32 // nil: the whole folder
 }
 
-// Dead returns the segments of a queue that hold no append of a stamp for which live says true, and lie below a place; the open one is among
-// them when all of it does. live is asked for the first and the last stamp of each: it says whether there is one between.
+// Dead returns the segments that lie below a position and hold no live append. It calls live with the first and the last stamp of a segment; live says
+// whether anything between them is still needed. The open segment is included only if all of it lies below the position.
 func (v View) Dead(below Tail, live func(first, last stages.Micros) bool) (segs []uint32) {
 	for _, x := range v.sealed {
 		if (x.seg < below.Seg || x.seg == below.Seg && x.size <= below.Len) && !live(x.first, x.last) {
@@ -60,8 +60,8 @@ func (v View) Dead(below Tail, live func(first, last stages.Micros) bool) (segs 
 	return segs
 }
 
-// Drop takes segments out of a queue's log: views that are made from now on do not show them. The open one is sealed by it, without an index.
-// Nobody appends meanwhile. The files stay until Remove.
+// Drop removes segments from a queue's log: new Views do not show them. Dropping the open segment seals it, without an index. Nobody may append meanwhile.
+// The files stay until Remove.
 func (s *Store) Drop(queue stages.QueueID, segs []uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -79,7 +79,7 @@ func (s *Store) Drop(queue stages.QueueID, segs []uint32) {
 	}
 }
 
-// Forget takes a deleted queue out of the store. The caller has seen to it that no state on the disk knows it, and removes its folder with Remove.
+// Forget removes a deleted queue from the store. The caller has made sure that no state on disk refers to the queue, and removes its folder with Remove.
 func (s *Store) Forget(queue stages.QueueID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,9 +89,8 @@ func (s *Store) Forget(queue stages.QueueID) {
 	delete(s.queues, queue)
 }
 
-// Remove removes files of segments that were dropped, or of queues that were forgotten, and that no state on the disk names. Who reads one
-// reads on: a file that is open or mapped stays whole. Who opens one later gets stages.ErrStaleRef. After a crash some may be left, which
-// the next Settle removes.
+// Remove deletes the files of dropped segments or forgotten queues. No state on disk may refer to them. A reader that has a file open or mapped can finish;
+// one that opens it later gets stages.ErrStaleRef. If a crash leaves some files, the next Settle removes them.
 func (s *Store) Remove(gone []Gone) error {
 	for _, g := range gone {
 		dir := s.queueDir(g.Queue)
@@ -112,7 +111,7 @@ func (s *Store) Remove(gone []Gone) error {
 				if err := s.o.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 					return fmt.Errorf("remove %s: %w", path, err)
 				}
-				s.handles.forget(path) // after that nobody opens it again
+				s.handles.forget(path) // after this, nobody opens the file again
 			}
 			s.maps.forget(mapKey{g.Queue, seg})
 		}
@@ -121,7 +120,7 @@ func (s *Store) Remove(gone []Gone) error {
 	return nil
 }
 
-// forgetFiles lets go of what readers keep open of a queue.
+// forgetFiles drops the cached handles and mappings of a queue.
 func (s *Store) forgetFiles(queue stages.QueueID) {
 	s.maps.mu.Lock()
 	for key, x := range s.maps.open {
@@ -144,7 +143,7 @@ func (s *Store) forgetFiles(queue stages.QueueID) {
 	}
 }
 
-// Gone says whether a segment was dropped, or its queue forgotten.
+// Gone says whether a segment was dropped or its queue was forgotten.
 func (s *Store) Gone(queue stages.QueueID, seg uint32) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,7 +151,8 @@ func (s *Store) Gone(queue stages.QueueID, seg uint32) bool {
 	return q == nil || q.dropped.Has(seg)
 }
 
-// stale tells the absence of a file that was dropped, while a view or a listing still named it, from damage.
+// stale returns ErrStaleRef if a missing file belongs to a segment that was dropped while a View or a listing still named it. Otherwise a missing file is
+// damage.
 func (s *Store) stale(queue stages.QueueID, seg uint32, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -163,7 +163,7 @@ func (s *Store) stale(queue stages.QueueID, seg uint32, err error) error {
 	return fmt.Errorf("segment %d of queue %d was removed meanwhile: %w", seg, queue, stages.ErrStaleRef)
 }
 
-// Oldest returns the stamp of the first append at or above from. It reads one chunk of an index file at most.
+// Oldest returns the stamp of the first append at or after from. It reads at most one chunk of an index file.
 func (v View) Oldest(from stages.Micros) (stages.Micros, bool, error) {
 	i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].last >= from })
 	if i < len(v.sealed) {

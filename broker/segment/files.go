@@ -1,12 +1,14 @@
 package segment
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -14,7 +16,7 @@ import (
 	"queen/stages"
 )
 
-// writeCategory is the name under which a vfs counts our writes.
+// writeCategory is the category under which a vfs counts the writes of this package.
 const writeCategory vfs.DiskWriteCategory = "queen-segment"
 
 const (
@@ -30,7 +32,7 @@ func (s *Store) queueDir(queue stages.QueueID) string {
 	return s.o.FS.PathJoin(s.o.Dir, fmt.Sprintf("%016x", uint64(queue)))
 }
 
-// parseName reads a file name of a queue's folder. ok is false for a name that is not ours.
+// parseName parses a file name in a queue's folder. ok is false if it is not a name of this package.
 func parseName(name string) (seg uint32, ext string, ok bool) {
 	stem, ext, found := strings.Cut(name, ".")
 	if !found || len(stem) != 8 {
@@ -43,29 +45,50 @@ func parseName(name string) (seg uint32, ext string, ok bool) {
 	return uint32(n), "." + ext, true
 }
 
-// maxAppendFiles is how many segments may stand open for appending; each takes two descriptors.
-const maxAppendFiles = 512
+// Limits of the number of segments that are open for appending. If all of them were written to since the last sync, the next push to another queue waits
+// until closeAtOnce files are synced, and all pushes behind it wait too. So the limit should exceed the number of queues that are written to within a few
+// seconds.
+const (
+	leastAppendFiles = 512
+	mostAppendFiles  = 16 << 10
+	closeAtOnce      = 64
+)
 
-// appendFile is a segment that is appended to, or is sealed and not yet durable. It has two handles, since a vfs.File takes
-// one Write or Sync at a time and Sync runs beside Append; the second is opened before the first write through the other,
-// so it is told of every write-back error. The flags are guarded by Store.mu.
+// appendFiles returns how many segments may be open for appending. Each takes two file descriptors, and all together may take a quarter of this process's
+// limit.
+func appendFiles() int {
+	var limit syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		return leastAppendFiles
+	}
+	return int(min(max(uint64(limit.Cur)/8, leastAppendFiles), mostAppendFiles))
+}
+
+// appendFile is a segment file that is open for appending, or a sealed segment or its index that is not durable yet. A segment has two handles, because a
+// vfs.File allows only one Write or Sync at a time, and Sync runs concurrently with Append. The second handle is opened before the first write, so that it
+// receives every write-back error. Store.mu guards the flags.
 type appendFile struct {
 	path  string
-	w     vfs.File // the writer's
-	sync  vfs.File // used under Store.syncing only
-	dirty bool     // written to after the last fsync began
-	done  bool     // sealed: close when durable
+	w     vfs.File // used by the writer; nil: the file is complete
+	sync  vfs.File // only used while holding Store.syncing
+	dirty bool     // written to since the last fsync began
+	done  bool     // sealed: to be closed when durable
 	used  uint64
 	owner *queueLog
 }
 
-// writeOutBytes is after how many bytes of a segment the system is told to begin writing them. A sync comes after seconds only, and whatever
-// it finds to write then, the raft log's own syncs wait for: the slowest hundredth of pushes took half as long again.
+// writeOutBytes is after how many bytes of a segment the system is told to begin writing them to disk. A sync comes only every few seconds, and the raft
+// log's own syncs wait for everything that it has to write: without this, the slowest hundredth of pushes took half as long again.
 const writeOutBytes = 1 << 20
 
-func (f *appendFile) close() error { return errors.Join(f.w.Close(), f.sync.Close()) }
+func (f *appendFile) close() error {
+	if f.w == nil {
+		return f.sync.Close()
+	}
+	return errors.Join(f.w.Close(), f.sync.Close())
+}
 
-// write puts buf at the tail and marks what became dirty. The folder and the file are made when they are missing.
+// write writes buf at the tail and marks the file as dirty. It creates the folder and the file if they are missing.
 func (s *Store) write(q *queueLog, tail Tail, buf []byte) error {
 	if q.file == nil {
 		if err := s.openForAppend(q, tail); err != nil {
@@ -77,7 +100,7 @@ func (s *Store) write(q *queueLog, tail Tail, buf []byte) error {
 		err = fmt.Errorf("%d of %d bytes written", n, len(buf))
 	}
 	if from, end := tail.Len&^(writeOutBytes-1), (tail.Len+int64(n))&^(writeOutBytes-1); err == nil && from < end {
-		err = durable.BeginWriting(q.file.w, from, end-from)
+		s.tryBeginWriting(q.file.w, from, end-from)
 	}
 	s.mu.Lock()
 	s.uses++
@@ -101,7 +124,7 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 	}
 	path := s.o.FS.PathJoin(q.dir, segmentName(tail.Seg))
 	if tail.Len == 0 {
-		// A file that is there already was never cut to the state's tail: writing over it would mix two histories.
+		// An existing file was never cut back to the state's tail: writing over it would mix two histories.
 		if _, err := s.o.FS.Stat(path); err == nil {
 			return fmt.Errorf("create %s: it is there already and was not attached", path)
 		} else if !errors.Is(err, fs.ErrNotExist) {
@@ -126,47 +149,52 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 	return nil
 }
 
-// makeRoom keeps the number of open append files bounded: it closes the one unused for longest. A dirty file stays open
-// until it is durable, because a handle opened later would miss its write-back errors; so when all are dirty, all are synced.
+// makeRoom limits the number of files open for appending by closing some of the least recently used. It syncs dirty ones first, because a handle that is
+// opened later would miss their write-back errors. A Sync may use the files for seconds; meanwhile twice as many may be open.
 func (s *Store) makeRoom() error {
 	s.mu.Lock()
-	full := len(s.files) >= maxAppendFiles
+	open := len(s.files)
 	s.mu.Unlock()
-	if !full {
+	if open < s.appendFiles {
 		return nil
 	}
-	if ok, err := s.closeOldest(); ok || err != nil {
-		return err
+	if !s.syncing.TryLock() {
+		if open < 2*s.appendFiles {
+			return nil
+		}
+		s.syncing.Lock()
 	}
-	if err := s.Sync(); err != nil {
-		return err
-	}
-	_, err := s.closeOldest()
-	return err
-}
-
-func (s *Store) closeOldest() (bool, error) {
-	s.syncing.Lock() // no Sync is using a handle
 	defer s.syncing.Unlock()
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	var oldest *appendFile
+	oldest := make([]*appendFile, 0, len(s.files))
 	for f := range s.files {
-		if !f.dirty && (oldest == nil || f.used < oldest.used) {
-			oldest = f
+		oldest = append(oldest, f)
+	}
+	s.mu.Unlock()
+	slices.SortFunc(oldest, func(a, b *appendFile) int { return cmp.Compare(a.used, b.used) })
+	oldest = oldest[:min(len(oldest), closeAtOnce)]
+	for _, f := range oldest {
+		if !f.dirty { // only this goroutine and Sync change this flag
+			continue
+		}
+		if err := f.sync.Sync(); err != nil {
+			return fmt.Errorf("sync %s: %w", f.path, err)
 		}
 	}
-	if oldest == nil {
-		return false, nil
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var errs []error
+	for _, f := range oldest {
+		delete(s.files, f)
+		if f.owner.file == f {
+			f.owner.file = nil
+		}
+		errs = append(errs, f.close())
 	}
-	delete(s.files, oldest)
-	if oldest.owner.file == oldest {
-		oldest.owner.file = nil
-	}
-	return true, oldest.close()
+	return errors.Join(errs...)
 }
 
-// makeDir makes a folder of the store, or the store's own. Both names up from there may be new. What a Sync finds to do before that is nothing.
+// makeDir creates a folder of a queue, or the store's own. Either may be new, so it marks both parent folders for the next Sync.
 func (s *Store) makeDir(dir string) error {
 	if err := s.o.FS.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("make %s: %w", dir, err)
@@ -176,8 +204,8 @@ func (s *Store) makeDir(dir string) error {
 	return nil
 }
 
-// markDir notes that names in dir changed. Call it after the change: a Sync beside it that took the mark before would sync the
-// folder without the new name, and no later Sync would know.
+// markDir records that names in dir have changed. Call it after the change: if it came first, a concurrent Sync could take the mark and sync the folder
+// without the new name, and no later Sync would repeat that.
 func (s *Store) markDir(dir string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -186,8 +214,8 @@ func (s *Store) markDir(dir string) {
 	}
 }
 
-// Sync makes durable everything that Append wrote before the call: files first, then the folders that name them. It may run
-// beside Append; what is appended meanwhile belongs to the next Sync. An error is for ever, see Store.failed.
+// Sync makes everything durable that Append wrote before the call: first the files, then the folders that name them. It may run concurrently with Append;
+// what is appended meanwhile is left to the next Sync. An error is permanent, see Store.failed.
 func (s *Store) Sync() error {
 	s.syncing.Lock()
 	defer s.syncing.Unlock()
@@ -221,7 +249,7 @@ func (s *Store) Sync() error {
 	return s.closeDone()
 }
 
-// closeDone closes sealed segments that are durable now. It needs syncing.
+// closeDone closes sealed segments that are durable. The caller holds syncing.
 func (s *Store) closeDone() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -237,8 +265,7 @@ func (s *Store) closeDone() error {
 
 func (s *Store) syncDir(dir string) error { return durable.SyncDir(s.o.FS, dir) }
 
-// writeFile writes a whole file of the queue's folder so that after a crash it is there with all its bytes, or not at all;
-// the folder is left to the next Sync.
+// writeFile writes a file of the queue's folder atomically: after a crash it is complete or does not exist. The next Sync syncs the folder.
 func (s *Store) writeFile(q *queueLog, name string, data []byte) error {
 	if err := durable.Replace(s.o.FS, q.dir, name, data, writeCategory); err != nil {
 		return err
@@ -247,7 +274,25 @@ func (s *Store) writeFile(q *queueLog, name string, data []byte) error {
 	return nil
 }
 
-// Queues returns the ids of the queues that have a folder on the disk, attached or not, in rising order.
+// writeIndex writes the index of a segment that is being sealed. Every push waits for this, so the next Sync makes it durable. If a crash comes first, the
+// remains of the file fail their checksum, and Attach rebuilds the index.
+func (s *Store) writeIndex(q *queueLog, seg uint32, index []byte) error {
+	path := s.o.FS.PathJoin(q.dir, indexName(seg))
+	f, err := s.o.FS.Create(path, writeCategory)
+	if err != nil {
+		return fmt.Errorf("create %s: %w", path, err)
+	}
+	if _, err := f.Write(index); err != nil {
+		return errors.Join(fmt.Errorf("write %s: %w", path, err), f.Close())
+	}
+	s.markDir(q.dir)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.files[&appendFile{path: path, sync: f, dirty: true, done: true, owner: q}] = struct{}{}
+	return nil
+}
+
+// Queues returns the ids of all queues that have a folder on disk, attached or not, in rising order.
 func (s *Store) Queues() ([]stages.QueueID, error) {
 	names, err := s.o.FS.List(s.o.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

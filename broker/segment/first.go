@@ -7,11 +7,11 @@ import (
 	"queen/stages"
 )
 
-// First returns the oldest append of partition p that is stamped at or after from and holds a record with offset low or a higher one.
+// First returns the oldest append of partition p that is stamped at or after from and holds a record at offset low or above.
 //
-// In a queue's log, stamps and offsets of a partition rise together, so the appends that are wanted are the upper end of the partition's
-// appends, in each segment and over all of them: First looks for where they begin. It asks the segments from the oldest that ends at
-// or after from, and reads some ten chunks of an index file, each verified, in one that has the partition.
+// In a queue's log, the stamps and the offsets of a partition rise together. So the matching appends are always the last ones of the partition, in each
+// segment and overall, and First does a binary search for their beginning. It starts with the oldest segment that ends at or after from. In a segment that
+// has the partition it reads about ten chunks of the index file, each verified.
 func (v View) First(p stages.PartitionID, from stages.Micros, low int64) (stages.Header, bool, error) {
 	wanted := func(e []byte) bool {
 		return entryTS(e) >= from && entryBase(e)+int64(entryCount(e)) > low
@@ -32,7 +32,7 @@ func (v View) First(p stages.PartitionID, from stages.Micros, low int64) (stages
 	return stages.Header{}, false, nil
 }
 
-// firstOpen asks each sorted block, oldest first, and then walks the youngest entries.
+// firstOpen searches each sorted block, oldest first, then scans the youngest entries.
 func (v View) firstOpen(p stages.PartitionID, wanted func(e []byte) bool) []byte {
 	for _, block := range v.sorted {
 		entry := func(i int) []byte { return entryAt(v.entries, int(block[i])) }
@@ -49,18 +49,18 @@ func (v View) firstOpen(p stages.PartitionID, wanted func(e []byte) bool) []byte
 	return nil
 }
 
-// beyond says of entries sorted by (partition, base) whether one lies at or behind the first that is wanted of partition p.
+// beyond is the condition of a binary search over entries sorted by (partition, base): is this entry at or after the first matching one of partition p?
 func beyond(e []byte, p stages.PartitionID, wanted func(e []byte) bool) bool {
 	q := entryPartition(e)
 	return q > p || q == p && wanted(e)
 }
 
-// firstSealed searches the sorted positions of a sealed segment between the run that may hold offset low and the runs of higher partitions.
+// firstSealed searches the sorted positions of a sealed segment, from the run that may hold offset low up to the runs of higher partitions.
 func (v View) firstSealed(x *sealed, p stages.PartitionID, low int64, wanted func(e []byte) bool) ([]byte, error) {
 	first := sort.Search(len(x.runs), func(i int) bool { return compareKey(x.runs[i].partition, x.runs[i].base, p, low) > 0 }) - 1
 	last := sort.Search(len(x.runs), func(i int) bool { return x.runs[i].partition > p })
 	if last == 0 {
-		return nil, nil // all partitions are higher
+		return nil, nil // all partitions in the segment are higher
 	}
 	f, err := v.openIndex(x)
 	if err != nil {
@@ -92,14 +92,13 @@ func (v View) firstSealed(x *sealed, p stages.PartitionID, low int64, wanted fun
 	return e, nil
 }
 
-// sortedReader reads the entries of a sealed segment by their place in the order of (partition, base). It keeps the run and the chunk
-// that it read last.
+// sortedReader reads the entries of a sealed segment in the order of (partition, base). It caches the last run and the last chunk.
 type sortedReader struct {
 	f         *handle
 	x         *sealed
-	run       int // that positions holds; -1 = none
+	run       int // the run in positions; -1: none
 	positions [runEntries * 4]byte
-	chunk     int // that entries holds; -1 = none
+	chunk     int // the chunk in entries; -1: none
 	entries   [chunkEntries * entryLen]byte
 }
 
@@ -107,7 +106,7 @@ func newSortedReader(f *handle, x *sealed) *sortedReader {
 	return &sortedReader{f: f, x: x, run: -1, chunk: -1}
 }
 
-// entry returns entry i of the sorted order. It is valid until the next call.
+// entry returns entry i of the sorted order. The result is valid until the next call.
 func (r *sortedReader) entry(i int) ([]byte, error) {
 	if run := i / runEntries; run != r.run {
 		off, n := r.x.runPlace(run)
@@ -129,7 +128,7 @@ func (r *sortedReader) entry(i int) ([]byte, error) {
 	return entryAt(r.entries[:], pos%chunkEntries), nil
 }
 
-// read fills b from the index file and compares it with what was verified when the file was opened.
+// read fills b from the index file and verifies it against the checksum in RAM.
 func (r *sortedReader) read(b []byte, off int64, sum uint32) error {
 	if err := readFull(r.f, r.f.path, b, off); err != nil {
 		return err

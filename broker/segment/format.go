@@ -21,10 +21,10 @@ const (
 	indexHeaderLen   = 32
 	entryLen         = 48
 
-	// DefaultSealBytes is the length from which on a segment is sealed.
+	// DefaultSealBytes is the length at which a segment is sealed.
 	DefaultSealBytes = 64 << 20
 
-	maxBody    = 1 << 30        // a length above it is damage, not a frame
+	maxBody    = 1 << 30        // a greater length is damage, not a frame
 	maxSegment = math.MaxUint32 // offsets in a segment are 32 bits
 	knownFlags = stages.FlagLineBreaks | stages.FlagSealed
 )
@@ -35,10 +35,10 @@ const (
 	frameMagic   = "QFR1"
 )
 
-// checksum is CRC32C. MakeTable returns the same shared table each time.
+// checksum returns the CRC32C of b. MakeTable returns the same shared table each time.
 func checksum(b []byte) uint32 { return checksumMore(0, b) }
 
-// checksumMore goes on from the checksum of what stands before b.
+// checksumMore continues a checksum with b.
 func checksumMore(sum uint32, b []byte) uint32 {
 	return crc32.Update(sum, crc32.MakeTable(crc32.Castagnoli), b)
 }
@@ -54,7 +54,7 @@ func appendSegmentHeader(dst []byte, queue stages.QueueID, seg uint32) []byte {
 	return binary.BigEndian.AppendUint32(dst, checksum(dst[start:]))
 }
 
-// checkSegmentHeader compares the header of a segment file with the one it must have. The version is told apart from damage.
+// checkSegmentHeader verifies the header of a segment file. An unknown version has its own error, so that it is not taken for damage.
 func checkSegmentHeader(b []byte, queue stages.QueueID, seg uint32) error {
 	if checksum(b[:28]) != binary.BigEndian.Uint32(b[28:]) {
 		return errors.New("segment header: checksum differs")
@@ -83,7 +83,7 @@ type head struct {
 
 func blocks(body int) int { return (body + blockLen - 1) / blockLen }
 
-// frameLen is the length of a whole frame with a body of so many bytes.
+// frameLen returns the length of a whole frame with a body of this length.
 func frameLen(body int) int64 { return frameHeaderLen + 4*int64(blocks(body)) + int64(body) }
 
 func appendFrame(dst []byte, queue stages.QueueID, f Frame) []byte {
@@ -108,8 +108,8 @@ func appendFrame(dst []byte, queue stages.QueueID, f Frame) []byte {
 	return append(dst, f.Body...)
 }
 
-// headLen reads from the first 64 bytes of a frame how long header and block checksums are. Nothing is verified yet but the
-// magic and that the length is possible.
+// headLen returns the length of a frame's header with its block checksums. b is the first 64 bytes of the frame. headLen only verifies the magic and that the
+// body length is possible.
 func headLen(b []byte) (int, error) {
 	if string(b[4:8]) != frameMagic {
 		return 0, errors.New("no frame begins here")
@@ -121,11 +121,11 @@ func headLen(b []byte) (int, error) {
 	return frameHeaderLen + 4*blocks(int(body)), nil
 }
 
-// shownEnd is where the part of a frame's header ends that an entry repeats. A frame's fingerprint is the checksum up to there: the
-// beginning of the header's own checksum, so whoever verifies a header has it.
+// shownEnd is the end of the part of a frame header that index entries repeat. The fingerprint of a frame is the checksum up to here. The header's own
+// checksum begins with the same bytes, so verifying a header yields the fingerprint as well.
 const shownEnd = 56
 
-// decodeHead verifies and reads header and block checksums; b is exactly what headLen said.
+// decodeHead verifies and decodes a frame header with its block checksums. b must have exactly the length that headLen returned.
 func decodeHead(b []byte) (head, error) {
 	shown := checksum(b[4:shownEnd])
 	if checksumMore(shown, b[shownEnd:]) != binary.BigEndian.Uint32(b) {
@@ -151,7 +151,7 @@ func decodeHead(b []byte) (head, error) {
 	return h, nil
 }
 
-// checkNumbers holds for every frame, written or read.
+// checkNumbers verifies the rules that hold for every frame, written or read.
 func checkNumbers(base int64, count, weight int32, flags uint32) error {
 	switch {
 	case count < 1:
@@ -166,7 +166,7 @@ func checkNumbers(base int64, count, weight int32, flags uint32) error {
 	return nil
 }
 
-// decodeFrame verifies a whole frame, header and every block, and returns its body, which aliases b.
+// decodeFrame verifies a whole frame, the header and every block. It returns the body, which aliases b.
 func decodeFrame(b []byte) (head, []byte, error) {
 	if len(b) < frameHeaderLen {
 		return head{}, nil, errors.New("frame is cut")
@@ -196,7 +196,7 @@ func decodeFrame(b []byte) (head, []byte, error) {
 	return h, body, nil
 }
 
-// appendEntry writes the entry of one frame as the index file holds it. The open segment keeps its headers in RAM in this form too.
+// appendEntry encodes the entry of a frame as in the index file. The open segment keeps its headers in RAM in the same form.
 func appendEntry(dst []byte, h head, off, length uint32) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.ts))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.partition))

@@ -10,8 +10,8 @@ import (
 	"queen/internal/hostile"
 )
 
-// The stored example of docs/formats.md section 4: header and frame, byte by byte. The checksums were computed by another
-// CRC32C (Castagnoli, bit by bit) in the test below.
+// A segment header and a frame have exactly the bytes of the example in docs/formats.md section 4. Their checksums were computed by another CRC32C
+// (Castagnoli, bit by bit) in the test below.
 func TestFrameBytes(t *testing.T) {
 	got := appendSegmentHeader(nil, 7, 3)
 	want := append([]byte("QUEENSEG"), 0, 1, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0)
@@ -82,14 +82,14 @@ func TestFrameEveryCutAndFlip(t *testing.T) {
 	}
 }
 
-// FuzzFrame: arbitrary bytes never panic; with their checksums put right (else hardly any would pass) those that decode encode
-// back to the same bytes, and do not decode with one bit changed. Decoding allocates next to nothing.
+// FuzzFrame checks that arbitrary bytes never cause a panic. With corrected checksums (otherwise hardly any would pass), those that decode encode
+// back to the same bytes, and are refused with one bit changed. Decoding allocates almost nothing.
 func FuzzFrame(f *testing.F) {
 	f.Add([]byte(nil), uint32(0))
 	f.Add(appendFrame(nil, 7, newMaker(1, 3).frame(40)), uint32(1000))
 	f.Add(appendFrame(nil, 1<<60, Frame{Partition: 1 << 50, TS: -5, Base: 1 << 40, Count: 1 << 20, Weight: 1, Body: make([]byte, blockLen+1)}), uint32(8*blockLen))
 	f.Fuzz(func(t *testing.T, b []byte, bit uint32) {
-		decodeFrame(b) // must not panic; its checksums are as they are
+		decodeFrame(b) // must not panic, with its checksums as they are
 		b = slices.Clone(b)
 		if len(b) >= frameHeaderLen {
 			if n, err := headLen(b); err == nil && n <= len(b) {
@@ -119,8 +119,8 @@ func FuzzFrame(f *testing.F) {
 	})
 }
 
-// FuzzIndex: arbitrary bytes with the checksum put right never panic, and what is accepted encodes back to the same bytes, and is not
-// accepted with one bit changed. What is kept of an index is less than the index.
+// FuzzIndex checks that arbitrary bytes with a corrected checksum never cause a panic. What is accepted encodes back to the same bytes, and is
+// refused with one bit changed. An index in memory is smaller than its file.
 func FuzzIndex(f *testing.F) {
 	entries := appendEntry(nil, head{partition: 8, ts: 100, base: 1, count: 2}, 32, 100)
 	entries = appendEntry(entries, head{partition: 4, ts: 101, base: 0, count: 1}, 132, 90)
@@ -158,7 +158,7 @@ func TestSortedPositions(t *testing.T) {
 		entries = appendEntry(entries, head{partition: p, base: f.Base, count: f.Count}, uint32(i), 1)
 	}
 	checkSorted(t, entries)
-	for i := range 50 { // bases that do not rise: the comparing sort
+	for i := range 50 { // bases that do not rise use the comparing sort
 		entries = appendEntry(entries, head{partition: 1, base: int64(50 - i), count: 1}, uint32(5000+i), 1)
 	}
 	checkSorted(t, entries)

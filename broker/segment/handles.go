@@ -8,11 +8,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// maxHandles is how many files stay open for reading although nobody reads them now.
+// maxHandles is how many unused files may stay open for reading.
 const maxHandles = 256
 
-// handles keeps files open for readers, by path. A file is opened once for all readers and closed when nobody uses it and
-// more than maxHandles are open.
+// handles caches files that are open for reading, by path. All readers of a file share one handle. An unused handle is closed when more than maxHandles are
+// open.
 type handles struct {
 	fs   vfs.FS
 	mu   sync.Mutex
@@ -26,7 +26,7 @@ type handle struct {
 	path string
 	refs int
 	used uint64
-	gone bool // the file was removed: the last release closes
+	gone bool // the file was removed: the last release closes it
 }
 
 func (h *handles) acquire(path string) (*handle, error) {
@@ -49,10 +49,10 @@ func (h *handles) acquire(path string) (*handle, error) {
 	return x, nil
 }
 
-// tryClose closes a file that was only read: nothing can be lost by it, so nobody needs its error.
+// tryClose closes a file that was only read. Nothing can be lost, so the error does not matter.
 func (x *handle) tryClose() { _ = x.Close() }
 
-// release gives a handle back.
+// release returns a handle.
 func (h *handles) release(x *handle) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -78,7 +78,7 @@ func (h *handles) release(x *handle) {
 	}
 }
 
-// forget closes a file that is about to be removed, when nobody reads it any more.
+// forget drops the handle of a file that is about to be removed. The file is closed once nobody reads it any more.
 func (h *handles) forget(path string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -92,7 +92,7 @@ func (h *handles) forget(path string) {
 	}
 }
 
-// close closes what nobody uses; who still reads closes the rest with its release.
+// close closes all unused files. The others are closed when their readers release them.
 func (h *handles) close() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

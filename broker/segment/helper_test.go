@@ -18,7 +18,7 @@ import (
 
 const maxMicros = stages.Micros(math.MaxInt64)
 
-// maker makes frames as a state machine would: stamps rise or stay, offsets of a partition rise without a gap.
+// maker makes frames as a state machine would: stamps never fall, and the offsets of a partition rise without a gap.
 type maker struct {
 	rng        *rand.Rand
 	partitions int
@@ -54,7 +54,7 @@ func (m *maker) frame(payload int) Frame {
 	return f
 }
 
-// call makes the frames of one Append: one to three, of one or two stamps.
+// call returns the frames of one Append: one to three, with one or two stamps.
 func (m *maker) call(payload int) []Frame {
 	var fs []Frame
 	for range 1 + m.rng.IntN(3) {
@@ -79,7 +79,7 @@ func open(t testing.TB, fsys vfs.FS, seal int64) *Store {
 	return s
 }
 
-// attach is a whole boot of one queue.
+// attach boots one queue completely.
 func (s *Store) attach(q stages.QueueID, to Tail) error {
 	if err := s.Attach(q, to, nil); err != nil {
 		return err
@@ -119,7 +119,7 @@ func headersOf(it func(func(stages.Header, error) bool)) ([]stages.Header, error
 
 var errWrong = errors.New("wrong content, silently")
 
-// differs says how a header and the records of its body differ from the frame that was appended.
+// differs describes how a header and the records of its body differ from the frame that was appended.
 func differs(h stages.Header, f Frame) error {
 	if h.TS != f.TS || h.Partition != f.Partition || h.Base != f.Base || h.Count != f.Count || h.Weight != f.Weight || h.Flags != f.Flags {
 		return fmt.Errorf("%w: header %+v for %+v", errWrong, h, f)
@@ -154,8 +154,7 @@ func sameBody(b stages.Body, f Frame) error {
 	return nil
 }
 
-// readAll reads a queue in every way and compares it with what was appended. The error wraps errWrong when something was
-// served that is not so.
+// readAll reads a queue in every way and compares it with what was appended. The error wraps errWrong if wrong data was returned.
 func readAll(v View, q stages.QueueID, want []Frame) error {
 	hs, err := headersOf(v.Headers(stages.Beginning, maxMicros))
 	if err != nil {
@@ -200,7 +199,7 @@ func readAll(v View, q stages.QueueID, want []Frame) error {
 	return findAll(v, want)
 }
 
-// sameListing says how a listing differs from the headers that it is of.
+// sameListing describes how a listing differs from its headers.
 func sameListing(l stages.Listing, hs []stages.Header) error {
 	picked := Pick(l.Queue, hs)
 	if len(hs) == 0 {

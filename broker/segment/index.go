@@ -8,10 +8,10 @@ import (
 	"queen/stages"
 )
 
-// What RAM keeps of a sealed segment: 16 bytes per chunkEntries frames to enter its index file by stamp or place, 24 bytes per
-// runEntries sorted positions to enter it by (partition, offset), and with each the CRC of the part of the file it stands for.
-// That is 1.25 bytes a frame: 200 KB for a segment of frames of 400 bytes. Larger ones make Find slower: it reads and
-// verifies one chunk for each step of its search in a run.
+// RAM holds two small tables for each sealed segment. One has 16 bytes per chunkEntries frames, to find a chunk of the index file by stamp or position. The
+// other has 24 bytes per runEntries sorted positions, to find a run by (partition, offset). Each element includes the CRC of its part of the file. That is
+// 1.25 bytes per frame: 200 KB for a segment of frames of 400 bytes. Larger chunks would make Find slower, because it reads and verifies one chunk for each
+// step of its search in a run.
 const (
 	chunkEntries = 32
 	runEntries   = 32
@@ -29,17 +29,17 @@ type run struct {
 	sum       uint32
 }
 
-// sealed is a segment that never changes again. It is immutable.
+// sealed describes a sealed segment. It is immutable.
 type sealed struct {
 	seg         uint32
-	n           int   // frames
-	size        int64 // bytes of the .seg file
+	n           int   // number of frames
+	size        int64 // length of the .seg file
 	first, last stages.Micros
 	chunks      []chunk
 	runs        []run
 }
 
-// encodeIndex returns the index file of a segment with these entries (docs/formats.md 4.3).
+// encodeIndex returns the content of the index file for these entries (docs/formats.md 4.3).
 func encodeIndex(queue stages.QueueID, seg uint32, entries []byte, positions []uint32) []byte {
 	b := make([]byte, 0, indexHeaderLen+len(entries)+4*len(positions))
 	b = append(b, indexMagic...)
@@ -55,7 +55,7 @@ func encodeIndex(queue stages.QueueID, seg uint32, entries []byte, positions []u
 	return b
 }
 
-// newSealed makes what RAM keeps from an index file that is known to be right and has at least one entry.
+// newSealed builds the tables in RAM from a verified index file with at least one entry.
 func newSealed(seg uint32, index []byte) *sealed {
 	n := int(binary.BigEndian.Uint32(index[24:]))
 	entries := index[indexHeaderLen : indexHeaderLen+n*entryLen]
@@ -81,8 +81,8 @@ func newSealed(seg uint32, index []byte) *sealed {
 	return x
 }
 
-// decodeIndex verifies a whole index file and says why it can't be used. The index is derived data, so whatever is wrong
-// with it, the segment file decides.
+// decodeIndex verifies a whole index file, and returns an error if it cannot be used. The index is derived data, so whatever is wrong with it, the segment
+// file decides.
 func decodeIndex(b []byte, queue stages.QueueID, seg uint32) (*sealed, error) {
 	if len(b) < indexHeaderLen || string(b[:8]) != indexMagic {
 		return nil, errors.New("not an index file")
@@ -108,7 +108,7 @@ func decodeIndex(b []byte, queue stages.QueueID, seg uint32) (*sealed, error) {
 	return newSealed(seg, b), nil
 }
 
-// checkEntries holds for what the writer made: frames touch each other from the header on, and stamps do not fall.
+// checkEntries verifies what the writer guarantees: the frames are contiguous from the header on, and stamps never fall.
 func checkEntries(entries []byte) error {
 	end, last := int64(segmentHeaderLen), stages.Beginning
 	for i := range len(entries) / entryLen {
@@ -121,8 +121,8 @@ func checkEntries(entries []byte) error {
 	return nil
 }
 
-// checkPositions: sorted, and each position once. Strictly rising (partition, base, position) implies that no position comes twice. Its
-// entries lie all over the file: this is most of the cost of a start, so what is compared is kept from step to step.
+// checkPositions verifies that the positions are sorted and that none occurs twice. Strictly rising (partition, base, offset in the file) implies both. The
+// entries lie all over the file, which makes this most of the cost of a start: so the last key is kept instead of being read again.
 func checkPositions(entries, positions []byte) error {
 	n := len(entries) / entryLen
 	var lastPartition stages.PartitionID
@@ -143,13 +143,13 @@ func checkPositions(entries, positions []byte) error {
 	return nil
 }
 
-// chunkPlace returns where chunk c lies in the index file.
+// chunkPlace returns the position of chunk c in the index file.
 func (x *sealed) chunkPlace(c int) (off int64, length int) {
 	n := min(chunkEntries, x.n-c*chunkEntries)
 	return indexHeaderLen + int64(c)*chunkEntries*entryLen, n * entryLen
 }
 
-// runPlace returns where run r lies in the index file.
+// runPlace returns the position of run r in the index file.
 func (x *sealed) runPlace(r int) (off int64, length int) {
 	n := min(runEntries, x.n-r*runEntries)
 	return indexHeaderLen + int64(x.n)*entryLen + int64(r)*runEntries*4, n * 4

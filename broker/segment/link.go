@@ -12,16 +12,18 @@ import (
 	"queen/stages"
 )
 
-// Linked is a file of a queue's log that was linked into a folder.
+// Linked is a file of a queue's log that was hard-linked into a folder.
 type Linked struct {
-	Name   string // in that folder: docs/formats.md section 6.1
-	Length int64  // bytes that belong to the log; a segment that is still appended to may be longer
+	Name   string // name in that folder (docs/formats.md section 6.1)
+	Length int64  // bytes that belong to the log; the file of an open segment may be longer
 }
 
-// Link makes hard links, in a folder that exists, of the segments of an attached queue up to a tail that it had, except those dropped by then, and of their index files. It
-// copies nothing and may run beside Append: what lies below the tail is never changed, and what lies behind it is cut off when the
-// links are used (Attach, Settle). The caller has synced what the tail names, and syncs the folder. Index files can be
-// made again, so one that is not there is left out.
+// Link hard-links the segments of an attached queue, up to a tail that it had, into an existing folder, together with their index files. It leaves out
+// segments that were dropped by then. It copies nothing and may run concurrently with Append: bytes below the tail never change, and bytes after it are cut
+// off when the links are used (Attach, Settle). The caller must have synced everything below the tail, and syncs the folder afterwards.
+//
+// Index files can be rebuilt, so a missing one is left out. So is the index of a segment that was sealed after the tail: it may not be durable, and covers
+// more frames.
 func (s *Store) Link(queue stages.QueueID, to Tail, dropped Dropped, folder string) ([]Linked, error) {
 	var links []Linked
 	dir := s.queueDir(queue)
@@ -42,6 +44,9 @@ func (s *Store) Link(queue stages.QueueID, to Tail, dropped Dropped, folder stri
 			return nil, err
 		}
 		links = append(links, Linked{name, length})
+		if seg == to.Seg && to.Len < s.o.SealBytes {
+			break
+		}
 		index, err := s.linkIndex(queue, dir, seg, folder)
 		if err != nil {
 			return nil, err
@@ -51,8 +56,7 @@ func (s *Store) Link(queue stages.QueueID, to Tail, dropped Dropped, folder stri
 	return links, nil
 }
 
-// linkIndex links the index of a segment. That of the last one may be made between the tail and now, of more than the tail names: Attach
-// takes it for what it is.
+// linkIndex links the index of a segment, if there is one.
 func (s *Store) linkIndex(queue stages.QueueID, dir string, seg uint32, folder string) ([]Linked, error) {
 	info, err := s.o.FS.Stat(s.o.FS.PathJoin(dir, indexName(seg)))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -73,13 +77,13 @@ func (s *Store) link(dir, name, folder, as string) error {
 	return nil
 }
 
-// linkName is the name of a queue's file in a folder of links: one folder for all queues, since each costs a sync.
+// linkName returns the name of a queue's file in a folder of links. All queues share one folder, because each folder costs a sync.
 func linkName(queue stages.QueueID, file string) string {
 	return fmt.Sprintf("%016x-%s", uint64(queue), file)
 }
 
-// Unlink lays files of a folder of links out as a store has them: hard links in folders of their queues below dir, which exists. All
-// folders are synced.
+// Unlink arranges the files of a folder of links as a store expects them: as hard links in one folder per queue below dir, which must exist. It syncs all
+// folders.
 func Unlink(disk vfs.FS, folder string, names []string, dir string) error {
 	s := &Store{o: Options{FS: disk, Dir: dir}}
 	var last string

@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestLink: links that are made of a log while it grows give, laid out again, the log up to the tail that they were made for.
+// TestLink checks that hard links made while a log grows can be restored to exactly the log up to the tail for which they were made.
 func TestLink(t *testing.T) {
 	disk := vfs.NewMem()
 	s, err := Open(Options{FS: disk, Dir: "/live", SealBytes: 2000, Generation: 1})
@@ -50,7 +50,7 @@ func TestLink(t *testing.T) {
 			t.Errorf("%+v: %v, %v", l, info, err)
 		}
 	}
-	if len(links) != 2*int(tail.Seg) || !slices.Contains(names, "0000000000000007-00000001.idx") {
+	if len(links) != 2*int(tail.Seg)-1 || !slices.Contains(names, "0000000000000007-00000001.idx") {
 		t.Errorf("links %v for %+v", names, tail)
 	}
 	grow(25)

@@ -11,15 +11,14 @@ import (
 	"queen/stages"
 )
 
-// List is ListOf of one span: from <= TS < before.
+// List calls ListOf with one span: from <= TS < before.
 func (v View) List(ctx context.Context, from, before stages.Micros) (stages.Listing, error) {
 	return v.ListOf(ctx, []retention.Span{{From: from, To: before}})
 }
 
-// ListOf lists the appends of some spans, in order and apart. K, Start, End, Lost and the names of the
-// partitions are left to the caller.
+// ListOf lists the appends of some spans, which are in order and do not overlap. The caller fills in K, Start, End, Lost and the names of the partitions.
 //
-// It is the inner loop of a window's listing: about 20 ns an append, its memory taken once, and nothing but the list itself kept.
+// This is the inner loop of a window's listing: it takes about 20 ns per append, allocates its memory once, and keeps nothing but the list.
 func (v View) ListOf(ctx context.Context, spans []retention.Span) (stages.Listing, error) {
 	room := 0
 	for _, x := range spans {
@@ -41,7 +40,7 @@ func (v View) ListOf(ctx context.Context, spans []retention.Span) (stages.Listin
 	return l.done(), nil
 }
 
-// Pick makes a listing of a few appends, so that their bodies can be read. They are of one queue, and of one generation of the store.
+// Pick makes a listing of a few appends, so that their bodies can be read. They must belong to one queue and one generation of the store.
 func Pick(queue stages.QueueID, headers []stages.Header) stages.Listing {
 	l := newLister(queue, 0, len(headers))
 	var e []byte
@@ -53,13 +52,13 @@ func Pick(queue stages.QueueID, headers []stages.Header) stages.Listing {
 	return l.done()
 }
 
-// lister turns entries into a listing.
+// lister converts entries to a listing.
 type lister struct {
-	list   stages.Listing // without Parts, until it is done
+	list   stages.Listing // without Parts until done is called
 	seen   places
-	parts  uint32   // partitions seen
-	begins uint32   // checksum of what all frames of the queue begin with: magic and queue
-	shown  [40]byte // what stands behind it in a header: partition id to length of the body
+	parts  uint32   // number of partitions seen
+	begins uint32   // checksum of the bytes that all frames of the queue begin with: magic and queue
+	shown  [40]byte // the header fields after those bytes: partition id to body length
 }
 
 func newLister(queue stages.QueueID, gen uint32, room int) *lister {
@@ -69,7 +68,7 @@ func newLister(queue stages.QueueID, gen uint32, room int) *lister {
 	return l
 }
 
-// add takes entries of one segment, in stamp order.
+// add adds entries of one segment, in stamp order.
 func (l *lister) add(seg uint32, entries []byte) {
 	if len(entries) == 0 {
 		return
@@ -94,7 +93,7 @@ func (l *lister) add(seg uint32, entries []byte) {
 	}
 }
 
-// done returns the listing. Its Parts are made last: only then it is known how many there are, and what was seen says which.
+// done returns the listing. It creates Parts last, because only then their number is known.
 func (l *lister) done() stages.Listing {
 	if l.parts > 0 {
 		l.list.Parts = make([]stages.Part, l.parts)
@@ -103,7 +102,7 @@ func (l *lister) done() stages.Listing {
 	return l.list
 }
 
-// sum is the fingerprint of the frame that an entry describes: what decodeHead finds in the frame itself.
+// sum computes the fingerprint of an entry's frame. decodeHead computes the same value from the frame itself.
 func (l *lister) sum(e []byte) uint32 {
 	b := &l.shown
 	copy(b[:8], e[8:16])
@@ -113,13 +112,13 @@ func (l *lister) sum(e []byte) uint32 {
 	return checksumMore(l.begins, b[:])
 }
 
-// bodyLen is the length of the body in a frame of so many bytes.
+// bodyLen returns the length of the body in a frame of this length.
 func bodyLen(frame uint32) uint32 {
 	n := frame - frameHeaderLen
 	return n - 4*((n+blockLen+3)/(blockLen+4))
 }
 
-// count is how many appends have from <= TS < before, or up to two chunks a segment more where from or before lie in it.
+// count returns the number of appends with from <= TS < before. In each segment that contains from or before it may count up to two chunks too many.
 func (v View) count(from, before stages.Micros) (n int) {
 	for _, x := range v.sealed {
 		if first, last := x.chunksOf(from, before); first < last {
@@ -129,12 +128,12 @@ func (v View) count(from, before stages.Micros) (n int) {
 	return n + len(v.openBetween(from, before))/entryLen
 }
 
-// chunksOf returns the chunks, first to last-1, that hold what a segment has with from <= TS < before.
+// chunksOf returns the chunks first to last-1 of a segment: they hold all its appends with from <= TS < before.
 func (x *sealed) chunksOf(from, before stages.Micros) (first, last int) {
 	if x.last < from || x.first >= before {
 		return 0, 0
 	}
-	// Appends stamped `from` may begin in the chunk before the first one that starts at or above it.
+	// The chunk before the first one that starts at or above from may already hold appends stamped from.
 	first = sort.Search(len(x.chunks), func(i int) bool { return x.chunks[i].first >= from })
 	last = sort.Search(len(x.chunks), func(i int) bool { return x.chunks[i].first >= before })
 	return max(first-1, 0), last
@@ -150,7 +149,7 @@ func (v View) openBetween(from, before stages.Micros) []byte {
 	return v.entries[first*entryLen : max(first, at(before))*entryLen]
 }
 
-// between calls fn with the entries of from <= TS < before in stamp order, some of one segment at a time, until it says no or an error.
+// between calls fn with the entries of from <= TS < before in stamp order, in pieces of one segment each, until fn returns false or an error.
 func (v View) between(from, before stages.Micros, fn func(seg uint32, entries []byte) (more bool, err error)) error {
 	for _, x := range v.sealed {
 		first, last := x.chunksOf(from, before)
@@ -174,19 +173,19 @@ func (v View) between(from, before stages.Micros, fn func(seg uint32, entries []
 	return err
 }
 
-// places maps partition ids to small numbers: by a table while the ids lie close together, as those of one queue mostly do, and else by
-// a map. The table takes 4 bytes an id and never more than limit of them, at least 1.
+// places maps partition ids to small numbers. It uses a table while the ids lie close together, as those of one queue mostly do, and a map otherwise. The
+// table takes 4 bytes per id, and has at most limit entries (at least 1).
 type places struct {
 	limit    uint64
-	min, max stages.PartitionID // of those set
-	low      stages.PartitionID // where the table begins
-	table    []uint32           // number + 1, 0 = none
+	min, max stages.PartitionID // lowest and highest id that was set
+	low      stages.PartitionID // id of the first table entry
+	table    []uint32           // number + 1; 0: none
 	far      map[stages.PartitionID]uint32
 }
 
 func (p *places) get(id stages.PartitionID) (uint32, bool) {
 	if p.far == nil {
-		i := uint64(id - p.low) // ids below low are far above it here
+		i := uint64(id - p.low) // an id below low wraps around to a huge index
 		if i >= uint64(len(p.table)) {
 			return 0, false
 		}
@@ -210,7 +209,7 @@ func (p *places) set(id stages.PartitionID, at uint32) {
 	p.table[id-p.low] = at + 1
 }
 
-// each calls fn with all that is set, in no order.
+// each calls fn with everything that is set, in no particular order.
 func (p *places) each(fn func(id stages.PartitionID, at uint32)) {
 	for i, at := range p.table {
 		if at != 0 {
@@ -222,9 +221,9 @@ func (p *places) each(fn func(id stages.PartitionID, at uint32)) {
 	}
 }
 
-// reach makes the table reach to id, with room on that side for as much again, and says whether it could.
+// reach extends the table to id, with room for as many ids again on that side. It returns false if the table would become too large.
 func (p *places) reach(id stages.PartitionID) bool {
-	if id > math.MaxInt64 { // no counter gets there, and sums below would overflow
+	if id > math.MaxInt64 { // no id gets that high, and the sums below would overflow
 		return false
 	}
 	if len(p.table) == 0 {

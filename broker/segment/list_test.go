@@ -13,15 +13,15 @@ import (
 	"queen/stages"
 )
 
-// An append of a listing costs what the sink's budget is told that it costs.
+// An append in a listing takes as much memory as the sink's budget assumes.
 func TestAppendBytes(t *testing.T) {
 	if n := unsafe.Sizeof(stages.Append{}); n+4 != stages.AppendBytes {
 		t.Errorf("an append takes %d bytes, and 4 more while it is sorted: AppendBytes is %d", n, stages.AppendBytes)
 	}
 }
 
-// Partitions cost no more than the budget is told when their ids lie so far apart that a map has to find them: what is held when the listing is
-// done is the map, and the Parts beside it.
+// Partitions take no more memory than the budget assumes, even if their ids are so far apart that a map is needed. The map and the Parts are what
+// remains when the listing is done.
 func TestPartBytes(t *testing.T) {
 	if n := unsafe.Sizeof(stages.Part{}); n >= stages.PartBytes {
 		t.Errorf("a partition takes %d bytes: PartBytes is %d", n, stages.PartBytes)
@@ -53,7 +53,7 @@ func TestPartBytes(t *testing.T) {
 	}
 }
 
-// Whatever a range begins and ends with, its listing is that of its headers, and the memory for it is taken once, with little to spare.
+// Any range gives the same listing as its headers, and memory is allocated once, with little to spare.
 func TestListRanges(t *testing.T) {
 	s, m := open(t, vfs.NewMem(), 20_000), newMaker(3, 50)
 	var stamps []stages.Micros
@@ -101,7 +101,7 @@ func TestListRanges(t *testing.T) {
 	}
 }
 
-// The length of a body and of its frame say the same.
+// The length of a body follows from that of its frame.
 func TestBodyLen(t *testing.T) {
 	for _, n := range []int{1, 2, blockLen - 1, blockLen, blockLen + 1, blockLen + 4, 2*blockLen - 1, 2 * blockLen, 2*blockLen + 1, 77*blockLen - 3, maxBody - 1, maxBody} {
 		if got := bodyLen(uint32(frameLen(n))); int(got) != n {
@@ -110,7 +110,7 @@ func TestBodyLen(t *testing.T) {
 	}
 }
 
-// Ids map to what was set, wherever they lie, and a table takes no more than its limit.
+// Each id maps to the value that was set, whatever the ids are, and a table never exceeds its limit.
 func TestPlaces(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 8))
 	for name, next := range map[string]func(i int) stages.PartitionID{

@@ -7,13 +7,13 @@ import (
 	"syscall"
 )
 
-// populateRead is MADV_POPULATE_READ of Linux 5.14, which package syscall does not name.
+// populateRead is MADV_POPULATE_READ (Linux 5.14), which package syscall does not define.
 const populateRead = 22
 
-// populateStep is how much is asked for in one call, bytes, so that an end of the context is heard in between.
+// populateStep is how many bytes one call populates, so that a cancelled context is noticed between calls.
 const populateStep = 4 << 20
 
-// mapFile maps the first size bytes of a file for reading. The mapping stays when the file is closed.
+// mapFile maps the first size bytes of a file for reading. The mapping stays valid after the file is closed.
 func mapFile(fd uintptr, size int64) ([]byte, error) {
 	if int64(int(size)) != size {
 		return nil, errors.New("the file is larger than the address space")
@@ -25,9 +25,9 @@ func mapFile(fd uintptr, size int64) ([]byte, error) {
 	return data, nil
 }
 
-// tryAhead brings the pages of a mapping into memory. A slow disk is waited for here, inside a system call that holds no processor of the
-// runtime: a page that is only missed when it is used stops every goroutine that would have run on that processor. It is advice: what a kernel
-// does not do, or can't, is left to the faults.
+// tryAhead loads the pages of a mapping into memory. A slow disk then blocks only this system call, which does not occupy a processor of the Go runtime. A
+// page fault during later use would instead stop every goroutine on its processor. This is only advice: pages that the kernel does not load are left to page
+// faults.
 func tryAhead(ctx context.Context, data []byte) {
 	for ; len(data) > 0 && ctx.Err() == nil; data = data[min(len(data), populateStep):] {
 		step := data[:min(len(data), populateStep)]

@@ -7,7 +7,7 @@ import (
 	"errors"
 )
 
-// Elsewhere than on Linux segments are read, not mapped.
+// On systems other than Linux, segments are read, not mapped.
 
 func mapFile(uintptr, int64) ([]byte, error) { return nil, errors.ErrUnsupported }
 func tryAhead(context.Context, []byte)       {}

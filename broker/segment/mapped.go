@@ -10,18 +10,18 @@ import (
 	"queen/stages"
 )
 
-// touchTogether is how many frames are touched before the first of them is used, touchBytes how much of each: behind that the processor has
-// seen that they are read from front to back.
+// touchTogether is how many frames are touched before the first of them is used. touchBytes is how much of each is touched: after that, the processor has
+// detected a sequential read and prefetches the rest.
 const (
 	touchTogether = 32
 	touchBytes    = 4 << 10
 	cacheLine     = 64
 )
 
-// openAll prepares the segments that the appends of a window lie in: their paths, and their mappings where there can be any. When they are
-// very many it does nothing.
+// openAll prepares the segments that hold the appends of a window: their paths, and their mappings where possible. It does nothing if there are too many
+// segments.
 //
-// The open segment is mapped up to the end of the last frame that was applied: what lies below never changes, and the file only grows.
+// The open segment is mapped up to the end of the last applied frame: bytes below that never change, and the file only grows.
 func (r *reader) openAll(ctx context.Context, appends []stages.Append) {
 	low, high := appends[0].Seg, appends[0].Seg
 	for i := range appends {
@@ -30,7 +30,7 @@ func (r *reader) openAll(ctx context.Context, appends []stages.Append) {
 	if high-low >= mapsPerCall {
 		return
 	}
-	var ends [mapsPerCall]int64 // of what is wanted of each segment
+	var ends [mapsPerCall]int64 // end of the part that is needed of each segment
 	for i := range appends {
 		a := &appends[i]
 		ends[a.Seg-low] = max(ends[a.Seg-low], int64(a.Off)+int64(a.Len))
@@ -51,7 +51,7 @@ func (r *reader) openAll(ctx context.Context, appends []stages.Append) {
 	}
 }
 
-// size is how many bytes of frames a segment has, 0 when there is no such segment.
+// size returns the length of a segment up to its last frame, or 0 if there is no such segment.
 func (v View) size(seg uint32) int64 {
 	if i, ok := slices.BinarySearchFunc(v.sealed, seg, func(x *sealed, seg uint32) int { return cmp.Compare(x.seg, seg) }); ok {
 		return v.sealed[i].size
@@ -62,7 +62,7 @@ func (v View) size(seg uint32) int64 {
 	return 0
 }
 
-// readMapped reads the next frames that lie in mapped segments, touchTogether of them at most.
+// readMapped reads the next frames that lie in mapped segments, at most touchTogether.
 func (r *reader) readMapped(appends []stages.Append, first int) (end int, err error) {
 	n := 0
 	for ; n < touchTogether && first+n < len(appends); n++ {
@@ -71,7 +71,7 @@ func (r *reader) readMapped(appends []stages.Append, first int) (end int, err er
 		if x.m == nil {
 			break
 		}
-		r.frames[n] = x.m.data[a.Off:][:a.Len:a.Len] // it ends below the end of the mapping: openAll saw to it
+		r.frames[n] = x.m.data[a.Off:][:a.Len:a.Len] // inside the mapping: openAll has checked that
 	}
 	for _, frame := range r.frames[:n] {
 		r.seen ^= touch(frame)
@@ -84,7 +84,7 @@ func (r *reader) readMapped(appends []stages.Append, first int) (end int, err er
 	return first + n, nil
 }
 
-// touch loads a byte of each cache line. The loads depend on nothing, so the processor has as many of them under way as it can.
+// touch loads one byte of each cache line. The loads do not depend on each other, so the processor runs as many of them in parallel as it can.
 func touch(frame []byte) (seen byte) {
 	for i := 0; i < min(len(frame), touchBytes); i += cacheLine {
 		seen ^= frame[i]
@@ -92,7 +92,7 @@ func touch(frame []byte) (seen byte) {
 	return seen
 }
 
-// fault turns a fault on a mapped page into an error, and panics again with anything else.
+// fault converts a fault on a mapped page to an error. It panics again with anything else.
 func (r *reader) fault(p any) error {
 	at, ok := p.(interface {
 		error

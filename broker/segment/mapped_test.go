@@ -15,10 +15,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/internal/hostile"
 	"queen/stages"
 )
 
-// onDisk is a store on the file system of this machine, with the frames of some calls.
+// onDisk returns a store on disk with the frames of some calls.
 func onDisk(t *testing.T, seal int64, calls, payload int) (*Store, []Frame) {
 	t.Helper()
 	s, err := Open(Options{FS: vfs.Default, Dir: t.TempDir(), SealBytes: seal, Generation: 9})
@@ -43,7 +44,7 @@ func onDisk(t *testing.T, seal int64, calls, payload int) (*Store, []Frame) {
 	return s, all
 }
 
-// asWindow is all that a store holds of queue 1, as a window.
+// asWindow returns everything in queue 1 as a window.
 func asWindow(t *testing.T, s *Store) stages.Listing {
 	t.Helper()
 	list, err := s.View(1).List(t.Context(), stages.Beginning, maxMicros)
@@ -54,7 +55,7 @@ func asWindow(t *testing.T, s *Store) stages.Listing {
 	return list
 }
 
-// text reads appends and writes down all that a reader sees of them.
+// text reads appends and returns all that a reader sees of them.
 func text(s *Store, list *stages.Listing, appends []stages.Append) (string, error) {
 	var b strings.Builder
 	err := s.Bodies(context.Background(), list, appends, func(i int, body stages.Body) error {
@@ -76,7 +77,7 @@ func mapped(s *Store) int {
 	return len(s.maps.open)
 }
 
-// A window whose segments are mapped, the same appends picked and read, and what memory gives: they are the same, in any order.
+// Reading from mapped segments, with plain reads and from memory gives the same results, in any order.
 func TestMappedIsRead(t *testing.T) {
 	s, all := onDisk(t, 30_000, 900, 60)
 	mustRead(t, s, 1, all)
@@ -117,7 +118,29 @@ func TestMappedIsRead(t *testing.T) {
 	}
 }
 
-// The open segment is mapped as it is, and again when more of it is wanted, by a reader beside one that still has the shorter mapping.
+// While a single picked frame is read that is larger than any buffer that is kept, it is not on the heap.
+func TestLargeFrameIsMapped(t *testing.T) {
+	s, _ := onDisk(t, 0, 0, 0)
+	const size = keepBuffer + 1<<20
+	mustAppend(t, s, 1, []Frame{{Partition: 1, Count: 1, Weight: 1, Body: AppendMessage(nil, Message{Payload: bytes.Repeat([]byte{'x'}, size)})}})
+	list := asWindow(t, s)
+	list.K = 0
+	hostile.Bounded(t, 0, 1, func() {
+		err := s.Bodies(t.Context(), &list, list.Appends, func(_ int, b stages.Body) error {
+			for r, err := range b.Records() {
+				if err != nil || len(r.Payload) != size {
+					return errors.Join(err, errors.New("a short payload"))
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// The open segment is mapped as it is, and again when a reader needs more of it, while another one still uses the shorter mapping.
 func TestOpenSegmentGrows(t *testing.T) {
 	s, all := onDisk(t, 0, 50, 60)
 	m := newMaker(3, 5)
@@ -149,7 +172,7 @@ func TestOpenSegmentGrows(t *testing.T) {
 	}
 }
 
-// One flipped bit in a mapped file is found and named, never served.
+// A flipped bit in a mapped file is detected and the file named. The data is never returned.
 func TestMappedDamage(t *testing.T) {
 	s, _ := onDisk(t, 30_000, 100, 60)
 	window := asWindow(t, s)
@@ -181,7 +204,7 @@ func TestMappedDamage(t *testing.T) {
 	}
 }
 
-// large is a store with one sealed segment of three frames of 400 KB, and its window.
+// large returns a store with one sealed segment of three frames of 400 KB, and its window.
 func large(t *testing.T) (s *Store, window stages.Listing, file string) {
 	t.Helper()
 	s, _ = onDisk(t, 1_000_000, 0, 0)
@@ -192,8 +215,8 @@ func large(t *testing.T) (s *Store, window stages.Listing, file string) {
 	return s, asWindow(t, s), filepath.Join(s.queueDir(1), segmentName(1))
 }
 
-// A page that can't be read is an error that names the file and the place, not the end of the process: before the frame is verified, and
-// while the receiver copies from it.
+// A page that can't be read gives an error with the file and the position instead of ending the process, both before the frame is verified and while
+// the receiver copies from it.
 func TestMappedFault(t *testing.T) {
 	for name, at := range map[string]int64{"all": 0, "the second frame": 600_000, "the last page": 1_196_000} {
 		t.Run(name, func(t *testing.T) {
@@ -208,7 +231,7 @@ func TestMappedFault(t *testing.T) {
 			if !errors.Is(err, stages.ErrDamaged) || !strings.Contains(err.Error(), file+" at byte ") {
 				t.Errorf("%v", err)
 			}
-			// Now it is known to be short: it is not mapped again by another store.
+			// Now the file is known to be short: another store does not map it again.
 			s.maps.close()
 			s.maps.shut, s.maps.open = false, make(map[mapKey]*mapping)
 			if _, err := text(s, &window, window.Appends); !errors.Is(err, stages.ErrDamaged) || !strings.Contains(err.Error(), "early") || mapped(s) != 0 {
@@ -234,7 +257,7 @@ func TestMappedFault(t *testing.T) {
 	}
 }
 
-// A panic of the receiver stays one, with the place where it began, and so does a fault that is none of ours.
+// A panic of the receiver stays a panic, with the place where it started. So does a memory fault that is not from the mapping.
 func TestMappedPanics(t *testing.T) {
 	s, window, _ := large(t)
 	var none *stages.Header
@@ -255,7 +278,7 @@ func TestMappedPanics(t *testing.T) {
 	}
 }
 
-// Close does not take a mapping from a reader: the reader comes to its end, and then the mapping goes.
+// Close does not unmap a segment under a reader: the reader finishes first.
 func TestCloseBesideMappedReader(t *testing.T) {
 	s, window, _ := large(t)
 	var x *mapping
@@ -287,7 +310,7 @@ func TestCloseBesideMappedReader(t *testing.T) {
 	}
 }
 
-// However many segments are read, only so many stay mapped; and a call that wants very many reads them.
+// The number of mapped segments is limited, however many are read. A call that needs very many reads them without mapping.
 func TestMapsAreBounded(t *testing.T) {
 	s, all := onDisk(t, 200, 600, 30)
 	window := asWindow(t, s)
@@ -312,7 +335,7 @@ func TestMapsAreBounded(t *testing.T) {
 	}
 }
 
-// Readers map, use and push out the same segments beside each other and beside the writer.
+// Concurrent readers may map, use and evict the same segments while the writer runs.
 func TestMappedReadersBesideTheWriter(t *testing.T) {
 	s, all := onDisk(t, 2_000, 100, 60)
 	read := func() error {

@@ -11,24 +11,24 @@ import (
 	"queen/stages"
 )
 
-// maxMaps is how many segments stay mapped although nobody reads them now: 16 GiB of addresses, at most 32 MiB of page tables. mapsPerCall
-// is how many one call of Bodies may want: one that wants more reads instead, so that a large window does not map and unmap all the time.
+// maxMaps is how many unused segments may stay mapped: 16 GiB of address space, at most 32 MiB of page tables. mapsPerCall is how many segments one call of
+// Bodies may map. A call that needs more reads the files instead, so that a large window does not map and unmap all the time.
 const (
 	maxMaps     = 256
 	mapsPerCall = maxMaps / 4
 )
 
-// maps keeps segments mapped for readers.
+// maps caches memory mappings of segments for readers.
 //
-// A mapping lives from the first acquire until the last release after it was closed or pushed out: a reader never sees it go. Pages that are
-// mapped belong to the kernel, which takes them back when it needs memory. Files of a store are only cut in Settle, before anything is mapped;
-// those that are removed later (Store.Remove) are whole as long as somebody has them mapped.
+// A mapping exists from the first acquire until it was closed or evicted and its last reader has released it, so a reader never loses it. Its pages belong to
+// the kernel, which can reclaim them when it needs memory. A store cuts files only in Settle, before anything is mapped. Files that are removed later
+// (Store.Remove) stay complete as long as they are mapped.
 type maps struct {
 	fs   vfs.FS
 	mu   sync.Mutex
 	open map[mapKey]*mapping
 	uses uint64
-	none bool // the file system has no files that could be mapped
+	none bool // the file system has no files that can be mapped
 	shut bool
 }
 
@@ -37,21 +37,21 @@ type mapKey struct {
 	seg   uint32
 }
 
-// mapping is one segment from its first byte on. refs, used and gone are guarded by maps.mu; data is set once, before ready is done.
+// mapping is one segment, mapped from its first byte. maps.mu guards refs, used and gone. data is set once, before ready is done.
 type mapping struct {
 	key   mapKey
 	size  int64
 	ready sync.Once
-	data  []byte // size bytes; nil when it can't be mapped
+	data  []byte // size bytes; nil if the file can't be mapped
 	path  string
 	refs  int
 	used  uint64
-	gone  bool // out of the table: the last release unmaps
+	gone  bool // removed from the table: the last release unmaps it
 }
 
-// acquire returns a mapping of at least the first `least` bytes of a segment, which has size bytes now, with its pages asked for; or nil when
-// it can't be mapped: then it has to be read, and whoever reads it finds out why. The first caller maps; those who come meanwhile wait for
-// it, and nobody else does.
+// acquire returns a mapping of at least the first `least` bytes of a segment, which currently has size bytes, and loads its pages. It returns nil if the
+// segment can't be mapped: the caller then reads the file, and gets the error there. The first caller creates the mapping. Only callers for the same segment
+// wait for it.
 func (m *maps) acquire(ctx context.Context, key mapKey, path string, least, size int64) *mapping {
 	m.mu.Lock()
 	if m.shut || m.none {
@@ -82,7 +82,7 @@ func (m *maps) acquire(ctx context.Context, key mapKey, path string, least, size
 	return x
 }
 
-// tryMap maps a file, or returns nil.
+// tryMap maps a file. It returns nil if that fails.
 func (m *maps) tryMap(path string, size int64) []byte {
 	f, err := m.fs.Open(path)
 	if err != nil {
@@ -114,12 +114,12 @@ func mapOpen(f vfs.File, size int64) ([]byte, error) {
 	return mapFile(f.Fd(), size)
 }
 
-// release gives a mapping back.
+// release returns a mapping.
 func (m *maps) release(x *mapping) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	x.refs--
-	if x.data == nil && !x.gone { // the next one tries again
+	if x.data == nil && !x.gone { // mapping failed: the next caller tries again
 		x.gone = true
 		delete(m.open, x.key)
 	}
@@ -140,7 +140,7 @@ func (m *maps) release(x *mapping) {
 	}
 }
 
-// drop takes a mapping out of the table and unmaps it when nobody reads it. It needs mu.
+// drop removes a mapping from the table, and unmaps it if nobody reads it. The caller holds mu.
 func (m *maps) drop(x *mapping) {
 	x.gone = true
 	delete(m.open, x.key)
@@ -149,7 +149,7 @@ func (m *maps) drop(x *mapping) {
 	}
 }
 
-// forget unmaps a segment that is about to be removed, when nobody reads it any more.
+// forget drops the mapping of a segment that is about to be removed. It is unmapped once nobody reads it any more.
 func (m *maps) forget(key mapKey) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -158,7 +158,7 @@ func (m *maps) forget(key mapKey) {
 	}
 }
 
-// tryUnmap: nobody can do anything about an address range that stays mapped, and nothing is lost by it.
+// tryUnmap ignores errors: nothing is lost if an address range stays mapped, and nobody could do anything about it.
 func (x *mapping) tryUnmap() {
 	if x.data != nil {
 		_ = unmapFile(x.data)
@@ -166,7 +166,7 @@ func (x *mapping) tryUnmap() {
 	}
 }
 
-// close unmaps what nobody reads; who still reads unmaps the rest with its release.
+// close unmaps all unused segments. The others are unmapped when their readers release them.
 func (m *maps) close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// repeat calls each function again and again in a goroutine of its own, until stop is called, which waits for them.
+// repeat calls each function in a loop, in a goroutine of its own, until stop is called. stop waits for them.
 func repeat(t *testing.T, fs ...func() error) (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -36,15 +36,15 @@ func repeat(t *testing.T, fs ...func() error) (stop func()) {
 	return func() { close(done); wg.Wait() }
 }
 
-// Readers and Sync run beside the writer: a view shows exactly the frames up to its tail, for ever, and every one can be read.
+// While the writer, readers and Sync run concurrently, a view always shows exactly the frames up to its tail, and all of them can be read.
 func TestReadersBesideTheWriter(t *testing.T) {
 	const calls, queues = 400, 2
 	s := open(t, vfs.NewMem(), 9000)
 	m := newMaker(6, 4)
 	var all [calls][]Frame
 	var flat []Frame
-	count := map[Tail]int{{}: 0} // frames below each tail; written before the tail can be seen
-	var mu sync.Mutex            // stands for the state's lock: an append and its place in count are seen together
+	count := map[Tail]int{{}: 0} // number of frames below each tail; written before the tail can be seen
+	var mu sync.Mutex            // stands for the state's lock: an append and its entry in count are seen together
 	for i := range all {
 		all[i] = m.call(20)
 		flat = append(flat, all[i]...)
@@ -80,7 +80,7 @@ func TestReadersBesideTheWriter(t *testing.T) {
 	}
 }
 
-// What Append returned before Sync was called is durable when Sync returns, also when another Sync and an Append run beside it.
+// Frames whose Append returned before Sync was called are durable when Sync returns, even with another Sync and an Append running.
 func TestSyncBesideAppend(t *testing.T) {
 	disk := newDisk(t)
 	s := open(t, disk, 3000)

@@ -10,13 +10,13 @@ import (
 	"queen/stages"
 )
 
-// Message is one record of a record block (docs/formats.md section 3). Decoded slices alias the block.
+// Message is one record of a record block (docs/formats.md section 3). The slices of a decoded Message alias the block.
 type Message struct {
 	ID       [16]byte
-	TxID     []byte // empty = the producer sent none
+	TxID     []byte // empty: the producer sent none
 	Trace    []byte // nil or 16 bytes
-	Producer []byte // empty = none
-	Payload  []byte // the producer's own text; empty = no payload
+	Producer []byte // empty: none
+	Payload  []byte // as the producer sent it; empty: no payload
 }
 
 const (
@@ -24,7 +24,7 @@ const (
 	hasProducer = 1 << 1
 )
 
-// AppendMessage appends the stored form of m to dst. A trace that is neither empty nor 16 bytes long is a broken invariant.
+// AppendMessage appends the encoded form of m to dst. It panics if the trace is neither empty nor 16 bytes long.
 func AppendMessage(dst []byte, m Message) []byte {
 	var flags byte
 	if len(m.Trace) > 0 {
@@ -51,8 +51,8 @@ func appendString(dst, s []byte) []byte {
 	return append(dst, s...)
 }
 
-// Messages yields the records of a block in offset order. It is strict: what it yields encodes back to the same bytes, and
-// anything else ends the sequence with an error that wraps stages.ErrDamaged.
+// Messages yields the records of a block in offset order. It is strict: every record that it yields would be encoded to the same bytes again. Anything else
+// ends the sequence with an error that wraps stages.ErrDamaged.
 func Messages(block []byte) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
 		for rest := block; len(rest) > 0; {
@@ -69,7 +69,7 @@ func Messages(block []byte) iter.Seq2[Message, error] {
 	}
 }
 
-// MessagesOf yields the records of a body that Bodies handed out, with what a stages.Record leaves out.
+// MessagesOf yields the records of a Body from Bodies, including the fields that a stages.Record does not have.
 func MessagesOf(b stages.Body) iter.Seq2[Message, error] { return Messages(b.(*body).block) }
 
 var (
@@ -129,8 +129,8 @@ func takeString(b []byte) (s, rest []byte, err error) {
 	return b[n:end:end], b[end:], nil
 }
 
-// TxText returns the transaction id of m as text: what the producer sent, or else the message id in the text form of a
-// UUID, written to scratch (which grows to 36 bytes when it is shorter).
+// TxText returns the transaction id of m as text: the one that the producer sent, or else the message id in the text form of a UUID. The latter is written to
+// scratch, which is extended to 36 bytes if it is shorter.
 func TxText(m Message, scratch []byte) []byte {
 	if len(m.TxID) > 0 {
 		return m.TxID
@@ -145,17 +145,17 @@ func TxText(m Message, scratch []byte) []byte {
 
 const hexDigits = "0123456789abcdef"
 
-// idText is where each byte of an id stands in its text.
+// idText is the position of each byte of an id in its text form.
 var idText = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
 
-// body is one append as a reader sees it. A reader uses one for all appends of a call.
+// body implements stages.Body. A reader reuses one for all appends of a call.
 type body struct {
 	header  stages.Header
 	block   []byte
 	path    string
-	whole   bool // all records were read, and they were as many as the header says
+	whole   bool // all records were read, and their number matches the header
 	scratch [36]byte
-	records iter.Seq2[stages.Record, error] // each, bound once
+	records iter.Seq2[stages.Record, error] // the method each, bound once
 }
 
 var _ stages.Body = (*body)(nil)
@@ -198,7 +198,7 @@ func (b *body) bad(offset int64, err error) error {
 	return fmt.Errorf("%s at byte %d: record %d: %w: %w", b.path, b.header.Ref.Off, offset, err, stages.ErrDamaged)
 }
 
-// countMessages walks a block without looking at what it says.
+// countMessages counts the records of a block without using their content.
 func countMessages(block []byte) (int, error) {
 	n := 0
 	for len(block) > 0 {

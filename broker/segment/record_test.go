@@ -12,7 +12,7 @@ import (
 
 var id1 = [16]byte{0x01, 0x92, 0xab, 0xcd, 0xef, 0x01, 0x70, 0x02, 0x80, 0x03, 0, 0, 0, 0, 0, 0x2a}
 
-// The stored example of docs/formats.md section 3.
+// Records have exactly the bytes of the example in docs/formats.md section 3.
 func TestRecordBlockBytes(t *testing.T) {
 	var block []byte
 	block = AppendMessage(block, Message{ID: id1, TxID: []byte("tx"), Payload: []byte("42.00")})
@@ -61,7 +61,7 @@ func TestRecordBlockRefusals(t *testing.T) {
 	}
 }
 
-// FuzzMessages: arbitrary bytes never panic, what decodes encodes back to the same bytes, and both the walk and the count say the same.
+// FuzzMessages checks that arbitrary bytes never cause a panic, that what decodes encodes back to the same bytes, and that walking and counting agree.
 func FuzzMessages(f *testing.F) {
 	f.Add([]byte(nil))
 	f.Add(AppendMessage(nil, Message{ID: id1, Payload: []byte(`{"a":1}`)}))

@@ -10,19 +10,19 @@ import (
 	"queen/stages"
 )
 
-// scanRead is how much one read of a scan takes. Bodies longer than it are stepped over unread.
+// scanRead is how much a scan reads at once. Longer bodies are skipped without reading them.
 const scanRead = 256 << 10
 
-// scanner reads pieces of a file in rising order through one buffer.
+// scanner reads pieces of a file, in rising order, through one buffer.
 type scanner struct {
 	f     vfs.File
 	path  string
-	limit int64 // nothing at or behind it is looked at
+	limit int64 // nothing at or after this position is read
 	buf   []byte
-	start int64 // place of buf in the file
+	start int64 // position of buf in the file
 }
 
-// piece returns n bytes at off; it fails with a ShortError when the limit lies before their end.
+// piece returns n bytes at off. It fails with a ShortError if they do not end below the limit.
 func (c *scanner) piece(off int64, n int) ([]byte, error) {
 	if off+int64(n) > c.limit {
 		return nil, &ShortError{File: c.path, Wanted: off + int64(n), Found: c.limit}
@@ -40,7 +40,7 @@ func (c *scanner) piece(off int64, n int) ([]byte, error) {
 	return c.buf[off-c.start:][:n], nil
 }
 
-// readFull reads all of b at off. What a disk can't give back is damage.
+// readFull reads all of b at off. If the disk cannot return the bytes, that counts as damage.
 func readFull(f io.ReaderAt, path string, b []byte, off int64) error {
 	n, err := f.ReadAt(b, off)
 	if n == len(b) {
@@ -52,8 +52,8 @@ func readFull(f io.ReaderAt, path string, b []byte, off int64) error {
 	return damaged(path, off+int64(n), err)
 }
 
-// scan reads all frame headers below size and returns their entries. size must be the end of a frame: a frame that goes over it
-// is a ShortError. Bodies are not read; who reads one checks it.
+// scan reads all frame headers below size and returns their entries. size must be the end of a frame: a frame that crosses it is a ShortError. Bodies are not
+// read or verified here; their readers do that.
 func scan(fs vfs.FS, path string, size int64, queue stages.QueueID, seg uint32) ([]byte, error) {
 	f, err := fs.Open(path)
 	if err != nil {
@@ -94,7 +94,7 @@ func scanFrames(c *scanner, queue stages.QueueID, seg uint32) ([]byte, error) {
 	return entries, nil
 }
 
-// frame reads the header at off and returns it with the length of the whole frame, which lies below the limit.
+// frame reads the frame header at off, and returns it with the length of the whole frame, which must end below the limit.
 func (c *scanner) frame(off int64) (head, int64, error) {
 	b, err := c.piece(off, frameHeaderLen)
 	if err != nil {

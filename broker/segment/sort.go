@@ -8,10 +8,10 @@ import (
 	"queen/stages"
 )
 
-// sortedBlock is how many entries of the open segment share one sorted list. It bounds the linear part of a look-up in RAM.
+// sortedBlock is how many entries of the open segment share one sorted list. It limits the linear part of a look-up in RAM.
 const sortedBlock = 4096
 
-// sortBlocks adds a list of positions sorted by (partition, base) for each block of entries that became full.
+// sortBlocks adds, for each block of entries that has become full, a list of its positions sorted by (partition, base).
 func sortBlocks(sorted [][]uint32, entries []byte) [][]uint32 {
 	n := len(entries) / entryLen
 	for first := len(sorted) * sortedBlock; n-first >= sortedBlock; first += sortedBlock {
@@ -24,9 +24,9 @@ func sortBlocks(sorted [][]uint32, entries []byte) [][]uint32 {
 	return sorted
 }
 
-// sortedPositions returns the positions of entries sorted by (partition, base). In a queue's log the bases of a partition rise,
-// so a stable sort by partition does it: a radix sort over the bytes in which partition ids differ. That is 5 to 20 ns an entry
-// where a comparing sort takes 100. Should bases not rise, a comparing sort follows.
+// sortedPositions returns the positions of the entries, sorted by (partition, base). Within a partition of a queue's log the bases rise already, so a stable
+// sort by partition is enough. It is a radix sort over the bytes in which the partition ids differ, and takes 5 to 20 ns per entry; a comparison sort takes
+// 100. If the bases do not rise after all, a comparison sort follows.
 func sortedPositions(entries []byte) []uint32 {
 	n := len(entries) / entryLen
 	positions := make([]uint32, n)
@@ -39,7 +39,7 @@ func sortedPositions(entries []byte) []uint32 {
 	other := make([]uint32, n)
 	for b := range 8 {
 		if byte((any&^same)>>(8*b)) == 0 {
-			continue // this byte is the same in all ids
+			continue // all ids have the same value in this byte
 		}
 		var next [257]uint32
 		for i := range n {
@@ -70,7 +70,7 @@ func compareKey(p stages.PartitionID, base int64, q stages.PartitionID, offset i
 	return cmp.Or(cmp.Compare(p, q), cmp.Compare(base, offset))
 }
 
-// lastAtOrBelow returns how many of the n sorted items have a key at or below the one looked for; key(i) may fail.
+// lastAtOrBelow returns how many of n sorted items have a key at or below the given one. key(i) may fail.
 func lastAtOrBelow(n int, p stages.PartitionID, offset int64, key func(i int) (stages.PartitionID, int64, error)) (int, error) {
 	low, high := 0, n
 	for low < high {
@@ -88,7 +88,7 @@ func lastAtOrBelow(n int, p stages.PartitionID, offset int64, key func(i int) (s
 	return low, nil
 }
 
-// holds says whether the append of this entry has the record with this offset.
+// holds says whether the append of this entry contains the record with this offset.
 func holds(e []byte, p stages.PartitionID, offset int64) bool {
 	base := entryBase(e)
 	return entryPartition(e) == p && base <= offset && offset-base < int64(entryCount(e))

@@ -8,24 +8,25 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/internal/durable"
 	"queen/stages"
 )
 
-// Options says where a store lives.
+// Options of a Store.
 type Options struct {
 	FS         vfs.FS
-	Dir        string // holds one folder per queue; Settle makes it when it is missing
-	SealBytes  int64  // length from which on a segment is sealed; 0 = DefaultSealBytes. It may differ from boot to boot
-	Generation uint32 // goes into every Ref; new at each boot, restore and rewrite
+	Dir        string // holds one folder per queue; Settle creates it if missing
+	SealBytes  int64  // a segment is sealed when it reaches this length; 0: DefaultSealBytes. It may change from boot to boot
+	Generation uint32 // part of every Ref; must be new at each boot, restore and rewrite
 }
 
-// Tail is the end of a queue's log: the number of its last segment and that file's length in bytes. The zero Tail is an empty log.
+// Tail is the end of a queue's log: the number of the last segment and the length of its file in bytes. The zero Tail is an empty log.
 type Tail struct {
 	Seg uint32
 	Len int64
 }
 
-// Frame is one append to be stored. Body is a record block (AppendMessage) of Count records.
+// Frame is one append to be stored. Body is a record block (AppendMessage) with Count records.
 type Frame struct {
 	Partition stages.PartitionID
 	TS        stages.Micros
@@ -36,13 +37,13 @@ type Frame struct {
 	Body      []byte
 }
 
-// ErrShort says that the files of a queue hold less than its tail says. ShortError carries the numbers.
+// ErrShort means that the files of a queue hold less than its tail says. ShortError has the numbers.
 var ErrShort = errors.New("segment files are shorter than the state says")
 
-// ShortError names a file that is missing (Found 0) or too short. It matches ErrShort.
+// ShortError names a file that is too short or missing (Found is 0). It matches ErrShort.
 type ShortError struct {
 	File          string
-	Wanted, Found int64 // bytes; Wanted is a lower bound where the file is missing
+	Wanted, Found int64 // bytes; Wanted is a lower bound if the file is missing
 }
 
 func (e *ShortError) Error() string {
@@ -52,19 +53,19 @@ func (e *ShortError) Error() string {
 // Unwrap returns ErrShort.
 func (e *ShortError) Unwrap() error { return ErrShort }
 
-// damaged names the file and the byte where stored data is not what was written.
+// damaged returns an error that names the file and the byte where stored data is not what was written.
 func damaged(file string, off int64, why error) error {
 	return fmt.Errorf("%s at byte %d: %w: %w", file, off, why, stages.ErrDamaged)
 }
 
-// Store is the segment logs of all queues of one node.
+// Store holds the segment logs of all queues of one node.
 //
-// One goroutine, the state machine, calls Attach, Settle and Append; Sync, View, Bodies and everything on a View may run
-// beside it from any goroutine. mu guards what those share: the map of queues, and of each log the fields that View copies.
-// The writer reads these fields without mu, since only it changes them.
+// One goroutine, the state machine, calls Attach, Settle and Append. Sync, View, Bodies and all methods of a View may run concurrently on any goroutine. mu
+// guards what they share: the map of queues, and the fields of each log that View copies. The writer reads these fields without mu, because only the writer
+// changes them.
 //
 //	Append:  encode all frames -> one WriteAt -> mark the file dirty -> publish entries and tail under mu -> seal when due
-//	Sync:    take the dirty lists under mu -> fsync files -> fsync folders -> close what was sealed
+//	Sync:    take the dirty lists under mu -> fsync files -> fsync folders -> close sealed files
 //	View:    copy slice headers under mu
 type Store struct {
 	o       Options
@@ -72,37 +73,41 @@ type Store struct {
 	maps    maps
 	buffers buffers
 
-	syncing sync.Mutex // one Sync at a time: a second one must not return before the first one's files are durable
+	syncing sync.Mutex // one Sync at a time: a second one must not return before the files of the first are durable
 
-	unsettled []*attachment // at boot: attached, and the disk is still as it was
+	unsettled []*attachment // queues attached at boot whose files are not adjusted yet
 
 	mu        sync.Mutex
 	queues    map[stages.QueueID]*queueLog
-	files     map[*appendFile]struct{} // open for appending, or sealed and not yet durable
+	files     map[*appendFile]struct{} // open for appending, or sealed but not yet durable
 	dirtyDirs []string                 // in the order they became dirty
-	uses      uint64                   // counts uses of append files, for closing the oldest
-	failed    error                    // first failed write or fsync: the store takes nothing more
+	uses      uint64                   // use counter of append files, to close the least recently used
+	failed    error                    // first failed write or fsync: the store accepts nothing more
 	closed    bool
 
-	buf []byte // the writer's own
+	buf []byte // only used by the writer
+
+	appendFiles int // approximate limit of files open for appending
+
+	tryBeginWriting func(f vfs.File, from, length int64) // durable.TryBeginWriting, except in tests
 }
 
-// queueLog is the log of one queue. Slices only grow, or are replaced (Drop); a View holds shorter copies of them.
+// queueLog is the log of one queue. Its slices only grow or are replaced (Drop), because Views hold shorter copies of them.
 type queueLog struct {
 	id      stages.QueueID
 	dir     string
 	made    bool      // dir exists
-	sealed  []*sealed // segments 1..n without those dropped
+	sealed  []*sealed // all sealed segments except the dropped ones
 	dropped Dropped
-	open    bool   // segment tail.Seg takes appends
-	entries []byte // of the open segment, one of entryLen bytes per frame, in file order
+	open    bool   // segment tail.Seg accepts appends
+	entries []byte // of the open segment: entryLen bytes per frame, in file order
 	sorted  [][]uint32
-	last    stages.Micros // stamp of the last frame; stages.Beginning when there is none
+	last    stages.Micros // stamp of the last frame, or stages.Beginning if there is none
 	tail    Tail
-	file    *appendFile // of the open segment; nil until it is appended to
+	file    *appendFile // of the open segment; nil until the first append
 }
 
-// Open changes nothing on the disk and reads nothing: Attach reads a queue, and Settle makes the disk ready for appends.
+// Open reads nothing and changes nothing on the disk: Attach reads a queue, and Settle prepares the disk for appends.
 func Open(o Options) (*Store, error) {
 	if o.FS == nil || o.Dir == "" {
 		return nil, errors.New("segment store: file system or folder is not set")
@@ -119,13 +124,15 @@ func Open(o Options) (*Store, error) {
 		maps:    maps{fs: o.FS, open: make(map[mapKey]*mapping)},
 		queues:  make(map[stages.QueueID]*queueLog),
 		files:   make(map[*appendFile]struct{}),
+
+		appendFiles: appendFiles(), tryBeginWriting: durable.TryBeginWriting,
 	}
 	return s, nil
 }
 
-// Append writes the frames of one call, in order, into one segment of the queue, and returns where each went and the new
-// tail. The bytes are in the file but not durable until Sync. Stamps never fall within a queue. An error of the file system is
-// for ever: this and every later call fails. A frame that breaks a rule is refused before anything is written.
+// Append writes frames, in order, into one segment of the queue. It returns the position of each frame and the new tail. The bytes are not durable until
+// Sync. Stamps must never fall within a queue. A frame that breaks a rule is refused before anything is written. An error of the file system is permanent:
+// this call and all later ones fail.
 func (s *Store) Append(queue stages.QueueID, frames []Frame) ([]stages.Ref, Tail, error) {
 	s.mu.Lock()
 	q, err := s.queues[queue], s.usable()
@@ -181,7 +188,7 @@ func (s *Store) Append(queue stages.QueueID, frames []Frame) ([]stages.Ref, Tail
 	return refs, tail, nil
 }
 
-// keepBuffer is how large a write buffer, or a read buffer in the pool, may be to be kept for the next call.
+// keepBuffer is the largest write buffer, or read buffer in the pool, that is kept for reuse.
 const keepBuffer = 4 << 20
 
 func (s *Store) newLog(queue stages.QueueID) *queueLog {
@@ -195,7 +202,7 @@ func framesLen(frames []Frame) (n int64) {
 	return n
 }
 
-// sortedFor returns the sorted blocks to grow when frames go into this segment.
+// sortedFor returns the sorted blocks to extend when frames are appended to this segment.
 func (q *queueLog) sortedFor(seg uint32) [][]uint32 {
 	if q.tail.Seg != seg {
 		return nil
@@ -221,12 +228,12 @@ func (q *queueLog) check(frames []Frame) error {
 	return nil
 }
 
-// seal writes the index of the open segment and moves it to the sealed ones.
+// seal writes the index of the open segment and marks the segment as sealed.
 func (s *Store) seal(q *queueLog) error {
 	positions := sortedPositions(q.entries)
 	index := encodeIndex(q.id, q.tail.Seg, q.entries, positions)
 	x := newSealed(q.tail.Seg, index)
-	if err := s.writeFile(q, indexName(q.tail.Seg), index); err != nil {
+	if err := s.writeIndex(q, q.tail.Seg, index); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -239,7 +246,7 @@ func (s *Store) seal(q *queueLog) error {
 	return nil
 }
 
-// usable needs mu.
+// usable returns an error if the store is closed or has failed. The caller holds mu.
 func (s *Store) usable() error {
 	if s.closed {
 		return errors.New("segment store is closed")
@@ -259,7 +266,7 @@ func (s *Store) fail(err error) error {
 	return err
 }
 
-// View returns what the queue's log holds now. It is a small copy that stays valid and unchanged while the log grows.
+// View returns a snapshot of the queue's log. It is a small copy that does not change while the log grows.
 func (s *Store) View(queue stages.QueueID) View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -273,7 +280,8 @@ func (s *Store) View(queue stages.QueueID) View {
 	return v
 }
 
-// Close closes all files; those that a reader has under way go when it is done with them. It does not sync: what was not synced may be gone after a crash, as with any other stop. It is safe twice.
+// Close closes all files; a file that is being read is closed when its reader is done. Close does not sync: a crash may still lose what was not synced, as
+// after any other stop. It is safe to call twice.
 func (s *Store) Close() error {
 	s.syncing.Lock()
 	defer s.syncing.Unlock()

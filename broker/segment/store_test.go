@@ -8,7 +8,10 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -45,7 +48,7 @@ func TestRoundTripSealReopen(t *testing.T) {
 	}
 }
 
-// What Headers, After and Find answer is compared with a plain search through what was appended.
+// Headers, After and Find give the same results as a plain search through all appended frames.
 func TestSearch(t *testing.T) {
 	s, m := open(t, vfs.NewMem(), 60_000), newMaker(2, 9)
 	var want []Frame
@@ -107,7 +110,7 @@ func TestSearch(t *testing.T) {
 	}
 }
 
-// What First answers is compared with a plain search, over sealed and open segments, sorted blocks and young entries.
+// First gives the same results as a plain search, over sealed and open segments, sorted blocks and recent entries.
 func TestFirst(t *testing.T) {
 	for seal, calls := range map[int64]int{60_000: 2500, 1 << 30: 5000, 1: 80} {
 		t.Run(fmt.Sprint(seal), func(t *testing.T) {
@@ -139,7 +142,40 @@ func TestFirst(t *testing.T) {
 	}
 }
 
-// Find walks the young entries and sorted blocks of the open segment.
+// TestFirsts checks that a search for several partitions gives the same as one for each of them, whether they appear soon or late.
+func TestFirsts(t *testing.T) {
+	for seal, calls := range map[int64]int{60_000: 2500, 600_000: 7000, 1 << 30: 5000} {
+		t.Run(fmt.Sprint(seal), func(t *testing.T) {
+			s, m := open(t, vfs.NewMem(), seal), newMaker(5, 40)
+			for range calls {
+				mustAppend(t, s, 1, m.call(0))
+			}
+			v := s.View(1)
+			for range 200 {
+				from := 990 + stages.Micros(m.rng.IntN(int(m.now)-970))
+				var got, want []First
+				for _, i := range m.rng.Perm(40)[:m.rng.IntN(41)] {
+					p := stages.PartitionID(i*257 + 1)
+					h, ok, err := v.First(p, from, 0)
+					if err != nil {
+						t.Fatal(err)
+					}
+					if ok {
+						got, want = append(got, First{Partition: p}), append(want, First{p, h.TS, h.Base})
+					}
+				}
+				if err := v.Firsts(got, from); err != nil || !slices.Equal(got, want) {
+					t.Fatalf("from %d: %+v %v, want %+v", from, got, err, want)
+				}
+			}
+			if err := v.Firsts([]First{{Partition: 2}}, 0); !errors.Is(err, stages.ErrDamaged) {
+				t.Errorf("a partition that is not there: %v", err)
+			}
+		})
+	}
+}
+
+// Find searches the recent entries and the sorted blocks of the open segment.
 func TestFindInOpenSegment(t *testing.T) {
 	s, m := open(t, vfs.NewMem(), 1<<30), newMaker(2, 300)
 	var want []Frame
@@ -223,7 +259,7 @@ func TestBodiesRefusals(t *testing.T) {
 		t.Errorf("generation: %v", err)
 	}
 	list := Pick(1, hs)
-	list.Parts[list.Appends[2].Part].ID++ // a sum that fits by chance does not make another partition's frame this one's
+	list.Parts[list.Appends[2].Part].ID++ // a sum that matches by chance does not make another partition's frame this one's
 	if err := s.Bodies(t.Context(), &list, list.Appends[2:3], func(int, stages.Body) error { return nil }); !errors.Is(err, stages.ErrDamaged) {
 		t.Errorf("another partition in the table: %v", err)
 	}
@@ -239,7 +275,7 @@ func TestBodiesRefusals(t *testing.T) {
 	}
 }
 
-// A body with other than Count records has right checksums and is refused all the same, whether its records are read, or some, or none.
+// A body whose number of records is not Count is refused although its checksums are correct, whether all, some or none of its records are read.
 func TestBodyCount(t *testing.T) {
 	for _, more := range []int32{1, -1} {
 		s, m := open(t, vfs.NewMem(), 0), newMaker(1, 3)
@@ -272,7 +308,7 @@ func TestBodyCount(t *testing.T) {
 	}
 }
 
-// failing is a disk that fails every operation of one kind on one file name.
+// failing is a disk on which one kind of operation fails for one file name.
 type failing struct {
 	kind errorfs.OpKind
 	name string
@@ -288,7 +324,7 @@ func (f *failing) MaybeError(op errorfs.Op) error {
 	return nil
 }
 
-// After one failed write or fsync nothing more is taken, and no Sync says that all is well.
+// After one failed write or fsync, the store accepts nothing more, and no Sync succeeds.
 func TestFailureIsForEver(t *testing.T) {
 	for _, c := range []struct {
 		kind errorfs.OpKind
@@ -296,10 +332,9 @@ func TestFailureIsForEver(t *testing.T) {
 		sync bool
 	}{
 		{errorfs.OpFileWriteAt, "00000001.seg", false},
-		{errorfs.OpCreate, ".idx.tmp", false},
-		{errorfs.OpFileWrite, ".idx.tmp", false},
-		{errorfs.OpFileSync, ".idx.tmp", false},
-		{errorfs.OpRename, ".idx.tmp", false},
+		{errorfs.OpCreate, ".idx", false},
+		{errorfs.OpFileWrite, ".idx", false},
+		{errorfs.OpFileSync, ".idx", true},
 		{errorfs.OpFileSync, "00000001.seg", true},
 		{errorfs.OpOpenDir, "0000000000000001", true},
 	} {
@@ -309,10 +344,8 @@ func TestFailureIsForEver(t *testing.T) {
 		disk.on = true
 		var err error
 		for range 10 {
-			if c.sync {
+			if _, _, err = s.Append(1, m.call(40)); err == nil && c.sync {
 				err = s.Sync()
-			} else {
-				_, _, err = s.Append(1, m.call(40))
 			}
 			if err != nil {
 				break
@@ -331,11 +364,34 @@ func TestFailureIsForEver(t *testing.T) {
 	}
 }
 
-// More queues than append files may be open: the oldest are synced and closed, and appended to again.
+// TestBeginWriting checks that each MiB of a segment is handed to the disk once, by the append that fills it.
+func TestBeginWriting(t *testing.T) {
+	s, m := open(t, vfs.NewMem(), 5*writeOutBytes), newMaker(1, 3)
+	var file vfs.File
+	var end int64 // end of the part of it that was handed over
+	s.tryBeginWriting = func(f vfs.File, from, length int64) {
+		if f != file {
+			file, end = f, 0
+		}
+		if from != end || length <= 0 {
+			t.Errorf("%d bytes from byte %d on, after byte %d", length, from, end)
+		}
+		end = from + length
+	}
+	for tail := (Tail{}); tail.Seg < 4; {
+		tail = mustAppend(t, s, 1, []Frame{m.frame(700_000)})
+		if full := tail.Len / writeOutBytes * writeOutBytes; full > 0 && end != full {
+			t.Errorf("segment %d has %d bytes, %d are handed over", tail.Seg, tail.Len, end)
+		}
+	}
+}
+
+// More queues than append files may be open: the oldest files are synced and closed, and opened again for the next append.
 func TestManyQueues(t *testing.T) {
 	fsys := vfs.NewMem()
 	s, m := open(t, fsys, 0), newMaker(1, 3)
-	const queues = maxAppendFiles + 100
+	const queues = leastAppendFiles + 100
+	s.appendFiles = leastAppendFiles
 	want := make(map[stages.QueueID][]Frame)
 	for range 3 {
 		for q := stages.QueueID(1); q <= queues; q++ {
@@ -344,7 +400,7 @@ func TestManyQueues(t *testing.T) {
 			mustAppend(t, s, q, fs)
 		}
 	}
-	if n := len(s.files); n > maxAppendFiles {
+	if n := len(s.files); n > leastAppendFiles {
 		t.Errorf("%d append files are open", n)
 	}
 	for q, fs := range want {
@@ -358,6 +414,91 @@ func TestManyQueues(t *testing.T) {
 		if f.dirty {
 			t.Error("dirty after Sync:", f.path)
 		}
+	}
+}
+
+// TestAppendsWaitForNoSync checks that neither the end of a segment nor another queue causes a sync, because every push waits for the one that is
+// being applied.
+func TestAppendsWaitForNoSync(t *testing.T) {
+	const queues = 2 * leastAppendFiles
+	var syncs []string
+	watch := &moments{}
+	s, m := open(t, errorfs.Wrap(vfs.NewMem(), watch), 1000), newMaker(1, 3)
+	if s.appendFiles < queues {
+		t.Skipf("this process may open too few files: %d", s.appendFiles)
+	}
+	watch.do = func(op errorfs.Op) {
+		if op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileSyncTo {
+			syncs = append(syncs, op.Path)
+		}
+	}
+	for q := range stages.QueueID(queues) {
+		mustAppend(t, s, 1, []Frame{m.frame(100)})
+		mustAppend(t, s, 2+q, []Frame{m.frame(5)})
+	}
+	if len(syncs) > 0 || len(s.View(1).sealed) < 10 {
+		t.Errorf("%d files were synced, the first %s; %d segments are sealed", len(syncs), syncs[:min(1, len(syncs))], len(s.View(1).sealed))
+	}
+	mustSync(t, s)
+	if n := len(syncs); n < queues+2*len(s.View(1).sealed) {
+		t.Errorf("a sync took %d files and folders", n)
+	}
+}
+
+// TestOneQueueTooMany checks appends to more queues than files may be open. A push then waits for the sync of a few files, not of all, and not for a
+// concurrent Sync.
+func TestOneQueueTooMany(t *testing.T) {
+	var syncs atomic.Int64
+	began, goOn := make(chan struct{}), make(chan struct{})
+	watch := &moments{}
+	s, m := open(t, errorfs.Wrap(vfs.NewMem(), watch), 0), newMaker(1, 3)
+	s.appendFiles = leastAppendFiles
+	watch.do = func(op errorfs.Op) {
+		if op.Kind == errorfs.OpFileSync {
+			syncs.Add(1)
+		}
+	}
+	queue := stages.QueueID(0)
+	for range 2 * leastAppendFiles {
+		queue++
+		before := syncs.Load()
+		mustAppend(t, s, queue, []Frame{m.frame(5)})
+		if n := syncs.Load() - before; n > closeAtOnce {
+			t.Fatalf("a push waited for the sync of %d files", n)
+		}
+	}
+	var once sync.Once
+	watch.do = func(op errorfs.Op) {
+		if op.Kind == errorfs.OpFileSync {
+			once.Do(func() { close(began); <-goOn })
+		}
+	}
+	synced := make(chan error)
+	go func() { synced <- s.Sync() }()
+	<-began
+	pushed := make(chan error)
+	go func() {
+		var err error
+		for range leastAppendFiles / 2 {
+			queue++
+			_, _, one := s.Append(queue, []Frame{m.frame(5)})
+			err = errors.Join(err, one)
+		}
+		pushed <- err
+	}()
+	select {
+	case err := <-pushed:
+		if err != nil {
+			t.Error(err)
+		}
+		close(goOn)
+	case <-time.After(time.Minute):
+		t.Error("a push waits for a Sync")
+		close(goOn)
+		<-pushed
+	}
+	if err := <-synced; err != nil {
+		t.Error(err)
 	}
 }
 
@@ -394,7 +535,7 @@ func TestForget(t *testing.T) {
 	if err != nil || !slices.Equal(names, []string{"0000000000000002", "not ours"}) {
 		t.Error(names, err)
 	}
-	mustAppend(t, s, 1, m.call(5)) // the queue is made again
+	mustAppend(t, s, 1, m.call(5)) // the queue is recreated
 	mustRead(t, s, 2, kept)
 	if _, _, err := open(t, fsys, 0).Append(2, m.call(5)); err == nil {
 		t.Error("appended to a file that was not attached")

@@ -9,24 +9,32 @@ import (
 	"queen/stages"
 )
 
-// View is what a queue's log held at one moment. It is a value; nothing it shows changes while the log grows behind it. It may be
-// used from many goroutines until the store is closed.
+// View is a snapshot of a queue's log. It is a value, and does not change while the log grows. Many goroutines may use it until the store is closed.
 //
-// Headers come from RAM for the open segment and from index files for sealed ones, a few thousand at a time; every chunk read
-// is compared with the checksum taken at boot or at the seal, so damage is an error that wraps stages.ErrDamaged and names
-// file and place, never a wrong or missing header.
+// Headers of the open segment come from RAM. Those of sealed segments come from index files, a few thousand at a time. Each chunk read is verified against
+// the checksum taken at boot or when the segment was sealed. So damage is never a wrong or missing header: it is an error that wraps stages.ErrDamaged and
+// names file and position.
 type View struct {
 	s       *Store
 	queue   stages.QueueID
 	dir     string
 	sealed  []*sealed
-	entries []byte     // of the open segment, which is tail.Seg
-	sorted  [][]uint32 // blocks of sortedBlock positions
+	entries []byte     // of the open segment, whose number is tail.Seg
+	sorted  [][]uint32 // each block has sortedBlock positions
 	tail    Tail
 }
 
 // Tail returns the end of the view.
 func (v View) Tail() Tail { return v.tail }
+
+// Segments returns the number of segments in the view. Dropped ones do not count, so it may be lower than the number of the last segment.
+func (v View) Segments() int {
+	n := len(v.sealed)
+	if len(v.entries) > 0 { // the open segment
+		n++
+	}
+	return n
+}
 
 // Headers yields the appends with from <= TS < before in stamp order. An error ends the sequence.
 func (v View) Headers(from, before stages.Micros) iter.Seq2[stages.Header, error] {
@@ -45,7 +53,7 @@ func (v View) Headers(from, before stages.Micros) iter.Seq2[stages.Header, error
 	}
 }
 
-// After yields the frames that begin at or behind t, in file order. An error ends the sequence.
+// After yields the frames that begin at or after t, in file order. An error ends the sequence.
 func (v View) After(t Tail) iter.Seq2[stages.Header, error] {
 	return func(yield func(stages.Header, error) bool) {
 		for _, x := range v.sealed {
@@ -82,10 +90,10 @@ func (v View) After(t Tail) iter.Seq2[stages.Header, error] {
 	}
 }
 
-// chunksPerRead is how many chunks of an index file one read takes: 96 KiB.
+// chunksPerRead is how many chunks of an index file are read at once: 96 KiB.
 const chunksPerRead = 64
 
-// each calls fn for the entries of a sealed segment from chunk c on, until fn says no. more tells that it never did.
+// each calls fn for the entries of a sealed segment from chunk c on, until fn returns false. more is true if it never did.
 func (v View) each(x *sealed, c int, fn func(e []byte) bool) (more bool, err error) {
 	return v.eachPiece(x, c, len(x.chunks), func(part []byte) (bool, error) {
 		for ; len(part) > 0; part = part[entryLen:] {
@@ -97,7 +105,7 @@ func (v View) each(x *sealed, c int, fn func(e []byte) bool) (more bool, err err
 	})
 }
 
-// eachPiece calls fn for the entries of the chunks c to end-1 of a sealed segment, some chunks at a time, until fn says no or an error.
+// eachPiece calls fn for the entries of chunks c to end-1 of a sealed segment, several chunks at a time, until fn returns false or an error.
 func (v View) eachPiece(x *sealed, c, end int, fn func(entries []byte) (more bool, err error)) (more bool, err error) {
 	f, err := v.openIndex(x)
 	if err != nil {
@@ -133,7 +141,7 @@ func (v View) openIndex(x *sealed) (*handle, error) {
 	return f, v.s.stale(v.queue, x.seg, err)
 }
 
-// Find returns the append of partition p that holds this offset, looking from the newest segment to the oldest.
+// Find returns the append of partition p that holds this offset. It searches from the newest segment to the oldest.
 func (v View) Find(p stages.PartitionID, offset int64) (stages.Header, bool, error) {
 	if e := v.findOpen(p, offset); e != nil {
 		return entryHeader(e, v.s.o.Generation, v.tail.Seg), true, nil
@@ -150,7 +158,7 @@ func (v View) Find(p stages.PartitionID, offset int64) (stages.Header, bool, err
 	return stages.Header{}, false, nil
 }
 
-// findOpen walks the youngest entries back and then asks each sorted block.
+// findOpen scans the youngest entries backwards, then searches each sorted block.
 func (v View) findOpen(p stages.PartitionID, offset int64) []byte {
 	for i := len(v.entries)/entryLen - 1; i >= len(v.sorted)*sortedBlock; i-- {
 		if e := entryAt(v.entries, i); holds(e, p, offset) {
@@ -169,8 +177,8 @@ func (v View) findOpen(p stages.PartitionID, offset int64) []byte {
 	return nil
 }
 
-// findSealed finds the run in RAM, reads it, and searches in it, reading the chunk of each entry it looks at: some six reads of
-// 1.5 KiB, each verified.
+// findSealed finds the run in RAM, reads it, and does a binary search in it. It reads the chunk of each entry that it looks at: about six reads of 1.5 KiB,
+// each verified.
 func (v View) findSealed(x *sealed, p stages.PartitionID, offset int64) ([]byte, error) {
 	r := sort.Search(len(x.runs), func(i int) bool { return compareKey(x.runs[i].partition, x.runs[i].base, p, offset) > 0 }) - 1
 	if r < 0 {

@@ -1,14 +1,14 @@
-// Package snapshot is what the broker's folder keeps in place of the front of its raft log: the state and the segments as they were at
-// one raft index, made of hard links (docs/formats.md section 6).
+// Package snapshot manages snapshots in the broker's data folder. A snapshot holds the state and the segments as of one raft index, made of hard links, and
+// replaces the raft log up to that index (docs/formats.md section 6).
 //
-// It takes one (take.go), says which ones a folder has and what is wrong with them (find.go), and lays one out as a state and
-// segments again (lay.go). It decides nothing: when one is taken, what of the log may go then, and when one is used is
-// the broker's (broker/snapshots.go, broker/restore.go).
+// The package takes a snapshot (take.go), lists the snapshots of a folder and what is wrong with them (find.go), converts one back to a state and segments
+// (lay.go), and sends one to another node (send.go, receive.go). It decides nothing: when to take or use a snapshot, and what of the log may be removed, is
+// up to the broker (broker/snapshots.go, broker/restore.go).
 //
 // Invariants:
 //
-//   - A folder with an index for its name was whole once, with all of it durable: it got that name last.
-//   - Nothing in it is changed afterwards below the recorded length of a file, by the live state either: segments are only appended to,
-//     and cut only above what the state stands at.
-//   - Nothing is used that does not check out, and whatever does not is named.
+//   - A folder whose name is an index was complete and durable: it got that name last.
+//   - Its files never change below their recorded length, not even through the live state: segments are only appended to, and only cut above what the state
+//     has applied.
+//   - A snapshot that fails a check is never used, and is reported.
 package snapshot

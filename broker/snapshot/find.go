@@ -18,16 +18,16 @@ import (
 // newName is the folder of a snapshot that is being taken.
 const newName = "new"
 
-// TrialName is the folder, beside the snapshots, in which one may be laid out to see whether it is whole. It goes with Clean.
+// TrialName is a folder beside the snapshots, in which one may be laid out to verify it. Clean removes it.
 const TrialName = "trial"
 
 // Found is a snapshot in a folder.
 type Found struct {
 	Dir      string
-	Name     string    // of the folder: the index
-	Index    uint64    // that its state has applied
-	Manifest *Manifest // nil when it cannot be read
-	Fault    error     // why it must not be used; it names the file
+	Name     string    // folder name, made from the index
+	Index    uint64    // last index that its state has applied
+	Manifest *Manifest // nil if it cannot be read
+	Fault    error     // why it must not be used; names the file
 }
 
 func folderName(index uint64) string { return fmt.Sprintf("%016x", index) }
@@ -37,8 +37,8 @@ func parseFolder(name string) (index uint64, ok bool) {
 	return index, err == nil && name == folderName(index)
 }
 
-// Find returns the snapshots in a folder, newest first, each one checked (docs/formats.md section 6.2): what is read for it are small
-// files and the lengths of all others. A missing folder has none. A seed of zeros is that of a node which has not heard it yet.
+// Find returns the snapshots in a folder, newest first, and checks each one (docs/formats.md section 6.2). For that it reads only small files, and the
+// lengths of all others. A missing folder has no snapshots. A seed of zeros belongs to a node that does not know its seed yet, and matches any snapshot.
 func Find(disk vfs.FS, root string, seed [16]byte) ([]Found, error) {
 	names, err := list(disk, root)
 	if err != nil {
@@ -58,7 +58,7 @@ func Find(disk vfs.FS, root string, seed [16]byte) ([]Found, error) {
 	return found, nil
 }
 
-// At is a whole snapshot that was just taken or found.
+// At describes a complete snapshot that was just taken or found.
 func At(disk vfs.FS, root string, m *Manifest) Found {
 	name := folderName(m.Applied)
 	return Found{Dir: disk.PathJoin(root, name), Name: name, Index: m.Applied, Manifest: m}
@@ -72,7 +72,7 @@ func list(disk vfs.FS, dir string) ([]string, error) {
 	return names, nil
 }
 
-// check fills Manifest and Fault.
+// check sets Manifest and Fault.
 func (f *Found) check(disk vfs.FS, seed [16]byte) {
 	path := disk.PathJoin(f.Dir, manifestName)
 	m, err := readManifest(disk, path)
@@ -113,7 +113,7 @@ func readAll(disk vfs.FS, path string) ([]byte, error) {
 	return text, errors.Join(err, f.Close())
 }
 
-// check says what is wrong with a file.
+// check returns what is wrong with a file, or nil.
 func (f File) check(disk vfs.FS, path string) error {
 	info, err := disk.Stat(path)
 	if err != nil {
@@ -132,8 +132,8 @@ func (f File) check(disk vfs.FS, path string) error {
 	return err
 }
 
-// Pinned returns how many bytes of files live only in the snapshot: the state has written them anew since, or their records were removed, which
-// gone says of a segment. It is asked every few seconds, and there may be ten thousand queues: only the state's folder is read.
+// Pinned returns the size of files that only the snapshot keeps: the state has rewritten them since, or their records were removed, which gone reports for a
+// segment. It is called every few seconds, and there may be ten thousand queues, so it reads only the state's folder.
 func (m *Manifest) Pinned(disk vfs.FS, stateDir string, gone func(queue stages.QueueID, seg uint32) bool) (n int64, err error) {
 	names, err := list(disk, stateDir)
 	if err != nil {
@@ -155,7 +155,7 @@ func (m *Manifest) Pinned(disk vfs.FS, stateDir string, gone func(queue stages.Q
 	return n, nil
 }
 
-// parseSegment reads the path of a segment or its index file in a manifest.
+// parseSegment parses the path of a segment or index file in a manifest.
 func parseSegment(path string) (queue stages.QueueID, seg uint32, ok bool) {
 	name, ok := strings.CutPrefix(path, segmentsName+"/")
 	q, rest, dash := strings.Cut(name, "-")
@@ -168,10 +168,10 @@ func parseSegment(path string) (queue stages.QueueID, seg uint32, ok bool) {
 	return stages.QueueID(id), uint32(n), err == nil && err2 == nil
 }
 
-// Keep removes unfinished work and all snapshots but the one at this index: the others are older, or broken.
+// Keep removes unfinished work and all snapshots except the one at this index: the others are older or broken.
 func Keep(disk vfs.FS, root string, index uint64) error { return Clean(disk, root, folderName(index)) }
 
-// Clean removes unfinished work, and, when keep names a snapshot, all others.
+// Clean removes unfinished work. If keep names a snapshot, it also removes all others.
 func Clean(disk vfs.FS, root, keep string) error {
 	names, err := list(disk, root)
 	if err != nil || len(names) == 0 {

@@ -12,8 +12,8 @@ import (
 	"queen/internal/durable"
 )
 
-// Lay lays a snapshot out as a state and segments in two empty folders, durably: hard links of what is never changed, copies of the rest.
-// It changes nothing in the snapshot; what it made must be removed when it fails.
+// Lay converts a snapshot to a state and segments in two empty folders, durably. Files that never change are hard-linked, the others are copied. It does not
+// change the snapshot. If it fails, the caller must remove what it created.
 func Lay(disk vfs.FS, f Found, stateDir, segmentsDir string) error {
 	if f.Fault != nil {
 		return f.Fault

@@ -19,11 +19,11 @@ const (
 	firstLine = "queen snapshot 1"
 )
 
-// Manifest is the file SNAPSHOT.
+// Manifest is the content of the file SNAPSHOT.
 type Manifest struct {
-	Seed      [16]byte // of the cluster
+	Seed      [16]byte // seed of the cluster
 	Applied   uint64   // raft index of the last entry that the state has applied
-	Term      uint64   // of that entry
+	Term      uint64   // term of that entry
 	MembersAt uint64   // raft index of the entry that named the members of the cluster
 	Members   []byte   // data of that entry
 	Files     []File   // in path order
@@ -31,15 +31,15 @@ type Manifest struct {
 
 // File is one file of a snapshot.
 type File struct {
-	Path   string // in the folder, with slashes
+	Path   string // relative to the snapshot's folder, with slashes
 	Length int64  // bytes; a segment may be longer
-	Summed bool   // false: its content has checksums of its own
-	Sum    uint32 // CRC32C of it all
+	Summed bool   // false: the file format has its own checksums
+	Sum    uint32 // CRC32C of the whole file
 }
 
 func sum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-// encode returns the text.
+// encode returns the manifest as text.
 func (m *Manifest) encode() []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s\nseed %x\napplied %d\nterm %d\nmembers %d %x\n", firstLine, m.Seed, m.Applied, m.Term, m.MembersAt, m.Members)
@@ -53,10 +53,10 @@ func (m *Manifest) encode() []byte {
 	return append(b.Bytes(), endOf(b.Bytes())...)
 }
 
-// endOf is the last line of a text that begins so.
+// endOf returns the last line of a manifest, which holds the checksum of the text before it.
 func endOf(text []byte) string { return fmt.Sprintf("end %08x\n", sum(text)) }
 
-// decode reads what encode writes, and nothing else.
+// decode parses exactly what encode writes, and refuses everything else.
 func decode(text []byte) (*Manifest, error) {
 	if line, _, found := bytes.Cut(text, []byte("\n")); found && string(line) != firstLine && strings.HasPrefix(string(line), "queen snapshot ") {
 		return nil, fmt.Errorf("version %q is not known, this binary reads %q", line, firstLine)

@@ -48,7 +48,7 @@ func TestManifest(t *testing.T) {
 	}
 }
 
-// TestManifestDamage: a text that is cut anywhere, or in which one bit differs, is refused.
+// TestManifestDamage checks that a truncated manifest and one with a flipped bit are refused.
 func TestManifestDamage(t *testing.T) {
 	for i := range exampleText {
 		if _, err := decode([]byte(exampleText[:i])); err == nil {
@@ -68,7 +68,7 @@ func TestManifestDamage(t *testing.T) {
 	}
 }
 
-// FuzzManifest: whatever is accepted, with its checksum put right, is what would be written.
+// FuzzManifest checks that an accepted manifest, with its checksum corrected, is exactly what would be written.
 func FuzzManifest(f *testing.F) {
 	f.Add([]byte(exampleText))
 	f.Add([]byte("queen snapshot 1\nseed \napplied -1\nterm 1\nmembers 1 \nfile 1 - ../x\n"))
@@ -91,7 +91,7 @@ func FuzzManifest(f *testing.F) {
 	})
 }
 
-// TestPinned: what the state has written anew since, or has removed, is kept by the snapshot alone.
+// TestPinned checks the size of the files that only the snapshot still holds, because the state has rewritten or removed them.
 func TestPinned(t *testing.T) {
 	disk := vfs.NewMem()
 	want, gone := int64(12345+136+67108990), true

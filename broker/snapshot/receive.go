@@ -13,28 +13,28 @@ import (
 	"queen/internal/durable"
 )
 
-// incomingName is the folder of a snapshot that another node sends.
+// incomingName is the folder of a snapshot that is being received.
 const incomingName = "incoming"
 
-// Incoming takes the stream of Send and makes a snapshot of it. Whatever goes wrong, no snapshot was added, and those that were there are as they were.
+// Incoming receives the stream of Send and builds a snapshot from it. If anything goes wrong, no snapshot was added, and the existing ones are unchanged.
 //
-// What has not come in yet of the part that is being read is in head; a file's content goes to the disk as it comes.
+// Lists and checksums are collected in head until they are complete; file content is written to disk as it arrives.
 type Incoming struct {
 	disk vfs.FS
 	root string
-	want Manifest // its Seed (zeros: any), Applied and Term
+	want Manifest // the expected Seed (zeros: any), Applied and Term
 
 	head     []byte
-	manifest *Manifest // nil until the list of files is in
-	next     int       // index of the file that is being read, or whose checksum is
+	manifest *Manifest // nil until the list of files has arrived
+	next     int       // index of the current file
 	file     vfs.File
 	rest     int64
-	piece    []byte // a vfs.File may change what it is given, and what a Write is given is its caller's
+	piece    []byte // a copy: a vfs.File may change the bytes that it is given, but those belong to the caller of Write
 	sum      hash.Hash32
-	err      error // the first one: nothing is taken after it
+	err      error // the first error: nothing is accepted after it
 }
 
-// Receive begins to take a snapshot that stands at an entry. What an earlier attempt left is removed.
+// Receive begins to receive the snapshot of an entry. It removes the remains of an earlier attempt.
 func Receive(disk vfs.FS, root string, seed [16]byte, applied, term uint64) (*Incoming, error) {
 	if err := disk.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("receive a snapshot: %w", err)
@@ -51,7 +51,7 @@ func Receive(disk vfs.FS, root string, seed [16]byte, applied, term uint64) (*In
 	return in, durable.SyncDir(disk, disk.PathDir(root))
 }
 
-// CleanIncoming removes what a transfer that broke off left.
+// CleanIncoming removes the remains of an interrupted transfer.
 func CleanIncoming(disk vfs.FS, root string) error {
 	if err := disk.RemoveAll(disk.PathJoin(root, incomingName)); err != nil {
 		return fmt.Errorf("remove a snapshot that did not come in whole: %w", err)
@@ -63,7 +63,7 @@ func (in *Incoming) path(name string) string {
 	return in.disk.PathJoin(in.root, incomingName, in.disk.PathJoin(strings.Split(name, "/")...))
 }
 
-// Write takes the next bytes.
+// Write accepts the next bytes of the stream.
 func (in *Incoming) Write(b []byte) (int, error) {
 	for n := 0; n < len(b); {
 		if in.err != nil {
@@ -78,7 +78,7 @@ func (in *Incoming) Write(b []byte) (int, error) {
 	return len(b), in.err
 }
 
-// take reads of b what belongs to the part that is next.
+// take consumes the bytes of b that belong to the current part of the stream.
 func (in *Incoming) take(b []byte) (int, error) {
 	switch {
 	case in.manifest == nil:
@@ -107,7 +107,7 @@ func (in *Incoming) take(b []byte) (int, error) {
 	return n, in.end()
 }
 
-// fill adds to head what it lacks of size bytes.
+// fill appends bytes of b to head, until head has size bytes.
 func (in *Incoming) fill(b []byte, size int) int {
 	n := min(len(b), size-len(in.head))
 	in.head = append(in.head, b[:n]...)
@@ -145,7 +145,7 @@ func (in *Incoming) takeList(b []byte) (int, error) {
 	return n, nil
 }
 
-// open begins the next file. An empty one is complete at once, but for its checksum.
+// open begins the next file. An empty file only lacks its checksum.
 func (in *Incoming) open() (err error) {
 	f := in.manifest.Files[in.next]
 	if folder, name, found := strings.Cut(f.Path, "/"); found && (strings.Contains(name, "/") || folder != stateName && folder != segmentsName) {
@@ -156,7 +156,7 @@ func (in *Incoming) open() (err error) {
 	return err
 }
 
-// end compares the checksum in head, and makes the file durable.
+// end verifies the checksum in head and makes the file durable.
 func (in *Incoming) end() error {
 	f := in.manifest.Files[in.next]
 	got := binary.BigEndian.Uint32(in.head)
@@ -174,7 +174,7 @@ func (in *Incoming) end() error {
 	return err
 }
 
-// Whole makes what came in durable and complete, still in its own place, and returns it.
+// Whole makes the received snapshot complete and durable, and returns it. It is still in its temporary folder.
 func (in *Incoming) Whole() (Found, error) {
 	if in.err == nil && (in.manifest == nil || in.next < len(in.manifest.Files)) {
 		in.err = errors.New("receive a snapshot: it broke off")
@@ -192,7 +192,7 @@ func (in *Incoming) Whole() (Found, error) {
 	return found, durable.WriteFile(in.disk, found.Dir, manifestName, in.manifest.encode())
 }
 
-// Keep makes it one of the folder's snapshots, durably. Whole comes before it.
+// Keep makes it one of the folder's snapshots, durably. Call Whole first.
 func (in *Incoming) Keep() error {
 	to := in.disk.PathJoin(in.root, folderName(in.manifest.Applied))
 	if err := in.disk.RemoveAll(to); err != nil {
@@ -204,7 +204,7 @@ func (in *Incoming) Keep() error {
 	return durable.SyncDir(in.disk, in.root)
 }
 
-// Drop removes what came in.
+// Drop removes everything that was received.
 func (in *Incoming) Drop() error {
 	if in.file != nil {
 		if err := in.file.Close(); err != nil {

@@ -12,15 +12,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// A snapshot on its way to another node (docs/formats.md section 9.2): the head, the list of files as SNAPSHOT has it, and each file up to its length, with
-// a checksum behind it: not all of them have one of their own, and none has one for the way.
+// The stream that carries a snapshot to another node (docs/formats.md section 9.2): the head, the list of files as in SNAPSHOT, then each file up to its
+// recorded length, followed by a checksum. The checksums protect the transfer; in the list, only some files have one.
 const (
 	streamHead = "QSNAP\x01"
 	sumBytes   = 4
-	maxText    = 64 << 20 // bytes of a list of files
+	maxText    = 64 << 20 // limit for the list of files, in bytes
 )
 
-// StreamSize is how many bytes Send gives for a manifest.
+// StreamSize returns the length of the stream that Send returns for a manifest.
 func StreamSize(m *Manifest) int64 {
 	size := int64(len(streamHead) + 4 + len(m.encode()))
 	for _, f := range m.Files {
@@ -39,20 +39,20 @@ func Send(disk vfs.FS, f Found) (io.ReadCloser, error) {
 	return &outgoing{disk: disk, dir: f.Dir, left: f.Manifest.Files, head: append(head, text...)}, nil
 }
 
-// outgoing reads a snapshot's files one after the other.
+// outgoing reads the files of a snapshot one after the other.
 type outgoing struct {
 	disk vfs.FS
 	dir  string
 	left []File
-	head []byte // what comes before the next file: the list, or a checksum
+	head []byte // what comes before the next file content: the list, or a checksum
 
 	file vfs.File
 	name string
-	rest int64 // bytes of file
+	rest int64 // remaining bytes of file
 	sum  hash.Hash32
 }
 
-// Read gives the next bytes.
+// Read returns the next bytes of the stream.
 func (o *outgoing) Read(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil
@@ -95,7 +95,7 @@ func (o *outgoing) open() (err error) {
 	return err
 }
 
-// Close ends the stream.
+// Close closes the stream.
 func (o *outgoing) Close() error {
 	if o.file == nil {
 		return nil

@@ -11,7 +11,7 @@ import (
 	"queen/internal/durable"
 )
 
-// written makes a snapshot's folder with some content, and what Send gives of it.
+// written returns the folder of a snapshot with some content, and the stream that Send makes of it.
 func written(t *testing.T) (Found, []byte) {
 	t.Helper()
 	disk := vfs.NewMem()
@@ -71,7 +71,7 @@ func receive(t *testing.T, disk vfs.FS, text []byte, piece int) error {
 	return err
 }
 
-// TestSendAndReceive: what comes in is what was sent, in pieces of any size, and it checks out.
+// TestSendAndReceive checks that a received snapshot is the one that was sent, in pieces of any size, and passes its checks.
 func TestSendAndReceive(t *testing.T) {
 	_, text := written(t)
 	for _, piece := range []int{1, 3, 100, 1 << 20} {
@@ -94,7 +94,7 @@ func TestSendAndReceive(t *testing.T) {
 	}
 }
 
-// TestReceiveDamage: a stream that is cut anywhere, or in which a bit differs, adds no snapshot and leaves the one that was there.
+// TestReceiveDamage checks that a stream that is truncated or has a flipped bit adds no snapshot, and leaves the existing one.
 func TestReceiveDamage(t *testing.T) {
 	_, text := written(t)
 	disk := vfs.NewMem()

@@ -17,22 +17,22 @@ import (
 	"queen/internal/durable"
 )
 
-// Source is what a snapshot is taken of: a node that runs.
+// Source is the running node of which a snapshot is taken.
 type Source struct {
 	FS       vfs.FS
-	Format   string // path of the folder's FORMAT
-	Root     string // folder of the snapshots; made when missing, and its parent synced then
-	Newest   uint64 // index of the newest whole snapshot in it, 0 when there is none: it is not taken again
+	Format   string // path of the data folder's FORMAT file
+	Root     string // folder of the snapshots; created if missing
+	Newest   uint64 // index of its newest complete snapshot, which is not taken again; 0: none
 	State    *state.State
 	Segments *segment.Store
-	Point    func(index uint64) (raftnode.Point, error) // of the raft log
+	Point    func(index uint64) (raftnode.Point, error) // describes an entry of the raft log
 }
 
-// ErrNoLinks says that the file system makes no hard links: a snapshot would have to copy everything.
+// ErrNoLinks means that the file system has no hard links: a snapshot would have to copy everything.
 var ErrNoLinks = errors.New("the file system of the data folder makes no hard links, so no snapshot is taken and the raft log is kept whole: put the folder on one that does")
 
-// Take takes a snapshot of all that is applied when it is called, or a little later, and returns it when it is durable. It may run
-// beside everything else, and copies no records. When it fails, no snapshot was added. It returns nil when there is nothing new to take.
+// Take takes a snapshot of everything that is applied when it is called, or a little later, and returns it once it is durable. It returns nil if there is
+// nothing new. It may run concurrently with everything else, and copies no records. If it fails, no snapshot was added.
 func Take(s Source) (*Manifest, error) {
 	m, err := s.take()
 	if m == nil || err != nil {
@@ -68,7 +68,7 @@ func (s Source) take() (*Manifest, error) {
 	return m, s.finish(dir, m)
 }
 
-// begin makes the folder, in which what an earlier attempt left is removed.
+// begin creates an empty folder for the new snapshot. It removes the remains of earlier attempts.
 func (s Source) begin() error {
 	if _, err := s.FS.Stat(s.Root); errors.Is(err, fs.ErrNotExist) {
 		if err := s.FS.MkdirAll(s.Root, 0o755); err != nil {
@@ -87,7 +87,7 @@ func (s Source) begin() error {
 	if err := s.FS.MkdirAll(s.FS.PathJoin(dir, segmentsName), 0o755); err != nil {
 		return fmt.Errorf("make %s: %w", dir, err)
 	}
-	if err := s.FS.Link(s.Format, s.FS.PathJoin(dir, formatName)); err != nil { // first: pebble copies what it cannot link
+	if err := s.FS.Link(s.Format, s.FS.PathJoin(dir, formatName)); err != nil { // checked first, because pebble would silently copy what it cannot link
 		return fmt.Errorf("%w (%w)", ErrNoLinks, err)
 	}
 	return nil
@@ -107,14 +107,14 @@ func (s Source) linkSegments(dir string, tails []state.QueueTail, m *Manifest) e
 	return durable.SyncDir(s.FS, folder)
 }
 
-// listState adds pebble's files and FORMAT. Those that are the snapshot's own are synced here, whatever pebble did.
+// listState adds pebble's files and FORMAT to the manifest. It syncs the files that are not hard links, whatever pebble did.
 func (s Source) listState(dir string, m *Manifest) error {
 	names, err := s.FS.List(s.FS.PathJoin(dir, stateName))
 	if err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	for _, name := range names {
-		if name == "LOCK" { // of who read it
+		if name == "LOCK" { // belongs to whoever read the folder
 			continue
 		}
 		f, err := s.describe(s.FS.PathJoin(dir, stateName, name))
@@ -133,7 +133,7 @@ func (s Source) listState(dir string, m *Manifest) error {
 	return durable.SyncDir(s.FS, s.FS.PathJoin(dir, stateName))
 }
 
-// linked says whether a file of the state is one that pebble never changes and the snapshot shares with it.
+// linked says whether a file of the state is one that pebble never changes: the snapshot then shares it through a hard link.
 func linked(name string) bool {
 	return strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob")
 }
@@ -160,13 +160,13 @@ func (s Source) describe(path string) (File, error) {
 	return File{Length: int64(len(text)), Summed: true, Sum: sum(text)}, nil
 }
 
-// finish makes the snapshot one that counts.
+// finish writes the manifest and gives the snapshot its final name.
 func (s Source) finish(dir string, m *Manifest) error {
 	if err := durable.WriteFile(s.FS, dir, manifestName, m.encode()); err != nil {
 		return err
 	}
 	to := s.FS.PathJoin(s.Root, folderName(m.Applied))
-	if err := s.FS.RemoveAll(to); err != nil { // a broken one of the same entry: a whole one would not be taken again
+	if err := s.FS.RemoveAll(to); err != nil { // a broken snapshot of the same entry: a complete one would not be taken again
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	if err := s.FS.Rename(dir, to); err != nil {

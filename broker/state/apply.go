@@ -9,29 +9,30 @@ import (
 	"queen/stages"
 )
 
-// maxLed is the most that one command adds to the led clock (contract R4, docs/formats.md section 2).
+// maxLed is the most that one command adds to the led clock, on which leases and TTLs expire. So a leap of the log clock cannot expire them all at once
+// (contract R4, docs/formats.md section 2).
 const maxLed = stages.Micros(1_000_000)
 
-// step is one decoded command: the time that was proposed for it and what it does.
+// step is one decoded command: its proposed time and its effect.
 type step struct {
 	time stages.Micros
 	do   effect
 }
 
-// effect is what a command does when the clock stands at tx.now. It is decoded, checked and as far as possible computed before
-// the lock is taken. The result goes to who proposed the command.
+// effect is what a command does to the state. As much as possible is decoded, checked and prepared before the lock is taken. apply runs under the lock, with
+// the command's stamp in tx.now. The proposer receives the result.
 type effect interface {
 	apply(tx *transaction) (result any, err error)
 }
 
-// Apply applies the raft entry at an index and returns one result per command: *PushResult, *kv.Outcome, *QueueRow, *Retained, *Deleted, or nil for
-// the kinds without one. An index that is not above Applied does nothing and returns no results. Only one goroutine calls it,
-// with rising indexes. An error names the index and is final: the node has to stop.
+// Apply applies the raft entry with this index and returns one result for each of its commands: *PushResult, *kv.Outcome, *QueueRow, Retained, *Deleted, or
+// nil for kinds without a result. An entry that was applied before a restart is skipped and has no results. Only one goroutine may call Apply, with rising
+// indexes. An error names the index and is final: the node has to stop.
 func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	if index <= s.Applied() {
 		return nil, nil
 	}
-	steps, err := decode(entry)
+	steps, err := decode(entry) // before taking the lock, so that readers do not wait; the error is handled under the lock
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failed == nil && s.broken() {
@@ -45,13 +46,13 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 		results, err = s.applySteps(index, steps)
 	}
 	if err != nil {
-		return nil, s.fail(fmt.Errorf("apply raft index %d: %w", index, err))
+		return nil, s.fail(fmt.Errorf("apply raft entry %d: %w", index, err))
 	}
 	s.publish(len(entry))
 	return results, nil
 }
 
-// applySteps does what an entry says, up to the commit of its rows.
+// applySteps applies the commands of an entry and commits the rows that they change. Readers see nothing of it until Apply releases the lock.
 func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	tx := s.begin()
 	defer tx.close()
@@ -78,20 +79,20 @@ func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	return results, tx.commit()
 }
 
-// step moves the clocks by one command.
+// step moves both clocks for one command. The log clock always rises, whatever time was proposed.
 func (m *meta) step(proposed stages.Micros) error {
 	if m.now == math.MaxInt64 {
 		return errors.New("the log clock is at its end")
 	}
 	before := m.now
 	m.now = max(proposed, before+1)
-	if before != 0 { // the first command of a store adds nothing
+	if before != 0 { // the first command of a store does not move the led clock
 		m.led += min(m.now-before, maxLed)
 	}
 	return nil
 }
 
-// decode turns an entry into steps. It looks at nothing but the bytes.
+// decode turns an entry into steps. It uses only the bytes of the entry.
 func decode(entry []byte) ([]step, error) {
 	commands, err := command.Decode(entry)
 	if err != nil {
@@ -108,8 +109,11 @@ func decode(entry []byte) ([]step, error) {
 	return steps, nil
 }
 
-// Check says whether a command could be applied: one that could not would stop every node at its entry.
+// Check says whether a command can be applied. One that cannot would stop every node when its entry is applied.
 func Check(kind command.Kind, body []byte) error {
+	if kind == command.KindPush {
+		return checkPush(body)
+	}
 	_, err := decodeEffect(command.Command{Kind: kind, Body: body})
 	return err
 }
@@ -142,12 +146,12 @@ func decodeEffect(c command.Command) (effect, error) {
 	return nil, fmt.Errorf("%v: %w", c.Kind, command.ErrVersion)
 }
 
-// tick moves the clock and nothing else, so that safeTime rises while nothing is pushed.
+// tick only moves the clock, so that safeTime rises while nothing is pushed.
 type tick struct{}
 
 func (tick) apply(*transaction) (any, error) { return nil, nil }
 
-// found gives the cluster its seed, once: of two leaders that both found it, the first in the log does, and both have its seed then.
+// found founds the cluster by giving it its seed. If two leaders have each proposed one, all nodes use the first in the log.
 type found struct{ seed [16]byte }
 
 func (f found) apply(tx *transaction) (any, error) {
@@ -157,7 +161,7 @@ func (f found) apply(tx *transaction) (any, error) {
 	return nil, nil
 }
 
-// Static assertions: what commands do.
+// Static assertions: the effects of commands.
 var (
 	_ effect = tick{}
 	_ effect = found{}

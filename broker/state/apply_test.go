@@ -18,7 +18,7 @@ import (
 	"queen/stages"
 )
 
-// TestDeterminism: the same entries give the same rows, whenever a node flushes and however often it is opened again.
+// TestDeterminism checks that the same entries give the same rows, whenever a node flushes and however often it restarts.
 func TestDeterminism(t *testing.T) {
 	entries := workload(11, 200)
 	dump, rows := reference(t, entries, (*state.State).Dump)
@@ -47,8 +47,8 @@ func TestDeterminism(t *testing.T) {
 	}
 }
 
-// TestClockRises: whatever times are proposed, stamps strictly rise and are never below what was proposed; the led clock never
-// runs faster than a second a command nor faster than the log clock.
+// TestClockRises checks that stamps strictly rise and are never below the proposed time, whatever times are proposed. The led clock advances by at
+// most a second per command, and never faster than the log clock.
 func TestClockRises(t *testing.T) {
 	n := newNode(t)
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -90,7 +90,7 @@ func TestClockEnds(t *testing.T) {
 	}
 }
 
-// TestCommandsOfOneEntry: each has its own stamp, and sees what the ones before it did.
+// TestCommandsOfOneEntry checks that each command of an entry has its own stamp and sees the effects of those before it.
 func TestCommandsOfOneEntry(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	expect := uint64(1)
@@ -114,7 +114,7 @@ func TestCommandsOfOneEntry(t *testing.T) {
 	})
 }
 
-// TestOldIndex: an index that was applied does nothing and gives no results, in this life and the next.
+// TestOldIndex checks that an entry whose index is already applied does nothing and returns no results.
 func TestOldIndex(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	if _, err := n.Apply(7, entry(5, pushOf(&next, 0, item{"q", "p", 0, []string{"=1"}}))); err != nil {
@@ -131,7 +131,7 @@ func TestOldIndex(t *testing.T) {
 	}
 }
 
-// TestErrorsAreFinal: an entry that can't be applied names its index, and nothing is applied, read or flushed after it.
+// TestErrorsAreFinal checks that an entry that can't be applied gives an error with its index. After it nothing is applied, read or flushed.
 func TestErrorsAreFinal(t *testing.T) {
 	next := uint32(0)
 	short := command.Push{Queues: []command.PushQueue{{Name: "q"}},
@@ -158,7 +158,7 @@ func TestErrorsAreFinal(t *testing.T) {
 		n.apply(1, found([16]byte{1}))
 		n.apply(2, found([16]byte{1}))
 		_, err := n.Apply(41, bad)
-		if err == nil || !strings.Contains(err.Error(), "raft index 41") {
+		if err == nil || !strings.HasPrefix(err.Error(), "state: apply raft entry 41: ") || strings.Count(err.Error(), "41") != 1 {
 			t.Errorf("%s: %v", name, err)
 		}
 		if _, again := n.Apply(42, entry(9, tick())); !errors.Is(again, err) {
@@ -180,7 +180,7 @@ func TestSeed(t *testing.T) {
 		t.Error("founded before it was")
 	}
 	n.apply(1, found([16]byte{1, 2}))
-	n.apply(2, found([16]byte{3})) // of another leader, which had not heard of the first
+	n.apply(2, found([16]byte{3})) // of another leader, which did not know of the first
 	if seed, ok := n.Seed(); !ok || seed != [16]byte{1, 2} {
 		t.Errorf("%x %v", seed, ok)
 	}
@@ -206,7 +206,7 @@ func TestChanged(t *testing.T) {
 	}
 }
 
-// TestSweep: expired documents leave the disk, at most 512 an entry, and not before their time.
+// TestSweep checks that expired documents are removed from disk, at most 512 per entry, and never early.
 func TestSweep(t *testing.T) {
 	n := newNode(t)
 	at := stages.Micros(1_000_000)
@@ -240,7 +240,7 @@ func TestSweep(t *testing.T) {
 	}
 }
 
-// TestSweepAtTheEdge: the entry at which the led clock reaches the end of a life removes the document, not the next one.
+// TestSweepAtTheEdge checks that a document is removed by the entry at which the led clock reaches its expiry, not by the next one.
 func TestSweepAtTheEdge(t *testing.T) {
 	n := newNode(t)
 	n.apply(1_000_000, ops(put("k", "1", 10)))
@@ -253,7 +253,7 @@ func TestSweepAtTheEdge(t *testing.T) {
 	}
 }
 
-// TestSyncFails: when segments can't be synced, the flush fails, the process is told to end, and nothing goes on.
+// TestSyncFails checks that a failed sync of the segments fails the flush, reports a fatal error, and stops the state.
 func TestSyncFails(t *testing.T) {
 	mem := crashdisk.New()
 	broken := false
@@ -282,17 +282,17 @@ func TestSyncFails(t *testing.T) {
 	if err := s.Flush(); !errors.Is(err, errorfs.ErrInjected) {
 		t.Errorf("flush: %v", err)
 	}
-	if len(fatal) == 0 {
-		t.Error("the process was not told to end")
+	if len(fatal) != 1 || !strings.HasPrefix(fatal[0].Error(), "state: sync segments: ") {
+		t.Errorf("the process was told to end: %v", fatal)
 	}
 	if _, err := s.Apply(2, entry(2, tick())); err == nil {
 		t.Error("goes on after a failed sync")
 	}
-	_ = s.Close() // on a dead disk
+	_ = s.Close() // the disk is dead
 	_ = segments.Close()
 }
 
-// TestUnflushed counts the bytes of entries, and begins again at a flush.
+// TestUnflushed checks that Unflushed counts the bytes of entries since the last flush.
 func TestUnflushed(t *testing.T) {
 	n := newNode(t)
 	e := entry(1, tick(), tick())
@@ -312,8 +312,8 @@ func TestUnflushed(t *testing.T) {
 	}
 }
 
-// TestDuplicatesOpenNoBucket: a push of duplicates alone leaves what a restart can't see. The node that was opened again in
-// between drops the same ids as the one that was not, although the horizon changed meanwhile.
+// TestDuplicatesOpenNoBucket checks that a push of only duplicates leaves no trace that a restart would lose. A node that restarted has the same rows
+// as one that did not, even if the dedup window changed meanwhile.
 func TestDuplicatesOpenNoBucket(t *testing.T) {
 	const hour = stages.Micros(3_600_000_000)
 	run := func(restart bool) string {

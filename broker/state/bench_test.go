@@ -14,8 +14,7 @@ import (
 	"queen/stages"
 )
 
-// BenchmarkApplyPush applies pushes of 100 records of 256 bytes to one partition, eight to an entry, on a real disk. One
-// operation is one record.
+// BenchmarkApplyPush applies pushes of 100 records of 256 bytes to 1 or 100 partitions, eight per entry, on a real disk. One operation is one record.
 func BenchmarkApplyPush(b *testing.B) {
 	for _, partitions := range []int{1, 100} {
 		for _, sent := range []bool{false, true} {
@@ -24,7 +23,7 @@ func BenchmarkApplyPush(b *testing.B) {
 	}
 }
 
-// cpuTime is what the process has used of the processors, in nanoseconds.
+// cpuTime returns the CPU time that the process has used, in nanoseconds.
 func cpuTime(b *testing.B) int64 {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -33,7 +32,7 @@ func cpuTime(b *testing.B) int64 {
 	return u.Utime.Nano() + u.Stime.Nano()
 }
 
-// benchmarkPush applies pushes of 100 records, spread over so many partitions.
+// benchmarkPush applies pushes of 100 records, spread over the partitions.
 func benchmarkPush(b *testing.B, partitions int, sent bool) {
 	segments, err := segment.Open(segment.Options{FS: vfs.Default, Dir: b.TempDir(), Generation: 1})
 	if err != nil {
@@ -79,5 +78,38 @@ func benchmarkPush(b *testing.B, partitions int, sent bool) {
 	}
 	if err := segments.Close(); err != nil {
 		b.Fatal(err)
+	}
+}
+
+// BenchmarkDelete deletes a queue of 400,000 appends of which a sink has read nothing. Every push waits meanwhile.
+func BenchmarkDelete(b *testing.B) {
+	const appends, inEntry = 400_000, 2000
+	for _, partitions := range []int{1, 1000, 100_000} {
+		b.Run(fmt.Sprint("partitions=", partitions), func(b *testing.B) {
+			segments, err := segment.Open(segment.Options{FS: vfs.Default, Dir: b.TempDir(), Generation: 1})
+			if err != nil {
+				b.Fatal(err)
+			}
+			s, err := state.Open(state.Options{Dir: b.TempDir(), Segments: segments, Fatal: func(err error) { b.Fatal(err) }})
+			if err != nil {
+				b.Fatal(err)
+			}
+			n, next := &node{t: b, segments: segments, State: s}, uint32(0)
+			defer n.close()
+			n.apply(1, sinkRow("q", "start", `{"start":"earliest","wait":0}`))
+			for b.Loop() {
+				b.StopTimer()
+				for i := 0; i < appends; {
+					var pushes []command.Command
+					for range inEntry {
+						pushes = append(pushes, pushOf(&next, 1, item{queue: "q", partition: fmt.Sprint(i % partitions), messages: []string{"=x"}}))
+						i++
+					}
+					n.apply(1, pushes...)
+				}
+				b.StartTimer()
+				n.apply(1, deleteOf("q"))
+			}
+		})
 	}
 }

@@ -13,30 +13,30 @@ import (
 	"queen/stages"
 )
 
-// Point is where a state in a folder stands.
+// Point describes how far the state in a folder is.
 type Point struct {
-	Applied uint64   // raft index of the last entry in it, 0 when it is empty
-	Seed    [16]byte // of the cluster; zeros before it was founded
+	Applied uint64   // raft index of the last applied entry, 0 if the state is empty
+	Seed    [16]byte // of the cluster; zeros until it is founded
 	Tails   []QueueTail
 }
 
-// QueueTail is the end of a queue's log as a state has it.
+// QueueTail is the end of a queue's log according to a state.
 type QueueTail struct {
 	Queue   stages.QueueID
 	Tail    segment.Tail
-	Dropped segment.Dropped // segments below it that the state does without
+	Dropped segment.Dropped // segments below the tail that the state no longer needs
 }
 
-// Checkpoint makes everything durable that is applied when it is called, and then puts the rows as they are on the disk into a new folder,
-// made of hard links and of small files. Segments hold, durably, every frame that those rows name. It may run beside Apply,
-// which it holds up no longer than a flush does; the rows are those of some applied index, which ReadPoint tells.
+// Checkpoint makes everything durable that was applied when it was called. Then it copies the rows on disk to a new folder, as hard links and small files.
+// The segments durably hold every frame that those rows name. Checkpoint may run concurrently with Apply, and delays it no longer than a flush does. The rows
+// are those of some applied index; ReadPoint returns it.
 func (s *State) Checkpoint(dir string) error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
 	if s.closed {
 		return errors.New("checkpoint of the state: closed")
 	}
-	if err := s.flush(); err != nil { // pebble leaves out what was not flushed
+	if err := s.flush(); err != nil { // pebble leaves out rows that are not flushed
 		return err
 	}
 	if err := s.db.Checkpoint(dir); err != nil {
@@ -45,7 +45,7 @@ func (s *State) Checkpoint(dir string) error {
 	return nil
 }
 
-// ReadPoint says where the state in a folder stands, and changes nothing in it but a lock file. A folder without a state is empty.
+// ReadPoint says how far the state in a folder is. It changes nothing there except a lock file. A folder without a state counts as empty.
 func ReadPoint(disk vfs.FS, dir string) (p Point, err error) {
 	found, err := pebble.Peek(dir, disk)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !found.Exists {

@@ -9,8 +9,8 @@ import (
 	"queen/broker/state"
 )
 
-// TestCheckpoint: a checkpoint taken while entries are applied holds the state of one of them, at or above the one that was applied when
-// it began, and the segments have what it names: with the rest of the log it becomes the state of a node that never stopped.
+// TestCheckpoint checks a checkpoint that is taken while entries are applied. It holds the state at one entry, no older than when it began, and the
+// segments have all that it refers to. With the rest of the log it becomes the same state as that of a node that never stopped.
 func TestCheckpoint(t *testing.T) {
 	entries := workload(3, 200)
 	wantDump, wantRows := reference(t, entries, (*state.State).Dump)

@@ -13,8 +13,8 @@ import (
 	"queen/stages"
 )
 
-// TestReadersSeeWholeEntries: beside Apply and Flush, every view shows the effects of whole entries: a document, two queues and
-// the clock that one entry moves together; what a view holds stays as it is; safeTime read before a view covers it.
+// TestReadersSeeWholeEntries checks that readers see whole entries while Apply and Flush run: the document, the two queues and the clock that one
+// entry changes. A view does not change, and it covers a safe time that was read before it.
 func TestReadersSeeWholeEntries(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	const entries = 400
@@ -69,7 +69,7 @@ func TestReadersSeeWholeEntries(t *testing.T) {
 	}
 }
 
-// oneView returns the entry that a view shows, or what does not fit together in it.
+// oneView returns the entry that a view shows, or an error if its parts are of different entries.
 func (n *node) oneView(safe stages.Micros) (seen int64, err error) {
 	var now stages.Micros
 	var views [2]segment.View

@@ -7,7 +7,7 @@ import (
 	"queen/broker/command"
 )
 
-// configure changes the options of a queue, or makes the queue.
+// configure changes the options of a queue, and creates the queue if it does not exist.
 type configure struct{ command.Configure }
 
 // apply returns the new *QueueRow.
@@ -30,7 +30,7 @@ func (c configure) apply(tx *transaction) (any, error) {
 	return &row, tx.set(queueKey(tableQueue, row.ID), row.append(nil))
 }
 
-// change sets what the command names.
+// change applies the settings in the command to a row.
 func (c configure) change(row *QueueRow) {
 	if c.Namespace != nil {
 		row.Namespace = *c.Namespace

@@ -18,21 +18,21 @@ import (
 	"queen/internal/rounds"
 )
 
-// crash is a disk as a crash left it.
+// crash is a disk after a crash.
 type crash struct {
 	fs      *crashdisk.FS
-	durable uint64 // index that a completed flush had made durable
+	durable uint64 // last index that a completed flush had made durable
 	applied uint64 // last index that may have been applied
 }
 
-// crashes takes clones of a disk in the middle of its operations, whoever makes them.
+// crashes clones a disk at random moments during its operations.
 type crashes struct {
 	fs               *crashdisk.FS
 	durable, applied atomic.Uint64
 
 	mu    sync.Mutex
 	rng   *rand.Rand
-	every int // about one clone in so many operations
+	every int // about one clone per this many operations
 	taken []crash
 }
 
@@ -48,7 +48,7 @@ func (c *crashes) MaybeError(errorfs.Op) error {
 
 func (c *crashes) String() string { return "crashes" }
 
-// clone keeps all, some or nothing of what was not synced.
+// clone clones the disk with all, half or none of the unsynced data.
 func (c *crashes) clone() {
 	taken := crash{durable: c.durable.Load(), applied: c.applied.Load()}
 	cfg := vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 0, 50, 100}[c.rng.IntN(4)], RNG: c.rng}
@@ -56,9 +56,8 @@ func (c *crashes) clone() {
 	c.taken = append(c.taken, taken)
 }
 
-// TestCrash: whenever the process dies and whatever part of the unsynced bytes the disk keeps, what was flushed is there, the
-// state is that of some index, and after the rest of the log it is, row for row and record for record, the state of a
-// node that never died. So is a node that dies again on the way.
+// TestCrash checks that no flushed entry is lost, whenever the process dies and whatever part of the unsynced bytes the disk keeps. The state opens
+// at some index, and after the rest of the log it equals that of a node that never died, even after another crash on the way.
 func TestCrash(t *testing.T) {
 	for seed := range uint64(rounds.Of(4, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -67,7 +66,7 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// crash1 runs a log with crashes.
+// crash1 runs one log with crashes. aside runs now and then between entries.
 func crash1(t *testing.T, seed uint64, entries [][]byte, dump func(*state.State) (string, error), least int, aside func(*node)) {
 	wantDump, wantRows := reference(t, entries, dump)
 	rng := rand.New(rand.NewPCG(seed, 99))
@@ -92,7 +91,7 @@ func crash1(t *testing.T, seed uint64, entries [][]byte, dump func(*state.State)
 	}
 }
 
-// reference returns what a node holds that applies all entries and never stops.
+// reference returns the dumps of a node that applies all entries and never stops.
 func reference(t *testing.T, entries [][]byte, dumpRows func(*state.State) (string, error)) (dump, rows string) {
 	t.Helper()
 	n := newNode(t)
@@ -109,8 +108,7 @@ func reference(t *testing.T, entries [][]byte, dumpRows func(*state.State) (stri
 	return dump, rows
 }
 
-// runWithFlushes applies all entries on a disk that takes clones, and flushes now and then: all of it, or only the rows as pebble
-// does by itself.
+// runWithFlushes applies all entries on a disk that takes clones. Now and then it flushes everything, or only the rows, as pebble does by itself.
 func runWithFlushes(t *testing.T, c *crashes, entries [][]byte, rng *rand.Rand, aside func(*node)) {
 	t.Helper()
 	fs := errorfs.Wrap(c.fs, c)
@@ -154,7 +152,7 @@ func runWithFlushes(t *testing.T, c *crashes, entries [][]byte, rng *rand.Rand, 
 	}
 }
 
-// recovered opens a disk after a crash and applies the rest of the log; half of the time the node dies once more on the way.
+// recovered opens a disk after a crash and applies the rest of the log. Half of the time the node crashes once more on the way.
 func recovered(t *testing.T, crashed crash, entries [][]byte, rng *rand.Rand, aside func(*node)) *node {
 	t.Helper()
 	fs, durable, applied := crashed.fs, crashed.durable, crashed.applied

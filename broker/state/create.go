@@ -7,7 +7,7 @@ import (
 	"queen/stages"
 )
 
-// queue returns a queue by name, nil when there is none.
+// queue returns a queue by name, or nil.
 func (s *State) queue(tenant [16]byte, name string) *queue {
 	if t := s.tenants[tenant]; t != nil {
 		return t.byName[name]
@@ -15,17 +15,17 @@ func (s *State) queue(tenant [16]byte, name string) *queue {
 	return nil
 }
 
-// newQueueRow returns the row of a queue that is about to be made, without options.
+// newQueueRow returns the row for a new queue, without options.
 func (s *State) newQueueRow(tenant [16]byte, name string) *QueueRow {
 	row := &QueueRow{
 		ID: stages.QueueID(s.meta.nextQueue), Tenant: tenant, Name: name, Created: s.meta.now,
-		Config: s.meta.nextQueue<<32 | 1, // of this queue alone: a push that was prepared for an earlier one of its name is stale
+		Config: s.meta.nextQueue<<32 | 1, // never used by another queue: a push that was prepared for an earlier queue of this name is stale
 	}
 	row.Namespace, row.Task = nameParts(name)
 	return row
 }
 
-// createQueue makes a queue of a row from newQueueRow.
+// createQueue creates a queue from a row of newQueueRow.
 func (tx *transaction) createQueue(row *QueueRow) (*queue, error) {
 	tx.s.meta.nextQueue++
 	q := tx.s.addQueue(row)
@@ -35,7 +35,7 @@ func (tx *transaction) createQueue(row *QueueRow) (*queue, error) {
 	return q, tx.set(queueKey(tableQueue, row.ID), row.append(nil))
 }
 
-// partition returns a partition of a queue by name, making it when there is none.
+// partition returns a partition of a queue by name, and creates it if there is none.
 func (tx *transaction) partition(q *queue, name string) (*partition, error) {
 	if p := q.byName[name]; p != nil {
 		return p, nil
@@ -49,7 +49,7 @@ func (tx *transaction) partition(q *queue, name string) (*partition, error) {
 	return p, tx.set(partitionKey(q.row.ID, p.ID), p.append(nil))
 }
 
-// addQueue puts a queue into RAM. Queues come in the order of their ids.
+// addQueue adds a queue to RAM. Queues must be added in id order.
 func (s *State) addQueue(row *QueueRow) *queue {
 	q := &queue{row: row, byName: make(map[string]*partition), ids: dedup.NewIndex(row.ID, &s.ids)}
 	t := s.tenants[row.Tenant]
@@ -63,7 +63,7 @@ func (s *State) addQueue(row *QueueRow) *queue {
 	return q
 }
 
-// addPartition puts a partition into RAM. Partitions of a queue come in the order of their ids.
+// addPartition adds a partition to RAM. Partitions of a queue must be added in id order.
 func (q *queue) addPartition(row Partition) *partition {
 	p := &partition{Partition: row}
 	q.byName[row.Name] = p
@@ -71,7 +71,7 @@ func (q *queue) addPartition(row Partition) *partition {
 	return p
 }
 
-// from returns the place of the first partition with this id or a higher one.
+// from returns the index of the first partition with this id or a higher one.
 func (q *queue) from(id stages.PartitionID) int {
 	i, _ := slices.BinarySearchFunc(q.partitions, id, func(p *partition, id stages.PartitionID) int {
 		switch {
@@ -85,7 +85,7 @@ func (q *queue) from(id stages.PartitionID) int {
 	return i
 }
 
-// byID returns a partition by id, nil when the queue has none.
+// byID returns a partition by id, or nil.
 func (q *queue) byID(id stages.PartitionID) *partition {
 	if i := q.from(id); i < len(q.partitions) && q.partitions[i].ID == id {
 		return q.partitions[i]

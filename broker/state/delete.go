@@ -5,20 +5,21 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/retention"
+	"queen/broker/segment"
 	"queen/stages"
 )
 
-// Deleted answers a delete command.
+// Deleted is the result of a delete command.
 type Deleted struct {
 	Existed bool
 	Retained
 }
 
-// deletion removes a queue: from its name it is gone at once. What a sink had not read of it is lost, and reported by whatever comes after it
-// under that name; an open window stays readable until it is real (design invariant 2), behind the queue's id.
+// deletion removes a queue. Its name is free at once. Records that a sink had not read are lost; the next queue of that name reports them. Records in an open
+// window stay readable under the queue's id until the window is committed (design invariant 2).
 type deletion struct{ command.Delete }
 
-// holder is a sink whose window was open when a queue was deleted.
+// holder is a sink that had a window open when a queue was deleted.
 type holder struct {
 	sink   string
 	window retention.Span
@@ -30,7 +31,7 @@ func (d deletion) apply(tx *transaction) (any, error) {
 	if q == nil {
 		return &Deleted{}, nil
 	}
-	if err := tx.appendFrames(); err != nil { // those of this entry go like the others
+	if err := tx.appendFrames(); err != nil { // frames of this entry are deleted like the others
 		return nil, err
 	}
 	out := &Deleted{Existed: true}
@@ -40,11 +41,15 @@ func (d deletion) apply(tx *transaction) (any, error) {
 	}
 	most := Unbounded
 	r := tx.remover(q, plan{before: tx.now() + 1, sinks: sinks, frozen: retention.Frozen(sinks)}, &most)
+	defer r.close()
 	r.deleting = true
-	for _, span := range q.removed.Live(stages.Beginning, r.p.before) {
+	for _, span := range q.removed.Kept {
 		if err := r.walk(r.wanted(span), false); err != nil {
 			return nil, err
 		}
+	}
+	if err := r.rest(q.removed.Below); err != nil {
+		return nil, err
 	}
 	if err := tx.rows.Delete(queueNameKey(d.Tenant, d.Queue), nil); err != nil {
 		return nil, err
@@ -69,7 +74,7 @@ func (d deletion) apply(tx *transaction) (any, error) {
 	return out, tx.set(queueKey(tableHidden, q.row.ID), appendHidden(tx.now(), q.holders))
 }
 
-// wanted is the part of a span that some sink has not read: of a deleted queue nothing else has to be looked at.
+// wanted returns the part of a span that some sink has not read: the rest of a deleted queue need not be looked at.
 func (r *remover) wanted(span retention.Span) retention.Span {
 	from := span.To
 	for _, s := range r.p.sinks {
@@ -79,7 +84,51 @@ func (r *remover) wanted(span retention.Span) retention.Span {
 	return span
 }
 
-// hide takes a queue from its name.
+// rest removes everything of a queue that is stamped at or above from. A sink then loses, of each partition, everything from some append on, so only that
+// first append is looked up. There may be a hundred million others, and every push waits for this.
+func (r *remover) rest(from stages.Micros) error {
+	for i := range r.lost {
+		s, l := &r.p.sinks[i], &r.lost[i]
+		parts, firsts, err := r.firsts(max(from, s.Position, s.Open.To))
+		if err != nil {
+			return err
+		}
+		before := l.count
+		for i, p := range parts {
+			if err := l.add(p, firsts[i].Stamp, firsts[i].Base, p.Next-1); err != nil {
+				return err
+			}
+		}
+		r.record = max(r.record, l.count-before)
+	}
+	return nil
+}
+
+// firsts returns the partitions that have an append stamped at or above from, in id order, with the first such append of each.
+func (r *remover) firsts(from stages.Micros) (parts []*partition, firsts []segment.First, err error) {
+	var older []int // indexes into parts: partitions that were created before from
+	for _, p := range r.q.partitions {
+		switch {
+		case p.Last < from || p.Last == 0:
+			continue
+		case p.Created < from:
+			older = append(older, len(parts))
+		}
+		parts = append(parts, p)
+		firsts = append(firsts, segment.First{Partition: p.ID, Stamp: p.Created}) // the first record of a partition is stamped at its creation
+	}
+	wanted := make([]segment.First, len(older))
+	for i, at := range older {
+		wanted[i] = firsts[at]
+	}
+	err = r.view.Firsts(wanted, from)
+	for i, at := range older {
+		firsts[at] = wanted[i]
+	}
+	return parts, firsts, err
+}
+
+// hide removes a queue from its name and keeps it among the hidden ones.
 func (s *State) hide(q *queue) {
 	t := s.tenants[q.row.Tenant]
 	if t.byName[q.row.Name] == q {
@@ -90,17 +139,17 @@ func (s *State) hide(q *queue) {
 	q.hidden = true
 }
 
-// passAll moves the lowest offsets of a hidden queue over all there is: it has no readers.
+// passAll moves the lowest offsets of a hidden queue to its end, because it has no readers.
 func (s *State) passAll(q *queue) {
 	for _, p := range q.partitions {
 		if p.Start != p.Next {
 			p.Start = p.Next
-			s.stain(q, p)
+			s.markPartition(q, p)
 		}
 	}
 }
 
-// purge removes all that is left of a hidden queue but its files.
+// purge removes everything that is left of a hidden queue except its files.
 func (tx *transaction) purge(q *queue) error {
 	s, id := tx.s, q.row.ID
 	s.goneMu.Lock()
@@ -124,7 +173,7 @@ func (tx *transaction) purge(q *queue) error {
 	return nil
 }
 
-// Hidden returns the queue of this name that was deleted while the window that is open now of this sink was open: it is in that queue and
+// Hidden returns the deleted queue of this name that holds the sink's open window: the window was open when the queue was deleted, and its records exist
 // nowhere else.
 func (r *Reader) Hidden(tenant [16]byte, sink, name string) (*QueueRow, bool, error) {
 	t := r.s.tenants[tenant]
@@ -143,7 +192,7 @@ func (r *Reader) Hidden(tenant [16]byte, sink, name string) (*QueueRow, bool, er
 	return nil, false, nil
 }
 
-// HiddenQueues returns, one for each name, the queues that Hidden finds for a sink.
+// HiddenQueues returns all queues that Hidden finds for a sink, one for each name.
 func (r *Reader) HiddenQueues(tenant [16]byte, sink string) (rows []*QueueRow, err error) {
 	t := r.s.tenants[tenant]
 	if t == nil {
@@ -161,7 +210,7 @@ func (r *Reader) HiddenQueues(tenant [16]byte, sink string) (rows []*QueueRow, e
 	return rows, nil
 }
 
-// IsHidden says that a queue was deleted.
+// IsHidden says whether a queue was deleted but is still kept.
 func (r *Reader) IsHidden(id stages.QueueID) bool {
 	q := r.s.queues[id]
 	return q != nil && q.hidden

@@ -24,14 +24,14 @@ func (d documents) apply(tx *transaction) (any, error) {
 		}
 		for i := range d.Ops {
 			if op := &d.Ops[i]; op.Kind.Expires() && !op.Forever && op.TTL < kv.Never-m.led {
-				tx.s.expiry = min(tx.s.expiry, m.led+op.TTL) // a lower bound: it may have lost, or met a longer life
+				tx.s.expiry = min(tx.s.expiry, m.led+op.TTL) // a lower bound: the operation may have failed, or the document may live longer
 			}
 		}
 	}
 	return &out, nil
 }
 
-// sweep removes documents whose life is over. State.expiry spares entries that can't find any from looking.
+// sweep removes expired documents. State.expiry lets entries skip this when nothing can have expired.
 func (tx *transaction) sweep() error {
 	s := tx.s
 	if s.meta.led < s.expiry {

@@ -11,8 +11,8 @@ import (
 	"queen/internal/crashdisk"
 )
 
-// TestLargeBatchOfDocuments: a batch with many keys reads them with an iterator, and finds what one batch for each key finds: rows on the disk,
-// in memory, and of commands before it in the same entry, written, written over and deleted.
+// TestLargeBatchOfDocuments checks that a batch with many keys, which reads them with an iterator, gives the same results as one batch per key. The
+// rows are on disk, in memory, or changed by earlier commands of the same entry.
 func TestLargeBatchOfDocuments(t *testing.T) {
 	var first, second, third []kv.Op
 	version := uint64(7)
@@ -38,7 +38,7 @@ func TestLargeBatchOfDocuments(t *testing.T) {
 	many, one := newNode(t), newNode(t)
 	many.apply(1, ops(first...))
 	one.apply(1, ops(first...))
-	if err := many.Flush(); err != nil { // one has all in memory
+	if err := many.Flush(); err != nil { // one keeps all in memory
 		t.Fatal(err)
 	}
 	got := many.apply(2, ops(second...), ops(third...))[1].(*kv.Outcome).Results
@@ -48,7 +48,7 @@ func TestLargeBatchOfDocuments(t *testing.T) {
 		for i := range all {
 			order[i] = i
 		}
-		slices.SortStableFunc(order, func(a, b int) int { // as a batch does
+		slices.SortStableFunc(order, func(a, b int) int { // in the order in which a batch applies them
 			return slices.Compare([]string{all[a].NS, all[a].Key}, []string{all[b].NS, all[b].Key})
 		})
 		for _, i := range order {
@@ -71,7 +71,7 @@ func TestLargeBatchOfDocuments(t *testing.T) {
 	}
 }
 
-// TestReadsBehindALargeBatch: the reads of many keys in a batch come after its writes, and see them.
+// TestReadsBehindALargeBatch checks that a read of many keys at the end of a batch sees the writes of that batch.
 func TestReadsBehindALargeBatch(t *testing.T) {
 	n := newNode(t)
 	for _, value := range []string{"1", "2"} {
@@ -94,7 +94,7 @@ func TestReadsBehindALargeBatch(t *testing.T) {
 	}
 }
 
-// TestLargeBatchThatLoses: a required operation that loses behind many others leaves nothing open that the state's end would trip over.
+// TestLargeBatchThatLoses checks that a required operation that fails late in a large batch leaves no iterator open. The state could not close otherwise.
 func TestLargeBatchThatLoses(t *testing.T) {
 	n := openNode(t, crashdisk.New(), 1)
 	never := uint64(99)

@@ -9,8 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Dump writes all rows in key order, after bringing H and R rows up to date in a copy: those follow the flushes, and everything
-// else follows the entries alone.
+// Dump writes all rows in key order. It flushes first, because H and R rows depend on the flushes, and all others only on the entries.
 func (s *State) Dump() (string, error) {
 	if err := s.Flush(); err != nil {
 		return "", err
@@ -25,23 +24,29 @@ func (s *State) Dump() (string, error) {
 	return b.String(), err
 }
 
-// DumpShared is Dump without what a node decides alone.
+// DumpShared is Dump without the rows that each node decides by itself.
 func (s *State) DumpShared() (string, error) {
 	var b strings.Builder
 	_, err := s.Shared(func(key, value []byte) { fmt.Fprintf(&b, "%c %x = %x\n", key[0], key[1:], value) })
 	return b.String(), err
 }
 
-// MaxRecent has ids become rows when more than so many are in RAM alone, or frames of so many bytes have to be read for them.
+// MaxRecent sets when ids become rows: when more than this number are only in RAM, or when their frames have more than this number of bytes.
 func (s *State) MaxRecent(ids int, bytes int64) { s.maxRecent, s.maxRecentBytes = ids, bytes }
 
-// FlushRows flushes pebble alone, as it does by itself when its memory is full.
+// FlushRows flushes only pebble, as it does by itself when its memory is full.
 func (s *State) FlushRows() error { return s.flushRows() }
 
-// LoadFilters has a boot read so many ids; the filters of the others are made behind it. It comes before Begin.
+// BlocksRead returns the number of row blocks read so far, from disk or cache.
+func (s *State) BlocksRead() int64 {
+	cache := s.db.Metrics().BlockCache
+	return cache.Hits + cache.Misses
+}
+
+// LoadFilters sets the number of ids that a boot reads. The filters of the others are built in the background. Call it before Begin.
 func (s *State) LoadFilters(ids int) { s.loadFilters = ids }
 
-// Refilled waits until no filter is made any more, and reports whether a queue lacks one.
+// Refilled waits until no more filters are being built, and reports whether a queue lacks one.
 func (s *State) Refilled() (lacks bool) {
 	s.refills.Wait()
 	s.mu.Lock()
@@ -52,7 +57,7 @@ func (s *State) Refilled() (lacks bool) {
 	return lacks
 }
 
-// Spoil replaces the last row of a table, and flushes.
+// Spoil overwrites the last row of a table, and flushes.
 func (s *State) Spoil(table byte, row []byte) error {
 	var last []byte
 	err := s.rows([]byte{table}, []byte{table + 1}, func(key, _ []byte) bool { last = bytes.Clone(key); return true })

@@ -14,8 +14,8 @@ import (
 	"queen/stages"
 )
 
-// earlier is a folder that a build wrote which kept each transaction id in a row of its own (docs/formats.md section 5, table D).
-// At 7201 s it was pushed a, b and a message without an id to p, and a to o; at 7202 s c to p.
+// earlier is a folder written by an earlier build, which kept each transaction id in a row of its own (docs/formats.md section 5, table D). At 7201 s
+// it got a, b and a message without an id in p, and a in o; at 7202 s c in p.
 const earlier = "../testdata/ids-1"
 
 // openEarlier opens a copy of the folder.
@@ -36,8 +36,7 @@ func openEarlier(t *testing.T) *node {
 	return &node{t: t, segments: segments, State: s}
 }
 
-// TestEarlierIDs: ids that an earlier build stored are duplicates inside the window and none outside, also after ids of this
-// build; and the state goes on like one that was never closed.
+// TestEarlierIDs checks that ids stored by an earlier build are duplicates within the dedup window and not after it, also once this build has stored ids.
 func TestEarlierIDs(t *testing.T) {
 	const second, hour = stages.Micros(1_000_000), stages.Micros(3_600_000_000)
 	n, next := openEarlier(t), uint32(100)
@@ -79,14 +78,14 @@ func TestEarlierIDs(t *testing.T) {
 	}
 }
 
-// TestIDsBecomeRows: with the first record of a bucket, and when too many are in RAM alone or too much would have to be read at boot.
+// TestIDsBecomeRows checks when ids become rows: with the first record of a bucket, and when too many are only in RAM or a boot would have to read too much.
 func TestIDsBecomeRows(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	n.MaxRecent(10, 2000)
 	for i, tc := range []struct {
 		queue    string
 		messages []string
-		stored   int // records in rows, of all queues
+		stored   int // records in rows, in all queues
 	}{
 		{"q", []string{"a=1"}, 1},
 		{"q", []string{"b=1", "c=1", "d=1", "e=1", "f=1"}, 1},

@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 	"fmt"
+	"path"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -10,22 +11,21 @@ import (
 	"queen/stages"
 )
 
-// Crash order. pebble runs without its own log, so it keeps what was flushed and nothing else. Rows name places in segments
-// (T), so before rows go to disk the frames below those places have to be there:
+// Crash order. pebble runs without its own write-ahead log, so after a crash it has only what was flushed. T rows name positions in segments, so the frames
+// below those positions must be on disk before the rows are:
 //
-//	Flush:       sync segments -> put R and H rows -> flush pebble
-//	FlushBegin:  sync segments
+//	Flush:                           sync segments -> put R and H rows -> flush pebble
+//	the first file after FlushBegin: sync segments -> create the file
 //
-// pebble calls FlushBegin when it has fixed what goes into a flush and has written none of it, also for flushes that it
-// starts by itself. Frames are written before the rows that name them are committed, so the sync there covers every row of
-// the flush. It holds back commits while it runs; the first sync of Flush, outside all locks, is what keeps it short.
+// pebble calls FlushBegin when the content of a flush is fixed and nothing of it is written, also for flushes that it starts itself. Frames are written
+// before the rows that name them are committed, so a sync after FlushBegin covers every row of the flush. The sync does not run in FlushBegin itself, because
+// pebble holds its lock there: pushes waited tens of ms for it, every 5 s. It runs when pebble creates the next file of rows.
 //
-// FlushBegin can't refuse a flush, and a sync that failed ends the process but not at once. So from that moment pebble gets no
-// new file (gate): a flush has to write its rows into one. It waits there until the process ends, or until Close, which
-// then loses what was not flushed before: raft replays it.
+// A failed sync ends the process, but not at once. A flush has to write its rows into a new file, so from that moment on pebble gets none. It waits until the
+// process ends, or until Close. Rows that were not flushed are lost then, and raft replays them.
 
-// Flush makes everything durable that is applied when it is called. What is applied meanwhile may be durable or not; a crash
-// leaves the state at some applied index at or above the one it had here. It may run beside Apply.
+// Flush makes everything durable that was applied when it was called. Entries that are applied meanwhile may be durable or not: after a crash, the state is
+// at some applied index at or above the one at the call. Flush may run concurrently with Apply.
 func (s *State) Flush() error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
@@ -49,11 +49,11 @@ func (s *State) flush() error {
 	return s.flushRows()
 }
 
-// flushRows flushes pebble.
+// flushRows flushes pebble and waits for it.
 func (s *State) flushRows() error {
 	flushed, err := s.db.AsyncFlush()
 	if err != nil {
-		return s.stop(fmt.Errorf("flush state: %w", err))
+		return s.stop(fmt.Errorf("flush rows: %w", err))
 	}
 	select {
 	case <-flushed:
@@ -63,14 +63,14 @@ func (s *State) flushRows() error {
 	}
 }
 
-// queueHeads are heads of a queue that count every frame below a place.
+// queueHeads are the heads of a queue at one point of its log: they count every frame below it.
 type queueHeads struct {
 	queue stages.QueueID
 	row   heads
 	heads []Partition
 }
 
-// takeDirty returns the heads that moved since the last flush and marks them clean.
+// takeDirty returns the heads that changed since the last flush and marks them clean.
 func (s *State) takeDirty() ([]queueHeads, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,7 +84,7 @@ func (s *State) takeDirty() ([]queueHeads, error) {
 		for i, p := range q.dirty {
 			t.heads[i], p.dirty = p.Partition, false
 		}
-		q.heads, q.dirty, q.soiled = t.row, nil, false
+		q.heads, q.dirty, q.listed = t.row, nil, false
 		taken = append(taken, t)
 	}
 	s.dirty = nil
@@ -94,14 +94,14 @@ func (s *State) takeDirty() ([]queueHeads, error) {
 	return taken, nil
 }
 
-// writeHeads puts R rows and the H rows that say what they count into one batch.
+// writeHeads puts the R rows into one batch, together with the H rows that say which frames they count.
 func (s *State) writeHeads(taken []queueHeads) error {
 	if len(taken) == 0 {
 		return nil
 	}
 	rows := s.db.NewBatch()
 	defer rows.Close()
-	s.goneMu.Lock() // until they are committed: a queue that is purged in between removes them again
+	s.goneMu.Lock() // held until the commit: a queue that is purged meanwhile removes these rows again
 	defer s.goneMu.Unlock()
 	for _, t := range taken {
 		if s.gone[t.queue] {
@@ -119,29 +119,39 @@ func (s *State) writeHeads(taken []queueHeads) error {
 	return rows.Commit(pebble.NoSync)
 }
 
-// syncBeforeFlush is pebble's FlushBegin.
-func (s *State) syncBeforeFlush(pebble.FlushInfo) {
+// syncBeforeFlush runs before pebble creates a file of rows. Other creations wait for the sync too, because theirs may be the file of the flush.
+func (s *State) syncBeforeFlush() {
+	s.begunMu.Lock()
+	defer s.begunMu.Unlock()
+	if !s.flushBegun.Swap(false) {
+		return
+	}
 	err := s.segments.Sync()
 	if err == nil {
 		return
 	}
-	s.unsync1.Do(func() {
-		s.cause = fmt.Errorf("state: sync segments before a flush of the state: %w", err)
+	s.unsyncOnce.Do(func() {
+		s.cause = fmt.Errorf("sync segments before a flush: %w", err)
 		close(s.unsynced)
 	})
-	s.fatal(s.cause)
+	s.fatal(failure{s.cause})
 }
 
-// gate is the disk as pebble sees it: it makes no file any more once the segments could not be synced.
+// gate is the file system that pebble sees. It syncs the segments before the first file of a flush is created. Once that sync has failed, it creates no more
+// files.
 type gate struct {
 	vfs.FS
+	sync              func()
 	unsynced, closing <-chan struct{}
 }
 
 var _ vfs.FS = gate{}
 
-// Create makes a file, or fails when the state closes. pebble holds no lock when it makes the file of a flush.
+// Create creates a file. After a failed sync it blocks until the state closes, and then fails. pebble holds no lock while it creates the file of a flush.
 func (g gate) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if ext := path.Ext(name); ext == ".sst" || ext == ".blob" {
+		g.sync()
+	}
 	select {
 	case <-g.unsynced:
 		<-g.closing
@@ -151,10 +161,10 @@ func (g gate) Create(name string, category vfs.DiskWriteCategory) (vfs.File, err
 	}
 }
 
-// Unwrap returns the disk itself.
+// Unwrap returns the underlying file system.
 func (g gate) Unwrap() vfs.FS { return g.FS }
 
-// stop ends the state and the process.
+// stop stops the state and ends the process.
 func (s *State) stop(err error) error {
 	s.mu.Lock()
 	err = s.fail(err)
@@ -163,11 +173,10 @@ func (s *State) stop(err error) error {
 	return err
 }
 
-// Close flushes and closes the state; calling it again does nothing. Nobody applies or reads meanwhile or afterwards. The
-// segment store stays open.
+// Close flushes and closes the state; a second call does nothing. Nobody may apply or read during the call or afterwards. The segment store stays open.
 func (s *State) Close() error {
 	if s.broken() {
-		s.unblock1.Do(func() { close(s.closing) }) // first: pebble may wait there with a flush that an Apply waits for
+		s.closeOnce.Do(func() { close(s.closing) }) // first: a flush may be blocked in gate.Create, and an Apply may wait for that flush
 	}
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
@@ -182,9 +191,9 @@ func (s *State) Close() error {
 	if s.begun && failed == nil && !s.broken() {
 		err = s.flush()
 	}
-	s.unblock1.Do(func() { close(s.closing) })
+	s.closeOnce.Do(func() { close(s.closing) })
 	s.mu.Lock()
-	s.fail(errors.New("closed")) // no Apply begins to make filters any more
+	s.fail(errors.New("closed")) // from now on no Apply starts a refill
 	s.mu.Unlock()
 	s.refills.Wait()
 	s.mu.Lock()

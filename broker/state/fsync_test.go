@@ -16,7 +16,7 @@ import (
 	"queen/stages"
 )
 
-// deadSegments fails syncs of segment files with EIO from the moment it is told to.
+// deadSegments makes syncs of segment files fail with EIO once it is on.
 type deadSegments struct{ on atomic.Bool }
 
 func (d *deadSegments) MaybeError(op errorfs.Op) error {
@@ -29,9 +29,8 @@ func (d *deadSegments) MaybeError(op errorfs.Op) error {
 
 func (d *deadSegments) String() string { return "dead segments" }
 
-// TestFailedSyncStopsPebble: a sync of the segments fails, and whoever is told of it does not end the process at once. pebble
-// must not make durable what names the lost frames: after the power cut the state stands where the last good flush
-// left it, with all its frames (design section 4, crash order).
+// TestFailedSyncStopsPebble checks that after a failed sync of the segments, pebble persists no rows that refer to the lost frames, even if the
+// process does not end at once. After a power cut the state is that of the last good flush (design section 4, crash order).
 func TestFailedSyncStopsPebble(t *testing.T) {
 	for name, flush := range map[string]func(*state.State) error{
 		"pebble's own flush": (*state.State).FlushRows,
@@ -77,11 +76,11 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 			if told.Load() != 1 {
 				t.Errorf("told %d times", told.Load())
 			}
-			if err := apply(11); err == nil {
-				t.Error("an entry was applied after a failed sync")
+			if err := apply(11); err == nil || strings.Count(err.Error(), "state: ") != 1 {
+				t.Errorf("an entry was applied after a failed sync, or the reason repeats itself: %v", err)
 			}
-			if err := s.Read(func(*state.Reader) error { return nil }); err == nil {
-				t.Error("the state is read after a failed sync")
+			if err := s.Read(func(*state.Reader) error { return nil }); err == nil || strings.Count(err.Error(), "state: ") != 1 {
+				t.Errorf("the state is read after a failed sync, or the reason repeats itself: %v", err)
 			}
 			before := disk.CrashClone(vfs.CrashCloneCfg{})
 			if err := s.Close(); err != nil { // nothing is flushed, and nothing waits for pebble

@@ -9,8 +9,8 @@ import (
 	"queen/internal/hostile"
 )
 
-// FuzzRows: a row that is read is, written again, the same bytes; so no row is read with a byte too few or too many. Of an earlier
-// version of the meta row all but the version is. Reading a row allocates a few times its size.
+// FuzzRows checks that a row that can be read gives the same bytes when written again, so none is read with a byte too few or too many. A meta row of
+// an earlier version may differ in its version. Reading a row allocates at most a few times its size.
 func FuzzRows(f *testing.F) {
 	q := &QueueRow{ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Config: 3, Options: append(PushDefaults(),
 		command.Option{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
@@ -18,7 +18,8 @@ func FuzzRows(f *testing.F) {
 	p := Partition{ID: 8, Name: "ключ/%", Created: 1, Next: 1 << 40, Start: 7, Last: 3}
 	m := meta{applied: 1, now: 2, led: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, seed: [16]byte{7}}
 	for kind, row := range [][]byte{m.append(nil), q.append(nil), p.append(nil), appendTail(segment.Tail{Seg: 1, Len: 2}, 3), heads{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
-		appendRemoved(exampleRemoved()), appendDropped(segment.Dropped{{From: 1, To: 2}, {From: 5, To: 9}}), appendHidden(7, exampleHolders()), exampleLost().append()} {
+		appendRemoved(exampleRemoved()), appendDropped(segment.Dropped{{From: 1, To: 2}, {From: 5, To: 9}}), appendHidden(7, exampleHolders()), exampleLost().append(),
+		idPlace{segment.Tail{Seg: 1, Len: 2}, 3}.append()} {
 		f.Add(byte(kind), row)
 		f.Add(byte(kind), append([]byte{2}, row[1:]...))
 		f.Add(byte(kind), row[:len(row)-1])
@@ -28,7 +29,7 @@ func FuzzRows(f *testing.F) {
 	f.Fuzz(func(t *testing.T, kind byte, row []byte) {
 		again := row
 		hostile.Bounded(t, len(row), 64, func() {
-			switch kind % 9 {
+			switch kind % 10 {
 			case 0:
 				if m, err := decodeMeta(row); err == nil {
 					again = append(row[:1:1], m.append(nil)[1:]...)
@@ -67,18 +68,22 @@ func FuzzRows(f *testing.F) {
 				if l, err := decodeLost(nil, make([]byte, 16), row); err == nil {
 					again = l.append()
 				}
+			case 9:
+				if p, err := decodeIDPlace(row); err == nil {
+					again = p.append()
+				}
 			}
 		})
 		if !bytes.Equal(again, row) {
-			t.Errorf("kind %d: %x is read, and written as %x", kind%9, row, again)
+			t.Errorf("kind %d: %x is read, and written as %x", kind%10, row, again)
 		}
 	})
 }
 
 const leastRecord = 1 + 16 + 1 + 1 // flags, message id, lengths of an empty transaction id and payload
 
-// FuzzPushRecords: of a push that is read, every record of every append is counted and weighed, and nothing but that is allocated. A body
-// comes from the log with its checksum right, so it must not be able to do harm whatever it holds.
+// FuzzPushRecords checks that reading a push counts and weighs every record, and allocates little. A body with a valid checksum comes from the log,
+// so it must do no harm whatever it contains.
 func FuzzPushRecords(f *testing.F) {
 	block := segment.AppendMessage(nil, segment.Message{ID: [16]byte{1}, TxID: []byte("t"), Payload: []byte("42.00")})
 	block = segment.AppendMessage(block, segment.Message{ID: [16]byte{2}, Trace: make([]byte, 16), Producer: []byte("p")})

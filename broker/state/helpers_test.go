@@ -28,13 +28,13 @@ type node struct {
 // sealBytes is small, so that tests have several segments.
 const sealBytes = 4096
 
-// These are small, so that transaction ids become rows now and then.
+// These are small, so that transaction ids sometimes become rows.
 const (
 	maxRecent      = 20
 	maxRecentBytes = 3000
 )
 
-// openNode opens a state on a disk. Gen is that of the segment store.
+// openNode opens a state on a disk. gen is the generation of the segment store.
 func openNode(t testing.TB, fs *crashdisk.FS, gen uint32) *node {
 	t.Helper()
 	n, err := tryOpen(t, fs, gen)
@@ -80,7 +80,7 @@ func (n *node) close() {
 	}
 }
 
-// entry puts commands into one entry; all are proposed for the same time.
+// entry puts commands into one entry, all with the same proposed time.
 func entry(at stages.Micros, commands ...command.Command) []byte {
 	e := command.AppendEntry(nil)
 	for _, c := range commands {
@@ -122,7 +122,7 @@ func configure(c command.Configure) command.Command {
 	return command.Command{Kind: command.KindConfigure, Body: c.Append(nil)}
 }
 
-// item is one append of a push as tests write it: queue/partition and messages "tx=payload"; no tx = none sent.
+// item is one append of a push. Messages are written "tx=payload"; an empty tx means that none is sent.
 type item struct {
 	queue, partition string
 	flags            uint32
@@ -139,7 +139,7 @@ func pushOf(next *uint32, config uint64, items ...item) command.Command {
 			p.Queues = append(p.Queues, command.PushQueue{Name: it.queue, Config: config})
 		}
 		if it.flags&stages.FlagSealed != 0 {
-			p.Key = uint64(it.flags >> 8) // the rest of the flags is the key
+			p.Key = uint64(it.flags >> 8) // the remaining bits of the flags are the key
 		}
 		a := command.PushAppend{Queue: queues[it.queue], Partition: it.partition, Flags: it.flags & 0xff, Count: len(it.messages)}
 		for _, m := range it.messages {
@@ -164,7 +164,7 @@ func (n *node) read(fn func(r *state.Reader)) {
 	}
 }
 
-// log writes all frames of a queue that were not removed with their records, read back through the segments.
+// log returns all frames of a queue that are not removed, with their records, read through the segments.
 func (n *node) log(id stages.QueueID) string {
 	n.t.Helper()
 	var b strings.Builder
@@ -205,7 +205,7 @@ func (n *node) log(id stages.QueueID) string {
 	return b.String()
 }
 
-// dump writes everything a reader can see: clock, queues, heads, records. What pebble holds is state.Dump.
+// dump returns everything that readers can see: clock, queues, partitions, records. For the rows in pebble, see state.Dump.
 func (n *node) dump() string {
 	n.t.Helper()
 	var b strings.Builder

@@ -13,24 +13,25 @@ import (
 	"queen/stages"
 )
 
-// Transaction ids. The newest ones of all queues are in RAM alone (package dedup): the U row of a queue says up to which place of
-// its log they are in rows. The frames behind it are read again at boot, and then the same ids are in RAM as before. When they
-// become rows follows from the entries alone, so every node has the same rows at the same index:
+// Transaction ids. The newest ids of all queues are only in RAM (package dedup). The U row of a queue says up to which position of its log the ids are in
+// rows. A boot reads the frames after that position, so that the same ids are in RAM again. The entries alone decide when ids are moved to rows, so every
+// node has the same rows at the same index:
 //
-//   - those of a queue, at the end of the entry that begins a bucket for it, or that removes the last of its records: the frames that they
-//     are read from may go (reclaim.go);
-//   - all, at the end of the entry with which there are more than maxRecent, or maxRecentBytes of frames to read at boot.
+//   - The ids of one queue are moved at the end of an entry that begins a new bucket for it, or that removes its last record: the frames that hold the ids
+//     may then be deleted (reclaim.go).
+//   - The ids of all queues are moved at the end of an entry that exceeds a limit: more than maxRecent ids in RAM, or more than maxRecentBytes of frames to
+//     read at boot.
 
-// Bounds of what is in RAM alone at the end of an entry.
+// Limits for ids that are only in RAM at the end of an entry.
 const (
-	maxRecent      = 16 << 10 // ids, 1 MB: pushes wait while they become rows, some milliseconds
-	maxRecentBytes = 64 << 20 // of the frames that they are of
+	maxRecent      = 16 << 10 // ids, 1 MB: pushes wait some milliseconds while they are moved to rows
+	maxRecentBytes = 64 << 20 // bytes of the frames that hold them
 )
 
 // idPlace says which ids of a queue are in rows.
 type idPlace struct {
-	below  segment.Tail // of the frames below this place
-	stored uint64       // and how many of them are of the newest bucket; 0 where an earlier build wrote them
+	below  segment.Tail // all ids in frames below this position
+	stored uint64       // how many of them are in the newest bucket; 0 if an earlier build wrote them
 }
 
 func (p idPlace) append() []byte {
@@ -46,7 +47,7 @@ func decodeIDPlace(row []byte) (p idPlace, err error) {
 	return p, r.End()
 }
 
-// idTx is the transaction as package dedup sees it.
+// idTx adapts the transaction to dedup.Tx.
 type idTx struct{ *transaction }
 
 var _ dedup.Tx = idTx{}
@@ -62,12 +63,12 @@ func (t idTx) Get(key []byte, read func(row []byte) error) error {
 	return errors.Join(read(v), done.Close())
 }
 
-// Append relies on pebble's own merger, which puts values behind each other.
+// Append relies on pebble's default merger, which concatenates values.
 func (t idTx) Append(key, value []byte) error { return t.rows.Merge(key, value, nil) }
 
 func (t idTx) DeleteRange(lower, upper []byte) error { return t.rows.DeleteRange(lower, upper, nil) }
 
-// noteRecent counts frames of a queue whose ids are in RAM alone.
+// noteRecent counts the bytes of frames whose ids are only in RAM.
 func (s *State) noteRecent(q *queue, bytes int64) {
 	q.recentBytes += bytes
 	s.recentBytes += bytes
@@ -77,10 +78,17 @@ func (s *State) noteRecent(q *queue, bytes int64) {
 	}
 }
 
-// storeIDs moves ids from RAM to rows where it is due. The frames of the entry are in the segments.
+// storeIDs moves ids from RAM to rows where that is due. The frames of the entry must be in the segments.
 func (tx *transaction) storeIDs() error {
 	s := tx.s
 	if s.ids.Recent() > s.maxRecent || s.recentBytes > s.maxRecentBytes {
+		bytes := 512 // the meta row
+		for _, q := range s.unstored {
+			bytes += q.ids.Bytes() + 64 // and its U row
+		}
+		if err := tx.expect(bytes); err != nil {
+			return err
+		}
 		for _, q := range s.unstored {
 			q.unstored = false
 			if err := tx.storeIDsOf(q); err != nil {
@@ -95,18 +103,21 @@ func (tx *transaction) storeIDs() error {
 			if err := tx.storeIDsOf(q); err != nil {
 				return err
 			}
-			s.startRefill([]stages.QueueID{q.row.ID}) // an hour of ids may have gone, and left memory for what had none
 		}
 	}
 	return nil
 }
 
 func (tx *transaction) storeIDsOf(q *queue) error {
-	if n, _ := q.ids.Pending(); n == 0 {
+	n, begun := q.ids.Pending()
+	if n == 0 {
 		return nil
 	}
 	if err := q.ids.Store(idTx{tx}); err != nil {
 		return err
+	}
+	if begun { // an hour of ids may have expired and freed memory for missing filters
+		tx.s.startRefill([]stages.QueueID{q.row.ID})
 	}
 	tx.s.recentBytes -= q.recentBytes
 	q.recentBytes = 0
@@ -123,7 +134,7 @@ func (s *State) loadIDPlace(key, row []byte) error {
 	return err
 }
 
-// storedIDs is how many ids of the newest bucket are in rows, at boot.
+// storedIDs returns how many ids of the newest bucket are in rows. It is used at boot.
 func (q *queue) storedIDs() uint64 {
 	if q.idsBelow == nil {
 		return 0
@@ -131,12 +142,12 @@ func (q *queue) storedIDs() uint64 {
 	return q.idsBelow.stored
 }
 
-// loadIDs reads which ids of a queue are remembered; budget is a number of ids over all queues.
+// loadIDs loads the remembered ids of a queue. budget is the number of ids that may still be read, shared by all queues.
 func (s *State) loadIDs(q *queue, budget *int) error {
 	id := q.row.ID
 	if q.idsBelow == nil {
 		q.idsBelow = &idPlace{below: q.tail}
-		if q.tail != (segment.Tail{}) { // an earlier build wrote a row for every id
+		if q.tail != (segment.Tail{}) { // an earlier build wrote one row per id
 			if err := s.db.Set(queueKey(tableIDs, id), q.idsBelow.append(), pebble.NoSync); err != nil {
 				return err
 			}
@@ -161,7 +172,7 @@ func (s *State) loadIDs(q *queue, budget *int) error {
 	})
 }
 
-// recall remembers the ids of a frame.
+// recall puts the ids of a frame back into RAM.
 func recall(q *queue, h stages.Header, b stages.Body) error {
 	offset := h.Base
 	var scratch [36]byte
@@ -178,7 +189,7 @@ func recall(q *queue, h stages.Header, b stages.Body) error {
 	return nil
 }
 
-// rows hands rows to fn until it returns false.
+// rows passes rows to fn until it returns false.
 func (s *State) rows(lower, upper []byte, fn func(key, value []byte) bool) error {
 	return scan(s.db, lower, upper, fn)
 }

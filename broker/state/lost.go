@@ -5,28 +5,31 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
 
 	"queen/broker/command/wire"
 	"queen/stages"
 )
 
-// What was removed and a sink had not read is remembered until the window that reports it is real (contract B6): L rows, one for each sink and
-// incarnation of a partition, or two while a window is open. They are of the queue's name, not of its id: what a delete took is reported by
-// the queue that comes after it under that name, and so rows hold the names of partitions.
+// Records that were removed before a sink had read them are remembered until the window that reports them is committed (contract B6). Each sink and partition
+// incarnation has one L row for them, or two while a window is open. The rows belong to the queue's name, not its id, because the next queue of that name
+// reports what a delete took. For the same reason they hold partition names.
 //
-// A row belongs to the window with position <= first < tEnd. It grows while it cannot belong to an open window, since the listing of one must
-// stay as it is; after that another one begins.
+// A row belongs to the window with position <= first < tEnd. The listing of an open window must not change, so a row grows only while it cannot belong to
+// one; after that a new row begins.
 
 // lostRow is one L row.
 type lostRow struct {
 	id       stages.PartitionID
-	first    stages.Micros // stamp of its first record
+	first    stages.Micros // stamp of the first lost record
 	name     string        // of the partition
-	from, to int64         // offsets, both included
+	from, to int64         // offsets, both inclusive
 }
 
-// lostPrefix is what the keys of the L rows of a sink and a queue begin with; the queue's name is escaped.
+// lostPrefix is the key prefix of the L rows of a sink and a queue. The queue's name is escaped.
 func lostPrefix(tenant [16]byte, sink, queue string) []byte {
 	b := append([]byte{tableLost}, tenant[:]...)
 	b = append(b, byte(len(sink)))
@@ -63,7 +66,7 @@ func decodeLost(prefix, key, row []byte) (l lostRow, err error) {
 	return l, nil
 }
 
-// scanLost calls fn for each L row between two keys.
+// scanLost calls fn for each L row in a key range.
 func scanLost(tx interface {
 	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 }, prefix, lower, upper []byte, fn func(l lostRow) error) error {
@@ -78,7 +81,7 @@ func scanLost(tx interface {
 	return cmp.Or(err, fault)
 }
 
-// above is the first key above all that begin with a prefix, whose last byte is that of an escaped name or of a partition id's last but one.
+// above returns the first key above all keys with this prefix. The prefix needs one byte below 0xff; its table byte is one.
 func above(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	for i := len(end) - 1; ; i-- {
@@ -88,7 +91,7 @@ func above(prefix []byte) []byte {
 	}
 }
 
-// forgetLost removes the L rows that belong to windows below a stamp.
+// forgetLost removes the L rows whose windows lie below a stamp.
 func (tx *transaction) forgetLost(prefix []byte, below stages.Micros) error {
 	docs := tx.documents()
 	var gone [][]byte
@@ -104,24 +107,24 @@ func (tx *transaction) forgetLost(prefix []byte, below stages.Micros) error {
 	return err
 }
 
-// losses are the L rows of one sink that a command makes or lets grow.
+// losses collects the L rows of one sink that a command adds or extends.
 type losses struct {
 	tx     *transaction
 	prefix []byte
-	grows  stages.Micros // rows that begin below it belong to a window that is open or real
+	grows  stages.Micros // rows that begin below this stamp belong to a committed or open window, and must not grow
 	rows   map[stages.PartitionID]*lostRow
+	reader *pebble.Iterator // reads the rows as they were at the first look-up; later changes are in rows
 	count  int64
 }
 
-// add takes an append that goes.
-func (l *losses) add(p *partition, h stages.Header) error {
-	l.count += int64(h.Count)
-	to := h.Base + int64(h.Count) - 1
+// add records the loss of a range of offsets of a partition, from one append or several. at is the stamp of the first record.
+func (l *losses) add(p *partition, at stages.Micros, from, to int64) error {
+	l.count += to - from + 1
 	row, err := l.newest(p.ID)
 	if err != nil {
 		return err
 	}
-	if row != nil && row.first >= l.grows && row.to+1 == h.Base {
+	if row != nil && row.first >= l.grows && row.to+1 == from {
 		row.to = to
 		return nil
 	}
@@ -130,43 +133,64 @@ func (l *losses) add(p *partition, h stages.Header) error {
 			return err
 		}
 	}
-	l.rows[p.ID] = &lostRow{id: p.ID, first: h.TS, name: p.Name, from: h.Base, to: to}
+	l.rows[p.ID] = &lostRow{id: p.ID, first: at, name: p.Name, from: from, to: to}
 	return nil
 }
 
-// newest returns the last row of a partition, nil when it has none.
+// newest returns the last L row of a partition, or nil. A command may look for thousands, and creating a reader takes longer than everything else that is
+// done for an append, so all look-ups share one.
 func (l *losses) newest(id stages.PartitionID) (*lostRow, error) {
 	if row, known := l.rows[id]; known {
 		return row, nil
 	}
-	var last *lostRow
+	l.rows[id] = nil
+	if l.reader == nil {
+		var err error
+		if l.reader, err = l.tx.documents().docs.NewIter(nil); err != nil {
+			return nil, damage(err)
+		}
+	}
 	of := binary.BigEndian.AppendUint64(bytes.Clone(l.prefix), uint64(id))
-	err := scanLost(l.tx.documents(), l.prefix, of, above(of), func(row lostRow) error {
-		last = &row
-		return nil
-	})
-	l.rows[id] = last
-	return last, err
+	end := above(of) // else each search steps over deleted rows of other partitions; bounds would do too, but read the same blocks anew each time
+	for at := l.reader.SeekGEWithLimit(of, end); at == pebble.IterValid && bytes.HasPrefix(l.reader.Key(), of); at = l.reader.NextWithLimit(end) {
+		value, err := l.reader.ValueAndErr()
+		if err != nil {
+			return nil, damage(err)
+		}
+		row, err := decodeLost(l.prefix, l.reader.Key(), value)
+		if err != nil {
+			return nil, err
+		}
+		l.rows[id] = &row
+	}
+	return l.rows[id], damage(l.reader.Error())
+}
+
+// leave closes the reader of newest, which has already returned any read error.
+func (l *losses) leave() {
+	if l.reader != nil {
+		_ = l.reader.Close()
+		l.reader = nil
+	}
 }
 
 func (l *losses) put(row *lostRow) error {
 	return l.tx.documents().Set(row.key(l.prefix), row.append())
 }
 
-// store writes what has changed, or may have.
+// store writes the rows that have changed or may have changed.
 func (l *losses) store() error {
-	for _, row := range l.rows { // in any order: they are rows of a batch
-		if row == nil {
-			continue
-		}
-		if err := l.put(row); err != nil {
-			return err
+	for _, id := range slices.Sorted(maps.Keys(l.rows)) { // there may be thousands, and pebble takes sorted rows in half the time
+		if row := l.rows[id]; row != nil {
+			if err := l.put(row); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-// Lost returns what a sink lost of a queue and reports in the window from <= stamp < before, by partition name, then in the order of its loss.
+// Lost returns the records of a queue that a sink has lost and reports in the window from <= stamp < before. They are sorted by partition name, then by time.
 func (r *Reader) Lost(tenant [16]byte, sink, queue string, from, before stages.Micros) ([]stages.Range, error) {
 	prefix := lostPrefix(tenant, sink, stages.Esc(queue))
 	var rows []lostRow

@@ -18,19 +18,19 @@ import (
 	"queen/stages"
 )
 
-// Sizes of pebble. Rows are small and most look-ups are for transaction ids that are not there, which filters answer.
+// Sizes for pebble. Rows are small. Most look-ups are for transaction ids that do not exist, and filters answer those.
 const (
 	cacheBytes    = 32 << 20
 	memTableBytes = 32 << 20
 	filterBits    = 10 // per key: one look-up in a hundred reads a block in vain
 
-	// For the filters in RAM of transaction ids. They take 2 to 4 bytes an id that was pushed in the last hour or two, and less when that does not
-	// fit. Without one every id that is pushed is looked for on disk, and a push takes many times as long.
+	// RAM for the filters of transaction ids. They take 2 to 8 bytes for each id that was pushed in the last hour or two, and less if that does not fit.
+	// Without a filter each pushed id is looked up on disk, and a push takes many times as long.
 	defaultFilters = 512 << 20
-	loadFilters    = 4 << 20 // ids that are read at boot to have them again. More would take seconds: they follow while the node serves (refill.go)
+	loadFilters    = 4 << 20 // number of ids read at boot to rebuild filters. More would take seconds; the rest follows while the node serves (refill.go)
 )
 
-// Open is Load and Begin.
+// Open calls Load and Begin.
 func Open(o Options) (*State, error) {
 	s, err := Load(o)
 	if err != nil {
@@ -42,9 +42,8 @@ func Open(o Options) (*State, error) {
 	return s, nil
 }
 
-// Load reads the state in a folder and verifies that the segments hold what it names. It changes nothing on the disk: Begin
-// removes for good what the state does not know, so the caller looks first whether the raft log has it (Applied, Seed). A
-// folder without a state is an empty state.
+// Load reads the state in a folder and verifies that the segments hold what it names. It changes nothing on the disk. Begin later removes for good what the
+// state does not know, so the caller first checks that the raft log has it (Applied, Seed). A folder without a state is an empty state.
 func Load(o Options) (*State, error) {
 	if o.Dir == "" || o.Segments == nil || o.Fatal == nil {
 		return nil, errors.New("open state: Dir, Segments and Fatal have to be set")
@@ -76,8 +75,8 @@ func Load(o Options) (*State, error) {
 	return s, nil
 }
 
-// Begin cuts the segments back to what the state knows, makes the state ready for Apply, which goes on at the entry after
-// Applied, and brings the heads up to date with the frames that were appended after they were last written.
+// Begin cuts the segments back to what the state knows, and updates the heads from the frames that were appended after the heads were last written. Then the
+// state is ready for Apply, from the entry after Applied on.
 func (s *State) Begin() error {
 	if s.db != nil {
 		err := s.db.Close()
@@ -99,12 +98,12 @@ func (s *State) Begin() error {
 	return nil
 }
 
-// open opens pebble. When it is only read, a folder without a database leaves db nil.
+// open opens pebble. With readOnly and no database in the folder, db stays nil.
 func (s *State) open(readOnly bool) error {
 	o := s.pebbleOptions()
 	if o.ReadOnly = readOnly; readOnly {
 		switch found, err := pebble.Peek(s.opts.Dir, o.FS); {
-		case errors.Is(err, fs.ErrNotExist): // no folder
+		case errors.Is(err, fs.ErrNotExist): // no such folder
 			return nil
 		case err != nil:
 			return fmt.Errorf("open state %s: %w", s.opts.Dir, damage(err))
@@ -122,15 +121,15 @@ func (s *State) open(readOnly bool) error {
 
 func (s *State) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
-		FS: gate{s.opts.FS, s.unsynced, s.closing}, DisableWAL: true, FormatMajorVersion: pebble.FormatNewest,
+		FS: gate{s.opts.FS, s.syncBeforeFlush, s.unsynced, s.closing}, DisableWAL: true, FormatMajorVersion: pebble.FormatNewest,
 		CacheSize: cacheBytes, MemTableSize: memTableBytes, Logger: quiet{s.fatal},
 		EventListener: &pebble.EventListener{
-			FlushBegin:      s.syncBeforeFlush,
+			FlushBegin:      func(pebble.FlushInfo) { s.flushBegun.Store(true) },
 			BackgroundError: func(err error) { s.fatal(fmt.Errorf("state: %w", damage(err))) },
-			DataCorruption:  func(pebble.DataCorruptionInfo) {}, // it is an error of who reads; by default pebble calls Fatalf as well
+			DataCorruption:  func(pebble.DataCorruptionInfo) {}, // whoever reads gets the error; by default pebble also calls Fatalf
 		},
 	}
-	// What is flushed is soon rewritten to a lower level, and most of it is hashes.
+	// Level 0 is soon rewritten to a lower level, and most of it is hashes, which do not compress.
 	o.Levels[0].Compression = func() *sstable.CompressionProfile { return sstable.NoCompression }
 	for i := range o.Levels {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(filterBits)
@@ -138,20 +137,20 @@ func (s *State) pebbleOptions() *pebble.Options {
 	return o
 }
 
-// quiet is the log of pebble: what matters comes as an error or an event.
+// quiet drops pebble's log lines: everything that matters also comes as an error or an event.
 type quiet struct{ fatal func(error) }
 
 func (quiet) Infof(string, ...any)  {}
 func (quiet) Errorf(string, ...any) {}
 
-// Fatalf ends the process: pebble calls it when it can't go on, and does not expect it to return.
+// Fatalf ends the process. pebble calls it when it cannot go on, and expects it not to return.
 func (q quiet) Fatalf(format string, args ...any) {
 	err := fmt.Errorf("state: "+format, args...)
 	q.fatal(err)
 	panic(err)
 }
 
-// load reads all rows that RAM holds.
+// load reads all rows that are held in RAM.
 func (s *State) load() error {
 	row, err := get(s.db, []byte{tableMeta})
 	if err != nil {
@@ -183,7 +182,7 @@ func (s *State) load() error {
 	return s.attachLogs()
 }
 
-// loadTable hands every row of a table to read.
+// loadTable passes every row of a table to read.
 func (s *State) loadTable(table byte, read func(key, row []byte) error) error {
 	var fault error
 	err := scan(s.db, []byte{table}, []byte{table + 1}, func(key, row []byte) bool {
@@ -205,7 +204,7 @@ func (s *State) loadQueue(key, row []byte) error {
 	return err
 }
 
-// owner returns the queue that a key names.
+// owner returns the queue whose id is in a key.
 func (s *State) owner(key []byte) (*queue, error) {
 	q := s.queues[stages.QueueID(binary.BigEndian.Uint64(key[1:]))]
 	if q == nil {
@@ -245,8 +244,8 @@ func (s *State) loadHeads(key, row []byte) error {
 	return err
 }
 
-// attachLogs verifies that the segments hold what the tails name. Files of another log, even of the right length, end with another
-// stamp.
+// attachLogs verifies that the segments hold everything up to the tails. It also compares the last stamp: files of another log differ in it even if they have
+// the right length.
 func (s *State) attachLogs() error {
 	for _, id := range (&Reader{s: s}).QueueIDs() {
 		q := s.queues[id]
@@ -260,8 +259,8 @@ func (s *State) attachLogs() error {
 	return nil
 }
 
-// loadLogs counts the frames that the heads do not have yet, and reads which transaction ids are remembered: of queues with few first, so that
-// one with many does not take the time of all.
+// loadLogs updates the heads from frames that they do not count yet, and reads the remembered transaction ids. Queues with few ids come first, so that one
+// queue with many does not use up the budget of all.
 func (s *State) loadLogs() error {
 	ids := (&Reader{s: s}).QueueIDs()
 	for _, id := range ids {
@@ -286,7 +285,7 @@ func (s *State) loadLogs() error {
 	return nil
 }
 
-// catchUp moves the heads of a queue over the frames behind its H row.
+// catchUp updates the heads of a queue from the frames after its H row.
 func (s *State) catchUp(q *queue) error {
 	view := s.segments.View(q.row.ID)
 	if q.heads.below == q.tail {
@@ -308,7 +307,7 @@ func (s *State) catchUp(q *queue) error {
 	return s.catchUpStart(q, view)
 }
 
-// catchUpStart moves the lowest offsets of a queue over what was removed since its H row.
+// catchUpStart moves the lowest offsets of a queue past what was removed since its H row was written.
 func (s *State) catchUpStart(q *queue, view segment.View) error {
 	if q.hidden {
 		s.passAll(q)
@@ -325,6 +324,6 @@ func (s *State) catchUpStart(q *queue, view segment.View) error {
 			s.passed(q, p, h)
 		}
 	}
-	s.soil(q)
+	s.markQueue(q)
 	return nil
 }

@@ -12,26 +12,26 @@ import (
 	"queen/stages"
 )
 
-// PushResult answers a push.
+// PushResult is the result of a push.
 type PushResult struct {
 	Stamp stages.Micros // of all records that were stored
-	// Stale says that nothing was stored: since the push was prepared, encryption was switched on for one of its queues, so its
-	// payloads have to be sealed, or a queue turned out to be sealed with another key. Prepare it again.
+	// Stale says that nothing was stored and the push has to be prepared again. Since it was prepared, encryption was switched on for one of its queues, so
+	// its payloads must be sealed; or one of its queues is sealed with another key.
 	Stale   bool
 	Appends []AppendResult // one per append of the push; nil when Stale
 }
 
-// AppendResult answers one append of a push. Records that are no duplicates have the offsets Base, Base+1, ... in input order.
+// AppendResult is the result of one append of a push. Records that are not duplicates get the offsets Base, Base+1, ... in input order.
 type AppendResult struct {
-	Base int64 // offset of the first stored record; -1 = all are duplicates
+	Base int64 // offset of the first stored record; -1: all are duplicates
 	Dups []Dup
 }
 
-// Dup is a record that was not stored, because its transaction id was seen before.
+// Dup is a record that was not stored because its transaction id is known already.
 type Dup struct {
-	Index  int      // of the record in its append
-	Offset int64    // of the message that was stored under the id
-	ID     [16]byte // of that message
+	Index  int      // position of the record in its append
+	Offset int64    // offset of the message that was stored under this transaction id
+	ID     [16]byte // id of that message
 }
 
 // push is a decoded push.
@@ -40,7 +40,7 @@ type push struct {
 	appends []preparedAppend
 }
 
-// preparedAppend holds what can be known of an append before the lock is taken.
+// preparedAppend holds everything about an append that can be computed before the lock is taken.
 type preparedAppend struct {
 	*command.PushAppend
 	records []preparedRecord
@@ -48,12 +48,12 @@ type preparedAppend struct {
 
 type preparedRecord struct {
 	id     [16]byte
-	hash   dedup.Hash // of the transaction id; of the message id's text where the producer sent none
-	sent   bool       // the producer sent a transaction id
-	weight int
+	hash   dedup.Hash // of the transaction id, or of the message id's text if the producer sent none
+	weight uint32
+	sent   bool // the producer sent a transaction id
 }
 
-// decodePush reads a push and every record in it.
+// decodePush decodes a push and every record in it.
 func decodePush(body []byte) (*push, error) {
 	decoded, err := command.DecodePush(body)
 	if err != nil {
@@ -68,6 +68,27 @@ func decodePush(body []byte) (*push, error) {
 	return p, nil
 }
 
+// checkPush says whether decodePush could decode a push. It does not prepare the records: that happens when the push is applied.
+func checkPush(body []byte) error {
+	p, err := command.DecodePush(body)
+	if err != nil {
+		return err
+	}
+	for i, a := range p.Appends {
+		n := 0
+		for _, err := range segment.Messages(a.Block) {
+			if err != nil {
+				return fmt.Errorf("append %d: record %d: %w", i, n, err)
+			}
+			n++
+		}
+		if n != a.Count {
+			return fmt.Errorf("append %d: %d records, not %d", i, n, a.Count)
+		}
+	}
+	return nil
+}
+
 func prepare(a *command.PushAppend) (preparedAppend, error) {
 	prepared := preparedAppend{PushAppend: a, records: make([]preparedRecord, 0, a.Count)}
 	var scratch [36]byte
@@ -78,7 +99,7 @@ func prepare(a *command.PushAppend) (preparedAppend, error) {
 		text := segment.TxText(m, scratch[:0])
 		prepared.records = append(prepared.records, preparedRecord{
 			id: m.ID, hash: dedup.HashOf(text), sent: len(m.TxID) > 0,
-			weight: stages.RecordWeight(len(text), len(a.Partition), payloadLen(a, m.Payload)),
+			weight: uint32(stages.RecordWeight(len(text), len(a.Partition), payloadLen(a, m.Payload))),
 		})
 	}
 	if len(prepared.records) != a.Count {
@@ -87,7 +108,7 @@ func prepare(a *command.PushAppend) (preparedAppend, error) {
 	return prepared, nil
 }
 
-// payloadLen is the length of a payload as its producer sent it, which is what counts (stages.RecordWeight).
+// payloadLen returns the length of a payload as its producer sent it: that is the length that counts (stages.RecordWeight).
 func payloadLen(a *command.PushAppend, stored []byte) int {
 	if a.Flags&stages.FlagSealed != 0 {
 		if n, ok := seal.PlainLen(stored); ok {
@@ -97,7 +118,7 @@ func payloadLen(a *command.PushAppend, stored []byte) int {
 	return len(stored)
 }
 
-// apply stores a push and returns a *PushResult. Queues and partitions that it names come into being with it.
+// apply stores a push and returns a *PushResult. It creates queues and partitions that do not exist yet.
 func (p *push) apply(tx *transaction) (any, error) {
 	tx.s.pushes.Add(1)
 	result := &PushResult{Stamp: tx.now()}
@@ -125,13 +146,14 @@ func (p *push) apply(tx *transaction) (any, error) {
 		if result.Appends[i], err = tx.push(queues[a.Queue], a); err != nil {
 			return nil, fmt.Errorf("append %d: %w", i, err)
 		}
+		a.records = nil // free memory early: there may be a million, and their ids become rows before the entry ends
 	}
 	return result, nil
 }
 
-// stale reports whether the push holds open payloads for a queue that has been told to seal them since it was prepared, or for one that
-// seals and has a key: a node without that key must not go on in plain text. Payloads that are sealed with another key than the queue's are
-// as wrong. Other changes of a queue's configuration do not matter to what a push holds.
+// stale reports whether the push was prepared for another encryption state of its queues. This is so in three cases: it has plain payloads for a queue that
+// was told to seal since then; it has plain payloads for a queue that seals and has a key (a node without that key must not continue in plain text); or its
+// payloads are sealed with a key other than the queue's. Other changes of the configuration do not matter.
 func (p *push) stale(s *State) bool {
 	for i := range p.appends {
 		named := p.Queues[p.appends[i].Queue]
@@ -149,7 +171,7 @@ func (p *push) stale(s *State) bool {
 	return false
 }
 
-// sealed notes the key of the first payload of a queue that is sealed.
+// sealed records the key when the first sealed payload of a queue is stored.
 func (tx *transaction) sealed(q *queue, key seal.Fingerprint) error {
 	if q.row.Key != 0 {
 		return nil
@@ -160,7 +182,7 @@ func (tx *transaction) sealed(q *queue, key seal.Fingerprint) error {
 	return tx.set(queueKey(tableQueue, row.ID), row.append(nil))
 }
 
-// push stores what is new of one append.
+// push stores the new records of one append.
 func (tx *transaction) push(q *queue, a *preparedAppend) (AppendResult, error) {
 	p, err := tx.partition(q, a.Partition)
 	if err != nil {
@@ -189,8 +211,7 @@ func (tx *transaction) push(q *queue, a *preparedAppend) (AppendResult, error) {
 	return AppendResult{Base: base, Dups: dups}, nil
 }
 
-// dedup finds the records of an append that were stored before, remembers the others under the offsets that they will have,
-// and adds up their weight.
+// dedup finds the records of an append that are duplicates. It remembers the others with the offsets that they will get, and adds up their weight.
 func (tx *transaction) dedup(q *queue, p *partition, a *preparedAppend) (dups []Dup, weight int64, err error) {
 	ids, now, times := idTx{tx}, tx.now(), q.idTimes()
 	next := p.Next
@@ -205,6 +226,9 @@ func (tx *transaction) dedup(q *queue, p *partition, a *preparedAppend) (dups []
 				continue
 			}
 		}
+		if next == p.Next { // the first new record: most likely the rest is new too
+			q.ids.Expect(len(a.records) - i)
+		}
 		record := dedup.Record{Offset: next, Stamp: now, ID: r.id}
 		if err := q.ids.Insert(ids, p.ID, r.hash, record, times.horizon); err != nil {
 			return nil, 0, err
@@ -215,7 +239,7 @@ func (tx *transaction) dedup(q *queue, p *partition, a *preparedAppend) (dups []
 	return dups, weight, nil
 }
 
-// without returns a record block without the duplicates, which are in rising order.
+// without returns a record block without the duplicates. dups is in rising order.
 func without(block []byte, dups []Dup) ([]byte, error) {
 	kept := make([]byte, 0, len(block))
 	i := 0
@@ -233,31 +257,31 @@ func without(block []byte, dups []Dup) ([]byte, error) {
 	return kept, nil
 }
 
-// grow moves the head of a partition. Its row follows at the next flush.
+// grow moves the head of a partition. The next flush writes its row.
 func (s *State) grow(q *queue, p *partition, next int64, stamp stages.Micros) {
 	p.Next, p.Last = next, stamp
-	s.stain(q, p)
+	s.markPartition(q, p)
 }
 
-// stain notes that the R row of a partition is behind.
-func (s *State) stain(q *queue, p *partition) {
+// markPartition marks the R row of a partition as out of date.
+func (s *State) markPartition(q *queue, p *partition) {
 	if p.dirty {
 		return
 	}
 	p.dirty = true
 	q.dirty = append(q.dirty, p)
-	s.soil(q)
+	s.markQueue(q)
 }
 
-// soil notes that the R rows or the H row of a queue are behind.
-func (s *State) soil(q *queue) {
-	if !q.soiled {
-		q.soiled = true
+// markQueue marks the R rows or the H row of a queue as out of date.
+func (s *State) markQueue(q *queue) {
+	if !q.listed {
+		q.listed = true
 		s.dirty = append(s.dirty, q)
 	}
 }
 
-// pushQueue returns a queue by name, making it with the defaults of a push.
+// pushQueue returns a queue by name, and creates it with the defaults of a push if it does not exist.
 func (tx *transaction) pushQueue(tenant [16]byte, name string) (*queue, error) {
 	if q := tx.s.queue(tenant, name); q != nil {
 		return q, nil
@@ -267,7 +291,7 @@ func (tx *transaction) pushQueue(tenant [16]byte, name string) (*queue, error) {
 	return tx.createQueue(row)
 }
 
-// nameParts returns the namespace and the task that a queue's name stands for: its first two parts between dots.
+// nameParts returns the namespace and the task in a queue's name: its first two parts, separated by dots.
 func nameParts(name string) (namespace, task string) {
 	namespace, rest, _ := strings.Cut(name, ".")
 	task, _, _ = strings.Cut(rest, ".")

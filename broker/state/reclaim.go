@@ -9,17 +9,17 @@ import (
 	"queen/stages"
 )
 
-// Files of what was removed. Removing is a matter of rows, the same on every node; this node's files follow when they can. A segment goes when
-// nothing in it is there for anybody any more, and when no boot would read it: the heads count its frames, and its transaction ids are in rows.
+// Removing files. What is removed is decided by rows, the same on every node; each node deletes its files later, when it can. A segment may be deleted when
+// nobody needs anything in it any more and no boot would read it: the heads count its frames, and its transaction ids are in rows.
 //
 //	Reclaim:  note its number in the F row -> take it out of the log in RAM -> flush the rows
-//	Remove:   (package segment) remove the files, a while later
+//	Remove:   (package segment) delete the files, a while later
 //
-// A crash before the flush leaves the files and a state that knows them; one after it leaves files that the next boot removes, since the F row
-// names them. What of the rows before the F row was committed (W, H, U) is on the disk with it. All of a segment goes or nothing does: what is removed
-// is a stretch of the log, so at most one segment at each end of it, and of each open window, is dead in part.
+// A crash before the flush leaves the files, and a state that knows them. After a later crash the next boot deletes the files, because the F row names them;
+// rows that were committed before the F row (W, H, U) are on disk with it. Segments are deleted only as a whole. Removed data is a contiguous stretch of the
+// log, so at most one segment at each end of it, and at each end of an open window, is partly dead.
 
-// reclaimable notes that files of a queue may go.
+// reclaimable notes that a queue may have files to delete.
 func (s *State) reclaimable(q *queue) {
 	if !q.reclaim {
 		q.reclaim = true
@@ -27,15 +27,15 @@ func (s *State) reclaimable(q *queue) {
 	}
 }
 
-// Reclaiming reports whether files wait to be removed: that may need a flush.
+// Reclaiming reports whether files may be waiting for deletion. Reclaim may have to flush for them.
 func (s *State) Reclaiming() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return len(s.reclaim)+len(s.purged) > 0
 }
 
-// Reclaim returns files that nothing on this node's disk refers to any more; the caller removes them (segment.Store.Remove). It
-// runs beside Apply, not beside Flush and Checkpoint.
+// Reclaim returns files that nothing on this node's disk refers to any more. The caller deletes them (segment.Store.Remove). Reclaim may run concurrently
+// with Apply, but excludes Flush and Checkpoint.
 func (s *State) Reclaim() ([]segment.Gone, error) {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
@@ -72,7 +72,7 @@ func (s *State) drop() (gone []segment.Gone, err error) {
 	defer rows.Close()
 	wait := s.reclaim[:0]
 	for _, q := range s.reclaim {
-		if s.queues[q.row.ID] != q { // deleted
+		if s.queues[q.row.ID] != q { // the queue was deleted
 			continue
 		}
 		segs, more := q.deadSegments(s.segments.View(q.row.ID))
@@ -93,7 +93,7 @@ func (s *State) drop() (gone []segment.Gone, err error) {
 	return gone, rows.Commit(pebble.NoSync)
 }
 
-// deadSegments returns the segments that may go now; more says that there are others, which a boot would read as things are.
+// deadSegments returns the segments that can be deleted now. more says that there are other dead ones, which a boot would still read.
 func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
 	below := q.heads.below
 	if n, _ := q.ids.Pending(); n > 0 {

@@ -7,14 +7,14 @@ import (
 	"queen/stages"
 )
 
-// A boot reads so many transaction ids as it has time for (loadFilters). The filters of the others are made behind it by one goroutine, which
-// reads rows without the lock: what is pushed meanwhile is looked for on disk, and must not wait for this too. So are those for which there was no
-// memory, once an hour of ids has gone.
+// A boot reads only as many transaction ids as it has time for (loadFilters). One goroutine then rebuilds the missing filters. It reads rows without the
+// lock: ids that are pushed meanwhile are looked up on disk, and should not wait for the lock as well. Filters for which there was no memory are rebuilt in
+// the same way, once an hour of ids has expired.
 
-// wantedEvery is after how many bytes of rows it is asked whether they are needed still.
+// wantedEvery is how many bytes of rows are read between two checks whether the filter is still needed.
 const wantedEvery = 4 << 20
 
-// startRefill makes the filters that are missing, of ids that may still be asked for, in the order of the queues.
+// startRefill rebuilds the missing filters of ids that may still be looked up, queue by queue.
 func (s *State) startRefill(ids []stages.QueueID) {
 	var missing []stages.QueueID
 	for _, id := range ids {
@@ -30,7 +30,7 @@ func (s *State) startRefill(ids []stages.QueueID) {
 			for more := true; more; {
 				var err error
 				if more, err = s.refill(id); err != nil {
-					_ = s.stop(fmt.Errorf("transaction ids of queue %d: %w", id, err)) // it tells the owner
+					_ = s.stop(fmt.Errorf("transaction ids of queue %d: %w", id, err)) // stop also tells the owner
 					return
 				}
 			}
@@ -38,12 +38,12 @@ func (s *State) startRefill(ids []stages.QueueID) {
 	})
 }
 
-// oldestIDs returns the oldest bucket that pushes to a queue look into.
+// oldestIDs returns the oldest bucket of ids that pushes to a queue still look into.
 func (s *State) oldestIDs(q *queue) uint32 {
 	return dedup.BucketOf(max(s.meta.now-q.idTimes().window, 0))
 }
 
-// refill makes one filter of a queue. It reports whether there may be more to do.
+// refill rebuilds one filter of a queue. more says that there may be another one to rebuild.
 func (s *State) refill(id stages.QueueID) (more bool, err error) {
 	s.mu.Lock()
 	var r *dedup.Refill
@@ -57,7 +57,7 @@ func (s *State) refill(id stages.QueueID) (more bool, err error) {
 	var fault error
 	wanted, left := true, 0
 	err = s.rows(r.From, r.To, func(key, row []byte) bool {
-		if left -= len(row); left <= 0 { // seldom: an entry that is being applied takes long while a filter is missing
+		if left -= len(row); left <= 0 { // checked rarely, because it needs the lock, and entries take long to apply while a filter is missing
 			wanted, left = s.wanted(r), wantedEvery
 		}
 		if r.Full() {
@@ -78,16 +78,16 @@ func (s *State) refill(id stages.QueueID) (more bool, err error) {
 	return true, nil
 }
 
-// growFilter makes room in a filter.
+// growFilter enlarges a filter.
 func (s *State) growFilter(r *dedup.Refill) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.Wanted() { // else its memory was given back
+	if r.Wanted() { // otherwise its memory was released
 		r.Grow()
 	}
 }
 
-// wanted reports whether a filter is still needed, and the state goes on.
+// wanted reports whether the filter is still needed and the state still runs.
 func (s *State) wanted(r *dedup.Refill) bool {
 	select {
 	case <-s.closing:

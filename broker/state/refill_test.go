@@ -32,19 +32,23 @@ func openUnfiltered(t *testing.T, fs *crashdisk.FS, gen uint32, fatal func(error
 	return &node{t: t, fs: fs, segments: segments, State: s}
 }
 
-// pushIDs pushes new ids.
+// pushIDs pushes the ids from..end-1, 100 at a time.
 func (n *node) pushIDs(at stages.Micros, next *uint32, from, end int) {
 	n.t.Helper()
 	for ; from < end; from += 100 {
-		var messages []string
-		for k := from; k < from+100; k++ {
-			messages = append(messages, fmt.Sprintf("id-%d=x", k))
-		}
-		n.apply(at, pushOf(next, 0, item{"q", "p", 0, messages}))
+		n.apply(at, pushOf(next, 0, item{"q", "p", 0, messages(from, 100)}))
 	}
 }
 
-// pushID pushes one id, of which is known whether it is a duplicate.
+// messages returns n messages with consecutive ids.
+func messages(from, n int) (all []string) {
+	for k := from; k < from+n; k++ {
+		all = append(all, fmt.Sprintf("id-%d=x", k))
+	}
+	return all
+}
+
+// pushID pushes one id and checks whether it is a duplicate.
 func (n *node) pushID(at stages.Micros, next *uint32, i int, wantDup bool) {
 	n.t.Helper()
 	got := n.apply(at, pushOf(next, 0, item{"q", "p", 0, []string{fmt.Sprintf("id-%d=x", i)}}))[0].(*state.PushResult)
@@ -53,7 +57,7 @@ func (n *node) pushID(at stages.Micros, next *uint32, i int, wantDup bool) {
 	}
 }
 
-// TestFiltersBehindABoot: while filters are made behind a boot, and after, a repeated id is a duplicate and a new one is not.
+// TestFiltersBehindABoot checks that deduplication is exact while filters are built in the background after a boot, and afterwards.
 func TestFiltersBehindABoot(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	fatal := func(err error) { t.Errorf("fatal: %v", err) }
@@ -64,7 +68,7 @@ func TestFiltersBehindABoot(t *testing.T) {
 	n.pushIDs(10, &next, 0, ids)
 	n.close()
 	n = openUnfiltered(t, disk, 2, fatal)
-	for i := range more { // beside the goroutine that reads
+	for i := range more { // while the filters are built
 		push(n, ids+i, false)
 		push(n, i*ids/more, true)
 	}
@@ -77,13 +81,13 @@ func TestFiltersBehindABoot(t *testing.T) {
 	push(n, ids+more, false)
 	n.close()
 
-	n = openUnfiltered(t, disk, 3, fatal) // and a state that ends while they are made
+	n = openUnfiltered(t, disk, 3, fatal) // and a state that closes while they are built
 	if err := errors.Join(n.State.Close(), n.segments.Close()); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestDamageBehindABoot: a damaged row that is met behind a boot ends the node, as it would have refused to boot.
+// TestDamageBehindABoot checks that a damaged row found in the background after a boot stops the node, just as it would have stopped the boot.
 func TestDamageBehindABoot(t *testing.T) {
 	disk, next := crashdisk.New(), uint32(0)
 	n := openNode(t, disk, 1)
@@ -106,32 +110,35 @@ func TestDamageBehindABoot(t *testing.T) {
 	}
 }
 
-// TestFiltersAfterAnHour: what began when there was no memory for its filters gets them when an hour of ids has gone, without a start.
+// TestFiltersAfterAnHour checks that ids that had no memory for their filters get them when an hour of ids expires, without a restart. The number of
+// ids in the push that starts the next hour does not matter.
 func TestFiltersAfterAnHour(t *testing.T) {
 	const hour, ids = stages.Micros(3_600_000_000), 2000
-	disk, next := crashdisk.New(), uint32(0)
-	segments, err := openSegments(disk, 1)
-	if err != nil {
-		t.Fatal(err)
+	for _, turning := range []int{1, maxRecent + 1} {
+		disk, next := crashdisk.New(), uint32(0)
+		segments, err := openSegments(disk, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, err := state.Open(state.Options{FS: disk, Dir: "state", Segments: segments, Filters: 500, Fatal: func(err error) { t.Errorf("fatal: %v", err) }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.MaxRecent(maxRecent, maxRecentBytes)
+		n := &node{t: t, fs: disk, segments: segments, State: s}
+		n.pushIDs(hour, &next, 0, ids)
+		n.pushIDs(2*hour, &next, ids, ids+1000)
+		if !n.Refilled() {
+			t.Fatal("all ids have filters, this test needs some that have none")
+		}
+		n.pushID(3*hour-1, &next, ids+999, true)
+		n.apply(3*hour, pushOf(&next, 0, item{"q", "p", 0, messages(ids+1000, turning)})) // the first hour expires
+		if n.Refilled() {
+			t.Errorf("a push of %d: a filter is missing, and there is memory for it", turning)
+		}
+		for i := ids + 100; i <= ids+1000; i++ {
+			n.pushID(3*hour-1+hour/2, &next, i, i >= ids+1000)
+		}
+		n.close()
 	}
-	s, err := state.Open(state.Options{FS: disk, Dir: "state", Segments: segments, Filters: 500, Fatal: func(err error) { t.Errorf("fatal: %v", err) }})
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.MaxRecent(maxRecent, maxRecentBytes)
-	n := &node{t: t, fs: disk, segments: segments, State: s}
-	n.pushIDs(hour, &next, 0, ids)
-	n.pushIDs(2*hour, &next, ids, ids+1000)
-	if !n.Refilled() {
-		t.Fatal("all ids have filters, this test needs some that have none")
-	}
-	n.pushID(3*hour-1, &next, ids+999, true)
-	n.pushID(3*hour, &next, ids+1000, false) // the first hour goes
-	if n.Refilled() {
-		t.Error("a filter is missing, and there is memory for it")
-	}
-	for i := ids + 100; i <= ids+1000; i++ {
-		n.pushID(3*hour-1+hour/2, &next, i, i >= ids+1000)
-	}
-	n.close()
 }

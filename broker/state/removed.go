@@ -9,7 +9,7 @@ import (
 	"queen/stages"
 )
 
-// Rows of what was removed (docs/formats.md section 5): W, Z and F.
+// Rows about removed data (docs/formats.md section 5): W, Z and F.
 
 func appendRemoved(r retention.Removed) []byte {
 	b := binary.BigEndian.AppendUint64([]byte{rowVersion}, uint64(r.Below))
@@ -65,7 +65,7 @@ func decodeDropped(row []byte) (dropped segment.Dropped, err error) {
 	return dropped, r.End()
 }
 
-// appendHidden is the row of a queue that was deleted at a stamp and is kept for open windows.
+// appendHidden encodes the row of a queue that was deleted at this stamp and is kept for open windows.
 func appendHidden(at stages.Micros, holders []holder) []byte {
 	b := binary.BigEndian.AppendUint64([]byte{rowVersion}, uint64(at))
 	b = binary.AppendUvarint(b, uint64(len(holders)))
@@ -116,13 +116,13 @@ func (s *State) loadHidden(key, row []byte) error {
 	return err
 }
 
-// passed moves the lowest offset of a partition over an append that was removed, or that readers do not see any more.
+// passed moves the lowest offset of a partition past an append that was removed or that readers may no longer see.
 func (s *State) passed(q *queue, p *partition, h stages.Header) {
 	if next := h.Base + int64(h.Count); next > p.Start {
 		p.Start = next
-		s.stain(q, p)
+		s.markPartition(q, p)
 	}
 }
 
-// dead says that no record of a queue is there any more, for readers and for sinks.
+// dead says whether no record of a queue is left, neither for readers nor for sinks.
 func (q *queue) dead() bool { return q.last < q.removed.Below && len(q.removed.Kept) == 0 }

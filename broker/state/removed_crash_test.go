@@ -13,8 +13,8 @@ import (
 	"queen/stages"
 )
 
-// removals returns n random entries in which much comes and goes: pushes, options of retention, rows of two sinks, retention in small steps,
-// queues that are deleted and made again.
+// removals returns n random entries with many removals: pushes, retention options, rows of two sinks, retention in small steps, and queues that are
+// deleted and recreated.
 func removals(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 8))
 	entries := [][]byte{entry(1_000_000, found([16]byte{1, 2, 3}))}
@@ -90,7 +90,8 @@ func sinkStep(rng *rand.Rand, sink, queue string, at stages.Micros, k map[string
 	return ops(kv.Op{Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:" + name + ":" + row, Value: []byte(value), Forever: true})
 }
 
-// TestCrashRemoved: the same as TestCrash for what was removed, with files that go meanwhile. Where frames lie is a node's own affair then.
+// TestCrashRemoved is TestCrash for removed records, while segment files are deleted. It compares only shared rows, because each node places its
+// frames by itself.
 func TestCrashRemoved(t *testing.T) {
 	for seed := range uint64(rounds.Of(6, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -98,7 +99,7 @@ func TestCrashRemoved(t *testing.T) {
 			removed, of := 0, (*node)(nil)
 			aside := func(n *node) {
 				if of == nil || of.State != n.State {
-					of, gone = n, nil // another life: what was to go goes with its boot
+					of, gone = n, nil // another life: the boot deletes the remaining files
 				}
 				if err := n.segments.Remove(gone); err != nil {
 					t.Fatal(err)

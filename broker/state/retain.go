@@ -11,27 +11,27 @@ import (
 	"queen/stages"
 )
 
-// Unbounded is as many appends as there are.
+// Unbounded puts no limit on the number of appends.
 const Unbounded = uint64(math.MaxUint64)
 
-// Retained answers a retain command: one for each queue of which something went.
+// Retained is the result of a retain command: one element for each queue that lost records.
 type Retained []RetainedQueue
 
-// RetainedQueue is what went of a queue.
+// RetainedQueue says how much was removed from a queue.
 type RetainedQueue struct {
 	Queue   string
-	Records int64
-	Lost    []LostCount // of the sinks that had not read all of it
+	Records int64       // for a deleted queue, only records that a sink had not read
+	Lost    []LostCount // one for each sink that had not read all of it
 }
 
-// LostCount is how many records a sink had not read.
+// LostCount is the number of removed records that a sink had not read.
 type LostCount struct {
 	Sink    string
 	Records int64
 }
 
-// retain removes what the retention of some queues lets go (package retention). What it looks at are the headers of what goes, in the log of the
-// queue, which is the same on every node; files of segments are not its concern (reclaim.go).
+// retain removes records that the retention rules of some queues no longer keep (package retention). It reads only the headers of the removed appends, in the
+// queue's log, which is the same on every node. It does not delete segment files (reclaim.go does).
 type retain struct{ command.Retain }
 
 // apply returns Retained.
@@ -54,30 +54,24 @@ func (r retain) apply(tx *transaction) (any, error) {
 	return out, nil
 }
 
-// plan is what may go of a queue now.
+// plan says what may be removed from a queue now.
 type plan struct {
-	before stages.Micros // everything below it
+	before stages.Micros // everything below this stamp
 	sinks  []retention.Sink
-	frozen []retention.Span // but not that
+	frozen []retention.Span // except these open windows
 }
 
-// rules returns what the options of a queue say. It is asked for every queue, every few seconds.
+// rules returns the retention rules in a queue's options.
 func (q *QueueRow) rules() retention.Rules {
-	if !slices.ContainsFunc(q.Options, func(o command.Option) bool {
-		return o.Number == command.OptRetentionSeconds || o.Number == command.OptMaxWaitTimeSeconds
-	}) {
-		return retention.Rules{}
-	}
 	r := retention.Rules{MaxWait: q.Int(command.OptMaxWaitTimeSeconds)}
 	if q.Bool(command.OptRetentionEnabled) {
 		r.Seconds = q.Int(command.OptRetentionSeconds)
+		r.Hold, r.HoldMax = q.Option(command.OptRetentionSinkHold).Str, q.Int(command.OptRetentionSinkHoldMaxSeconds)
 	}
-	r.Hold = q.Option(command.OptRetentionSinkHold).Str
-	r.HoldMax = q.Int(command.OptRetentionSinkHoldMaxSeconds)
 	return r
 }
 
-// plan says what may go. completedRetentionSeconds has no part in it: nothing consumes, so nothing was passed by every cursor.
+// plan says what may be removed. It ignores completedRetentionSeconds: nothing consumes yet, so no record was passed by every cursor.
 func (q *queue) plan(rows sinkRows) (p plan, err error) {
 	if q.hidden {
 		return q.planHidden(rows)
@@ -101,8 +95,8 @@ func (q *queue) plan(rows sinkRows) (p plan, err error) {
 	return p, nil
 }
 
-// planHidden says what may go of a deleted queue: what nobody's window that was open then needs any more. That it is lost to the other sinks was
-// noted when it was deleted.
+// planHidden says what may be removed from a deleted queue: everything except the windows that were open at the delete and still are. The losses of the other
+// sinks were recorded at the delete.
 func (q *queue) planHidden(rows sinkRows) (p plan, err error) {
 	p.before = q.removed.Below
 	sinks, err := rows.of(q.row.Name)
@@ -114,14 +108,15 @@ func (q *queue) planHidden(rows sinkRows) (p plan, err error) {
 	return p, err
 }
 
-// retain removes what may go of a queue, as long as appends are left to look at.
+// retain removes what may be removed from a queue, until no appends are left to look at.
 func (tx *transaction) retain(q *queue, left *uint64) (out RetainedQueue, err error) {
 	p, err := q.plan(tx.sinkRows(q.row.Tenant))
 	if err != nil || len(q.removed.Go(p.before, p.frozen)) == 0 {
 		return out, err
 	}
 	r := tx.remover(q, p, left)
-	for _, span := range q.removed.Go(q.removed.Below, p.frozen) { // islands whose windows are real: readers have long passed them
+	defer r.close()
+	for _, span := range q.removed.Go(q.removed.Below, p.frozen) { // kept windows that are committed by now: readers passed them long ago
 		if !r.unread(span) {
 			continue
 		}
@@ -135,7 +130,7 @@ func (tx *transaction) retain(q *queue, left *uint64) (out RetainedQueue, err er
 	return r.finish()
 }
 
-// remover takes appends away.
+// remover removes appends from a queue.
 type remover struct {
 	tx   *transaction
 	q    *queue
@@ -143,11 +138,11 @@ type remover struct {
 	view segment.View
 	left *uint64
 
-	deleting bool // the frozen windows are only of who has them open
+	deleting bool // the queue is being deleted: a frozen window protects records only for the sink that has it open
 
 	stop   bool          // left is used up
-	last   stages.Micros // stamp of the append that was looked at last
-	lost   []losses      // by sink
+	last   stages.Micros // stamp of the last append that was looked at
+	lost   []losses      // one per sink
 	record int64
 }
 
@@ -160,7 +155,14 @@ func (tx *transaction) remover(q *queue, p plan, left *uint64) *remover {
 	return r
 }
 
-// unread says whether a sink may still want something of a span.
+// close releases the readers. Call it in any case, after the last removal.
+func (r *remover) close() {
+	for i := range r.lost {
+		r.lost[i].leave()
+	}
+}
+
+// unread says whether some sink may not have read all of a span.
 func (r *remover) unread(span retention.Span) bool {
 	for _, s := range r.p.sinks {
 		if s.Position < span.To {
@@ -170,8 +172,8 @@ func (r *remover) unread(span retention.Span) bool {
 	return false
 }
 
-// walk looks at the appends of a span in stamp order. It ends early, at a whole stamp, when no more may be looked at: then only what lies
-// below that stamp goes. pass says that readers have not passed them.
+// walk looks at the appends of a span in stamp order. When the limit is used up, it stops between two stamps, and only what lies below that stamp is removed.
+// pass says that the lowest offsets have not moved past these appends yet.
 func (r *remover) walk(span retention.Span, pass bool) error {
 	if r.stop {
 		return nil
@@ -206,7 +208,7 @@ func (r *remover) walk(span retention.Span, pass bool) error {
 	return nil
 }
 
-// take notes an append that goes for the sinks that have not read it.
+// take records the removal of an append for each sink that has not read it.
 func (r *remover) take(p *partition, h stages.Header) error {
 	r.record += int64(h.Count)
 	for i := range r.lost {
@@ -214,14 +216,14 @@ func (r *remover) take(p *partition, h stages.Header) error {
 		if h.TS < s.Position || s.Open.From <= h.TS && h.TS < s.Open.To {
 			continue
 		}
-		if err := r.lost[i].add(p, h); err != nil {
+		if err := r.lost[i].add(p, h.TS, h.Base, h.Base+int64(h.Count)-1); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// finish writes what has gone, and removes the rest of a deleted queue of which nothing is kept any more.
+// finish writes the result. If nothing of a deleted queue is kept any more, it removes the rest of it.
 func (r *remover) finish() (RetainedQueue, error) {
 	q, out := r.q, RetainedQueue{Queue: r.q.row.Name, Records: r.record}
 	for i := range r.lost {
@@ -236,13 +238,13 @@ func (r *remover) finish() (RetainedQueue, error) {
 	if q.hidden && len(q.removed.Kept) == 0 {
 		return out, r.tx.purge(q)
 	}
-	r.tx.s.soil(q)
+	r.tx.s.markQueue(q)
 	r.tx.s.reclaimable(q)
 	r.tx.touched = append(r.tx.touched, q)
 	return out, r.tx.set(queueKey(tableRemoved, q.row.ID), appendRemoved(q.removed))
 }
 
-// Removed returns what was removed of a queue: what its log still holds of it is not there for anybody.
+// Removed returns what was removed from a queue. Nobody may see such records, even if the log still holds them.
 func (r *Reader) Removed(id stages.QueueID) retention.Removed {
 	if q := r.s.queues[id]; q != nil {
 		return q.removed
@@ -250,11 +252,11 @@ func (r *Reader) Removed(id stages.QueueID) retention.Removed {
 	return retention.Removed{}
 }
 
-// lookMost is how many queues one call of Due looks at closely: their sinks' rows are read, and nothing is applied meanwhile.
+// lookMost is how many queues one call of Due examines closely. That reads the rows of their sinks, and nothing is applied meanwhile.
 const lookMost = 64
 
-// Due returns queues of which a retain command would remove something now, up to limit, with ids from some id on, in rising order. next is where
-// to go on, also when it is none of these; 0 = that were all.
+// Due returns up to limit queues from which a retain command would remove something now, with ids at or above from, in rising order. next is the id to
+// continue with; 0: all queues were examined.
 func (r *Reader) Due(from stages.QueueID, limit int) (due []stages.QueueID, next stages.QueueID, err error) {
 	looked := 0
 	for _, id := range r.QueueIDs() {
@@ -281,7 +283,7 @@ func (r *Reader) Due(from stages.QueueID, limit int) (due []stages.QueueID, next
 	return due, 0, nil
 }
 
-// mayBeDue is what can be said without the rows of the sinks, which only lower the cut-off. It is asked of every queue, every few seconds.
+// mayBeDue decides without the rows of the sinks, which can only lower the cut-off. It is called for every queue, every few seconds.
 func (r *Reader) mayBeDue(q *queue) (bool, error) {
 	if q.hidden || len(q.removed.Kept) > 0 {
 		return true, nil

@@ -14,8 +14,7 @@ import (
 	"queen/stages"
 )
 
-// Table bytes of the rows that this package owns (docs/formats.md section 5). `K` and `X` belong to broker/kv, `I` and
-// `D` to broker/dedup.
+// Table bytes of the rows that this package owns (docs/formats.md section 5). `K` and `X` belong to broker/kv, `I` and `D` to broker/dedup.
 const (
 	tableMeta            = 'M'
 	tableQueueByName     = 'N'
@@ -32,24 +31,24 @@ const (
 
 	rowVersion = 1
 
-	// sealedVersion is that of a Q row which names a key.
+	// sealedVersion is the version of a Q row that names a key.
 	sealedVersion = 2
 
-	// headsVersion is that of H rows. An H row of version 1 is from before anything was ever removed.
+	// headsVersion is the version of H rows. An H row of version 1 was written before anything was ever removed.
 	headsVersion = 2
 
-	// metaVersion keeps builds away that do not know all tables: table I came with 2, and what was removed (W, Z, F, L) with 3.
+	// metaVersion keeps out builds that do not know all tables: version 2 added table I, version 3 the tables of removed data (W, Z, F, L).
 	metaVersion = 3
 )
 
-// meta is the one row of table M: how far the state is, and its counters.
+// meta is the only row of table M: the applied index, the clocks and the counters.
 type meta struct {
 	applied       uint64        // raft index
 	now, led      stages.Micros // log clock, led clock
 	nextQueue     uint64
 	nextPartition uint64
-	nextVersion   uint64   // of documents
-	seed          [16]byte // zero before the cluster was founded
+	nextVersion   uint64   // of the next change of a document
+	seed          [16]byte // zero until the cluster is founded
 }
 
 func (m *meta) append(dst []byte) []byte {
@@ -62,7 +61,7 @@ func (m *meta) append(dst []byte) []byte {
 
 func decodeMeta(row []byte) (m meta, err error) {
 	if len(row) > 0 && (row[0] == 2 || row[0] == metaVersion) {
-		row = append([]byte{rowVersion}, row[1:]...) // the same fields
+		row = append([]byte{rowVersion}, row[1:]...) // version 2 and 3 have the same fields as version 1
 	}
 	r, err := versioned(row)
 	if err != nil {
@@ -73,16 +72,16 @@ func decodeMeta(row []byte) (m meta, err error) {
 	return m, r.End()
 }
 
-// QueueRow is what is configured of a queue, and what its sealed payloads are sealed with. It is never changed, only replaced.
+// QueueRow holds the configuration of a queue, and the key of its sealed payloads. It is replaced as a whole, never modified.
 type QueueRow struct {
 	ID              stages.QueueID
 	Tenant          [16]byte
 	Name            string
 	Namespace, Task string
 	Created         stages.Micros
-	Config          uint64           // version: the queue's id in the upper 32 bits, and below it 1 more with every configure command; builds before 0.1 began at 1
-	Options         []command.Option // those that were given a value, by number; see Option for the others
-	// Key is the fingerprint of the key that all sealed payloads of the queue are sealed with: that of the first one; 0 = there was none yet.
+	Config          uint64           // version: the queue's id in the upper 32 bits, below it a counter that each configure command raises; builds before 0.1 began at 1
+	Options         []command.Option // only those that were given a value, sorted by number; see Option for the others
+	// Key is the fingerprint of the key with which all sealed payloads of the queue are sealed. The first sealed payload sets it; 0: none yet.
 	Key seal.Fingerprint
 }
 
@@ -116,14 +115,14 @@ func decodeQueue(id stages.QueueID, row []byte) (*QueueRow, error) {
 	return q, r.End()
 }
 
-// Partition is one incarnation of a partition.
+// Partition is one incarnation of a partition: a deleted and recreated one has a new id.
 type Partition struct {
 	ID      stages.PartitionID
 	Name    string
 	Created stages.Micros
 	Next    int64         // offset of the next record: the high watermark
-	Start   int64         // lowest offset that is kept
-	Last    stages.Micros // stamp of the last append; 0 = never written
+	Start   int64         // lowest offset that still exists
+	Last    stages.Micros // stamp of the last append; 0: never written
 }
 
 func (p *Partition) append(dst []byte) []byte {
@@ -158,16 +157,16 @@ func decodeTail(row []byte) (t segment.Tail, last stages.Micros, err error) {
 	return t, last, r.End()
 }
 
-// appendPlace begins a row with a place in a queue's log.
+// appendPlace encodes the version byte and a position in a queue's log.
 func appendPlace(t segment.Tail) []byte {
 	b := binary.BigEndian.AppendUint32([]byte{rowVersion}, t.Seg)
 	return binary.BigEndian.AppendUint64(b, uint64(t.Len))
 }
 
-// heads says what the R rows of a queue know.
+// heads says what the R rows of a queue cover.
 type heads struct {
-	below   segment.Tail  // they count every frame below this place
-	removed stages.Micros // their lowest offsets are those with everything removed that is stamped below
+	below   segment.Tail  // they count every frame below this position
+	removed stages.Micros // their lowest offsets account for everything removed below this stamp
 }
 
 func (h heads) append() []byte {
@@ -190,7 +189,7 @@ func decodeHeads(row []byte) (h heads, err error) {
 	return h, r.End()
 }
 
-// versioned returns a reader of what follows the version byte of a row.
+// versioned checks the version byte of a row and returns a reader of the rest.
 func versioned(row []byte) (*wire.Reader, error) {
 	if len(row) == 0 || row[0] != rowVersion {
 		return nil, fmt.Errorf("unknown row version in %x", row[:min(len(row), 1)])
@@ -198,7 +197,7 @@ func versioned(row []byte) (*wire.Reader, error) {
 	return wire.NewReader(row[1:]), nil
 }
 
-// queueKey is the key of a row that a table has per queue.
+// queueKey is the key of a queue's row in a table with one row per queue.
 func queueKey(table byte, q stages.QueueID) []byte {
 	return binary.BigEndian.AppendUint64([]byte{table}, uint64(q))
 }
@@ -215,12 +214,12 @@ func partitionNameKey(q stages.QueueID, name string) []byte {
 	return append(queueKey(tablePartitionByName, q), name...)
 }
 
-// appendID is the value of a row that leads from a name to an id.
+// appendID encodes the value of a row that maps a name to an id.
 func appendID(id uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{rowVersion}, id)
 }
 
-// get returns a copy of a row, nil when there is none.
+// get returns a copy of a row, or nil if there is none.
 func get(r pebble.Reader, key []byte) ([]byte, error) {
 	v, done, err := r.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -242,14 +241,17 @@ func scan(r pebble.Reader, lower, upper []byte, fn func(key, value []byte) bool)
 	for ok := it.First(); ok && fn(it.Key(), it.Value()); ok = it.Next() {
 	}
 	err = it.Error()
-	if closing := it.Close(); err == nil { // it repeats the error that ended the loop
+	if closing := it.Close(); err == nil { // Close repeats the error that ended the loop
 		err = closing
 	}
 	return damage(err)
 }
 
-// damage names the file in an error that pebble found in one: its own text does not.
+// damage adds the file name to an error of a damaged file: pebble's own text does not have it.
 func damage(err error) error {
+	if err == nil { // a fast path: the check below is slow
+		return nil
+	}
 	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
 		return fmt.Errorf("%s: %w: %v", info.Path, stages.ErrDamaged, info.Details)
 	}

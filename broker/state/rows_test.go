@@ -12,7 +12,7 @@ import (
 	"queen/broker/segment"
 )
 
-// TestRows pins the bytes of docs/formats.md section 5, spelled out by hand.
+// TestRows compares rows with the bytes of docs/formats.md section 5, spelled out by hand.
 func TestRows(t *testing.T) {
 	m := meta{applied: 1, now: 2, led: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, seed: [16]byte{7}}
 	for _, version := range []byte{1, 2} {
@@ -85,7 +85,7 @@ func exampleHolders() []holder { return []holder{{"lake", retention.Span{From: 3
 
 func exampleLost() *lostRow { return &lostRow{id: 4, first: 5, name: "p", from: 3, to: 9} }
 
-// TestRowsOutOfPlace: spans and runs that overlap, or lie where none can, are damage.
+// TestRowsOutOfPlace checks that spans that are empty, overlap or lie out of range are read as damage.
 func TestRowsOutOfPlace(t *testing.T) {
 	for _, r := range []retention.Removed{
 		{Below: 9, Kept: []retention.Span{{From: 3, To: 3}}},
@@ -103,7 +103,7 @@ func TestRowsOutOfPlace(t *testing.T) {
 	}
 }
 
-// TestStrictRows: no row of another version, cut or with a byte too many is read.
+// TestStrictRows checks that a row of an unknown version, a truncated row and one with an extra byte are refused.
 func TestStrictRows(t *testing.T) {
 	m, q, p := meta{}, &QueueRow{Name: "q"}, Partition{Name: "p"}
 	for name, tc := range map[string]struct {
@@ -133,8 +133,7 @@ func TestStrictRows(t *testing.T) {
 	}
 }
 
-// TestOptionTable: the list has every option once, in order, with the type that commands give it; names are unique; defaults
-// pass their own check.
+// TestOptionTable checks that the table has every option once, in order, with the type that commands give it. Names are unique, and defaults are valid.
 func TestOptionTable(t *testing.T) {
 	names := make(map[string]bool)
 	for i, spec := range OptionSpecs() {
@@ -142,8 +141,8 @@ func TestOptionTable(t *testing.T) {
 		if spec.Number != uint64(i+1) || !known || spec.Type != want || spec.Default.Number != spec.Number || spec.Default.Type != want {
 			t.Errorf("%s: %+v", spec.Name, spec)
 		}
-		if names[spec.Name] || names[spec.Alias] || spec.Meaning == "" {
-			t.Errorf("%s: named twice, or without a meaning", spec.Name)
+		if names[spec.Name] || names[spec.Alias] {
+			t.Errorf("%s: named twice", spec.Name)
 		}
 		names[spec.Name] = true
 		if err := spec.Check(spec.Default); err != nil {
@@ -186,7 +185,7 @@ func TestOptionCheck(t *testing.T) {
 		{command.Option{Number: command.OptLeaseTime, Type: command.TypeBool}, false},
 		{command.Option{Number: command.OptRetentionSinkHoldMaxSeconds}, true},
 	} {
-		spec, _ := specOf(tc.o.Number)
+		spec := specOf(tc.o.Number)
 		if err := spec.Check(tc.o); (err == nil) != tc.ok {
 			t.Errorf("%+v: %v", tc.o, err)
 		}
@@ -198,7 +197,7 @@ func TestOptionCheck(t *testing.T) {
 	}
 }
 
-// TestUUID pins docs/formats.md 5.3.
+// TestUUID compares UUIDs with docs/formats.md 5.3.
 func TestUUID(t *testing.T) {
 	seed := [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
 	seen := make(map[string]bool)

@@ -6,11 +6,11 @@ import (
 	"slices"
 )
 
-// Shared calls fn for each row that follows from the log alone, in the order of their keys, and returns the raft index that they are of: two
-// nodes that have applied the same index have the same rows. fn sees whole entries and keeps neither slice.
+// Shared calls fn for each row that depends only on the log, in key order, and returns the raft index of these rows. Two nodes that have applied the same
+// index have the same rows. fn sees only whole entries, and must not keep the slices.
 //
-// What a node decides for itself is left out: which segments it did away with (F), and so where frames lie (T, U), and what a flush brought
-// up to date (H). R rows are as they would be after a flush.
+// Shared leaves out what each node decides for itself: which segments it deleted (F), therefore also the positions of frames (T, U), and what the last flush
+// covered (H). R rows are shown as they would be after a flush.
 func (s *State) Shared(fn func(key, value []byte)) (applied uint64, err error) {
 	err = s.Read(func(r *Reader) error {
 		applied = s.meta.applied
@@ -37,12 +37,12 @@ func (s *State) Shared(fn func(key, value []byte)) (applied uint64, err error) {
 	return applied, err
 }
 
-// placeBytes is how long a row's version and its place in a queue's log are.
+// placeBytes is the length of a row's version byte and log position.
 const placeBytes = 1 + 4 + 8
 
 type keyed struct{ key, value []byte }
 
-// heads returns the R rows as they are in RAM, sorted. The caller holds the read lock.
+// heads returns the R rows for the heads in RAM, sorted. The caller holds the read lock.
 func (s *State) heads() []keyed {
 	var rows []keyed
 	for _, q := range s.queues {

@@ -8,7 +8,7 @@ import (
 	"queen/internal/crashdisk"
 )
 
-// TestShared: what every node has at an index does not depend on when it flushed, on which files it did away with, or on how often it was opened.
+// TestShared checks that the shared rows at an index are the same on every node, whenever it flushed, deleted files or restarted.
 func TestShared(t *testing.T) {
 	entries := removals(7, 300)
 	one, other := newNode(t), openNode(t, crashdisk.New(), 1)
@@ -56,7 +56,7 @@ func TestShared(t *testing.T) {
 	}
 }
 
-// linesOf are the rows of some tables.
+// linesOf returns the rows of some tables.
 func linesOf(dump, tables string) string {
 	var b strings.Builder
 	for line := range strings.Lines(dump) {

@@ -8,13 +8,13 @@ import (
 	"queen/stages"
 )
 
-// SinkNamespace is the KV namespace that the rows of sinks are in (docs/formats.md section 8). HTTP clients cannot write there.
+// SinkNamespace is the KV namespace of the rows that sinks write (docs/formats.md section 8). HTTP clients cannot write there.
 const SinkNamespace = "queen-s3"
 
 const sinkPrefix = "s3:"
 
-// sinkRows reads the rows of the sinks of one tenant, as they are when they are read. They are looked up where they are needed: a sink that
-// is renamed or gone needs no list of sinks to be forgotten from.
+// sinkRows reads the rows of a tenant's sinks, always in their current state. There is no separate list of sinks that would have to be updated when one is
+// renamed or removed.
 type sinkRows struct {
 	tx interface {
 		Get(key []byte) ([]byte, error)
@@ -36,8 +36,8 @@ func (r sinkRows) get(key string) ([]byte, error) {
 	return doc.Value, nil
 }
 
-// of returns the sinks that have adopted the queue of this name, in the order of their names: those with a start row. Names of sinks hold no
-// colon, so it takes a step or two a sink, however many queues they have.
+// of returns the sinks that have adopted the queue of this name, which means that they have a start row for it, sorted by name. Names of sinks contain no
+// colon, so the scan takes a step or two per sink, however many queues the sink has.
 func (r sinkRows) of(queue string) (sinks []retention.Sink, err error) {
 	for from := sinkPrefix; ; {
 		key, ok, err := kv.NextKey(r.tx, r.tenant, SinkNamespace, from)
@@ -49,7 +49,7 @@ func (r sinkRows) of(queue string) (sinks []retention.Sink, err error) {
 			from = key + "\x00"
 			continue
 		}
-		from = sinkPrefix + sink + ";" // above all keys of this sink
+		from = sinkPrefix + sink + ";" // greater than all keys of this sink
 		if s, adopted, err := r.sink(sink, queue); err != nil {
 			return nil, err
 		} else if adopted {
@@ -58,8 +58,8 @@ func (r sinkRows) of(queue string) (sinks []retention.Sink, err error) {
 	}
 }
 
-// sink reads where a sink stands. What the sink itself cannot read stops it there until somebody restores the row, so everything from its
-// start on counts as not mirrored, and up to the end of an intent as frozen.
+// sink reads how far a sink is. If the sink cannot read its own rows, it stops until somebody restores them. Then everything from its start on counts as not
+// mirrored, and everything up to the end of an intent as frozen.
 func (r sinkRows) sink(name, queue string) (s retention.Sink, adopted bool, err error) {
 	base := baseOf(name, queue)
 	row, err := r.get(base + "start")
@@ -89,7 +89,7 @@ func (r sinkRows) sink(name, queue string) (s retention.Sink, adopted bool, err 
 	return s, true, nil
 }
 
-// pointer returns the tEnd of the pointer of a sink, whose rows begin with base; a row that is missing or cannot be read has none.
+// pointer returns the tEnd of a sink's pointer. base is the key prefix of the sink's rows. known is false if the row is missing or cannot be read.
 func (r sinkRows) pointer(base string) (end stages.Micros, known bool, err error) {
 	row, err := r.get(base + "committed")
 	if row == nil || err != nil {
@@ -99,11 +99,11 @@ func (r sinkRows) pointer(base string) (end stages.Micros, known bool, err error
 	return p.End, err == nil, nil
 }
 
-// baseOf is what the keys of the rows of a sink and a queue begin with.
+// baseOf returns the key prefix of the rows of a sink and a queue.
 func baseOf(sink, queue string) string { return sinkPrefix + sink + ":" + stages.Esc(queue) + ":" }
 
-// pointersMoved is called when documents have changed: what was lost and belongs to a window that is real by now is forgotten, and a queue that
-// was kept, deleted, for such a window goes.
+// pointersMoved runs after documents have changed. If a window was committed, it forgets the losses that the window reported, and removes a deleted queue
+// that was kept only for it.
 func (tx *transaction) pointersMoved(tenant [16]byte, ops []kv.Op) error {
 	for i := range ops {
 		if ops[i].NS != SinkNamespace {
@@ -129,7 +129,7 @@ func (tx *transaction) pointersMoved(tenant [16]byte, ops []kv.Op) error {
 	return nil
 }
 
-// release removes what is left of deleted queues of this name, escaped, that nobody's open window needs any more.
+// release removes what is left of deleted queues with this escaped name, unless an open window still needs it.
 func (tx *transaction) release(tenant [16]byte, escaped string) error {
 	t := tx.s.tenants[tenant]
 	if t == nil || len(t.hidden) == 0 {

@@ -1,25 +1,28 @@
 package state_test
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"queen/broker/command"
 	"queen/broker/state"
 	"queen/stages"
 )
 
-// mirror reads a node as the sink does: it asks which queues moved since its last look, and hands on what lies below the safe time of the
-// look. It never goes back. What it has missed at the end, nobody would ever have shipped.
+// mirror reads a node as the sink does: it asks which queues moved since its last look, and reads up to the safe time of the look. It never goes
+// back, so a record that it misses would never be shipped.
 type mirror struct {
 	n     *node
 	since stages.Micros
 	due   map[stages.QueueID]stages.Micros // safe time of the look that reported the queue
-	read  map[stages.QueueID]stages.Micros // all below it has been handed on
-	seen  map[string]int                   // appends by queue and offset
+	read  map[stages.QueueID]stages.Micros // all below it has been read
+	seen  map[string]int                   // number of reads of each append, by queue and offset
 }
 
 func newMirror(n *node) *mirror {
@@ -47,26 +50,37 @@ func (m *mirror) look() error {
 	return err
 }
 
-// readUpTo hands on what is stamped at or above what was handed on, and below the ceiling.
+// readUpTo reads what is stamped below the ceiling and has not been read yet.
 func (m *mirror) readUpTo(q stages.QueueID, ceiling stages.Micros) error {
-	var rows []stages.Header
-	err := m.n.Read(func(r *state.Reader) error {
-		for h, err := range r.Segments(q).Headers(m.read[q], ceiling) {
-			if err != nil {
-				return err
-			}
-			rows = append(rows, h)
+	return m.n.Read(func(r *state.Reader) error { return m.readIn(r, q, ceiling) })
+}
+
+func (m *mirror) readIn(r *state.Reader, q stages.QueueID, ceiling stages.Micros) error {
+	for h, err := range r.Segments(q).Headers(m.read[q], ceiling) {
+		if err != nil {
+			return err
 		}
-		return nil
-	})
-	for _, h := range rows {
 		m.seen[fmt.Sprintf("queue %d offset %d", q, h.Base)]++
 	}
 	m.read[q] = max(m.read[q], ceiling)
-	return err
+	return nil
 }
 
-// audit compares what was handed on with what is in the log.
+// whileApplying starts to apply an entry while a reader is open, which the entry has to wait for, and reads up to the safe time shown by then.
+func (m *mirror) whileApplying(apply func() error) error {
+	applied := make(chan error, 1)
+	err := m.n.Read(func(r *state.Reader) error {
+		safe := m.n.Now()
+		go func() { applied <- apply() }()
+		for end := time.Now().Add(time.Millisecond); m.n.Now() == safe && time.Now().Before(end); {
+			runtime.Gosched()
+		}
+		return m.readIn(r, 1, m.n.Now())
+	})
+	return errors.Join(err, <-applied)
+}
+
+// audit checks that each append in the log was read exactly once.
 func (m *mirror) audit(t *testing.T, queues int) {
 	t.Helper()
 	lost, doubled, first := 0, 0, ""
@@ -91,8 +105,8 @@ func (m *mirror) audit(t *testing.T, queues int) {
 	}
 }
 
-// TestNothingIsStampedBelowASafeTime: clocks of proposers stand, jump and go back, and a mirror looks in between. What it was told is
-// closed stays closed.
+// TestNothingIsStampedBelowASafeTime checks that no push is stamped below a safe time that a mirror has seen, even if the clocks of proposers stop,
+// jump or go back. The mirror would miss such a record.
 func TestNothingIsStampedBelowASafeTime(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	rng := rand.New(rand.NewPCG(5, 5))
@@ -100,13 +114,13 @@ func TestNothingIsStampedBelowASafeTime(t *testing.T) {
 	clock := stages.Micros(1_000_000)
 	for range 300 {
 		switch rng.IntN(4) {
-		case 0: // stands
+		case 0: // the clock stops
 		case 1: // another leader, whose clock is behind
 			clock -= stages.Micros(rng.Int64N(1000))
 		default:
 			clock += stages.Micros(rng.Int64N(1000))
 		}
-		// Each push has a queue that is new or was quiet for a while, so that only the state stands between it and a stamp of the past.
+		// Each push goes to a queue that is new or was quiet for a while, so only the state can prevent a stamp in the past.
 		n.apply(clock, pushOf(&next, 0, item{fmt.Sprintf("q%d", 1+next%100), "p", 0, []string{"=x"}}))
 		if rng.IntN(2) == 0 {
 			if err := m.look(); err != nil {
@@ -123,32 +137,32 @@ func TestNothingIsStampedBelowASafeTime(t *testing.T) {
 	m.audit(t, 100)
 }
 
-// TestSafeTimeComesLast: a mirror runs beside Apply. The safe time that it takes before it looks never covers an entry whose effects it
-// cannot see yet.
+// TestSafeTimeComesLast checks that the safe time never covers an entry whose effects are not visible yet, while a mirror reads during Apply.
 func TestSafeTimeComesLast(t *testing.T) {
 	n, next := newNode(t), uint32(0)
-	many := make([]string, 250) // an entry whose effects take a while
+	many := make([]string, 250) // an entry that takes a while to apply
 	for i := range many {
 		many[i] = "=x"
 	}
-	push := func() { // an entry of two pushes: the stamp of the first one lies below the clock that the entry leaves
+	push := func() error { // an entry of two pushes: the stamp of the first is below the clock after the entry
 		e := command.AppendEntry(nil)
 		for range 2 {
 			c := pushOf(&next, 0, item{"q", "p", 0, many})
 			c.Time = stages.Micros(next)
 			e = command.AppendCommand(e, c)
 		}
-		if _, err := n.Apply(n.Applied()+1, e); err != nil {
-			t.Fatal(err)
-		}
+		_, err := n.Apply(n.Applied()+1, e)
+		return err
 	}
-	push()
-	m := newMirror(n)
+	if err := push(); err != nil {
+		t.Fatal(err)
+	}
+	m, beside := newMirror(n), newMirror(n)
 	done := make(chan struct{})
 	var g sync.WaitGroup
 	g.Go(func() {
 		for {
-			if err := m.readUpTo(1, n.Now()); err != nil {
+			if err := beside.readUpTo(1, n.Now()); err != nil {
 				t.Error(err)
 				return
 			}
@@ -159,14 +173,18 @@ func TestSafeTimeComesLast(t *testing.T) {
 			}
 		}
 	})
+	var err error
 	for range 200 {
-		push()
+		err = errors.Join(err, m.whileApplying(push))
 	}
 	close(done)
 	g.Wait()
 	n.apply(1<<50, tick())
-	if err := m.readUpTo(1, n.Now()); err != nil {
+	for _, m := range []*mirror{m, beside} {
+		err = errors.Join(err, m.readUpTo(1, n.Now()))
+		m.audit(t, 1)
+	}
+	if err != nil {
 		t.Fatal(err)
 	}
-	m.audit(t, 1)
 }

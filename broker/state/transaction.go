@@ -12,43 +12,54 @@ import (
 	"queen/stages"
 )
 
-// transaction collects the effects of one entry: rows for one pebble batch, frames for the segments. RAM is changed in place,
-// under the write lock; if anything fails the state is at its end, so there is no way back to keep.
+// transaction collects the effects of one entry: rows for one pebble batch, and frames for the segments. RAM is changed in place, under the write lock. There
+// is no rollback, because any error stops the state.
 type transaction struct {
-	s     *State
-	rows  *pebble.Batch
-	docs  *pebble.Batch // rows of documents, indexed so that they can be read back; nil until one is needed
-	frame map[*queue][]segment.Frame
-	order []*queue // keys of frame, by first use
+	s      *State
+	rows   *pebble.Batch
+	docs   *pebble.Batch              // document rows; indexed, so that they can be read back; nil until needed
+	frames map[*queue][]segment.Frame // appended to the segments at the end of the entry
+	order  []*queue                   // keys of frames, in order of first use
 
-	touched []*queue // whose ids may have to become rows
+	touched []*queue // queues whose ids may have to be moved to rows
 }
 
 func (s *State) begin() *transaction {
 	return &transaction{s: s, rows: s.db.NewBatch()}
 }
 
-// now is the stamp of the command that is being applied.
+// now returns the stamp of the current command.
 func (tx *transaction) now() stages.Micros { return tx.s.meta.now }
 
 // set puts a row into the batch.
 func (tx *transaction) set(key, value []byte) error { return tx.rows.Set(key, value, nil) }
 
-// addFrame notes a frame for the log of a queue. Stamps of a queue rise from frame to frame or stay.
-func (tx *transaction) addFrame(q *queue, f segment.Frame) {
-	if tx.frame == nil {
-		tx.frame = make(map[*queue][]segment.Frame)
+// expect reserves room in the batch for this many more bytes. A batch that grows by itself takes three times the memory.
+func (tx *transaction) expect(bytes int) error {
+	larger := tx.s.db.NewBatchWithSize(tx.rows.Len() + bytes)
+	if err := larger.Apply(tx.rows, nil); err != nil {
+		return err
 	}
-	if _, again := tx.frame[q]; !again {
-		tx.order = append(tx.order, q)
-	}
-	tx.frame[q] = append(tx.frame[q], f)
+	_ = tx.rows.Close() // cannot fail: the batch was not committed
+	tx.rows = larger
+	return nil
 }
 
-// appendFrames appends the frames that were noted since it was called last to the segments and puts the new tails into the batch.
+// addFrame adds a frame to the log of a queue. The stamps of a queue never fall from frame to frame.
+func (tx *transaction) addFrame(q *queue, f segment.Frame) {
+	if tx.frames == nil {
+		tx.frames = make(map[*queue][]segment.Frame)
+	}
+	if _, again := tx.frames[q]; !again {
+		tx.order = append(tx.order, q)
+	}
+	tx.frames[q] = append(tx.frames[q], f)
+}
+
+// appendFrames appends the frames that were added since its last call to the segments, and puts the new tails into the batch.
 func (tx *transaction) appendFrames() error {
 	for _, q := range tx.order {
-		frames := tx.frame[q]
+		frames := tx.frames[q]
 		refs, tail, err := tx.s.segments.Append(q.row.ID, frames)
 		if err != nil {
 			return fmt.Errorf("append to queue %d: %w", q.row.ID, err)
@@ -62,11 +73,11 @@ func (tx *transaction) appendFrames() error {
 		}
 	}
 	tx.touched = append(tx.touched, tx.order...)
-	tx.frame, tx.order = nil, nil
+	tx.frames, tx.order = nil, nil
 	return nil
 }
 
-// commit writes all rows of the entry as one batch. It is not synced: what is lost in a crash, raft replays.
+// commit writes all rows of the entry as one batch, without a sync: raft replays what a crash loses.
 func (tx *transaction) commit() error {
 	if tx.docs != nil {
 		if err := tx.rows.Apply(tx.docs, nil); err != nil {
@@ -81,24 +92,24 @@ func (tx *transaction) commit() error {
 
 // close releases the batches, committed or not.
 func (tx *transaction) close() {
-	_ = tx.rows.Close() // a batch that is closed twice or was committed has nothing left to fail
+	_ = tx.rows.Close() // a closed or committed batch cannot fail here
 	if tx.docs != nil {
 		_ = tx.docs.Close()
 	}
 }
 
-// documentTx is the transaction as package kv sees it, for one command.
+// documentTx adapts the transaction to kv.Tx, for one command.
 type documentTx struct {
 	*transaction
-	ordered bool             // many rows may be looked up, in the order of their keys; then it has to be left
-	gets    int              // since the last write
-	reader  *pebble.Iterator // of the rows as they are since then; nil until there were many
+	ordered bool             // many rows may be looked up, in key order; the user has to call leave
+	gets    int              // look-ups since the last write
+	reader  *pebble.Iterator // the rows as of the last write; nil until there were many look-ups
 }
 
 var _ kv.Tx = (*documentTx)(nil)
 
-// manyGets is how many rows are looked up one by one before an iterator is worth its making. A batch looks up its keys in order, so that
-// each is a few rows from the one before, which costs less than looking for it in every level.
+// manyGets is how many rows are looked up one by one before an iterator pays off. A batch looks up its keys in order, so each is only a few rows after the
+// one before. Stepping there is cheaper than a search in every level.
 const manyGets = 8
 
 // documents returns the transaction for changes of documents.
@@ -109,7 +120,7 @@ func (tx *transaction) documents() *documentTx {
 	return &documentTx{transaction: tx}
 }
 
-// leave ends what Get has begun.
+// leave closes the iterator that Get may have opened.
 func (t *documentTx) leave() (err error) {
 	if t.reader != nil {
 		err = damage(t.reader.Close())

@@ -120,7 +120,7 @@ func showPush(r *state.PushResult) string {
 	return b.String()
 }
 
-// parseOptions reads lines "name value"; value "null" is the default.
+// parseOptions reads lines "name value"; the value "null" means the default.
 func parseOptions(text string) (options []command.Option) {
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")

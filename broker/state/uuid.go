@@ -13,13 +13,13 @@ const (
 	KindPartition byte = 'p'
 )
 
-// UUID returns the UUID under which users see a queue id or a partition id of a cluster (docs/formats.md 5.3): version 8, from
-// the first half of SHA-256 of (seed, kind, id).
+// UUID returns the UUID that users see for a queue or partition of a cluster (docs/formats.md 5.3): version 8, from the first half of SHA-256 of (seed, kind,
+// id).
 func UUID(seed [16]byte, kind byte, id uint64) string {
 	return uuid.UUID(UUIDBytes(seed, kind, id)).String()
 }
 
-// UUIDBytes is UUID in its 16 bytes.
+// UUIDBytes returns the 16 bytes of UUID.
 func UUIDBytes(seed [16]byte, kind byte, id uint64) [16]byte {
 	in := append(seed[:], kind)
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(in, id))

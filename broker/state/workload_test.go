@@ -9,8 +9,8 @@ import (
 	"queen/stages"
 )
 
-// workload returns n random entries of one to three commands each: pushes with repeated ids, documents that expire, options,
-// ticks, leaps of the clock over the edges of dedup buckets.
+// workload returns n random entries of one to three commands each: pushes with repeated ids, documents that expire, options, ticks, and jumps of the
+// clock past the edges of dedup buckets.
 func workload(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 7))
 	entries := [][]byte{entry(1_000_000, found([16]byte{1, 2, 3}))}

@@ -12,8 +12,8 @@ import (
 	"unsafe"
 )
 
-// clockFile names the variable with the path of a file that holds an offset, whole seconds. What is written there moves the wall clock
-// of this process within a tenth of a second, and not its monotonic clock, as settimeofday does to a machine.
+// clockFile is the variable with the path of a file that has an offset in whole seconds. Writing to the file moves the wall clock of this process
+// within a tenth of a second, but not its monotonic clock, as settimeofday does to a machine.
 const (
 	clockFile = "CHAOS_CLOCK_FILE"
 	clockLook = 100 * time.Millisecond
@@ -61,8 +61,8 @@ func clockOffset(path string) (int64, error) {
 // wallSecond is one second in the first word of a time.Time that has a monotonic reading: the low 30 bits are nanoseconds.
 const wallSecond = 1 << 30
 
-// stepped moves the wall clock of t and leaves its monotonic reading: time.Add moves both, and then a step would look like time that
-// has passed. The layout is that of go1.9 to today; TestStepped finds it out when it changes.
+// stepped moves the wall clock of t and leaves its monotonic reading: time.Add moves both, and then a step would look like time that has passed. The
+// layout is that of go1.9 to today; TestStepped notices when it changes.
 func stepped(t time.Time, seconds int64) time.Time {
 	*(*uint64)(unsafe.Pointer(&t)) += uint64(seconds * wallSecond)
 	return t

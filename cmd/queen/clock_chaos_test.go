@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// TestStepped: the wall clock moves by the offset, and nothing that measures time on the monotonic clock sees it.
+// TestStepped checks that an offset moves the wall clock and does not affect measurements with the monotonic clock.
 func TestStepped(t *testing.T) {
 	for _, seconds := range []int64{3600, -3600, 1, 0} {
 		before := time.Now()
@@ -26,7 +26,7 @@ func TestStepped(t *testing.T) {
 	}
 }
 
-// TestClock: the file is read at the start, a file that holds something else is refused, and without one the clock is the machine's.
+// TestClock checks that the offset file is read at the start, that invalid content is refused, and that without a file the clock is the machine's.
 func TestClock(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "offset")
 	if err := os.WriteFile(path, []byte("-3600\n"), 0o600); err != nil {
@@ -36,13 +36,20 @@ func TestClock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if off := now().Unix() - time.Now().Unix(); off < -3601 || off > -3599 {
-		t.Errorf("the clock is %d s off, want -3600", off)
+	isOff := func(seconds int64) {
+		t.Helper()
+		before := time.Now().Unix() + seconds // a second may end meanwhile
+		at := now().Unix()
+		if after := time.Now().Unix() + seconds; at < before || at > after {
+			t.Errorf("the clock says %d, want %d to %d", at, before, after)
+		}
 	}
+	isOff(-3600)
 	if _, err := clock([]string{clockFile + "=" + path + ".not-there"}); err == nil {
 		t.Error("a file that is not there was taken")
 	}
-	if now, err = clock(nil); err != nil || now().Unix()-time.Now().Unix() != 0 {
-		t.Errorf("without a file the clock is not the machine's (%v)", err)
+	if now, err = clock(nil); err != nil {
+		t.Fatal(err)
 	}
+	isOff(0)
 }

@@ -24,6 +24,7 @@ import (
 type lakeArgs struct {
 	verb, target                 string
 	prefix, queue, align, broker string
+	moved                        bool
 	engine                       string // of ddl
 }
 
@@ -38,6 +39,7 @@ func parseLake(args []string) (lakeArgs, error) {
 	flags.SetOutput(io.Discard)
 	flags.StringVar(&a.prefix, "prefix", "", "")
 	flags.StringVar(&a.queue, "queue", "", "")
+	flags.BoolVar(&a.moved, "moved", false, "")
 	if a.verb == "ddl" {
 		flags.StringVar(&a.engine, "for", "", "")
 	}
@@ -57,16 +59,21 @@ func parseLake(args []string) (lakeArgs, error) {
 		}
 		a.target = flags.Arg(0)
 	}
+	remote, s3 := strings.CutPrefix(a.target, "s3://")
+	_, within, _ := strings.Cut(remote, "/")
+	within = strings.Trim(within, "/")
 	switch {
+	case s3 && within != "" && a.prefix != "" && strings.Trim(a.prefix, "/") != within:
+		return a, fmt.Errorf("two prefixes: %s in TARGET, %s in --prefix", within, a.prefix)
 	case a.target == "":
-		return a, errors.New("lake " + a.verb + " needs a TARGET")
+		return a, errors.New("lake " + a.verb + " needs a TARGET: s3://BUCKET, or a folder that holds what the bucket holds")
 	case a.verb == "ddl" && !slices.Contains(lake.Engines(), a.engine):
 		return a, errors.New("lake ddl takes --for " + strings.Join(lake.Engines(), ", "))
 	case !slices.Contains([]string{"", "hour", "day", "none"}, a.align):
 		return a, errors.New("--align takes hour, day or none")
 	}
 	if a.align != string(lake.AlignNone) {
-		a.align = string(lake.AlignByPath) // hour and day are seen from the keys
+		a.align = string(lake.AlignByPath) // the keys show hour and day
 	}
 	return a, nil
 }
@@ -107,9 +114,12 @@ func lakeCommand(args, environ []string, out, errs io.Writer) int {
 		fmt.Fprintf(errs, "queen: no queue %q under %s/ in %s\n", options.Queue, options.Prefix, a.target)
 		return exitFailed
 	case summary.Queues == 0:
-		fmt.Fprintf(errs, "queen: no lake under %s/ in %s\n", options.Prefix, a.target)
+		fmt.Fprintf(errs, "queen: no lake under %s/ in %s: --prefix takes another root of the keys\n", options.Prefix, a.target)
 		return exitFailed
 	case summary.Faults > 0:
+		if a.verb != "verify" {
+			fmt.Fprintln(errs, "queen: the lake is not as it must be: queen lake verify says what is wrong")
+		}
 		fmt.Fprintf(said, "FAULTS: %d in %s\n", summary.Faults, summary)
 		return exitFailed
 	}
@@ -117,15 +127,15 @@ func lakeCommand(args, environ []string, out, errs io.Writer) int {
 	return exitOK
 }
 
-// open finds the store that the target names. A folder needs no settings; a bucket takes its own from the environment.
+// open finds the store that the target names. A folder needs no settings; those of a bucket come from the environment.
 func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place, error) {
-	o := lake.Options{Prefix: a.prefix, Queue: a.queue, Align: lake.Align(a.align)}
+	o := lake.Options{Prefix: a.prefix, Queue: a.queue, Align: lake.Align(a.align), Moved: a.moved}
 	if a.broker != "" {
 		o.Log = lake.HTTPLog{URL: a.broker, Client: &http.Client{Timeout: time.Minute}}
 	}
 	bucket, prefix, remote := strings.Cut(strings.TrimPrefix(a.target, "s3://"), "/")
 	remote = strings.HasPrefix(a.target, "s3://")
-	// What the arguments say comes first: of two equal names in an environment, the first counts.
+	// The arguments come first: if an environment has a name twice, the first one counts.
 	env := []string{"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_CRASH_AT=never", "QUEEN_S3_PARTITIONS="}
 	if p := strings.Trim(prefix, "/"); remote && p != "" && a.prefix == "" {
 		env = append(env, "QUEEN_S3_PREFIX="+p)

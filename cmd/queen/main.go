@@ -1,7 +1,7 @@
-// Command queen is the broker and its S3 sink, and the tools to look at a lake.
+// Command queen runs the broker and its S3 sink, and has the tools to look at a lake.
 //
-// Without an argument it serves, from the environment. It knows arguments, signals and exit codes and nothing else: package node
-// is what runs, package config reads the settings, package lake reads lakes.
+// Without arguments it runs the broker, with settings from the environment. This package only handles arguments, signals and exit codes: package node
+// is what runs, package config reads the settings, and package lake reads lakes.
 package main
 
 import (
@@ -40,6 +40,7 @@ holds what the bucket holds. Flags:
 
   --prefix P       root of the object keys (default: QUEEN_S3_PREFIX, else queen)
   --queue Q        only this queue
+  --moved          the lake goes on from another prefix or bucket: its first window may have any number
   --align none     the lake was written with QUEEN_S3_ALIGN=none (verify)
   --broker URL     compare every record with the log of this broker (verify)
 
@@ -73,9 +74,9 @@ func run(args, environ []string, out, errs io.Writer) int {
 	return misused(errs, "no command "+args[0])
 }
 
-// misused says what is wrong with the arguments, and how they go.
+// misused says what is wrong with the arguments, and where they are explained. A page of help would hide the error.
 func misused(errs io.Writer, why string) int {
-	fmt.Fprintf(errs, "queen: %s\n\n%s", why, usage)
+	fmt.Fprintf(errs, "queen: %s (queen help lists the commands and their flags)\n", why)
 	return exitUsage
 }
 
@@ -91,7 +92,7 @@ func settings(args []string, out, errs io.Writer) int {
 	return exitOK
 }
 
-// version is the version, with the revision it was built from where the build knows it.
+// version returns the version, with the revision it was built from if the build knows it.
 func version() string {
 	text := node.Version
 	if info, ok := debug.ReadBuildInfo(); ok {

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -16,7 +17,7 @@ import (
 	"queen/config"
 )
 
-// The test binary is the program when this variable says so: signals and exit codes need a process.
+// With this variable, the test binary runs as the program: signals and exit codes need a process.
 const actAs = "TEST_ACT_AS"
 
 func TestMain(m *testing.M) {
@@ -67,7 +68,9 @@ func TestArguments(t *testing.T) {
 		{"lake verify --align week a", exitUsage, "", "--align takes hour, day or none"},
 		{"lake verify --align hour /nonexistent", exitFailed, "", "no such file"},
 		{"lake verify /nonexistent", exitFailed, "", "no such file"},
+		{"lake ls ../../docs", exitFailed, "", "queen: no lake under queen/ in ../../docs: --prefix takes another root"},
 		{"lake verify s3://lake", exitConfig, "", "queen: QUEEN_S3_ENDPOINT is not set: it is"},
+		{"lake verify --prefix us s3://lake/eu", exitUsage, "", "two prefixes: eu in TARGET, us in --prefix"},
 		{"lake ls --prefix a/../b /tmp", exitConfig, "", "QUEEN_S3_PREFIX=a/../b has a segment"},
 	} {
 		var out, errs bytes.Buffer
@@ -105,7 +108,18 @@ func TestRefusedBoot(t *testing.T) {
 	}
 }
 
-// running is a process that serves; its lines come out of logs.
+// A refusal is logged in the configured format, whatever setting it is about, because log collectors need it most.
+func TestRefusedBootAsJSON(t *testing.T) {
+	for _, bad := range []string{"PORT=x", "QUEEN_S3_QUEUES=a,*"} {
+		text, _ := command(t, "queen", "QUEEN_LOG_FORMAT=JSON", "QUEEN_S3_EMBEDDED=true", bad).CombinedOutput()
+		var line struct{ Level, Component, Message string }
+		if err := json.Unmarshal(text, &line); err != nil || line.Level != "error" || !strings.HasPrefix(line.Message, "FATAL: ") {
+			t.Errorf("%s: %v\n%s", bad, err, text)
+		}
+	}
+}
+
+// running is a serving process; logs returns its lines.
 type running struct {
 	*exec.Cmd
 	url   string
@@ -113,10 +127,10 @@ type running struct {
 	rest  *bufio.Reader
 }
 
-// start runs queen until it says where it listens.
+// start runs queen until it logs its address.
 func start(t *testing.T, env ...string) *running {
 	t.Helper()
-	c := command(t, "queen", append([]string{"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + t.TempDir()}, env...)...) // the last of two counts
+	c := command(t, "queen", append([]string{"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + t.TempDir()}, env...)...) // the last of two values counts
 	pipe, err := c.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -177,14 +191,14 @@ func TestPortTaken(t *testing.T) {
 	_, port, _ := strings.Cut(strings.TrimPrefix(r.url, "http://"), ":")
 	second := command(t, "queen", "PORT="+port, "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+t.TempDir())
 	text, _ := second.CombinedOutput()
-	if second.ProcessState.ExitCode() != exitFailed || !strings.Contains(string(text), "ERROR boot: FATAL: listen on 127.0.0.1:"+port) {
+	if second.ProcessState.ExitCode() != exitFailed || !strings.Contains(string(text), "ERROR boot: FATAL: listen on 127.0.0.1:"+port+": another process has this port: stop that process, or set PORT to another port\n") {
 		t.Errorf("exit code %d\n%s", second.ProcessState.ExitCode(), text)
 	}
 	r.Process.Kill()
 	r.end(t)
 }
 
-// TestRefusedFolder: a start that is refused after the settings were read is one line too, which names the folder once.
+// TestRefusedFolder checks that a start refused because of its folder is reported in one line that names the folder once.
 func TestRefusedFolder(t *testing.T) {
 	taken, spoiled := t.TempDir(), t.TempDir()
 	r := command(t, "queen", "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+spoiled)
@@ -223,19 +237,18 @@ func TestRefusedFolder(t *testing.T) {
 	refused(spoiled, ` has the format "queen data 9"`)
 }
 
-// A request that does not end holds the stop; a second signal ends the process at once.
+// A request that does not end delays the stop, longest if the client does not read its answer. A second signal ends the process at once.
 func TestSecondSignal(t *testing.T) {
 	r := start(t)
-	body, hold := io.Pipe()
-	defer hold.Close()
-	go func() {
-		if resp, err := http.Post(r.url+"/api/v1/push", "application/json", body); err == nil {
-			resp.Body.Close()
-		}
-	}()
-	if _, err := hold.Write([]byte(`{"items":[`)); err != nil { // returns when the request is under way
-		t.Fatal(err)
+	push := `{"items":[{"queue":"q","partition":"p","payload":"` + strings.Repeat("x", 24<<20) + `"}]}` // more than a connection buffers
+	if answer := request(t, r, "POST", "/api/v1/push", push); !strings.HasPrefix(answer, "201 ") {
+		t.Fatal(answer)
 	}
+	resp, err := http.Post(r.url+"/api/v1/fetch", "application/json", strings.NewReader(`{"entries":[{"queue":"q","partition":"p","offset":0}]}`)) // returns when the answer has started
+	if err != nil || resp.StatusCode != http.StatusOK {
+		t.Fatal(resp, err)
+	}
+	defer resp.Body.Close()
 	if err := r.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
@@ -256,7 +269,7 @@ func TestSecondSignal(t *testing.T) {
 
 func TestAbort(t *testing.T) {
 	c := command(t, "abort")
-	c.Dir = t.TempDir() // a core file, where the system writes one, goes with it
+	c.Dir = t.TempDir() // a core file, where the system writes one, is removed with it
 	c.Run()
 	if status := c.ProcessState.Sys().(syscall.WaitStatus); !status.Signaled() || status.Signal() != syscall.SIGABRT {
 		t.Errorf("ended by %v", c.ProcessState)

@@ -8,24 +8,21 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
-	"strings"
 	"syscall"
 	"time"
 
-	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/rs/zerolog"
 
 	"queen/config"
 	"queen/internal/logline"
-	"queen/internal/processors"
 	"queen/node"
 )
 
 // How long a node may take to close. What is not flushed then is in the raft log, and the next start replays it.
 const (
-	fatalGrace = 10 * time.Second // after an error that it cannot go on from: its disk may not answer any more
+	fatalGrace = 10 * time.Second // after a fatal error: its disk may not answer any more
 	againGrace = 2 * time.Second  // for the sink before a restart inside the process: its leases wait out their TTL
-	stopGrace  = time.Minute      // after a signal, beside the grace of the sink
+	stopGrace  = time.Minute      // after a signal, in addition to the grace of the sink
 )
 
 // serve runs a node until a signal or an error ends it.
@@ -49,7 +46,7 @@ func serve(environ []string, errs io.Writer) int {
 	}
 	for {
 		fatal, restart := make(chan error, 1), make(chan struct{}, 1)
-		n, err := node.New(node.Options{Config: c, Now: now, Log: log, Abort: abort, Memory: memory(), Tune: tune(environ), Fatal: func(err error) {
+		n, err := node.New(node.Options{Config: c, Now: now, Log: log, Abort: abort, Memory: node.Memory(), Tune: node.Tune(environ), Fatal: func(err error) {
 			select {
 			case fatal <- err:
 			default: // the first one is what matters
@@ -70,47 +67,21 @@ func serve(environ []string, errs io.Writer) int {
 	}
 }
 
-// memory is how many bytes the process may use: the limit of its container, or what the machine has; 0 when neither is known.
-func memory() uint64 {
-	n, err := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)()
-	if err != nil {
-		return 0
-	}
-	return n
-}
-
-// tune sets Go's runtime. Who has set the collector or the processors himself keeps what he asked for.
-func tune(environ []string) func(node.Tuning) {
-	collector, scheduler := true, true
-	for _, set := range environ {
-		collector = collector && !strings.HasPrefix(set, "GOGC=") && !strings.HasPrefix(set, "GOMEMLIMIT=")
-		scheduler = scheduler && !strings.HasPrefix(set, "GOMAXPROCS=")
-	}
-	return func(t node.Tuning) {
-		if collector {
-			debug.SetGCPercent(t.Percent)
-		}
-		if scheduler {
-			processors.Extra(t.Extra)
-		}
-	}
-}
-
-// service is a node on its way from start to end.
+// service runs a node from start to end.
 //
 //	opening -> running -> stopping
 //
-// The first signal stops it; one more, or one after a fatal error, ends the process at once. So does a close that takes too long:
-// a disk that does not answer holds whoever waits for it, and a process that hangs is neither running nor restarted.
+// The first signal stops it; one more, or one after a fatal error, ends the process at once. So does a close that takes too long: a disk that does
+// not answer blocks whoever waits for it, and a process that hangs neither works nor gets restarted.
 type service struct {
 	open    func(context.Context) error // when it fails, nothing stays open
 	close   func(context.Context) error // once open has returned without an error
 	log     zerolog.Logger
 	signals <-chan os.Signal
 	fatal   <-chan error    // holds the first error after which only a restart is safe
-	restart <-chan struct{} // holds one when the node has to be closed and opened again; nil: never
+	restart <-chan struct{} // has a value when the node has to be closed and opened again; nil: never
 	grace   time.Duration   // of a close after a signal
-	first   func(os.Signal) // a close without a signal goes on after one; nil: that one is the second
+	first   func(os.Signal) // handles the first signal during a close that began without one; nil: it counts as the second
 }
 
 // run returns the exit code.
@@ -146,10 +117,10 @@ func (s service) run() int {
 	}
 }
 
-// startAgain is no exit code: the process goes on with another node on the same folder.
+// startAgain is not an exit code: the process goes on with another node on the same folder.
 const startAgain = -1
 
-// again closes a node whose state a snapshot replaces. Nothing that it holds is worth a wait, unless a signal comes meanwhile: then this is the stop,
+// again closes a node whose state a snapshot replaces. There is nothing to wait for, unless a signal comes meanwhile: then this is the final stop,
 // and the sink has its whole grace.
 func (s service) again() int {
 	ctx, cancel := context.WithCancelCause(context.Background())

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"runtime"
-	"runtime/debug"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,12 +12,10 @@ import (
 	"time"
 
 	"queen/internal/logline"
-	"queen/internal/processors"
-	"queen/node"
 )
 
-// TestEnds: however a node ends, and whatever of it hangs as it does on a disk that does not answer, the process ends: within its
-// limit, or with the next signal.
+// TestEnds checks that the process always ends, however the node ends and whatever hangs on a disk that does not answer: within its time limit, or at
+// the next signal.
 func TestEnds(t *testing.T) {
 	const grace = 90 * time.Second
 	term, eio := os.Signal(syscall.SIGTERM), errors.New("sync: input/output error")
@@ -35,7 +31,7 @@ func TestEnds(t *testing.T) {
 	broken := func(<-chan struct{}) func(context.Context) error {
 		return func(context.Context) error { return eio }
 	}
-	drains := func(<-chan struct{}) func(context.Context) error { // for five seconds, or until it is cut short
+	drains := func(<-chan struct{}) func(context.Context) error { // for five seconds, or until it is interrupted
 		return func(ctx context.Context) error {
 			select {
 			case <-time.After(5 * time.Second):
@@ -48,7 +44,7 @@ func TestEnds(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		open, close func(hang <-chan struct{}) func(context.Context) error
-		events      []any // signals, fatal errors and restarts, a second apart
+		events      []any // signals, fatal errors and restarts, one second apart
 		code        int
 		after       time.Duration
 		lines       string // the last words of each line
@@ -84,7 +80,7 @@ func TestEnds(t *testing.T) {
 			code := make(chan int, 1)
 			go func() { code <- s.run() }()
 			for _, e := range c.events {
-				time.Sleep(time.Second) // of the bubble's clock
+				time.Sleep(time.Second) // in simulated time
 				switch e := e.(type) {
 				case os.Signal:
 					signals <- e
@@ -109,21 +105,5 @@ func TestEnds(t *testing.T) {
 			}
 			close(hang)
 		})
-	}
-}
-
-// Who has set the collector or the processors himself keeps what he asked for.
-func TestTune(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(100))
-	for environ, set := range map[string]struct{ collector, scheduler bool }{
-		"PATH=/bin": {true, true}, "GOGC=200": {false, true}, "GOMEMLIMIT=1GiB": {false, true}, "GOMAXPROCS=2": {true, false}, "GOGCTRACE=1": {true, true},
-	} {
-		before := runtime.GOMAXPROCS(0)
-		tune([]string{environ})(node.Tuning{Percent: 77, Extra: true})
-		collector, scheduler := debug.SetGCPercent(100) == 77, runtime.GOMAXPROCS(0) == before+1
-		if collector != set.collector || scheduler != set.scheduler {
-			t.Errorf("%s: the collector was set %v, want %v; the scheduler %v, want %v", environ, collector, set.collector, scheduler, set.scheduler)
-		}
-		processors.Extra(false)
 	}
 }

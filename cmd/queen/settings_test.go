@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -17,14 +18,14 @@ import (
 	"queen/config"
 )
 
-// flipped is a setting of the broker as a process has it, and what is seen of that process.
+// flipped is a setting of the broker with one value, and what can be seen of a process that has it.
 type flipped struct {
 	env  []string
 	want string
 	see  func(t *testing.T, r *running) string
 }
 
-// brokerRows hold every setting of the scope Broker, at a usual value and away from it. start gives each process a port, an address and a folder.
+// brokerRows has every setting of scope Broker, at a usual value and at another one. start gives each process a port, an address and a folder.
 func brokerRows(t *testing.T) map[string][]flipped {
 	port := freePort(t)
 	listens := func(_ *testing.T, r *running) string { return fmt.Sprint(strings.HasSuffix(r.url, ":"+port)) }
@@ -74,7 +75,7 @@ func brokerRows(t *testing.T) map[string][]flipped {
 		return fmt.Sprint(err == nil)
 	}
 	sealedDir := t.TempDir()
-	sealed := func(t *testing.T, r *running) string { // how a push into a queue that is to be sealed ends, and whether its payload lies on the disk
+	sealed := func(t *testing.T, r *running) string { // the outcome of a push into a queue with encryption, and whether its payload is on disk
 		request(t, r, "POST", "/api/v1/configure", `{"queue":"q","options":{"encryptionEnabled":true}}`)
 		text := request(t, r, "POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"p","payload":"plain-to-be-seen"}]}`)
 		return fmt.Sprint(word(" "+text, " ", " "), " ", lies(t, sealedDir, "plain-to-be-seen"))
@@ -95,7 +96,7 @@ func brokerRows(t *testing.T) map[string][]flipped {
 	}
 }
 
-// elsewhere are settings that one process alone does not show, and the tests that do.
+// elsewhere names the tests for settings that a single process does not show.
 var elsewhere = map[string]string{
 	"QUEEN_RAFT_TOKEN":    "broker/peer, TestRefused: a node with another token is not spoken with",
 	"QUEEN_RAFT_TLS_CERT": "broker/peer, TestTLSRefused: the certificate of another host is not spoken with",
@@ -111,7 +112,7 @@ func hostOf(t *testing.T, r *running) string {
 	return host
 }
 
-// lies says whether a text is in any file below a folder, and removes them: the next process has another.
+// lies reports whether a text is in any file below a folder, and removes the files, because the next process has its own.
 func lies(t *testing.T, dir, text string) (found bool) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
@@ -128,28 +129,28 @@ func lies(t *testing.T, dir, text string) (found bool) {
 	return found
 }
 
-// word is what stands in a text between two others.
+// word returns the part of a text between two others.
 func word(text, before, after string) string {
 	_, rest, _ := strings.Cut(text, before)
 	found, _, _ := strings.Cut(rest, after)
 	return found
 }
 
+// freePort returns a free port below the range from which the kernel assigns ports, so that nobody takes it meanwhile.
 func freePort(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	for range 100 {
+		port := fmt.Sprint(12_000 + rand.IntN(20_000))
+		if l, err := net.Listen("tcp", "127.0.0.1:"+port); err == nil {
+			l.Close()
+			return port
+		}
 	}
-	defer l.Close()
-	_, port, err := net.SplitHostPort(l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return port
+	t.Fatal("a hundred ports are taken")
+	return ""
 }
 
-// request returns the status of an answer, a space and its body.
+// request returns the status of the answer, a space and its body.
 func request(t *testing.T, r *running, method, path, body string) string {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, r.url+path, strings.NewReader(body))
@@ -168,8 +169,8 @@ func request(t *testing.T, r *running, method, path, body string) string {
 	return fmt.Sprintf("%d %s", resp.StatusCode, text)
 }
 
-// TestEverySettingOfTheBroker is contract S11 for what a broker is told: each setting, at a usual value and away from it, is seen on a process.
-// A setting without a row fails; those of the sink have theirs in package sink.
+// TestEverySettingOfTheBroker checks contract S11 for the broker: each setting has a visible effect on a process, at a usual value and at another
+// one. A setting without a row fails. Those of the sink are tested in package sink.
 func TestEverySettingOfTheBroker(t *testing.T) {
 	rows := brokerRows(t)
 	known := []string{}

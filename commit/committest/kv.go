@@ -1,6 +1,6 @@
-// Package committest is a key-value store in memory that answers batches as the broker does: one batch is atomic, versions are unique
-// over the store and rise, a lost required operation rolls all back, rows run out on a clock that the test sets. Faults are scripted per
-// batch. It is not a broker: it has no log and no tenants. See package commit for what is tested with it.
+// Package committest is an in-memory key-value store that answers batches as the broker does: a batch is atomic, versions are unique over the store
+// and rise, a required operation that fails rolls everything back, and rows expire on a clock that the test sets. Faults are scripted per batch. It
+// is not a broker: it has no log and no tenants. Package commit is tested with it.
 package committest
 
 import (
@@ -17,16 +17,16 @@ import (
 	"queen/stages"
 )
 
-// Fault is what goes wrong with one batch.
+// Fault is what goes wrong with a batch.
 type Fault uint8
 
 // The faults.
 const (
 	None             Fault = iota
-	UnclearApplied         // it happens, the answer is lost
-	UnclearUnapplied       // it does not happen, the answer is lost
-	NotLeader              // it does not happen and the answer says so
-	Late                   // the answer is lost, and it happens only when the test calls KV.Land
+	UnclearApplied         // the batch is applied, the answer is lost
+	UnclearUnapplied       // the batch is not applied, the answer is lost
+	NotLeader              // the batch is not applied, and the answer says so
+	Late                   // the answer is lost, and the batch is applied only when the test calls KV.Land
 )
 
 // ErrNoLeader is the answer of NotLeader.
@@ -60,14 +60,14 @@ func New(now stages.Now) *KV {
 	return &KV{Now: now, rows: map[string]row{}, version: 100}
 }
 
-// Script sets what decides the fault of each batch, nil = none.
+// Script sets the function that chooses the fault of each batch; nil = none.
 func (k *KV) Script(f func(ops []stages.Op) Fault) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.fault = f
 }
 
-// Trace sets what is shown each batch and its answer, as text.
+// Trace sets the function that gets each batch and its answer as text.
 func (k *KV) Trace(f func(line string)) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -108,7 +108,7 @@ func (k *KV) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *stag
 	return results, lost, err
 }
 
-// Land lets the batches of fault Late happen, in their order.
+// Land applies the batches with the fault Late, in their order.
 func (k *KV) Land() {
 	k.mu.Lock()
 	defer k.mu.Unlock()

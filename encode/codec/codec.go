@@ -1,9 +1,8 @@
-// Package codec holds the compressors of data objects. Each writes exactly one frame or member for an object of any size,
-// by one streaming path, and the same bytes for the same input whatever the sizes of the writes, the number of cores or the
-// node: every option is a constant here and is named by Encoder, together with the library's version.
+// Package codec has the compressors of data objects. Each writes exactly one frame or member for an object of any size, by one streaming path. The
+// same input gives the same bytes, whatever the sizes of the writes, the number of cores or the node: every option is a constant here, and Encoder
+// names it together with the library's version.
 //
-// It is not the place for compression of anything that a node reads back for itself. encode/registry.go says which format
-// uses which codec.
+// What a node reads back for itself is not compressed here. encode/registry.go says which format uses which codec.
 package codec
 
 import (
@@ -25,7 +24,7 @@ type Codec interface {
 	Memory() int64       // what one object's Writer holds at most, bytes; it is fullest when w blocks and the data does not compress
 	// Writer starts an object. Nothing else may write to w until Close or Abort has returned.
 	Writer(w io.Writer) (Writer, error)
-	// Reader decodes one object strictly: bytes behind its one frame or member are an error.
+	// Reader decodes one object strictly: bytes after its one frame or member are an error.
 	Reader(r io.Reader) (io.ReadCloser, error)
 }
 
@@ -36,8 +35,8 @@ type Writer interface {
 	Abort()       // writes nothing more and frees what it holds
 }
 
-// List returns all codecs, the default first. The codecs of one list keep encoders for the next object (spare.go), so who writes many keeps the list.
-// They keep to the pace, which may be nil.
+// List returns all codecs, the default first. The codecs of one list reuse their encoders (spare.go), so keep the list to write many objects. They
+// observe the pace, which may be nil.
 func List(pace *Pace) []Codec {
 	return []Codec{zstdCodec{&spare{}, pace}, gzipCodec{&spare{}}, plain{}}
 }

@@ -11,11 +11,12 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/internal/rounds"
+	"queen/stages"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// text is n bytes that compress like lines do.
+// text returns n bytes that compress like lines.
 func text(n int) []byte {
 	r := rand.New(rand.NewPCG(1, 2))
 	var b bytes.Buffer
@@ -53,7 +54,7 @@ func decompress(c Codec, data []byte) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// P19: the same bytes for any sizes of the writes, also through io.Copy.
+// P19: the size of the writes does not change the bytes, also with io.Copy.
 func TestP19WriteSizes(t *testing.T) {
 	for _, n := range []int{0, 1, 1000, 128 << 10, 128<<10 + 1, 2 << 20, 5<<20 + 77}[:rounds.Of(7, 6)] {
 		data := text(n)
@@ -85,7 +86,7 @@ func TestP19WriteSizes(t *testing.T) {
 	}
 }
 
-// A strict reader refuses a second frame or member, a cut and a flipped bit.
+// Strict readers refuse a second frame or member, a truncated object and a flipped bit.
 func TestStrictReaders(t *testing.T) {
 	data := text(300_000)
 	for _, c := range List(nil) {
@@ -116,7 +117,7 @@ func TestStrictReaders(t *testing.T) {
 	}
 }
 
-// An aborted writer writes nothing more and leaves no goroutine, wherever it stands.
+// An aborted writer writes nothing more and leaves no goroutine behind, however far it was.
 func TestAbort(t *testing.T) {
 	for _, c := range List(nil) {
 		for _, n := range []int{0, 1000, 3 << 20} {
@@ -138,7 +139,7 @@ func TestAbort(t *testing.T) {
 	}
 }
 
-// The gzip header names neither time nor file nor host.
+// The gzip header has no time, file name or operating system.
 func TestGzipHeader(t *testing.T) {
 	c, err := Find("gzip")
 	if err != nil {
@@ -160,7 +161,8 @@ func TestFind(t *testing.T) {
 	}
 }
 
-// P19: whatever is written in whatever pieces, the bytes are the same, they are one frame, and they come back.
+// P19: FuzzChunks checks that the bytes do not depend on the pieces in which the data is written, that they are one frame, and that they decompress
+// to the data.
 func FuzzChunks(f *testing.F) {
 	f.Add(text(1000), []byte{1, 200, 7})
 	f.Add([]byte{}, []byte{0})
@@ -192,7 +194,7 @@ func FuzzChunks(f *testing.F) {
 	})
 }
 
-// Whatever a reader is given, it ends with data or an error; what it accepts is one frame, so a byte behind it is refused.
+// FuzzReaders checks that a reader ends on any input, with data or an error, and accepts only one frame: an extra byte after it is refused.
 func FuzzReaders(f *testing.F) {
 	for i, c := range List(nil) {
 		f.Add(i, compress(f, c, text(1000), nil))
@@ -212,4 +214,32 @@ func FuzzReaders(f *testing.F) {
 			t.Errorf("%s: a byte behind the end was accepted", c.Name())
 		}
 	})
+}
+
+// A panic of the writer below becomes an error of the object, also on the compressor's own goroutine.
+func TestPanicOfTheObject(t *testing.T) {
+	data := text(9 << 20)
+	for _, c := range List(nil) {
+		w, err := c.Writer(panics{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err = w.Write(data); err == nil {
+			err = w.Close()
+		} else {
+			w.Abort()
+		}
+		if _, ok := errors.AsType[*stages.PanicError](err); !ok {
+			t.Errorf("%s: %v", c.Name(), err)
+		}
+	}
+}
+
+type panics struct{}
+
+func (panics) Write(p []byte) (int, error) {
+	if len(p) > 100 { // not the header, which the caller writes
+		panic("in the object")
+	}
+	return len(p), nil
 }

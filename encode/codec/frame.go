@@ -93,7 +93,7 @@ func (f *oneFrame) header() error {
 	return nil
 }
 
-// errCut is wrapped, since the decoder takes a bare unexpected end in front of a frame for the end of all frames.
+// errCut wraps io.ErrUnexpectedEOF: the decoder would take the bare error before a frame for the end of all frames.
 var errCut = fmt.Errorf("the compressed object is cut: %w", io.ErrUnexpectedEOF)
 
 func noEOF(err error) error {

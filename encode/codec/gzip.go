@@ -74,5 +74,5 @@ func (g *gzipReader) trailing() bool {
 
 func (g *gzipReader) Close() error { return g.z.Close() }
 
-// errTrailing is what a strict reader says of bytes behind the one frame or member of an object.
+// errTrailing is the error of a strict reader for bytes after the one frame or member of an object.
 var errTrailing = errors.New("bytes behind the end of the compressed object")

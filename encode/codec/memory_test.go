@@ -14,9 +14,9 @@ import (
 	"queen/internal/rounds"
 )
 
-// stuck is an object that nobody takes: its writer waits.
+// stuck is an object whose writes block.
 type stuck struct {
-	pass int64 // bytes that go through before
+	pass int64 // number of bytes that pass before
 	wait chan struct{}
 }
 
@@ -35,8 +35,8 @@ func noise(n int) []byte {
 	return out
 }
 
-// What an encoder takes is known: most when the data does not compress and the upload stands still, so that all its buffers are full. What Memory
-// says is that, and not much more.
+// An encoder takes as much memory as Memory says, and little more. It takes most when the data does not compress and the upload hangs, so that all
+// buffers are full.
 func TestMemoryIsKnown(t *testing.T) {
 	for _, c := range List(nil) {
 		synctest.Test(t, func(t *testing.T) {
@@ -67,9 +67,9 @@ func TestMemoryIsKnown(t *testing.T) {
 	}
 }
 
-// An object after the first makes nothing new, and after a while without one nothing is kept.
+// Encoders are reused: later objects allocate almost nothing, and after a while without objects nothing is kept.
 func TestEncodersAreUsedAgain(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // only this test collects
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // only this test runs the garbage collector
 	data := text(3 << 20)
 	for _, c := range List(nil) {
 		if c.Name() == "none" {
@@ -90,7 +90,7 @@ func TestEncodersAreUsedAgain(t *testing.T) {
 		before := heaptest.Live()
 		first := allocated(one)
 		least := first
-		for i := 0; i < 50 && least > first/10; i++ { // under the race detector a pool throws away a quarter of what it is given
+		for i := 0; i < 50 && least > first/10; i++ { // with the race detector, a pool drops a quarter of what is put into it
 			least = min(least, allocated(one))
 		}
 		if first < c.Memory()/4 || least > first/10 {
@@ -103,7 +103,7 @@ func TestEncodersAreUsedAgain(t *testing.T) {
 	}
 }
 
-// allocated is how many bytes fn allocates.
+// allocated returns the number of bytes that fn allocates.
 func allocated(fn func()) int64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -112,7 +112,7 @@ func allocated(fn func()) int64 {
 	return int64(after.TotalAlloc - before.TotalAlloc)
 }
 
-// An encoder that has served other objects, and one whose neighbour failed, writes the bytes of a new one.
+// A reused encoder writes the same bytes as a new one, even after other objects have failed.
 func TestReusedEncoders(t *testing.T) {
 	big, raw := text(2<<20+77), noise(2<<20+1)
 	objects := [][]byte{big, nil, []byte("x"), big[:128<<10], raw, big[1<<20:], big[:128<<10+1], big[77:], big}
@@ -129,7 +129,7 @@ func TestReusedEncoders(t *testing.T) {
 	}
 }
 
-// fail begins two objects: one is given up, and nobody takes the other.
+// fail starts two objects: one is aborted, and the writes of the other fail.
 func fail(t *testing.T, c Codec, data []byte) {
 	t.Helper()
 	w, err := c.Writer(io.Discard)
@@ -149,7 +149,7 @@ func fail(t *testing.T, c Codec, data []byte) {
 	}
 }
 
-// The positions that an encoder counts start again after some 1.5 GiB, which takes 3,000 objects, however small.
+// An encoder writes the same bytes after its position counter has started again. That happens after some 1.5 GiB, or 3,000 objects, however small.
 func TestEncodersThatStartAgain(t *testing.T) {
 	data := text(700)
 	for i, c := range List(nil) {
@@ -162,7 +162,7 @@ func TestEncodersThatStartAgain(t *testing.T) {
 	}
 }
 
-// Who keeps the Writer of an object that has ended cannot reach the next object with it.
+// The Writer of an object that has ended cannot write to the next object.
 func TestEndedWriters(t *testing.T) {
 	for _, c := range List(nil) {
 		if c.Name() == "none" {
@@ -194,7 +194,7 @@ func TestEndedWriters(t *testing.T) {
 	}
 }
 
-// What an object of some size costs beside its bytes.
+// BenchmarkObjects measures the cost of an object beyond its bytes.
 func BenchmarkObjects(b *testing.B) {
 	for _, n := range []int{1000, 200_000, 24 << 20} {
 		for _, c := range List(nil) {

@@ -5,9 +5,9 @@ import (
 	"sync"
 )
 
-// Pace keeps compressors from taking every processor while others need one. A broker that mirrors a backlog takes pushes too, and a push that
-// waits for a processor at each of its steps takes five times as long. So while there are pushes, no more jobs are compressed at once than leave
-// one processor free; without pushes a compressor takes what it can get. No byte of an object depends on it: only when a job begins does.
+// Pace keeps compressors from taking every processor while pushes need one. A broker that mirrors a backlog takes pushes too, and a push that waits
+// for a processor at each of its steps takes five times as long. So while there are pushes, compression leaves one processor free; without pushes, it
+// takes what it can get. Pace decides only when a job begins, so it changes no byte of an object.
 //
 // Invariants:
 //   - A compressor that has no job in flight may always begin one, so none waits for ever, and each is at least as fast as one processor.
@@ -22,19 +22,38 @@ type Pace struct {
 	flying int       // jobs in flight, of all streams
 }
 
-// NewPace returns the pace of a process. pushes is how many there were so far, and processors how many it may use: they are asked often, from
-// any goroutine.
+// NewPace returns the pace of a process. pushes returns how many pushes there were so far, and processors how many processors the process may use.
+// Both are called often, from any goroutine.
 func NewPace(pushes func() uint64, processors func() int) *Pace {
 	p := &Pace{pushes: pushes, processors: processors}
 	p.moved.L = &p.mu
 	return p
 }
 
-// waryJobs is for how many jobs a push counts, that is for about a tenth of a second.
+// free returns how many jobs may run at once while there are pushes.
+func (p *Pace) free() int { return max(1, p.processors()-1) }
+
+// Readers returns a function to call before each object, which returns how many readers may read and format its rows at once. That is most, but if
+// there were pushes since the last object, no more than jobs may run at once, since the compressors cannot use more. A nil Pace knows no pushes.
+func (p *Pace) Readers(most int) func() int {
+	if p == nil {
+		return func() int { return most }
+	}
+	seen := p.pushes()
+	return func() int {
+		before := seen
+		if seen = p.pushes(); seen != before {
+			return min(most, p.free())
+		}
+		return most
+	}
+}
+
+// waryJobs is for how many jobs a stream stays wary after a push: about a tenth of a second.
 const waryJobs = 16
 
-// paced is one object on its way through a compressor that cuts its input into jobs of the same size and writes once when it begins the object and
-// once for each job, in order. (The library does, at the pinned version: TestJobsAreSeen.)
+// paced is one object that is being compressed. It needs a compressor that cuts its input into jobs of equal size, and writes once when it begins the
+// object and once for each job, in order. (The library does, at the pinned version: TestJobsAreSeen.)
 type paced struct {
 	Writer
 	p   *Pace
@@ -62,7 +81,8 @@ func (p *Pace) writer(w io.Writer, job int, fresh func(w io.Writer) (Writer, err
 	return s, nil
 }
 
-// Write feeds the compressor, and waits before the byte that begins a job. What is before it is taken while the last one is compressed.
+// Write feeds the compressor, and waits before the byte that fills a job and so begins it. The bytes before that are taken while the last job is
+// compressed.
 func (s *paced) Write(b []byte) (n int, err error) {
 	for len(b) > 0 && err == nil {
 		part := b[:min(len(b), s.job-s.fed)]
@@ -80,12 +100,12 @@ func (s *paced) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// begin counts a job, once it may begin.
+// begin waits until a job may begin, and counts it.
 func (s *paced) begin() {
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()
 	s.listen()
-	for !s.over && s.wary > 0 && s.flying > 0 && s.p.flying >= max(1, s.p.processors()-1) {
+	for !s.over && s.wary > 0 && s.flying > 0 && s.p.flying >= s.p.free() {
 		s.p.moved.Wait()
 	}
 	if !s.over {
@@ -94,7 +114,7 @@ func (s *paced) begin() {
 	}
 }
 
-// listen looks for pushes. Those that find no processor are not seen, so a stream stays wary for a while.
+// listen checks for new pushes. Pushes that are waiting for a processor do not show, so a stream stays wary for a while.
 func (s *paced) listen() {
 	if now := s.p.pushes(); now != s.seen {
 		s.seen, s.wary = now, waryJobs
@@ -115,7 +135,7 @@ func (o output) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// wrote counts down the job that this write is of.
+// wrote ends the job that this write belongs to.
 func (s *paced) wrote() {
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()

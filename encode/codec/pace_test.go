@@ -9,15 +9,15 @@ import (
 	"testing"
 )
 
-// long is n bytes of text, quickly.
+// long returns n bytes of text, quickly.
 func long(n int) []byte { return bytes.Repeat(text(1<<16), n>>16+1)[:n] }
 
-// spy counts the writes of a compressor, and how many jobs were in flight at most.
+// spy counts the writes of a compressor, and records the most jobs in flight.
 type spy struct {
 	bytes.Buffer
 	sizes []int
 	most  int
-	fail  int // the write that fails, 0 = none
+	fail  int // number of the write that fails; 0 = none
 	pace  *Pace
 }
 
@@ -36,7 +36,7 @@ func (s *spy) Write(b []byte) (int, error) {
 	return s.Buffer.Write(b)
 }
 
-// always are pushes that never pause.
+// always counts pushes that never pause.
 func always() func() uint64 {
 	var n atomic.Uint64
 	return func() uint64 { return n.Add(1) }
@@ -52,7 +52,7 @@ func feed(w Writer, data []byte, size int) error {
 	return w.Close()
 }
 
-// TestJobsAreSeen: what Pace assumes of the library: one write that begins the frame, and one for each job of zstdJob.
+// TestJobsAreSeen checks what Pace assumes about the library: one write starts the frame, and each job of zstdJob bytes is one write.
 func TestJobsAreSeen(t *testing.T) {
 	var out spy
 	w, err := zstdCodec{spare: &spare{}}.Writer(&out)
@@ -72,9 +72,9 @@ func TestJobsAreSeen(t *testing.T) {
 	}
 }
 
-func two() int { return 2 } // processors
+func two() int { return 2 } // number of processors
 
-// TestPacedBytes: the same bytes with a pace and without, also in writes of any size, and nothing stays in flight.
+// TestPacedBytes checks that a pace does not change the bytes, for writes of any size, and that no job stays in flight.
 func TestPacedBytes(t *testing.T) {
 	for _, n := range []int{0, 1, zstdJob - 1, zstdJob, zstdJob + 1, 4*zstdJob + 77} {
 		data := long(n)
@@ -99,7 +99,7 @@ func TestPacedBytes(t *testing.T) {
 	}
 }
 
-// TestPaceLeavesAProcessor: with pushes, of two processors one is used.
+// TestPaceLeavesAProcessor checks that a compressor uses only one of two processors while there are pushes.
 func TestPaceLeavesAProcessor(t *testing.T) {
 	p := NewPace(always(), two)
 	got := spy{pace: p}
@@ -110,19 +110,20 @@ func TestPaceLeavesAProcessor(t *testing.T) {
 	if err := feed(w, long(12*zstdJob), 1<<20); err != nil {
 		t.Fatal(err)
 	}
-	if got.most != 1 { // beside the one that is written
+	if got.most != 1 { // besides the one that is being written
 		t.Errorf("%d jobs in flight while there are pushes", got.most)
 	}
 }
 
-// sink is a compressor that never ends a job.
+// sink is a compressor that never finishes a job.
 type sink struct{}
 
 func (sink) Write(b []byte) (int, error) { return len(b), nil }
 func (sink) Close() error                { return nil }
 func (sink) Abort()                      {}
 
-// TestPaceWithoutPushes: a compressor takes all that it can get; so does one that has nothing in flight, whoever else has.
+// TestPaceWithoutPushes checks that a compressor uses all processors when there are no pushes. One without a job in flight may always start one,
+// whatever the others do.
 func TestPaceWithoutPushes(t *testing.T) {
 	data := long(zstdJob)
 	p := NewPace(func() uint64 { return 7 }, two)
@@ -146,7 +147,7 @@ func TestPaceWithoutPushes(t *testing.T) {
 	}
 }
 
-// TestPaceOfAFailedStream: an error of what the object is written to ends it, also for who waits, and leaves nothing in flight.
+// TestPaceOfAFailedStream checks that a write error ends the object, even while it waits for its turn, and leaves no job in flight.
 func TestPaceOfAFailedStream(t *testing.T) {
 	for fail := range 8 {
 		p := NewPace(always(), two)
@@ -160,5 +161,25 @@ func TestPaceOfAFailedStream(t *testing.T) {
 		if p.flying != 0 {
 			t.Errorf("write %d fails: %d jobs in flight", fail+1, p.flying)
 		}
+	}
+}
+
+// TestReadersBesidePushes checks that the readers of an object leave a processor free while there are pushes. All of them read when the pushes end,
+// or if nobody counts pushes.
+func TestReadersBesidePushes(t *testing.T) {
+	pushed, processors := uint64(0), 2
+	readers := NewPace(func() uint64 { return pushed }, func() int { return processors }).Readers(4)
+	for i, c := range []struct {
+		pushes     uint64
+		processors int
+		want       int
+	}{{0, 2, 4}, {3, 2, 1}, {1, 2, 1}, {0, 2, 4}, {1, 2, 1}, {1, 1, 1}, {1, 4, 3}, {1, 64, 4}} {
+		pushed, processors = pushed+c.pushes, c.processors
+		if got := readers(); got != c.want {
+			t.Errorf("object %d behind %d pushes, %d processors: %d readers, want %d", i, c.pushes, c.processors, got, c.want)
+		}
+	}
+	if got := (*Pace)(nil).Readers(4)(); got != 4 {
+		t.Errorf("%d readers where nobody counts pushes", got)
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+
+	"queen/stages"
 )
 
 // compressor is a library's encoder of one stream after the other.
@@ -12,12 +14,13 @@ type compressor interface {
 	Reset(w io.Writer)
 }
 
-// spare keeps compressors for the next object: to make one takes up to 24 MB of fresh memory, to reset one nothing.
+// spare keeps compressors for the next object: a new one takes up to 24 MB of fresh memory, a reset one none.
 //
 // Invariants:
-//   - A compressor serves one object at a time, and only one whose last object it ended well is kept: what a failed one still holds nobody knows.
-//   - One that is kept writes the bytes that a new one would (TestReusedEncoders); it has forgotten where it wrote to.
-//   - As many are kept as worked side by side, until the collector of garbage has come twice without one being asked for.
+//   - A compressor serves one object at a time. It is kept only if its last object ended without an error: nobody knows what a failed one still
+//     holds.
+//   - A kept compressor writes the same bytes as a new one (TestReusedEncoders), and holds no reference to its last output.
+//   - As many are kept as worked in parallel. Those not used between two garbage collections are freed.
 type spare struct{ free sync.Pool }
 
 // writer starts an object with a compressor that is kept, or else with a new one.
@@ -34,8 +37,8 @@ func (s *spare) writer(w io.Writer, fresh func(io.Writer) (compressor, error)) (
 	return &stream{z: z, gate: g, spare: s}, nil
 }
 
-// stream is one object on its way through a compressor. It hides what else the compressor can do: a ReadFrom, which cuts its blocks where the
-// reader pauses, would write other bytes.
+// stream is one object that is being compressed. It hides the compressor's other methods: ReadFrom cuts blocks where the reader pauses, and so would
+// write different bytes.
 type stream struct {
 	z     compressor // nil once the object has ended
 	gate  *gate
@@ -51,7 +54,7 @@ func (s *stream) Write(p []byte) (int, error) {
 	return s.z.Write(p)
 }
 
-// Close ends the object. After an error of it the compressor is not used again.
+// Close ends the object. If that fails, the compressor is not used again.
 func (s *stream) Close() error {
 	if s.z == nil {
 		return nil
@@ -71,11 +74,12 @@ func (s *stream) Abort() {
 		return
 	}
 	s.gate.shut.Store(true)
-	_ = s.z.Close() // its only news is that the gate is shut
+	_ = s.z.Close() // its error says only that the gate is shut
 	s.z = nil
 }
 
-// gate stands between a compressor and the object, so that Abort can end a compressor that still has something to say.
+// gate is between a compressor and the object, so that Abort can end a compressor that still wants to write. The compressor writes on its own
+// goroutine, where a panic behind the gate would end the process; gate turns it into an error of the object.
 type gate struct {
 	w    io.Writer
 	shut atomic.Bool
@@ -85,5 +89,10 @@ func (g *gate) Write(p []byte) (int, error) {
 	if g.shut.Load() {
 		return 0, io.ErrClosedPipe
 	}
-	return g.w.Write(p)
+	n := 0
+	err := stages.Guard(func() (err error) {
+		n, err = g.w.Write(p)
+		return err
+	})
+	return n, err
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Options of the zstd encoder that shape bytes. Jobs of four windows are compressed side by side inside one frame; the
-// concurrency must be a constant of at least 2, because with 1 the library silently falls back to another stream.
+// Options of the zstd encoder that shape bytes. Jobs of four windows are compressed in parallel inside one frame; the concurrency must be a constant
+// of at least 2, because with 1 the library silently falls back to another stream.
 const (
 	zstdLevel       = zstd.SpeedDefault // level 3
 	zstdConcurrency = 2

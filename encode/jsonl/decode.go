@@ -15,7 +15,8 @@ import (
 	"queen/stages"
 )
 
-// MaxLine bounds one line in bytes. A record is at most a push (48 MiB), and escaping makes the rest of a line longer by less.
+// MaxLine is the limit for one line, in bytes. A record is at most a whole push (48 MiB), and escaping the rest of the line adds less than what is
+// left.
 const MaxLine = 64 << 20
 
 // Decode reads an object back, line by line. It accepts only what Encode can have written: the five fields in order, no

@@ -2,6 +2,8 @@ package jsonl
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"iter"
 	"slices"
@@ -63,7 +65,7 @@ func TestDecodeIsStrict(t *testing.T) {
 	}
 }
 
-// A line is longer than any buffer on its way, and bounded.
+// A line may be longer than any buffer, but there is a limit.
 func TestLongLines(t *testing.T) {
 	f := plain(t)
 	long := strings.Replace(goodLine, `{"a":1}`, `"`+strings.Repeat("x", 3<<20)+`"`, 1) + "\n"
@@ -88,7 +90,7 @@ func (o one) Records() iter.Seq2[stages.Record, error] {
 	return func(yield func(stages.Record, error) bool) { yield(o.r, nil) }
 }
 
-// What Decode accepts, the writer writes back to the byte: there is one spelling of each record.
+// FuzzDecode checks that the writer gives back exactly the line that Decode accepts: each record has only one spelling.
 func FuzzDecode(f *testing.F) {
 	f.Add(goodLine)
 	f.Add(strings.Replace(goodLine, `"p"`, `"\"\\\b\f\n\r\t\u0000\u001f/é"`, 1))
@@ -108,10 +110,10 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// exactly makes the room that it is asked for: what takes more than it asked for has its buffer grown, by more than an offset takes.
+// exactly returns a buffer of the requested size, so that a line which needs more makes it grow visibly.
 func exactly(_ []byte, n int) ([]byte, error) { return make([]byte, 0, n), nil }
 
-// Whatever a record holds, its line is one line, and reads back as that record.
+// FuzzLine checks that any record becomes exactly one line, which is read back as that record.
 func FuzzLine(f *testing.F) {
 	f.Add("p", "t", []byte(`{"a":1}`), int64(0), int64(0), uint32(0))
 	f.Add("\x00\"\\", "\n", []byte("\xff\n"), int64(-1), int64(1791009457501942), stages.FlagSealed)
@@ -130,12 +132,26 @@ func FuzzLine(f *testing.F) {
 		}
 		got, err := decode(plain(t), string(text))
 		if err != nil || len(got) != 1 || got[0].Partition != name || got[0].TxID != tx || got[0].Offset != base || int64(got[0].TS) != ts {
-			t.Errorf("%q: %+v, %v", text, got, err)
+			t.Fatalf("%q: %+v, %v", text, got, err)
+		}
+		if !samePayload(got[0].Payload, payload, sealed) {
+			t.Errorf("%q came back as %s", payload, got[0].Payload)
 		}
 	})
 }
 
-// The cached date is that of every stamp, in any order of days.
+// samePayload reports whether a line has the producer's text, with line breaks between tokens as spaces, or a string of the stored bytes if the
+// payload could not be opened.
+func samePayload(got, payload []byte, sealed bool) bool {
+	if sealed {
+		var text string
+		return json.Unmarshal(got, &text) == nil && text == string([]rune(string(payload)))
+	}
+	want := strings.NewReplacer("\n", " ", "\r", " ").Replace(string(payload))
+	return string(got) == cmp.Or(want, "null")
+}
+
+// The cached date is correct for every stamp, in any order of days.
 func TestStamps(t *testing.T) {
 	l := &lines{}
 	for _, ts := range []stages.Micros{0, -1, 1, 86_399_999_999, 86_400_000_000, -86_400_000_000, -86_400_000_001, 1791009457501942, -62167219200000000, 253402300799999999, 1709164800000000, 5} {
@@ -145,7 +161,7 @@ func TestStamps(t *testing.T) {
 	}
 }
 
-// What clean lets through is what AppendEscaped leaves as it is: for every byte, at every place, beside every other.
+// clean accepts exactly the strings that AppendEscaped leaves unchanged: for every byte, at every position, next to various others.
 func TestClean(t *testing.T) {
 	for n := range 20 {
 		for at := range n {

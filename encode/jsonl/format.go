@@ -1,8 +1,7 @@
 // Package jsonl is the line format of data objects: one record a line, compressed or not (docs/formats.md 7.2).
 //
-// The writer (line.go) appends bytes and never goes through a JSON library, so that a payload stays the producer's own text.
-// The reader (decode.go) is strict: it accepts exactly what the writer writes. It starts no upload and names no key: package
-// upload does. encode/registry.go lists this format.
+// The writer (line.go) appends bytes and never goes through a JSON library, so that a payload stays the producer's own text. The reader (decode.go)
+// is strict: it accepts exactly what the writer writes. Uploads and keys are up to package upload. encode/registry.go lists this format.
 package jsonl
 
 import (
@@ -38,8 +37,8 @@ func (f Format) Level() int { return f.codec.Level() }
 // Ext is the extension of keys, without its leading dot.
 func (f Format) Ext() string { return "jsonl" + f.codec.Suffix() }
 
-// ContentType is the media type of the stored bytes. The compression is told by it and by the extension, never by a
-// Content-Encoding, which readers would undo on their own.
+// ContentType is the media type of the stored bytes. Only it and the extension show the compression, never a Content-Encoding: readers would
+// decompress that by themselves.
 func (f Format) ContentType() string {
 	if t := f.codec.ContentType(); t != "" {
 		return t
@@ -47,7 +46,7 @@ func (f Format) ContentType() string {
 	return "application/x-ndjson"
 }
 
-// Writer is what manifests say in `writer`.
+// Writer is the value of `writer` in manifests.
 func (f Format) Writer() string {
 	if f.codec.Name() == "none" {
 		return writerID
@@ -65,8 +64,8 @@ func (f Format) Memory() int64 { return f.codec.Memory() }
 // Codec is the compressor.
 func (f Format) Codec() codec.Codec { return f.codec }
 
-// Encode writes the object of these rows to w. It fails before the first byte when the rows are out of order. w is written
-// to by one goroutine at a time and by none after Encode has returned; what was written is no object unless it returned nil.
+// Encode writes the object of these rows to w. It fails before the first byte when the rows are out of order. One goroutine at a time writes to w,
+// and none after Encode has returned. If Encode returns an error, what was written is not an object.
 func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.Stats, error) {
 	stats, err := r.Check()
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"queen/stages"
 )
 
-// lines formats appends. What is the same for all records of a partition (its escaped name) or of an append (the stamp) is
-// made once, because at one record an append anything more costs as much as the rest of the line.
+// lines formats appends. What is the same for all records of a partition (its escaped name) or of an append (the stamp) is built only once: with one
+// record per append, anything more would cost as much as the rest of the line.
 type lines struct {
 	partition string
 	prefix    []byte // {"partition":"…","offset":
@@ -110,7 +110,7 @@ func (l *lines) record(rec stages.Record, err error) bool {
 // maxInt is the most bytes that an offset takes.
 const maxInt = 20
 
-// clean says that s holds nothing to escape, eight bytes at a time.
+// clean reports whether s needs no escaping. It tests eight bytes at a time.
 func clean(s []byte) bool {
 	if len(s) < 8 {
 		for _, c := range s {
@@ -136,8 +136,7 @@ func escapes(s []byte) uint64 {
 	return ((x-ones*0x20)&^x | (quote-ones)&^quote | (slash-ones)&^slash) & high
 }
 
-// appendPayload copies the producer's text. Line breaks between its tokens become spaces, one for one, and only the appends
-// that hold any are looked through.
+// appendPayload copies the producer's text. Line breaks between its tokens become spaces, one for one. Only appends that may hold any are searched.
 func appendPayload(dst, payload []byte, flags uint32) []byte {
 	if len(payload) == 0 {
 		return append(dst, partNull...)
@@ -156,7 +155,7 @@ func appendPayload(dst, payload []byte, flags uint32) []byte {
 
 const dayMicros = 24 * 60 * 60 * 1_000_000
 
-// appendTS writes what Micros.AppendISO writes, at a quarter of its price: the date is made once a day.
+// appendTS writes what Micros.AppendISO writes, at a quarter of the cost: it formats the date only once a day.
 func (l *lines) appendTS(dst []byte, ts stages.Micros) []byte {
 	day, in := int64(ts)/dayMicros, int64(ts)%dayMicros
 	if in < 0 {

@@ -8,7 +8,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 )
 
-// scratch is what one batch takes on its way to the library, which copies all of it.
+// scratch holds one batch for the library, which copies all of it.
 type scratch struct {
 	texts  [batchRows]parquet.ByteArray
 	levels [batchRows]int16
@@ -65,7 +65,7 @@ func (p *page) add(size int) {
 type texts struct {
 	to       *file.ByteArrayColumnChunkWriter
 	scratch  *scratch
-	optional bool // an empty value is none
+	optional bool // an empty value is NULL
 	page     page
 	rows, n  int // of the batch: rows, and values among them
 }
@@ -133,7 +133,7 @@ func (e *encoder) writePartitions(c file.ColumnChunkWriter) error {
 	if e.group.names > dictionaryBytes {
 		t.to.FallbackToPlain()
 	}
-	if e.scratch.names == nil { // to the library, a name that is nil is none
+	if e.scratch.names == nil { // the library takes a nil name for NULL
 		e.scratch.names = make([]byte, 0, 64<<10)
 	}
 	names := e.scratch.names[:0]
@@ -225,7 +225,7 @@ func (e *encoder) writePayloads(c file.ColumnChunkWriter) error {
 	return t.from(e.payload, e.group.rows)
 }
 
-// from writes the next values of a stream. A batch ends with each piece, since that is gone then.
+// from writes the next values of a stream. A batch ends with each piece, since the piece is not valid after that.
 func (t *texts) from(s *stream, n int) error {
 	for range n {
 		if len(s.piece) == 0 {

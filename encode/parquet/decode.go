@@ -8,8 +8,8 @@ import (
 	"queen/internal/parquetfile"
 )
 
-// Decode reads an object back, strictly. Its footer stands last, so the object is copied to a temporary file first. A Payload is the cell; NULL,
-// which is "no payload", is read as no bytes.
+// Decode reads an object back, strictly. The footer comes last, so the object is copied to a temporary file first. A Payload is the content of the
+// cell; NULL, which means "no payload", is read as no bytes.
 func (f Format) Decode(r io.Reader) iter.Seq2[rows.Row, error] {
 	return func(yield func(rows.Row, error) bool) {
 		object, err := parquetfile.Spool(r)

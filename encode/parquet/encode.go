@@ -19,17 +19,17 @@ import (
 //	payloads -----------------------------------------------------------------> payload ------+---> the next group
 //
 // Invariants:
-//   - Both streams go over the window once and are read ahead while columns are written; a group's payloads are asked for when its other columns
-//     are written. So each body is read twice, whatever the groups are.
+//   - Both streams go over the window once and are read ahead while columns are written; the payloads of a group are read after its other columns are
+//     written. So each body is read twice, however the groups are cut.
 //   - Where a group ends depends on its records alone. A record that does not fit stays in the stream.
-//   - Of a group, spans and at most heldTxIDs of transaction ids are held. When a group has more of those, a third stream begins at its first
-//     record, and all transaction ids from there on are taken from that.
+//   - Only the spans of a group and at most heldTxIDs bytes of its transaction ids are held. If a group has more, a third stream begins at its first
+//     record, and all transaction ids from there on come from that stream.
 type encoder struct {
 	rows    rows.Rows
 	w       *file.Writer
 	ids     idReader
 	payload *stream
-	txIDs   *stream // nil: they are held
+	txIDs   *stream // nil: they are held in the group
 	group   group
 	groups  int
 	written int64 // records
@@ -39,7 +39,7 @@ type encoder struct {
 // group is the row group that is being gathered.
 type group struct {
 	spans  []span
-	txIDs  []byte // second shape of records; unused beside a third stream
+	txIDs  []byte // in the second shape (records.go); unused once there is a third stream
 	rows   int
 	weight int
 	first  int // place in the window of the append of its first record,
@@ -86,7 +86,7 @@ func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) error {
 	}
 }
 
-// read starts to read the window from an append on, with so many readers and at least one.
+// read starts to read the window from an append on, with the given number of readers, at least one.
 func (e *encoder) read(ctx context.Context, from, readers int, f func(rows.Room) rows.Formatter) *stream {
 	r := e.rows
 	r.Appends, r.Readers = r.Appends[from:], readers
@@ -145,7 +145,7 @@ func (e *encoder) begin(rec *id, part uint32, name string) {
 	g.spans = append(g.spans, span{ts: rec.ts, base: rec.offset, part: part})
 }
 
-// hold keeps a transaction id, or sees to it that all of the group are read again.
+// hold keeps a transaction id, or starts the third stream, which reads all ids of the group again.
 func (e *encoder) hold(ctx context.Context, txID []byte) error {
 	g := &e.group
 	if e.txIDs != nil {
@@ -153,7 +153,7 @@ func (e *encoder) hold(ctx context.Context, txID []byte) error {
 	}
 	if len(g.txIDs)+binary.MaxVarintLen32+len(txID) <= heldTxIDs {
 		if cap(g.txIDs) == 0 {
-			g.txIDs = make([]byte, 0, min(heldTxIDs, max(4<<10, e.rows.List.Weight))) // a slice that grows is held twice for a while
+			g.txIDs = make([]byte, 0, min(heldTxIDs, max(4<<10, e.rows.List.Weight))) // a growing slice takes its memory twice for a while
 		}
 		g.txIDs = append(binary.AppendUvarint(g.txIDs, uint64(len(txID))), txID...)
 		return nil

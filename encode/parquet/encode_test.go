@@ -17,8 +17,7 @@ import (
 	"queen/stages"
 )
 
-// A group of more transaction ids than are held is written from a third reading, which begins within an append and goes on through the groups
-// behind it.
+// A group with more transaction ids than fit in memory is written from a third reading, which starts within an append and continues through the later groups.
 func TestLongTransactionIDs(t *testing.T) {
 	w := &window{}
 	base := int64(0)
@@ -56,7 +55,7 @@ func TestLongTransactionIDs(t *testing.T) {
 	}
 }
 
-// Whatever producers send comes back to the byte, for any number of readers.
+// All that producers send is read back unchanged, and the bytes are the same for any number of readers.
 func TestRandomWindows(t *testing.T) {
 	for seed := range uint64(rounds.Of(24, 4)) {
 		r := rand.New(rand.NewPCG(seed, 7))
@@ -75,7 +74,7 @@ var (
 	oddPayloads = []string{"", "null", `""`, "{\r\n \"a\":\r1\n}", `{"a":1,"a":2}`, "42.00", "-0", "1E+400", `"\u0000"`, `"\ud800"`, "\"\u2028\x7f\"", `[[[[]]]]`, "9007199254740993123"}
 )
 
-// random is a window of odd names, ids and payloads, of appends of one record and of many.
+// random returns a window of odd names, ids and payloads, with appends of one record and of many.
 func random(r *rand.Rand) *window {
 	w := &window{}
 	for _, name := range oddNames {
@@ -102,10 +101,10 @@ func random(r *rand.Rand) *window {
 	return w
 }
 
-// failing fails at a byte.
+// failing is a writer that fails at a given byte.
 type failing struct {
 	left  int
-	err   error // nil: it takes less than it was given, and says nothing
+	err   error // nil = it takes less than it was given, without an error
 	panic bool
 }
 
@@ -119,7 +118,7 @@ func (f *failing) Write(p []byte) (int, error) {
 	return len(p) + f.left, f.err
 }
 
-// P42: whatever the writer says, at whatever byte, is what Encode returns: nothing is dropped on the way through the library.
+// P42: Encode returns every error of the writer, at whatever byte it occurs. The library must not swallow one.
 func TestWriterErrors(t *testing.T) {
 	w := &window{}
 	for i := range 21 {
@@ -148,7 +147,7 @@ func TestWriterErrors(t *testing.T) {
 	}
 }
 
-// Records that were not listed, or are not what they were when they were read first, fail the window before its footer.
+// Records that were not listed, or that changed since the first reading, fail the window before its footer is written.
 func TestRecordsAreCounted(t *testing.T) {
 	fresh := func() *window {
 		w := &window{}
@@ -190,7 +189,7 @@ func TestRecordsAreCounted(t *testing.T) {
 	}
 }
 
-// Rows out of order are refused before the first byte.
+// Rows out of order are refused before the first byte is written.
 func TestOrderIsRefused(t *testing.T) {
 	w := &window{}
 	w.add("a", 1, 0, same(1, "t", "1")...)

@@ -1,8 +1,8 @@
 // Package parquet is the column format of data objects (docs/formats.md 7.4).
 //
-// The writer goes through arrow-go's low-level column writers (columns.go) and never through arrow's record batches. A row group has its ids in
-// front of its payloads, so each body is read twice: encode.go joins the two readings, and no group of payloads is ever in memory. The reader is
-// that of internal/parquetfile. It starts no upload and names no key: package upload does. encode/registry.go lists this format.
+// The writer uses arrow-go's low-level column writers (columns.go), never arrow's record batches. In a row group the ids come before the payloads, so
+// each body is read twice: encode.go joins the two readings, and the payloads of a group are never in memory together. The reader is in
+// internal/parquetfile. Uploads and keys are up to package upload. encode/registry.go lists this format.
 package parquet
 
 import (
@@ -42,7 +42,7 @@ type Format struct {
 func List() []Format {
 	return []Format{
 		{"zstd", pagecodec.Level, compress.Codecs.Zstd, "klauspost/compress " + compressVersion + " " + pagecodec.ID},
-		// Its encoder is another piece of assembly on each machine, and nobody promises that all find the same matches.
+		// Its encoder is different assembly code on each architecture, and nobody promises that all find the same matches.
 		{"snappy", 0, compress.Codecs.Snappy, "klauspost/compress " + compressVersion + " snappy " + runtime.GOARCH},
 	}
 }
@@ -56,13 +56,13 @@ func (f Format) Compression() string { return f.name }
 // Level is the codec's level as an intent records it, 0 for snappy, which has none.
 func (f Format) Level() int { return f.level }
 
-// Ext is the extension of keys. The compression is inside of the object, so no reader is told by the name.
+// Ext is the extension of keys. The compression is inside the object, so the name does not show it.
 func (Format) Ext() string { return "parquet" }
 
 // ContentType is the media type of the object.
 func (Format) ContentType() string { return "application/vnd.apache.parquet" }
 
-// Writer is what manifests say in `writer`.
+// Writer is the value of `writer` in manifests.
 func (f Format) Writer() string { return writerID + f.name }
 
 // Encoder names everything that shapes bytes: two binaries with the same Encoder write the same bytes for the same rows (contract B1).
@@ -71,24 +71,24 @@ func (f Format) Encoder() string {
 		arrowVersion, f.id)
 }
 
-// Memory is what encoding one object takes at most, bytes, beside what rows.Memory says for its readers: the ids of a row group, a page in each
-// of its three forms (values, page, compressed page) or the dictionary of partition names, the compressor, and the buffers of the readers that
-// JSONL does not have. A record larger than a page takes up to eight times its size on top of that (contract section 4): as it was read, in the
-// page's values, which grow to the next power of two and are moved there, as a page, and compressed.
+// Memory is what encoding one object takes at most, in bytes, besides what rows.Memory says for its readers: the ids of a row group, a page in each
+// of its three forms (values, page, compressed page) or the dictionary of partition names, the compressor, and the buffers of the readers that JSONL
+// does not have. A record larger than a page takes up to eight times its size on top of that (contract section 4): as it was read, in the page's
+// values, which grow to the next power of two and are moved there, as a page, and compressed.
 func (Format) Memory() int64 {
 	ids := max(heldTxIDs, moreBuffers*rows.BufferBytes) // held, or of the reader that reads them once more
 	return int64(ids + spansBytes + max(3*(pageBytes+pageSlack), dictionaryMemory) + pagecodec.Memory + footerMemory + moreBuffers*rows.BufferBytes)
 }
 
-// Encode writes the object of these rows to w. It fails before the first byte when the rows are out of order. w is written to by the caller's
-// goroutine; what was written is no object unless Encode returned nil.
+// Encode writes the object of these rows to w. It fails before the first byte when the rows are out of order. Only the caller's goroutine writes to
+// w. If Encode returns an error, what was written is not an object.
 func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.Stats, error) {
 	stats, err := r.Check()
 	if err != nil {
 		return stages.Stats{}, err
 	}
 	o := &object{w: w}
-	// The library reports some of what goes wrong by a panic. It ends this window and not the broker.
+	// The library reports some errors by a panic, which must end this window and not the broker.
 	err = stages.Guard(func() error { return encode(ctx, f, o, r) })
 	if o.err != nil {
 		err = o.err // whatever the library made of it
@@ -99,7 +99,7 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 	return stats, nil
 }
 
-// object is where the bytes go. It keeps the first error of w, since the library drops some.
+// object passes the bytes on to w. It keeps w's first error, since the library drops some.
 type object struct {
 	w   io.Writer
 	err error

@@ -18,13 +18,13 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// window is a sorted window in memory.
+// window is a sorted in-memory window.
 type window struct {
 	bodies []rowstest.Append
 	parts  []stages.Part
 }
 
-// add appends one push to the partition called name, which comes behind all before it.
+// add appends one push to the partition called name, which must come after all earlier ones.
 func (w *window) add(name string, ts stages.Micros, base int64, records ...stages.Record) {
 	if len(w.parts) == 0 || w.parts[len(w.parts)-1].Name != name {
 		w.parts = append(w.parts, stages.Part{ID: stages.PartitionID(len(w.parts) + 1), Name: name})
@@ -48,7 +48,7 @@ func (w *window) rows(readers int) rows.Rows {
 		Read: rowstest.Read(w.bodies)}
 }
 
-// same is n records of one transaction id and payload.
+// same returns n records with the same transaction id and payload.
 func same(n int, txID, payload string) []stages.Record {
 	out := make([]stages.Record, n)
 	for i := range out {
@@ -57,7 +57,7 @@ func same(n int, txID, payload string) []stages.Record {
 	return out
 }
 
-// text is a JSON string of n bytes.
+// text returns a JSON string of n bytes.
 func text(n int) string { return `"` + strings.Repeat("x", n-2) + `"` }
 
 func write(t testing.TB, f Format, r rows.Rows) []byte {
@@ -79,7 +79,7 @@ func opened(t testing.TB, object []byte) *file.Reader {
 	return f
 }
 
-// groupsOf is the number of rows of each row group.
+// groupsOf returns the number of rows of each row group.
 func groupsOf(t testing.TB, object []byte) (out []int64) {
 	t.Helper()
 	f := opened(t, object)
@@ -89,7 +89,7 @@ func groupsOf(t testing.TB, object []byte) (out []int64) {
 	return out
 }
 
-// roundTrip says in what an object, read back, differs from its window.
+// roundTrip reads an object back and reports where it differs from its window.
 func roundTrip(t testing.TB, f Format, w *window, object []byte) {
 	t.Helper()
 	next, stop := iter.Pull2(f.Decode(bytes.NewReader(object)))

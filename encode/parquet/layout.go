@@ -23,13 +23,13 @@ const (
 	statsBytes      = 1024 // a window with a partition name longer than this, or empty, has no statistics of the names
 )
 
-// What holds memory and shapes no bytes.
+// Values that decide about memory, not about bytes.
 const (
 	batchRows   = 1024                 // values handed to the library at a time
 	heldTxIDs   = 4 << 20              // transaction ids of a group that are held, bytes; of a group with more, they are read once more
 	spansBytes  = groupRows * (32 + 8) // a span for each append; a slice that grows has its last quarter twice
 	pageSlack   = 64 << 10             // levels, and what a codec may add to what it cannot compress
-	moreBuffers = 2                    // beside those of rows.Memory: a reader of its own has two, for the ids
+	moreBuffers = 2                    // besides those of rows.Memory: the separate reader of the ids has two
 	// dictionaryMemory is the library's dictionary at its worst: names so short that a group of different ones fills it.
 	dictionaryMemory = 8 << 20
 	footerMemory     = 2 << 20 // 4 KiB a row group, until the footer is written
@@ -76,7 +76,7 @@ func unbounded(r rows.Rows) bool {
 	return slices.ContainsFunc(r.List.Parts, func(p stages.Part) bool { return p.Name == "" || len(p.Name) > statsBytes })
 }
 
-// properties are all that the library lets its user choose, so that none of its defaults decides over bytes. Pages are ended by us.
+// properties sets all options of the library, so that none of its defaults shapes bytes. Pages are ended by columns.go.
 func (f Format) properties(r rows.Rows) *parquet.WriterProperties {
 	return parquet.NewWriterProperties(
 		parquet.WithCreatedBy("queen-s3"),

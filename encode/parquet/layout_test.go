@@ -14,7 +14,7 @@ import (
 	"queen/stages"
 )
 
-// What a reader sees of a file, byte for byte where docs/formats.md 7.4 fixes it.
+// The structure of a file is exactly as docs/formats.md 7.4 says.
 func TestLayout(t *testing.T) {
 	w := &window{}
 	w.add("a", 10, 0, stages.Record{TxID: []byte("t1"), Payload: []byte("{\r\n\"a\":1}")}, stages.Record{TxID: []byte("t2")})
@@ -49,8 +49,8 @@ group 0: 3 rows
 	}
 }
 
-// What a footer says of the columns, as it stands there: some readers know one kind of annotation and some the other (a string without UTF8 equals
-// nothing for them), and some refuse a root that has a repetition.
+// The footer has both kinds of type annotations, because some readers know only one: without UTF8, a string equals nothing for them. The root has no
+// repetition, which some readers refuse.
 func TestAnnotations(t *testing.T) {
 	w := &window{}
 	w.add("a", 10, 0, same(1, "t", "1")...)
@@ -76,7 +76,7 @@ payload: repetition true, converted true UTF8, logical true
 	}
 }
 
-// describe prints what a file says of itself. A page is type:encoding:values, where 0 is a dictionary and 1 a data page of version 1.
+// describe prints the metadata of a file. A page is type:encoding:values, where type 0 is a dictionary and 1 a data page of version 1.
 func describe(t *testing.T, object []byte) string {
 	t.Helper()
 	f := opened(t, object)
@@ -150,11 +150,11 @@ func pagesOf(t *testing.T, f *file.Reader, g, c int) (out []pageSeen) {
 	return out
 }
 
-// Row groups end where their records say, whatever the appends are and however they are read.
+// The records alone decide where row groups end, not the appends or the way they are read.
 func TestGroups(t *testing.T) {
 	const one = groupWeight - 64 - 1 - 1 // the payload of a record that fills a group
 	for name, c := range map[string]struct {
-		appends []int // records of each
+		appends []int // number of records in each
 		payload string
 		groups  []int64
 	}{
@@ -189,7 +189,7 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// Pages end before a value that takes them above 1 MiB, or at 20,000 values; each chunk has one encoding.
+// A page ends before a value that would take it above 1 MiB, or at 20,000 values. Each chunk has one encoding.
 func TestPages(t *testing.T) {
 	w := &window{}
 	for i := range 30 {
@@ -228,7 +228,7 @@ func TestPages(t *testing.T) {
 	roundTrip(t, zstd(), w, write(t, zstd(), w.rows(3)))
 }
 
-// Statistics are those of the values, in each group, though the buffers that the values stood in are used again.
+// The statistics of each group match its values, although the buffers of the values are reused.
 func TestStatistics(t *testing.T) {
 	w := &window{}
 	for p := range 3_000 {
@@ -253,8 +253,8 @@ func TestStatistics(t *testing.T) {
 	}
 }
 
-// The library forgets the empty name when it looks for the lowest one, and the bound that is too long when it writes both: a window with such a name
-// has no statistics of names at all.
+// A window with an empty or too long partition name has no statistics of names. The library ignores an empty name when it looks for the lowest one,
+// and drops a bound that is too long.
 func TestNamesWithoutStatistics(t *testing.T) {
 	for name, w := range map[string]*window{"empty": {}, "long": {}} {
 		if name == "empty" {
@@ -274,7 +274,7 @@ func TestNamesWithoutStatistics(t *testing.T) {
 	}
 }
 
-// A group whose names take more than the dictionary may is written without one. A chunk with both would list its encodings in random order.
+// A group whose names exceed the limit of the dictionary is written without one. A chunk with both would list its encodings in random order.
 func TestDictionary(t *testing.T) {
 	for _, c := range []struct {
 		partitions int

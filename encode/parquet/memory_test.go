@@ -13,7 +13,7 @@ import (
 	"queen/stages"
 )
 
-// stuck lets some bytes through and then stands still, until it is released; then it takes the rest.
+// stuck lets some bytes through and then blocks until it is released. After that it takes the rest.
 type stuck struct {
 	pass int
 	wait chan struct{}
@@ -26,7 +26,7 @@ func (s *stuck) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// noisy is a window of so many appends, whose text does not compress.
+// noisy returns a window with this number of appends, whose text does not compress.
 func noisy(appends, records, txID, payload int, names bool) *window {
 	r := rand.NewChaCha8([32]byte{1})
 	fill := func(n int) []byte {
@@ -49,7 +49,7 @@ func noisy(appends, records, txID, payload int, names bool) *window {
 	return w
 }
 
-// held is the most that encoding a window takes while the upload stands still after so many bytes, for each of them.
+// held returns the most memory that encoding a window takes when the upload blocks, after each of these numbers of bytes.
 func held(t *testing.T, w *window, readers int, passes ...int) (most int64) {
 	for _, pass := range passes {
 		synctest.Test(t, func(t *testing.T) {
@@ -72,8 +72,7 @@ func held(t *testing.T, w *window, readers int, passes ...int) (most int64) {
 	return most
 }
 
-// What encoding takes is known, wherever the upload stands still: what Memory and rows.Memory say, and not more. What the records themselves take
-// is the test's.
+// Encoding takes no more memory than Memory and rows.Memory say, wherever the upload blocks. The memory of the records themselves belongs to the test.
 func TestMemoryIsKnown(t *testing.T) {
 	const readers = 4
 	for _, c := range []struct {
@@ -95,7 +94,7 @@ func TestMemoryIsKnown(t *testing.T) {
 	}
 }
 
-// A record as large as a push may be takes at most eight times its size more (contract section 4).
+// A record of the maximum size of a push takes at most eight times its size in addition (contract section 4).
 func TestMemoryOfALargeRecord(t *testing.T) {
 	const size = 32<<20 + 1<<10
 	w := noisy(3, 1, 36, size, false)

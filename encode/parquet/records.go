@@ -10,16 +10,16 @@ import (
 	"queen/stages"
 )
 
-// The workers of a stream hand records on in two shapes of bytes, which never leave the process:
+// The workers of a stream pass records on as bytes in one of two shapes, which never leave the process:
 //
 //	ids     for each append: stamp (8), base offset (8), count (4); for each record of it: length of its transaction id (uvarint), length of its
 //	        payload (uvarint), the transaction id
-//	values  for each record: length (uvarint) and bytes of the one value that is asked for
+//	values  for each record: length (uvarint) and bytes of the one value that is needed
 //
-// All of a record is in one piece of the stream, and what stands for its append is in that of its first record.
+// A record is always whole in one piece of the stream. The fields of its append are in the piece of its first record.
 const headBytes = 8 + 8 + 4
 
-// walk goes over the records of an append and checks that they are those that its header names. A shape is its user.
+// walk goes over the records of an append and checks them against its header. Each shape uses it.
 type walk struct {
 	room      rows.Room
 	each      func(stages.Record, error) bool // record, bound once: a loop would allocate for each append
@@ -56,7 +56,7 @@ func (l *walk) record(rec stages.Record, err error) bool {
 	return l.err == nil
 }
 
-// need asks for room for n bytes behind dst.
+// need makes room for n more bytes in dst.
 func (l *walk) need(n int) (err error) {
 	if cap(l.dst)-len(l.dst) < n {
 		l.dst, err = l.room(l.dst, n)
@@ -85,7 +85,7 @@ func ids(room rows.Room) rows.Formatter {
 	return l
 }
 
-// values makes the second shape. A value may lie in scratch, which is of its worker.
+// values makes the second shape. A value may be in scratch, which belongs to its worker.
 func values(of func(rec *stages.Record, scratch *[]byte) []byte) func(rows.Room) rows.Formatter {
 	return func(room rows.Room) rows.Formatter {
 		l := &walk{room: room}
@@ -126,7 +126,7 @@ func value(text []byte) (v, rest []byte, err error) {
 	return text[size : size+int(n)], text[size+int(n):], nil
 }
 
-// value takes the next value of a stream of the second shape. It is good until the next piece is asked for.
+// value takes the next value of a stream of the second shape. It is valid until the next piece is read.
 func (s *stream) value() (v []byte, err error) {
 	if err := s.more(); err != nil {
 		if errors.Is(err, io.EOF) {
@@ -142,10 +142,10 @@ func (s *stream) value() (v []byte, err error) {
 type id struct {
 	at      int // place of its append in the window
 	nth     int // place in its append
-	left    int // records of the append that come behind it
+	left    int // records of the append that come after it
 	ts      stages.Micros
 	offset  int64
-	txID    []byte // good until the next one is asked for
+	txID    []byte // valid until the next one is read
 	payload int    // bytes
 }
 
@@ -156,7 +156,7 @@ type idReader struct {
 	unread bool // last was put back
 }
 
-// next reads the next record into last. It returns io.EOF behind the last one.
+// next reads the next record into last. It returns io.EOF after the last one.
 func (r *idReader) next() error {
 	if r.unread {
 		r.unread = false

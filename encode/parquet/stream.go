@@ -8,14 +8,14 @@ import (
 	"queen/stages"
 )
 
-// stream is one reading of the bodies of a window, from front to back. rows.Pump pushes what it read; who writes columns asks for it when their
-// turn comes, and reads no further ahead than the pump's buffers go.
+// stream reads the bodies of a window once, from front to back. rows.Pump pushes what it has read, and the column writers take it when they need it.
+// So the reading is no further ahead than the pump's buffers.
 type stream struct {
-	pieces chan []byte   // handed on by the pump, in order; closed when it has ended
-	free   chan struct{} // the piece that was handed on last is read
+	pieces chan []byte   // from the pump, in order; closed when it has ended
+	free   chan struct{} // signals that the last piece is read
 	err    error         // of the pump, once pieces is closed
 	held   bool          // the pump waits for free
-	piece  []byte        // the rest of the one that is held
+	piece  []byte        // what is left of the present piece
 	cancel context.CancelFunc
 }
 

@@ -11,24 +11,24 @@ import (
 const (
 	// BufferBytes is the size of a buffer that rows are formatted into.
 	BufferBytes = 5 << 18
-	// runTarget is how many bytes the rows of a run are meant to take when they are formatted: so few that hardly a run needs a second buffer.
+	// runTarget is how many bytes the rows of a run should take when they are formatted: few enough that hardly any run needs a second buffer.
 	runTarget = 1 << 20
-	// lineBytes is about what a record takes in a line beside its weight (stages.RecordWeight): names of members, stamp and offset. It is a guess
-	// that says where runs end, and bounds nothing.
+	// lineBytes is about what a record takes in a line besides its weight (stages.RecordWeight): names of members, stamp and offset. It is an
+	// estimate that decides where runs end, and limits nothing.
 	lineBytes = 40
 )
 
-// Memory is what Pump holds at most with so many readers, in bytes: a buffer for each, and one that is written. A record that does not fit
-// a buffer comes on top of it, one at a time.
+// Memory is what Pump holds at most with this many readers, in bytes: a buffer for each, and one that is being written. A record that does not fit a
+// buffer comes on top of it, one at a time.
 func Memory(readers int) int64 { return int64(max(readers, 1)+1) * BufferBytes }
 
-// Room makes room for n more bytes behind dst. It returns dst, or an empty buffer in its place when dst is full: then what stood in it is on its way, and
-// it may have waited for that. Its error ends the window, and a formatter returns it as it is.
+// Room makes room for n more bytes after dst. It returns dst, or an empty buffer if dst is full: then the content of dst has been passed on, which
+// may have taken a wait. Its error ends the window, and a formatter returns it unchanged.
 type Room func(dst []byte, n int) ([]byte, error)
 
-// Formatter appends the bytes of one append to dst. Each worker has its own, so it may keep scratch space. It must check
-// that the body holds exactly the records that the header names. Before each record it asks Room for what the record takes at most, and appends no
-// more than that. h is good until Append returns.
+// Formatter appends the bytes of one append to dst. Each worker has its own, so it may keep scratch space. It must check that the body holds exactly
+// the records that the header names. Before each record it asks Room for what the record takes at most, and appends no more than that. h is valid
+// until Append returns.
 type Formatter interface {
 	Append(dst []byte, name string, h *stages.Header, body stages.Body) ([]byte, error)
 }
@@ -68,9 +68,9 @@ func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(Room) Form
 
 type run struct {
 	appends     []stages.Append
-	first, last sequence   // what stands at its ends, as far as it is formatted
-	seen        byte       // what touch read, so that the loads are not left out
-	pieces      chan piece // what it takes, in order
+	first, last sequence   // its ends, as far as it is formatted
+	seen        byte       // what touch read, so that the compiler keeps the loads
+	pieces      chan piece // its formatted rows, in order
 }
 
 // piece is some of the formatted rows of a run.
@@ -85,7 +85,7 @@ type pump struct {
 	buffer  int   // size of a buffer, bytes
 	tasks   chan *run
 	written chan []byte // to the worker whose piece was taken: the buffer that was written last, nil = none yet
-	large   []byte      // for a record that fits no buffer; of the worker whose turn it is, until it hands it on
+	large   []byte      // for a record that fits no buffer; belongs to the worker whose turn it is, until it passes it on
 	fail    context.CancelCauseFunc
 }
 
@@ -100,7 +100,7 @@ func (p *pump) measure() {
 	p.buffer = int(min(BufferBytes, lines+lines/4+4<<10)) // a small window takes little
 }
 
-// drive hands runs to the workers, ahead of them at most, and writes each when its turn comes.
+// drive gives runs to the workers, at most `ahead` at a time, and writes each when its turn comes.
 func (p *pump) drive(ctx context.Context, w io.Writer, ahead int) error {
 	rest := p.rows.Appends
 	free := make([]*run, ahead)
@@ -117,7 +117,7 @@ func (p *pump) drive(ctx context.Context, w io.Writer, ahead int) error {
 			t.appends, rest = rest[:n], rest[n:]
 			t.first, t.last = sequence{}, sequence{}
 			flight = append(flight, t)
-			p.tasks <- t // never blocks: its room is that of all runs
+			p.tasks <- t // never blocks: there is room for all runs
 		}
 		t := flight[0]
 		if err := o.write(ctx, t); err != nil {
@@ -157,8 +157,8 @@ func (o *output) write(ctx context.Context, t *run) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		if cap(next.out) <= o.p.buffer { // else it has no other in its place
-			o.p.written <- o.spare // first of all, since who handed the piece on waits for it and for nothing else
+		if cap(next.out) <= o.p.buffer { // a larger one is not replaced
+			o.p.written <- o.spare // before anything else: the worker of this piece waits for it alone
 			o.spare = next.out[:0]
 		}
 		if ctx.Err() != nil {

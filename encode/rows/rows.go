@@ -1,7 +1,7 @@
-// Package rows holds what every file format is given and gives back, and the loop that reads appends ahead of one encoder.
+// Package rows has the input and the output of all file formats, and the loop that reads appends ahead of an encoder.
 //
-// It is not a format and knows no bytes of one: encode/jsonl is the line format, encode/codec the compressors, and
-// encode/registry.go the list of what exists. It is a package of its own because the formats and their registry both need it.
+// It knows no format: encode/jsonl is the line format, encode/codec has the compressors, and encode/registry.go lists what exists. It is a separate
+// package because both the formats and their registry need it.
 package rows
 
 import (
@@ -25,8 +25,7 @@ type Rows struct {
 	Queue, Tenant string
 }
 
-// Row is one record read back from an object. Its Payload is the raw text as it stands there (null for "no payload"),
-// valid until the next row is asked for.
+// Row is one record read back from an object. Its Payload is the raw text in the object (null for "no payload"), valid until the next row is read.
 type Row struct {
 	Partition string
 	Offset    int64
@@ -35,7 +34,7 @@ type Row struct {
 	Payload   []byte
 }
 
-// ErrOrder is wrapped by what is returned for appends out of order: a bug of whoever sorted, not of the data.
+// ErrOrder is wrapped by the errors for appends out of order: a bug in the sorting, not in the data.
 var ErrOrder = errors.New("appends out of order")
 
 // Check verifies that the appends are strictly in the order of an object, as far as can be seen without their headers, and returns what a
@@ -67,7 +66,7 @@ func (r Rows) Check() (stages.Stats, error) {
 	return s, nil
 }
 
-// sequence is where in an object the headers of its appends have come to. It finds those that are out of order, which no place can show.
+// sequence is the last header that was checked in an object. It finds appends that are out of order, which their places in the log cannot show.
 type sequence struct {
 	any       bool
 	name      string
@@ -76,13 +75,13 @@ type sequence struct {
 	base, end int64
 }
 
-// next takes the header of the next append, which is of the partition called name.
+// next checks the header of the next append; name is that of its partition.
 func (s *sequence) next(name string, h *stages.Header) error {
 	here := sequence{true, name, h.Partition, h.TS, h.Base, h.Base + int64(h.Count)}
 	return s.follow(here, here)
 }
 
-// follow goes on to last by way of first, the append that stands next.
+// follow checks that first may come next, and moves on to last.
 func (s *sequence) follow(first, last sequence) error {
 	if s.any && (first.partition == s.partition || first.name == s.name) {
 		fits := first.ts >= s.ts && first.base >= s.end

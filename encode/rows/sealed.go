@@ -5,9 +5,9 @@ import (
 	"queen/stages"
 )
 
-// A payload that nobody could open is a JSON string of the stored bytes in every format, what of them is not UTF-8 as U+FFFD (contract S9).
+// A payload that nobody could open is a JSON string of the stored bytes in every format, with U+FFFD for what is not UTF-8 (contract S9).
 
-// PayloadLen is how many bytes of text the payload of a record is in an object, before a format changes what it has to; 0 = there is none.
+// PayloadLen returns how many bytes of text a record's payload takes in an object, before any changes that a format has to make; 0 = there is none.
 func PayloadLen(rec *stages.Record) int {
 	if rec.Sealed {
 		return jsontext.LossyLen(rec.Payload)

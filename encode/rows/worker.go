@@ -28,8 +28,7 @@ func (k *worker) work(ctx context.Context) {
 	}
 }
 
-// touchNames is how many names are looked at together: with many partitions each lies somewhere else in memory, and so their cache misses
-// overlap.
+// touchNames is how many names are loaded together. With many partitions, their names are scattered in memory; this way their cache misses overlap.
 const touchNames = 32
 
 // touch loads a byte of the names of the next appends.
@@ -46,7 +45,7 @@ func (k *worker) format(ctx context.Context) error {
 	t := k.t
 	next := 0
 	out := k.spare[:0]
-	var h stages.Header // one for all appends: it is handed on by its address
+	var h stages.Header // one for all appends, since it is passed by address
 	var at sequence
 	err := k.p.rows.Read(ctx, t.appends, func(i int, body stages.Body) error {
 		if i != next || i >= len(t.appends) {
@@ -97,7 +96,7 @@ func (k *worker) room(ctx context.Context, dst []byte, n int) ([]byte, error) {
 		}
 		return k.spare[:0], nil
 	}
-	// It is taken when it is the run's turn and all before it is written.
+	// The piece is taken when it is the run's turn and everything before it is written.
 	if err := k.hand(ctx, k.spare[:0], false); err != nil {
 		return nil, err
 	}
@@ -108,7 +107,7 @@ func (k *worker) room(ctx context.Context, dst []byte, n int) ([]byte, error) {
 	return k.p.large[:0], nil
 }
 
-// hand waits until it is the run's turn and all before out is written or being written, and hands out on.
+// hand waits until it is the run's turn and everything before out is written or being written, and passes out on.
 func (k *worker) hand(ctx context.Context, out []byte, end bool) error {
 	select {
 	case k.t.pieces <- piece{out, end}:

@@ -1,5 +1,4 @@
-// Package rowstest has windows in memory, for the tests of formats and of what reads their objects back. It is no store: package segment has the
-// appends of a broker.
+// Package rowstest has in-memory windows, for tests of formats and of what reads their objects back. The real store is in package segment.
 package rowstest
 
 import (
@@ -13,7 +12,7 @@ import (
 type Append struct {
 	H   stages.Header
 	All []stages.Record
-	Err error // behind the records
+	Err error // after the records
 }
 
 var _ stages.Body = Append{}
@@ -35,7 +34,7 @@ func (a Append) Records() iter.Seq2[stages.Record, error] {
 	}
 }
 
-// Read returns what reads these appends for encode.Rows: the Off of an append of the listing is its index here.
+// Read returns the Read function of encode.Rows for these appends: the Off of an append of the listing is its index here.
 func Read(all []Append) func(ctx context.Context, appends []stages.Append, into func(int, stages.Body) error) error {
 	return func(ctx context.Context, appends []stages.Append, into func(int, stages.Body) error) error {
 		for i, a := range appends {

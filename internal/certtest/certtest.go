@@ -1,4 +1,4 @@
-// Package certtest signs the certificates of nodes for tests: an authority, and what a node gets from it, as files in PEM.
+// Package certtest makes certificates for tests: of an authority, and of the nodes that it signs, as PEM files.
 package certtest
 
 import (
@@ -24,7 +24,7 @@ type Authority struct {
 	cert *x509.Certificate
 }
 
-// New makes an authority, whose files go with the test.
+// New makes an authority. Its files are removed with the test.
 func New(t *testing.T) *Authority {
 	t.Helper()
 	a := &Authority{dir: t.TempDir(), key: newKey(t)}
@@ -37,7 +37,7 @@ func New(t *testing.T) *Authority {
 	return a
 }
 
-// Node gives the certificate of a node at a host, a name or an IP address, and its key.
+// Node returns the files with the certificate and the key of a node at a host, which is a name or an IP address.
 func (a *Authority) Node(t *testing.T, host string) (cert, key string) {
 	t.Helper()
 	k := newKey(t)
@@ -67,7 +67,7 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 func (a *Authority) sign(t *testing.T, c *x509.Certificate, key *ecdsa.PublicKey) []byte {
 	t.Helper()
 	c.SerialNumber, c.Subject = big.NewInt(1), pkix.Name{CommonName: "queen"}
-	c.NotBefore, c.NotAfter = time.Unix(0, 0), time.Unix(1<<32, 0) // a bubble's clock stands in 2000
+	c.NotBefore, c.NotAfter = time.Unix(0, 0), time.Unix(1<<32, 0) // the clock of a synctest bubble starts in 2000
 	parent := a.cert
 	if parent == nil {
 		parent = c

@@ -1,7 +1,8 @@
-// Package crashdisk is pebble's disk in memory that can be copied as a crash leaves it, for tests that copy it while others use it. The disk of the raft log,
-// which is no vfs, is package crashwal.
+// Package crashdisk is pebble's in-memory disk that can be copied as a crash would leave it, for tests that copy it while it is in use. The disk of
+// the raft log, which is not a vfs, is package crashwal.
 //
-// pebble's own (v2.1) takes its lock twice for reading in Link and in Lock, and CrashClone takes it for writing: when one comes between, nobody goes on.
+// In pebble's own (v2.1), Link and Lock take the read lock twice, and CrashClone takes the write lock. When that comes in between, all of them wait
+// for ever. This package prevents that.
 package crashdisk
 
 import (
@@ -14,27 +15,27 @@ import (
 // FS is such a disk.
 type FS struct {
 	*vfs.MemFS
-	twice sync.Mutex // over what takes the lock twice, and copies
+	twice sync.Mutex // held by Link, Lock and CrashClone
 }
 
-// New returns an empty one.
+// New returns an empty disk.
 func New() *FS { return &FS{MemFS: vfs.NewCrashableMem()} }
 
-// Link is that of vfs.FS.
+// Link implements vfs.FS.
 func (f *FS) Link(oldname, newname string) error {
 	f.twice.Lock()
 	defer f.twice.Unlock()
 	return f.MemFS.Link(oldname, newname)
 }
 
-// Lock is that of vfs.FS.
+// Lock implements vfs.FS.
 func (f *FS) Lock(name string) (io.Closer, error) {
 	f.twice.Lock()
 	defer f.twice.Unlock()
 	return f.MemFS.Lock(name)
 }
 
-// CrashClone returns what a crash at this moment leaves. It stands still while operations go on, and the other way round.
+// CrashClone returns the disk that a crash at this moment would leave. No other operation runs meanwhile.
 func (f *FS) CrashClone(cfg vfs.CrashCloneCfg) *FS {
 	f.twice.Lock()
 	defer f.twice.Unlock()

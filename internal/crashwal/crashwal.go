@@ -1,11 +1,11 @@
-// Package crashwal is a disk in memory for github.com/hashicorp/raft-wal that can crash: it knows of every byte and every
-// directory entry whether it was synced, and CrashClone gives the disk that a machine would find after a power cut.
+// Package crashwal is an in-memory disk for github.com/hashicorp/raft-wal that can crash. It tracks for every byte and every directory entry whether
+// it was synced, and CrashClone returns the disk that a machine would find after a power cut.
 //
-// It is for tests of the raft log in one process (the broker's simulation): no files, no fsync, any moment as the crash. It is
-// not a store: production opens raft-wal on its own fs package and on the meta file of broker/raftnode (raft/meta); what a sync
-// makes durable with those is what is kept here. It does not play read errors or a full disk.
+// It is for tests of the raft log within one process (the broker's simulation): there are no files and no fsync, and a crash can come at any moment.
+// Production opens raft-wal on its own fs package and on the meta file of broker/raftnode (raft/meta); this disk keeps what a sync makes durable with
+// those. It does not simulate read errors or a full disk.
 //
-// Read FS, then CrashClone; broker/raftnode is who uses it.
+// Read FS, then CrashClone. Package broker/raftnode uses it.
 package crashwal
 
 import (
@@ -30,10 +30,10 @@ const (
 	SegmentSize = 256 << 10
 )
 
-// Op is what happens to the disk at a moment.
+// Op is an operation on the disk.
 type Op string
 
-// The operations of which a hook is told.
+// The operations that a hook is told about.
 const (
 	Create    Op = "create"
 	Write     Op = "write"
@@ -65,7 +65,7 @@ type FS struct {
 
 	mu    sync.Mutex
 	live  map[string]*file // names that a reader sees
-	saved map[string]*file // names that are on the disk for good
+	saved map[string]*file // names that survive a crash
 	meta  meta
 }
 
@@ -75,8 +75,8 @@ var (
 	_ types.ReadableFile = (*reader)(nil)
 )
 
-// New returns an empty disk. hook, when it is not nil, is called at every moment at which a machine may stop, from the goroutine
-// that is about to change the disk, without a lock: it may call CrashClone.
+// New returns an empty disk. hook, if not nil, is called at every moment at which a machine may stop, by the goroutine that changes the disk. No lock
+// is held, so it may call CrashClone.
 func New(hook func(Event)) *FS {
 	return &FS{hook: hook, live: make(map[string]*file), saved: make(map[string]*file), meta: newMeta()}
 }
@@ -97,7 +97,7 @@ func Open(disk *FS) (*wal.WAL, error) {
 // file is one file's bytes. All of it is guarded by FS.mu.
 type file struct {
 	data    []byte   // what a reader sees
-	saved   []byte   // what is on the disk for good
+	saved   []byte   // what survives a crash
 	unsaved []extent // what was written since the last Sync, in order
 }
 
@@ -129,7 +129,7 @@ func (d *FS) tell(e Event) {
 	}
 }
 
-// saveNames makes the folder durable. It needs mu.
+// saveNames makes the folder durable. The caller holds mu.
 func (d *FS) saveNames() {
 	clear(d.saved)
 	for name, f := range d.live {
@@ -279,12 +279,12 @@ func (w *writer) Sync() error {
 	})
 }
 
-// sector is what a disk writes whole or not at all, bytes.
+// sector is the number of bytes that a disk writes completely or not at all.
 const sector = 512
 
-// CrashClone returns the disk that a machine finds when it stops now: all that is durable, and of the rest each name, each
-// sector and a state just being committed with a chance of percent in 100 (rng may be nil when that is 0). The old disk is not
-// changed and may be used on. hook is that of the new disk.
+// CrashClone returns the disk that a machine finds when it stops now: all that is durable, and of the rest each name, each sector and a state just
+// being committed with a chance of percent in 100 (rng may be nil when that is 0). The old disk is not changed and can still be used. hook is that of
+// the new disk.
 func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 	keep := func() bool { return percent > 0 && rng.IntN(100) < percent }
 	d.mu.Lock()

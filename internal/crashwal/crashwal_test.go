@@ -22,8 +22,8 @@ type log struct {
 	first, last uint64
 	vote        string
 	pendingVote string
-	cutting     uint64 // a front truncation to here has begun
-	dropping    uint64 // a back truncation to below here has begun
+	cutting     uint64 // entries before this one are being deleted
+	dropping    uint64 // entries from this one on are being deleted
 }
 
 type crash struct {
@@ -84,10 +84,10 @@ func checkOpen(w *wal.WAL, want log, life int) error {
 	return nil
 }
 
-// runLog stores, votes and truncates, and calls stop at every moment at which a machine may stop. It is told what was acknowledged.
+// runLog stores, votes and truncates, and calls stop at every moment at which a machine may stop, with all that was acknowledged so far.
 func runLog(t *testing.T, stop func(disk *FS, want log, at Event)) {
 	t.Helper()
-	var mu sync.Mutex // the log rotates its segments in a goroutine of its own
+	var mu sync.Mutex // the log creates its next segment in a goroutine of its own
 	var ack log
 	var disk *FS
 	disk = New(func(e Event) {
@@ -138,9 +138,9 @@ func runLog(t *testing.T, stop func(disk *FS, want log, at Event)) {
 	}
 }
 
-// Entries acknowledged by StoreLogs are there after a crash at any moment, whatever part of the rest the disk kept; and the log
-// takes entries again. But for one thing that is raft-wal's own (v0.4.2) and not the disk's: a stop between the sync that fills a
-// file and the commit of the next one leaves a log that refuses every append; broker/raftnode repairs that when it opens one.
+// Entries acknowledged by StoreLogs survive a crash at any moment, whatever unsynced data the disk kept, and the log accepts new entries. There is
+// one exception, caused by raft-wal (v0.4.2) and not by the disk: after a stop between the sync that fills a file and the commit of the next one, the
+// log refuses every append. broker/raftnode repairs that when it opens the log.
 func TestAcknowledgedEntriesSurvive(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	ops := make(map[Op]int)
@@ -175,7 +175,7 @@ func TestAcknowledgedEntriesSurvive(t *testing.T) {
 	t.Logf("%d crashes (%d left a sealed tail), events %v", n, sealed, ops)
 }
 
-// goOn stores behind whatever the log holds, crashes again, and looks for it.
+// goOn appends to the log, crashes again, and looks for the new entry.
 func goOn(disk *FS) error {
 	w, err := Open(disk)
 	if err != nil {
@@ -207,7 +207,7 @@ func goOn(disk *FS) error {
 	return w.Close()
 }
 
-// The rules of what is durable, one by one: the test above would pass on a disk that never loses anything.
+// The simulated disk loses exactly what was not made durable. On a disk that never loses anything, the test above would always pass.
 func TestWhatIsDurable(t *testing.T) {
 	disk := New(nil)
 	lost := func(name string) bool {
@@ -286,7 +286,7 @@ func TestDeleteIsDurable(t *testing.T) {
 	}
 }
 
-// Without the sync the acknowledged entries must be missed: the test above can fail.
+// Without the sync, acknowledged entries are missing. This shows that the test above can fail.
 func TestALyingDiskIsFound(t *testing.T) {
 	disk := New(nil)
 	w, err := Open(disk)
@@ -308,7 +308,7 @@ func TestALyingDiskIsFound(t *testing.T) {
 	}
 }
 
-// A seed gives the same clone each time.
+// The same seed gives the same clone.
 func TestCloneIsDeterministic(t *testing.T) {
 	disk := New(nil)
 	for i := range 20 {

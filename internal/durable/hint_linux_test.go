@@ -1,10 +1,7 @@
 package durable_test
 
 import (
-	"errors"
 	"path/filepath"
-	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -12,8 +9,8 @@ import (
 	"queen/internal/durable"
 )
 
-// TestBeginWriting: a file of any kind is taken, also one for which the system knows nothing of it; a fault is told.
-func TestBeginWriting(t *testing.T) {
+// TestTryBeginWriting checks that any file is accepted, even if the system does not support the call for it, and that it can be written and synced as before.
+func TestTryBeginWriting(t *testing.T) {
 	disk, err := vfs.Default.Create(filepath.Join(t.TempDir(), "file"), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
@@ -22,22 +19,18 @@ func TestBeginWriting(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	null, err := vfs.Default.OpenReadWrite("/dev/null", vfs.WriteCategoryUnspecified) // ESPIPE
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, f := range []vfs.File{disk, memory, null} {
-		if _, err := f.Write([]byte("some bytes")); err != nil {
-			t.Fatal(err)
+	for name, f := range map[string]vfs.File{"of the system": disk, "in memory": memory, "that is not open": descriptor{disk}} { // the last: EBADF
+		for range 2 {
+			if _, err := f.Write([]byte("some bytes")); err != nil {
+				t.Errorf("a file %s: %v", name, err)
+			}
+			durable.TryBeginWriting(f, 0, 10)
 		}
-		if err := durable.BeginWriting(f, 0, 10); err != nil {
-			t.Error(err)
+		if err := f.Sync(); err != nil {
+			t.Errorf("a file %s: %v", name, err)
 		}
 	}
-	if err := durable.BeginWriting(descriptor{null}, 5, 10); !errors.Is(err, syscall.EBADF) || !strings.Contains(err.Error(), "10 bytes from byte 5") {
-		t.Errorf("a file that is not open: %v", err)
-	}
-	for _, f := range []vfs.File{disk, memory, null} {
+	for _, f := range []vfs.File{disk, memory} {
 		if err := f.Close(); err != nil {
 			t.Error(err)
 		}

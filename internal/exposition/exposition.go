@@ -2,7 +2,7 @@
 // family that has no samples yet, which looks to a dashboard like a broker without a sink, and writes a bucket of one MiB as 1.048576e+06,
 // which no query for le="1048576" finds.
 //
-// It collects nothing and knows no metric: what it is given is what it writes, families in their order, labels in theirs.
+// It collects nothing and knows no metrics. It writes what it is given, and keeps the order of families and labels.
 package exposition
 
 import (
@@ -22,7 +22,7 @@ import (
 // ContentType is what the text is served as.
 const ContentType = "text/plain; version=0.0.4; charset=utf-8"
 
-// Write gathers and writes. A family that several gatherers have (one a tenant) is written once, where it came first, and its series are
+// Write gathers and writes. A family that several gatherers have (one for each tenant) is written once, where it came first, and its series are
 // sorted by their labels. Its error is a gatherer's, or the writer's, or names a family that gatherers have with two types.
 func Write(w io.Writer, gatherers []prometheus.Gatherer) error {
 	families, err := join(gatherers)
@@ -39,7 +39,7 @@ func Write(w io.Writer, gatherers []prometheus.Gatherer) error {
 	return err
 }
 
-// join puts families of one name together, in the order in which they come up.
+// join merges families of the same name, in the order in which they first appear.
 func join(gatherers []prometheus.Gatherer) (all []*dto.MetricFamily, err error) {
 	at := map[string]*dto.MetricFamily{}
 	for _, g := range gatherers {
@@ -92,7 +92,7 @@ func write(b *bytes.Buffer, f *dto.MetricFamily) error {
 	return nil
 }
 
-// labels are those of a series, without braces.
+// labels returns the labels of a series, without braces.
 func labels(pairs []*dto.LabelPair) string {
 	escape := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
 	var b strings.Builder
@@ -125,7 +125,7 @@ func sample(b *bytes.Buffer, name, labels string, v float64) {
 	b.WriteString(" " + number(v) + "\n")
 }
 
-// number prints a whole number as such, and no exponent where a person would not.
+// number prints whole numbers as such, and an exponent only for huge values.
 func number(v float64) string {
 	if math.Abs(v) < 1e21 {
 		return strconv.FormatFloat(v, 'f', -1, 64)

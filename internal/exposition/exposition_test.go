@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// families gathers what it is.
+// families is a Gatherer that returns itself.
 type families []*dto.MetricFamily
 
 func (f families) Gather() ([]*dto.MetricFamily, error) { return f, nil }
@@ -64,7 +64,7 @@ size_count 2
 	if d := cmp.Diff(want, b.String()); d != "" {
 		t.Errorf("-want +got:\n%s", d)
 	}
-	parser := expfmt.NewTextParser(model.UTF8Validation) // what a scraper reads is what was meant
+	parser := expfmt.NewTextParser(model.UTF8Validation) // a scraper must read what was meant
 	read, err := parser.TextToMetricFamilies(&b)
 	if err != nil {
 		t.Fatal(err)

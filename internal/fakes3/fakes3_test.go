@@ -15,7 +15,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// client is a plain HTTP client of the server, without any SDK.
+// client returns a plain HTTP client for the server, without an SDK.
 func client(s *Server) *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: s.Dial, DisableCompression: true}}
 }
@@ -173,7 +173,7 @@ func TestRules(t *testing.T) {
 	})
 }
 
-// A server that is closed while requests are held ends them and leaves no goroutine.
+// Closing the server ends held requests and leaves no goroutine behind.
 func TestCloseEndsHeldRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Options{Bucket: "b"})

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// answer is what an operation says.
+// answer is the answer of an operation.
 type answer struct {
 	status int
 	header http.Header
@@ -67,7 +67,7 @@ func (s *Server) pause(r *http.Request, d time.Duration) bool {
 	return false
 }
 
-// cut closes the connection without another word.
+// cut closes the connection without an answer.
 func cut() { panic(http.ErrAbortHandler) }
 
 func (s *Server) record(r *http.Request) (*Request, Rule) {
@@ -162,7 +162,7 @@ func (s *Server) reply(w http.ResponseWriter, r *http.Request, rec *Request, a a
 }
 
 func (s *Server) trickle(w http.ResponseWriter, r *http.Request, body []byte, distance time.Duration) {
-	// A moment, so that the client has done with its request: one whose answer begins before that may lose the connection.
+	// Wait a moment, so that the client finishes sending its request: if the answer begins before that, it may lose the connection.
 	if !s.pause(r, time.Millisecond) {
 		cut()
 	}
@@ -209,16 +209,32 @@ func (s *Server) operate(rec *Request, data []byte) answer {
 
 func (s *Server) get(rec *Request) answer {
 	o, ok := s.objects[rec.Key]
-	if !ok {
-		if rec.Op == "head" {
-			return answer{status: 404}
-		}
+	switch {
+	case !ok && rec.Op == "head" && s.o.Hide:
+		return answer{status: 403}
+	case !ok && rec.Op == "head":
+		return answer{status: 404}
+	case !ok && s.o.Hide:
+		return failure(403, "AccessDenied", "Access Denied")
+	case !ok:
 		return failure(404, "NoSuchKey", "The specified key does not exist.")
 	}
 	a := answer{status: 200, body: o.data, header: http.Header{"Etag": {o.etag}, "Content-Type": {o.contentType}}}
 	if rec.Op == "head" {
 		a.header.Set("Content-Length", strconv.Itoa(len(o.data)))
 		a.body = nil
+		return a
+	}
+	if tag := rec.Header.Get("If-Match"); tag != "" && tag != o.etag {
+		return failure(412, "PreconditionFailed", "At least one of the pre-conditions you specified did not hold")
+	}
+	var from int
+	if n, _ := fmt.Sscanf(rec.Header.Get("Range"), "bytes=%d-", &from); n == 1 {
+		if from >= len(o.data) {
+			return failure(416, "InvalidRange", "The requested range is not satisfiable")
+		}
+		a.status, a.body = 206, o.data[from:]
+		a.header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", from, len(o.data)-1, len(o.data)))
 	}
 	return a
 }

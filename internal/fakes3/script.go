@@ -46,9 +46,9 @@ type Rule struct {
 	Op    string // "" = any
 	Key   string // path.Match pattern over the whole key or its last segment; "" = any
 	Part  int    // number of a multipart_part; 0 = any
-	Skip  int    // so many matching requests pass first
-	Times int    // then it acts so often; 0 = always
-	Pass  int    // of each so many requests on which it would act, one passes; 0 = none
+	Skip  int    // this many matching requests pass first
+	Times int    // then it acts this many times; 0 = always
+	Pass  int    // one in this many of the requests on which it would act passes; 0 = none
 
 	Delay time.Duration   // before anything else
 	Hold  <-chan struct{} // wait for it after the body was read; nil = do not wait
@@ -68,7 +68,7 @@ type Rule struct {
 	seen int
 }
 
-// Script adds rules behind those there are.
+// Script adds rules after the existing ones.
 func (s *Server) Script(rules ...Rule) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,10 +1,10 @@
 // Package fakes3 is a scripted S3 server for tests: objects in memory, every request recorded, and rules that delay, hold, cut or
 // change any answer.
 //
-// It listens on TCP and on net.Pipe (Dial fits http.Transport.DialContext), so the real AWS SDK runs against it inside
-// testing/synctest, where ten minutes of back-off take no time. It speaks PUT, GET, HEAD, LIST v2 and multipart, of one bucket in
-// path style, and checks signatures when it is given a secret (sigv4.go). It is not a store: it keeps nothing and knows no
-// versions, permissions or ranges. script.go has the rules, handle.go the operations.
+// It listens on TCP and on net.Pipe (Dial fits http.Transport.DialContext), so the real AWS SDK runs against it inside testing/synctest, where ten
+// minutes of back-off take no time. It speaks PUT, GET, HEAD, LIST v2 and multipart, of one bucket in path style, and checks signatures when it is
+// given a secret (sigv4.go). It is not a real store: it keeps nothing on disk and has no versions or permissions. script.go has the rules, handle.go
+// the operations.
 package fakes3
 
 import (
@@ -20,10 +20,12 @@ import (
 type Options struct {
 	Bucket string
 	Secret string // not empty: requests must be signed with it; Accept names others
-	// Now is the server's clock: it dates answers, and a request that is dated 15 minutes off it is refused. nil: any date is good.
+	// Now is the server's clock: it dates answers, and it refuses a request whose date is more than 15 minutes off. nil: any date is accepted.
 	Now func() time.Time
-	// Proxy changes a request before its signature is checked, as a front end on the way would.
+	// Proxy changes a request before its signature is checked, as a front end in between would.
 	Proxy func(r *http.Request)
+	// Hide answers 403 for a key that is not there, as AWS does when the access key lacks s3:ListBucket.
+	Hide bool
 	// ETag makes the tag of an object or part; nil: its quoted MD5.
 	ETag func(data []byte) string
 }
@@ -78,7 +80,7 @@ func (s *Server) ListenTCP() (endpoint string, err error) {
 	return "http://" + l.Addr().String(), nil
 }
 
-// Endpoint is what a client that uses Dial may call the server.
+// Endpoint returns the URL for clients that use Dial.
 func (s *Server) Endpoint() string { return "http://fakes3.test" }
 
 // Dial connects to the server whatever the address. A deaf server accepts and never reads.
@@ -101,7 +103,7 @@ func (s *Server) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return nil, errors.New("connection refused")
 }
 
-// Deaf makes connections from now on be accepted and never read, or served again.
+// Deaf sets whether new connections are accepted but never read.
 func (s *Server) Deaf(on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,7 +146,7 @@ func (s *Server) Keys() []string {
 	return sortedKeys(s.objects)
 }
 
-// OpenUploads is how many multipart uploads were begun and neither completed nor aborted.
+// OpenUploads returns how many multipart uploads were begun and neither completed nor aborted.
 func (s *Server) OpenUploads() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,7 +164,7 @@ func (s *Server) Requests() []Request {
 	return out
 }
 
-// pipeListener hands the server ends of pipes to http.Server.
+// pipeListener passes the server ends of pipes to http.Server.
 type pipeListener struct {
 	conns chan net.Conn
 	done  chan struct{}

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// Credentials are what a server accepts.
+// Credentials are the keys that a server accepts.
 type Credentials struct{ Access, Secret, Token string }
 
 // Accept makes these the only credentials that are taken from now on.
@@ -26,7 +26,7 @@ func (s *Server) Accept(c Credentials) {
 // maxSkew is how far the date of a request may be from the server's clock.
 const maxSkew = 15 * time.Minute
 
-// admit checks the date, the keys and the signature of a request, as far as the server was told of any. ok = it may go on.
+// admit checks the date, the keys and the signature of a request, as far as the server was given any. ok = the request is accepted.
 func (s *Server) admit(r *http.Request, body []byte) (a answer, ok bool) {
 	if s.o.Now != nil {
 		date, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))

@@ -1,4 +1,4 @@
-// Package heaptest measures what lives on the heap, for tests that hold code to the memory that it promises.
+// Package heaptest measures the live heap, for tests that check how much memory code takes.
 package heaptest
 
 import "runtime"

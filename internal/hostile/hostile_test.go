@@ -25,7 +25,7 @@ func TestFlipChangesOneBit(t *testing.T) {
 	}
 }
 
-// note is a T that remembers whether it failed.
+// note is a T that records whether it failed.
 type note struct {
 	testing.TB
 	failed bool

@@ -1,8 +1,7 @@
 // Package jsontext checks and cuts JSON text in one pass, without decoding, copying or changing a byte of it.
 //
-// It is the door through which producers' payloads enter the broker: what passes is one RFC 8259 value of valid UTF-8, at most
-// MaxDepth deep, and the slice handed out is the producer's own text (contract S9, R6). It differs from encoding/json.Valid on
-// purpose:
+// All payloads of producers enter the broker through it. What it accepts is one RFC 8259 value of valid UTF-8, at most MaxDepth deep, and the slice
+// that it returns is the producer's own text (contract S9, R6). It differs from encoding/json.Valid on purpose:
 //
 //   - bytes that are not UTF-8 (overlong forms, surrogate halves as three bytes, 0xf5 and above) are refused; encoding/json takes
 //     them and later replaces them;

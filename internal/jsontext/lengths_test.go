@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// TestStringsOfEveryLength: strings are stepped over by words and blocks of words, so one byte that has to be looked at is put at each place of
-// strings of each length, as a value, as a name and inside of a value, with little and with much behind it.
+// TestStringsOfEveryLength checks strings of every length with one special byte at each position, because strings are scanned in words and blocks of
+// words. They are values, names and parts of values, with little or much text after them.
 func TestStringsOfEveryLength(t *testing.T) {
 	odd := []string{"x", `\n`, `\"`, `\\`, "\x1f", "\n", "é", "🛒", "\xff", `\x`, `\u12g4`, "\x7f"}
 	for n := range 90 {
@@ -34,7 +34,7 @@ func TestStringsOfEveryLength(t *testing.T) {
 	}
 }
 
-// TestReset: a cursor that failed in the middle of a text reads the next one as a new one would.
+// TestReset checks that a cursor that failed halfway reads the next text like a new one.
 func TestReset(t *testing.T) {
 	c := NewCursor([]byte(`[[{"a":[{"b`))
 	if _, err := c.Value(); err == nil {

@@ -2,7 +2,7 @@ package jsontext
 
 import "unicode/utf8"
 
-// AppendLossy appends bytes of any kind as a JSON string, what is not UTF-8 as U+FFFD.
+// AppendLossy appends any bytes as a JSON string, with U+FFFD for what is not UTF-8.
 func AppendLossy(dst, b []byte) []byte {
 	dst = append(dst, '"')
 	for len(b) > 0 {
@@ -13,7 +13,7 @@ func AppendLossy(dst, b []byte) []byte {
 	return append(dst, '"')
 }
 
-// LossyLen is how many bytes AppendLossy appends.
+// LossyLen returns how many bytes AppendLossy appends.
 func LossyLen(b []byte) int {
 	var one [16]byte
 	length := 2

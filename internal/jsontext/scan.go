@@ -59,9 +59,9 @@ func space(b []byte, i int) (next int, breaks bool) {
 	return i, breaks
 }
 
-// scan checks the value that starts at i (no white space before it) and returns where it ends. It loops and keeps its levels in
-// st, so depth costs one bit a level and no Go stack. What most texts are made of, strings without anything to look at and no white space
-// between tokens, is stepped over here; all else by the functions below, which alone know what is wrong.
+// scan checks the value that starts at i (no white space before it) and returns where it ends. It loops and keeps its levels in st, so depth costs
+// one bit a level and no Go stack. Most texts are strings without special bytes, and no white space between tokens: the loop itself steps over those.
+// The functions below do the rest, and find all errors.
 func scan(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 	depth := 0      // levels open; level n is bit n-1
 	object := false // what the innermost one is
@@ -111,7 +111,7 @@ func scan(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 	}
 }
 
-// quick returns the place behind the string that starts at i, if there is one with nothing in it to look at; else 0.
+// quick returns the place after the string that starts at i, if there is one without special bytes; else 0.
 func quick(b []byte, i int) int {
 	if i >= len(b) || b[i] != '"' {
 		return 0
@@ -292,7 +292,7 @@ func skip(b []byte, i int) int {
 		}
 		i += 8
 	}
-	for i+32 <= len(b) { // four words at a time up to the first byte to look at, which long ones have at their end
+	for i+32 <= len(b) { // four words at a time up to the first special byte, which in long strings is mostly the end
 		w := b[i : i+32]
 		if special(binary.LittleEndian.Uint64(w))|special(binary.LittleEndian.Uint64(w[8:]))|
 			special(binary.LittleEndian.Uint64(w[16:]))|special(binary.LittleEndian.Uint64(w[24:])) != 0 {

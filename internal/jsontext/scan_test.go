@@ -6,7 +6,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 	"unicode/utf8"
 )
 
@@ -17,7 +16,7 @@ func TestScanAccepts(t *testing.T) {
 		breaks   bool
 	}{
 		{`null`, `null`, Null, false},
-		{" \t\r\n5 \n", `5`, Number, false}, // line breaks around the value are not in it
+		{" \t\r\n5 \n", `5`, Number, false}, // line breaks around the value do not belong to it
 		{`{"total":42.00}`, `{"total":42.00}`, Object, false},
 		{`1e400`, `1e400`, Number, false},
 		{`-0`, `-0`, Number, false},
@@ -31,7 +30,7 @@ func TestScanAccepts(t *testing.T) {
 		{"[[],{} ,[1, true,false,null]]", "[[],{} ,[1, true,false,null]]", Array, false},
 		{"[1\n,2]", "[1\n,2]", Array, true},
 		{"[1,\n2]", "[1,\n2]", Array, true},
-		{"[1,\r2]", "[1,\r2]", Array, true}, // to some readers a CR ends a line
+		{"[1,\r2]", "[1,\r2]", Array, true}, // some readers take a CR for the end of a line
 		{"{\"a\"\n:1}", "{\"a\"\n:1}", Object, true},
 		{`{"":""}`, `{"":""}`, Object, false},
 		{`{"a":{},"b":[],"c":[{},1,{"d":[]},[],"e"],"f":""}`, `{"a":{},"b":[],"c":[{},1,{"d":[]},[],"e"],"f":""}`, Object, false},
@@ -117,24 +116,22 @@ func TestDepth(t *testing.T) {
 		}
 	}
 	for _, b := range [][]byte{nest(MaxDepth + 1), objects(MaxDepth + 1), nest(1_000_000), bytes.Repeat([]byte(`[{"a":`), 1_000_000)} {
-		begin := time.Now()
 		_, err := Scan(b)
 		var e *Error
 		if !errors.As(err, &e) || e.Reason != reasonDepth {
 			t.Errorf("%d bytes of brackets: %v", len(b), err)
-		}
-		if d := time.Since(begin); d > time.Second {
-			t.Errorf("%d bytes of brackets took %v", len(b), d)
+		} else if e.Offset > 5*MaxDepth { // {"a": is one level
+			t.Errorf("%d bytes of brackets were read up to byte %d", len(b), e.Offset)
 		}
 	}
-	// One cursor serves many values: levels of one must not show in the next.
+	// One cursor reads many values: the levels of one must not count for the next.
 	c := NewCursor([]byte(`[{"a":[1]},[[{}]],{"b":{}}]`))
 	if err := c.Array(func(int) error { _, err := c.Value(); return err }); err != nil {
 		t.Error(err)
 	}
 }
 
-// walk cuts a text down to its scalars by Object and Array, so that every byte is passed by the cursor's own walking.
+// walk descends into objects and arrays down to the scalars, so that the cursor itself passes every byte.
 func walk(c *Cursor, depth int) error {
 	kind, _ := c.Peek()
 	switch {
@@ -147,8 +144,8 @@ func walk(c *Cursor, depth int) error {
 	return err
 }
 
-// FuzzAgrees: Scan takes exactly what encoding/json and unicode/utf8 both take; what it cuts is the text without the white space
-// around it; Breaks says whether a CR or LF is in it; a refusal lies in the text; and walking agrees with scanning.
+// FuzzAgrees checks that Scan accepts exactly what both encoding/json and unicode/utf8 accept. It returns the text without surrounding white space,
+// Breaks reports whether that has a CR or LF, and the position of an error is in the text. Walking gives the same result as scanning.
 func FuzzAgrees(f *testing.F) {
 	for _, s := range []string{
 		"", "null", " [1,2.5e-3,{\"a\":\"\\u00e9\\ud800\"}]\r\n", `{"a":{"b":[]},"c":"\\\""}`, "\"a\xffb\"", "\"\xed\xa0\x80\"",
@@ -170,7 +167,7 @@ func FuzzAgrees(f *testing.F) {
 		}
 		var deep *Error
 		if errors.As(err, &deep) && deep.Reason == reasonDepth {
-			return // levels that a caller enters himself are not counted
+			return // levels that the caller enters itself do not count
 		}
 		if (werr == nil) != want {
 			t.Fatalf("walk(%q): %v, want accepted %v", b, werr, want)
@@ -220,7 +217,7 @@ func checkUnquote(t *testing.T, v Value) {
 	}
 }
 
-// payload250 is like what producers send: 250 bytes, short strings and numbers.
+// payload250 is a typical payload: 250 bytes, short strings and numbers.
 const payload250 = `{"orderId":"ord-2026-000123456","customer":{"id":482910,"name":"Maria Rossi","vip":true},"items":[{"sku":"A-1002","qty":2,"price":19.90},{"sku":"B-77","qty":1,"price":5.00}],"total":44.80,"currency":"EUR","note":null,"ts":"2026-10-03T06:37:37.501942Z"}`
 
 func BenchmarkValue250(b *testing.B) {

@@ -13,17 +13,18 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf16"
 
 	"github.com/rs/zerolog"
 )
 
-// Component is the field that names who speaks: queen-s3 for the sink, boot, broker.
+// Component is the field that names the source of a line: queen-s3 for the sink, boot, broker.
 const Component = "component"
 
 // timeLayout is the stamp of a line: UTC, milliseconds.
 const timeLayout = "2006-01-02T15:04:05.000Z"
 
-// New returns the logger of a process, at level info. Lines go to w, one Write each; asJSON picks the other shape.
+// New returns the logger of a process, at level info. Lines go to w, one Write each; asJSON selects JSON lines.
 func New(w io.Writer, asJSON bool, now func() time.Time) zerolog.Logger {
 	if !asJSON {
 		w = &writer{to: w}
@@ -31,7 +32,7 @@ func New(w io.Writer, asJSON bool, now func() time.Time) zerolog.Logger {
 	return zerolog.New(zerolog.SyncWriter(w)).Level(zerolog.InfoLevel).Hook(stamp{now})
 }
 
-// Named returns log speaking for a component.
+// Named returns the logger of a component.
 func Named(log zerolog.Logger, component string) zerolog.Logger {
 	return log.With().Str(Component, component).Logger()
 }
@@ -55,7 +56,7 @@ type writer struct {
 
 var _ io.Writer = (*writer)(nil)
 
-// Write implements io.Writer: event is one JSON object. An event that is none is written as it is, rather than lost.
+// Write implements io.Writer: event is one JSON object. Anything else is written unchanged, rather than lost.
 func (w *writer) Write(event []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -124,6 +125,8 @@ func (l *line) add(key string, raw json.RawMessage) {
 	default:
 		if raw[0] == '"' {
 			text = value(text)
+		} else {
+			text = list(text)
 		}
 		l.pairs = append(l.pairs, [2]string{key, text})
 	}
@@ -131,15 +134,35 @@ func (l *line) add(key string, raw json.RawMessage) {
 
 // value quotes a string that would not be read back as one word.
 func value(text string) string {
-	if text == "" || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r == '"' || r == '=' || r == 0x7f || r == '\uFFFD' }) {
+	if text == "" || strings.ContainsFunc(text, func(r rune) bool { return r == ' ' || r == '"' || r == '=' || r == '\uFFFD' || unprinted(r) }) {
 		return strconv.Quote(text)
 	}
 	return text
 }
 
-// oneLine keeps control bytes of a message from making a second line.
+// list escapes non-printable characters in the JSON of a list, where they can only be inside of strings.
+func list(text string) string {
+	if !strings.ContainsFunc(text, unprinted) {
+		return text
+	}
+	var out strings.Builder
+	for _, r := range text {
+		if !unprinted(r) {
+			out.WriteRune(r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			fmt.Fprintf(&out, `\u%04x`, unit)
+		}
+	}
+	return out.String()
+}
+
+func unprinted(r rune) bool { return !strconv.IsPrint(r) }
+
+// oneLine escapes non-printable characters of a message: they could begin a second line, or reverse the direction of this one.
 func oneLine(text string) string {
-	if !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+	if !strings.ContainsFunc(text, unprinted) {
 		return text
 	}
 	quoted := strconv.Quote(text)

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -58,15 +60,55 @@ func TestNotAnEvent(t *testing.T) {
 	}
 }
 
+// FuzzOneLine checks that every log entry is one line of printable characters, and that each value can be read back: none can end the line or pass
+// for another.
 func FuzzOneLine(f *testing.F) {
 	f.Add("queue", "orders", "message")
 	f.Add("a\nb", "\xff", "\r\n")
-	f.Fuzz(func(t *testing.T, key, val, msg string) {
+	f.Add("a\u0085b", "a\u2028b", "\u202etxet") // some readers take these for line ends, and one reverses the text
+	f.Fuzz(func(t *testing.T, first, second, msg string) {
 		var out bytes.Buffer
 		log := New(&out, false, clock)
-		log.Info().Str("k", val).Str("q", key).Msg(msg)
-		if got := out.String(); strings.Count(got, "\n") != 1 || !strings.HasSuffix(got, "\n") {
-			t.Fatalf("not one line: %q", got)
+		log.Info().Msg(msg)
+		head := strings.TrimSuffix(out.String(), "\n") // what comes before the values
+		out.Reset()
+		log.Info().Str("k", first).Str("q", second).Strs("l", []string{first, second}).Msg(msg)
+		line, ended := strings.CutSuffix(out.String(), "\n")
+		if !ended || strings.ContainsFunc(line, unprinted) {
+			t.Fatalf("not one line: %q", out.String())
+		}
+		rest, ok := strings.CutPrefix(line, head)
+		if !ok {
+			t.Fatalf("%q begins otherwise than %q", line, head)
+		}
+		for _, want := range [][2]string{{" k=", first}, {" q=", second}} {
+			var got string
+			if rest, ok = strings.CutPrefix(rest, want[0]); ok {
+				got, rest = word(t, rest)
+			}
+			if valid := string([]rune(want[1])); !ok || got != valid {
+				t.Fatalf("%s%q is read back as %q from %q", want[0], valid, got, line)
+			}
+		}
+		var list []string
+		if err := json.Unmarshal([]byte(strings.TrimPrefix(rest, " l=")), &list); err != nil || !slices.Equal(list, []string{string([]rune(first)), string([]rune(second))}) {
+			t.Fatalf("the list %q, %q is read back as %q, %v from %q", first, second, list, err, rest)
 		}
 	})
+}
+
+// word reads a value as people and programs do: in quotes, or up to the next space.
+func word(t *testing.T, text string) (value, rest string) {
+	if !strings.HasPrefix(text, `"`) {
+		at := strings.IndexByte(text+" ", ' ')
+		return text[:at], text[at:]
+	}
+	quoted, err := strconv.QuotedPrefix(text)
+	if err == nil {
+		value, err = strconv.Unquote(quoted)
+	}
+	if err != nil {
+		t.Fatalf("%q: %v", text, err)
+	}
+	return value, text[len(quoted):]
 }

@@ -46,7 +46,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// A frame that holds more than its page says is an error, and not an allocation.
+// A frame with more data than its page declares gives an error, without allocating for it.
 func TestBomb(t *testing.T) {
 	z := ours(t)
 	bomb := z.Encode(nil, make([]byte, 256<<20))
@@ -61,7 +61,7 @@ func TestBomb(t *testing.T) {
 	}
 }
 
-// What an encoder holds is known.
+// An encoder holds as much memory as its constant says.
 func TestMemory(t *testing.T) {
 	z := &codec{}
 	data, out := noise(8<<20), make([]byte, 9<<20)

@@ -1,8 +1,8 @@
-// Package parquetfile reads the Parquet objects of a lake back, strictly: it accepts what docs/formats.md 7.4 says and nothing else, whatever a
-// general reader would make of it.
+// Package parquetfile reads the Parquet objects of a lake back, strictly: it accepts only what docs/formats.md 7.4 says, even where a general reader
+// accepts more.
 //
-// It goes through arrow-go's column readers and shares no code with encode/parquet, so that a mistake of the writer cannot excuse itself. What
-// a damaged or hostile file can make it hold is bounded by the largest page that the lake may have.
+// It uses arrow-go's column readers, and shares no code with encode/parquet but the codec of pages, so that a mistake of the writer cannot hide
+// itself. A damaged or hostile file can make it hold no more than the largest page that the lake may have.
 package parquetfile
 
 import (
@@ -30,7 +30,7 @@ const (
 	maxPayload   = 49 << 20 // a page of one record as large as a push may be
 )
 
-// File is an object whose footer is as it must be.
+// File is an object with a valid footer.
 type File struct {
 	Queue, Tenant string
 	Records       int64
@@ -102,7 +102,7 @@ func checkEnds(r io.ReaderAt, size int64) (int64, error) {
 	return at, nil
 }
 
-// checkSpelling compares the footer with what its values are written as: it has no member that nobody knows, and none twice.
+// checkSpelling checks that the footer is exactly what its values are written as. So it has no unknown member, and none twice.
 func checkSpelling(r io.ReaderAt, m *metadata.FileMetaData, footer, size int64) error {
 	want, err := m.Serialize(context.Background())
 	if err != nil {
@@ -226,7 +226,7 @@ func checkChunk(chunk *metadata.ColumnChunkMetaData, place int, codec compress.C
 	return nil
 }
 
-// pagesAre tells whether a chunk counts pages of one encoding, and one dictionary if that is it.
+// pagesAre reports whether all pages of a chunk have one encoding, and whether there is a dictionary exactly if the chunk says so.
 func pagesAre(chunk *metadata.ColumnChunkMetaData, encoding parquet.Encoding) bool {
 	dictionaries, data := 0, 0
 	for _, s := range chunk.EncodingStats() {
@@ -242,7 +242,7 @@ func pagesAre(chunk *metadata.ColumnChunkMetaData, encoding parquet.Encoding) bo
 	return data == 1 && (dictionaries == 1) == chunk.HasDictionaryPage()
 }
 
-// bounds are the statistics of a chunk, PLAIN; nil where there are none.
+// bounds returns the statistics of a chunk, PLAIN; nil if there are none.
 func bounds(chunk *metadata.ColumnChunkMetaData) (low, high []byte, nulls int64, err error) {
 	if set, err := chunk.StatsSet(); err != nil || !set {
 		return nil, nil, 0, err

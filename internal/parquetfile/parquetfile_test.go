@@ -17,7 +17,7 @@ import (
 	"queen/stages"
 )
 
-// object writes appends of one record each, of the sorted partitions.
+// object returns a file with appends of one record each, from the sorted partitions.
 func object(t testing.TB, codec string, names []string, payloads ...string) []byte {
 	t.Helper()
 	f, err := encode.Lookup("parquet", codec)
@@ -80,8 +80,8 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-// A byte that is changed, cut or added is found, but for those of statistics in page headers, which the library writes and no reader needs, and
-// of sizes that it only sums up.
+// Every changed, removed or added byte is detected, except in statistics in page headers, which the library writes and no reader needs, and in sizes
+// that it only adds up.
 func TestEveryByteCounts(t *testing.T) {
 	good := object(t, "zstd", []string{"a", "b"}, small...)
 	unseen := 0
@@ -103,7 +103,7 @@ func TestEveryByteCounts(t *testing.T) {
 	}
 }
 
-// A footer that claims to be large is refused before anything is allocated.
+// A footer that claims to be very large is refused before anything is allocated.
 func TestLargeClaims(t *testing.T) {
 	data := object(t, "zstd", []string{"a"}, small...)
 	for _, length := range []uint32{1 << 31, 1<<32 - 1, 65 << 20, uint32(len(data))} {
@@ -115,7 +115,7 @@ func TestLargeClaims(t *testing.T) {
 	}
 }
 
-// A spooled object has no name and goes with its file; a store that fails is said so.
+// A spooled object has no file name and disappears with its file. A read error of the store is returned.
 func TestSpool(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	s, err := parquetfile.Spool(strings.NewReader("object"))
@@ -142,7 +142,7 @@ type failing struct{ err error }
 
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
 
-// Files with some bytes changed, moved or doubled are errors or rows, and take no more than is promised: what FuzzOpen looks for, each time.
+// Files with some bytes changed, moved or duplicated give an error or rows, within the promised memory. This repeats the search of FuzzOpen in every run.
 func TestHostileFiles(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for i := range 1_500 {
@@ -150,7 +150,7 @@ func TestHostileFiles(t *testing.T) {
 		data := object(t, codec, []string{"a", "b"}, small...)
 		for range 1 + r.IntN(4) {
 			at := r.IntN(len(data) - 8)
-			if i%3 == 0 { // the footer decides over what is allocated
+			if i%3 == 0 { // the footer decides what is allocated
 				at = len(data) - 9 - r.IntN(500)
 			}
 			switch r.IntN(3) {
@@ -180,11 +180,12 @@ func bounded(t *testing.T, data []byte, codec string) {
 	}
 }
 
-// mostAllocated bounds what reading a file of up to 64 KiB may allocate in all: the pages of four columns and of the payload, compressed and not,
-// at their largest, and what the library makes of them.
+// mostAllocated limits the total allocations for a file of up to 64 KiB: the pages of four columns and of the payload at their largest, compressed
+// and uncompressed, and what the library makes of them.
 const mostAllocated = 256 << 20
 
-// FuzzOpen: a damaged or hostile file is an error or its rows, never a panic, and takes no more than the largest pages that a lake may have.
+// FuzzOpen checks that a damaged or hostile file gives an error or its rows, never a panic, and takes no more memory than the largest pages that a
+// lake may have.
 func FuzzOpen(f *testing.F) {
 	for _, codec := range []string{"zstd", "snappy"} {
 		f.Add(object(f, codec, []string{"a", "b"}, small...), codec == "zstd")

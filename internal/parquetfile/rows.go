@@ -15,7 +15,7 @@ import (
 	"queen/stages"
 )
 
-// Row is one record. Payload is nil when the cell is NULL: no payload was sent; it is good until the next row is asked for.
+// Row is one record. Payload is nil when the cell is NULL: no payload was sent; it is valid until the next row is read.
 type Row struct {
 	Partition string
 	Offset    int64
@@ -47,12 +47,12 @@ func (f *File) Rows() iter.Seq2[Row, error] {
 	}
 }
 
-// reader is where Rows has come to.
+// reader is the state of Rows.
 type reader struct {
 	file   *File
 	group  int   // the next one
-	left   int64 // rows of the one that is read
-	begins bool  // none of them is read
+	left   int64 // rows left in the present one
+	begins bool  // none of them is read yet
 	chunks [len(columns)]*metadata.ColumnChunkMetaData
 	texts  [len(columns)]*texts // nil for integers
 	ints   [len(columns)]*ints
@@ -91,7 +91,7 @@ func (r *reader) next() (row Row, err error) {
 	if err != nil {
 		return Row{}, err
 	}
-	if string(name) != r.name { // else it is the string that there is
+	if string(name) != r.name { // otherwise the old string is reused
 		r.name = string(name)
 	}
 	row.Partition, row.TxID, row.TS = r.name, string(tx), stages.Micros(ts)
@@ -102,7 +102,7 @@ func (r *reader) next() (row Row, err error) {
 	return row, check(row)
 }
 
-// check says what no producer can have sent.
+// check returns an error for a row that no producer can have sent.
 func check(row Row) error {
 	switch {
 	case !utf8.ValidString(row.Partition) || !utf8.ValidString(row.TxID):
@@ -200,11 +200,11 @@ func (r *reader) end() error {
 	return nil
 }
 
-// bounds are what the statistics of a column of the group that was read must say, and whether it must have any.
+// bounds returns what the statistics of a column must say for the group that was read, and whether it must have any.
 func (r *reader) bounds(c int) (low, high string, must bool) {
 	switch {
 	case c == 0:
-		return r.names[0], r.names[1], false // end sees to that
+		return r.names[0], r.names[1], false // end checks that
 	case columns[c].stats:
 		plain := func(v int64) string { return string(binary.LittleEndian.AppendUint64(nil, uint64(v))) }
 		return plain(r.low[c]), plain(r.high[c]), true
@@ -212,7 +212,7 @@ func (r *reader) bounds(c int) (low, high string, must bool) {
 	return "", "", false
 }
 
-// batch is how many values are asked for at a time, of one page.
+// batch is how many values of one page are read at a time.
 const batch = 1024
 
 // texts reads a column of strings.

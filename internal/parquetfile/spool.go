@@ -7,7 +7,8 @@ import (
 	"os"
 )
 
-// Spooled is an object of a store on a disk: a footer is read first, and stands last. Its file has no name any more; it is gone when it is closed.
+// Spooled is an object of a store that was copied to a disk: its footer comes last, but is read first. The file has no name any more, and is gone
+// when it is closed.
 type Spooled struct {
 	*os.File
 	Size int64 // bytes

@@ -1,9 +1,9 @@
-// Package pipenet is a network in memory whose links can be cut: for clusters of nodes in one process, also inside a testing/synctest bubble, in
-// which sockets do not work.
+// Package pipenet is an in-memory network whose links can be cut. It is for clusters of nodes in one process, also inside of a testing/synctest
+// bubble, where sockets do not work.
 //
-// A cut link loses nothing and says nothing: who writes waits until it heals, his deadline passes or the stream is closed, and who dials waits
-// as long as he has patience. The end of a stream does not cross it either: the other side hears of a Close when the link heals. That is what a
-// partition looks like to a program. It plays no delay, loss or reordering: streams have none.
+// A cut link loses nothing and reports nothing. A write waits until the link heals, its deadline passes or the stream is closed; a dial waits until
+// its context ends. The end of a stream does not cross a cut link either: the other side learns of a Close when the link heals. That is what a
+// partition looks like to a program. There is no delay, loss or reordering, since streams have none.
 package pipenet
 
 import (
@@ -40,7 +40,7 @@ func (n *Net) Listen(address string) (net.Listener, error) {
 	return l, nil
 }
 
-// Dialer returns what a node at this address dials with.
+// Dialer returns the dial function of a node at this address.
 func (n *Net) Dialer(from string) func(ctx context.Context, to string) (net.Conn, error) {
 	return func(ctx context.Context, to string) (net.Conn, error) {
 		for {
@@ -85,8 +85,8 @@ func (n *Net) note(c *conn) *conn {
 	return c
 }
 
-// Kill ends whatever is at an address, as a machine does that loses its power: its listener, and every stream from it or to it. When it has returned,
-// nothing more comes from there. The address may be listened on again.
+// Kill ends everything at an address, like a power cut: its listener, and every stream from it or to it. After it has returned, nothing more comes
+// from there. The address can be listened on again.
 func (n *Net) Kill(address string) {
 	n.mu.Lock()
 	l := n.listens[address]
@@ -98,14 +98,14 @@ func (n *Net) Kill(address string) {
 	}
 	n.mu.Unlock()
 	if l != nil {
-		_ = l.Close() // it has nothing to say
+		_ = l.Close() // it never fails
 	}
 	for _, c := range ended {
 		_ = c.Close()
 	}
 }
 
-// Cut cuts the link that carries what from says to to, or heals it. The other direction is a link of its own.
+// Cut cuts or heals the link that carries data from `from` to `to`. The other direction is a separate link.
 func (n *Net) Cut(from, to string, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -123,12 +123,12 @@ func (n *Net) Cut(from, to string, cut bool) {
 	n.changed = nil
 }
 
-// blocked says whether one of the two directions is cut: a stream needs both to come about. It needs mu.
+// blocked reports whether one of the two directions is cut: a new stream needs both. The caller holds mu.
 func (n *Net) blocked(from, to string) bool {
 	return n.cut[[2]string{from, to}] || n.cut[[2]string{to, from}]
 }
 
-// change needs mu.
+// change returns the channel that the next change of a link closes. The caller holds mu.
 func (n *Net) change() chan struct{} {
 	if n.changed == nil {
 		n.changed = make(chan struct{})
@@ -223,7 +223,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close ends the stream here at once. The other end hears of it when the link is not cut.
+// Close ends the stream here at once. The other end learns of it as soon as the link is not cut.
 func (c *conn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -241,7 +241,7 @@ func (c *conn) Close() error {
 		c.net.unheard = map[*conn]bool{}
 	}
 	c.net.unheard[c] = true
-	return c.Conn.SetDeadline(time.Unix(1, 0)) // who reads or writes here is told
+	return c.Conn.SetDeadline(time.Unix(1, 0)) // ends reads and writes at this end
 }
 
 func (c *conn) closed() bool {

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestACutLinkSaysNothing: what is written on a cut link, and the end of a stream, are heard when it heals; who closes is done at once.
+// TestACutLinkSaysNothing checks that data written on a cut link, and the end of a stream, arrive when the link is restored. Close returns at once.
 func TestACutLinkSaysNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n Net

@@ -1,25 +1,22 @@
 // Package placement decides which node of a sink claims which queue, and when one is given back (contract S7).
 //
-// It is pure: no I/O, no clock, no goroutine, no random source of its own. Package sink tells a Book what it sees (presence rows, lease rows of
-// queues that it does not hold, how its own claims went) and asks it what to do at a moment. A Book decides nothing about correctness: whoever it
-// sends to claim asks the log, and the fence (package commit) keeps a node that is wrong from writing.
+// It is pure: it has no I/O, clock, goroutine or random source of its own. Package sink tells a Book what it sees (presence rows, lease rows of
+// queues that it does not hold, how its own claims went) and asks it what to do at a moment. Correctness does not depend on a Book: a claim is
+// decided by the log, and the fence (package commit) keeps a node that is wrong from writing.
 //
 //	book.go     what is known: nodes, lease rows, who was counted out
 //	decide.go   what follows: look, claim, give back
 //
-// The rules, with N the nodes that are there (this one always), Q the queues of the sink and a share of Q/N rounded up:
+// The rules, where N is the number of live nodes (this one included), Q the number of queues of the sink, and a share is Q/N rounded up:
 //
-//   - A free queue is claimed a jitter and 50 ms for each queue that this node runs after it was seen free, 1.5 s at most; a whole time to live
-//     later by a node that has its share; and not before a cool-down is over. So who runs least claims first.
-//   - A lease that ran out without having been given back counts its holder out until that node writes its presence row again.
-//   - Who has held more than its share for a whole time to live gives one queue back, the one with the least to finish, and stays away from it
-//     for two. The next one follows when the last is held by another node, or when nobody took it within a time to live.
+//   - A node claims a free queue after a delay: a jitter plus 50 ms for each queue that it runs, 1.5 s at most. A node that has its share waits a
+//     whole TTL longer. No node claims a queue during a cool-down. So the node that runs the fewest queues claims first.
+//   - When a lease expires without having been released, its holder no longer counts as a node until it writes its presence row again.
+//   - A node that has held more than its share for a whole TTL gives one queue back, the one with the least to finish, and does not claim it for two
+//     TTLs. The next one follows when another node holds the last one, or when none has taken it within a TTL.
 package placement
 
-import (
-	"cmp"
-	"time"
-)
+import "time"
 
 // Moment is a moment of this process: the monotonic time since some start.
 type Moment = time.Duration
@@ -31,21 +28,20 @@ const never = Moment(-1)
 type Options struct {
 	Instance string        // name of this node
 	TTL      time.Duration // time to live of lease and presence rows
-	// Jitter is drawn once for each time that a queue is seen free, in [0, 1): the wait that belongs to it is below the 50 ms of one queue, so it
-	// never puts a node before one that runs less.
+	// Jitter is drawn in [0, 1) each time a queue is seen free. The delay made from it is below the 50 ms for one queue, so it never puts a node
+	// before one that runs fewer queues.
 	Jitter func() float64
-	Look   time.Duration // shortest distance between two looks at a row that nothing is known to happen to; 0 = 500 ms
 }
 
-// Book is what one node knows of the nodes and queues of a sink. It is for one goroutine at a time.
+// Book is what one node knows about the nodes and queues of a sink. It is not safe for concurrent use.
 type Book struct {
 	o     Options
 	nodes map[string]*node   // by name; without this one
-	rows  map[string]*waiter // queues that this node would run and does not hold, by name
+	rows  map[string]*waiter // queues that this node wants and does not hold, by name
 	here  Moment             // when this node's own presence row was first written; never = it was not
 
-	over    Moment // since when this node has held more than its share; never = it does not
-	refused int    // how often in a row nobody took what was given, with these nodes
+	over    Moment // since when this node has held more than its share; never = it holds no more
+	refused int    // consecutive queues that were given back and not taken, with the present nodes
 	giving  giving
 }
 
@@ -53,7 +49,7 @@ type Book struct {
 type node struct {
 	version uint64
 	expires Moment // of the row
-	out     bool   // one of its leases ran out since it wrote the row
+	out     bool   // one of its leases expired since it wrote the row
 }
 
 // waiter is a queue that this node does not hold.
@@ -65,10 +61,10 @@ type waiter struct {
 	expires Moment // of the lease row, unless it is written again
 	free    Moment // since when it is seen free; never = it is not
 	jitter  time.Duration
-	rest    Moment // it is not claimed before
-	back    bool   // nobody took it when this node gave it: it is claimed again whatever the share
-	claimed bool   // it was handed out to be claimed, and there was no answer yet
-	shown   bool   // the holder was told to people
+	rest    Moment // it is not claimed before this moment
+	back    bool   // no node took it after this one gave it back: it is claimed again even above the share
+	claimed bool   // Claims has returned it, and the outcome is not known yet
+	shown   bool   // the holder was reported (Told)
 }
 
 // giving is the queue that is being given back.
@@ -78,9 +74,8 @@ type giving struct {
 	released Moment // never = not yet
 }
 
-// New returns a book in which nothing is written.
+// New returns an empty book.
 func New(o Options) *Book {
-	o.Look = cmp.Or(o.Look, shortestLook)
 	return &Book{o: o, nodes: map[string]*node{}, rows: map[string]*waiter{}, here: never, over: never}
 }
 
@@ -88,7 +83,7 @@ func New(o Options) *Book {
 type Row struct {
 	Node    string // whose it is; "" = there is no row
 	Version uint64
-	Left    time.Duration // until it runs out; negative = not known: a time to live from when this version was first seen
+	Left    time.Duration // until it expires; negative = not known: then a TTL from when this version was first seen
 }
 
 // Nodes takes the presence rows of all nodes, read at one moment.
@@ -119,15 +114,15 @@ func (b *Book) Nodes(now Moment, rows []Row) {
 	}
 }
 
-// Here notes that this node's presence row is written. Nothing is claimed or given back before: the others do not count it, nor it those that
-// start with it.
+// Here notes that this node's presence row is written. Before that, nothing is claimed or given back: the other nodes do not count this one yet, and
+// it may not know those that start at the same time.
 func (b *Book) Here(now Moment) {
 	if b.here == never {
 		b.here = now
 	}
 }
 
-// hurry has the rows of a node that has gone looked at soon: it may have given them back.
+// hurry makes the lease rows of a node that has gone due soon: it may have released them.
 func (b *Book) hurry(now Moment, name string) {
 	for _, w := range b.rows {
 		if w.holder == name {
@@ -146,7 +141,7 @@ func (b *Book) expiry(now Moment, r Row, fresh bool, before Moment) Moment {
 	return before
 }
 
-// Want notes that this node would run a queue and does not hold it.
+// Want notes that this node wants a queue and does not hold it.
 func (b *Book) Want(queue string) {
 	if b.rows[queue] == nil {
 		b.rows[queue] = &waiter{name: queue, looked: never, free: never}
@@ -156,7 +151,7 @@ func (b *Book) Want(queue string) {
 // Drop forgets a queue: this node holds it now, or it does not exist any more.
 func (b *Book) Drop(queue string) { delete(b.rows, queue) }
 
-// Lost notes that a claim found another holder. The log is ahead of what this node has applied, which may go on showing the queue free.
+// Lost notes that a claim found another holder. The applied state of this node is behind the log, so it may still show the queue as free.
 func (b *Book) Lost(now Moment, queue, holder string) {
 	b.Want(queue)
 	w := b.rows[queue]
@@ -175,7 +170,7 @@ func (w *waiter) take(holder string) {
 	}
 }
 
-// Saw takes the lease row of a queue as own applied state shows it.
+// Saw takes the lease row of a queue as this node's applied state shows it.
 func (b *Book) Saw(now Moment, queue string, r Row) {
 	w := b.rows[queue]
 	if w == nil {
@@ -184,7 +179,7 @@ func (b *Book) Saw(now Moment, queue string, r Row) {
 	if r.Node == "" {
 		if w.holder != "" && now >= w.expires {
 			b.countOut(w.holder)
-			w.rest = 0 // a cool-down was for whoever had it
+			w.rest = 0 // the cool-down was to leave it to that holder
 		}
 		w.take("")
 		if w.free == never {
@@ -197,15 +192,15 @@ func (b *Book) Saw(now Moment, queue string, r Row) {
 	w.looked = now
 }
 
-// countOut takes a node for gone: it let a lease run out. Its presence row, which may live on for a while, says nothing any more until it is
-// written again.
+// countOut treats a node as gone because it let a lease expire. Its presence row may exist for a while longer, but counts only after it is written
+// again.
 func (b *Book) countOut(name string) {
 	if n := b.nodes[name]; n != nil {
 		n.out = true
 	}
 }
 
-// Size is how much there is of what a share is made of.
+// Size holds the counts that claims and shares depend on.
 type Size struct {
 	Queues int // of the sink, held by anybody or nobody
 	Held   int // by this node
@@ -223,7 +218,7 @@ func (b *Book) NodeCount() int {
 	return n
 }
 
-// Share returns how many of so many queues are this node's.
+// Share returns how many of the given number of queues are this node's share.
 func (b *Book) Share(queues int) int {
 	n := b.NodeCount()
 	return (queues + n - 1) / n

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// three starts nodes a, b and c one after another, with the time between them.
+// three starts nodes a, b and c, with the given time between them.
 func (w *world) three(between time.Duration) {
 	for i, name := range []string{"a", "b", "c"} {
 		w.start(name, []float64{0.7, 0.2, 0.4}[i])
@@ -14,7 +14,7 @@ func (w *world) three(between time.Duration) {
 	}
 }
 
-// still runs for a while in which no queue may move.
+// still runs the nodes for a while in which no queue may move.
 func (w *world) still(d time.Duration) {
 	w.t.Helper()
 	before, spread := w.moves(), w.spread()
@@ -26,7 +26,7 @@ func (w *world) still(d time.Duration) {
 
 func (w *world) is(spread string) func() bool { return func() bool { return w.spread() == spread } }
 
-// Six queues and three nodes that start one after another: the first has all, and gives back four, one at a time; the others give nothing.
+// When three nodes start one after another, the first claims all six queues. It gives back four, one at a time, and the others give back none.
 func TestStaggeredStart(t *testing.T) {
 	w := newWorld(t, 30*time.Second, 6)
 	w.three(2 * time.Second)
@@ -55,7 +55,7 @@ func TestStaggeredStart(t *testing.T) {
 	}
 }
 
-// Nodes that start together share from the beginning.
+// Nodes that start together share the queues from the beginning.
 func TestStartTogether(t *testing.T) {
 	for queues, want := range map[int]string{6: "a=2 b=2 c=2", 7: "a=2 b=3 c=2", 2: "a=1 b=1 c=0"} {
 		w := newWorld(t, 30*time.Second, queues)
@@ -68,7 +68,7 @@ func TestStartTogether(t *testing.T) {
 	}
 }
 
-// So do nodes whose first batches fail: what they have seen free meanwhile is not claimed before they have counted each other.
+// Nodes whose first batches fail also share from the beginning: none claims a queue before they have counted each other.
 func TestStartIntoAFailingStore(t *testing.T) {
 	w := newWorld(t, 30*time.Second, 6)
 	for i, name := range []string{"a", "b", "c"} {
@@ -80,7 +80,7 @@ func TestStartIntoAFailingStore(t *testing.T) {
 	}
 }
 
-// A late joiner has its share in 15 s at a time to live of 3 s; then nothing moves.
+// A late node gets its share within 15 s at a TTL of 3 s. Then nothing moves.
 func TestLateJoiner(t *testing.T) {
 	w := newWorld(t, 3*time.Second, 6)
 	w.start("a", 0.7)
@@ -98,8 +98,8 @@ func TestLateJoiner(t *testing.T) {
 	w.still(9 * time.Second)
 }
 
-// The queues of a node that was killed are claimed within 2 s of the end of their leases, whichever beat it died after, also by nodes that have their
-// share of what there was. It has its share back within two times to live of its return.
+// The queues of a killed node are claimed within 2 s after their leases expire, whenever it died, even by nodes that already have their share. When
+// it returns, it gets its share back within two TTLs.
 func TestKilledOwner(t *testing.T) {
 	for died := range 8 {
 		w := newWorld(t, 30*time.Second, 6)
@@ -114,7 +114,7 @@ func TestKilledOwner(t *testing.T) {
 		if err != nil || len(rows) != 1 {
 			t.Fatal(rows, err)
 		}
-		ends := rows[0].Left // of its leases, refreshed at most 10 s ago
+		ends := rows[0].Left // when its leases expire; they were refreshed at most 10 s ago
 		took := w.until(ends+2*time.Second, "three each", w.is("a=3 b=3"))
 		if took < ends {
 			t.Errorf("claimed after %v, the lease had %v to live", took, ends)
@@ -129,20 +129,20 @@ func TestKilledOwner(t *testing.T) {
 	}
 }
 
-// A node that was counted out, because it could not reach the log for longer than its time to live, counts again with its next presence row.
+// A node that no longer counted, because it could not reach the log for longer than the TTL, counts again with its next presence row.
 func TestReturn(t *testing.T) {
 	w := newWorld(t, 30*time.Second, 6)
 	w.three(0)
 	w.until(5*time.Second, "two each", w.is("a=2 b=2 c=2"))
 	c := w.nodes["c"]
-	c.beats = w.now + 32*time.Second // it cannot refresh, and its presence row is written once
+	c.beats = w.now + 32*time.Second // it cannot refresh its leases, and writes its presence row once
 	w.run(12 * time.Second)
 	c.beat()
 	w.until(25*time.Second, "three each", func() bool { return len(w.nodes["a"].holds()) == 3 && len(w.nodes["b"].holds()) == 3 })
 	w.until(75*time.Second, "its share", w.is("a=2 b=2 c=2"))
 }
 
-// With a hundred queues a claim waits at most 1.5 s.
+// However many queues a node has, a claim waits at most 1.5 s.
 func TestLongestWait(t *testing.T) {
 	w := newWorld(t, 30*time.Second, 200)
 	w.start("a", 0.7)
@@ -152,7 +152,7 @@ func TestLongestWait(t *testing.T) {
 	w.until(32*time.Second, "those of the dead one", w.is("a=200"))
 }
 
-// A stop hands everything over at the others' next look, which does not wait until it is the rows' turn when they are many.
+// When a node stops, the others take over its queues at their next look. With many queues, that look does not wait until all rows are due.
 func TestStop(t *testing.T) {
 	for _, queues := range []int{6, 900} {
 		w := newWorld(t, 30*time.Second, queues)
@@ -167,7 +167,7 @@ func TestStop(t *testing.T) {
 	}
 }
 
-// One that starts again under its name has its rows back at once, and nothing else moves.
+// A node that restarts under its name gets its queues back at once, and no other queue moves.
 func TestRestart(t *testing.T) {
 	w := newWorld(t, 30*time.Second, 6)
 	w.three(0)
@@ -179,7 +179,7 @@ func TestRestart(t *testing.T) {
 	w.still(90 * time.Second)
 }
 
-// A node that is seen for 12 s moves nothing, whether it stops or dies.
+// A node that exists for only 12 s moves nothing, whether it stops or dies.
 func TestBriefNode(t *testing.T) {
 	for _, stops := range []bool{true, false} {
 		w := newWorld(t, 30*time.Second, 6)
@@ -201,7 +201,7 @@ func TestBriefNode(t *testing.T) {
 	}
 }
 
-// The giver stays away from what it gave back for two times to live, unless somebody took it and died.
+// A node does not claim a queue again for two TTLs after it gave it back, unless another node took it and died.
 func TestCoolDown(t *testing.T) {
 	w := newWorld(t, 30*time.Second, 2)
 	a := w.start("a", 0.7)
@@ -225,7 +225,7 @@ func TestCoolDown(t *testing.T) {
 	w.until(32*time.Second, "the dead one's", w.is("a=2"))
 }
 
-// What is given back is what has the least to finish.
+// A node gives back the queues with the least buffered data.
 func TestLeastIsGiven(t *testing.T) {
 	w := newWorld(t, 30*time.Second, 4)
 	a := w.start("a", 0.7)

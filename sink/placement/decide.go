@@ -9,24 +9,24 @@ import (
 // Waits before a claim.
 const (
 	perQueue = 50 * time.Millisecond   // for each queue that this node runs
-	longest  = 1500 * time.Millisecond // the most of these, and of the jitter
+	longest  = 1500 * time.Millisecond // the limit for these and the jitter together
 )
 
-// Distances between two looks at lease rows: perRow keeps ten thousand of them from costing more than a few of them do.
+// Intervals between two looks at a lease row. With perRow, ten thousand rows cost no more than a few.
 const (
 	shortestLook = 500 * time.Millisecond
 	perRow       = 2 * time.Millisecond
-	overdueLook  = 100 * time.Millisecond // at a row that should have run out by our clock: the log's may be behind
+	overdueLook  = 100 * time.Millisecond // at a row that should have expired by this node's clock: that of the log may be behind
 )
 
-// period is the distance between two looks at the row of a queue that nothing is known to happen to: so often that it is looked at between its
-// refresh and its end, which tells a lease that was given back from one that ran out.
+// period is the interval between two looks at a lease row that is not expected to change. It is short enough to see each row between its last refresh
+// and its expiry, which tells a released lease from an expired one.
 func (b *Book) period() time.Duration {
-	return min(b.o.TTL/3, max(b.o.Look, time.Duration(len(b.rows))*perRow))
+	return min(b.o.TTL/3, max(shortestLook, time.Duration(len(b.rows))*perRow))
 }
 
-// Due returns the queues whose lease rows are to be looked at now, sorted: all after a period; before that those that may have run out, and the
-// one that was given back. When there is one, those go along whose turn it is soon: rows are read together.
+// Due returns the queues whose lease rows have to be looked at now, sorted: each one after a period, and before that those that may have expired and
+// the one that was given back. If any is due, rows that are due soon come along, because rows are read together.
 func (b *Book) Due(now Moment) []string {
 	var due, soon []string
 	period := b.period()
@@ -45,7 +45,7 @@ func (b *Book) Due(now Moment) []string {
 	return due
 }
 
-// due is when the row is to be looked at.
+// due returns when to look at the row.
 func (w *waiter) due(period time.Duration) Moment {
 	switch {
 	case w.looked == never:
@@ -56,7 +56,7 @@ func (w *waiter) due(period time.Duration) Moment {
 	return min(w.looked+period, max(w.expires, w.looked+overdueLook))
 }
 
-// Claims returns the queues that are to be claimed now, in this order, and takes note that they are. Drop, Lost or Want follow for each.
+// Claims returns the queues to claim now, in this order, and marks them as claimed. Drop, Lost or Want has to follow for each.
 func (b *Book) Claims(now Moment, size Size) []string {
 	if b.here == never {
 		return nil
@@ -73,7 +73,7 @@ func (b *Book) Claims(now Moment, size Size) []string {
 	return out
 }
 
-// ahead is how many claims are under way.
+// ahead returns how many claims are in progress.
 func (b *Book) ahead() (n int) {
 	for _, w := range b.rows {
 		if w.claimed {
@@ -83,7 +83,8 @@ func (b *Book) ahead() (n int) {
 	return n
 }
 
-// candidates are the queues that may be claimed, in the order in which that is their turn. An own row is one: an earlier life of this node left it.
+// candidates returns the queues that may be claimed, in the order of their turn. They include those whose lease row names this node: an earlier life
+// of it left them.
 func (b *Book) candidates() []*waiter {
 	var all []*waiter
 	for _, w := range b.rows {
@@ -99,7 +100,7 @@ func (b *Book) candidates() []*waiter {
 
 func (w *waiter) own(b *Book) bool { return w.holder == b.o.Instance }
 
-// moment is when a queue is to be claimed, with so many claims ahead of it.
+// moment returns when to claim a queue, given the number of claims ahead of it.
 func (b *Book) moment(w *waiter, size Size, ahead int) Moment {
 	if w.own(b) {
 		return max(b.here, w.rest)
@@ -124,13 +125,13 @@ func (b *Book) Next(now Moment, size Size, limit time.Duration) time.Duration {
 	return max(next-now, 0)
 }
 
-// Change is a queue whose holder is another one than was told.
+// Change is a queue whose holder is not the one last reported.
 type Change struct {
 	Queue  string
 	Holder string // "" = it is free
 }
 
-// Changes returns what has not been told yet; Told notes that it was.
+// Changes returns the changes that have not been reported yet; see Told.
 func (b *Book) Changes() []Change {
 	var all []Change
 	for name, w := range b.rows {
@@ -142,14 +143,14 @@ func (b *Book) Changes() []Change {
 	return all
 }
 
-// Told notes that people were told of a change.
+// Told notes that a change was reported.
 func (b *Book) Told(c Change) {
 	if w := b.rows[c.Queue]; w != nil && w.holder == c.Holder {
 		w.shown = true
 	}
 }
 
-// Excess says whether one of the queues that this node holds is to be given back now.
+// Excess reports whether one of the queues that this node holds is to be given back now.
 func (b *Book) Excess(now Moment, size Size) bool {
 	if b.here == never || size.Held <= b.Share(size.Queues) {
 		b.over = never
@@ -161,15 +162,15 @@ func (b *Book) Excess(now Moment, size Size) bool {
 	return now-b.over >= b.patience() && b.giving.queue == "" && b.alive(now)
 }
 
-// patience is how long there must have been too many queues before one is given back: a time to live, and twice as long each time that nobody took what was
-// given, up to an hour. A node may be there and not take a queue: it lacks a key, or what an intent says, or is far behind. It counts as a node all the same, since
-// its row does not say so; what is given for it comes back after the cool-down, and is seldom tried again.
+// patience is how long this node must hold too many queues before it gives one back: a TTL, and twice as long each time that no node took the queue,
+// up to an hour. A live node may be unable to take a queue: it lacks a key or what an intent asks for, or it is far behind. It counts as a node all
+// the same, since its row does not say so. So the queue returns after the cool-down, and the next attempt comes later each time.
 func (b *Book) patience() Moment {
 	return min(b.o.TTL<<min(b.refused, 16), max(b.o.TTL, time.Hour))
 }
 
-// alive says whether all nodes that are counted have been heard of lately. One that has missed two beats is probably gone, and what was given to it
-// would lie around.
+// alive reports whether all nodes that count have been heard from lately. One that has missed two beats is probably gone, and a queue given back for
+// it would have no owner.
 func (b *Book) alive(now Moment) bool {
 	for _, n := range b.nodes {
 		if !n.out && n.expires-now < b.o.TTL/3 {
@@ -195,10 +196,10 @@ func Least(held []Held) string {
 	}).Queue
 }
 
-// Give notes that a queue is being given back. Given, or Kept when nothing came of it, follows.
+// Give notes that a queue is being given back. Given has to follow, or Kept if it is not released after all.
 func (b *Book) Give(now Moment, queue string) { b.giving = giving{queue, now, never} }
 
-// Given notes that the queue is released. This node does not claim it for two times to live.
+// Given notes that the queue is released. This node does not claim it for two TTLs.
 func (b *Book) Given(now Moment, queue string) {
 	b.Want(queue)
 	w := b.rows[queue]
@@ -223,7 +224,7 @@ func (b *Book) Giving(now Moment) (queue string, unreleased time.Duration) {
 	return b.giving.queue, 0
 }
 
-// Settled says what became of the queue that was given back: another node holds it, or nobody took it for a time to live. The next one may follow.
+// Settled returns what became of the queue that was given back: another node holds it, or none took it within a TTL. Then the next one may follow.
 func (b *Book) Settled(now Moment) (queue, holder string, ok bool) {
 	g := b.giving
 	if g.queue == "" || g.released == never {

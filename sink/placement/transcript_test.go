@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestTranscripts steps three nodes by hand and prints every batch that goes to the store. Regenerate with -rewrite and review.
+// TestTranscripts steps three nodes by hand and compares every batch to the store. Regenerate the transcripts with -rewrite and review them.
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		w := newWorld(t, 30*time.Second, 0)

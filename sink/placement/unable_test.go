@@ -7,8 +7,8 @@ import (
 	"queen/internal/rounds"
 )
 
-// TestNodeThatTakesNothing: a node is there and beats, and never takes a queue: it has not the encryption key, or is far behind. The others give it less and less often, and what
-// they gave comes back to them: nothing is free for long, and nothing moves for ever.
+// TestNodeThatTakesNothing checks a live node that never takes a queue, because it lacks the encryption key or is far behind. The others offer it
+// queues less and less often and take them back, so few queues move and hardly any lacks an owner.
 func TestNodeThatTakesNothing(t *testing.T) {
 	for _, names := range [][]string{{"a", "b", "c"}, {"a", "b"}}[:rounds.Of(2, 1)] {
 		w := newWorld(t, 30*time.Second, 6)

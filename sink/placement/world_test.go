@@ -15,19 +15,19 @@ import (
 	"queen/stages"
 )
 
-// world is one store, and the nodes that share its queues. Nothing in it runs by itself.
+// world is one store and the nodes that share its queues. Nothing in it runs by itself.
 type world struct {
 	t     *testing.T
 	kv    *committest.KV
 	now   placement.Moment
 	ttl   time.Duration
-	names []string // of the queues
+	names []string // names of the queues
 	nodes map[string]*member
 	out   strings.Builder
-	gone  map[string]placement.Moment // queues that nobody holds, since when
+	gone  map[string]placement.Moment // since when a queue has had no holder
 }
 
-// member is one node: what sink is made of around a Book, without its pipelines.
+// member is one node: what sink builds around a Book, without the pipelines.
 type member struct {
 	w         *world
 	name      string
@@ -38,10 +38,10 @@ type member struct {
 	presence  *commit.Presence
 	buffered  map[string]int64
 	looked    bool
-	beats     placement.Moment // when the next one is due
+	beats     placement.Moment // when the next beat is due
 	gaveBack  int
 	claims    int
-	decisions bool // print what Next says
+	decisions bool // print what Next returns
 }
 
 func newWorld(t *testing.T, ttl time.Duration, queues int) *world {
@@ -88,7 +88,7 @@ func (m *member) holds() (held []string) {
 	return held
 }
 
-// beat writes the presence row.
+// beat writes the presence row and reads those of the others.
 func (m *member) beat() {
 	rows, err := m.presence.Beat(m.w.t.Context())
 	if err != nil {
@@ -125,7 +125,7 @@ func seen(r stages.LiveRow) placement.Row {
 	return placement.Row{Node: commit.HolderOf(r.Row), Version: r.Version, Left: r.Left}
 }
 
-// look reads what is due in applied state, which in this world is that of everybody.
+// look reads the rows that are due from the applied state, which all nodes share here.
 func (m *member) look() (due []string) {
 	presence, err := m.w.kv.Prefix(m.w.t.Context(), commit.PresencePrefix("s"))
 	if err != nil {
@@ -151,7 +151,7 @@ func (m *member) look() (due []string) {
 	return due
 }
 
-// step does what the book says.
+// step does what the book decides.
 func (m *member) step() {
 	w := m.w
 	for _, q := range m.book.Claims(w.now, m.size()) {
@@ -195,7 +195,7 @@ func (m *member) release(queues ...string) {
 	}
 }
 
-// stop is a clean one: all queues are released, then the presence row goes.
+// stop is a clean stop: it releases all queues and then deletes the presence row.
 func (w *world) stop(name string) {
 	m := w.nodes[name]
 	m.release(m.holds()...)
@@ -205,10 +205,10 @@ func (w *world) stop(name string) {
 	m.kill()
 }
 
-// kill ends a life without a word.
+// kill ends a life without releasing anything.
 func (m *member) kill() { m.book = nil }
 
-// run lets all nodes live for a while, each as sink does: beats and refreshes every third of a time to live, looks and decisions every 50 ms.
+// run lets all nodes run as sink does: beats and refreshes every third of a TTL, looks and decisions every 50 ms.
 func (w *world) run(d time.Duration) {
 	for end := w.now + d; w.now < end; w.now += 50 * time.Millisecond {
 		for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
@@ -227,7 +227,7 @@ func (w *world) run(d time.Duration) {
 	}
 }
 
-// until runs until cond holds, and fails after a limit. It returns how long that took.
+// until runs the nodes until cond holds, and fails after limit. It returns how long that took.
 func (w *world) until(limit time.Duration, what string, cond func() bool) time.Duration {
 	w.t.Helper()
 	begun := w.now
@@ -240,7 +240,7 @@ func (w *world) until(limit time.Duration, what string, cond func() bool) time.D
 	return w.now - begun
 }
 
-// spread is how many queues each node that lives holds.
+// spread returns the number of queues that each live node holds.
 func (w *world) spread() string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
@@ -251,7 +251,7 @@ func (w *world) spread() string {
 	return strings.Join(all, " ")
 }
 
-// moves is how often a queue was claimed so far.
+// moves returns the number of claims so far.
 func (w *world) moves() (n int) {
 	for _, m := range w.nodes {
 		n += m.claims

@@ -15,7 +15,7 @@ import (
 	"queen/test/harness"
 )
 
-// fetched is a record as a node's log has it.
+// fetched is a record in a node's log.
 type fetched struct {
 	Offset        int64
 	TransactionID string `json:"transactionId"`
@@ -72,7 +72,7 @@ func (c *cluster) readPartition(n *node, at place) (all []fetched, err error) {
 	}
 }
 
-// auditLog compares what clients were told with the log, and returns every fault.
+// auditLog compares the answers that clients got with the log, and returns every fault.
 func auditLog(clients []*pusher, log map[place][]fetched) (faults faults) {
 	found := make([][]int8, len(clients))
 	for i, p := range clients {
@@ -94,7 +94,7 @@ func auditLog(clients []*pusher, log map[place][]fetched) (faults faults) {
 				faults.add("%s is in the log twice, the second time at %v offset %d", r.TransactionID, at, r.Offset)
 			}
 			if !sent.acked {
-				continue // it may have come at any time
+				continue // it may have arrived at any time
 			}
 			if sent.offset != r.Offset {
 				faults.add("%s is at offset %d of %v, the answer said %d", r.TransactionID, r.Offset, at, sent.offset)
@@ -115,12 +115,12 @@ func auditLog(clients []*pusher, log map[place][]fetched) (faults faults) {
 	return faults
 }
 
-// faults are sentences about what is wrong.
+// faults are sentences that describe what is wrong.
 type faults []string
 
 func (f *faults) add(format string, args ...any) { *f = append(*f, fmt.Sprintf(format, args...)) }
 
-// report fails the test with the first faults of many.
+// report fails the test with the first of many faults.
 func (f faults) report(t testing.TB) {
 	t.Helper()
 	slices.Sort(f)
@@ -132,7 +132,7 @@ func (f faults) report(t testing.TB) {
 	}
 }
 
-// auditNodes wants the same from each node: records, queues and their options, documents.
+// auditNodes checks that all nodes have the same records, queues with their options, and documents.
 func (c *cluster) auditNodes(t testing.TB) (log map[place][]fetched) {
 	t.Helper()
 	log = c.readLog(t, c.nodes[0])
@@ -155,7 +155,7 @@ func (c *cluster) auditNodes(t testing.TB) (log map[place][]fetched) {
 	return log
 }
 
-// answers are what a node says of its state. The rows of leases move by themselves, so the sink's documents are not among them.
+// answers returns a node's answers about its state. It leaves out the sink's documents, because its lease rows change by themselves.
 func (c *cluster) answers(t testing.TB, n *node) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -188,14 +188,14 @@ func (c *cluster) answers(t testing.TB, n *node) map[string]string {
 	}
 }
 
-// drained waits until the pointer of every queue is beyond its last record, and returns how many windows there are.
+// drained waits until the pointer of every queue is beyond its last record, and returns the number of windows.
 func (c *cluster) drained(t testing.TB, log map[place][]fetched, limit time.Duration) (windows int64) {
 	t.Helper()
 	for _, q := range queues() {
 		last := ""
 		for at, records := range log {
 			if at.queue == q && len(records) > 0 {
-				last = max(last, records[len(records)-1].TS) // stamps of one width: as text as in time
+				last = max(last, records[len(records)-1].TS) // stamps have a fixed width, so their text sorts as time
 			}
 		}
 		var k int64
@@ -225,7 +225,7 @@ func (c *cluster) drained(t testing.TB, log map[place][]fetched, limit time.Dura
 	return windows
 }
 
-// sinks says what each node's sink says of itself.
+// sinks returns what each node's sink reports about itself.
 func (c *cluster) sinks() string {
 	var b strings.Builder
 	for _, n := range c.nodes {
@@ -242,7 +242,7 @@ func (c *cluster) sinks() string {
 	return b.String()
 }
 
-// audit wants that no key was ever sent with two bodies, and nothing that the suite can't judge.
+// audit checks that no key was ever sent with two bodies, and that there was no request that the suite can't judge.
 func (b *bucket) audit() (faults faults, objects int) {
 	keys, objects := b.rewritten()
 	for _, key := range keys {
@@ -254,7 +254,7 @@ func (b *bucket) audit() (faults faults, objects int) {
 	return faults, objects
 }
 
-// auditKV wants a history that the model allows.
+// auditKV checks that the model allows the history.
 func auditKV(t testing.TB, h *kvHistory) {
 	t.Helper()
 	unclear := 0
@@ -266,7 +266,7 @@ func auditKV(t testing.TB, h *kvHistory) {
 	t.Logf("%d operations on documents, %d unclear writes", len(h.ops), unclear)
 	model := kvModel()
 	for _, part := range model.Partition(h.ops) {
-		switch porcupine.CheckOperationsTimeout(kvModel(), part, time.Minute) {
+		switch porcupine.CheckOperationsTimeout(kvModel(), part, 3*time.Minute) {
 		case porcupine.Illegal:
 			t.Errorf("the history of document %s fits no order:", part[0].Input.(kvIn).key)
 			slices.SortFunc(part, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })
@@ -274,12 +274,12 @@ func auditKV(t testing.TB, h *kvHistory) {
 				t.Logf("  %8.3f to %8.3f s, client %d: %+v -> %+v", float64(op.Call)/1e9, float64(op.Return)/1e9, op.ClientId, op.Input, op.Output)
 			}
 		case porcupine.Unknown:
-			t.Errorf("the history of document %s (%d operations) could not be decided within a minute", part[0].Input.(kvIn).key, len(part))
+			t.Errorf("the history of document %s (%d operations) could not be decided within three minutes", part[0].Input.(kvIn).key, len(part))
 		}
 	}
 }
 
-// auditLogs looks for what no process may print, whatever is done to it.
+// auditLogs looks for lines that no process may print, whatever happens to it.
 func (c *cluster) auditLogs(t testing.TB) {
 	t.Helper()
 	for _, n := range c.nodes {

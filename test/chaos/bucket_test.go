@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// The ways in which the bucket misbehaves.
+// bucketFault is a way in which the bucket misbehaves.
 type bucketFault int
 
 const (
@@ -24,10 +24,10 @@ const (
 	bucketBusy             // 503 SlowDown
 	bucketSlow             // each answer takes 1.5 s
 	bucketCut              // half of the request reaches the store, or half of the answer the sink
-	bucketLost             // the store does what it was asked, and the answer is lost
+	bucketLost             // the store executes the request, and the answer is lost
 )
 
-// bucket is the proxy between the sinks and their store. It plays faults, and remembers every body that came in whole for a key.
+// bucket is the proxy between the sinks and their store. It plays faults, and records every complete body that was sent for a key.
 type bucket struct {
 	server  *http.Server
 	forward *httputil.ReverseProxy
@@ -37,7 +37,7 @@ type bucket struct {
 	hit      int                        // requests that met the fault
 	bodies   map[string]map[string]bool // key -> sha256 of bodies, hex
 	requests int
-	odd      []string // requests that the suite does not know how to judge
+	odd      []string // requests that the suite cannot judge
 }
 
 func newBucket(t testing.TB, target string) *bucket {
@@ -70,7 +70,7 @@ func (b *bucket) hits() int {
 	return b.hit
 }
 
-// take notes a request and returns the fault that it meets.
+// take records a request and returns the fault for it.
 func (b *bucket) take(r *http.Request, body []byte) bucketFault {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -99,7 +99,7 @@ func (b *bucket) take(r *http.Request, body []byte) bucketFault {
 func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
-		return // it was cut before it was here: no body of anything
+		return // it was cut on the way here, so there is no whole body
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	switch b.take(r, body) {
@@ -124,7 +124,7 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		half := &deaf{header: http.Header{}}
 		b.forward.ServeHTTP(half, r)
-		w.Header().Set("Content-Length", fmt.Sprint(half.body.Len()+1)) // and then less
+		w.Header().Set("Content-Length", fmt.Sprint(half.body.Len()+1)) // and then send less
 		w.WriteHeader(half.status)
 		w.Write(half.body.Bytes()[:half.body.Len()/2])
 		panic(http.ErrAbortHandler)
@@ -140,7 +140,7 @@ type broken struct{}
 
 func (broken) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
-// deaf takes an answer that nobody hears.
+// deaf receives an answer that nobody reads.
 type deaf struct {
 	header http.Header
 	status int
@@ -151,7 +151,7 @@ func (d *deaf) Header() http.Header         { return d.header }
 func (d *deaf) WriteHeader(status int)      { d.status = status }
 func (d *deaf) Write(p []byte) (int, error) { return d.body.Write(p) }
 
-// rewritten returns the keys that were sent with more than one body. Checkpoints may be.
+// rewritten returns the keys that were sent with more than one body, except for checkpoints, which may change.
 func (b *bucket) rewritten() (keys []string, objects int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

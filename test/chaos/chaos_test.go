@@ -17,21 +17,22 @@ import (
 	"queen/test/harness"
 )
 
-// Variables of a run.
+// These variables configure a run.
 const (
-	lengthVar = "CHAOS"      // how long faults are played, as Go writes a duration; default 5m
+	lengthVar = "CHAOS"      // how long faults are played, as a Go duration; default 5m
 	seedVar   = "CHAOS_SEED" // decides which faults are played, when and on which node, and what clients send; default: a new one
-	keepVar   = "CHAOS_KEEP" // a folder that gets the lines of every process
+	keepVar   = "CHAOS_KEEP" // a folder for the output of every process
 )
 
 const (
 	defaultLength = 5 * time.Minute
-	aroundLength  = 8 * time.Minute // what a run may take besides: start, drain, audits
+	moreLength    = 5 * time.Minute // additional time at most, until a slow machine has played each kind of fault
+	aroundLength  = 8 * time.Minute // additional time for start, drain and audits
 	drainLimit    = 2 * time.Minute
-	noLeaderLimit = 20 * time.Second // one fault at a time never takes a leader for so long; longer is a cluster that hangs
+	noLeaderLimit = 20 * time.Second // a single fault never leaves the cluster without a leader for so long; longer means that it hangs
 )
 
-// TestChaos plays faults for a while and then audits everything.
+// TestChaos plays faults for a while, and then checks that no promise of the broker or the sink was broken.
 func TestChaos(t *testing.T) {
 	length := defaultLength
 	if text := os.Getenv(lengthVar); text != "" {
@@ -44,7 +45,7 @@ func TestChaos(t *testing.T) {
 		if missing := missingTools(); len(missing) > 0 {
 			t.Fatalf("not installed: %s", strings.Join(missing, ", "))
 		}
-		isolated(t, length+aroundLength)
+		isolated(t, length+moreLength+aroundLength)
 		return
 	}
 	seed := seedOf(t)
@@ -64,7 +65,7 @@ func TestChaos(t *testing.T) {
 	load.stop()
 	stopLooking()
 	watching.Wait()
-	if err := c.settled(); err != nil { // once more: a follower hears of the last entries a moment after their clients do
+	if err := c.settled(); err != nil { // once more: a follower learns of the last entries a moment after the clients
 		run.Fatal(err)
 	}
 	c.audit(run, load)
@@ -83,11 +84,19 @@ func seedOf(t *testing.T) uint64 {
 	return seed
 }
 
-// rage plays the three lanes of faults beside each other, each from its own stream of the seed. The first of them that ends early ends all.
+// rage plays the three lanes of faults concurrently, each with its own random numbers from the seed, for the requested time and until each kind was
+// played. If the lane of nodes ends early, all end.
 func (c *cluster) rage(length time.Duration, seed uint64) {
-	ctx, cancel := context.WithTimeout(context.Background(), length)
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	var group sync.WaitGroup
+	group.Go(func() {
+		wait(ctx, length)
+		for end := time.Now().Add(moreLength); ctx.Err() == nil && len(c.unplayed()) > 0 && time.Now().Before(end); {
+			wait(ctx, time.Second)
+		}
+		cancel()
+	})
 	group.Go(func() { c.bucketLane(ctx, rand.New(rand.NewPCG(seed, 2))) })
 	group.Go(func() { c.clockLane(ctx, rand.New(rand.NewPCG(seed, 3))) })
 	c.nodeLane(ctx, rand.New(rand.NewPCG(seed, 1)))
@@ -95,7 +104,7 @@ func (c *cluster) rage(length time.Duration, seed uint64) {
 	group.Wait()
 }
 
-// heal ends what is still wrong, and waits until the cluster has caught up.
+// heal ends the remaining faults, and waits until the cluster has caught up.
 func (c *cluster) heal() {
 	c.t.Helper()
 	c.bucket.set(bucketWell)
@@ -113,7 +122,7 @@ func (c *cluster) heal() {
 	}
 }
 
-// load is all clients.
+// load holds all clients.
 type load struct {
 	pushers []*pusher
 	kv      *kvHistory
@@ -138,7 +147,7 @@ func startLoad(c *cluster, seed uint64) *load {
 	return l
 }
 
-// audit asks whether every promise was kept, and prints what was played.
+// audit checks whether every promise was kept, and prints which faults were played.
 func (c *cluster) audit(t testing.TB, l *load) {
 	t.Helper()
 	log := c.auditNodes(t)
@@ -153,9 +162,9 @@ func (c *cluster) audit(t testing.TB, l *load) {
 	w := c.watch
 	for _, kind := range slices.Sorted(slices.Values(kinds())) {
 		t.Logf("%4d  %s", c.played[kind], kind)
-		if c.played[kind] == 0 {
-			t.Errorf("%q was never played: the run was too short, or it can't be played here", kind)
-		}
+	}
+	if never := slices.Sorted(slices.Values(c.unplayed())); len(never) > 0 {
+		t.Errorf("%q were never played: the run was too short, or they can't be played here", never)
 	}
 	s := l.sum
 	t.Logf("%d takeovers of queues, %d changes of the leader, %.1f s the longest time without one", c.takeovers(), w.leaders, w.longest.Seconds())
@@ -176,7 +185,7 @@ func (c *cluster) audit(t testing.TB, l *load) {
 	}
 }
 
-// ahead is how far the newest stamp lies in the future: a leap of a clock that was believed.
+// ahead returns how far the newest stamp is in the future, after a jump of a clock that was trusted.
 func ahead(log map[place][]fetched) time.Duration {
 	newest := time.Time{}
 	for _, records := range log {
@@ -190,7 +199,7 @@ func ahead(log map[place][]fetched) time.Duration {
 	return time.Until(newest)
 }
 
-// keep writes the lines of all processes into the folder that was asked for.
+// keep writes the output of all processes into the requested folder.
 func (c *cluster) keep(t testing.TB) {
 	dir := os.Getenv(keepVar)
 	if dir == "" {

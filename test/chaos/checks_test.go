@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// TestAuditLog: each way in which a log can break its word is found, and one that keeps it is not blamed.
+// TestAuditLog checks that the audit finds each kind of fault in a log, and none in a good one.
 func TestAuditLog(t *testing.T) {
 	at := place{"orders", "p1"}
 	rec := func(offset int64, seq int) fetched {
@@ -19,7 +19,7 @@ func TestAuditLog(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		log  []fetched
-		want string // part of the one fault; empty: none
+		want string // part of the only fault; "" = none
 	}{
 		"as told":             {[]fetched{rec(0, 0), rec(1, 1)}, ""},
 		"unclear, stored":     {[]fetched{rec(0, 0), rec(1, 1), rec(2, 2)}, ""},
@@ -46,7 +46,7 @@ func check(t *testing.T, name string, got faults, want string) {
 	}
 }
 
-// TestBucket: the proxy plays each fault and knows when a key was sent with another body.
+// TestBucket checks that the proxy plays each fault, and detects a key that is sent with another body.
 func TestBucket(t *testing.T) {
 	stored := map[string]string{}
 	store := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -78,7 +78,7 @@ func TestBucket(t *testing.T) {
 	for _, c := range []struct {
 		fault        bucketFault
 		method       string
-		status       int // 0: no whole answer
+		status       int // 0 = no complete answer
 		reaches      bool
 		key, content string
 	}{

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -20,12 +21,12 @@ import (
 
 const (
 	nodes       = 3
-	small       = 3 // the node whose disk is small
+	small       = 3 // the node with the small disk
 	leaseTTL    = 3 * time.Second
-	settleLimit = 60 * time.Second // for all nodes to answer again after a fault
+	settleLimit = 60 * time.Second // time for all nodes to answer again after a fault
 )
 
-// cluster is everything that runs: nodes, their network, the store behind its proxy.
+// cluster is everything that runs: the nodes, their network, and the store behind its proxy.
 type cluster struct {
 	t      testing.TB
 	nodes  []*node
@@ -36,10 +37,10 @@ type cluster struct {
 	watch  *watch
 
 	mu     sync.Mutex
-	played map[string]int // kind of fault -> how often it was played to its end
+	played map[string]int // how often each kind of fault was played to its end
 }
 
-// askers are HTTP clients by how long they wait.
+// askers are HTTP clients with different timeouts.
 type askers struct{ quick, slow *http.Client }
 
 func newCluster(t testing.TB, work string) *cluster {
@@ -72,7 +73,7 @@ func newCluster(t testing.TB, work string) *cluster {
 	return c
 }
 
-// configure makes the queues. Duplicates are known for a week: a clock that leaps by an hour must not end what a client may repeat.
+// configure creates the queues. Their dedup window is a week: a clock that jumps by an hour must not end it before a client repeats a push.
 func (c *cluster) configure() error {
 	for _, q := range queues() {
 		body := fmt.Sprintf(`{"queue":%q,"options":{"dedupWindowSeconds":604800}}`, q)
@@ -84,14 +85,21 @@ func (c *cluster) configure() error {
 	return nil
 }
 
-// count notes a fault that was played to its end.
+// count records a fault that was played to its end.
 func (c *cluster) count(kind string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.played[kind]++
 }
 
-// pause waits, and starts again what may end by itself while it waits. What ends and may not is an error.
+// unplayed returns the kinds of faults that were not played to their end yet.
+func (c *cluster) unplayed() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.DeleteFunc(kinds(), func(kind string) bool { return c.played[kind] > 0 })
+}
+
+// pause waits, and restarts nodes that are allowed to end meanwhile. If another one ends, that is an error.
 func (c *cluster) pause(ctx context.Context, d time.Duration) error {
 	until := time.NewTimer(d)
 	defer until.Stop()
@@ -111,7 +119,7 @@ func (c *cluster) pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// revive starts nodes that ended: as a supervisor would, after a second.
+// revive restarts nodes that have ended, after a second, as a supervisor would.
 func (c *cluster) revive() error {
 	var errs []error
 	for _, n := range c.nodes {
@@ -128,7 +136,7 @@ func (c *cluster) revive() error {
 	return errors.Join(errs...)
 }
 
-// settled waits until every node is healthy and has applied what was committed when all of them answered.
+// settled waits until every node is healthy, and has applied all that was committed when they all answered.
 func (c *cluster) settled() error {
 	deadline := time.Now().Add(settleLimit)
 	for need := uint64(0); ; {
@@ -165,7 +173,7 @@ func (c *cluster) settled() error {
 	}
 }
 
-// leader returns the node that leads, waiting for an election.
+// leader returns the leader, after an election if necessary.
 func (c *cluster) leader() (*node, error) {
 	for range 100 {
 		var best *node
@@ -183,7 +191,7 @@ func (c *cluster) leader() (*node, error) {
 	return nil, errors.New("no leader within 10 s")
 }
 
-// follower returns a node that does not lead.
+// follower returns a node that is not the leader.
 func (c *cluster) follower(r *rand.Rand) (*node, error) {
 	l, err := c.leader()
 	if err != nil {
@@ -226,7 +234,7 @@ func (c *cluster) trace(n *node, inject string) *tracer {
 		"-e", "inject=fsync,fdatasync:"+inject, "-p", fmt.Sprint(n.process().Pid()))}
 }
 
-// detach lets the process go on without it.
+// detach ends strace, and the process continues.
 func (t *tracer) detach() error {
 	t.p.Signal(syscall.SIGINT)
 	if _, err := t.p.Wait(10 * time.Second); err != nil {
@@ -235,7 +243,7 @@ func (t *tracer) detach() error {
 	return nil
 }
 
-// missingTools returns what the suite calls and this machine does not have.
+// missingTools returns the tools that the suite needs and this machine lacks.
 func missingTools() (names []string) {
 	for _, tool := range []string{"ip", "strace"} {
 		if _, err := exec.LookPath(tool); err != nil {

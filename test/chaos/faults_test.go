@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// fault is a kind of fault. play plays it once and heals it, and leaves a node doomed that may still end of it; ctx ends with the run, and then it is healed at once. An error says that what
-// happened is not what a cluster may do, or that the fault could not be played.
+// fault is a kind of fault. play plays it once and heals it, at once if ctx ends with the run. It leaves a node doomed if that may still end because
+// of the fault. An error means that the cluster did something forbidden, or that the fault could not be played.
 type fault struct {
 	kind string
 	play func(ctx context.Context, c *cluster, r *rand.Rand) error
 }
 
-// nodeFaults are what can happen to nodes, their disks and their network: one at a time, since two of three nodes must be well for writes.
+// nodeFaults returns the faults of nodes, their disks and their network. They are played one at a time, because writes need two of three nodes.
 func nodeFaults() []fault {
 	return []fault{
 		{"kill -9 of the leader", killed(func(c *cluster, _ *rand.Rand) (*node, error) { return c.leader() })},
@@ -50,7 +50,7 @@ func killed(of chooser) func(context.Context, *cluster, *rand.Rand) error {
 		n.doomed = "kill -9"
 		n.kill()
 		down := time.Duration(0)
-		if r.IntN(2) == 0 { // half of them are away long enough for a lease to run out
+		if r.IntN(2) == 0 { // half of them are away long enough for a lease to expire
 			down = between(r, time.Second, leaseTTL+2*time.Second)
 		}
 		select {
@@ -90,7 +90,7 @@ func stopped(of chooser) func(context.Context, *cluster, *rand.Rand) error {
 	}
 }
 
-// cutFor cuts pairs of nodes for a while.
+// cutFor cuts the connections between pairs of nodes for a while.
 func cutFor(ctx context.Context, c *cluster, r *rand.Rand, pairs [][2]*node) error {
 	var errs []error
 	for _, p := range pairs {
@@ -114,7 +114,7 @@ func isolatedNode(of chooser) func(context.Context, *cluster, *rand.Rand) error 
 	}
 }
 
-// oneWay: a node is heard and hears nothing, or hears and is not heard.
+// oneWay lets a node send but not receive, or receive but not send.
 func oneWay(ctx context.Context, c *cluster, r *rand.Rand) error {
 	n, err := c.leader()
 	if err == nil && r.IntN(2) == 0 {
@@ -135,7 +135,7 @@ func oneWay(ctx context.Context, c *cluster, r *rand.Rand) error {
 	return cutFor(ctx, c, r, pairs)
 }
 
-// linkCut: the leader and one follower do not reach each other, and the third reaches both.
+// linkCut cuts the connection between the leader and one follower. The third node reaches both.
 func linkCut(ctx context.Context, c *cluster, r *rand.Rand) error {
 	l, err := c.leader()
 	if err != nil {
@@ -152,7 +152,7 @@ func slowSync(ctx context.Context, c *cluster, r *rand.Rand) error {
 	return errors.Join(err, t.detach())
 }
 
-// failingSync: a disk that does not write ends the process (a second try would say yes and lie), and it is started again.
+// failingSync makes a sync fail. The process must end, because a second attempt would falsely succeed, and it is restarted.
 func failingSync(_ context.Context, c *cluster, r *rand.Rand) error {
 	n := c.nodes[r.IntN(nodes)]
 	n.doomed = "fsync fails"
@@ -170,8 +170,8 @@ func failingSync(_ context.Context, c *cluster, r *rand.Rand) error {
 	return err
 }
 
-// fullDisk: the small disk takes nothing more, and the node ends and does not come up until there is room; or it has less than its reserve
-// left, and the node refuses pushes and goes on.
+// fullDisk fills the small disk. Either nothing fits any more, and the node ends and cannot start before there is room. Or less than its reserve is
+// left, and the node refuses pushes and continues.
 func fullDisk(ctx context.Context, c *cluster, r *rand.Rand) error {
 	n := c.nodes[small-1]
 	left := r.Int64N(256 << 10)

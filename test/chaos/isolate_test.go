@@ -15,11 +15,11 @@ import (
 	"queen/test/harness"
 )
 
-// workVar tells the process inside which folder is its own; outside it is not set.
+// workVar tells the inner process which folder it owns. It is not set outside.
 const workVar = "CHAOS_WORK"
 
-// isolated runs this test once more in namespaces of its own for network, mounts and process ids. The test inside is process 1 there: when
-// it ends, however it ends, the kernel kills all that it has started and takes interfaces and mounts away. The folder belongs to this test.
+// isolated runs this test again in its own namespaces for network, mounts and process ids. The inner test is process 1 there: however it ends, the
+// kernel kills all that it has started and removes interfaces and mounts. The folder belongs to this test.
 func isolated(t *testing.T, limit time.Duration) {
 	if os.Geteuid() != 0 {
 		t.Fatal("the suite makes network namespaces and mounts: run it as root")
@@ -32,12 +32,12 @@ func isolated(t *testing.T, limit time.Duration) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	runtime.LockOSThread() // the signal at the parent's death is one at this thread's
+	runtime.LockOSThread() // the signal at the parent's death belongs to this thread
 	defer runtime.UnlockOSThread()
 	cmd := exec.Command(self, "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", limit.String())
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	for _, kv := range os.Environ() {
-		if !strings.Contains(strings.ToLower(kv), "_proxy=") { // nothing leaves the network inside
+		if !strings.Contains(strings.ToLower(kv), "_proxy=") { // no request leaves the inner network
 			cmd.Env = append(cmd.Env, kv)
 		}
 	}
@@ -65,7 +65,7 @@ func isolated(t *testing.T, limit time.Duration) {
 	}
 }
 
-// settle makes the mounts of the process inside: none is seen outside.
+// settle makes the mounts of the inner process, which are invisible outside.
 func settle(t *testing.T) (work string) {
 	t.Helper()
 	work = os.Getenv(workVar)
@@ -84,10 +84,10 @@ func settle(t *testing.T) (work string) {
 	return work
 }
 
-// disk is a small file system of one node, whose size can be changed.
+// disk is a small file system for one node, with an adjustable size.
 type disk struct{ dir string }
 
-// diskRoom is what a node has to itself, more than half an hour of the load fills; memory is taken for what it writes.
+// diskRoom is the space of a node, more than half an hour of the load fills. Only what is written takes memory.
 const diskRoom = 6 << 30
 
 func newDisk(t testing.TB, dir string) *disk {
@@ -101,7 +101,7 @@ func newDisk(t testing.TB, dir string) *disk {
 	return &disk{dir}
 }
 
-// fill leaves no more than left bytes free.
+// fill leaves at most left bytes free.
 func (d *disk) fill(left int64) error {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(d.dir, &st); err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// What the clients of the KV documents do. A key is used for a while and then another one: the histories of keys are checked one by one, and
-// how long that takes grows fast with the unclear answers in one.
+// The load on the KV documents. A key is used for a while and then replaced: histories are checked per key, and the time for that grows fast with the
+// number of unclear answers.
 const (
 	kvClients  = 4
 	kvKeys     = 3
@@ -25,33 +25,33 @@ const (
 	kvNoExpect = -1
 )
 
-// kvIn is one operation on a document: a read, or a write that replaces the version expect (kvNoExpect: whatever is there; 0: nothing).
+// kvIn is one operation on a document: a read, or a write that replaces version expect (kvNoExpect = any; 0 = no document).
 type kvIn struct {
 	key    string
 	write  bool
 	expect int64
-	value  string // no two writes have the same
+	value  string // each write has a different one
 }
 
-// kvOut is its answer. Of an unclear write nothing is known.
+// kvOut is the answer to it. The outcome of an unclear write is not known.
 type kvOut struct {
 	unclear bool
-	applied bool   // of a write
-	value   string // what was found, or what beat the write; empty: nothing is there
+	applied bool   // for a write
+	value   string // what was found, or what the write lost to; "" = no document
 	version int64
 }
 
-// kvState is a document: version is kvUnknown after a write whose answer nobody heard, until somebody reads it.
+// kvState is a document. After an unclear write its version is kvUnknown until somebody reads it.
 type kvState struct {
 	value   string
 	version int64
-	least   int64 // versions of this key are above it
+	least   int64 // new versions of this key are above it
 }
 
 const kvUnknown = -1
 
-// kvModel is what the store promises: each operation happens at one moment between its call and its answer. An unclear one happens at some
-// moment after its call, or after everything, which is never.
+// kvModel is the promise of the store: each operation happens at one moment between its call and its answer. An unclear one happens at some moment
+// after its call, or never.
 func kvModel() porcupine.Model {
 	return porcupine.Model{
 		Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
@@ -102,7 +102,7 @@ func kvStep(s kvState, in kvIn, out kvOut) (kvState, bool) {
 	return s, lost && out.version == s.version
 }
 
-// kvHistory is what all clients did and heard.
+// kvHistory records all operations of the clients and their answers.
 type kvHistory struct {
 	start time.Time
 	mu    sync.Mutex
@@ -119,7 +119,7 @@ func (h *kvHistory) add(client int, in kvIn, call int64, out kvOut) {
 	h.ops = append(h.ops, porcupine.Operation{ClientId: client, Input: in, Call: call, Output: out, Return: back})
 }
 
-// kvClient reads and writes documents on any node, one operation after the other.
+// kvClient reads and writes documents on any node, one operation after another.
 type kvClient struct {
 	id    int
 	nodes []*node
@@ -127,7 +127,7 @@ type kvClient struct {
 	r     *rand.Rand
 	h     *kvHistory
 	sum   *sums
-	seen  map[string]int64 // the version that this client heard of last
+	seen  map[string]int64 // the version that this client saw last
 	n     int
 }
 
@@ -152,7 +152,7 @@ func (c *kvClient) run(ctx context.Context) {
 	}
 }
 
-// once runs one operation and notes what became of it. What was refused, or never sent, did not happen; a read without an answer tells nothing.
+// once runs one operation and records the outcome. A refused or unsent operation did not happen, and a read without an answer says nothing.
 func (c *kvClient) once(in kvIn) {
 	op := map[string]any{"op": "get", "ns": kvSpace, "key": in.key}
 	if in.write {

@@ -7,19 +7,19 @@ import (
 	"time"
 )
 
-// bucketFaults are what the store can do, by name.
+// bucketFaults returns the faults of the store, by name.
 func bucketFaults() map[string]bucketFault {
 	return map[string]bucketFault{"bucket down": bucketDown, "bucket answers 503": bucketBusy, "bucket slow": bucketSlow, "bucket cuts bodies": bucketCut,
 		"bucket's answers lost": bucketLost}
 }
 
-// The kinds of the lane of clocks.
+// Kinds of faults in the lane of clocks.
 const (
 	clockAhead  = "clock an hour ahead"
 	clockBehind = "clock an hour behind"
 )
 
-// kinds are all that must have been played.
+// kinds returns all faults that must be played.
 func kinds() []string {
 	out := []string{clockAhead, clockBehind}
 	for _, f := range nodeFaults() {
@@ -31,7 +31,7 @@ func kinds() []string {
 	return out
 }
 
-// rounds yields the numbers below n, shuffled, again and again: each kind comes once before any comes twice.
+// rounds returns the numbers below n in random order, again and again, so that each kind comes once before any repeats.
 func rounds(r *rand.Rand, n int) func() int {
 	var left []int
 	return func() int {
@@ -44,7 +44,7 @@ func rounds(r *rand.Rand, n int) func() int {
 	}
 }
 
-// nodeLane plays faults of nodes one after the other until ctx ends. It ends early when the cluster does not get well.
+// nodeLane plays faults of nodes one after another until ctx ends. It ends early if the cluster does not recover.
 func (c *cluster) nodeLane(ctx context.Context, r *rand.Rand) {
 	faults := nodeFaults()
 	for next := rounds(r, len(faults)); ctx.Err() == nil; {
@@ -73,10 +73,10 @@ func (c *cluster) nodeLane(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// bucketLane plays faults of the bucket beside those of nodes. One counts when a request has met it.
+// bucketLane plays faults of the bucket concurrently with those of nodes. A fault counts if a request has met it.
 func (c *cluster) bucketLane(ctx context.Context, r *rand.Rand) {
 	var names []string
-	for _, kind := range kinds() { // not the map: its order is not the seed's
+	for _, kind := range kinds() { // not the map: its order does not depend on the seed
 		if _, ok := bucketFaults()[kind]; ok {
 			names = append(names, kind)
 		}
@@ -94,7 +94,7 @@ func (c *cluster) bucketLane(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// clockLane moves the wall clocks of one to three nodes by an hour, and back. One counts when it has lasted.
+// clockLane moves the wall clocks of one to three nodes by an hour, and back. A fault counts if it has lasted its full time.
 func (c *cluster) clockLane(ctx context.Context, r *rand.Rand) {
 	for next := rounds(r, 2); ctx.Err() == nil; {
 		kind, offset := clockAhead, 3600

@@ -19,42 +19,42 @@ import (
 	"queen/test/harness"
 )
 
-// What the clients write.
+// Load of the clients.
 const (
 	pushers    = 5
 	partitions = 4 // of each queue
 	pushEvery  = 25 * time.Millisecond
-	askLimit   = 4 * time.Second  // of one request: whoever does not answer by then was stopped or cut off
-	giveUp     = 12 * time.Second // of one push with all its attempts, at most: a client may be less patient
+	askLimit   = 4 * time.Second  // for one request: a node that does not answer by then was stopped or cut off
+	giveUp     = 12 * time.Second // limit for one push with all its attempts; a client may give up earlier
 )
 
 func queues() []string {
 	return []string{"orders", "clicks", "payments", "audit", "mail", "stock"}
 }
 
-// record is one message that a client sent: number seq of its own, counted over all queues.
+// record is one message of a client: its number seq, counted over all queues.
 type record struct {
 	queue, partition string
 	acked            bool
-	offset           int64 // as the answer said, when acked
+	offset           int64 // as in the answer, if acked
 }
 
-// pusher is a client that sends one push after the other, each until it has a clear answer or gives up, to any node.
+// pusher is a client that sends one push after another to any node, each until it gets a clear answer or gives up.
 type pusher struct {
 	id    int
-	sent  []record // by seq; only this client's goroutine writes, until it has ended
+	sent  []record // by seq; only this client's goroutine writes it, until that ends
 	nodes []*node
 	http  *http.Client
 	r     *rand.Rand
 	sum   *sums
 }
 
-// sums are counts over all clients.
+// sums are totals over all clients.
 type sums struct {
 	pushes, records, unclear, refused, gaveUp atomic.Int64
 
 	mu    sync.Mutex
-	texts map[string]int // what else was answered
+	texts map[string]int // number of other answers, by text
 }
 
 func (s *sums) note(text string) {
@@ -68,7 +68,7 @@ func (s *sums) note(text string) {
 
 func txID(client, seq int) string { return fmt.Sprintf("c%d-%07d", client, seq) }
 
-// payload is what record seq of a client holds: text that tells it from each other one, of lengths that differ.
+// payload returns the content of a client's record seq: a unique text of varying length.
 func payload(client, seq int) string {
 	return fmt.Sprintf(`{"c":%d, "n":%d,"total":%d.00,"pad":"%s"}`, client, seq, seq%977, strings.Repeat("x", (seq*37+client)%300))
 }
@@ -87,7 +87,7 @@ func (p *pusher) run(ctx context.Context) {
 	}
 }
 
-// push makes one push of 1 to 3 appends and sends it until its fate is known.
+// push builds a push of 1 to 3 appends, and sends it until its outcome is known.
 func (p *pusher) push(ctx context.Context) {
 	first := len(p.sent)
 	var items []harness.Item
@@ -125,7 +125,7 @@ func (p *pusher) push(ctx context.Context) {
 	}
 }
 
-// ask sends a push to one node. An error says that this answer does not tell what became of it; the sum counts why.
+// ask sends a push to one node. An error means that the outcome is unclear after this answer; the totals count the reason.
 func (p *pusher) ask(n *node, body []byte, items int) ([]int64, error) {
 	status, out, err := post(p.http, n.url+"/api/v1/push", body)
 	if err != nil {
@@ -171,12 +171,12 @@ func (p *pusher) ask(n *node, body []byte, items int) ([]int64, error) {
 	return offsets, nil
 }
 
-// errNotSent wraps an error of a request that cannot have reached the node.
+// errNotSent marks an error of a request that cannot have reached the node.
 var errNotSent = errors.New("not sent")
 
-// post sends one request, once: a connection that broke is not tried again, since the first try may have been heard.
+// post sends a request only once: if the connection breaks, the first attempt may have been received.
 func post(c *http.Client, url string, body []byte) (int, []byte, error) {
-	req, err := http.NewRequest(http.MethodPost, url, io.NopCloser(bytes.NewReader(body))) // no GetBody: no silent second try
+	req, err := http.NewRequest(http.MethodPost, url, io.NopCloser(bytes.NewReader(body))) // no GetBody: no silent second attempt
 	if err != nil {
 		return 0, nil, err
 	}

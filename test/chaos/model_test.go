@@ -7,7 +7,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// TestModel: histories that the store may give fit the model, and those that it must not give do not.
+// TestModel checks that the model accepts the histories that the store may produce, and refuses those that it must not.
 func TestModel(t *testing.T) {
 	put := func(expect int64, value string) kvIn {
 		return kvIn{key: "k", write: true, expect: expect, value: value}

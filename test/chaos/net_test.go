@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Addresses inside: node i is nodeAddr(i) behind a link of its own; the store is at hub, which is this process, as the clients are.
+// Addresses in the inner network: node i is nodeAddr(i) on a link of its own. The store and the clients are in this process, at hub.
 const (
 	hub      = "10.77.0.254"
 	httpPort = 6632
@@ -17,8 +17,8 @@ const (
 
 func nodeAddr(i int) string { return fmt.Sprintf("10.77.%d.1", i) }
 
-// network joins the nodes by a router, which is the namespace of this process. A cut is a rule of the router: what the one sends to the
-// other goes nowhere, without an answer, as on a cable that is cut. What clients and the store exchange with a node passes.
+// network connects the nodes through a router, which is the namespace of this process. A cut is a rule of the router: packets from one node to
+// another vanish without an answer, as on a broken cable. Traffic with clients and the store is not affected.
 type network struct {
 	cuts map[[2]int]bool // from, to
 }
@@ -51,7 +51,7 @@ func ip(line string) error {
 	return nil
 }
 
-// cut drops what node from sends to node to.
+// cut drops packets from node from to node to.
 func (n *network) cut(from, to int) error { return n.rule("add", from, to) }
 
 // mend ends a cut.

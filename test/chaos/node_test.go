@@ -19,17 +19,16 @@ import (
 	"queen/test/harness"
 )
 
-// node is one of the cluster: a queen process in its network, on its folder. Faults are played by one goroutine, which alone starts and
-// ends its process.
+// node is a node of the cluster: a queen process in its own network and folder. Only one goroutine plays its faults, and starts and ends its process.
 type node struct {
 	t      testing.TB
 	id     int
 	url    string
 	dir    string
-	clock  string // the file with the offset of its wall clock, seconds
-	disk   *disk  // nil: it is on the disk of the machine
+	clock  string // the file with the offset of its wall clock, in seconds
+	disk   *disk  // nil = the disk of the machine
 	env    []string
-	doomed string // why its process may end by itself; empty: it may not
+	doomed string // why its process may end by itself; "" = it may not
 
 	mu  sync.Mutex
 	p   *harness.Process
@@ -58,7 +57,7 @@ func newNode(t testing.TB, id, nodes int, work string, env harness.Env) *node {
 	return n
 }
 
-// setClock moves the wall clock of the node's processes, this one and the next.
+// setClock moves the wall clock of the node, for this process and later ones.
 func (n *node) setClock(seconds int) error {
 	next := n.clock + ".next"
 	if err := os.WriteFile(next, []byte(fmt.Sprint(seconds)), 0o644); err != nil {
@@ -72,7 +71,7 @@ func (n *node) start() {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	cmd := exec.Command("ip", "netns", "exec", fmt.Sprintf("n%d", n.id), bins.Queen) // ip becomes the program: one process
+	cmd := exec.Command("ip", "netns", "exec", fmt.Sprintf("n%d", n.id), bins.Queen) // ip executes the program in its place, so there is only one process
 	cmd.Env = n.env
 	p := harness.Start(n.t, cmd)
 	n.mu.Lock()
@@ -87,7 +86,7 @@ func (n *node) process() *harness.Process {
 	return n.p
 }
 
-// processes are all that ran on this node, the running one too.
+// processes returns all processes of this node so far, including the running one.
 func (n *node) processes() []*harness.Process {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -105,11 +104,11 @@ func (n *node) ended() bool {
 	}
 }
 
-// stop ends the process in order and wants exit code 0.
+// stop ends the process with SIGTERM and expects exit code 0.
 func (n *node) stop() error {
 	n.process().Signal(syscall.SIGTERM)
 	code, err := n.process().Wait(stopLimit)
-	if err != nil { // what its goroutines wait for goes to its lines
+	if err != nil { // the stacks of its goroutines go to its output
 		n.process().Signal(syscall.SIGQUIT)
 		_, ended := n.process().Wait(stopLimit)
 		err = errors.Join(err, ended)
@@ -122,7 +121,7 @@ func (n *node) stop() error {
 	return nil
 }
 
-// stopLimit is more than a stop may take: the sink's grace of 5 s, the hand-over of 3, a flush.
+// stopLimit is longer than a stop may take: the sink's grace of 5 s, 3 s for the transfer of the leadership, and a flush.
 const stopLimit = 40 * time.Second
 
 func (n *node) lastLines(count int) string {
@@ -130,7 +129,7 @@ func (n *node) lastLines(count int) string {
 	return strings.Join(lines[max(0, len(lines)-count):], "\n")
 }
 
-// health is what /health says; ok is its status 200.
+// health is the answer of /health; ok means status 200.
 type health struct {
 	ok   bool
 	Raft struct {
@@ -144,7 +143,7 @@ type health struct {
 
 func (h health) leads() bool { return h.ok && h.Raft.Role == "leader" }
 
-// client is for questions that a healthy node answers at once.
+// client returns a client for requests that a healthy node answers at once.
 func client(limit time.Duration) *http.Client {
 	return &http.Client{Timeout: limit, Transport: &http.Transport{DialContext: (&net.Dialer{Timeout: limit / 2}).DialContext, MaxIdleConnsPerHost: 4,
 		IdleConnTimeout: 5 * time.Second}}

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// told is a test that says at its very end, behind the last lines of all processes, what failed: of a long output the end is read first.
+// told is a test that repeats its failures at the very end, after the output of all processes, because people read the end of a long output first.
 type told struct {
 	testing.TB
 
@@ -15,7 +15,7 @@ type told struct {
 	failures []string
 }
 
-// tellAgain must be called before anything that logs when the test is cleaned up. what says which run it was.
+// tellAgain must be called before anything that logs during the cleanup of the test. what identifies the run.
 func tellAgain(t testing.TB, what string) *told {
 	t.Log(what)
 	d := &told{TB: t}

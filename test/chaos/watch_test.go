@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// watch looks at all nodes all the time: who leads, who owns which queue.
+// watch observes all nodes the whole time: which one leads, and which queues each owns.
 type watch struct {
 	c *cluster
 
 	mu        sync.Mutex
-	led       time.Time     // when a leader was last seen
-	longest   time.Duration // without one
-	leaders   int           // how often another node led than before
+	led       time.Time     // when there was last a leader
+	longest   time.Duration // longest time without one
+	leaders   int           // how often another node became the leader
 	leader    int
 	owners    map[string]int // queue -> node
 	takeovers int
@@ -21,7 +21,7 @@ type watch struct {
 
 func newWatch(c *cluster) *watch { return &watch{c: c, led: time.Now(), owners: map[string]int{}} }
 
-// run looks until ctx ends.
+// run observes the nodes until ctx ends.
 func (w *watch) run(ctx context.Context) {
 	var group sync.WaitGroup
 	defer group.Wait()
@@ -36,7 +36,7 @@ func (w *watch) run(ctx context.Context) {
 	}
 }
 
-// follow asks one node.
+// follow observes one node.
 func (w *watch) follow(ctx context.Context, n *node) {
 	ask := client(400 * time.Millisecond)
 	for i := 0; ctx.Err() == nil; i++ {
@@ -72,7 +72,7 @@ func (w *watch) holds(id int, rows []row) {
 	}
 }
 
-// takeovers counts how often a node took a queue that another one, or an earlier process, had owned.
+// takeovers returns how often a node took a queue that another node, or an earlier process, had owned.
 func (c *cluster) takeovers() int {
 	count := -len(queues())
 	for _, n := range c.nodes {
@@ -83,7 +83,7 @@ func (c *cluster) takeovers() int {
 	return count
 }
 
-// owns returns how many queues the node was last seen to own.
+// owns returns the number of queues that the node owned when it was last seen.
 func (w *watch) owns(id int) (count int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

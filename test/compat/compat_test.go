@@ -14,7 +14,7 @@ import (
 	"queen/test/harness"
 )
 
-// row is a record as the lake must show it; the payload is the text behind "payload": in its line.
+// row is a record as the lake must show it. The payload is the text after "payload": in its line.
 type row struct {
 	Partition string `json:"partition"`
 	Offset    int64  `json:"offset"`
@@ -23,8 +23,8 @@ type row struct {
 	Payload   string `json:"payload"`
 }
 
-// typed are payloads that every reader takes as columns and values; odd are those that some reader only takes as text (a lone surrogate, a
-// number that no type holds, a name twice): of them, lines are compared.
+// typed returns payloads that every reader can take as columns and values. odd returns those that some reader only takes as text (half a surrogate
+// pair, a number that no type holds, a duplicate name): for them, lines are compared.
 func typed() []string {
 	return []string{
 		`{"total":42.00}`, `{ "a" :  1 }`, "{\n \"a\": 1\n}", "{\r\n \"a\":\r1\r\n}", `5`, `true`, `"hi"`, `[]`, `[1,2.50]`, `null`, `""`,
@@ -53,7 +53,7 @@ func odd() []string {
 
 const oddQueue = "odd"
 
-// TestReaders makes one lake for each compression, and lets every reader read all of it.
+// TestReaders checks that every reader reads every record of a lake correctly, for each compression.
 func TestReaders(t *testing.T) {
 	bins, err := harness.Build()
 	if err != nil {
@@ -81,7 +81,7 @@ func TestReaders(t *testing.T) {
 	}
 }
 
-// fill pushes into three queues of many partitions, restarts between windows, and returns what the lake must hold, by queue.
+// fill pushes into three queues with many partitions, with restarts between windows, and returns the expected content of the lake, by queue.
 func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[string][]row {
 	t.Helper()
 	env := harness.SinkEnv(g.URL, bucket).With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "300",
@@ -111,7 +111,7 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 			}
 			counts[name] += int64(len(texts))
 		}
-		for name, n := range counts { // so that each round has objects of its own
+		for name, n := range counts { // so that each round has its own objects
 			harness.Eventually(t, 60*time.Second, func() (bool, string) {
 				row, err := b.Row(name)
 				return err == nil && row.Records == n, fmt.Sprintf("%s: %+v %v, want %d records", name, row, err, n)
@@ -131,7 +131,7 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 	return out
 }
 
-// read lets every reader read a lake. Each must say that all is as wanted, or none.
+// read runs every reader on a lake. If well is true, each must find what is wanted, otherwise none may.
 func read(t *testing.T, bins harness.Binaries, lake, want string, well bool) {
 	t.Helper()
 	cmd := exec.Command(bins.Python, filepath.Join(bins.Root, "test", "compat", "read.py"), lake, want)
@@ -162,9 +162,9 @@ func read(t *testing.T, bins harness.Binaries, lake, want string, well bool) {
 	}
 }
 
-const readers = 5 // at the least
+const readers = 5 // at least
 
-// damage changes one digit of what a lake must hold.
+// damage changes one digit of the expected content.
 func damage(t *testing.T, text []byte, want string) {
 	t.Helper()
 	changed := strings.Replace(string(text), "42.00", "42.01", 1)
@@ -176,7 +176,7 @@ func damage(t *testing.T, text []byte, want string) {
 	}
 }
 
-// log fetches partition, offset, transaction id and stamp of all records, by queue in stamp order.
+// log fetches partition, offset, transaction id and stamp of all records, by queue and in stamp order.
 func log(t *testing.T, b *harness.Broker, partitions []string) map[string][]row {
 	t.Helper()
 	out := map[string][]row{}

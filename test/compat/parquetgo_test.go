@@ -15,7 +15,7 @@ import (
 	"github.com/parquet-go/parquet-go"
 )
 
-// goRow is a record as parquet-go reads it, a library that shares no code with the writer's.
+// goRow is a record as parquet-go reads it, a library that shares no code with that of the writer.
 type goRow struct {
 	Partition string    `parquet:"partition"`
 	Offset    int64     `parquet:"offset"`
@@ -24,7 +24,7 @@ type goRow struct {
 	Payload   *string   `parquet:"payload,optional"`
 }
 
-// readGo reads every object of a lake of Parquet files with parquet-go and compares all cells with what they must hold.
+// readGo reads every object of a lake of Parquet files with parquet-go, and compares all cells with the expected ones.
 func readGo(t *testing.T, lake string, want map[string][]row) {
 	t.Helper()
 	for _, queue := range slices.Sorted(maps.Keys(want)) {

@@ -11,8 +11,8 @@ import (
 	"queen/test/harness"
 )
 
-// TestViews: the statements of `queen lake ddl` run in the engines that this machine has, and their views show every record: from the folder, and for
-// ClickHouse from the bucket too. A view over a lake that lacks a record does not pass.
+// TestViews runs the statements of `queen lake ddl` in the engines of this machine, and checks that their views show every record, from the folder,
+// and for ClickHouse also from the bucket. A view of a lake that lacks a record must fail the check.
 func TestViews(t *testing.T) {
 	bins, err := harness.Build()
 	if err != nil {
@@ -41,7 +41,7 @@ func TestViews(t *testing.T) {
 	}
 }
 
-// withKeys gives the gateway's keys to each of ClickHouse's s3().
+// withKeys adds the gateway's keys to each s3() of ClickHouse.
 func withKeys(t *testing.T, statements []byte) []byte {
 	t.Helper()
 	const format = "', 'JSONEachRow', "

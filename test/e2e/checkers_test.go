@@ -11,8 +11,8 @@ import (
 	"queen/test/harness"
 )
 
-// TestCheckersAgree damages a good lake of each layout in every way that test/lakecheck/damage.py knows: both checkers must accept the good one and refuse
-// each damaged one.
+// TestCheckersAgree damages a good lake of each layout in every way that test/lakecheck/damage.py knows. Both checkers must accept the good lake and
+// refuse each damaged one.
 func TestCheckersAgree(t *testing.T) {
 	t.Run("merged", func(t *testing.T) { checkersAgree(t, "merged", 12) })
 	t.Run("per-partition", func(t *testing.T) { checkersAgree(t, "per-partition", 8, "per-partition") })

@@ -15,7 +15,9 @@ import (
 	"queen/test/harness"
 )
 
-const clusterTTL = 3 * time.Second
+// clusterTTL is long enough for a slow machine to refresh its leases in time. It also tells a queue that was handed over from one whose lease
+// expired, which takes at least two thirds of it.
+const clusterTTL = 10 * time.Second
 
 // trio is three brokers with their sinks on one bucket, and clients that push to all of them.
 type trio struct {
@@ -24,7 +26,7 @@ type trio struct {
 	peers  string
 	work   string
 	mu     sync.Mutex
-	node   [3]*harness.Broker // nil: it is off
+	node   [3]*harness.Broker // nil = not running
 	pushes atomic.Int64
 }
 
@@ -44,7 +46,7 @@ func (c *trio) at(i int) *harness.Broker {
 	return c.node[i]
 }
 
-// off takes a node out of what clients push to.
+// off removes a node from those that clients push to.
 func (c *trio) off(i int) *harness.Broker {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -53,7 +55,7 @@ func (c *trio) off(i int) *harness.Broker {
 	return b
 }
 
-// load pushes to six queues, through any node that runs, until stop is called.
+// load pushes to six queues through any running node, until stop is called.
 func (c *trio) load() (stop func()) {
 	done := make(chan struct{})
 	var work sync.WaitGroup
@@ -67,7 +69,7 @@ func (c *trio) load() (stop func()) {
 				}
 				if b := c.at(n % 3); b != nil {
 					item := harness.Item{Queue: fmt.Sprint("q", q), Partition: "p", TxID: fmt.Sprintf("%d-%d", q, n), Payload: fmt.Sprintf(`{"n":%d}`, n)}
-					if b.TryPush(item) == nil { // one node stands still for a while
+					if b.TryPush(item) == nil { // one node is paused for a while
 						c.pushes.Add(1)
 					}
 				}
@@ -77,7 +79,7 @@ func (c *trio) load() (stop func()) {
 	return func() { close(done); work.Wait() }
 }
 
-// owned are the queues that a node runs, sorted, and how many windows each has.
+// owned returns the queues that a node runs, with the number of windows of each.
 func (c *trio) owned(i int) map[string]int64 {
 	b := c.at(i)
 	out := map[string]int64{}
@@ -123,7 +125,7 @@ func (c *trio) spread() string {
 	return strings.Join(parts, " | ")
 }
 
-// waitShares waits until the nodes run so many queues each, in any order, and every queue is run once; it returns how long that took.
+// waitShares waits until the nodes run these numbers of queues, in any order, and each queue runs on one node. It returns how long that took.
 func (c *trio) waitShares(limit time.Duration, want ...int) time.Duration {
 	c.t.Helper()
 	began := time.Now()
@@ -144,8 +146,8 @@ func (c *trio) waitShares(limit time.Duration, want ...int) time.Duration {
 	return time.Since(began)
 }
 
-// TestCluster: three nodes share six queues; one that comes late gets its share; nothing moves without a reason; what a killed, stopped or paused node ran is run by the others in
-// time; and whatever happened, the lake is what the log says.
+// TestCluster checks three nodes that share six queues. A late one gets its share, and nothing moves without a reason. When a node is killed, stopped
+// or paused, the others take over its queues in time. In the end the lake equals the log.
 func TestCluster(t *testing.T) {
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
@@ -164,27 +166,27 @@ func TestCluster(t *testing.T) {
 	c.waitShares(60*time.Second, 0, 3, 3)
 	c.start(2)
 	c.at(2).WaitHealthy(t)
-	t.Logf("a late node has its share after %s", c.within(15*time.Second, 2, 2, 2))
+	t.Logf("a late node has its share after %s", c.within(3*clusterTTL, 2, 2, 2))
 
 	c.nothingMoves(3 * clusterTTL)
 
 	victim := c.off(1)
 	victim.Kill()
-	t.Logf("a killed node's queues are run by others after %s", c.within(clusterTTL+2*time.Second, 0, 3, 3))
+	t.Logf("a killed node's queues are run by others after %s", c.within(2*clusterTTL, 0, 3, 3))
 	c.windowsGoOn()
 	c.start(1)
 	c.at(1).WaitHealthy(t)
-	c.waitShares(30*time.Second, 2, 2, 2)
+	c.waitShares(60*time.Second, 2, 2, 2)
 
 	leaving := c.off(2)
 	leaving.Signal(syscall.SIGTERM)
-	t.Logf("a stopped node's queues are run by others after %s", c.within(clusterTTL, 0, 3, 3))
+	t.Logf("a stopped node's queues are run by others after %s", c.within(clusterTTL*6/10, 0, 3, 3))
 	if code, err := leaving.Wait(30 * time.Second); code != 0 || err != nil {
 		t.Errorf("a stop ended with %d, %v", code, err)
 	}
 	c.start(2)
 	c.at(2).WaitHealthy(t)
-	c.waitShares(30*time.Second, 2, 2, 2)
+	c.waitShares(60*time.Second, 2, 2, 2)
 
 	c.pauseInUpload()
 	c.waitShares(60*time.Second, 2, 2, 2)
@@ -194,7 +196,7 @@ func TestCluster(t *testing.T) {
 	t.Logf("%d pushes were acknowledged", c.pushes.Load())
 }
 
-// nothingMoves sees, for so long, each node run what it runs now.
+// nothingMoves checks that each node keeps its queues for some time.
 func (c *trio) nothingMoves(during time.Duration) {
 	c.t.Helper()
 	before := c.spread()
@@ -213,17 +215,17 @@ func (c *trio) nothingMoves(during time.Duration) {
 	}
 }
 
-// within is waitShares that must not take longer; the limit of a slow machine is wider, and said.
+// within is waitShares with a time limit. It leaves room for slow machines; package sink checks the exact times in simulated time.
 func (c *trio) within(limit time.Duration, want ...int) time.Duration {
 	c.t.Helper()
 	took := c.waitShares(4*limit, want...)
-	if took > limit+time.Second { // a look at three statuses takes its time, too
+	if took > limit {
 		c.t.Errorf("%v after %s, want %s", want, took, limit)
 	}
 	return took
 }
 
-// windowsGoOn waits until each queue has committed windows since.
+// windowsGoOn waits until each queue has committed new windows.
 func (c *trio) windowsGoOn() {
 	c.t.Helper()
 	first := map[string]int64{}
@@ -242,7 +244,7 @@ func (c *trio) windowsGoOn() {
 	})
 }
 
-// pauseInUpload stops a node, as SIGSTOP does, while an object of one of its queues is on its way, until others have its queues; then it goes on.
+// pauseInUpload pauses a node with SIGSTOP while it uploads an object, until others have taken its queues, and then lets it continue.
 func (c *trio) pauseInUpload() {
 	t := c.t
 	t.Helper()
@@ -268,8 +270,8 @@ func (c *trio) pauseInUpload() {
 	}
 	paused := c.off(0)
 	paused.Signal(syscall.SIGSTOP)
-	defer paused.Signal(syscall.SIGCONT) // whatever happens: clients wait for its answers
-	c.waitShares(30*time.Second, 0, 3, 3)
+	defer paused.Signal(syscall.SIGCONT) // in any case: clients wait for its answers
+	c.waitShares(60*time.Second, 0, 3, 3)
 	c.windowsGoOn()
 	close(release)
 	c.proxy.Hold(nil)
@@ -277,7 +279,7 @@ func (c *trio) pauseInUpload() {
 	c.mu.Lock()
 	c.node[0] = paused
 	c.mu.Unlock()
-	// Its clock went on while it stood: it knows that its leases are over, and asks for no pointer.
+	// Its clock ran on during the pause, so it knows that its leases have expired, and does not try to move a pointer.
 	harness.Eventually(t, 30*time.Second, func() (bool, string) {
 		return paused.Count("queue fenced") >= 2, fmt.Sprint(paused.Count("queue fenced"), " of its queues are fenced")
 	})

@@ -14,14 +14,14 @@ import (
 	"queen/test/harness"
 )
 
-// crashEnv closes windows by size and hour only, so that two runs over one log cut the same windows.
+// crashEnv closes windows only by size and hour, so that two runs over one log cut the same windows.
 func crashEnv(s3 string) harness.Env {
 	return harness.SinkEnv(s3, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "86400000", "QUEEN_S3_TARGET_MB", "22", "QUEEN_S3_SAFE_GUARD_MS", "100",
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50", "QUEEN_S3_LEASE_TTL_MS", "2000")
 }
 
-// TestCrashPoints pushes with the sink off, stops, and lets copies of that data folder be mirrored: for each layout one run clean, one for each crash
-// point that aborts the broker there and is started again. Every run must leave the same objects under the same keys.
+// TestCrashPoints checks that a crash never changes the lake. Copies of one data folder are mirrored for each layout: once without a crash, and once
+// for each crash point, with a restart. Every run must leave the same objects under the same keys.
 func TestCrashPoints(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 60, noise)
@@ -64,7 +64,7 @@ func TestCrashPoints(t *testing.T) {
 	}
 }
 
-// noise is a payload that does not compress, about so many KiB.
+// noise returns a payload of about this many KiB that does not compress.
 func noise(t *testing.T, kib int) string {
 	t.Helper()
 	raw := make([]byte, kib<<10*3/4)
@@ -94,8 +94,8 @@ func fill(t *testing.T, dir string, n int, payload func(t *testing.T, kib int) s
 	}
 }
 
-// result is what one run left: sha256 by key, manifests without their only wall-clock value, and how many requests uploaded window 1 after
-// the crash.
+// result is what one run left: sha256 by key, with manifests without their only wall-clock value, and the number of requests that uploaded window 1
+// after the crash.
 type result struct {
 	data, manifests map[string]string
 	puts            int
@@ -108,7 +108,9 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
 	proxy := harness.StartProxy(t, g.URL)
 	env := crashEnv(proxy.URL).With(more...)
-	if point != "" {
+	if point == "" {
+		env = env.With("QUEEN_S3_LEASE_TTL_MS", "") // no lease is waited for here, and a sink that loses one would upload again
+	} else {
 		b := harness.LaunchBroker(t, dir, env.With("QUEEN_S3_CRASH_AT", point))
 		if code, err := b.Wait(60 * time.Second); err != nil || code != 128+6 {
 			t.Fatalf("crash at %s: exit %d (want SIGABRT), %v", point, code, err)
@@ -118,7 +120,7 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 	b := harness.StartBroker(t, dir, env)
 	b.WaitWindows(t, "orders", 2, 60*time.Second)
 	harness.MustBeClean(t, g.Lake("lake"), b.URL)
-	r := read(t, g.Lake("lake")) // before the stop, which closes the open window where the clock stands
+	r := read(t, g.Lake("lake")) // before the stop, which closes the open window at the present time
 	r.puts = proxy.Uploads("/w-0000000001-") - before
 	b.Signal(15)
 	if code, err := b.Wait(20 * time.Second); err != nil || code != 0 {
@@ -130,7 +132,7 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 
 var committedAt = regexp.MustCompile(`,"committedAt":"[^"]*"`)
 
-// openWindow is in the keys of window 3, which is open unless an hour has turned meanwhile.
+// openWindow matches the keys of window 3, which is open unless an hour has ended meanwhile.
 var openWindow = regexp.MustCompile(`/w-0000000003-|/windows/0*3\.json$`)
 
 func read(t *testing.T, lake string) result {

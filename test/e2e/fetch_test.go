@@ -8,7 +8,7 @@ import (
 	"queen/test/harness"
 )
 
-// fetched is one record of a fetch answer; the payload is its text.
+// fetched is one record of a fetch answer, with its payload as text.
 type fetched struct {
 	Offset        int64
 	TransactionID string `json:"transactionId"`

@@ -11,8 +11,8 @@ import (
 	"queen/test/harness"
 )
 
-// TestFsyncBeforeAnswer counts with strace: pushes that are sent one after another are one group each, so the raft log is synced at least as
-// often as pushes are answered. Syncs of other files do not count, and neither do as many as ticks may have caused.
+// TestFsyncBeforeAnswer checks with strace that the raft log is synced before each push is answered. Pushes sent one after another need at least one
+// sync each. Syncs of other files do not count, nor do as many as ticks may have caused.
 func TestFsyncBeforeAnswer(t *testing.T) {
 	trace := filepath.Join(t.TempDir(), "trace")
 	b := harness.StartBroker(t, t.TempDir(), nil, "strace", "-f", "-qq", "-y", "-e", "trace=fsync,fdatasync", "-o", trace)
@@ -31,7 +31,7 @@ func TestFsyncBeforeAnswer(t *testing.T) {
 	}
 }
 
-// syncCall is the start of a sync of a file of the raft log; strace -y shows the path of the descriptor.
+// syncCall matches the start of a sync of a raft log file; strace -y shows the path of the descriptor.
 var syncCall = regexp.MustCompile(`(?m)\b(fsync|fdatasync)\(\d+<[^>]*/raft/[^>]*\.wal>`)
 
 func syncs(t *testing.T, trace string) int {
@@ -43,7 +43,7 @@ func syncs(t *testing.T, trace string) int {
 	return len(syncCall.FindAll(text, -1))
 }
 
-// TestHeldFsyncHoldsTheAnswer makes every fsync take a second: no push may be answered sooner.
+// TestHeldFsyncHoldsTheAnswer delays every fsync by a second: no push may be answered earlier.
 func TestHeldFsyncHoldsTheAnswer(t *testing.T) {
 	const held = time.Second
 	b := harness.StartBroker(t, t.TempDir(), nil)

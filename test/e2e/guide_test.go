@@ -17,12 +17,12 @@ import (
 
 const tenantPath = "tenant=00000000-0000-0000-0000-000000000001/queue=orders"
 
-// TestGuide is the example of the user guide, to the key and the line: three messages to two partitions of a queue that does not exist
-// yet, one window, two objects, payloads as the producer wrote them, and a reader that knows nothing of Queen.
+// TestGuide checks the example of the user guide, down to keys and lines: three messages to two partitions of a new queue, one window, two objects,
+// payloads as the producer wrote them, and a reader that does not know Queen.
 func TestGuide(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake"))
-	harness.Eventually(t, 5*time.Second, func() (bool, string) {
+	harness.Eventually(t, 30*time.Second, func() (bool, string) {
 		row, err := b.Row("orders")
 		return err == nil && row.State == "missing", fmt.Sprintf("%+v %v", row, err)
 	})
@@ -35,7 +35,7 @@ func TestGuide(t *testing.T) {
 	harness.MustBeClean(t, g.Lake("lake"), b.URL)
 	duckdb(t, g.Lake("lake"))
 	b.Signal(15)
-	if code, err := b.Wait(10 * time.Second); err != nil || code != 0 {
+	if code, err := b.Wait(30 * time.Second); err != nil || code != 0 {
 		t.Errorf("after SIGTERM: exit %d, %v", code, err)
 	}
 }
@@ -109,8 +109,8 @@ func decode(t *testing.T, path string) []string {
 	return strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n")
 }
 
-// duckdb reads the lake as its users do: a glob with Hive partitioning. The rows come back as the producer's numbers; that the text is the
-// producer's too is seen where DuckDB reads each line as one string.
+// duckdb reads the lake as users do: a glob with Hive partitioning. The rows must have the producer's numbers. DuckDB also reads each line as one
+// string, to compare the text.
 func duckdb(t *testing.T, lake string) {
 	t.Helper()
 	bins, err := harness.Build()

@@ -18,9 +18,8 @@ const (
 	wantPushes = 20_000
 )
 
-// TestKillLoop pushes without a pause while the broker is killed with SIGKILL twenty times, at moments chosen where it hurts: while an
-// object is on its way, between an intent and its pointer, and at random. Then everything that was acknowledged must be in the log once, and
-// the lake must equal the log.
+// TestKillLoop kills the broker twenty times with SIGKILL during constant pushes: while it uploads an object, between an intent and its pointer, and
+// at random. Afterwards every acknowledged record is in the log once, and the lake equals the log.
 func TestKillLoop(t *testing.T) {
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
@@ -31,7 +30,7 @@ func TestKillLoop(t *testing.T) {
 	var count struct{ open, upload int }
 	dir := filepath.Join(work, "data")
 	kills := 0
-	for ; kills < rounds || load.pushes.Load() <= wantPushes && kills < 4*rounds; kills++ { // a slow machine takes more
+	for ; kills < rounds || load.pushes.Load() <= wantPushes && kills < 4*rounds; kills++ { // a slow machine needs more
 		round := kills
 		b := harness.StartBroker(t, dir, env)
 		stop := load.run(b, round)
@@ -59,8 +58,8 @@ func TestKillLoop(t *testing.T) {
 	}
 }
 
-// killAt kills the broker: at random, or while the proxy holds a request of a commit. It reports whether an object was on its way, and
-// whether an intent was open: a data object or a manifest that is not answered lies between intent and pointer.
+// killAt kills the broker at random, or while the proxy holds a request of a commit. It reports whether an object was being uploaded, and whether an
+// intent was open: an unanswered data object or manifest is between intent and pointer.
 func killAt(t *testing.T, b *harness.Broker, proxy *harness.Proxy, round int) (upload, open bool) {
 	t.Helper()
 	want := func(r harness.Request) bool { return round%3 == 0 && r.Data || round%3 == 1 && r.Manifest }
@@ -80,7 +79,7 @@ func killAt(t *testing.T, b *harness.Broker, proxy *harness.Proxy, round int) (u
 			t.Fatal("no request of a commit within 30 s")
 		}
 	} else {
-		<-time.After(time.Duration(rand.IntN(400)) * time.Millisecond) // a moment nobody chose
+		<-time.After(time.Duration(rand.IntN(400)) * time.Millisecond) // at a random moment
 	}
 	for _, r := range proxy.Open() {
 		upload = upload || r.Data
@@ -92,7 +91,7 @@ func killAt(t *testing.T, b *harness.Broker, proxy *harness.Proxy, round int) (u
 	return upload, open
 }
 
-// drained waits until the sink has mirrored everything that was pushed.
+// drained waits until the sink has mirrored all pushed records.
 func drained(t *testing.T, b *harness.Broker) {
 	t.Helper()
 	harness.Eventually(t, 60*time.Second, func() (bool, string) {
@@ -101,14 +100,14 @@ func drained(t *testing.T, b *harness.Broker) {
 	})
 }
 
-// load is a set of producers and what they know was acknowledged.
+// load is a set of producers and the records that were acknowledged to them.
 type load struct {
 	mu     sync.Mutex
-	acked  map[string]string // transaction id -> partition + payload
+	acked  map[string]string // partition and payload, by transaction id
 	pushes atomic.Int64
 }
 
-// run starts eight producers; each repeats a push that got no clear answer, as the clients do. The returned function ends them.
+// run starts eight producers, which repeat a push without a clear answer, as real clients do. stop ends them.
 func (l *load) run(b *harness.Broker, round int) (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -147,7 +146,7 @@ func (l *load) produce(b *harness.Broker, name string, done <-chan struct{}) {
 	}
 }
 
-// compare reads the whole log and wants every acknowledged record there once, as it was sent.
+// compare reads the whole log and checks that every acknowledged record is there once, as it was sent.
 func (l *load) compare(t *testing.T, b *harness.Broker) {
 	t.Helper()
 	found := map[string]int{}

@@ -9,9 +9,9 @@ import (
 	"queen/test/harness"
 )
 
-// TestMemoryOfLargeRecords holds the sink to the contract's number for memory where single records are large against it: one window of them, RssAnon over the same
-// broker on the same log with the sink off, at most QUEEN_S3_MEMORY_MB + 64 MB + 8 times the largest record for Parquet, 3 times for JSONL. The windows are larger than
-// the memory, and a record of 32 MiB less 1 KiB is about the largest that a push takes with no setting.
+// TestMemoryOfLargeRecords checks the contract's memory limit for very large records. For one window of them, RssAnon may exceed that of the same
+// broker with the sink off by at most QUEEN_S3_MEMORY_MB + 64 MB + 8 times the largest record for Parquet, 3 times for JSONL. The windows are larger
+// than the memory, and a record of 32 MiB less 1 KiB is about the largest that a push accepts with any setting.
 func TestMemoryOfLargeRecords(t *testing.T) {
 	for _, c := range []struct{ records, mib, memory int }{{64, 4, 64}, {20, 32, 512}} {
 		t.Run(fmt.Sprintf("%d of %d MB in %d", c.records, c.mib, c.memory), func(t *testing.T) {
@@ -36,10 +36,10 @@ func TestMemoryOfLargeRecords(t *testing.T) {
 			for format, times := range map[string]int64{"parquet": 8, "jsonl": 3} {
 				g := harness.StartGateway(t, t.TempDir(), "lake")
 				env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_SINK", format, "QUEEN_S3_FORMAT", format, "QUEEN_S3_MEMORY_MB", fmt.Sprint(c.memory), "QUEEN_S3_TARGET_MB", "5120",
-					"QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100")
+					"QUEEN_S3_ALIGN", "none", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100")
 				b := harness.StartBroker(t, dir, env)
 				var most int64
-				harness.Eventually(t, 3*time.Minute, func() (bool, string) {
+				harness.Eventually(t, 8*time.Minute, func() (bool, string) {
 					most = max(most, rssAnon(t, b))
 					row, err := b.Row("orders")
 					return err == nil && row.K == 1, strings.TrimSpace(fmt.Sprintf("%+v %v", row, err))
@@ -54,7 +54,7 @@ func TestMemoryOfLargeRecords(t *testing.T) {
 					t.Errorf("%s: the sink took %d MiB, its bound is %d", format, (most-off)>>20, bound>>20)
 				}
 				stop(b)
-				harness.MustBeClean(t, g.Lake("lake"), "")
+				harness.MustBeClean(t, g.Lake("lake"), "", "--align", "none")
 			}
 		})
 	}

@@ -24,7 +24,7 @@ func (s shape) String() string {
 	return strings.Join([]string{s.format, s.codec, s.layout, s.align}, "-")
 }
 
-// env are the settings of a sink that writes in this way.
+// env returns the settings for a sink that writes in this way.
 func (s shape) env() []string {
 	codec := "QUEEN_S3_COMPRESSION"
 	if s.format == "parquet" {
@@ -33,7 +33,7 @@ func (s shape) env() []string {
 	return []string{"QUEEN_S3_FORMAT", s.format, codec, s.codec, "QUEEN_S3_LAYOUT", s.layout, "QUEEN_S3_ALIGN", s.align}
 }
 
-// shapes asks the binary for all that it can write, so that what is new is in the matrix by itself.
+// shapes asks the binary for all formats that it can write, so that new ones are tested automatically.
 func shapes(t *testing.T) (all []shape) {
 	t.Helper()
 	bins, err := harness.Build()
@@ -69,8 +69,8 @@ func shapes(t *testing.T) (all []shape) {
 	return all
 }
 
-// TestEveryShape writes a small lake in each way that there is into a real store. Both audits find no fault, and DuckDB reads back what the log has, to
-// the byte.
+// TestEveryShape writes a small lake in every possible way into a real store. Both audits must find no fault, and DuckDB must read back exactly what
+// the log has.
 func TestEveryShape(t *testing.T) {
 	all := shapes(t)
 	if len(all) < 18 {
@@ -113,7 +113,7 @@ func TestEveryShape(t *testing.T) {
 var shapePayloads = []string{`{"total":42.00}`, `{ "a" :  1 }`, "{\n \"a\": 1\n}", "{\r\n \"a\":\r1\r\n}", `5`, `"hi"`, `[1,2.50]`, `null`, `""`, `{"a":1,"a":2}`, `1e400`, `-0`,
 	"\"é 🛒 \u2028 \u0085 \x7f\"", `"<a href='x'>&amp;</a>"`, `"\u00e9\/\u003c\u00E9"`, `"\ud800"`, `{"n":9007199254740993123}`, `"\n\"payload\":1}\n{\"partition\":\"x\""`}
 
-// objectsOf compares the names of the objects with the shape: two windows.
+// objectsOf checks that the object names of two windows match the shape.
 func objectsOf(t *testing.T, lake string, s shape, partitions int) {
 	t.Helper()
 	ext := map[string]string{"jsonl zstd": "jsonl.zst", "jsonl gzip": "jsonl.gz", "jsonl none": "jsonl"}[s.format+" "+s.codec]
@@ -142,7 +142,7 @@ func objectsOf(t *testing.T, lake string, s shape, partitions int) {
 	}
 }
 
-// readBack lets DuckDB read a lake and compares it with the log.
+// readBack reads a lake with DuckDB and compares it with the log.
 func readBack(t *testing.T, lake string, s shape, b *harness.Broker, partitions []string) {
 	t.Helper()
 	bins, err := harness.Build()
@@ -170,7 +170,7 @@ func readBack(t *testing.T, lake string, s shape, b *harness.Broker, partitions 
 	}
 }
 
-// TestPartitionNames mirrors a partition of each name that a lake must hold into a real store, each into an object of its own.
+// TestPartitionNames mirrors one partition of each difficult name into a real store. Each gets an object of its own.
 func TestPartitionNames(t *testing.T) {
 	s := shape{"jsonl", "zstd", "per-partition", "hour"}
 	g := harness.StartGateway(t, t.TempDir(), "lake")
@@ -216,7 +216,7 @@ func TestPartitionNames(t *testing.T) {
 	readBack(t, g.Lake("lake"), s, b, partitions)
 }
 
-// escaped is a name as it stands in a key (docs/formats.md 7).
+// escaped returns a name as it is written in a key (docs/formats.md 7).
 func escaped(name string) string {
 	var out strings.Builder
 	for i := range len(name) {

@@ -12,9 +12,10 @@ import (
 	"queen/test/harness"
 )
 
-// TestManyPartitions writes a window of very many partitions, all of one stamp, so that no rule can split it, in the smallest memory that is recommended.
+// TestManyPartitions writes a window of very many partitions with the smallest recommended memory. All records have the same stamp, so that no rule
+// can split the window.
 func TestManyPartitions(t *testing.T) {
-	const partitions = 20_000 // the manifest goes up in parts; 100,000 take the same memory, and five times as long
+	const partitions = 20_000 // the manifest is uploaded in parts; 100,000 take the same memory, and five times as long
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	dir := t.TempDir()
 	b := harness.StartBroker(t, dir, nil)
@@ -51,14 +52,15 @@ func TestManyPartitions(t *testing.T) {
 	if most > idle+128<<20 {
 		t.Errorf("the sink took %d MiB beside the broker's %d", (most-idle)>>20, idle>>20)
 	}
-	harness.MustBeClean(t, g.Lake("lake"), "") // against the log it would be a request a partition
+	harness.MustBeClean(t, g.Lake("lake"), "") // comparing with the log would take one request per partition
 }
 
-// distinctPartitions is how many partitions TestDistinctPartitions puts into a window. QUEEN_PARTITIONS=1000000 takes seven minutes on two busy cores (go test -timeout 20m).
+// distinctPartitions is the number of partitions in the window of TestDistinctPartitions. QUEEN_PARTITIONS=1000000 takes seven minutes on two busy
+// cores (go test -timeout 20m).
 const distinctPartitions = 20_000
 
-// TestDistinctPartitions writes one object of very many partitions, each new to the broker, which were pushed ten thousand at a time. The sink gets the memory that the list of such a window
-// needs (contract B3: it may take half) and must keep to it beside the broker.
+// TestDistinctPartitions writes one object of very many partitions, all new to the broker, which are pushed ten thousand at a time. The sink gets the
+// memory that the list of such a window needs (contract B3: it may take half), and must not exceed it.
 func TestDistinctPartitions(t *testing.T) {
 	partitions := distinctPartitions
 	if text := os.Getenv("QUEEN_PARTITIONS"); text != "" {
@@ -85,7 +87,7 @@ func TestDistinctPartitions(t *testing.T) {
 	pushed := time.Since(begun)
 	windows := int64(1)
 	if begun.UTC().Hour() != time.Now().UTC().Hour() {
-		windows = 2 // an object has no records of two hours
+		windows = 2 // an object never has records of two hours
 	}
 	stop := func(b *harness.Broker) {
 		t.Helper()
@@ -124,7 +126,7 @@ func TestDistinctPartitions(t *testing.T) {
 
 var anon = regexp.MustCompile(`RssAnon:\s+(\d+) kB`)
 
-// rssAnon is the memory of a process that no file backs, bytes.
+// rssAnon returns the memory of a process that is not backed by files, in bytes.
 func rssAnon(t *testing.T, b *harness.Broker) int64 {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.Pid()))

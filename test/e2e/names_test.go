@@ -12,15 +12,15 @@ import (
 	"queen/test/harness"
 )
 
-// name is a name of a queue and of a partition, and what its keys have behind "queue=".
+// name is a name for a queue and a partition, with the text after "queue=" in its keys.
 type name struct {
 	text    string
 	path    string // "" = not mirrored
 	refused bool   // by the push
-	why     string // in lastError, when it is taken and not mirrored
+	why     string // in lastError, if it is accepted and not mirrored
 }
 
-// names are the rows of names that a lake must hold.
+// names returns the names that a lake must support.
 func names() []name {
 	same := func(texts ...string) (out []name) {
 		for _, text := range texts {
@@ -47,11 +47,11 @@ func names() []name {
 	)
 }
 
-// oneWindow is a sample of a queue with one window, whatever its name.
+// oneWindow matches the metric of a queue with one window, whatever its name.
 var oneWindow = regexp.MustCompile(`^queen_s3_windows_committed_total\{queue="([^"\\\n]|\\["\\n])*"\} 1\n$`)
 
-// TestNames mirrors a queue of each name, with a partition of each name, into a real store. Each has a place of its own that says its name, and
-// what no store would take is said in the row of that queue alone.
+// TestNames mirrors a queue of each name, with a partition of that name, into a real store. Each has a place of its own with its name. If no store
+// would accept a name, only the row of that queue reports it.
 func TestNames(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
@@ -105,7 +105,7 @@ func TestNames(t *testing.T) {
 	harness.MustBeClean(t, g.Lake("lake"), "")
 }
 
-// places looks for the two keys of each name, and for keys of nobody.
+// places looks for the two keys of each name, and for unexpected keys.
 func places(t *testing.T, lake string) {
 	t.Helper()
 	keys := harness.Keys(t, lake)
@@ -136,7 +136,7 @@ func places(t *testing.T, lake string) {
 	}
 }
 
-// TestClient runs the tests of package upload that need a store which runs.
+// TestClient runs the tests of package upload that need a running store.
 func TestClient(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	bins, err := harness.Build()

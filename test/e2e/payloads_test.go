@@ -13,13 +13,13 @@ import (
 	"queen/test/harness"
 )
 
-// payload is one text that a producer may send, and whether a push takes it.
+// payload is one text that a producer may send, and whether a push accepts it.
 type payload struct {
 	name, text string
 	refused    bool
 }
 
-// payloads are what real producers push, and what breaks careless systems. Texts are Go strings: escapes in back quotes are the producer's.
+// payloads returns typical payloads, and ones that break careless systems. Texts are Go strings: escapes in back quotes are the producer's.
 func payloads() []payload {
 	nested := func(n int) string { return strings.Repeat("[", n) + strings.Repeat("]", n) }
 	keys := make([]string, 50_000)
@@ -67,8 +67,8 @@ func payloads() []payload {
 	}
 }
 
-// TestPayloads sends every payload through push, restart, object and fetch. What is refused stores nothing; what is taken comes back byte for
-// byte, and in the object each raw line break is one space.
+// TestPayloads sends every payload through push, restart, object and fetch. A refused one stores nothing. An accepted one is returned byte for byte,
+// and in the object each raw line break is one space.
 func TestPayloads(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")
@@ -80,7 +80,7 @@ func TestPayloads(t *testing.T) {
 		body := harness.PushBody([]harness.Item{{Queue: "orders", Partition: partition, TxID: "tx", Payload: p.text}})
 		status, out, err := b.Do("POST", "/api/v1/push", body)
 		switch {
-		case err != nil && !(p.refused && len(body) > 32<<20): // a server may close before it has read all of a body that is too large
+		case err != nil && !(p.refused && len(body) > 32<<20): // a server may close the connection before it has read all of a body that is too large
 			t.Errorf("%s: %v", p.name, err)
 		case p.refused && err == nil && status != 400 && status != 413:
 			t.Errorf("%s: %d %.200s, want a refusal", p.name, status, out)
@@ -101,7 +101,7 @@ func TestPayloads(t *testing.T) {
 	harness.MustBeClean(t, g.Lake("lake"), "")
 }
 
-// thousand pushes 1,000 records of one stamp, and one transaction id twice.
+// thousand pushes 1,000 records with one stamp, and one transaction id twice.
 func thousand(t *testing.T, b *harness.Broker, want map[string]string) {
 	t.Helper()
 	items := make([]harness.Item, 1000)
@@ -133,8 +133,7 @@ func compare(t *testing.T, b *harness.Broker, want map[string]string, when strin
 	}
 }
 
-// only returns the payload of a partition's only record, cut from the answer's text: some payloads are deeper than a parser that reads the
-// answer around them allows.
+// only returns the payload of a partition's only record. It cuts it from the text of the answer, because some payloads are too deep for a parser.
 func only(t *testing.T, b *harness.Broker, partition string) string {
 	t.Helper()
 	name, err := json.Marshal(partition)
@@ -150,7 +149,7 @@ func only(t *testing.T, b *harness.Broker, partition string) string {
 	return text[:strings.LastIndex(text, `,"ts":"`)]
 }
 
-// lines reads the objects and compares the text behind "payload": with what was sent.
+// lines reads the objects and compares the text after "payload": with what was sent.
 func lines(t *testing.T, lake string, want map[string]string) {
 	t.Helper()
 	objects, err := filepath.Glob(filepath.Join(lake, "queen", "tenant=*", "queue=orders", "dt=*", "hour=*", "*.jsonl.zst"))

@@ -13,7 +13,7 @@ import (
 	"queen/test/harness"
 )
 
-// way is all that shapes an object and its key.
+// way is everything that affects an object and its key.
 type way struct {
 	shape
 	prefix string
@@ -21,8 +21,8 @@ type way struct {
 
 func (w way) env() []string { return append(w.shape.env(), "QUEEN_S3_PREFIX", w.prefix) }
 
-// TestRedoAcrossSettings is contract B1 with processes: a broker aborts in the middle of a window, its settings are changed, and it is started again. The redo
-// keeps what the intent says, so that one object holds the records; the window behind it is as the settings say. Ten changes, and every crash point.
+// TestRedoAcrossSettings checks contract B1 with processes. A broker aborts during a window, and restarts with other settings. The redo keeps the
+// settings of the intent, so that one object has the records, and the next window uses the new ones. It tries ten changes and every crash point.
 func TestRedoAcrossSettings(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 1, noise)
@@ -53,7 +53,7 @@ func TestRedoAcrossSettings(t *testing.T) {
 	}
 }
 
-// redone aborts a window of origin at a point, redoes it under other settings, writes one more, and looks at all that the bucket holds then.
+// redone aborts a window of origin at a crash point, redoes it with other settings, writes one more, and checks the content of the bucket.
 func redone(t *testing.T, origin, point string, from, to way) {
 	dir := filepath.Join(t.TempDir(), "data")
 	harness.CopyDir(t, origin, dir)
@@ -80,7 +80,7 @@ func redone(t *testing.T, origin, point string, from, to way) {
 	onceEach(t, lake, b, from.prefix, to.prefix)
 }
 
-// objectsAre compares the data objects of a window, wherever they lie, with the way in which it was to be written.
+// objectsAre compares the data objects of a window, under any prefix, with the expected way.
 func objectsAre(t *testing.T, lake string, k, partitions int, w way) {
 	t.Helper()
 	want, ext := 1, map[string]string{"zstd": ".jsonl.zst", "gzip": ".jsonl.gz", "none": ".jsonl"}[w.codec]
@@ -106,7 +106,7 @@ func objectsAre(t *testing.T, lake string, k, partitions int, w way) {
 	}
 }
 
-// onceEach wants every record of the log in the objects under the prefixes, together, once.
+// onceEach checks that every record of the log is once in the objects under all prefixes together.
 func onceEach(t *testing.T, lake string, b *harness.Broker, prefixes ...string) {
 	t.Helper()
 	bins, err := harness.Build()

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -15,9 +17,10 @@ import (
 	"queen/test/harness"
 )
 
-const removedLine = "records were removed before the sink read them"
+// removedRecords matches the number of records that retention removed before a sink read them.
+var removedRecords = regexp.MustCompile(`records were removed before the sink read them.* records=(\d+)`)
 
-// overrun is a log that retention removes from while no sink reads it.
+// overrun is a log from which retention removes records while no sink reads it.
 type overrun struct {
 	t   *testing.T
 	dir string
@@ -32,7 +35,7 @@ func newOverrun(t *testing.T, start string) *overrun {
 		"QUEEN_S3_SAFE_GUARD_MS", "20", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "20", "QUEEN_S3_LEASE_TTL_MS", "2000")}
 }
 
-// push puts n records into each of two partitions, under one stamp.
+// push pushes n records into each of two partitions, with one stamp.
 func (o *overrun) push(b *harness.Broker, n int) {
 	o.t.Helper()
 	var items []harness.Item
@@ -56,23 +59,32 @@ func (o *overrun) retain(b *harness.Broker, seconds int) {
 	}
 }
 
-// removal runs the broker without a sink until retention has removed what the sink has not read, and kills it. Retention waits for a sink that may keep up:
-// two windows, the guard and a minute, whatever is set.
+// removal runs the broker without a sink until retention has removed records that the sink has not read, and kills it. Whatever the settings,
+// retention first waits for a sink that may keep up: two windows, the guard and a minute.
 func (o *overrun) removal(pushes ...int) {
 	o.t.Helper()
 	b := harness.StartBroker(o.t, o.dir, nil)
+	all := 0
 	for _, n := range pushes {
 		o.push(b, n)
+		all += 2 * n
 	}
 	o.retain(b, 1)
-	if _, err := b.WaitLine(removedLine, 2*time.Minute); err != nil {
-		o.t.Fatal(err)
-	}
+	harness.Eventually(o.t, 3*time.Minute, func() (bool, string) { // a round may come between the deadlines of two pushes
+		removed := 0
+		for _, line := range b.Lines() {
+			if m := removedRecords.FindStringSubmatch(line); m != nil {
+				n, _ := strconv.Atoi(m[1])
+				removed += n
+			}
+		}
+		return removed == all, fmt.Sprintf("%d records of %d were removed", removed, all)
+	})
 	o.retain(b, 0)
 	b.Kill()
 }
 
-// crash runs a sink until it aborts itself at a point.
+// crash runs a sink until it aborts itself at a crash point.
 func (o *overrun) crash(point string) {
 	o.t.Helper()
 	b := harness.LaunchBroker(o.t, o.dir, o.env.With("QUEEN_S3_CRASH_AT", point))
@@ -81,7 +93,7 @@ func (o *overrun) crash(point string) {
 	}
 }
 
-// until runs a sink until window k is committed; it is killed with no time to drain.
+// until runs a sink until window k is committed, and kills it without a drain.
 func (o *overrun) until(k int64) {
 	o.t.Helper()
 	b := harness.StartBroker(o.t, o.dir, o.env)
@@ -98,7 +110,7 @@ func (o *overrun) adopted(b *harness.Broker) {
 	})
 }
 
-// filled starts a broker without a sink, lets do use it, and kills it.
+// filled starts a broker without a sink, runs do with it, and kills it.
 func (o *overrun) filled(do func(b *harness.Broker)) {
 	o.t.Helper()
 	b := harness.StartBroker(o.t, o.dir, nil)
@@ -106,7 +118,7 @@ func (o *overrun) filled(do func(b *harness.Broker)) {
 	b.Kill()
 }
 
-// lost are the ranges of the manifest of window k, as "partition from-to".
+// lost returns the lost ranges in the manifest of window k, as "partition from-to", and its number of records.
 func (o *overrun) lost(k int) (ranges []string, records int) {
 	o.t.Helper()
 	for key := range harness.Keys(o.t, o.g.Lake("lake")) {
@@ -136,7 +148,7 @@ func (o *overrun) lost(k int) (ranges []string, records int) {
 	return nil, 0
 }
 
-// want compares what window k holds and names as lost.
+// want compares the number of records in window k and its lost ranges.
 func (o *overrun) want(k, records int, lost ...string) {
 	o.t.Helper()
 	if got, n := o.lost(k); n != records || !slices.Equal(got, lost) {
@@ -144,18 +156,18 @@ func (o *overrun) want(k, records int, lost ...string) {
 	}
 }
 
-// audited starts a last life for the two audits to ask.
+// audited starts the broker once more for the two audits.
 func (o *overrun) audited() {
 	o.t.Helper()
 	b := harness.StartBroker(o.t, o.dir, nil)
 	harness.MustBeClean(o.t, o.g.Lake("lake"), b.URL)
 }
 
-// TestRetentionOverrun is contract S10 and B6 with processes: what retention removed before the sink read it is in `lost` of one manifest, to the offset, and
-// what it did not remove is in an object; across kill -9 between removal and commit, at the edges of a window, twice in a row, under `latest`, and in a redo. The
-// stories run beside each other: each waits a minute or two for retention.
+// TestRetentionOverrun checks contract S10 and B6 with processes. Records that retention removed before the sink read them are in `lost` of one
+// manifest, with exact offsets, and all others are in an object. This holds after kill -9 between removal and commit, at the edges of a window, twice
+// in a row, with `latest`, and in a redo. The cases run concurrently, because each waits a minute or two for retention.
 func TestRetentionOverrun(t *testing.T) {
-	t.Parallel() // most of it is waiting
+	t.Parallel() // it mostly waits
 	stories := map[string]func(o *overrun){
 		"twice in a row": func(o *overrun) {
 			o.filled(func(b *harness.Broker) { o.push(b, 10) })
@@ -175,7 +187,7 @@ func TestRetentionOverrun(t *testing.T) {
 		"at the edges of an open window": func(o *overrun) {
 			o.filled(func(b *harness.Broker) { o.push(b, 10) })
 			o.until(1)
-			o.filled(func(b *harness.Broker) { o.push(b, 4) }) // 10 to 13: the open window is frozen, what is stamped behind it is not
+			o.filled(func(b *harness.Broker) { o.push(b, 4) }) // 10 to 13: the open window is protected, later records are not
 			o.crash("after_intent")
 			o.removal(3) // 14 to 16
 			o.filled(func(b *harness.Broker) { o.push(b, 1) })
@@ -212,16 +224,17 @@ func TestRetentionOverrun(t *testing.T) {
 	wg.Wait()
 }
 
-// TestRetentionBelowTheWindow has retention of a fifth of a window, as 60 s are of five minutes: each record is past its deadline long before its window closes,
-// and none is lost while the sink keeps up, kill -9 or not. TestRetentionWaitsForASinkThatKeepsUp of package broker has the full sizes.
+// TestRetentionBelowTheWindow sets retention to a fifth of a window, like 60 s for five minutes. Each record is past its deadline long before its
+// window closes, but none is lost while the sink keeps up, even after kill -9. TestRetentionWaitsForASinkThatKeepsUp of package broker uses the full
+// sizes.
 func TestRetentionBelowTheWindow(t *testing.T) {
-	t.Parallel() // most of it is waiting
+	t.Parallel() // it mostly waits
 	o := newOverrun(t, "earliest")
 	o.env = o.env.With("QUEEN_S3_MAX_WINDOW_MS", "5000")
 	b := harness.StartBroker(t, o.dir, o.env)
 	for i := range 70 {
 		o.push(b, 2)
-		if i == 0 { // retention waits for a sink that has adopted the queue, and this one may have looked before there was one
+		if i == 0 { // retention waits for a sink that has adopted the queue, and this one may have looked before the queue existed
 			o.adopted(b)
 			o.retain(b, 1)
 		}
@@ -229,7 +242,7 @@ func TestRetentionBelowTheWindow(t *testing.T) {
 			b.Kill()
 			b = harness.StartBroker(t, o.dir, o.env)
 		}
-		<-time.After(300 * time.Millisecond) // records come slowly: what is tested is their age
+		<-time.After(300 * time.Millisecond) // records come slowly, because their age matters here
 	}
 	records, windows := 0, 0
 	harness.Eventually(t, 60*time.Second, func() (bool, string) {
@@ -257,8 +270,8 @@ func TestRetentionBelowTheWindow(t *testing.T) {
 	harness.MustBeClean(t, o.g.Lake("lake"), b.URL)
 }
 
-// TestDeletedAndMadeAgain deletes a queue with records that the sink has not read, and makes it again under the same name, with kill -9 at each step: what was
-// not read is lost by name, the window that was open is whole, and the new queue's offsets begin at 0.
+// TestDeletedAndMadeAgain deletes a queue with unread records and recreates it under the same name, with kill -9 at each step. Unread records are
+// listed as lost, the open window is complete, and the offsets of the new queue start at 0.
 func TestDeletedAndMadeAgain(t *testing.T) {
 	o := newOverrun(t, "earliest")
 	o.filled(func(b *harness.Broker) { o.push(b, 10) })
@@ -266,7 +279,7 @@ func TestDeletedAndMadeAgain(t *testing.T) {
 	o.filled(func(b *harness.Broker) { o.push(b, 4) }) // offsets 10 to 13
 	o.crash("after_intent")
 	o.filled(func(b *harness.Broker) {
-		o.push(b, 3) // 14 to 16: behind the open window
+		o.push(b, 3) // 14 to 16: after the open window
 		if status, out, err := b.Do("DELETE", "/api/v1/resources/queues/orders", nil); err != nil || status != 200 {
 			t.Fatalf("delete: %d %s %v", status, out, err)
 		}

@@ -15,9 +15,9 @@ import (
 
 const encryptionKey = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0"
 
-// TestSealed: records of a queue with encryptionEnabled, before and after a kill -9: plain text in the lake, which both audits find whole against
-// the broker, and in no file of the broker, neither log nor segments; the key is in no file and in nothing that the process prints. Without the
-// key the broker serves envelopes and mirrors nothing of the queue.
+// TestSealed checks a queue with encryptionEnabled, before and after a kill -9. Its records are plain text in the lake, which both audits find
+// complete, and in no file of the broker. The key is in no file and in no output. Without the key, the broker returns envelopes and does not mirror
+// the queue.
 func TestSealed(t *testing.T) {
 	for _, format := range []string{"jsonl", "parquet"} {
 		t.Run(format, func(t *testing.T) {
@@ -74,7 +74,7 @@ func TestSealed(t *testing.T) {
 	}
 }
 
-// filesWith counts the files below a folder that hold a text.
+// filesWith returns the number of files below a folder that contain a text.
 func filesWith(t *testing.T, dir, text string) (n int) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestTwoProcessesOneObject is contract B1 and S2 for what a node is, not what it is told to write: the same log is mirrored by a process with one core,
-// little memory, one reader and small parts, and by one with eight cores, much memory, many readers and single PUTs. In every format, codec and layout each
-// window has the same bytes under the same keys; the audit in Python refuses an object of more than one zstd frame or gzip member.
+// TestTwoProcessesOneObject checks contract B1 and S2 for different machines. One process mirrors a log with one core, little memory, one reader and
+// small parts, another with eight cores, much memory, many readers and single PUTs. In every format, codec and layout, both put the same bytes under
+// the same keys. The audit in Python refuses an object of more than one zstd frame or gzip member.
 func TestTwoProcessesOneObject(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 24, mixed)
@@ -19,7 +19,7 @@ func TestTwoProcessesOneObject(t *testing.T) {
 	large := []string{"GOMAXPROCS", "8", "QUEEN_S3_MEMORY_MB", "512", "QUEEN_S3_MULTIPART_THRESHOLD_MB", "64", "QUEEN_S3_FETCH_CONCURRENCY", "16", "QUEEN_S3_THREADS", "4"}
 	seen := map[string]bool{}
 	for _, s := range shapes(t) {
-		if s.align != "hour" { // where a window ends, not what is in it
+		if s.align != "hour" { // it decides where a window ends, not its content
 			continue
 		}
 		seen[s.format+s.codec+s.layout] = true
@@ -44,8 +44,8 @@ func TestTwoProcessesOneObject(t *testing.T) {
 	}
 }
 
-// mixed is a payload of which a part does not compress, so that an object is long enough for parts, and the rest repeats itself near and far, so that a
-// codec has matches to choose from: without them a change of its concurrency goes unseen.
+// mixed returns a payload of which a part does not compress, so that an object is long enough for parts. The rest repeats itself at short and long
+// distances, so that a codec can choose between matches: otherwise a change of its concurrency would go unnoticed.
 func mixed(t *testing.T, kib int) string {
 	t.Helper()
 	random := noise(t, kib*3/4)

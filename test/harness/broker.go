@@ -103,7 +103,8 @@ func (b *Broker) WaitHealthy(t testing.TB) {
 	})
 }
 
-// client has a limit above that of any answer: a process that was stopped gives none. hasty is one that does not wait for such a process, nor for one that waits for it.
+// client waits longer than any answer takes, but not for ever: a stopped process gives none. hasty waits neither for such a process nor for one that
+// depends on it.
 var (
 	client = &http.Client{Timeout: time.Minute}
 	hasty  = &http.Client{Timeout: 2 * time.Second}
@@ -157,10 +158,10 @@ func PushBody(items []Item) []byte {
 	return b.Bytes()
 }
 
-// Push sends items and wants every one queued or duplicate.
+// Push sends items. It returns an error unless each is queued or a duplicate.
 func (b *Broker) Push(items ...Item) error { return b.push(client, items) }
 
-// TryPush is Push that waits for at most two seconds. When that ends it, the items may be stored.
+// TryPush is like Push, but waits for at most two seconds. After a timeout, the items may be stored or not.
 func (b *Broker) TryPush(items ...Item) error { return b.push(hasty, items) }
 
 func (b *Broker) push(client *http.Client, items []Item) error {

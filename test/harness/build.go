@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-// Binaries are the programs under test, built once a test process.
+// Binaries are the programs under test, built once for each test process.
 type Binaries struct {
 	Queen, Gateway string
 	Python         string // an interpreter with zstandard and duckdb

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// Verdict is what one checker said of a lake.
+// Verdict is what one checker says about a lake.
 type Verdict struct {
 	Name   string
 	Clean  bool
@@ -49,10 +49,10 @@ func verdict(t testing.TB, name, program string, args []string) Verdict {
 	return Verdict{Name: name, Clean: code == 0, Output: string(out)}
 }
 
-// underWay says whether all that a checker found may be an upload of a sink that runs: an hour may have turned, which ends a window.
+// underWay reports whether everything that a checker found may be an upload in progress: a new hour may have begun, which ends a window.
 func (v Verdict) underWay() bool {
 	lines := strings.Split(strings.TrimSpace(v.Output), "\n")
-	for _, fault := range lines[:len(lines)-1] { // the last one counts
+	for _, fault := range lines[:len(lines)-1] { // the last line is the count
 		if !strings.Contains(fault, "is named by no manifest") && !strings.Contains(fault, "no manifest names this object") {
 			return false
 		}
@@ -60,7 +60,8 @@ func (v Verdict) underWay() bool {
 	return !v.Clean
 }
 
-// MustBeClean fails unless both checkers find no fault. With a broker, whose sink may run, what may be an upload under way is looked at again.
+// MustBeClean fails unless both checkers find no fault. With a broker, whose sink may run, it checks again if the faults may be an upload in
+// progress.
 func MustBeClean(t testing.TB, lake, broker string, args ...string) {
 	t.Helper()
 	verdicts := Check(t, lake, broker, args...)

@@ -9,26 +9,26 @@ import (
 	"time"
 )
 
-// Fault is what a broken way to the bucket does with one request; pass hands it on to the bucket.
+// Fault is what a broken connection to the bucket does with one request; pass forwards it to the bucket.
 type Fault func(w http.ResponseWriter, r *http.Request, pass http.Handler)
 
-// Break has every request answered by a fault from now on; nil heals the way.
+// Break applies a fault to every request from now on; nil ends that.
 func (p *Proxy) Break(f Fault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.fault = f
 }
 
-// Down closes each connection without a word.
+// Down closes each connection without an answer.
 func Down(http.ResponseWriter, *http.Request, http.Handler) { panic(http.ErrAbortHandler) }
 
-// HalfRead reads half of each body and closes the connection. What has none passes.
+// HalfRead reads half of each body and closes the connection. Requests without a body pass.
 func HalfRead(w http.ResponseWriter, r *http.Request, pass http.Handler) {
 	if r.ContentLength <= 0 {
 		pass.ServeHTTP(w, r)
 		return
 	}
-	_, _ = io.CopyN(io.Discard, r.Body, r.ContentLength/2) // whatever comes of it, the connection ends
+	_, _ = io.CopyN(io.Discard, r.Body, r.ContentLength/2) // the connection ends anyway
 	panic(http.ErrAbortHandler)
 }
 
@@ -44,7 +44,7 @@ func NineOfTen() Fault {
 	}
 }
 
-// Refuse answers each request with an error document, and headers beside it.
+// Refuse answers each request with an error document and these headers.
 func Refuse(status int, code, words string, header map[string]string) Fault {
 	return func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
 		for name, value := range header {
@@ -58,7 +58,7 @@ func Refuse(status int, code, words string, header map[string]string) Fault {
 	}
 }
 
-// Puts has a fault for uploads alone.
+// Puts applies a fault only to uploads.
 func Puts(f Fault) Fault {
 	return func(w http.ResponseWriter, r *http.Request, pass http.Handler) {
 		if r.Method == http.MethodGet || r.Method == http.MethodHead {
@@ -69,7 +69,7 @@ func Puts(f Fault) Fault {
 	}
 }
 
-// Under has a fault for the keys that hold a text alone.
+// Under applies a fault only to keys that contain a text.
 func Under(part string, f Fault) Fault {
 	return func(w http.ResponseWriter, r *http.Request, pass http.Handler) {
 		if !strings.Contains(r.URL.Path, part) {
@@ -80,5 +80,5 @@ func Under(part string, f Fault) Fault {
 	}
 }
 
-// Ahead is a Date header of a store whose clock is so far ahead of this machine's.
+// Ahead returns the Date header of a store whose clock is ahead of this machine's by d.
 func Ahead(d time.Duration) string { return time.Now().Add(d).UTC().Format(http.TimeFormat) }

@@ -7,8 +7,10 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -145,29 +147,47 @@ func (p *Process) Done() <-chan struct{} { return p.done }
 // Pid returns the process id.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
-// Attach starts a tracer on a running process and waits until the kernel says that it is traced.
+// Attach starts a tracer on a running process and waits until the kernel says that every thread of it is traced: a tracer attaches to them one after
+// another.
 func Attach(t testing.TB, traced *Process, line ...string) *Process {
 	t.Helper()
 	p := Start(t, exec.Command(line[0], line[1:]...))
-	Eventually(t, 10*time.Second, func() (bool, string) {
-		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", traced.Pid()))
-		return err == nil && !strings.Contains(string(status), "TracerPid:\t0\n"), fmt.Sprint(err)
+	Eventually(t, 30*time.Second, func() (bool, string) {
+		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", traced.Pid()))
+		for _, thread := range threads {
+			status, err := os.ReadFile(thread)
+			if err != nil || strings.Contains(string(status), "TracerPid:\t0\n") {
+				return false, fmt.Sprintf("%s is not traced: %v", thread, err)
+			}
+		}
+		return len(threads) > 0, fmt.Sprintf("%d threads %v", len(threads), err)
 	})
 	return p
 }
 
-// FreePort returns a loopback port that was free a moment ago.
+// The ports of FreePort are below those that the kernel gives to connections and to listeners that ask for any port.
+const (
+	lowestPort = 12_000
+	manyPorts  = 20_000
+)
+
+var portsAsked atomic.Int64
+
+// FreePort returns a loopback port that nobody listens on, and never the same one twice: it may take a while until the caller listens on it.
 func FreePort(t testing.TB) int {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	for range 100 {
+		port := lowestPort + (os.Getpid()*101+int(portsAsked.Add(1)))%manyPorts // another process of the suite begins elsewhere
+		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
+			l.Close()
+			return port
+		}
 	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port
+	t.Fatal("a hundred ports are taken")
+	return 0
 }
 
-// Eventually looks until ok says yes, at most limit, and fails with what the last look said.
+// Eventually calls ok until it returns true. After limit, the test fails with the text of the last call.
 func Eventually(t testing.TB, limit time.Duration, ok func() (bool, string)) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)

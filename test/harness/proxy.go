@@ -17,7 +17,7 @@ type Request struct {
 	Data        bool // a PUT of a data object, or of one of its parts
 }
 
-// Proxy stands between a broker and its bucket. It passes everything on, records it, and can hold requests.
+// Proxy is between a broker and its bucket. It forwards every request, records it, and can hold it.
 type Proxy struct {
 	URL string
 
@@ -54,7 +54,7 @@ func StartProxy(t testing.TB, target string) *Proxy {
 			case <-held:
 			case <-r.Context().Done():
 				return
-			case <-ended: // a test that failed lets nothing go that it held
+			case <-ended: // a failed test does not release the requests that it held
 				return
 			}
 		}
@@ -97,7 +97,7 @@ func (p *Proxy) leave(id int) {
 	delete(p.open, id)
 }
 
-// Hold sets what is asked about each new request: a channel holds the request until it is closed, nil lets it pass.
+// Hold sets a function that is called for each new request. If it returns a channel, the request is held until that is closed; nil lets it pass.
 func (p *Proxy) Hold(f func(Request) <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -2,8 +2,8 @@ package mutation
 
 import "testing"
 
-// clientTable is the same for the S3 client: what a store, the way to it or the credentials do wrong, and the line that stands against it.
-// `invariant` is the number of the fault in the reference, or the rule of the contract.
+// clientTable is the table for the S3 client: what may go wrong with a store, the way to it or the credentials, and the line that protects against
+// it. `invariant` is the number of the fault in the reference, or the rule of the contract.
 var clientTable = []mutation{
 	{invariant: "B8", why: "a refusal for the clock is final, although the answer has the store's time",
 		file: "upload/retry.go", old: "return e.skew.Abs() > skewed", new: "return false", pkg: "upload", test: "TestWrongClockIsLearned", says: "RequestTimeTooSkewed"},
@@ -42,7 +42,7 @@ var clientTable = []mutation{
 		file: "upload/retry.go", old: "context.WithTimeoutCause(ctx, c.o.RequestTimeout, errDeadline)", new: "context.WithTimeoutCause(ctx, 10*time.Hour, errDeadline)",
 		pkg: "upload", test: "TestP18TrickledAnswers", says: "took "},
 	{invariant: "P18", why: "an opened object may stop for ten minutes",
-		file: "upload/ops.go", old: "idle, c.o.AnswerTimeout, func", new: "idle, 10 * c.o.AnswerTimeout, func", pkg: "upload", test: "TestP18OpenedObjectStops", says: "took "},
+		file: "upload/open.go", old: "idle, c.o.AnswerTimeout, func", new: "idle, 10 * c.o.AnswerTimeout, func", pkg: "upload", test: "TestP18OpenedObjectStops", says: "took "},
 	{invariant: "P26", why: "the sources of credentials are not read again when the store refuses them",
 		file: "upload/retry.go", old: "return c.keys.renew(ctx, gen)", new: "return ctx == nil && c.keys.renew(ctx, gen)",
 		pkg: "upload", test: "TestP26RotatedWhileAWindowIsOnItsWay", says: "InvalidAccessKeyId"},

@@ -2,7 +2,8 @@ package mutation
 
 import "testing"
 
-// clusterTable is the same for the raft cluster: each line that stands between a fault of a node, a disk or a link and what was acknowledged, taken out once.
+// clusterTable is the table for the raft cluster. It takes out, one at a time, the lines that protect what was acknowledged from faults of a node, a
+// disk or a link.
 var clusterTable = []mutation{
 	{invariant: "votes", why: "nodes without an address of their own are one node in votes",
 		file: "broker/raftnode/fresh.go", old: "return []byte(at(id, address))", new: `_, _ = id, address; return []byte("/")`,
@@ -57,7 +58,7 @@ var clusterTable = []mutation{
 		pkg: "broker/raftnode", test: "TestALeaderThatStandsStill", says: "answered after 5s"},
 	{invariant: "commands", why: "what a node forwards is proposed undecoded",
 		file: "broker/node.go", old: "if err := state.Check(kind, body); err != nil {", new: "if err := state.Check(kind, body); err != nil && false {",
-		pkg: "broker", test: "TestAForwardedCommandThatNobodyKnows", says: "fatal: apply raft entry"},
+		pkg: "broker", test: "TestAForwardedCommandThatNobodyKnows", says: "fatal: state: apply raft entry"},
 	{invariant: "snapshots", why: "a snapshot gets its name before RESTORE says that a leader sent it",
 		file: "broker/transfer.go",
 		old:  "if err := durable.WriteFile(r.b.disk, r.b.o.Dir, restoreFile, []byte(whole.Name+\"\\n\"+fromLeader+\"\\n\")); err != nil {\n\t\treturn errors.Join(err, r.Drop())\n\t}\n\tif err := r.Incoming.Keep(); err != nil { //",

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// seen are changes that were made by hand, once, and turned red a test that takes too long for the tables.
+// seen has changes that were made once by hand. Each made a test fail that takes too long for the tables.
 var seen = map[string]string{
 	"test/e2e TestTwoProcessesOneObject": "zstd with a concurrency that the cores decide",
 	"test/e2e TestRetentionOverrun":      "what was lost is in no manifest, in two, one offset short, or in the lake too; an open window that is not frozen",
@@ -19,11 +19,11 @@ var seen = map[string]string{
 	"test/e2e TestRedoAcrossSettings":    "a redo that takes format, compression, layout, alignment and prefix of today",
 }
 
-// changesOf are the rows of the document's tables that a test goes red with, and what was seen by hand.
+// changesOf returns the changes that make a test fail: rows of the document's tables, and those made by hand.
 func changesOf(test string) (all []string) {
 	for _, d := range docTables() {
 		for i, m := range d.rows {
-			if m.faults != "" { // one test for everything: that it went red says nothing of this fault
+			if m.faults != "" { // one test for everything: its failure says nothing about this fault
 				continue
 			}
 			if m.pkg+" "+m.test == test {
@@ -37,7 +37,7 @@ func changesOf(test string) (all []string) {
 	return all
 }
 
-// renderEntries is the document's table of faults.
+// renderEntries returns the document's table of faults.
 func renderEntries() string {
 	var b strings.Builder
 	b.WriteString("| | the fault | covered by | seen to fail with |\n|---|---|---|---|\n")
@@ -60,12 +60,12 @@ func renderEntries() string {
 	return b.String()
 }
 
-// noChange stands where no test of an entry has a change that turns it red.
+// noChange is the text for an entry without a change that makes one of its tests fail.
 const noChange = "no change on record"
 
 const beginEntries, endEntries = "<!-- faults -->\n", "<!-- end of faults -->\n"
 
-// TestDocFaults: the table of faults is that of this package, and no number is left out. That its tests exist is TestDocNames.
+// TestDocFaults: the table of faults is that of this package, and no number is left out. TestDocNames checks that its tests exist.
 func TestDocFaults(t *testing.T) {
 	var ids []string
 	for _, of := range []struct {
@@ -79,7 +79,7 @@ func TestDocFaults(t *testing.T) {
 	if !slices.EqualFunc(entries, ids, func(e entry, id string) bool { return e.id == id && (len(e.tests) == 0) == (e.gap != "") }) {
 		t.Error("the entries are not P1 to P61, C1 to C12 and H1 to H11, each with tests or with what is missing")
 	}
-	name := filepath.Join(root(), "docs", "guarantees.md")
+	name := filepath.Join(root(), "docs", "mutations.md")
 	text, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)

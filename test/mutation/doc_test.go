@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write the table of docs/guarantees.md")
+var update = flag.Bool("update", false, "write the table of docs/mutations.md")
 
-// docTable is a table of docs/guarantees.md and the marks around it.
+// docTable is a table of docs/mutations.md and the marks around it.
 type docTable struct {
 	begin, end, first string
 	rows              []mutation
@@ -31,7 +31,7 @@ func docTables() []docTable {
 	}
 }
 
-// render is a table of docs/guarantees.md.
+// render returns a table of docs/mutations.md.
 func render(d docTable) string {
 	code := func(s string) string {
 		s = strings.Join(strings.Fields(strings.NewReplacer("\n", " ", "|", `\|`).Replace(s)), " ")
@@ -61,7 +61,7 @@ func render(d docTable) string {
 
 // TestDocTable: the tables in the document are those that are run.
 func TestDocTable(t *testing.T) {
-	name := filepath.Join(root(), "docs", "guarantees.md")
+	name := filepath.Join(root(), "docs", "mutations.md")
 	text, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
@@ -86,16 +86,30 @@ func TestDocTable(t *testing.T) {
 	}
 }
 
+// TestDocLines: each line that is taken out is still in the source, exactly once. The suites that take them out would notice too, but only after half
+// an hour.
+func TestDocLines(t *testing.T) {
+	for _, d := range docTables() {
+		for _, m := range d.rows {
+			t.Run(m.file, func(t *testing.T) { overlay(t, m) })
+		}
+	}
+}
+
 var (
 	docTest = regexp.MustCompile("`([a-z0-9/]+) (Test[A-Za-z0-9]+)`")
 	docFile = regexp.MustCompile("`([a-z0-9_/]+\\.go)`")
 )
 
-// TestDocNames: what the document names exists. A claim whose test was renamed away has no test.
+// TestDocNames: everything that the argument and its tables name exists. A claim whose test was renamed would have no test.
 func TestDocNames(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(root(), "docs", "guarantees.md"))
-	if err != nil {
-		t.Fatal(err)
+	var text []byte
+	for _, page := range []string{"guarantees.md", "mutations.md"} {
+		one, err := os.ReadFile(filepath.Join(root(), "docs", page))
+		if err != nil {
+			t.Fatal(err)
+		}
+		text = append(text, one...)
 	}
 	tests := docTest.FindAllStringSubmatch(string(text), -1)
 	files := docFile.FindAllStringSubmatch(string(text), -1)

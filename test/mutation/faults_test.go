@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// faultTable has the lines that stand against faults which are of no table above. `invariant` is the number of the fault, or the rule of the contract.
+// faultTable has the lines that protect against faults which are in no other table. `invariant` is the number of the fault, or the rule of the
+// contract.
 var faultTable = slices.Concat([]mutation{
 	{invariant: "P50", why: "a window that was uploaded whole before a crash is sent again",
 		file: "upload/finished.go", old: "if m == nil || !m.matches(id, in) {", new: "if m != nil || !m.matches(id, in) {", pkg: "sink", test: "TestP50EventsOfARedo", says: "2 events of"},

@@ -2,7 +2,7 @@
 // `go test -overlay` (the tree is not touched, the product has no hook) and names a test that is green without the change and must go red
 // with it, for the reason that the entry gives.
 //
-// docs/guarantees.md explains the five invariants; this is the proof that their tests can fail. Its table is the one in table_test.go:
+// docs/guarantees.md explains the five invariants; this is the proof that their tests can fail. The first table of docs/mutations.md is that of table_test.go:
 // `go test ./mutation -run Doc -update` writes it. Run everything with -v to see each line before and after, and what the test said.
 package mutation
 
@@ -26,11 +26,11 @@ type mutation struct {
 	file      string // from the root of the repository
 	old, new  string // old occurs once in file
 	pkg, test string // what must go red
-	says      string // a piece of the message with which it must
+	says      string // a part of the message with which it must fail
 
 	also   [][2]string // what else of file changes, old and new
 	faults string      // of simulationTable
-	orSays string      // the same loss seen from another side
+	orSays string      // another message for the same loss
 }
 
 func root() string {
@@ -53,7 +53,7 @@ func TestEachInvariantCanBeBroken(t *testing.T) {
 	breakEach(t, table)
 }
 
-// breakEach sees the tests of a table green, and then each one red without its line.
+// breakEach checks that the tests of a table pass, and then that each one fails without its line.
 func breakEach(t *testing.T, table []mutation) {
 	t.Run("green", func(t *testing.T) { green(t, table) })
 	for i, m := range table {
@@ -101,7 +101,7 @@ func red(t *testing.T, m mutation) {
 		m.pkg, m.test, time.Since(begun).Seconds(), said)
 }
 
-// overlay writes the changed file and the map that puts it in the place of the real one. line is where the change is.
+// overlay writes the changed file and the map that replaces the real one with it. line is where the change is.
 func overlay(t *testing.T, m mutation) (name string, line int) {
 	t.Helper()
 	path := filepath.Join(root(), filepath.FromSlash(m.file))
@@ -138,7 +138,7 @@ func overlay(t *testing.T, m mutation) (name string, line int) {
 
 // run runs tests of one package. With an overlay nothing is taken from a cache of results.
 func run(pkg string, tests []string, overlay string) (string, error) {
-	args := []string{"test", "-v", "-timeout", "60s", "-vet", "off", "-run", "^(" + strings.Join(tests, "|") + ")$"}
+	args := []string{"test", "-v", "-timeout", "10m", "-vet", "off", "-run", "^(" + strings.Join(tests, "|") + ")$"}
 	if overlay != "" {
 		args = append(args, "-overlay", overlay)
 	}
@@ -148,7 +148,7 @@ func run(pkg string, tests []string, overlay string) (string, error) {
 	return string(out), err
 }
 
-// message is the line of a failing test that holds says.
+// message returns the line of a failing test that contains says.
 func message(out, says string) string {
 	for line := range strings.Lines(out) {
 		if strings.Contains(line, says) {
@@ -158,5 +158,5 @@ func message(out, says string) string {
 	return ""
 }
 
-// head keeps an output readable.
+// head cuts an output to a readable length.
 func head(out string) string { return out[:min(len(out), 4000)] }

@@ -2,7 +2,7 @@ package mutation
 
 import "testing"
 
-// placementTable is the same for the queues of several nodes: each rule of who claims, who gives back and who waits, taken out once.
+// placementTable is the table for the queues of several nodes. It takes out, one at a time, the rules about who claims, who gives back and who waits.
 var placementTable = []mutation{
 	{invariant: "S7", why: "a node whose lease ran out counts for as long as its presence row lives",
 		file: "sink/placement/book.go", old: "n.out = true", new: "n.out = false",

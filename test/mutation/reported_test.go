@@ -3,8 +3,8 @@ package mutation
 // reportedTable has lines against faults P1 to P46 of public bug reports: each change brings one of them back. They are rows of faultTable.
 var reportedTable = []mutation{
 	{invariant: "P1", why: "a payload goes through a JSON library on its way in",
-		file: "broker/api/push_parse.go", old: "it := item{payload: f.payload.Text}",
-		new:  "compact, _ := json.Marshal(json.RawMessage(f.payload.Text))\n\tit := item{payload: compact}",
+		file: "broker/api/push_parse.go", old: "it := item{payload: spanOf(f.payload)}",
+		new:  "compact, _ := json.Marshal(json.RawMessage(f.payload.Text))\n\tit := item{payload: p.own(compact)}",
 		also: [][2]string{{"import (", "import (\n\t\"encoding/json\""}}, pkg: "broker/api", test: "TestPayloads", says: " bytes came back as "},
 	{invariant: "P1", why: "a payload goes through a JSON library on its way out",
 		file: "encode/jsonl/line.go", old: "dst = append(dst, payload...)",

@@ -2,7 +2,7 @@ package mutation
 
 import "testing"
 
-// sealTable is what stands between a payload of a queue with encryptionEnabled and a disk, and between an envelope and the lake.
+// sealTable has the lines that keep the plain payloads of queues with encryptionEnabled off the disk, and envelopes out of the lake.
 var sealTable = []mutation{
 	{invariant: "R5", why: "payloads of a queue with encryptionEnabled are stored as they are",
 		file: "broker/api/push.go", old: "if row.Seals() {", new: "if row.Seals() && false {", pkg: "broker/api", test: "TestSealedPayloads", says: "stored as"},

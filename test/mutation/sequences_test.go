@@ -2,7 +2,7 @@ package mutation
 
 import "testing"
 
-// sequenceTable goes on where faultTable ends: what people and readers meet at the edges of a lake, and the event sequences that broke earlier designs.
+// sequenceTable continues faultTable: what people and readers meet at the edges of a lake, and the event sequences that broke earlier designs.
 var sequenceTable = []mutation{
 	{invariant: "P47", why: "DuckDB guesses the type of the hour",
 		file: "lake/ddl.go", old: `hour, hive = "hour", hive+", hour: VARCHAR"`, new: `hour = "hour"`, pkg: "lake", test: "TestDDL", says: "duckdb-s3.sql is not"},

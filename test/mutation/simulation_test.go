@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// simulationTable is the argument once more, for whole clusters: nobody stands where the line was, only three nodes that much goes wrong with. faults
-// is what goes wrong, kinds of test/sim/faults.go: those that need the line, so that a few worlds are enough.
+// simulationTable tests the argument again, on whole clusters: no test targets the line that is taken out, there are only three nodes with many
+// faults. faults lists kinds of test/sim/faults.go, those that need the line, so that a few worlds are enough.
 var simulationTable = []mutation{
 	{invariant: stamps, why: "the stamp is what was proposed, not what the applied log allows",
 		file: "broker/state/apply.go", old: "m.now = max(proposed, before+1)", new: "m.now = proposed",
@@ -41,14 +41,14 @@ var simulationTable = []mutation{
 		pkg: "test/sim", test: "TestSim", says: ", and the queue was node-", faults: "stall,stall,bucket,partition"},
 }
 
-// Limits of a line that is taken out: it has to be missed within so many worlds, as far as these are simulated in time.
+// Limits for a line that is taken out: some world has to fail without it within this time.
 const (
-	worldsFor = 3 * time.Minute // rarely needed: mostly the first to third world misses it. The last may go on for another
-	worldMost = 90 * time.Second
+	worldsFor = 10 * time.Minute // rarely needed: mostly the first to third world misses it, and they are slow where much else runs. The last may go on for another
+	worldMost = 5 * time.Minute
 )
 
-// TestSimulation takes lines out of the product until the simulation goes red, each for the reason that the table gives. Their faults alone turn
-// nothing red.
+// TestSimulation takes out lines of the product, one at a time, until the simulation fails for the reason that the table gives. The faults alone make
+// nothing fail.
 func TestSimulation(t *testing.T) {
 	t.Run("green", func(t *testing.T) {
 		sim := simulation(t, "")
@@ -68,26 +68,35 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// missed runs worlds without one line until one goes red.
+// missed runs worlds without one line until one fails for the reason in the table. A world that fails for another reason, such as an object that no
+// manifest names any more, has noticed the missing line too, but does not say what the table promises: then the next world runs.
 func missed(t *testing.T, m mutation) {
 	begun := time.Now()
 	overlay, line := overlay(t, m)
 	sim := simulation(t, overlay)
 	built := time.Now()
-	out, err := worlds(sim, m.faults, "SIM="+worldsFor.String())
-	n := strings.Count(out, "=== RUN   TestSim/")
-	if err == nil {
-		t.Fatalf("%d worlds stay green with this:\n  %s:%d\n  - %s\n  + %s", n, m.file, line, m.old, m.new)
+	n, other := 0, "none went red"
+	for left := worldsFor; left > 0; left = worldsFor - time.Since(built) {
+		out, err := worlds(sim, m.faults, "SIM="+left.String())
+		n += strings.Count(out, "=== RUN   TestSim/")
+		if err == nil {
+			continue
+		}
+		if !strings.Contains(out, "--- FAIL: TestSim") {
+			t.Fatalf("the simulation ended without a verdict: %v\n%s", err, head(out))
+		}
+		said := message(out, m.says)
+		if said == "" && m.orSays != "" {
+			said = message(out, m.orSays)
+		}
+		if said != "" {
+			t.Logf("\n  %s:%d\n  - %s\n  + %s\n  red in world %d, %.0f s after %.0f s of building:\n  %s", m.file, line, strings.TrimSpace(m.old), strings.TrimSpace(m.new),
+				n, time.Since(built).Seconds(), built.Sub(begun).Seconds(), said[:min(len(said), 600)])
+			return
+		}
+		other = "the last that went red said:\n" + head(out)
 	}
-	said := message(out, m.says)
-	if said == "" && m.orSays != "" {
-		said = message(out, m.orSays)
-	}
-	if said == "" || !strings.Contains(out, "--- FAIL: TestSim") {
-		t.Fatalf("the simulation went red, and not with %q:\n%s", m.says, head(out))
-	}
-	t.Logf("\n  %s:%d\n  - %s\n  + %s\n  red in world %d, %.0f s after %.0f s of building:\n  %s", m.file, line, strings.TrimSpace(m.old), strings.TrimSpace(m.new),
-		n, time.Since(built).Seconds(), built.Sub(begun).Seconds(), said[:min(len(said), 600)])
+	t.Fatalf("%d worlds, and none says %q with this:\n  %s:%d\n  - %s\n  + %s\n%s", n, m.says, m.file, line, m.old, m.new, other)
 }
 
 // simulation builds the simulation's test, with an overlay or without one.
@@ -106,7 +115,7 @@ func simulation(t *testing.T, overlay string) (binary string) {
 	return binary
 }
 
-// worlds runs the simulation until a world goes red, or how says that it is enough.
+// worlds runs the simulation until a world fails, or how says that it is enough.
 func worlds(binary, faults, how string) (string, error) {
 	cmd := exec.Command(binary, "-test.v", "-test.run", "^TestSim$", "-test.timeout", (worldsFor + worldMost).String())
 	for _, entry := range os.Environ() {

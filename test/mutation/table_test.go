@@ -9,7 +9,7 @@ const (
 	pointer = "pointer"
 )
 
-// The audits that live beside the product and are named below:
+// The audits that are next to the product's code and are named below:
 //
 //	broker/state  a mirror that asks for what moved and reads up to the safe time
 //	broker        windows listed and committed one after another over the rows of a real broker
@@ -90,6 +90,11 @@ var table = []mutation{
 		invariant: set, why: "retention does not wait for a sink that keeps up",
 		file: "broker/retention/rules.go", old: "return await(cutoff, sinks)", new: "_ = await; return max(cutoff, 0)",
 		pkg: "broker", test: "TestRetentionWaitsForASinkThatKeepsUp", says: "records in objects",
+	},
+	{
+		invariant: set, why: "rows are on the disk before the frames that they name",
+		file: "broker/state/flush.go", old: "if !s.flushBegun.Swap(false) {", new: "if true {",
+		pkg: "broker/state", test: "TestCrash", says: "are wanted",
 	},
 	{
 		invariant: set, why: "files of segments go before the state on the disk does without them",

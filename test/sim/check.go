@@ -40,7 +40,7 @@ func (b bucketLake) Open(_ context.Context, key string) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-// check waits until the nodes agree and everything is in the lake, and says what is wrong.
+// check waits until the nodes agree and everything is in the lake, and reports what is wrong.
 func (w *world) check() {
 	w.settle()
 	logs := w.logs()
@@ -78,7 +78,7 @@ func (w *world) check() {
 	w.counts["windows"], w.counts["records"], w.counts["lost to retention"] = windows, int(records), int(lost)
 }
 
-// settle waits until every queue's pointer is above what the log holds.
+// settle waits until every node has applied the log, and every acknowledged record is in the lake or lost to retention.
 func (w *world) settle() {
 	var last uint64 // what some node has applied by now, with the clients gone
 	for _, m := range w.node {
@@ -102,7 +102,7 @@ func (w *world) settle() {
 	}
 }
 
-// sinkStatus is the sink's own report, a line a queue.
+// sinkStatus returns the sink's own status, one line for each queue.
 func (l *life) sinkStatus() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -185,7 +185,7 @@ func (w *world) checkHistory() {
 			}
 			want := w.hist.acked[at]
 			if queue == short && len(got) < len(want) {
-				want = want[len(want)-len(got):] // the others' time was over
+				want = want[len(want)-len(got):] // retention has removed the others
 			}
 			if !slices.Equal(got, want) {
 				w.fail("%s: the log has %d records, %d were acknowledged:\n%s", at, len(got), len(want), firstDifference(strings.Join(want, "\n"), strings.Join(got, "\n")))
@@ -194,7 +194,7 @@ func (w *world) checkHistory() {
 	}
 }
 
-// checkStamps: pushes follow each other on one clock, so no two have one stamp, and in a partition stamps rise with offsets.
+// checkStamps: pushes follow each other on one clock, so no two have the same stamp, and in a partition stamps rise with offsets.
 func (w *world) checkStamps() {
 	l := w.node[0].runs()
 	pushes := map[stages.Micros]string{}
@@ -215,7 +215,7 @@ func (w *world) checkStamps() {
 	}
 }
 
-// checkPuts: whatever was sent under a key, it was always the same.
+// checkPuts: everything that was sent under one key is the same.
 func (w *world) checkPuts() {
 	sums := map[string]string{}
 	for _, r := range w.s3.Requests() {

@@ -13,7 +13,7 @@ import (
 
 const (
 	clients = 4
-	queues  = 4 // the last one keeps its records for a while only
+	queues  = 4 // the last one keeps its records only for a while
 	short   = "q3"
 )
 
@@ -25,7 +25,7 @@ func queueNames() []string {
 	return names
 }
 
-// history is what clients were told.
+// history is what was acknowledged to clients.
 type history struct {
 	w     *world
 	mu    sync.Mutex
@@ -45,7 +45,7 @@ type record struct {
 	Payload       json.RawMessage `json:"payload"`
 }
 
-// client pushes batches one after the other until ctx ends: each goes to any node, and is repeated with the same transaction ids until it is answered well.
+// client pushes batches one after the other until ctx ends: each goes to any node, and is repeated with the same transaction ids until it succeeds.
 func (h *history) client(ctx context.Context, id int) {
 	for n := 0; ctx.Err() == nil; n++ {
 		batch := h.batch(id, n)
@@ -60,7 +60,8 @@ func (h *history) client(ctx context.Context, id int) {
 	}
 }
 
-// configure gives the queues a dedup window that no step of a clock outlives: it runs on the log's clock, which believes a leader that is an hour ahead.
+// configure gives the queues a dedup window that is longer than any step of a clock: it runs on the log's clock, which follows a leader that is an
+// hour ahead.
 func (h *history) configure() {
 	for _, queue := range queueNames() {
 		keep := ""
@@ -78,8 +79,8 @@ func (h *history) configure() {
 	}
 }
 
-// goodbye pushes a last batch of each client to the queue that keeps its records for a while only: what retention took before the sink had read it is in the manifest of
-// the next window, and there is none while nothing comes.
+// goodbye pushes a last batch of each client to the queue with a short retention. What retention removed before the sink had read it is in the
+// manifest of the next window, and without new records there is none.
 func (h *history) goodbye() {
 	time.Sleep(2 * time.Minute) // until retention waits for no sink any more
 	for id := range clients {
@@ -88,7 +89,7 @@ func (h *history) goodbye() {
 	}
 }
 
-// finish repeats the last batch when nothing goes wrong any more: whether it was stored must be known.
+// finish repeats the last batch after all faults have ended, because it must be known whether it was stored.
 func (h *history) finish(batch []record) {
 	for range 600 {
 		if h.push(batch) {
@@ -109,7 +110,7 @@ func (h *history) batch(id, n int) []record {
 	return out
 }
 
-// push sends a batch to some node; false: it may have been stored or not.
+// push sends a batch to some node. After false, it may have been stored or not.
 func (h *history) push(batch []record) bool {
 	l := h.w.node[h.w.pick(nodes)].runs()
 	if l == nil || !l.ready.Load() {
@@ -151,7 +152,7 @@ func (l *life) request(ctx context.Context, method, path string, body []byte) (i
 	return w.Code, w.Body.Bytes()
 }
 
-// RoundTrip makes the node's API one that an HTTP client reaches.
+// RoundTrip lets an HTTP client reach the node's API.
 func (l *life) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	l.handler.ServeHTTP(w, r)

@@ -27,7 +27,7 @@ var faults = []fault{
 		})
 	}},
 	{"stop", func(w *world, _ context.Context, m *machine) { m.restart(w.pick(2) == 0, 0, 20*time.Second) }},
-	{"away", func(w *world, _ context.Context, m *machine) { // so long that the log is cut
+	{"away", func(w *world, _ context.Context, m *machine) { // long enough for the log to be truncated
 		m.restart(true, 20*time.Second, 60*time.Second)
 		w.count("long away")
 	}},
@@ -56,7 +56,7 @@ var faults = []fault{
 		w.count("power loss everywhere")
 	}},
 	{"outage", func(w *world, _ context.Context, _ *machine) { w.outage(fakes3.Rule{Status: 503, Code: "SlowDown"}) }},
-	{"manifests", func(w *world, _ context.Context, _ *machine) { // the object of a window lands, attempt after attempt
+	{"manifests", func(w *world, _ context.Context, _ *machine) { // the data object of a window lands at each attempt, its manifest does not
 		w.outage(fakes3.Rule{Op: "put", Key: "*.json", Status: 503, Code: "SlowDown"})
 	}},
 	{"voters", func(w *world, ctx context.Context, m *machine) {
@@ -70,7 +70,7 @@ var faults = []fault{
 // often is how often each kind comes. An outage is long, so that few fit into a world.
 const often = "crash,crash,crash,crash,crash,crash,stop,stop,stop,away,away,away,partition,partition,partition,clock,clock,clock,stall,stall,stall,bucket,bucket,bucket,deaf,deaf,deaf,blackout,blackout,blackout,outage,manifests,voters,voters,voters"
 
-// mix reads a list of kinds; one that stands there twice comes twice as often.
+// mix reads a list of kinds. A kind that is listed twice comes twice as often.
 func mix(list string) (chosen []fault, err error) {
 	for name := range strings.SplitSeq(list, ",") {
 		i := slices.IndexFunc(faults, func(f fault) bool { return f.name == name })
@@ -82,7 +82,7 @@ func mix(list string) (chosen []fault, err error) {
 	return chosen, nil
 }
 
-// trouble breaks things one after the other until ctx ends, and then mends everything.
+// trouble breaks things one after the other until ctx ends, and then repairs everything.
 func (w *world) trouble(ctx context.Context, chosen []fault) {
 	for ctx.Err() == nil {
 		time.Sleep(w.between(100*time.Millisecond, 4*time.Second))
@@ -104,7 +104,7 @@ func (m *machine) restart(drain bool, least, most time.Duration) {
 	})
 }
 
-// outage breaks the bucket for longer than retention waits for a sink: a minute and two windows, and the age of what goes.
+// outage breaks the bucket for longer than retention waits for a sink: a minute and two windows, on top of the retention time.
 func (w *world) outage(rule fakes3.Rule) {
 	w.s3.Script(rule)
 	time.Sleep(w.between(60*time.Second, 110*time.Second))
@@ -124,7 +124,7 @@ func (w *world) blackout() {
 	}
 }
 
-// voters asks some node for a change of the voters: the others become learners. It may be refused, or its end be unclear.
+// voters asks some node for a change of the voters; the others become learners. It may be refused, or its outcome may be unclear.
 func (w *world) voters(ctx context.Context, ids []int) {
 	l := w.node[w.pick(nodes)].runs()
 	if l == nil || !l.ready.Load() {
@@ -162,7 +162,7 @@ func (w *world) partition(id int, oneWay bool, during time.Duration) {
 	}
 }
 
-// step puts a node's wall clock so far from the true time.
+// step sets how far a node's wall clock is from the true time.
 func (m *machine) step(offset time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -39,10 +39,10 @@ type life struct {
 	ready   atomic.Bool // it answers and its sink runs
 
 	armed   atomic.Int64 // disk events until the power goes; 0: it does not
-	percent int          // of what is not synced then that the disks keep
+	percent int          // of the data not synced by then that the disks keep
 	once    sync.Once
 	hit     chan struct{} // closed when the power is gone
-	dark    atomic.Bool   // the power is gone: whatever it does and says now, nobody sees it
+	dark    atomic.Bool   // the power is gone: nobody sees what it does and says now
 
 	mu    sync.Mutex
 	conns map[net.Conn]bool // to the bucket
@@ -129,7 +129,8 @@ func (l *life) event() {
 	}
 }
 
-// cut takes the power: first nothing leaves the machine any more, then the disks are what they are. What was said before that was durable before that.
+// cut cuts the power. First nothing leaves the machine any more, then the disks are copied as they are. So what the node said before that was durable
+// before that.
 func (l *life) cut() {
 	l.once.Do(func() {
 		m := l.m
@@ -148,7 +149,7 @@ func (l *life) cut() {
 	})
 }
 
-// mirror runs the sink once the node shows what was in its log.
+// mirror runs the sink once the node has applied what was in its log.
 func (l *life) mirror(ctx context.Context) {
 	select {
 	case <-l.broker.Settled():
@@ -188,7 +189,7 @@ func (l *life) dialPeer(ctx context.Context, to string) (net.Conn, error) {
 	return c, err
 }
 
-// dial opens a connection to the bucket, which goes with the life.
+// dial opens a connection to the bucket, which ends with the life.
 func (l *life) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if l.dark.Load() {
 		return nil, net.ErrClosed
@@ -206,7 +207,7 @@ func (l *life) dial(ctx context.Context, network, address string) (net.Conn, err
 	return c, nil
 }
 
-// crash takes the power from the node in the middle of what it does, and leaves the disks as a machine would find them.
+// crash cuts the node's power in the middle of its work, and leaves the disks as a machine would find them.
 func (m *machine) crash(percent int) {
 	l := m.runs()
 	if l == nil {
@@ -264,7 +265,7 @@ func (l *life) end(drain bool) {
 	}
 }
 
-// again starts the node anew because a snapshot came in.
+// again restarts the node because a snapshot came in.
 func (m *machine) again(l *life) {
 	m.mu.Lock()
 	mine := m.life == l
@@ -273,7 +274,7 @@ func (m *machine) again(l *life) {
 	}
 	m.mu.Unlock()
 	if !mine {
-		return // the power went before
+		return // the power was cut before
 	}
 	l.end(false)
 	m.start()

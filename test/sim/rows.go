@@ -13,8 +13,8 @@ import (
 	"queen/stages"
 )
 
-// rows is the KV of one node's sink. Now and then a batch is held up before it is sent, for longer than a lease lives, as if its process stood
-// still; or the batch is lost, or its answer is. What was made goes on record.
+// rows is the KV of one node's sink. Now and then a batch is delayed before it is sent, for longer than the TTL of a lease, as if its process stood
+// still. Or the batch is lost, or its answer. All writes are recorded.
 type rows struct {
 	stages.KV
 	l *life
@@ -56,7 +56,7 @@ func wait[T any](ctx context.Context, over <-chan T) error {
 	}
 }
 
-// stall keeps the sink's batches from being sent for a while; they are sent then, whatever has become of their leases.
+// stall delays the sink's batches for a while. After that they are sent, whatever has become of their leases.
 func (l *life) stall(during time.Duration) {
 	over := make(chan struct{})
 	l.mu.Lock()
@@ -78,12 +78,12 @@ func (l *life) stalled() <-chan struct{} {
 	return l.still
 }
 
-// owners is who wrote the lease row of each queue, and what was moved with it. Versions are given by the log, so they say what came after what,
-// whoever heard of it when.
+// owners records who wrote the lease row of each queue, and what was written with it. Versions come from the log, so they give the order of the
+// writes, no matter when the answers came.
 //
-// A batch that moves a row of a queue rewrites the lease row too, and a refresh rewrites nothing else. If the lease row was not this owner's own right before, the queue was another's by then: nothing
-// may move it but the other (contract S4). Writes whose answers never came are missing here. They are no excuse: who owns a queue had an answer to its
-// claim.
+// A batch that moves a row of a queue also rewrites the lease row; a refresh rewrites only lease rows. If the write of the lease row right before was
+// another owner's, the queue belonged to that owner by then, and nobody else may move it (contract S4). Writes whose answers never came are missing
+// here. That excuses nothing, since an owner has had an answer to its claim.
 type owners struct {
 	mu     sync.Mutex
 	writes map[string][]leaseWrite // by lease key
@@ -96,7 +96,7 @@ type leaseWrite struct {
 	moved   string // key of the row that the same batch wrote, or of the lease that it refreshed; "" = it may be a claim
 }
 
-// note puts what a batch wrote on record.
+// note records what a batch wrote.
 func (o *owners) note(w *world, id int, ops []stages.Op, results []stages.Result) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -127,7 +127,7 @@ func (o *owners) note(w *world, id int, ops []stages.Op, results []stages.Result
 	}
 }
 
-// check says which rows were moved by somebody who did not own their queue.
+// check reports the rows that were moved by somebody who did not own their queue.
 func (o *owners) check(w *world) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

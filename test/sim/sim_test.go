@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// TestSim runs worlds: one for each seed, for SIM (a duration; a few seeds when it is not set), or one for SEED. SIM_FAULTS is what goes wrong in
-// them: kinds of faults.go, those twice that come twice as often.
+// TestSim runs one world for each seed, for as long as SIM says (a duration; a few worlds if it is not set), or only the world of SEED. SIM_FAULTS
+// says what goes wrong: a list of the kinds in faults.go, where a kind that is listed twice comes twice as often.
 func TestSim(t *testing.T) {
 	chosen, err := mix(cmp.Or(os.Getenv("SIM_FAULTS"), often))
 	if err != nil {

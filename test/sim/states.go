@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// states is what the replicated rows of each node were, at which index of the log: the same index has the same rows, on every node and in
-// every life, whether they were applied or came as a snapshot.
+// states has the replicated rows of the nodes, as a hash for each index of the log. The same index has the same rows, on every node and in every
+// life, whether they were applied or came as a snapshot.
 type states struct {
 	mu  sync.Mutex
 	sum map[uint64]seen
@@ -34,7 +34,7 @@ func (s *states) watch(ctx context.Context, w *world) {
 	}
 }
 
-// look compares a node with what was seen at its index before. One that is stopping shows nothing.
+// look compares a node with what was seen at its index before. It skips a node that is stopping.
 func (s *states) look(w *world, l *life) {
 	hash := sha256.New()
 	applied, err := l.broker.State().Shared(func(key, value []byte) { fmt.Fprintf(hash, "%x %x\n", key, value) })

@@ -36,7 +36,7 @@ type world struct {
 	counts  map[string]int
 }
 
-// machine is what of a node outlives its process: disks and a clock.
+// machine is the part of a node that outlives its process: disks and a clock.
 type machine struct {
 	w    *world
 	id   int
@@ -44,7 +44,7 @@ type machine struct {
 	wal  *crashwal.FS
 	hook *holder // of wal
 
-	turn chan struct{} // holds one while nobody starts or stops it; no mutex: simulated time must go on for who waits
+	turn chan struct{} // has a value while nobody starts or stops it; not a mutex, since simulated time must go on for those that wait
 
 	mu     sync.Mutex
 	offset time.Duration // of its wall clock
@@ -64,7 +64,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 	return w
 }
 
-// holder tells the events of a disk to whoever uses it.
+// holder passes the events of a disk to the life that uses it.
 type holder struct{ atomic.Pointer[life] }
 
 func (h *holder) event(crashwal.Event) {
@@ -73,7 +73,7 @@ func (h *holder) event(crashwal.Event) {
 	}
 }
 
-// dice are for one fault.
+// dice returns the random source of one fault.
 func (w *world) dice() *rand.Rand { return rand.New(rand.NewPCG(w.seed, uint64(w.pick(1<<30)))) }
 
 // pick returns a number from 0 to n-1.

@@ -1,8 +1,8 @@
-// Package wire reads and writes the few field shapes that commands and state rows are made of: fixed-width big-endian
-// integers, minimal unsigned LEB128 (uvarint) and strings with a uvarint length in front (str).
+// Package wire encodes and decodes the few field types in commands and state rows: fixed-width big-endian integers, minimal unsigned LEB128 (uvarint), and
+// strings with a uvarint length in front (str).
 //
-// It knows no format: broker/command and broker/state put fields together, docs/formats.md says how. The reader is strict,
-// because what it accepts is replicated: a uvarint longer than it has to be is an error, and so is anything left over.
+// The package knows no format: broker/command and broker/state combine the fields, as docs/formats.md defines. The reader is strict, because what it accepts
+// is replicated: a uvarint that is longer than necessary is an error, and so are bytes left over.
 package wire
 
 import (
@@ -26,24 +26,24 @@ func AppendBytes(dst, b []byte) []byte {
 	return append(dst, b...)
 }
 
-// Reader takes fields off the front of a byte slice. The first fault sticks: every later read returns a zero value, and
-// Err and End report it. The zero Reader is one of an empty slice.
+// Reader reads fields from the front of a byte slice. After the first error, every read returns a zero value, and Err and End return that error. The zero
+// Reader reads an empty slice.
 type Reader struct {
 	rest []byte
 	size int
 	err  error
 }
 
-// NewReader returns a Reader of b, which it does not copy.
+// NewReader returns a Reader for b. It does not copy b.
 func NewReader(b []byte) *Reader { return &Reader{rest: b, size: len(b)} }
 
-// Err returns the first fault, nil when there was none.
+// Err returns the first error, or nil.
 func (r *Reader) Err() error { return r.err }
 
-// Len returns the number of bytes that are left.
+// Len returns the number of bytes left.
 func (r *Reader) Len() int { return len(r.rest) }
 
-// End returns the first fault, or an error when bytes are left.
+// End returns the first error, or an error if bytes are left.
 func (r *Reader) End() error {
 	if r.err == nil && len(r.rest) > 0 {
 		r.Failf("%d bytes are left over", len(r.rest))
@@ -51,7 +51,7 @@ func (r *Reader) End() error {
 	return r.err
 }
 
-// Failf records a fault that the caller found at the current place. The first fault wins.
+// Failf records an error that the caller found at the current position. Only the first error is kept.
 func (r *Reader) Failf(format string, args ...any) {
 	if r.err == nil {
 		r.err = fmt.Errorf("byte %d: %s: %w", r.size-len(r.rest), fmt.Sprintf(format, args...), ErrMalformed)
@@ -59,7 +59,7 @@ func (r *Reader) Failf(format string, args ...any) {
 	}
 }
 
-// Take returns the next n bytes; they alias the slice that is read.
+// Take returns the next n bytes. They alias the input.
 func (r *Reader) Take(n int) []byte {
 	if n < 0 || n > len(r.rest) {
 		r.Failf("%d bytes wanted, %d left", n, len(r.rest))
@@ -118,8 +118,8 @@ func (r *Reader) Uvarint() uint64 {
 	return v
 }
 
-// Count returns the next uvarint as a number of items of at least size bytes each (size >= 1). More items than the rest
-// can hold is a fault, so a caller may allocate what Count says.
+// Count reads a uvarint as a number of items of at least size bytes each (size >= 1). It is an error if the remaining bytes cannot hold that many, so the
+// caller can safely allocate that much.
 func (r *Reader) Count(size int) int {
 	n := r.Uvarint()
 	if n > uint64(len(r.rest)/size) {
@@ -129,7 +129,7 @@ func (r *Reader) Count(size int) int {
 	return int(n)
 }
 
-// Bytes returns the next str field; it aliases the slice that is read.
+// Bytes returns the next str field. It aliases the input.
 func (r *Reader) Bytes() []byte {
 	n := r.Uvarint()
 	if n > uint64(len(r.rest)) {

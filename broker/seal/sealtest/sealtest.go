@@ -1,4 +1,4 @@
-// Package sealtest has the keys of tests of sealed queues. It is for tests alone.
+// Package sealtest has keys for tests of sealed queues. It is only for tests.
 package sealtest
 
 import (
@@ -7,7 +7,7 @@ import (
 	"queen/broker/seal"
 )
 
-// Text is a key as a setting has it, and Other another one.
+// Text is a key as in a setting, Other is a different one.
 const (
 	Text  = "00" + rest
 	Other = "ff" + rest
@@ -15,7 +15,7 @@ const (
 	rest = "0102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
 )
 
-// Key is the key of a text.
+// Key parses a key.
 func Key(t testing.TB, text string) *seal.Key {
 	t.Helper()
 	k, err := seal.ParseKey(text)

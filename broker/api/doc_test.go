@@ -1,0 +1,71 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestDocAPI checks docs/api.md against a broker: each exchange on the page must be answered as shown, in that order, and the page must name every
+// route and every code.
+func TestDocAPI(t *testing.T) {
+	text, err := os.ReadFile("../../docs/api.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page := string(text)
+	f := newFixture(t, nil)
+	exchanges := regexp.MustCompile("(?s)```http\n(.*?)\n\n(\\d+)\n(.*?)```").FindAllStringSubmatch(page, -1)
+	if fences := strings.Count(page, "```http\n"); len(exchanges) != fences || fences == 0 {
+		t.Errorf("%d of %d blocks are an exchange: request line, body, an empty line, status, answer", len(exchanges), fences)
+	}
+	for _, e := range exchanges {
+		line, body, _ := strings.Cut(e[1], "\n")
+		method, target, _ := strings.Cut(line, " ")
+		w := f.do(method, target, []byte(body))
+		if got := fmt.Sprint(w.Code); got != e[2] || !same(t, w.Body.Bytes(), []byte(e[3])) {
+			t.Errorf("%s is answered otherwise than the page says:\n%s\n%s", line, got, w.Body)
+		}
+	}
+
+	var routes []string
+	for _, r := range Routes() {
+		routes = append(routes, r.Method+" "+r.Pattern)
+	}
+	for _, r := range routes {
+		if !strings.Contains(page, "`"+r+"`") {
+			t.Errorf("the page does not name %s", r)
+		}
+	}
+	for _, r := range regexp.MustCompile("`((?:GET|POST|PUT|PATCH|DELETE) [^`]*)`").FindAllStringSubmatch(page, -1) {
+		if !slices.Contains(routes, r[1]) {
+			t.Errorf("the page names %s, which is no route", r[1])
+		}
+	}
+
+	table := "| code | status | |\n|---|---|---|\n"
+	for _, r := range errorTable() {
+		table += fmt.Sprintf("| `%s` | %d | %s |\n", r.code, r.status, r.text)
+	}
+	if !strings.Contains(page, "\n"+table+"\n") {
+		t.Errorf("the page's table of codes has to be\n%s", table)
+	}
+}
+
+// same compares two JSON texts, except for the space between tokens.
+func same(t *testing.T, a, b []byte) bool {
+	t.Helper()
+	var x, y bytes.Buffer
+	if err := json.Compact(&x, a); err != nil {
+		t.Errorf("the answer %s: %v", a, err)
+	}
+	if err := json.Compact(&y, b); err != nil {
+		t.Errorf("the page: %s: %v", b, err)
+	}
+	return bytes.Equal(x.Bytes(), y.Bytes())
+}

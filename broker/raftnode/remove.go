@@ -1,0 +1,93 @@
+package raftnode
+
+import (
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft-wal/types"
+	"github.com/rs/zerolog"
+)
+
+// remover removes log files in the background, piece by piece.
+//
+// raft-wal removes files while it holds the lock that every append needs. Removing a file of 64 MiB takes 30 ms: when a snapshot replaced eight of them,
+// pushes stalled for 200 to 400 ms. Also, when a file system frees much space at once, every fsync waits for that. So remover first truncates each file in
+// steps.
+//
+// No entry depends on this work: the list of log files is durable before a file is removed, no name is used twice, and the next start removes files that are
+// not in the list, whatever their length. Files that can't be truncated, such as those in memory, are removed at once.
+type remover struct {
+	types.VFS
+	disk    types.VFS // the same files, without the wrapper: real ones can be truncated
+	log     zerolog.Logger
+	one     sync.Mutex // one file at a time
+	work    sync.WaitGroup
+	closing chan struct{} // closed by close: no more pauses
+	ending  sync.Once
+}
+
+const (
+	cutBytes = 4 << 20
+	cutPause = 10 * time.Millisecond
+)
+
+func newRemover(files, disk types.VFS, log zerolog.Logger) *remover {
+	return &remover{VFS: files, disk: disk, log: log, closing: make(chan struct{})}
+}
+
+// onDisk is a file of the operating system.
+type onDisk interface {
+	Stat() (os.FileInfo, error)
+	Truncate(size int64) error
+}
+
+// Delete begins to remove a file that nobody reads any more.
+func (r *remover) Delete(dir, name string) error {
+	f, err := r.disk.OpenWriter(dir, name)
+	if err != nil {
+		return r.VFS.Delete(dir, name)
+	}
+	disk, ok := f.(onDisk)
+	if !ok {
+		if err := f.Close(); err != nil {
+			return err
+		}
+		return r.VFS.Delete(dir, name)
+	}
+	r.work.Go(func() {
+		r.one.Lock()
+		defer r.one.Unlock()
+		r.tryShorten(disk)
+		_ = f.Close() // the content does not matter any more
+		if err := r.VFS.Delete(dir, name); err != nil {
+			r.log.Error().Err(err).Str("file", filepath.Join(dir, name)).Msg("a file of the raft log that is not needed any more could not be removed: the next start tries again")
+		}
+	})
+	return nil
+}
+
+// tryShorten truncates a file in steps, down to at most cutBytes. If that fails, the file is removed as it is.
+func (r *remover) tryShorten(f onDisk) {
+	info, err := f.Stat()
+	if err != nil {
+		return
+	}
+	for size := info.Size() - cutBytes; size > 0; size -= cutBytes {
+		if f.Truncate(size) != nil {
+			return
+		}
+		select {
+		case <-time.After(cutPause):
+		case <-r.closing:
+			return
+		}
+	}
+}
+
+// close removes the remaining files without pauses. Delete must not be called any more.
+func (r *remover) close() {
+	r.ending.Do(func() { close(r.closing) })
+	r.work.Wait()
+}

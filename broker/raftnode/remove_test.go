@@ -1,0 +1,87 @@
+package raftnode
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft-wal/fs"
+	"github.com/hashicorp/raft-wal/types"
+	"github.com/rs/zerolog"
+)
+
+// slowRemoval is a disk that removes no log file until free is closed.
+type slowRemoval struct {
+	types.VFS
+	free chan struct{}
+}
+
+func (s slowRemoval) Delete(dir, name string) error {
+	if filepath.Ext(name) == ".wal" {
+		<-s.free
+	}
+	return s.VFS.Delete(dir, name)
+}
+
+// TestRemovalInTheBackground checks that entries can be stored while files that are no longer needed are removed, and that a close waits for the removal.
+func TestRemovalInTheBackground(t *testing.T) {
+	dir, disk := t.TempDir(), slowRemoval{fs.New(), make(chan struct{})}
+	s, err := OpenWAL(dir, disk, &metaFile{fs: vfs.Default}, 64<<10, zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	store := func(from, end uint64) {
+		t.Helper()
+		for i := from; i < end; i++ {
+			if err := s.StoreLogs([]*raft.Log{{Index: i, Data: bytes.Repeat([]byte("x"), 8<<10)}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	store(1, 40)
+	cut := make(chan error, 1)
+	go func() { cut <- s.DeleteRange(1, 38) }()
+	select {
+	case err = <-cut:
+	case <-time.After(30 * time.Second):
+		close(disk.free)
+		t.Fatal("the log waits until its files are removed")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	store(40, 42)
+	close(disk.free)
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if names, err := filepath.Glob(filepath.Join(dir, "*.wal")); err != nil || len(names) != 2 { // one with entry 39, and one that takes new entries
+		t.Errorf("%q are left, %v", names, err)
+	}
+}
+
+// TestShortenedFile checks that the next start removes a file that a process had truncated and was about to remove.
+func TestShortenedFile(t *testing.T) {
+	dir := t.TempDir()
+	left := filepath.Join(dir, fmt.Sprintf("%020d-%016x.wal", 1, 99))
+	for range 2 {
+		s, err := OpenDisk(dir, 64<<10, zerolog.Nop())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(left); !os.IsNotExist(err) {
+			t.Errorf("it is still there: %v", err)
+		}
+		if err := os.WriteFile(left, []byte("half a header"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package state
+
+import (
+	"testing"
+
+	"queen/broker/command"
+	"queen/broker/segment"
+	"queen/internal/hostile"
+)
+
+func pushOfRecords(counts ...int) []byte {
+	p := command.Push{Queues: []command.PushQueue{{Name: "q"}}}
+	for i, n := range counts {
+		var block []byte
+		for range n {
+			block = segment.AppendMessage(block, segment.Message{TxID: []byte("t"), Trace: make([]byte, 16), Payload: []byte("1")})
+		}
+		p.Appends = append(p.Appends, command.PushAppend{Partition: string(rune('a' + i)), Count: n, Block: block})
+	}
+	return p.Append(nil)
+}
+
+// TestCheckPush checks that the leader accepts a forwarded push exactly if every node can apply it. The check allocates almost nothing.
+func TestCheckPush(t *testing.T) {
+	push := pushOfRecords(2, 1)
+	refused := 0
+	for bit := range uint32(8 * len(push)) {
+		changed := hostile.Flip(push, bit)
+		_, want := decodePush(changed)
+		if got := Check(command.KindPush, changed); (got == nil) != (want == nil) {
+			t.Errorf("bit %d changed: checked %v, decoded %v", bit, got, want)
+		}
+		if want != nil {
+			refused++
+		}
+	}
+	if refused == 0 || Check(command.KindPush, push) != nil {
+		t.Errorf("%d changes are refused, without one: %v", refused, Check(command.KindPush, push))
+	}
+	push = pushOfRecords(1 << 16)
+	hostile.Bounded(t, 0, 1, func() {
+		if err := Check(command.KindPush, push); err != nil {
+			t.Error(err)
+		}
+	})
+}
