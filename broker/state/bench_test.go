@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"syscall"
@@ -18,7 +19,9 @@ import (
 func BenchmarkApplyPush(b *testing.B) {
 	for _, partitions := range []int{1, 100} {
 		for _, sent := range []bool{false, true} {
-			b.Run(fmt.Sprintf("partitions=%d, ids sent=%v", partitions, sent), func(b *testing.B) { benchmarkPush(b, partitions, sent) })
+			b.Run(fmt.Sprintf("partitions=%d, ids sent=%v", partitions, sent), func(b *testing.B) {
+				timeApply(b, openOnDisk(b), pushEntries(b.N, partitions, sent))
+			})
 		}
 	}
 }
@@ -32,25 +35,56 @@ func cpuTime(b *testing.B) int64 {
 	return u.Utime.Nano() + u.Stime.Nano()
 }
 
-// benchmarkPush applies pushes of 100 records, spread over the partitions.
-func benchmarkPush(b *testing.B, partitions int, sent bool) {
+// BenchmarkApplyRepeated applies pushes again that are among the last million records, as producers do after a failover. One operation is one duplicate.
+func BenchmarkApplyRepeated(b *testing.B) {
+	s, entries := openOnDisk(b), pushEntries(1_000_000, 1, true)
+	applyAll(b, s, entries)
+	for _, from := range []struct {
+		name    string
+		entries [][]byte
+	}{{"older half", entries[:len(entries)/2]}, {"newer half", entries[len(entries)/2:]}} {
+		b.Run(from.name, func(b *testing.B) {
+			var again [][]byte
+			for i := 0; i*recordsPerEntry < b.N; i++ {
+				again = append(again, from.entries[i%len(from.entries)])
+			}
+			timeApply(b, s, again)
+		})
+	}
+}
+
+const (
+	recordsPerPush  = 100
+	recordsPerEntry = 8 * recordsPerPush
+)
+
+// openOnDisk opens an empty state on a real disk.
+func openOnDisk(b *testing.B) *state.State {
 	segments, err := segment.Open(segment.Options{FS: vfs.Default, Dir: b.TempDir(), Generation: 1})
 	if err != nil {
 		b.Fatal(err)
 	}
-	s, err := state.Open(state.Options{Dir: b.TempDir(), Segments: segments, Fatal: func(err error) { b.Fatal(err) }})
+	s, err := state.Open(state.Options{Dir: b.TempDir(), Segments: segments, Fatal: func(err error) { b.Error(err) }})
 	if err != nil {
 		b.Fatal(err)
 	}
-	const records, pushes = 100, 8
+	b.Cleanup(func() {
+		if err := errors.Join(s.Close(), segments.Close()); err != nil {
+			b.Error(err)
+		}
+	})
+	return s
+}
+
+// pushEntries returns entries with at least this many records. Each push is spread over the partitions; sent says whether it has transaction ids.
+func pushEntries(records, partitions int, sent bool) (entries [][]byte) {
 	payload := `{"x":"` + strings.Repeat("a", 248) + `"}`
-	var entries [][]byte
 	n := uint32(0)
-	for len(entries)*records*pushes < b.N {
+	for len(entries)*recordsPerEntry < records {
 		var commands []command.Command
-		for range pushes {
+		for range recordsPerEntry / recordsPerPush {
 			items := make([]item, partitions)
-			for i := range records {
+			for i := range recordsPerPush {
 				it := &items[i%partitions]
 				it.queue, it.partition = "q", fmt.Sprint("p", i%partitions)
 				tx := ""
@@ -63,22 +97,26 @@ func benchmarkPush(b *testing.B, partitions int, sent bool) {
 		}
 		entries = append(entries, entry(stages.Micros(1_760_000_000_000_000)+stages.Micros(n), commands...))
 	}
-	b.SetBytes(256)
-	before := cpuTime(b)
-	b.ResetTimer()
-	for i, e := range entries {
-		if _, err := s.Apply(uint64(i+1), e); err != nil {
+	return entries
+}
+
+func applyAll(b *testing.B, s *state.State, entries [][]byte) {
+	for _, e := range entries {
+		if _, err := s.Apply(s.Applied()+1, e); err != nil {
 			b.Fatal(err)
 		}
 	}
+}
+
+// timeApply measures applying the entries, which hold b.N records. The CPU time includes pebble's work in the background.
+func timeApply(b *testing.B, s *state.State, entries [][]byte) {
+	b.SetBytes(256)
+	b.ReportAllocs()
+	before := cpuTime(b)
+	b.ResetTimer()
+	applyAll(b, s, entries)
 	b.StopTimer()
 	b.ReportMetric(float64(cpuTime(b)-before)/float64(b.N), "cpu-ns/op")
-	if err := s.Close(); err != nil {
-		b.Fatal(err)
-	}
-	if err := segments.Close(); err != nil {
-		b.Fatal(err)
-	}
 }
 
 // BenchmarkDelete deletes a queue of 400,000 appends of which a sink has read nothing. Every push waits meanwhile.
@@ -86,16 +124,7 @@ func BenchmarkDelete(b *testing.B) {
 	const appends, inEntry = 400_000, 2000
 	for _, partitions := range []int{1, 1000, 100_000} {
 		b.Run(fmt.Sprint("partitions=", partitions), func(b *testing.B) {
-			segments, err := segment.Open(segment.Options{FS: vfs.Default, Dir: b.TempDir(), Generation: 1})
-			if err != nil {
-				b.Fatal(err)
-			}
-			s, err := state.Open(state.Options{Dir: b.TempDir(), Segments: segments, Fatal: func(err error) { b.Fatal(err) }})
-			if err != nil {
-				b.Fatal(err)
-			}
-			n, next := &node{t: b, segments: segments, State: s}, uint32(0)
-			defer n.close()
+			n, next := &node{t: b, State: openOnDisk(b)}, uint32(0)
 			n.apply(1, sinkRow("q", "start", `{"start":"earliest","wait":0}`))
 			for b.Loop() {
 				b.StopTimer()

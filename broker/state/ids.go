@@ -63,7 +63,7 @@ func (t idTx) Get(key []byte, read func(row []byte) error) error {
 	return errors.Join(read(v), done.Close())
 }
 
-// Append relies on pebble's default merger, which concatenates values.
+// Append relies on the merger, which concatenates values (concat.go).
 func (t idTx) Append(key, value []byte) error { return t.rows.Merge(key, value, nil) }
 
 func (t idTx) DeleteRange(lower, upper []byte) error { return t.rows.DeleteRange(lower, upper, nil) }

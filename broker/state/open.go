@@ -20,9 +20,12 @@ import (
 
 // Sizes for pebble. Rows are small. Most look-ups are for transaction ids that do not exist, and filters answer those.
 const (
-	cacheBytes    = 32 << 20
 	memTableBytes = 32 << 20
 	filterBits    = 10 // per key: one look-up in a hundred reads a block in vain
+
+	// pebble counts its memtables against the cache, and keeps two: the one in use and a spare. Only the rest holds blocks. Without any, each look-up reads
+	// the filter and the index of every table again.
+	cacheBytes = 2*memTableBytes + 16<<20
 
 	// RAM for the filters of transaction ids. They take 2 to 8 bytes for each id that was pushed in the last hour or two, and less if that does not fit.
 	// Without a filter each pushed id is looked up on disk, and a push takes many times as long.
@@ -122,7 +125,7 @@ func (s *State) open(readOnly bool) error {
 func (s *State) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
 		FS: gate{s.opts.FS, s.syncBeforeFlush, s.unsynced, s.closing}, DisableWAL: true, FormatMajorVersion: pebble.FormatNewest,
-		CacheSize: cacheBytes, MemTableSize: memTableBytes, Logger: quiet{s.fatal},
+		CacheSize: cacheBytes, MemTableSize: memTableBytes, Merger: newMerger(), Logger: quiet{s.fatal},
 		EventListener: &pebble.EventListener{
 			FlushBegin:      func(pebble.FlushInfo) { s.flushBegun.Store(true) },
 			BackgroundError: func(err error) { s.fatal(fmt.Errorf("state: %w", damage(err))) },
