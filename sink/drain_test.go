@@ -196,8 +196,8 @@ func TestIdle(t *testing.T) {
 			if w.passes(l) != 0 {
 				t.Fatal("an idle queue has a pipeline")
 			}
-			if lag, _ := l.row("orders")["lagSeconds"].(float64); lag < 1 || lag > 4 {
-				t.Fatalf("lag %v", lag)
+			if lag, _ := l.row("orders")["lagSeconds"].(float64); lag != l.s.cfg.SafeGuard.Seconds() {
+				t.Fatalf("lag %v, want the guard", lag)
 			}
 			if l.report()["ok"] != true {
 				t.Fatal("red")

@@ -51,8 +51,8 @@ func (q *queue) stale() (stale time.Duration, counts bool) {
 // lag updates the time through which the lake is complete for the queue, and returns how far that is behind this node's safe time; ok is false while
 // nothing is known. The caller holds the queue's lock.
 func (q *queue) lag() (lag time.Duration, ok bool) {
-	safe := q.s.o.Log.Safe()
 	through, known := q.through()
+	safe := q.s.o.Log.Safe()
 	q.status.mu.Lock()
 	defer q.status.mu.Unlock()
 	if known && q.status.watched {

@@ -312,7 +312,7 @@ func nodeRows() map[string][]flipped {
 	}
 	return map[string][]flipped{
 		"QUEEN_S3_QUEUES":                {{nil, "", "orders", names}, {nil, "b,a", "a b", names}, {nil, "*", "a b orders", names}},
-		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {{nil, "", "31", looks}, {nil, "10000", "6", looks}},
+		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {{nil, "", "30", looks}, {nil, "10000", "6", looks}},
 		"QUEEN_S3_LEASE_TTL_MS":          {{nil, "", "30s every 10s", leaseTTL}, {nil, "60000", "1m0s every 20s", leaseTTL}},
 		"QUEEN_S3_INSTANCE":              {{nil, "", "node-1@h", owner}, {nil, "blue", "blue/node-1", owner}},
 		"QUEEN_S3_CRASH_AT":              {{nil, "", "1", dies}, {nil, "after_intent", "dead with an intent and 0 objects", dies}, {nil, "after_upload", "dead with an intent and 2 objects", dies}},

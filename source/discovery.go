@@ -16,7 +16,7 @@ import (
 type Options struct {
 	Log      stages.Log
 	Guard    time.Duration   // how far ceilings stay below the safe time
-	Interval time.Duration   // from one look to the end of the next, at most
+	Interval time.Duration   // from one look to the next
 	Looked   func(err error) // called with the outcome of every look: nil, or why it failed; may be nil
 }
 
@@ -83,13 +83,9 @@ func NewDiscovery(o Options) (*Discovery, error) {
 	}, nil
 }
 
-// early is the part of an interval by which looks begin sooner. A queue's lag grows until a look has ended, so neither the look itself nor a timer
-// that fires late may add to the interval (contract 4: an idle queue lags by the guard and 2 s).
-const early = 40
-
 // Run looks at once and then once an interval, until ctx ends. A failed look is reported to Looked, and the next one makes up for it.
 func (d *Discovery) Run(ctx context.Context) {
-	tick := time.NewTicker(d.o.Interval - d.o.Interval/early)
+	tick := time.NewTicker(d.o.Interval)
 	defer tick.Stop()
 	for {
 		err := d.Look(ctx)
@@ -173,8 +169,8 @@ func (d *Discovery) Watch(queue stages.QueueID, filler Filler, start func()) *Fe
 	return f
 }
 
-// ceiling is the ceiling of the last look. The caller holds the lock.
-func (d *Discovery) ceiling() stages.Micros { return d.safe.Add(-d.o.Guard) }
+// ceiling returns the present ceiling.
+func (d *Discovery) ceiling() stages.Micros { return d.o.Log.Safe().Add(-d.o.Guard) }
 
 // since returns the first stamp that no look has covered yet. The first look begins right above the present safe time: older stamps are found when
 // each new feed is read.
@@ -250,7 +246,7 @@ const fillMarks = 4096
 // Fill fills the window up to the present ceiling, as far as a row does that (fillMarks), and reports whether the pipeline has to run: a window is
 // due, or there is more to read. Only the owner of a running feed calls it.
 func (f *Feed) Fill(ctx context.Context) (due bool, err error) {
-	return f.fill(ctx, f.d.o.Log.Safe().Add(-f.d.o.Guard), true) // safe time first, then the view: nothing below is missed
+	return f.fill(ctx, f.d.ceiling(), true) // safe time first, then the view: nothing below is missed
 }
 
 // fill reads only if there may be something to read. Only whole stamps are passed on, so that the next read begins with a new one.
@@ -284,8 +280,11 @@ func (f *Feed) Done() {
 }
 
 // Through returns up to where a quiet queue is known to be complete, apart from what its open window holds. ok is false while its pipeline runs.
+//
+// If a queue is not due, the last look has shown that it has nothing unread up to the safe time of that look, which is a guard above that look's
+// ceiling. So an idle queue follows the present ceiling between looks, and its lag does not depend on when the log's clock happens to step.
 func (f *Feed) Through() (through stages.Micros, ok bool) {
-	from := f.filler.From()
+	from, ceiling := f.filler.From(), f.d.ceiling()
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
 	if f.running || f.closed {
@@ -294,7 +293,7 @@ func (f *Feed) Through() (through stages.Micros, ok bool) {
 	if _, due := f.d.due[f]; due {
 		return from, true
 	}
-	return max(from, f.d.ceiling()), true
+	return max(from, min(ceiling, f.d.safe)), true
 }
 
 // Close forgets the feed: its start is not called again, unless a Look is calling it right now. The sink has to end a running pipeline itself.

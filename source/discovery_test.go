@@ -74,6 +74,22 @@ func (w *watched) look(t *testing.T, safe stages.Micros) []stages.QueueID {
 	return w.started
 }
 
+// Between two looks, an idle queue is complete up to the present ceiling, but never beyond the safe time of the last look: a record may have come since.
+func TestThroughBetweenLooks(t *testing.T) {
+	log := newLog()
+	w := newWatched(t, log)
+	idle, _ := w.watch(1, stages.Beginning)
+	w.look(t, 20)
+	w.look(t, 40)
+	log.push(1, 41, 1)
+	for _, c := range []struct{ safe, want stages.Micros }{{41, 36}, {44, 39}, {45, 40}, {46, 40}, {100, 40}} {
+		log.tick(c.safe)
+		if through, ok := idle.Through(); !ok || through != c.want {
+			t.Errorf("safe %d: through %d %v, want %d", c.safe, through, ok, c.want)
+		}
+	}
+}
+
 func TestDiscovery(t *testing.T) {
 	log := newLog()
 	log.push(1, 10, 100)

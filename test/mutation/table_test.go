@@ -38,7 +38,7 @@ var table = []mutation{
 	},
 	{
 		invariant: set, why: "a window is filled up to above the safe time by the row that its queue is between two passes",
-		file: "source/discovery.go", old: "f.d.o.Log.Safe().Add(-f.d.o.Guard)", new: "f.d.o.Log.Safe().Add(f.d.o.Guard)",
+		file: "source/discovery.go", old: "f.fill(ctx, f.d.ceiling(), true)", new: "f.fill(ctx, f.d.o.Log.Safe().Add(f.d.o.Guard), true)",
 		pkg: "sink", test: "TestNothingJoinsAListedWindow", says: "lost: record",
 	},
 	{
