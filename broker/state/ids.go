@@ -189,7 +189,10 @@ func recall(q *queue, h stages.Header, b stages.Body) error {
 	return nil
 }
 
-// rows passes rows to fn until it returns false.
+// rows passes rows of ids to fn until it returns false. They are many, and are read once to build filters. So they are kept out of the part of the cache
+// that is meant for the memtables, which are still small after a start.
 func (s *State) rows(lower, upper []byte, fn func(key, value []byte) bool) error {
+	release := s.cache.Reserve(cacheBytes - blockBytes)
+	defer release()
 	return scan(s.db, lower, upper, fn)
 }

@@ -25,7 +25,8 @@ const (
 
 	// pebble counts its memtables against the cache, and keeps two: the one in use and a spare. Only the rest holds blocks. Without any, each look-up reads
 	// the filter and the index of every table again.
-	cacheBytes = 2*memTableBytes + 16<<20
+	blockBytes = 16 << 20
+	cacheBytes = 2*memTableBytes + blockBytes
 
 	// RAM for the filters of transaction ids. They take 2 to 8 bytes for each id that was pushed in the last hour or two, and less if that does not fit.
 	// Without a filter each pushed id is looked up on disk, and a push takes many times as long.
@@ -114,6 +115,9 @@ func (s *State) open(readOnly bool) error {
 			return nil
 		}
 	}
+	s.cache = pebble.NewCache(cacheBytes)
+	defer s.cache.Unref() // the database has its own reference
+	o.Cache = s.cache
 	var err error
 	if s.db, err = pebble.Open(s.opts.Dir, o); err != nil {
 		s.db = nil
@@ -125,7 +129,7 @@ func (s *State) open(readOnly bool) error {
 func (s *State) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
 		FS: gate{s.opts.FS, s.syncBeforeFlush, s.unsynced, s.closing}, DisableWAL: true, FormatMajorVersion: pebble.FormatNewest,
-		CacheSize: cacheBytes, MemTableSize: memTableBytes, Merger: newMerger(), Logger: quiet{s.fatal},
+		MemTableSize: memTableBytes, Merger: newMerger(), Logger: quiet{s.fatal},
 		EventListener: &pebble.EventListener{
 			FlushBegin:      func(pebble.FlushInfo) { s.flushBegun.Store(true) },
 			BackgroundError: func(err error) { s.fatal(fmt.Errorf("state: %w", damage(err))) },

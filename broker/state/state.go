@@ -55,6 +55,7 @@ type Options struct {
 type State struct {
 	opts     Options
 	db       *pebble.DB
+	cache    *pebble.Cache // of db
 	segments *segment.Store
 
 	mu      sync.RWMutex
