@@ -178,7 +178,7 @@ func (s *Store) makeRoom() error {
 			continue
 		}
 		if err := f.sync.Sync(); err != nil {
-			return fmt.Errorf("sync %s: %w", f.path, err)
+			return s.fail(fmt.Errorf("sync %s: %w", f.path, err)) // before a Sync may run: its fsync would succeed
 		}
 	}
 	s.mu.Lock()

@@ -364,6 +364,22 @@ func TestFailureIsForEver(t *testing.T) {
 	}
 }
 
+// An fsync that fails while room is made for another file fails the very next Sync, before the append has returned: Linux reports the error only once.
+func TestFailureWhileMakingRoom(t *testing.T) {
+	disk := &failing{kind: errorfs.OpFileSync, name: ".seg"}
+	s, m := open(t, errorfs.Wrap(vfs.NewMem(), disk), 1<<20), newMaker(1, 2)
+	s.appendFiles = 1
+	mustAppend(t, s, 1, []Frame{m.frame(5)})
+	disk.on = true
+	if err := s.makeRoom(); err == nil {
+		t.Fatal("the fsync did not fail")
+	}
+	disk.on = false
+	if err := s.Sync(); err == nil {
+		t.Error("Sync calls frames durable whose fsync has failed")
+	}
+}
+
 // TestBeginWriting checks that each MiB of a segment is handed to the disk once, by the append that fills it.
 func TestBeginWriting(t *testing.T) {
 	s, m := open(t, vfs.NewMem(), 5*writeOutBytes), newMaker(1, 3)
