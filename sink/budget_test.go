@@ -75,14 +75,20 @@ func TestP28OneDeadBucket(t *testing.T) {
 				open := make(chan struct{})
 				hole.Hold = open
 				dead.s3.Script(hole)
-				worst, k := 0.0, d.k("q0")
+				worst, k, healthy := 0.0, d.k("q0"), h.k("orders")
 				for begun := time.Now(); time.Since(begun) < 10*time.Minute; elapse(250 * time.Millisecond) {
 					synctest.Wait()
-					lag, _ := h.row("orders")["lagSeconds"].(float64)
+					lag, known := h.row("orders")["lagSeconds"].(float64)
+					if !known {
+						t.Fatalf("the healthy queue shows no lag: %v", h.row("orders"))
+					}
 					worst = max(worst, lag)
 				}
 				if worst > 2*span.Seconds() {
 					t.Errorf("the healthy queue was %.0f s behind", worst)
+				}
+				if n := h.k("orders") - healthy; n < 3 { // one in each two spans
+					t.Errorf("the healthy queue committed %d windows in ten minutes", n)
 				}
 				if lag, _ := d.row("q0")["lagSeconds"].(float64); lag < 500 || d.k("q0") > k+1 {
 					t.Errorf("the hole lets windows through: lag %v, k %d", lag, d.k("q0"))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"runtime"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -54,13 +55,16 @@ func decompress(c Codec, data []byte) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// P19: the size of the writes does not change the bytes, also with io.Copy.
+// P19: neither the size of the writes nor the number of processors changes the bytes, also with io.Copy.
 func TestP19WriteSizes(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, n := range []int{0, 1, 1000, 128 << 10, 128<<10 + 1, 2 << 20, 5<<20 + 77}[:rounds.Of(7, 6)] {
 		data := text(n)
 		for _, c := range List(nil) {
 			want := compress(t, c, data, nil)
-			for _, size := range []int{777, 1 << 20, 5_000_000} {
+			for i := range 9 {
+				size, procs := []int{777, 1 << 20, 5_000_000}[i%3], []int{1, 8, 2}[i/3]
+				runtime.GOMAXPROCS(procs)
 				got := compress(t, c, data, func(w io.Writer) error {
 					for rest := data; len(rest) > 0; {
 						m := min(size, len(rest))
@@ -72,7 +76,7 @@ func TestP19WriteSizes(t *testing.T) {
 					return nil
 				})
 				if !bytes.Equal(got, want) {
-					t.Errorf("%s: %d bytes in writes of %d differ", c.Name(), n, size)
+					t.Errorf("%s: %d bytes in writes of %d differ, GOMAXPROCS %d", c.Name(), n, size, procs)
 				}
 			}
 			copied := compress(t, c, data, func(w io.Writer) error { _, err := io.Copy(w, bytes.NewReader(data)); return err })
