@@ -49,7 +49,7 @@ sim: ## three brokers and their sinks on simulated time, network, disks and buck
 catch: ## lines that exactly once rests on are taken out, one at a time, until a simulated world goes red: about 6 minutes
 	cd test && $(GO) test -count=1 -timeout 75m -run 'TestSimulation|TestDocTable' -v ./mutation
 
-bench: ## the numbers of the contract against their targets, a quarter of an hour (bench/README.md); FULL=1: at full size, about two hours; BENCH="-only push": its flags
+bench: ## the numbers of the contract against their targets, 15 to 25 minutes (bench/README.md); FULL=1: at full size, about two hours; BENCH="-only push": its flags
 	$(GO) run ./bench $(if $(FULL),-full) $(BENCH)
 
 generate: ## docs/settings.md, from the table of settings
