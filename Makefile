@@ -15,7 +15,7 @@ build: ## bin/queen
 	$(GO) build -trimpath -o bin/queen ./cmd/queen
 
 demo: ## broker, sink and an S3 store in one process: three records from push to bucket, 15 seconds (KEEP=1: then orders go on)
-	cd demo && $(GO) run . $(if $(filter-out 0,$(KEEP)),--keep)
+	cd cmd/demo && $(GO) run . $(if $(filter-out 0,$(KEEP)),--keep)
 
 check: ## what to run before a commit: format, vet, the house rules, the tests of the fast packages, the tables of docs/mutations.md
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "gofmt: $$unformatted"; exit 1; fi

@@ -21,9 +21,9 @@ import (
 	"queen/bench/load"
 	"queen/bench/measure"
 	"queen/bench/roofline"
-	"queen/config"
+	"queen/internal/config"
 	"queen/internal/logline"
-	"queen/node"
+	"queen/internal/node"
 	"queen/upload"
 )
 

@@ -12,7 +12,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // alike waits until some nodes have applied the same entries, and checks that all of them have the same shared rows (state.Shared).
@@ -56,8 +57,8 @@ func firstOther(a, b []string) string {
 // row writes a row of a sink through a node.
 func (c *trio) row(id int, queue, row, value string, ttl time.Duration) {
 	c.t.Helper()
-	op := stages.Op{Kind: stages.OpPut, Key: "s3:default:" + queue + ":" + row, Value: json.RawMessage(value), TTL: ttl, Forever: ttl == 0}
-	if _, lost, err := c.nodes[id].KV(stages.DefaultTenant).Batch(c.t.Context(), []stages.Op{op}); err != nil || lost != nil {
+	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: "s3:default:" + queue + ":" + row, Value: json.RawMessage(value), TTL: ttl, Forever: ttl == 0}
+	if _, lost, err := c.nodes[id].KV(record.DefaultTenant).Batch(c.t.Context(), []sinkapi.Op{op}); err != nil || lost != nil {
 		c.t.Fatalf("row %s of %s: %v %v", row, queue, lost, err)
 	}
 }
@@ -92,7 +93,7 @@ func TestTheStateOfASnapshot(t *testing.T) {
 			c.start(id, false)
 		}
 		c.settled(1, 2, 3)
-		tenant, err := tenantID(stages.DefaultTenant)
+		tenant, err := tenantID(record.DefaultTenant)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,18 +146,18 @@ func TestTheStateOfASnapshot(t *testing.T) {
 		if c.queueID(3, "held") == id {
 			t.Error("the queue was not made anew")
 		}
-		if _, err := c.nodes[3].Log(stages.DefaultTenant).Listing(t.Context(), id, "default", 1); !errors.Is(err, errNoQueue) {
+		if _, err := c.nodes[3].Log(record.DefaultTenant).Listing(t.Context(), id, "default", 1); !errors.Is(err, errNoQueue) {
 			t.Errorf("the deleted queue is still there: %v", err)
 		}
 	})
 }
 
 // listed lists the open window of a queue on each node, and checks that the results are the same.
-func (c *trio) listed(queue stages.QueueID, records int64) {
+func (c *trio) listed(queue record.QueueID, records int64) {
 	c.t.Helper()
 	said := map[string]bool{}
 	for id := 1; id <= 3; id++ {
-		list, err := c.nodes[id].Log(stages.DefaultTenant).Listing(c.t.Context(), queue, "default", 1)
+		list, err := c.nodes[id].Log(record.DefaultTenant).Listing(c.t.Context(), queue, "default", 1)
 		if err != nil || list.Records != records {
 			c.t.Errorf("node %d lists %d records: %v", id, list.Records, err)
 		}
@@ -172,9 +173,9 @@ func (c *trio) listed(queue stages.QueueID, records int64) {
 }
 
 // queueID returns the id of a queue.
-func (c *trio) queueID(id int, queue string) (found stages.QueueID) {
+func (c *trio) queueID(id int, queue string) (found record.QueueID) {
 	c.t.Helper()
-	tenant, err := tenantID(stages.DefaultTenant)
+	tenant, err := tenantID(record.DefaultTenant)
 	if err == nil {
 		err = c.nodes[id].State().Read(func(r *state.Reader) error {
 			if row, ok := r.Queue(tenant, queue); ok {

@@ -7,7 +7,8 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // applied shows the sink's rows as this node has applied them.
@@ -17,10 +18,10 @@ type applied struct {
 	bad    error
 }
 
-var _ stages.Applied = (*applied)(nil)
+var _ sinkapi.Applied = (*applied)(nil)
 
 // Applied returns the namespace queen-s3 of one tenant as this node has applied it. The broker must be open.
-func (b *Broker) Applied(tenant string) stages.Applied {
+func (b *Broker) Applied(tenant string) sinkapi.Applied {
 	id, err := tenantID(tenant)
 	return &applied{state: b.state, tenant: id, bad: err}
 }
@@ -29,11 +30,11 @@ func (b *Broker) Applied(tenant string) stages.Applied {
 const rowsAtOnce = 256
 
 // Rows returns the live rows with these keys.
-func (a *applied) Rows(ctx context.Context, keys []string) ([]stages.LiveRow, error) {
+func (a *applied) Rows(ctx context.Context, keys []string) ([]sinkapi.LiveRow, error) {
 	if a.bad != nil {
 		return nil, a.bad
 	}
-	var out []stages.LiveRow
+	var out []sinkapi.LiveRow
 	for len(keys) > 0 {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -60,11 +61,11 @@ func (a *applied) Rows(ctx context.Context, keys []string) ([]stages.LiveRow, er
 }
 
 // Prefix returns all live rows whose keys begin with prefix.
-func (a *applied) Prefix(_ context.Context, prefix string) ([]stages.LiveRow, error) {
+func (a *applied) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveRow, error) {
 	if a.bad != nil {
 		return nil, a.bad
 	}
-	var out []stages.LiveRow
+	var out []sinkapi.LiveRow
 	err := a.state.Read(func(r *state.Reader) error {
 		docs, more, err := r.Documents(a.tenant, sinkNamespace, prefix, kv.MaxLimit)
 		if err == nil && more {
@@ -81,10 +82,10 @@ func (a *applied) Prefix(_ context.Context, prefix string) ([]stages.LiveRow, er
 	return out, nil
 }
 
-func live(doc kv.Row, now stages.Micros) stages.LiveRow {
+func live(doc kv.Row, now record.Micros) sinkapi.LiveRow {
 	left := time.Duration(-1)
 	if doc.Expires != kv.Never {
 		left = time.Duration(max(0, doc.Expires-now)) * time.Microsecond
 	}
-	return stages.LiveRow{Row: row(doc), Left: left}
+	return sinkapi.LiveRow{Row: row(doc), Left: left}
 }

@@ -9,8 +9,9 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/crashdisk"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/crashdisk"
 )
 
 // life is one process.
@@ -26,7 +27,7 @@ type audit struct {
 	rng           *rand.Rand
 	n             *life
 	entries       [][]byte
-	at            stages.Micros
+	at            record.Micros
 	next          uint64
 	lakes         []*lake
 	pushed        map[*lake]map[offset]int // the records that each lake has to account for
@@ -104,7 +105,7 @@ func (a *audit) told(went state.Retained) {
 }
 
 func (a *audit) tenant() [16]byte {
-	id, err := tenantID(stages.DefaultTenant)
+	id, err := tenantID(record.DefaultTenant)
 	if err != nil {
 		a.t.Fatal(err)
 	}
@@ -113,6 +114,6 @@ func (a *audit) tenant() [16]byte {
 
 func (a *audit) log() *log { return &log{state: a.n.State, segs: a.n.segs, tenant: a.tenant()} }
 
-func (a *audit) find(sink, name string) (stages.QueueInfo, bool) {
+func (a *audit) find(sink, name string) (sinkapi.QueueInfo, bool) {
 	return (&queues{state: a.n.State, tenant: a.tenant(), sink: sink}).Find(name)
 }

@@ -6,7 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // BenchmarkPush pushes 100 records of 256 bytes to one partition, from many callers, on the disk of the temporary folder.
@@ -14,7 +14,7 @@ func BenchmarkPush(b *testing.B) {
 	const records = 100
 	o := options(b, b.TempDir())
 	node := start(b, o)
-	tenant, err := tenantID(stages.DefaultTenant)
+	tenant, err := tenantID(record.DefaultTenant)
 	if err != nil {
 		b.Fatal(err)
 	}

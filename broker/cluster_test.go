@@ -14,11 +14,11 @@ import (
 	"queen/broker/peer"
 	"queen/broker/raftnode"
 	"queen/broker/state"
-	"queen/internal/certtest"
-	"queen/internal/crashdisk"
-	"queen/internal/crashwal"
-	"queen/internal/pipenet"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/certtest"
+	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/crashwal"
+	"queen/internal/testutil/pipenet"
 )
 
 // trio is some brokers on one in-memory network, in a synctest bubble.
@@ -146,8 +146,8 @@ func (c *trio) cut(id int, on bool) {
 func (c *trio) records(id int, queue string) (out []string) {
 	c.t.Helper()
 	b := c.nodes[id]
-	var qid stages.QueueID
-	tenant, err := tenantID(stages.DefaultTenant)
+	var qid record.QueueID
+	tenant, err := tenantID(record.DefaultTenant)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -162,7 +162,7 @@ func (c *trio) records(id int, queue string) (out []string) {
 	if qid == 0 { // the queue does not exist here yet
 		return nil
 	}
-	for h, err := range b.Log(stages.DefaultTenant).Headers(c.t.Context(), qid, 0, 1<<62) {
+	for h, err := range b.Log(record.DefaultTenant).Headers(c.t.Context(), qid, 0, 1<<62) {
 		if err != nil {
 			c.t.Fatalf("node %d: %v", id, err)
 		}

@@ -22,8 +22,9 @@ import (
 
 	"queen/broker/raftnode"
 	"queen/broker/state"
-	"queen/internal/rounds"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/rounds"
 )
 
 // These tests flip one bit in the data folder of a node that was closed or killed. The next start must either give back every record, document and
@@ -95,8 +96,8 @@ func buildFolders(t *testing.T) map[string]folder {
 				continue // some documents are written once, some are overwritten
 			}
 			key, value := fmt.Sprint("doc", i), fmt.Sprintf(`{"doc":%d,"round":%d,"pad":"%0200d"}`, i, round, i)
-			op := stages.Op{Kind: stages.OpPut, Key: key, Value: []byte(value), Forever: true}
-			if _, lost, err := b.KV(stages.DefaultTenant).Batch(t.Context(), []stages.Op{op}); err != nil || lost != nil {
+			op := sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: []byte(value), Forever: true}
+			if _, lost, err := b.KV(record.DefaultTenant).Batch(t.Context(), []sinkapi.Op{op}); err != nil || lost != nil {
 				t.Fatal(lost, err)
 			}
 			want.docs[key] = value
@@ -382,7 +383,7 @@ func readBack(ctx context.Context, b *Broker, want expected) error {
 func readRecords(ctx context.Context, b *Broker, want map[uint64]acked) error {
 	kept, err := readAll(ctx, b)
 	if err != nil {
-		if errors.Is(err, stages.ErrDamaged) {
+		if errors.Is(err, record.ErrDamaged) {
 			return err
 		}
 		return wrong("records: %v", err)
@@ -399,7 +400,7 @@ func readRecords(ctx context.Context, b *Broker, want map[uint64]acked) error {
 }
 
 func readDocuments(b *Broker, want map[string]string) error {
-	tenant, err := tenantID(stages.DefaultTenant)
+	tenant, err := tenantID(record.DefaultTenant)
 	if err != nil {
 		return err
 	}

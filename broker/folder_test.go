@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/crashdisk"
+	"queen/internal/testutil/crashdisk"
 )
 
 var seedBytes = []byte("0123456789abcdef")

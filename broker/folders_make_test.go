@@ -17,7 +17,8 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 const (
@@ -104,7 +105,7 @@ func pushRounds(t *testing.T, b *Broker, clock *folderClock, rounds int, serial 
 	for range rounds {
 		clock.at = clock.at.Add(1234567 * time.Microsecond)
 		pushEach(t, b, serial)
-		tenant, err := tenantID(stages.DefaultTenant)
+		tenant, err := tenantID(record.DefaultTenant)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -123,7 +124,7 @@ func pushRounds(t *testing.T, b *Broker, clock *folderClock, rounds int, serial 
 
 func configureFolder(t *testing.T, b *Broker) {
 	t.Helper()
-	tenant, err := tenantID(stages.DefaultTenant)
+	tenant, err := tenantID(record.DefaultTenant)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,19 +183,19 @@ func pushEach(t *testing.T, b *Broker, serial *int) {
 // sinkRows writes the rows of a sink that has committed window k-1 and has an open intent for window k.
 func sinkRows(t *testing.T, b *Broker, k int) {
 	t.Helper()
-	base := "s3:" + folderSink + ":" + stages.Esc(folderQueue) + ":"
+	base := "s3:" + folderSink + ":" + record.Esc(folderQueue) + ":"
 	now := b.State().Now()
-	ops := []stages.Op{
-		{Kind: stages.OpPut, Key: base + "lease", TTL: shortLife, Value: []byte(`{"instance":"node-1","incarnation":"0123456789abcdef","sinceMs":1790935200000}`)},
-		{Kind: stages.OpPut, Key: base + "start", Forever: true, Value: []byte(`{"start":"earliest"}`)},
-		{Kind: stages.OpPut, Key: base + "intent", Forever: true, Value: fmt.Appendf(nil, `{"k":%d,"tStart":%d,"tEnd":%d,"at":"2026-10-02T10:00:30.000000Z","format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"hour","prefix":"queen","bucket":"lake","endpoint":"http://127.0.0.1:9000","writer":"queen-s3/2.0.0 jsonl+zstd","encoder":"klauspost/compress v1.20.4 zstd level 3"}`, k, now-9_000_000, now)},
+	ops := []sinkapi.Op{
+		{Kind: sinkapi.OpPut, Key: base + "lease", TTL: shortLife, Value: []byte(`{"instance":"node-1","incarnation":"0123456789abcdef","sinceMs":1790935200000}`)},
+		{Kind: sinkapi.OpPut, Key: base + "start", Forever: true, Value: []byte(`{"start":"earliest"}`)},
+		{Kind: sinkapi.OpPut, Key: base + "intent", Forever: true, Value: fmt.Appendf(nil, `{"k":%d,"tStart":%d,"tEnd":%d,"at":"2026-10-02T10:00:30.000000Z","format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"hour","prefix":"queen","bucket":"lake","endpoint":"http://127.0.0.1:9000","writer":"queen-s3/2.0.0 jsonl+zstd","encoder":"klauspost/compress v1.20.4 zstd level 3"}`, k, now-9_000_000, now)},
 	}
 	if k > 1 {
-		ops = append(ops, stages.Op{Kind: stages.OpPut, Key: base + "committed", Forever: true, Value: fmt.Appendf(nil,
+		ops = append(ops, sinkapi.Op{Kind: sinkapi.OpPut, Key: base + "committed", Forever: true, Value: fmt.Appendf(nil,
 			`{"k":%d,"tEnd":"%s","manifest":"queen/_queen/tenant=%s/queue=%s/windows/%010d.json","records":9,"bytes":999,"committedAtMs":1790935201000}`,
-			k-1, (now - 9_000_000).ISO(), stages.DefaultTenant, stages.Esc(folderQueue), k-1)})
+			k-1, (now - 9_000_000).ISO(), record.DefaultTenant, record.Esc(folderQueue), k-1)})
 	}
-	_, lost, err := b.KV(stages.DefaultTenant).Batch(t.Context(), ops)
+	_, lost, err := b.KV(record.DefaultTenant).Batch(t.Context(), ops)
 	if err != nil || lost != nil {
 		t.Fatal(lost, err)
 	}
@@ -203,7 +204,7 @@ func sinkRows(t *testing.T, b *Broker, k int) {
 // documentRows writes documents of an application: some live forever, others for either TTL, and some are overwritten, counted or deleted.
 func documentRows(t *testing.T, b *Broker, round string) {
 	t.Helper()
-	micros := func(d time.Duration) stages.Micros { return stages.Micros(d / time.Microsecond) }
+	micros := func(d time.Duration) record.Micros { return record.Micros(d / time.Microsecond) }
 	ops := []kv.Op{
 		{Kind: kv.Put, NS: "app", Key: "for ever/" + round, Value: []byte(`{"n":42.00,"s":"\u00e9é"}`), Forever: true},
 		{Kind: kv.Put, NS: "app", Key: "written over", Value: []byte(`"` + round + `"`), Forever: true},
@@ -224,7 +225,7 @@ func documentRows(t *testing.T, b *Broker, round string) {
 type listedRecord struct {
 	queue, partition, tx string
 	offset               int64
-	ts                   stages.Micros
+	ts                   record.Micros
 }
 
 type listedPartition struct {
@@ -249,7 +250,7 @@ func list(t *testing.T, b *Broker) *everything {
 	var text strings.Builder
 	seed, _ := b.State().Seed()
 	fmt.Fprintf(&text, "seed %x\n", seed)
-	for _, info := range b.Queues(stages.DefaultTenant, "lake").List() {
+	for _, info := range b.Queues(record.DefaultTenant, "lake").List() {
 		if err := l.queue(ctx, &text, b, seed, info.ID); err != nil {
 			t.Fatal(err)
 		}
@@ -262,9 +263,9 @@ func list(t *testing.T, b *Broker) *everything {
 }
 
 // queue lists a queue, its partitions in creation order and its records in stamp order.
-func (l *everything) queue(ctx context.Context, text *strings.Builder, b *Broker, seed [16]byte, id stages.QueueID) error {
+func (l *everything) queue(ctx context.Context, text *strings.Builder, b *Broker, seed [16]byte, id record.QueueID) error {
 	var row *state.QueueRow
-	names := make(map[stages.PartitionID]string)
+	names := make(map[record.PartitionID]string)
 	err := b.State().Read(func(r *state.Reader) error {
 		row, _ = r.QueueByID(id)
 		fmt.Fprintf(text, "\nqueue %d %q %s created %s config %d namespace %q task %q\n", id, row.Name, state.UUID(seed, state.KindQueue, uint64(id)),
@@ -272,7 +273,7 @@ func (l *everything) queue(ctx context.Context, text *strings.Builder, b *Broker
 		for _, o := range row.Options {
 			fmt.Fprintf(text, "option %+v\n", o)
 		}
-		parts, _ := r.Partitions(id, 0, stages.Beginning, 1000)
+		parts, _ := r.Partitions(id, 0, record.Beginning, 1000)
 		for _, p := range parts {
 			fmt.Fprintf(text, "partition %d %q %s created %s next %d start %d last %s\n", p.ID, p.Name, state.UUID(seed, state.KindPartition, uint64(p.ID)),
 				p.Created.ISO(), p.Next, p.Start, p.Last.ISO())
@@ -284,16 +285,16 @@ func (l *everything) queue(ctx context.Context, text *strings.Builder, b *Broker
 	if err != nil {
 		return err
 	}
-	log := b.Log(stages.DefaultTenant)
-	var hs []stages.Header
-	for h, err := range log.Headers(ctx, id, stages.Beginning, b.State().Now()+1) {
+	log := b.Log(record.DefaultTenant)
+	var hs []record.Header
+	for h, err := range log.Headers(ctx, id, record.Beginning, b.State().Now()+1) {
 		if err != nil {
 			return err
 		}
 		hs = append(hs, h)
 	}
 	list := segment.Pick(id, hs)
-	return log.Bodies(ctx, &list, list.Appends, func(i int, body stages.Body) error {
+	return log.Bodies(ctx, &list, list.Appends, func(i int, body record.Body) error {
 		h := hs[i]
 		fmt.Fprintf(text, "append %s partition %d base %d count %d weight %d flags %d\n", h.TS.ISO(), h.Partition, h.Base, h.Count, h.Weight, h.Flags)
 		for r, err := range body.Records() {
@@ -309,7 +310,7 @@ func (l *everything) queue(ctx context.Context, text *strings.Builder, b *Broker
 
 // rows lists the documents.
 func (l *everything) rows(text *strings.Builder, b *Broker) error {
-	tenant, err := tenantID(stages.DefaultTenant)
+	tenant, err := tenantID(record.DefaultTenant)
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Folders of earlier builds, and what each must give back, are in testdata/folders (see README.md there). Every build must open them all.
@@ -59,7 +59,7 @@ func TestFolders(t *testing.T) {
 				t.Fatal(err)
 			}
 			head, want, _ := strings.Cut(string(golden), "\n")
-			var now stages.Micros
+			var now record.Micros
 			var applied uint64
 			if _, err := fmt.Sscanf(head, listingHead, &now, &applied); err != nil {
 				t.Fatalf("first line %q: %v", head, err)
@@ -82,7 +82,7 @@ func TestFolders(t *testing.T) {
 }
 
 // openEarlier opens a folder whose log clock is at now, and compares its content.
-func openEarlier(t *testing.T, dir string, now stages.Micros, want string) {
+func openEarlier(t *testing.T, dir string, now record.Micros, want string) {
 	clock := &folderClock{now.Time()}
 	b := start(t, clock.options(t, dir))
 	first := list(t, b)
@@ -113,8 +113,8 @@ func openEarlier(t *testing.T, dir string, now stages.Micros, want string) {
 	left := list(t, b).documents
 	gone := 0
 	for key, d := range first.documents {
-		if _, there := left[key]; there == (d.Expires <= now+stages.Micros(shortLife/time.Microsecond)) {
-			t.Errorf("document %s, which expires at %d, is there at %s: %v", key, d.Expires, stages.MicrosOf(clock.at).ISO(), there)
+		if _, there := left[key]; there == (d.Expires <= now+record.Micros(shortLife/time.Microsecond)) {
+			t.Errorf("document %s, which expires at %d, is there at %s: %v", key, d.Expires, record.MicrosOf(clock.at).ISO(), there)
 		} else if !there {
 			gone++
 		}
@@ -165,11 +165,11 @@ func duplicates(t *testing.T, b *Broker, l *everything) {
 // windowOpen lists the window whose intent is in the folder.
 func windowOpen(t *testing.T, b *Broker, l *everything) {
 	t.Helper()
-	q, ok := b.Queues(stages.DefaultTenant, "lake").Find(folderQueue)
+	q, ok := b.Queues(record.DefaultTenant, "lake").Find(folderQueue)
 	if !ok {
 		t.Fatalf("no queue %q", folderQueue)
 	}
-	w, err := b.Log(stages.DefaultTenant).Listing(t.Context(), q.ID, folderSink, 2)
+	w, err := b.Log(record.DefaultTenant).Listing(t.Context(), q.ID, folderSink, 2)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -219,7 +219,7 @@ func batch(t *testing.T, b *Broker, ops ...kv.Op) []kv.Result {
 	if err := kv.Validate(ops); err != nil {
 		t.Fatal(err)
 	}
-	tenant, err := tenantID(stages.DefaultTenant)
+	tenant, err := tenantID(record.DefaultTenant)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -233,7 +233,7 @@ func batch(t *testing.T, b *Broker, ops ...kv.Op) []kv.Result {
 // onePush returns a push of some messages as a node would build it, with the flag for line breaks in payloads.
 func onePush(t testing.TB, queue, partition string, messages ...segment.Message) []byte {
 	t.Helper()
-	tenant, err := tenantID(stages.DefaultTenant)
+	tenant, err := tenantID(record.DefaultTenant)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -241,7 +241,7 @@ func onePush(t testing.TB, queue, partition string, messages ...segment.Message)
 	for _, m := range messages {
 		a.Block = segment.AppendMessage(a.Block, m)
 		if bytes.ContainsAny(m.Payload, "\r\n") {
-			a.Flags |= stages.FlagLineBreaks
+			a.Flags |= record.FlagLineBreaks
 		}
 	}
 	p := command.Push{Tenant: tenant, Queues: []command.PushQueue{{Name: queue}}, Appends: []command.PushAppend{a}}

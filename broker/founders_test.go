@@ -11,8 +11,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/raftnode"
-	"queen/internal/crashdisk"
-	"queen/internal/crashwal"
+	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/crashwal"
 )
 
 // same waits until some nodes have the same n appends.

@@ -14,7 +14,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -63,7 +63,7 @@ func pushBody(queue, partition string, first uint64, count, size int) []byte {
 		Queues:  []command.PushQueue{{Name: queue}},
 		Appends: []command.PushAppend{{Partition: partition, Count: count, Block: block}},
 	}
-	tenant, err := tenantID(stages.DefaultTenant)
+	tenant, err := tenantID(record.DefaultTenant)
 	if err != nil {
 		panic(err)
 	}

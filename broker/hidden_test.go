@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // names returns the queues that a sink sees in the list of all queues.
@@ -66,7 +66,7 @@ func TestDeletedQueueIsOfWhoHasItsWindow(t *testing.T) {
 	}
 }
 
-func mustFind(a *audit, l *lake) stages.QueueID {
+func mustFind(a *audit, l *lake) record.QueueID {
 	info, ok := a.find(l.sink, l.queue)
 	if !ok {
 		a.t.Fatal("no queue of the name")

@@ -5,10 +5,10 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/stages"
+	"queen/internal/record"
 )
 
-const minute = stages.Micros(60_000_000)
+const minute = record.Micros(60_000_000)
 
 // TestRetentionWaitsForASinkThatKeepsUp checks that retention of 60 s loses nothing with windows of 5 minutes, although every record is past its
 // deadline long before its window closes (contract S10). The same holds for maxWaitTimeSeconds. A sink that is behind by more than two windows, the
@@ -17,7 +17,7 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
 		options []command.Option
-		upload  stages.Micros // from the end of a window to its pointer
+		upload  record.Micros // from the end of a window to its pointer
 		loses   bool
 	}{
 		{"at once", seconds(60, 0, 0), 0, false},
@@ -36,8 +36,8 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 			}
 			a.put(l, "start", fmt.Sprintf(`{"start":"earliest","wait":%d}`, 2*5*minute+5_000_000+minute))
 			a.apply(command.KindConfigure, command.Configure{Tenant: a.tenant(), Queue: l.queue, Options: tc.options}.Append(nil))
-			l.at = stages.Beginning
-			var first, closed stages.Micros // stamp of the open window's first record; when its end was decided
+			l.at = record.Beginning
+			var first, closed record.Micros // stamp of the open window's first record; when its end was decided
 			for range 1440 {                // two hours
 				a.push(l.queue)
 				if a.at += 5_000_000; first == 0 {

@@ -10,7 +10,8 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // sinkNamespace is the KV namespace of the sink's rows.
@@ -23,10 +24,10 @@ type documents struct {
 	bad     error
 }
 
-var _ stages.KV = (*documents)(nil)
+var _ sinkapi.KV = (*documents)(nil)
 
 // Batch runs ops as one log entry.
-func (d *documents) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *stages.Lost, error) {
+func (d *documents) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
 	if d.bad != nil {
 		return nil, nil, d.bad
 	}
@@ -40,12 +41,12 @@ func (d *documents) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result
 	}
 	out, ok := answer.(*kv.Outcome)
 	if !ok || out.Lost == nil && len(out.Results) != len(ops) {
-		return nil, nil, fmt.Errorf("kv batch: %w: the state answered %T", stages.ErrUnclear, answer)
+		return nil, nil, fmt.Errorf("kv batch: %w: the state answered %T", sinkapi.ErrUnclear, answer)
 	}
 	if l := out.Lost; l != nil {
-		return nil, &stages.Lost{Index: l.FailedIndex, Reason: l.Reason, Version: l.Version, Value: l.Value}, nil
+		return nil, &sinkapi.Lost{Index: l.FailedIndex, Reason: l.Reason, Version: l.Version, Value: l.Value}, nil
 	}
-	results := make([]stages.Result, len(ops))
+	results := make([]sinkapi.Result, len(ops))
 	for i, r := range out.Results {
 		results[i] = result(ops[i], r)
 	}
@@ -53,7 +54,7 @@ func (d *documents) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result
 }
 
 // operations converts the sink's operations to those of package kv, and validates them: every command in the log must be applicable.
-func operations(ops []stages.Op) ([]kv.Op, error) {
+func operations(ops []sinkapi.Op) ([]kv.Op, error) {
 	out := make([]kv.Op, len(ops))
 	for i, op := range ops {
 		kind, known := kv.KindOf(string(op.Kind))
@@ -68,7 +69,7 @@ func operations(ops []stages.Op) ([]kv.Op, error) {
 			if op.TTL < 0 || op.TTL%time.Second != 0 {
 				return nil, fmt.Errorf("kv batch: operation %d: a life of %s, must be whole seconds", i, op.TTL)
 			}
-			o.TTL = stages.Micros(op.TTL / time.Microsecond)
+			o.TTL = record.Micros(op.TTL / time.Microsecond)
 		}
 		if kind == kv.Put || kind == kv.PutIfAbsent {
 			var text bytes.Buffer
@@ -86,25 +87,25 @@ func operations(ops []stages.Op) ([]kv.Op, error) {
 	return out, nil
 }
 
-func result(op stages.Op, r kv.Result) stages.Result {
-	out := stages.Result{Applied: r.Applied, Reason: r.Reason, Found: r.Found, More: r.Truncated}
+func result(op sinkapi.Op, r kv.Result) sinkapi.Result {
+	out := sinkapi.Result{Applied: r.Applied, Reason: r.Reason, Found: r.Found, More: r.Truncated}
 	switch op.Kind {
-	case stages.OpGet:
+	case sinkapi.OpGet:
 		if r.Found {
 			out.Row = row(r.Row)
 		}
-	case stages.OpGetMany, stages.OpGetPrefix:
+	case sinkapi.OpGetMany, sinkapi.OpGetPrefix:
 		for _, one := range r.Rows {
 			out.Rows = append(out.Rows, row(one))
 		}
-	case stages.OpDelete:
+	case sinkapi.OpDelete:
 		if !r.Applied { // after an applied delete, r holds what was deleted
-			out.Row = stages.Row{Key: op.Key, Value: r.Value, Version: r.Version}
+			out.Row = sinkapi.Row{Key: op.Key, Value: r.Value, Version: r.Version}
 		}
 	default:
-		out.Row = stages.Row{Key: op.Key, Value: r.Value, Version: r.Version}
+		out.Row = sinkapi.Row{Key: op.Key, Value: r.Value, Version: r.Version}
 	}
 	return out
 }
 
-func row(r kv.Row) stages.Row { return stages.Row{Key: r.Key, Value: r.Value, Version: r.Version} }
+func row(r kv.Row) sinkapi.Row { return sinkapi.Row{Key: r.Key, Value: r.Value, Version: r.Version} }

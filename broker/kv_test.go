@@ -11,7 +11,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // answered returns a documents whose command is decoded into seen and gets a fixed answer.
@@ -30,13 +31,13 @@ func answered(seen *command.KV, answer any, err error) *documents {
 
 func TestBatchBecomesOneCommand(t *testing.T) {
 	five := uint64(5)
-	ops := []stages.Op{
-		{Kind: stages.OpPut, Key: "lease", Value: []byte(`{ "a": 1.50, "b": "<x>" }`), TTL: 30 * time.Second, Expect: &five, Required: true},
-		{Kind: stages.OpPutIfAbsent, Key: "start", Value: []byte(`{}`), Forever: true},
-		{Kind: stages.OpDelete, Key: "old", Expect: &five},
-		{Kind: stages.OpGet, Key: "one"},
-		{Kind: stages.OpGetMany, Keys: []string{"b", "a"}},
-		{Kind: stages.OpGetPrefix, Key: "s3:", Limit: 10},
+	ops := []sinkapi.Op{
+		{Kind: sinkapi.OpPut, Key: "lease", Value: []byte(`{ "a": 1.50, "b": "<x>" }`), TTL: 30 * time.Second, Expect: &five, Required: true},
+		{Kind: sinkapi.OpPutIfAbsent, Key: "start", Value: []byte(`{}`), Forever: true},
+		{Kind: sinkapi.OpDelete, Key: "old", Expect: &five},
+		{Kind: sinkapi.OpGet, Key: "one"},
+		{Kind: sinkapi.OpGetMany, Keys: []string{"b", "a"}},
+		{Kind: sinkapi.OpGetPrefix, Key: "s3:", Limit: 10},
 	}
 	out := &kv.Outcome{Results: []kv.Result{
 		{Kind: kv.Put, Key: "lease", Applied: true, Value: []byte(`{}`), Version: 9},
@@ -51,13 +52,13 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 	if err != nil || lost != nil {
 		t.Fatal(lost, err)
 	}
-	want := []stages.Result{
-		{Applied: true, Row: stages.Row{Key: "lease", Value: []byte(`{}`), Version: 9}},
-		{Reason: "exists", Row: stages.Row{Key: "start", Value: []byte(`1`), Version: 3}},
+	want := []sinkapi.Result{
+		{Applied: true, Row: sinkapi.Row{Key: "lease", Value: []byte(`{}`), Version: 9}},
+		{Reason: "exists", Row: sinkapi.Row{Key: "start", Value: []byte(`1`), Version: 3}},
 		{Applied: true}, // a deleted document has no row
-		{Found: true, Row: stages.Row{Key: "one", Value: []byte(`3`), Version: 4}},
-		{Rows: []stages.Row{{Key: "a", Value: []byte(`4`), Version: 6}}},
-		{Rows: []stages.Row{{Key: "s3:x", Value: []byte(`5`), Version: 7}}, More: true},
+		{Found: true, Row: sinkapi.Row{Key: "one", Value: []byte(`3`), Version: 4}},
+		{Rows: []sinkapi.Row{{Key: "a", Value: []byte(`4`), Version: 6}}},
+		{Rows: []sinkapi.Row{{Key: "s3:x", Value: []byte(`5`), Version: 7}}, More: true},
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("results\n%+v, want\n%+v", got, want)
@@ -74,31 +75,31 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 func TestLostBatch(t *testing.T) {
 	var seen command.KV
 	out := &kv.Outcome{Lost: &kv.Lost{FailedIndex: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}}
-	got, lost, err := answered(&seen, out, nil).Batch(t.Context(), []stages.Op{{Kind: stages.OpGet, Key: "a"}, {Kind: stages.OpGet, Key: "b"}})
-	if want := (stages.Lost{Index: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}); got != nil || err != nil || lost == nil || !reflect.DeepEqual(*lost, want) {
+	got, lost, err := answered(&seen, out, nil).Batch(t.Context(), []sinkapi.Op{{Kind: sinkapi.OpGet, Key: "a"}, {Kind: sinkapi.OpGet, Key: "b"}})
+	if want := (sinkapi.Lost{Index: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}); got != nil || err != nil || lost == nil || !reflect.DeepEqual(*lost, want) {
 		t.Errorf("results %v, lost %+v, %v", got, lost, err)
 	}
 }
 
 func TestBatchErrors(t *testing.T) {
 	var seen command.KV
-	ok := []stages.Op{{Kind: stages.OpGet, Key: "a"}}
-	if _, _, err := answered(&seen, nil, stages.ErrUnclear).Batch(t.Context(), ok); !errors.Is(err, stages.ErrUnclear) {
+	ok := []sinkapi.Op{{Kind: sinkapi.OpGet, Key: "a"}}
+	if _, _, err := answered(&seen, nil, sinkapi.ErrUnclear).Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrUnclear) {
 		t.Errorf("unclear: %v", err)
 	}
-	if _, _, err := answered(&seen, "what", nil).Batch(t.Context(), ok); !errors.Is(err, stages.ErrUnclear) {
+	if _, _, err := answered(&seen, "what", nil).Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrUnclear) {
 		t.Errorf("a strange answer: %v", err)
 	}
-	bad := map[string]stages.Op{
+	bad := map[string]sinkapi.Op{
 		"unknown kind":  {Kind: "append", Key: "a"},
-		"whole seconds": {Kind: stages.OpPut, Key: "a", Value: []byte(`1`), TTL: 1500 * time.Millisecond},
-		"value of":      {Kind: stages.OpPut, Key: "a", Value: []byte(`{`), Forever: true},
-		"kv batch":      {Kind: stages.OpPut, Key: "a", Value: []byte(`1`)}, // neither a TTL nor forever
+		"whole seconds": {Kind: sinkapi.OpPut, Key: "a", Value: []byte(`1`), TTL: 1500 * time.Millisecond},
+		"value of":      {Kind: sinkapi.OpPut, Key: "a", Value: []byte(`{`), Forever: true},
+		"kv batch":      {Kind: sinkapi.OpPut, Key: "a", Value: []byte(`1`)}, // neither a TTL nor forever
 	}
 	for want, op := range bad {
 		seen = command.KV{}
-		_, _, err := answered(&seen, nil, nil).Batch(t.Context(), []stages.Op{op})
-		if err == nil || errors.Is(err, stages.ErrUnclear) || !strings.Contains(err.Error(), want) {
+		_, _, err := answered(&seen, nil, nil).Batch(t.Context(), []sinkapi.Op{op})
+		if err == nil || errors.Is(err, sinkapi.ErrUnclear) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
 		}
 		if len(seen.Ops) != 0 {
@@ -110,10 +111,10 @@ func TestBatchErrors(t *testing.T) {
 // TestApplied checks that rows are shown as this node has applied them, with their remaining led time. Expired rows are not shown.
 func TestApplied(t *testing.T) {
 	b := start(t, options(t, t.TempDir()))
-	store, shown := b.KV(stages.DefaultTenant), b.Applied(stages.DefaultTenant)
+	store, shown := b.KV(record.DefaultTenant), b.Applied(record.DefaultTenant)
 	put := func(key string, ttl time.Duration) {
 		t.Helper()
-		_, lost, err := store.Batch(t.Context(), []stages.Op{{Kind: stages.OpPut, Key: key, Value: []byte(`{"a":1}`), TTL: ttl, Forever: ttl == 0}})
+		_, lost, err := store.Batch(t.Context(), []sinkapi.Op{{Kind: sinkapi.OpPut, Key: key, Value: []byte(`{"a":1}`), TTL: ttl, Forever: ttl == 0}})
 		if err != nil || lost != nil {
 			t.Fatal(lost, err)
 		}
@@ -129,7 +130,7 @@ func TestApplied(t *testing.T) {
 	if err != nil || len(rows) != 2 || rows[0].Key != "s3:a" || rows[1].Key != "s3:b" {
 		t.Errorf("%+v, %v", rows, err)
 	}
-	results, _, err := store.Batch(t.Context(), []stages.Op{{Kind: stages.OpGetPrefix, Key: "s3:", Limit: 10, After: "s3:a"}})
+	results, _, err := store.Batch(t.Context(), []sinkapi.Op{{Kind: sinkapi.OpGetPrefix, Key: "s3:", Limit: 10, After: "s3:a"}})
 	if err != nil || len(results) != 1 || len(results[0].Rows) != 1 || results[0].Rows[0].Key != "s3:b" {
 		t.Errorf("after a key: %+v, %v", results, err)
 	}

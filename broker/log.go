@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"iter"
 
+	"queen/broker/encryption"
 	"queen/broker/retention"
-	"queen/broker/seal"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // errNoQueue means that the tenant has no queue with this id in the applied state.
@@ -23,12 +24,12 @@ var errNoQueue = errors.New("queue is not known")
 type log struct {
 	state  *state.State
 	segs   *segment.Store
-	key    *seal.Key
+	key    *encryption.Key
 	tenant [16]byte
 	bad    error // set if the tenant's name is not a UUID: it has no queues
 }
 
-var _ stages.Log = (*log)(nil)
+var _ sinkapi.Log = (*log)(nil)
 
 // ctxEvery is how many headers are read between two checks of the context. namesAtOnce is how many names are looked up under one lock.
 const (
@@ -37,10 +38,10 @@ const (
 )
 
 // Safe returns the safe time of this node.
-func (l *log) Safe() stages.Micros { return l.state.Now() }
+func (l *log) Safe() record.Micros { return l.state.Now() }
 
 // Moved returns the queues of the tenant that have an append stamped at or after since.
-func (l *log) Moved(ctx context.Context, since stages.Micros) (moved []stages.QueueID, safe stages.Micros, err error) {
+func (l *log) Moved(ctx context.Context, since record.Micros) (moved []record.QueueID, safe record.Micros, err error) {
 	if l.bad != nil {
 		return nil, 0, l.bad
 	}
@@ -55,8 +56,8 @@ func (l *log) Moved(ctx context.Context, since stages.Micros) (moved []stages.Qu
 }
 
 // Headers yields the appends with from <= TS < before in stamp order, except removed ones.
-func (l *log) Headers(ctx context.Context, queue stages.QueueID, from, before stages.Micros) iter.Seq2[stages.Header, error] {
-	return func(yield func(stages.Header, error) bool) {
+func (l *log) Headers(ctx context.Context, queue record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error] {
+	return func(yield func(record.Header, error) bool) {
 		var view segment.View
 		var live []retention.Span
 		err := l.state.Read(func(r *state.Reader) error {
@@ -69,7 +70,7 @@ func (l *log) Headers(ctx context.Context, queue stages.QueueID, from, before st
 			return nil
 		})
 		if err != nil {
-			yield(stages.Header{}, err)
+			yield(record.Header{}, err)
 			return
 		}
 		n := 0
@@ -87,7 +88,7 @@ func (l *log) Headers(ctx context.Context, queue stages.QueueID, from, before st
 }
 
 // queue returns the row of a queue if it belongs to this tenant.
-func (l *log) queue(r *state.Reader, id stages.QueueID) (*state.QueueRow, error) {
+func (l *log) queue(r *state.Reader, id record.QueueID) (*state.QueueRow, error) {
 	if l.bad != nil {
 		return nil, l.bad
 	}
@@ -99,19 +100,19 @@ func (l *log) queue(r *state.Reader, id stages.QueueID) (*state.QueueRow, error)
 }
 
 // Listing lists window k. It uses one view, in which the intent of k is the open one.
-func (l *log) Listing(ctx context.Context, queue stages.QueueID, sink string, k uint64) (stages.Listing, error) {
+func (l *log) Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error) {
 	list, err := l.list(ctx, queue, sink, k)
 	if err != nil {
-		return stages.Listing{}, fmt.Errorf("list window %d of queue %d: %w", k, queue, err)
+		return record.Listing{}, fmt.Errorf("list window %d of queue %d: %w", k, queue, err)
 	}
 	return list, nil
 }
 
-func (l *log) list(ctx context.Context, queue stages.QueueID, sink string, k uint64) (stages.Listing, error) {
+func (l *log) list(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error) {
 	var view segment.View
-	var start, end stages.Micros
+	var start, end record.Micros
 	var live []retention.Span
-	var lost []stages.Range
+	var lost []record.Range
 	err := l.state.Read(func(r *state.Reader) error {
 		row, err := l.queue(r, queue)
 		if err != nil {
@@ -120,7 +121,7 @@ func (l *log) list(ctx context.Context, queue stages.QueueID, sink string, k uin
 		start, end, err = openWindow(func(key string) ([]byte, error) {
 			doc, _, err := r.Document(l.tenant, sinkNamespace, key)
 			return doc.Value, err
-		}, "s3:"+sink+":"+stages.Esc(row.Name)+":", k)
+		}, "s3:"+sink+":"+record.Esc(row.Name)+":", k)
 		if err == nil {
 			err = l.listable(r, row, sink)
 		}
@@ -132,11 +133,11 @@ func (l *log) list(ctx context.Context, queue stages.QueueID, sink string, k uin
 		return err
 	})
 	if err != nil {
-		return stages.Listing{}, err
+		return record.Listing{}, err
 	}
 	list, err := view.ListOf(ctx, live)
 	if err != nil {
-		return stages.Listing{}, err
+		return record.Listing{}, err
 	}
 	list.K, list.Start, list.End, list.Lost = k, start, end, lost
 	return list, l.name(queue, list.Parts)
@@ -155,7 +156,7 @@ func (l *log) listable(r *state.Reader, row *state.QueueRow, sink string) error 
 }
 
 // name fills in the names of partitions, a few thousand per lock. Names never change, so several locks are safe.
-func (l *log) name(queue stages.QueueID, parts []stages.Part) error {
+func (l *log) name(queue record.QueueID, parts []record.Part) error {
 	for len(parts) > 0 {
 		some := parts[:min(len(parts), namesAtOnce)]
 		parts = parts[len(some):]
@@ -163,7 +164,7 @@ func (l *log) name(queue stages.QueueID, parts []stages.Part) error {
 			for i := range some {
 				name, ok := r.PartitionName(queue, some[i].ID)
 				if !ok {
-					return fmt.Errorf("partition %d has appends but no name: %w", some[i].ID, stages.ErrDamaged)
+					return fmt.Errorf("partition %d has appends but no name: %w", some[i].ID, record.ErrDamaged)
 				}
 				some[i].Name = name
 			}
@@ -177,7 +178,7 @@ func (l *log) name(queue stages.QueueID, parts []stages.Part) error {
 }
 
 // Bodies reads the bodies of listed appends in the given order, and decrypts sealed payloads.
-func (l *log) Bodies(ctx context.Context, list *stages.Listing, appends []stages.Append, into func(i int, body stages.Body) error) error {
+func (l *log) Bodies(ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error) error {
 	sealed := false
 	err := l.state.Read(func(r *state.Reader) error {
 		row, err := l.queue(r, list.Queue)
@@ -188,7 +189,7 @@ func (l *log) Bodies(ctx context.Context, list *stages.Listing, appends []stages
 		return err
 	}
 	if sealed {
-		into = seal.Opening(l.key, into)
+		into = encryption.Opening(l.key, into)
 	}
 	return l.segs.Bodies(ctx, list, appends, into)
 }

@@ -13,8 +13,9 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/rounds"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/rounds"
 )
 
 // TestEachRecordOnce is the audit of retention (contract S10, B6; design invariant 2). It mixes pushes, retention in small steps, deleted and
@@ -49,11 +50,11 @@ type offset struct {
 // lake is one sink on one queue: its position, and what it has committed.
 type lake struct {
 	sink, queue string
-	start       stages.Micros // records stamped below it do not concern the lake
+	start       record.Micros // records stamped below it do not concern the lake
 	adopted     bool
 	k           uint64
-	at          stages.Micros
-	end         stages.Micros // end of the open window; 0 = none is open
+	at          record.Micros
+	end         record.Micros // end of the open window; 0 = none is open
 	first       *windowSaid   // its first listing
 	got         map[offset]int
 	lost, told  int64 // number of records: in `lost`, and in the answers of the commands that removed them
@@ -62,13 +63,13 @@ type lake struct {
 // windowSaid is the content of a window's listing.
 type windowSaid struct {
 	Records []offset
-	Lost    []stages.Range
+	Lost    []record.Range
 }
 
 func (a *audit) queue() string { return a.lakes[a.rng.IntN(len(a.lakes))].queue }
 
 func (a *audit) step() {
-	if a.at += stages.Micros(a.rng.IntN(2_000_000)); a.rng.IntN(60) == 0 {
+	if a.at += record.Micros(a.rng.IntN(2_000_000)); a.rng.IntN(60) == 0 {
 		a.at += 3600_000_000 // ids become rows
 	}
 	switch a.rng.IntN(20) {
@@ -112,7 +113,7 @@ func (a *audit) configure() {
 
 // retain removes some of what is due, and reports whether there was anything.
 func (a *audit) retain() bool {
-	var due []stages.QueueID
+	var due []record.QueueID
 	err := a.n.Read(func(r *state.Reader) (err error) {
 		due, _, err = r.Due(0, 3)
 		return err
@@ -157,7 +158,7 @@ func (a *audit) push(queue string) {
 }
 
 func (a *audit) put(l *lake, row, value string) {
-	op := kv.Op{Kind: kv.Put, NS: sinkNamespace, Key: "s3:" + l.sink + ":" + stages.Esc(l.queue) + ":" + row, Value: []byte(value), Forever: true}
+	op := kv.Op{Kind: kv.Put, NS: sinkNamespace, Key: "s3:" + l.sink + ":" + record.Esc(l.queue) + ":" + row, Value: []byte(value), Forever: true}
 	a.apply(command.KindKV, command.KV{Tenant: a.tenant(), Ops: []kv.Op{op}}.Append(nil))
 }
 
@@ -169,7 +170,7 @@ func (a *audit) mirror(l *lake) {
 	case !l.adopted:
 		a.adopt(l, info.ID)
 	case l.end == 0:
-		if end := a.n.Now() - stages.Micros(a.rng.IntN(3_000_000)); end > l.at && ok {
+		if end := a.n.Now() - record.Micros(a.rng.IntN(3_000_000)); end > l.at && ok {
 			a.begin(l, end)
 		}
 	default:
@@ -181,8 +182,8 @@ func (a *audit) mirror(l *lake) {
 }
 
 // adopt decides where a sink starts: at the first record that exists, or at the next one.
-func (a *audit) adopt(l *lake, id stages.QueueID) {
-	l.adopted, l.at = true, stages.Beginning
+func (a *audit) adopt(l *lake, id record.QueueID) {
+	l.adopted, l.at = true, record.Beginning
 	row := `{"start":"earliest","wait":8000000}`
 	kept := make(map[offset]int)
 	if a.rng.IntN(2) == 0 {
@@ -199,8 +200,8 @@ func (a *audit) adopt(l *lake, id stages.QueueID) {
 	a.put(l, "start", row)
 }
 
-func (a *audit) count(into map[offset]int, queue string, id stages.QueueID, h stages.Header) {
-	parts := []stages.Part{{ID: h.Partition}}
+func (a *audit) count(into map[offset]int, queue string, id record.QueueID, h record.Header) {
+	parts := []record.Part{{ID: h.Partition}}
 	if err := a.log().name(id, parts); err != nil {
 		a.t.Fatal(err)
 	}
@@ -209,7 +210,7 @@ func (a *audit) count(into map[offset]int, queue string, id stages.QueueID, h st
 	}
 }
 
-func (a *audit) begin(l *lake, end stages.Micros) {
+func (a *audit) begin(l *lake, end record.Micros) {
 	l.end, l.first = end, nil
 	a.put(l, "intent", fmt.Sprintf(`{"k":%d,"tStart":0,"tEnd":%d}`, l.k+1, end))
 	if a.rng.IntN(2) == 0 {
@@ -228,7 +229,7 @@ func (a *audit) list(l *lake) {
 		a.t.Fatal(err)
 	}
 	now := &windowSaid{Lost: list.Lost}
-	err = a.log().Bodies(a.t.Context(), &list, list.Appends, func(i int, b stages.Body) error {
+	err = a.log().Bodies(a.t.Context(), &list, list.Appends, func(i int, b record.Body) error {
 		for rec, err := range b.Records() {
 			if err != nil {
 				return err
@@ -271,7 +272,7 @@ func (a *audit) commit(l *lake) {
 	if !ok {
 		return
 	}
-	if list, err := a.log().Listing(context.Background(), info.ID, l.sink, l.k); !errors.Is(err, stages.ErrNoIntent) {
+	if list, err := a.log().Listing(context.Background(), info.ID, l.sink, l.k); !errors.Is(err, sinkapi.ErrNoIntent) {
 		a.t.Errorf("a window that is committed is listed: %d appends, %v", len(list.Appends), err)
 	}
 }

@@ -16,12 +16,12 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
+	"queen/broker/encryption"
 	"queen/broker/peer"
 	"queen/broker/raftnode"
-	"queen/broker/seal"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/sinkapi"
 )
 
 // Options of a Broker. Dir, NodeID, Now and Fatal are required.
@@ -34,7 +34,7 @@ type Options struct {
 	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of Now.
 	Elapsed func() time.Duration
 	Log     zerolog.Logger
-	Key     *seal.Key // decrypts sealed payloads for readers; nil: they see what is stored
+	Key     *encryption.Key // decrypts sealed payloads for readers; nil: they see what is stored
 	// FS holds everything except the raft log. Nil: the disk; the folder is then locked against other processes.
 	FS        vfs.FS
 	OpenStore func(dir string) (raftnode.Store, error) // the raft log; nil: on disk
@@ -280,19 +280,19 @@ func (b *Broker) Status() raftnode.Status {
 }
 
 // Log returns the applied state of one tenant for the sink. The broker must be open.
-func (b *Broker) Log(tenant string) stages.Log {
+func (b *Broker) Log(tenant string) sinkapi.Log {
 	id, err := tenantID(tenant)
 	return &log{state: b.state, segs: b.segs, key: b.o.Key, tenant: id, bad: err}
 }
 
 // KV returns the namespace queen-s3 of one tenant. The broker must be open.
-func (b *Broker) KV(tenant string) stages.KV {
+func (b *Broker) KV(tenant string) sinkapi.KV {
 	id, err := tenantID(tenant)
 	return &documents{propose: b.Propose, tenant: id, bad: err}
 }
 
 // Queues returns the queues of one tenant as one sink sees them. The broker must be open.
-func (b *Broker) Queues(tenant, sink string) stages.Queues {
+func (b *Broker) Queues(tenant, sink string) sinkapi.Queues {
 	id, err := tenantID(tenant)
 	return &queues{state: b.state, tenant: id, sink: sink, bad: err}
 }

@@ -13,7 +13,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/raftnode"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 func TestRestartKeepsEverything(t *testing.T) {
@@ -106,16 +107,16 @@ func mustRead(t *testing.T, name string) []byte {
 // fed is a broker with five pushes into one queue, and one into another.
 type fed struct {
 	*Broker
-	log    stages.Log
-	queue  stages.QueueInfo
-	stamps []stages.Micros
+	log    sinkapi.Log
+	queue  sinkapi.QueueInfo
+	stamps []record.Micros
 }
 
 func feed(t *testing.T) fed {
 	t.Helper()
 	b := start(t, options(t, t.TempDir()))
-	f := fed{Broker: b, log: b.Log(stages.DefaultTenant)}
-	queues := b.Queues(stages.DefaultTenant, "lake")
+	f := fed{Broker: b, log: b.Log(record.DefaultTenant)}
+	queues := b.Queues(record.DefaultTenant, "lake")
 	if _, ok := queues.Find("a/b"); ok {
 		t.Error("found a queue that does not exist")
 	}
@@ -134,14 +135,14 @@ func feed(t *testing.T) fed {
 // put writes a row of sink lake for the queue.
 func (f fed) put(t *testing.T, row, value string) {
 	t.Helper()
-	ops := []stages.Op{{Kind: stages.OpPut, Key: "s3:lake:a%2Fb:" + row, Value: []byte(value), Forever: true}}
-	r, lost, err := f.KV(stages.DefaultTenant).Batch(t.Context(), ops)
+	ops := []sinkapi.Op{{Kind: sinkapi.OpPut, Key: "s3:lake:a%2Fb:" + row, Value: []byte(value), Forever: true}}
+	r, lost, err := f.KV(record.DefaultTenant).Batch(t.Context(), ops)
 	if err != nil || lost != nil || !r[0].Applied || r[0].Row.Version == 0 {
 		t.Fatalf("put %s: %+v, %+v, %v", row, r, lost, err)
 	}
 }
 
-func micros(m stages.Micros) string { return strconv.FormatInt(int64(m), 10) }
+func micros(m record.Micros) string { return strconv.FormatInt(int64(m), 10) }
 
 func TestMovedAndHeaders(t *testing.T) {
 	f := feed(t)
@@ -155,7 +156,7 @@ func TestMovedAndHeaders(t *testing.T) {
 	if got := headers(t, f.log, f.queue.ID, f.stamps[1], f.stamps[3]); !slices.Equal(got, f.stamps[1:3]) {
 		t.Errorf("headers [1, 3): %v of %v", got, f.stamps)
 	}
-	if got := headers(t, f.log, f.queue.ID, stages.Beginning, safe+1); !slices.Equal(got, f.stamps) {
+	if got := headers(t, f.log, f.queue.ID, record.Beginning, safe+1); !slices.Equal(got, f.stamps) {
 		t.Errorf("all headers: %v of %v", got, f.stamps)
 	}
 }
@@ -164,7 +165,7 @@ func TestMovedAndHeaders(t *testing.T) {
 // is [stamps[3], stamps[4]].
 func TestListingAndBodies(t *testing.T) {
 	f, ctx := feed(t), t.Context()
-	if _, err := f.log.Listing(ctx, f.queue.ID, "lake", 1); !errors.Is(err, stages.ErrNoIntent) {
+	if _, err := f.log.Listing(ctx, f.queue.ID, "lake", 1); !errors.Is(err, sinkapi.ErrNoIntent) {
 		t.Errorf("listing without an intent: %v", err)
 	}
 	f.put(t, "start", `{"start":"latest", "t":`+micros(f.stamps[1])+`}`)
@@ -178,16 +179,16 @@ func TestListingAndBodies(t *testing.T) {
 	}
 	var weight int64
 	for _, n := range []uint64{10, 11, 20, 21} {
-		weight += int64(stages.RecordWeight(len("tx-10"), len("p1"), len(message(n, 10).Payload)))
+		weight += int64(record.RecordWeight(len("tx-10"), len("p1"), len(message(n, 10).Payload)))
 	}
 	if list.Queue != f.queue.ID || list.Records != 4 || list.Weight != weight || list.MinTS != f.stamps[1] || list.MaxTS != f.stamps[2] {
 		t.Errorf("counted: %+v", list)
 	}
-	if _, err := f.log.Listing(ctx, f.queue.ID, "other sink", 1); !errors.Is(err, stages.ErrNoIntent) {
+	if _, err := f.log.Listing(ctx, f.queue.ID, "other sink", 1); !errors.Is(err, sinkapi.ErrNoIntent) {
 		t.Errorf("listing for another sink: %v", err)
 	}
 	f.put(t, "committed", `{"k":1,"tEnd":"`+f.stamps[3].ISO()+`"}`)
-	if _, err := f.log.Listing(ctx, f.queue.ID, "lake", 1); !errors.Is(err, stages.ErrNoIntent) {
+	if _, err := f.log.Listing(ctx, f.queue.ID, "lake", 1); !errors.Is(err, sinkapi.ErrNoIntent) {
 		t.Errorf("listing of a committed window: %v", err)
 	}
 	f.put(t, "intent", `{"k":2,"tStart":0,"tEnd":`+micros(f.stamps[4]+1)+`}`)
@@ -195,7 +196,7 @@ func TestListingAndBodies(t *testing.T) {
 		t.Fatalf("window 2: %+v, %v", list, err)
 	}
 	var payloads [][]byte
-	err = f.log.Bodies(ctx, &list, list.Appends, func(_ int, body stages.Body) error {
+	err = f.log.Bodies(ctx, &list, list.Appends, func(_ int, body record.Body) error {
 		for r, err := range body.Records() {
 			if err != nil {
 				return err
@@ -209,7 +210,7 @@ func TestListingAndBodies(t *testing.T) {
 	}
 }
 
-func headers(t *testing.T, log stages.Log, q stages.QueueID, from, before stages.Micros) (stamps []stages.Micros) {
+func headers(t *testing.T, log sinkapi.Log, q record.QueueID, from, before record.Micros) (stamps []record.Micros) {
 	t.Helper()
 	for h, err := range log.Headers(t.Context(), q, from, before) {
 		if err != nil {
@@ -223,7 +224,7 @@ func headers(t *testing.T, log stages.Log, q stages.QueueID, from, before stages
 func TestOtherTenantsSeeNothing(t *testing.T) {
 	b := start(t, options(t, t.TempDir()))
 	mustPush(t, b, "orders", "p", 0, 1)
-	mine, _ := b.Queues(stages.DefaultTenant, "lake").Find("orders")
+	mine, _ := b.Queues(record.DefaultTenant, "lake").Find("orders")
 	for _, tenant := range []string{"00000000-0000-0000-0000-000000000002", "no uuid"} {
 		if list := b.Queues(tenant, "lake").List(); len(list) != 0 {
 			t.Errorf("%s: queues %v", tenant, list)
@@ -240,7 +241,7 @@ func TestOtherTenantsSeeNothing(t *testing.T) {
 				t.Errorf("%s: read a header", tenant)
 			}
 		}
-		if err := log.Bodies(t.Context(), &stages.Listing{Queue: mine.ID}, make([]stages.Append, 1), func(int, stages.Body) error { return nil }); err == nil {
+		if err := log.Bodies(t.Context(), &record.Listing{Queue: mine.ID}, make([]record.Append, 1), func(int, record.Body) error { return nil }); err == nil {
 			t.Errorf("%s: read a body", tenant)
 		}
 	}

@@ -8,13 +8,14 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // Positions returns, for each partition of a queue, the offset at which reading continues from the stamp at. That stamp must be in the past of the log clock.
-func (l *log) Positions(ctx context.Context, queue stages.QueueID, at stages.Micros) ([]stages.Position, error) {
-	var out []stages.Position
-	var after stages.PartitionID
+func (l *log) Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]sinkapi.Position, error) {
+	var out []sinkapi.Position
+	var after record.PartitionID
 	for more := true; more; {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -27,9 +28,9 @@ func (l *log) Positions(ctx context.Context, queue stages.QueueID, at stages.Mic
 				return err
 			}
 			if out == nil {
-				out = make([]stages.Position, 0, r.PartitionCount(queue)) // allocated once: a slice that grows takes twice the memory for a while
+				out = make([]sinkapi.Position, 0, r.PartitionCount(queue)) // allocated once: a slice that grows takes twice the memory for a while
 			}
-			page, more = r.Partitions(queue, after, stages.Beginning, namesAtOnce)
+			page, more = r.Partitions(queue, after, record.Beginning, namesAtOnce)
 			view, seed = r.Segments(queue), r.Seed()
 			return nil
 		})
@@ -45,15 +46,15 @@ func (l *log) Positions(ctx context.Context, queue stages.QueueID, at stages.Mic
 			if err != nil {
 				return nil, fmt.Errorf("position of queue %d, partition %q: %w", queue, p.Name, err)
 			}
-			out = append(out, stages.Position{Name: p.Name, Offset: offset, ID: state.UUIDBytes(seed, state.KindPartition, uint64(p.ID))})
+			out = append(out, sinkapi.Position{Name: p.Name, Offset: offset, ID: state.UUIDBytes(seed, state.KindPartition, uint64(p.ID))})
 		}
 	}
-	slices.SortFunc(out, func(a, b stages.Position) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(out, func(a, b sinkapi.Position) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
 }
 
 // positionOf returns the offset of the first record stamped at or above at.
-func positionOf(view segment.View, p state.Partition, at stages.Micros) (int64, error) {
+func positionOf(view segment.View, p state.Partition, at record.Micros) (int64, error) {
 	if p.Last < at {
 		return p.Next, nil
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // The positions of a moment stay the same while the log grows, segments are sealed and the node restarts. Partitions that were created later are not
@@ -18,14 +18,14 @@ func TestPositions(t *testing.T) {
 	o := options(t, dir)
 	o.SealBytes = 4 << 10
 	b := start(t, o)
-	moments := map[stages.Micros]string{}
-	read := func(at stages.Micros) string {
+	moments := map[record.Micros]string{}
+	read := func(at record.Micros) string {
 		t.Helper()
-		info, ok := b.Queues(stages.DefaultTenant, "lake").Find("orders")
+		info, ok := b.Queues(record.DefaultTenant, "lake").Find("orders")
 		if !ok {
 			t.Fatal("no queue")
 		}
-		all, err := b.Log(stages.DefaultTenant).Positions(t.Context(), info.ID, at)
+		all, err := b.Log(record.DefaultTenant).Positions(t.Context(), info.ID, at)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -44,7 +44,7 @@ func TestPositions(t *testing.T) {
 	push("b", 3)
 	for i := range 40 {
 		r := push([]string{"b", "a", fmt.Sprintf("p%d", i)}[i%3], 1+i%4)
-		for _, at := range []stages.Micros{r.Stamp, r.Stamp + 1} {
+		for _, at := range []record.Micros{r.Stamp, r.Stamp + 1} {
 			moments[at] = read(at)
 		}
 	}
@@ -53,7 +53,7 @@ func TestPositions(t *testing.T) {
 	if want := fmt.Sprintf("a 32 %x|b 38 %x|p", state.UUIDBytes(seed, state.KindPartition, 2), state.UUIDBytes(seed, state.KindPartition, 1)); !strings.HasPrefix(first, want) {
 		t.Errorf("at the end: %.200s, want %s", first, want)
 	}
-	if got := read(stages.Beginning); got != "" {
+	if got := read(record.Beginning); got != "" {
 		t.Errorf("at the beginning: %s", got)
 	}
 	for range 2 {
@@ -69,10 +69,10 @@ func TestPositions(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := b.Log(stages.DefaultTenant).Positions(ctx, 1, 5); !errors.Is(err, context.Canceled) {
+	if _, err := b.Log(record.DefaultTenant).Positions(ctx, 1, 5); !errors.Is(err, context.Canceled) {
 		t.Errorf("cancelled: %v", err)
 	}
-	if _, err := b.Log(stages.DefaultTenant).Positions(t.Context(), 99, 5); !errors.Is(err, errNoQueue) {
+	if _, err := b.Log(record.DefaultTenant).Positions(t.Context(), 99, 5); !errors.Is(err, errNoQueue) {
 		t.Errorf("no queue: %v", err)
 	}
 }

@@ -18,10 +18,10 @@ import (
 
 	"queen/broker/raftnode"
 	"queen/broker/segment"
-	"queen/internal/crashdisk"
-	"queen/internal/crashwal"
-	"queen/internal/rounds"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/crashwal"
+	"queen/internal/testutil/rounds"
 )
 
 // These tests cut the power before and after every sync of the broker, and before some of its other writes. The disks then hold what was synced, and
@@ -42,7 +42,7 @@ type acked struct {
 	queue, partition string
 	first            uint64
 	count            int
-	stamp            stages.Micros
+	stamp            record.Micros
 	base             int64
 }
 
@@ -245,11 +245,11 @@ func checkLoss(m cut) (err error) {
 // one, offsets have no gap, and every payload matches its id.
 func readAll(ctx context.Context, b *Broker) (map[uint64]acked, error) {
 	kept := make(map[uint64]acked)
-	stamps := make(map[stages.Micros]bool)
-	log := b.Log(stages.DefaultTenant)
-	for _, q := range b.Queues(stages.DefaultTenant, "lake").List() {
-		var hs []stages.Header
-		for h, err := range log.Headers(ctx, q.ID, stages.Beginning, 1<<62) {
+	stamps := make(map[record.Micros]bool)
+	log := b.Log(record.DefaultTenant)
+	for _, q := range b.Queues(record.DefaultTenant, "lake").List() {
+		var hs []record.Header
+		for h, err := range log.Headers(ctx, q.ID, record.Beginning, 1<<62) {
 			if err != nil {
 				return nil, fmt.Errorf("headers of %s: %w", q.Name, err)
 			}
@@ -259,9 +259,9 @@ func readAll(ctx context.Context, b *Broker) (map[uint64]acked, error) {
 			stamps[h.TS] = true
 			hs = append(hs, h)
 		}
-		next := make(map[stages.PartitionID]int64)
+		next := make(map[record.PartitionID]int64)
 		list := segment.Pick(q.ID, hs)
-		err := log.Bodies(ctx, &list, list.Appends, func(_ int, body stages.Body) error {
+		err := log.Bodies(ctx, &list, list.Appends, func(_ int, body record.Body) error {
 			a, err := readAppend(body)
 			a.queue = q.Name
 			if h := body.Header(); err == nil && h.Base != next[h.Partition] {
@@ -281,7 +281,7 @@ func readAll(ctx context.Context, b *Broker) (map[uint64]acked, error) {
 	return kept, nil
 }
 
-func readAppend(body stages.Body) (acked, error) {
+func readAppend(body record.Body) (acked, error) {
 	h := body.Header()
 	a := acked{stamp: h.TS, base: h.Base, count: int(h.Count)}
 	i := uint64(0)
@@ -308,8 +308,8 @@ func readAppend(body stages.Body) (acked, error) {
 }
 
 // nameAppends adds the partition names, by stamp.
-func nameAppends(b *Broker, q stages.QueueID, hs []stages.Header, kept map[uint64]acked) error {
-	byStamp := make(map[stages.Micros]string)
+func nameAppends(b *Broker, q record.QueueID, hs []record.Header, kept map[uint64]acked) error {
+	byStamp := make(map[record.Micros]string)
 	list := segment.Pick(q, hs)
 	if err := (&log{state: b.State()}).name(q, list.Parts); err != nil {
 		return err

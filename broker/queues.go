@@ -2,7 +2,7 @@ package broker
 
 import (
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/sinkapi"
 )
 
 // queues looks up queues of one tenant for one sink.
@@ -13,11 +13,11 @@ type queues struct {
 	bad    error // set if the tenant's name is not a UUID: it has no queues
 }
 
-var _ stages.Queues = (*queues)(nil)
+var _ sinkapi.Queues = (*queues)(nil)
 
 // Find returns the queue with this name. If a queue of that name was deleted while a window of this sink was open, Find returns the deleted one until the
 // window is committed: the sink has to finish it before it continues with the next queue of that name.
-func (q *queues) Find(name string) (found stages.QueueInfo, ok bool) {
+func (q *queues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 	if q.bad != nil {
 		return found, false
 	}
@@ -37,20 +37,20 @@ func (q *queues) Find(name string) (found stages.QueueInfo, ok bool) {
 	return found, ok && err == nil
 }
 
-func infoOf(r *state.Reader, row *state.QueueRow) stages.QueueInfo {
-	return stages.QueueInfo{ID: row.ID, Name: row.Name, Born: row.Created, Partitions: r.PartitionCount(row.ID), Key: row.Key.String()}
+func infoOf(r *state.Reader, row *state.QueueRow) sinkapi.QueueInfo {
+	return sinkapi.QueueInfo{ID: row.ID, Name: row.Name, Born: row.Created, Partitions: r.PartitionCount(row.ID), Key: row.Key.String()}
 }
 
 // List returns all queues in creation order, or nil if the state has failed. Deleted queues that Find still returns come last: a sink of all queues has to
 // finish their windows, too.
-func (q *queues) List() []stages.QueueInfo {
+func (q *queues) List() []sinkapi.QueueInfo {
 	if q.bad != nil {
 		return nil
 	}
-	var list []stages.QueueInfo
+	var list []sinkapi.QueueInfo
 	err := q.state.Read(func(r *state.Reader) error {
 		rows := r.Queues(q.tenant)
-		list = make([]stages.QueueInfo, 0, len(rows))
+		list = make([]sinkapi.QueueInfo, 0, len(rows))
 		for _, row := range rows {
 			list = append(list, infoOf(r, row))
 		}

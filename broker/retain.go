@@ -9,7 +9,8 @@ import (
 	"queen/broker/command"
 	"queen/broker/raftnode"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 const (
@@ -45,10 +46,10 @@ func (b *Broker) retainLoop(ctx context.Context) {
 // retain removes everything that is due now. If this node does not lead, its disk is full or the outcome of a command is unclear, it stops: the next round
 // tries again.
 func (b *Broker) retain(ctx context.Context) error {
-	var from stages.QueueID
+	var from record.QueueID
 	for range retainTimes {
-		var due []stages.QueueID
-		var next stages.QueueID
+		var due []record.QueueID
+		var next record.QueueID
 		err := b.state.Read(func(r *state.Reader) (err error) {
 			due, next, err = r.Due(from, command.MaxRetain)
 			return err
@@ -73,7 +74,7 @@ func (b *Broker) retain(ctx context.Context) error {
 
 // nextRound says whether a command with this error should be tried again in the next round, in five seconds. Any other error ends the node.
 func nextRound(err error) bool {
-	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, raftnode.ErrDiskFull) || errors.Is(err, stages.ErrUnclear)
+	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, raftnode.ErrDiskFull) || errors.Is(err, sinkapi.ErrUnclear)
 }
 
 // sayLost logs, once, the records that a command removed before a sink had read them. The window that reports them may come much later, or never.

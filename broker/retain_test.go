@@ -10,7 +10,8 @@ import (
 	"queen/broker/command"
 	"queen/broker/raftnode"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // TestRetentionOutlivesAFullDisk checks that a retention command fails without ending the node if the disk is full, there is no leader or the outcome
@@ -32,12 +33,12 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 	o := options(t, t.TempDir())
 	o.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	b := start(t, o)
-	tenant, err := tenantID(stages.DefaultTenant)
+	tenant, err := tenantID(record.DefaultTenant)
 	if err != nil {
 		t.Fatal(err)
 	}
 	const most = 150 // more than two looks
-	var starts []stages.Op
+	var starts []sinkapi.Op
 	for i := range most {
 		name := fmt.Sprintf("q%03d", i)
 		c := command.Configure{Tenant: tenant, Queue: name, Options: []command.Option{{Number: command.OptMaxWaitTimeSeconds, Type: command.TypeInt, Int: 1}}}
@@ -46,11 +47,11 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 		}
 		mustPush(t, b, name, "p", uint64(i), 1)
 		if i < most-1 {
-			starts = append(starts, stages.Op{Kind: stages.OpPut, Key: "s3:lake:" + name + ":start", Value: []byte(`{"start":"earliest","wait":3600000000}`), Forever: true})
+			starts = append(starts, sinkapi.Op{Kind: sinkapi.OpPut, Key: "s3:lake:" + name + ":start", Value: []byte(`{"start":"earliest","wait":3600000000}`), Forever: true})
 		}
 	}
 	for chunk := range slices.Chunk(starts, 50) {
-		if _, _, err := b.KV(stages.DefaultTenant).Batch(t.Context(), chunk); err != nil {
+		if _, _, err := b.KV(record.DefaultTenant).Batch(t.Context(), chunk); err != nil {
 			t.Fatal(err)
 		}
 	}

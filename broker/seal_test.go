@@ -9,23 +9,23 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/broker/seal"
-	"queen/broker/seal/sealtest"
+	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/encryptiontest"
 )
 
 // pushSealed pushes payloads into one partition, sealed with a key.
-func pushSealed(t testing.TB, b *Broker, k *seal.Key, queue string, payloads ...string) *state.PushResult {
+func pushSealed(t testing.TB, b *Broker, k *encryption.Key, queue string, payloads ...string) *state.PushResult {
 	t.Helper()
-	tenant, err := tenantID(stages.DefaultTenant)
+	tenant, err := tenantID(record.DefaultTenant)
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := command.PushAppend{Partition: "p", Flags: stages.FlagSealed, Count: len(payloads)}
+	a := command.PushAppend{Partition: "p", Flags: record.FlagSealed, Count: len(payloads)}
 	for i, p := range payloads {
-		stored := k.Seal(nil, []byte(p), [seal.IVBytes]byte{byte(i)}, new(seal.Work))
+		stored := k.Seal(nil, []byte(p), [encryption.IVBytes]byte{byte(i)}, new(encryption.Work))
 		a.Block = segment.AppendMessage(a.Block, segment.Message{ID: [16]byte{15: byte(i)}, Payload: stored})
 	}
 	p := command.Push{Tenant: tenant, Queues: []command.PushQueue{{Name: queue}}, Appends: []command.PushAppend{a}, Key: uint64(k.Fingerprint())}
@@ -39,17 +39,17 @@ func pushSealed(t testing.TB, b *Broker, k *seal.Key, queue string, payloads ...
 // payloads reads a queue as the sink does, and puts "!" in front of payloads that could not be opened.
 func payloads(t testing.TB, b *Broker, queue string) (out []string) {
 	t.Helper()
-	info, ok := b.Queues(stages.DefaultTenant, "lake").Find(queue)
+	info, ok := b.Queues(record.DefaultTenant, "lake").Find(queue)
 	if !ok {
 		t.Fatalf("no queue %q", queue)
 	}
-	log := b.Log(stages.DefaultTenant)
-	for h, err := range log.Headers(t.Context(), info.ID, stages.Beginning, log.Safe()+1) {
+	log := b.Log(record.DefaultTenant)
+	for h, err := range log.Headers(t.Context(), info.ID, record.Beginning, log.Safe()+1) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		list := segment.Pick(info.ID, []stages.Header{h})
-		err := log.Bodies(t.Context(), &list, list.Appends, func(_ int, body stages.Body) error {
+		list := segment.Pick(info.ID, []record.Header{h})
+		err := log.Bodies(t.Context(), &list, list.Appends, func(_ int, body record.Body) error {
 			for r, err := range body.Records() {
 				if err != nil {
 					return err
@@ -68,22 +68,22 @@ func payloads(t testing.TB, b *Broker, queue string) (out []string) {
 // After a restart, sealed payloads are readable only with the key that sealed the queue. The disk holds no plain text.
 func TestSealedRestart(t *testing.T) {
 	dir := t.TempDir()
-	key := sealtest.Key(t, sealtest.Text)
-	with := func(k *seal.Key) Options {
+	key := encryptiontest.Key(t, encryptiontest.Text)
+	with := func(k *encryption.Key) Options {
 		o := options(t, dir)
 		o.Key = k
 		return o
 	}
 	b := start(t, with(key))
 	pushSealed(t, b, key, "orders", `{"secret":"hunter2"}`, `"hunter2"`)
-	if r := pushSealed(t, b, sealtest.Key(t, sealtest.Other), "orders", `"of another"`); !r.Stale {
+	if r := pushSealed(t, b, encryptiontest.Key(t, encryptiontest.Other), "orders", `"of another"`); !r.Stale {
 		t.Errorf("another key sealed into the queue: %+v", r)
 	}
 	mustPush(t, b, "plain", "p", 0, 1)
 	if err := b.state.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	for _, k := range []*seal.Key{key, nil, sealtest.Key(t, sealtest.Other), key} {
+	for _, k := range []*encryption.Key{key, nil, encryptiontest.Key(t, encryptiontest.Other), key} {
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -93,7 +93,7 @@ func TestSealedRestart(t *testing.T) {
 			t.Errorf("with key %v: %s", k, got)
 		}
 		for queue, want := range map[string]string{"orders": key.String(), "plain": ""} {
-			if info, _ := b.Queues(stages.DefaultTenant, "lake").Find(queue); info.Key != want {
+			if info, _ := b.Queues(record.DefaultTenant, "lake").Find(queue); info.Key != want {
 				t.Errorf("with key %v: queue %s has key %q, want %q", k, queue, info.Key, want)
 			}
 		}

@@ -3,21 +3,22 @@ package broker
 import (
 	"fmt"
 
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // openWindow returns the bounds [position, tEnd) of window k. It reads them from the rows with the key prefix base. It fails with ErrNoIntent unless the
 // intent of k is the open one: intent.k = k, and the pointer is at k-1 (for k = 1 there is no pointer). Both this function and package commit read the rows
 // with package stages, so they always agree (design invariant 2).
-func openWindow(get func(key string) ([]byte, error), base string, k uint64) (start, end stages.Micros, err error) {
+func openWindow(get func(key string) ([]byte, error), base string, k uint64) (start, end record.Micros, err error) {
 	row, err := get(base + "intent")
 	if err != nil {
 		return 0, 0, err
 	}
 	// An unreadable intent counts as absent: the sink overwrites it, and this node has not applied that yet.
-	intent, err := stages.ParseIntent(row)
+	intent, err := sinkapi.ParseIntent(row)
 	if err != nil || intent.K != k {
-		return 0, 0, stages.ErrNoIntent
+		return 0, 0, sinkapi.ErrNoIntent
 	}
 	if row, err = get(base + "committed"); err != nil {
 		return 0, 0, err
@@ -32,19 +33,19 @@ func openWindow(get func(key string) ([]byte, error), base string, k uint64) (st
 }
 
 // position returns where window k starts: at the end of the pointer, or, for the first window, at the start of the queue.
-func position(get func(key string) ([]byte, error), base string, committed []byte, k uint64) (at stages.Micros, err error) {
+func position(get func(key string) ([]byte, error), base string, committed []byte, k uint64) (at record.Micros, err error) {
 	if committed != nil {
-		pointer, err := stages.ParsePointer(committed)
+		pointer, err := sinkapi.ParsePointer(committed)
 		switch {
 		case err != nil:
 			return 0, fmt.Errorf("row %scommitted: %w", base, err)
 		case pointer.K+1 != k:
-			return 0, stages.ErrNoIntent
+			return 0, sinkapi.ErrNoIntent
 		}
 		return pointer.End, nil
 	}
 	if k != 1 {
-		return 0, stages.ErrNoIntent
+		return 0, sinkapi.ErrNoIntent
 	}
 	row, err := get(base + "start")
 	switch {
@@ -53,7 +54,7 @@ func position(get func(key string) ([]byte, error), base string, committed []byt
 	case row == nil:
 		return 0, fmt.Errorf("row %sstart is missing", base)
 	}
-	if at, err = stages.ParseStart(row); err != nil {
+	if at, err = sinkapi.ParseStart(row); err != nil {
 		return 0, fmt.Errorf("row %sstart: %w", base, err)
 	}
 	return at, nil

@@ -5,23 +5,24 @@ import (
 	"strings"
 	"testing"
 
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 func TestOpenWindow(t *testing.T) {
 	const base = "s3:lake:orders:"
-	const iso, isoMicros = "2026-11-29T10:00:00.000005Z", stages.Micros(1795946400000005)
+	const iso, isoMicros = "2026-11-29T10:00:00.000005Z", record.Micros(1795946400000005)
 	intent := func(k, end string) string { return `{"k":` + k + `,"tStart":3,"tEnd":` + end + `,"new":[1]}` }
 	tests := []struct {
 		name string
 		k    uint64
 		rows map[string]string
-		from stages.Micros
-		end  stages.Micros
+		from record.Micros
+		end  record.Micros
 		err  string // "" = none; "no intent" = ErrNoIntent
 	}{
 		{"first window, latest", 1, map[string]string{"intent": intent("1", "900"), "start": `{"start":"latest","t":17}`}, 17, 900, ""},
-		{"first window, earliest", 1, map[string]string{"intent": intent("1", "900"), "start": `{"start":"earliest"}`}, stages.Beginning, 900, ""},
+		{"first window, earliest", 1, map[string]string{"intent": intent("1", "900"), "start": `{"start":"earliest"}`}, record.Beginning, 900, ""},
 		{"next window", 8, map[string]string{"intent": intent("8", "1795946400000006"), "committed": `{"k":7,"tEnd":"` + iso + `"}`, "start": `{"start":"earliest"}`}, isoMicros, 1795946400000006, ""},
 		{"pointer with an integer", 8, map[string]string{"intent": intent("8", "901"), "committed": `{"k":7,"tEnd":900}`}, 900, 901, ""},
 		{"nothing applied", 1, map[string]string{}, 0, 0, "no intent"},
@@ -54,11 +55,11 @@ func TestOpenWindow(t *testing.T) {
 			}, base, tt.k)
 			switch {
 			case tt.err == "no intent":
-				if !errors.Is(err, stages.ErrNoIntent) {
+				if !errors.Is(err, sinkapi.ErrNoIntent) {
 					t.Errorf("error %v, want ErrNoIntent", err)
 				}
 			case tt.err != "":
-				if err == nil || !strings.Contains(err.Error(), tt.err) || errors.Is(err, stages.ErrNoIntent) {
+				if err == nil || !strings.Contains(err.Error(), tt.err) || errors.Is(err, sinkapi.ErrNoIntent) {
 					t.Errorf("error %v, want %q", err, tt.err)
 				}
 			case err != nil || from != tt.from || end != tt.end:

@@ -3,14 +3,15 @@ package commit
 import (
 	"context"
 
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // Position is where a queue continues.
 type Position struct {
-	K    uint64         // of the last committed window, 0 before the first
-	At   stages.Micros  // tEnd of the pointer, else where the queue starts
-	Redo *stages.Intent // the intent of window K+1 when it is open already
+	K    uint64          // of the last committed window, 0 before the first
+	At   record.Micros   // tEnd of the pointer, else where the queue starts
+	Redo *sinkapi.Intent // the intent of window K+1 when it is open already
 
 	Manifest string // key of the last committed window's manifest, "" before the first
 }
@@ -24,7 +25,7 @@ func (g *Ledger) Adopt(ctx context.Context, latest bool) (Position, error) {
 		return Position{}, err
 	}
 	if r.targets[start].Version == 0 {
-		at := stages.Beginning
+		at := record.Beginning
 		if latest {
 			at = g.store().Log.Safe()
 		}
@@ -37,7 +38,7 @@ func (g *Ledger) Adopt(ctx context.Context, latest bool) (Position, error) {
 	if err != nil {
 		return Position{}, err
 	}
-	if at, err := stages.ParseStart(r.targets[start].Value); err == nil && stages.ParseWait(r.targets[start].Value) != g.store().Wait {
+	if at, err := sinkapi.ParseStart(r.targets[start].Value); err == nil && sinkapi.ParseWait(r.targets[start].Value) != g.store().Wait {
 		if _, err := g.writeStart(ctx, at); err != nil {
 			return Position{}, err
 		}
@@ -47,15 +48,15 @@ func (g *Ledger) Adopt(ctx context.Context, latest bool) (Position, error) {
 
 // writeStart writes the start row: where the queue starts, which stays as it was decided, and how long retention waits for this sink, which
 // follows the settings.
-func (g *Ledger) writeStart(ctx context.Context, at stages.Micros) (stages.Row, error) {
-	value, err := stages.MarshalRow(stages.StartAt(at, g.store().Wait))
+func (g *Ledger) writeStart(ctx context.Context, at record.Micros) (sinkapi.Row, error) {
+	value, err := sinkapi.MarshalRow(sinkapi.StartAt(at, g.store().Wait))
 	if err != nil {
-		return stages.Row{}, err
+		return sinkapi.Row{}, err
 	}
 	if _, err := g.write(ctx, "start", start, value); err != nil {
-		return stages.Row{}, err
+		return sinkapi.Row{}, err
 	}
-	return stages.Row{Key: g.key(start), Value: value, Version: 1}, nil
+	return sinkapi.Row{Key: g.key(start), Value: value, Version: 1}, nil
 }
 
 func (g *Ledger) adoptRows(ctx context.Context) (rows, error) {
@@ -77,7 +78,7 @@ func (g *Ledger) adoptRows(ctx context.Context) (rows, error) {
 }
 
 // settleDoubt reports a window as committed if this process sent its pointer, never got an answer, and the row now holds that very pointer.
-func (g *Ledger) settleDoubt(pointer stages.Row) {
+func (g *Ledger) settleDoubt(pointer sinkapi.Row) {
 	if d := g.doubt; d != nil && pointer.Version != 0 && sameJSON(pointer.Value, d.value) {
 		g.listen.Committed(d.window)
 	}
@@ -86,12 +87,12 @@ func (g *Ledger) settleDoubt(pointer stages.Row) {
 
 // position derives the queue's position from its rows.
 func (g *Ledger) position(r rows) (Position, error) {
-	g.k, g.end, g.open, g.start = 0, 0, nil, stages.Beginning
-	var pointer stages.Pointer
+	g.k, g.end, g.open, g.start = 0, 0, nil, record.Beginning
+	var pointer sinkapi.Pointer
 	var err error
 	if r.targets[committed].Version != 0 {
 		// A pointer that cannot be read is not "no pointer": counting from 1 again would write records twice.
-		if pointer, err = stages.ParsePointer(r.targets[committed].Value); err != nil {
+		if pointer, err = sinkapi.ParsePointer(r.targets[committed].Value); err != nil {
 			return Position{}, errFatal("the row %s cannot be read (%w): restore it, or delete it to mirror the queue from its start row again", g.key(committed), err)
 		}
 	}
@@ -104,7 +105,7 @@ func (g *Ledger) position(r rows) (Position, error) {
 			"restore the row, or delete it to mirror the queue from its start row again", g.key(committed), g.end.ISO(), safe.ISO())
 	}
 	g.settleDoubt(r.targets[committed])
-	if g.start, err = stages.ParseStart(r.targets[start].Value); err != nil && g.k == 0 {
+	if g.start, err = sinkapi.ParseStart(r.targets[start].Value); err != nil && g.k == 0 {
 		return Position{}, errFatal("the row %s cannot be read (%w): restore it, or delete it to decide the start of the queue again", g.key(start), err)
 	}
 	if g.k == 0 && g.start > safe {
@@ -115,7 +116,7 @@ func (g *Ledger) position(r rows) (Position, error) {
 	if r.targets[intent].Version == 0 {
 		return p, nil
 	}
-	in, err := stages.ParseIntent(r.targets[intent].Value)
+	in, err := sinkapi.ParseIntent(r.targets[intent].Value)
 	if err != nil {
 		g.listen.Ignored(g.queue.Name, g.key(intent))
 		return p, nil
@@ -127,7 +128,7 @@ func (g *Ledger) position(r rows) (Position, error) {
 }
 
 // position0 is where the next window starts.
-func (g *Ledger) position0() stages.Micros {
+func (g *Ledger) position0() record.Micros {
 	if g.k > 0 {
 		return g.end
 	}

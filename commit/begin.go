@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
@@ -55,14 +57,14 @@ type Options struct {
 	Pins     Pins
 	Latency  time.Duration // how long a request of the old owner may still be in flight; a window waits for it before another encoder redoes it
 	Finisher Finisher
-	Sort     func(stages.Listing) []stages.Append
+	Sort     func(record.Listing) []record.Append
 	// Known reports whether this binary can write the intent: as it is, with another encoder (then repinned differs), or not at all (then err is a
 	// whole sentence).
-	Known func(in stages.Intent) (repinned stages.Intent, err error)
+	Known func(in sinkapi.Intent) (repinned sinkapi.Intent, err error)
 	Crash func(point string)
 	// Check is called right before the intent of a new window is written, and returns the queue as it is by then. Its error ends the pass, and
 	// nothing is written. nil = the queue is taken as it was when adopted.
-	Check func(ctx context.Context, w stages.Window) (stages.QueueInfo, error)
+	Check func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error)
 	// After is called when a window is committed, while its turn and its slot are still held. nil does nothing.
 	After func(ctx context.Context, c Committed)
 	// Slot is the memory to write one window. All of it is taken before the intent (no hold-and-wait), and Finish gives it back.
@@ -119,10 +121,10 @@ func (b *Begin) first(ctx context.Context, w stages.Window, job *stages.Job) err
 		return errData("window %d does not follow the pointer at %d", w.K, b.g.k)
 	}
 	p := b.o.Pins
-	job.Intent = stages.Intent{K: w.K, Start: w.Shown, End: w.End, At: stages.MicrosOf(b.g.store().Now()).ISO(), Format: p.Format,
+	job.Intent = sinkapi.Intent{K: w.K, Start: w.Shown, End: w.End, At: record.MicrosOf(b.g.store().Now()).ISO(), Format: p.Format,
 		Compression: p.Compression, Level: p.Level, Layout: p.Layout, Align: p.Align, Prefix: p.Prefix, Bucket: p.Bucket,
 		Endpoint: p.Endpoint, Writer: p.Writer, Encoder: p.Encoder}
-	if w.Start != stages.Beginning {
+	if w.Start != record.Beginning {
 		job.Intent.From = &w.Start
 	}
 	queue := b.g.queue
@@ -176,7 +178,7 @@ func (b *Begin) redo(ctx context.Context, w stages.Window, job *stages.Job) erro
 }
 
 // known calls Known, unless the intent has something that no binary may accept (contract B1).
-func (b *Begin) known(in stages.Intent) (stages.Intent, error) {
+func (b *Begin) known(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if in.Unknown != "" {
 		return in, errors.New(in.Unknown)
 	}
@@ -190,7 +192,7 @@ func (b *Begin) known(in stages.Intent) (stages.Intent, error) {
 // clock.
 //
 // The slot is given back during the wait, since nothing is written.
-func (b *Begin) await(ctx context.Context, w stages.Window, t stages.Micros) error {
+func (b *Begin) await(ctx context.Context, w stages.Window, t record.Micros) error {
 	store, quiet := b.g.store(), b.g.quietFor(t)
 	for waited := false; ; waited = true {
 		left := max(t.Sub(store.Log.Safe()), quiet.Sub(store.Now()))
@@ -212,8 +214,8 @@ func (b *Begin) await(ctx context.Context, w stages.Window, t stages.Micros) err
 	}
 }
 
-func (b *Begin) intent(ctx context.Context, in stages.Intent) error {
-	value, err := stages.MarshalRow(in)
+func (b *Begin) intent(ctx context.Context, in sinkapi.Intent) error {
+	value, err := sinkapi.MarshalRow(in)
 	if err != nil {
 		return err
 	}
@@ -236,7 +238,7 @@ func (b *Begin) list(ctx context.Context, job *stages.Job) error {
 			job.Listing, job.Sorted = l, b.o.Sort(l)
 			return nil
 		}
-		if !errors.Is(err, stages.ErrNoIntent) {
+		if !errors.Is(err, sinkapi.ErrNoIntent) {
 			return fmt.Errorf("list: %w", err)
 		}
 		// Another owner may have committed the window meanwhile; then the intent never opens here and the lease says why.

@@ -4,15 +4,17 @@ import (
 	"context"
 	"fmt"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
 // Committed is a window whose pointer has landed.
 type Committed struct {
-	Intent  stages.Intent
+	Intent  sinkapi.Intent
 	Redo    bool // the intent was found, not written, by the pass that committed it
-	Pointer stages.Pointer
-	Lost    []stages.Range
+	Pointer sinkapi.Pointer
+	Lost    []record.Range
 }
 
 // doubt is a window whose pointer was sent but not yet seen in its row. The next adoption finds out whether it landed.
@@ -34,7 +36,7 @@ func NewFinish(o Options) *Finish { return &Finish{o: o, g: o.Ledger} }
 // answer came and reading the row back failed too, the next Adopt of this ledger tells the listener.
 func (f *Finish) Do(ctx context.Context, up *stages.Uploaded) error {
 	f.o.Crash(BeforeCommit)
-	p := stages.Pointer{K: up.Job.Intent.K, End: up.Job.Intent.End, Manifest: up.Manifest, Records: up.Records, Bytes: up.Bytes,
+	p := sinkapi.Pointer{K: up.Job.Intent.K, End: up.Job.Intent.End, Manifest: up.Manifest, Records: up.Records, Bytes: up.Bytes,
 		CommittedAtMs: f.g.store().Now().UnixMilli()}
 	value, err := p.Encode()
 	if err != nil {

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"queen/stages"
+	"queen/internal/sinkapi"
 )
 
 // FuzzLease checks that every lease row has a holder, whatever it contains, and that reading a row and writing it again keeps its meaning. A store
@@ -20,7 +20,7 @@ func FuzzLease(f *testing.F) {
 		if doc.Instance == "" {
 			t.Fatalf("%q is held by nobody", row)
 		}
-		text, err := stages.MarshalRow(doc)
+		text, err := sinkapi.MarshalRow(doc)
 		if err != nil {
 			t.Fatal(err)
 		}

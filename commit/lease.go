@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
@@ -40,14 +42,14 @@ type Lease struct {
 
 // Store is what all leases and ledgers of a sink share: where its rows are, and who writes them.
 type Store struct {
-	KV       stages.KV
-	Log      stages.Log // leases do not need it
+	KV       sinkapi.KV
+	Log      sinkapi.Log // leases do not need it
 	Now      stages.Now
 	Sink     string
 	Instance string        // name of this node; survives a restart
 	TTL      time.Duration // of a lease; whole seconds are counted, at least one
 	Backoff  Backoff       // of writes that are tried again
-	Wait     stages.Micros // how long retention of every kind waits for this sink past a record's deadline (contract S10)
+	Wait     record.Micros // how long retention of every kind waits for this sink past a record's deadline (contract S10)
 }
 
 // NewLease returns a handle that holds nothing yet. incarnation is 16 hex digits, new for each handle.
@@ -82,7 +84,7 @@ func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 	var err error
 	for range 3 {
 		var c Claim
-		if c, err = l.look(ctx, atStart); err == nil || !errors.Is(err, stages.ErrUnclear) {
+		if c, err = l.look(ctx, atStart); err == nil || !errors.Is(err, sinkapi.ErrUnclear) {
 			return c, err
 		}
 	}
@@ -90,11 +92,11 @@ func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 }
 
 func (l *Lease) look(ctx context.Context, atStart bool) (Claim, error) {
-	results, lost, err := l.store.KV.Batch(ctx, []stages.Op{{Kind: stages.OpGet, Key: l.key()}})
+	results, lost, err := l.store.KV.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: l.key()}})
 	if err != nil || lost != nil || len(results) != 1 {
 		return Claim{}, errAgain("look at lease %s: %w", l.key(), cause(err))
 	}
-	op := stages.Op{Kind: stages.OpPutIfAbsent, Key: l.key(), TTL: l.ttl()}
+	op := sinkapi.Op{Kind: sinkapi.OpPutIfAbsent, Key: l.key(), TTL: l.ttl()}
 	since := l.store.Now().UnixMilli()
 	if results[0].Found {
 		row := results[0].Row
@@ -107,7 +109,7 @@ func (l *Lease) look(ctx context.Context, atStart bool) (Claim, error) {
 		if !twin {
 			since = doc.SinceMs
 		}
-		op.Kind, op.Expect = stages.OpPut, &row.Version
+		op.Kind, op.Expect = sinkapi.OpPut, &row.Version
 	}
 	if op.Value, err = l.document(since); err != nil {
 		return Claim{}, err
@@ -116,16 +118,16 @@ func (l *Lease) look(ctx context.Context, atStart bool) (Claim, error) {
 	l.claimed = true
 	l.mu.Unlock()
 	sent := l.store.Now()
-	results, lost, err = l.store.KV.Batch(ctx, []stages.Op{op})
+	results, lost, err = l.store.KV.Batch(ctx, []sinkapi.Op{op})
 	switch {
-	case errors.Is(err, stages.ErrUnclear):
+	case errors.Is(err, sinkapi.ErrUnclear):
 		return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), err)
 	case err != nil || lost != nil || len(results) != 1:
 		return Claim{}, errAgain("claim lease %s: %w", l.key(), cause(err))
 	case !results[0].Applied:
 		doc := parseLease(results[0].Row.Value)
 		if results[0].Row.Version == 0 || doc.Incarnation == l.incarnation {
-			return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), stages.ErrUnclear) // it ran out, or our own late write won: look again
+			return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), sinkapi.ErrUnclear) // it ran out, or our own late write won: look again
 		}
 		l.found(results[0].Row) // the handle may have held the row until now
 
@@ -177,16 +179,16 @@ func (l *Lease) Lost() error {
 }
 
 // fence is operation 0 of every batch: the lease row, rewritten at the version this handle knows. The caller holds the turn.
-func (l *Lease) fence() (stages.Op, error) {
+func (l *Lease) fence() (sinkapi.Op, error) {
 	l.mu.Lock()
 	version, since := l.version, l.sinceMs
 	l.mu.Unlock()
 	value, err := l.document(since)
-	return stages.Op{Kind: stages.OpPut, Key: l.key(), Value: value, TTL: l.ttl(), Expect: &version, Required: true}, err
+	return sinkapi.Op{Kind: sinkapi.OpPut, Key: l.key(), Value: value, TTL: l.ttl(), Expect: &version, Required: true}, err
 }
 
 func (l *Lease) document(since int64) ([]byte, error) {
-	return stages.MarshalRow(leaseDoc{Instance: l.store.Instance, Incarnation: l.incarnation, SinceMs: since})
+	return sinkapi.MarshalRow(leaseDoc{Instance: l.store.Instance, Incarnation: l.incarnation, SinceMs: since})
 }
 
 func (l *Lease) lock(ctx context.Context) error {
@@ -229,7 +231,7 @@ func (l *Lease) sentUnclear(sent time.Time) {
 }
 
 // found notes the row as a read, or a failed write, shows it. It returns true if the row is ours; otherwise the lease is lost.
-func (l *Lease) found(row stages.Row) bool {
+func (l *Lease) found(row sinkapi.Row) bool {
 	doc := parseLease(row.Value)
 	l.mu.Lock()
 	defer l.mu.Unlock()

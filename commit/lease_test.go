@@ -12,7 +12,8 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/commit"
-	"queen/commit/committest"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/committest"
 	"queen/stages"
 )
 
@@ -74,7 +75,7 @@ func TestReleaseGivesUp(t *testing.T) {
 				t.Fatal(c, err)
 			}
 		}
-		kv.Script(func([]stages.Op) committest.Fault { return committest.NotLeader })
+		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		begun := time.Now()
 		if left, err := commit.Release(t.Context(), kv, all); left != 2 || err == nil {
 			t.Errorf("left %d: %v", left, err)
@@ -95,8 +96,8 @@ func TestReleaseOfWhatWasNotClaimed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		all := leases(kv, 2)
-		kv.Script(func(ops []stages.Op) committest.Fault {
-			if ops[0].Kind != stages.OpGet {
+		kv.Script(func(ops []sinkapi.Op) committest.Fault {
+			if ops[0].Kind != sinkapi.OpGet {
 				return committest.UnclearApplied
 			}
 			return committest.None
@@ -128,7 +129,7 @@ func TestNeverFencesItself(t *testing.T) {
 		if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 			t.Fatal(c, err)
 		}
-		g := commit.NewLedger(l, stages.QueueInfo{ID: queueID, Name: "q"}, w)
+		g := commit.NewLedger(l, sinkapi.QueueInfo{ID: queueID, Name: "q"}, w)
 		pos, err := g.Adopt(t.Context(), true)
 		if err != nil {
 			t.Fatal(err)
@@ -202,12 +203,12 @@ func TestRefreshPassesByABusyLease(t *testing.T) {
 }
 
 type hangingKV struct {
-	stages.KV
+	sinkapi.KV
 	hang   bool
 	resume chan struct{}
 }
 
-func (h *hangingKV) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *stages.Lost, error) {
+func (h *hangingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
 	if h.hang {
 		<-h.resume
 	}
@@ -224,9 +225,9 @@ func (p *proc) one(t *testing.T) error {
 	})
 }
 
-type slowKV struct{ stages.KV }
+type slowKV struct{ sinkapi.KV }
 
-func (s slowKV) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *stages.Lost, error) {
+func (s slowKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
 	<-time.After(40 * time.Millisecond)
 	defer func() { <-time.After(40 * time.Millisecond) }()
 	return s.KV.Batch(ctx, ops)

@@ -5,7 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // Ledger is one queue's rows as this process last saw and wrote them, and the only way to write them.
@@ -25,28 +26,28 @@ import (
 type Ledger struct {
 	lease  *Lease // it knows the store and the keys
 	listen Listener
-	queue  stages.QueueInfo
+	queue  sinkapi.QueueInfo
 
 	known [targets]uint64 // versions of the rows as last seen; guarded by the lease's turn
 
 	// These need no lock. Adopt writes them while no pass runs. In a pass, only Begin touches them until it has emitted its job, and then only
 	// Finish. Turns lets Begin go on only when Finish is done.
 	k     uint64        // of the pointer as last seen; 0 when there is none
-	end   stages.Micros // of the pointer
-	start stages.Micros
-	open  *stages.Intent // the intent that is open, if any
-	doubt *doubt         // the pointer that was sent last, while nobody knows whether it landed
+	end   record.Micros // of the pointer
+	start record.Micros
+	open  *sinkapi.Intent // the intent that is open, if any
+	doubt *doubt          // the pointer that was sent last, while nobody knows whether it landed
 	quiet quiet
 }
 
 // quiet is the wait after an intent was rewritten for another encoder, on this process's own clock.
 type quiet struct {
-	of    stages.Micros // Intent.NotBefore
+	of    record.Micros // Intent.NotBefore
 	until time.Time
 }
 
 // quietFor returns when the wait until t is over on this process's own clock, counted from when this process first saw t.
-func (g *Ledger) quietFor(t stages.Micros) time.Time {
+func (g *Ledger) quietFor(t record.Micros) time.Time {
 	if g.quiet.of != t {
 		g.quiet = quiet{t, g.store().Now().Add(t.Sub(g.store().Log.Safe()))}
 	}
@@ -67,7 +68,7 @@ type Listener interface {
 }
 
 // NewLedger returns the ledger of a queue with this lease. It knows nothing until Adopt.
-func NewLedger(lease *Lease, queue stages.QueueInfo, listen Listener) *Ledger {
+func NewLedger(lease *Lease, queue sinkapi.QueueInfo, listen Listener) *Ledger {
 	return &Ledger{lease: lease, queue: queue, listen: listen}
 }
 
@@ -121,10 +122,10 @@ func (g *Ledger) round(ctx context.Context, row target, value []byte, unclear *b
 	}
 	known := g.known[row]
 	sent := g.store().Now()
-	results, lost, err := g.store().KV.Batch(ctx, []stages.Op{fence,
-		{Kind: stages.OpPut, Key: g.key(row), Value: value, Forever: true, Expect: &known, Required: true}})
+	results, lost, err := g.store().KV.Batch(ctx, []sinkapi.Op{fence,
+		{Kind: sinkapi.OpPut, Key: g.key(row), Value: value, Forever: true, Expect: &known, Required: true}})
 	switch {
-	case errors.Is(err, stages.ErrUnclear):
+	case errors.Is(err, sinkapi.ErrUnclear):
 		g.lease.sentUnclear(sent)
 		*unclear = true
 		landed, derr := g.decide(ctx, row, value)

@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // presencePage is how many presence rows are read at once.
@@ -28,23 +29,23 @@ func NewPresence(store *Store, incarnation string) *Presence {
 func PresencePrefix(sink string) string { return "s3:" + sink + ":node=" }
 
 func (p *Presence) key() string {
-	return PresencePrefix(p.store.Sink) + stages.Esc(p.store.Instance)
+	return PresencePrefix(p.store.Sink) + record.Esc(p.store.Instance)
 }
 
 // Beat rewrites the row and returns the rows of all live nodes, this one included. They come from the same batch; more than 1000 rows take further
 // batches.
-func (p *Presence) Beat(ctx context.Context) ([]stages.Row, error) {
+func (p *Presence) Beat(ctx context.Context) ([]sinkapi.Row, error) {
 	if p.since == 0 {
 		p.since = p.store.Now().UnixMilli()
 	}
-	value, err := stages.MarshalRow(leaseDoc{Instance: p.store.Instance, Incarnation: p.incarnation, SinceMs: p.since})
+	value, err := sinkapi.MarshalRow(leaseDoc{Instance: p.store.Instance, Incarnation: p.incarnation, SinceMs: p.since})
 	if err != nil {
 		return nil, err
 	}
-	ops := []stages.Op{{Kind: stages.OpPut, Key: p.key(), Value: value, TTL: WholeTTL(p.store.TTL)}}
-	var rows []stages.Row
+	ops := []sinkapi.Op{{Kind: sinkapi.OpPut, Key: p.key(), Value: value, TTL: WholeTTL(p.store.TTL)}}
+	var rows []sinkapi.Row
 	for after := ""; ; {
-		ops = append(ops, stages.Op{Kind: stages.OpGetPrefix, Key: PresencePrefix(p.store.Sink), Limit: presencePage, After: after})
+		ops = append(ops, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: PresencePrefix(p.store.Sink), Limit: presencePage, After: after})
 		results, lost, err := p.store.KV.Batch(ctx, ops)
 		if err != nil || lost != nil || len(results) != len(ops) {
 			return nil, fmt.Errorf("presence row %s: %w", p.key(), cause(err))
@@ -77,7 +78,7 @@ func (p *Presence) Leave(ctx context.Context) error {
 }
 
 func (p *Presence) leave(ctx context.Context) error {
-	results, _, err := p.store.KV.Batch(ctx, []stages.Op{{Kind: stages.OpGet, Key: p.key()}})
+	results, _, err := p.store.KV.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: p.key()}})
 	if err != nil || len(results) != 1 {
 		return fmt.Errorf("read presence row %s: %w", p.key(), cause(err))
 	}
@@ -85,7 +86,7 @@ func (p *Presence) leave(ctx context.Context) error {
 	if !results[0].Found || parseLease(row.Value).Incarnation != p.incarnation {
 		return nil
 	}
-	if err := deleteRows(ctx, p.store.KV, []stages.Op{{Kind: stages.OpDelete, Key: p.key(), Expect: &row.Version}}); err != nil {
+	if err := deleteRows(ctx, p.store.KV, []sinkapi.Op{{Kind: sinkapi.OpDelete, Key: p.key(), Expect: &row.Version}}); err != nil {
 		return fmt.Errorf("delete presence row %s: %w", p.key(), err)
 	}
 	return nil

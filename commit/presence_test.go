@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"queen/commit"
-	"queen/commit/committest"
-	"queen/stages"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/committest"
 )
 
-func presence(kv stages.KV, instance, incarnation string) *commit.Presence {
+func presence(kv sinkapi.KV, instance, incarnation string) *commit.Presence {
 	return commit.NewPresence(&commit.Store{KV: kv, Now: time.Now, Sink: "default", Instance: instance, TTL: 3500 * time.Millisecond}, incarnation)
 }
 
@@ -57,9 +57,9 @@ func TestBeat(t *testing.T) {
 }
 
 // forgetful is a store that ignores the cursor of a read.
-type forgetful struct{ stages.KV }
+type forgetful struct{ sinkapi.KV }
 
-func (f forgetful) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *stages.Lost, error) {
+func (f forgetful) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
 	for i := range ops {
 		ops[i].After = ""
 	}
@@ -91,7 +91,7 @@ func TestLeave(t *testing.T) {
 			t.Errorf("the row of the next life is gone: %v", err)
 		}
 		fails := 5
-		kv.Script(func([]stages.Op) committest.Fault {
+		kv.Script(func([]sinkapi.Op) committest.Fault {
 			if fails--; fails >= 0 {
 				return committest.NotLeader
 			}
@@ -100,7 +100,7 @@ func TestLeave(t *testing.T) {
 		if err := next.Leave(t.Context()); err != nil || kv.Get("s3:default:node=n").Version != 0 {
 			t.Errorf("through a leaderless moment: %v", err)
 		}
-		kv.Script(func([]stages.Op) committest.Fault { return committest.NotLeader })
+		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		begun := time.Now()
 		if err := next.Leave(t.Context()); err == nil || time.Since(begun) != 10*time.Second {
 			t.Errorf("gave up after %v: %v", time.Since(begun), err)
@@ -112,11 +112,11 @@ func TestLeave(t *testing.T) {
 func TestLeaveMeetsALateBeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
-		p := presence(racing{kv, stages.OpDelete, kv.Land}, "n", "a1")
+		p := presence(racing{kv, sinkapi.OpDelete, kv.Land}, "n", "a1")
 		if _, err := p.Beat(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		kv.Script(func([]stages.Op) committest.Fault { return committest.Late })
+		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.Late })
 		if _, err := p.Beat(t.Context()); err == nil {
 			t.Fatal("the answer was not lost")
 		}

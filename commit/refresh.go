@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"queen/stages"
+	"queen/internal/sinkapi"
 )
 
 // batchOps is how many operations one batch may have.
@@ -21,7 +21,7 @@ const batchesAtOnce = 4
 
 // Refresh rewrites the rows of all held leases, 256 to a batch, and returns those that turned out to be lost. It skips leases that are being written
 // at this moment: a fenced batch refreshes its own. An error concerns the batches that had no clear answer; the next refresh settles their leases.
-func Refresh(ctx context.Context, kv stages.KV, leases []*Lease) (lost []*Lease, err error) {
+func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease, err error) {
 	batches := slices.Collect(slices.Chunk(leases, batchOps))
 	losses, errs, panics := make([][]*Lease, len(batches)), make([]error, len(batches)), make([]any, len(batches))
 	var group errgroup.Group
@@ -42,8 +42,8 @@ func Refresh(ctx context.Context, kv stages.KV, leases []*Lease) (lost []*Lease,
 	return slices.Concat(losses...), errors.Join(errs...)
 }
 
-func refreshSome(ctx context.Context, kv stages.KV, leases []*Lease) (lost []*Lease, err error) {
-	mine, ops := make([]*Lease, 0, len(leases)), make([]stages.Op, 0, len(leases))
+func refreshSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease, err error) {
+	mine, ops := make([]*Lease, 0, len(leases)), make([]sinkapi.Op, 0, len(leases))
 	defer func() {
 		for _, l := range mine {
 			l.unlock()
@@ -71,7 +71,7 @@ func refreshSome(ctx context.Context, kv stages.KV, leases []*Lease) (lost []*Le
 	sent := mine[0].store.Now()
 	results, _, err := kv.Batch(ctx, ops)
 	if err != nil || len(results) != len(ops) {
-		if errors.Is(err, stages.ErrUnclear) {
+		if errors.Is(err, sinkapi.ErrUnclear) {
 			for _, l := range mine {
 				l.sentUnclear(sent)
 			}
@@ -92,7 +92,7 @@ func refreshSome(ctx context.Context, kv stages.KV, leases []*Lease) (lost []*Le
 // Release reads each lease row, and deletes it at its version if it belongs to this incarnation. A failure is retried after 100 ms, doubling to 1 s,
 // for at most 10 s in all. After that the rows expire, since none of these handles refreshes its row any more. It returns how many leases it could
 // not release. A lease that was never claimed, such as that of a queue whose encryption key this node lacks, costs the log nothing.
-func Release(ctx context.Context, kv stages.KV, leases []*Lease) (left int, err error) {
+func Release(ctx context.Context, kv sinkapi.KV, leases []*Lease) (left int, err error) {
 	leases = slices.DeleteFunc(slices.Clone(leases), func(l *Lease) bool { return !l.mayHold() })
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -121,9 +121,9 @@ func Release(ctx context.Context, kv stages.KV, leases []*Lease) (left int, err 
 	}
 }
 
-func releaseSome(ctx context.Context, kv stages.KV, leases []*Lease) error {
+func releaseSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
 	byKey := map[string]*Lease{}
-	read := stages.Op{Kind: stages.OpGetMany}
+	read := sinkapi.Op{Kind: sinkapi.OpGetMany}
 	for _, l := range leases {
 		if err := l.lock(ctx); err != nil {
 			return err
@@ -132,15 +132,15 @@ func releaseSome(ctx context.Context, kv stages.KV, leases []*Lease) error {
 		byKey[l.key()] = l
 		read.Keys = append(read.Keys, l.key())
 	}
-	results, _, err := kv.Batch(ctx, []stages.Op{read})
+	results, _, err := kv.Batch(ctx, []sinkapi.Op{read})
 	if err != nil || len(results) != 1 {
 		return fmt.Errorf("read %d leases to release: %w", len(leases), cause(err))
 	}
-	var ops []stages.Op
+	var ops []sinkapi.Op
 	for _, row := range results[0].Rows {
 		l := byKey[row.Key]
 		if doc := parseLease(row.Value); doc.Instance == l.store.Instance && doc.Incarnation == l.incarnation {
-			ops = append(ops, stages.Op{Kind: stages.OpDelete, Key: row.Key, Expect: &row.Version})
+			ops = append(ops, sinkapi.Op{Kind: sinkapi.OpDelete, Key: row.Key, Expect: &row.Version})
 		}
 	}
 	if len(ops) > 0 {
@@ -154,7 +154,7 @@ func releaseSome(ctx context.Context, kv stages.KV, leases []*Lease) error {
 
 // deleteRows deletes rows at the versions that were just read. It is an error if one has another version by now: an earlier write of this process,
 // whose answer was lost, may have landed in between, so the caller has to look again.
-func deleteRows(ctx context.Context, kv stages.KV, ops []stages.Op) error {
+func deleteRows(ctx context.Context, kv sinkapi.KV, ops []sinkapi.Op) error {
 	results, _, err := kv.Batch(ctx, ops)
 	if err != nil || len(results) != len(ops) {
 		return cause(err)

@@ -10,18 +10,18 @@ import (
 	"time"
 
 	"queen/commit"
-	"queen/commit/committest"
-	"queen/stages"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/committest"
 )
 
 // slowly is a store whose batches take a second each. A batch that writes the key in fails gets an error.
 type slowly struct {
-	stages.KV
+	sinkapi.KV
 	fails     string
 	now, most atomic.Int64 // running batches
 }
 
-func (k *slowly) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *stages.Lost, error) {
+func (k *slowly) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
 	n := k.now.Add(1)
 	defer k.now.Add(-1)
 	for most := k.most.Load(); n > most && !k.most.CompareAndSwap(most, n); most = k.most.Load() {
@@ -46,7 +46,7 @@ func TestRefreshesTogether(t *testing.T) {
 			}
 		}
 		for _, name := range []string{"q5", "q2000"} {
-			if _, _, err := kv.Batch(t.Context(), []stages.Op{{Kind: stages.OpPut, Key: commit.NewKeys("default", name).Lease(), Value: []byte(`{"instance":"node-2"}`), TTL: time.Minute}}); err != nil {
+			if _, _, err := kv.Batch(t.Context(), []sinkapi.Op{{Kind: sinkapi.OpPut, Key: commit.NewKeys("default", name).Lease(), Value: []byte(`{"instance":"node-2"}`), TTL: time.Minute}}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -66,9 +66,9 @@ func TestRefreshesTogether(t *testing.T) {
 }
 
 // broken is a store that panics.
-type broken struct{ stages.KV }
+type broken struct{ sinkapi.KV }
 
-func (broken) Batch(context.Context, []stages.Op) ([]stages.Result, *stages.Lost, error) {
+func (broken) Batch(context.Context, []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
 	panic("in the store")
 }
 
@@ -92,12 +92,12 @@ func TestRefreshPanicsWhereItIsCalled(t *testing.T) {
 
 // racing is a store that calls before right ahead of each batch whose first operation is of one kind.
 type racing struct {
-	stages.KV
-	kind   stages.OpKind
+	sinkapi.KV
+	kind   sinkapi.OpKind
 	before func()
 }
 
-func (r racing) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *stages.Lost, error) {
+func (r racing) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
 	if ops[0].Kind == r.kind {
 		r.before()
 	}
@@ -114,12 +114,12 @@ func TestReleaseMeetsALateRefresh(t *testing.T) {
 				t.Fatal(c, err)
 			}
 		}
-		kv.Script(func([]stages.Op) committest.Fault { return committest.Late })
+		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.Late })
 		if _, err := commit.Refresh(t.Context(), kv, all); err == nil {
 			t.Fatal("the answer was not lost")
 		}
 		kv.Script(nil)
-		if left, err := commit.Release(t.Context(), racing{kv, stages.OpDelete, kv.Land}, all); left != 0 || err != nil || len(kv.Keys()) != 0 {
+		if left, err := commit.Release(t.Context(), racing{kv, sinkapi.OpDelete, kv.Land}, all); left != 0 || err != nil || len(kv.Keys()) != 0 {
 			t.Errorf("left %d: %v, rows %v", left, err, kv.Keys())
 		}
 	})
@@ -131,7 +131,7 @@ func TestLostRaceIsNotHeld(t *testing.T) {
 		kv := committest.New(time.Now)
 		key := commit.NewKeys("default", "q").Lease()
 		other := func() { kv.Put(key, `{"instance":"node-2","incarnation":"b","sinceMs":1}`, time.Minute) }
-		race := &racing{KV: kv, kind: stages.OpPut, before: other}
+		race := &racing{KV: kv, kind: sinkapi.OpPut, before: other}
 		l := commit.NewLease(&commit.Store{KV: race, Now: time.Now, Instance: "node-1", TTL: 3 * time.Second}, commit.NewKeys("default", "q"), "a1")
 		if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 			t.Fatal(c, err)

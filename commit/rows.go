@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 
-	"queen/stages"
+	"queen/internal/sinkapi"
 )
 
 // Keys are the keys of one queue of one sink (docs/formats.md section 8). They are built on demand, since a sink may have ten thousand idle queues.
@@ -65,7 +65,7 @@ func parseLease(value []byte) leaseDoc {
 }
 
 // HolderOf returns the name of the node that a lease row or presence row belongs to. A row that cannot be read is held by "unknown".
-func HolderOf(row stages.Row) string { return parseLease(row.Value).Instance }
+func HolderOf(row sinkapi.Row) string { return parseLease(row.Value).Instance }
 
 // sameJSON reports whether b may be what the store shows for a: it compacts JSON.
 func sameJSON(a, b []byte) bool {
@@ -78,13 +78,13 @@ func sameJSON(a, b []byte) bool {
 
 // rows is all that the store knows of a queue, read at one moment. A row that does not exist has version 0.
 type rows struct {
-	lease   stages.Row
-	targets [targets]stages.Row
+	lease   sinkapi.Row
+	targets [targets]sinkapi.Row
 }
 
 // readRows reads the four rows in one getMany, which goes through the log.
-func readRows(ctx context.Context, kv stages.KV, k Keys) (rows, error) {
-	results, lost, err := kv.Batch(ctx, []stages.Op{{Kind: stages.OpGetMany, Keys: []string{k.Committed(), k.Intent(), k.Lease(), k.Start()}}})
+func readRows(ctx context.Context, kv sinkapi.KV, k Keys) (rows, error) {
+	results, lost, err := kv.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGetMany, Keys: []string{k.Committed(), k.Intent(), k.Lease(), k.Start()}}})
 	if err != nil || lost != nil || len(results) != 1 {
 		return rows{}, errAgain("read rows of %s: %w", k.Lease(), cause(err))
 	}

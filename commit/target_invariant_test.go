@@ -10,7 +10,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"queen/commit"
-	"queen/commit/committest"
+	"queen/internal/record"
+	"queen/internal/testutil/committest"
 	"queen/stages"
 )
 
@@ -31,7 +32,7 @@ func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 			}
 		}
 		adopt()
-		begin := func(ctx context.Context, end stages.Micros) error {
+		begin := func(ctx context.Context, end record.Micros) error {
 			o := commit.Options{Ledger: p.ledger, Turns: commit.NewTurns(), Pins: p.pins, Finisher: w, Sort: w.sort, Known: p.known,
 				Crash: func(string) {}, Slot: w}
 			win := stages.Window{K: 1, Start: p.pos.At, Shown: p.pos.At, End: end, Why: stages.Size}

@@ -12,8 +12,9 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"queen/commit"
-	"queen/commit/committest"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/committest"
 )
 
 // TestTranscripts steps ledgers by hand and compares every KV batch, every object that would be put, and every listing, in order. Regenerate the
@@ -27,13 +28,13 @@ func TestTranscripts(t *testing.T) {
 	})
 }
 
-const queueID = stages.QueueID(7)
+const queueID = record.QueueID(7)
 
 // world is one store, one applied state and one bucket, and the processes that use them.
 type world struct {
 	kv     *committest.KV
 	out    strings.Builder
-	safe   stages.Micros
+	safe   record.Micros
 	since  time.Time // the log clock runs since then; zero = it stands still
 	behind int       // number of listings that find the intent not applied yet
 	bucket map[string]bool
@@ -67,10 +68,10 @@ func newWorld() *world {
 func (w *world) printf(format string, args ...any) { fmt.Fprintf(&w.out, format+"\n", args...) }
 
 // next returns the first scripted fault that matches the batch.
-func (w *world) next(ops []stages.Op) committest.Fault {
+func (w *world) next(ops []sinkapi.Op) committest.Fault {
 	row := "read"
 	for _, op := range ops {
-		if op.Kind == stages.OpPut || op.Kind == stages.OpPutIfAbsent || op.Kind == stages.OpDelete {
+		if op.Kind == sinkapi.OpPut || op.Kind == sinkapi.OpPutIfAbsent || op.Kind == sinkapi.OpDelete {
 			row = op.Key[strings.LastIndexByte(op.Key, ':')+1:]
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"queen/commit"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
@@ -23,9 +25,9 @@ func (w *world) process(t *testing.T, d *datadriven.TestData) *proc {
 	d.MaybeScanArgs(t, "encoder", &encoder)
 	p := &proc{w: w, pins: commit.Pins{Format: "jsonl", Compression: "zstd", Level: 3, Layout: "merged",
 		Align: "hour", Prefix: "queen", Bucket: "b", Endpoint: "http://s3", Writer: "w1", Encoder: encoder}}
-	p.lease = commit.NewLease(&commit.Store{KV: w.kv, Log: w, Now: time.Now, Sink: "default", Wait: stages.DefaultWait, Instance: instance, TTL: 30*time.Second + 500*time.Millisecond,
+	p.lease = commit.NewLease(&commit.Store{KV: w.kv, Log: w, Now: time.Now, Sink: "default", Wait: sinkapi.DefaultWait, Instance: instance, TTL: 30*time.Second + 500*time.Millisecond,
 		Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Jitter: func() float64 { return 0.5 }}}, commit.NewKeys("default", "q"), incarnation)
-	p.ledger = commit.NewLedger(p.lease, stages.QueueInfo{ID: queueID, Name: "q"}, w)
+	p.ledger = commit.NewLedger(p.lease, sinkapi.QueueInfo{ID: queueID, Name: "q"}, w)
 	return p
 }
 
@@ -38,10 +40,10 @@ func (p *proc) window(t *testing.T, d *datadriven.TestData) (err error) {
 	var end, shown int64
 	d.MaybeScanArgs(t, "end", &end)
 	d.MaybeScanArgs(t, "k", &w.K)
-	w.End = stages.Micros(end)
-	if w.Shown = w.Start; w.Shown == stages.Beginning {
+	w.End = record.Micros(end)
+	if w.Shown = w.Start; w.Shown == record.Beginning {
 		d.ScanArgs(t, "shown", &shown)
-		w.Shown = stages.Micros(shown)
+		w.Shown = record.Micros(shown)
 	}
 	if d.Cmd == "redo" {
 		w = stages.Window{K: p.pos.Redo.K, Start: p.pos.At, Shown: p.pos.Redo.Start, End: p.pos.Redo.End, Why: stages.Redo}
@@ -126,7 +128,7 @@ func (w *world) Finished(_ context.Context, job *stages.Job) (*stages.Uploaded, 
 }
 
 // known is a binary that writes jsonl with the encoder of its pins.
-func (p *proc) known(in stages.Intent) (stages.Intent, error) {
+func (p *proc) known(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if in.Format != "jsonl" {
 		return in, fmt.Errorf("format %q", in.Format)
 	}
@@ -145,53 +147,53 @@ func (w *world) Committed(c commit.Committed) {
 func (w *world) PreconditionLost(string)               { w.printf("event: precondition lost") }
 func (w *world) Waiting(_, step string, err error)     { w.printf("event: %s waits: %v", step, err) }
 func (w *world) Ignored(_, key string)                 { w.printf("event: %s ignored", key) }
-func (w *world) sort(l stages.Listing) []stages.Append { return l.Appends }
+func (w *world) sort(l record.Listing) []record.Append { return l.Appends }
 
-// Safe and the methods below implement stages.Log over the rows: an intent in the store counts as applied.
-func (w *world) Safe() stages.Micros {
+// Safe and the methods below implement sinkapi.Log over the rows: an intent in the store counts as applied.
+func (w *world) Safe() record.Micros {
 	if w.since.IsZero() {
 		return w.safe
 	}
 	return w.safe.Add(time.Since(w.since))
 }
 
-func (w *world) Positions(context.Context, stages.QueueID, stages.Micros) ([]stages.Position, error) {
+func (w *world) Positions(context.Context, record.QueueID, record.Micros) ([]sinkapi.Position, error) {
 	panic("not used")
 }
 
-func (w *world) Listing(_ context.Context, _ stages.QueueID, _ string, k uint64) (stages.Listing, error) {
-	in, err := stages.ParseIntent(w.kv.Get("s3:default:q:intent").Value)
+func (w *world) Listing(_ context.Context, _ record.QueueID, _ string, k uint64) (record.Listing, error) {
+	in, err := sinkapi.ParseIntent(w.kv.Get("s3:default:q:intent").Value)
 	if err != nil || in.K != k || w.behind > 0 {
 		w.behind--
 		w.printf("list %d: not applied here yet", k)
-		return stages.Listing{}, stages.ErrNoIntent
+		return record.Listing{}, sinkapi.ErrNoIntent
 	}
 	w.printf("list %d: up to %d", k, in.End)
-	return stages.Listing{K: k, End: in.End, Appends: make([]stages.Append, 2)}, nil
+	return record.Listing{K: k, End: in.End, Appends: make([]record.Append, 2)}, nil
 }
 
-func (w *world) Moved(context.Context, stages.Micros) ([]stages.QueueID, stages.Micros, error) {
+func (w *world) Moved(context.Context, record.Micros) ([]record.QueueID, record.Micros, error) {
 	return nil, w.Safe(), nil
 }
 
-func (w *world) Headers(context.Context, stages.QueueID, stages.Micros, stages.Micros) iter.Seq2[stages.Header, error] {
-	return func(func(stages.Header, error) bool) {}
+func (w *world) Headers(context.Context, record.QueueID, record.Micros, record.Micros) iter.Seq2[record.Header, error] {
+	return func(func(record.Header, error) bool) {}
 }
 
-func (w *world) Bodies(context.Context, *stages.Listing, []stages.Append, func(int, stages.Body) error) error {
+func (w *world) Bodies(context.Context, *record.Listing, []record.Append, func(int, record.Body) error) error {
 	return nil
 }
 
-func number(t *testing.T, s string) stages.Micros {
+func number(t *testing.T, s string) record.Micros {
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return stages.Micros(n)
+	return record.Micros(n)
 }
 
-func micros(m stages.Micros) string {
-	if m == stages.Beginning {
+func micros(m record.Micros) string {
+	if m == record.Beginning {
 		return "beginning"
 	}
 	return strconv.FormatInt(int64(m), 10)

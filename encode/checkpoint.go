@@ -9,7 +9,8 @@ import (
 	"queen/encode/codec"
 	"queen/encode/jsonl"
 	"queen/internal/jsontext"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // CheckpointType is the media type of a checkpoint.
@@ -17,7 +18,7 @@ const CheckpointType = "application/zstd"
 
 // Checkpoint writes where each partition continues after window k: compact JSON in one zstd frame (docs/formats.md 7.5). positions are sorted by
 // name. Like a format's, its bytes are a pure function of what it is given. If it returns an error, what was written is not a checkpoint.
-func (r Registry) Checkpoint(w io.Writer, k uint64, end stages.Micros, positions []stages.Position) error {
+func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions []sinkapi.Position) error {
 	z, err := r.zstd(w)
 	if err != nil {
 		return err
@@ -61,7 +62,7 @@ func (r Registry) zstd(w io.Writer) (codec.Writer, error) {
 	return nil, errors.New("checkpoint: the registry has no zstd")
 }
 
-func appendPosition(b []byte, p stages.Position) []byte {
+func appendPosition(b []byte, p sinkapi.Position) []byte {
 	b = append(b, `["`...)
 	b = append(jsontext.AppendEscaped(b, p.Name), `",`...)
 	b = strconv.AppendInt(b, p.Offset, 10)

@@ -13,11 +13,12 @@ import (
 	"testing"
 
 	"queen/encode/codec"
-	"queen/internal/rounds"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/rounds"
 )
 
-func checkpoint(t testing.TB, k uint64, end stages.Micros, positions ...stages.Position) (text string, stored []byte) {
+func checkpoint(t testing.TB, k uint64, end record.Micros, positions ...sinkapi.Position) (text string, stored []byte) {
 	t.Helper()
 	var out bytes.Buffer
 	if err := NewRegistry(nil).Checkpoint(&out, k, end, positions); err != nil {
@@ -37,8 +38,8 @@ func checkpoint(t testing.TB, k uint64, end stages.Micros, positions ...stages.P
 
 // A checkpoint has exactly the text shown in docs/formats.md 7.5. The id of an incarnation is left out if it is unknown.
 func TestCheckpoint(t *testing.T) {
-	got, _ := checkpoint(t, 20, 1791010800000000, stages.Position{Name: "cust-1", Offset: 12, ID: [16]byte{0x5f, 0x0c, 0x11, 0x22, 0x33, 0x44, 0x8a, 0x55, 0x9b, 0x66, 0x77, 0x88, 0x99, 0xaa, 0xbb, 0xcc}},
-		stages.Position{Name: "a\"\n<ü>", Offset: 1<<63 - 1})
+	got, _ := checkpoint(t, 20, 1791010800000000, sinkapi.Position{Name: "cust-1", Offset: 12, ID: [16]byte{0x5f, 0x0c, 0x11, 0x22, 0x33, 0x44, 0x8a, 0x55, 0x9b, 0x66, 0x77, 0x88, 0x99, 0xaa, 0xbb, 0xcc}},
+		sinkapi.Position{Name: "a\"\n<ü>", Offset: 1<<63 - 1})
 	want := `{"k":20,"tEnd":1791010800000000,"positions":[["cust-1",12,"5f0c1122-3344-8a55-9b66-778899aabbcc"],["a\"\n<ü>",9223372036854775807]]}`
 	if got != want {
 		t.Errorf("got %s, want %s", got, want)
@@ -55,10 +56,10 @@ func TestCheckpoint(t *testing.T) {
 // The same positions give the same bytes on any number of cores. A million of them, with ids, take less than 39 MiB.
 func TestCheckpointIsPure(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
-	positions := make([]stages.Position, rounds.Of(1_000_000, 50_000))
+	positions := make([]sinkapi.Position, rounds.Of(1_000_000, 50_000))
 	for i := range positions {
 		id := sha256.Sum256(fmt.Append(nil, i))
-		positions[i] = stages.Position{Name: fmt.Sprintf("customer-%07d", i), Offset: int64(i) * 7, ID: [16]byte(id[:16])}
+		positions[i] = sinkapi.Position{Name: fmt.Sprintf("customer-%07d", i), Offset: int64(i) * 7, ID: [16]byte(id[:16])}
 	}
 	sums := map[string]bool{}
 	for _, procs := range []int{1, 2, 8} {
@@ -81,10 +82,10 @@ func TestCheckpointIsPure(t *testing.T) {
 // If a write fails, the checkpoint fails with that error.
 func TestCheckpointFails(t *testing.T) {
 	broken := errors.New("broken")
-	positions := make([]stages.Position, 200_000)
+	positions := make([]sinkapi.Position, 200_000)
 	for i := range positions {
 		id := sha256.Sum256(fmt.Append(nil, i))
-		positions[i] = stages.Position{Name: fmt.Sprint(i), ID: [16]byte(id[:16])}
+		positions[i] = sinkapi.Position{Name: fmt.Sprint(i), ID: [16]byte(id[:16])}
 	}
 	for _, after := range []int{0, 1 << 20} {
 		n := 0

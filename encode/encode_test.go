@@ -17,7 +17,8 @@ import (
 	"testing/synctest"
 
 	"queen/encode/rows"
-	"queen/internal/rounds"
+	"queen/internal/record"
+	"queen/internal/testutil/rounds"
 	"queen/stages"
 )
 
@@ -236,10 +237,10 @@ func TestOrderIsRefused(t *testing.T) {
 // steps returns a window with two appends of partition a and two incarnations of b.
 func steps() *log {
 	l := &log{}
-	l.add(1, "a", 10, 0, record("x", "1"), record("x", "1"))
-	l.add(1, "a", 11, 2, record("x", "1"), record("x", "1"))
-	l.add(2, "b", 12, 0, record("x", "1"))
-	l.add(3, "b", 13, 0, record("x", "1"))
+	l.add(1, "a", 10, 0, testRecord("x", "1"), testRecord("x", "1"))
+	l.add(1, "a", 11, 2, testRecord("x", "1"), testRecord("x", "1"))
+	l.add(2, "b", 12, 0, testRecord("x", "1"))
+	l.add(3, "b", 13, 0, testRecord("x", "1"))
 	return l
 }
 
@@ -263,7 +264,7 @@ func TestHeadersOutOfOrder(t *testing.T) {
 				}
 			}
 			f, _ := Lookup("jsonl", "none")
-			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, rows.ErrOrder) || !errors.Is(err, stages.ErrDamaged) {
+			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, rows.ErrOrder) || !errors.Is(err, record.ErrDamaged) {
 				t.Errorf("%s, large runs %v: %v", name, large, err)
 			}
 		}
@@ -275,31 +276,31 @@ func TestBodiesAreChecked(t *testing.T) {
 	for name, change := range map[string]func(l *log, r *Rows){
 		"one record less": func(l *log, _ *Rows) { l.bodies[1].All = l.bodies[1].All[:1] },
 		"one more": func(l *log, _ *Rows) {
-			l.bodies[1].All = append(l.bodies[1].All, stages.Record{Offset: 4, Payload: []byte("1")})
+			l.bodies[1].All = append(l.bodies[1].All, record.Record{Offset: 4, Payload: []byte("1")})
 		},
 		"a hole":            func(l *log, _ *Rows) { l.bodies[1].All[1].Offset = 7 },
 		"another partition": func(l *log, _ *Rows) { l.bodies[1].H.Partition = 77 },
 		"no records":        func(l *log, _ *Rows) { l.bodies[1].H.Count, l.bodies[1].All = 0, nil },
-		"damaged":           func(l *log, _ *Rows) { l.bodies[2].Err = stages.ErrDamaged },
+		"damaged":           func(l *log, _ *Rows) { l.bodies[2].Err = record.ErrDamaged },
 		"one body less": func(l *log, r *Rows) {
-			r.Read = func(ctx context.Context, as []stages.Append, into func(int, stages.Body) error) error {
+			r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
 				return l.read(ctx, as[:len(as)-1], into)
 			}
 		},
 		"another place": func(l *log, r *Rows) {
-			r.Read = func(_ context.Context, _ []stages.Append, into func(int, stages.Body) error) error {
+			r.Read = func(_ context.Context, _ []record.Append, into func(int, record.Body) error) error {
 				return into(1, l.bodies[1])
 			}
 		},
 	} {
 		l := &log{}
-		l.add(1, "a", 10, 0, record("x", "1"), record("x", "1"))
-		l.add(1, "a", 11, 2, record("x", "1"), record("x", "1"))
-		l.add(2, "b", 12, 0, record("x", "1"))
+		l.add(1, "a", 10, 0, testRecord("x", "1"), testRecord("x", "1"))
+		l.add(1, "a", 11, 2, testRecord("x", "1"), testRecord("x", "1"))
+		l.add(2, "b", 12, 0, testRecord("x", "1"))
 		r := l.rows(1)
 		change(l, &r)
 		for _, f := range formats(t) {
-			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, stages.ErrDamaged) {
+			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, record.ErrDamaged) {
 				t.Errorf("%s, %s: %v", f.Ext(), name, err)
 			}
 		}
@@ -315,7 +316,7 @@ func TestErrorsEndTheEncoding(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				for _, at := range []uint32{0, 2_000, uint32(len(l.bodies) - 1)} {
 					r := l.rows(readers)
-					r.Read = func(ctx context.Context, as []stages.Append, into func(int, stages.Body) error) error {
+					r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
 						for _, a := range as {
 							if a.Off == at {
 								return boom
@@ -326,7 +327,7 @@ func TestErrorsEndTheEncoding(t *testing.T) {
 					if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, boom) {
 						t.Errorf("%s, reader at %d: %v", f.Ext(), at, err)
 					}
-					r.Read = func(context.Context, []stages.Append, func(int, stages.Body) error) error { panic("in the reader") }
+					r.Read = func(context.Context, []record.Append, func(int, record.Body) error) error { panic("in the reader") }
 					_, err := f.Encode(t.Context(), &bytes.Buffer{}, r)
 					var p *stages.PanicError
 					if !errors.As(err, &p) || p.Value != "in the reader" || !strings.Contains(string(p.Stack), "TestErrorsEndTheEncoding") {
@@ -338,7 +339,7 @@ func TestErrorsEndTheEncoding(t *testing.T) {
 				}
 				ctx, cancel := context.WithCancelCause(t.Context())
 				r := l.rows(readers)
-				r.Read = func(ctx context.Context, _ []stages.Append, _ func(int, stages.Body) error) error {
+				r.Read = func(ctx context.Context, _ []record.Append, _ func(int, record.Body) error) error {
 					cancel(boom)
 					<-ctx.Done()
 					return context.Cause(ctx)
@@ -370,7 +371,7 @@ func TestReadAheadIsBounded(t *testing.T) {
 		const readers = 3
 		r := l.rows(readers)
 		started := make(chan struct{}, 1000)
-		r.Read = func(ctx context.Context, as []stages.Append, into func(int, stages.Body) error) error {
+		r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
 			started <- struct{}{}
 			return l.read(ctx, as, into)
 		}
@@ -408,8 +409,8 @@ func TestSealedPayloads(t *testing.T) {
 	const envelope = `{"encrypted":"AA==","iv":"AAAAAAAAAAAAAAAAAAAAAA==","authTag":"AAAAAAAAAAAAAAAAAAAAAA=="}`
 	for _, f := range formats(t) {
 		l := &log{}
-		l.add(1, "p", 0, 0, record("a", `{"a":1}`), record("b", "\xff\"\x01é"), record("c", envelope), record("d", `[2]`), record("e", envelope), record("f", ""))
-		l.bodies[0].H.Flags = stages.FlagSealed
+		l.add(1, "p", 0, 0, testRecord("a", `{"a":1}`), testRecord("b", "\xff\"\x01é"), testRecord("c", envelope), testRecord("d", `[2]`), testRecord("e", envelope), testRecord("f", ""))
+		l.bodies[0].H.Flags = record.FlagSealed
 		for _, i := range []int{1, 2, 5} {
 			l.bodies[0].All[i].Sealed = true
 		}

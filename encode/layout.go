@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"queen/internal/record"
 	"queen/stages"
 )
 
@@ -12,7 +13,7 @@ type Layout struct {
 	Name string // as in settings, intents and manifests
 	// next returns how many of the remaining sorted appends make the next object: at least 1, and at least 1 remains. nil = each window is one
 	// object, even without appends; otherwise a window without appends has no object.
-	next func(list *stages.Listing, rest []stages.Append) int
+	next func(list *record.Listing, rest []record.Append) int
 }
 
 // Layouts is the one list of layouts, the default first.
@@ -34,7 +35,7 @@ func layoutOf(name string) (Layout, error) {
 }
 
 // samePartition makes one object for each partition name. Incarnations of one name share it.
-func samePartition(list *stages.Listing, rest []stages.Append) int {
+func samePartition(list *record.Listing, rest []record.Append) int {
 	part := rest[0].Part
 	for i, a := range rest {
 		if a.Part != part && list.Parts[a.Part].Name != list.Parts[part].Name {
@@ -74,14 +75,14 @@ func (s *Stage) objects(ctx context.Context, f Format, w *chunker) error {
 }
 
 // object writes one object; list is the part of the listing that belongs to this object.
-func (s *Stage) object(ctx context.Context, f Format, list *stages.Listing, appends []stages.Append, w *chunker, end bool) error {
+func (s *Stage) object(ctx context.Context, f Format, list *record.Listing, appends []record.Append, w *chunker, end bool) error {
 	stats, err := f.Encode(ctx, w, Rows{
 		Appends: appends,
 		List:    list,
 		Readers: s.readers(),
 		Queue:   w.job.Queue.Name,
 		Tenant:  s.tenant,
-		Read: func(ctx context.Context, appends []stages.Append, into func(int, stages.Body) error) error {
+		Read: func(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
 			return s.read(ctx, list, appends, into)
 		},
 	})
@@ -96,7 +97,7 @@ func (s *Stage) object(ctx context.Context, f Format, list *stages.Listing, appe
 // excerpt is the listing of the appends of one object: its Parts are those of these appends, so what a format sees of an object does not depend on
 // what else is in the window. The appends are changed in place to point to them, because a copy would take as much memory as the list. That is safe
 // since a job is encoded once.
-func excerpt(whole *stages.Listing, appends []stages.Append) *stages.Listing {
+func excerpt(whole *record.Listing, appends []record.Append) *record.Listing {
 	low, high := appends[0].Part, appends[0].Part
 	for _, a := range appends {
 		low, high = min(low, a.Part), max(high, a.Part)
@@ -112,14 +113,14 @@ func excerpt(whole *stages.Listing, appends []stages.Append) *stages.Listing {
 // measure reads the headers of the appends of one object: its key has offsets in it, and must be known before the first byte is sent. A listing has
 // no offsets (it takes 24 bytes an append), so the frames are read once more, and nothing of them is kept. It returns the object, and sets the sums
 // of its listing.
-func (s *Stage) measure(ctx context.Context, list *stages.Listing) (*stages.Object, error) {
+func (s *Stage) measure(ctx context.Context, list *record.Listing) (*stages.Object, error) {
 	object := &stages.Object{Partition: list.Parts[list.Appends[0].Part].Name}
 	n := 0
-	err := s.read(ctx, list, list.Appends, func(i int, body stages.Body) error {
+	err := s.read(ctx, list, list.Appends, func(i int, body record.Body) error {
 		h := body.Header()
 		if i != n || i >= len(list.Appends) || h.Partition != list.Parts[list.Appends[i].Part].ID || h.Count < 1 {
 			return fmt.Errorf("measure partition %q: got append %d of %d with %d records of partition %d, expected append %d: %w",
-				object.Partition, i, len(list.Appends), h.Count, h.Partition, n, stages.ErrDamaged)
+				object.Partition, i, len(list.Appends), h.Count, h.Partition, n, record.ErrDamaged)
 		}
 		first, last := h.Base, h.Base+int64(h.Count)-1
 		if n == 0 {
@@ -133,7 +134,7 @@ func (s *Stage) measure(ctx context.Context, list *stages.Listing) (*stages.Obje
 		return nil
 	})
 	if err == nil && n != len(list.Appends) {
-		err = fmt.Errorf("measure partition %q: got %d of %d appends: %w", object.Partition, n, len(list.Appends), stages.ErrDamaged)
+		err = fmt.Errorf("measure partition %q: got %d of %d appends: %w", object.Partition, n, len(list.Appends), record.ErrDamaged)
 	}
 	return object, err
 }

@@ -13,7 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"queen/encode/rowstest"
+	"queen/internal/record"
+	"queen/internal/testutil/rowstest"
 	"queen/stages"
 )
 
@@ -59,9 +60,9 @@ func objectsOf(t *testing.T, l *log, f Format, layout string, readers int) (all 
 func random(seed uint64) *log {
 	r := rand.New(rand.NewPCG(seed, 7))
 	l := &log{}
-	id := stages.PartitionID(1 + r.IntN(5))
+	id := record.PartitionID(1 + r.IntN(5))
 	names := []string{"", "a", "a b", "a-b", "a~", "a/b", "ключ", "é", "e\u0301", "\x00", "a\"", "zz"}
-	ts := stages.Micros(1791007200000000)
+	ts := record.Micros(1791007200000000)
 	for _, name := range names[:r.IntN(len(names)+1)] {
 		for range 1 + r.IntN(3) { // incarnations
 			id++
@@ -70,10 +71,10 @@ func random(seed uint64) *log {
 				base = r.Int64N(1 << 40)
 			}
 			for range 1 + r.IntN(4) {
-				ts += stages.Micros(1 + r.IntN(3_000_000))
-				var records []stages.Record
+				ts += record.Micros(1 + r.IntN(3_000_000))
+				var records []record.Record
 				for range 1 + r.IntN(5) {
-					records = append(records, record(fmt.Sprint("tx", r.Uint64()), fmt.Sprintf(`{"n":%d}`, r.Uint64())))
+					records = append(records, testRecord(fmt.Sprint("tx", r.Uint64()), fmt.Sprintf(`{"n":%d}`, r.Uint64())))
 				}
 				l.add(id, name, ts, base, records...)
 				base += int64(len(records) + r.IntN(3))
@@ -150,7 +151,7 @@ func compareLayouts(t *testing.T, what string, f Format, merged, spread []object
 // spy is a format that records what it gets.
 type spy struct {
 	Format
-	shown []stages.Listing
+	shown []record.Listing
 }
 
 func (s *spy) Encode(ctx context.Context, w io.Writer, r Rows) (stages.Stats, error) {
@@ -166,8 +167,8 @@ func TestObjectsAreWindowsOfTheirOwn(t *testing.T) {
 		s := &spy{Format: f}
 		j := job(l, f)
 		j.Intent.Layout = "per-partition"
-		read := func(ctx context.Context, list *stages.Listing, appends []stages.Append, into func(int, stages.Body) error) error {
-			return l.read(ctx, appends, func(i int, b stages.Body) error {
+		read := func(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+			return l.read(ctx, appends, func(i int, b record.Body) error {
 				if id := list.Parts[appends[i].Part].ID; id != b.Header().Partition {
 					t.Errorf("seed %d: an append of partition %d is read as one of %d", seed, b.Header().Partition, id)
 				}
@@ -199,7 +200,7 @@ func TestUnknownLayout(t *testing.T) {
 	f, _ := Lookup("jsonl", "gzip")
 	j := job(l, f)
 	j.Intent.Layout = "by-hour"
-	read := func(context.Context, *stages.Listing, []stages.Append, func(int, stages.Body) error) error {
+	read := func(context.Context, *record.Listing, []record.Append, func(int, record.Body) error) error {
 		t.Error("a body was read")
 		return nil
 	}
@@ -213,19 +214,19 @@ func TestUnknownLayout(t *testing.T) {
 func TestMeasuredReadsAreWhole(t *testing.T) {
 	l := odd()
 	f, _ := Lookup("jsonl", "none")
-	for name, change := range map[string]func(appends []stages.Append) []stages.Append{
-		"short": func(appends []stages.Append) []stages.Append { return appends[:len(appends)-1] },
-		"other": func(appends []stages.Append) []stages.Append {
-			return append([]stages.Append{{Off: uint32(len(l.bodies) - 1 - int(appends[0].Off))}}, appends[1:]...)
+	for name, change := range map[string]func(appends []record.Append) []record.Append{
+		"short": func(appends []record.Append) []record.Append { return appends[:len(appends)-1] },
+		"other": func(appends []record.Append) []record.Append {
+			return append([]record.Append{{Off: uint32(len(l.bodies) - 1 - int(appends[0].Off))}}, appends[1:]...)
 		},
 	} {
 		j := job(l, f)
 		j.Intent.Layout = "per-partition"
-		read := func(ctx context.Context, _ *stages.Listing, appends []stages.Append, into func(int, stages.Body) error) error {
+		read := func(ctx context.Context, _ *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
 			return l.read(ctx, change(appends), into)
 		}
 		err := New(Lookup, read, once, &stages.Chunks{}, "tenant").Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil })
-		if !errors.Is(err, stages.ErrDamaged) || !strings.Contains(err.Error(), "measure partition") {
+		if !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), "measure partition") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -13,20 +13,20 @@ import (
 	"testing/synctest"
 
 	"queen/encode/rows"
-	"queen/internal/heaptest"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/heaptest"
 )
 
 // sized returns a window with this number of appends and records per append, in frames as long as the broker's: there, a record without a transaction
 // id takes 19 bytes besides its payload. In a line, its message id is text.
-func sized(appends, records int, payload string) (*log, []stages.Append) {
+func sized(appends, records int, payload string) (*log, []record.Append) {
 	l := &log{}
 	for i := range appends {
-		all := make([]stages.Record, records)
+		all := make([]record.Record, records)
 		for j := range all {
-			all[j] = stages.Record{TxID: []byte("0192e4a0-0000-7000-8000-000000000000"), Payload: []byte(payload)}
+			all[j] = record.Record{TxID: []byte("0192e4a0-0000-7000-8000-000000000000"), Payload: []byte(payload)}
 		}
-		l.add(1, "customer-000001", stages.Micros(1791009457501942+i), int64(i*records), all...)
+		l.add(1, "customer-000001", record.Micros(1791009457501942+i), int64(i*records), all...)
 	}
 	listed := l.listing().Appends
 	for i := range listed {
@@ -115,7 +115,7 @@ func TestPieces(t *testing.T) {
 			r := l.rows(readers)
 			r.Appends = listed
 			var runs atomic.Int32
-			r.Read = func(ctx context.Context, as []stages.Append, into func(int, stages.Body) error) error {
+			r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
 				runs.Add(1)
 				return l.read(ctx, as, into)
 			}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
-// ReadFunc reads bodies of appends of a listing, as stages.Log.Bodies does.
-type ReadFunc func(ctx context.Context, list *stages.Listing, appends []stages.Append, into func(i int, body stages.Body) error) error
+// ReadFunc reads bodies of appends of a listing, as sinkapi.Log.Bodies does.
+type ReadFunc func(ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error) error
 
 // EncoderError says that a window's intent pins an encoder which this binary does not have: it would write different bytes under the same key. The
 // intent must be rewritten first, with a fenced write (contract B1).
@@ -45,7 +47,7 @@ func New(lookup func(format, compression string) (Format, error), read ReadFunc,
 
 // Check reports whether this binary can write the window of an intent as the intent wants it: nil, an *UnknownError or an
 // *EncoderError.
-func Check(lookup func(format, compression string) (Format, error), in stages.Intent) (Format, error) {
+func Check(lookup func(format, compression string) (Format, error), in sinkapi.Intent) (Format, error) {
 	f, err := lookup(in.Format, in.Compression)
 	if err != nil {
 		return nil, err

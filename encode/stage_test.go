@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
@@ -14,15 +16,15 @@ func job(l *log, f Format) *stages.Job {
 	list := l.listing()
 	list.Queue = 9
 	return &stages.Job{
-		Queue:   stages.QueueInfo{ID: 9, Name: "orders"},
-		Intent:  stages.Intent{K: 4, Format: f.Name(), Compression: f.Compression(), Level: f.Level(), Encoder: f.Encoder(), Layout: "merged"},
+		Queue:   sinkapi.QueueInfo{ID: 9, Name: "orders"},
+		Intent:  sinkapi.Intent{K: 4, Format: f.Name(), Compression: f.Compression(), Level: f.Level(), Encoder: f.Encoder(), Layout: "merged"},
 		Listing: list,
 		Sorted:  list.Appends,
 	}
 }
 
 func newStage(t *testing.T, l *log, chunks *stages.Chunks) *Stage {
-	return New(Lookup, func(ctx context.Context, list *stages.Listing, appends []stages.Append, into func(int, stages.Body) error) error {
+	return New(Lookup, func(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
 		if list.Queue != 9 {
 			t.Errorf("reads queue %d", list.Queue)
 		}
@@ -102,7 +104,7 @@ func TestStageFinishedJob(t *testing.T) {
 func TestStageRefusesOtherEncoders(t *testing.T) {
 	l := odd()
 	f, _ := Lookup("jsonl", "gzip")
-	read := func(context.Context, *stages.Listing, []stages.Append, func(int, stages.Body) error) error {
+	read := func(context.Context, *record.Listing, []record.Append, func(int, record.Body) error) error {
 		t.Error("a body was read")
 		return nil
 	}

@@ -16,8 +16,8 @@ import (
 
 	"queen/broker/segment"
 	"queen/encode"
-	"queen/internal/rounds"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/rounds"
 	"queen/window"
 )
 
@@ -41,7 +41,7 @@ func stored(t testing.TB, o segment.Options, appends, records, partitions int) *
 	n := 0
 	for i := range appends {
 		p := i * 7919 % partitions
-		f := segment.Frame{Partition: stages.PartitionID(p + 1), TS: stages.Micros(1791009457501942 + int64(i)*1000), Base: next[p], Count: int32(records)}
+		f := segment.Frame{Partition: record.PartitionID(p + 1), TS: record.Micros(1791009457501942 + int64(i)*1000), Base: next[p], Count: int32(records)}
 		for range records {
 			n++
 			m := segment.Message{Payload: fmt.Appendf(nil, `{"order":%d,"status":"status %d","total":%d.50,"text":"%0*d"}`, n, n%9, n%1000, 220, n)}
@@ -50,7 +50,7 @@ func stored(t testing.TB, o segment.Options, appends, records, partitions int) *
 				m.TxID = fmt.Appendf(nil, "tx-%d", n)
 			}
 			f.Body = segment.AppendMessage(f.Body, m)
-			f.Weight += int32(stages.RecordWeight(36, 11, len(m.Payload)))
+			f.Weight += int32(record.RecordWeight(36, 11, len(m.Payload)))
 		}
 		next[p] += int64(records)
 		if frames = append(frames, f); len(frames) == 64 || i == appends-1 {
@@ -66,7 +66,7 @@ func stored(t testing.TB, o segment.Options, appends, records, partitions int) *
 // rowsOf lists and sorts the whole store as window k.
 func rowsOf(t testing.TB, s *segment.Store, k uint64) encode.Rows {
 	t.Helper()
-	list, err := s.View(1).List(context.Background(), stages.Beginning, 1<<62)
+	list, err := s.View(1).List(context.Background(), record.Beginning, 1<<62)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func rowsOf(t testing.TB, s *segment.Store, k uint64) encode.Rows {
 	}
 	sorted := window.Sort(list)
 	return encode.Rows{Appends: sorted, List: &list, Readers: 3,
-		Read: func(ctx context.Context, appends []stages.Append, into func(int, stages.Body) error) error {
+		Read: func(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
 			return s.Bodies(ctx, &list, appends, into)
 		}}
 }
@@ -118,7 +118,7 @@ func TestListingMemory(t *testing.T) {
 	}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	list, err := s.View(1).List(t.Context(), stages.Beginning, 1<<62)
+	list, err := s.View(1).List(t.Context(), record.Beginning, 1<<62)
 	for i := range list.Parts {
 		list.Parts[i].Name = names[list.Parts[i].ID]
 	}
@@ -130,8 +130,8 @@ func TestListingMemory(t *testing.T) {
 	if cap(list.Parts) != n {
 		t.Errorf("room for %d partitions, there are %d", cap(list.Parts), n)
 	}
-	if took := after.TotalAlloc - before.TotalAlloc; took > n*(stages.AppendBytes+stages.PartBytes)+64<<10 {
-		t.Errorf("%d bytes an append of its own partition, charged are %d and %d", took/n, stages.AppendBytes, stages.PartBytes)
+	if took := after.TotalAlloc - before.TotalAlloc; took > n*(record.AppendBytes+record.PartBytes)+64<<10 {
+		t.Errorf("%d bytes an append of its own partition, charged are %d and %d", took/n, record.AppendBytes, record.PartBytes)
 	}
 }
 
@@ -164,7 +164,7 @@ func BenchmarkWindow(b *testing.B) {
 				b.ReportAllocs()
 				for b.Loop() {
 					start := used()
-					l, err := s.View(1).List(b.Context(), stages.Beginning, 1<<62)
+					l, err := s.View(1).List(b.Context(), record.Beginning, 1<<62)
 					if err != nil {
 						b.Fatal(err)
 					}

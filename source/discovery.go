@@ -9,12 +9,14 @@ import (
 	"sync"
 	"time"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
 // Options of a Discovery.
 type Options struct {
-	Log      stages.Log
+	Log      sinkapi.Log
 	Guard    time.Duration   // how far ceilings stay below the safe time
 	Interval time.Duration   // from one look to the next
 	Looked   func(err error) // called with the outcome of every look: nil, or why it failed; may be nil
@@ -36,7 +38,7 @@ func (o Options) Validate() error {
 // Filler is the open window of a queue: window.Cutter.
 type Filler interface {
 	// From returns the stamp from which it has to be filled; it has everything below that.
-	From() stages.Micros
+	From() record.Micros
 	// Fill takes the next appends and reports whether a window is due.
 	Fill(stages.Batch) (due bool, err error)
 	// Open reports whether time alone may make a window due.
@@ -53,22 +55,22 @@ type Discovery struct {
 	o Options
 
 	mu     sync.Mutex
-	feeds  map[stages.QueueID]*Feed
+	feeds  map[record.QueueID]*Feed
 	due    map[*Feed]struct{} // quiet feeds that have to be read
 	open   map[*Feed]struct{} // quiet feeds whose window holds something: it may become due as time passes
-	safe   stages.Micros      // safe time of the last look: what is stamped at or below it has been reported
+	safe   record.Micros      // safe time of the last look: what is stamped at or below it has been reported
 	looked bool               // safe is set
 }
 
 // Feed is Discovery's row of one queue.
 type Feed struct {
 	d      *Discovery
-	queue  stages.QueueID
+	queue  record.QueueID
 	filler Filler
 	start  func()
 
 	// under d.mu
-	seen    stages.Micros // safe time of the last look that reported the queue
+	seen    record.Micros // safe time of the last look that reported the queue
 	running bool          // a pipeline has it: only that fills it
 	closed  bool
 }
@@ -79,7 +81,7 @@ func NewDiscovery(o Options) (*Discovery, error) {
 		return nil, err
 	}
 	return &Discovery{
-		o: o, feeds: map[stages.QueueID]*Feed{}, due: map[*Feed]struct{}{}, open: map[*Feed]struct{}{}, safe: stages.Beginning,
+		o: o, feeds: map[record.QueueID]*Feed{}, due: map[*Feed]struct{}{}, open: map[*Feed]struct{}{}, safe: record.Beginning,
 	}, nil
 }
 
@@ -124,7 +126,7 @@ func (d *Discovery) Look(ctx context.Context) error {
 
 // look fills one quiet feed up to the ceiling and reports whether its pipeline has to run. That is so after a failed read too: the pipeline will meet
 // the error and report it.
-func (d *Discovery) look(ctx context.Context, f *Feed, ceiling stages.Micros) bool {
+func (d *Discovery) look(ctx context.Context, f *Feed, ceiling record.Micros) bool {
 	d.mu.Lock()
 	_, unread := d.due[f]
 	d.mu.Unlock()
@@ -149,7 +151,7 @@ func (d *Discovery) look(ctx context.Context, f *Feed, ceiling stages.Micros) bo
 }
 
 // Safe returns the safe time of the last look; ok is false before the first.
-func (d *Discovery) Safe() (safe stages.Micros, ok bool) {
+func (d *Discovery) Safe() (safe record.Micros, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.safe, d.looked
@@ -157,7 +159,7 @@ func (d *Discovery) Safe() (safe stages.Micros, ok bool) {
 
 // Watch adds a queue that this sink runs from now on. Its pipeline counts as running until Done; after that start is called, on the goroutine
 // of Look, when a window is due; it must not block. It replaces an earlier feed of the queue.
-func (d *Discovery) Watch(queue stages.QueueID, filler Filler, start func()) *Feed {
+func (d *Discovery) Watch(queue record.QueueID, filler Filler, start func()) *Feed {
 	since := d.since()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -170,11 +172,11 @@ func (d *Discovery) Watch(queue stages.QueueID, filler Filler, start func()) *Fe
 }
 
 // ceiling returns the present ceiling.
-func (d *Discovery) ceiling() stages.Micros { return d.o.Log.Safe().Add(-d.o.Guard) }
+func (d *Discovery) ceiling() record.Micros { return d.o.Log.Safe().Add(-d.o.Guard) }
 
 // since returns the first stamp that no look has covered yet. The first look begins right above the present safe time: older stamps are found when
 // each new feed is read.
-func (d *Discovery) since() stages.Micros {
+func (d *Discovery) since() record.Micros {
 	safe := d.o.Log.Safe()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -188,7 +190,7 @@ func (d *Discovery) since() stages.Micros {
 }
 
 // note takes the outcome of a look and returns the quiet feeds that it concerns.
-func (d *Discovery) note(moved []stages.QueueID, safe stages.Micros) []*Feed {
+func (d *Discovery) note(moved []record.QueueID, safe record.Micros) []*Feed {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.safe = max(d.safe, safe)
@@ -250,7 +252,7 @@ func (f *Feed) Fill(ctx context.Context) (due bool, err error) {
 }
 
 // fill reads only if there may be something to read. Only whole stamps are passed on, so that the next read begins with a new one.
-func (f *Feed) fill(ctx context.Context, ceiling stages.Micros, unread bool) (due bool, err error) {
+func (f *Feed) fill(ctx context.Context, ceiling record.Micros, unread bool) (due bool, err error) {
 	batch, more := stages.Batch{Ceiling: ceiling}, false
 	if from := f.filler.From(); unread && from < ceiling {
 		for h, err := range f.d.o.Log.Headers(ctx, f.queue, from, ceiling) {
@@ -283,7 +285,7 @@ func (f *Feed) Done() {
 //
 // If a queue is not due, the last look has shown that it has nothing unread up to the safe time of that look, which is a guard above that look's
 // ceiling. So an idle queue follows the present ceiling between looks, and its lag does not depend on when the log's clock happens to step.
-func (f *Feed) Through() (through stages.Micros, ok bool) {
+func (f *Feed) Through() (through record.Micros, ok bool) {
 	from, ceiling := f.filler.From(), f.d.ceiling()
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()

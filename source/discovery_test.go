@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"queen/internal/record"
 	"queen/source"
 	"queen/stages"
 )
@@ -19,7 +20,7 @@ const guard = 5 * time.Microsecond
 type watched struct {
 	*source.Discovery
 	log     *memLog
-	started []stages.QueueID
+	started []record.QueueID
 }
 
 func newWatched(t *testing.T, log *memLog) *watched {
@@ -32,7 +33,7 @@ func newWatched(t *testing.T, log *memLog) *watched {
 
 // bucket is a window that is due at a weight of 100. It records every batch as text.
 type bucket struct {
-	from   stages.Micros
+	from   record.Micros
 	weight int64
 	got    strings.Builder
 	err    error
@@ -40,7 +41,7 @@ type bucket struct {
 
 var _ source.Filler = (*bucket)(nil)
 
-func (b *bucket) From() stages.Micros { return b.from }
+func (b *bucket) From() record.Micros { return b.from }
 func (b *bucket) Open() bool          { return b.weight > 0 }
 func (b *bucket) Fill(in stages.Batch) (bool, error) {
 	b.got.WriteString(text(in))
@@ -57,7 +58,7 @@ func (b *bucket) take() string {
 }
 
 // watch adds a queue without a pipeline.
-func (w *watched) watch(q stages.QueueID, from stages.Micros) (*source.Feed, *bucket) {
+func (w *watched) watch(q record.QueueID, from record.Micros) (*source.Feed, *bucket) {
 	b := &bucket{from: from}
 	f := w.Watch(q, b, func() { w.started = append(w.started, q) })
 	f.Done()
@@ -65,7 +66,7 @@ func (w *watched) watch(q stages.QueueID, from stages.Micros) (*source.Feed, *bu
 }
 
 // look performs one look at the given safe time, and returns what was started.
-func (w *watched) look(t *testing.T, safe stages.Micros) []stages.QueueID {
+func (w *watched) look(t *testing.T, safe record.Micros) []record.QueueID {
 	w.log.tick(safe)
 	w.started = nil
 	if err := w.Look(t.Context()); err != nil {
@@ -78,11 +79,11 @@ func (w *watched) look(t *testing.T, safe stages.Micros) []stages.QueueID {
 func TestThroughBetweenLooks(t *testing.T) {
 	log := newLog()
 	w := newWatched(t, log)
-	idle, _ := w.watch(1, stages.Beginning)
+	idle, _ := w.watch(1, record.Beginning)
 	w.look(t, 20)
 	w.look(t, 40)
 	log.push(1, 41, 1)
-	for _, c := range []struct{ safe, want stages.Micros }{{41, 36}, {44, 39}, {45, 40}, {46, 40}, {100, 40}} {
+	for _, c := range []struct{ safe, want record.Micros }{{41, 36}, {44, 39}, {45, 40}, {46, 40}, {100, 40}} {
 		log.tick(c.safe)
 		if through, ok := idle.Through(); !ok || through != c.want {
 			t.Errorf("safe %d: through %d %v, want %d", c.safe, through, ok, c.want)
@@ -97,8 +98,8 @@ func TestDiscovery(t *testing.T) {
 	w := newWatched(t, log)
 	one, _ := w.watch(1, 10)
 	two, second := w.watch(2, 15)
-	three, third := w.watch(3, stages.Beginning)
-	step := func(safe stages.Micros, want ...stages.QueueID) {
+	three, third := w.watch(3, record.Beginning)
+	step := func(safe record.Micros, want ...record.QueueID) {
 		t.Helper()
 		if got := w.look(t, safe); !slices.Equal(got, want) {
 			t.Errorf("safe %d: started %v, want %v", safe, got, want)
@@ -164,16 +165,16 @@ func TestDiscovery(t *testing.T) {
 // Discovery reads a backlog in whole stamps, up to some thousand appends, and leaves the rest to the pipeline.
 func TestDiscoveryLeavesABacklog(t *testing.T) {
 	log := newLog()
-	for i := range stages.Micros(5000) {
+	for i := range record.Micros(5000) {
 		log.push(1, 10+i/3, 0)
 	}
 	w := newWatched(t, log)
 	f, b := w.watch(1, 0)
-	if got := w.look(t, 1_000_000); !slices.Equal(got, []stages.QueueID{1}) {
+	if got := w.look(t, 1_000_000); !slices.Equal(got, []record.QueueID{1}) {
 		t.Errorf("started %v", got)
 	}
 	n := strings.Count(b.take(), ":")
-	if n < 4096 || n%3 != 0 || n == 5000 || b.from != 10+stages.Micros(n)/3 {
+	if n < 4096 || n%3 != 0 || n == 5000 || b.from != 10+record.Micros(n)/3 {
 		t.Errorf("%d marks, filled up to %d", n, b.from)
 	}
 	if due, err := f.Fill(t.Context()); due || err != nil {
@@ -205,8 +206,8 @@ func TestDiscoveryStartsAgain(t *testing.T) {
 	log.push(1, 10, 100)
 	w := newWatched(t, log)
 	f, _ := w.watch(1, 0)
-	for i := range stages.Micros(3) {
-		if got := w.look(t, 100+2*i); !slices.Equal(got, []stages.QueueID{1}) {
+	for i := range record.Micros(3) {
+		if got := w.look(t, 100+2*i); !slices.Equal(got, []record.QueueID{1}) {
 			t.Errorf("started %v", got)
 		}
 		if got := w.look(t, 101+2*i); len(got) != 0 {
@@ -222,10 +223,10 @@ func TestDiscoveryAsksOnce(t *testing.T) {
 	log.push(1, 10, 1)
 	w := newWatched(t, log)
 	w.watch(1, 0)
-	for _, safe := range []stages.Micros{100, 110, 120} {
+	for _, safe := range []record.Micros{100, 110, 120} {
 		w.look(t, safe)
 	}
-	if want := []stages.Micros{11, 101, 111}; !slices.Equal(log.since, want) {
+	if want := []record.Micros{11, 101, 111}; !slices.Equal(log.since, want) {
 		t.Errorf("asked for %v, want %v", log.since, want)
 	}
 }
@@ -246,7 +247,7 @@ func TestDiscoveryErrors(t *testing.T) {
 	log.fail(nil)
 	log.push(1, 10, 1)
 	b.err = fault
-	if got := w.look(t, 100); !slices.Equal(got, []stages.QueueID{1}) {
+	if got := w.look(t, 100); !slices.Equal(got, []record.QueueID{1}) {
 		t.Errorf("after a failed look: started %v", got)
 	}
 	for _, o := range []source.Options{
@@ -267,7 +268,7 @@ func TestDiscoveryReplaces(t *testing.T) {
 	w.watch(1, 0)
 	old.Done()
 	old.Close()
-	if got := w.look(t, 100); !slices.Equal(got, []stages.QueueID{1}) {
+	if got := w.look(t, 100); !slices.Equal(got, []record.QueueID{1}) {
 		t.Errorf("started %v", got)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/source"
 	"queen/stages"
 	"queen/window"
@@ -12,8 +14,8 @@ import (
 
 // queue is what a sink keeps for one queue: its position, and how its pipeline runs.
 type queue struct {
-	log    stages.Log
-	id     stages.QueueID
+	log    sinkapi.Log
+	id     record.QueueID
 	guard  time.Duration
 	cutter *window.Cutter
 	feed   *source.Feed
@@ -68,7 +70,7 @@ func ExampleDiscovery() {
 		panic(err)
 	}
 	q.feed.Done()
-	look := func(safe stages.Micros) {
+	look := func(safe record.Micros) {
 		log.tick(safe)
 		if err := d.Look(ctx); err != nil { // a sink calls d.Run instead
 			panic(err)

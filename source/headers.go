@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
@@ -12,9 +14,9 @@ const BatchMarks = 1024
 
 // Headers reads the append headers of one queue for one pipeline: everything from the queue's position up to the ceiling, once.
 type Headers struct {
-	Log   stages.Log
-	Queue stages.QueueID
-	From  stages.Micros // the first stamp to read: window.Cutter.From
+	Log   sinkapi.Log
+	Queue record.QueueID
+	From  record.Micros // the first stamp to read: window.Cutter.From
 	Guard time.Duration // how far the ceiling stays below the safe time
 	Batch int           // marks in a batch at most; 0 = BatchMarks
 
@@ -49,7 +51,7 @@ func (h Headers) stopped() bool {
 }
 
 // look emits the appends with From <= TS < ceiling. When the drain begins it stops early, with no batch that claims the ceiling.
-func (h Headers) look(ctx context.Context, ceiling stages.Micros, emit func(stages.Batch) error) error {
+func (h Headers) look(ctx context.Context, ceiling record.Micros, emit func(stages.Batch) error) error {
 	var marks []stages.Mark
 	if h.From < ceiling {
 		for header, err := range h.Log.Headers(ctx, h.Queue, h.From, ceiling) {

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"queen/internal/record"
 	"queen/source"
 	"queen/stages"
 )
@@ -41,11 +42,11 @@ func text(b stages.Batch) string {
 func TestHeaders(t *testing.T) {
 	log := newLog()
 	for i := range 5 {
-		log.push(1, stages.Micros(10+i/2*10), int32(i)) // 10 10 20 20 30
+		log.push(1, record.Micros(10+i/2*10), int32(i)) // 10 10 20 20 30
 	}
 	h := source.Headers{Log: log, Queue: 1, From: 10, Guard: 5 * time.Microsecond, Batch: 3}
 	for _, step := range []struct {
-		safe stages.Micros
+		safe record.Micros
 		want string
 	}{
 		{30, "[10:0 10:1 20:2 <20][20:3 <25]"},
@@ -66,11 +67,11 @@ func TestHeadersFrom(t *testing.T) {
 	log.push(1, 20, 2)
 	log.push(1, 30, 3)
 	for _, c := range []struct {
-		from  stages.Micros
+		from  record.Micros
 		guard time.Duration
 		want  string
 	}{
-		{stages.Beginning, 0, "[10:1 20:2 <30]"},
+		{record.Beginning, 0, "[10:1 20:2 <30]"},
 		{20, 0, "[20:2 <30]"},
 		{21, 0, "[<30]"},
 		{1000, 0, "[<30]"}, // a redo ends above what this node has applied
@@ -92,7 +93,7 @@ func TestHeadersDrainInBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, drain := newLog(), make(chan struct{})
 		for i := range 100 {
-			log.push(1, stages.Micros(i), 1)
+			log.push(1, record.Micros(i), 1)
 		}
 		var got []stages.Batch
 		h := source.Headers{Log: log, Queue: 1, Batch: 10, Drain: drain}

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"queen/internal/record"
 	"queen/source"
 	"queen/stages"
 	"queen/window"
@@ -29,7 +30,7 @@ func TestLife(t *testing.T) {
 func life(t *testing.T, rng *rand.Rand) {
 	const guard = 5 * time.Second
 	log, start := newLog(), time.Now()
-	clock := func() stages.Micros { return stages.Micros(0).Add(time.Since(start)) }
+	clock := func() record.Micros { return record.Micros(0).Add(time.Since(start)) }
 	ctx, cancel := context.WithCancel(t.Context())
 	d, err := source.NewDiscovery(source.Options{Log: log, Guard: guard, Interval: 2 * time.Second})
 	if err != nil {
@@ -39,7 +40,7 @@ func life(t *testing.T, rng *rand.Rand) {
 	running, fault, luck := 0, errors.New("fault"), rand.New(rand.NewPCG(rng.Uint64(), 4))
 	q := &queue{log: log, id: 1, guard: guard}
 	rules := window.Rules{Target: 200, MaxAge: time.Minute, Align: window.Hour, MaxAppends: 50}
-	position, k := stages.Beginning, uint64(1)
+	position, k := record.Beginning, uint64(1)
 	adopt := func() { // as after every failure: the filled window is dropped
 		if q.cutter, err = window.New(rules, position, k, nil); err != nil {
 			t.Error(err)
@@ -97,8 +98,8 @@ func life(t *testing.T, rng *rand.Rand) {
 	checkWindows(t, log.appends[1], windows)
 }
 
-func checkWindows(t *testing.T, appends []stages.Header, windows []stages.Window) {
-	end, k, n := stages.Beginning, uint64(1), 0
+func checkWindows(t *testing.T, appends []record.Header, windows []stages.Window) {
+	end, k, n := record.Beginning, uint64(1), 0
 	for _, w := range windows {
 		if w.Start != end || w.K != k {
 			t.Errorf("window %+v comes after %d", w, end)
@@ -123,9 +124,9 @@ func TestIdleQueues(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := runtime.NumGoroutine()
-	for q := range stages.QueueID(10_000) {
-		log.push(q, stages.Micros(q), 1)
-		position := stages.Micros(q) + 1
+	for q := range record.QueueID(10_000) {
+		log.push(q, record.Micros(q), 1)
+		position := record.Micros(q) + 1
 		if q%2 == 0 {
 			position-- // half of them have a record in a window that is not due
 		}
@@ -139,7 +140,7 @@ func TestIdleQueues(t *testing.T) {
 		}
 		f.Done()
 	}
-	for i := range stages.Micros(3) {
+	for i := range record.Micros(3) {
 		log.tick(20_000 + i)
 		if err := d.Look(t.Context()); err != nil {
 			t.Fatal(err)

@@ -10,35 +10,36 @@ import (
 
 	"go.uber.org/goleak"
 
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // memLog is an in-memory log with only the methods that source needs.
 type memLog struct {
-	stages.Log // nil = any other call is an error of the test
+	sinkapi.Log // nil = any other call is an error of the test
 
 	mu      sync.Mutex
-	safe    stages.Micros
-	appends map[stages.QueueID][]stages.Header
+	safe    record.Micros
+	appends map[record.QueueID][]record.Header
 	fault   error           // returned by Moved and Headers if set
-	since   []stages.Micros // arguments of Moved
+	since   []record.Micros // arguments of Moved
 	reads   int             // number of calls of Headers
 }
 
-func newLog() *memLog { return &memLog{appends: map[stages.QueueID][]stages.Header{}} }
+func newLog() *memLog { return &memLog{appends: map[record.QueueID][]record.Header{}} }
 
 // push adds an append and moves the safe time to its stamp.
-func (l *memLog) push(q stages.QueueID, ts stages.Micros, weight int32) {
+func (l *memLog) push(q record.QueueID, ts record.Micros, weight int32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.appends[q] = append(l.appends[q], stages.Header{TS: ts, Count: 1, Weight: weight})
+	l.appends[q] = append(l.appends[q], record.Header{TS: ts, Count: 1, Weight: weight})
 	l.safe = ts
 }
 
 // tick moves the safe time.
-func (l *memLog) tick(ts stages.Micros) {
+func (l *memLog) tick(ts record.Micros) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.safe = max(l.safe, ts)
@@ -50,20 +51,20 @@ func (l *memLog) fail(err error) {
 	l.fault = err
 }
 
-func (l *memLog) Safe() stages.Micros {
+func (l *memLog) Safe() record.Micros {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.safe
 }
 
-func (l *memLog) Moved(_ context.Context, since stages.Micros) ([]stages.QueueID, stages.Micros, error) {
+func (l *memLog) Moved(_ context.Context, since record.Micros) ([]record.QueueID, record.Micros, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.since = append(l.since, since)
 	if l.fault != nil {
 		return nil, 0, l.fault
 	}
-	var moved []stages.QueueID
+	var moved []record.QueueID
 	for q, hs := range l.appends {
 		if hs[len(hs)-1].TS >= since {
 			moved = append(moved, q)
@@ -72,19 +73,19 @@ func (l *memLog) Moved(_ context.Context, since stages.Micros) ([]stages.QueueID
 	return moved, l.safe, nil
 }
 
-func (l *memLog) Headers(_ context.Context, q stages.QueueID, from, before stages.Micros) iter.Seq2[stages.Header, error] {
+func (l *memLog) Headers(_ context.Context, q record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error] {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reads++
 	hs, fault := l.appends[q], l.fault
-	at := func(ts stages.Micros) int {
-		i, _ := slices.BinarySearchFunc(hs, ts, func(h stages.Header, ts stages.Micros) int { return cmp.Compare(h.TS, ts) })
+	at := func(ts record.Micros) int {
+		i, _ := slices.BinarySearchFunc(hs, ts, func(h record.Header, ts record.Micros) int { return cmp.Compare(h.TS, ts) })
 		return i
 	}
 	part := slices.Clone(hs[at(from):max(at(from), at(before))])
-	return func(yield func(stages.Header, error) bool) {
+	return func(yield func(record.Header, error) bool) {
 		if fault != nil {
-			yield(stages.Header{}, fault)
+			yield(record.Header{}, fault)
 			return
 		}
 		for _, h := range part {

@@ -19,6 +19,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"queen/internal/secret"
 )
 
 // Client is one bucket. It is safe for concurrent use. Each call makes up to Attempts attempts with waits between them and then
@@ -38,9 +40,9 @@ type ClientOptions struct {
 	Region    string // the region that requests are signed for
 	Bucket    string
 	AccessKey string
-	SecretKey Secret
+	SecretKey secret.String
 	// SessionToken belongs to temporary keys.
-	SessionToken Secret
+	SessionToken secret.String
 	// Ambient uses the credentials of this process instead of given ones (credentials.go). They belong to the operator: never write with them to a
 	// bucket that somebody else names.
 	Ambient   bool
@@ -58,14 +60,6 @@ type ClientOptions struct {
 	Random         func() float64                                                    // in [0, 1), for waits; math/rand/v2
 	Wanted         func() bool                                                       // see retry.go: somebody waits for what the caller holds; nil = never
 }
-
-// Secret is a string that is never printed.
-type Secret string
-
-// String, GoString and MarshalText hide the secret from every way of printing it.
-func (Secret) String() string               { return "***" }
-func (Secret) GoString() string             { return `"***"` }
-func (Secret) MarshalText() ([]byte, error) { return []byte("***"), nil }
 
 const (
 	dialTimeout = 5 * time.Second

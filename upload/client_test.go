@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/fakes3"
+	"queen/internal/testutil/fakes3"
 )
 
 // P18: an attempt has a time limit if the store accepts it and never answers, never reads, or stops reading in the middle of a body.

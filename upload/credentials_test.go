@@ -17,7 +17,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 
-	"queen/internal/fakes3"
+	"queen/internal/testutil/fakes3"
 )
 
 // alone removes all credentials from the test's environment: variables, files of the machine, and the metadata service.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"queen/internal/fakes3"
+	"queen/internal/testutil/fakes3"
 )
 
 // Each failure is classified as retryable or not, and its error says what to do (contract B8).

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/fakes3"
+	"queen/internal/testutil/fakes3"
 )
 
 // B8: if the clock is off by an hour, the client learns the store's time from the first refusal. Later requests are signed with it and accepted.

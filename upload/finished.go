@@ -10,6 +10,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
@@ -26,7 +28,7 @@ type Identity struct{ Sink, Tenant, Queue string }
 //
 // `at` is compared because an intent that is rewritten for another encoder gets a new one, and the manifest of the first encoder must not stand for
 // the objects of the second.
-func (c *Client) Finished(ctx context.Context, id Identity, in stages.Intent) (*stages.Uploaded, bool, error) {
+func (c *Client) Finished(ctx context.Context, id Identity, in sinkapi.Intent) (*stages.Uploaded, bool, error) {
 	key := ManifestKey(in.Prefix, id.Tenant, id.Queue, in.K)
 	m, found, err := c.manifest(ctx, key)
 	if err != nil || !found {
@@ -37,7 +39,7 @@ func (c *Client) Finished(ctx context.Context, id Identity, in stages.Intent) (*
 	}
 	up := &stages.Uploaded{Manifest: key, Records: m.Records, Bytes: m.Bytes}
 	for _, l := range m.Lost {
-		up.Lost = append(up.Lost, stages.Range{Partition: l.Partition, From: l.From, To: l.To})
+		up.Lost = append(up.Lost, record.Range{Partition: l.Partition, From: l.From, To: l.To})
 	}
 	return up, true, nil
 }
@@ -45,7 +47,7 @@ func (c *Client) Finished(ctx context.Context, id Identity, in stages.Intent) (*
 // OtherLife reports whether window k has a manifest that the present life of the queue cannot have written. If this life has no intent of that window
 // (own is nil), that is any manifest; otherwise one with other bounds, of another sink, tenant or queue, or one that cannot be read. Overwriting it
 // would take windows out of the lake. 403 AccessDenied counts as absent, as in Finished; any other failure is an error.
-func (c *Client) OtherLife(ctx context.Context, id Identity, prefix string, k uint64, own *stages.Intent) (key string, other bool, err error) {
+func (c *Client) OtherLife(ctx context.Context, id Identity, prefix string, k uint64, own *sinkapi.Intent) (key string, other bool, err error) {
 	key = ManifestKey(prefix, id.Tenant, id.Queue, k)
 	m, found, err := c.manifest(ctx, key)
 	if err != nil || !found || own == nil {
@@ -108,11 +110,11 @@ func hidden(err error) error {
 }
 
 // concerns reports whether a manifest describes the window of an intent, in whatever format it was written.
-func (m *Manifest) concerns(id Identity, in stages.Intent) bool {
+func (m *Manifest) concerns(id Identity, in sinkapi.Intent) bool {
 	return m.Sink == id.Sink && m.Tenant == id.Tenant && m.Queue == id.Queue && m.K == in.K && m.Start == in.Start && m.End == in.End
 }
 
-func (m *Manifest) matches(id Identity, in stages.Intent) bool {
+func (m *Manifest) matches(id Identity, in sinkapi.Intent) bool {
 	return m.concerns(id, in) &&
 		m.Format == in.Format && m.Compression == in.Compression && m.Layout == in.Layout &&
 		m.Writer == in.Writer && m.CommittedAt == in.At

@@ -13,7 +13,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"queen/internal/fakes3"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/fakes3"
 	"queen/stages"
 )
 
@@ -122,8 +124,8 @@ func chunked(data []byte, size int) [][]byte {
 	return slices.Collect(slices.Chunk(data, size))
 }
 
-func testIntent() stages.Intent {
-	return stages.Intent{
+func testIntent() sinkapi.Intent {
+	return sinkapi.Intent{
 		K: 1, Start: 1791007200000000, End: 1791009458377855, At: "2026-10-03T06:37:44.741000Z",
 		Format: "jsonl", Compression: "zstd", Level: 3, Layout: "merged", Align: "hour", Prefix: "queen",
 		Writer: "queen-s3/2.0.0 jsonl+zstd", Encoder: "test",
@@ -131,11 +133,11 @@ func testIntent() stages.Intent {
 }
 
 func testJob() *stages.Job {
-	return &stages.Job{Queue: stages.QueueInfo{ID: 1, Name: "orders"}, Intent: testIntent()}
+	return &stages.Job{Queue: sinkapi.QueueInfo{ID: 1, Name: "orders"}, Intent: testIntent()}
 }
 
 const (
-	testTenant   = stages.DefaultTenant
+	testTenant   = record.DefaultTenant
 	testData     = "queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=2026-10-03/hour=06/w-0000000001-1791007200000000-1791009458377855.jsonl.zst"
 	testManifest = "queen/_queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/windows/0000000001.json"
 )

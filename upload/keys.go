@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
@@ -31,12 +33,12 @@ type Names struct {
 	Ext           string         // extension of the format, without its dot
 	Object        *stages.Object // which of the window's objects; nil = its only one
 	// First is the lowest stamp of the window. It matters only if the intent has no start of its own; Beginning = there is no record.
-	First stages.Micros
+	First record.Micros
 }
 
 // DataKey is the key of a data object of a window (docs/formats.md 7.1). It depends on the intent and the names alone, never on
 // the time of day.
-func DataKey(in stages.Intent, n Names) (string, error) {
+func DataKey(in sinkapi.Intent, n Names) (string, error) {
 	stem, err := dataStem(in, n)
 	if err != nil {
 		return "", err
@@ -51,8 +53,8 @@ func DataKey(in stages.Intent, n Names) (string, error) {
 }
 
 // DataPattern is a glob that matches the keys of all data objects of a window, and of no other. It fails if DataKey would fail for any names.
-func DataPattern(in stages.Intent, tenant, queue string) (string, error) {
-	stem, err := dataStem(in, Names{Tenant: tenant, Queue: queue, First: stages.Beginning})
+func DataPattern(in sinkapi.Intent, tenant, queue string) (string, error) {
+	stem, err := dataStem(in, Names{Tenant: tenant, Queue: queue, First: record.Beginning})
 	if in.Layout == "per-partition" {
 		return stem + "-p-*", err
 	}
@@ -60,19 +62,19 @@ func DataPattern(in stages.Intent, tenant, queue string) (string, error) {
 }
 
 // dataStem is what the keys of all data objects of a window begin with.
-func dataStem(in stages.Intent, n Names) (string, error) {
+func dataStem(in sinkapi.Intent, n Names) (string, error) {
 	if in.Layout != "merged" && in.Layout != "per-partition" {
 		return "", fmt.Errorf("window %d: layout %q is not known to this version of queen: the one that began the window, or a newer one, has to finish it", in.K, in.Layout)
 	}
 	at := in.Start
-	if at == stages.Beginning { // no cutter of ours shows such a start
-		if at = n.First; at == stages.Beginning {
+	if at == record.Beginning { // no cutter of ours shows such a start
+		if at = n.First; at == record.Beginning {
 			at = in.End
 		}
 	}
 	iso := max(at, 0).ISO()
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s/tenant=%s/queue=%s/dt=%s/", in.Prefix, stages.Esc(n.Tenant), stages.Esc(n.Queue), iso[:len("2006-01-02")])
+	fmt.Fprintf(&b, "%s/tenant=%s/queue=%s/dt=%s/", in.Prefix, record.Esc(n.Tenant), record.Esc(n.Queue), iso[:len("2006-01-02")])
 	switch in.Align {
 	case "day":
 	case "hour", "none":
@@ -86,7 +88,7 @@ func dataStem(in stages.Intent, n Names) (string, error) {
 
 // escPartition is a partition name as it stands in a key.
 func escPartition(name string) string {
-	esc := stages.Esc(name)
+	esc := record.Esc(name)
 	if len(esc) <= maxPartition {
 		return esc
 	}
@@ -96,12 +98,12 @@ func escPartition(name string) string {
 
 // ManifestKey is the key of the manifest of window k.
 func ManifestKey(prefix, tenant, queue string, k uint64) string {
-	return fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/windows/%010d.json", prefix, stages.Esc(tenant), stages.Esc(queue), k)
+	return fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/windows/%010d.json", prefix, record.Esc(tenant), record.Esc(queue), k)
 }
 
 // CheckpointKey is the key of the checkpoint of window k.
 func CheckpointKey(prefix, tenant, queue string, k uint64) string {
-	return fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/checkpoint/%010d.json.zst", prefix, stages.Esc(tenant), stages.Esc(queue), k)
+	return fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/checkpoint/%010d.json.zst", prefix, record.Esc(tenant), record.Esc(queue), k)
 }
 
 // KeyError says why no store would take the keys of a queue.
@@ -116,7 +118,7 @@ func (e *KeyError) Error() string { return fmt.Sprintf("queue %q: %s", e.Queue, 
 // store would refuse one (contract B9): over 1024 bytes in all, or a segment between slashes over 255. Whatever partitions come later, their names
 // make no key longer.
 func CheckNames(prefix, tenant, queue, layout string) error {
-	in := stages.Intent{K: 1<<64 - 1, Start: 1<<63 - 1, End: 1<<63 - 1, Prefix: prefix, Align: "hour", Layout: layout}
+	in := sinkapi.Intent{K: 1<<64 - 1, Start: 1<<63 - 1, End: 1<<63 - 1, Prefix: prefix, Align: "hour", Layout: layout}
 	names := Names{Tenant: tenant, Queue: queue, Ext: worstExt}
 	if layout == "per-partition" {
 		names.Object = &stages.Object{Partition: strings.Repeat("p", maxPartition), First: 1<<63 - 1, Last: 1<<63 - 1}

@@ -10,12 +10,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // Keys are those of the published example and its variants.
 func TestKeys(t *testing.T) {
-	key := func(change func(*stages.Intent)) string {
+	key := func(change func(*sinkapi.Intent)) string {
 		in := testIntent()
 		change(&in)
 		k, err := DataKey(in, Names{Tenant: testTenant, Queue: "orders", Ext: "jsonl.zst"})
@@ -28,11 +29,11 @@ func TestKeys(t *testing.T) {
 	for _, c := range []struct {
 		name, got, want string
 	}{
-		{"hour", key(func(*stages.Intent) {}), testData},
-		{"day", key(func(in *stages.Intent) { in.Align = "day" }), root + "dt=2026-10-03/w-0000000001-1791007200000000-1791009458377855.jsonl.zst"},
-		{"none", key(func(in *stages.Intent) { in.Align = "none" }), testData},
-		{"last microsecond of a day", key(func(in *stages.Intent) { in.Start = 1791071999999999 }), root + "dt=2026-10-03/hour=23/w-0000000001-1791071999999999-1791009458377855.jsonl.zst"},
-		{"before the epoch", key(func(in *stages.Intent) { in.Start, in.End = stages.Beginning, -1 }), root + "dt=1970-01-01/hour=00/w-0000000001-0000000000000000-0000000000000000.jsonl.zst"},
+		{"hour", key(func(*sinkapi.Intent) {}), testData},
+		{"day", key(func(in *sinkapi.Intent) { in.Align = "day" }), root + "dt=2026-10-03/w-0000000001-1791007200000000-1791009458377855.jsonl.zst"},
+		{"none", key(func(in *sinkapi.Intent) { in.Align = "none" }), testData},
+		{"last microsecond of a day", key(func(in *sinkapi.Intent) { in.Start = 1791071999999999 }), root + "dt=2026-10-03/hour=23/w-0000000001-1791071999999999-1791009458377855.jsonl.zst"},
+		{"before the epoch", key(func(in *sinkapi.Intent) { in.Start, in.End = record.Beginning, -1 }), root + "dt=1970-01-01/hour=00/w-0000000001-0000000000000000-0000000000000000.jsonl.zst"},
 		{"manifest", ManifestKey("queen", testTenant, "orders", 1), testManifest},
 		{"prefix and escapes", ManifestKey("a/b", "t/1", "q=%2F", 12345678901), "a/b/_queen/tenant=t%2F1/queue=q%3D%252F/windows/12345678901.json"},
 	} {
@@ -40,8 +41,8 @@ func TestKeys(t *testing.T) {
 			t.Errorf("%s:\n%s\n%s", c.name, c.got, c.want)
 		}
 	}
-	for _, change := range []func(*stages.Intent){
-		func(in *stages.Intent) { in.Align = "week" }, func(in *stages.Intent) { in.Layout = "by-hour" },
+	for _, change := range []func(*sinkapi.Intent){
+		func(in *sinkapi.Intent) { in.Align = "week" }, func(in *sinkapi.Intent) { in.Layout = "by-hour" },
 	} {
 		in := testIntent()
 		change(&in)
@@ -96,7 +97,7 @@ func TestP15LongNames(t *testing.T) {
 }
 
 func goldenManifest() *Manifest {
-	ts := stages.Micros(1791009457501942)
+	ts := record.Micros(1791009457501942)
 	return &Manifest{
 		Sink: "default", Tenant: testTenant, Queue: "orders", K: 1, Start: 1791007200000000, End: 1791009458377855,
 		Format: "jsonl", Compression: "zstd", Layout: "merged",

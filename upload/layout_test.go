@@ -11,8 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/fakes3"
-	"queen/internal/rounds"
+	"queen/internal/record"
+	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/stages"
 )
 
@@ -61,7 +62,7 @@ func (s *spread) send(ctx context.Context, st *Stage, pool *stages.Chunks, most 
 			in.Object = &o.of
 			if j == len(chunks)-1 {
 				in.Cut, in.End = i < len(s.objects)-1, i == len(s.objects)-1
-				in.Stats = stages.Stats{Records: o.of.Last - o.of.First + 1, Partitions: 1, MinTS: stages.Micros(1791009457000000 + i), MaxTS: stages.Micros(1791009457500000 - i)}
+				in.Stats = stages.Stats{Records: o.of.Last - o.of.First + 1, Partitions: 1, MinTS: record.Micros(1791009457000000 + i), MaxTS: record.Micros(1791009457500000 - i)}
 			}
 			if most != nil {
 				most()
@@ -140,13 +141,13 @@ func TestPartitionKeys(t *testing.T) {
 func TestPathTime(t *testing.T) {
 	const first, end = 1791003600000000, 1791093600000000 // 2026-10-03T05:00, 2026-10-04T06:00
 	for _, c := range []struct {
-		start, first stages.Micros
+		start, first record.Micros
 		align, want  string
 	}{
 		{1791007200000000, first, "hour", "dt=2026-10-03/hour=06/w-0000000001-1791007200000000-"}, {1791007200000000, first, "day", "dt=2026-10-03/w-0000000001-1791007200000000-"},
 		{1791007200000000, first, "none", "dt=2026-10-03/hour=06/w-0000000001-1791007200000000-"}, {-5, first, "hour", "dt=1970-01-01/hour=00/w-0000000001-0000000000000000-"},
-		{stages.Beginning, first, "hour", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"}, {stages.Beginning, first, "day", "dt=2026-10-03/w-0000000001-0000000000000000-"},
-		{stages.Beginning, first, "none", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"}, {stages.Beginning, stages.Beginning, "hour", "dt=2026-10-04/hour=06/w-0000000001-0000000000000000-"},
+		{record.Beginning, first, "hour", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"}, {record.Beginning, first, "day", "dt=2026-10-03/w-0000000001-0000000000000000-"},
+		{record.Beginning, first, "none", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"}, {record.Beginning, record.Beginning, "hour", "dt=2026-10-04/hour=06/w-0000000001-0000000000000000-"},
 	} {
 		for _, layout := range []string{"merged", "per-partition"} {
 			in, names := testIntent(), Names{Tenant: testTenant, Queue: "orders", Ext: "jsonl", First: c.first}
@@ -159,7 +160,7 @@ func TestPathTime(t *testing.T) {
 			if got, err := DataKey(in, names); err != nil || got != want+".jsonl" {
 				t.Errorf("%v %s: %s %v", c, layout, got, err)
 			}
-			if pattern, err := DataPattern(in, testTenant, "orders"); err != nil || !strings.HasSuffix(pattern, "*") || c.start != stages.Beginning && !strings.HasPrefix(want, strings.TrimRight(pattern, ".*")) {
+			if pattern, err := DataPattern(in, testTenant, "orders"); err != nil || !strings.HasSuffix(pattern, "*") || c.start != record.Beginning && !strings.HasPrefix(want, strings.TrimRight(pattern, ".*")) {
 				t.Errorf("%v: %s %v", c, pattern, err)
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"queen/internal/jsontext"
+	"queen/internal/record"
 	"queen/stages"
 )
 
@@ -14,8 +15,8 @@ type Manifest struct {
 	Tenant      string        `json:"tenant"`
 	Queue       string        `json:"queue"`
 	K           uint64        `json:"k"`
-	Start       stages.Micros `json:"tStart"`
-	End         stages.Micros `json:"tEnd"`
+	Start       record.Micros `json:"tStart"`
+	End         record.Micros `json:"tEnd"`
 	Format      string        `json:"format"`
 	Compression string        `json:"compression"`
 	Layout      string        `json:"layout"`
@@ -24,8 +25,8 @@ type Manifest struct {
 	Bytes       int64         `json:"bytes"`
 	Partitions  int           `json:"partitions"`
 	// MinTS and MaxTS are nil in a window without a record.
-	MinTS       *stages.Micros `json:"minTs"`
-	MaxTS       *stages.Micros `json:"maxTs"`
+	MinTS       *record.Micros `json:"minTs"`
+	MaxTS       *record.Micros `json:"maxTs"`
 	Lost        []Lost         `json:"lost"`
 	Writer      string         `json:"writer"`
 	CommittedAt string         `json:"committedAt"` // the intent's `at`

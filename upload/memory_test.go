@@ -11,7 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/fakes3"
+	"queen/internal/record"
+	"queen/internal/testutil/fakes3"
 	"queen/stages"
 )
 
@@ -174,7 +175,7 @@ func TestManifestOfManyLosses(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
 		job := testJob()
 		for i := range 150_000 {
-			job.Listing.Lost = append(job.Listing.Lost, stages.Range{Partition: fmt.Sprint("partition ", i), From: int64(i), To: int64(2 * i)})
+			job.Listing.Lost = append(job.Listing.Lost, record.Range{Partition: fmt.Sprint("partition ", i), From: int64(i), To: int64(2 * i)})
 		}
 		s := newTestStage(b, 5*mib, nil)
 		first, second := stages.Chunk{Job: job, Data: []byte("a")}, stages.Chunk{Job: job, Data: []byte("b"), End: true}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"strconv"
 
+	"queen/internal/record"
 	"queen/stages"
 )
 
@@ -46,9 +47,9 @@ func readManifest(from io.Reader, object func(Object)) (*Manifest, error) {
 	p.literal(`,"partitions":`)
 	m.Partitions = int(p.integer())
 	if p.next(`,"minTs":`) {
-		m.MinTS = new(stages.Micros(p.integer()))
+		m.MinTS = new(record.Micros(p.integer()))
 		p.literal(`,"maxTs":`)
-		m.MaxTS = new(stages.Micros(p.integer()))
+		m.MaxTS = new(record.Micros(p.integer()))
 	}
 	p.literal(`,"lost":[`)
 	for begin := p.read; p.more('{', ']') && p.read-begin < maxLost; {
@@ -88,9 +89,9 @@ func (p *manifestParser) head(m *Manifest) {
 	p.check(err == nil && strconv.FormatUint(k, 10) == string(p.raw))
 	m.K = k
 	p.literal(`,"tStart":`)
-	m.Start = stages.Micros(p.integer())
+	m.Start = record.Micros(p.integer())
 	p.literal(`,"tEnd":`)
-	m.End = stages.Micros(p.integer())
+	m.End = record.Micros(p.integer())
 	for _, f := range []struct {
 		before string
 		into   *string

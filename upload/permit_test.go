@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/fakes3"
+	"queen/internal/testutil/fakes3"
 )
 
 // P31: each attempt of each request needs a permit, also a retry. Without one it is not sent.

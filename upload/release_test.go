@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/fakes3"
+	"queen/internal/testutil/fakes3"
 	"queen/stages"
 )
 

@@ -27,7 +27,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
-	"queen/internal/fakes3"
+	"queen/internal/testutil/fakes3"
 	"queen/stages"
 )
 

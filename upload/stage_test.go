@@ -13,7 +13,9 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"queen/internal/fakes3"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/fakes3"
 	"queen/stages"
 )
 
@@ -37,7 +39,7 @@ func TestTranscripts(t *testing.T) {
 			job := testJob()
 			job.Redo = d.HasArg("redo")
 			if d.HasArg("lost") {
-				job.Listing.Lost = []stages.Range{{Partition: `p"1`, From: 0, To: 59}}
+				job.Listing.Lost = []record.Range{{Partition: `p"1`, From: 0, To: 59}}
 			}
 			var mu sync.Mutex
 			s := newTestStage(b, int64(threshold), func(point string) {
@@ -275,7 +277,7 @@ func TestFinished(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
-		look := func(id Identity, in stages.Intent) (bool, error) {
+		look := func(id Identity, in sinkapi.Intent) (bool, error) {
 			_, found, err := b.Finished(t.Context(), id, in)
 			return found, err
 		}
@@ -283,7 +285,7 @@ func TestFinished(t *testing.T) {
 			t.Errorf("nothing there: %v %v", found, err)
 		}
 		job := testJob()
-		job.Listing.Lost = []stages.Range{{Partition: "p", From: 1, To: 2}}
+		job.Listing.Lost = []record.Range{{Partition: "p", From: 1, To: 2}}
 		if _, err := send(t.Context(), newTestStage(b, 5<<20, nil), job, pattern(1000)); err != nil {
 			t.Fatal(err)
 		}
@@ -291,13 +293,13 @@ func TestFinished(t *testing.T) {
 		if err != nil || !found || up.Manifest != testManifest || up.Records != 3 || up.Bytes != 1000 || len(up.Lost) != 1 || up.Lost[0] != job.Listing.Lost[0] {
 			t.Fatalf("%+v %v %v", up, found, err)
 		}
-		for name, change := range map[string]func(id *Identity, in *stages.Intent){
-			"sink": func(id *Identity, _ *stages.Intent) { id.Sink = "other" }, "start": func(_ *Identity, in *stages.Intent) { in.Start-- },
-			"end": func(_ *Identity, in *stages.Intent) { in.End++ }, "format": func(_ *Identity, in *stages.Intent) { in.Format = "parquet" },
-			"codec": func(_ *Identity, in *stages.Intent) { in.Compression = "gzip" }, "layout": func(_ *Identity, in *stages.Intent) { in.Layout = "x" },
-			"writer": func(_ *Identity, in *stages.Intent) { in.Writer = "x" }, "at": func(_ *Identity, in *stages.Intent) { in.At = "2026-10-03T06:37:44.741001Z" },
-			"k": func(_ *Identity, in *stages.Intent) { in.K = 2 }, "queue": func(id *Identity, _ *stages.Intent) { id.Queue = "q" },
-			"tenant": func(id *Identity, _ *stages.Intent) { id.Tenant = "t" },
+		for name, change := range map[string]func(id *Identity, in *sinkapi.Intent){
+			"sink": func(id *Identity, _ *sinkapi.Intent) { id.Sink = "other" }, "start": func(_ *Identity, in *sinkapi.Intent) { in.Start-- },
+			"end": func(_ *Identity, in *sinkapi.Intent) { in.End++ }, "format": func(_ *Identity, in *sinkapi.Intent) { in.Format = "parquet" },
+			"codec": func(_ *Identity, in *sinkapi.Intent) { in.Compression = "gzip" }, "layout": func(_ *Identity, in *sinkapi.Intent) { in.Layout = "x" },
+			"writer": func(_ *Identity, in *sinkapi.Intent) { in.Writer = "x" }, "at": func(_ *Identity, in *sinkapi.Intent) { in.At = "2026-10-03T06:37:44.741001Z" },
+			"k": func(_ *Identity, in *sinkapi.Intent) { in.K = 2 }, "queue": func(id *Identity, _ *sinkapi.Intent) { id.Queue = "q" },
+			"tenant": func(id *Identity, _ *sinkapi.Intent) { id.Tenant = "t" },
 		} {
 			other, in := id, testIntent()
 			change(&other, &in)
@@ -342,7 +344,7 @@ func TestOtherLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
 		in := testIntent()
-		look := func(id Identity, own *stages.Intent) (bool, error) {
+		look := func(id Identity, own *sinkapi.Intent) (bool, error) {
 			_, other, err := b.OtherLife(t.Context(), id, in.Prefix, in.K, own)
 			return other, err
 		}
@@ -359,7 +361,7 @@ func TestOtherLife(t *testing.T) {
 		for _, c := range []struct {
 			name string
 			id   Identity
-			own  *stages.Intent
+			own  *sinkapi.Intent
 			want bool
 		}{
 			{"no intent", id, nil, true}, {"own", id, &in, false}, {"own, written otherwise", id, &written, false}, {"end", id, &ended, true},

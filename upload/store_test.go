@@ -9,13 +9,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"queen/internal/secret"
 )
 
 // realStore returns a client of a running store, whose address and keys are in the environment. test/e2e starts one and runs the tests of this file.
 func realStore(t *testing.T, change func(*ClientOptions)) *Client {
 	t.Helper()
 	o := ClientOptions{Endpoint: os.Getenv("STORE_ENDPOINT"), Region: "us-east-1", Bucket: os.Getenv("STORE_BUCKET"), AccessKey: os.Getenv("STORE_ACCESS_KEY"),
-		SecretKey: Secret(os.Getenv("STORE_SECRET_KEY")), PathStyle: true, Attempts: 1}
+		SecretKey: secret.String(os.Getenv("STORE_SECRET_KEY")), PathStyle: true, Attempts: 1}
 	if change != nil {
 		change(&o)
 	}

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/fakes3"
+	"queen/internal/testutil/fakes3"
 )
 
 // forever puts as the sink does: it repeats what may succeed later, after at least a second.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"queen/internal/record"
 	"queen/stages"
 )
 
@@ -94,7 +95,7 @@ func (w *current) open(of *stages.Object) error {
 	if w.obj != nil {
 		return nil
 	}
-	n := Names{Tenant: w.s.o.Tenant, Queue: w.job.Queue.Name, Ext: w.ext, Object: of, First: stages.Beginning}
+	n := Names{Tenant: w.s.o.Tenant, Queue: w.job.Queue.Name, Ext: w.ext, Object: of, First: record.Beginning}
 	if w.job.Listing.Records > 0 {
 		n.First = w.job.Listing.MinTS
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"queen/internal/fakes3"
+	"queen/internal/testutil/fakes3"
 )
 
 // P6: requests have no default checksums, trailers or chunked bodies of the SDK, which some stores refuse.

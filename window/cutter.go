@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
@@ -42,7 +44,7 @@ func (a Align) unit() time.Duration {
 }
 
 // floor is the last boundary at or below t; without boundaries, t itself.
-func (a Align) floor(t stages.Micros) stages.Micros {
+func (a Align) floor(t record.Micros) record.Micros {
 	if u := a.unit(); u > 0 {
 		return t.Floor(u)
 	}
@@ -80,28 +82,28 @@ type Cutter struct {
 
 	mu       sync.Mutex // Do and Drain run on one goroutine; status, Force and Limit come from others
 	k        uint64     // number of the next window
-	position stages.Micros
-	start    stages.Micros // position, or the last boundary stepped over; Beginning until the first stamp is known
-	boundary stages.Micros // the first boundary above start; the last moment there is when there is none
-	filter   stages.Micros // marks below it belong to windows of an earlier life
-	redo     *stages.Intent
+	position record.Micros
+	start    record.Micros // position, or the last boundary stepped over; Beginning until the first stamp is known
+	boundary record.Micros // the first boundary above start; the last moment there is when there is none
+	filter   record.Micros // marks below it belong to windows of an earlier life
+	redo     *sinkapi.Intent
 	force    stages.Reason // "" = none
 	paused   bool          // Do closes nothing
-	ceiling  stages.Micros
+	ceiling  record.Micros
 	open     sums    // appends below the ceiling
 	held     []group // stamps at or above the ceiling, in order
 }
 
 // sums is what is kept of the open window.
 type sums struct {
-	first   stages.Micros // stamp of the first append; meaningless when there is none
+	first   record.Micros // stamp of the first append; meaningless when there is none
 	weight  int64
 	appends int64
 }
 
 // group is one stamp that has not joined the open window yet.
 type group struct {
-	ts      stages.Micros
+	ts      record.Micros
 	weight  int64
 	appends int64
 }
@@ -110,7 +112,7 @@ var _ stages.Stage[stages.Batch, stages.Window] = (*Cutter)(nil)
 
 // New returns the cutter of a queue whose position is given and whose next window is nextK. position is Beginning for a queue that is
 // read from its start. redo, when not nil, is the intent that is open: it becomes the first window, whatever the rules say.
-func New(rules Rules, position stages.Micros, nextK uint64, redo *stages.Intent) (*Cutter, error) {
+func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent) (*Cutter, error) {
 	switch {
 	case rules.Target < 1:
 		return nil, fmt.Errorf("window: target %d: want at least 1 byte", rules.Target)
@@ -125,7 +127,7 @@ func New(rules Rules, position stages.Micros, nextK uint64, redo *stages.Intent)
 	case redo != nil && redo.End <= position:
 		return nil, fmt.Errorf("window: the intent to redo ends at %d, the position is %d", redo.End, position)
 	}
-	c := &Cutter{rules: rules, k: nextK, position: position, ceiling: stages.Beginning, filter: position}
+	c := &Cutter{rules: rules, k: nextK, position: position, ceiling: record.Beginning, filter: position}
 	c.startAt(position)
 	if redo != nil {
 		c.redo, c.filter = redo, redo.End
@@ -135,7 +137,7 @@ func New(rules Rules, position stages.Micros, nextK uint64, redo *stages.Intent)
 
 // From returns the stamp from which the source has to read: the position, or the end of the window that is redone, or the ceiling up to which it has
 // been filled.
-func (c *Cutter) From() stages.Micros {
+func (c *Cutter) From() record.Micros {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return max(c.filter, c.ceiling)
@@ -267,7 +269,7 @@ func (c *Cutter) next() (stages.Window, bool) {
 
 // cut is where the open window has to close, and why.
 type cut struct {
-	end stages.Micros
+	end record.Micros
 	why stages.Reason
 }
 
@@ -325,7 +327,7 @@ func (c *Cutter) before(g group) (cut, bool) {
 // atCeiling tries the rules that close at the ceiling. reading says that the source is in the middle of the stamp there.
 func (c *Cutter) atCeiling(reading bool) (cut, bool) {
 	if c.open.appends == 0 {
-		if c.start != stages.Beginning {
+		if c.start != record.Beginning {
 			c.step(c.ceiling)
 		}
 		if !reading {
@@ -349,7 +351,7 @@ func (c *Cutter) atCeiling(reading bool) (cut, bool) {
 }
 
 // bySize closes the open window at limit if it weighs enough, or at the boundary if limit is at or past it.
-func (c *Cutter) bySize(limit stages.Micros) (cut, bool) {
+func (c *Cutter) bySize(limit record.Micros) (cut, bool) {
 	switch {
 	case c.open.weight >= c.rules.Target:
 		return cut{min(limit, c.boundary), stages.Size}, true
@@ -361,17 +363,17 @@ func (c *Cutter) bySize(limit stages.Micros) (cut, bool) {
 }
 
 // startAt sets the start of the empty window, and with it the boundary that it must not cross.
-func (c *Cutter) startAt(t stages.Micros) {
+func (c *Cutter) startAt(t record.Micros) {
 	c.start, c.boundary = t, math.MaxInt64
-	if u := c.rules.Align.unit(); u > 0 && t != stages.Beginning {
+	if u := c.rules.Align.unit(); u > 0 && t != record.Beginning {
 		c.boundary = t.Floor(u).Add(u)
 	}
 }
 
 // step moves the start of an empty window to the last boundary at or below t: the stretch between holds nothing, so it needs neither
 // an object nor a row. A queue that starts at the beginning starts at its first stamp.
-func (c *Cutter) step(t stages.Micros) {
-	if c.start == stages.Beginning || t >= c.boundary {
+func (c *Cutter) step(t record.Micros) {
+	if c.start == record.Beginning || t >= c.boundary {
 		c.startAt(c.rules.Align.floor(t))
 	}
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
@@ -84,13 +86,13 @@ func newCutter(t *testing.T, d *datadriven.TestData) (*Cutter, error) {
 	if rules.MaxAge, err = time.ParseDuration(age); err != nil {
 		t.Fatal(err)
 	}
-	at := stages.Beginning
+	at := record.Beginning
 	if d.MaybeScanArgs(t, "position", &position) {
 		at = parseTime(t, position)
 	}
-	var redo *stages.Intent
+	var redo *sinkapi.Intent
 	if arg, ok := d.Arg("redo"); ok {
-		redo = &stages.Intent{K: k, Start: parseTime(t, arg.Vals[0]), End: parseTime(t, arg.Vals[1])}
+		redo = &sinkapi.Intent{K: k, Start: parseTime(t, arg.Vals[0]), End: parseTime(t, arg.Vals[1])}
 		d.MaybeScanArgs(t, "redo-k", &redo.K)
 	}
 	return New(rules, at, k, redo)
@@ -120,9 +122,9 @@ func parseBatch(t *testing.T, d *datadriven.TestData) stages.Batch {
 	return b
 }
 
-func parseTime(t *testing.T, s string) stages.Micros {
+func parseTime(t *testing.T, s string) record.Micros {
 	if s == "begin" {
-		return stages.Beginning
+		return record.Beginning
 	}
 	if day, clock, ok := strings.Cut(s, "d+"); ok {
 		n, err := strconv.Atoi(day)
@@ -136,19 +138,19 @@ func parseTime(t *testing.T, s string) stages.Micros {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return stages.Micros(0).Add(d)
+		return record.Micros(0).Add(d)
 	}
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return stages.Micros(n)
+	return record.Micros(n)
 }
 
 // show writes small stamps as numbers, and others as days and hours.
-func show(m stages.Micros) string {
+func show(m record.Micros) string {
 	switch {
-	case m == stages.Beginning:
+	case m == record.Beginning:
 		return "begin"
 	case m > -1e7 && m < 1e7:
 		return strconv.FormatInt(int64(m), 10)
@@ -165,16 +167,16 @@ func TestNewRefuses(t *testing.T) {
 	good := Rules{Target: 1, Align: None}
 	for name, c := range map[string]struct {
 		rules    Rules
-		position stages.Micros
+		position record.Micros
 		k        uint64
-		redo     *stages.Intent
+		redo     *sinkapi.Intent
 	}{
 		"target":       {Rules{Target: 0, Align: None}, 0, 1, nil},
 		"align":        {Rules{Target: 1, Align: "week"}, 0, 1, nil},
 		"appends":      {Rules{Target: 1, Align: Hour, MaxAppends: -1}, 0, 1, nil},
 		"k":            {good, 0, 0, nil},
-		"redo k":       {good, 0, 2, &stages.Intent{K: 1, End: 5}},
-		"redo is past": {good, 5, 2, &stages.Intent{K: 2, End: 5}},
+		"redo k":       {good, 0, 2, &sinkapi.Intent{K: 1, End: 5}},
+		"redo is past": {good, 5, 2, &sinkapi.Intent{K: 2, End: 5}},
 	} {
 		if _, err := New(c.rules, c.position, c.k, c.redo); err == nil {
 			t.Errorf("%s: no error", name)

@@ -9,15 +9,16 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"queen/internal/record"
 	"queen/stages"
 )
 
 // trial is one random queue: what was pushed, and the rules for its windows.
 type trial struct {
 	rules    Rules
-	position stages.Micros
+	position record.Micros
 	marks    []stages.Mark
-	ceiling  stages.Micros // above all marks
+	ceiling  record.Micros // above all marks
 }
 
 func newTrial(rng *rand.Rand) trial {
@@ -30,10 +31,10 @@ func newTrial(rng *rand.Rand) trial {
 	if rng.IntN(2) == 0 {
 		tr.rules.MaxAppends = 1 + rng.Int64N(12)
 	}
-	ts := stages.Micros(rng.Int64N(4*hour) - 2*hour)
+	ts := record.Micros(rng.Int64N(4*hour) - 2*hour)
 	tr.position = ts
 	if rng.IntN(3) == 0 {
-		tr.position = stages.Beginning
+		tr.position = record.Beginning
 	}
 	for range rng.IntN(200) {
 		switch rng.IntN(8) {
@@ -70,7 +71,7 @@ func (tr trial) asSource(rng *rand.Rand) []stages.Batch {
 // anyhow splits the marks anywhere, with any ceiling that a batch may have, even below marks in it.
 func (tr trial) anyhow(rng *rand.Rand) []stages.Batch {
 	var out []stages.Batch
-	rest, low := tr.marks, stages.Beginning
+	rest, low := tr.marks, record.Beginning
 	for len(rest) > 0 {
 		n := rng.IntN(min(len(rest), 9) + 1)
 		b := stages.Batch{Marks: rest[:n]}
@@ -80,7 +81,7 @@ func (tr trial) anyhow(rng *rand.Rand) []stages.Batch {
 			high = rest[0].TS
 		}
 		from := max(low, tr.marks[0].TS.Add(-time.Hour))
-		b.Ceiling = from + stages.Micros(rng.Int64N(max(int64(high-from), 0)+1))
+		b.Ceiling = from + record.Micros(rng.Int64N(max(int64(high-from), 0)+1))
 		low = b.Ceiling
 		out = append(out, b)
 	}
@@ -162,10 +163,10 @@ func (tr trial) checkContent(t *testing.T, w stages.Window) {
 }
 
 // content returns the stamps of each window.
-func (tr trial) content(windows []stages.Window) [][]stages.Micros {
-	var out [][]stages.Micros
+func (tr trial) content(windows []stages.Window) [][]record.Micros {
+	var out [][]record.Micros
 	for _, w := range windows {
-		var in []stages.Micros
+		var in []record.Micros
 		for _, m := range tr.marks {
 			if m.TS >= w.Start && m.TS < w.End {
 				in = append(in, m.TS)
@@ -177,9 +178,9 @@ func (tr trial) content(windows []stages.Window) [][]stages.Micros {
 }
 
 // want computes the windows by size, boundary and number of appends, without ceilings or batches.
-func (tr trial) want() [][]stages.Micros {
-	var out [][]stages.Micros
-	var open []stages.Micros
+func (tr trial) want() [][]record.Micros {
+	var out [][]record.Micros
+	var open []record.Micros
 	var weight int64
 	full := func(more int) bool {
 		limit := int(tr.rules.MaxAppends)
@@ -213,17 +214,17 @@ func checkTrial(t *testing.T, seed uint64) {
 	tr := newTrial(rng)
 	want := tr.want()
 	first := tr.run(t, tr.asSource(rng))
-	if got := tr.content(first); !slices.EqualFunc(want, got, slices.Equal[[]stages.Micros]) {
+	if got := tr.content(first); !slices.EqualFunc(want, got, slices.Equal[[]record.Micros]) {
 		t.Errorf("as a source cuts: %s", cmp.Diff(want, got))
 	}
 	for range 3 {
 		if again := tr.run(t, tr.asSource(rng)); !slices.Equal(first, again) {
 			t.Errorf("cut otherwise: %s", cmp.Diff(first, again))
 		}
-		if got := tr.content(tr.run(t, tr.anyhow(rng))); !slices.EqualFunc(want, got, slices.Equal[[]stages.Micros]) {
+		if got := tr.content(tr.run(t, tr.anyhow(rng))); !slices.EqualFunc(want, got, slices.Equal[[]record.Micros]) {
 			t.Errorf("cut anyhow: %s", cmp.Diff(want, got))
 		}
-		if got := tr.content(tr.fill(t, tr.anyhow(rng))); !slices.EqualFunc(want, got, slices.Equal[[]stages.Micros]) {
+		if got := tr.content(tr.fill(t, tr.anyhow(rng))); !slices.EqualFunc(want, got, slices.Equal[[]record.Micros]) {
 			t.Errorf("filled first: %s", cmp.Diff(want, got))
 		}
 	}
@@ -259,7 +260,7 @@ func TestMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	none := func(stages.Window) error { return nil }
-	ts := stages.Micros(0)
+	ts := record.Micros(0)
 	for range 100 {
 		b := stages.Batch{}
 		for range 4096 {

@@ -4,30 +4,30 @@ import (
 	"cmp"
 	"slices"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Sort puts a listing in the order of the object: partition name as bytes, then stamp, then offset. Two incarnations of one name are one partition
 // here and interleave by stamp. Parts is sorted too, by name and then by id, and the appends point to the new places: so Part falls only between
 // incarnations of one name, and within a name (Seg, Off) rises.
 //
-// It works in place: the result is l.Appends itself, l.Parts is changed in place too, and beside them 4 bytes an append (stages.AppendBytes) and 36
-// bytes a partition (stages.PartBytes) are held while it runs. Within a partition, stamp order is the order of places, which is that of a listing; so
+// It works in place: the result is l.Appends itself, l.Parts is changed in place too, and beside them 4 bytes an append (record.AppendBytes) and 36
+// bytes a partition (record.PartBytes) are held while it runs. Within a partition, stamp order is the order of places, which is that of a listing; so
 // ranking the names and one stable counting sort by rank is all of the work. A listing in another order is sorted correctly too, only slower.
-func Sort(l stages.Listing) []stages.Append {
+func Sort(l record.Listing) []record.Append {
 	now, ranks := rank(l)
 	next, inOrder := count(l.Appends, now, ranks)
 	place := places(l.Appends, ranks, next)
 	permute(l.Appends, place)
 	if !inOrder {
-		slices.SortFunc(l.Appends, func(a, b stages.Append) int {
+		slices.SortFunc(l.Appends, func(a, b record.Append) int {
 			return cmp.Or(cmp.Compare(ranks[a.Part], ranks[b.Part]), comparePlaces(a, b))
 		})
 	}
 	return l.Appends
 }
 
-func comparePlaces(a, b stages.Append) int {
+func comparePlaces(a, b record.Append) int {
 	return cmp.Or(cmp.Compare(a.Seg, b.Seg), cmp.Compare(a.Off, b.Off))
 }
 
@@ -40,7 +40,7 @@ type named struct {
 
 // rank sorts the partitions by name and id, and returns the new place of each, and the rank of the name at each new place. Names of many partitions
 // mostly differ in a few bytes after a common prefix, so most of the work is to sort keys.
-func rank(l stages.Listing) (now, ranks []uint32) {
+func rank(l record.Listing) (now, ranks []uint32) {
 	order := sortNames(l.Parts)
 	now, ranks = make([]uint32, len(order)), make([]uint32, len(order))
 	for i, o := range order {
@@ -57,7 +57,7 @@ func rank(l stages.Listing) (now, ranks []uint32) {
 }
 
 // gather moves the partitions to their places, following the cycles; it overwrites order.
-func gather(parts []stages.Part, order []named) {
+func gather(parts []record.Part, order []named) {
 	for i := range order {
 		first, at := parts[i], i
 		for from := int(order[at].at); from != i; from = int(order[at].at) {
@@ -69,7 +69,7 @@ func gather(parts []stages.Part, order []named) {
 }
 
 // sortNames returns the old places of the partitions, ordered by name and id.
-func sortNames(parts []stages.Part) []named {
+func sortNames(parts []record.Part) []named {
 	common := commonPrefix(parts)
 	order := make([]named, len(parts))
 	for i := range parts {
@@ -122,7 +122,7 @@ func sortKeys(order []named) []named {
 }
 
 // commonPrefix returns the length of the prefix that all names share.
-func commonPrefix(parts []stages.Part) int {
+func commonPrefix(parts []record.Part) int {
 	if len(parts) == 0 {
 		return 0
 	}
@@ -139,7 +139,7 @@ func commonPrefix(parts []stages.Part) int {
 
 // count points the appends to where their partitions are now, and returns the place of the first append of each name. inOrder says that
 // they are in the order of their places, so that a stable sort by name is all that is needed.
-func count(appends []stages.Append, now, ranks []uint32) (next []uint32, inOrder bool) {
+func count(appends []record.Append, now, ranks []uint32) (next []uint32, inOrder bool) {
 	names := 0
 	if n := len(ranks); n > 0 {
 		names = int(ranks[n-1]) + 1
@@ -162,7 +162,7 @@ func count(appends []stages.Append, now, ranks []uint32) (next []uint32, inOrder
 }
 
 // places returns the places of a stable sort by rank; it overwrites next.
-func places(appends []stages.Append, ranks, next []uint32) []uint32 {
+func places(appends []record.Append, ranks, next []uint32) []uint32 {
 	place := make([]uint32, len(appends))
 	for i := range appends {
 		r := ranks[appends[i].Part]
@@ -173,7 +173,7 @@ func places(appends []stages.Append, ranks, next []uint32) []uint32 {
 }
 
 // permute moves each append to its place, following the cycles; it overwrites place.
-func permute(appends []stages.Append, place []uint32) {
+func permute(appends []record.Append, place []uint32) {
 	for i := range appends {
 		for place[i] != uint32(i) {
 			to := place[i]

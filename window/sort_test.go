@@ -10,38 +10,38 @@ import (
 
 	gocmp "github.com/google/go-cmp/cmp"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // listing returns n appends in stamp order over parts partitions. Every tenth name has two incarnations, which Sum distinguishes.
-func listing(rng *rand.Rand, n, parts int) stages.Listing {
-	l := stages.Listing{K: 1, Parts: make([]stages.Part, parts)}
+func listing(rng *rand.Rand, n, parts int) record.Listing {
+	l := record.Listing{K: 1, Parts: make([]record.Part, parts)}
 	for i := range l.Parts {
 		name := i * 7919
 		if i%10 == 1 {
 			name = (i - 1) * 7919
 		}
-		l.Parts[i] = stages.Part{ID: stages.PartitionID(parts - i), Name: fmt.Sprintf("p-%x", name)}
+		l.Parts[i] = record.Part{ID: record.PartitionID(parts - i), Name: fmt.Sprintf("p-%x", name)}
 	}
 	for i := range n {
-		l.Appends = append(l.Appends, stages.Append{Part: uint32(rng.IntN(parts)), Seg: uint32(i / 1000), Off: uint32(i % 1000), Len: 1, Sum: uint32(i)})
+		l.Appends = append(l.Appends, record.Append{Part: uint32(rng.IntN(parts)), Seg: uint32(i / 1000), Off: uint32(i % 1000), Len: 1, Sum: uint32(i)})
 	}
 	return l
 }
 
-func clone(l stages.Listing) stages.Listing {
+func clone(l record.Listing) record.Listing {
 	l.Appends, l.Parts = slices.Clone(l.Appends), slices.Clone(l.Parts)
 	return l
 }
 
 // sorted returns the expected result of Sort, computed by comparing names.
-func sorted(l stages.Listing) stages.Listing {
+func sorted(l record.Listing) record.Listing {
 	l = clone(l)
 	was := slices.Clone(l.Parts)
-	slices.SortStableFunc(l.Appends, func(a, b stages.Append) int {
+	slices.SortStableFunc(l.Appends, func(a, b record.Append) int {
 		return cmp.Or(cmp.Compare(was[a.Part].Name, was[b.Part].Name), comparePlaces(a, b))
 	})
-	slices.SortFunc(l.Parts, func(a, b stages.Part) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(l.Parts, func(a, b record.Part) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
 	for i := range l.Appends {
 		l.Appends[i].Part = uint32(slices.Index(l.Parts, was[l.Appends[i].Part]))
 	}
@@ -58,7 +58,7 @@ func TestSort(t *testing.T) {
 			rng.Shuffle(n, func(i, j int) {
 				shuffled.Appends[i], shuffled.Appends[j] = shuffled.Appends[j], shuffled.Appends[i]
 			})
-			for what, l := range map[string]stages.Listing{"in stamp order": l, "in any order": shuffled} {
+			for what, l := range map[string]record.Listing{"in stamp order": l, "in any order": shuffled} {
 				if d := gocmp.Diff(want.Appends, Sort(l)); d != "" {
 					t.Errorf("%d appends %s, %d partitions: %s", n, what, parts, d)
 				}
@@ -76,13 +76,13 @@ func TestSortNames(t *testing.T) {
 		"":       " 7, B 6, a 2, a\x00 9, b 1, b 3, b 5, b 8, bb 10, ä 4, ",
 		"12345-": "12345- 7, 12345-B 6, 12345-a 2, 12345-a\x00 9, 12345-b 1, 12345-b 3, 12345-b 5, 12345-b 8, 12345-bb 10, 12345-ä 4, ",
 	} {
-		l := stages.Listing{Parts: []stages.Part{{ID: 9, Name: "b"}, {ID: 2, Name: "a"}, {ID: 3, Name: "b"}, {ID: 4, Name: "B"}, {ID: 5, Name: "ä"},
+		l := record.Listing{Parts: []record.Part{{ID: 9, Name: "b"}, {ID: 2, Name: "a"}, {ID: 3, Name: "b"}, {ID: 4, Name: "B"}, {ID: 5, Name: "ä"},
 			{ID: 6, Name: ""}, {ID: 7, Name: "bb"}, {ID: 8, Name: "a\x00"}}}
 		for i := range l.Parts {
 			l.Parts[i].Name = prefix + l.Parts[i].Name
 		}
 		for i, part := range []uint32{0, 1, 2, 4, 0, 3, 5, 2, 7, 6} {
-			l.Appends = append(l.Appends, stages.Append{Part: part, Off: uint32(i + 1)})
+			l.Appends = append(l.Appends, record.Append{Part: part, Off: uint32(i + 1)})
 		}
 		var got string
 		for _, a := range Sort(l) {
@@ -96,10 +96,10 @@ func TestSortNames(t *testing.T) {
 
 // Names that share their first eight bytes, which are compared first, or that are shorter are sorted correctly.
 func TestSortLongNames(t *testing.T) {
-	l := stages.Listing{}
+	l := record.Listing{}
 	for i, name := range []string{"aaaaaaaaaaz", "b", "aaaaaaaaaay", "aaaaaaaa", "aaaaaaaa\x00", "aaaaaaa", ""} {
-		l.Parts = append(l.Parts, stages.Part{ID: stages.PartitionID(i), Name: name})
-		l.Appends = append(l.Appends, stages.Append{Part: uint32(i), Off: uint32(i)})
+		l.Parts = append(l.Parts, record.Part{ID: record.PartitionID(i), Name: name})
+		l.Appends = append(l.Appends, record.Append{Part: uint32(i), Off: uint32(i)})
 	}
 	var got []string
 	for _, a := range Sort(l) {
@@ -115,14 +115,14 @@ func TestSortRandomNames(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for _, prefix := range []string{"", "customer-"} {
 		for range 50 {
-			l := stages.Listing{}
+			l := record.Listing{}
 			for i := range 300 {
 				name := make([]byte, rng.IntN(12))
 				for j := range name {
 					name[j] = []byte{0, 1, 'a', 0x80, 0xff}[rng.IntN(5)]
 				}
-				l.Parts = append(l.Parts, stages.Part{ID: stages.PartitionID(i), Name: prefix + string(name)})
-				l.Appends = append(l.Appends, stages.Append{Part: uint32(i), Off: uint32(i)})
+				l.Parts = append(l.Parts, record.Part{ID: record.PartitionID(i), Name: prefix + string(name)})
+				l.Appends = append(l.Appends, record.Append{Part: uint32(i), Off: uint32(i)})
 			}
 			want := sorted(l)
 			if d := gocmp.Diff(want.Appends, Sort(l)); d != "" {
@@ -135,7 +135,7 @@ func TestSortRandomNames(t *testing.T) {
 	}
 }
 
-// Besides the listing, Sort takes 4 bytes per append, as stages.AppendBytes says.
+// Besides the listing, Sort takes 4 bytes per append, as record.AppendBytes says.
 func TestSortScratch(t *testing.T) {
 	const appends, parts = 1 << 20, 10
 	l := listing(rand.New(rand.NewPCG(1, 2)), appends, parts)

@@ -1,15 +1,17 @@
 package window
 
-import "queen/stages"
+import (
+	"queen/internal/record"
+)
 
 // Status is the open window as people see it.
 type Status struct {
 	K       uint64        // number that it will have
-	Start   stages.Micros // as it would be shown: its start, or the last boundary stepped over; Beginning when not known yet
-	First   stages.Micros // stamp of its first append; meaningless when Appends is 0
+	Start   record.Micros // as it would be shown: its start, or the last boundary stepped over; Beginning when not known yet
+	First   record.Micros // stamp of its first append; meaningless when Appends is 0
 	Weight  int64         // bytes: of all appends received and not cut yet
 	Appends int64         // how many these are
-	Ceiling stages.Micros // ceiling of the last batch
+	Ceiling record.Micros // ceiling of the last batch
 }
 
 // Status returns the state of the cutter.

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"queen/encode"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 	"queen/upload"
 )
@@ -80,14 +82,14 @@ func cpu() time.Duration {
 
 // append100 is an append of 100 records in memory: those of a body with other offsets.
 type append100 struct {
-	h stages.Header
-	r []stages.Record
+	h record.Header
+	r []record.Record
 }
 
-func (a append100) Header() stages.Header { return a.h }
+func (a append100) Header() record.Header { return a.h }
 
-func (a append100) Records() iter.Seq2[stages.Record, error] {
-	return func(yield func(stages.Record, error) bool) {
+func (a append100) Records() iter.Seq2[record.Record, error] {
+	return func(yield func(record.Record, error) bool) {
 		for i, r := range a.r {
 			if r.Offset = a.h.Base + int64(i); !yield(r, nil) {
 				return
@@ -102,31 +104,31 @@ const distinct = 16 << 20
 // window returns a job of about `size` bytes of records in appends of 100, and a function that reads its bodies. Appends are located by number.
 func window(size int, payload func(r *rand.Rand) []byte) (*stages.Job, encode.ReadFunc) {
 	r := rand.New(rand.NewPCG(1, 2))
-	var bodies [][]stages.Record
-	header := func(i uint32) stages.Header {
-		return stages.Header{TS: 1791009457501942 + stages.Micros(i), Partition: 1, Base: 100 * int64(i), Count: 100}
+	var bodies [][]record.Record
+	header := func(i uint32) record.Header {
+		return record.Header{TS: 1791009457501942 + record.Micros(i), Partition: 1, Base: 100 * int64(i), Count: 100}
 	}
-	list := stages.Listing{Parts: []stages.Part{{ID: 1, Name: "customer-000123"}}}
+	list := record.Listing{Parts: []record.Part{{ID: 1, Name: "customer-000123"}}}
 	for at, i := 0, uint32(0); at < size; i++ {
 		if at < distinct {
-			body := make([]stages.Record, 100)
+			body := make([]record.Record, 100)
 			for n := range body {
-				body[n] = stages.Record{TxID: fmt.Appendf(nil, "01a1007b-855d-7001-8107-%012d", 100*int(i)+n), Payload: payload(r)}
+				body[n] = record.Record{TxID: fmt.Appendf(nil, "01a1007b-855d-7001-8107-%012d", 100*int(i)+n), Payload: payload(r)}
 			}
 			bodies = append(bodies, body)
 		}
 		weight := 0
 		for _, r := range bodies[int(i)%len(bodies)] {
-			weight += stages.RecordWeight(len(r.TxID), len(list.Parts[0].Name), len(r.Payload))
+			weight += record.RecordWeight(len(r.TxID), len(list.Parts[0].Name), len(r.Payload))
 		}
-		list.Appends = append(list.Appends, stages.Append{Off: i, Len: uint32(weight)})
+		list.Appends = append(list.Appends, record.Append{Off: i, Len: uint32(weight)})
 		list.Records += 100
 		list.Weight += int64(weight)
 		at += weight
 	}
 	list.MinTS, list.MaxTS = header(0).TS, header(uint32(len(list.Appends)-1)).TS
-	job := &stages.Job{Queue: stages.QueueInfo{ID: 1, Name: "q"}, Listing: list, Sorted: list.Appends}
-	return job, func(_ context.Context, _ *stages.Listing, appends []stages.Append, into func(int, stages.Body) error) error {
+	job := &stages.Job{Queue: sinkapi.QueueInfo{ID: 1, Name: "q"}, Listing: list, Sorted: list.Appends}
+	return job, func(_ context.Context, _ *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
 		for i, a := range appends {
 			if err := into(i, append100{h: header(a.Off), r: bodies[int(a.Off)%len(bodies)]}); err != nil {
 				return err
@@ -167,8 +169,8 @@ func BenchmarkWindow(b *testing.B) {
 				b.Fatal(err)
 			}
 			job, read := window(c.size, c.payload)
-			job.Intent = stages.Intent{K: 1, Start: 1, End: 2, Format: "jsonl", Compression: c.compression, Level: f.Level(), Encoder: f.Encoder(), Layout: "merged", Align: "none", Prefix: "p"}
-			up := upload.NewStage(upload.StageOptions{Client: client, Sink: "s", Tenant: stages.DefaultTenant, Threshold: 64 << 20,
+			job.Intent = sinkapi.Intent{K: 1, Start: 1, End: 2, Format: "jsonl", Compression: c.compression, Level: f.Level(), Encoder: f.Encoder(), Layout: "merged", Align: "none", Prefix: "p"}
+			up := upload.NewStage(upload.StageOptions{Client: client, Sink: "s", Tenant: record.DefaultTenant, Threshold: 64 << 20,
 				Describe: func(string, string) (string, string, error) { return f.Ext(), f.ContentType(), nil }})
 			b.ReportAllocs()
 			b.SetBytes(int64(c.size))
@@ -183,7 +185,7 @@ func BenchmarkWindow(b *testing.B) {
 				}
 				return nil
 			}).
-				Via(stages.Via(r, "encode", encode.New(formats.Lookup, read, func() int { return 4 }, &stages.Chunks{}, stages.DefaultTenant), 0)).
+				Via(stages.Via(r, "encode", encode.New(formats.Lookup, read, func() int { return 4 }, &stages.Chunks{}, record.DefaultTenant), 0)).
 				Via(stages.Via(r, "upload", up, 1)).
 				To(stages.Sink(r, "done", func(context.Context, *stages.Uploaded) error { return nil }))
 			if err := r.Wait(); err != nil {

@@ -2,7 +2,7 @@
 // its work does not count in their figures. It answers PUT, multipart uploads and HEAD as a store does, and keeps the manifests of windows, since
 // they say what was uploaded and when.
 //
-// It is not a store and checks no signature. Tests of correctness use internal/fakes3 and a real gateway.
+// It is not a store and checks no signature. Tests of correctness use internal/testutil/fakes3 and a real gateway.
 package discard
 
 import (

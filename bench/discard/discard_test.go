@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"queen/encode"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 	"queen/upload"
 )
@@ -36,9 +38,9 @@ func TestUploads(t *testing.T) {
 	}
 	const size = 40 << 20
 	for k, threshold := range []int64{size, 16 << 20} {
-		stage := upload.NewStage(upload.StageOptions{Client: client, Sink: "s", Tenant: stages.DefaultTenant, Threshold: threshold,
+		stage := upload.NewStage(upload.StageOptions{Client: client, Sink: "s", Tenant: record.DefaultTenant, Threshold: threshold,
 			Describe: func(string, string) (string, string, error) { return f.Ext(), f.ContentType(), nil }})
-		job := &stages.Job{Queue: stages.QueueInfo{ID: 1, Name: "q"}, Intent: stages.Intent{K: uint64(k + 1), Start: 1, End: 2, Layout: "merged", Align: "none", Prefix: "p"}}
+		job := &stages.Job{Queue: sinkapi.QueueInfo{ID: 1, Name: "q"}, Intent: sinkapi.Intent{K: uint64(k + 1), Start: 1, End: 2, Layout: "merged", Align: "none", Prefix: "p"}}
 		done := false
 		for i := range size >> 20 {
 			err := stage.Do(t.Context(), stages.Chunk{Job: job, Data: make([]byte, 1<<20), End: i == size>>20-1}, func(*stages.Uploaded) error { done = true; return nil })

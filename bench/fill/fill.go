@@ -22,7 +22,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Queue is the name of the one queue.
@@ -64,7 +64,7 @@ func Make(ctx context.Context, s Shape) (err error) {
 		return fmt.Errorf("fill %s: %w", s.Dir, err)
 	}
 	defer func() { err = errors.Join(err, b.Close()) }()
-	tenant, err := uuid.Parse(stages.DefaultTenant)
+	tenant, err := uuid.Parse(record.DefaultTenant)
 	if err != nil {
 		return err
 	}

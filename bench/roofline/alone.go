@@ -9,7 +9,7 @@ import (
 	"os"
 
 	"queen/encode"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Alone is the cost of an encoder alone.
@@ -70,7 +70,7 @@ func Dump(ctx context.Context, file string, windows []*Window) (err error) {
 	}
 	number(out, records)
 	for _, w := range windows {
-		err := w.read(ctx, w.appends, func(i int, body stages.Body) error {
+		err := w.read(ctx, w.appends, func(i int, body record.Body) error {
 			name := w.list.Parts[w.appends[i].Part].Name
 			for r, err := range body.Records() {
 				if err != nil {

@@ -11,7 +11,7 @@ import (
 	"queen/broker"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 	"queen/upload"
 	"queen/window"
 )
@@ -27,7 +27,7 @@ func Load(ctx context.Context, dir string, manifests []*upload.Manifest) (window
 		return nil, fmt.Errorf("load %s: %w", dir, err)
 	}
 	defer func() { err = errors.Join(err, b.Close()) }()
-	from := stages.Beginning
+	from := record.Beginning
 	for i, m := range manifests {
 		if m.K != uint64(i+1) {
 			return nil, fmt.Errorf("load %s: window %d where %d is due", dir, m.K, i+1)
@@ -42,7 +42,7 @@ func Load(ctx context.Context, dir string, manifests []*upload.Manifest) (window
 	return windows, nil
 }
 
-func load(ctx context.Context, b *broker.Broker, m *upload.Manifest, from stages.Micros) (*Window, error) {
+func load(ctx context.Context, b *broker.Broker, m *upload.Manifest, from record.Micros) (*Window, error) {
 	info, ok := b.Queues(m.Tenant, m.Sink).Find(m.Queue)
 	if !ok {
 		return nil, fmt.Errorf("no queue %q", m.Queue)
@@ -63,7 +63,7 @@ func load(ctx context.Context, b *broker.Broker, m *upload.Manifest, from stages
 		return nil, fmt.Errorf("%d appends: %w", len(sorted), err)
 	}
 	at := room[:0]
-	err = b.Log(m.Tenant).Bodies(ctx, &list, sorted, func(i int, body stages.Body) error {
+	err = b.Log(m.Tenant).Bodies(ctx, &list, sorted, func(i int, body record.Body) error {
 		start := len(at)
 		at = appendHeader(at, body.Header())
 		for r, err := range body.Records() {
@@ -83,14 +83,14 @@ func load(ctx context.Context, b *broker.Broker, m *upload.Manifest, from stages
 }
 
 // list returns the content of a window, as the sink lists it.
-func list(ctx context.Context, b *broker.Broker, queue stages.QueueID, m *upload.Manifest, from stages.Micros) (stages.Listing, error) {
+func list(ctx context.Context, b *broker.Broker, queue record.QueueID, m *upload.Manifest, from record.Micros) (record.Listing, error) {
 	var view segment.View
 	err := b.State().Read(func(r *state.Reader) error {
 		view = r.Segments(queue)
 		return nil
 	})
 	if err != nil {
-		return stages.Listing{}, err
+		return record.Listing{}, err
 	}
 	l, err := view.List(ctx, from, m.End)
 	if err != nil {
@@ -101,7 +101,7 @@ func list(ctx context.Context, b *broker.Broker, queue stages.QueueID, m *upload
 }
 
 // name fills in the names of partitions.
-func name(b *broker.Broker, queue stages.QueueID, parts []stages.Part) error {
+func name(b *broker.Broker, queue record.QueueID, parts []record.Part) error {
 	return b.State().Read(func(r *state.Reader) error {
 		for i := range parts {
 			n, ok := r.PartitionName(queue, parts[i].ID)

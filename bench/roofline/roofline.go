@@ -16,15 +16,15 @@ import (
 	"unsafe"
 
 	"queen/encode"
-	"queen/stages"
+	"queen/internal/record"
 	"queen/upload"
 )
 
 // Window is one window in memory.
 type Window struct {
 	Manifest *upload.Manifest
-	list     stages.Listing  // its Parts are sorted; it has no Appends
-	appends  []stages.Append // in the order of the object; the place is that in data
+	list     record.Listing  // its Parts are sorted; it has no Appends
+	appends  []record.Append // in the order of the object; the place is that in data
 	data     []byte          // all appends in the same order: header, then records
 }
 
@@ -38,12 +38,12 @@ func memory(size int) ([]byte, error) {
 }
 
 // appendSpace allocates n appends outside of the heap. An Append holds no pointer.
-func appendSpace(n int) ([]stages.Append, error) {
-	raw, err := memory(n * int(unsafe.Sizeof(stages.Append{})))
+func appendSpace(n int) ([]record.Append, error) {
+	raw, err := memory(n * int(unsafe.Sizeof(record.Append{})))
 	if err != nil || n == 0 {
 		return nil, err
 	}
-	return unsafe.Slice((*stages.Append)(unsafe.Pointer(unsafe.SliceData(raw))), n), nil
+	return unsafe.Slice((*record.Append)(unsafe.Pointer(unsafe.SliceData(raw))), n), nil
 }
 
 // free gives the window's memory back.
@@ -53,7 +53,7 @@ func (w *Window) free() error {
 		errs = append(errs, syscall.Munmap(w.data))
 	}
 	if n := len(w.appends); n > 0 {
-		raw := unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(w.appends))), n*int(unsafe.Sizeof(stages.Append{})))
+		raw := unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(w.appends))), n*int(unsafe.Sizeof(record.Append{})))
 		errs = append(errs, syscall.Munmap(raw))
 	}
 	w.data, w.appends = nil, nil
@@ -64,7 +64,7 @@ func (w *Window) free() error {
 const headerLen = 36
 
 // appendHeader writes the header of an append as it is kept in memory.
-func appendHeader(dst []byte, h stages.Header) []byte {
+func appendHeader(dst []byte, h record.Header) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.TS))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.Partition))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.Base))
@@ -73,60 +73,60 @@ func appendHeader(dst []byte, h stages.Header) []byte {
 	return binary.BigEndian.AppendUint32(dst, h.Flags)
 }
 
-func readHeader(b []byte) stages.Header {
-	return stages.Header{
-		TS: stages.Micros(binary.BigEndian.Uint64(b)), Partition: stages.PartitionID(binary.BigEndian.Uint64(b[8:])), Base: int64(binary.BigEndian.Uint64(b[16:])),
+func readHeader(b []byte) record.Header {
+	return record.Header{
+		TS: record.Micros(binary.BigEndian.Uint64(b)), Partition: record.PartitionID(binary.BigEndian.Uint64(b[8:])), Base: int64(binary.BigEndian.Uint64(b[16:])),
 		Count: int32(binary.BigEndian.Uint32(b[24:])), Weight: int32(binary.BigEndian.Uint32(b[28:])), Flags: binary.BigEndian.Uint32(b[32:]),
 	}
 }
 
 // appendRecord writes a record as it is kept in memory: the two lengths, then transaction id and payload.
-func appendRecord(dst []byte, r stages.Record) []byte {
+func appendRecord(dst []byte, r record.Record) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(r.TxID)))
 	dst = binary.AppendUvarint(dst, uint64(len(r.Payload)))
 	return append(append(dst, r.TxID...), r.Payload...)
 }
 
 // place and spot keep a position of up to 2^64 bytes in an Append.
-func place(part uint32, at, size int) stages.Append {
-	return stages.Append{Part: part, Seg: uint32(uint64(at) >> 32), Off: uint32(at), Len: uint32(size)}
+func place(part uint32, at, size int) record.Append {
+	return record.Append{Part: part, Seg: uint32(uint64(at) >> 32), Off: uint32(at), Len: uint32(size)}
 }
 
-func spot(a stages.Append) (from, to uint64) {
+func spot(a record.Append) (from, to uint64) {
 	from = uint64(a.Seg)<<32 | uint64(a.Off)
 	return from, from + uint64(a.Len)
 }
 
 // body is an append in memory.
 type body struct {
-	header stages.Header
+	header record.Header
 	block  []byte
-	seq    iter.Seq2[stages.Record, error] // records, bound once
+	seq    iter.Seq2[record.Record, error] // records, bound once
 }
 
-var _ stages.Body = (*body)(nil)
+var _ record.Body = (*body)(nil)
 
-func (b *body) Header() stages.Header                    { return b.header }
-func (b *body) Records() iter.Seq2[stages.Record, error] { return b.seq }
-func (b *body) each(yield func(stages.Record, error) bool) {
+func (b *body) Header() record.Header                    { return b.header }
+func (b *body) Records() iter.Seq2[record.Record, error] { return b.seq }
+func (b *body) each(yield func(record.Record, error) bool) {
 	offset := b.header.Base
 	for rest := b.block; len(rest) > 0; offset++ {
 		tx, n := binary.Uvarint(rest)
 		payload, m := binary.Uvarint(rest[max(n, 0):])
 		if n <= 0 || m <= 0 || uint64(len(rest)-n-m) < tx+payload {
-			yield(stages.Record{}, fmt.Errorf("roofline: record %d: %w", offset, stages.ErrDamaged))
+			yield(record.Record{}, fmt.Errorf("roofline: record %d: %w", offset, record.ErrDamaged))
 			return
 		}
 		rest = rest[n+m:]
-		if !yield(stages.Record{Offset: offset, TxID: rest[:tx:tx], Payload: rest[tx : tx+payload : tx+payload]}, nil) {
+		if !yield(record.Record{Offset: offset, TxID: rest[:tx:tx], Payload: rest[tx : tx+payload : tx+payload]}, nil) {
 			return
 		}
 		rest = rest[tx+payload:]
 	}
 }
 
-// read passes bodies to into, as stages.Log.Bodies does.
-func (w *Window) read(ctx context.Context, appends []stages.Append, into func(int, stages.Body) error) error {
+// read passes bodies to into, as sinkapi.Log.Bodies does.
+func (w *Window) read(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
 	b := &body{}
 	b.seq = b.each
 	for i, a := range appends {

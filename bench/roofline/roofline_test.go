@@ -10,7 +10,7 @@ import (
 	"queen/bench/discard"
 	"queen/bench/fill"
 	"queen/encode"
-	"queen/stages"
+	"queen/internal/record"
 	"queen/upload"
 )
 
@@ -25,7 +25,7 @@ func TestLoadAndSend(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &upload.Manifest{Tenant: stages.DefaultTenant, Queue: fill.Queue, K: 1, Start: 1, End: 1 << 60, Records: shape.Records, Layout: "merged"}
+	m := &upload.Manifest{Tenant: record.DefaultTenant, Queue: fill.Queue, K: 1, Start: 1, End: 1 << 60, Records: shape.Records, Layout: "merged"}
 	windows, err := Load(t.Context(), dir, []*upload.Manifest{m})
 	if err != nil {
 		t.Fatal(err)
@@ -35,7 +35,7 @@ func TestLoadAndSend(t *testing.T) {
 		t.Fatalf("%d appends of %d partitions, %d records", len(w.appends), len(w.list.Parts), w.list.Records)
 	}
 	records := 0
-	err = w.read(t.Context(), w.appends, func(_ int, b stages.Body) error {
+	err = w.read(t.Context(), w.appends, func(_ int, b record.Body) error {
 		for r, err := range b.Records() {
 			if err != nil || len(r.Payload) != 300 || len(r.TxID) != 36 {
 				t.Fatalf("%v %d %d", err, len(r.Payload), len(r.TxID))

@@ -10,6 +10,8 @@ import (
 
 	"queen/encode"
 	"queen/encode/codec"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 	"queen/upload"
 )
@@ -53,9 +55,9 @@ func used() time.Duration {
 // job returns a window as the sink would begin it.
 func (w *Window) job(f encode.Format, s Settings) *stages.Job {
 	m := w.Manifest
-	in := stages.Intent{K: m.K, Start: m.Start, End: m.End, At: m.CommittedAt, Format: f.Name(), Compression: f.Compression(), Level: f.Level(),
+	in := sinkapi.Intent{K: m.K, Start: m.Start, End: m.End, At: m.CommittedAt, Format: f.Name(), Compression: f.Compression(), Level: f.Level(),
 		Layout: m.Layout, Align: "hour", Prefix: s.Prefix, Bucket: s.Client.Bucket, Endpoint: s.Client.Endpoint, Writer: f.Writer(), Encoder: f.Encoder()}
-	return &stages.Job{Queue: stages.QueueInfo{ID: 1, Name: m.Queue}, Intent: in,
+	return &stages.Job{Queue: sinkapi.QueueInfo{ID: 1, Name: m.Queue}, Intent: in,
 		Listing: w.list, Sorted: w.appends}
 }
 
@@ -72,10 +74,10 @@ func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 	}
 	defer client.Close()
 	jobs := map[uint64]*Window{}
-	read := func(ctx context.Context, list *stages.Listing, appends []stages.Append, into func(int, stages.Body) error) error {
+	read := func(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
 		return jobs[list.K].read(ctx, appends, into)
 	}
-	up := upload.NewStage(upload.StageOptions{Client: client, Sink: "roofline", Tenant: stages.DefaultTenant, Threshold: s.Threshold,
+	up := upload.NewStage(upload.StageOptions{Client: client, Sink: "roofline", Tenant: record.DefaultTenant, Threshold: s.Threshold,
 		Describe: func(string, string) (string, string, error) { return f.Ext(), f.ContentType(), nil }})
 	defer up.Close(ctx)
 	for _, w := range windows {
@@ -93,7 +95,7 @@ func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 		}
 		return nil
 	}).
-		Via(stages.Via(r, "encode", encode.New(encode.NewRegistry(nil).Lookup, read, func() int { return s.Readers }, &stages.Chunks{}, stages.DefaultTenant), 0)).
+		Via(stages.Via(r, "encode", encode.New(encode.NewRegistry(nil).Lookup, read, func() int { return s.Readers }, &stages.Chunks{}, record.DefaultTenant), 0)).
 		Via(stages.Via(r, "upload", up, 1)).
 		To(stages.Sink(r, "done", func(_ context.Context, u *stages.Uploaded) error {
 			done = append(done, u)

@@ -13,21 +13,22 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
+	"queen/broker/encryption"
 	"queen/broker/raftnode"
-	"queen/broker/seal"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // Broker is what the routes need from a broker.
 type Broker interface {
-	// Propose makes one command durable, applies it, and returns the state's result. An error that wraps stages.ErrUnclear means that the command may have
+	// Propose makes one command durable, applies it, and returns the state's result. An error that wraps sinkapi.ErrUnclear means that the command may have
 	// happened; any other error means that it did not.
 	Propose(ctx context.Context, kind command.Kind, body []byte) (any, error)
 	// State returns this node's applied state.
 	State() *state.State
 	// Log reads bodies for one tenant.
-	Log(tenant string) stages.Log
+	Log(tenant string) sinkapi.Log
 	// Status describes this node's replication.
 	Status() raftnode.Status
 }
@@ -40,7 +41,7 @@ type Options struct {
 	Memory    uint64           // memory limit of the process in bytes, of which large bodies may use a part; 0: unknown
 	Now       func() time.Time // wall clock, only for message ids and uptime
 	Rand      io.Reader        // for message ids and for sealing payloads
-	Key       *seal.Key        // seals payloads of queues with encryptionEnabled; nil: they are stored in plain text
+	Key       *encryption.Key  // seals payloads of queues with encryptionEnabled; nil: they are stored in plain text
 	Log       zerolog.Logger
 	Version   string                // of the program, shown by /health
 	Status    func() any            // the block `s3` of /status; if it is nil or returns nil, there is no block
@@ -92,7 +93,7 @@ func New(o Options) (http.Handler, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	tenant, ok := parseUUID([]byte(stages.DefaultTenant))
+	tenant, ok := parseUUID([]byte(record.DefaultTenant))
 	if !ok {
 		return nil, errors.New("api: the default tenant is no UUID")
 	}

@@ -9,7 +9,7 @@ import (
 
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 const (
@@ -20,10 +20,10 @@ const (
 // changedEntry asks for one page of a queue's partitions.
 type changedEntry struct {
 	queue  string
-	since  stages.Micros // stages.Beginning: all
+	since  record.Micros // record.Beginning: all
 	after  jsontext.Value
 	limit  int64
-	cursor stages.PartitionID // decoded from after
+	cursor record.PartitionID // decoded from after
 }
 
 // page is the answer to one entry.
@@ -47,7 +47,7 @@ func (s *server) changed(w http.ResponseWriter, r *http.Request, _ []string) err
 		return err
 	}
 	st := s.o.Broker.State()
-	var safe stages.Micros
+	var safe record.Micros
 	if err := st.Read(func(rd *state.Reader) error { safe = rd.Safe(); return nil }); err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (e *changedEntry) readCursor() bool {
 	if !ok || err != nil || digits[0] == '+' {
 		return false
 	}
-	e.cursor = stages.PartitionID(n)
+	e.cursor = record.PartitionID(n)
 	return true
 }
 
@@ -148,7 +148,7 @@ func parseChanged(body []byte) ([]changedEntry, error) {
 }
 
 func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
-	e := changedEntry{since: stages.Beginning, limit: maxChangedPage}
+	e := changedEntry{since: record.Beginning, limit: maxChangedPage}
 	err := c.Object(func(name jsontext.Name) error {
 		if name.Is("limit") {
 			return integer(c, "limit", &e.limit)
@@ -164,7 +164,7 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 			e.after = v
 		case name.Is("since") && v.Kind() != jsontext.Null:
 			t, ok := parseTime(v)
-			if e.since = stages.MicrosOf(t); !ok {
+			if e.since = record.MicrosOf(t); !ok {
 				return refuse(codeBadBody, fmt.Sprintf("bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i))
 			}
 		}

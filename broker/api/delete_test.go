@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // TestBelowStart checks that removed records are below logStart in every answer, and that a reader that asks for one learns where to continue.
@@ -16,7 +16,7 @@ func TestBelowStart(t *testing.T) {
 	for range 8 { // a second each
 		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`)
 	}
-	if _, err := f.Propose(t.Context(), command.KindRetain, command.Retain{Most: 100, Queues: []stages.QueueID{1}}.Append(nil)); err != nil {
+	if _, err := f.Propose(t.Context(), command.KindRetain, command.Retain{Most: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
 		t.Fatal(err)
 	}
 	const low = `"highWatermark":16,"logStartOffset":8`
@@ -51,7 +51,7 @@ func TestSegmentsThatAreThere(t *testing.T) {
 		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
 		check("1")
 		for range 2 { // a second each; the second one removes all
-			if _, err := f.Propose(t.Context(), command.KindRetain, command.Retain{Most: 100, Queues: []stages.QueueID{1}}.Append(nil)); err != nil {
+			if _, err := f.Propose(t.Context(), command.KindRetain, command.Retain{Most: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
 				t.Fatal(err)
 			}
 		}

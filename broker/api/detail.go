@@ -7,7 +7,7 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // detailPage is how many partitions are read per lock of the state. They are looked up and written after the lock is released.
@@ -51,9 +51,9 @@ func (s *server) queue(w http.ResponseWriter, r *http.Request, params []string) 
 }
 
 // appendPartitions writes the partitions of a queue and returns how many messages they hold.
-func (s *server) appendPartitions(ctx context.Context, out *stream, id stages.QueueID) (messages int64, err error) {
+func (s *server) appendPartitions(ctx context.Context, out *stream, id record.QueueID) (messages int64, err error) {
 	seed, _ := s.o.Broker.State().Seed()
-	first, after, more := true, stages.PartitionID(0), true
+	first, after, more := true, record.PartitionID(0), true
 	for more {
 		if err := ctx.Err(); err != nil { // the client has disconnected
 			return 0, err
@@ -61,7 +61,7 @@ func (s *server) appendPartitions(ctx context.Context, out *stream, id stages.Qu
 		var page []state.Partition
 		var view segment.View
 		err := s.o.Broker.State().Read(func(rd *state.Reader) error {
-			page, more = rd.Partitions(id, after, stages.Beginning, detailPage)
+			page, more = rd.Partitions(id, after, record.Beginning, detailPage)
 			view = rd.Segments(id)
 			return nil
 		})
@@ -95,14 +95,14 @@ func appendPartition(b []byte, seed [16]byte, p state.Partition, view segment.Vi
 	b = appendStats(append(b, `,"stats":`...), kept)
 	b = append(b, `,"cursor":{"totalConsumed":0,"batchesConsumed":0},"lastActivity":`...)
 	b = appendStamp(b, p.Last, p.Last != 0)
-	var oldest stages.Header
+	var oldest record.Header
 	if kept > 0 {
 		h, ok, err := view.First(p.ID, p.Created, p.Start)
 		if err != nil {
 			return nil, err
 		}
 		if !ok {
-			return nil, fmt.Errorf("offset %d: %w", p.Start, stages.ErrDamaged)
+			return nil, fmt.Errorf("offset %d: %w", p.Start, record.ErrDamaged)
 		}
 		oldest = h
 	}
@@ -119,7 +119,7 @@ func appendStats(b []byte, kept int64) []byte {
 }
 
 // appendStamp writes a stamp, or null.
-func appendStamp(b []byte, at stages.Micros, known bool) []byte {
+func appendStamp(b []byte, at record.Micros, known bool) []byte {
 	if !known {
 		return append(b, "null"...)
 	}

@@ -9,7 +9,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/stages"
+	"queen/internal/sinkapi"
 )
 
 // Code identifies an error; clients branch on it.
@@ -114,7 +114,7 @@ func asError(err error) *Error {
 		return e
 	case errors.Is(err, raftnode.ErrDiskFull): // checked before ErrUnclear, which the same error may also match
 		return refuse(codeStorageFull, "")
-	case errors.Is(err, stages.ErrUnclear), errors.Is(err, state.ErrFailed): // this node is ending; another node, or this one after its restart, can answer
+	case errors.Is(err, sinkapi.ErrUnclear), errors.Is(err, state.ErrFailed): // this node is ending; another node, or this one after its restart, can answer
 		return refuse(codeOutcomeUnknown, "")
 	case errors.Is(err, raftnode.ErrNoLeader):
 		return refuse(codeNoLeader, "")

@@ -11,7 +11,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Errors of a single entry.
@@ -23,11 +23,11 @@ const (
 // found is what exists for one entry of a fetch: its bounds and the first appends, all from one view of the state. Bodies are read later, while the answer is
 // written.
 type found struct {
-	queue     stages.QueueID
-	part      stages.PartitionID
+	queue     record.QueueID
+	part      record.PartitionID
 	view      segment.View
 	low, high int64           // lowest readable offset; offset of the next write
-	appends   []stages.Header // listed but not read yet
+	appends   []record.Header // listed but not read yet
 	next      int64           // offset after them
 	fault     string          // error code of the entry
 }
@@ -170,7 +170,7 @@ func (at *found) list(bytes, records int64) (size int64, err error) {
 			return 0, err
 		}
 		if !ok { // offsets have no gaps below the high watermark
-			return 0, fmt.Errorf("offset %d of partition %d: %w", at.next, at.part, stages.ErrDamaged)
+			return 0, fmt.Errorf("offset %d of partition %d: %w", at.next, at.part, record.ErrDamaged)
 		}
 		wanted := h.Base + int64(h.Count) - at.next
 		each := int64(h.Weight)/int64(h.Count) - recordOverhead
@@ -182,7 +182,7 @@ func (at *found) list(bytes, records int64) (size int64, err error) {
 	return size, nil
 }
 
-// recordOverhead is the fixed part that stages.RecordWeight adds to every record.
+// recordOverhead is the fixed part that record.RecordWeight adds to every record.
 const recordOverhead = 64
 
 // errFull stops reading when an entry has reached its limits.
@@ -196,7 +196,7 @@ func (s *server) appendEntry(ctx context.Context, out *stream, e *fetchEntry, at
 	rs := records{out: out, e: e}
 	for len(at.appends) > 0 {
 		list := segment.Pick(at.queue, at.appends)
-		err := s.o.Broker.Log(stages.DefaultTenant).Bodies(ctx, &list, list.Appends, rs.append)
+		err := s.o.Broker.Log(record.DefaultTenant).Bodies(ctx, &list, list.Appends, rs.append)
 		if errors.Is(err, errFull) {
 			break
 		}
@@ -220,7 +220,7 @@ type records struct {
 }
 
 // append writes the records of one append. Payloads are copied as they are stored.
-func (rs *records) append(_ int, body stages.Body) error {
+func (rs *records) append(_ int, body record.Body) error {
 	ts := appendISO6(make([]byte, 0, 32), body.Header().TS)
 	for rec, err := range body.Records() {
 		switch {
@@ -243,7 +243,7 @@ func (rs *records) append(_ int, body stages.Body) error {
 	return nil
 }
 
-func (s *stream) record(rec stages.Record, ts []byte) {
+func (s *stream) record(rec record.Record, ts []byte) {
 	b := appendInt(append(s.buf, `{"offset":`...), rec.Offset)
 	b = jsontext.AppendQuoted(append(b, `,"transactionId":`...), rec.TxID)
 	s.buf = append(b, `,"payload":`...)

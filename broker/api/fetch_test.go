@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/hostile"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/hostile"
 )
 
-// record is one record of a fetch.
-type record struct {
+// testRecord is one record of a fetch.
+type testRecord struct {
 	Offset        int64
 	TransactionID string
 	Payload       json.RawMessage
@@ -26,7 +26,7 @@ type record struct {
 type fetched struct {
 	Entries []struct {
 		Queue, Partition              string
-		Records                       []record
+		Records                       []testRecord
 		HighWatermark, LogStartOffset int64
 		Error                         string
 	}
@@ -166,7 +166,7 @@ func TestFetchDamaged(t *testing.T) {
 		for range 3 {
 			f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"`+strings.Repeat("x", c.size)+`"`))))
 		}
-		f.damage = fmt.Errorf("segment /secret: %w", stages.ErrDamaged)
+		f.damage = fmt.Errorf("segment /secret: %w", record.ErrDamaged)
 		w := httptest.NewRecorder()
 		cut := func() (cut bool) {
 			defer func() { cut = recover() == http.ErrAbortHandler }()
@@ -204,7 +204,7 @@ func TestFetchHoldsLittle(t *testing.T) {
 	sent := 0
 	hostile.Bounded(t, 3*flushAt, 1, func() {
 		out := &stream{w: discard{&sent}, status: http.StatusOK}
-		out.record(stages.Record{Payload: payload}, nil)
+		out.record(record.Record{Payload: payload}, nil)
 		out.finish()
 	})
 	if sent < len(payload) {

@@ -14,8 +14,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
-	"queen/internal/hostile"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/hostile"
 )
 
 // refusedWell checks that a refused body gets a 4xx, and that the reported position lies in the body.
@@ -164,7 +164,7 @@ func FuzzPaths(f *testing.F) {
 	routes := compile(Routes())
 	const prefix = "/api/v1/resources/queues/"
 	f.Fuzz(func(t *testing.T, name, path string) {
-		for _, escaped := range []string{stages.Esc(name), url.PathEscape(name)} {
+		for _, escaped := range []string{record.Esc(name), url.PathEscape(name)} {
 			route, params, _ := find(routes, "GET", prefix+escaped)
 			if name == "" {
 				continue

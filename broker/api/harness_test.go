@@ -16,11 +16,12 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
+	"queen/broker/encryption"
 	"queen/broker/raftnode"
-	"queen/broker/seal"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // direct is a broker without raft. It applies proposals at once to a real in-memory state machine. Its clock starts at 2026-10-02T10:00:00Z and
@@ -30,12 +31,12 @@ type direct struct {
 	st       *state.State
 	segments *segment.Store
 	index    uint64
-	clock    stages.Micros
+	clock    record.Micros
 	refusal  error // answers the next proposals if set
 	stale    int   // number of pushes that are answered as stale
 	hushed   bool  // and nothing is applied with such an answer
 	damage   error // ends a read of bodies after the first frame
-	key      *seal.Key
+	key      *encryption.Key
 	proposed int
 	report   raftnode.Status
 }
@@ -78,26 +79,26 @@ func (d *direct) apply(kind command.Kind, body []byte) (any, error) {
 
 func (d *direct) State() *state.State     { return d.st }
 func (d *direct) Status() raftnode.Status { return d.report }
-func (d *direct) Log(string) stages.Log   { return bodies{d} }
+func (d *direct) Log(string) sinkapi.Log  { return bodies{d} }
 
 // bodies is a Log of which only Bodies is used.
 type bodies struct{ d *direct }
 
-func (bodies) Safe() stages.Micros { panic("not used") }
-func (bodies) Moved(context.Context, stages.Micros) ([]stages.QueueID, stages.Micros, error) {
+func (bodies) Safe() record.Micros { panic("not used") }
+func (bodies) Moved(context.Context, record.Micros) ([]record.QueueID, record.Micros, error) {
 	panic("not used")
 }
-func (bodies) Headers(context.Context, stages.QueueID, stages.Micros, stages.Micros) iter.Seq2[stages.Header, error] {
+func (bodies) Headers(context.Context, record.QueueID, record.Micros, record.Micros) iter.Seq2[record.Header, error] {
 	panic("not used")
 }
-func (bodies) Listing(context.Context, stages.QueueID, string, uint64) (stages.Listing, error) {
+func (bodies) Listing(context.Context, record.QueueID, string, uint64) (record.Listing, error) {
 	panic("not used")
 }
-func (bodies) Positions(context.Context, stages.QueueID, stages.Micros) ([]stages.Position, error) {
+func (bodies) Positions(context.Context, record.QueueID, record.Micros) ([]sinkapi.Position, error) {
 	panic("not used")
 }
-func (b bodies) Bodies(ctx context.Context, list *stages.Listing, appends []stages.Append, into func(int, stages.Body) error) error {
-	return b.d.segments.Bodies(ctx, list, appends, seal.Opening(b.d.key, func(i int, body stages.Body) error {
+func (b bodies) Bodies(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+	return b.d.segments.Bodies(ctx, list, appends, encryption.Opening(b.d.key, func(i int, body record.Body) error {
 		if i > 0 && b.d.damage != nil {
 			return b.d.damage
 		}
@@ -144,7 +145,7 @@ func newFixture(t testing.TB, change func(*Options)) *fixture {
 			t.Error(err)
 		}
 	})
-	d := &direct{st: st, segments: segments, clock: stages.Micros(start.UnixMicro()) - 1_000_000}
+	d := &direct{st: st, segments: segments, clock: record.Micros(start.UnixMicro()) - 1_000_000}
 	d.report = raftnode.Status{ID: "1", Role: "leader", Leader: "1", Ready: true, Term: 2, LastLog: 9, Commit: 8, Applied: 7, Waiting: 3}
 	if _, err := d.apply(command.KindFound, []byte("0123456789abcdef")); err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 
 	"queen/broker/raftnode"
 	"queen/internal/exposition"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // metric is one series of the broker. Its value is read at each scrape, so that nothing is counted for it alone.
@@ -64,7 +64,7 @@ func (s *server) safeLag() float64 {
 	if safe == 0 {
 		return math.NaN()
 	}
-	return stages.MicrosOf(s.o.Now()).Sub(safe).Seconds()
+	return record.MicrosOf(s.o.Now()).Sub(safe).Seconds()
 }
 
 func truth(b bool) float64 {

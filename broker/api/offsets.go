@@ -9,13 +9,13 @@ import (
 
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // offsetsEntry asks for the first record of a partition that is stamped at or after a time.
 type offsetsEntry struct {
 	queue, partition string
-	from             stages.Micros
+	from             record.Micros
 	given            bool // the request has a timestamp
 }
 
@@ -104,10 +104,10 @@ func parseOffsets(body []byte) ([]offsetsEntry, error) {
 
 // parseTimestamp parses whole milliseconds since the epoch, or a time in the format of `since`. It rounds up to the next microsecond, because the wanted
 // records are stamped at or after the time.
-func parseTimestamp(v jsontext.Value) (stages.Micros, bool) {
+func parseTimestamp(v jsontext.Value) (record.Micros, bool) {
 	if v.Kind() != jsontext.Number {
 		t, ok := parseTime(v)
-		at := stages.MicrosOf(t)
+		at := record.MicrosOf(t)
 		if t.Nanosecond()%1000 != 0 {
 			at++
 		}
@@ -117,5 +117,5 @@ func parseTimestamp(v jsontext.Value) (stages.Micros, bool) {
 	if err != nil && !errors.Is(err, strconv.ErrRange) {
 		return 0, false
 	}
-	return stages.Micros(min(max(ms, math.MinInt64/1000), math.MaxInt64/1000) * 1000), true
+	return record.Micros(min(max(ms, math.MinInt64/1000), math.MaxInt64/1000) * 1000), true
 }

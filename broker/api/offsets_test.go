@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // fetch/offsets gives the same offsets as a walk through all records, for every stamp and the moments next to it.
@@ -25,9 +25,9 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 	}
 	for p := range 5 {
 		records := fetch(t, f, fmt.Sprintf(`{"entries":[{"queue":"q","partition":"p%d","offset":0}]}`, p)).Entries[0].Records
-		var moments []stages.Micros
+		var moments []record.Micros
 		for _, r := range records {
-			at, err := stages.ParseISO(r.TS)
+			at, err := record.ParseISO(r.TS)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -45,7 +45,7 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 			if err := json.Unmarshal([]byte(answer), &got); err != nil {
 				t.Fatal(err)
 			}
-			i := slices.IndexFunc(records, func(r record) bool { return r.TS >= at.ISO() }) // ISO text sorts as time
+			i := slices.IndexFunc(records, func(r testRecord) bool { return r.TS >= at.ISO() }) // ISO text sorts as time
 			e := got.Entries[0]
 			if i < 0 && (e.Offset != nil || e.TS != nil) || i >= 0 && (e.Offset == nil || *e.Offset != records[i].Offset || *e.TS != records[i].TS) {
 				t.Fatalf("p%d at %s: %s, want record %d of %d", p, at.ISO(), answer, i, len(records))

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"queen/internal/jsontext"
-	"queen/internal/rounds"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/rounds"
 )
 
 // payloadCase is a payload, and whether it is accepted.
@@ -134,12 +134,12 @@ func checkBreaks(t *testing.T, f *fixture, want bool) {
 	t.Helper()
 	view := f.segments.View(1)
 	n := 0
-	for h, err := range view.Headers(stages.Beginning, 1<<62) {
+	for h, err := range view.Headers(record.Beginning, 1<<62) {
 		if err != nil {
 			t.Fatal(err)
 		}
 		n++
-		if got := h.Flags&stages.FlagLineBreaks != 0; got != want {
+		if got := h.Flags&record.FlagLineBreaks != 0; got != want {
 			t.Errorf("flag for line breaks is %v, want %v", got, want)
 		}
 	}

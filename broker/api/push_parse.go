@@ -8,7 +8,7 @@ import (
 
 	"queen/broker/command"
 	"queen/internal/jsontext"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Limits of names and ids, in bytes.
@@ -240,7 +240,7 @@ func (p *pushRequest) add(it *item, breaks bool) {
 	at.count++
 	at.size += recordSize(it, int(it.payload.size))
 	if breaks {
-		at.flags |= stages.FlagLineBreaks
+		at.flags |= record.FlagLineBreaks
 	}
 	if len(p.items) == cap(p.items) { // grow to the estimated total: repeated doubling would take several times as much memory in the end
 		all, done := len(p.body), p.cursor.Offset()
@@ -301,7 +301,7 @@ func traceOf(v jsontext.Value) (id [16]byte, ok bool) {
 
 // checkNames enforces the limit on the combined length of the names. The error names the longest one.
 func checkNames(queue, partition string) error {
-	tenant := len(stages.DefaultTenant)
+	tenant := len(record.DefaultTenant)
 	if tenant+len(queue)+len(partition) <= nameBudget {
 		return nil
 	}

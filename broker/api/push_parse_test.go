@@ -12,8 +12,8 @@ import (
 	"unicode/utf8"
 
 	"queen/broker/segment"
-	"queen/internal/hostile"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/hostile"
 )
 
 // parsePush parses one body.
@@ -48,7 +48,7 @@ func TestParsePushGroups(t *testing.T) {
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("got\n%s", strings.Join(got, "\n"))
 	}
-	if p.groups[0].flags != stages.FlagLineBreaks || p.groups[1].flags != 0 || p.groups[2].flags != 0 {
+	if p.groups[0].flags != record.FlagLineBreaks || p.groups[1].flags != 0 || p.groups[2].flags != 0 {
 		t.Errorf("flags of %+v", p.groups)
 	}
 }

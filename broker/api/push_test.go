@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/internal/rounds"
+	"queen/internal/testutil/rounds"
 )
 
 // pushed is one element of the answer to a push.

@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // countPage is how many partitions are counted per lock of the state.
@@ -56,12 +56,12 @@ func (s *server) queues(w http.ResponseWriter, r *http.Request, _ []string) erro
 }
 
 // count returns how many messages and segments a queue has. It reads one page of partitions at a time.
-func (s *server) count(id stages.QueueID) (messages, segments int64, err error) {
-	after, more := stages.PartitionID(0), true
+func (s *server) count(id record.QueueID) (messages, segments int64, err error) {
+	after, more := record.PartitionID(0), true
 	for more && err == nil {
 		err = s.o.Broker.State().Read(func(rd *state.Reader) error {
 			var page []state.Partition
-			page, more = rd.Partitions(id, after, stages.Beginning, countPage)
+			page, more = rd.Partitions(id, after, record.Beginning, countPage)
 			for _, p := range page {
 				messages += p.Next - p.Start
 				after = p.ID

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/hostile"
+	"queen/internal/testutil/hostile"
 )
 
 // halting is a body that reports when more of it is read than is allowed without a reservation, and then waits.

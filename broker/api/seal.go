@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"time"
 
-	"queen/broker/seal"
+	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // sealing decides which payloads of a push are sealed: those of queues with encryptionEnabled, if this node has the key. The zero value seals nothing, so a
@@ -16,10 +16,10 @@ type sealing struct {
 	on    bool
 	queue []bool // by index of pushRequest.queues
 	rows  []*state.QueueRow
-	key   *seal.Key
+	key   *encryption.Key
 	ivs   []byte // for all items
 	text  []byte
-	work  seal.Work
+	work  encryption.Work
 }
 
 // want marks a queue whose payloads must be sealed.
@@ -53,7 +53,7 @@ func (s *server) prepareSealing(g *sealing, p *pushRequest) error {
 		g.queue = nil
 		return nil
 	}
-	g.on, g.key, g.ivs = true, s.o.Key, make([]byte, len(p.items)*seal.IVBytes)
+	g.on, g.key, g.ivs = true, s.o.Key, make([]byte, len(p.items)*encryption.IVBytes)
 	return s.ids.random(g.ivs)
 }
 
@@ -77,7 +77,7 @@ func (g *sealing) flag(queue int) uint32 {
 	if g.queue == nil || !g.queue[queue] {
 		return 0
 	}
-	return stages.FlagSealed
+	return record.FlagSealed
 }
 
 // sizes returns the size of each group's record block.
@@ -91,7 +91,7 @@ func (g *sealing) sizes(p *pushRequest) []int {
 	if g.on {
 		for i := range p.items {
 			if it := &p.items[i]; g.flag(p.groups[it.group].queue) != 0 {
-				sizes[it.group] += recordSize(it, seal.SealedLen(int(it.payload.size)))
+				sizes[it.group] += recordSize(it, encryption.SealedLen(int(it.payload.size)))
 			}
 		}
 	}
@@ -103,7 +103,7 @@ func (g *sealing) seal(m *segment.Message, queue, i int) {
 	if g.flag(queue) == 0 {
 		return
 	}
-	iv := [seal.IVBytes]byte(g.ivs[i*seal.IVBytes:])
+	iv := [encryption.IVBytes]byte(g.ivs[i*encryption.IVBytes:])
 	g.text = g.key.Seal(g.text[:0], m.Payload, iv, &g.work)
 	m.Payload = g.text
 }

@@ -12,19 +12,19 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
-	"queen/broker/seal"
-	"queen/broker/seal/sealtest"
+	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/encryptiontest"
 )
 
 func withKey(t testing.TB, text string) func(*Options) {
-	return func(o *Options) { o.Key = sealtest.Key(t, text) }
+	return func(o *Options) { o.Key = encryptiontest.Key(t, text) }
 }
 
 // node returns the same broker behind another node, with another key or none.
-func (f *fixture) node(t testing.TB, key *seal.Key, logs *bytes.Buffer) *fixture {
+func (f *fixture) node(t testing.TB, key *encryption.Key, logs *bytes.Buffer) *fixture {
 	t.Helper()
 	o := Options{Broker: f.direct, MaxBody: 32 << 20, Rand: &counting{n: 1 << 32}, Log: zerolog.New(logs), Now: func() time.Time { return time.Unix(1e9, 0) }, Key: key}
 	h, err := New(o)
@@ -48,13 +48,13 @@ func (f *fixture) stored(t testing.TB, queue string) (payloads []string, flags [
 	if err := f.st.Read(func(r *state.Reader) error { view = r.Segments(id); return nil }); err != nil {
 		t.Fatal(err)
 	}
-	for h, err := range view.Headers(stages.Beginning, 1<<62) {
+	for h, err := range view.Headers(record.Beginning, 1<<62) {
 		if err != nil {
 			t.Fatal(err)
 		}
 		flags = append(flags, h.Flags)
-		list := segment.Pick(id, []stages.Header{h})
-		err := f.segments.Bodies(t.Context(), &list, list.Appends, func(_ int, b stages.Body) error {
+		list := segment.Pick(id, []record.Header{h})
+		err := f.segments.Bodies(t.Context(), &list, list.Appends, func(_ int, b record.Body) error {
 			for r, err := range b.Records() {
 				if err != nil {
 					return err
@@ -93,7 +93,7 @@ func TestSealedPayloads(t *testing.T) {
 			continue
 		}
 		t.Run(c.name, func(t *testing.T) {
-			f := newFixture(t, withKey(t, sealtest.Text))
+			f := newFixture(t, withKey(t, encryptiontest.Text))
 			f.encrypt(t, "q", true)
 			if w := f.do("POST", "/api/v1/push", pushBody([]byte(c.payload))); w.Code != http.StatusCreated {
 				t.Fatalf("%d %.200s", w.Code, w.Body)
@@ -102,11 +102,11 @@ func TestSealedPayloads(t *testing.T) {
 			if len(stored) != 1 || len(c.payload) > 8 && strings.Contains(stored[0], c.payload) || !strings.HasPrefix(stored[0], `{"encrypted":"`) {
 				t.Errorf("stored as %.200q", stored)
 			}
-			if want := stages.FlagSealed | map[bool]uint32{true: stages.FlagLineBreaks}[strings.ContainsAny(c.payload, "\r\n")]; flags[0] != want {
+			if want := record.FlagSealed | map[bool]uint32{true: record.FlagLineBreaks}[strings.ContainsAny(c.payload, "\r\n")]; flags[0] != want {
 				t.Errorf("flags %d, want %d", flags[0], want)
 			}
-			for h, err := range f.segments.View(f.row(t, "q").ID).Headers(stages.Beginning, 1<<62) {
-				if want := stages.RecordWeight(36, len("Default"), len(c.payload)); err != nil || int(h.Weight) != want {
+			for h, err := range f.segments.View(f.row(t, "q").ID).Headers(record.Beginning, 1<<62) {
+				if want := record.RecordWeight(36, len("Default"), len(c.payload)); err != nil || int(h.Weight) != want {
 					t.Errorf("weight %d, want %d, %v", h.Weight, want, err)
 				}
 			}
@@ -119,7 +119,7 @@ func TestSealedPayloads(t *testing.T) {
 
 // One push can go to a queue with encryption and to one without. Equal payloads are sealed as different texts, and a repeated push is still a duplicate.
 func TestSealedBesideOpen(t *testing.T) {
-	f := newFixture(t, withKey(t, sealtest.Text))
+	f := newFixture(t, withKey(t, encryptiontest.Text))
 	f.encrypt(t, "secret", true)
 	body := `{"items":[{"queue":"open","transactionId":"a","payload":[1]},{"queue":"secret","transactionId":"a","payload":[1]},` +
 		`{"queue":"secret","transactionId":"b","payload":[1]},{"queue":"secret","partition":"p","payload":{"encrypted":"AA==","iv":"AA==","authTag":"AA=="}}]}`
@@ -139,7 +139,7 @@ func TestSealedBesideOpen(t *testing.T) {
 
 // Each payload is stored as the queue was configured at the time of its push, even if encryption is turned on, off and on again. All of them can be read.
 func TestSealingFollowsTheOption(t *testing.T) {
-	f := newFixture(t, withKey(t, sealtest.Text))
+	f := newFixture(t, withKey(t, encryptiontest.Text))
 	push := func(n int) { f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody(fmt.Append(nil, n)))) }
 	push(0)
 	f.encrypt(t, "q", true)
@@ -149,7 +149,7 @@ func TestSealingFollowsTheOption(t *testing.T) {
 	f.encrypt(t, "q", true)
 	push(3)
 	_, flags := f.stored(t, "q")
-	if want := []uint32{0, stages.FlagSealed, 0, stages.FlagSealed}; fmt.Sprint(flags) != fmt.Sprint(want) {
+	if want := []uint32{0, record.FlagSealed, 0, record.FlagSealed}; fmt.Sprint(flags) != fmt.Sprint(want) {
 		t.Errorf("flags %v, want %v", flags, want)
 	}
 	for n := range 4 {
@@ -162,14 +162,14 @@ func TestSealingFollowsTheOption(t *testing.T) {
 // A node without the right key returns sealed payloads as they are stored, refuses pushes to the queue, and says what to do. When encryption is
 // turned off, it accepts them again.
 func TestWrongAndMissingKey(t *testing.T) {
-	f := newFixture(t, withKey(t, sealtest.Text))
+	f := newFixture(t, withKey(t, encryptiontest.Text))
 	f.encrypt(t, "q", true)
 	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`{"secret":"hunter2"}`))))
 	stored, _ := f.stored(t, "q")
 	right := f.key.String()
-	other := sealtest.Key(t, sealtest.Other)
+	other := encryptiontest.Key(t, encryptiontest.Other)
 	for _, c := range []struct {
-		key  *seal.Key
+		key  *encryption.Key
 		says string
 	}{{nil, "has none"}, {other, "has another, " + other.String()}} {
 		var logs bytes.Buffer
@@ -183,14 +183,14 @@ func TestWrongAndMissingKey(t *testing.T) {
 				t.Errorf("with key %v: %s does not say %s", c.key, answer, want)
 			}
 		}
-		if shown := answer + logs.String(); strings.Contains(shown, sealtest.Text) || strings.Contains(shown, "hunter2") {
+		if shown := answer + logs.String(); strings.Contains(shown, encryptiontest.Text) || strings.Contains(shown, "hunter2") {
 			t.Errorf("a secret is shown: %s", shown)
 		}
 	}
 	g := f.node(t, nil, new(bytes.Buffer))
 	g.encrypt(t, "q", false)
 	g.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`1`))))
-	back := f.node(t, sealtest.Key(t, sealtest.Text), new(bytes.Buffer))
+	back := f.node(t, encryptiontest.Key(t, encryptiontest.Text), new(bytes.Buffer))
 	for n, want := range []string{`{"secret":"hunter2"}`, `1`} {
 		if got := fetchOne(t, back, "q", "Default", int64(n)); string(got) != want {
 			t.Errorf("with the key again: %s, want %s", got, want)
@@ -210,10 +210,10 @@ func TestKeyThatComesLater(t *testing.T) {
 	if want := `{"level":"warn","queue":"q","message":"` + plainText + `"}` + "\n"; logs.String() != want {
 		t.Errorf("log %q, want %q", logs.String(), want)
 	}
-	g := f.node(t, sealtest.Key(t, sealtest.Text), &logs)
+	g := f.node(t, encryptiontest.Key(t, encryptiontest.Text), &logs)
 	g.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"sealed"`))))
 	_, flags := g.stored(t, "q")
-	if fmt.Sprint(flags) != fmt.Sprint([]uint32{0, 0, 0, stages.FlagSealed}) {
+	if fmt.Sprint(flags) != fmt.Sprint([]uint32{0, 0, 0, record.FlagSealed}) {
 		t.Errorf("flags %v", flags)
 	}
 	for n, want := range []string{`"plain"`, `"plain"`, `"plain"`, `"sealed"`} {
@@ -239,7 +239,7 @@ func (c *configureFirst) Propose(ctx context.Context, kind command.Kind, body []
 
 // H10: a push is prepared in plain text, and encryption is turned on and acknowledged before its command arrives. Nothing of it may be stored in plain text.
 func TestH10SealingRace(t *testing.T) {
-	f := newFixture(t, withKey(t, sealtest.Text))
+	f := newFixture(t, withKey(t, encryptiontest.Text))
 	f.encrypt(t, "q", false)
 	race := &configureFirst{direct: f.direct, then: func() { f.encrypt(t, "q", true) }}
 	h, err := New(Options{Broker: race, MaxBody: 1 << 20, Rand: &counting{}, Log: zerolog.Nop(), Now: time.Now, Key: f.key})
@@ -258,7 +258,7 @@ func TestH10SealingRace(t *testing.T) {
 
 // A push that is too large once sealed gets a 413, like any other that is too large.
 func TestSealedTooLarge(t *testing.T) {
-	f := newFixture(t, withKey(t, sealtest.Text))
+	f := newFixture(t, withKey(t, encryptiontest.Text))
 	f.encrypt(t, "q", true)
 	var body strings.Builder
 	body.WriteString(`{"items":[{"queue":"q","payload":1}`)
@@ -292,7 +292,7 @@ func TestNoCostWithoutSealing(t *testing.T) {
 			s.buffers.put(cmd)
 		})
 	}
-	if with, without := push(withKey(t, sealtest.Text)), push(nil); with != without {
+	if with, without := push(withKey(t, encryptiontest.Text)), push(nil); with != without {
 		t.Errorf("%v allocations with a key, %v without", with, without)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Kind is the kind of a command.
@@ -50,7 +50,7 @@ var ErrChecksum = errors.New("checksum differs")
 // Command is one command. Body aliases the entry it was decoded from.
 type Command struct {
 	Kind    Kind
-	Time    stages.Micros // proposed time; the actual stamp is set when the command is applied
+	Time    record.Micros // proposed time; the actual stamp is set when the command is applied
 	Request [16]byte      // random, made by the proposer
 	Body    []byte
 }
@@ -141,7 +141,7 @@ func decodeOne(b []byte) (Command, int, error) {
 	if binary.BigEndian.Uint32(b[crcOffset:]) != checksum(b, body) {
 		return Command{}, 0, ErrChecksum
 	}
-	c := Command{Kind: Kind(b[1]), Time: stages.Micros(binary.BigEndian.Uint64(b[8:])), Body: body}
+	c := Command{Kind: Kind(b[1]), Time: record.Micros(binary.BigEndian.Uint64(b[8:])), Body: body}
 	copy(c.Request[:], b[16:])
 	if c.Kind < KindFound || c.Kind > KindDelete {
 		return Command{}, 0, fmt.Errorf("%v: %w", c.Kind, ErrVersion)

@@ -15,7 +15,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/command/wire"
 	"queen/broker/kv"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 var update = flag.Bool("update", false, "write the golden files again")
@@ -34,7 +34,7 @@ func examplePush() command.Push {
 		Tenant: id(1),
 		Queues: []command.PushQueue{{Name: "orders", Config: 3}, {Name: "новые"}},
 		Appends: []command.PushAppend{
-			{Queue: 0, Partition: "c1", Flags: stages.FlagLineBreaks, Count: 2, Block: []byte("two records")},
+			{Queue: 0, Partition: "c1", Flags: record.FlagLineBreaks, Count: 2, Block: []byte("two records")},
 			{Queue: 1, Partition: "Default", Count: 1, Block: []byte("x")},
 		},
 	}
@@ -69,12 +69,12 @@ func exampleConfigure() command.Configure {
 }
 
 func exampleRetain() command.Retain {
-	return command.Retain{Most: 300, Queues: []stages.QueueID{7, 1 << 40}}
+	return command.Retain{Most: 300, Queues: []record.QueueID{7, 1 << 40}}
 }
 
-func queueIDs(n int) (ids []stages.QueueID) {
+func queueIDs(n int) (ids []record.QueueID) {
 	for i := range n {
-		ids = append(ids, stages.QueueID(i+1))
+		ids = append(ids, record.QueueID(i+1))
 	}
 	return ids
 }
@@ -93,7 +93,7 @@ func exampleEntry() []byte {
 		{Kind: command.KindRetain, Body: exampleRetain().Append(nil)},
 		{Kind: command.KindDelete, Body: exampleDelete().Append(nil)},
 	} {
-		c.Time, c.Request = stages.Micros(1_760_000_000_000_000+i), id(byte(i))
+		c.Time, c.Request = record.Micros(1_760_000_000_000_000+i), id(byte(i))
 		entry = command.AppendCommand(entry, c)
 	}
 	return entry
@@ -265,8 +265,8 @@ func TestRefusedBodies(t *testing.T) {
 		"configure: mode":             {decodeConfigure, command.Configure{Mode: 2}.Append(nil)},
 		"configure: left over":        {decodeConfigure, append(exampleConfigure().Append(nil), 0)},
 		"retain: no queue":            {decodeRetain, command.Retain{Most: 1}.Append(nil)},
-		"retain: nothing":             {decodeRetain, command.Retain{Queues: []stages.QueueID{1}}.Append(nil)},
-		"retain: order":               {decodeRetain, command.Retain{Most: 1, Queues: []stages.QueueID{2, 2}}.Append(nil)},
+		"retain: nothing":             {decodeRetain, command.Retain{Queues: []record.QueueID{1}}.Append(nil)},
+		"retain: order":               {decodeRetain, command.Retain{Most: 1, Queues: []record.QueueID{2, 2}}.Append(nil)},
 		"retain: too many":            {decodeRetain, command.Retain{Most: 1, Queues: queueIDs(command.MaxRetain + 1)}.Append(nil)},
 		"retain: left over":           {decodeRetain, append(exampleRetain().Append(nil), 0)},
 		"delete: left over":           {decodeDelete, append(exampleDelete().Append(nil), 0)},

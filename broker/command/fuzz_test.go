@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/internal/hostile"
+	"queen/internal/testutil/hostile"
 )
 
 func checksum(b []byte) []byte {

@@ -8,7 +8,7 @@ import (
 
 	"queen/broker/command/wire"
 	"queen/broker/kv"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Flags of a KV operation.
@@ -156,7 +156,7 @@ func decodeOp(r *wire.Reader) kv.Op {
 		if r.Err() == nil && (ttl == 0 || ttl > math.MaxInt64) {
 			r.Failf("ttl of %d", ttl)
 		}
-		op.TTL = stages.Micros(ttl)
+		op.TTL = record.Micros(ttl)
 	}
 	if flags&opExpect != 0 {
 		expect := r.U64()

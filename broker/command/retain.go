@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"queen/broker/command/wire"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // MaxRetain is how many queues one retain command may name.
@@ -14,7 +14,7 @@ const MaxRetain = 256
 // Retain asks to remove what the retention rules of some queues allow. The state decides what that is when the command is applied.
 type Retain struct {
 	Most   uint64 // limit of appends to look at, but those with the same stamp stay together; the rest is left to the next command
-	Queues []stages.QueueID
+	Queues []record.QueueID
 }
 
 // Append appends the encoded body.
@@ -36,7 +36,7 @@ func DecodeRetain(body []byte) (Retain, error) {
 		in.Failf("%d queues and %d appends", n, r.Most)
 	}
 	for range n {
-		q := stages.QueueID(in.U64())
+		q := record.QueueID(in.U64())
 		if k := len(r.Queues); k > 0 && r.Queues[k-1] >= q {
 			in.Failf("queue %d after %d", q, r.Queues[k-1])
 		}

@@ -3,7 +3,7 @@ package dedup
 import (
 	"testing"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // TestCapacity checks the filters for 360 million ids an hour. With an eighth of the memory of a 16 GiB machine, each id gets at least 8 bits; with a
@@ -68,7 +68,7 @@ func TestOutside(t *testing.T) {
 	if !f.allocate(shared, ids*8/blockBytes) {
 		t.Fatal("no memory")
 	}
-	at := func(i int) place { return shared.placeOf(stages.PartitionID(i), Hash{}) }
+	at := func(i int) place { return shared.placeOf(record.PartitionID(i), Hash{}) }
 	for i := 0; i < ids; i += 2 {
 		f.add(at(i))
 	}

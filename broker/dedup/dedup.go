@@ -18,12 +18,12 @@ import (
 	"math/bits"
 	"slices"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 const (
-	span   = stages.Micros(3600) * second // length of a bucket
-	second = stages.Micros(1_000_000)
+	span   = record.Micros(3600) * second // length of a bucket
+	second = record.Micros(1_000_000)
 
 	// minHorizon is the minimum time for which an id is kept, in seconds: an ack also uses it to find its message.
 	minHorizon = 900
@@ -41,7 +41,7 @@ func HashOf(txID []byte) Hash {
 // Record is the message that was stored first under an id.
 type Record struct {
 	Offset int64
-	Stamp  stages.Micros
+	Stamp  record.Micros
 	ID     [16]byte // message id
 }
 
@@ -76,7 +76,7 @@ func (s *Shared) Recent() int { return s.recent }
 //   - Only an insert begins or drops a bucket, so the buckets can be read from the rows.
 //   - Filters decide nothing: without them the same ids are found.
 type Index struct {
-	queue   stages.QueueID
+	queue   record.QueueID
 	shared  *Shared
 	buckets []bucket // in rising order
 	recent  recent
@@ -98,13 +98,13 @@ type level struct {
 }
 
 // NewIndex returns an empty index for a queue.
-func NewIndex(queue stages.QueueID, shared *Shared) *Index {
+func NewIndex(queue record.QueueID, shared *Shared) *Index {
 	return &Index{queue: queue, shared: shared}
 }
 
 // Find looks for an id that was stored less than window ago; a record exactly as old as the window does not count. If an id has several records, the newest
 // counts.
-func (x *Index) Find(tx Tx, p stages.PartitionID, h Hash, now, window stages.Micros) (Record, bool, error) {
+func (x *Index) Find(tx Tx, p record.PartitionID, h Hash, now, window record.Micros) (Record, bool, error) {
 	at := x.shared.placeOf(p, h)
 	if r, found := x.recent.find(id{at, p, h}); found {
 		kept := BucketOf(r.Stamp) >= x.buckets[0].number // false if this entry has just dropped the bucket
@@ -121,7 +121,7 @@ func (x *Index) Find(tx Tx, p stages.PartitionID, h Hash, now, window stages.Mic
 }
 
 // inBucket looks for an id in the rows of a bucket. In most cases the filters rule it out without a read.
-func (x *Index) inBucket(tx Tx, b *bucket, at place, p stages.PartitionID, h Hash) (Record, bool, error) {
+func (x *Index) inBucket(tx Tx, b *bucket, at place, p record.PartitionID, h Hash) (Record, bool, error) {
 	for i := len(b.levels) - 1; i >= 0; i-- {
 		l := &b.levels[i]
 		if l.filter != nil && !l.filter.has(at) {
@@ -138,7 +138,7 @@ func (x *Index) inBucket(tx Tx, b *bucket, at place, p stages.PartitionID, h Has
 }
 
 // inRow looks for an id in a row of table I or D.
-func inRow(tx Tx, key []byte, p stages.PartitionID, h Hash) (r Record, found bool, err error) {
+func inRow(tx Tx, key []byte, p record.PartitionID, h Hash) (r Record, found bool, err error) {
 	err = tx.Get(key, func(row []byte) (err error) {
 		if key[0] == tableGroup {
 			r, found, err = newestIn(row, p, h)
@@ -159,7 +159,7 @@ func (x *Index) Expect(ids int) { x.recent.expect(ids) }
 
 // Insert remembers an id with its record, which must be the newest of the queue. If the record begins a new bucket, buckets that ended at least a horizon ago
 // are dropped.
-func (x *Index) Insert(tx Tx, p stages.PartitionID, h Hash, r Record, horizon stages.Micros) error {
+func (x *Index) Insert(tx Tx, p record.PartitionID, h Hash, r Record, horizon record.Micros) error {
 	if err := x.begin(tx, r.Stamp, horizon); err != nil {
 		return err
 	}
@@ -167,23 +167,23 @@ func (x *Index) Insert(tx Tx, p stages.PartitionID, h Hash, r Record, horizon st
 	return nil
 }
 
-func (x *Index) remember(p stages.PartitionID, h Hash, r Record) {
+func (x *Index) remember(p record.PartitionID, h Hash, r Record) {
 	x.recent.add(entry{id{x.shared.placeOf(p, h), p, h}, r})
 	x.shared.recent++
 }
 
 // Recall remembers an id from a frame that was stored before the boot and is not in a row yet. The index must be loaded, and the id must belong to the newest
 // bucket.
-func (x *Index) Recall(p stages.PartitionID, h Hash, r Record) error {
+func (x *Index) Recall(p record.PartitionID, h Hash, r Record) error {
 	if n := len(x.buckets); n == 0 || x.buckets[n-1].number != BucketOf(r.Stamp) {
-		return fmt.Errorf("ids of a frame at %d are in no row, and their bucket is not the newest: %w", r.Stamp, stages.ErrDamaged)
+		return fmt.Errorf("ids of a frame at %d are in no row, and their bucket is not the newest: %w", r.Stamp, record.ErrDamaged)
 	}
 	x.remember(p, h, r)
 	return nil
 }
 
 // begin makes sure that the newest bucket is the one of now.
-func (x *Index) begin(tx Tx, now, horizon stages.Micros) error {
+func (x *Index) begin(tx Tx, now, horizon record.Micros) error {
 	current := BucketOf(now)
 	if n := len(x.buckets); n > 0 && x.buckets[n-1].number == current {
 		return nil
@@ -225,7 +225,7 @@ func (b *bucket) release(shared *Shared) {
 type place struct{ high, low uint64 }
 
 // placeOf mixes a partition and a hash with the seed: 128-bit products, with both halves xored.
-func (s *Shared) placeOf(p stages.PartitionID, h Hash) place {
+func (s *Shared) placeOf(p record.PartitionID, h Hash) place {
 	a := binary.BigEndian.Uint64(h[:8]) ^ binary.BigEndian.Uint64(s.Seed[:8])
 	b := binary.BigEndian.Uint64(h[8:]) ^ binary.BigEndian.Uint64(s.Seed[8:]) ^ uint64(p)*0x9e3779b97f4a7c15
 	return place{fold(a^0x2d358dccaa6c78a5, b^0x8bb84b93962eacc9), fold(a^0x4b33a62ed433d4a3, b^0x4d5a2da51de1aa47)}
@@ -237,15 +237,15 @@ func fold(a, b uint64) uint64 {
 }
 
 // Horizon returns how long ids of a queue are kept. Its arguments are two options of the queue, in seconds.
-func Horizon(dedupWindow, completedRetention int64) stages.Micros {
+func Horizon(dedupWindow, completedRetention int64) record.Micros {
 	return Seconds(max(dedupWindow, completedRetention, minHorizon))
 }
 
 // Seconds converts an option in seconds to a span. Negative values count as 0, and it never overflows.
-func Seconds(n int64) stages.Micros {
+func Seconds(n int64) record.Micros {
 	const most = int64(1) << 62 / int64(second)
-	return stages.Micros(min(max(n, 0), most)) * second
+	return record.Micros(min(max(n, 0), most)) * second
 }
 
 // BucketOf returns the bucket of a stamp. The stamp must not be negative.
-func BucketOf(stamp stages.Micros) uint32 { return uint32(stamp / span) }
+func BucketOf(stamp record.Micros) uint32 { return uint32(stamp / span) }

@@ -12,14 +12,14 @@ import (
 	"testing"
 
 	"queen/broker/dedup"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // TestWindow checks the edge of the dedup window: a record exactly as old as the window is outside, one a microsecond younger is inside, also across buckets.
 func TestWindow(t *testing.T) {
 	for _, m := range modes() {
-		for _, stamp := range []stages.Micros{1, hour - 1, hour, 5*hour + 17} {
-			for _, window := range []stages.Micros{second, hour - 1, hour, 3 * hour, 1000 * hour} {
+		for _, stamp := range []record.Micros{1, hour - 1, hour, 5*hour + 17} {
+			for _, window := range []record.Micros{second, hour - 1, hour, 3 * hour, 1000 * hour} {
 				s := newStore(t, m, newTx(), 1)
 				s.insert("first", 6, stamp, window)
 				s.insert("a", 7, stamp, window)
@@ -115,7 +115,7 @@ func TestDropOfRecent(t *testing.T) {
 	s := newStore(t, inRAM, newTx(), 1)
 	s.insert("first", 0, 1, hour)
 	h := dedup.HashOf([]byte("a"))
-	for _, tc := range []struct{ then, horizon stages.Micros }{{90 * hour, hour}, {91 * hour, 2 * hour}} {
+	for _, tc := range []struct{ then, horizon record.Micros }{{90 * hour, hour}, {91 * hour, 2 * hour}} {
 		at := tc.then - hour
 		if tc.then == 90*hour {
 			at = 2
@@ -143,7 +143,7 @@ func TestDropOfRecent(t *testing.T) {
 func TestLoad(t *testing.T) {
 	for _, m := range []mode{inRows, single} {
 		s := newStore(t, m, newTx(), 2)
-		for i, at := range []stages.Micros{1, 2, hour, 7 * hour, 8*hour - 1} {
+		for i, at := range []record.Micros{1, 2, hour, 7 * hour, 8*hour - 1} {
 			s.insert(string(rune('a'+i)), int64(i), at, 100*hour)
 			s.mode = inRows
 		}
@@ -151,7 +151,7 @@ func TestLoad(t *testing.T) {
 		newStore(t, m, s.tx, 3).insert("x", 1, 9*hour, hour)
 		for _, memory := range []int64{0, 64, 256, 300, 1 << 20} {
 			for _, budget := range []int{0, 1, 2, 3, 100} {
-				for _, since := range []stages.Micros{-5, hour, 100 * hour} {
+				for _, since := range []record.Micros{-5, hour, 100 * hour} {
 					loaded := *s
 					loaded.tx, loaded.mode = &memTx{rows: maps.Clone(s.tx.rows)}, inRAM
 					loaded.index = loaded.load(2, since, memory, budget)
@@ -183,13 +183,13 @@ func TestRecall(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.want("a", 5*hour+2, hour, 3)
-	for _, at := range []stages.Micros{4 * hour, 6 * hour} {
+	for _, at := range []record.Micros{4 * hour, 6 * hour} {
 		r.Stamp = at
-		if err := s.index.Recall(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, stages.ErrDamaged) {
+		if err := s.index.Recall(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, record.ErrDamaged) {
 			t.Errorf("a frame at %d: %v", at, err)
 		}
 	}
-	if err := dedup.NewIndex(1, s.shared).Recall(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, stages.ErrDamaged) {
+	if err := dedup.NewIndex(1, s.shared).Recall(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, record.ErrDamaged) {
 		t.Errorf("without a bucket: %v", err)
 	}
 }
@@ -202,7 +202,7 @@ func TestManyIDs(t *testing.T) {
 	s.shared.Left = 8 << 20
 	insert := func(from, end int) {
 		for i := from; i < end; i++ {
-			if err := s.index.Insert(s.tx, stages.PartitionID(i%7), numbered(i), dedup.Record{Offset: int64(i), Stamp: 1}, hour); err != nil {
+			if err := s.index.Insert(s.tx, record.PartitionID(i%7), numbered(i), dedup.Record{Offset: int64(i), Stamp: 1}, hour); err != nil {
 				t.Fatal(err)
 			}
 			if i%997 == 0 || i == end-1 {
@@ -214,10 +214,10 @@ func TestManyIDs(t *testing.T) {
 		t.Helper()
 		s.tx.gets = 0
 		for i := range n {
-			if r, found, err := s.index.Find(s.tx, stages.PartitionID(i%7), numbered(i), 1, hour); !found || err != nil || r.Offset != int64(i) {
+			if r, found, err := s.index.Find(s.tx, record.PartitionID(i%7), numbered(i), 1, hour); !found || err != nil || r.Offset != int64(i) {
 				t.Fatalf("id %d: %v %v %v", i, r, found, err)
 			}
-			if _, found, _ := s.index.Find(s.tx, stages.PartitionID(i%7+1), numbered(i), 1, hour); found {
+			if _, found, _ := s.index.Find(s.tx, record.PartitionID(i%7+1), numbered(i), 1, hour); found {
 				t.Fatalf("id %d was found in another partition", i)
 			}
 		}
@@ -327,7 +327,7 @@ func TestSpans(t *testing.T) {
 		t.Errorf("%d overflows", got)
 	}
 	for _, tc := range []struct{ window, completed, want int64 }{{0, 0, 900}, {3600, 0, 3600}, {10, 7200, 7200}} {
-		if got := dedup.Horizon(tc.window, tc.completed); got != stages.Micros(tc.want)*second {
+		if got := dedup.Horizon(tc.window, tc.completed); got != record.Micros(tc.want)*second {
 			t.Errorf("%+v: %d", tc, got)
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 	"testing"
 
-	"queen/internal/hostile"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/hostile"
 )
 
 // FuzzRow checks that a row of many ids that can be read gives the same bytes when its records are written again, and that the last record of an id
@@ -42,7 +42,7 @@ func FuzzRow(f *testing.F) {
 		if (err == nil) != (len(row) == singleValueSize && row[0] == rowVersion) {
 			t.Fatalf("%x: %v", row, err)
 		}
-		if err == nil && (uint64(single.Offset) != binary.BigEndian.Uint64(row[1:]) || single.Stamp != stages.Micros(binary.BigEndian.Uint64(row[9:])) || !bytes.Equal(single.ID[:], row[17:])) {
+		if err == nil && (uint64(single.Offset) != binary.BigEndian.Uint64(row[1:]) || single.Stamp != record.Micros(binary.BigEndian.Uint64(row[9:])) || !bytes.Equal(single.ID[:], row[17:])) {
 			t.Fatalf("%x is read as %+v", row, single)
 		}
 	})

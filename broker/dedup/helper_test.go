@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"queen/broker/dedup"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // numbered returns the hash of the i-th id.
@@ -51,7 +51,7 @@ func (m *memTx) scan(lower, upper []byte, fn func(key, value []byte) bool) error
 }
 
 const (
-	second = stages.Micros(1_000_000)
+	second = record.Micros(1_000_000)
 	hour   = 3600 * second
 )
 
@@ -71,18 +71,18 @@ type store struct {
 	t      *testing.T
 	mode   mode
 	tx     *memTx
-	queue  stages.QueueID
+	queue  record.QueueID
 	shared *dedup.Shared
 	index  *dedup.Index
-	p      stages.PartitionID
+	p      record.PartitionID
 }
 
-func newStore(t *testing.T, m mode, tx *memTx, queue stages.QueueID) *store {
+func newStore(t *testing.T, m mode, tx *memTx, queue record.QueueID) *store {
 	shared := &dedup.Shared{Left: 1 << 20, Seed: [16]byte{7, 15: 9}}
 	return &store{t: t, mode: m, tx: tx, queue: queue, shared: shared, index: dedup.NewIndex(queue, shared), p: 2}
 }
 
-func (s *store) insert(tx string, offset int64, now, horizon stages.Micros) {
+func (s *store) insert(tx string, offset int64, now, horizon record.Micros) {
 	s.t.Helper()
 	r := dedup.Record{Offset: offset, Stamp: now, ID: [16]byte{byte(offset)}}
 	if s.mode == single {
@@ -116,7 +116,7 @@ func (s *store) insertSingle(tx string, r dedup.Record) {
 	s.index = s.load(s.queue, 0, 1<<20, 1000)
 }
 
-func (s *store) want(tx string, now, window stages.Micros, offset int64) {
+func (s *store) want(tx string, now, window record.Micros, offset int64) {
 	s.t.Helper()
 	r, found, err := s.index.Find(s.tx, s.p, dedup.HashOf([]byte(tx)), now, window)
 	if err != nil {
@@ -128,7 +128,7 @@ func (s *store) want(tx string, now, window stages.Micros, offset int64) {
 }
 
 // load returns the index that a boot builds from the rows.
-func (s *store) load(queue stages.QueueID, since stages.Micros, memory int64, budget int) *dedup.Index {
+func (s *store) load(queue record.QueueID, since record.Micros, memory int64, budget int) *dedup.Index {
 	s.t.Helper()
 	s.shared = &dedup.Shared{Left: memory, Seed: s.shared.Seed}
 	x, err := dedup.Load(queue, s.shared, s.tx.scan, since, &budget, s.index.Stored())

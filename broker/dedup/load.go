@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"math"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Rows reads the state at boot. It calls fn for the rows with lower <= key < upper, in byte order, until fn returns false. Keys and values are only valid
@@ -14,7 +14,7 @@ type Rows func(lower, upper []byte, fn func(key, value []byte) bool) error
 
 // Load reads the index of a queue from its rows. stored is what Stored returned when the newest rows were written. Buckets from since on get their filters
 // back until budget is used up, a number of ids shared by all queues.
-func Load(queue stages.QueueID, shared *Shared, rows Rows, since stages.Micros, budget *int, stored uint64) (*Index, error) {
+func Load(queue record.QueueID, shared *Shared, rows Rows, since record.Micros, budget *int, stored uint64) (*Index, error) {
 	x := NewIndex(queue, shared)
 	for next := uint64(0); next <= math.MaxUint32; {
 		b, found, err := x.nextBucket(rows, uint32(next))
@@ -97,7 +97,7 @@ func (x *Index) loadFilters(b *bucket, rows Rows, budget *int) error {
 			all = nil
 			return false
 		}
-		all = append(all, x.shared.placeOf(stages.PartitionID(binary.BigEndian.Uint64(key[13:])), Hash(key[21:])))
+		all = append(all, x.shared.placeOf(record.PartitionID(binary.BigEndian.Uint64(key[13:])), Hash(key[21:])))
 		return true
 	})
 	if err != nil || all == nil {
@@ -180,7 +180,7 @@ func (x *Index) held(b *bucket, l *level) int {
 }
 
 // levelRows returns the key range of a level's rows.
-func levelRows(queue stages.QueueID, bucket uint32, level uint8) (from, end []byte) {
+func levelRows(queue record.QueueID, bucket uint32, level uint8) (from, end []byte) {
 	from, end = groupKey(queue, bucket, level, 0), bucketEnd(tableGroup, queue, bucket)
 	if level < math.MaxUint8 {
 		end = groupKey(queue, bucket, level+1, 0)
@@ -189,7 +189,7 @@ func levelRows(queue stages.QueueID, bucket uint32, level uint8) (from, end []by
 }
 
 // bucketEnd returns the first key after the rows of a bucket.
-func bucketEnd(table byte, queue stages.QueueID, bucket uint32) []byte {
+func bucketEnd(table byte, queue record.QueueID, bucket uint32) []byte {
 	if bucket == math.MaxUint32 {
 		return bucketKey(table, queue+1, 0)
 	}

@@ -4,13 +4,13 @@ import (
 	"math/bits"
 	"slices"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // id is a transaction id of a partition. at is computed from the other two fields.
 type id struct {
 	at        place
-	partition stages.PartitionID
+	partition record.PartitionID
 	hash      Hash
 }
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"queen/broker/dedup"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // many returns an index of n ids after a boot that had no time for filters.
@@ -127,7 +127,7 @@ func TestRefillOfWhatGoes(t *testing.T) {
 		if s.shared.Left != left {
 			t.Errorf("%d bytes did not come back", left-s.shared.Left)
 		}
-		if s.index.Refill(uint32(100*hour/stages.Micros(hour))) != nil {
+		if s.index.Refill(uint32(100*hour/record.Micros(hour))) != nil {
 			t.Error("a bucket without rows is refilled")
 		}
 	}

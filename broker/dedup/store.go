@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 const (
@@ -182,8 +182,8 @@ func appendRecord(dst []byte, e *entry) []byte {
 	return append(dst, e.record.ID[:]...)
 }
 
-func recordAt(b []byte) (p stages.PartitionID, h Hash) {
-	return stages.PartitionID(binary.BigEndian.Uint64(b[1:])), Hash(b[9:25])
+func recordAt(b []byte) (p record.PartitionID, h Hash) {
+	return record.PartitionID(binary.BigEndian.Uint64(b[1:])), Hash(b[9:25])
 }
 
 // checkGroup returns an error unless the row consists of records of the known version.
@@ -200,7 +200,7 @@ func checkGroup(row []byte) error {
 }
 
 // newestIn returns the last record of an id in a row. It is the newest, because rows grow at their end.
-func newestIn(row []byte, p stages.PartitionID, h Hash) (r Record, found bool, err error) {
+func newestIn(row []byte, p record.PartitionID, h Hash) (r Record, found bool, err error) {
 	if err := checkGroup(row); err != nil {
 		return r, false, err
 	}
@@ -211,7 +211,7 @@ func newestIn(row []byte, p stages.PartitionID, h Hash) (r Record, found bool, e
 		}
 		return Record{
 			Offset: int64(binary.BigEndian.Uint64(b[25:])),
-			Stamp:  stages.Micros(binary.BigEndian.Uint64(b[33:])),
+			Stamp:  record.Micros(binary.BigEndian.Uint64(b[33:])),
 			ID:     [16]byte(b[41:]),
 		}, true, nil
 	}
@@ -228,22 +228,22 @@ func decodeSingle(row []byte) (Record, error) {
 	}
 	return Record{
 		Offset: int64(binary.BigEndian.Uint64(row[1:])),
-		Stamp:  stages.Micros(binary.BigEndian.Uint64(row[9:])),
+		Stamp:  record.Micros(binary.BigEndian.Uint64(row[9:])),
 		ID:     [16]byte(row[17:]),
 	}, nil
 }
 
-func bucketKey(table byte, queue stages.QueueID, bucket uint32) []byte {
+func bucketKey(table byte, queue record.QueueID, bucket uint32) []byte {
 	b := binary.BigEndian.AppendUint64([]byte{table}, uint64(queue))
 	return binary.BigEndian.AppendUint32(b, bucket)
 }
 
-func groupKey(queue stages.QueueID, bucket uint32, level uint8, group uint32) []byte {
+func groupKey(queue record.QueueID, bucket uint32, level uint8, group uint32) []byte {
 	key := append(make([]byte, 0, groupKeySize), bucketKey(tableGroup, queue, bucket)...)
 	return binary.BigEndian.AppendUint32(append(key, level), group)
 }
 
-func singleKey(queue stages.QueueID, bucket uint32, p stages.PartitionID, h Hash) []byte {
+func singleKey(queue record.QueueID, bucket uint32, p record.PartitionID, h Hash) []byte {
 	key := append(make([]byte, 0, singleKeySize), bucketKey(tableSingle, queue, bucket)...)
 	return append(binary.BigEndian.AppendUint64(key, uint64(p)), h[:]...)
 }

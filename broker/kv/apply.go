@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strconv"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // MaxRead is the maximum size of the keys and values that all multi-key reads of a batch return together. Anything above it is left out, and Truncated says
@@ -42,7 +42,7 @@ type Tx interface {
 type batch struct {
 	tx       Tx
 	tenant   [16]byte
-	now, led stages.Micros
+	now, led record.Micros
 	results  []Result
 	next     uint64             // version of the next write
 	order    []string           // keys of staged, in the order of evaluation
@@ -56,7 +56,7 @@ type change struct{ old, next *document }
 
 // Apply runs a batch of operations of one tenant at these times of the log clock and the led clock. An error means that the store or a stored row is at
 // fault, never an operation.
-func Apply(tx Tx, tenant [16]byte, now, led stages.Micros, ops []Op) (Outcome, error) {
+func Apply(tx Tx, tenant [16]byte, now, led record.Micros, ops []Op) (Outcome, error) {
 	b := &batch{
 		tx: tx, tenant: tenant, now: now, led: led, budget: MaxRead,
 		results: make([]Result, len(ops)), next: tx.NextVersion(), staged: make(map[string]*change),
@@ -198,7 +198,7 @@ func (b *batch) incr(op *Op, live *document) (next document, reason string) {
 }
 
 // expiry returns the time on the led clock at which a document written by this operation expires.
-func (b *batch) expiry(op *Op) stages.Micros {
+func (b *batch) expiry(op *Op) record.Micros {
 	if op.Forever {
 		return Never
 	}

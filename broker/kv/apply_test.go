@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"queen/broker/kv"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // TestApply runs the transcripts. Commands: batch (arguments now and led in µs, tenant; the body is the HTTP form), fill, sweep, find, list and dump.
@@ -35,7 +35,7 @@ func run(t *testing.T, tx *memTx, d *datadriven.TestData) string {
 	d.MaybeScanArgs(t, "size", &size)
 	d.MaybeScanArgs(t, "limit", &limit)
 	d.MaybeScanArgs(t, "key", &key)
-	id, at, life := [16]byte{byte(tenant)}, stages.Micros(now), stages.Micros(led)
+	id, at, life := [16]byte{byte(tenant)}, record.Micros(now), record.Micros(led)
 	switch d.Cmd {
 	case "batch":
 		ops, err := kv.ParseBatch([]byte(d.Input))
@@ -127,7 +127,7 @@ func (s *scanned) Scan(lower, upper []byte, fn func(key, value []byte) bool) err
 // keys are requested, or if expired documents are not swept yet. Following the cursor gives every key.
 func TestLooksAreBounded(t *testing.T) {
 	tx := &scanned{memTx: newMemTx()}
-	put := func(key string, ttl stages.Micros) {
+	put := func(key string, ttl record.Micros) {
 		op := kv.Op{Kind: kv.Put, NS: "n", Key: key, Value: bytes.Repeat([]byte("1"), kv.MaxValue), TTL: ttl, Forever: ttl == 0}
 		if _, err := kv.Apply(tx, [16]byte{}, 1, 1, []kv.Op{op}); err != nil {
 			t.Fatal(err)
@@ -180,10 +180,10 @@ func TestInvariants(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	tx, twin := newMemTx(), newMemTx()
 	newest := make(map[string]uint64)
-	now, led, lost := stages.Micros(1), stages.Micros(0), 0
+	now, led, lost := record.Micros(1), record.Micros(0), 0
 	for round := range 5000 {
-		now += stages.Micros(rng.IntN(5) + 1)
-		led += stages.Micros(rng.IntN(3))
+		now += record.Micros(rng.IntN(5) + 1)
+		led += record.Micros(rng.IntN(3))
 		ops := randomBatch(rng, newest)
 		before := maps.Clone(tx.rows)
 		out, err := kv.Apply(tx, [16]byte{1}, now, led, ops)
@@ -233,7 +233,7 @@ func randomBatch(rng *rand.Rand, newest map[string]uint64) (ops []kv.Op) {
 		if op.Kind.Expires() {
 			op.Value, op.Delta = []byte("7"), 1
 			if op.Forever = rng.IntN(3) == 0; !op.Forever {
-				op.TTL = stages.Micros(1 + rng.IntN(8))
+				op.TTL = record.Micros(1 + rng.IntN(8))
 			}
 		}
 		ops = append(ops, op)
@@ -291,7 +291,7 @@ func TestDamagedRow(t *testing.T) {
 }
 
 func TestFormatTime(t *testing.T) {
-	for micros, want := range map[stages.Micros]string{
+	for micros, want := range map[record.Micros]string{
 		0:                     "1970-01-01T00:00:00+00:00",
 		1_760_000_000_000_000: "2025-10-09T08:53:20+00:00",
 		1_760_000_000_120_000: "2025-10-09T08:53:20.12+00:00",

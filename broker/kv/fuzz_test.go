@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"testing"
 
-	"queen/internal/hostile"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/hostile"
 )
 
 // FuzzDocumentRow checks that a document row that can be read gives the same bytes when written again, and is shown as long as it lives.
@@ -25,11 +25,11 @@ func FuzzDocumentRow(f *testing.F) {
 		if again := d.append(nil); !bytes.Equal(again, row) {
 			t.Errorf("%x is read, and written as %x", row, again)
 		}
-		at := stages.Micros(led)
+		at := record.Micros(led)
 		if now < 0 || led < 0 || !d.live(at) {
 			return
 		}
-		if shown := d.shown("k", stages.Micros(now), at); shown.Version != d.version || (shown.Expires == Never) != (d.expires == Never) || shown.Expires < stages.Micros(now) {
+		if shown := d.shown("k", record.Micros(now), at); shown.Version != d.version || (shown.Expires == Never) != (d.expires == Never) || shown.Expires < record.Micros(now) {
 			t.Errorf("%+v at %d, led %d, is shown as %+v", d, now, led, shown)
 		}
 	})

@@ -3,7 +3,7 @@ package kv
 import (
 	"math"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Kind is the kind of an operation; the numbers are those of docs/formats.md section 2.
@@ -22,7 +22,7 @@ const (
 )
 
 // Never is the expiry of a document that does not expire.
-const Never = stages.Micros(math.MaxInt64)
+const Never = record.Micros(math.MaxInt64)
 
 // Op is one operation of a batch. Fields that do not belong to its kind are zero.
 type Op struct {
@@ -31,7 +31,7 @@ type Op struct {
 	Key      string        // getPrefix: the prefix; getMany: empty
 	Keys     []string      // getMany
 	Value    []byte        // put, putIfAbsent: compact JSON
-	TTL      stages.Micros // put, putIfAbsent, incr: time to live on the led clock, > 0; 0 with Forever
+	TTL      record.Micros // put, putIfAbsent, incr: time to live on the led clock, > 0; 0 with Forever
 	Forever  bool
 	Expect   *uint64 // put, delete, check: the expected version; 0: there must be no live document
 	Required bool    // writes and check: if it fails, the whole batch writes nothing
@@ -87,8 +87,8 @@ type Row struct {
 	Key     string
 	Value   []byte // compact JSON; nil if only keys were requested
 	Version uint64
-	Expires stages.Micros // expected expiry on the log clock; later if the led clock falls behind; Never: it does not expire
-	Updated stages.Micros // stamp of the command that wrote the document
+	Expires record.Micros // expected expiry on the log clock; later if the led clock falls behind; Never: it does not expire
+	Updated record.Micros // stamp of the command that wrote the document
 }
 
 // Result is the result of the operation at the same index.

@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"queen/internal/jsontext"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // ParseBatch parses the HTTP form of a batch: {"operations":[...]} or just the list. The error is always an *Error.
@@ -261,7 +261,7 @@ func (f *fields) expiry(op *Op) {
 		f.fail(refuse(BadTTL, "ttlSeconds is not 1 to %d", int64(MaxTTL)))
 		return
 	}
-	op.TTL = stages.Micros(seconds) * 1_000_000
+	op.TTL = record.Micros(seconds) * 1_000_000
 }
 
 // value keeps the producer's text, without whitespace between tokens.

@@ -13,7 +13,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
-	"queen/internal/hostile"
+	"queen/internal/testutil/hostile"
 )
 
 func ptr[T any](v T) *T { return &v }

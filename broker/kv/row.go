@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Table bytes of the state rows that this package owns (docs/formats.md section 5).
@@ -20,8 +20,8 @@ const (
 // document is a stored document. Its text aliases the decoded row.
 type document struct {
 	version uint64
-	expires stages.Micros // on the led clock
-	updated stages.Micros // on the log clock
+	expires record.Micros // on the led clock
+	updated record.Micros // on the log clock
 	text    []byte
 }
 
@@ -36,7 +36,7 @@ func documentKey(tenant [16]byte, ns, key string) []byte {
 }
 
 // expiryKey returns the key of the expiry row of a document.
-func expiryKey(expires stages.Micros, docKey []byte) []byte {
+func expiryKey(expires record.Micros, docKey []byte) []byte {
 	b := make([]byte, 0, 8+len(docKey))
 	b = append(b, tableExpiry)
 	b = binary.BigEndian.AppendUint64(b, uint64(expires))
@@ -60,17 +60,17 @@ func decodeDocument(row []byte) (document, error) {
 	}
 	return document{
 		version: binary.BigEndian.Uint64(row[1:]),
-		expires: stages.Micros(binary.BigEndian.Uint64(row[9:])),
-		updated: stages.Micros(binary.BigEndian.Uint64(row[17:])),
+		expires: record.Micros(binary.BigEndian.Uint64(row[9:])),
+		updated: record.Micros(binary.BigEndian.Uint64(row[17:])),
 		text:    row[rowHeader:],
 	}, nil
 }
 
 // live reports whether the document exists at this time of the led clock. At exactly its expiry it no longer does.
-func (d document) live(led stages.Micros) bool { return d.expires > led }
+func (d document) live(led record.Micros) bool { return d.expires > led }
 
 // shown returns the document as readers see it. Its expiry is converted to the log clock: now plus the remaining time on the led clock.
-func (d document) shown(key string, now, led stages.Micros) Row {
+func (d document) shown(key string, now, led record.Micros) Row {
 	row := Row{Key: key, Value: d.text, Version: d.version, Expires: Never, Updated: d.updated}
 	if d.expires != Never {
 		row.Expires = saturate(now, d.expires-led)
@@ -79,7 +79,7 @@ func (d document) shown(key string, now, led stages.Micros) Row {
 }
 
 // saturate adds a positive span to a time. The result stays below Never.
-func saturate(at, span stages.Micros) stages.Micros {
+func saturate(at, span record.Micros) record.Micros {
 	if span >= Never-at {
 		return Never - 1
 	}
@@ -87,6 +87,6 @@ func saturate(at, span stages.Micros) stages.Micros {
 }
 
 // FormatTime formats a time as documents show it: ISO with the offset +00:00. The fraction has no trailing zeros, and is left out if it is zero.
-func FormatTime(at stages.Micros) string {
+func FormatTime(at record.Micros) string {
 	return time.UnixMicro(int64(at)).UTC().Format("2006-01-02T15:04:05.999999+00:00")
 }

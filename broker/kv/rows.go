@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // MaxSweep is the maximum number of expired documents that one sweep removes (docs/formats.md 5.2).
@@ -148,7 +148,7 @@ func prefixEnd(prefix []byte) []byte {
 }
 
 // Sweep removes up to MaxSweep documents that have expired at this time of the led clock, earliest expiry first.
-func Sweep(tx Tx, led stages.Micros) error {
+func Sweep(tx Tx, led record.Micros) error {
 	var gone [][]byte
 	upper := binary.BigEndian.AppendUint64([]byte{tableExpiry}, uint64(led)+1)
 	err := tx.Scan([]byte{tableExpiry}, upper, func(key, _ []byte) bool {
@@ -171,17 +171,17 @@ func Sweep(tx Tx, led stages.Micros) error {
 }
 
 // NextExpiry returns the earliest stored expiry on the led clock, or Never if there is none.
-func NextExpiry(tx scanner) (stages.Micros, error) {
+func NextExpiry(tx scanner) (record.Micros, error) {
 	next := Never
 	err := tx.Scan([]byte{tableExpiry}, []byte{tableExpiry + 1}, func(key, _ []byte) bool {
-		next = stages.Micros(binary.BigEndian.Uint64(key[1:]))
+		next = record.Micros(binary.BigEndian.Uint64(key[1:]))
 		return false
 	})
 	return next, err
 }
 
 // Find returns a live document at these times of the log clock and the led clock.
-func Find(tx getter, tenant [16]byte, now, led stages.Micros, ns, key string) (Row, bool, error) {
+func Find(tx getter, tenant [16]byte, now, led record.Micros, ns, key string) (Row, bool, error) {
 	d, err := load(tx, documentKey(tenant, ns, key))
 	if err != nil || d == nil || !d.live(led) {
 		return Row{}, false, err
@@ -200,7 +200,7 @@ func NextKey(tx scanner, tenant [16]byte, ns, from string) (next string, ok bool
 }
 
 // List returns up to limit live documents whose keys have this prefix, in byte order of the keys. more says that there are others.
-func List(tx scanner, tenant [16]byte, now, led stages.Micros, ns, prefix string, limit int) (rows []Row, more bool, err error) {
+func List(tx scanner, tenant [16]byte, now, led record.Micros, ns, prefix string, limit int) (rows []Row, more bool, err error) {
 	r := Result{}
 	b := batch{tenant: tenant, now: now, led: led, budget: MaxRead}
 	err = b.prefix(tx, &Op{NS: ns, Key: prefix, Limit: limit}, &r)

@@ -3,7 +3,7 @@ package kv
 import (
 	"strings"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Validate returns the reason why a batch must not become a command, or nil. Values must be compact JSON already.
@@ -124,7 +124,7 @@ func validateExpiry(op *Op) *Error {
 		return nil
 	case op.TTL == 0:
 		return refuse(ExpiryNotGiven, "give ttlSeconds or forever:true")
-	case op.TTL < 0 || op.TTL > MaxTTL*stages.Micros(1_000_000):
+	case op.TTL < 0 || op.TTL > MaxTTL*record.Micros(1_000_000):
 		return refuse(BadTTL, "ttlSeconds is not 1 to %d", MaxTTL)
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/internal/pipenet"
+	"queen/internal/testutil/pipenet"
 )
 
 // cut is a stream that breaks off while its caller leaves.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/internal/pipenet"
+	"queen/internal/testutil/pipenet"
 )
 
 // TestSilentStrangers checks that silent connections from strangers occupy at most maxGreetings places, each only as long as a greeting may take, and

@@ -15,8 +15,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/internal/certtest"
-	"queen/internal/pipenet"
+	"queen/internal/testutil/certtest"
+	"queen/internal/testutil/pipenet"
 )
 
 // node returns the TLS configuration of a node at an IP address.

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/peer"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // TestFullDiskAfterTheEndWasTakenBack checks a follower that has deleted the overruled end of its log, and then meets a full disk before it has
@@ -142,7 +142,7 @@ func TestANewLeaderProvesItsLeap(t *testing.T) {
 			if err := c.push(next, "after"); err != nil {
 				t.Fatal(err)
 			}
-			off := time.Duration(c.tapes[next].Now()-stages.Micros(time.Now().UnixMicro())) * time.Microsecond
+			off := time.Duration(c.tapes[next].Now()-record.Micros(time.Now().UnixMicro())) * time.Microsecond
 			switch since := time.Since(led); {
 			case since < leapProof-time.Second && off > leapLimit:
 				t.Fatalf("after %s of leading the log clock is %s ahead", since, off)

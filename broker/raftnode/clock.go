@@ -3,7 +3,7 @@ package raftnode
 import (
 	"time"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // The limits of the log clock (contract R4, design invariant 1).
@@ -25,17 +25,17 @@ const (
 // Each proposal becomes the new point. So does an applied entry above the floor (it came from another leader, or its commands were spread over time). An
 // applied entry below the floor does not: the time from proposal to apply must not slow the clock.
 type Clock struct {
-	last   stages.Micros // the point: value of the log clock
+	last   record.Micros // the point: value of the log clock
 	lastAt time.Duration // the point: monotonic moment
 
 	begun   bool          // a proposal was made: from now on a leap has to last to be believed
 	leaping bool          // the wall clock has leapt, and is not believed yet
 	leapAt  time.Duration // monotonic moment of the leap
-	leapOff stages.Micros // wall minus monotonic at that moment; a different value means another leap
+	leapOff record.Micros // wall minus monotonic at that moment; a different value means another leap
 }
 
 // Applied records that the log clock has the value now, at the monotonic moment mono.
-func (c *Clock) Applied(now stages.Micros, mono time.Duration) {
+func (c *Clock) Applied(now record.Micros, mono time.Duration) {
 	if now > c.floor(mono) {
 		c.last, c.lastAt = now, mono
 	}
@@ -43,14 +43,14 @@ func (c *Clock) Applied(now stages.Micros, mono time.Duration) {
 
 // Propose returns the time that the next entry carries, given the wall clock and the monotonic clock (time since any fixed
 // moment of this process).
-func (c *Clock) Propose(wall stages.Micros, mono time.Duration) stages.Micros {
+func (c *Clock) Propose(wall record.Micros, mono time.Duration) record.Micros {
 	p := c.choose(wall, mono)
 	c.begun = true
 	c.last, c.lastAt = p, max(mono, c.lastAt)
 	return p
 }
 
-func (c *Clock) choose(wall stages.Micros, mono time.Duration) stages.Micros {
+func (c *Clock) choose(wall record.Micros, mono time.Duration) record.Micros {
 	steady := c.last + micros(max(0, mono-c.lastAt))
 	if !c.begun || wall-steady <= micros(leapLimit) {
 		c.leaping = false
@@ -67,8 +67,8 @@ func (c *Clock) choose(wall stages.Micros, mono time.Duration) stages.Micros {
 	return wall
 }
 
-func (c *Clock) floor(mono time.Duration) stages.Micros {
+func (c *Clock) floor(mono time.Duration) record.Micros {
 	return c.last + micros(max(0, mono-c.lastAt)/2)
 }
 
-func micros(d time.Duration) stages.Micros { return stages.Micros(d / time.Microsecond) }
+func micros(d time.Duration) record.Micros { return record.Micros(d / time.Microsecond) }

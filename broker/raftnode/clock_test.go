@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // clockStep is one step of a clock test: it applies (if apply is set) and then proposes. Times are milliseconds after T = 1,000,000 s; mono counts from 0.
@@ -16,8 +16,8 @@ type clockStep struct {
 }
 
 func TestClock(t *testing.T) {
-	const T = stages.Micros(1_000_000_000_000)
-	ms := func(n int64) stages.Micros { return T + stages.Micros(n)*1000 }
+	const T = record.Micros(1_000_000_000_000)
+	ms := func(n int64) record.Micros { return T + record.Micros(n)*1000 }
 	const hour = 3_600_000
 	tests := []struct {
 		name  string
@@ -71,7 +71,7 @@ func TestClock(t *testing.T) {
 // Under load, an entry is applied some time after it was proposed, and others are proposed meanwhile. That slows neither the floor (wall clock far
 // behind) nor the steady line (a jump that is not trusted yet).
 func TestClockUnderLoad(t *testing.T) {
-	const start = stages.Micros(1 << 50)
+	const start = record.Micros(1 << 50)
 	for _, tt := range []struct {
 		name string
 		step time.Duration // of the wall clock after the first second
@@ -82,7 +82,7 @@ func TestClockUnderLoad(t *testing.T) {
 			c.Applied(start, 0)
 			c.Propose(start, 0)
 			const every, inFlight, for50s = time.Millisecond, 8, 50_000
-			proposed := []stages.Micros{start}
+			proposed := []record.Micros{start}
 			now := start
 			for i := 1; i <= for50s; i++ {
 				mono := time.Duration(i) * every
@@ -109,7 +109,7 @@ func FuzzClock(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 250, 128, 7})
 	f.Fuzz(func(t *testing.T, jumps []byte) {
 		var c Clock
-		start := stages.Micros(1 << 50)
+		start := record.Micros(1 << 50)
 		c.Applied(start, 0)
 		c.Propose(start, 0)
 		now, before, mono := start, start, time.Duration(0)
@@ -117,7 +117,7 @@ func FuzzClock(f *testing.F) {
 			mono += time.Duration(j) * 10 * time.Millisecond
 			now = max(before, now+1) // the entry before this one is only applied now
 			c.Applied(now, mono)
-			wall := start + micros(mono) + stages.Micros(int8(j))*stages.Micros(j)*1_000_000
+			wall := start + micros(mono) + record.Micros(int8(j))*record.Micros(j)*1_000_000
 			before = c.Propose(wall, mono)
 			if floor := start + micros(mono/2); before < floor {
 				t.Fatalf("proposed %d, below half the monotonic time (%d)", before, floor)

@@ -15,8 +15,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/peer"
-	"queen/internal/pipenet"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/pipenet"
 )
 
 // cluster is some nodes on one in-memory network, in a synctest bubble.
@@ -175,7 +175,7 @@ func TestThreeNodes(t *testing.T) {
 					own := c.tapes[id]
 					own.mu.Lock()
 					defer own.mu.Unlock()
-					if at := slices.Index(own.bodies, text); at < 0 || own.stamps[at] != stamp.(stages.Micros) {
+					if at := slices.Index(own.bodies, text); at < 0 || own.stamps[at] != stamp.(record.Micros) {
 						t.Errorf("%s was answered %v, and is not applied so on node %s", text, stamp, id)
 					}
 				})

@@ -13,7 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/peer"
-	"queen/internal/crashwal"
+	"queen/internal/testutil/crashwal"
 )
 
 // told is what a log has acknowledged: entries 1..last, each with its term. While the end is deleted, entries from cutting on may or may not exist.

@@ -18,7 +18,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/peer"
-	"queen/stages"
+	"queen/internal/sinkapi"
 )
 
 // A follower forwards its commands to the leader, over HTTP on a separate stream (docs/formats.md section 9). The leader answers once it has applied the
@@ -137,7 +137,7 @@ func (c *calls) propose(ctx context.Context, kind command.Kind, request [16]byte
 
 func statusOf(err error) int {
 	switch {
-	case errors.Is(err, stages.ErrUnclear):
+	case errors.Is(err, sinkapi.ErrUnclear):
 		return statusUnclear
 	case errors.Is(err, ErrDiskFull):
 		return statusFull

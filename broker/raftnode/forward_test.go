@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/internal/hostile"
+	"queen/internal/testutil/hostile"
 )
 
 // TestForwardedIsReadOnce checks that a large forwarded command is not copied while it is read. (With the race detector there are two buffers;

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/internal/hostile"
+	"queen/internal/testutil/hostile"
 )
 
 // FuzzDecodeMeta checks that a file that can be read gives the same bytes when written again, allocates at most a few times its size, and is refused

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/stages"
+	"queen/internal/sinkapi"
 )
 
 // TestALeaderThatStandsStill checks a command that was forwarded to a leader that no longer answers. The caller is told that the outcome is unclear
@@ -29,7 +29,7 @@ func TestALeaderThatStandsStill(t *testing.T) {
 			go func() { answers <- c.push(id, "at a node that stands still, from "+id) }()
 		}
 		for range others {
-			if err := <-answers; !errors.Is(err, stages.ErrUnclear) || time.Since(began) > 4*time.Second {
+			if err := <-answers; !errors.Is(err, sinkapi.ErrUnclear) || time.Since(began) > 4*time.Second {
 				t.Errorf("answered after %s: %v", time.Since(began), err)
 			}
 		}

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/broker/command"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -22,9 +22,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type tape struct {
 	mu      sync.Mutex
 	applied uint64
-	now     stages.Micros
+	now     record.Micros
 	bodies  []string
-	stamps  []stages.Micros
+	stamps  []record.Micros
 	kinds   map[command.Kind]int
 	fail    func(index uint64) error
 }
@@ -63,7 +63,7 @@ func (m *tape) Apply(index uint64, entry []byte) ([]any, error) {
 
 func (m *tape) Applied() uint64 { m.mu.Lock(); defer m.mu.Unlock(); return m.applied }
 
-func (m *tape) Now() stages.Micros { m.mu.Lock(); defer m.mu.Unlock(); return m.now }
+func (m *tape) Now() record.Micros { m.mu.Lock(); defer m.mu.Unlock(); return m.now }
 
 func (m *tape) seen() []string { m.mu.Lock(); defer m.mu.Unlock(); return slices.Clone(m.bodies) }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Machine is the state that entries are applied to. Only one goroutine calls Apply.
@@ -20,7 +20,7 @@ type Machine interface {
 	// Applied returns the index of the newest entry that the state has applied. It may be lower than the end of the stored log.
 	Applied() uint64
 	// Now returns the log clock after that entry.
-	Now() stages.Micros
+	Now() record.Micros
 }
 
 // errBroken is the outcome of entries after a machine error. They are in the log, and are applied after a restart.

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
-	"queen/internal/crashwal"
+	"queen/internal/testutil/crashwal"
 )
 
 // A process stops after it has created a log file and before it has synced the folder. The next process stores entries in that file, and then the

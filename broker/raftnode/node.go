@@ -16,7 +16,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/peer"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Timeouts of a cluster of one. No other node can lead, so an election costs only the wait for a leader's heartbeat.
@@ -280,8 +280,8 @@ func (n *Node) dead() bool {
 	}
 }
 
-func (n *Node) nextTime() stages.Micros {
-	wall, mono := stages.Micros(n.o.Now().UnixMicro()), n.o.Elapsed()
+func (n *Node) nextTime() record.Micros {
+	wall, mono := record.Micros(n.o.Now().UnixMicro()), n.o.Elapsed()
 	n.clockMu.Lock()
 	defer n.clockMu.Unlock()
 	return n.clock.Propose(wall, mono)

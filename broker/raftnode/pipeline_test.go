@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"queen/internal/pipenet"
+	"queen/internal/testutil/pipenet"
 )
 
 // layer is a StreamLayer on pipes.

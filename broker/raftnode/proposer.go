@@ -12,7 +12,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"queen/broker/command"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // Limits of a proposer (design section 4).
@@ -28,7 +29,7 @@ const (
 // Errors of Propose. Only ErrUnclear means that the outcome is unknown.
 var (
 	ErrNoLeader = errors.New("this node does not lead the cluster")
-	ErrUnclear  = fmt.Errorf("raft: %w", stages.ErrUnclear)
+	ErrUnclear  = fmt.Errorf("raft: %w", sinkapi.ErrUnclear)
 	ErrTooLarge = fmt.Errorf("command is larger than a raft entry may be (%d bytes)", command.MaxEntry)
 	ErrUnknown  = errors.New("the leader does not know this command: its node may be of an older version, bring all to one")
 	ErrDiskFull = errors.New("the disk of the raft log is full")
@@ -53,7 +54,7 @@ type applier interface {
 // A body is only read under mu and before its command is packed: the caller may give up at any moment, and may then reuse the body.
 type proposer struct {
 	log   applier
-	time  func() stages.Micros // returns the time for the next entry
+	time  func() record.Micros // returns the time for the next entry
 	ready func() bool          // this node leads and has applied the barrier of its term
 
 	mu     sync.Mutex
@@ -87,7 +88,7 @@ type flight struct {
 	weight int64
 }
 
-func newProposer(log applier, now func() stages.Micros, ready func() bool) *proposer {
+func newProposer(log applier, now func() record.Micros, ready func() bool) *proposer {
 	return &proposer{
 		log: log, time: now, ready: ready,
 		wake:   make(chan struct{}, 1),

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // oneEntry is a log that keeps the entry it is given and never answers.
@@ -31,7 +31,7 @@ func TestBodyIsTheCallersAgain(t *testing.T) {
 	packing := make(chan struct{})
 	log := oneEntry{got: make(chan []byte, 1)}
 	returned := make(chan struct{})
-	now := func() stages.Micros { // the moment between taking a command and encoding it
+	now := func() record.Micros { // the moment between taking a command and encoding it
 		close(packing)
 		select {
 		case <-returned: // must not happen: the body has not been read yet

@@ -14,11 +14,11 @@ import (
 	"cmp"
 	"slices"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Span is the range of stamps From <= ts < To.
-type Span struct{ From, To stages.Micros }
+type Span struct{ From, To record.Micros }
 
 // Empty says whether the span contains no stamp.
 func (s Span) Empty() bool { return s.From >= s.To }
@@ -29,12 +29,12 @@ func (s Span) and(o Span) Span { return Span{max(s.From, o.From), min(s.To, o.To
 //
 // Invariant: the spans of Kept are not empty, are in order, do not touch, and end at or below Below. Below only rises.
 type Removed struct {
-	Below stages.Micros // 0: nothing was ever removed
+	Below record.Micros // 0: nothing was ever removed
 	Kept  []Span
 }
 
 // Live returns the spans that still exist within from <= ts < before, in order.
-func (r Removed) Live(from, before stages.Micros) []Span {
+func (r Removed) Live(from, before record.Micros) []Span {
 	var live []Span
 	wanted := Span{from, before}
 	for _, k := range r.Kept {
@@ -49,26 +49,26 @@ func (r Removed) Live(from, before stages.Micros) []Span {
 }
 
 // Has says whether records with this stamp still exist.
-func (r Removed) Has(ts stages.Micros) bool {
+func (r Removed) Has(ts record.Micros) bool {
 	return ts >= r.Below || holds(r.Kept, ts)
 }
 
-func holds(spans []Span, ts stages.Micros) bool {
+func holds(spans []Span, ts record.Micros) bool {
 	return slices.ContainsFunc(spans, func(s Span) bool { return s.From <= ts && ts < s.To })
 }
 
 // Go returns the spans that will be removed, in order, if everything below before is removed except what is frozen.
-func (r Removed) Go(before stages.Micros, frozen []Span) []Span {
-	return without(r.Live(stages.Beginning, before), frozen)
+func (r Removed) Go(before record.Micros, frozen []Span) []Span {
+	return without(r.Live(record.Beginning, before), frozen)
 }
 
 // Remove returns the state after that removal.
-func (r Removed) Remove(before stages.Micros, frozen []Span) Removed {
+func (r Removed) Remove(before record.Micros, frozen []Span) Removed {
 	var kept []Span
 	for _, k := range r.Kept {
 		kept = append(kept, Span{max(k.From, before), k.To}) // the part of an island above the new cut-off
 	}
-	for _, live := range r.Live(stages.Beginning, before) {
+	for _, live := range r.Live(record.Beginning, before) {
 		for _, f := range frozen {
 			if x := live.and(f); !x.Empty() {
 				kept = append(kept, x)

@@ -7,14 +7,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"queen/broker/retention"
-	"queen/stages"
+	"queen/internal/record"
 )
 
-const second = stages.Micros(1_000_000)
+const second = record.Micros(1_000_000)
 
 func TestCutoff(t *testing.T) {
 	const now = 10_000 * second
-	at := func(s int64) stages.Micros { return stages.Micros(s) * second }
+	at := func(s int64) record.Micros { return record.Micros(s) * second }
 	sink := func(position, wait int64) []retention.Sink {
 		return []retention.Sink{{Position: at(position), Wait: at(wait)}}
 	}
@@ -46,7 +46,7 @@ func TestCutoff(t *testing.T) {
 			t.Errorf("%s: %d s, want %d s", name, got/second, tc.want)
 		}
 	}
-	earliest := []retention.Sink{{Position: stages.Beginning, Wait: 665 * second}}
+	earliest := []retention.Sink{{Position: record.Beginning, Wait: 665 * second}}
 	if got := (retention.Rules{Seconds: 60}).Cutoff(now, earliest, 0, false); got != at(9275) {
 		t.Errorf("from the beginning: %d s", got/second)
 	}
@@ -63,15 +63,15 @@ func TestRemoved(t *testing.T) {
 			there[i] = true
 		}
 		for range 6 {
-			before := stages.Micros(rng.IntN(top))
+			before := record.Micros(rng.IntN(top))
 			var frozen []retention.Span
 			for range rng.IntN(3) {
-				from := stages.Micros(rng.IntN(top))
-				frozen = append(frozen, retention.Span{From: from, To: from + stages.Micros(rng.IntN(20))})
+				from := record.Micros(rng.IntN(top))
+				frozen = append(frozen, retention.Span{From: from, To: from + record.Micros(rng.IntN(20))})
 			}
 			in := func(spans []retention.Span, ts int) (n int) {
 				for _, s := range spans {
-					if s.From <= stages.Micros(ts) && stages.Micros(ts) < s.To {
+					if s.From <= record.Micros(ts) && record.Micros(ts) < s.To {
 						n++
 					}
 				}
@@ -79,7 +79,7 @@ func TestRemoved(t *testing.T) {
 			}
 			goes := r.Go(before, frozen)
 			for ts := range top {
-				want := there[ts] && stages.Micros(ts) < before && in(frozen, ts) == 0
+				want := there[ts] && record.Micros(ts) < before && in(frozen, ts) == 0
 				if n := in(goes, ts); n > 1 || n == 1 != want {
 					t.Fatalf("%+v, before %d, frozen %v: %v go, %d of them at %d", r, before, frozen, goes, n, ts)
 				}
@@ -91,14 +91,14 @@ func TestRemoved(t *testing.T) {
 			if r = r.Remove(before, frozen); r.Below < below {
 				t.Fatalf("below went back from %d to %d", below, r.Below)
 			}
-			from := stages.Micros(rng.IntN(top))
+			from := record.Micros(rng.IntN(top))
 			live := r.Live(from, top)
 			for ts := range top {
-				if r.Has(stages.Micros(ts)) != there[ts] || in(live, ts) == 1 != (there[ts] && stages.Micros(ts) >= from) {
+				if r.Has(record.Micros(ts)) != there[ts] || in(live, ts) == 1 != (there[ts] && record.Micros(ts) >= from) {
 					t.Fatalf("%+v: at %d there is %v, from %d on live is %v", r, ts, there[ts], from, live)
 				}
 			}
-			last := stages.Micros(-1)
+			last := record.Micros(-1)
 			for _, k := range r.Kept {
 				if k.Empty() || k.From <= last || k.To > r.Below {
 					t.Fatalf("%+v is out of order", r)

@@ -3,18 +3,18 @@ package retention
 import (
 	"math"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 const (
-	second = stages.Micros(1_000_000)
+	second = record.Micros(1_000_000)
 
 	// holdSlack is the safety margin of a held queue: it keeps its records down to this far below the pointer of the sink that it waits for (reference: the
 	// floor of the hold).
 	holdSlack = 60 * second
 
 	// Forever is a cut-off above every stamp. It is used for a deleted queue.
-	Forever = stages.Micros(math.MaxInt64)
+	Forever = record.Micros(math.MaxInt64)
 )
 
 // Rules are the retention options of a queue.
@@ -31,15 +31,15 @@ func (r Rules) Any() bool { return r.Seconds > 0 || r.MaxWait > 0 }
 // Sink says how far a sink that has adopted the queue is, according to its rows.
 type Sink struct {
 	Name     string
-	Position stages.Micros // everything below is in the lake or was not wanted; stages.Beginning: nothing is
+	Position record.Micros // everything below is in the lake or was not wanted; record.Beginning: nothing is
 	Open     Span          // the open window, which begins at Position; empty: none
-	Wait     stages.Micros // how long all kinds of retention wait for this sink (contract S10)
+	Wait     record.Micros // how long all kinds of retention wait for this sink (contract S10)
 }
 
 // Cutoff returns the stamp below which records are removed. end is the tEnd of the pointer of the sink for which the queue is held; known says whether there
 // is one.
-func (r Rules) Cutoff(now stages.Micros, sinks []Sink, end stages.Micros, known bool) stages.Micros {
-	cutoff := stages.Micros(0)
+func (r Rules) Cutoff(now record.Micros, sinks []Sink, end record.Micros, known bool) record.Micros {
+	cutoff := record.Micros(0)
 	if r.Seconds > 0 {
 		cutoff = ago(now, r.Seconds)
 		if r.Hold != "" {
@@ -57,7 +57,7 @@ func (r Rules) Cutoff(now stages.Micros, sinks []Sink, end stages.Micros, known 
 }
 
 // await lowers a cut-off to the position of the slowest sink, but for each sink by no more than its Wait.
-func await(cutoff stages.Micros, sinks []Sink) stages.Micros {
+func await(cutoff record.Micros, sinks []Sink) record.Micros {
 	least := cutoff
 	for _, s := range sinks {
 		least = min(least, max(s.Position, cutoff-s.Wait))
@@ -77,9 +77,9 @@ func Frozen(sinks []Sink) []Span {
 }
 
 // ago returns the stamp this many seconds before now, or 0 if that is before the epoch.
-func ago(now stages.Micros, seconds int64) stages.Micros {
+func ago(now record.Micros, seconds int64) record.Micros {
 	if seconds > int64(now/second) {
 		return 0
 	}
-	return now - stages.Micros(seconds)*second
+	return now - record.Micros(seconds)*second
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sync/errgroup"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // attachment is one queue at boot. Attach verifies everything below the tail and changes nothing on the disk. Settle makes the changes, once the caller knows
@@ -43,9 +43,9 @@ type lost struct {
 
 // Attach takes over the files of a queue at boot. to and dropped are what the state stores. The files may hold more: Settle removes that for good, and also
 // segments that were dropped. If they hold less, the error is ErrShort. Damage below the tail in anything that is scanned, or a tail that is not the end of a
-// frame, is an error that wraps stages.ErrDamaged and names file and position. Attach changes nothing on the disk. Until Settle, only the queue's last stamp
+// frame, is an error that wraps record.ErrDamaged and names file and position. Attach changes nothing on the disk. Until Settle, only the queue's last stamp
 // can be read.
-func (s *Store) Attach(queue stages.QueueID, to Tail, dropped Dropped) error {
+func (s *Store) Attach(queue record.QueueID, to Tail, dropped Dropped) error {
 	s.mu.Lock()
 	known, err := s.queues[queue], s.usable()
 	s.mu.Unlock()
@@ -70,14 +70,14 @@ func (s *Store) Attach(queue stages.QueueID, to Tail, dropped Dropped) error {
 	return nil
 }
 
-// Last returns the stamp of the last frame of an attached queue, or stages.Beginning if it has none.
-func (s *Store) Last(queue stages.QueueID) stages.Micros {
+// Last returns the stamp of the last frame of an attached queue, or record.Beginning if it has none.
+func (s *Store) Last(queue record.QueueID) record.Micros {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if q := s.queues[queue]; q != nil {
 		return q.last
 	}
-	return stages.Beginning
+	return record.Beginning
 }
 
 // Settle makes the disk match what was attached. In each attached queue it removes everything after the tail and writes missing indexes. It removes the
@@ -183,7 +183,7 @@ func (a *attachment) verify() error {
 // attached is the result of look for one segment.
 type attached struct {
 	seg         uint32
-	first, last stages.Micros
+	first, last record.Micros
 	sealed      *sealed // nil: the segment is open
 	lost        bool    // its index must be rebuilt
 	end         int64   // end of its frames

@@ -6,7 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // benchStore appends n frames with this number of records, of about 300 bytes, on disk.
@@ -29,7 +29,7 @@ func benchAppend(b *testing.B, s *Store, records, n int) (size int64) {
 	next := make([]int64, 1000)
 	for i := range n {
 		p := i * 7919 % len(next)
-		f := Frame{Partition: stages.PartitionID(p), TS: stages.Micros(i), Base: next[p], Count: int32(records), Weight: 1, Body: block}
+		f := Frame{Partition: record.PartitionID(p), TS: record.Micros(i), Base: next[p], Count: int32(records), Weight: 1, Body: block}
 		next[p] += int64(records)
 		if _, _, err := s.Append(1, []Frame{f}); err != nil {
 			b.Fatal(err)
@@ -74,7 +74,7 @@ func BenchmarkFind(b *testing.B) {
 	v := s.View(1)
 	b.ResetTimer()
 	for i := range b.N {
-		if _, ok, err := v.Find(stages.PartitionID(i%1000), int64(i*31%(n/1000))); !ok || err != nil {
+		if _, ok, err := v.Find(record.PartitionID(i%1000), int64(i*31%(n/1000))); !ok || err != nil {
 			b.Fatal(ok, err)
 		}
 	}
@@ -86,7 +86,7 @@ func BenchmarkFirst(b *testing.B) {
 	v := s.View(1)
 	b.ResetTimer()
 	for i := range b.N {
-		if _, ok, err := v.First(stages.PartitionID(i%1000), stages.Micros(i*31%(n-2000)), 0); !ok || err != nil {
+		if _, ok, err := v.First(record.PartitionID(i%1000), record.Micros(i*31%(n-2000)), 0); !ok || err != nil {
 			b.Fatal(ok, err)
 		}
 	}
@@ -103,7 +103,7 @@ func BenchmarkBodies(b *testing.B) {
 			b.SetBytes(size)
 			b.ResetTimer()
 			for range b.N {
-				err := s.Bodies(b.Context(), &list, list.Appends, func(_ int, body stages.Body) error {
+				err := s.Bodies(b.Context(), &list, list.Appends, func(_ int, body record.Body) error {
 					for _, err := range body.Records() {
 						if err != nil {
 							return err

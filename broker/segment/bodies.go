@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sync"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // togetherBytes is the most that adjacent frames may have together to be read at once.
@@ -35,23 +35,23 @@ func (p *buffers) put(b []byte) {
 //
 // Each frame is verified first: the header and block checksums, its queue and partition, and that its header is the one that was listed. Whether the body
 // decodes to as many records as the header says is verified while into reads them, or afterwards if into did not read them all. A listing of another
-// generation is stages.ErrStaleRef. Any other mismatch wraps stages.ErrDamaged and names file and position. An error of into is returned unchanged. Bodies
+// generation is record.ErrStaleRef. Any other mismatch wraps record.ErrDamaged and names file and position. An error of into is returned unchanged. Bodies
 // may run on many goroutines.
 //
 // A window (list.K > 0) is read completely, and in another order than it was written. So its segments are mapped, and the frames of a group are touched
 // before the first one is used: that way their cache misses overlap. Other listings, and segments that can't be mapped, are read from the files, with one
 // read for adjacent frames. The exception is a listing with a frame that is too large for the buffer pool: its segments are mapped too, because a slow client
 // would otherwise hold a buffer of up to 48 MiB. into sees the same bytes in all cases.
-func (s *Store) Bodies(ctx context.Context, list *stages.Listing, appends []stages.Append, into func(i int, b stages.Body) error) error {
+func (s *Store) Bodies(ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, b record.Body) error) error {
 	if len(appends) == 0 {
 		return nil
 	}
 	if list.Gen != s.o.Generation {
-		return fmt.Errorf("queue %d: listing of generation %d, the store has %d: %w", list.Queue, list.Gen, s.o.Generation, stages.ErrStaleRef)
+		return fmt.Errorf("queue %d: listing of generation %d, the store has %d: %w", list.Queue, list.Gen, s.o.Generation, record.ErrStaleRef)
 	}
 	r := &reader{s: s, list: list, into: into}
 	r.body.init()
-	if list.K > 0 || slices.ContainsFunc(appends, func(a stages.Append) bool { return a.Len > keepBuffer }) {
+	if list.K > 0 || slices.ContainsFunc(appends, func(a record.Append) bool { return a.Len > keepBuffer }) {
 		r.openAll(ctx, appends)
 	}
 	defer r.closeAll()
@@ -61,8 +61,8 @@ func (s *Store) Bodies(ctx context.Context, list *stages.Listing, appends []stag
 // reader is one call of Bodies.
 type reader struct {
 	s      *Store
-	list   *stages.Listing
-	into   func(i int, b stages.Body) error
+	list   *record.Listing
+	into   func(i int, b record.Body) error
 	body   body
 	buf    []byte
 	low    uint32   // number of the segment in files[0]
@@ -119,7 +119,7 @@ func (r *reader) closeAll() {
 
 // read reads all appends. If the disk cannot return a mapped page, or the file was cut, this goroutine gets a fault; read converts it to an error that names
 // the file.
-func (r *reader) read(ctx context.Context, appends []stages.Append) (err error) {
+func (r *reader) read(ctx context.Context, appends []record.Append) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(r.mapped))
 	defer func() {
 		if p := recover(); p != nil {
@@ -140,7 +140,7 @@ func (r *reader) read(ctx context.Context, appends []stages.Append) (err error) 
 }
 
 // readSome reads some appends, starting with first, and returns the index after the last of them.
-func (r *reader) readSome(appends []stages.Append, first int) (end int, err error) {
+func (r *reader) readSome(appends []record.Append, first int) (end int, err error) {
 	x := r.source(appends[first].Seg)
 	if x.m != nil {
 		return r.readMapped(appends, first)
@@ -150,7 +150,7 @@ func (r *reader) readSome(appends []stages.Append, first int) (end int, err erro
 }
 
 // together returns how many frames, starting with first, are adjacent in one segment.
-func together(appends []stages.Append, first int) (end int, size int64) {
+func together(appends []record.Append, first int) (end int, size int64) {
 	last := appends[first]
 	size = int64(last.Len)
 	for end = first + 1; end < len(appends); end++ {
@@ -165,7 +165,7 @@ func together(appends []stages.Append, first int) (end int, size int64) {
 }
 
 // readTogether reads adjacent frames with one read.
-func (r *reader) readTogether(x *source, appends []stages.Append, first, end int, size int64) (err error) {
+func (r *reader) readTogether(x *source, appends []record.Append, first, end int, size int64) (err error) {
 	off := int64(appends[first].Off)
 	if x.f == nil {
 		x.f, err = r.s.handles.acquire(x.path)
@@ -197,7 +197,7 @@ func (r *reader) readTogether(x *source, appends []stages.Append, first, end int
 }
 
 // hand verifies the frame of append i and passes its body to into.
-func (r *reader) hand(i int, a stages.Append, frame []byte, path string) error {
+func (r *reader) hand(i int, a record.Append, frame []byte, path string) error {
 	b := &r.body
 	b.path, b.whole = path, false
 	if err := b.open(frame, r.list, a); err != nil {
@@ -217,7 +217,7 @@ func (r *reader) hand(i int, a stages.Append, frame []byte, path string) error {
 }
 
 // open verifies that the bytes are the listed frame.
-func (b *body) open(frame []byte, list *stages.Listing, a stages.Append) error {
+func (b *body) open(frame []byte, list *record.Listing, a record.Append) error {
 	h, block, err := decodeFrame(frame)
 	if err != nil {
 		return err
@@ -229,7 +229,7 @@ func (b *body) open(frame []byte, list *stages.Listing, a stages.Append) error {
 		return fmt.Errorf("another frame is here: partition %d, stamp %d, offset %d, %d records is not what was listed", h.partition, h.ts, h.base, h.count)
 	}
 	b.block = block
-	b.header = stages.Header{TS: h.ts, Partition: h.partition, Base: h.base, Count: h.count, Weight: h.weight, Flags: h.flags,
-		Ref: stages.Ref{Gen: list.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len}}
+	b.header = record.Header{TS: h.ts, Partition: h.partition, Base: h.base, Count: h.count, Weight: h.weight, Flags: h.flags,
+		Ref: record.Ref{Gen: list.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len}}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"queen/internal/rounds"
+	"queen/internal/testutil/rounds"
 )
 
 // moments calls do before every operation that changes a disk: the machine may stop at each of them.

@@ -10,12 +10,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/rounds"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/rounds"
 )
 
-func lastOf(frames []Frame) map[stages.PartitionID]Frame {
-	last := make(map[stages.PartitionID]Frame)
+func lastOf(frames []Frame) map[record.PartitionID]Frame {
+	last := make(map[record.PartitionID]Frame)
 	for _, f := range frames {
 		last[f.Partition] = f
 	}
@@ -59,7 +59,7 @@ func TestOneFlippedBit(t *testing.T) {
 						continue
 					}
 					found++
-					if !errors.Is(err, stages.ErrDamaged) && !errors.Is(err, ErrShort) || !strings.Contains(err.Error(), name) {
+					if !errors.Is(err, record.ErrDamaged) && !errors.Is(err, ErrShort) || !strings.Contains(err.Error(), name) {
 						t.Fatalf("bit %d %s: the error does not name the file: %v", bit, when, err)
 					}
 				}
@@ -111,7 +111,7 @@ func readEachWay(v View, want []Frame) error {
 		if i%3 > 0 {
 			continue // it reads the same as Find
 		}
-		h, ok, err = v.First(f.Partition, stages.Beginning, f.Base)
+		h, ok, err = v.First(f.Partition, record.Beginning, f.Base)
 		switch {
 		case err != nil:
 			errs = append(errs, err)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sort"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Run is the range of segments From to To, both inclusive.
@@ -42,13 +42,13 @@ func (d Dropped) With(segs ...uint32) Dropped {
 
 // Gone names files for Remove: segments of a queue, or the whole queue.
 type Gone struct {
-	Queue    stages.QueueID
+	Queue    record.QueueID
 	Segments []uint32 // nil: the whole folder
 }
 
 // Dead returns the segments that lie below a position and hold no live append. It calls live with the first and the last stamp of a segment; live says
 // whether anything between them is still needed. The open segment is included only if all of it lies below the position.
-func (v View) Dead(below Tail, live func(first, last stages.Micros) bool) (segs []uint32) {
+func (v View) Dead(below Tail, live func(first, last record.Micros) bool) (segs []uint32) {
 	for _, x := range v.sealed {
 		if (x.seg < below.Seg || x.seg == below.Seg && x.size <= below.Len) && !live(x.first, x.last) {
 			segs = append(segs, x.seg)
@@ -62,7 +62,7 @@ func (v View) Dead(below Tail, live func(first, last stages.Micros) bool) (segs 
 
 // Drop removes segments from a queue's log: new Views do not show them. Dropping the open segment seals it, without an index. Nobody may append meanwhile.
 // The files stay until Remove.
-func (s *Store) Drop(queue stages.QueueID, segs []uint32) {
+func (s *Store) Drop(queue record.QueueID, segs []uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q := s.queues[queue]
@@ -80,7 +80,7 @@ func (s *Store) Drop(queue stages.QueueID, segs []uint32) {
 }
 
 // Forget removes a deleted queue from the store. The caller has made sure that no state on disk refers to the queue, and removes its folder with Remove.
-func (s *Store) Forget(queue stages.QueueID) {
+func (s *Store) Forget(queue record.QueueID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if q := s.queues[queue]; q != nil && q.file != nil {
@@ -90,7 +90,7 @@ func (s *Store) Forget(queue stages.QueueID) {
 }
 
 // Remove deletes the files of dropped segments or forgotten queues. No state on disk may refer to them. A reader that has a file open or mapped can finish;
-// one that opens it later gets stages.ErrStaleRef. If a crash leaves some files, the next Settle removes them.
+// one that opens it later gets record.ErrStaleRef. If a crash leaves some files, the next Settle removes them.
 func (s *Store) Remove(gone []Gone) error {
 	for _, g := range gone {
 		dir := s.queueDir(g.Queue)
@@ -121,7 +121,7 @@ func (s *Store) Remove(gone []Gone) error {
 }
 
 // forgetFiles drops the cached handles and mappings of a queue.
-func (s *Store) forgetFiles(queue stages.QueueID) {
+func (s *Store) forgetFiles(queue record.QueueID) {
 	s.maps.mu.Lock()
 	for key, x := range s.maps.open {
 		if key.queue == queue {
@@ -144,7 +144,7 @@ func (s *Store) forgetFiles(queue stages.QueueID) {
 }
 
 // Gone says whether a segment was dropped or its queue was forgotten.
-func (s *Store) Gone(queue stages.QueueID, seg uint32) bool {
+func (s *Store) Gone(queue record.QueueID, seg uint32) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q := s.queues[queue]
@@ -153,18 +153,18 @@ func (s *Store) Gone(queue stages.QueueID, seg uint32) bool {
 
 // stale returns ErrStaleRef if a missing file belongs to a segment that was dropped while a View or a listing still named it. Otherwise a missing file is
 // damage.
-func (s *Store) stale(queue stages.QueueID, seg uint32, err error) error {
+func (s *Store) stale(queue record.QueueID, seg uint32, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if !s.Gone(queue, seg) {
 		return err
 	}
-	return fmt.Errorf("segment %d of queue %d was removed meanwhile: %w", seg, queue, stages.ErrStaleRef)
+	return fmt.Errorf("segment %d of queue %d was removed meanwhile: %w", seg, queue, record.ErrStaleRef)
 }
 
 // Oldest returns the stamp of the first append at or after from. It reads at most one chunk of an index file.
-func (v View) Oldest(from stages.Micros) (stages.Micros, bool, error) {
+func (v View) Oldest(from record.Micros) (record.Micros, bool, error) {
 	i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].last >= from })
 	if i < len(v.sealed) {
 		x := v.sealed[i]
@@ -194,4 +194,4 @@ func (v View) Oldest(from stages.Micros) (stages.Micros, bool, error) {
 }
 
 // maxStamp is above every stamp.
-const maxStamp = stages.Micros(1<<63 - 1)
+const maxStamp = record.Micros(1<<63 - 1)

@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/internal/durable"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // writeCategory is the category under which a vfs counts the writes of this package.
@@ -28,7 +28,7 @@ const (
 func segmentName(seg uint32) string { return fmt.Sprintf("%08x%s", seg, segmentExt) }
 func indexName(seg uint32) string   { return fmt.Sprintf("%08x%s", seg, indexExt) }
 
-func (s *Store) queueDir(queue stages.QueueID) string {
+func (s *Store) queueDir(queue record.QueueID) string {
 	return s.o.FS.PathJoin(s.o.Dir, fmt.Sprintf("%016x", uint64(queue)))
 }
 
@@ -293,17 +293,17 @@ func (s *Store) writeIndex(q *queueLog, seg uint32, index []byte) error {
 }
 
 // Queues returns the ids of all queues that have a folder on disk, attached or not, in rising order.
-func (s *Store) Queues() ([]stages.QueueID, error) {
+func (s *Store) Queues() ([]record.QueueID, error) {
 	names, err := s.o.FS.List(s.o.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list %s: %w", s.o.Dir, err)
 	}
 	slices.Sort(names)
-	var ids []stages.QueueID
+	var ids []record.QueueID
 	for _, name := range names {
 		id, err := strconv.ParseUint(name, 16, 64)
-		if err == nil && name == s.o.FS.PathBase(s.queueDir(stages.QueueID(id))) {
-			ids = append(ids, stages.QueueID(id))
+		if err == nil && name == s.o.FS.PathBase(s.queueDir(record.QueueID(id))) {
+			ids = append(ids, record.QueueID(id))
 		}
 	}
 	return ids, nil

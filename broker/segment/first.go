@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"sort"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // First returns the oldest append of partition p that is stamped at or after from and holds a record at offset low or above.
@@ -12,7 +12,7 @@ import (
 // In a queue's log, the stamps and the offsets of a partition rise together. So the matching appends are always the last ones of the partition, in each
 // segment and overall, and First does a binary search for their beginning. It starts with the oldest segment that ends at or after from. In a segment that
 // has the partition it reads about ten chunks of the index file, each verified.
-func (v View) First(p stages.PartitionID, from stages.Micros, low int64) (stages.Header, bool, error) {
+func (v View) First(p record.PartitionID, from record.Micros, low int64) (record.Header, bool, error) {
 	wanted := func(e []byte) bool {
 		return entryTS(e) >= from && entryBase(e)+int64(entryCount(e)) > low
 	}
@@ -20,7 +20,7 @@ func (v View) First(p stages.PartitionID, from stages.Micros, low int64) (stages
 	for _, x := range v.sealed[i:] {
 		e, err := v.firstSealed(x, p, low, wanted)
 		if err != nil {
-			return stages.Header{}, false, err
+			return record.Header{}, false, err
 		}
 		if e != nil {
 			return entryHeader(e, v.s.o.Generation, x.seg), true, nil
@@ -29,11 +29,11 @@ func (v View) First(p stages.PartitionID, from stages.Micros, low int64) (stages
 	if e := v.firstOpen(p, wanted); e != nil {
 		return entryHeader(e, v.s.o.Generation, v.tail.Seg), true, nil
 	}
-	return stages.Header{}, false, nil
+	return record.Header{}, false, nil
 }
 
 // firstOpen searches each sorted block, oldest first, then scans the youngest entries.
-func (v View) firstOpen(p stages.PartitionID, wanted func(e []byte) bool) []byte {
+func (v View) firstOpen(p record.PartitionID, wanted func(e []byte) bool) []byte {
 	for _, block := range v.sorted {
 		entry := func(i int) []byte { return entryAt(v.entries, int(block[i])) }
 		i := sort.Search(len(block), func(i int) bool { return beyond(entry(i), p, wanted) })
@@ -50,13 +50,13 @@ func (v View) firstOpen(p stages.PartitionID, wanted func(e []byte) bool) []byte
 }
 
 // beyond is the condition of a binary search over entries sorted by (partition, base): is this entry at or after the first matching one of partition p?
-func beyond(e []byte, p stages.PartitionID, wanted func(e []byte) bool) bool {
+func beyond(e []byte, p record.PartitionID, wanted func(e []byte) bool) bool {
 	q := entryPartition(e)
 	return q > p || q == p && wanted(e)
 }
 
 // firstSealed searches the sorted positions of a sealed segment, from the run that may hold offset low up to the runs of higher partitions.
-func (v View) firstSealed(x *sealed, p stages.PartitionID, low int64, wanted func(e []byte) bool) ([]byte, error) {
+func (v View) firstSealed(x *sealed, p record.PartitionID, low int64, wanted func(e []byte) bool) ([]byte, error) {
 	first := sort.Search(len(x.runs), func(i int) bool { return compareKey(x.runs[i].partition, x.runs[i].base, p, low) > 0 }) - 1
 	last := sort.Search(len(x.runs), func(i int) bool { return x.runs[i].partition > p })
 	if last == 0 {

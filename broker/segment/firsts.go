@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"math"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // First is the first append of a partition at or after some stamp.
 type First struct {
-	Partition stages.PartitionID
-	Stamp     stages.Micros
+	Partition record.PartitionID
+	Stamp     record.Micros
 	Base      int64 // offset of the first record of the append
 }
 
@@ -21,7 +21,7 @@ const searchCost = 1000
 //
 // Most partitions of a busy queue turn up soon, so Firsts scans the entries in stamp order. It switches to First for the remaining partitions as soon as that
 // is less work than scanning on.
-func (v View) Firsts(parts []First, from stages.Micros) error {
+func (v View) Firsts(parts []First, from record.Micros) error {
 	missing := places{limit: uint64(2*len(parts)) + 1024}
 	for i := range parts {
 		missing.set(parts[i].Partition, uint32(i))
@@ -54,7 +54,7 @@ func (v View) Firsts(parts []First, from stages.Micros) error {
 			return err
 		}
 		if !ok {
-			return fmt.Errorf("queue %d: partition %d has no append at or after %d: %w", v.queue, p.Partition, from, stages.ErrDamaged)
+			return fmt.Errorf("queue %d: partition %d has no append at or after %d: %w", v.queue, p.Partition, from, record.ErrDamaged)
 		}
 		p.Stamp, p.Base = h.TS, h.Base
 	}

@@ -8,7 +8,7 @@ import (
 	"hash/crc32"
 	"math"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Sizes of docs/formats.md section 4, in bytes.
@@ -26,7 +26,7 @@ const (
 
 	maxBody    = 1 << 30        // a greater length is damage, not a frame
 	maxSegment = math.MaxUint32 // offsets in a segment are 32 bits
-	knownFlags = stages.FlagLineBreaks | stages.FlagSealed
+	knownFlags = record.FlagLineBreaks | record.FlagSealed
 )
 
 const (
@@ -43,7 +43,7 @@ func checksumMore(sum uint32, b []byte) uint32 {
 	return crc32.Update(sum, crc32.MakeTable(crc32.Castagnoli), b)
 }
 
-func appendSegmentHeader(dst []byte, queue stages.QueueID, seg uint32) []byte {
+func appendSegmentHeader(dst []byte, queue record.QueueID, seg uint32) []byte {
 	start := len(dst)
 	dst = append(dst, segmentMagic...)
 	dst = binary.BigEndian.AppendUint16(dst, version)
@@ -55,7 +55,7 @@ func appendSegmentHeader(dst []byte, queue stages.QueueID, seg uint32) []byte {
 }
 
 // checkSegmentHeader verifies the header of a segment file. An unknown version has its own error, so that it is not taken for damage.
-func checkSegmentHeader(b []byte, queue stages.QueueID, seg uint32) error {
+func checkSegmentHeader(b []byte, queue record.QueueID, seg uint32) error {
 	if checksum(b[:28]) != binary.BigEndian.Uint32(b[28:]) {
 		return errors.New("segment header: checksum differs")
 	}
@@ -70,9 +70,9 @@ func checkSegmentHeader(b []byte, queue stages.QueueID, seg uint32) error {
 
 // head is a frame's header without its checksums.
 type head struct {
-	queue     stages.QueueID
-	partition stages.PartitionID
-	ts        stages.Micros
+	queue     record.QueueID
+	partition record.PartitionID
+	ts        record.Micros
 	base      int64
 	count     int32
 	weight    int32
@@ -86,7 +86,7 @@ func blocks(body int) int { return (body + blockLen - 1) / blockLen }
 // frameLen returns the length of a whole frame with a body of this length.
 func frameLen(body int) int64 { return frameHeaderLen + 4*int64(blocks(body)) + int64(body) }
 
-func appendFrame(dst []byte, queue stages.QueueID, f Frame) []byte {
+func appendFrame(dst []byte, queue record.QueueID, f Frame) []byte {
 	start := len(dst)
 	dst = append(dst, 0, 0, 0, 0)
 	dst = append(dst, frameMagic...)
@@ -133,9 +133,9 @@ func decodeHead(b []byte) (head, error) {
 	}
 	h := head{
 		shown:     shown,
-		queue:     stages.QueueID(binary.BigEndian.Uint64(b[8:])),
-		partition: stages.PartitionID(binary.BigEndian.Uint64(b[16:])),
-		ts:        stages.Micros(binary.BigEndian.Uint64(b[24:])),
+		queue:     record.QueueID(binary.BigEndian.Uint64(b[8:])),
+		partition: record.PartitionID(binary.BigEndian.Uint64(b[16:])),
+		ts:        record.Micros(binary.BigEndian.Uint64(b[24:])),
 		base:      int64(binary.BigEndian.Uint64(b[32:])),
 		count:     int32(binary.BigEndian.Uint32(b[40:])),
 		weight:    int32(binary.BigEndian.Uint32(b[44:])),
@@ -211,25 +211,25 @@ func appendEntry(dst []byte, h head, off, length uint32) []byte {
 
 func entryAt(entries []byte, i int) []byte { return entries[i*entryLen : (i+1)*entryLen] }
 
-func entryTS(e []byte) stages.Micros { return stages.Micros(binary.BigEndian.Uint64(e)) }
+func entryTS(e []byte) record.Micros { return record.Micros(binary.BigEndian.Uint64(e)) }
 func entryBase(e []byte) int64       { return int64(binary.BigEndian.Uint64(e[16:])) }
 func entryCount(e []byte) int32      { return int32(binary.BigEndian.Uint32(e[24:])) }
 func entryWeight(e []byte) int32     { return int32(binary.BigEndian.Uint32(e[28:])) }
 func entryOff(e []byte) uint32       { return binary.BigEndian.Uint32(e[36:]) }
 func entryFrame(e []byte) uint32     { return binary.BigEndian.Uint32(e[40:]) }
 func entryEnd(e []byte) int64        { return int64(entryOff(e)) + int64(entryFrame(e)) }
-func entryPartition(e []byte) stages.PartitionID {
-	return stages.PartitionID(binary.BigEndian.Uint64(e[8:]))
+func entryPartition(e []byte) record.PartitionID {
+	return record.PartitionID(binary.BigEndian.Uint64(e[8:]))
 }
 
-func entryHeader(e []byte, gen, seg uint32) stages.Header {
-	return stages.Header{
+func entryHeader(e []byte, gen, seg uint32) record.Header {
+	return record.Header{
 		TS:        entryTS(e),
 		Partition: entryPartition(e),
 		Base:      entryBase(e),
 		Count:     entryCount(e),
 		Weight:    entryWeight(e),
 		Flags:     binary.BigEndian.Uint32(e[32:]),
-		Ref:       stages.Ref{Gen: gen, Seg: seg, Off: entryOff(e), Len: entryFrame(e)},
+		Ref:       record.Ref{Gen: gen, Seg: seg, Off: entryOff(e), Len: entryFrame(e)},
 	}
 }

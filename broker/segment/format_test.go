@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"queen/internal/hostile"
+	"queen/internal/testutil/hostile"
 )
 
 // A segment header and a frame have exactly the bytes of the example in docs/formats.md section 4. Their checksums were computed by another CRC32C

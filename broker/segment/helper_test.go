@@ -13,26 +13,26 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
-const maxMicros = stages.Micros(math.MaxInt64)
+const maxMicros = record.Micros(math.MaxInt64)
 
 // maker makes frames as a state machine would: stamps never fall, and the offsets of a partition rise without a gap.
 type maker struct {
 	rng        *rand.Rand
 	partitions int
-	now        stages.Micros
-	next       map[stages.PartitionID]int64
+	now        record.Micros
+	next       map[record.PartitionID]int64
 	serial     uint64
 }
 
 func newMaker(seed uint64, partitions int) *maker {
-	return &maker{rng: rand.New(rand.NewPCG(seed, 1)), partitions: partitions, now: 1000, next: make(map[stages.PartitionID]int64)}
+	return &maker{rng: rand.New(rand.NewPCG(seed, 1)), partitions: partitions, now: 1000, next: make(map[record.PartitionID]int64)}
 }
 
 func (m *maker) frame(payload int) Frame {
-	p := stages.PartitionID(m.rng.IntN(m.partitions)*257 + 1)
+	p := record.PartitionID(m.rng.IntN(m.partitions)*257 + 1)
 	f := Frame{Partition: p, TS: m.now, Base: m.next[p], Count: int32(1 + m.rng.IntN(4)), Flags: uint32(m.rng.IntN(4))}
 	for range f.Count {
 		m.serial++
@@ -48,7 +48,7 @@ func (m *maker) frame(payload int) Frame {
 			msg.Producer = []byte("me")
 		}
 		f.Body = AppendMessage(f.Body, msg)
-		f.Weight += int32(stages.RecordWeight(len(msg.TxID), 1, len(msg.Payload)))
+		f.Weight += int32(record.RecordWeight(len(msg.TxID), 1, len(msg.Payload)))
 	}
 	m.next[p] += int64(f.Count)
 	return f
@@ -59,9 +59,9 @@ func (m *maker) call(payload int) []Frame {
 	var fs []Frame
 	for range 1 + m.rng.IntN(3) {
 		fs = append(fs, m.frame(payload))
-		m.now += stages.Micros(m.rng.IntN(2))
+		m.now += record.Micros(m.rng.IntN(2))
 	}
-	m.now += stages.Micros(m.rng.IntN(3))
+	m.now += record.Micros(m.rng.IntN(3))
 	return fs
 }
 
@@ -80,14 +80,14 @@ func open(t testing.TB, fsys vfs.FS, seal int64) *Store {
 }
 
 // attach boots one queue completely.
-func (s *Store) attach(q stages.QueueID, to Tail) error {
+func (s *Store) attach(q record.QueueID, to Tail) error {
 	if err := s.Attach(q, to, nil); err != nil {
 		return err
 	}
 	return s.Settle()
 }
 
-func mustAppend(t testing.TB, s *Store, q stages.QueueID, fs []Frame) Tail {
+func mustAppend(t testing.TB, s *Store, q record.QueueID, fs []Frame) Tail {
 	t.Helper()
 	refs, tail, err := s.Append(q, fs)
 	if err != nil {
@@ -106,8 +106,8 @@ func mustSync(t testing.TB, s *Store) {
 	}
 }
 
-func headersOf(it func(func(stages.Header, error) bool)) ([]stages.Header, error) {
-	var hs []stages.Header
+func headersOf(it func(func(record.Header, error) bool)) ([]record.Header, error) {
+	var hs []record.Header
 	for h, err := range it {
 		if err != nil {
 			return hs, err
@@ -120,14 +120,14 @@ func headersOf(it func(func(stages.Header, error) bool)) ([]stages.Header, error
 var errWrong = errors.New("wrong content, silently")
 
 // differs describes how a header and the records of its body differ from the frame that was appended.
-func differs(h stages.Header, f Frame) error {
+func differs(h record.Header, f Frame) error {
 	if h.TS != f.TS || h.Partition != f.Partition || h.Base != f.Base || h.Count != f.Count || h.Weight != f.Weight || h.Flags != f.Flags {
 		return fmt.Errorf("%w: header %+v for %+v", errWrong, h, f)
 	}
 	return nil
 }
 
-func sameBody(b stages.Body, f Frame) error {
+func sameBody(b record.Body, f Frame) error {
 	offset := f.Base
 	next := Messages(f.Body)
 	var want []Message
@@ -155,8 +155,8 @@ func sameBody(b stages.Body, f Frame) error {
 }
 
 // readAll reads a queue in every way and compares it with what was appended. The error wraps errWrong if wrong data was returned.
-func readAll(v View, q stages.QueueID, want []Frame) error {
-	hs, err := headersOf(v.Headers(stages.Beginning, maxMicros))
+func readAll(v View, q record.QueueID, want []Frame) error {
+	hs, err := headersOf(v.Headers(record.Beginning, maxMicros))
 	if err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func readAll(v View, q stages.QueueID, want []Frame) error {
 	if !slices.Equal(hs, after) {
 		return fmt.Errorf("%w: After differs from Headers", errWrong)
 	}
-	list, err := v.List(context.Background(), stages.Beginning, maxMicros)
+	list, err := v.List(context.Background(), record.Beginning, maxMicros)
 	if err != nil {
 		return err
 	}
@@ -183,7 +183,7 @@ func readAll(v View, q stages.QueueID, want []Frame) error {
 		return err
 	}
 	seen := 0
-	err = v.s.Bodies(context.Background(), &list, list.Appends, func(i int, b stages.Body) error {
+	err = v.s.Bodies(context.Background(), &list, list.Appends, func(i int, b record.Body) error {
 		seen++
 		if b.Header() != hs[i] {
 			return fmt.Errorf("%w: body %d has header %+v, listed was %+v", errWrong, i, b.Header(), hs[i])
@@ -200,7 +200,7 @@ func readAll(v View, q stages.QueueID, want []Frame) error {
 }
 
 // sameListing describes how a listing differs from its headers.
-func sameListing(l stages.Listing, hs []stages.Header) error {
+func sameListing(l record.Listing, hs []record.Header) error {
 	picked := Pick(l.Queue, hs)
 	if len(hs) == 0 {
 		picked.Gen = l.Gen
@@ -210,7 +210,7 @@ func sameListing(l stages.Listing, hs []stages.Header) error {
 	}
 	for i, a := range l.Appends {
 		h := hs[i]
-		if (stages.Ref{Gen: l.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len}) != h.Ref || l.Parts[a.Part].ID != h.Partition {
+		if (record.Ref{Gen: l.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len}) != h.Ref || l.Parts[a.Part].ID != h.Partition {
 			return fmt.Errorf("%w: append %d is %+v, its header %+v", errWrong, i, a, h)
 		}
 		l.Records -= int64(h.Count)
@@ -238,7 +238,7 @@ func findAll(v View, want []Frame) error {
 	return nil
 }
 
-func mustRead(t testing.TB, s *Store, q stages.QueueID, want []Frame) {
+func mustRead(t testing.TB, s *Store, q record.QueueID, want []Frame) {
 	t.Helper()
 	if err := readAll(s.View(q), q, want); err != nil {
 		t.Fatal(err)

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // RAM holds two small tables for each sealed segment. One has 16 bytes per chunkEntries frames, to find a chunk of the index file by stamp or position. The
@@ -18,13 +18,13 @@ const (
 )
 
 type chunk struct {
-	first stages.Micros
+	first record.Micros
 	off   uint32
 	sum   uint32
 }
 
 type run struct {
-	partition stages.PartitionID
+	partition record.PartitionID
 	base      int64
 	sum       uint32
 }
@@ -34,13 +34,13 @@ type sealed struct {
 	seg         uint32
 	n           int   // number of frames
 	size        int64 // length of the .seg file
-	first, last stages.Micros
+	first, last record.Micros
 	chunks      []chunk
 	runs        []run
 }
 
 // encodeIndex returns the content of the index file for these entries (docs/formats.md 4.3).
-func encodeIndex(queue stages.QueueID, seg uint32, entries []byte, positions []uint32) []byte {
+func encodeIndex(queue record.QueueID, seg uint32, entries []byte, positions []uint32) []byte {
 	b := make([]byte, 0, indexHeaderLen+len(entries)+4*len(positions))
 	b = append(b, indexMagic...)
 	b = binary.BigEndian.AppendUint16(b, version)
@@ -83,7 +83,7 @@ func newSealed(seg uint32, index []byte) *sealed {
 
 // decodeIndex verifies a whole index file, and returns an error if it cannot be used. The index is derived data, so whatever is wrong with it, the segment
 // file decides.
-func decodeIndex(b []byte, queue stages.QueueID, seg uint32) (*sealed, error) {
+func decodeIndex(b []byte, queue record.QueueID, seg uint32) (*sealed, error) {
 	if len(b) < indexHeaderLen || string(b[:8]) != indexMagic {
 		return nil, errors.New("not an index file")
 	}
@@ -110,7 +110,7 @@ func decodeIndex(b []byte, queue stages.QueueID, seg uint32) (*sealed, error) {
 
 // checkEntries verifies what the writer guarantees: the frames are contiguous from the header on, and stamps never fall.
 func checkEntries(entries []byte) error {
-	end, last := int64(segmentHeaderLen), stages.Beginning
+	end, last := int64(segmentHeaderLen), record.Beginning
 	for i := range len(entries) / entryLen {
 		e := entryAt(entries, i)
 		if int64(entryOff(e)) != end || entryTS(e) < last || entryFrame(e) <= frameHeaderLen {
@@ -125,7 +125,7 @@ func checkEntries(entries []byte) error {
 // entries lie all over the file, which makes this most of the cost of a start: so the last key is kept instead of being read again.
 func checkPositions(entries, positions []byte) error {
 	n := len(entries) / entryLen
-	var lastPartition stages.PartitionID
+	var lastPartition record.PartitionID
 	var lastBase int64
 	var lastOff uint32
 	for i := range n {

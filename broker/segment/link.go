@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Linked is a file of a queue's log that was hard-linked into a folder.
@@ -24,7 +24,7 @@ type Linked struct {
 //
 // Index files can be rebuilt, so a missing one is left out. So is the index of a segment that was sealed after the tail: it may not be durable, and covers
 // more frames.
-func (s *Store) Link(queue stages.QueueID, to Tail, dropped Dropped, folder string) ([]Linked, error) {
+func (s *Store) Link(queue record.QueueID, to Tail, dropped Dropped, folder string) ([]Linked, error) {
 	var links []Linked
 	dir := s.queueDir(queue)
 	for seg := uint32(1); seg <= to.Seg; seg++ {
@@ -57,7 +57,7 @@ func (s *Store) Link(queue stages.QueueID, to Tail, dropped Dropped, folder stri
 }
 
 // linkIndex links the index of a segment, if there is one.
-func (s *Store) linkIndex(queue stages.QueueID, dir string, seg uint32, folder string) ([]Linked, error) {
+func (s *Store) linkIndex(queue record.QueueID, dir string, seg uint32, folder string) ([]Linked, error) {
 	info, err := s.o.FS.Stat(s.o.FS.PathJoin(dir, indexName(seg)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -78,7 +78,7 @@ func (s *Store) link(dir, name, folder, as string) error {
 }
 
 // linkName returns the name of a queue's file in a folder of links. All queues share one folder, because each folder costs a sync.
-func linkName(queue stages.QueueID, file string) string {
+func linkName(queue record.QueueID, file string) string {
 	return fmt.Sprintf("%016x-%s", uint64(queue), file)
 }
 
@@ -90,10 +90,10 @@ func Unlink(disk vfs.FS, folder string, names []string, dir string) error {
 	for _, name := range names {
 		word, file, found := strings.Cut(name, "-")
 		queue, err := strconv.ParseUint(word, 16, 64)
-		if _, _, ok := parseName(file); !found || err != nil || !ok || name != linkName(stages.QueueID(queue), file) {
+		if _, _, ok := parseName(file); !found || err != nil || !ok || name != linkName(record.QueueID(queue), file) {
 			return fmt.Errorf("%s is not the name of a queue's file", disk.PathJoin(folder, name))
 		}
-		to := s.queueDir(stages.QueueID(queue))
+		to := s.queueDir(record.QueueID(queue))
 		if to != last {
 			if err := disk.MkdirAll(to, 0o755); err != nil {
 				return fmt.Errorf("make %s: %w", to, err)

@@ -8,24 +8,24 @@ import (
 	"sort"
 
 	"queen/broker/retention"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // List calls ListOf with one span: from <= TS < before.
-func (v View) List(ctx context.Context, from, before stages.Micros) (stages.Listing, error) {
+func (v View) List(ctx context.Context, from, before record.Micros) (record.Listing, error) {
 	return v.ListOf(ctx, []retention.Span{{From: from, To: before}})
 }
 
 // ListOf lists the appends of some spans, which are in order and do not overlap. The caller fills in K, Start, End, Lost and the names of the partitions.
 //
 // This is the inner loop of a window's listing: it takes about 20 ns per append, allocates its memory once, and keeps nothing but the list.
-func (v View) ListOf(ctx context.Context, spans []retention.Span) (stages.Listing, error) {
+func (v View) ListOf(ctx context.Context, spans []retention.Span) (record.Listing, error) {
 	room := 0
 	for _, x := range spans {
 		room += v.count(x.From, x.To)
 	}
 	if int64(room) > math.MaxUint32 {
-		return stages.Listing{}, fmt.Errorf("queue %d: %d appends are too many for one listing", v.queue, room)
+		return record.Listing{}, fmt.Errorf("queue %d: %d appends are too many for one listing", v.queue, room)
 	}
 	l := newLister(v.queue, v.s.o.Generation, room)
 	for _, x := range spans {
@@ -34,14 +34,14 @@ func (v View) ListOf(ctx context.Context, spans []retention.Span) (stages.Listin
 			return true, ctx.Err()
 		})
 		if err != nil {
-			return stages.Listing{}, err
+			return record.Listing{}, err
 		}
 	}
 	return l.done(), nil
 }
 
 // Pick makes a listing of a few appends, so that their bodies can be read. They must belong to one queue and one generation of the store.
-func Pick(queue stages.QueueID, headers []stages.Header) stages.Listing {
+func Pick(queue record.QueueID, headers []record.Header) record.Listing {
 	l := newLister(queue, 0, len(headers))
 	var e []byte
 	for _, h := range headers {
@@ -54,15 +54,15 @@ func Pick(queue stages.QueueID, headers []stages.Header) stages.Listing {
 
 // lister converts entries to a listing.
 type lister struct {
-	list   stages.Listing // without Parts until done is called
+	list   record.Listing // without Parts until done is called
 	seen   places
 	parts  uint32   // number of partitions seen
 	begins uint32   // checksum of the bytes that all frames of the queue begin with: magic and queue
 	shown  [40]byte // the header fields after those bytes: partition id to body length
 }
 
-func newLister(queue stages.QueueID, gen uint32, room int) *lister {
-	l := &lister{list: stages.Listing{Queue: queue, Gen: gen, Appends: make([]stages.Append, 0, room)}}
+func newLister(queue record.QueueID, gen uint32, room int) *lister {
+	l := &lister{list: record.Listing{Queue: queue, Gen: gen, Appends: make([]record.Append, 0, room)}}
 	l.seen.limit = uint64(room) + 1024
 	l.begins = checksum(binary.BigEndian.AppendUint64([]byte(frameMagic), uint64(queue)))
 	return l
@@ -89,15 +89,15 @@ func (l *lister) add(seg uint32, entries []byte) {
 		}
 		list.Records += int64(entryCount(e))
 		list.Weight += int64(entryWeight(e))
-		list.Appends = append(list.Appends, stages.Append{Part: part, Seg: seg, Off: entryOff(e), Len: entryFrame(e), Sum: l.sum(e)})
+		list.Appends = append(list.Appends, record.Append{Part: part, Seg: seg, Off: entryOff(e), Len: entryFrame(e), Sum: l.sum(e)})
 	}
 }
 
 // done returns the listing. It creates Parts last, because only then their number is known.
-func (l *lister) done() stages.Listing {
+func (l *lister) done() record.Listing {
 	if l.parts > 0 {
-		l.list.Parts = make([]stages.Part, l.parts)
-		l.seen.each(func(id stages.PartitionID, at uint32) { l.list.Parts[at].ID = id })
+		l.list.Parts = make([]record.Part, l.parts)
+		l.seen.each(func(id record.PartitionID, at uint32) { l.list.Parts[at].ID = id })
 	}
 	return l.list
 }
@@ -119,7 +119,7 @@ func bodyLen(frame uint32) uint32 {
 }
 
 // count returns the number of appends with from <= TS < before. In each segment that contains from or before it may count up to two chunks too many.
-func (v View) count(from, before stages.Micros) (n int) {
+func (v View) count(from, before record.Micros) (n int) {
 	for _, x := range v.sealed {
 		if first, last := x.chunksOf(from, before); first < last {
 			n += min(last*chunkEntries, x.n) - first*chunkEntries
@@ -129,7 +129,7 @@ func (v View) count(from, before stages.Micros) (n int) {
 }
 
 // chunksOf returns the chunks first to last-1 of a segment: they hold all its appends with from <= TS < before.
-func (x *sealed) chunksOf(from, before stages.Micros) (first, last int) {
+func (x *sealed) chunksOf(from, before record.Micros) (first, last int) {
 	if x.last < from || x.first >= before {
 		return 0, 0
 	}
@@ -140,9 +140,9 @@ func (x *sealed) chunksOf(from, before stages.Micros) (first, last int) {
 }
 
 // openBetween returns the entries of the open segment with from <= TS < before.
-func (v View) openBetween(from, before stages.Micros) []byte {
+func (v View) openBetween(from, before record.Micros) []byte {
 	n := len(v.entries) / entryLen
-	at := func(ts stages.Micros) int {
+	at := func(ts record.Micros) int {
 		return sort.Search(n, func(i int) bool { return entryTS(entryAt(v.entries, i)) >= ts })
 	}
 	first := at(from)
@@ -150,7 +150,7 @@ func (v View) openBetween(from, before stages.Micros) []byte {
 }
 
 // between calls fn with the entries of from <= TS < before in stamp order, in pieces of one segment each, until fn returns false or an error.
-func (v View) between(from, before stages.Micros, fn func(seg uint32, entries []byte) (more bool, err error)) error {
+func (v View) between(from, before record.Micros, fn func(seg uint32, entries []byte) (more bool, err error)) error {
 	for _, x := range v.sealed {
 		first, last := x.chunksOf(from, before)
 		if first >= last {
@@ -177,13 +177,13 @@ func (v View) between(from, before stages.Micros, fn func(seg uint32, entries []
 // table takes 4 bytes per id, and has at most limit entries (at least 1).
 type places struct {
 	limit    uint64
-	min, max stages.PartitionID // lowest and highest id that was set
-	low      stages.PartitionID // id of the first table entry
+	min, max record.PartitionID // lowest and highest id that was set
+	low      record.PartitionID // id of the first table entry
 	table    []uint32           // number + 1; 0: none
-	far      map[stages.PartitionID]uint32
+	far      map[record.PartitionID]uint32
 }
 
-func (p *places) get(id stages.PartitionID) (uint32, bool) {
+func (p *places) get(id record.PartitionID) (uint32, bool) {
 	if p.far == nil {
 		i := uint64(id - p.low) // an id below low wraps around to a huge index
 		if i >= uint64(len(p.table)) {
@@ -196,10 +196,10 @@ func (p *places) get(id stages.PartitionID) (uint32, bool) {
 	return at, ok
 }
 
-func (p *places) set(id stages.PartitionID, at uint32) {
+func (p *places) set(id record.PartitionID, at uint32) {
 	if p.far == nil && !p.reach(id) {
-		far := make(map[stages.PartitionID]uint32)
-		p.each(func(id stages.PartitionID, at uint32) { far[id] = at })
+		far := make(map[record.PartitionID]uint32)
+		p.each(func(id record.PartitionID, at uint32) { far[id] = at })
 		p.far, p.table = far, nil
 	}
 	if p.far != nil {
@@ -210,10 +210,10 @@ func (p *places) set(id stages.PartitionID, at uint32) {
 }
 
 // each calls fn with everything that is set, in no particular order.
-func (p *places) each(fn func(id stages.PartitionID, at uint32)) {
+func (p *places) each(fn func(id record.PartitionID, at uint32)) {
 	for i, at := range p.table {
 		if at != 0 {
-			fn(p.low+stages.PartitionID(i), at-1)
+			fn(p.low+record.PartitionID(i), at-1)
 		}
 	}
 	for id, at := range p.far {
@@ -222,7 +222,7 @@ func (p *places) each(fn func(id stages.PartitionID, at uint32)) {
 }
 
 // reach extends the table to id, with room for as many ids again on that side. It returns false if the table would become too large.
-func (p *places) reach(id stages.PartitionID) bool {
+func (p *places) reach(id record.PartitionID) bool {
 	if id > math.MaxInt64 { // no id gets that high, and the sums below would overflow
 		return false
 	}
@@ -238,7 +238,7 @@ func (p *places) reach(id stages.PartitionID) bool {
 		}
 		room, start := min(2*span, p.limit), low
 		if id < p.min {
-			start -= min(start, stages.PartitionID(room-span))
+			start -= min(start, record.PartitionID(room-span))
 		}
 		table := make([]uint32, room)
 		copy(table[p.min-start:], p.table[p.min-p.low:][:p.max-p.min+1])

@@ -10,21 +10,21 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // An append in a listing takes as much memory as the sink's budget assumes.
 func TestAppendBytes(t *testing.T) {
-	if n := unsafe.Sizeof(stages.Append{}); n+4 != stages.AppendBytes {
-		t.Errorf("an append takes %d bytes, and 4 more while it is sorted: AppendBytes is %d", n, stages.AppendBytes)
+	if n := unsafe.Sizeof(record.Append{}); n+4 != record.AppendBytes {
+		t.Errorf("an append takes %d bytes, and 4 more while it is sorted: AppendBytes is %d", n, record.AppendBytes)
 	}
 }
 
 // Partitions take no more memory than the budget assumes, even if their ids are so far apart that a map is needed. The map and the Parts are what
 // remains when the listing is done.
 func TestPartBytes(t *testing.T) {
-	if n := unsafe.Sizeof(stages.Part{}); n >= stages.PartBytes {
-		t.Errorf("a partition takes %d bytes: PartBytes is %d", n, stages.PartBytes)
+	if n := unsafe.Sizeof(record.Part{}); n >= record.PartBytes {
+		t.Errorf("a partition takes %d bytes: PartBytes is %d", n, record.PartBytes)
 	}
 	for _, n := range []int{20_000, 50_000, 100_000, 160_000, 230_000} {
 		heap := func() int64 {
@@ -37,16 +37,16 @@ func TestPartBytes(t *testing.T) {
 		before := heap()
 		var e []byte
 		for i := range n {
-			e = appendEntry(e[:0], head{partition: stages.PartitionID(i * 1000), count: 1}, 0, frameHeaderLen+5)
+			e = appendEntry(e[:0], head{partition: record.PartitionID(i * 1000), count: 1}, 0, frameHeaderLen+5)
 			l.add(1, e)
 		}
 		list := l.done()
 		held := heap() - before
-		if len(list.Parts) != n || l.seen.far == nil || list.Parts[n-1].ID != stages.PartitionID((n-1)*1000) {
+		if len(list.Parts) != n || l.seen.far == nil || list.Parts[n-1].ID != record.PartitionID((n-1)*1000) {
 			t.Fatal(len(list.Parts), l.seen.far == nil)
 		}
-		if held > int64(n)*stages.PartBytes {
-			t.Errorf("%d partitions: %d bytes for each, charged are %d", n, held/int64(n), stages.PartBytes)
+		if held > int64(n)*record.PartBytes {
+			t.Errorf("%d partitions: %d bytes for each, charged are %d", n, held/int64(n), record.PartBytes)
 		}
 		runtime.KeepAlive(l)
 		runtime.KeepAlive(list)
@@ -56,7 +56,7 @@ func TestPartBytes(t *testing.T) {
 // Any range gives the same listing as its headers, and memory is allocated once, with little to spare.
 func TestListRanges(t *testing.T) {
 	s, m := open(t, vfs.NewMem(), 20_000), newMaker(3, 50)
-	var stamps []stages.Micros
+	var stamps []record.Micros
 	var all []Frame
 	for range 900 {
 		fs := m.call(30)
@@ -69,10 +69,10 @@ func TestListRanges(t *testing.T) {
 		t.Fatal(v.Tail())
 	}
 	rng := rand.New(rand.NewPCG(5, 6))
-	some := func() stages.Micros { return stamps[rng.IntN(len(stamps))] + stages.Micros(rng.IntN(2)) }
-	ranges := [][2]stages.Micros{{stages.Beginning, maxMicros}, {stages.Beginning, 0}, {maxMicros, maxMicros}, {5, 4}}
+	some := func() record.Micros { return stamps[rng.IntN(len(stamps))] + record.Micros(rng.IntN(2)) }
+	ranges := [][2]record.Micros{{record.Beginning, maxMicros}, {record.Beginning, 0}, {maxMicros, maxMicros}, {5, 4}}
 	for range 300 {
-		ranges = append(ranges, [2]stages.Micros{some(), some()})
+		ranges = append(ranges, [2]record.Micros{some(), some()})
 	}
 	for _, r := range ranges {
 		hs, err := headersOf(v.Headers(r[0], r[1]))
@@ -113,18 +113,18 @@ func TestBodyLen(t *testing.T) {
 // Each id maps to the value that was set, whatever the ids are, and a table never exceeds its limit.
 func TestPlaces(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 8))
-	for name, next := range map[string]func(i int) stages.PartitionID{
-		"rising":  func(i int) stages.PartitionID { return stages.PartitionID(1000 + i) },
-		"falling": func(i int) stages.PartitionID { return stages.PartitionID(2000 - i) },
-		"to zero": func(i int) stages.PartitionID { return stages.PartitionID(max(0, 30-i)) },
-		"near":    func(int) stages.PartitionID { return stages.PartitionID(rng.IntN(3000) + 5) },
-		"far":     func(int) stages.PartitionID { return stages.PartitionID(rng.Uint64()) },
-		"ends": func(i int) stages.PartitionID {
-			return []stages.PartitionID{math.MaxUint64, 0, math.MaxInt64, 1, math.MaxInt64 + 1}[i%5]
+	for name, next := range map[string]func(i int) record.PartitionID{
+		"rising":  func(i int) record.PartitionID { return record.PartitionID(1000 + i) },
+		"falling": func(i int) record.PartitionID { return record.PartitionID(2000 - i) },
+		"to zero": func(i int) record.PartitionID { return record.PartitionID(max(0, 30-i)) },
+		"near":    func(int) record.PartitionID { return record.PartitionID(rng.IntN(3000) + 5) },
+		"far":     func(int) record.PartitionID { return record.PartitionID(rng.Uint64()) },
+		"ends": func(i int) record.PartitionID {
+			return []record.PartitionID{math.MaxUint64, 0, math.MaxInt64, 1, math.MaxInt64 + 1}[i%5]
 		},
 	} {
 		for _, limit := range []uint64{1, 10, 64, 5000} {
-			p, want := places{limit: limit}, map[stages.PartitionID]uint32{}
+			p, want := places{limit: limit}, map[record.PartitionID]uint32{}
 			for i := range 1000 {
 				id := next(i)
 				at, ok := p.get(id)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"unsafe"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // touchTogether is how many frames are touched before the first of them is used. touchBytes is how much of each is touched: after that, the processor has
@@ -22,7 +22,7 @@ const (
 // segments.
 //
 // The open segment is mapped up to the end of the last applied frame: bytes below that never change, and the file only grows.
-func (r *reader) openAll(ctx context.Context, appends []stages.Append) {
+func (r *reader) openAll(ctx context.Context, appends []record.Append) {
 	low, high := appends[0].Seg, appends[0].Seg
 	for i := range appends {
 		low, high = min(low, appends[i].Seg), max(high, appends[i].Seg)
@@ -63,7 +63,7 @@ func (v View) size(seg uint32) int64 {
 }
 
 // readMapped reads the next frames that lie in mapped segments, at most touchTogether.
-func (r *reader) readMapped(appends []stages.Append, first int) (end int, err error) {
+func (r *reader) readMapped(appends []record.Append, first int) (end int, err error) {
 	n := 0
 	for ; n < touchTogether && first+n < len(appends); n++ {
 		a := &appends[first+n]

@@ -15,7 +15,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/hostile"
+	"queen/internal/record"
+	"queen/internal/testutil/hostile"
 	"queen/stages"
 )
 
@@ -45,9 +46,9 @@ func onDisk(t *testing.T, seal int64, calls, payload int) (*Store, []Frame) {
 }
 
 // asWindow returns everything in queue 1 as a window.
-func asWindow(t *testing.T, s *Store) stages.Listing {
+func asWindow(t *testing.T, s *Store) record.Listing {
 	t.Helper()
-	list, err := s.View(1).List(t.Context(), stages.Beginning, maxMicros)
+	list, err := s.View(1).List(t.Context(), record.Beginning, maxMicros)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,9 +57,9 @@ func asWindow(t *testing.T, s *Store) stages.Listing {
 }
 
 // text reads appends and returns all that a reader sees of them.
-func text(s *Store, list *stages.Listing, appends []stages.Append) (string, error) {
+func text(s *Store, list *record.Listing, appends []record.Append) (string, error) {
 	var b strings.Builder
-	err := s.Bodies(context.Background(), list, appends, func(i int, body stages.Body) error {
+	err := s.Bodies(context.Background(), list, appends, func(i int, body record.Body) error {
 		fmt.Fprintf(&b, "%d %+v\n", i, body.Header())
 		for r, err := range body.Records() {
 			if err != nil {
@@ -81,7 +82,7 @@ func mapped(s *Store) int {
 func TestMappedIsRead(t *testing.T) {
 	s, all := onDisk(t, 30_000, 900, 60)
 	mustRead(t, s, 1, all)
-	byPart := func(a, b stages.Append) int { return int(a.Part) - int(b.Part) }
+	byPart := func(a, b record.Append) int { return int(a.Part) - int(b.Part) }
 	window := asWindow(t, s)
 	slices.SortStableFunc(window.Appends, byPart)
 	picked := window
@@ -126,7 +127,7 @@ func TestLargeFrameIsMapped(t *testing.T) {
 	list := asWindow(t, s)
 	list.K = 0
 	hostile.Bounded(t, 0, 1, func() {
-		err := s.Bodies(t.Context(), &list, list.Appends, func(_ int, b stages.Body) error {
+		err := s.Bodies(t.Context(), &list, list.Appends, func(_ int, b record.Body) error {
 			for r, err := range b.Records() {
 				if err != nil || len(r.Payload) != size {
 					return errors.Join(err, errors.New("a short payload"))
@@ -147,7 +148,7 @@ func TestOpenSegmentGrows(t *testing.T) {
 	m.now = all[len(all)-1].TS + 1
 	first := asWindow(t, s)
 	rounds := 0
-	err := s.Bodies(t.Context(), &first, first.Appends, func(int, stages.Body) error {
+	err := s.Bodies(t.Context(), &first, first.Appends, func(int, record.Body) error {
 		if rounds++; rounds > 10 {
 			return nil
 		}
@@ -158,7 +159,7 @@ func TestOpenSegmentGrows(t *testing.T) {
 		}
 		window := asWindow(t, s)
 		n := 0
-		err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b stages.Body) error {
+		err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b record.Body) error {
 			n++
 			return errors.Join(differs(b.Header(), all[i]), sameBody(b, all[i]))
 		})
@@ -194,7 +195,7 @@ func TestMappedDamage(t *testing.T) {
 		if _, err := f.WriteAt(b, off); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := text(s, &window, window.Appends); !errors.Is(err, stages.ErrDamaged) || !strings.Contains(err.Error(), name) {
+		if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), name) {
 			t.Fatalf("byte %d: %v", off, err)
 		}
 		b[0] ^= 4
@@ -205,12 +206,12 @@ func TestMappedDamage(t *testing.T) {
 }
 
 // large returns a store with one sealed segment of three frames of 400 KB, and its window.
-func large(t *testing.T) (s *Store, window stages.Listing, file string) {
+func large(t *testing.T) (s *Store, window record.Listing, file string) {
 	t.Helper()
 	s, _ = onDisk(t, 1_000_000, 0, 0)
 	for i := range int64(3) {
 		body := AppendMessage(nil, Message{Payload: bytes.Repeat([]byte{'x'}, 400_000)})
-		mustAppend(t, s, 1, []Frame{{Partition: 1, TS: stages.Micros(i), Base: i, Count: 1, Weight: 1, Body: body}})
+		mustAppend(t, s, 1, []Frame{{Partition: 1, TS: record.Micros(i), Base: i, Count: 1, Weight: 1, Body: body}})
 	}
 	return s, asWindow(t, s), filepath.Join(s.queueDir(1), segmentName(1))
 }
@@ -222,25 +223,25 @@ func TestMappedFault(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s, window, file := large(t)
 			n := 0
-			err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b stages.Body) error {
+			err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b record.Body) error {
 				if n++; n > 1 {
 					return nil
 				}
 				return os.Truncate(file, at)
 			})
-			if !errors.Is(err, stages.ErrDamaged) || !strings.Contains(err.Error(), file+" at byte ") {
+			if !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), file+" at byte ") {
 				t.Errorf("%v", err)
 			}
 			// Now the file is known to be short: another store does not map it again.
 			s.maps.close()
 			s.maps.shut, s.maps.open = false, make(map[mapKey]*mapping)
-			if _, err := text(s, &window, window.Appends); !errors.Is(err, stages.ErrDamaged) || !strings.Contains(err.Error(), "early") || mapped(s) != 0 {
+			if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), "early") || mapped(s) != 0 {
 				t.Errorf("read: %v", err)
 			}
 		})
 	}
 	s, window, file := large(t)
-	err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b stages.Body) error {
+	err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b record.Body) error {
 		for r, err := range b.Records() {
 			if err != nil {
 				return err
@@ -252,7 +253,7 @@ func TestMappedFault(t *testing.T) {
 		}
 		return nil
 	})
-	if !errors.Is(err, stages.ErrDamaged) || !strings.Contains(err.Error(), file+" at byte ") {
+	if !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), file+" at byte ") {
 		t.Errorf("in the receiver: %v", err)
 	}
 }
@@ -260,10 +261,10 @@ func TestMappedFault(t *testing.T) {
 // A panic of the receiver stays a panic, with the place where it started. So does a memory fault that is not from the mapping.
 func TestMappedPanics(t *testing.T) {
 	s, window, _ := large(t)
-	var none *stages.Header
-	for name, into := range map[string]func(int, stages.Body) error{
-		"of its own": func(int, stages.Body) error { panic("in the receiver") },
-		"nil":        func(int, stages.Body) error { none.Count = 1; return nil },
+	var none *record.Header
+	for name, into := range map[string]func(int, record.Body) error{
+		"of its own": func(int, record.Body) error { panic("in the receiver") },
+		"nil":        func(int, record.Body) error { none.Count = 1; return nil },
 	} {
 		err := stages.Guard(func() error { return s.Bodies(t.Context(), &window, window.Appends, into) })
 		var p *stages.PanicError
@@ -283,7 +284,7 @@ func TestCloseBesideMappedReader(t *testing.T) {
 	s, window, _ := large(t)
 	var x *mapping
 	n := 0
-	err := s.Bodies(t.Context(), &window, window.Appends, func(_ int, b stages.Body) error {
+	err := s.Bodies(t.Context(), &window, window.Appends, func(_ int, b record.Body) error {
 		if n == 0 {
 			for _, x = range s.maps.open {
 			}
@@ -339,7 +340,7 @@ func TestMapsAreBounded(t *testing.T) {
 func TestMappedReadersBesideTheWriter(t *testing.T) {
 	s, all := onDisk(t, 2_000, 100, 60)
 	read := func() error {
-		list, err := s.View(1).List(context.Background(), stages.Beginning, maxMicros)
+		list, err := s.View(1).List(context.Background(), record.Beginning, maxMicros)
 		if err != nil {
 			return err
 		}

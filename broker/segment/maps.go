@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // maxMaps is how many unused segments may stay mapped: 16 GiB of address space, at most 32 MiB of page tables. mapsPerCall is how many segments one call of
@@ -33,7 +33,7 @@ type maps struct {
 }
 
 type mapKey struct {
-	queue stages.QueueID
+	queue record.QueueID
 	seg   uint32
 }
 

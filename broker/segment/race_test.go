@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/goleak"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -58,7 +58,7 @@ func TestReadersBesideTheWriter(t *testing.T) {
 			if v.Tail() != views[0].Tail() {
 				return fmt.Errorf("queues differ: %v %v", v.Tail(), views[0].Tail())
 			}
-			if err := readAll(v, stages.QueueID(q+1), flat[:n]); err != nil {
+			if err := readAll(v, record.QueueID(q+1), flat[:n]); err != nil {
 				return fmt.Errorf("view of %d frames: %w", n, err)
 			}
 		}
@@ -69,7 +69,7 @@ func TestReadersBesideTheWriter(t *testing.T) {
 	for _, fs := range all {
 		mu.Lock()
 		written += len(fs)
-		for q := stages.QueueID(1); q <= queues; q++ {
+		for q := record.QueueID(1); q <= queues; q++ {
 			count[mustAppend(t, s, q, fs)] = written
 		}
 		mu.Unlock()

@@ -7,7 +7,7 @@ import (
 	"iter"
 	"math"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Message is one record of a record block (docs/formats.md section 3). The slices of a decoded Message alias the block.
@@ -52,13 +52,13 @@ func appendString(dst, s []byte) []byte {
 }
 
 // Messages yields the records of a block in offset order. It is strict: every record that it yields would be encoded to the same bytes again. Anything else
-// ends the sequence with an error that wraps stages.ErrDamaged.
+// ends the sequence with an error that wraps record.ErrDamaged.
 func Messages(block []byte) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
 		for rest := block; len(rest) > 0; {
 			m, after, err := nextMessage(rest)
 			if err != nil {
-				yield(Message{}, fmt.Errorf("record block at byte %d: %w: %w", len(block)-len(rest), err, stages.ErrDamaged))
+				yield(Message{}, fmt.Errorf("record block at byte %d: %w: %w", len(block)-len(rest), err, record.ErrDamaged))
 				return
 			}
 			if !yield(m, nil) {
@@ -69,8 +69,8 @@ func Messages(block []byte) iter.Seq2[Message, error] {
 	}
 }
 
-// MessagesOf yields the records of a Body from Bodies, including the fields that a stages.Record does not have.
-func MessagesOf(b stages.Body) iter.Seq2[Message, error] { return Messages(b.(*body).block) }
+// MessagesOf yields the records of a Body from Bodies, including the fields that a record.Record does not have.
+func MessagesOf(b record.Body) iter.Seq2[Message, error] { return Messages(b.(*body).block) }
 
 var (
 	errCut       = errors.New("record is cut")
@@ -148,25 +148,25 @@ const hexDigits = "0123456789abcdef"
 // idText is the position of each byte of an id in its text form.
 var idText = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
 
-// body implements stages.Body. A reader reuses one for all appends of a call.
+// body implements record.Body. A reader reuses one for all appends of a call.
 type body struct {
-	header  stages.Header
+	header  record.Header
 	block   []byte
 	path    string
 	whole   bool // all records were read, and their number matches the header
 	scratch [36]byte
-	records iter.Seq2[stages.Record, error] // the method each, bound once
+	records iter.Seq2[record.Record, error] // the method each, bound once
 }
 
-var _ stages.Body = (*body)(nil)
+var _ record.Body = (*body)(nil)
 
 func (b *body) init() { b.records = b.each }
 
-func (b *body) Header() stages.Header { return b.header }
+func (b *body) Header() record.Header { return b.header }
 
-func (b *body) Records() iter.Seq2[stages.Record, error] { return b.records }
+func (b *body) Records() iter.Seq2[record.Record, error] { return b.records }
 
-func (b *body) each(yield func(stages.Record, error) bool) {
+func (b *body) each(yield func(record.Record, error) bool) {
 	offset, end := b.header.Base, b.header.Base+int64(b.header.Count)
 	for rest := b.block; len(rest) > 0; offset++ {
 		m, after, err := nextMessage(rest)
@@ -174,16 +174,16 @@ func (b *body) each(yield func(stages.Record, error) bool) {
 			err = errMore
 		}
 		if err != nil {
-			yield(stages.Record{}, b.bad(offset, err))
+			yield(record.Record{}, b.bad(offset, err))
 			return
 		}
-		if !yield(stages.Record{Offset: offset, TxID: TxText(m, b.scratch[:]), Payload: m.Payload}, nil) {
+		if !yield(record.Record{Offset: offset, TxID: TxText(m, b.scratch[:]), Payload: m.Payload}, nil) {
 			return
 		}
 		rest = after
 	}
 	if offset != end {
-		yield(stages.Record{}, b.bad(offset, errLess))
+		yield(record.Record{}, b.bad(offset, errLess))
 		return
 	}
 	b.whole = true
@@ -195,7 +195,7 @@ var (
 )
 
 func (b *body) bad(offset int64, err error) error {
-	return fmt.Errorf("%s at byte %d: record %d: %w: %w", b.path, b.header.Ref.Off, offset, err, stages.ErrDamaged)
+	return fmt.Errorf("%s at byte %d: record %d: %w: %w", b.path, b.header.Ref.Off, offset, err, record.ErrDamaged)
 }
 
 // countMessages counts the records of a block without using their content.

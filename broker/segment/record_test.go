@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 var id1 = [16]byte{0x01, 0x92, 0xab, 0xcd, 0xef, 0x01, 0x70, 0x02, 0x80, 0x03, 0, 0, 0, 0, 0, 0x2a}
@@ -55,7 +55,7 @@ func TestRecordBlockRefusals(t *testing.T) {
 		for _, err := range Messages([]byte(block)) {
 			last = err
 		}
-		if !errors.Is(last, stages.ErrDamaged) {
+		if !errors.Is(last, record.ErrDamaged) {
 			t.Errorf("%s: %v", name, last)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // scanRead is how much a scan reads at once. Longer bodies are skipped without reading them.
@@ -54,7 +54,7 @@ func readFull(f io.ReaderAt, path string, b []byte, off int64) error {
 
 // scan reads all frame headers below size and returns their entries. size must be the end of a frame: a frame that crosses it is a ShortError. Bodies are not
 // read or verified here; their readers do that.
-func scan(fs vfs.FS, path string, size int64, queue stages.QueueID, seg uint32) ([]byte, error) {
+func scan(fs vfs.FS, path string, size int64, queue record.QueueID, seg uint32) ([]byte, error) {
 	f, err := fs.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
@@ -66,7 +66,7 @@ func scan(fs vfs.FS, path string, size int64, queue stages.QueueID, seg uint32) 
 	return entries, nil
 }
 
-func scanFrames(c *scanner, queue stages.QueueID, seg uint32) ([]byte, error) {
+func scanFrames(c *scanner, queue record.QueueID, seg uint32) ([]byte, error) {
 	b, err := c.piece(0, segmentHeaderLen)
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func scanFrames(c *scanner, queue stages.QueueID, seg uint32) ([]byte, error) {
 		return nil, damaged(c.path, 0, err)
 	}
 	var entries []byte
-	last := stages.Beginning
+	last := record.Beginning
 	for off := int64(segmentHeaderLen); off < c.limit; {
 		h, length, err := c.frame(off)
 		if err != nil {

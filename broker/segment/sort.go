@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // sortedBlock is how many entries of the open segment share one sorted list. It limits the linear part of a look-up in RAM.
@@ -66,12 +66,12 @@ func compareEntries(a, b []byte) int {
 	return compareKey(entryPartition(a), entryBase(a), entryPartition(b), entryBase(b))
 }
 
-func compareKey(p stages.PartitionID, base int64, q stages.PartitionID, offset int64) int {
+func compareKey(p record.PartitionID, base int64, q record.PartitionID, offset int64) int {
 	return cmp.Or(cmp.Compare(p, q), cmp.Compare(base, offset))
 }
 
 // lastAtOrBelow returns how many of n sorted items have a key at or below the given one. key(i) may fail.
-func lastAtOrBelow(n int, p stages.PartitionID, offset int64, key func(i int) (stages.PartitionID, int64, error)) (int, error) {
+func lastAtOrBelow(n int, p record.PartitionID, offset int64, key func(i int) (record.PartitionID, int64, error)) (int, error) {
 	low, high := 0, n
 	for low < high {
 		mid := int(uint(low+high) >> 1)
@@ -89,7 +89,7 @@ func lastAtOrBelow(n int, p stages.PartitionID, offset int64, key func(i int) (s
 }
 
 // holds says whether the append of this entry contains the record with this offset.
-func holds(e []byte, p stages.PartitionID, offset int64) bool {
+func holds(e []byte, p record.PartitionID, offset int64) bool {
 	base := entryBase(e)
 	return entryPartition(e) == p && base <= offset && offset-base < int64(entryCount(e))
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/internal/durable"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Options of a Store.
@@ -28,11 +28,11 @@ type Tail struct {
 
 // Frame is one append to be stored. Body is a record block (AppendMessage) with Count records.
 type Frame struct {
-	Partition stages.PartitionID
-	TS        stages.Micros
+	Partition record.PartitionID
+	TS        record.Micros
 	Base      int64 // offset of the first record
 	Count     int32 // records, at least 1
-	Weight    int32 // bytes, see stages.RecordWeight
+	Weight    int32 // bytes, see record.RecordWeight
 	Flags     uint32
 	Body      []byte
 }
@@ -55,7 +55,7 @@ func (e *ShortError) Unwrap() error { return ErrShort }
 
 // damaged returns an error that names the file and the byte where stored data is not what was written.
 func damaged(file string, off int64, why error) error {
-	return fmt.Errorf("%s at byte %d: %w: %w", file, off, why, stages.ErrDamaged)
+	return fmt.Errorf("%s at byte %d: %w: %w", file, off, why, record.ErrDamaged)
 }
 
 // Store holds the segment logs of all queues of one node.
@@ -78,7 +78,7 @@ type Store struct {
 	unsettled []*attachment // queues attached at boot whose files are not adjusted yet
 
 	mu        sync.Mutex
-	queues    map[stages.QueueID]*queueLog
+	queues    map[record.QueueID]*queueLog
 	files     map[*appendFile]struct{} // open for appending, or sealed but not yet durable
 	dirtyDirs []string                 // in the order they became dirty
 	uses      uint64                   // use counter of append files, to close the least recently used
@@ -94,7 +94,7 @@ type Store struct {
 
 // queueLog is the log of one queue. Its slices only grow or are replaced (Drop), because Views hold shorter copies of them.
 type queueLog struct {
-	id      stages.QueueID
+	id      record.QueueID
 	dir     string
 	made    bool      // dir exists
 	sealed  []*sealed // all sealed segments except the dropped ones
@@ -102,7 +102,7 @@ type queueLog struct {
 	open    bool   // segment tail.Seg accepts appends
 	entries []byte // of the open segment: entryLen bytes per frame, in file order
 	sorted  [][]uint32
-	last    stages.Micros // stamp of the last frame, or stages.Beginning if there is none
+	last    record.Micros // stamp of the last frame, or record.Beginning if there is none
 	tail    Tail
 	file    *appendFile // of the open segment; nil until the first append
 }
@@ -122,7 +122,7 @@ func Open(o Options) (*Store, error) {
 		o:       o,
 		handles: handles{fs: o.FS, open: make(map[string]*handle)},
 		maps:    maps{fs: o.FS, open: make(map[mapKey]*mapping)},
-		queues:  make(map[stages.QueueID]*queueLog),
+		queues:  make(map[record.QueueID]*queueLog),
 		files:   make(map[*appendFile]struct{}),
 
 		appendFiles: appendFiles(), tryBeginWriting: durable.TryBeginWriting,
@@ -133,7 +133,7 @@ func Open(o Options) (*Store, error) {
 // Append writes frames, in order, into one segment of the queue. It returns the position of each frame and the new tail. The bytes are not durable until
 // Sync. Stamps must never fall within a queue. A frame that breaks a rule is refused before anything is written. An error of the file system is permanent:
 // this call and all later ones fail.
-func (s *Store) Append(queue stages.QueueID, frames []Frame) ([]stages.Ref, Tail, error) {
+func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail, error) {
 	s.mu.Lock()
 	q, err := s.queues[queue], s.usable()
 	s.mu.Unlock()
@@ -159,12 +159,12 @@ func (s *Store) Append(queue stages.QueueID, frames []Frame) ([]stages.Ref, Tail
 	if size := tail.Len + int64(len(buf)) + framesLen(frames); size > maxSegment {
 		return nil, Tail{}, fmt.Errorf("append to queue %d: segment %d would have %d bytes", queue, tail.Seg, size)
 	}
-	refs := make([]stages.Ref, len(frames))
+	refs := make([]record.Ref, len(frames))
 	for i, f := range frames {
 		off := tail.Len + int64(len(buf))
 		buf = appendFrame(buf, queue, f)
 		length := tail.Len + int64(len(buf)) - off
-		refs[i] = stages.Ref{Gen: s.o.Generation, Seg: tail.Seg, Off: uint32(off), Len: uint32(length)}
+		refs[i] = record.Ref{Gen: s.o.Generation, Seg: tail.Seg, Off: uint32(off), Len: uint32(length)}
 		h := head{partition: f.Partition, ts: f.TS, base: f.Base, count: f.Count, weight: f.Weight, flags: f.Flags}
 		entries = appendEntry(entries, h, refs[i].Off, refs[i].Len)
 	}
@@ -191,8 +191,8 @@ func (s *Store) Append(queue stages.QueueID, frames []Frame) ([]stages.Ref, Tail
 // keepBuffer is the largest write buffer, or read buffer in the pool, that is kept for reuse.
 const keepBuffer = 4 << 20
 
-func (s *Store) newLog(queue stages.QueueID) *queueLog {
-	return &queueLog{id: queue, dir: s.queueDir(queue), last: stages.Beginning}
+func (s *Store) newLog(queue record.QueueID) *queueLog {
+	return &queueLog{id: queue, dir: s.queueDir(queue), last: record.Beginning}
 }
 
 func framesLen(frames []Frame) (n int64) {
@@ -267,7 +267,7 @@ func (s *Store) fail(err error) error {
 }
 
 // View returns a snapshot of the queue's log. It is a small copy that does not change while the log grows.
-func (s *Store) View(queue stages.QueueID) View {
+func (s *Store) View(queue record.QueueID) View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v := View{s: s, queue: queue}

@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 func TestRoundTripSealReopen(t *testing.T) {
@@ -67,10 +67,10 @@ func TestSearch(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 400 {
-		from := 990 + stages.Micros(m.rng.IntN(int(m.now)-980))
-		before := from + stages.Micros(m.rng.IntN(300)) - 2
+		from := 990 + record.Micros(m.rng.IntN(int(m.now)-980))
+		before := from + record.Micros(m.rng.IntN(300)) - 2
 		got, err := headersOf(v.Headers(from, before))
-		var exp []stages.Header
+		var exp []record.Header
 		for _, h := range all {
 			if h.TS >= from && h.TS < before {
 				exp = append(exp, h)
@@ -124,13 +124,13 @@ func TestFirst(t *testing.T) {
 				t.Fatal(err)
 			}
 			for range 3000 {
-				p := stages.PartitionID(m.rng.IntN(42)*257 + m.rng.IntN(2))
-				from := 990 + stages.Micros(m.rng.IntN(int(m.now)-970))
+				p := record.PartitionID(m.rng.IntN(42)*257 + m.rng.IntN(2))
+				from := 990 + record.Micros(m.rng.IntN(int(m.now)-970))
 				low := int64(0)
 				if m.rng.IntN(2) == 0 {
 					low = m.rng.Int64N(m.next[p] + 2)
 				}
-				i := slices.IndexFunc(all, func(h stages.Header) bool {
+				i := slices.IndexFunc(all, func(h record.Header) bool {
 					return h.Partition == p && h.TS >= from && h.Base+int64(h.Count) > low
 				})
 				h, ok, err := v.First(p, from, low)
@@ -152,10 +152,10 @@ func TestFirsts(t *testing.T) {
 			}
 			v := s.View(1)
 			for range 200 {
-				from := 990 + stages.Micros(m.rng.IntN(int(m.now)-970))
+				from := 990 + record.Micros(m.rng.IntN(int(m.now)-970))
 				var got, want []First
 				for _, i := range m.rng.Perm(40)[:m.rng.IntN(41)] {
-					p := stages.PartitionID(i*257 + 1)
+					p := record.PartitionID(i*257 + 1)
 					h, ok, err := v.First(p, from, 0)
 					if err != nil {
 						t.Fatal(err)
@@ -168,7 +168,7 @@ func TestFirsts(t *testing.T) {
 					t.Fatalf("from %d: %+v %v, want %+v", from, got, err, want)
 				}
 			}
-			if err := v.Firsts([]First{{Partition: 2}}, 0); !errors.Is(err, stages.ErrDamaged) {
+			if err := v.Firsts([]First{{Partition: 2}}, 0); !errors.Is(err, record.ErrDamaged) {
 				t.Errorf("a partition that is not there: %v", err)
 			}
 		})
@@ -229,48 +229,48 @@ func TestBodiesRefusals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	read := func(q stages.QueueID, h stages.Header) error {
-		list := Pick(q, []stages.Header{h})
-		return s.Bodies(t.Context(), &list, list.Appends, func(int, stages.Body) error { return nil })
+	read := func(q record.QueueID, h record.Header) error {
+		list := Pick(q, []record.Header{h})
+		return s.Bodies(t.Context(), &list, list.Appends, func(int, record.Body) error { return nil })
 	}
-	for name, change := range map[string]func(h *stages.Header){
-		"partition": func(h *stages.Header) { h.Partition++ },
-		"stamp":     func(h *stages.Header) { h.TS++ },
-		"base":      func(h *stages.Header) { h.Base++ },
-		"count":     func(h *stages.Header) { h.Count++ },
-		"weight":    func(h *stages.Header) { h.Weight++ },
-		"flags":     func(h *stages.Header) { h.Flags ^= 1 },
-		"place":     func(h *stages.Header) { h.Ref.Off++ },
-		"length":    func(h *stages.Header) { h.Ref.Len-- },
-		"segment":   func(h *stages.Header) { h.Ref.Seg = 99 },
+	for name, change := range map[string]func(h *record.Header){
+		"partition": func(h *record.Header) { h.Partition++ },
+		"stamp":     func(h *record.Header) { h.TS++ },
+		"base":      func(h *record.Header) { h.Base++ },
+		"count":     func(h *record.Header) { h.Count++ },
+		"weight":    func(h *record.Header) { h.Weight++ },
+		"flags":     func(h *record.Header) { h.Flags ^= 1 },
+		"place":     func(h *record.Header) { h.Ref.Off++ },
+		"length":    func(h *record.Header) { h.Ref.Len-- },
+		"segment":   func(h *record.Header) { h.Ref.Seg = 99 },
 	} {
 		h := hs[2]
 		change(&h)
-		if err := read(1, h); !errors.Is(err, stages.ErrDamaged) || !strings.Contains(err.Error(), ".seg at byte") {
+		if err := read(1, h); !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), ".seg at byte") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := read(2, hs[0]); !errors.Is(err, stages.ErrDamaged) {
+	if err := read(2, hs[0]); !errors.Is(err, record.ErrDamaged) {
 		t.Errorf("queue: %v", err)
 	}
 	h := hs[2]
 	h.Ref.Gen++
-	if err := read(1, h); !errors.Is(err, stages.ErrStaleRef) {
+	if err := read(1, h); !errors.Is(err, record.ErrStaleRef) {
 		t.Errorf("generation: %v", err)
 	}
 	list := Pick(1, hs)
 	list.Parts[list.Appends[2].Part].ID++ // a sum that matches by chance does not make another partition's frame this one's
-	if err := s.Bodies(t.Context(), &list, list.Appends[2:3], func(int, stages.Body) error { return nil }); !errors.Is(err, stages.ErrDamaged) {
+	if err := s.Bodies(t.Context(), &list, list.Appends[2:3], func(int, record.Body) error { return nil }); !errors.Is(err, record.ErrDamaged) {
 		t.Errorf("another partition in the table: %v", err)
 	}
 	list = Pick(1, hs)
 	stop := errors.New("stop")
-	if err := s.Bodies(t.Context(), &list, list.Appends, func(i int, _ stages.Body) error { return stop }); err != stop {
+	if err := s.Bodies(t.Context(), &list, list.Appends, func(i int, _ record.Body) error { return stop }); err != stop {
 		t.Errorf("the receiver's error: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := s.Bodies(ctx, &list, list.Appends, func(int, stages.Body) error { return nil }); !errors.Is(err, context.Canceled) {
+	if err := s.Bodies(ctx, &list, list.Appends, func(int, record.Body) error { return nil }); !errors.Is(err, context.Canceled) {
 		t.Errorf("cancelled: %v", err)
 	}
 }
@@ -289,7 +289,7 @@ func TestBodyCount(t *testing.T) {
 		list := Pick(1, hs)
 		for _, limit := range []int{0, 1, 10} {
 			n := 0
-			err := s.Bodies(t.Context(), &list, list.Appends, func(_ int, b stages.Body) error {
+			err := s.Bodies(t.Context(), &list, list.Appends, func(_ int, b record.Body) error {
 				for _, err := range b.Records() {
 					if n == limit {
 						break
@@ -301,7 +301,7 @@ func TestBodyCount(t *testing.T) {
 				}
 				return nil
 			})
-			if !errors.Is(err, stages.ErrDamaged) || !strings.Contains(err.Error(), "00000001.seg at byte 32") || n > int(f.Count) {
+			if !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), "00000001.seg at byte 32") || n > int(f.Count) {
 				t.Errorf("%+d, %d records read: %d, %v", more, limit, n, err)
 			}
 		}
@@ -408,9 +408,9 @@ func TestManyQueues(t *testing.T) {
 	s, m := open(t, fsys, 0), newMaker(1, 3)
 	const queues = leastAppendFiles + 100
 	s.appendFiles = leastAppendFiles
-	want := make(map[stages.QueueID][]Frame)
+	want := make(map[record.QueueID][]Frame)
 	for range 3 {
-		for q := stages.QueueID(1); q <= queues; q++ {
+		for q := record.QueueID(1); q <= queues; q++ {
 			fs := m.call(5)
 			want[q] = append(want[q], fs...)
 			mustAppend(t, s, q, fs)
@@ -448,7 +448,7 @@ func TestAppendsWaitForNoSync(t *testing.T) {
 			syncs = append(syncs, op.Path)
 		}
 	}
-	for q := range stages.QueueID(queues) {
+	for q := range record.QueueID(queues) {
 		mustAppend(t, s, 1, []Frame{m.frame(100)})
 		mustAppend(t, s, 2+q, []Frame{m.frame(5)})
 	}
@@ -474,7 +474,7 @@ func TestOneQueueTooMany(t *testing.T) {
 			syncs.Add(1)
 		}
 	}
-	queue := stages.QueueID(0)
+	queue := record.QueueID(0)
 	for range 2 * leastAppendFiles {
 		queue++
 		before := syncs.Load()
@@ -540,7 +540,7 @@ func TestForget(t *testing.T) {
 		t.Fatal(err)
 	}
 	s = open(t, fsys, 0)
-	if ids, err := s.Queues(); err != nil || !slices.Equal(ids, []stages.QueueID{1, 2}) {
+	if ids, err := s.Queues(); err != nil || !slices.Equal(ids, []record.QueueID{1, 2}) {
 		t.Fatal(ids, err)
 	}
 	if err := s.attach(2, tail); err != nil {

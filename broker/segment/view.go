@@ -6,17 +6,17 @@ import (
 	"slices"
 	"sort"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // View is a snapshot of a queue's log. It is a value, and does not change while the log grows. Many goroutines may use it until the store is closed.
 //
 // Headers of the open segment come from RAM. Those of sealed segments come from index files, a few thousand at a time. Each chunk read is verified against
-// the checksum taken at boot or when the segment was sealed. So damage is never a wrong or missing header: it is an error that wraps stages.ErrDamaged and
+// the checksum taken at boot or when the segment was sealed. So damage is never a wrong or missing header: it is an error that wraps record.ErrDamaged and
 // names file and position.
 type View struct {
 	s       *Store
-	queue   stages.QueueID
+	queue   record.QueueID
 	dir     string
 	sealed  []*sealed
 	entries []byte     // of the open segment, whose number is tail.Seg
@@ -37,8 +37,8 @@ func (v View) Segments() int {
 }
 
 // Headers yields the appends with from <= TS < before in stamp order. An error ends the sequence.
-func (v View) Headers(from, before stages.Micros) iter.Seq2[stages.Header, error] {
-	return func(yield func(stages.Header, error) bool) {
+func (v View) Headers(from, before record.Micros) iter.Seq2[record.Header, error] {
+	return func(yield func(record.Header, error) bool) {
 		err := v.between(from, before, func(seg uint32, entries []byte) (bool, error) {
 			for ; len(entries) > 0; entries = entries[entryLen:] {
 				if !yield(entryHeader(entries[:entryLen], v.s.o.Generation, seg), nil) {
@@ -48,14 +48,14 @@ func (v View) Headers(from, before stages.Micros) iter.Seq2[stages.Header, error
 			return true, nil
 		})
 		if err != nil {
-			yield(stages.Header{}, err)
+			yield(record.Header{}, err)
 		}
 	}
 }
 
 // After yields the frames that begin at or after t, in file order. An error ends the sequence.
-func (v View) After(t Tail) iter.Seq2[stages.Header, error] {
-	return func(yield func(stages.Header, error) bool) {
+func (v View) After(t Tail) iter.Seq2[record.Header, error] {
+	return func(yield func(record.Header, error) bool) {
 		for _, x := range v.sealed {
 			if x.seg < t.Seg || x.seg == t.Seg && x.size <= t.Len {
 				continue
@@ -69,7 +69,7 @@ func (v View) After(t Tail) iter.Seq2[stages.Header, error] {
 				return int64(entryOff(e)) < start || yield(entryHeader(e, v.s.o.Generation, x.seg), nil)
 			})
 			if err != nil {
-				yield(stages.Header{}, err)
+				yield(record.Header{}, err)
 			}
 			if !more {
 				return
@@ -142,24 +142,24 @@ func (v View) openIndex(x *sealed) (*handle, error) {
 }
 
 // Find returns the append of partition p that holds this offset. It searches from the newest segment to the oldest.
-func (v View) Find(p stages.PartitionID, offset int64) (stages.Header, bool, error) {
+func (v View) Find(p record.PartitionID, offset int64) (record.Header, bool, error) {
 	if e := v.findOpen(p, offset); e != nil {
 		return entryHeader(e, v.s.o.Generation, v.tail.Seg), true, nil
 	}
 	for _, x := range slices.Backward(v.sealed) {
 		e, err := v.findSealed(x, p, offset)
 		if err != nil {
-			return stages.Header{}, false, err
+			return record.Header{}, false, err
 		}
 		if e != nil {
 			return entryHeader(e, v.s.o.Generation, x.seg), true, nil
 		}
 	}
-	return stages.Header{}, false, nil
+	return record.Header{}, false, nil
 }
 
 // findOpen scans the youngest entries backwards, then searches each sorted block.
-func (v View) findOpen(p stages.PartitionID, offset int64) []byte {
+func (v View) findOpen(p record.PartitionID, offset int64) []byte {
 	for i := len(v.entries)/entryLen - 1; i >= len(v.sorted)*sortedBlock; i-- {
 		if e := entryAt(v.entries, i); holds(e, p, offset) {
 			return e
@@ -179,7 +179,7 @@ func (v View) findOpen(p stages.PartitionID, offset int64) []byte {
 
 // findSealed finds the run in RAM, reads it, and does a binary search in it. It reads the chunk of each entry that it looks at: about six reads of 1.5 KiB,
 // each verified.
-func (v View) findSealed(x *sealed, p stages.PartitionID, offset int64) ([]byte, error) {
+func (v View) findSealed(x *sealed, p record.PartitionID, offset int64) ([]byte, error) {
 	r := sort.Search(len(x.runs), func(i int) bool { return compareKey(x.runs[i].partition, x.runs[i].base, p, offset) > 0 }) - 1
 	if r < 0 {
 		return nil, nil
@@ -192,9 +192,9 @@ func (v View) findSealed(x *sealed, p stages.PartitionID, offset int64) ([]byte,
 	return findInRun(f, x, r, p, offset)
 }
 
-func findInRun(f *handle, x *sealed, r int, p stages.PartitionID, offset int64) ([]byte, error) {
+func findInRun(f *handle, x *sealed, r int, p record.PartitionID, offset int64) ([]byte, error) {
 	s, first := newSortedReader(f, x), r*runEntries
-	n, err := lastAtOrBelow(min(runEntries, x.n-first), p, offset, func(i int) (stages.PartitionID, int64, error) {
+	n, err := lastAtOrBelow(min(runEntries, x.n-first), p, offset, func(i int) (record.PartitionID, int64, error) {
 		e, err := s.entry(first + i)
 		if err != nil {
 			return 0, 0, err

@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/internal/durable"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // newName is the folder of a snapshot that is being taken.
@@ -134,7 +134,7 @@ func (f File) check(disk vfs.FS, path string) error {
 
 // Pinned returns the size of files that only the snapshot keeps: the state has rewritten them since, or their records were removed, which gone reports for a
 // segment. It is called every few seconds, and there may be ten thousand queues, so it reads only the state's folder.
-func (m *Manifest) Pinned(disk vfs.FS, stateDir string, gone func(queue stages.QueueID, seg uint32) bool) (n int64, err error) {
+func (m *Manifest) Pinned(disk vfs.FS, stateDir string, gone func(queue record.QueueID, seg uint32) bool) (n int64, err error) {
 	names, err := list(disk, stateDir)
 	if err != nil {
 		return 0, err
@@ -156,7 +156,7 @@ func (m *Manifest) Pinned(disk vfs.FS, stateDir string, gone func(queue stages.Q
 }
 
 // parseSegment parses the path of a segment or index file in a manifest.
-func parseSegment(path string) (queue stages.QueueID, seg uint32, ok bool) {
+func parseSegment(path string) (queue record.QueueID, seg uint32, ok bool) {
 	name, ok := strings.CutPrefix(path, segmentsName+"/")
 	q, rest, dash := strings.Cut(name, "-")
 	number, _, dot := strings.Cut(rest, ".")
@@ -165,7 +165,7 @@ func parseSegment(path string) (queue stages.QueueID, seg uint32, ok bool) {
 	}
 	id, err := strconv.ParseUint(q, 16, 64)
 	n, err2 := strconv.ParseUint(number, 16, 32)
-	return stages.QueueID(id), uint32(n), err == nil && err2 == nil
+	return record.QueueID(id), uint32(n), err == nil && err2 == nil
 }
 
 // Keep removes unfinished work and all snapshots except the one at this index: the others are older or broken.

@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/internal/durable"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 func example() *Manifest {
@@ -96,7 +96,7 @@ func TestPinned(t *testing.T) {
 	disk := vfs.NewMem()
 	want, gone := int64(12345+136+67108990), true
 	check := func(what string) {
-		n, err := example().Pinned(disk, "/state", func(queue stages.QueueID, seg uint32) bool { return gone && queue == 1 && seg == 1 })
+		n, err := example().Pinned(disk, "/state", func(queue record.QueueID, seg uint32) bool { return gone && queue == 1 && seg == 1 })
 		if n != want || err != nil {
 			t.Errorf("%s: %d, %v, want %d", what, n, err, want)
 		}

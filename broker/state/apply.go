@@ -6,16 +6,16 @@ import (
 	"math"
 
 	"queen/broker/command"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // maxLed is the most that one command adds to the led clock, on which leases and TTLs expire. So a leap of the log clock cannot expire them all at once
 // (contract R4, docs/formats.md section 2).
-const maxLed = stages.Micros(1_000_000)
+const maxLed = record.Micros(1_000_000)
 
 // step is one decoded command: its proposed time and its effect.
 type step struct {
-	time stages.Micros
+	time record.Micros
 	do   effect
 }
 
@@ -80,7 +80,7 @@ func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 }
 
 // step moves both clocks for one command. The log clock always rises, whatever time was proposed.
-func (m *meta) step(proposed stages.Micros) error {
+func (m *meta) step(proposed record.Micros) error {
 	if m.now == math.MaxInt64 {
 		return errors.New("the log clock is at its end")
 	}

@@ -14,8 +14,8 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/crashdisk"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/crashdisk"
 )
 
 // TestDeterminism checks that the same entries give the same rows, whenever a node flushes and however often it restarts.
@@ -53,14 +53,14 @@ func TestClockRises(t *testing.T) {
 	n := newNode(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	next := uint32(0)
-	var now, led stages.Micros
+	var now, led record.Micros
 	for i := range 500 {
-		proposed := stages.Micros(rng.Int64N(int64(i+1) * 1_000_000))
+		proposed := record.Micros(rng.Int64N(int64(i+1) * 1_000_000))
 		switch rng.IntN(20) {
 		case 0:
 			proposed = math.MinInt64
 		case 1:
-			proposed = now + stages.Micros(rng.Int64N(1<<40))
+			proposed = now + record.Micros(rng.Int64N(1<<40))
 		}
 		r := n.apply(proposed, pushOf(&next, 0, item{"q", "p", 0, []string{"=x"}}))[0].(*state.PushResult)
 		if r.Stamp <= now || r.Stamp < proposed || proposed <= now && r.Stamp != now+1 {
@@ -209,7 +209,7 @@ func TestChanged(t *testing.T) {
 // TestSweep checks that expired documents are removed from disk, at most 512 per entry, and never early.
 func TestSweep(t *testing.T) {
 	n := newNode(t)
-	at := stages.Micros(1_000_000)
+	at := record.Micros(1_000_000)
 	for i := range 4 {
 		var batch []kv.Op
 		for j := range 200 {
@@ -244,7 +244,7 @@ func TestSweep(t *testing.T) {
 func TestSweepAtTheEdge(t *testing.T) {
 	n := newNode(t)
 	n.apply(1_000_000, ops(put("k", "1", 10)))
-	for i, at := range []stages.Micros{1_000_009, 1_000_010} {
+	for i, at := range []record.Micros{1_000_009, 1_000_010} {
 		n.apply(at, tick())
 		rows, err := n.Dump()
 		if gone := !strings.Contains(rows, "K "); gone != (i == 1) || err != nil {
@@ -315,7 +315,7 @@ func TestUnflushed(t *testing.T) {
 // TestDuplicatesOpenNoBucket checks that a push of only duplicates leaves no trace that a restart would lose. A node that restarted has the same rows
 // as one that did not, even if the dedup window changed meanwhile.
 func TestDuplicatesOpenNoBucket(t *testing.T) {
-	const hour = stages.Micros(3_600_000_000)
+	const hour = record.Micros(3_600_000_000)
 	run := func(restart bool) string {
 		n, next := openNode(t, crashdisk.New(), 1), uint32(0)
 		window := func(seconds int64) command.Command {

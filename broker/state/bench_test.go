@@ -12,7 +12,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // BenchmarkApplyPush applies pushes of 100 records of 256 bytes to 1 or 100 partitions, eight per entry, on a real disk. One operation is one record.
@@ -95,7 +95,7 @@ func pushEntries(records, partitions int, sent bool) (entries [][]byte) {
 			}
 			commands = append(commands, pushOf(&n, 0, items...))
 		}
-		entries = append(entries, entry(stages.Micros(1_760_000_000_000_000)+stages.Micros(n), commands...))
+		entries = append(entries, entry(record.Micros(1_760_000_000_000_000)+record.Micros(n), commands...))
 	}
 	return entries
 }

@@ -5,7 +5,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/segment"
-	"queen/internal/hostile"
+	"queen/internal/testutil/hostile"
 )
 
 func pushOfRecords(counts ...int) []byte {

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Point describes how far the state in a folder is.
@@ -22,7 +22,7 @@ type Point struct {
 
 // QueueTail is the end of a queue's log according to a state.
 type QueueTail struct {
-	Queue   stages.QueueID
+	Queue   record.QueueID
 	Tail    segment.Tail
 	Dropped segment.Dropped // segments below the tail that the state no longer needs
 }
@@ -86,7 +86,7 @@ func readPoint(db *pebble.DB, p *Point) error {
 			fault = fmt.Errorf("row %q: %w", key, err)
 			return false
 		}
-		t := QueueTail{Queue: stages.QueueID(binary.BigEndian.Uint64(key[1:])), Tail: tail}
+		t := QueueTail{Queue: record.QueueID(binary.BigEndian.Uint64(key[1:])), Tail: tail}
 		t.Dropped, fault = readDropped(db, t.Queue)
 		p.Tails = append(p.Tails, t)
 		return fault == nil
@@ -94,7 +94,7 @@ func readPoint(db *pebble.DB, p *Point) error {
 	return errors.Join(err, fault)
 }
 
-func readDropped(db *pebble.DB, id stages.QueueID) (segment.Dropped, error) {
+func readDropped(db *pebble.DB, id record.QueueID) (segment.Dropped, error) {
 	row, err := get(db, queueKey(tableDropped, id))
 	if err != nil || row == nil {
 		return nil, err

@@ -9,8 +9,8 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/crashdisk"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/crashdisk"
 )
 
 // TestReadersSeeWholeEntries checks that readers see whole entries while Apply and Flush run: the document, the two queues and the clock that one
@@ -27,7 +27,7 @@ func TestReadersSeeWholeEntries(t *testing.T) {
 	g.Go(func() error {
 		defer close(done)
 		for i := 2; i <= entries; i++ {
-			e := entry(stages.Micros(10*i), ops(put("k", fmt.Sprint(i), 0)), pushOf(&next, 0, one, two))
+			e := entry(record.Micros(10*i), ops(put("k", fmt.Sprint(i), 0)), pushOf(&next, 0, one, two))
 			if _, err := n.Apply(uint64(i), e); err != nil {
 				return err
 			}
@@ -70,8 +70,8 @@ func TestReadersSeeWholeEntries(t *testing.T) {
 }
 
 // oneView returns the entry that a view shows, or an error if its parts are of different entries.
-func (n *node) oneView(safe stages.Micros) (seen int64, err error) {
-	var now stages.Micros
+func (n *node) oneView(safe record.Micros) (seen int64, err error) {
+	var now record.Micros
 	var views [2]segment.View
 	err = n.Read(func(r *state.Reader) error {
 		row, _, err := r.Document(tenantOne, "n", "k")
@@ -81,9 +81,9 @@ func (n *node) oneView(safe stages.Micros) (seen int64, err error) {
 		_, _ = fmt.Sscan(string(row.Value), &seen)
 		now = r.Safe()
 		for i := range views {
-			id := stages.QueueID(i + 1)
+			id := record.QueueID(i + 1)
 			p, _ := r.Partition(id, "p")
-			if p.Next != seen || p.Last != now || now != stages.Micros(10*seen+1) || now < safe {
+			if p.Next != seen || p.Last != now || now != record.Micros(10*seen+1) || now < safe {
 				return fmt.Errorf("document %d, partition %+v, now %d, safe time before %d", seen, p, now, safe)
 			}
 			views[i] = r.Segments(id)

@@ -14,8 +14,8 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/crashdisk"
-	"queen/internal/rounds"
+	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/rounds"
 )
 
 // crash is a disk after a crash.

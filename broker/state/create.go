@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"queen/broker/dedup"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // queue returns a queue by name, or nil.
@@ -18,7 +18,7 @@ func (s *State) queue(tenant [16]byte, name string) *queue {
 // newQueueRow returns the row for a new queue, without options.
 func (s *State) newQueueRow(tenant [16]byte, name string) *QueueRow {
 	row := &QueueRow{
-		ID: stages.QueueID(s.meta.nextQueue), Tenant: tenant, Name: name, Created: s.meta.now,
+		ID: record.QueueID(s.meta.nextQueue), Tenant: tenant, Name: name, Created: s.meta.now,
 		Config: s.meta.nextQueue<<32 | 1, // never used by another queue: a push that was prepared for an earlier queue of this name is stale
 	}
 	row.Namespace, row.Task = nameParts(name)
@@ -41,7 +41,7 @@ func (tx *transaction) partition(q *queue, name string) (*partition, error) {
 		return p, nil
 	}
 	m := &tx.s.meta
-	p := q.addPartition(Partition{ID: stages.PartitionID(m.nextPartition), Name: name, Created: m.now})
+	p := q.addPartition(Partition{ID: record.PartitionID(m.nextPartition), Name: name, Created: m.now})
 	m.nextPartition++
 	if err := tx.set(partitionNameKey(q.row.ID, name), appendID(uint64(p.ID))); err != nil {
 		return nil, err
@@ -72,8 +72,8 @@ func (q *queue) addPartition(row Partition) *partition {
 }
 
 // from returns the index of the first partition with this id or a higher one.
-func (q *queue) from(id stages.PartitionID) int {
-	i, _ := slices.BinarySearchFunc(q.partitions, id, func(p *partition, id stages.PartitionID) int {
+func (q *queue) from(id record.PartitionID) int {
+	i, _ := slices.BinarySearchFunc(q.partitions, id, func(p *partition, id record.PartitionID) int {
 		switch {
 		case p.ID < id:
 			return -1
@@ -86,7 +86,7 @@ func (q *queue) from(id stages.PartitionID) int {
 }
 
 // byID returns a partition by id, or nil.
-func (q *queue) byID(id stages.PartitionID) *partition {
+func (q *queue) byID(id record.PartitionID) *partition {
 	if i := q.from(id); i < len(q.partitions) && q.partitions[i].ID == id {
 		return q.partitions[i]
 	}

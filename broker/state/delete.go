@@ -6,7 +6,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/retention"
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Deleted is the result of a delete command.
@@ -86,7 +86,7 @@ func (r *remover) wanted(span retention.Span) retention.Span {
 
 // rest removes everything of a queue that is stamped at or above from. A sink then loses, of each partition, everything from some append on, so only that
 // first append is looked up. There may be a hundred million others, and every push waits for this.
-func (r *remover) rest(from stages.Micros) error {
+func (r *remover) rest(from record.Micros) error {
 	for i := range r.lost {
 		s, l := &r.p.sinks[i], &r.lost[i]
 		parts, firsts, err := r.firsts(max(from, s.Position, s.Open.To))
@@ -105,7 +105,7 @@ func (r *remover) rest(from stages.Micros) error {
 }
 
 // firsts returns the partitions that have an append stamped at or above from, in id order, with the first such append of each.
-func (r *remover) firsts(from stages.Micros) (parts []*partition, firsts []segment.First, err error) {
+func (r *remover) firsts(from record.Micros) (parts []*partition, firsts []segment.First, err error) {
 	var older []int // indexes into parts: partitions that were created before from
 	for _, p := range r.q.partitions {
 		switch {
@@ -211,7 +211,7 @@ func (r *Reader) HiddenQueues(tenant [16]byte, sink string) (rows []*QueueRow, e
 }
 
 // IsHidden says whether a queue was deleted but is still kept.
-func (r *Reader) IsHidden(id stages.QueueID) bool {
+func (r *Reader) IsHidden(id record.QueueID) bool {
 	q := r.s.queues[id]
 	return q != nil && q.hidden
 }

@@ -13,7 +13,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 func deleteOf(queue string) command.Command {
@@ -88,7 +88,7 @@ func TestDeleteUnread(t *testing.T) {
 	}
 	n.read(func(r *state.Reader) {
 		lost, err := r.Lost(tenantOne, "s", "q", 0, 1<<60)
-		want := []stages.Range{{Partition: "busy", From: 1, To: appends}, {Partition: "new", From: 0, To: 0}, {Partition: "seldom", From: 1, To: 1}}
+		want := []record.Range{{Partition: "busy", From: 1, To: appends}, {Partition: "new", From: 0, To: 0}, {Partition: "seldom", From: 1, To: 1}}
 		if diff := cmp.Diff(want, lost); err != nil || diff != "" {
 			t.Error(err, diff)
 		}

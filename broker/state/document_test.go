@@ -8,7 +8,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
-	"queen/internal/crashdisk"
+	"queen/internal/testutil/crashdisk"
 )
 
 // TestLargeBatchOfDocuments checks that a batch with many keys, which reads them with an iterator, gives the same results as one batch per key. The

@@ -11,7 +11,7 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // earlier is a folder written by an earlier build, which kept each transaction id in a row of its own (docs/formats.md section 5, table D). At 7201 s
@@ -38,7 +38,7 @@ func openEarlier(t *testing.T) *node {
 
 // TestEarlierIDs checks that ids stored by an earlier build are duplicates within the dedup window and not after it, also once this build has stored ids.
 func TestEarlierIDs(t *testing.T) {
-	const second, hour = stages.Micros(1_000_000), stages.Micros(3_600_000_000)
+	const second, hour = record.Micros(1_000_000), record.Micros(3_600_000_000)
 	n, next := openEarlier(t), uint32(100)
 	defer n.close()
 	before, err := n.Dump()
@@ -49,7 +49,7 @@ func TestEarlierIDs(t *testing.T) {
 	if !strings.Contains(before, "\nU "+tail+strings.Repeat("0", 16)+"\n") {
 		t.Errorf("no id of this build is there, and the U row does not name the tail: rows\n%s", before)
 	}
-	push := func(at stages.Micros, partition string, messages ...string) string {
+	push := func(at record.Micros, partition string, messages ...string) string {
 		return showPush(n.apply(at, pushOf(&next, 1, item{"q", partition, 0, messages}))[0].(*state.PushResult))
 	}
 	want := func(got, want string) {
@@ -97,7 +97,7 @@ func TestIDsBecomeRows(t *testing.T) {
 		{"q", []string{"=" + strings.Repeat("x", 2000)}, 15},
 		{"q", []string{"=1"}, 15},
 	} {
-		n.apply(stages.Micros(i), pushOf(&next, 0, item{tc.queue, "p", 0, tc.messages}))
+		n.apply(record.Micros(i), pushOf(&next, 0, item{tc.queue, "p", 0, tc.messages}))
 		rows, err := n.Dump()
 		if err != nil {
 			t.Fatal(err)

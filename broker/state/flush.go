@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Crash order. pebble runs without its own write-ahead log, so after a crash it has only what was flushed. T rows name positions in segments, so the frames
@@ -65,7 +65,7 @@ func (s *State) flushRows() error {
 
 // queueHeads are the heads of a queue at one point of its log: they count every frame below it.
 type queueHeads struct {
-	queue stages.QueueID
+	queue record.QueueID
 	row   heads
 	heads []Partition
 }

@@ -12,8 +12,8 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/crashdisk"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/crashdisk"
 )
 
 // deadSegments makes syncs of segment files fail with EIO once it is on.
@@ -53,7 +53,7 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 			}
 			next := uint32(0)
 			apply := func(index uint64) error {
-				_, err := s.Apply(index, entry(stages.Micros(index)*1000, pushOf(&next, 0, item{"q", "p", 0, []string{"=" + strings.Repeat("x", 3000)}})))
+				_, err := s.Apply(index, entry(record.Micros(index)*1000, pushOf(&next, 0, item{"q", "p", 0, []string{"=" + strings.Repeat("x", 3000)}})))
 				return err
 			}
 			for i := uint64(1); i <= 5; i++ {

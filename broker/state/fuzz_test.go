@@ -6,7 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/segment"
-	"queen/internal/hostile"
+	"queen/internal/testutil/hostile"
 )
 
 // FuzzRows checks that a row that can be read gives the same bytes when written again, so none is read with a byte too few or too many. A meta row of

@@ -11,8 +11,8 @@ import (
 	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/crashdisk"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/crashdisk"
 )
 
 var tenantOne = [16]byte{0: 1}
@@ -81,7 +81,7 @@ func (n *node) close() {
 }
 
 // entry puts commands into one entry, all with the same proposed time.
-func entry(at stages.Micros, commands ...command.Command) []byte {
+func entry(at record.Micros, commands ...command.Command) []byte {
 	e := command.AppendEntry(nil)
 	for _, c := range commands {
 		c.Time = at
@@ -91,7 +91,7 @@ func entry(at stages.Micros, commands ...command.Command) []byte {
 }
 
 // apply applies an entry at the next index.
-func (n *node) apply(at stages.Micros, commands ...command.Command) []any {
+func (n *node) apply(at record.Micros, commands ...command.Command) []any {
 	n.t.Helper()
 	results, err := n.Apply(n.Applied()+1, entry(at, commands...))
 	if err != nil {
@@ -113,7 +113,7 @@ func ops(ops ...kv.Op) command.Command {
 	return command.Command{Kind: command.KindKV, Body: command.KV{Tenant: tenantOne, Ops: ops}.Append(nil)}
 }
 
-func put(key, value string, ttl stages.Micros) kv.Op {
+func put(key, value string, ttl record.Micros) kv.Op {
 	return kv.Op{Kind: kv.Put, NS: "n", Key: key, Value: []byte(value), TTL: ttl, Forever: ttl == 0}
 }
 
@@ -138,7 +138,7 @@ func pushOf(next *uint32, config uint64, items ...item) command.Command {
 			queues[it.queue] = len(p.Queues)
 			p.Queues = append(p.Queues, command.PushQueue{Name: it.queue, Config: config})
 		}
-		if it.flags&stages.FlagSealed != 0 {
+		if it.flags&record.FlagSealed != 0 {
 			p.Key = uint64(it.flags >> 8) // the remaining bits of the flags are the key
 		}
 		a := command.PushAppend{Queue: queues[it.queue], Partition: it.partition, Flags: it.flags & 0xff, Count: len(it.messages)}
@@ -165,20 +165,20 @@ func (n *node) read(fn func(r *state.Reader)) {
 }
 
 // log returns all frames of a queue that are not removed, with their records, read through the segments.
-func (n *node) log(id stages.QueueID) string {
+func (n *node) log(id record.QueueID) string {
 	n.t.Helper()
 	var b strings.Builder
 	var view segment.View
 	var live []retention.Span
-	names := make(map[stages.PartitionID]string)
+	names := make(map[record.PartitionID]string)
 	n.read(func(r *state.Reader) {
-		view, live = r.Segments(id), r.Removed(id).Live(stages.Beginning, 1<<62)
-		page, _ := r.Partitions(id, 0, stages.Beginning, 1<<30)
+		view, live = r.Segments(id), r.Removed(id).Live(record.Beginning, 1<<62)
+		page, _ := r.Partitions(id, 0, record.Beginning, 1<<30)
 		for _, p := range page {
 			names[p.ID] = p.Name
 		}
 	})
-	var headers []stages.Header
+	var headers []record.Header
 	for _, span := range live {
 		for h, err := range view.Headers(span.From, span.To) {
 			if err != nil {
@@ -188,7 +188,7 @@ func (n *node) log(id stages.QueueID) string {
 		}
 	}
 	list := segment.Pick(id, headers)
-	err := n.segments.Bodies(context.Background(), &list, list.Appends, func(i int, body stages.Body) error {
+	err := n.segments.Bodies(context.Background(), &list, list.Appends, func(i int, body record.Body) error {
 		h := body.Header()
 		fmt.Fprintf(&b, "  %d %s base=%d count=%d weight=%d flags=%d\n", h.TS, names[h.Partition], h.Base, h.Count, h.Weight, h.Flags)
 		for r, err := range body.Records() {
@@ -229,7 +229,7 @@ func (n *node) dump() string {
 			if removed := r.Removed(q.ID); removed.Below > 0 {
 				fmt.Fprintf(&b, "  removed %v\n", removed)
 			}
-			page, _ := r.Partitions(q.ID, 0, stages.Beginning, 1<<30)
+			page, _ := r.Partitions(q.ID, 0, record.Beginning, 1<<30)
 			for _, p := range page {
 				fmt.Fprintf(&b, "  partition %d %s next=%d start=%d last=%d created=%d\n", p.ID, p.Name, p.Next, p.Start, p.Last, p.Created)
 			}

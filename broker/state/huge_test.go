@@ -8,8 +8,8 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/hostile"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/hostile"
 )
 
 // TestAHugePush checks the memory for a push of the smallest records, of which more than a million fit one push. Each record takes some 230 bytes
@@ -25,7 +25,7 @@ func TestAHugePush(t *testing.T) {
 	}
 	const records = 1 << 17
 	n := uint32(0)
-	push := entry(stages.Micros(1_760_000_000_000_000), pushOf(&n, 0, item{queue: "q", partition: "p", messages: strings.Split(strings.Repeat("=1 ", records-1)+"=1", " ")}))
+	push := entry(record.Micros(1_760_000_000_000_000), pushOf(&n, 0, item{queue: "q", partition: "p", messages: strings.Split(strings.Repeat("=1 ", records-1)+"=1", " ")}))
 	hostile.Bounded(t, records, 350, func() {
 		if _, err := s.Apply(s.Applied()+1, push); err != nil {
 			t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 
 	"queen/broker/dedup"
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Transaction ids. The newest ids of all queues are only in RAM (package dedup). The U row of a queue says up to which position of its log the ids are in
@@ -117,7 +117,7 @@ func (tx *transaction) storeIDsOf(q *queue) error {
 		return err
 	}
 	if begun { // an hour of ids may have expired and freed memory for missing filters
-		tx.s.startRefill([]stages.QueueID{q.row.ID})
+		tx.s.startRefill([]record.QueueID{q.row.ID})
 	}
 	tx.s.recentBytes -= q.recentBytes
 	q.recentBytes = 0
@@ -158,7 +158,7 @@ func (s *State) loadIDs(q *queue, budget *int) error {
 	if q.ids, err = dedup.Load(id, &s.ids, s.rows, s.meta.now-q.idTimes().window, budget, place.stored); err != nil {
 		return err
 	}
-	var frames []stages.Header
+	var frames []record.Header
 	for h, err := range s.segments.View(id).After(place.below) {
 		if err != nil {
 			return err
@@ -166,14 +166,14 @@ func (s *State) loadIDs(q *queue, budget *int) error {
 		frames = append(frames, h)
 	}
 	list := segment.Pick(id, frames)
-	return s.segments.Bodies(context.Background(), &list, list.Appends, func(i int, b stages.Body) error {
+	return s.segments.Bodies(context.Background(), &list, list.Appends, func(i int, b record.Body) error {
 		s.noteRecent(q, int64(frames[i].Ref.Len))
 		return recall(q, frames[i], b)
 	})
 }
 
 // recall puts the ids of a frame back into RAM.
-func recall(q *queue, h stages.Header, b stages.Body) error {
+func recall(q *queue, h record.Header, b record.Body) error {
 	offset := h.Base
 	var scratch [36]byte
 	for m, err := range segment.MessagesOf(b) {

@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"queen/broker/command/wire"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Records that were removed before a sink had read them are remembered until the window that reports them is committed (contract B6). Each sink and partition
@@ -23,8 +23,8 @@ import (
 
 // lostRow is one L row.
 type lostRow struct {
-	id       stages.PartitionID
-	first    stages.Micros // stamp of the first lost record
+	id       record.PartitionID
+	first    record.Micros // stamp of the first lost record
 	name     string        // of the partition
 	from, to int64         // offsets, both inclusive
 }
@@ -58,7 +58,7 @@ func decodeLost(prefix, key, row []byte) (l lostRow, err error) {
 		return l, fmt.Errorf("row %q: %w", key, err)
 	}
 	rest := key[len(prefix):]
-	l = lostRow{id: stages.PartitionID(binary.BigEndian.Uint64(rest)), first: stages.Micros(binary.BigEndian.Uint64(rest[8:])),
+	l = lostRow{id: record.PartitionID(binary.BigEndian.Uint64(rest)), first: record.Micros(binary.BigEndian.Uint64(rest[8:])),
 		name: r.String(), from: r.I64(), to: r.I64()}
 	if err := r.End(); err != nil {
 		return l, fmt.Errorf("row %q: %w", key, err)
@@ -92,7 +92,7 @@ func above(prefix []byte) []byte {
 }
 
 // forgetLost removes the L rows whose windows lie below a stamp.
-func (tx *transaction) forgetLost(prefix []byte, below stages.Micros) error {
+func (tx *transaction) forgetLost(prefix []byte, below record.Micros) error {
 	docs := tx.documents()
 	var gone [][]byte
 	err := scanLost(docs, prefix, prefix, above(prefix), func(l lostRow) error {
@@ -111,14 +111,14 @@ func (tx *transaction) forgetLost(prefix []byte, below stages.Micros) error {
 type losses struct {
 	tx     *transaction
 	prefix []byte
-	grows  stages.Micros // rows that begin below this stamp belong to a committed or open window, and must not grow
-	rows   map[stages.PartitionID]*lostRow
+	grows  record.Micros // rows that begin below this stamp belong to a committed or open window, and must not grow
+	rows   map[record.PartitionID]*lostRow
 	reader *pebble.Iterator // reads the rows as they were at the first look-up; later changes are in rows
 	count  int64
 }
 
 // add records the loss of a range of offsets of a partition, from one append or several. at is the stamp of the first record.
-func (l *losses) add(p *partition, at stages.Micros, from, to int64) error {
+func (l *losses) add(p *partition, at record.Micros, from, to int64) error {
 	l.count += to - from + 1
 	row, err := l.newest(p.ID)
 	if err != nil {
@@ -139,7 +139,7 @@ func (l *losses) add(p *partition, at stages.Micros, from, to int64) error {
 
 // newest returns the last L row of a partition, or nil. A command may look for thousands, and creating a reader takes longer than everything else that is
 // done for an append, so all look-ups share one.
-func (l *losses) newest(id stages.PartitionID) (*lostRow, error) {
+func (l *losses) newest(id record.PartitionID) (*lostRow, error) {
 	if row, known := l.rows[id]; known {
 		return row, nil
 	}
@@ -191,8 +191,8 @@ func (l *losses) store() error {
 }
 
 // Lost returns the records of a queue that a sink has lost and reports in the window from <= stamp < before. They are sorted by partition name, then by time.
-func (r *Reader) Lost(tenant [16]byte, sink, queue string, from, before stages.Micros) ([]stages.Range, error) {
-	prefix := lostPrefix(tenant, sink, stages.Esc(queue))
+func (r *Reader) Lost(tenant [16]byte, sink, queue string, from, before record.Micros) ([]record.Range, error) {
+	prefix := lostPrefix(tenant, sink, record.Esc(queue))
 	var rows []lostRow
 	err := scanLost(rowReader{r.s}, prefix, prefix, above(prefix), func(l lostRow) error {
 		if l.first >= from && l.first < before {
@@ -203,9 +203,9 @@ func (r *Reader) Lost(tenant [16]byte, sink, queue string, from, before stages.M
 	slices.SortFunc(rows, func(a, b lostRow) int {
 		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.first, b.first), cmp.Compare(a.id, b.id))
 	})
-	var lost []stages.Range
+	var lost []record.Range
 	for _, l := range rows {
-		lost = append(lost, stages.Range{Partition: l.name, From: l.from, To: l.to})
+		lost = append(lost, record.Range{Partition: l.name, From: l.from, To: l.to})
 	}
 	return lost, err
 }

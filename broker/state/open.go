@@ -15,7 +15,7 @@ import (
 
 	"queen/broker/dedup"
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Sizes for pebble. Rows are small. Most look-ups are for transaction ids that do not exist, and filters answer those.
@@ -62,8 +62,8 @@ func Load(o Options) (*State, error) {
 		opts: o, segments: o.Segments,
 		meta: meta{nextQueue: 1, nextPartition: 1, nextVersion: 1},
 		ids:  dedup.Shared{Left: o.Filters}, maxRecent: maxRecent, maxRecentBytes: maxRecentBytes, loadFilters: loadFilters,
-		tenants: make(map[[16]byte]*tenant), queues: make(map[stages.QueueID]*queue),
-		gone:     make(map[stages.QueueID]bool),
+		tenants: make(map[[16]byte]*tenant), queues: make(map[record.QueueID]*queue),
+		gone:     make(map[record.QueueID]bool),
 		unsynced: make(chan struct{}), closing: make(chan struct{}),
 	}
 	if err := s.open(true); err != nil {
@@ -204,7 +204,7 @@ func (s *State) loadTable(table byte, read func(key, row []byte) error) error {
 }
 
 func (s *State) loadQueue(key, row []byte) error {
-	q, err := decodeQueue(stages.QueueID(binary.BigEndian.Uint64(key[1:])), row)
+	q, err := decodeQueue(record.QueueID(binary.BigEndian.Uint64(key[1:])), row)
 	if err == nil {
 		s.addQueue(q)
 	}
@@ -213,7 +213,7 @@ func (s *State) loadQueue(key, row []byte) error {
 
 // owner returns the queue whose id is in a key.
 func (s *State) owner(key []byte) (*queue, error) {
-	q := s.queues[stages.QueueID(binary.BigEndian.Uint64(key[1:]))]
+	q := s.queues[record.QueueID(binary.BigEndian.Uint64(key[1:]))]
 	if q == nil {
 		return nil, errors.New("no such queue")
 	}
@@ -228,7 +228,7 @@ func (s *State) loadPartition(key, row []byte) error {
 	if len(key) != 17 {
 		return errors.New("bad key")
 	}
-	p, err := decodePartition(stages.PartitionID(binary.BigEndian.Uint64(key[9:])), row)
+	p, err := decodePartition(record.PartitionID(binary.BigEndian.Uint64(key[9:])), row)
 	if err == nil {
 		q.addPartition(p)
 	}
@@ -260,7 +260,7 @@ func (s *State) attachLogs() error {
 			return fmt.Errorf("queue %d: %w", id, err)
 		}
 		if last := s.segments.Last(id); q.tail != (segment.Tail{}) && !q.dropped.Has(q.tail.Seg) && last != q.last {
-			return fmt.Errorf("queue %d: its segments end with stamp %d, the state says %d: they are not of this log: %w", id, last, q.last, stages.ErrDamaged)
+			return fmt.Errorf("queue %d: its segments end with stamp %d, the state says %d: they are not of this log: %w", id, last, q.last, record.ErrDamaged)
 		}
 	}
 	return nil
@@ -279,7 +279,7 @@ func (s *State) loadLogs() error {
 			s.reclaimable(q)
 		}
 	}
-	slices.SortStableFunc(ids, func(a, b stages.QueueID) int {
+	slices.SortStableFunc(ids, func(a, b record.QueueID) int {
 		return cmp.Compare(s.queues[a].storedIDs(), s.queues[b].storedIDs())
 	})
 	budget := s.loadFilters
@@ -305,9 +305,9 @@ func (s *State) catchUp(q *queue) error {
 		p := q.byID(h.Partition)
 		switch {
 		case p == nil:
-			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w", h.TS, h.Partition, stages.ErrDamaged)
+			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w", h.TS, h.Partition, record.ErrDamaged)
 		case h.Base != p.Next:
-			return fmt.Errorf("partition %q: a frame begins at offset %d, not %d: %w", p.Name, h.Base, p.Next, stages.ErrDamaged)
+			return fmt.Errorf("partition %q: a frame begins at offset %d, not %d: %w", p.Name, h.Base, p.Next, record.ErrDamaged)
 		}
 		s.grow(q, p, h.Base+int64(h.Count), h.TS)
 	}

@@ -7,14 +7,14 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/dedup"
-	"queen/broker/seal"
+	"queen/broker/encryption"
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // PushResult is the result of a push.
 type PushResult struct {
-	Stamp stages.Micros // of all records that were stored
+	Stamp record.Micros // of all records that were stored
 	// Stale says that nothing was stored and the push has to be prepared again. Since it was prepared, encryption was switched on for one of its queues, so
 	// its payloads must be sealed; or one of its queues is sealed with another key.
 	Stale   bool
@@ -99,7 +99,7 @@ func prepare(a *command.PushAppend) (preparedAppend, error) {
 		text := segment.TxText(m, scratch[:0])
 		prepared.records = append(prepared.records, preparedRecord{
 			id: m.ID, hash: dedup.HashOf(text), sent: len(m.TxID) > 0,
-			weight: uint32(stages.RecordWeight(len(text), len(a.Partition), payloadLen(a, m.Payload))),
+			weight: uint32(record.RecordWeight(len(text), len(a.Partition), payloadLen(a, m.Payload))),
 		})
 	}
 	if len(prepared.records) != a.Count {
@@ -108,10 +108,10 @@ func prepare(a *command.PushAppend) (preparedAppend, error) {
 	return prepared, nil
 }
 
-// payloadLen returns the length of a payload as its producer sent it: that is the length that counts (stages.RecordWeight).
+// payloadLen returns the length of a payload as its producer sent it: that is the length that counts (record.RecordWeight).
 func payloadLen(a *command.PushAppend, stored []byte) int {
-	if a.Flags&stages.FlagSealed != 0 {
-		if n, ok := seal.PlainLen(stored); ok {
+	if a.Flags&record.FlagSealed != 0 {
+		if n, ok := encryption.PlainLen(stored); ok {
 			return n
 		}
 	}
@@ -137,8 +137,8 @@ func (p *push) apply(tx *transaction) (any, error) {
 			}
 			queues[a.Queue] = q
 		}
-		if a.Flags&stages.FlagSealed != 0 {
-			if err := tx.sealed(queues[a.Queue], seal.Fingerprint(p.Key)); err != nil {
+		if a.Flags&record.FlagSealed != 0 {
+			if err := tx.sealed(queues[a.Queue], encryption.Fingerprint(p.Key)); err != nil {
 				return nil, err
 			}
 		}
@@ -160,8 +160,8 @@ func (p *push) stale(s *State) bool {
 		q := s.queue(p.Tenant, named.Name)
 		switch {
 		case q == nil:
-		case p.appends[i].Flags&stages.FlagSealed != 0:
-			if q.row.Key != 0 && q.row.Key != seal.Fingerprint(p.Key) {
+		case p.appends[i].Flags&record.FlagSealed != 0:
+			if q.row.Key != 0 && q.row.Key != encryption.Fingerprint(p.Key) {
 				return true
 			}
 		case (q.row.Config != named.Config || q.row.Key != 0) && q.row.Seals():
@@ -172,7 +172,7 @@ func (p *push) stale(s *State) bool {
 }
 
 // sealed records the key when the first sealed payload of a queue is stored.
-func (tx *transaction) sealed(q *queue, key seal.Fingerprint) error {
+func (tx *transaction) sealed(q *queue, key encryption.Fingerprint) error {
 	if q.row.Key != 0 {
 		return nil
 	}
@@ -258,7 +258,7 @@ func without(block []byte, dups []Dup) ([]byte, error) {
 }
 
 // grow moves the head of a partition. The next flush writes its row.
-func (s *State) grow(q *queue, p *partition, next int64, stamp stages.Micros) {
+func (s *State) grow(q *queue, p *partition, next int64, stamp record.Micros) {
 	p.Next, p.Last = next, stamp
 	s.markPartition(q, p)
 }

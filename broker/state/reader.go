@@ -5,7 +5,7 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Reader is a consistent view of the state: everything that was applied up to Safe, and nothing else. It is valid only inside the function that Read calls;
@@ -13,13 +13,13 @@ import (
 type Reader struct{ s *State }
 
 // Safe returns the log clock of the view.
-func (r *Reader) Safe() stages.Micros { return r.s.meta.now }
+func (r *Reader) Safe() record.Micros { return r.s.meta.now }
 
 // Seed returns the cluster seed.
 func (r *Reader) Seed() [16]byte { return r.s.meta.seed }
 
 // Led returns the led clock of the view.
-func (r *Reader) Led() stages.Micros { return r.s.meta.led }
+func (r *Reader) Led() record.Micros { return r.s.meta.led }
 
 // Queue returns a queue by name.
 func (r *Reader) Queue(tenant [16]byte, name string) (*QueueRow, bool) {
@@ -30,7 +30,7 @@ func (r *Reader) Queue(tenant [16]byte, name string) (*QueueRow, bool) {
 }
 
 // QueueByID returns a queue by id.
-func (r *Reader) QueueByID(id stages.QueueID) (*QueueRow, bool) {
+func (r *Reader) QueueByID(id record.QueueID) (*QueueRow, bool) {
 	if q := r.s.queues[id]; q != nil {
 		return q.row, true
 	}
@@ -51,12 +51,12 @@ func (r *Reader) Queues(tenant [16]byte) []*QueueRow {
 }
 
 // Moved returns the queues of a tenant that have an append stamped at or after since, in creation order.
-func (r *Reader) Moved(tenant [16]byte, since stages.Micros) []stages.QueueID {
+func (r *Reader) Moved(tenant [16]byte, since record.Micros) []record.QueueID {
 	t := r.s.tenants[tenant]
 	if t == nil {
 		return nil
 	}
-	var moved []stages.QueueID
+	var moved []record.QueueID
 	for _, q := range t.queues {
 		if q.last != 0 && q.last >= since {
 			moved = append(moved, q.row.ID)
@@ -66,7 +66,7 @@ func (r *Reader) Moved(tenant [16]byte, since stages.Micros) []stages.QueueID {
 }
 
 // LastStamp returns the stamp of the newest append of a queue; ok is false if nothing was ever pushed to it.
-func (r *Reader) LastStamp(id stages.QueueID) (stamp stages.Micros, ok bool) {
+func (r *Reader) LastStamp(id record.QueueID) (stamp record.Micros, ok bool) {
 	if q := r.s.queues[id]; q != nil {
 		return q.last, q.last != 0
 	}
@@ -74,7 +74,7 @@ func (r *Reader) LastStamp(id stages.QueueID) (stamp stages.Micros, ok bool) {
 }
 
 // Partition returns a partition of a queue by name.
-func (r *Reader) Partition(id stages.QueueID, name string) (Partition, bool) {
+func (r *Reader) Partition(id record.QueueID, name string) (Partition, bool) {
 	if q := r.s.queues[id]; q != nil {
 		if p := q.byName[name]; p != nil {
 			return p.Partition, true
@@ -84,7 +84,7 @@ func (r *Reader) Partition(id stages.QueueID, name string) (Partition, bool) {
 }
 
 // PartitionByID returns a partition of a queue by id.
-func (r *Reader) PartitionByID(id stages.QueueID, p stages.PartitionID) (Partition, bool) {
+func (r *Reader) PartitionByID(id record.QueueID, p record.PartitionID) (Partition, bool) {
 	if q := r.s.queues[id]; q != nil {
 		if p := q.byID(p); p != nil {
 			return p.Partition, true
@@ -94,13 +94,13 @@ func (r *Reader) PartitionByID(id stages.QueueID, p stages.PartitionID) (Partiti
 }
 
 // PartitionName returns the name of a partition of a queue.
-func (r *Reader) PartitionName(id stages.QueueID, p stages.PartitionID) (string, bool) {
+func (r *Reader) PartitionName(id record.QueueID, p record.PartitionID) (string, bool) {
 	found, ok := r.PartitionByID(id, p)
 	return found.Name, ok
 }
 
 // PartitionCount returns the number of partitions of a queue.
-func (r *Reader) PartitionCount(id stages.QueueID) int {
+func (r *Reader) PartitionCount(id record.QueueID) int {
 	if q := r.s.queues[id]; q != nil {
 		return len(q.partitions)
 	}
@@ -108,14 +108,14 @@ func (r *Reader) PartitionCount(id stages.QueueID) int {
 }
 
 // Partitions returns up to limit partitions of a queue in creation order: those with an id above after and an append stamped at or after since.
-// stages.Beginning also includes partitions that were never written. more says that there are others.
-func (r *Reader) Partitions(id stages.QueueID, after stages.PartitionID, since stages.Micros, limit int) (page []Partition, more bool) {
+// record.Beginning also includes partitions that were never written. more says that there are others.
+func (r *Reader) Partitions(id record.QueueID, after record.PartitionID, since record.Micros, limit int) (page []Partition, more bool) {
 	q := r.s.queues[id]
 	if q == nil {
 		return nil, false
 	}
 	for _, p := range q.partitions[q.from(after+1):] {
-		if since != stages.Beginning && (p.Last == 0 || p.Last < since) {
+		if since != record.Beginning && (p.Last == 0 || p.Last < since) {
 			continue
 		}
 		if len(page) == limit {
@@ -138,11 +138,11 @@ func (r *Reader) Documents(tenant [16]byte, ns, prefix string, limit int) (rows 
 }
 
 // Segments returns the log of a queue as of this view. It may be used after the Reader has become invalid.
-func (r *Reader) Segments(id stages.QueueID) segment.View { return r.s.segments.View(id) }
+func (r *Reader) Segments(id record.QueueID) segment.View { return r.s.segments.View(id) }
 
 // QueueIDs returns the ids of all queues of all tenants, in creation order.
-func (r *Reader) QueueIDs() []stages.QueueID {
-	ids := make([]stages.QueueID, 0, len(r.s.queues))
+func (r *Reader) QueueIDs() []record.QueueID {
+	ids := make([]record.QueueID, 0, len(r.s.queues))
 	for id := range r.s.queues {
 		ids = append(ids, id)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Removing files. What is removed is decided by rows, the same on every node; each node deletes its files later, when it can. A segment may be deleted when
@@ -105,8 +105,8 @@ func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
 			below = ids
 		}
 	}
-	live := func(first, last stages.Micros) bool { return len(q.removed.Live(first, last+1)) > 0 }
+	live := func(first, last record.Micros) bool { return len(q.removed.Live(first, last+1)) > 0 }
 	all := v.Dead(q.tail, live)
-	segs = v.Dead(below, func(first, last stages.Micros) bool { return last >= q.heads.removed || live(first, last) })
+	segs = v.Dead(below, func(first, last record.Micros) bool { return last >= q.heads.removed || live(first, last) })
 	return segs, len(segs) < len(all)
 }

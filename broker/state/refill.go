@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"queen/broker/dedup"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // A boot reads only as many transaction ids as it has time for (loadFilters). One goroutine then rebuilds the missing filters. It reads rows without the
@@ -15,8 +15,8 @@ import (
 const wantedEvery = 4 << 20
 
 // startRefill rebuilds the missing filters of ids that may still be looked up, queue by queue.
-func (s *State) startRefill(ids []stages.QueueID) {
-	var missing []stages.QueueID
+func (s *State) startRefill(ids []record.QueueID) {
+	var missing []record.QueueID
 	for _, id := range ids {
 		if q := s.queues[id]; q.ids.Missing(s.oldestIDs(q)) {
 			missing = append(missing, id)
@@ -44,7 +44,7 @@ func (s *State) oldestIDs(q *queue) uint32 {
 }
 
 // refill rebuilds one filter of a queue. more says that there may be another one to rebuild.
-func (s *State) refill(id stages.QueueID) (more bool, err error) {
+func (s *State) refill(id record.QueueID) (more bool, err error) {
 	s.mu.Lock()
 	var r *dedup.Refill
 	if q := s.queues[id]; q != nil && s.failed == nil {
@@ -67,7 +67,7 @@ func (s *State) refill(id stages.QueueID) (more bool, err error) {
 		return fault == nil && wanted
 	})
 	if err == nil && fault != nil {
-		err = fmt.Errorf("%w: %w", stages.ErrDamaged, fault)
+		err = fmt.Errorf("%w: %w", record.ErrDamaged, fault)
 	}
 	if err != nil || !wanted {
 		return false, err

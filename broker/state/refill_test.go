@@ -9,8 +9,8 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/broker/state"
-	"queen/internal/crashdisk"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/crashdisk"
 )
 
 // openUnfiltered opens a state whose boot reads no transaction ids.
@@ -33,7 +33,7 @@ func openUnfiltered(t *testing.T, fs *crashdisk.FS, gen uint32, fatal func(error
 }
 
 // pushIDs pushes the ids from..end-1, 100 at a time.
-func (n *node) pushIDs(at stages.Micros, next *uint32, from, end int) {
+func (n *node) pushIDs(at record.Micros, next *uint32, from, end int) {
 	n.t.Helper()
 	for ; from < end; from += 100 {
 		n.apply(at, pushOf(next, 0, item{"q", "p", 0, messages(from, 100)}))
@@ -49,7 +49,7 @@ func messages(from, n int) (all []string) {
 }
 
 // pushID pushes one id and checks whether it is a duplicate.
-func (n *node) pushID(at stages.Micros, next *uint32, i int, wantDup bool) {
+func (n *node) pushID(at record.Micros, next *uint32, i int, wantDup bool) {
 	n.t.Helper()
 	got := n.apply(at, pushOf(next, 0, item{"q", "p", 0, []string{fmt.Sprintf("id-%d=x", i)}}))[0].(*state.PushResult)
 	if dup := len(got.Appends[0].Dups) == 1; dup != wantDup {
@@ -99,7 +99,7 @@ func TestDamageBehindABoot(t *testing.T) {
 	told := make(chan error, 1)
 	n = openUnfiltered(t, disk, 2, func(err error) { told <- err })
 	err := <-told
-	if !errors.Is(err, stages.ErrDamaged) || !strings.Contains(err.Error(), "transaction ids of queue 1") {
+	if !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), "transaction ids of queue 1") {
 		t.Errorf("the node ended with %v", err)
 	}
 	if _, again := n.Apply(n.Applied()+1, entry(20, tick())); !errors.Is(again, err) {
@@ -113,7 +113,7 @@ func TestDamageBehindABoot(t *testing.T) {
 // TestFiltersAfterAnHour checks that ids that had no memory for their filters get them when an hour of ids expires, without a restart. The number of
 // ids in the push that starts the next hour does not matter.
 func TestFiltersAfterAnHour(t *testing.T) {
-	const hour, ids = stages.Micros(3_600_000_000), 2000
+	const hour, ids = record.Micros(3_600_000_000), 2000
 	for _, turning := range []int{1, maxRecent + 1} {
 		disk, next := crashdisk.New(), uint32(0)
 		segments, err := openSegments(disk, 1)

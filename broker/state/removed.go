@@ -6,7 +6,7 @@ import (
 	"queen/broker/command/wire"
 	"queen/broker/retention"
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Rows about removed data (docs/formats.md section 5): W, Z and F.
@@ -26,10 +26,10 @@ func decodeRemoved(row []byte) (removed retention.Removed, err error) {
 	if err != nil {
 		return removed, err
 	}
-	removed.Below = stages.Micros(r.I64())
-	last := stages.Beginning
+	removed.Below = record.Micros(r.I64())
+	last := record.Beginning
 	for range r.Count(16) {
-		k := retention.Span{From: stages.Micros(r.I64()), To: stages.Micros(r.I64())}
+		k := retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())}
 		if k.Empty() || k.From < last || k.To > removed.Below {
 			r.Failf("the span %d to %d is out of place", k.From, k.To)
 		}
@@ -66,7 +66,7 @@ func decodeDropped(row []byte) (dropped segment.Dropped, err error) {
 }
 
 // appendHidden encodes the row of a queue that was deleted at this stamp and is kept for open windows.
-func appendHidden(at stages.Micros, holders []holder) []byte {
+func appendHidden(at record.Micros, holders []holder) []byte {
 	b := binary.BigEndian.AppendUint64([]byte{rowVersion}, uint64(at))
 	b = binary.AppendUvarint(b, uint64(len(holders)))
 	for _, h := range holders {
@@ -77,14 +77,14 @@ func appendHidden(at stages.Micros, holders []holder) []byte {
 	return b
 }
 
-func decodeHidden(row []byte) (at stages.Micros, holders []holder, err error) {
+func decodeHidden(row []byte) (at record.Micros, holders []holder, err error) {
 	r, err := versioned(row)
 	if err != nil {
 		return 0, nil, err
 	}
-	at = stages.Micros(r.I64())
+	at = record.Micros(r.I64())
 	for range r.Count(17) {
-		holders = append(holders, holder{r.String(), retention.Span{From: stages.Micros(r.I64()), To: stages.Micros(r.I64())}})
+		holders = append(holders, holder{r.String(), retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())}})
 	}
 	return at, holders, r.End()
 }
@@ -117,7 +117,7 @@ func (s *State) loadHidden(key, row []byte) error {
 }
 
 // passed moves the lowest offset of a partition past an append that was removed or that readers may no longer see.
-func (s *State) passed(q *queue, p *partition, h stages.Header) {
+func (s *State) passed(q *queue, p *partition, h record.Header) {
 	if next := h.Base + int64(h.Count); next > p.Start {
 		p.Start = next
 		s.markPartition(q, p)

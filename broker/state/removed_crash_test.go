@@ -9,8 +9,8 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/rounds"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/rounds"
 )
 
 // removals returns n random entries with many removals: pushes, retention options, rows of two sinks, retention in small steps, and queues that are
@@ -18,10 +18,10 @@ import (
 func removals(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 8))
 	entries := [][]byte{entry(1_000_000, found([16]byte{1, 2, 3}))}
-	at, next := stages.Micros(1_000_000), uint32(0)
+	at, next := record.Micros(1_000_000), uint32(0)
 	k := make(map[string]uint64)
 	for len(entries) < n {
-		if at += stages.Micros(rng.IntN(3_000_000)); rng.IntN(40) == 0 {
+		if at += record.Micros(rng.IntN(3_000_000)); rng.IntN(40) == 0 {
 			at += 3600_000_000
 		}
 		var commands []command.Command
@@ -33,7 +33,7 @@ func removals(seed uint64, n int) [][]byte {
 	return entries
 }
 
-func randomRemoval(rng *rand.Rand, next *uint32, at stages.Micros, k map[string]uint64) command.Command {
+func randomRemoval(rng *rand.Rand, next *uint32, at record.Micros, k map[string]uint64) command.Command {
 	queue := fmt.Sprintf("q%d", rng.IntN(3))
 	switch rng.IntN(12) {
 	case 0:
@@ -64,22 +64,22 @@ func randomRemoval(rng *rand.Rand, next *uint32, at stages.Micros, k map[string]
 	return pushOf(next, 1, items...)
 }
 
-func someQueues(rng *rand.Rand) (ids []stages.QueueID) {
-	for id := range stages.QueueID(12) {
+func someQueues(rng *rand.Rand) (ids []record.QueueID) {
+	for id := range record.QueueID(12) {
 		if rng.IntN(2) == 0 {
 			ids = append(ids, id+1)
 		}
 	}
 	if ids == nil {
-		return []stages.QueueID{1}
+		return []record.QueueID{1}
 	}
 	return ids
 }
 
 // sinkStep writes the next row of a sink: start, intent, pointer, intent, ...
-func sinkStep(rng *rand.Rand, sink, queue string, at stages.Micros, k map[string]uint64) command.Command {
+func sinkStep(rng *rand.Rand, sink, queue string, at record.Micros, k map[string]uint64) command.Command {
 	name := sink + ":" + queue
-	end := at - stages.Micros(rng.IntN(4_000_000))
+	end := at - record.Micros(rng.IntN(4_000_000))
 	k[name]++
 	row, value := "start", `{"start":"earliest","wait":2000000}`
 	if n := k[name] / 2; n > 0 && k[name]%2 == 0 {

@@ -8,7 +8,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/retention"
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Unbounded puts no limit on the number of appends.
@@ -56,7 +56,7 @@ func (r retain) apply(tx *transaction) (any, error) {
 
 // plan says what may be removed from a queue now.
 type plan struct {
-	before stages.Micros // everything below this stamp
+	before record.Micros // everything below this stamp
 	sinks  []retention.Sink
 	frozen []retention.Span // except these open windows
 }
@@ -83,7 +83,7 @@ func (q *queue) plan(rows sinkRows) (p plan, err error) {
 	if p.sinks, err = rows.of(q.row.Name); err != nil {
 		return p, err
 	}
-	var end stages.Micros
+	var end record.Micros
 	var known bool
 	if rules.Hold != "" {
 		if end, known, err = rows.pointer(baseOf(rules.Hold, q.row.Name)); err != nil {
@@ -141,16 +141,16 @@ type remover struct {
 	deleting bool // the queue is being deleted: a frozen window protects records only for the sink that has it open
 
 	stop   bool          // left is used up
-	last   stages.Micros // stamp of the last append that was looked at
+	last   record.Micros // stamp of the last append that was looked at
 	lost   []losses      // one per sink
 	record int64
 }
 
 func (tx *transaction) remover(q *queue, p plan, left *uint64) *remover {
-	r := &remover{tx: tx, q: q, p: p, view: tx.s.segments.View(q.row.ID), left: left, last: stages.Beginning}
+	r := &remover{tx: tx, q: q, p: p, view: tx.s.segments.View(q.row.ID), left: left, last: record.Beginning}
 	for _, s := range p.sinks {
-		r.lost = append(r.lost, losses{tx: tx, prefix: lostPrefix(q.row.Tenant, s.Name, stages.Esc(q.row.Name)),
-			grows: max(s.Position, s.Open.To), rows: make(map[stages.PartitionID]*lostRow)})
+		r.lost = append(r.lost, losses{tx: tx, prefix: lostPrefix(q.row.Tenant, s.Name, record.Esc(q.row.Name)),
+			grows: max(s.Position, s.Open.To), rows: make(map[record.PartitionID]*lostRow)})
 	}
 	return r
 }
@@ -193,7 +193,7 @@ func (r *remover) walk(span retention.Span, pass bool) error {
 		*r.left -= min(*r.left, 1)
 		p := r.q.byID(h.Partition)
 		if p == nil {
-			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w", h.TS, h.Partition, stages.ErrDamaged)
+			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w", h.TS, h.Partition, record.ErrDamaged)
 		}
 		if pass {
 			r.tx.s.passed(r.q, p, h)
@@ -209,7 +209,7 @@ func (r *remover) walk(span retention.Span, pass bool) error {
 }
 
 // take records the removal of an append for each sink that has not read it.
-func (r *remover) take(p *partition, h stages.Header) error {
+func (r *remover) take(p *partition, h record.Header) error {
 	r.record += int64(h.Count)
 	for i := range r.lost {
 		s := &r.p.sinks[i]
@@ -245,7 +245,7 @@ func (r *remover) finish() (RetainedQueue, error) {
 }
 
 // Removed returns what was removed from a queue. Nobody may see such records, even if the log still holds them.
-func (r *Reader) Removed(id stages.QueueID) retention.Removed {
+func (r *Reader) Removed(id record.QueueID) retention.Removed {
 	if q := r.s.queues[id]; q != nil {
 		return q.removed
 	}
@@ -257,7 +257,7 @@ const lookMost = 64
 
 // Due returns up to limit queues from which a retain command would remove something now, with ids at or above from, in rising order. next is the id to
 // continue with; 0: all queues were examined.
-func (r *Reader) Due(from stages.QueueID, limit int) (due []stages.QueueID, next stages.QueueID, err error) {
+func (r *Reader) Due(from record.QueueID, limit int) (due []record.QueueID, next record.QueueID, err error) {
 	looked := 0
 	for _, id := range r.QueueIDs() {
 		if id < from {

@@ -9,9 +9,9 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/command/wire"
-	"queen/broker/seal"
+	"queen/broker/encryption"
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Table bytes of the rows that this package owns (docs/formats.md section 5). `K` and `X` belong to broker/kv, `I` and `D` to broker/dedup.
@@ -44,7 +44,7 @@ const (
 // meta is the only row of table M: the applied index, the clocks and the counters.
 type meta struct {
 	applied       uint64        // raft index
-	now, led      stages.Micros // log clock, led clock
+	now, led      record.Micros // log clock, led clock
 	nextQueue     uint64
 	nextPartition uint64
 	nextVersion   uint64   // of the next change of a document
@@ -67,22 +67,22 @@ func decodeMeta(row []byte) (m meta, err error) {
 	if err != nil {
 		return m, err
 	}
-	m = meta{applied: r.U64(), now: stages.Micros(r.I64()), led: stages.Micros(r.I64()),
+	m = meta{applied: r.U64(), now: record.Micros(r.I64()), led: record.Micros(r.I64()),
 		nextQueue: r.U64(), nextPartition: r.U64(), nextVersion: r.U64(), seed: r.ID()}
 	return m, r.End()
 }
 
 // QueueRow holds the configuration of a queue, and the key of its sealed payloads. It is replaced as a whole, never modified.
 type QueueRow struct {
-	ID              stages.QueueID
+	ID              record.QueueID
 	Tenant          [16]byte
 	Name            string
 	Namespace, Task string
-	Created         stages.Micros
+	Created         record.Micros
 	Config          uint64           // version: the queue's id in the upper 32 bits, below it a counter that each configure command raises; builds before 0.1 began at 1
 	Options         []command.Option // only those that were given a value, sorted by number; see Option for the others
 	// Key is the fingerprint of the key with which all sealed payloads of the queue are sealed. The first sealed payload sets it; 0: none yet.
-	Key seal.Fingerprint
+	Key encryption.Fingerprint
 }
 
 func (q *QueueRow) append(dst []byte) []byte {
@@ -100,10 +100,10 @@ func (q *QueueRow) append(dst []byte) []byte {
 	return command.AppendOptions(dst, q.Options)
 }
 
-func decodeQueue(id stages.QueueID, row []byte) (*QueueRow, error) {
-	var key seal.Fingerprint
+func decodeQueue(id record.QueueID, row []byte) (*QueueRow, error) {
+	var key encryption.Fingerprint
 	if len(row) > 8 && row[0] == sealedVersion {
-		key = seal.Fingerprint(binary.BigEndian.Uint64(row[1:]))
+		key = encryption.Fingerprint(binary.BigEndian.Uint64(row[1:]))
 		row = append([]byte{rowVersion}, row[9:]...)
 	}
 	r, err := versioned(row)
@@ -111,18 +111,18 @@ func decodeQueue(id stages.QueueID, row []byte) (*QueueRow, error) {
 		return nil, err
 	}
 	q := &QueueRow{ID: id, Key: key, Tenant: r.ID(), Name: r.String(), Namespace: r.String(), Task: r.String(),
-		Created: stages.Micros(r.I64()), Config: r.U64(), Options: command.ReadOptions(r)}
+		Created: record.Micros(r.I64()), Config: r.U64(), Options: command.ReadOptions(r)}
 	return q, r.End()
 }
 
 // Partition is one incarnation of a partition: a deleted and recreated one has a new id.
 type Partition struct {
-	ID      stages.PartitionID
+	ID      record.PartitionID
 	Name    string
-	Created stages.Micros
+	Created record.Micros
 	Next    int64         // offset of the next record: the high watermark
 	Start   int64         // lowest offset that still exists
-	Last    stages.Micros // stamp of the last append; 0: never written
+	Last    record.Micros // stamp of the last append; 0: never written
 }
 
 func (p *Partition) append(dst []byte) []byte {
@@ -134,26 +134,26 @@ func (p *Partition) append(dst []byte) []byte {
 	return dst
 }
 
-func decodePartition(id stages.PartitionID, row []byte) (p Partition, err error) {
+func decodePartition(id record.PartitionID, row []byte) (p Partition, err error) {
 	r, err := versioned(row)
 	if err != nil {
 		return p, err
 	}
-	p = Partition{ID: id, Name: r.String(), Created: stages.Micros(r.I64()),
-		Next: r.I64(), Start: r.I64(), Last: stages.Micros(r.I64())}
+	p = Partition{ID: id, Name: r.String(), Created: record.Micros(r.I64()),
+		Next: r.I64(), Start: r.I64(), Last: record.Micros(r.I64())}
 	return p, r.End()
 }
 
-func appendTail(t segment.Tail, last stages.Micros) []byte {
+func appendTail(t segment.Tail, last record.Micros) []byte {
 	return binary.BigEndian.AppendUint64(appendPlace(t), uint64(last))
 }
 
-func decodeTail(row []byte) (t segment.Tail, last stages.Micros, err error) {
+func decodeTail(row []byte) (t segment.Tail, last record.Micros, err error) {
 	r, err := versioned(row)
 	if err != nil {
 		return t, 0, err
 	}
-	t, last = segment.Tail{Seg: r.U32(), Len: r.I64()}, stages.Micros(r.I64())
+	t, last = segment.Tail{Seg: r.U32(), Len: r.I64()}, record.Micros(r.I64())
 	return t, last, r.End()
 }
 
@@ -166,7 +166,7 @@ func appendPlace(t segment.Tail) []byte {
 // heads says what the R rows of a queue cover.
 type heads struct {
 	below   segment.Tail  // they count every frame below this position
-	removed stages.Micros // their lowest offsets account for everything removed below this stamp
+	removed record.Micros // their lowest offsets account for everything removed below this stamp
 }
 
 func (h heads) append() []byte {
@@ -178,7 +178,7 @@ func (h heads) append() []byte {
 func decodeHeads(row []byte) (h heads, err error) {
 	if len(row) > 0 && row[0] == headsVersion {
 		r := wire.NewReader(row[1:])
-		h = heads{segment.Tail{Seg: r.U32(), Len: r.I64()}, stages.Micros(r.I64())}
+		h = heads{segment.Tail{Seg: r.U32(), Len: r.I64()}, record.Micros(r.I64())}
 		return h, r.End()
 	}
 	r, err := versioned(row)
@@ -198,7 +198,7 @@ func versioned(row []byte) (*wire.Reader, error) {
 }
 
 // queueKey is the key of a queue's row in a table with one row per queue.
-func queueKey(table byte, q stages.QueueID) []byte {
+func queueKey(table byte, q record.QueueID) []byte {
 	return binary.BigEndian.AppendUint64([]byte{table}, uint64(q))
 }
 
@@ -206,11 +206,11 @@ func queueNameKey(tenant [16]byte, name string) []byte {
 	return append(append([]byte{tableQueueByName}, tenant[:]...), name...)
 }
 
-func partitionKey(q stages.QueueID, p stages.PartitionID) []byte {
+func partitionKey(q record.QueueID, p record.PartitionID) []byte {
 	return binary.BigEndian.AppendUint64(queueKey(tablePartition, q), uint64(p))
 }
 
-func partitionNameKey(q stages.QueueID, name string) []byte {
+func partitionNameKey(q record.QueueID, name string) []byte {
 	return append(queueKey(tablePartitionByName, q), name...)
 }
 
@@ -253,7 +253,7 @@ func damage(err error) error {
 		return nil
 	}
 	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
-		return fmt.Errorf("%s: %w: %v", info.Path, stages.ErrDamaged, info.Details)
+		return fmt.Errorf("%s: %w: %v", info.Path, record.ErrDamaged, info.Details)
 	}
 	return err
 }

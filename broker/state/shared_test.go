@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/crashdisk"
+	"queen/internal/testutil/crashdisk"
 )
 
 // TestShared checks that the shared rows at an index are the same on every node, whenever it flushed, deleted files or restarted.

@@ -5,7 +5,8 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/retention"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // SinkNamespace is the KV namespace of the rows that sinks write (docs/formats.md section 8). HTTP clients cannot write there.
@@ -21,7 +22,7 @@ type sinkRows struct {
 		Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 	}
 	tenant   [16]byte
-	now, led stages.Micros
+	now, led record.Micros
 }
 
 func (tx *transaction) sinkRows(tenant [16]byte) sinkRows {
@@ -66,16 +67,16 @@ func (r sinkRows) sink(name, queue string) (s retention.Sink, adopted bool, err 
 	if row == nil || err != nil {
 		return s, false, err
 	}
-	s = retention.Sink{Name: name, Wait: stages.ParseWait(row)}
-	if s.Position, err = stages.ParseStart(row); err != nil {
-		s.Position = stages.Beginning
+	s = retention.Sink{Name: name, Wait: sinkapi.ParseWait(row)}
+	if s.Position, err = sinkapi.ParseStart(row); err != nil {
+		s.Position = record.Beginning
 	}
 	k, known := uint64(0), true
 	if row, err = r.get(base + "committed"); err != nil {
 		return s, false, err
 	}
 	if row != nil {
-		pointer, err := stages.ParsePointer(row)
+		pointer, err := sinkapi.ParsePointer(row)
 		if known = err == nil; known {
 			k, s.Position = pointer.K, pointer.End
 		}
@@ -83,24 +84,24 @@ func (r sinkRows) sink(name, queue string) (s retention.Sink, adopted bool, err 
 	if row, err = r.get(base + "intent"); err != nil {
 		return s, false, err
 	}
-	if in, err := stages.ParseIntent(row); row != nil && err == nil && (in.K == k+1 || !known) {
+	if in, err := sinkapi.ParseIntent(row); row != nil && err == nil && (in.K == k+1 || !known) {
 		s.Open = retention.Span{From: s.Position, To: in.End}
 	}
 	return s, true, nil
 }
 
 // pointer returns the tEnd of a sink's pointer. base is the key prefix of the sink's rows. known is false if the row is missing or cannot be read.
-func (r sinkRows) pointer(base string) (end stages.Micros, known bool, err error) {
+func (r sinkRows) pointer(base string) (end record.Micros, known bool, err error) {
 	row, err := r.get(base + "committed")
 	if row == nil || err != nil {
 		return 0, false, err
 	}
-	p, err := stages.ParsePointer(row)
+	p, err := sinkapi.ParsePointer(row)
 	return p.End, err == nil, nil
 }
 
 // baseOf returns the key prefix of the rows of a sink and a queue.
-func baseOf(sink, queue string) string { return sinkPrefix + sink + ":" + stages.Esc(queue) + ":" }
+func baseOf(sink, queue string) string { return sinkPrefix + sink + ":" + record.Esc(queue) + ":" }
 
 // pointersMoved runs after documents have changed. If a window was committed, it forgets the losses that the window reported, and removes a deleted queue
 // that was kept only for it.
@@ -137,7 +138,7 @@ func (tx *transaction) release(tenant [16]byte, escaped string) error {
 	}
 	var same []*queue
 	for _, q := range t.hidden {
-		if stages.Esc(q.row.Name) == escaped {
+		if record.Esc(q.row.Name) == escaped {
 			same = append(same, q)
 		}
 	}

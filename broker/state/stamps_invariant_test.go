@@ -12,25 +12,25 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // mirror reads a node as the sink does: it asks which queues moved since its last look, and reads up to the safe time of the look. It never goes
 // back, so a record that it misses would never be shipped.
 type mirror struct {
 	n     *node
-	since stages.Micros
-	due   map[stages.QueueID]stages.Micros // safe time of the look that reported the queue
-	read  map[stages.QueueID]stages.Micros // all below it has been read
+	since record.Micros
+	due   map[record.QueueID]record.Micros // safe time of the look that reported the queue
+	read  map[record.QueueID]record.Micros // all below it has been read
 	seen  map[string]int                   // number of reads of each append, by queue and offset
 }
 
 func newMirror(n *node) *mirror {
-	return &mirror{n: n, due: map[stages.QueueID]stages.Micros{}, read: map[stages.QueueID]stages.Micros{}, seen: map[string]int{}}
+	return &mirror{n: n, due: map[record.QueueID]record.Micros{}, read: map[record.QueueID]record.Micros{}, seen: map[string]int{}}
 }
 
 func (m *mirror) look() error {
-	var safe stages.Micros
+	var safe record.Micros
 	err := m.n.Read(func(r *state.Reader) error {
 		safe = r.Safe()
 		for _, q := range r.Moved(tenantOne, m.since) {
@@ -51,11 +51,11 @@ func (m *mirror) look() error {
 }
 
 // readUpTo reads what is stamped below the ceiling and has not been read yet.
-func (m *mirror) readUpTo(q stages.QueueID, ceiling stages.Micros) error {
+func (m *mirror) readUpTo(q record.QueueID, ceiling record.Micros) error {
 	return m.n.Read(func(r *state.Reader) error { return m.readIn(r, q, ceiling) })
 }
 
-func (m *mirror) readIn(r *state.Reader, q stages.QueueID, ceiling stages.Micros) error {
+func (m *mirror) readIn(r *state.Reader, q record.QueueID, ceiling record.Micros) error {
 	for h, err := range r.Segments(q).Headers(m.read[q], ceiling) {
 		if err != nil {
 			return err
@@ -84,7 +84,7 @@ func (m *mirror) whileApplying(apply func() error) error {
 func (m *mirror) audit(t *testing.T, queues int) {
 	t.Helper()
 	lost, doubled, first := 0, 0, ""
-	for q := range stages.QueueID(queues) {
+	for q := range record.QueueID(queues) {
 		for line := range strings.Lines(m.n.log(q + 1)) {
 			var ts, base, count int64
 			var partition string
@@ -111,14 +111,14 @@ func TestNothingIsStampedBelowASafeTime(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	rng := rand.New(rand.NewPCG(5, 5))
 	m := newMirror(n)
-	clock := stages.Micros(1_000_000)
+	clock := record.Micros(1_000_000)
 	for range 300 {
 		switch rng.IntN(4) {
 		case 0: // the clock stops
 		case 1: // another leader, whose clock is behind
-			clock -= stages.Micros(rng.Int64N(1000))
+			clock -= record.Micros(rng.Int64N(1000))
 		default:
-			clock += stages.Micros(rng.Int64N(1000))
+			clock += record.Micros(rng.Int64N(1000))
 		}
 		// Each push goes to a queue that is new or was quiet for a while, so only the state can prevent a stamp in the past.
 		n.apply(clock, pushOf(&next, 0, item{fmt.Sprintf("q%d", 1+next%100), "p", 0, []string{"=x"}}))
@@ -148,7 +148,7 @@ func TestSafeTimeComesLast(t *testing.T) {
 		e := command.AppendEntry(nil)
 		for range 2 {
 			c := pushOf(&next, 0, item{"q", "p", 0, many})
-			c.Time = stages.Micros(next)
+			c.Time = record.Micros(next)
 			e = command.AppendCommand(e, c)
 		}
 		_, err := n.Apply(n.Applied()+1, e)

@@ -12,7 +12,7 @@ import (
 	"queen/broker/dedup"
 	"queen/broker/retention"
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Options of a State.
@@ -61,11 +61,11 @@ type State struct {
 	mu      sync.RWMutex
 	meta    meta
 	tenants map[[16]byte]*tenant
-	queues  map[stages.QueueID]*queue
+	queues  map[record.QueueID]*queue
 	ids     dedup.Shared
 	dirty   []*queue         // queues whose R rows or H row are out of date
-	purged  []stages.QueueID // deleted since the last Reclaim: their files may be removed once that is durable
-	expiry  stages.Micros    // no document expires before this time on the led clock; 0: not known yet
+	purged  []record.QueueID // deleted since the last Reclaim: their files may be removed once that is durable
+	expiry  record.Micros    // no document expires before this time on the led clock; 0: not known yet
 	failed  error            // final
 
 	unstored    []*queue // queues that may have ids only in RAM (ids.go)
@@ -86,7 +86,7 @@ type State struct {
 	reclaim []*queue // queues with files that may be removable
 
 	goneMu sync.Mutex              // always the last lock to be taken
-	gone   map[stages.QueueID]bool // purged since a flush took its heads: the flush must not write them
+	gone   map[record.QueueID]bool // purged since a flush took its heads: the flush must not write them
 
 	flushMu sync.Mutex // one flush at a time, and none after Close
 	begun   bool       // Begin has run
@@ -117,7 +117,7 @@ type queue struct {
 	row        *QueueRow // replaced as a whole, never modified
 	byName     map[string]*partition
 	partitions []*partition  // in creation order, which is the order of their ids
-	last       stages.Micros // stamp of the newest append
+	last       record.Micros // stamp of the newest append
 	tail       segment.Tail  // end of its log
 	heads      heads         // what its R rows cover
 	dirty      []*partition  // partitions whose R row is out of date
@@ -138,7 +138,7 @@ type queue struct {
 // idTimes are the times for which transaction ids of a queue count and are kept. They are computed once per row, not once per append.
 type idTimes struct {
 	of              *QueueRow
-	window, horizon stages.Micros
+	window, horizon record.Micros
 }
 
 // idTimes returns the times for the queue's current row.
@@ -164,7 +164,7 @@ func (s *State) Applied() uint64 { return s.applied.Load() }
 func (s *State) Pushes() uint64 { return s.pushes.Load() }
 
 // Now returns the log clock: the safe time of this node. Everything that was applied up to it can be read.
-func (s *State) Now() stages.Micros { return stages.Micros(s.now.Load()) }
+func (s *State) Now() record.Micros { return record.Micros(s.now.Load()) }
 
 // Seed returns the cluster seed; ok is false before the cluster was founded.
 func (s *State) Seed() (seed [16]byte, ok bool) {

@@ -9,7 +9,7 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/segment"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // transaction collects the effects of one entry: rows for one pebble batch, and frames for the segments. RAM is changed in place, under the write lock. There
@@ -29,7 +29,7 @@ func (s *State) begin() *transaction {
 }
 
 // now returns the stamp of the current command.
-func (tx *transaction) now() stages.Micros { return tx.s.meta.now }
+func (tx *transaction) now() record.Micros { return tx.s.meta.now }
 
 // set puts a row into the batch.
 func (tx *transaction) set(key, value []byte) error { return tx.rows.Set(key, value, nil) }

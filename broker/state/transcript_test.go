@@ -10,7 +10,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // TestTranscripts runs testdata/transcripts. Every command is one entry at the next index:
@@ -47,7 +47,7 @@ func scanArgs(t *testing.T, d *datadriven.TestData) (a args) {
 
 func (n *node) run(d *datadriven.TestData, next *uint32) string {
 	a := scanArgs(n.t.(*testing.T), d)
-	at := stages.Micros(a.at)
+	at := record.Micros(a.at)
 	switch d.Cmd {
 	case "push":
 		var items []item
@@ -67,7 +67,7 @@ func (n *node) run(d *datadriven.TestData, next *uint32) string {
 		row := n.apply(at, configure(c))[0].(*state.QueueRow)
 		return fmt.Sprintf("queue %d config=%d options=%v\n", row.ID, row.Config, row.Options)
 	case "put":
-		out := n.apply(at, ops(put(a.key, a.value, stages.Micros(a.ttl))))[0].(*kv.Outcome)
+		out := n.apply(at, ops(put(a.key, a.value, record.Micros(a.ttl))))[0].(*kv.Outcome)
 		return fmt.Sprintf("applied=%v version=%d\n%s", out.Results[0].Applied, out.Results[0].Version, n.clock())
 	case "dump":
 		return n.dump()
@@ -80,16 +80,16 @@ func (n *node) look(d *datadriven.TestData, a args) (out string) {
 	n.read(func(r *state.Reader) {
 		switch d.Cmd {
 		case "moved":
-			out = fmt.Sprintln(r.Moved(tenantOne, stages.Micros(a.since)))
+			out = fmt.Sprintln(r.Moved(tenantOne, record.Micros(a.since)))
 		case "get":
 			row, ok, err := r.Document(tenantOne, "n", a.key)
 			out = fmt.Sprintf("%v %s version=%d expires=%d %v\n", ok, row.Value, row.Version, row.Expires, err)
 		case "partitions":
-			since := stages.Micros(a.since)
+			since := record.Micros(a.since)
 			if since == 0 {
-				since = stages.Beginning
+				since = record.Beginning
 			}
-			page, more := r.Partitions(stages.QueueID(a.queueID), stages.PartitionID(a.after), since, a.limit)
+			page, more := r.Partitions(record.QueueID(a.queueID), record.PartitionID(a.after), since, a.limit)
 			out = fmt.Sprintf("%+v more=%v\n", page, more)
 		default:
 			n.t.Fatalf("%s: unknown command %s", d.Pos, d.Cmd)

@@ -6,7 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // workload returns n random entries of one to three commands each: pushes with repeated ids, documents that expire, options, ticks, and jumps of the
@@ -14,15 +14,15 @@ import (
 func workload(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 7))
 	entries := [][]byte{entry(1_000_000, found([16]byte{1, 2, 3}))}
-	at, next := stages.Micros(1_000_000), uint32(0)
+	at, next := record.Micros(1_000_000), uint32(0)
 	for len(entries) < n {
 		switch rng.IntN(10) {
 		case 0:
-			at += stages.Micros(rng.IntN(2*3600)) * 1_000_000
+			at += record.Micros(rng.IntN(2*3600)) * 1_000_000
 		case 1:
-			at -= stages.Micros(rng.IntN(1000))
+			at -= record.Micros(rng.IntN(1000))
 		default:
-			at += stages.Micros(rng.IntN(500_000))
+			at += record.Micros(rng.IntN(500_000))
 		}
 		var commands []command.Command
 		for range 1 + rng.IntN(3) {
@@ -45,7 +45,7 @@ func randomCommand(rng *rand.Rand, next *uint32) command.Command {
 	case 2, 3, 4:
 		var batch []kv.Op
 		for _, k := range rng.Perm(12)[:1+rng.IntN(4)] {
-			op := put(fmt.Sprintf("k%d", k), fmt.Sprint(*next), stages.Micros(rng.IntN(3))*1_000_000)
+			op := put(fmt.Sprintf("k%d", k), fmt.Sprint(*next), record.Micros(rng.IntN(3))*1_000_000)
 			if rng.IntN(4) == 0 {
 				expect := uint64(rng.IntN(2))
 				op.Expect, op.Required = &expect, rng.IntN(2) == 0

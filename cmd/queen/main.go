@@ -11,8 +11,8 @@ import (
 	"runtime/debug"
 	"slices"
 
-	"queen/config"
-	"queen/node"
+	"queen/internal/config"
+	"queen/internal/node"
 )
 
 // Exit codes, those of sysexits.h where one fits.

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/config"
+	"queen/internal/config"
 )
 
 // With this variable, the test binary runs as the program: signals and exit codes need a process.

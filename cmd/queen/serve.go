@@ -13,9 +13,9 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/config"
+	"queen/internal/config"
 	"queen/internal/logline"
-	"queen/node"
+	"queen/internal/node"
 )
 
 // How long a node may take to close. What is not flushed then is in the raft log, and the next start replays it.

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"queen/config"
+	"queen/internal/config"
 )
 
 // flipped is a setting of the broker with one value, and what can be seen of a process that has it.

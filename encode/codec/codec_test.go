@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"queen/internal/rounds"
+	"queen/internal/testutil/rounds"
 	"queen/stages"
 )
 

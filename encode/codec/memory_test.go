@@ -10,8 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"queen/internal/heaptest"
-	"queen/internal/rounds"
+	"queen/internal/testutil/heaptest"
+	"queen/internal/testutil/rounds"
 )
 
 // stuck is an object whose writes block.

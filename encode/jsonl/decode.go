@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 
 	"queen/encode/rows"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // MaxLine is the limit for one line, in bytes. A record is at most a whole push (48 MiB), and escaping the rest of the line adds less than what is
@@ -196,11 +196,11 @@ func (p *parser) integer() int64 {
 
 const stampSize = len("2006-01-02T15:04:05.000000Z")
 
-func (p *parser) stamp() stages.Micros {
+func (p *parser) stamp() record.Micros {
 	if p.err != nil {
 		return 0
 	}
-	ts, err := stages.ParseISO(string(p.rest[:min(len(p.rest), stampSize)]))
+	ts, err := record.ParseISO(string(p.rest[:min(len(p.rest), stampSize)]))
 	if err != nil {
 		p.fail(err.Error())
 		return 0

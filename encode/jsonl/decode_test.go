@@ -13,7 +13,7 @@ import (
 	"queen/encode/codec"
 	"queen/encode/rows"
 	"queen/internal/jsontext"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 func plain(t testing.TB) Format {
@@ -80,14 +80,14 @@ func TestLongLines(t *testing.T) {
 
 // one is a window of one record.
 type one struct {
-	h stages.Header
-	r stages.Record
+	h record.Header
+	r record.Record
 }
 
-func (o one) Header() stages.Header { return o.h }
+func (o one) Header() record.Header { return o.h }
 
-func (o one) Records() iter.Seq2[stages.Record, error] {
-	return func(yield func(stages.Record, error) bool) { yield(o.r, nil) }
+func (o one) Records() iter.Seq2[record.Record, error] {
+	return func(yield func(record.Record, error) bool) { yield(o.r, nil) }
 }
 
 // FuzzDecode checks that the writer gives back exactly the line that Decode accepts: each record has only one spelling.
@@ -102,8 +102,8 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		r := got[0]
-		h := stages.Header{TS: r.TS, Base: r.Offset, Count: 1}
-		text, err := newLines(exactly).Append(nil, r.Partition, &h, one{h, stages.Record{Offset: r.Offset, TxID: []byte(r.TxID), Payload: r.Payload}})
+		h := record.Header{TS: r.TS, Base: r.Offset, Count: 1}
+		text, err := newLines(exactly).Append(nil, r.Partition, &h, one{h, record.Record{Offset: r.Offset, TxID: []byte(r.TxID), Payload: r.Payload}})
 		if err != nil || string(text) != line+"\n" {
 			t.Errorf("%q became %q, %v", line, text, err)
 		}
@@ -116,8 +116,8 @@ func exactly(_ []byte, n int) ([]byte, error) { return make([]byte, 0, n), nil }
 // FuzzLine checks that any record becomes exactly one line, which is read back as that record.
 func FuzzLine(f *testing.F) {
 	f.Add("p", "t", []byte(`{"a":1}`), int64(0), int64(0), uint32(0))
-	f.Add("\x00\"\\", "\n", []byte("\xff\n"), int64(-1), int64(1791009457501942), stages.FlagSealed)
-	f.Add("p", strings.Repeat("\x01", 300), []byte(strings.Repeat("\xff\x02", 300)), int64(7), int64(0), stages.FlagSealed)
+	f.Add("\x00\"\\", "\n", []byte("\xff\n"), int64(-1), int64(1791009457501942), record.FlagSealed)
+	f.Add("p", strings.Repeat("\x01", 300), []byte(strings.Repeat("\xff\x02", 300)), int64(7), int64(0), record.FlagSealed)
 	f.Fuzz(func(t *testing.T, name, tx string, payload []byte, base, ts int64, flags uint32) {
 		const lowest, highest = -62167219200000000, 253402300799999999 // the years 0 to 9999
 		if ts < lowest || ts > highest || base == 1<<63-1 || !bytes.Equal([]byte(name), bytes.ToValidUTF8([]byte(name), nil)) || !bytes.Equal([]byte(tx), bytes.ToValidUTF8([]byte(tx), nil)) {
@@ -125,8 +125,8 @@ func FuzzLine(f *testing.F) {
 		}
 		_, bad := jsontext.Scan(payload)
 		sealed := bad != nil && len(payload) > 0 // no producer sent it
-		h := stages.Header{TS: stages.Micros(ts), Base: base, Count: 1, Flags: stages.FlagSealed | flags}
-		text, err := newLines(exactly).Append(nil, name, &h, one{h, stages.Record{Offset: base, TxID: []byte(tx), Payload: payload, Sealed: sealed}})
+		h := record.Header{TS: record.Micros(ts), Base: base, Count: 1, Flags: record.FlagSealed | flags}
+		text, err := newLines(exactly).Append(nil, name, &h, one{h, record.Record{Offset: base, TxID: []byte(tx), Payload: payload, Sealed: sealed}})
 		if err != nil || cap(text)-len(text) > maxInt+len(partNull) {
 			t.Fatalf("%d bytes in a buffer of %d: %v", len(text), cap(text), err)
 		}
@@ -154,7 +154,7 @@ func samePayload(got, payload []byte, sealed bool) bool {
 // The cached date is correct for every stamp, in any order of days.
 func TestStamps(t *testing.T) {
 	l := &lines{}
-	for _, ts := range []stages.Micros{0, -1, 1, 86_399_999_999, 86_400_000_000, -86_400_000_000, -86_400_000_001, 1791009457501942, -62167219200000000, 253402300799999999, 1709164800000000, 5} {
+	for _, ts := range []record.Micros{0, -1, 1, 86_399_999_999, 86_400_000_000, -86_400_000_000, -86_400_000_001, 1791009457501942, -62167219200000000, 253402300799999999, 1709164800000000, 5} {
 		if got := string(l.appendTS(nil, ts)); got != ts.ISO() {
 			t.Errorf("%d: %s, want %s", ts, got, ts.ISO())
 		}
@@ -185,9 +185,9 @@ func BenchmarkLines(b *testing.B) {
 	for _, n := range []int{1, 10, 100} {
 		b.Run(fmt.Sprintf("%d records an append", n), func(b *testing.B) {
 			payload := []byte(`{"order":123456,"status":"paid","total":42.00,"note":"` + strings.Repeat("n", 240) + `"}`)
-			body := many{h: stages.Header{TS: 1791009457501942, Count: int32(n)}}
+			body := many{h: record.Header{TS: 1791009457501942, Count: int32(n)}}
 			for i := range n {
-				body.r = append(body.r, stages.Record{Offset: int64(i), TxID: []byte("01a1007b-855d-7001-8107-adfdabd3e51c"), Payload: payload})
+				body.r = append(body.r, record.Record{Offset: int64(i), TxID: []byte("01a1007b-855d-7001-8107-adfdabd3e51c"), Payload: payload})
 			}
 			l := newLines(func(dst []byte, n int) ([]byte, error) { return slices.Grow(dst, n), nil })
 			var dst []byte
@@ -201,14 +201,14 @@ func BenchmarkLines(b *testing.B) {
 }
 
 type many struct {
-	h stages.Header
-	r []stages.Record
+	h record.Header
+	r []record.Record
 }
 
-func (m many) Header() stages.Header { return m.h }
+func (m many) Header() record.Header { return m.h }
 
-func (m many) Records() iter.Seq2[stages.Record, error] {
-	return func(yield func(stages.Record, error) bool) {
+func (m many) Records() iter.Seq2[record.Record, error] {
+	return func(yield func(record.Record, error) bool) {
 		for _, r := range m.r {
 			if !yield(r, nil) {
 				return

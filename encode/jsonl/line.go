@@ -8,7 +8,7 @@ import (
 
 	"queen/encode/rows"
 	"queen/internal/jsontext"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // lines formats appends. What is the same for all records of a partition (its escaped name) or of an append (the stamp) is built only once: with one
@@ -22,7 +22,7 @@ type lines struct {
 
 	escaped   []byte // the transaction id of the record being written, if that needs it
 	room      rows.Room
-	each      func(stages.Record, error) bool // record, bound once
+	each      func(record.Record, error) bool // record, bound once
 	dst       []byte                          // of the append being written
 	next, end int64
 	flags     uint32
@@ -49,7 +49,7 @@ const (
 
 // Append writes the lines of one append, byte for byte as docs/formats.md 7.2 says. The payload is copied, never parsed and
 // printed (contract S9).
-func (l *lines) Append(dst []byte, name string, h *stages.Header, body stages.Body) ([]byte, error) {
+func (l *lines) Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error) {
 	if l.prefix == nil || name != l.partition {
 		l.partition = name
 		l.prefix = append(l.prefix[:0], partPartition...)
@@ -64,20 +64,20 @@ func (l *lines) Append(dst []byte, name string, h *stages.Header, body stages.Bo
 	body.Records()(l.each)
 	dst, l.dst = l.dst, nil
 	if l.err == nil && l.next != l.end {
-		l.err = fmt.Errorf("partition %q: %d records where %d are due: %w", name, l.next-h.Base, h.Count, stages.ErrDamaged)
+		l.err = fmt.Errorf("partition %q: %d records where %d are due: %w", name, l.next-h.Base, h.Count, record.ErrDamaged)
 	}
 	return dst, l.err
 }
 
 // record writes one line and reports whether to go on. It is the loop body of Append, kept as one function value with its
 // state in l: a loop would allocate each variable it shares with the iterator, for every append.
-func (l *lines) record(rec stages.Record, err error) bool {
+func (l *lines) record(rec record.Record, err error) bool {
 	if err != nil {
 		l.err = fmt.Errorf("partition %q, offset %d: %w", l.partition, l.next, err)
 		return false
 	}
 	if rec.Offset != l.next || l.next == l.end {
-		l.err = fmt.Errorf("partition %q: offset %d where %d is due, below %d: %w", l.partition, rec.Offset, l.next, l.end, stages.ErrDamaged)
+		l.err = fmt.Errorf("partition %q: offset %d where %d is due, below %d: %w", l.partition, rec.Offset, l.next, l.end, record.ErrDamaged)
 		return false
 	}
 	l.next++
@@ -143,7 +143,7 @@ func appendPayload(dst, payload []byte, flags uint32) []byte {
 	}
 	at := len(dst)
 	dst = append(dst, payload...)
-	if flags&(stages.FlagLineBreaks|stages.FlagSealed) != 0 {
+	if flags&(record.FlagLineBreaks|record.FlagSealed) != 0 {
 		for i, c := range dst[at:] {
 			if c == '\n' || c == '\r' {
 				dst[at+i] = ' '
@@ -156,7 +156,7 @@ func appendPayload(dst, payload []byte, flags uint32) []byte {
 const dayMicros = 24 * 60 * 60 * 1_000_000
 
 // appendTS writes what Micros.AppendISO writes, at a quarter of the cost: it formats the date only once a day.
-func (l *lines) appendTS(dst []byte, ts stages.Micros) []byte {
+func (l *lines) appendTS(dst []byte, ts record.Micros) []byte {
 	day, in := int64(ts)/dayMicros, int64(ts)%dayMicros
 	if in < 0 {
 		day, in = day-1, in+dayMicros

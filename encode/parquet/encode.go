@@ -10,7 +10,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 
 	"queen/encode/rows"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // encoder writes one object.
@@ -49,7 +49,7 @@ type group struct {
 
 // span is the records of one append in a group.
 type span struct {
-	ts    stages.Micros
+	ts    record.Micros
 	base  int64
 	part  uint32
 	count int32
@@ -115,7 +115,7 @@ func (e *encoder) gather(ctx context.Context) error {
 		rec := &e.ids.last
 		part := e.rows.Appends[rec.at].Part
 		name := e.rows.List.Parts[part].Name
-		weight := stages.RecordWeight(len(rec.txID), len(name), rec.payload)
+		weight := record.RecordWeight(len(rec.txID), len(name), rec.payload)
 		if g.rows > 0 && g.weight+weight > groupWeight {
 			e.ids.unread = true
 			return nil
@@ -175,13 +175,13 @@ func (e *encoder) end() error {
 			continue
 		}
 		if err := s.more(); err == nil {
-			return fmt.Errorf("a record was read at one time and not at another: %w", stages.ErrDamaged)
+			return fmt.Errorf("a record was read at one time and not at another: %w", record.ErrDamaged)
 		} else if !errors.Is(err, io.EOF) {
 			return err
 		}
 	}
 	if e.written != e.rows.List.Records {
-		return fmt.Errorf("%d records were read where %d are listed: %w", e.written, e.rows.List.Records, stages.ErrDamaged)
+		return fmt.Errorf("%d records were read where %d are listed: %w", e.written, e.rows.List.Records, record.ErrDamaged)
 	}
 	if err := e.w.Close(); err != nil {
 		return err

@@ -12,8 +12,9 @@ import (
 	"testing"
 
 	"queen/encode/rows"
-	"queen/encode/rowstest"
-	"queen/internal/rounds"
+	"queen/internal/record"
+	"queen/internal/testutil/rounds"
+	"queen/internal/testutil/rowstest"
 	"queen/stages"
 )
 
@@ -29,7 +30,7 @@ func TestLongTransactionIDs(t *testing.T) {
 				records[j].TxID = append(records[j].TxID, strings.Repeat("t", 800+j%100)...)
 			}
 		}
-		w.add("p", stages.Micros(i+1), base, records...)
+		w.add("p", record.Micros(i+1), base, records...)
 		base += int64(n)
 	}
 	reads := map[int]int{}
@@ -42,7 +43,7 @@ func TestLongTransactionIDs(t *testing.T) {
 		r := w.rows(1)
 		var bodies atomic.Int32
 		read := r.Read
-		r.Read = func(ctx context.Context, as []stages.Append, into func(int, stages.Body) error) error {
+		r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
 			bodies.Add(int32(len(as)))
 			return read(ctx, as, into)
 		}
@@ -81,11 +82,11 @@ func random(r *rand.Rand) *window {
 		if r.IntN(3) == 0 || name == "" && r.IntN(2) == 0 {
 			continue
 		}
-		ts, base := stages.Micros(r.Int64N(1<<50)-1<<49), r.Int64N(1<<40)
+		ts, base := record.Micros(r.Int64N(1<<50)-1<<49), r.Int64N(1<<40)
 		for range r.IntN(30) {
-			records := make([]stages.Record, 1+r.IntN(1+r.IntN(300)))
+			records := make([]record.Record, 1+r.IntN(1+r.IntN(300)))
 			for j := range records {
-				rec := stages.Record{TxID: []byte(oddNames[r.IntN(len(oddNames))]), Payload: []byte(oddPayloads[r.IntN(len(oddPayloads))])}
+				rec := record.Record{TxID: []byte(oddNames[r.IntN(len(oddNames))]), Payload: []byte(oddPayloads[r.IntN(len(oddPayloads))])}
 				switch r.IntN(200) {
 				case 0:
 					rec.Payload = []byte(text(2 + r.IntN(1<<r.IntN(22))))
@@ -95,7 +96,7 @@ func random(r *rand.Rand) *window {
 				records[j] = rec
 			}
 			w.add(name, ts, base, records...)
-			ts, base = ts+1+stages.Micros(r.IntN(1000)), base+int64(len(records))
+			ts, base = ts+1+record.Micros(r.IntN(1000)), base+int64(len(records))
 		}
 	}
 	return w
@@ -122,7 +123,7 @@ func (f *failing) Write(p []byte) (int, error) {
 func TestWriterErrors(t *testing.T) {
 	w := &window{}
 	for i := range 21 {
-		w.add("p", stages.Micros(i+1), int64(5_000*i), same(5_000, "tx", "1")...)
+		w.add("p", record.Micros(i+1), int64(5_000*i), same(5_000, "tx", "1")...)
 	}
 	boom := errors.New("boom")
 	size := len(write(t, zstd(), w.rows(2)))
@@ -152,7 +153,7 @@ func TestRecordsAreCounted(t *testing.T) {
 	fresh := func() *window {
 		w := &window{}
 		for i := range 3 {
-			w.add("p", stages.Micros(i+1), int64(10*i), same(10, "tx", "1")...)
+			w.add("p", record.Micros(i+1), int64(10*i), same(10, "tx", "1")...)
 		}
 		return w
 	}
@@ -164,11 +165,11 @@ func TestRecordsAreCounted(t *testing.T) {
 		"one is gone at the second reading": func(w *window, r *rows.Rows) {
 			var n atomic.Int32
 			read := r.Read
-			r.Read = func(ctx context.Context, as []stages.Append, into func(int, stages.Body) error) error {
+			r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
 				if n.Add(1) == 1 {
 					return read(ctx, as, into)
 				}
-				return read(ctx, as, func(i int, b stages.Body) error {
+				return read(ctx, as, func(i int, b record.Body) error {
 					h := b.Header()
 					h.Count--
 					return into(i, rowstest.Append{H: h, All: b.(rowstest.Append).All[:h.Count]})
@@ -180,7 +181,7 @@ func TestRecordsAreCounted(t *testing.T) {
 		r := w.rows(1)
 		change(w, &r)
 		var out bytes.Buffer
-		if _, err := zstd().Encode(t.Context(), &out, r); !errors.Is(err, stages.ErrDamaged) {
+		if _, err := zstd().Encode(t.Context(), &out, r); !errors.Is(err, record.ErrDamaged) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if bytes.HasSuffix(out.Bytes(), whole[len(whole)-4:]) && out.Len() > 4 {

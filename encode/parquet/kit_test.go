@@ -12,8 +12,8 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/encode/rows"
-	"queen/encode/rowstest"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/rowstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -21,38 +21,38 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // window is a sorted in-memory window.
 type window struct {
 	bodies []rowstest.Append
-	parts  []stages.Part
+	parts  []record.Part
 }
 
 // add appends one push to the partition called name, which must come after all earlier ones.
-func (w *window) add(name string, ts stages.Micros, base int64, records ...stages.Record) {
+func (w *window) add(name string, ts record.Micros, base int64, records ...record.Record) {
 	if len(w.parts) == 0 || w.parts[len(w.parts)-1].Name != name {
-		w.parts = append(w.parts, stages.Part{ID: stages.PartitionID(len(w.parts) + 1), Name: name})
+		w.parts = append(w.parts, record.Part{ID: record.PartitionID(len(w.parts) + 1), Name: name})
 	}
-	h := stages.Header{TS: ts, Partition: w.parts[len(w.parts)-1].ID, Base: base, Count: int32(len(records))}
+	h := record.Header{TS: ts, Partition: w.parts[len(w.parts)-1].ID, Base: base, Count: int32(len(records))}
 	for i := range records {
 		records[i].Offset = base + int64(i)
-		h.Weight += int32(stages.RecordWeight(len(records[i].TxID), len(name), len(records[i].Payload)))
+		h.Weight += int32(record.RecordWeight(len(records[i].TxID), len(name), len(records[i].Payload)))
 	}
 	w.bodies = append(w.bodies, rowstest.Append{H: h, All: records})
 }
 
 func (w *window) rows(readers int) rows.Rows {
-	list := stages.Listing{Parts: w.parts}
+	list := record.Listing{Parts: w.parts}
 	for i, b := range w.bodies {
 		list.Records += int64(b.H.Count)
 		list.Weight += int64(b.H.Weight)
-		list.Appends = append(list.Appends, stages.Append{Part: uint32(b.H.Partition - 1), Off: uint32(i), Len: uint32(b.H.Weight)})
+		list.Appends = append(list.Appends, record.Append{Part: uint32(b.H.Partition - 1), Off: uint32(i), Len: uint32(b.H.Weight)})
 	}
-	return rows.Rows{Appends: list.Appends, List: &list, Readers: readers, Queue: "orders", Tenant: stages.DefaultTenant,
+	return rows.Rows{Appends: list.Appends, List: &list, Readers: readers, Queue: "orders", Tenant: record.DefaultTenant,
 		Read: rowstest.Read(w.bodies)}
 }
 
 // same returns n records with the same transaction id and payload.
-func same(n int, txID, payload string) []stages.Record {
-	out := make([]stages.Record, n)
+func same(n int, txID, payload string) []record.Record {
+	out := make([]record.Record, n)
 	for i := range out {
-		out[i] = stages.Record{TxID: []byte(txID), Payload: []byte(payload)}
+		out[i] = record.Record{TxID: []byte(txID), Payload: []byte(payload)}
 	}
 	return out
 }

@@ -11,14 +11,14 @@ import (
 	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/file"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // The structure of a file is exactly as docs/formats.md 7.4 says.
 func TestLayout(t *testing.T) {
 	w := &window{}
-	w.add("a", 10, 0, stages.Record{TxID: []byte("t1"), Payload: []byte("{\r\n\"a\":1}")}, stages.Record{TxID: []byte("t2")})
-	w.add("é", 11, 7, stages.Record{TxID: []byte("t3"), Payload: []byte("null")})
+	w.add("a", 10, 0, record.Record{TxID: []byte("t1"), Payload: []byte("{\r\n\"a\":1}")}, record.Record{TxID: []byte("t2")})
+	w.add("é", 11, 7, record.Record{TxID: []byte("t3"), Payload: []byte("null")})
 	for _, f := range List() {
 		object := write(t, f, w.rows(1))
 		got := describe(t, object)
@@ -170,7 +170,7 @@ func TestGroups(t *testing.T) {
 		w := &window{}
 		base := int64(0)
 		for i, n := range c.appends {
-			w.add("p", stages.Micros(i+1), base, same(n, "t", c.payload)...)
+			w.add("p", record.Micros(i+1), base, same(n, "t", c.payload)...)
 			base += int64(n)
 		}
 		var first []byte
@@ -193,10 +193,10 @@ func TestGroups(t *testing.T) {
 func TestPages(t *testing.T) {
 	w := &window{}
 	for i := range 30 {
-		w.add("p", stages.Micros(i+1), int64(3*i), stages.Record{Payload: []byte(text(100_000))},
-			stages.Record{TxID: []byte(strings.Repeat("x", 60_000)), Payload: []byte(text(300_000 + i))}, stages.Record{})
+		w.add("p", record.Micros(i+1), int64(3*i), record.Record{Payload: []byte(text(100_000))},
+			record.Record{TxID: []byte(strings.Repeat("x", 60_000)), Payload: []byte(text(300_000 + i))}, record.Record{})
 	}
-	w.add("q", 100, 0, stages.Record{Payload: []byte(text(3 << 20))}, stages.Record{Payload: []byte("1")})
+	w.add("q", 100, 0, record.Record{Payload: []byte(text(3 << 20))}, record.Record{Payload: []byte("1")})
 	w.add("r", 200, 0, same(90_000, "t", "")...)
 	f := opened(t, write(t, zstd(), w.rows(2)))
 	var large, most int
@@ -232,7 +232,7 @@ func TestPages(t *testing.T) {
 func TestStatistics(t *testing.T) {
 	w := &window{}
 	for p := range 3_000 {
-		w.add(fmt.Sprintf("%06d-%s", p, strings.Repeat("n", p%50)), stages.Micros(1_000_000-p), int64(10*p), same(100, "t", "1")...)
+		w.add(fmt.Sprintf("%06d-%s", p, strings.Repeat("n", p%50)), record.Micros(1_000_000-p), int64(10*p), same(100, "t", "1")...)
 	}
 	f := opened(t, write(t, zstd(), w.rows(4)))
 	row := 0
@@ -282,7 +282,7 @@ func TestDictionary(t *testing.T) {
 	}{{20_000, "PLAIN_DICTIONARY"}, {30_000, "PLAIN"}} {
 		w := &window{}
 		for p := range c.partitions {
-			w.add(fmt.Sprintf("customer-with-a-name-of-40-bytes-%07d", p), stages.Micros(p), 0, same(1, "t", "1")...)
+			w.add(fmt.Sprintf("customer-with-a-name-of-40-bytes-%07d", p), record.Micros(p), 0, same(1, "t", "1")...)
 		}
 		first := write(t, zstd(), w.rows(2))
 		for range 16 {

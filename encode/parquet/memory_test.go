@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 
 	"queen/encode/rows"
-	"queen/internal/heaptest"
-	"queen/internal/rounds"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/heaptest"
+	"queen/internal/testutil/rounds"
 )
 
 // stuck lets some bytes through and then blocks until it is released. After that it takes the rest.
@@ -36,15 +36,15 @@ func noisy(appends, records, txID, payload int, names bool) *window {
 	}
 	w := &window{}
 	for i := range appends {
-		all := make([]stages.Record, records)
+		all := make([]record.Record, records)
 		for j := range all {
-			all[j] = stages.Record{TxID: fill(txID), Payload: fill(payload)}
+			all[j] = record.Record{TxID: fill(txID), Payload: fill(payload)}
 		}
 		name := "p"
 		if names {
 			name = fmt.Sprintf("%06d", i)
 		}
-		w.add(name, stages.Micros(i+1), int64(i*records), all...)
+		w.add(name, record.Micros(i+1), int64(i*records), all...)
 	}
 	return w
 }

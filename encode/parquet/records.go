@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"queen/encode/rows"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // The workers of a stream pass records on as bytes in one of two shapes, which never leave the process:
@@ -22,20 +22,20 @@ const headBytes = 8 + 8 + 4
 // walk goes over the records of an append and checks them against its header. Each shape uses it.
 type walk struct {
 	room      rows.Room
-	each      func(stages.Record, error) bool // record, bound once: a loop would allocate for each append
-	one       func(stages.Record) error       // appends a record to dst
+	each      func(record.Record, error) bool // record, bound once: a loop would allocate for each append
+	one       func(record.Record) error       // appends a record to dst
 	dst       []byte
-	h         *stages.Header
+	h         *record.Header
 	next, end int64
 	err       error
 }
 
-func (l *walk) Append(dst []byte, name string, h *stages.Header, body stages.Body) ([]byte, error) {
+func (l *walk) Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error) {
 	l.dst, l.h, l.next, l.end, l.err = dst, h, h.Base, h.Base+int64(h.Count), nil
 	body.Records()(l.each)
 	dst, l.dst, l.h = l.dst, nil, nil
 	if l.err == nil && l.next != l.end {
-		l.err = fmt.Errorf("%d records where %d are due: %w", l.next-h.Base, h.Count, stages.ErrDamaged)
+		l.err = fmt.Errorf("%d records where %d are due: %w", l.next-h.Base, h.Count, record.ErrDamaged)
 	}
 	if l.err != nil {
 		return dst, fmt.Errorf("partition %q: %w", name, l.err)
@@ -43,12 +43,12 @@ func (l *walk) Append(dst []byte, name string, h *stages.Header, body stages.Bod
 	return dst, nil
 }
 
-func (l *walk) record(rec stages.Record, err error) bool {
+func (l *walk) record(rec record.Record, err error) bool {
 	switch {
 	case err != nil:
 		l.err = fmt.Errorf("offset %d: %w", l.next, err)
 	case rec.Offset != l.next || l.next == l.end:
-		l.err = fmt.Errorf("offset %d where %d is due, below %d: %w", rec.Offset, l.next, l.end, stages.ErrDamaged)
+		l.err = fmt.Errorf("offset %d where %d is due, below %d: %w", rec.Offset, l.next, l.end, record.ErrDamaged)
 	default:
 		l.err = l.one(rec)
 		l.next++
@@ -68,7 +68,7 @@ func (l *walk) need(n int) (err error) {
 func ids(room rows.Room) rows.Formatter {
 	l := &walk{room: room}
 	l.each = l.record
-	l.one = func(rec stages.Record) error {
+	l.one = func(rec record.Record) error {
 		if err := l.need(headBytes + 2*binary.MaxVarintLen32 + len(rec.TxID)); err != nil {
 			return err
 		}
@@ -86,12 +86,12 @@ func ids(room rows.Room) rows.Formatter {
 }
 
 // values makes the second shape. A value may be in scratch, which belongs to its worker.
-func values(of func(rec *stages.Record, scratch *[]byte) []byte) func(rows.Room) rows.Formatter {
+func values(of func(rec *record.Record, scratch *[]byte) []byte) func(rows.Room) rows.Formatter {
 	return func(room rows.Room) rows.Formatter {
 		l := &walk{room: room}
 		l.each = l.record
 		var scratch []byte
-		l.one = func(rec stages.Record) error {
+		l.one = func(rec record.Record) error {
 			v := of(&rec, &scratch)
 			if err := l.need(binary.MaxVarintLen32 + len(v)); err != nil {
 				return err
@@ -104,7 +104,7 @@ func values(of func(rec *stages.Record, scratch *[]byte) []byte) func(rows.Room)
 	}
 }
 
-func payloads(rec *stages.Record, scratch *[]byte) []byte {
+func payloads(rec *record.Record, scratch *[]byte) []byte {
 	if !rec.Sealed {
 		return rec.Payload
 	}
@@ -112,7 +112,7 @@ func payloads(rec *stages.Record, scratch *[]byte) []byte {
 	return *scratch
 }
 
-func txIDs(rec *stages.Record, _ *[]byte) []byte { return rec.TxID }
+func txIDs(rec *record.Record, _ *[]byte) []byte { return rec.TxID }
 
 // errShape is a bug between the two sides of a stream.
 var errShape = errors.New("parquet: a piece of records cannot be read")
@@ -130,7 +130,7 @@ func value(text []byte) (v, rest []byte, err error) {
 func (s *stream) value() (v []byte, err error) {
 	if err := s.more(); err != nil {
 		if errors.Is(err, io.EOF) {
-			err = fmt.Errorf("a record was read at one time and not at another: %w", stages.ErrDamaged)
+			err = fmt.Errorf("a record was read at one time and not at another: %w", record.ErrDamaged)
 		}
 		return nil, err
 	}
@@ -143,7 +143,7 @@ type id struct {
 	at      int // place of its append in the window
 	nth     int // place in its append
 	left    int // records of the append that come after it
-	ts      stages.Micros
+	ts      record.Micros
 	offset  int64
 	txID    []byte // valid until the next one is read
 	payload int    // bytes
@@ -179,7 +179,7 @@ func (r *idReader) next() error {
 		}
 		r.last.at++
 		r.last.nth = 0
-		r.last.ts = stages.Micros(binary.LittleEndian.Uint64(p))
+		r.last.ts = record.Micros(binary.LittleEndian.Uint64(p))
 		r.last.offset = int64(binary.LittleEndian.Uint64(p[8:]))
 		r.last.left = int(binary.LittleEndian.Uint32(p[16:])) - 1
 		p = p[headBytes:]

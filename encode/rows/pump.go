@@ -5,7 +5,7 @@ import (
 	"io"
 	"sync"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 const (
@@ -13,7 +13,7 @@ const (
 	BufferBytes = 5 << 18
 	// runTarget is how many bytes the rows of a run should take when they are formatted: few enough that hardly any run needs a second buffer.
 	runTarget = 1 << 20
-	// lineBytes is about what a record takes in a line besides its weight (stages.RecordWeight): names of members, stamp and offset. It is an
+	// lineBytes is about what a record takes in a line besides its weight (record.RecordWeight): names of members, stamp and offset. It is an
 	// estimate that decides where runs end, and limits nothing.
 	lineBytes = 40
 )
@@ -30,7 +30,7 @@ type Room func(dst []byte, n int) ([]byte, error)
 // the records that the header names. Before each record it asks Room for what the record takes at most, and appends no more than that. h is valid
 // until Append returns.
 type Formatter interface {
-	Append(dst []byte, name string, h *stages.Header, body stages.Body) ([]byte, error)
+	Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error)
 }
 
 // Pump reads, formats and writes all rows to w, in order. The bytes that w sees do not depend on Readers.
@@ -67,7 +67,7 @@ func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(Room) Form
 }
 
 type run struct {
-	appends     []stages.Append
+	appends     []record.Append
 	first, last sequence   // its ends, as far as it is formatted
 	seen        byte       // what touch read, so that the compiler keeps the loads
 	pieces      chan piece // its formatted rows, in order
@@ -130,7 +130,7 @@ func (p *pump) drive(ctx context.Context, w io.Writer, ahead int) error {
 }
 
 // next returns how many of the appends make the next run: at least one.
-func (p *pump) next(appends []stages.Append) int {
+func (p *pump) next(appends []record.Append) int {
 	var length int64
 	for i := range appends {
 		if length += int64(appends[i].Len); length > p.cut && i > 0 {

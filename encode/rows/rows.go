@@ -9,16 +9,17 @@ import (
 	"errors"
 	"fmt"
 
+	"queen/internal/record"
 	"queen/stages"
 )
 
 // Rows is the content of one object: its appends, in the order of the object, and how to get their bodies.
 type Rows struct {
 	// Appends are the listing's, sorted by (partition name bytes, stamp, offset); an encoder refuses anything else.
-	Appends []stages.Append
-	List    *stages.Listing // its Parts are sorted by name
-	// Read calls into once for each append in the order given, as stages.Log.Bodies does. It is called by several goroutines.
-	Read func(ctx context.Context, appends []stages.Append, into func(i int, body stages.Body) error) error
+	Appends []record.Append
+	List    *record.Listing // its Parts are sorted by name
+	// Read calls into once for each append in the order given, as sinkapi.Log.Bodies does. It is called by several goroutines.
+	Read func(ctx context.Context, appends []record.Append, into func(i int, body record.Body) error) error
 	// Readers is how many reads of bodies are in flight, at least 1. It never shapes bytes.
 	Readers int
 	// Queue and Tenant are their names, for a format that has a place for them.
@@ -30,7 +31,7 @@ type Row struct {
 	Partition string
 	Offset    int64
 	TxID      string
-	TS        stages.Micros
+	TS        record.Micros
 	Payload   []byte
 }
 
@@ -41,7 +42,7 @@ var ErrOrder = errors.New("appends out of order")
 // manifest says of them. It touches no body. Stamps and offsets are compared as the frames are read (see sequence).
 func (r Rows) Check() (stages.Stats, error) {
 	s := stages.Stats{Records: r.List.Records, MinTS: r.List.MinTS, MaxTS: r.List.MaxTS}
-	var prev stages.Append
+	var prev record.Append
 	for i, a := range r.Appends {
 		if int64(a.Part) >= int64(len(r.List.Parts)) {
 			return stages.Stats{}, fmt.Errorf("append %d is of partition %d of a listing of %d", i, a.Part, len(r.List.Parts))
@@ -70,13 +71,13 @@ func (r Rows) Check() (stages.Stats, error) {
 type sequence struct {
 	any       bool
 	name      string
-	partition stages.PartitionID
-	ts        stages.Micros
+	partition record.PartitionID
+	ts        record.Micros
 	base, end int64
 }
 
 // next checks the header of the next append; name is that of its partition.
-func (s *sequence) next(name string, h *stages.Header) error {
+func (s *sequence) next(name string, h *record.Header) error {
 	here := sequence{true, name, h.Partition, h.TS, h.Base, h.Base + int64(h.Count)}
 	return s.follow(here, here)
 }
@@ -90,7 +91,7 @@ func (s *sequence) follow(first, last sequence) error {
 		}
 		if !fits {
 			return fmt.Errorf("partition %q: the append of stamp %d and offset %d stands behind that of %d and %d: %w: %w",
-				first.name, first.ts, first.base, s.ts, s.base, ErrOrder, stages.ErrDamaged)
+				first.name, first.ts, first.base, s.ts, s.base, ErrOrder, record.ErrDamaged)
 		}
 	}
 	*s = last

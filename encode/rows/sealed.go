@@ -2,13 +2,13 @@ package rows
 
 import (
 	"queen/internal/jsontext"
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // A payload that nobody could open is a JSON string of the stored bytes in every format, with U+FFFD for what is not UTF-8 (contract S9).
 
 // PayloadLen returns how many bytes of text a record's payload takes in an object, before any changes that a format has to make; 0 = there is none.
-func PayloadLen(rec *stages.Record) int {
+func PayloadLen(rec *record.Record) int {
 	if rec.Sealed {
 		return jsontext.LossyLen(rec.Payload)
 	}
@@ -16,6 +16,6 @@ func PayloadLen(rec *stages.Record) int {
 }
 
 // AppendSealed appends the text of a payload that nobody could open.
-func AppendSealed(dst []byte, rec *stages.Record) []byte {
+func AppendSealed(dst []byte, rec *record.Record) []byte {
 	return jsontext.AppendLossy(dst, rec.Payload)
 }

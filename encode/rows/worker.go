@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"queen/internal/record"
 	"queen/stages"
 )
 
@@ -32,7 +33,7 @@ func (k *worker) work(ctx context.Context) {
 const touchNames = 32
 
 // touch loads a byte of the names of the next appends.
-func (t *run) touch(parts []stages.Part, i int) {
+func (t *run) touch(parts []record.Part, i int) {
 	for _, a := range t.appends[i:min(i+touchNames, len(t.appends))] {
 		if name := parts[a.Part].Name; name != "" {
 			t.seen ^= name[0]
@@ -45,11 +46,11 @@ func (k *worker) format(ctx context.Context) error {
 	t := k.t
 	next := 0
 	out := k.spare[:0]
-	var h stages.Header // one for all appends, since it is passed by address
+	var h record.Header // one for all appends, since it is passed by address
 	var at sequence
-	err := k.p.rows.Read(ctx, t.appends, func(i int, body stages.Body) error {
+	err := k.p.rows.Read(ctx, t.appends, func(i int, body record.Body) error {
 		if i != next || i >= len(t.appends) {
-			return fmt.Errorf("read appends: got append %d of %d, expected %d: %w", i, len(t.appends), next, stages.ErrDamaged)
+			return fmt.Errorf("read appends: got append %d of %d, expected %d: %w", i, len(t.appends), next, record.ErrDamaged)
 		}
 		if i%touchNames == 0 {
 			t.touch(k.p.rows.List.Parts, i)
@@ -57,7 +58,7 @@ func (k *worker) format(ctx context.Context) error {
 		part := &k.p.rows.List.Parts[t.appends[i].Part]
 		h = body.Header()
 		if h.Partition != part.ID || h.Count < 1 {
-			return fmt.Errorf("read append %d of partition %d (%q): got %d records of partition %d: %w", i, part.ID, part.Name, h.Count, h.Partition, stages.ErrDamaged)
+			return fmt.Errorf("read append %d of partition %d (%q): got %d records of partition %d: %w", i, part.ID, part.Name, h.Count, h.Partition, record.ErrDamaged)
 		}
 		if err := at.next(part.Name, &h); err != nil {
 			return err
@@ -71,7 +72,7 @@ func (k *worker) format(ctx context.Context) error {
 		return err
 	})
 	if err == nil && next != len(t.appends) {
-		err = fmt.Errorf("read appends: got %d of %d: %w", next, len(t.appends), stages.ErrDamaged)
+		err = fmt.Errorf("read appends: got %d of %d: %w", next, len(t.appends), record.ErrDamaged)
 	}
 	if err != nil {
 		return err

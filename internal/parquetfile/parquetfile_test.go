@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"queen/encode"
-	"queen/encode/rowstest"
 	"queen/internal/parquetfile"
-	"queen/stages"
+	"queen/internal/record"
+	"queen/internal/testutil/rowstest"
 )
 
 // object returns a file with appends of one record each, from the sorted partitions.
@@ -24,16 +24,16 @@ func object(t testing.TB, codec string, names []string, payloads ...string) []by
 	if err != nil {
 		t.Fatal(err)
 	}
-	var list stages.Listing
+	var list record.Listing
 	var bodies []rowstest.Append
 	for i, name := range names {
-		list.Parts = append(list.Parts, stages.Part{ID: stages.PartitionID(i + 1), Name: name})
-		b := rowstest.Append{H: stages.Header{TS: stages.Micros(1000 + i), Partition: stages.PartitionID(i + 1), Base: int64(i), Count: int32(len(payloads))}}
+		list.Parts = append(list.Parts, record.Part{ID: record.PartitionID(i + 1), Name: name})
+		b := rowstest.Append{H: record.Header{TS: record.Micros(1000 + i), Partition: record.PartitionID(i + 1), Base: int64(i), Count: int32(len(payloads))}}
 		for j, p := range payloads {
-			b.All = append(b.All, stages.Record{Offset: int64(i + j), TxID: fmt.Appendf(nil, "tx-%d", j), Payload: []byte(p)})
+			b.All = append(b.All, record.Record{Offset: int64(i + j), TxID: fmt.Appendf(nil, "tx-%d", j), Payload: []byte(p)})
 		}
 		bodies = append(bodies, b)
-		list.Appends = append(list.Appends, stages.Append{Part: uint32(i), Off: uint32(i), Len: 100})
+		list.Appends = append(list.Appends, record.Append{Part: uint32(i), Off: uint32(i), Len: 100})
 		list.Records += int64(len(payloads))
 	}
 	var out bytes.Buffer

@@ -12,7 +12,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 
-	"queen/stages"
+	"queen/internal/record"
 )
 
 // Row is one record. Payload is nil when the cell is NULL: no payload was sent; it is valid until the next row is read.
@@ -20,7 +20,7 @@ type Row struct {
 	Partition string
 	Offset    int64
 	TxID      string
-	TS        stages.Micros
+	TS        record.Micros
 	Payload   []byte
 }
 
@@ -94,7 +94,7 @@ func (r *reader) next() (row Row, err error) {
 	if string(name) != r.name { // otherwise the old string is reused
 		r.name = string(name)
 	}
-	row.Partition, row.TxID, row.TS = r.name, string(tx), stages.Micros(ts)
+	row.Partition, row.TxID, row.TS = r.name, string(tx), record.Micros(ts)
 	if there {
 		row.Payload = payload
 	}

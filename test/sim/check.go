@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"queen/lake"
-	"queen/stages"
+	"queen/internal/lake"
+	"queen/internal/record"
 )
 
 // bucketLake is the bucket as an audit reads it.
@@ -197,10 +197,10 @@ func (w *world) checkHistory() {
 // checkStamps: pushes follow each other on one clock, so no two have the same stamp, and in a partition stamps rise with offsets.
 func (w *world) checkStamps() {
 	l := w.node[0].runs()
-	pushes := map[stages.Micros]string{}
+	pushes := map[record.Micros]string{}
 	for _, queue := range queueNames() {
 		for c := range clients {
-			last, of := stages.Beginning, ""
+			last, of := record.Beginning, ""
 			for _, row := range l.read(w, queue, fmt.Sprintf("c%d", c)) {
 				push := row.TxID[:strings.LastIndex(row.TxID, "-")] // client and number
 				if was, ok := pushes[row.TS]; ok && was != push {

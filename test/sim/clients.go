@@ -37,8 +37,8 @@ func newHistory(w *world) *history {
 	return &history{w: w, acked: map[string][]string{}, total: map[string]int{}}
 }
 
-// record is one message of a push.
-type record struct {
+// pushedRecord is one message of a push.
+type pushedRecord struct {
 	Queue         string          `json:"queue"`
 	Partition     string          `json:"partition"`
 	TransactionID string          `json:"transactionId"`
@@ -90,7 +90,7 @@ func (h *history) goodbye() {
 }
 
 // finish repeats the last batch after all faults have ended, because it must be known whether it was stored.
-func (h *history) finish(batch []record) {
+func (h *history) finish(batch []pushedRecord) {
 	for range 600 {
 		if h.push(batch) {
 			return
@@ -100,18 +100,18 @@ func (h *history) finish(batch []record) {
 	h.w.fail("a batch of client %s is not taken in ten minutes of peace", batch[0].TransactionID)
 }
 
-func (h *history) batch(id, n int) []record {
+func (h *history) batch(id, n int) []pushedRecord {
 	size := 1 + h.w.pick(6)
-	var out []record
+	var out []pushedRecord
 	for i := range size {
 		text := fmt.Sprintf(`{"client":%d,"n":%d,"i":%d,"pad":"%0*d"}`, id, n, i, 20+h.w.pick(200), n)
-		out = append(out, record{Queue: fmt.Sprint("q", n%queues), Partition: fmt.Sprintf("c%d", id), TransactionID: fmt.Sprintf("c%d-%d-%d", id, n, i), Payload: json.RawMessage(text)})
+		out = append(out, pushedRecord{Queue: fmt.Sprint("q", n%queues), Partition: fmt.Sprintf("c%d", id), TransactionID: fmt.Sprintf("c%d-%d-%d", id, n, i), Payload: json.RawMessage(text)})
 	}
 	return out
 }
 
 // push sends a batch to some node. After false, it may have been stored or not.
-func (h *history) push(batch []record) bool {
+func (h *history) push(batch []pushedRecord) bool {
 	l := h.w.node[h.w.pick(nodes)].runs()
 	if l == nil || !l.ready.Load() {
 		return false

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"queen/broker/raftnode"
-	"queen/internal/fakes3"
+	"queen/internal/testutil/fakes3"
 )
 
 // fault is one kind of thing that goes wrong, for a while or at once.

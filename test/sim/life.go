@@ -19,9 +19,10 @@ import (
 	"queen/broker/api"
 	"queen/broker/peer"
 	"queen/broker/raftnode"
-	"queen/config"
-	"queen/internal/crashwal"
-	"queen/sink"
+	"queen/internal/config"
+	"queen/internal/record"
+	"queen/internal/sink"
+	"queen/internal/testutil/crashwal"
 	"queen/stages"
 )
 
@@ -156,8 +157,8 @@ func (l *life) mirror(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	s, err := sink.New(sink.Options{Config: settings(l.m.id), Log: l.broker.Log(stages.DefaultTenant), KV: rows{l.broker.KV(stages.DefaultTenant), l},
-		Applied: l.broker.Applied(stages.DefaultTenant), Queues: l.broker.Queues(stages.DefaultTenant, "default"), Now: stages.Now(time.Now), Logger: zerolog.Nop(),
+	s, err := sink.New(sink.Options{Config: settings(l.m.id), Log: l.broker.Log(record.DefaultTenant), KV: rows{l.broker.KV(record.DefaultTenant), l},
+		Applied: l.broker.Applied(record.DefaultTenant), Queues: l.broker.Queues(record.DefaultTenant, "default"), Now: stages.Now(time.Now), Logger: zerolog.Nop(),
 		Dial: l.dial})
 	if err != nil {
 		l.m.w.fail("node %d: sink: %v", l.m.id, err)
@@ -173,7 +174,7 @@ func (l *life) mirror(ctx context.Context) {
 }
 
 func settings(id int) *config.Sink {
-	return &config.Sink{Tenant: stages.DefaultTenant, Name: "default", All: true, Endpoint: "http://fakes3.test", Region: "us-east-1",
+	return &config.Sink{Tenant: record.DefaultTenant, Name: "default", All: true, Endpoint: "http://fakes3.test", Region: "us-east-1",
 		Bucket: "lake", Prefix: "queen", AccessKey: "key", SecretKey: secret, PathStyle: true, Format: "jsonl", Compression: "zstd",
 		Layout: "merged", Align: "hour", Start: "earliest", TargetBytes: 64 << 10, MaxWindow: 5 * time.Second, MemoryBytes: 32 << 20,
 		FetchConcurrency: 2, DiscoveryInterval: 200 * time.Millisecond, SafeGuard: 200 * time.Millisecond, LeaseTTL: 3 * time.Second,

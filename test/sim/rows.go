@@ -10,22 +10,22 @@ import (
 	"sync"
 	"time"
 
-	"queen/stages"
+	"queen/internal/sinkapi"
 )
 
 // rows is the KV of one node's sink. Now and then a batch is delayed before it is sent, for longer than the TTL of a lease, as if its process stood
 // still. Or the batch is lost, or its answer. All writes are recorded.
 type rows struct {
-	stages.KV
+	sinkapi.KV
 	l *life
 }
 
-func (r rows) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *stages.Lost, error) {
+func (r rows) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
 	w := r.l.m.w
 	odds := w.pick(120)
 	if odds < 3 {
 		w.count("KV batch lost")
-		return nil, nil, fmt.Errorf("the batch was lost: %w", stages.ErrUnclear)
+		return nil, nil, fmt.Errorf("the batch was lost: %w", sinkapi.ErrUnclear)
 	}
 	if odds < 5 {
 		w.count("KV batch held up")
@@ -42,7 +42,7 @@ func (r rows) Batch(ctx context.Context, ops []stages.Op) ([]stages.Result, *sta
 	}
 	if err == nil && odds < 8 && odds >= 5 {
 		w.count("KV answer lost")
-		return nil, nil, fmt.Errorf("the answer was lost: %w", stages.ErrUnclear)
+		return nil, nil, fmt.Errorf("the answer was lost: %w", sinkapi.ErrUnclear)
 	}
 	return results, lost, err
 }
@@ -97,11 +97,11 @@ type leaseWrite struct {
 }
 
 // note records what a batch wrote.
-func (o *owners) note(w *world, id int, ops []stages.Op, results []stages.Result) {
+func (o *owners) note(w *world, id int, ops []sinkapi.Op, results []sinkapi.Result) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i, op := range ops {
-		if op.Kind != stages.OpPut && op.Kind != stages.OpPutIfAbsent || !results[i].Applied {
+		if op.Kind != sinkapi.OpPut && op.Kind != sinkapi.OpPutIfAbsent || !results[i].Applied {
 			continue
 		}
 		base, name := op.Key[:strings.LastIndex(op.Key, ":")+1], op.Key[strings.LastIndex(op.Key, ":")+1:]

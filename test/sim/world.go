@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"queen/broker/peer"
-	"queen/internal/crashdisk"
-	"queen/internal/crashwal"
-	"queen/internal/fakes3"
-	"queen/internal/pipenet"
+	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/crashwal"
+	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/pipenet"
 )
 
 const nodes = 3

@@ -1,0 +1,220 @@
+version: "2"
+
+run:
+  relative-path-mode: cfg
+
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
+
+formatters:
+  enable: [gofmt]
+
+linters:
+  default: none
+  enable: [depguard, errcheck, errorlint, forbidigo, govet, ineffassign, lll, revive, staticcheck, unused]
+
+  exclusions:
+    presets: [std-error-handling] # unchecked Close, Flush, os.Remove and printing
+    rules:
+      - path: ^(cmd|bench|test)/|_test\.go$
+        linters: [forbidigo]
+      # Tests compare errors by identity to check that they are passed on unchanged.
+      - path: _test\.go$
+        linters: [errorlint]
+        text: comparing with
+      # Fixtures in raw strings cannot be wrapped.
+      - path: _test\.go$
+        linters: [lll]
+        source: "`"
+
+  settings:
+    lll:
+      line-length: 120
+      tab-width: 4
+
+    errcheck:
+      exclude-functions:
+        - (net/http.ResponseWriter).Write
+
+    forbidigo:
+      forbid:
+        - {pattern: '^time\.(Now|Since)$', msg: the clock is injected}
+        - {pattern: '^(fmt|log)\.Print', msg: use the logger}
+        - {pattern: '^(os\.Exit|log\.Fatal)', msg: return an error}
+
+    revive:
+      rules:
+        - name: blank-imports
+        - name: context-keys-type
+        - name: dot-imports
+        - name: error-naming
+        - name: error-return
+        - name: errorf
+        - name: exported
+          arguments: [disable-stuttering-check]
+        - name: indent-error-flow
+        - name: package-comments
+        - name: range
+        - name: receiver-naming
+        - name: redefines-builtin-id
+        - name: superfluous-else
+        - name: unreachable-code
+        - name: var-naming
+
+    depguard:
+      rules:
+        base:
+          list-mode: lax
+          files:
+            - "${base-path}/stages/**"
+            - "${base-path}/internal/config/**"
+            - "${base-path}/internal/record/**"
+            - "${base-path}/internal/sinkapi/**"
+            - "!$test"
+          allow: [queen/internal/record, queen/internal/sinkapi, queen/internal/secret]
+          deny:
+            - {pkg: queen/, desc: "shared types depend on nothing else"}
+        source-and-window:
+          list-mode: lax
+          files: ["${base-path}/source/**", "${base-path}/window/**", "!$test"]
+          allow: [queen/stages, queen/internal/record, queen/internal/sinkapi]
+          deny:
+            - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
+        encode:
+          list-mode: lax
+          files: ["${base-path}/encode/**", "!$test"]
+          allow:
+            - queen/stages
+            - queen/internal/record
+            - queen/internal/sinkapi
+            - queen/encode
+            - queen/internal/jsontext
+            - queen/internal/pagecodec
+          deny:
+            - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
+        upload:
+          list-mode: lax
+          files: ["${base-path}/upload/**", "!$test"]
+          allow:
+            - queen/stages
+            - queen/internal/record
+            - queen/internal/sinkapi
+            - queen/upload
+            - queen/internal/jsontext
+            - queen/internal/retry
+            - queen/internal/secret
+          deny:
+            - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
+        commit:
+          list-mode: lax
+          files: ["${base-path}/commit/**", "!$test"]
+          allow: [queen/stages, queen/internal/record, queen/internal/sinkapi, queen/internal/retry]
+          deny:
+            - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
+        broker:
+          list-mode: lax
+          files: ["${base-path}/broker/**", "!$test"]
+          allow:
+            - queen/broker
+            - queen/internal/record
+            - queen/internal/sinkapi
+            - queen/internal/durable
+            - queen/internal/exposition
+            - queen/internal/jsontext
+            - queen/internal/retry
+            - queen/internal/secret
+          deny:
+            - {pkg: queen/, desc: "the broker knows the sink only through internal/sinkapi"}
+        sink:
+          list-mode: lax
+          files: ["${base-path}/internal/sink/**", "!$test"]
+          deny:
+            - {pkg: queen/broker, desc: "the sink is independent of the broker and of the audit"}
+            - {pkg: queen/internal/lake, desc: "the sink is independent of the broker and of the audit"}
+        lake:
+          list-mode: lax
+          files: ["${base-path}/internal/lake/**", "!$test"]
+          allow: [queen/internal/record, queen/internal/parquetfile, queen/upload/s3client]
+          deny:
+            - {pkg: queen/, desc: "an audit that shares the writer's code shares its bugs"}
+        utilities:
+          list-mode: lax
+          files:
+            - "${base-path}/internal/**"
+            - "!${base-path}/internal/config/**"
+            - "!${base-path}/internal/lake/**"
+            - "!${base-path}/internal/node/**"
+            - "!${base-path}/internal/sink/**"
+            - "!${base-path}/internal/testutil/**"
+            - "!$test"
+          allow: [queen/internal/record, queen/internal/pagecodec]
+          deny:
+            - {pkg: queen/, desc: "utilities do not import their users"}
+        node:
+          list-mode: lax
+          files:
+            - "$all"
+            - "!${base-path}/cmd/**"
+            - "!${base-path}/bench/**"
+            - "!${base-path}/test/**"
+            - "!${base-path}/internal/node/**"
+          deny:
+            - {pkg: queen/internal/node, desc: "only programs start a node"}
+        testutil:
+          list-mode: lax
+          files:
+            - "$all"
+            - "!${base-path}/bench/**"
+            - "!${base-path}/test/**"
+            - "!${base-path}/internal/testutil/**"
+            - "!$test"
+          deny:
+            - {pkg: queen/internal/testutil, desc: "test helpers stay out of the binary"}
+        aws:
+          list-mode: lax
+          files: ["$all", "!${base-path}/upload/s3client/**", "!${base-path}/internal/testutil/fakes3/**"]
+          deny:
+            - {pkg: github.com/aws, desc: "use upload/s3client"}
+        raft:
+          list-mode: lax
+          files:
+            - "$all"
+            - "!${base-path}/broker/raftnode/**"
+            - "!${base-path}/broker/raftlog/**"
+            - "!${base-path}/internal/testutil/crashwal/**"
+          deny:
+            - {pkg: github.com/hashicorp/raft, desc: "use broker/raftnode"}
+        pebble:
+          list-mode: lax
+          files: ["$all", "!${base-path}/broker/state/**"]
+          allow: [github.com/cockroachdb/pebble/v2/vfs]
+          deny:
+            - {pkg: github.com/cockroachdb/pebble, desc: "use broker/state"}
+        go-streams:
+          list-mode: lax
+          files: ["$all", "!${base-path}/stages/**", "!${base-path}/internal/sink/**"]
+          deny:
+            - {pkg: github.com/reugn/go-streams, desc: "use the typed wrappers in stages"}
+        compress:
+          list-mode: lax
+          files:
+            - "$all"
+            - "!${base-path}/encode/**"
+            - "!${base-path}/internal/lake/**"
+            - "!${base-path}/internal/pagecodec/**"
+            - "!${base-path}/internal/testutil/**"
+            - "!${base-path}/cmd/demo/**"
+            - "!${base-path}/test/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/klauspost/compress, desc: "the codec determines object bytes; use encode/codec"}
+        arrow:
+          list-mode: lax
+          files:
+            - "$all"
+            - "!${base-path}/encode/parquet/**"
+            - "!${base-path}/internal/parquetfile/**"
+            - "!${base-path}/internal/pagecodec/**"
+          deny:
+            - {pkg: github.com/apache/arrow-go, desc: "use encode/parquet or internal/parquetfile"}

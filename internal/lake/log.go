@@ -1,0 +1,293 @@
+package lake
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"queen/internal/record"
+)
+
+// Log is the broker's log as an audit reads it.
+type Log interface {
+	// Partitions returns the names of all partitions of a queue; known is false when the broker has no such queue. The error
+	// wraps ErrNoPartitions where the broker cannot list them.
+	Partitions(ctx context.Context, queue string) (names []string, known bool, err error)
+	// Safe returns up to when the broker has applied its log: records stamped at or before it can be read. If the broker does not tell, it is the
+	// largest stamp.
+	Safe(ctx context.Context, queue string) (record.Micros, error)
+	// Born returns when the queue was created, on the clock of the stamps: earlier stamps belong to a deleted queue of that name. It is
+	// record.Beginning when there is no such queue, or the broker does not tell.
+	Born(ctx context.Context, queue string) (record.Micros, error)
+	// Fetch returns records from offset on, about `most` bytes of them and at least one, and the bounds of what the log has: low <= offset < high can
+	// be read.
+	Fetch(ctx context.Context, queue, partition string, offset, most int64) (rows []Row, low, high int64, err error)
+}
+
+// ErrNoPartitions says that a broker has no route that lists the partitions of a queue. Partitions that the lake has are compared all the same; one
+// that never reached the lake goes unnoticed.
+var ErrNoPartitions = errors.New("the broker does not list partitions")
+
+// errLog wraps every failure to read the log, so that it is not taken for a fault of the lake.
+var errLog = errors.New("read the broker's log")
+
+// HTTPLog reads the log of a broker over its API (the reads by offset). It sees the default tenant.
+type HTTPLog struct {
+	URL    string // as in http://localhost:6632
+	Client *http.Client
+}
+
+var _ Log = HTTPLog{}
+
+const changedPath = "/api/v1/partitions/changed"
+
+// Partitions implements Log.
+func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]string, bool, error) {
+	var names []string
+	for after := ""; ; {
+		var answer struct {
+			Entries []struct {
+				Error      string
+				Partitions []struct{ Name string }
+				Next       *string
+			}
+		}
+		entry := map[string]any{"queue": queue, "limit": 1000}
+		if after != "" {
+			entry["after"] = after
+		}
+		if err := l.post(ctx, changedPath, entry, func(d *json.Decoder) error { return d.Decode(&answer) }); err != nil {
+			return nil, false, err
+		}
+		if len(answer.Entries) != 1 {
+			return nil, false, fmt.Errorf("%w: %d entries in the answer for one", errLog, len(answer.Entries))
+		}
+		e := answer.Entries[0]
+		if e.Error == "UNKNOWN_TOPIC_OR_PARTITION" {
+			return nil, false, nil
+		}
+		if e.Error != "" {
+			return nil, false, fmt.Errorf("%w: %s", errLog, e.Error)
+		}
+		for _, p := range e.Partitions {
+			names = append(names, p.Name)
+		}
+		if e.Next == nil || *e.Next == "" {
+			return names, true, nil
+		}
+		after = *e.Next
+	}
+}
+
+// Safe implements Log.
+func (l HTTPLog) Safe(ctx context.Context, queue string) (record.Micros, error) {
+	var answer struct{ SafeTime string }
+	err := l.post(ctx, changedPath, map[string]any{"queue": queue, "limit": 1}, func(d *json.Decoder) error { return d.Decode(&answer) })
+	if errors.Is(err, ErrNoPartitions) || err == nil && answer.SafeTime == "" {
+		return math.MaxInt64, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	at, err := parseISO(answer.SafeTime)
+	if err != nil {
+		return 0, fmt.Errorf("%w: %s: %w", errLog, changedPath, err)
+	}
+	return at, nil
+}
+
+// Born implements Log.
+func (l HTTPLog) Born(ctx context.Context, queue string) (record.Micros, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(l.URL, "/")+"/api/v1/resources/queues/"+url.PathEscape(queue), nil)
+	if err != nil {
+		return 0, fmt.Errorf("%w: %w", errLog, err)
+	}
+	resp, err := l.Client.Do(req)
+	if err != nil {
+		return 0, fmt.Errorf("%w: %w", errLog, err)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound {
+		return record.Beginning, nil
+	}
+	if resp.StatusCode != http.StatusOK {
+		return 0, refusal(req.URL.Path, resp)
+	}
+	at, err := born(json.NewDecoder(resp.Body))
+	if err != nil {
+		return 0, fmt.Errorf("%w: %s: %w", errLog, req.URL.Path, err)
+	}
+	return at, nil
+}
+
+// born reads the answer up to the time when the queue was created. It does not wait for the partitions, which come after that.
+func born(d *json.Decoder) (record.Micros, error) {
+	if err := delim(d, '{'); err != nil {
+		return 0, err
+	}
+	for d.More() {
+		name, err := d.Token()
+		if err != nil {
+			return 0, err
+		}
+		var value json.RawMessage
+		if name != "createdAt" {
+			if err := d.Decode(&value); err != nil {
+				return 0, err
+			}
+			continue
+		}
+		var text string
+		if err := d.Decode(&text); err != nil {
+			return 0, err
+		}
+		return parseISO(text)
+	}
+	return record.Beginning, nil
+}
+
+// refusal is the error for an answer other than 200.
+func refusal(path string, resp *http.Response) error {
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 300))
+	return fmt.Errorf("%w: %s answered %s: %s", errLog, path, resp.Status, text)
+}
+
+// fetched is the one entry of an answer to a fetch.
+type fetched struct {
+	entries   int
+	fault     string
+	low, high int64
+	rows      []Row
+}
+
+// Fetch implements Log.
+func (l HTTPLog) Fetch(ctx context.Context, queue, partition string, offset, most int64) ([]Row, int64, int64, error) {
+	var e fetched
+	entry := map[string]any{"queue": queue, "partition": partition, "offset": offset, "maxBytes": most}
+	if err := l.post(ctx, "/api/v1/fetch", entry, e.read); err != nil {
+		return nil, 0, 0, err
+	}
+	if e.entries != 1 {
+		return nil, 0, 0, fmt.Errorf("%w: %d entries in the answer for one", errLog, e.entries)
+	}
+	if e.fault != "" && e.fault != "OFFSET_OUT_OF_RANGE" {
+		return nil, 0, 0, fmt.Errorf("%w: %s of %s: %s", errLog, partition, queue, e.fault)
+	}
+	for i := range e.rows {
+		e.rows[i].Partition = partition
+	}
+	return e.rows, e.low, e.high, nil
+}
+
+// read reads an answer member by member: a payload may be as deeply nested as encoding/json allows, and would be too deep inside of the answer.
+func (e *fetched) read(d *json.Decoder) error {
+	entry := func(name string) error {
+		switch name {
+		case "error":
+			return d.Decode(&e.fault)
+		case "highWatermark":
+			return d.Decode(&e.high)
+		case "logStartOffset":
+			return d.Decode(&e.low)
+		case "records":
+			return elements(d, func() error { return e.record(d) })
+		}
+		return d.Decode(new(json.RawMessage))
+	}
+	return members(d, func(name string) error {
+		if name != "entries" {
+			return d.Decode(new(json.RawMessage))
+		}
+		return elements(d, func() error {
+			e.entries++
+			return members(d, entry)
+		})
+	})
+}
+
+func (e *fetched) record(d *json.Decoder) error {
+	var r Row
+	var ts string
+	err := members(d, func(name string) error {
+		switch name {
+		case "offset":
+			return d.Decode(&r.Offset)
+		case "transactionId":
+			return d.Decode(&r.TxID)
+		case "ts":
+			return d.Decode(&ts)
+		case "payload":
+			return d.Decode((*json.RawMessage)(&r.Payload)) // the producer's own text: never parsed and printed again
+		}
+		return d.Decode(new(json.RawMessage))
+	})
+	if err == nil {
+		r.TS, err = parseISO(ts)
+	}
+	e.rows = append(e.rows, r)
+	return err
+}
+
+// members calls member for each member of the object that comes next, with the decoder before its value.
+func members(d *json.Decoder, member func(name string) error) error {
+	if err := delim(d, '{'); err != nil {
+		return err
+	}
+	for d.More() {
+		name, err := d.Token()
+		if err != nil {
+			return err
+		}
+		if err := member(fmt.Sprint(name)); err != nil {
+			return err
+		}
+	}
+	return delim(d, '}')
+}
+
+// elements calls element for each element of the array that comes next, with the decoder before it.
+func elements(d *json.Decoder, element func() error) error {
+	if err := delim(d, '['); err != nil {
+		return err
+	}
+	for d.More() {
+		if err := element(); err != nil {
+			return err
+		}
+	}
+	return delim(d, ']')
+}
+
+func (l HTTPLog) post(ctx context.Context, path string, entry any, read func(*json.Decoder) error) error {
+	body, err := json.Marshal(map[string]any{"entries": []any{entry}})
+	if err != nil {
+		return fmt.Errorf("%w: %w", errLog, err)
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(l.URL, "/")+path, bytes.NewReader(body))
+	if err != nil {
+		return fmt.Errorf("%w: %w", errLog, err)
+	}
+	req.Header.Set("Content-Type", "application/json")
+	resp, err := l.Client.Do(req)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errLog, err)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound && path == changedPath {
+		return ErrNoPartitions
+	}
+	if resp.StatusCode != http.StatusOK {
+		return refusal(path, resp)
+	}
+	if err := read(json.NewDecoder(resp.Body)); err != nil {
+		return fmt.Errorf("%w: %s: %w", errLog, path, err)
+	}
+	return nil
+}

@@ -1,0 +1,343 @@
+package sink
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"sync"
+	"time"
+
+	"queen/commit"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/committest"
+)
+
+// memory is an in-memory broker. Its log clock is the clock of the test, and it applies every push at once.
+type memory struct {
+	kv *committest.KV
+
+	mu     sync.Mutex
+	clock  record.Micros
+	queues []*memQueue
+	nextID record.QueueID
+	parts  record.PartitionID
+	behind bool                   // this node has not applied the intents yet
+	hidden bool                   // all queues are deleted: their appends are only visible to the listing of an open window
+	broken error                  // error of every read of bodies
+	panics bool                   // reading bodies panics
+	deaf   error                  // error of Moved
+	faults faults                 // at "moved" and "list"
+	looks  int                    // number of calls of Moved
+	stuck  chan struct{}          // reads of bodies wait until it is closed
+	reads  map[record.QueueID]int // number of reads that had to wait, by queue
+	pad    int                    // minimum length of the text field in payloads
+}
+
+type memQueue struct {
+	info    sinkapi.QueueInfo
+	parts   map[string]record.PartitionID
+	names   map[record.PartitionID]string
+	next    map[record.PartitionID]int64
+	appends []memAppend
+	lost    []memLost
+}
+
+// shown returns the queue's info with its present number of partitions.
+func (q *memQueue) shown() sinkapi.QueueInfo {
+	info := q.info
+	info.Partitions = len(q.parts)
+	return info
+}
+
+type memAppend struct {
+	h       record.Header
+	records []record.Record
+}
+
+type memLost struct {
+	r     record.Range
+	first record.Micros
+}
+
+var (
+	_ sinkapi.Log    = (*memory)(nil)
+	_ sinkapi.Queues = (*memory)(nil)
+)
+
+func newMemory() *memory { return &memory{kv: committest.New(time.Now)} }
+
+func (m *memory) Safe() record.Micros {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.safe()
+}
+
+func (m *memory) safe() record.Micros {
+	m.clock = max(m.clock, record.MicrosOf(time.Now()))
+	return m.clock
+}
+
+// leap moves the log clock forward, as a leader does after its wall clock was set. Nothing else in this broker uses that clock.
+func (m *memory) leap(d time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.clock = m.safe().Add(d)
+}
+
+// push puts n records into a partition, in one append.
+func (m *memory) push(queue, partition string, n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.queue(queue)
+	if q == nil {
+		m.nextID++
+		q = &memQueue{info: sinkapi.QueueInfo{ID: m.nextID, Name: queue, Born: m.safe() + 1}, parts: map[string]record.PartitionID{},
+			names: map[record.PartitionID]string{}, next: map[record.PartitionID]int64{}}
+		m.queues = append(m.queues, q)
+	}
+	id, ok := q.parts[partition]
+	if !ok {
+		m.parts++
+		id = m.parts
+		q.parts[partition], q.names[id] = id, partition
+	}
+	m.clock = max(m.safe(), m.clock+1) + 1
+	a := memAppend{h: record.Header{TS: m.clock, Partition: id, Base: q.next[id], Count: int32(n)}}
+	for i := range n {
+		offset := q.next[id] + int64(i)
+		r := record.Record{Offset: offset, TxID: fmt.Appendf(nil, "tx-%d-%d", id, offset),
+			Payload: fmt.Appendf(nil, `{"queue":%q,"n":%d.50,"text":"%0*d"}`, queue, offset, max(32, m.pad), offset)}
+		a.h.Weight += int32(record.RecordWeight(len(r.TxID), len(partition), len(r.Payload)))
+		a.records = append(a.records, r)
+	}
+	q.next[id] += int64(n)
+	q.appends = append(q.appends, a)
+}
+
+// trim removes all stored records of a queue, as retention does when it overtakes the sink.
+func (m *memory) trim(queue string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.queue(queue)
+	for _, a := range q.appends {
+		q.lost = append(q.lost, memLost{record.Range{Partition: q.names[a.h.Partition], From: a.h.Base, To: a.h.Base + int64(a.h.Count) - 1}, a.h.TS})
+	}
+	q.appends = nil
+}
+
+// seal marks a queue as one whose payloads are sealed with a key.
+func (m *memory) seal(queue, key string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.queue(queue).info.Key = key
+}
+
+func (m *memory) drop(queue string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.queues = slices.DeleteFunc(m.queues, func(q *memQueue) bool { return q.info.Name == queue })
+}
+
+func (m *memory) queue(name string) *memQueue {
+	for _, q := range m.queues {
+		if q.info.Name == name {
+			return q
+		}
+	}
+	return nil
+}
+
+func (m *memory) byID(id record.QueueID) *memQueue {
+	for _, q := range m.queues {
+		if q.info.ID == id {
+			return q
+		}
+	}
+	return &memQueue{}
+}
+
+func (m *memory) Find(name string) (sinkapi.QueueInfo, bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if q := m.queue(name); q != nil {
+		return q.shown(), true
+	}
+	return sinkapi.QueueInfo{}, false
+}
+
+func (m *memory) List() (all []sinkapi.QueueInfo) {
+	m.faults.at("list")
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, q := range m.queues {
+		all = append(all, q.shown())
+	}
+	return all
+}
+
+func (m *memory) Moved(_ context.Context, since record.Micros) (moved []record.QueueID, safe record.Micros, err error) {
+	m.faults.at("moved")
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.deaf != nil {
+		return nil, 0, m.deaf
+	}
+	m.looks++
+	safe = m.safe()
+	for _, q := range m.queues {
+		if n := len(q.appends); n > 0 && q.appends[n-1].h.TS >= since {
+			moved = append(moved, q.info.ID)
+		}
+	}
+	return moved, safe, nil
+}
+
+func (m *memory) between(id record.QueueID, from, before record.Micros) []memAppend {
+	q := m.byID(id)
+	at := func(t record.Micros) int {
+		i, _ := slices.BinarySearchFunc(q.appends, t, func(a memAppend, t record.Micros) int { return cmp.Compare(a.h.TS, t) })
+		return i
+	}
+	return slices.Clone(q.appends[at(from):max(at(from), at(before))])
+}
+
+func (m *memory) Headers(_ context.Context, id record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error] {
+	m.mu.Lock()
+	appends := m.between(id, from, before)
+	if m.hidden {
+		appends = nil
+	}
+	m.mu.Unlock()
+	return func(yield func(record.Header, error) bool) {
+		for _, a := range appends {
+			if !yield(a.h, nil) {
+				return
+			}
+		}
+	}
+}
+
+// Positions returns the next offset of each partition at a stamp.
+func (m *memory) Positions(_ context.Context, id record.QueueID, at record.Micros) (out []sinkapi.Position, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.byID(id)
+	next := map[record.PartitionID]int64{}
+	for _, a := range q.appends {
+		if a.h.TS < at {
+			next[a.h.Partition] = a.h.Base + int64(a.h.Count)
+		}
+	}
+	for part, n := range next {
+		out = append(out, sinkapi.Position{Name: q.names[part], Offset: n, ID: [16]byte{15: byte(part)}})
+	}
+	slices.SortFunc(out, func(a, b sinkapi.Position) int { return cmp.Compare(a.Name, b.Name) })
+	return out, nil
+}
+
+func (m *memory) Listing(_ context.Context, id record.QueueID, sink string, k uint64) (record.Listing, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.byID(id)
+	keys := commit.NewKeys(sink, record.Esc(q.info.Name))
+	in, err := sinkapi.ParseIntent(m.kv.Get(keys.Intent()).Value)
+	if err != nil || in.K != k || m.behind {
+		return record.Listing{}, sinkapi.ErrNoIntent
+	}
+	start := record.Beginning
+	if in.From != nil {
+		start = *in.From
+	}
+	if row := m.kv.Get(keys.Committed()); row.Version != 0 {
+		p, err := sinkapi.ParsePointer(row.Value)
+		if err != nil || p.K+1 != k || p.End != start {
+			return record.Listing{}, sinkapi.ErrNoIntent
+		}
+	}
+	l := record.Listing{K: k, Start: start, End: in.End, Queue: id}
+	places := map[record.PartitionID]uint32{}
+	for _, a := range m.between(id, start, in.End) {
+		part, ok := places[a.h.Partition]
+		if !ok {
+			part = uint32(len(l.Parts))
+			places[a.h.Partition] = part
+			l.Parts = append(l.Parts, record.Part{ID: a.h.Partition, Name: q.names[a.h.Partition]})
+		}
+		if len(l.Appends) == 0 {
+			l.MinTS = a.h.TS
+		}
+		l.MaxTS = a.h.TS
+		l.Records += int64(a.h.Count)
+		l.Weight += int64(a.h.Weight)
+		// An append is located by its stamp.
+		l.Appends = append(l.Appends, record.Append{Part: part, Seg: uint32(uint64(a.h.TS) >> 32), Off: uint32(a.h.TS), Len: uint32(a.h.Weight)})
+	}
+	for _, lost := range q.lost {
+		if start <= lost.first && lost.first < in.End {
+			l.Lost = append(l.Lost, lost.r)
+		}
+	}
+	return l, nil
+}
+
+// reading blocks while reads of bodies are stuck, and counts those that had to wait.
+func (m *memory) reading(ctx context.Context, id record.QueueID) error {
+	m.mu.Lock()
+	stuck := m.stuck
+	if stuck != nil {
+		m.reads[id]++
+	}
+	m.mu.Unlock()
+	if stuck == nil {
+		return nil
+	}
+	select {
+	case <-stuck:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (m *memory) Bodies(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+	if err := m.reading(ctx, list.Queue); err != nil {
+		return err
+	}
+	for i, a := range appends {
+		ts := record.Micros(uint64(a.Seg)<<32 | uint64(a.Off))
+		m.mu.Lock()
+		found := m.between(list.Queue, ts, ts+1)
+		err, panics := m.broken, m.panics
+		m.mu.Unlock()
+		if panics {
+			panic("in the log")
+		}
+		if err != nil {
+			return err
+		}
+		if len(found) != 1 {
+			return record.ErrStaleRef
+		}
+		if err := into(i, memBody(found[0])); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+type memBody memAppend
+
+func (b memBody) Header() record.Header { return b.h }
+
+func (b memBody) Records() iter.Seq2[record.Record, error] {
+	return func(yield func(record.Record, error) bool) {
+		for _, r := range b.records {
+			if !yield(r, nil) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,204 @@
+package sink
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/encode/codec"
+	"queen/internal/config"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/fakes3"
+	"queen/upload"
+)
+
+// every sets the number of windows from one checkpoint to the next.
+func every(n int) func(*config.Sink) { return func(c *config.Sink) { c.CheckpointEvery = n } }
+
+// checkpoint returns the checkpoint of a window, or "" if there is none.
+func (w *world) checkpoint(queue string, k uint64) string {
+	w.t.Helper()
+	data, ok := w.s3.Object(upload.CheckpointKey("queen", record.DefaultTenant, queue, k))
+	if !ok {
+		return ""
+	}
+	z, err := codec.List(nil)[0].Reader(bytes.NewReader(data))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer z.Close()
+	text, err := io.ReadAll(z)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return string(text)
+}
+
+// windows pushes one record per window and waits for each window, up to k.
+func (w *world) windows(l *life, k uint64) {
+	w.t.Helper()
+	for l.k("orders") < k {
+		before := l.k("orders")
+		w.mem.push("orders", "p", 1)
+		w.until(10*time.Minute, fmt.Sprint("window ", before+1), func() bool { return l.k("orders") > before })
+	}
+}
+
+func (w *world) age(l *life) string {
+	w.t.Helper()
+	for line := range strings.Lines(metricsText(w.t, l.s)) {
+		if age, ok := strings.CutPrefix(line, `queen_s3_checkpoint_age_windows{queue="orders"} `); ok {
+			return strings.TrimSpace(age)
+		}
+	}
+	return ""
+}
+
+// With CheckpointEvery at 2, windows 2 and 4 have checkpoints. Each gives the end of its window and the positions of all partitions. After a restart
+// the log says that this process has written none yet.
+func TestCheckpoints(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.mem.push("orders", "q", 3)
+		l := w.start(every(2))
+		w.windows(l, 5)
+		pointer, err := sinkapi.ParsePointer(w.mem.kv.Get("s3:default:orders:committed").Value)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if w.age(l) != "1" {
+			t.Errorf("age %s", w.age(l))
+		}
+		l.stop()
+		for k := uint64(1); k <= pointer.K; k++ {
+			text := w.checkpoint("orders", k)
+			if k%2 == 1 {
+				if text != "" {
+					t.Errorf("window %d has a checkpoint", k)
+				}
+				continue
+			}
+			manifest, _ := w.s3.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", k))
+			m, err := upload.ParseManifest(manifest)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var doc struct {
+				K, TEnd   int64
+				Positions [][]any
+			}
+			if err := json.Unmarshal([]byte(text), &doc); err != nil {
+				t.Fatalf("%v: %s", err, text)
+			}
+			if doc.K != int64(k) || doc.TEnd != int64(m.End) || len(doc.Positions) != 2 || fmt.Sprint(doc.Positions[1][:2]) != "[q 3]" || len(doc.Positions[0]) != 3 {
+				t.Errorf("window %d: %s", k, text)
+			}
+		}
+		if n := w.audit("orders"); n < 8 {
+			t.Errorf("%d records", n)
+		}
+		for _, r := range w.s3.Requests() {
+			if strings.Contains(r.Key, "/checkpoint/") && (r.Op != "put" || r.Header.Get("Content-Type") != "application/zstd") {
+				t.Errorf("%s %s as %s", r.Op, r.Key, r.Header.Get("Content-Type"))
+			}
+		}
+		l = w.start(every(2))
+		w.until(time.Minute, "restored", func() bool {
+			return w.logged(`"committed_k":5,"redo":false,"checkpoint_k":"none","positions":0,"message":"queue restored"`) == 1
+		})
+		if w.age(l) != "1" {
+			t.Errorf("age after a restart %s", w.age(l))
+		}
+		l.stop()
+	})
+}
+
+// A checkpoint that the store refuses is tried three times and logged as one warning. Its window stays committed, and the age metric shows the gap.
+func TestCheckpointNotWritten(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.mem.push("orders", "p", 1)
+		w.s3.Script(fakes3.Rule{Key: "0000000002.json.zst", Op: "put", Status: 403, Code: "AccessDenied"})
+		l := w.start(every(2))
+		w.windows(l, 3)
+		puts := 0
+		for _, r := range w.s3.Requests() {
+			if strings.Contains(r.Key, "/checkpoint/") {
+				puts++
+			}
+		}
+		if puts != checkpointAttempts || w.logged(`"message":"checkpoint not written; `) != 1 || w.age(l) != "3" {
+			t.Errorf("%d requests, %d warnings, age %s\n%s", puts, w.logged("checkpoint not written; "), w.age(l), w.logs.String())
+		}
+		if row := l.row("orders"); row["state"] == stateFailed || row["lastError"] != nil {
+			t.Errorf("the queue failed for it: %v", row)
+		}
+		w.windows(l, 4)
+		if w.checkpoint("orders", 4) == "" || w.age(l) != "0" {
+			t.Errorf("the next one: %q, age %s", w.checkpoint("orders", 4), w.age(l))
+		}
+		l.stop()
+		if used := l.s.shared.budget.Used(); used != 0 {
+			t.Errorf("%d bytes are still held", used)
+		}
+		w.audit("orders")
+	})
+}
+
+// A foreign object under the key of a checkpoint does no harm: the sink never reads it, and overwrites it.
+func TestForeignCheckpoint(t *testing.T) {
+	inWorld(t, func(w *world) {
+		for k := range uint64(3) {
+			w.s3.Put(upload.CheckpointKey("queen", record.DefaultTenant, "orders", k), []byte("\x28\xb5\x2f\xfdjunk"))
+		}
+		w.mem.push("orders", "p", 1)
+		l := w.start(every(2))
+		w.windows(l, 3)
+		if text := w.checkpoint("orders", 2); !strings.HasPrefix(text, `{"k":2,`) {
+			t.Errorf("checkpoint %q", text)
+		}
+		for _, r := range w.s3.Requests() {
+			if strings.Contains(r.Key, "/checkpoint/") && r.Op != "put" {
+				t.Errorf("%s of %s", r.Op, r.Key)
+			}
+		}
+		l.stop()
+		w.audit("orders")
+	})
+}
+
+// A redo writes the checkpoint of its window with the same bytes. After a crash between the commit and the checkpoint, there is none.
+func TestCheckpointOfARedo(t *testing.T) {
+	content := map[string]bool{}
+	for _, crash := range []string{"never", "before_commit", "after_commit"} {
+		inWorld(t, func(w *world) {
+			w.mem.push("orders", "p", 2)
+			w.mem.push("orders", "q", 1)
+			l := w.start(func(c *config.Sink) { c.CheckpointEvery, c.CrashAt = 1, crash })
+			if crash != "never" {
+				<-l.ended
+				if w.checkpoint("orders", 1) != "" {
+					t.Errorf("%s: a checkpoint was written before it", crash)
+				}
+				w.mem.push("orders", "p", 5)
+				elapse(time.Minute)
+				l = w.start(every(1))
+			}
+			w.until(time.Minute, "window 1", func() bool { return l.k("orders") >= 1 })
+			l.stop()
+			text := w.checkpoint("orders", 1)
+			if (text == "") != (crash == "after_commit") {
+				t.Errorf("%s: checkpoint %q", crash, text)
+			}
+			if text != "" {
+				content[text] = true
+			}
+		})
+	}
+	if len(content) != 1 {
+		t.Errorf("%d contents: %v", len(content), content)
+	}
+}

@@ -1,0 +1,99 @@
+package sink
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/internal/config"
+	"queen/internal/sinkapi"
+)
+
+const (
+	rightKey = "00112233aabbccdd"
+	otherKey = "ffffffffffffffff"
+)
+
+// failedFor reports whether a queue is failed and not owned here, with an error that contains says.
+func failedFor(l *life, queue, says string) func() bool {
+	return func() bool {
+		row := l.row(queue)
+		return row["state"] == stateFailed && row["ownedHere"] == false && strings.Contains(fmt.Sprint(row["lastError"]), says)
+	}
+}
+
+// C8a, contract B1: only a node with the key mirrors a queue with sealed payloads, and its intent names the key. Another node leaves such a queue
+// alone, even when a window has to be redone, and mirrors the others.
+func TestC8KeyOfAQueue(t *testing.T) {
+	for _, c := range []struct{ key, says string }{{"", "this node has none"}, {otherKey, "this node has another, " + otherKey}} {
+		inWorld(t, func(w *world) {
+			w.mem.push("orders", "p", 3)
+			w.mem.seal("orders", rightKey)
+			w.mem.push("open", "p", 3)
+			queues := func(cfg *config.Sink) { cfg.Queues = []string{"orders", "open"} }
+			w.key = c.key
+			l := w.start(queues)
+			w.until(time.Minute, "left alone", failedFor(l, "orders", "sealed with the encryption key "+rightKey+" and "+c.says))
+			w.until(time.Minute, "the other queue", func() bool { return l.k("open") == 1 })
+			elapse(10 * time.Minute)
+			if w.mem.kv.Get("s3:default:orders:intent").Version != 0 || w.mem.kv.Get("s3:default:orders:lease").Version != 0 {
+				t.Error("a row was written")
+			}
+			l.stop()
+
+			w.key = rightKey
+			l = w.start(func(cfg *config.Sink) { queues(cfg); cfg.CrashAt = "before_commit" })
+			<-l.ended
+			in, err := sinkapi.ParseIntent(w.mem.kv.Get("s3:default:orders:intent").Value)
+			if err != nil || in.Key != rightKey || in.Unknown != "" {
+				t.Fatalf("intent %+v, %v", in, err)
+			}
+			before := w.requests("put")
+			w.key = c.key
+			elapse(time.Minute) // the lease of the dead process expires
+			l = w.start(queues)
+			w.until(time.Minute, "the redo left alone", failedFor(l, "orders", c.says))
+			elapse(10 * time.Minute)
+			if w.requests("put") != before {
+				t.Error("the redo was put by a node without the key")
+			}
+			l.stop()
+
+			w.key = rightKey
+			l = w.start(queues)
+			w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+			l.stop()
+			if n := w.audit("orders"); n != 3 {
+				t.Errorf("%d records", n)
+			}
+			if in, _ := sinkapi.ParseIntent(w.mem.kv.Get("s3:default:open:intent").Value); in.Key != "" {
+				t.Errorf("the intent of an open queue names key %q", in.Key)
+			}
+		})
+	}
+}
+
+// A node without the key gives a queue back when the first sealed payload arrives, and does not begin its window.
+func TestC8KeyComesWhileOwned(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.mem.push("orders", "p", 1)
+		l := w.start(nil)
+		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.mem.push("orders", "p", 1)
+		w.mem.seal("orders", rightKey)
+		w.until(time.Minute, "given back", failedFor(l, "orders", "this node has none"))
+		if in, _ := sinkapi.ParseIntent(w.mem.kv.Get("s3:default:orders:intent").Value); in.K != 1 {
+			t.Errorf("intent %d was begun", in.K)
+		}
+		if w.mem.kv.Get("s3:default:orders:lease").Version != 0 {
+			t.Error("the lease is held")
+		}
+		l.stop()
+		w.key = rightKey
+		l = w.start(nil)
+		w.until(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+		l.stop()
+		w.audit("orders")
+	})
+}

@@ -1,0 +1,50 @@
+// Package rowstest has in-memory windows, for tests of formats and of what reads their objects back. The real store is in package segment.
+package rowstest
+
+import (
+	"context"
+	"iter"
+
+	"queen/internal/record"
+)
+
+// Append is one append in memory.
+type Append struct {
+	H   record.Header
+	All []record.Record
+	Err error // after the records
+}
+
+var _ record.Body = Append{}
+
+// Header implements record.Body.
+func (a Append) Header() record.Header { return a.H }
+
+// Records implements record.Body.
+func (a Append) Records() iter.Seq2[record.Record, error] {
+	return func(yield func(record.Record, error) bool) {
+		for _, r := range a.All {
+			if !yield(r, nil) {
+				return
+			}
+		}
+		if a.Err != nil {
+			yield(record.Record{}, a.Err)
+		}
+	}
+}
+
+// Read returns the Read function of encode.Rows for these appends: the Off of an append of the listing is its index here.
+func Read(all []Append) func(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
+	return func(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
+		for i, a := range appends {
+			if ctx.Err() != nil {
+				return context.Cause(ctx)
+			}
+			if err := into(i, all[a.Off]); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
