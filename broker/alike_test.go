@@ -161,9 +161,9 @@ func (c *trio) listed(queue record.QueueID, records int64) {
 		if err != nil || list.Records != records {
 			c.t.Errorf("node %d lists %d records: %v", id, list.Records, err)
 		}
-		text := fmt.Sprint(list.Start, list.End, list.Parts, list.Lost)
+		text := fmt.Sprint(list.Start, list.End, list.Partitions, list.Lost)
 		for _, a := range list.Appends {
-			text += fmt.Sprint(" ", a.Part, a.Sum)
+			text += fmt.Sprint(" ", a.Partition, a.Checksum)
 		}
 		said[text] = true
 	}

@@ -18,10 +18,10 @@ type applied struct {
 	bad    error
 }
 
-var _ sinkapi.Applied = (*applied)(nil)
+var _ sinkapi.LocalKV = (*applied)(nil)
 
 // Applied returns the namespace queen-s3 of one tenant as this node has applied it. The broker must be open.
-func (b *Broker) Applied(tenant string) sinkapi.Applied {
+func (b *Broker) Applied(tenant string) sinkapi.LocalKV {
 	id, err := tenantID(tenant)
 	return &applied{state: b.state, tenant: id, bad: err}
 }
@@ -29,12 +29,12 @@ func (b *Broker) Applied(tenant string) sinkapi.Applied {
 // rowsAtOnce is how many rows are looked up under one lock.
 const rowsAtOnce = 256
 
-// Rows returns the live rows with these keys.
-func (a *applied) Rows(ctx context.Context, keys []string) ([]sinkapi.LiveRow, error) {
+// Entries returns the live rows with these keys.
+func (a *applied) Entries(ctx context.Context, keys []string) ([]sinkapi.LiveEntry, error) {
 	if a.bad != nil {
 		return nil, a.bad
 	}
-	var out []sinkapi.LiveRow
+	var out []sinkapi.LiveEntry
 	for len(keys) > 0 {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -61,11 +61,11 @@ func (a *applied) Rows(ctx context.Context, keys []string) ([]sinkapi.LiveRow, e
 }
 
 // Prefix returns all live rows whose keys begin with prefix.
-func (a *applied) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveRow, error) {
+func (a *applied) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveEntry, error) {
 	if a.bad != nil {
 		return nil, a.bad
 	}
-	var out []sinkapi.LiveRow
+	var out []sinkapi.LiveEntry
 	err := a.state.Read(func(r *state.Reader) error {
 		docs, more, err := r.Documents(a.tenant, sinkNamespace, prefix, kv.MaxLimit)
 		if err == nil && more {
@@ -82,10 +82,10 @@ func (a *applied) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveRow, e
 	return out, nil
 }
 
-func live(doc kv.Row, now record.Micros) sinkapi.LiveRow {
+func live(doc kv.Row, now record.Micros) sinkapi.LiveEntry {
 	left := time.Duration(-1)
 	if doc.Expires != kv.Never {
 		left = time.Duration(max(0, doc.Expires-now)) * time.Microsecond
 	}
-	return sinkapi.LiveRow{Row: row(doc), Left: left}
+	return sinkapi.LiveEntry{Entry: row(doc), TTL: left}
 }

@@ -42,7 +42,7 @@ func (b *Broker) look(seed [16]byte) error {
 			return withBroken(err, broken)
 		}
 	}
-	return withBroken(b.lookAtLog(), broken)
+	return withBroken(b.validateLog(), broken)
 }
 
 // load opens the segments and reads the state. It changes nothing.
@@ -91,8 +91,8 @@ func (b *Broker) openLogInside() error {
 	return nil
 }
 
-// lookAtLog refuses a log that does not match the state and the segments.
-func (b *Broker) lookAtLog() error {
+// validateLog refuses a log that does not match the state and the segments.
+func (b *Broker) validateLog() error {
 	last, err := raftnode.Check(filepath.Join(b.o.Dir, raftDir), b.store, b.state.Applied(), b.base)
 	if err != nil || last > 0 {
 		return err

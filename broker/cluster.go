@@ -129,7 +129,7 @@ func (b *Broker) keepSeed(had, have [16]byte) error {
 	if had != have && had != [16]byte{} {
 		return twoClusters(b.o.Dir, "the cluster of node "+strconv.Itoa(b.o.NodeID), have, had)
 	}
-	return sayMember(b.disk, b.o.Dir, have)
+	return markClustered(b.disk, b.o.Dir, have)
 }
 
 // Settled returns a channel that is closed once this node has applied what was in its log at the start. From then on it can be read and accepts commands.

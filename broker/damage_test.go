@@ -383,7 +383,7 @@ func readBack(ctx context.Context, b *Broker, want expected) error {
 func readRecords(ctx context.Context, b *Broker, want map[uint64]acked) error {
 	kept, err := readAll(ctx, b)
 	if err != nil {
-		if errors.Is(err, record.ErrDamaged) {
+		if errors.Is(err, record.ErrCorrupt) {
 			return err
 		}
 		return wrong("records: %v", err)

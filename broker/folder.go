@@ -166,8 +166,8 @@ func sayLogIsCut(disk vfs.FS, dir string) error {
 	return nil
 }
 
-// sayMember marks the folder as one node of several, with the seed of its cluster. The copies of FORMAT come first.
-func sayMember(disk vfs.FS, dir string, seed [16]byte) error {
+// markClustered marks the folder as one node of several, with the seed of its cluster. The copies of FORMAT come first.
+func markClustered(disk vfs.FS, dir string, seed [16]byte) error {
 	for _, part := range append(ownParts(), "") {
 		part = filepath.Join(dir, part)
 		text, err := readFile(disk, filepath.Join(part, formatFile))

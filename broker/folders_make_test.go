@@ -183,7 +183,7 @@ func pushEach(t *testing.T, b *Broker, serial *int) {
 // sinkRows writes the rows of a sink that has committed window k-1 and has an open intent for window k.
 func sinkRows(t *testing.T, b *Broker, k int) {
 	t.Helper()
-	base := "s3:" + folderSink + ":" + record.Esc(folderQueue) + ":"
+	base := "s3:" + folderSink + ":" + record.EscapeName(folderQueue) + ":"
 	now := b.State().Now()
 	ops := []sinkapi.Op{
 		{Kind: sinkapi.OpPut, Key: base + "lease", TTL: shortLife, Value: []byte(`{"instance":"node-1","incarnation":"0123456789abcdef","sinceMs":1790935200000}`)},
@@ -193,7 +193,7 @@ func sinkRows(t *testing.T, b *Broker, k int) {
 	if k > 1 {
 		ops = append(ops, sinkapi.Op{Kind: sinkapi.OpPut, Key: base + "committed", Forever: true, Value: fmt.Appendf(nil,
 			`{"k":%d,"tEnd":"%s","manifest":"queen/_queen/tenant=%s/queue=%s/windows/%010d.json","records":9,"bytes":999,"committedAtMs":1790935201000}`,
-			k-1, (now - 9_000_000).ISO(), record.DefaultTenant, record.Esc(folderQueue), k-1)})
+			k-1, (now - 9_000_000).ISO(), record.DefaultTenant, record.EscapeName(folderQueue), k-1)})
 	}
 	_, lost, err := b.KV(record.DefaultTenant).Batch(t.Context(), ops)
 	if err != nil || lost != nil {

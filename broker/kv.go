@@ -27,7 +27,7 @@ type documents struct {
 var _ sinkapi.KV = (*documents)(nil)
 
 // Batch runs ops as one log entry.
-func (d *documents) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
+func (d *documents) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	if d.bad != nil {
 		return nil, nil, d.bad
 	}
@@ -41,10 +41,10 @@ func (d *documents) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Resu
 	}
 	out, ok := answer.(*kv.Outcome)
 	if !ok || out.Lost == nil && len(out.Results) != len(ops) {
-		return nil, nil, fmt.Errorf("kv batch: %w: the state answered %T", sinkapi.ErrUnclear, answer)
+		return nil, nil, fmt.Errorf("kv batch: %w: the state answered %T", sinkapi.ErrOutcomeUnknown, answer)
 	}
 	if l := out.Lost; l != nil {
-		return nil, &sinkapi.Lost{Index: l.FailedIndex, Reason: l.Reason, Version: l.Version, Value: l.Value}, nil
+		return nil, &sinkapi.Conflict{Index: l.FailedIndex, Reason: l.Reason, Version: l.Version, Value: l.Value}, nil
 	}
 	results := make([]sinkapi.Result, len(ops))
 	for i, r := range out.Results {
@@ -92,20 +92,22 @@ func result(op sinkapi.Op, r kv.Result) sinkapi.Result {
 	switch op.Kind {
 	case sinkapi.OpGet:
 		if r.Found {
-			out.Row = row(r.Row)
+			out.Entry = row(r.Row)
 		}
 	case sinkapi.OpGetMany, sinkapi.OpGetPrefix:
 		for _, one := range r.Rows {
-			out.Rows = append(out.Rows, row(one))
+			out.Entries = append(out.Entries, row(one))
 		}
 	case sinkapi.OpDelete:
 		if !r.Applied { // after an applied delete, r holds what was deleted
-			out.Row = sinkapi.Row{Key: op.Key, Value: r.Value, Version: r.Version}
+			out.Entry = sinkapi.Entry{Key: op.Key, Value: r.Value, Version: r.Version}
 		}
 	default:
-		out.Row = sinkapi.Row{Key: op.Key, Value: r.Value, Version: r.Version}
+		out.Entry = sinkapi.Entry{Key: op.Key, Value: r.Value, Version: r.Version}
 	}
 	return out
 }
 
-func row(r kv.Row) sinkapi.Row { return sinkapi.Row{Key: r.Key, Value: r.Value, Version: r.Version} }
+func row(r kv.Row) sinkapi.Entry {
+	return sinkapi.Entry{Key: r.Key, Value: r.Value, Version: r.Version}
+}

@@ -53,12 +53,12 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 		t.Fatal(lost, err)
 	}
 	want := []sinkapi.Result{
-		{Applied: true, Row: sinkapi.Row{Key: "lease", Value: []byte(`{}`), Version: 9}},
-		{Reason: "exists", Row: sinkapi.Row{Key: "start", Value: []byte(`1`), Version: 3}},
+		{Applied: true, Entry: sinkapi.Entry{Key: "lease", Value: []byte(`{}`), Version: 9}},
+		{Reason: "exists", Entry: sinkapi.Entry{Key: "start", Value: []byte(`1`), Version: 3}},
 		{Applied: true}, // a deleted document has no row
-		{Found: true, Row: sinkapi.Row{Key: "one", Value: []byte(`3`), Version: 4}},
-		{Rows: []sinkapi.Row{{Key: "a", Value: []byte(`4`), Version: 6}}},
-		{Rows: []sinkapi.Row{{Key: "s3:x", Value: []byte(`5`), Version: 7}}, More: true},
+		{Found: true, Entry: sinkapi.Entry{Key: "one", Value: []byte(`3`), Version: 4}},
+		{Entries: []sinkapi.Entry{{Key: "a", Value: []byte(`4`), Version: 6}}},
+		{Entries: []sinkapi.Entry{{Key: "s3:x", Value: []byte(`5`), Version: 7}}, More: true},
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("results\n%+v, want\n%+v", got, want)
@@ -76,7 +76,7 @@ func TestLostBatch(t *testing.T) {
 	var seen command.KV
 	out := &kv.Outcome{Lost: &kv.Lost{FailedIndex: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}}
 	got, lost, err := answered(&seen, out, nil).Batch(t.Context(), []sinkapi.Op{{Kind: sinkapi.OpGet, Key: "a"}, {Kind: sinkapi.OpGet, Key: "b"}})
-	if want := (sinkapi.Lost{Index: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}); got != nil || err != nil || lost == nil || !reflect.DeepEqual(*lost, want) {
+	if want := (sinkapi.Conflict{Index: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}); got != nil || err != nil || lost == nil || !reflect.DeepEqual(*lost, want) {
 		t.Errorf("results %v, lost %+v, %v", got, lost, err)
 	}
 }
@@ -84,10 +84,10 @@ func TestLostBatch(t *testing.T) {
 func TestBatchErrors(t *testing.T) {
 	var seen command.KV
 	ok := []sinkapi.Op{{Kind: sinkapi.OpGet, Key: "a"}}
-	if _, _, err := answered(&seen, nil, sinkapi.ErrUnclear).Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrUnclear) {
+	if _, _, err := answered(&seen, nil, sinkapi.ErrOutcomeUnknown).Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("unclear: %v", err)
 	}
-	if _, _, err := answered(&seen, "what", nil).Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrUnclear) {
+	if _, _, err := answered(&seen, "what", nil).Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("a strange answer: %v", err)
 	}
 	bad := map[string]sinkapi.Op{
@@ -99,7 +99,7 @@ func TestBatchErrors(t *testing.T) {
 	for want, op := range bad {
 		seen = command.KV{}
 		_, _, err := answered(&seen, nil, nil).Batch(t.Context(), []sinkapi.Op{op})
-		if err == nil || errors.Is(err, sinkapi.ErrUnclear) || !strings.Contains(err.Error(), want) {
+		if err == nil || errors.Is(err, sinkapi.ErrOutcomeUnknown) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
 		}
 		if len(seen.Ops) != 0 {
@@ -122,8 +122,8 @@ func TestApplied(t *testing.T) {
 	put("s3:a", 30*time.Second)
 	put("s3:b", 0)
 	put("t", 0)
-	rows, err := shown.Rows(t.Context(), []string{"s3:b", "none", "s3:a"})
-	if err != nil || len(rows) != 2 || rows[0].Key != "s3:b" || rows[0].Left >= 0 || rows[1].Left <= 20*time.Second || rows[1].Left > 30*time.Second || string(rows[1].Value) != `{"a":1}` || rows[1].Version == 0 {
+	rows, err := shown.Entries(t.Context(), []string{"s3:b", "none", "s3:a"})
+	if err != nil || len(rows) != 2 || rows[0].Key != "s3:b" || rows[0].TTL >= 0 || rows[1].TTL <= 20*time.Second || rows[1].TTL > 30*time.Second || string(rows[1].Value) != `{"a":1}` || rows[1].Version == 0 {
 		t.Errorf("%+v, %v", rows, err)
 	}
 	rows, err = shown.Prefix(t.Context(), "s3:")
@@ -131,7 +131,7 @@ func TestApplied(t *testing.T) {
 		t.Errorf("%+v, %v", rows, err)
 	}
 	results, _, err := store.Batch(t.Context(), []sinkapi.Op{{Kind: sinkapi.OpGetPrefix, Key: "s3:", Limit: 10, After: "s3:a"}})
-	if err != nil || len(results) != 1 || len(results[0].Rows) != 1 || results[0].Rows[0].Key != "s3:b" {
+	if err != nil || len(results) != 1 || len(results[0].Entries) != 1 || results[0].Entries[0].Key != "s3:b" {
 		t.Errorf("after a key: %+v, %v", results, err)
 	}
 }

@@ -37,11 +37,11 @@ const (
 	namesAtOnce = 4096
 )
 
-// Safe returns the safe time of this node.
-func (l *log) Safe() record.Micros { return l.state.Now() }
+// SafeTime returns the safe time of this node.
+func (l *log) SafeTime() record.Micros { return l.state.Now() }
 
-// Moved returns the queues of the tenant that have an append stamped at or after since.
-func (l *log) Moved(ctx context.Context, since record.Micros) (moved []record.QueueID, safe record.Micros, err error) {
+// ChangedQueues returns the queues of the tenant that have an append stamped at or after since.
+func (l *log) ChangedQueues(ctx context.Context, since record.Micros) (moved []record.QueueID, safe record.Micros, err error) {
 	if l.bad != nil {
 		return nil, 0, l.bad
 	}
@@ -121,7 +121,7 @@ func (l *log) list(ctx context.Context, queue record.QueueID, sink string, k uin
 		start, end, err = openWindow(func(key string) ([]byte, error) {
 			doc, _, err := r.Document(l.tenant, sinkNamespace, key)
 			return doc.Value, err
-		}, "s3:"+sink+":"+record.Esc(row.Name)+":", k)
+		}, "s3:"+sink+":"+record.EscapeName(row.Name)+":", k)
 		if err == nil {
 			err = l.listable(r, row, sink)
 		}
@@ -140,7 +140,7 @@ func (l *log) list(ctx context.Context, queue record.QueueID, sink string, k uin
 		return record.Listing{}, err
 	}
 	list.K, list.Start, list.End, list.Lost = k, start, end, lost
-	return list, l.name(queue, list.Parts)
+	return list, l.name(queue, list.Partitions)
 }
 
 // listable refuses a deleted queue that is kept only for the windows of other sinks: what this sink had not read of it counts as lost.
@@ -156,7 +156,7 @@ func (l *log) listable(r *state.Reader, row *state.QueueRow, sink string) error 
 }
 
 // name fills in the names of partitions, a few thousand per lock. Names never change, so several locks are safe.
-func (l *log) name(queue record.QueueID, parts []record.Part) error {
+func (l *log) name(queue record.QueueID, parts []record.Partition) error {
 	for len(parts) > 0 {
 		some := parts[:min(len(parts), namesAtOnce)]
 		parts = parts[len(some):]
@@ -164,7 +164,7 @@ func (l *log) name(queue record.QueueID, parts []record.Part) error {
 			for i := range some {
 				name, ok := r.PartitionName(queue, some[i].ID)
 				if !ok {
-					return fmt.Errorf("partition %d has appends but no name: %w", some[i].ID, record.ErrDamaged)
+					return fmt.Errorf("partition %d has appends but no name: %w", some[i].ID, record.ErrCorrupt)
 				}
 				some[i].Name = name
 			}

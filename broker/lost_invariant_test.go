@@ -158,7 +158,7 @@ func (a *audit) push(queue string) {
 }
 
 func (a *audit) put(l *lake, row, value string) {
-	op := kv.Op{Kind: kv.Put, NS: sinkNamespace, Key: "s3:" + l.sink + ":" + record.Esc(l.queue) + ":" + row, Value: []byte(value), Forever: true}
+	op := kv.Op{Kind: kv.Put, NS: sinkNamespace, Key: "s3:" + l.sink + ":" + record.EscapeName(l.queue) + ":" + row, Value: []byte(value), Forever: true}
 	a.apply(command.KindKV, command.KV{Tenant: a.tenant(), Ops: []kv.Op{op}}.Append(nil))
 }
 
@@ -201,7 +201,7 @@ func (a *audit) adopt(l *lake, id record.QueueID) {
 }
 
 func (a *audit) count(into map[offset]int, queue string, id record.QueueID, h record.Header) {
-	parts := []record.Part{{ID: h.Partition}}
+	parts := []record.Partition{{ID: h.Partition}}
 	if err := a.log().name(id, parts); err != nil {
 		a.t.Fatal(err)
 	}
@@ -234,7 +234,7 @@ func (a *audit) list(l *lake) {
 			if err != nil {
 				return err
 			}
-			now.Records = append(now.Records, offset{l.queue, list.Parts[list.Appends[i].Part].Name, rec.Offset})
+			now.Records = append(now.Records, offset{l.queue, list.Partitions[list.Appends[i].Partition].Name, rec.Offset})
 		}
 		return nil
 	})

@@ -88,7 +88,7 @@ type Broker struct {
 	store raftnode.Store // the raft log; nil once node owns it
 	base  raftnode.Base  // the entry that the newest complete snapshot covers
 	node  *raftnode.Node
-	port  *peer.Port // nil: alone
+	port  *peer.Mux // nil: alone
 	snaps snapshots
 	gone  []segment.Gone // files that the next reclaim deletes; guarded by snaps.mu
 
@@ -236,7 +236,7 @@ func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (a
 	}
 	answer, err := b.node.Propose(ctx, kind, body)
 	if err == nil {
-		b.sayLost(answer)
+		b.logLostRecords(answer)
 	}
 	return answer, err
 }

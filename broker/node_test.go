@@ -137,7 +137,7 @@ func (f fed) put(t *testing.T, row, value string) {
 	t.Helper()
 	ops := []sinkapi.Op{{Kind: sinkapi.OpPut, Key: "s3:lake:a%2Fb:" + row, Value: []byte(value), Forever: true}}
 	r, lost, err := f.KV(record.DefaultTenant).Batch(t.Context(), ops)
-	if err != nil || lost != nil || !r[0].Applied || r[0].Row.Version == 0 {
+	if err != nil || lost != nil || !r[0].Applied || r[0].Entry.Version == 0 {
 		t.Fatalf("put %s: %+v, %+v, %v", row, r, lost, err)
 	}
 }
@@ -146,11 +146,11 @@ func micros(m record.Micros) string { return strconv.FormatInt(int64(m), 10) }
 
 func TestMovedAndHeaders(t *testing.T) {
 	f := feed(t)
-	moved, safe, err := f.log.Moved(t.Context(), f.stamps[4])
-	if err != nil || len(moved) != 2 || safe < f.stamps[4] || f.log.Safe() < safe {
+	moved, safe, err := f.log.ChangedQueues(t.Context(), f.stamps[4])
+	if err != nil || len(moved) != 2 || safe < f.stamps[4] || f.log.SafeTime() < safe {
 		t.Errorf("moved %v, safe %d, %v", moved, safe, err)
 	}
-	if moved, _, err := f.log.Moved(t.Context(), f.stamps[4]+1); err != nil || slices.Contains(moved, f.queue.ID) {
+	if moved, _, err := f.log.ChangedQueues(t.Context(), f.stamps[4]+1); err != nil || slices.Contains(moved, f.queue.ID) {
 		t.Errorf("a queue moved after its last stamp: %v, %v", moved, err)
 	}
 	if got := headers(t, f.log, f.queue.ID, f.stamps[1], f.stamps[3]); !slices.Equal(got, f.stamps[1:3]) {
@@ -174,12 +174,12 @@ func TestListingAndBodies(t *testing.T) {
 	if err != nil || list.K != 1 || list.Start != f.stamps[1] || list.End != f.stamps[3] || len(list.Appends) != 2 || len(list.Lost) != 0 {
 		t.Fatalf("window 1: %+v, %v", list, err)
 	}
-	if len(list.Parts) != 2 || list.Parts[list.Appends[0].Part].Name != "p1" || list.Parts[list.Appends[1].Part].Name != "p0" {
-		t.Errorf("partitions %v", list.Parts)
+	if len(list.Partitions) != 2 || list.Partitions[list.Appends[0].Partition].Name != "p1" || list.Partitions[list.Appends[1].Partition].Name != "p0" {
+		t.Errorf("partitions %v", list.Partitions)
 	}
 	var weight int64
 	for _, n := range []uint64{10, 11, 20, 21} {
-		weight += int64(record.RecordWeight(len("tx-10"), len("p1"), len(message(n, 10).Payload)))
+		weight += int64(record.Weight(len("tx-10"), len("p1"), len(message(n, 10).Payload)))
 	}
 	if list.Queue != f.queue.ID || list.Records != 4 || list.Weight != weight || list.MinTS != f.stamps[1] || list.MaxTS != f.stamps[2] {
 		t.Errorf("counted: %+v", list)
@@ -233,7 +233,7 @@ func TestOtherTenantsSeeNothing(t *testing.T) {
 			t.Errorf("%s: found a queue", tenant)
 		}
 		log := b.Log(tenant)
-		if moved, _, _ := log.Moved(t.Context(), 0); len(moved) != 0 {
+		if moved, _, _ := log.ChangedQueues(t.Context(), 0); len(moved) != 0 {
 			t.Errorf("%s: moved %v", tenant, moved)
 		}
 		for _, err := range log.Headers(t.Context(), mine.ID, 0, 1<<62) {

@@ -311,11 +311,11 @@ func readAppend(body record.Body) (acked, error) {
 func nameAppends(b *Broker, q record.QueueID, hs []record.Header, kept map[uint64]acked) error {
 	byStamp := make(map[record.Micros]string)
 	list := segment.Pick(q, hs)
-	if err := (&log{state: b.State()}).name(q, list.Parts); err != nil {
+	if err := (&log{state: b.State()}).name(q, list.Partitions); err != nil {
 		return err
 	}
 	for i, h := range hs {
-		byStamp[h.TS] = list.Parts[list.Appends[i].Part].Name
+		byStamp[h.TS] = list.Partitions[list.Appends[i].Partition].Name
 	}
 	for first, a := range kept {
 		if name, ok := byStamp[a.stamp]; ok {

@@ -38,7 +38,7 @@ func (q *queues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 }
 
 func infoOf(r *state.Reader, row *state.QueueRow) sinkapi.QueueInfo {
-	return sinkapi.QueueInfo{ID: row.ID, Name: row.Name, Born: row.Created, Partitions: r.PartitionCount(row.ID), Key: row.Key.String()}
+	return sinkapi.QueueInfo{ID: row.ID, Name: row.Name, CreatedAt: row.Created, Partitions: r.PartitionCount(row.ID), Key: row.Key.String()}
 }
 
 // List returns all queues in creation order, or nil if the state has failed. Deleted queues that Find still returns come last: a sink of all queues has to

@@ -63,7 +63,7 @@ func (b *Broker) restore(whole *snapshot.Found, why error, seed [16]byte) error 
 	if had, err := state.ReadPoint(b.disk, filepath.Join(b.o.Dir, stateDir)); err == nil && had.Applied > last {
 		return refuse(fmt.Errorf("the raft log ends at entry %d but the state had applied entry %d, restore the folder from a copy", last, had.Applied))
 	}
-	if err := b.tryOut(whole); err != nil {
+	if err := b.verifySnapshot(whole); err != nil {
 		return refuse(err)
 	}
 	b.o.Log.Warn().AnErr("why", why).Str("snapshot", whole.Dir).Uint64("last_entry", last).
@@ -71,14 +71,14 @@ func (b *Broker) restore(whole *snapshot.Found, why error, seed [16]byte) error 
 	if err := durable.WriteFile(b.disk, b.o.Dir, restoreFile, []byte(whole.Name+"\n")); err != nil {
 		return err
 	}
-	if err := b.putInPlace(whole); err != nil {
+	if err := b.installSnapshot(whole); err != nil {
 		return err
 	}
 	return b.load(seed)
 }
 
-// tryOut opens the snapshot in a separate folder. This verifies what its list of files cannot: rows, indexes, positions. It leaves nothing behind.
-func (b *Broker) tryOut(whole *snapshot.Found) (err error) {
+// verifySnapshot opens the snapshot in a separate folder. This verifies what its list of files cannot: rows, indexes, positions. It leaves nothing behind.
+func (b *Broker) verifySnapshot(whole *snapshot.Found) (err error) {
 	trial := filepath.Join(b.o.Dir, snapshotsDir, snapshot.TrialName)
 	defer func() { err = errors.Join(err, b.disk.RemoveAll(trial)) }()
 	stateAt, segmentsAt := filepath.Join(trial, stateDir), filepath.Join(trial, segmentsDir)
@@ -115,12 +115,12 @@ func (b *Broker) layOut(whole *snapshot.Found, stateAt, segmentsAt string) error
 			return fmt.Errorf("make room for a snapshot: %w", err)
 		}
 	}
-	return snapshot.Lay(b.disk, *whole, stateAt, segmentsAt)
+	return snapshot.Restore(b.disk, *whole, stateAt, segmentsAt)
 }
 
-// putInPlace carries out the replacement that the file RESTORE describes. It always starts from the beginning, however far an earlier process came: this is
+// installSnapshot carries out the replacement that the file RESTORE describes. It always starts from the beginning, however far an earlier process came: this is
 // safe because it never changes the snapshot.
-func (b *Broker) putInPlace(whole *snapshot.Found) error {
+func (b *Broker) installSnapshot(whole *snapshot.Found) error {
 	segmentsAt := filepath.Join(b.o.Dir, segmentsDir)
 	if err := b.layOut(whole, filepath.Join(b.o.Dir, stateDir), segmentsAt); err != nil {
 		return err
@@ -180,7 +180,7 @@ func (b *Broker) finishRestore(seed [16]byte) error {
 				return err
 			}
 		}
-		return b.putInPlace(&found[i])
+		return b.installSnapshot(&found[i])
 	}
 	if strings.HasSuffix(text, "\n"+fromLeader+"\n") { // RESTORE was written before the snapshot got its name: nothing has begun
 		if err := b.disk.Remove(path); err != nil {

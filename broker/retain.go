@@ -74,11 +74,11 @@ func (b *Broker) retain(ctx context.Context) error {
 
 // nextRound says whether a command with this error should be tried again in the next round, in five seconds. Any other error ends the node.
 func nextRound(err error) bool {
-	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, raftnode.ErrDiskFull) || errors.Is(err, sinkapi.ErrUnclear)
+	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, raftnode.ErrDiskFull) || errors.Is(err, sinkapi.ErrOutcomeUnknown)
 }
 
-// sayLost logs, once, the records that a command removed before a sink had read them. The window that reports them may come much later, or never.
-func (b *Broker) sayLost(answer any) {
+// logLostRecords logs, once, the records that a command removed before a sink had read them. The window that reports them may come much later, or never.
+func (b *Broker) logLostRecords(answer any) {
 	var went state.Retained
 	by := "retention"
 	switch a := answer.(type) {

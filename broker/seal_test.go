@@ -23,7 +23,7 @@ func pushSealed(t testing.TB, b *Broker, k *encryption.Key, queue string, payloa
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := command.PushAppend{Partition: "p", Flags: record.FlagSealed, Count: len(payloads)}
+	a := command.PushAppend{Partition: "p", Flags: record.FlagEncrypted, Count: len(payloads)}
 	for i, p := range payloads {
 		stored := k.Seal(nil, []byte(p), [encryption.IVBytes]byte{byte(i)}, new(encryption.Work))
 		a.Block = segment.AppendMessage(a.Block, segment.Message{ID: [16]byte{15: byte(i)}, Payload: stored})
@@ -44,7 +44,7 @@ func payloads(t testing.TB, b *Broker, queue string) (out []string) {
 		t.Fatalf("no queue %q", queue)
 	}
 	log := b.Log(record.DefaultTenant)
-	for h, err := range log.Headers(t.Context(), info.ID, record.Beginning, log.Safe()+1) {
+	for h, err := range log.Headers(t.Context(), info.ID, record.Beginning, log.SafeTime()+1) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -54,7 +54,7 @@ func payloads(t testing.TB, b *Broker, queue string) (out []string) {
 				if err != nil {
 					return err
 				}
-				out = append(out, map[bool]string{true: "!"}[r.Sealed]+string(r.Payload))
+				out = append(out, map[bool]string{true: "!"}[r.Encrypted]+string(r.Payload))
 			}
 			return nil
 		})

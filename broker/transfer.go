@@ -101,7 +101,7 @@ func (r *receiving) Keep() error {
 	if err != nil {
 		return err
 	}
-	if err := r.b.tryOut(&whole); err != nil { // the old state is better than a new one that does not open
+	if err := r.b.verifySnapshot(&whole); err != nil { // the old state is better than a new one that does not open
 		return errors.Join(err, r.Drop())
 	}
 	if err := durable.WriteFile(r.b.disk, r.b.o.Dir, restoreFile, []byte(whole.Name+"\n"+fromLeader+"\n")); err != nil {

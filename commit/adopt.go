@@ -16,10 +16,10 @@ type Position struct {
 	Manifest string // key of the last committed window's manifest, "" before the first
 }
 
-// Adopt reads the rows of a queue whose lease was just acquired, or whose last pass ended in an error, and returns where it continues. The very first
+// Recover reads the rows of a queue whose lease was just acquired, or whose last pass ended in an error, and returns where it continues. The very first
 // adoption decides where the queue starts (contract S11): with latest at this node's present safe time, otherwise at the beginning. The setting is
 // never consulted again.
-func (g *Ledger) Adopt(ctx context.Context, latest bool) (Position, error) {
+func (g *Ledger) Recover(ctx context.Context, latest bool) (Position, error) {
 	r, err := g.adoptRows(ctx)
 	if err != nil {
 		return Position{}, err
@@ -27,7 +27,7 @@ func (g *Ledger) Adopt(ctx context.Context, latest bool) (Position, error) {
 	if r.targets[start].Version == 0 {
 		at := record.Beginning
 		if latest {
-			at = g.store().Log.Safe()
+			at = g.store().Log.SafeTime()
 		}
 		// The write is fenced and expects version 0, so two nodes cannot both decide it.
 		if r.targets[start], err = g.writeStart(ctx, at); err != nil {
@@ -48,15 +48,15 @@ func (g *Ledger) Adopt(ctx context.Context, latest bool) (Position, error) {
 
 // writeStart writes the start row: where the queue starts, which stays as it was decided, and how long retention waits for this sink, which
 // follows the settings.
-func (g *Ledger) writeStart(ctx context.Context, at record.Micros) (sinkapi.Row, error) {
-	value, err := sinkapi.MarshalRow(sinkapi.StartAt(at, g.store().Wait))
+func (g *Ledger) writeStart(ctx context.Context, at record.Micros) (sinkapi.Entry, error) {
+	value, err := sinkapi.MarshalEntry(sinkapi.StartAt(at, g.store().Wait))
 	if err != nil {
-		return sinkapi.Row{}, err
+		return sinkapi.Entry{}, err
 	}
 	if _, err := g.write(ctx, "start", start, value); err != nil {
-		return sinkapi.Row{}, err
+		return sinkapi.Entry{}, err
 	}
-	return sinkapi.Row{Key: g.key(start), Value: value, Version: 1}, nil
+	return sinkapi.Entry{Key: g.key(start), Value: value, Version: 1}, nil
 }
 
 func (g *Ledger) adoptRows(ctx context.Context) (rows, error) {
@@ -78,7 +78,7 @@ func (g *Ledger) adoptRows(ctx context.Context) (rows, error) {
 }
 
 // settleDoubt reports a window as committed if this process sent its pointer, never got an answer, and the row now holds that very pointer.
-func (g *Ledger) settleDoubt(pointer sinkapi.Row) {
+func (g *Ledger) settleDoubt(pointer sinkapi.Entry) {
 	if d := g.doubt; d != nil && pointer.Version != 0 && sameJSON(pointer.Value, d.value) {
 		g.listen.Committed(d.window)
 	}
@@ -99,7 +99,7 @@ func (g *Ledger) position(r rows) (Position, error) {
 	g.k, g.end = pointer.K, pointer.End
 	// A correct pointer is a guard below the safe time of its writer, and these rows were read through the log after it. A pointer in the future
 	// would skip every record up to there, with no lag to show for it.
-	safe := g.store().Log.Safe()
+	safe := g.store().Log.SafeTime()
 	if g.k > 0 && g.end > safe {
 		return Position{}, errFatal("the row %s says that the lake is complete through %s and the log's safe time is %s: no sink wrote that; "+
 			"restore the row, or delete it to mirror the queue from its start row again", g.key(committed), g.end.ISO(), safe.ISO())

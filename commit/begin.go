@@ -18,8 +18,8 @@ const (
 	AfterCommit  = "after_commit"
 )
 
-// Pins are the values that shape the bytes and keys of the windows that this process begins; an intent records them (contract B1).
-type Pins struct {
+// OutputSpec are the values that shape the bytes and keys of the windows that this process begins; an intent records them (contract B1).
+type OutputSpec struct {
 	Format, Compression      string
 	Level                    int
 	Layout, Align            string
@@ -27,8 +27,8 @@ type Pins struct {
 	Writer, Encoder          string
 }
 
-// Finisher looks for a window that an earlier life uploaded completely.
-type Finisher interface {
+// UploadFinder looks for a window that an earlier life uploaded completely.
+type UploadFinder interface {
 	// Finished returns the upload that fits the intent, or false when the bucket holds none. A look that failed is an error.
 	Finished(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error)
 }
@@ -54,9 +54,9 @@ func (t Turns) give() { <-t }
 type Options struct {
 	Ledger   *Ledger
 	Turns    Turns
-	Pins     Pins
+	Pins     OutputSpec
 	Latency  time.Duration // how long a request of the old owner may still be in flight; a window waits for it before another encoder redoes it
-	Finisher Finisher
+	Finisher UploadFinder
 	Sort     func(record.Listing) []record.Append
 	// Known reports whether this binary can write the intent: as it is, with another encoder (then repinned differs), or not at all (then err is a
 	// whole sentence).
@@ -77,27 +77,27 @@ type Slot interface {
 	Give()
 }
 
-// Begin fixes a window: it writes the intent (or finds it, in a redo). When this node has applied the intent, Begin lists the window from a view in
+// IntentStage fixes a window: it writes the intent (or finds it, in a redo). When this node has applied the intent, IntentStage lists the window from a view in
 // which that intent is the open one.
-type Begin struct {
+type IntentStage struct {
 	o Options
 	g *Ledger
 }
 
-var _ stages.Stage[stages.Window, *stages.Job] = (*Begin)(nil)
+var _ stages.Stage[stages.Window, *stages.Job] = (*IntentStage)(nil)
 
 // NewBegin returns the stage.
-func NewBegin(o Options) *Begin { return &Begin{o: o, g: o.Ledger} }
+func NewBegin(o Options) *IntentStage { return &IntentStage{o: o, g: o.Ledger} }
 
 // Do waits for the queue's turn and emits one job for a window. The turn is given back by Finish.
-func (b *Begin) Do(ctx context.Context, w stages.Window, emit func(*stages.Job) error) error {
+func (b *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages.Job) error) error {
 	if err := b.o.Turns.take(ctx); err != nil {
 		return err
 	}
 	if err := b.o.Slot.Take(ctx, w); err != nil {
 		return err
 	}
-	job := &stages.Job{Queue: b.g.queue, Redo: w.Why == stages.Redo}
+	job := &stages.Job{Queue: b.g.queue, Redo: w.Reason == stages.Redo}
 	var err error
 	if job.Redo {
 		err = b.redo(ctx, w, job)
@@ -114,14 +114,14 @@ func (b *Begin) Do(ctx context.Context, w stages.Window, emit func(*stages.Job) 
 }
 
 // Drain has nothing left to emit.
-func (b *Begin) Drain(context.Context, func(*stages.Job) error) error { return nil }
+func (b *IntentStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
 
-func (b *Begin) first(ctx context.Context, w stages.Window, job *stages.Job) error {
+func (b *IntentStage) first(ctx context.Context, w stages.Window, job *stages.Job) error {
 	if b.g.open != nil || w.K != b.g.k+1 {
 		return errData("window %d does not follow the pointer at %d", w.K, b.g.k)
 	}
 	p := b.o.Pins
-	job.Intent = sinkapi.Intent{K: w.K, Start: w.Shown, End: w.End, At: record.MicrosOf(b.g.store().Now()).ISO(), Format: p.Format,
+	job.Intent = sinkapi.Intent{K: w.K, Start: w.KeyStart, End: w.End, At: record.MicrosOf(b.g.store().Now()).ISO(), Format: p.Format,
 		Compression: p.Compression, Level: p.Level, Layout: p.Layout, Align: p.Align, Prefix: p.Prefix, Bucket: p.Bucket,
 		Endpoint: p.Endpoint, Writer: p.Writer, Encoder: p.Encoder}
 	if w.Start != record.Beginning {
@@ -143,7 +143,7 @@ func (b *Begin) first(ctx context.Context, w stages.Window, job *stages.Job) err
 }
 
 // redo continues with the open intent as it was written, whatever the present settings say.
-func (b *Begin) redo(ctx context.Context, w stages.Window, job *stages.Job) error {
+func (b *IntentStage) redo(ctx context.Context, w stages.Window, job *stages.Job) error {
 	if b.g.open == nil || b.g.open.K != w.K {
 		return errData("window %d is to be redone and its intent is not open", w.K)
 	}
@@ -152,7 +152,7 @@ func (b *Begin) redo(ctx context.Context, w stages.Window, job *stages.Job) erro
 	if err != nil {
 		return errFatal("window %d was begun with values this binary does not know: %w", w.K, err)
 	}
-	if safe := b.g.store().Log.Safe(); job.Intent.End > safe {
+	if safe := b.g.store().Log.SafeTime(); job.Intent.End > safe {
 		// Such a window may still get new records, so two listings of it may differ (contract S5).
 		return errFatal("the row %s ends window %d at %s and the log's safe time is %s: no sink wrote that; restore the row or delete it",
 			b.g.key(intent), w.K, job.Intent.End.ISO(), safe.ISO())
@@ -168,7 +168,7 @@ func (b *Begin) redo(ctx context.Context, w stages.Window, job *stages.Job) erro
 	if repinned != job.Intent {
 		// This encoder puts different bytes under the same keys. So record that first, and let the old owner's requests that are still in flight land
 		// before ours.
-		repinned.NotBefore = b.g.store().Log.Safe().Add(b.o.Latency)
+		repinned.NotBefore = b.g.store().Log.SafeTime().Add(b.o.Latency)
 		job.Intent = repinned
 		if err := b.intent(ctx, repinned); err != nil {
 			return err
@@ -178,7 +178,7 @@ func (b *Begin) redo(ctx context.Context, w stages.Window, job *stages.Job) erro
 }
 
 // known calls Known, unless the intent has something that no binary may accept (contract B1).
-func (b *Begin) known(in sinkapi.Intent) (sinkapi.Intent, error) {
+func (b *IntentStage) known(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if in.Unknown != "" {
 		return in, errors.New(in.Unknown)
 	}
@@ -192,10 +192,10 @@ func (b *Begin) known(in sinkapi.Intent) (sinkapi.Intent, error) {
 // clock.
 //
 // The slot is given back during the wait, since nothing is written.
-func (b *Begin) await(ctx context.Context, w stages.Window, t record.Micros) error {
+func (b *IntentStage) await(ctx context.Context, w stages.Window, t record.Micros) error {
 	store, quiet := b.g.store(), b.g.quietFor(t)
 	for waited := false; ; waited = true {
-		left := max(t.Sub(store.Log.Safe()), quiet.Sub(store.Now()))
+		left := max(t.Sub(store.Log.SafeTime()), quiet.Sub(store.Now()))
 		if left <= 0 && waited {
 			return b.o.Slot.Take(ctx, w)
 		}
@@ -214,8 +214,8 @@ func (b *Begin) await(ctx context.Context, w stages.Window, t record.Micros) err
 	}
 }
 
-func (b *Begin) intent(ctx context.Context, in sinkapi.Intent) error {
-	value, err := sinkapi.MarshalRow(in)
+func (b *IntentStage) intent(ctx context.Context, in sinkapi.Intent) error {
+	value, err := sinkapi.MarshalEntry(in)
 	if err != nil {
 		return err
 	}
@@ -227,7 +227,7 @@ func (b *Begin) intent(ctx context.Context, in sinkapi.Intent) error {
 }
 
 // list waits until this node has applied the intent, lists the window and sorts it.
-func (b *Begin) list(ctx context.Context, job *stages.Job) error {
+func (b *IntentStage) list(ctx context.Context, job *stages.Job) error {
 	wait := time.Millisecond
 	for {
 		l, err := b.g.store().Log.Listing(ctx, b.g.queue.ID, b.g.store().Sink, job.Intent.K)

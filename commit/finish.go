@@ -17,24 +17,24 @@ type Committed struct {
 	Lost    []record.Range
 }
 
-// doubt is a window whose pointer was sent but not yet seen in its row. The next adoption finds out whether it landed.
-type doubt struct {
+// pendingCommit is a window whose pointer was sent but not yet seen in its row. The next adoption finds out whether it landed.
+type pendingCommit struct {
 	window Committed
 	value  []byte // of the row
 }
 
-// Finish moves the pointer of an uploaded window with a fenced write, and gives the turn back. It is the end of the pipeline.
-type Finish struct {
+// CommitStage moves the pointer of an uploaded window with a fenced write, and gives the turn back. It is the end of the pipeline.
+type CommitStage struct {
 	o Options
 	g *Ledger
 }
 
 // NewFinish returns the stage.
-func NewFinish(o Options) *Finish { return &Finish{o: o, g: o.Ledger} }
+func NewFinish(o Options) *CommitStage { return &CommitStage{o: o, g: o.Ledger} }
 
 // Do writes the pointer row of a window. Do itself tells the ledger's listener, at once, because a cancelled pipeline hands nothing on. When no
 // answer came and reading the row back failed too, the next Adopt of this ledger tells the listener.
-func (f *Finish) Do(ctx context.Context, up *stages.Uploaded) error {
+func (f *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	f.o.Crash(BeforeCommit)
 	p := sinkapi.Pointer{K: up.Job.Intent.K, End: up.Job.Intent.End, Manifest: up.Manifest, Records: up.Records, Bytes: up.Bytes,
 		CommittedAtMs: f.g.store().Now().UnixMilli()}
@@ -43,7 +43,7 @@ func (f *Finish) Do(ctx context.Context, up *stages.Uploaded) error {
 		return err
 	}
 	window := Committed{Intent: up.Job.Intent, Redo: up.Job.Redo, Pointer: p, Lost: up.Lost}
-	f.g.doubt = &doubt{window, value}
+	f.g.doubt = &pendingCommit{window, value}
 	landed, err := f.g.write(ctx, "commit", committed, value)
 	if !landed {
 		return fmt.Errorf("commit window %d of %s: %w", p.K, f.g.queue.Name, err)

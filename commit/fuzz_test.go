@@ -20,7 +20,7 @@ func FuzzLease(f *testing.F) {
 		if doc.Instance == "" {
 			t.Fatalf("%q is held by nobody", row)
 		}
-		text, err := sinkapi.MarshalRow(doc)
+		text, err := sinkapi.MarshalEntry(doc)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -84,7 +84,7 @@ func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 	var err error
 	for range 3 {
 		var c Claim
-		if c, err = l.look(ctx, atStart); err == nil || !errors.Is(err, sinkapi.ErrUnclear) {
+		if c, err = l.look(ctx, atStart); err == nil || !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 			return c, err
 		}
 	}
@@ -99,7 +99,7 @@ func (l *Lease) look(ctx context.Context, atStart bool) (Claim, error) {
 	op := sinkapi.Op{Kind: sinkapi.OpPutIfAbsent, Key: l.key(), TTL: l.ttl()}
 	since := l.store.Now().UnixMilli()
 	if results[0].Found {
-		row := results[0].Row
+		row := results[0].Entry
 		doc := parseLease(row.Value)
 		twin := doc.Instance == l.store.Instance && doc.Incarnation != l.incarnation
 		if doc.Instance != l.store.Instance || twin && !atStart {
@@ -120,16 +120,16 @@ func (l *Lease) look(ctx context.Context, atStart bool) (Claim, error) {
 	sent := l.store.Now()
 	results, lost, err = l.store.KV.Batch(ctx, []sinkapi.Op{op})
 	switch {
-	case errors.Is(err, sinkapi.ErrUnclear):
+	case errors.Is(err, sinkapi.ErrOutcomeUnknown):
 		return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), err)
 	case err != nil || lost != nil || len(results) != 1:
 		return Claim{}, errAgain("claim lease %s: %w", l.key(), cause(err))
 	case !results[0].Applied:
-		doc := parseLease(results[0].Row.Value)
-		if results[0].Row.Version == 0 || doc.Incarnation == l.incarnation {
-			return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), sinkapi.ErrUnclear) // it ran out, or our own late write won: look again
+		doc := parseLease(results[0].Entry.Value)
+		if results[0].Entry.Version == 0 || doc.Incarnation == l.incarnation {
+			return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), sinkapi.ErrOutcomeUnknown) // it ran out, or our own late write won: look again
 		}
-		l.found(results[0].Row) // the handle may have held the row until now
+		l.found(results[0].Entry) // the handle may have held the row until now
 
 		// Losing the race is an answer, not an error.
 		return Claim{Holder: doc.Instance, Twin: doc.Instance == l.store.Instance}, nil
@@ -137,7 +137,7 @@ func (l *Lease) look(ctx context.Context, atStart bool) (Claim, error) {
 	l.mu.Lock()
 	l.sinceMs, l.held, l.lost = since, true, nil
 	l.mu.Unlock()
-	l.wrote(results[0].Row.Version, sent)
+	l.wrote(results[0].Entry.Version, sent)
 	return Claim{Held: true}, nil
 }
 
@@ -188,7 +188,7 @@ func (l *Lease) fence() (sinkapi.Op, error) {
 }
 
 func (l *Lease) document(since int64) ([]byte, error) {
-	return sinkapi.MarshalRow(leaseDoc{Instance: l.store.Instance, Incarnation: l.incarnation, SinceMs: since})
+	return sinkapi.MarshalEntry(leaseDoc{Instance: l.store.Instance, Incarnation: l.incarnation, SinceMs: since})
 }
 
 func (l *Lease) lock(ctx context.Context) error {
@@ -231,7 +231,7 @@ func (l *Lease) sentUnclear(sent time.Time) {
 }
 
 // found notes the row as a read, or a failed write, shows it. It returns true if the row is ours; otherwise the lease is lost.
-func (l *Lease) found(row sinkapi.Row) bool {
+func (l *Lease) found(row sinkapi.Entry) bool {
 	doc := parseLease(row.Value)
 	l.mu.Lock()
 	defer l.mu.Unlock()

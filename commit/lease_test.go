@@ -130,7 +130,7 @@ func TestNeverFencesItself(t *testing.T) {
 			t.Fatal(c, err)
 		}
 		g := commit.NewLedger(l, sinkapi.QueueInfo{ID: queueID, Name: "q"}, w)
-		pos, err := g.Adopt(t.Context(), true)
+		pos, err := g.Recover(t.Context(), true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -208,7 +208,7 @@ type hangingKV struct {
 	resume chan struct{}
 }
 
-func (h *hangingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
+func (h *hangingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	if h.hang {
 		<-h.resume
 	}
@@ -218,7 +218,7 @@ func (h *hangingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Resu
 // one runs one window that ends one microsecond after it starts.
 func (p *proc) one(t *testing.T) error {
 	o := commit.Options{Ledger: p.ledger, Turns: commit.NewTurns(), Finisher: p.w, Sort: p.w.sort, Known: p.known, Crash: func(string) {}, Slot: p.w}
-	w := stages.Window{K: p.pos.K + 1, Start: p.pos.At, Shown: p.pos.At, End: p.pos.At + 1}
+	w := stages.Window{K: p.pos.K + 1, Start: p.pos.At, KeyStart: p.pos.At, End: p.pos.At + 1}
 	return commit.NewBegin(o).Do(t.Context(), w, func(job *stages.Job) error {
 		up := &stages.Uploaded{Job: job, Manifest: "m"}
 		return commit.NewFinish(o).Do(t.Context(), up)
@@ -227,7 +227,7 @@ func (p *proc) one(t *testing.T) error {
 
 type slowKV struct{ sinkapi.KV }
 
-func (s slowKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
+func (s slowKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	<-time.After(40 * time.Millisecond)
 	defer func() { <-time.After(40 * time.Millisecond) }()
 	return s.KV.Batch(ctx, ops)

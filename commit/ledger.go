@@ -36,7 +36,7 @@ type Ledger struct {
 	end   record.Micros // of the pointer
 	start record.Micros
 	open  *sinkapi.Intent // the intent that is open, if any
-	doubt *doubt          // the pointer that was sent last, while nobody knows whether it landed
+	doubt *pendingCommit  // the pointer that was sent last, while nobody knows whether it landed
 	quiet quiet
 }
 
@@ -49,7 +49,7 @@ type quiet struct {
 // quietFor returns when the wait until t is over on this process's own clock, counted from when this process first saw t.
 func (g *Ledger) quietFor(t record.Micros) time.Time {
 	if g.quiet.of != t {
-		g.quiet = quiet{t, g.store().Now().Add(t.Sub(g.store().Log.Safe()))}
+		g.quiet = quiet{t, g.store().Now().Add(t.Sub(g.store().Log.SafeTime()))}
 	}
 	return g.quiet.until
 }
@@ -125,7 +125,7 @@ func (g *Ledger) round(ctx context.Context, row target, value []byte, unclear *b
 	results, lost, err := g.store().KV.Batch(ctx, []sinkapi.Op{fence,
 		{Kind: sinkapi.OpPut, Key: g.key(row), Value: value, Forever: true, Expect: &known, Required: true}})
 	switch {
-	case errors.Is(err, sinkapi.ErrUnclear):
+	case errors.Is(err, sinkapi.ErrOutcomeUnknown):
 		g.lease.sentUnclear(sent)
 		*unclear = true
 		landed, derr := g.decide(ctx, row, value)
@@ -149,8 +149,8 @@ func (g *Ledger) round(ctx context.Context, row target, value []byte, unclear *b
 		*unclear = true
 		return false, errAgain("write %s: %w", g.key(row), errShape)
 	}
-	g.lease.wrote(results[0].Row.Version, sent)
-	g.known[row] = results[1].Row.Version
+	g.lease.wrote(results[0].Entry.Version, sent)
+	g.known[row] = results[1].Entry.Version
 	return true, nil
 }
 

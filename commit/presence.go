@@ -29,21 +29,21 @@ func NewPresence(store *Store, incarnation string) *Presence {
 func PresencePrefix(sink string) string { return "s3:" + sink + ":node=" }
 
 func (p *Presence) key() string {
-	return PresencePrefix(p.store.Sink) + record.Esc(p.store.Instance)
+	return PresencePrefix(p.store.Sink) + record.EscapeName(p.store.Instance)
 }
 
-// Beat rewrites the row and returns the rows of all live nodes, this one included. They come from the same batch; more than 1000 rows take further
+// Heartbeat rewrites the row and returns the rows of all live nodes, this one included. They come from the same batch; more than 1000 rows take further
 // batches.
-func (p *Presence) Beat(ctx context.Context) ([]sinkapi.Row, error) {
+func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 	if p.since == 0 {
 		p.since = p.store.Now().UnixMilli()
 	}
-	value, err := sinkapi.MarshalRow(leaseDoc{Instance: p.store.Instance, Incarnation: p.incarnation, SinceMs: p.since})
+	value, err := sinkapi.MarshalEntry(leaseDoc{Instance: p.store.Instance, Incarnation: p.incarnation, SinceMs: p.since})
 	if err != nil {
 		return nil, err
 	}
 	ops := []sinkapi.Op{{Kind: sinkapi.OpPut, Key: p.key(), Value: value, TTL: WholeTTL(p.store.TTL)}}
-	var rows []sinkapi.Row
+	var rows []sinkapi.Entry
 	for after := ""; ; {
 		ops = append(ops, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: PresencePrefix(p.store.Sink), Limit: presencePage, After: after})
 		results, lost, err := p.store.KV.Batch(ctx, ops)
@@ -51,14 +51,14 @@ func (p *Presence) Beat(ctx context.Context) ([]sinkapi.Row, error) {
 			return nil, fmt.Errorf("presence row %s: %w", p.key(), cause(err))
 		}
 		page := results[len(results)-1]
-		rows = append(rows, page.Rows...)
+		rows = append(rows, page.Entries...)
 		if !page.More {
 			return rows, nil
 		}
-		if n := len(page.Rows); n == 0 || page.Rows[n-1].Key <= after {
+		if n := len(page.Entries); n == 0 || page.Entries[n-1].Key <= after {
 			return nil, fmt.Errorf("presence rows after %q: %w", after, errShape)
 		}
-		after, ops = page.Rows[len(page.Rows)-1].Key, nil
+		after, ops = page.Entries[len(page.Entries)-1].Key, nil
 	}
 }
 
@@ -82,7 +82,7 @@ func (p *Presence) leave(ctx context.Context) error {
 	if err != nil || len(results) != 1 {
 		return fmt.Errorf("read presence row %s: %w", p.key(), cause(err))
 	}
-	row := results[0].Row
+	row := results[0].Entry
 	if !results[0].Found || parseLease(row.Value).Incarnation != p.incarnation {
 		return nil
 	}

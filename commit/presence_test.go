@@ -29,7 +29,7 @@ func TestBeat(t *testing.T) {
 		var batches []string
 		kv.Trace(func(line string) { batches = append(batches, line) })
 		p := presence(kv, "node-1@host", "00000000000000a1")
-		rows, err := p.Beat(t.Context())
+		rows, err := p.Heartbeat(t.Context())
 		if err != nil || len(rows) != 2501 || len(batches) != 3 {
 			t.Fatalf("%d rows in %d batches: %v", len(rows), len(batches), err)
 		}
@@ -40,7 +40,7 @@ func TestBeat(t *testing.T) {
 			t.Errorf("the last is %s", name)
 		}
 		<-time.After(2 * time.Second)
-		if _, err := p.Beat(t.Context()); err != nil {
+		if _, err := p.Heartbeat(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if row := kv.Get("s3:default:node=node-1%40host"); !strings.Contains(string(row.Value), `"sinceMs":946684800000}`) {
@@ -59,7 +59,7 @@ func TestBeat(t *testing.T) {
 // forgetful is a store that ignores the cursor of a read.
 type forgetful struct{ sinkapi.KV }
 
-func (f forgetful) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
+func (f forgetful) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	for i := range ops {
 		ops[i].After = ""
 	}
@@ -72,7 +72,7 @@ func TestBeatEnds(t *testing.T) {
 	for i := range 1500 {
 		kv.Put(fmt.Sprintf("s3:default:node=n%04d", i), `{}`, 0)
 	}
-	if _, err := presence(forgetful{kv}, "n", "a").Beat(t.Context()); err == nil {
+	if _, err := presence(forgetful{kv}, "n", "a").Heartbeat(t.Context()); err == nil {
 		t.Error("the same page twice is no error")
 	}
 }
@@ -83,7 +83,7 @@ func TestLeave(t *testing.T) {
 		kv := committest.New(time.Now)
 		p, next := presence(kv, "n", "a1"), presence(kv, "n", "a2")
 		for _, one := range []*commit.Presence{p, next} {
-			if _, err := one.Beat(t.Context()); err != nil {
+			if _, err := one.Heartbeat(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -113,11 +113,11 @@ func TestLeaveMeetsALateBeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		p := presence(racing{kv, sinkapi.OpDelete, kv.Land}, "n", "a1")
-		if _, err := p.Beat(t.Context()); err != nil {
+		if _, err := p.Heartbeat(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.Late })
-		if _, err := p.Beat(t.Context()); err == nil {
+		if _, err := p.Heartbeat(t.Context()); err == nil {
 			t.Fatal("the answer was not lost")
 		}
 		kv.Script(nil)

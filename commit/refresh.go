@@ -71,7 +71,7 @@ func refreshSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*L
 	sent := mine[0].store.Now()
 	results, _, err := kv.Batch(ctx, ops)
 	if err != nil || len(results) != len(ops) {
-		if errors.Is(err, sinkapi.ErrUnclear) {
+		if errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 			for _, l := range mine {
 				l.sentUnclear(sent)
 			}
@@ -81,8 +81,8 @@ func refreshSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*L
 	for i, l := range mine {
 		switch r := results[i]; {
 		case r.Applied:
-			l.wrote(r.Row.Version, sent)
-		case !l.found(r.Row):
+			l.wrote(r.Entry.Version, sent)
+		case !l.found(r.Entry):
 			lost = append(lost, l)
 		}
 	}
@@ -137,7 +137,7 @@ func releaseSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
 		return fmt.Errorf("read %d leases to release: %w", len(leases), cause(err))
 	}
 	var ops []sinkapi.Op
-	for _, row := range results[0].Rows {
+	for _, row := range results[0].Entries {
 		l := byKey[row.Key]
 		if doc := parseLease(row.Value); doc.Instance == l.store.Instance && doc.Incarnation == l.incarnation {
 			ops = append(ops, sinkapi.Op{Kind: sinkapi.OpDelete, Key: row.Key, Expect: &row.Version})
@@ -160,7 +160,7 @@ func deleteRows(ctx context.Context, kv sinkapi.KV, ops []sinkapi.Op) error {
 		return cause(err)
 	}
 	for i, r := range results {
-		if !r.Applied && r.Row.Version != 0 {
+		if !r.Applied && r.Entry.Version != 0 {
 			return fmt.Errorf("%s was written meanwhile", ops[i].Key)
 		}
 	}

@@ -21,7 +21,7 @@ type slowly struct {
 	now, most atomic.Int64 // running batches
 }
 
-func (k *slowly) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
+func (k *slowly) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	n := k.now.Add(1)
 	defer k.now.Add(-1)
 	for most := k.most.Load(); n > most && !k.most.CompareAndSwap(most, n); most = k.most.Load() {
@@ -68,7 +68,7 @@ func TestRefreshesTogether(t *testing.T) {
 // broken is a store that panics.
 type broken struct{ sinkapi.KV }
 
-func (broken) Batch(context.Context, []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
+func (broken) Batch(context.Context, []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	panic("in the store")
 }
 
@@ -97,7 +97,7 @@ type racing struct {
 	before func()
 }
 
-func (r racing) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
+func (r racing) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	if ops[0].Kind == r.kind {
 		r.before()
 	}

@@ -65,7 +65,7 @@ func parseLease(value []byte) leaseDoc {
 }
 
 // HolderOf returns the name of the node that a lease row or presence row belongs to. A row that cannot be read is held by "unknown".
-func HolderOf(row sinkapi.Row) string { return parseLease(row.Value).Instance }
+func HolderOf(row sinkapi.Entry) string { return parseLease(row.Value).Instance }
 
 // sameJSON reports whether b may be what the store shows for a: it compacts JSON.
 func sameJSON(a, b []byte) bool {
@@ -78,8 +78,8 @@ func sameJSON(a, b []byte) bool {
 
 // rows is all that the store knows of a queue, read at one moment. A row that does not exist has version 0.
 type rows struct {
-	lease   sinkapi.Row
-	targets [targets]sinkapi.Row
+	lease   sinkapi.Entry
+	targets [targets]sinkapi.Entry
 }
 
 // readRows reads the four rows in one getMany, which goes through the log.
@@ -89,7 +89,7 @@ func readRows(ctx context.Context, kv sinkapi.KV, k Keys) (rows, error) {
 		return rows{}, errAgain("read rows of %s: %w", k.Lease(), cause(err))
 	}
 	var r rows
-	for _, row := range results[0].Rows {
+	for _, row := range results[0].Entries {
 		switch row.Key {
 		case k.Lease():
 			r.lease = row

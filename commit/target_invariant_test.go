@@ -27,7 +27,7 @@ func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 		adopt := func() {
 			t.Helper()
 			var err error
-			if p.pos, err = p.ledger.Adopt(t.Context(), true); err != nil {
+			if p.pos, err = p.ledger.Recover(t.Context(), true); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -35,7 +35,7 @@ func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 		begin := func(ctx context.Context, end record.Micros) error {
 			o := commit.Options{Ledger: p.ledger, Turns: commit.NewTurns(), Pins: p.pins, Finisher: w, Sort: w.sort, Known: p.known,
 				Crash: func(string) {}, Slot: w}
-			win := stages.Window{K: 1, Start: p.pos.At, Shown: p.pos.At, End: end, Why: stages.Size}
+			win := stages.Window{K: 1, Start: p.pos.At, KeyStart: p.pos.At, End: end, Reason: stages.Size}
 			return commit.NewBegin(o).Do(ctx, win, func(*stages.Job) error { return nil })
 		}
 		w.faults = []fault{{"intent", committest.Late}}

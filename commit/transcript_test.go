@@ -55,7 +55,7 @@ type proc struct {
 	lease  *commit.Lease
 	ledger *commit.Ledger
 	pos    commit.Position
-	pins   commit.Pins
+	pins   commit.OutputSpec
 }
 
 func newWorld() *world {
@@ -102,7 +102,7 @@ func (w *world) step(t *testing.T, d *datadriven.TestData) string {
 		w.printf("%+v %s", c, shown(err))
 	case "adopt":
 		var err error
-		p.pos, err = p.ledger.Adopt(t.Context(), d.HasArg("latest"))
+		p.pos, err = p.ledger.Recover(t.Context(), d.HasArg("latest"))
 		w.printf("k=%d at=%s redo=%v %s", p.pos.K, micros(p.pos.At), p.pos.Redo != nil, shown(err))
 	case "window", "redo":
 		w.printf("%s", shown(p.window(t, d)))

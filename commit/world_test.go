@@ -23,7 +23,7 @@ func (w *world) process(t *testing.T, d *datadriven.TestData) *proc {
 	d.MaybeScanArgs(t, "instance", &instance)
 	d.MaybeScanArgs(t, "incarnation", &incarnation)
 	d.MaybeScanArgs(t, "encoder", &encoder)
-	p := &proc{w: w, pins: commit.Pins{Format: "jsonl", Compression: "zstd", Level: 3, Layout: "merged",
+	p := &proc{w: w, pins: commit.OutputSpec{Format: "jsonl", Compression: "zstd", Level: 3, Layout: "merged",
 		Align: "hour", Prefix: "queen", Bucket: "b", Endpoint: "http://s3", Writer: "w1", Encoder: encoder}}
 	p.lease = commit.NewLease(&commit.Store{KV: w.kv, Log: w, Now: time.Now, Sink: "default", Wait: sinkapi.DefaultWait, Instance: instance, TTL: 30*time.Second + 500*time.Millisecond,
 		Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Jitter: func() float64 { return 0.5 }}}, commit.NewKeys("default", "q"), incarnation)
@@ -36,17 +36,17 @@ var errCrash = errors.New("crashed")
 
 // window runs one window from begin to finish, with an uploader that prints what it would put.
 func (p *proc) window(t *testing.T, d *datadriven.TestData) (err error) {
-	w := stages.Window{K: p.pos.K + 1, Start: p.pos.At, Why: stages.Size}
+	w := stages.Window{K: p.pos.K + 1, Start: p.pos.At, Reason: stages.Size}
 	var end, shown int64
 	d.MaybeScanArgs(t, "end", &end)
 	d.MaybeScanArgs(t, "k", &w.K)
 	w.End = record.Micros(end)
-	if w.Shown = w.Start; w.Shown == record.Beginning {
+	if w.KeyStart = w.Start; w.KeyStart == record.Beginning {
 		d.ScanArgs(t, "shown", &shown)
-		w.Shown = record.Micros(shown)
+		w.KeyStart = record.Micros(shown)
 	}
 	if d.Cmd == "redo" {
-		w = stages.Window{K: p.pos.Redo.K, Start: p.pos.At, Shown: p.pos.Redo.Start, End: p.pos.Redo.End, Why: stages.Redo}
+		w = stages.Window{K: p.pos.Redo.K, Start: p.pos.At, KeyStart: p.pos.Redo.Start, End: p.pos.Redo.End, Reason: stages.Redo}
 	}
 	if d.Cmd != "redo" {
 		p.w.safe = max(p.w.safe, w.End) // no window is cut above it
@@ -149,8 +149,8 @@ func (w *world) Waiting(_, step string, err error)     { w.printf("event: %s wai
 func (w *world) Ignored(_, key string)                 { w.printf("event: %s ignored", key) }
 func (w *world) sort(l record.Listing) []record.Append { return l.Appends }
 
-// Safe and the methods below implement sinkapi.Log over the rows: an intent in the store counts as applied.
-func (w *world) Safe() record.Micros {
+// SafeTime and the methods below implement sinkapi.Log over the rows: an intent in the store counts as applied.
+func (w *world) SafeTime() record.Micros {
 	if w.since.IsZero() {
 		return w.safe
 	}
@@ -172,8 +172,8 @@ func (w *world) Listing(_ context.Context, _ record.QueueID, _ string, k uint64)
 	return record.Listing{K: k, End: in.End, Appends: make([]record.Append, 2)}, nil
 }
 
-func (w *world) Moved(context.Context, record.Micros) ([]record.QueueID, record.Micros, error) {
-	return nil, w.Safe(), nil
+func (w *world) ChangedQueues(context.Context, record.Micros) ([]record.QueueID, record.Micros, error) {
+	return nil, w.SafeTime(), nil
 }
 
 func (w *world) Headers(context.Context, record.QueueID, record.Micros, record.Micros) iter.Seq2[record.Header, error] {

@@ -210,8 +210,8 @@ func TestOrderIsRefused(t *testing.T) {
 		"segments":           func(r *Rows) { r.Appends[0].Seg = 7 },
 		"twice":              func(r *Rows) { r.Appends[1] = r.Appends[0] },
 		"incarnations":       func(r *Rows) { r.Appends[2], r.Appends[3] = r.Appends[3], r.Appends[2] },
-		"no such partition":  func(r *Rows) { r.Appends[3].Part = 3 },
-		"names in the table": func(r *Rows) { r.List.Parts[0].Name = "c" },
+		"no such partition":  func(r *Rows) { r.Appends[3].Partition = 3 },
+		"names in the table": func(r *Rows) { r.List.Partitions[0].Name = "c" },
 	} {
 		l := steps()
 		r := l.rows(1)
@@ -264,7 +264,7 @@ func TestHeadersOutOfOrder(t *testing.T) {
 				}
 			}
 			f, _ := Lookup("jsonl", "none")
-			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, rows.ErrOrder) || !errors.Is(err, record.ErrDamaged) {
+			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, rows.ErrOrder) || !errors.Is(err, record.ErrCorrupt) {
 				t.Errorf("%s, large runs %v: %v", name, large, err)
 			}
 		}
@@ -281,7 +281,7 @@ func TestBodiesAreChecked(t *testing.T) {
 		"a hole":            func(l *log, _ *Rows) { l.bodies[1].All[1].Offset = 7 },
 		"another partition": func(l *log, _ *Rows) { l.bodies[1].H.Partition = 77 },
 		"no records":        func(l *log, _ *Rows) { l.bodies[1].H.Count, l.bodies[1].All = 0, nil },
-		"damaged":           func(l *log, _ *Rows) { l.bodies[2].Err = record.ErrDamaged },
+		"damaged":           func(l *log, _ *Rows) { l.bodies[2].Err = record.ErrCorrupt },
 		"one body less": func(l *log, r *Rows) {
 			r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
 				return l.read(ctx, as[:len(as)-1], into)
@@ -300,7 +300,7 @@ func TestBodiesAreChecked(t *testing.T) {
 		r := l.rows(1)
 		change(l, &r)
 		for _, f := range formats(t) {
-			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, record.ErrDamaged) {
+			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, record.ErrCorrupt) {
 				t.Errorf("%s, %s: %v", f.Ext(), name, err)
 			}
 		}
@@ -410,9 +410,9 @@ func TestSealedPayloads(t *testing.T) {
 	for _, f := range formats(t) {
 		l := &log{}
 		l.add(1, "p", 0, 0, testRecord("a", `{"a":1}`), testRecord("b", "\xff\"\x01é"), testRecord("c", envelope), testRecord("d", `[2]`), testRecord("e", envelope), testRecord("f", ""))
-		l.bodies[0].H.Flags = record.FlagSealed
+		l.bodies[0].H.Flags = record.FlagEncrypted
 		for _, i := range []int{1, 2, 5} {
-			l.bodies[0].All[i].Sealed = true
+			l.bodies[0].All[i].Encrypted = true
 		}
 		got, _ := encode(t, f, l, 1)
 		var payloads []string

@@ -36,9 +36,9 @@ func layoutOf(name string) (Layout, error) {
 
 // samePartition makes one object for each partition name. Incarnations of one name share it.
 func samePartition(list *record.Listing, rest []record.Append) int {
-	part := rest[0].Part
+	part := rest[0].Partition
 	for i, a := range rest {
-		if a.Part != part && list.Parts[a.Part].Name != list.Parts[part].Name {
+		if a.Partition != part && list.Partitions[a.Partition].Name != list.Partitions[part].Name {
 			return i
 		}
 	}
@@ -56,7 +56,7 @@ func (s *Stage) objects(ctx context.Context, f Format, w *chunker) error {
 		return s.object(ctx, f, &job.Listing, job.Sorted, w, true)
 	}
 	if len(job.Sorted) == 0 {
-		return w.emit(stages.Chunk{Job: job, End: true})
+		return w.emit(stages.Chunk{Job: job, EndOfJob: true})
 	}
 	for rest := job.Sorted; len(rest) > 0; {
 		n := layout.next(&job.Listing, rest)
@@ -90,7 +90,7 @@ func (s *Stage) object(ctx context.Context, f Format, list *record.Listing, appe
 		return err
 	}
 	last := w.take()
-	last.Cut, last.End, last.Stats = !end, end, stats
+	last.EndOfObject, last.EndOfJob, last.Stats = !end, end, stats
 	return w.emit(last)
 }
 
@@ -98,15 +98,15 @@ func (s *Stage) object(ctx context.Context, f Format, list *record.Listing, appe
 // what else is in the window. The appends are changed in place to point to them, because a copy would take as much memory as the list. That is safe
 // since a job is encoded once.
 func excerpt(whole *record.Listing, appends []record.Append) *record.Listing {
-	low, high := appends[0].Part, appends[0].Part
+	low, high := appends[0].Partition, appends[0].Partition
 	for _, a := range appends {
-		low, high = min(low, a.Part), max(high, a.Part)
+		low, high = min(low, a.Partition), max(high, a.Partition)
 	}
 	for i := range appends {
-		appends[i].Part -= low
+		appends[i].Partition -= low
 	}
 	list := *whole
-	list.Parts, list.Appends, list.Records, list.Weight = whole.Parts[low:high+1], appends, 0, 0
+	list.Partitions, list.Appends, list.Records, list.Weight = whole.Partitions[low:high+1], appends, 0, 0
 	return &list
 }
 
@@ -114,13 +114,13 @@ func excerpt(whole *record.Listing, appends []record.Append) *record.Listing {
 // no offsets (it takes 24 bytes an append), so the frames are read once more, and nothing of them is kept. It returns the object, and sets the sums
 // of its listing.
 func (s *Stage) measure(ctx context.Context, list *record.Listing) (*stages.Object, error) {
-	object := &stages.Object{Partition: list.Parts[list.Appends[0].Part].Name}
+	object := &stages.Object{Partition: list.Partitions[list.Appends[0].Partition].Name}
 	n := 0
 	err := s.read(ctx, list, list.Appends, func(i int, body record.Body) error {
 		h := body.Header()
-		if i != n || i >= len(list.Appends) || h.Partition != list.Parts[list.Appends[i].Part].ID || h.Count < 1 {
+		if i != n || i >= len(list.Appends) || h.Partition != list.Partitions[list.Appends[i].Partition].ID || h.Count < 1 {
 			return fmt.Errorf("measure partition %q: got append %d of %d with %d records of partition %d, expected append %d: %w",
-				object.Partition, i, len(list.Appends), h.Count, h.Partition, n, record.ErrDamaged)
+				object.Partition, i, len(list.Appends), h.Count, h.Partition, n, record.ErrCorrupt)
 		}
 		first, last := h.Base, h.Base+int64(h.Count)-1
 		if n == 0 {
@@ -134,7 +134,7 @@ func (s *Stage) measure(ctx context.Context, list *record.Listing) (*stages.Obje
 		return nil
 	})
 	if err == nil && n != len(list.Appends) {
-		err = fmt.Errorf("measure partition %q: got %d of %d appends: %w", object.Partition, n, len(list.Appends), record.ErrDamaged)
+		err = fmt.Errorf("measure partition %q: got %d of %d appends: %w", object.Partition, n, len(list.Appends), record.ErrCorrupt)
 	}
 	return object, err
 }

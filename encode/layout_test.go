@@ -30,20 +30,20 @@ func objectsOf(t *testing.T, l *log, f Format, layout string, readers int) (all 
 	t.Helper()
 	j := job(l, f)
 	j.Intent.Layout = layout
-	s := newStage(t, l, &stages.Chunks{})
+	s := newStage(t, l, &stages.ChunkPool{})
 	s.readers = func() int { return readers }
 	ended := false
 	cur := object{}
 	err := s.Do(t.Context(), j, func(c stages.Chunk) error {
-		if c.Job != j || ended || c.Cut && c.End || cur.data != nil && c.Object != cur.of {
-			t.Errorf("chunk of %+v, cut %v, end %v, behind the end: %v", c.Object, c.Cut, c.End, ended)
+		if c.Job != j || ended || c.EndOfObject && c.EndOfJob || cur.data != nil && c.Object != cur.of {
+			t.Errorf("chunk of %+v, cut %v, end %v, behind the end: %v", c.Object, c.EndOfObject, c.EndOfJob, ended)
 		}
-		cur.of, cur.data, ended = c.Object, append(cur.data, c.Data...), c.End
+		cur.of, cur.data, ended = c.Object, append(cur.data, c.Data...), c.EndOfJob
 		c.Release()
-		if c.End && len(c.Data) == 0 && c.Object == nil && layout != "merged" {
+		if c.EndOfJob && len(c.Data) == 0 && c.Object == nil && layout != "merged" {
 			return nil
 		}
-		if c.Cut || c.End {
+		if c.EndOfObject || c.EndOfJob {
 			cur.stats = c.Stats
 			all = append(all, cur)
 			cur = object{}
@@ -169,26 +169,26 @@ func TestObjectsAreWindowsOfTheirOwn(t *testing.T) {
 		j.Intent.Layout = "per-partition"
 		read := func(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
 			return l.read(ctx, appends, func(i int, b record.Body) error {
-				if id := list.Parts[appends[i].Part].ID; id != b.Header().Partition {
+				if id := list.Partitions[appends[i].Partition].ID; id != b.Header().Partition {
 					t.Errorf("seed %d: an append of partition %d is read as one of %d", seed, b.Header().Partition, id)
 				}
 				return into(i, b)
 			})
 		}
-		st := New(func(string, string) (Format, error) { return s, nil }, read, func() int { return 2 }, &stages.Chunks{}, "tenant")
+		st := New(func(string, string) (Format, error) { return s, nil }, read, func() int { return 2 }, &stages.ChunkPool{}, "tenant")
 		if err := st.Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil }); err != nil {
 			t.Fatal(err)
 		}
 		for _, list := range s.shown {
 			alone := &log{names: l.names}
 			for _, b := range l.bodies {
-				if l.names[b.H.Partition] == list.Parts[0].Name {
+				if l.names[b.H.Partition] == list.Partitions[0].Name {
 					alone.bodies = append(alone.bodies, b)
 				}
 			}
 			want := alone.listing()
-			if list.Records != want.Records || list.Weight != want.Weight || list.MinTS != want.MinTS || list.MaxTS != want.MaxTS || !slices.Equal(list.Parts, want.Parts) || len(list.Appends) != len(want.Appends) {
-				t.Errorf("seed %d, partition %q: shown %+v, alone it is %+v", seed, list.Parts[0].Name, list, want)
+			if list.Records != want.Records || list.Weight != want.Weight || list.MinTS != want.MinTS || list.MaxTS != want.MaxTS || !slices.Equal(list.Partitions, want.Partitions) || len(list.Appends) != len(want.Appends) {
+				t.Errorf("seed %d, partition %q: shown %+v, alone it is %+v", seed, list.Partitions[0].Name, list, want)
 			}
 		}
 	}
@@ -205,7 +205,7 @@ func TestUnknownLayout(t *testing.T) {
 		return nil
 	}
 	var unknown *UnknownError
-	if err := New(Lookup, read, once, &stages.Chunks{}, "tenant").Do(t.Context(), j, nil); !errors.As(err, &unknown) || unknown.Layout != "by-hour" {
+	if err := New(Lookup, read, once, &stages.ChunkPool{}, "tenant").Do(t.Context(), j, nil); !errors.As(err, &unknown) || unknown.Layout != "by-hour" {
 		t.Error(err)
 	}
 }
@@ -225,8 +225,8 @@ func TestMeasuredReadsAreWhole(t *testing.T) {
 		read := func(ctx context.Context, _ *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
 			return l.read(ctx, change(appends), into)
 		}
-		err := New(Lookup, read, once, &stages.Chunks{}, "tenant").Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil })
-		if !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), "measure partition") {
+		err := New(Lookup, read, once, &stages.ChunkPool{}, "tenant").Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil })
+		if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), "measure partition") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

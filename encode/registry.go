@@ -50,7 +50,7 @@ var (
 func Formats() []Format { return NewRegistry(nil) }
 
 // NewRegistry returns a registry of all formats, whose compressors observe the pace; nil = none.
-func NewRegistry(pace *codec.Pace) Registry {
+func NewRegistry(pace *codec.CPULimiter) Registry {
 	var all Registry
 	for _, c := range codec.List(pace) {
 		all = append(all, jsonl.New(c))

@@ -33,7 +33,7 @@ type Stage struct {
 	lookup  func(format, compression string) (Format, error)
 	read    ReadFunc
 	readers func() int
-	chunks  *stages.Chunks
+	chunks  *stages.ChunkPool
 	tenant  string
 }
 
@@ -41,7 +41,7 @@ var _ stages.Stage[*stages.Job, stages.Chunk] = (*Stage)(nil)
 
 // New returns the stage for the queues of a tenant. readers is called before each object and returns how many body reads may be in flight, at least
 // 1. The memory of emitted chunks comes from chunks, and emit takes ownership of a chunk whether it fails or not.
-func New(lookup func(format, compression string) (Format, error), read ReadFunc, readers func() int, chunks *stages.Chunks, tenant string) *Stage {
+func New(lookup func(format, compression string) (Format, error), read ReadFunc, readers func() int, chunks *stages.ChunkPool, tenant string) *Stage {
 	return &Stage{lookup: lookup, read: read, readers: readers, chunks: chunks, tenant: tenant}
 }
 
@@ -64,7 +64,7 @@ func Check(lookup func(format, compression string) (Format, error), in sinkapi.I
 // Do encodes one job.
 func (s *Stage) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk) error) error {
 	if job.Finished != nil {
-		return emit(stages.Chunk{Job: job, End: true})
+		return emit(stages.Chunk{Job: job, EndOfJob: true})
 	}
 	f, err := Check(s.lookup, job.Intent)
 	if err != nil {
@@ -85,7 +85,7 @@ func (s *Stage) Drain(context.Context, func(stages.Chunk) error) error { return 
 type chunker struct {
 	job    *stages.Job
 	emit   func(stages.Chunk) error
-	chunks *stages.Chunks
+	chunks *stages.ChunkPool
 	object *stages.Object // that is written
 	buf    *stages.Buffer // being filled; nil = none yet
 	n      int            // bytes in it
@@ -95,7 +95,7 @@ func (c *chunker) Write(p []byte) (int, error) {
 	n := len(p)
 	for len(p) > 0 {
 		if c.buf == nil {
-			c.buf = c.chunks.Take()
+			c.buf = c.chunks.Get()
 		}
 		m := copy(c.buf.Bytes()[c.n:], p)
 		c.n += m

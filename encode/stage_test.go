@@ -23,7 +23,7 @@ func job(l *log, f Format) *stages.Job {
 	}
 }
 
-func newStage(t *testing.T, l *log, chunks *stages.Chunks) *Stage {
+func newStage(t *testing.T, l *log, chunks *stages.ChunkPool) *Stage {
 	return New(Lookup, func(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
 		if list.Queue != 9 {
 			t.Errorf("reads queue %d", list.Queue)
@@ -40,23 +40,23 @@ func TestStageChunks(t *testing.T) {
 		j := job(l, f)
 		var got []byte
 		ended := false
-		chunks := &stages.Chunks{}
+		chunks := &stages.ChunkPool{}
 		err := newStage(t, l, chunks).Do(t.Context(), j, func(c stages.Chunk) error {
-			if c.Job != j || ended || !c.End && len(c.Data) != 1<<20 || len(c.Data) > 1<<20 {
-				t.Errorf("%s: a chunk of %d bytes, end %v", f.Ext(), len(c.Data), c.End)
+			if c.Job != j || ended || !c.EndOfJob && len(c.Data) != 1<<20 || len(c.Data) > 1<<20 {
+				t.Errorf("%s: a chunk of %d bytes, end %v", f.Ext(), len(c.Data), c.EndOfJob)
 			}
-			if ended = c.End; ended && c.Stats != stats {
+			if ended = c.EndOfJob; ended && c.Stats != stats {
 				t.Errorf("%s: stats %+v", f.Ext(), c.Stats)
 			}
 			got = append(got, c.Data...)
-			if chunks.Out() > stages.ChunkBytes {
-				t.Errorf("%s: %d bytes are out", f.Ext(), chunks.Out())
+			if chunks.InUse() > stages.ChunkBytes {
+				t.Errorf("%s: %d bytes are out", f.Ext(), chunks.InUse())
 			}
 			c.Release()
 			return nil
 		})
-		if chunks.Out() != 0 {
-			t.Errorf("%s: %d bytes are out at the end", f.Ext(), chunks.Out())
+		if chunks.InUse() != 0 {
+			t.Errorf("%s: %d bytes are out at the end", f.Ext(), chunks.InUse())
 		}
 		if err != nil || !ended || !bytes.Equal(got, want) || len(got) < 1<<20 {
 			t.Errorf("%s: %v, ended %v, %d bytes of %d", f.Ext(), err, ended, len(got), len(want))
@@ -69,7 +69,7 @@ func TestChunksAreNotShared(t *testing.T) {
 	l := large(11, 12_000)
 	f, _ := Lookup("jsonl", "none")
 	var kept, copies [][]byte
-	err := newStage(t, l, &stages.Chunks{}).Do(t.Context(), job(l, f), func(c stages.Chunk) error {
+	err := newStage(t, l, &stages.ChunkPool{}).Do(t.Context(), job(l, f), func(c stages.Chunk) error {
 		kept = append(kept, c.Data)
 		copies = append(copies, bytes.Clone(c.Data))
 		return nil
@@ -88,9 +88,9 @@ func TestChunksAreNotShared(t *testing.T) {
 func TestStageFinishedJob(t *testing.T) {
 	j := &stages.Job{Finished: &stages.Uploaded{}}
 	n := 0
-	err := New(Lookup, nil, once, &stages.Chunks{}, "t").Do(t.Context(), j, func(c stages.Chunk) error {
+	err := New(Lookup, nil, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, func(c stages.Chunk) error {
 		n++
-		if c.Job != j || !c.End || c.Data != nil {
+		if c.Job != j || !c.EndOfJob || c.Data != nil {
 			t.Errorf("%+v", c)
 		}
 		return nil
@@ -116,17 +116,17 @@ func TestStageRefusesOtherEncoders(t *testing.T) {
 	var unknown *UnknownError
 	j := job(l, f)
 	j.Intent.Encoder = "klauspost/compress v9"
-	if err := New(Lookup, read, once, &stages.Chunks{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) || enc.K != 4 || enc.Want != "klauspost/compress v9" || enc.Have != f.Encoder() {
+	if err := New(Lookup, read, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) || enc.K != 4 || enc.Want != "klauspost/compress v9" || enc.Have != f.Encoder() {
 		t.Errorf("other encoder: %v", err)
 	}
 	j = job(l, f)
 	j.Intent.Level = 9
-	if err := New(Lookup, read, once, &stages.Chunks{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) {
+	if err := New(Lookup, read, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) {
 		t.Errorf("other level: %v", err)
 	}
 	j = job(l, f)
 	j.Intent.Format = "avro"
-	if err := New(Lookup, read, once, &stages.Chunks{}, "t").Do(t.Context(), j, emit); !errors.As(err, &unknown) || unknown.Format != "avro" {
+	if err := New(Lookup, read, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &unknown) || unknown.Format != "avro" {
 		t.Errorf("other format: %v", err)
 	}
 }
@@ -138,7 +138,7 @@ func TestStageStops(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			l := large(11, 6_000)
 			returned := false
-			chunks := &stages.Chunks{}
+			chunks := &stages.ChunkPool{}
 			err := newStage(t, l, chunks).Do(t.Context(), job(l, f), func(c stages.Chunk) error {
 				if returned {
 					t.Error("emitted after the end")
@@ -147,8 +147,8 @@ func TestStageStops(t *testing.T) {
 				return boom
 			})
 			returned = true
-			if !errors.Is(err, boom) || chunks.Out() != 0 {
-				t.Errorf("%s: %v, %d bytes are out", f.Ext(), err, chunks.Out())
+			if !errors.Is(err, boom) || chunks.InUse() != 0 {
+				t.Errorf("%s: %v, %d bytes are out", f.Ext(), err, chunks.InUse())
 			}
 			synctest.Wait()
 		})

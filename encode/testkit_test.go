@@ -31,10 +31,10 @@ func (l *log) rows(readers int) Rows {
 func (l *log) listing() record.Listing {
 	var list record.Listing
 	for i, b := range l.bodies {
-		part := slices.IndexFunc(list.Parts, func(p record.Part) bool { return p.ID == b.H.Partition })
+		part := slices.IndexFunc(list.Partitions, func(p record.Partition) bool { return p.ID == b.H.Partition })
 		if part < 0 {
-			part = len(list.Parts)
-			list.Parts = append(list.Parts, record.Part{ID: b.H.Partition, Name: l.names[b.H.Partition]})
+			part = len(list.Partitions)
+			list.Partitions = append(list.Partitions, record.Partition{ID: b.H.Partition, Name: l.names[b.H.Partition]})
 		}
 		if i == 0 {
 			list.MinTS, list.MaxTS = b.H.TS, b.H.TS
@@ -42,7 +42,7 @@ func (l *log) listing() record.Listing {
 		list.MinTS, list.MaxTS = min(list.MinTS, b.H.TS), max(list.MaxTS, b.H.TS)
 		list.Records += int64(b.H.Count)
 		list.Weight += int64(b.H.Weight)
-		list.Appends = append(list.Appends, record.Append{Part: uint32(part), Off: uint32(i), Len: uint32(b.H.Weight)})
+		list.Appends = append(list.Appends, record.Append{Partition: uint32(part), Off: uint32(i), Len: uint32(b.H.Weight)})
 	}
 	return list
 }
@@ -60,7 +60,7 @@ func (l *log) add(id record.PartitionID, name string, ts record.Micros, base int
 	h := record.Header{TS: ts, Partition: id, Base: base, Count: int32(len(records))}
 	for i := range records {
 		records[i].Offset = base + int64(i)
-		h.Weight += int32(record.RecordWeight(len(records[i].TxID), len(name), len(records[i].Payload)))
+		h.Weight += int32(record.Weight(len(records[i].TxID), len(name), len(records[i].Payload)))
 		for _, c := range records[i].Payload {
 			if c == '\n' || c == '\r' {
 				h.Flags |= record.FlagLineBreaks

@@ -50,7 +50,7 @@ func stored(t testing.TB, o segment.Options, appends, records, partitions int) *
 				m.TxID = fmt.Appendf(nil, "tx-%d", n)
 			}
 			f.Body = segment.AppendMessage(f.Body, m)
-			f.Weight += int32(record.RecordWeight(36, 11, len(m.Payload)))
+			f.Weight += int32(record.Weight(36, 11, len(m.Payload)))
 		}
 		next[p] += int64(records)
 		if frames = append(frames, f); len(frames) == 64 || i == appends-1 {
@@ -71,8 +71,8 @@ func rowsOf(t testing.TB, s *segment.Store, k uint64) encode.Rows {
 		t.Fatal(err)
 	}
 	list.K = k
-	for i := range list.Parts {
-		list.Parts[i].Name = fmt.Sprintf("cust-%06d", list.Parts[i].ID)
+	for i := range list.Partitions {
+		list.Partitions[i].Name = fmt.Sprintf("cust-%06d", list.Partitions[i].ID)
 	}
 	sorted := window.Sort(list)
 	return encode.Rows{Appends: sorted, List: &list, Readers: 3,
@@ -119,19 +119,19 @@ func TestListingMemory(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	list, err := s.View(1).List(t.Context(), record.Beginning, 1<<62)
-	for i := range list.Parts {
-		list.Parts[i].Name = names[list.Parts[i].ID]
+	for i := range list.Partitions {
+		list.Partitions[i].Name = names[list.Partitions[i].ID]
 	}
 	sorted := window.Sort(list)
 	runtime.ReadMemStats(&after)
-	if err != nil || len(sorted) != n || len(list.Parts) != n {
-		t.Fatal(err, len(sorted), len(list.Parts))
+	if err != nil || len(sorted) != n || len(list.Partitions) != n {
+		t.Fatal(err, len(sorted), len(list.Partitions))
 	}
-	if cap(list.Parts) != n {
-		t.Errorf("room for %d partitions, there are %d", cap(list.Parts), n)
+	if cap(list.Partitions) != n {
+		t.Errorf("room for %d partitions, there are %d", cap(list.Partitions), n)
 	}
-	if took := after.TotalAlloc - before.TotalAlloc; took > n*(record.AppendBytes+record.PartBytes)+64<<10 {
-		t.Errorf("%d bytes an append of its own partition, charged are %d and %d", took/n, record.AppendBytes, record.PartBytes)
+	if took := after.TotalAlloc - before.TotalAlloc; took > n*(record.AppendBytes+record.PartitionBytes)+64<<10 {
+		t.Errorf("%d bytes an append of its own partition, charged are %d and %d", took/n, record.AppendBytes, record.PartitionBytes)
 	}
 }
 
@@ -170,8 +170,8 @@ func BenchmarkWindow(b *testing.B) {
 					}
 					list = min(list, used()-start)
 					l.K = 1
-					for i := range l.Parts {
-						l.Parts[i].Name = fmt.Sprintf("cust-%06d", l.Parts[i].ID)
+					for i := range l.Partitions {
+						l.Partitions[i].Name = fmt.Sprintf("cust-%06d", l.Partitions[i].ID)
 					}
 					start = used()
 					sorted := window.Sort(l)

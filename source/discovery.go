@@ -107,7 +107,7 @@ func (d *Discovery) Run(ctx context.Context) {
 
 // Look looks once. Run calls it; a test may instead. It is not safe for concurrent use.
 func (d *Discovery) Look(ctx context.Context) error {
-	moved, safe, err := d.o.Log.Moved(ctx, d.since())
+	moved, safe, err := d.o.Log.ChangedQueues(ctx, d.since())
 	if err != nil {
 		return fmt.Errorf("look for moved queues: %w", err)
 	}
@@ -172,12 +172,12 @@ func (d *Discovery) Watch(queue record.QueueID, filler Filler, start func()) *Fe
 }
 
 // ceiling returns the present ceiling.
-func (d *Discovery) ceiling() record.Micros { return d.o.Log.Safe().Add(-d.o.Guard) }
+func (d *Discovery) ceiling() record.Micros { return d.o.Log.SafeTime().Add(-d.o.Guard) }
 
 // since returns the first stamp that no look has covered yet. The first look begins right above the present safe time: older stamps are found when
 // each new feed is read.
 func (d *Discovery) since() record.Micros {
-	safe := d.o.Log.Safe()
+	safe := d.o.Log.SafeTime()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.looked {
@@ -253,17 +253,17 @@ func (f *Feed) Fill(ctx context.Context) (due bool, err error) {
 
 // fill reads only if there may be something to read. Only whole stamps are passed on, so that the next read begins with a new one.
 func (f *Feed) fill(ctx context.Context, ceiling record.Micros, unread bool) (due bool, err error) {
-	batch, more := stages.Batch{Ceiling: ceiling}, false
+	batch, more := stages.Batch{Watermark: ceiling}, false
 	if from := f.filler.From(); unread && from < ceiling {
 		for h, err := range f.d.o.Log.Headers(ctx, f.queue, from, ceiling) {
 			if err != nil {
 				return false, err
 			}
-			if n := len(batch.Marks); n >= fillMarks && batch.Marks[n-1].TS != h.TS {
-				batch.Ceiling, more = h.TS, true
+			if n := len(batch.Appends); n >= fillMarks && batch.Appends[n-1].TS != h.TS {
+				batch.Watermark, more = h.TS, true
 				break
 			}
-			batch.Marks = append(batch.Marks, stages.Mark{TS: h.TS, Weight: int64(h.Weight)})
+			batch.Appends = append(batch.Appends, stages.AppendSize{TS: h.TS, Weight: int64(h.Weight)})
 		}
 	}
 	due, err = f.filler.Fill(batch)

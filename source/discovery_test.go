@@ -45,10 +45,10 @@ func (b *bucket) From() record.Micros { return b.from }
 func (b *bucket) Open() bool          { return b.weight > 0 }
 func (b *bucket) Fill(in stages.Batch) (bool, error) {
 	b.got.WriteString(text(in))
-	for _, m := range in.Marks {
+	for _, m := range in.Appends {
 		b.weight += m.Weight
 	}
-	b.from = max(b.from, in.Ceiling)
+	b.from = max(b.from, in.Watermark)
 	return b.weight >= 100, b.err
 }
 

@@ -38,7 +38,7 @@ func (q *queue) live(ctx context.Context) error {
 // run is the pipeline. It ends when all due windows are committed, or with an error.
 func (q *queue) run(ctx context.Context) error {
 	headers := source.Headers{Log: q.log, Queue: q.id, From: q.cutter.From(), Guard: q.guard}
-	run := stages.NewRun(ctx)
+	run := stages.NewPipeline(ctx)
 	stages.Source(run, "headers", headers.Generate).
 		Via(stages.Via(run, "window", q.cutter, 1)).
 		To(stages.Sink(run, "commit", func(_ context.Context, w stages.Window) error {

@@ -34,7 +34,7 @@ func (h Headers) Generate(ctx context.Context, emit func(stages.Batch) error) er
 		return nil
 	}
 	// Safe time first, then the view that Headers takes: so nothing below the ceiling can be missed.
-	if err := h.look(ctx, h.Log.Safe().Add(-h.Guard), emit); err != nil {
+	if err := h.look(ctx, h.Log.SafeTime().Add(-h.Guard), emit); err != nil {
 		return err
 	}
 	return context.Cause(ctx)
@@ -52,23 +52,23 @@ func (h Headers) stopped() bool {
 
 // look emits the appends with From <= TS < ceiling. When the drain begins it stops early, with no batch that claims the ceiling.
 func (h Headers) look(ctx context.Context, ceiling record.Micros, emit func(stages.Batch) error) error {
-	var marks []stages.Mark
+	var marks []stages.AppendSize
 	if h.From < ceiling {
 		for header, err := range h.Log.Headers(ctx, h.Queue, h.From, ceiling) {
 			if err != nil {
 				return err
 			}
 			if len(marks) == h.Batch {
-				if err := emit(stages.Batch{Marks: marks, Ceiling: marks[h.Batch-1].TS}); err != nil {
+				if err := emit(stages.Batch{Appends: marks, Watermark: marks[h.Batch-1].TS}); err != nil {
 					return err
 				}
 				if h.stopped() { // a long backlog must not hold up a drain
 					return nil
 				}
-				marks = make([]stages.Mark, 0, h.Batch)
+				marks = make([]stages.AppendSize, 0, h.Batch)
 			}
-			marks = append(marks, stages.Mark{TS: header.TS, Weight: int64(header.Weight)})
+			marks = append(marks, stages.AppendSize{TS: header.TS, Weight: int64(header.Weight)})
 		}
 	}
-	return emit(stages.Batch{Marks: marks, Ceiling: ceiling})
+	return emit(stages.Batch{Appends: marks, Watermark: ceiling})
 }

@@ -32,10 +32,10 @@ func read(t *testing.T, h source.Headers) string {
 func text(b stages.Batch) string {
 	var out strings.Builder
 	out.WriteString("[")
-	for _, m := range b.Marks {
+	for _, m := range b.Appends {
 		fmt.Fprintf(&out, "%d:%d ", m.TS, m.Weight)
 	}
-	fmt.Fprintf(&out, "<%d]", b.Ceiling)
+	fmt.Fprintf(&out, "<%d]", b.Watermark)
 	return out.String()
 }
 
@@ -103,7 +103,7 @@ func TestHeadersDrainInBacklog(t *testing.T) {
 			}
 			return nil
 		})
-		if err != nil || len(got) != 3 || got[2].Ceiling != 29 {
+		if err != nil || len(got) != 3 || got[2].Watermark != 29 {
 			t.Errorf("%d batches, %v", len(got), err)
 		}
 	})

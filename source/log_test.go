@@ -51,13 +51,13 @@ func (l *memLog) fail(err error) {
 	l.fault = err
 }
 
-func (l *memLog) Safe() record.Micros {
+func (l *memLog) SafeTime() record.Micros {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.safe
 }
 
-func (l *memLog) Moved(_ context.Context, since record.Micros) ([]record.QueueID, record.Micros, error) {
+func (l *memLog) ChangedQueues(_ context.Context, since record.Micros) ([]record.QueueID, record.Micros, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.since = append(l.since, since)

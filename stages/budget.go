@@ -62,9 +62,9 @@ func (b *Budget) Waiting() bool {
 	return len(b.owners) > 0
 }
 
-// Take waits until it is the owner's turn and there is room, and returns the bytes that it charged, which Give takes back. It fails only
+// Acquire waits until it is the owner's turn and there is room, and returns the bytes that it charged, which Give takes back. It fails only
 // with the cause of ctx, and then holds nothing.
-func (b *Budget) Take(ctx context.Context, owner any, bytes int64) (charged int64, err error) {
+func (b *Budget) Acquire(ctx context.Context, owner any, bytes int64) (charged int64, err error) {
 	if bytes < 0 {
 		return 0, fmt.Errorf("budget: %d bytes are asked for", bytes)
 	}
@@ -93,8 +93,8 @@ func (b *Budget) Take(ctx context.Context, owner any, bytes int64) (charged int6
 	return 0, context.Cause(ctx)
 }
 
-// Give gives bytes back that Take charged.
-func (b *Budget) Give(charged int64) {
+// Release gives bytes back that Take charged.
+func (b *Budget) Release(charged int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.charge(-charged)

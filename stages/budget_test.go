@@ -27,7 +27,7 @@ func take(t *testing.T, b *stages.Budget, owner string, bytes int64, then func()
 	ctx, cancel := context.WithCancelCause(t.Context())
 	x := &taker{cancel: cancel}
 	go func() {
-		x.charged, x.err = b.Take(ctx, owner, bytes)
+		x.charged, x.err = b.Acquire(ctx, owner, bytes)
 		x.done = true
 		if then != nil {
 			then()
@@ -50,10 +50,10 @@ func TestBudgetGoesRound(t *testing.T) {
 		if !held.done || !b.Waiting() || b.Used() != 100 {
 			t.Fatalf("held %v, waiting %v, used %d", held.done, b.Waiting(), b.Used())
 		}
-		b.Give(held.charged)
+		b.Release(held.charged)
 		for range 4 {
 			synctest.Wait()
-			b.Give(60)
+			b.Release(60)
 		}
 		if got := strings.Join(order, " "); got != "well dead0 dead1 dead2" || b.Used() != 0 || b.Waiting() {
 			t.Errorf("order %s, used %d", got, b.Used())
@@ -73,13 +73,13 @@ func TestBudgetDoesNotStarveTheLarge(t *testing.T) {
 		if large.done || same.done || !other.done || again.done {
 			t.Fatalf("large %v, same owner %v, other owner %v and %v", large.done, same.done, other.done, again.done)
 		}
-		b.Give(small.charged)
-		b.Give(other.charged)
+		b.Release(small.charged)
+		b.Release(other.charged)
 		synctest.Wait()
 		if !large.done || large.charged != 100 || same.done || again.done {
 			t.Errorf("large %v with %d, later ones %v %v", large.done, large.charged, same.done, again.done)
 		}
-		b.Give(large.charged)
+		b.Release(large.charged)
 		synctest.Wait()
 		if !same.done || !again.done || b.Used() != 20 {
 			t.Errorf("later ones %v %v, used %d", same.done, again.done, b.Used())
@@ -100,12 +100,12 @@ func TestBudgetCancel(t *testing.T) {
 		if !errors.Is(large.err, gone) || large.charged != 0 || !small.done || b.Used() != 100 {
 			t.Errorf("large %v %d, small %v, used %d", large.err, large.charged, small.done, b.Used())
 		}
-		b.Give(first.charged)
-		b.Give(small.charged)
+		b.Release(first.charged)
+		b.Release(small.charged)
 		if b.Used() != 0 || b.Waiting() || !slices.Equal(held, []int64{90, 100, 10, 0}) {
 			t.Errorf("used %d, told %v", b.Used(), held)
 		}
-		if _, err := b.Take(t.Context(), "a", -1); err == nil {
+		if _, err := b.Acquire(t.Context(), "a", -1); err == nil {
 			t.Error("a negative request was taken")
 		}
 	})
@@ -125,7 +125,7 @@ func TestBudgetHolds(t *testing.T) {
 				all = append(all, cancel)
 				go func() {
 					defer ended.Add(1)
-					charged, err := b.Take(ctx, owner, bytes)
+					charged, err := b.Acquire(ctx, owner, bytes)
 					if err != nil {
 						return
 					}
@@ -133,7 +133,7 @@ func TestBudgetHolds(t *testing.T) {
 					}
 					served.Add(1)
 					<-time.After(holds)
-					b.Give(charged)
+					b.Release(charged)
 				}()
 				if i%7 == 0 {
 					all[rng.IntN(len(all))](errors.New("gone"))

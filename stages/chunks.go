@@ -13,23 +13,23 @@ func (c Chunk) Release() {
 	}
 }
 
-// Chunks is the pool of the memory for chunks. Without it, each MiB of an object would become garbage, and garbage that is not collected yet counts
+// ChunkPool is the pool of the memory for chunks. Without it, each MiB of an object would become garbage, and garbage that is not collected yet counts
 // as memory. It never refuses, since an encoder reserves its memory before it begins. It keeps no more than was in use at once, and garbage
 // collections free what is not used, so that an idle sink holds none. The zero value is ready to use, also by several goroutines.
-type Chunks struct {
+type ChunkPool struct {
 	free sync.Pool // of *Buffer
 	out  atomic.Int64
 }
 
 // Buffer is the memory of one chunk, ChunkBytes of it.
 type Buffer struct {
-	from  *Chunks
+	from  *ChunkPool
 	bytes []byte
 	taken atomic.Bool
 }
 
-// Take returns a buffer that nobody else has. Its content is whatever was left in it.
-func (c *Chunks) Take() *Buffer {
+// Get returns a buffer that nobody else has. Its content is whatever was left in it.
+func (c *ChunkPool) Get() *Buffer {
 	b, ok := c.free.Get().(*Buffer)
 	if !ok {
 		b = &Buffer{from: c, bytes: make([]byte, ChunkBytes)}
@@ -39,8 +39,8 @@ func (c *Chunks) Take() *Buffer {
 	return b
 }
 
-// Out returns how many bytes are taken and not released.
-func (c *Chunks) Out() int64 { return c.out.Load() * ChunkBytes }
+// InUse returns how many bytes are taken and not released.
+func (c *ChunkPool) InUse() int64 { return c.out.Load() * ChunkBytes }
 
 // Bytes is the memory itself, ChunkBytes long.
 func (b *Buffer) Bytes() []byte { return b.bytes }

@@ -8,25 +8,25 @@ import (
 )
 
 func TestChunks(t *testing.T) {
-	var c Chunks
-	a, b := c.Take(), c.Take()
-	if a == b || &a.Bytes()[0] == &b.Bytes()[0] || len(a.Bytes()) != ChunkBytes || c.Out() != 2*ChunkBytes {
-		t.Errorf("two buffers of %d and %d bytes, %d out", len(a.Bytes()), len(b.Bytes()), c.Out())
+	var c ChunkPool
+	a, b := c.Get(), c.Get()
+	if a == b || &a.Bytes()[0] == &b.Bytes()[0] || len(a.Bytes()) != ChunkBytes || c.InUse() != 2*ChunkBytes {
+		t.Errorf("two buffers of %d and %d bytes, %d out", len(a.Bytes()), len(b.Bytes()), c.InUse())
 	}
 	Chunk{Buffer: a, Data: a.Bytes()[:3]}.Release()
 	Chunk{}.Release() // has nothing to release
-	if c.Out() != ChunkBytes {
-		t.Errorf("%d bytes out", c.Out())
+	if c.InUse() != ChunkBytes {
+		t.Errorf("%d bytes out", c.InUse())
 	}
-	again := c.Take()
+	again := c.Get()
 	if again == b {
 		t.Error("a buffer was given to two")
 	}
 	Chunk{Buffer: again}.Release()
 	Chunk{Buffer: b}.Release()
 	defer func() {
-		if recover() == nil || c.Out() != 0 {
-			t.Errorf("released twice, %d bytes out", c.Out())
+		if recover() == nil || c.InUse() != 0 {
+			t.Errorf("released twice, %d bytes out", c.InUse())
 		}
 	}()
 	Chunk{Buffer: b}.Release()
@@ -55,8 +55,8 @@ func TestWhatIsThrownAwayIsReleased(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithCancelCause(t.Context())
-				var pool Chunks
-				r := NewRun(ctx)
+				var pool ChunkPool
+				r := NewPipeline(ctx)
 				made := 0
 				go func() {
 					synctest.Wait()
@@ -67,7 +67,7 @@ func TestWhatIsThrownAwayIsReleased(t *testing.T) {
 				Source(r, "source", func(_ context.Context, emit func(Chunk) error) error {
 					for {
 						made++
-						if err := emit(Chunk{Buffer: pool.Take()}); err != nil {
+						if err := emit(Chunk{Buffer: pool.Get()}); err != nil {
 							return err
 						}
 					}
@@ -84,8 +84,8 @@ func TestWhatIsThrownAwayIsReleased(t *testing.T) {
 				if err := r.Wait(); !errors.Is(err, boom) {
 					t.Errorf("got %v", err)
 				}
-				if made == 0 || pool.Out() != 0 {
-					t.Errorf("%d bytes of %d chunks never came back", pool.Out(), made)
+				if made == 0 || pool.InUse() != 0 {
+					t.Errorf("%d bytes of %d chunks never came back", pool.InUse(), made)
 				}
 				cancel(nil)
 			})

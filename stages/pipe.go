@@ -20,7 +20,7 @@ type Stage[I, O any] interface {
 	Drain(ctx context.Context, emit func(O) error) error
 }
 
-// Run is the life of one pipeline: its context, its goroutines and its first error.
+// Pipeline is the life of one pipeline: its context, its goroutines and its first error.
 //
 //	run := NewRun(ctx)
 //	Source(run, "headers", gen).
@@ -52,25 +52,25 @@ type Stage[I, O any] interface {
 // The boxes implement the interfaces of go-streams, so flows and sinks made for that library fit between them. That library has neither errors nor a
 // context, and its own flows panic on a wrong type; this file adds what it lacks. An element costs about a microsecond an edge: move batches and
 // chunks, never single records.
-type Run struct {
+type Pipeline struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	boxes  sync.WaitGroup
 	failed atomic.Bool
 }
 
-// NewRun returns the run of a pipeline that is cancelled when parent is. Wait frees its resources.
-func NewRun(parent context.Context) *Run {
-	r := &Run{}
+// NewPipeline returns the run of a pipeline that is cancelled when parent is. Wait frees its resources.
+func NewPipeline(parent context.Context) *Pipeline {
+	r := &Pipeline{}
 	r.ctx, r.cancel = context.WithCancelCause(parent)
 	return r
 }
 
 // Context is the context that the stages of this run are called with. Its cause is the run's first error.
-func (r *Run) Context() context.Context { return r.ctx }
+func (r *Pipeline) Context() context.Context { return r.ctx }
 
 // Fail stops the pipeline with err unless something else has stopped it before: the first one wins. A nil err does nothing.
-func (r *Run) Fail(err error) {
+func (r *Pipeline) Fail(err error) {
 	if err != nil {
 		r.failed.Store(true)
 		r.cancel(err)
@@ -79,7 +79,7 @@ func (r *Run) Fail(err error) {
 
 // Wait waits until no goroutine of the pipeline is left and returns its first error, or nil if all of it was done. Call it after
 // To has returned; calling it again gives the same answer.
-func (r *Run) Wait() error {
+func (r *Pipeline) Wait() error {
 	r.boxes.Wait()
 	var err error
 	if r.failed.Load() {
@@ -106,8 +106,8 @@ func (e *PanicError) Unwrap() error {
 
 // Source starts a pipeline. gen is called once and ends the stream by returning; a nil error drains the pipeline. gen must return soon
 // after emit fails or ctx ends.
-func Source[O any](run *Run, name string, gen func(ctx context.Context, emit func(O) error) error) streams.Source {
-	b := &box{run: run, name: name, outType: reflect.TypeFor[O](), done: make(chan struct{})}
+func Source[O any](run *Pipeline, name string, gen func(ctx context.Context, emit func(O) error) error) streams.Source {
+	b := &operator{run: run, name: name, outType: reflect.TypeFor[O](), done: make(chan struct{})}
 	b.work = func(ctx context.Context) error {
 		if err := gen(ctx, emitter[O](b, ctx)); err != nil {
 			return err
@@ -118,8 +118,8 @@ func Source[O any](run *Run, name string, gen func(ctx context.Context, emit fun
 }
 
 // Via makes a flow of a stage. buffer is how many elements may wait in front of it, 0 or more.
-func Via[I, O any](run *Run, name string, stage Stage[I, O], buffer int) streams.Flow {
-	b := &box{
+func Via[I, O any](run *Pipeline, name string, stage Stage[I, O], buffer int) streams.Flow {
+	b := &operator{
 		run: run, name: name, inType: reflect.TypeFor[I](), outType: reflect.TypeFor[O](),
 		in: make(chan any, buffer), done: make(chan struct{}),
 	}
@@ -135,8 +135,8 @@ func Via[I, O any](run *Run, name string, stage Stage[I, O], buffer int) streams
 }
 
 // Sink ends a pipeline: fn is called for each element, in order. Its edge buffers no element.
-func Sink[I any](run *Run, name string, fn func(ctx context.Context, in I) error) streams.Sink {
-	b := &box{run: run, name: name, inType: reflect.TypeFor[I](), in: make(chan any), done: make(chan struct{})}
+func Sink[I any](run *Pipeline, name string, fn func(ctx context.Context, in I) error) streams.Sink {
+	b := &operator{run: run, name: name, inType: reflect.TypeFor[I](), in: make(chan any), done: make(chan struct{})}
 	b.work = func(ctx context.Context) error {
 		return each(ctx, b, func(in I) error { return fn(ctx, in) })
 	}
@@ -144,12 +144,12 @@ func Sink[I any](run *Run, name string, fn func(ctx context.Context, in I) error
 }
 
 // emitter returns the emit function of a box.
-func emitter[O any](b *box, ctx context.Context) func(O) error {
+func emitter[O any](b *operator, ctx context.Context) func(O) error {
 	return func(v O) error { return b.send(ctx, v) }
 }
 
 // each calls fn for every element of the box's input, and fails once the run has stopped.
-func each[I any](ctx context.Context, b *box, fn func(I) error) error {
+func each[I any](ctx context.Context, b *operator, fn func(I) error) error {
 	for element := range b.in {
 		if ctx.Err() != nil {
 			discard(element)
@@ -166,9 +166,9 @@ func each[I any](ctx context.Context, b *box, fn func(I) error) error {
 	return context.Cause(ctx)
 }
 
-// Guard calls fn and turns a panic into a *PanicError with its stack. A panic can be caught only on its own goroutine, so a stage that starts
-// goroutines calls Guard in each. If fn ends its goroutine (runtime.Goexit), the caller has to report that.
-func Guard(fn func() error) (err error) {
+// CatchPanic calls fn and turns a panic into a *PanicError with its stack. A panic can be caught only on its own goroutine, so a stage that starts
+// goroutines calls CatchPanic in each. If fn ends its goroutine (runtime.Goexit), the caller has to report that.
+func CatchPanic(fn func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = &PanicError{Value: p, Stack: debug.Stack()}

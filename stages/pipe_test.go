@@ -55,7 +55,7 @@ func pass(mark int) Stage[int, int] {
 
 func TestDrainKeepsAllInOrder(t *testing.T) {
 	for _, buffer := range []int{0, 1, 7} {
-		run := NewRun(t.Context())
+		run := NewPipeline(t.Context())
 		var got []int
 		Source(run, "numbers", count(1000)).
 			Via(Via(run, "a", pass(-1), buffer)).
@@ -79,7 +79,7 @@ func TestDrainKeepsAllInOrder(t *testing.T) {
 
 // faulty runs an endless source through two stages into a sink. The part named at calls bad for its 100th element, or at its drain.
 func faulty(t *testing.T, parent context.Context, at string, drains bool, bad func() error) error {
-	run := NewRun(parent)
+	run := NewPipeline(parent)
 	maybe := func(name string, n int) error {
 		if name == at && n == 100 {
 			return bad()
@@ -159,7 +159,7 @@ func TestCancelFromOutside(t *testing.T) {
 
 func TestFirstErrorWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		run := NewRun(t.Context())
+		run := NewPipeline(t.Context())
 		first, second := errors.New("first"), errors.New("second")
 		gen := func(ctx context.Context, emit func(int) error) error {
 			if err := emit(1); err != nil {
@@ -182,7 +182,7 @@ func TestFirstErrorWins(t *testing.T) {
 func TestBackPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const bufferA, bufferB, boxes = 5, 3, 4
-		run := NewRun(t.Context())
+		run := NewPipeline(t.Context())
 		var given, taken, most int
 		gen := func(ctx context.Context, emit func(int) error) error {
 			for i := range 200 {
@@ -221,7 +221,7 @@ func TestConcurrentRuns(t *testing.T) {
 	for r := range 50 {
 		go func() {
 			defer func() { done <- struct{}{} }()
-			run, sum := NewRun(t.Context()), 0
+			run, sum := NewPipeline(t.Context()), 0
 			Source(run, "numbers", count(100)).
 				Via(Via(run, "a", pass(r), 2)).
 				To(Sink(run, "end", func(_ context.Context, in int) error { sum += in; return nil }))
@@ -239,7 +239,7 @@ func TestConcurrentRuns(t *testing.T) {
 }
 
 func BenchmarkEdge(b *testing.B) {
-	run := NewRun(b.Context())
+	run := NewPipeline(b.Context())
 	Source(run, "numbers", count(max(b.N, 1))).
 		Via(Via(run, "a", pass(0), 4)).
 		To(Sink(run, "end", func(context.Context, int) error { return nil }))

@@ -8,8 +8,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// Mark is what a filling window remembers of an append: 16 bytes, whatever the append holds.
-type Mark struct {
+// AppendSize is what a filling window remembers of an append: 16 bytes, whatever the append holds.
+type AppendSize struct {
 	TS     record.Micros
 	Weight int64
 }
@@ -29,20 +29,20 @@ const (
 
 // Window is one cut: the records with Start <= ts < End.
 type Window struct {
-	K       uint64
-	Start   record.Micros // position of the queue when the window was cut: tEnd of k-1, or where the queue starts
-	Shown   record.Micros // tStart in keys and manifest: Start, or the last boundary stepped over, or the floored first stamp
-	End     record.Micros
-	Weight  int64 // bytes, as seen while it filled; 0 in a redo
-	Appends int64 // as seen while it filled; 0 in a redo
-	Why     Reason
+	K        uint64
+	Start    record.Micros // position of the queue when the window was cut: tEnd of k-1, or where the queue starts
+	KeyStart record.Micros // tStart in keys and manifest: Start, or the last boundary stepped over, or the floored first stamp
+	End      record.Micros
+	Weight   int64 // bytes, as seen while it filled; 0 in a redo
+	Appends  int64 // as seen while it filled; 0 in a redo
+	Reason   Reason
 }
 
 // Batch is what the source passes to the window stage: appends in stamp order, and the ceiling below which it has read everything. An empty batch
 // with a higher ceiling is how time passes for a window.
 type Batch struct {
-	Marks   []Mark
-	Ceiling record.Micros // safe time minus guard: everything below it has been passed on
+	Appends   []AppendSize
+	Watermark record.Micros // safe time minus guard: everything below it has been passed on
 }
 
 // Job is one window on its way to the bucket, from the moment its intent is applied here.
@@ -64,13 +64,13 @@ type Object struct {
 // Chunk is a piece of the encoded objects of a job, in order: all chunks of one object, then those of the next. It belongs to its receiver, which
 // releases it once nothing reads Data any more.
 type Chunk struct {
-	Job    *Job
-	Object *Object // which object it is of; nil = the only one of the window (or, with End and without Data, none: the window holds nothing)
-	Data   []byte
-	Buffer *Buffer // the memory of Data; nil = it need not be given back
-	Cut    bool    // the last chunk of its object, and another object follows; Stats is set
-	End    bool    // the last chunk of the job, and of its object; Stats is set
-	Stats  Stats   // of the object
+	Job         *Job
+	Object      *Object // which object it is of; nil = the only one of the window (or, with End and without Data, none: the window holds nothing)
+	Data        []byte
+	Buffer      *Buffer // the memory of Data; nil = it need not be given back
+	EndOfObject bool    // the last chunk of its object, and another object follows; Stats is set
+	EndOfJob    bool    // the last chunk of the job, and of its object; Stats is set
+	Stats       Stats   // of the object
 }
 
 // ChunkBytes is the size in bytes of every chunk of an object but its last, which may be shorter.

@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// brake limits how many requests to one bucket are in flight at once, after the store has said that they are too many. The waits between attempts
+// adaptiveLimiter limits how many requests to one bucket are in flight at once, after the store has said that they are too many. The waits between attempts
 // slow down one request; brake slows down all requests to this bucket, and to no other.
 //
 // Each 503 or 429 halves the limit, down to one; each request that succeeds raises it by one. Above `plenty` there is no limit again. Waiting
 // requests get their turn in order.
-type brake struct {
+type adaptiveLimiter struct {
 	mu      sync.Mutex
 	limit   int // 0 = no bound
 	busy    int
@@ -27,7 +27,7 @@ const plenty = 64
 var errBusy = errors.New("it did not get its turn: the store has asked for fewer requests, and those before it take long")
 
 // enter waits for a turn, at most d.
-func (b *brake) enter(ctx context.Context, d time.Duration) error {
+func (b *adaptiveLimiter) enter(ctx context.Context, d time.Duration) error {
 	b.mu.Lock()
 	if b.limit == 0 || b.busy < b.limit {
 		b.busy++
@@ -50,7 +50,7 @@ func (b *brake) enter(ctx context.Context, d time.Duration) error {
 }
 
 // leaveLine ends a wait. A turn that came at the same moment is taken all the same.
-func (b *brake) leaveLine(turn chan struct{}, why error) error {
+func (b *adaptiveLimiter) leaveLine(turn chan struct{}, why error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	i := slices.Index(b.waiting, turn)
@@ -62,7 +62,7 @@ func (b *brake) leaveLine(turn chan struct{}, why error) error {
 }
 
 // leave ends a request that had its turn: e is what became of it, nil = success.
-func (b *brake) leave(e *Error) {
+func (b *adaptiveLimiter) leave(e *Error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {

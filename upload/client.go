@@ -30,7 +30,7 @@ type Client struct {
 	api       *s3.Client
 	transport *http.Transport
 	keys      *keys
-	brake     *brake
+	brake     *adaptiveLimiter
 	permit    func() error // asked before each attempt; nil = none is needed
 }
 
@@ -117,7 +117,7 @@ func New(o ClientOptions) (*Client, error) {
 		return nil, err
 	}
 	o.defaults()
-	c := &Client{o: o, keys: o.keys(), brake: &brake{}, transport: &http.Transport{
+	c := &Client{o: o, keys: o.keys(), brake: &adaptiveLimiter{}, transport: &http.Transport{
 		DialContext:           o.Dial,
 		TLSHandshakeTimeout:   tlsTimeout,
 		ResponseHeaderTimeout: o.AnswerTimeout,

@@ -44,10 +44,10 @@ func (c *Client) Finished(ctx context.Context, id Identity, in sinkapi.Intent) (
 	return up, true, nil
 }
 
-// OtherLife reports whether window k has a manifest that the present life of the queue cannot have written. If this life has no intent of that window
+// FindConflictingManifest reports whether window k has a manifest that the present life of the queue cannot have written. If this life has no intent of that window
 // (own is nil), that is any manifest; otherwise one with other bounds, of another sink, tenant or queue, or one that cannot be read. Overwriting it
 // would take windows out of the lake. 403 AccessDenied counts as absent, as in Finished; any other failure is an error.
-func (c *Client) OtherLife(ctx context.Context, id Identity, prefix string, k uint64, own *sinkapi.Intent) (key string, other bool, err error) {
+func (c *Client) FindConflictingManifest(ctx context.Context, id Identity, prefix string, k uint64, own *sinkapi.Intent) (key string, other bool, err error) {
 	key = ManifestKey(prefix, id.Tenant, id.Queue, k)
 	m, found, err := c.manifest(ctx, key)
 	if err != nil || !found || own == nil {

@@ -160,12 +160,12 @@ func send(ctx context.Context, s *Stage, job *stages.Job, data []byte) (*stages.
 		out = u
 		return nil
 	}
-	var pool stages.Chunks
+	var pool stages.ChunkPool
 	chunks := chunked(data, stages.ChunkBytes)
 	for i, c := range chunks {
 		in := taken(&pool, job, c)
 		if i == len(chunks)-1 {
-			in.End = true
+			in.EndOfJob = true
 			in.Stats = stages.Stats{Records: 3, Partitions: 2, MinTS: 1791009457501942, MaxTS: 1791009457501942}
 		}
 		if err := s.Do(ctx, in, emit); err != nil {
@@ -178,14 +178,14 @@ func send(ctx context.Context, s *Stage, job *stages.Job, data []byte) (*stages.
 }
 
 // taken returns a chunk from the pool that holds data.
-func taken(pool *stages.Chunks, job *stages.Job, data []byte) stages.Chunk {
-	b := pool.Take()
+func taken(pool *stages.ChunkPool, job *stages.Job, data []byte) stages.Chunk {
+	b := pool.Get()
 	return stages.Chunk{Job: job, Buffer: b, Data: b.Bytes()[:copy(b.Bytes(), data)]}
 }
 
 // atRest panics if chunks are still in use.
-func atRest(pool *stages.Chunks) {
-	if n := pool.Out(); n != 0 {
+func atRest(pool *stages.ChunkPool) {
+	if n := pool.InUse(); n != 0 {
 		panic(fmt.Sprintf("%d bytes of chunks are out, and nothing is under way", n))
 	}
 }

@@ -74,7 +74,7 @@ func dataStem(in sinkapi.Intent, n Names) (string, error) {
 	}
 	iso := max(at, 0).ISO()
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s/tenant=%s/queue=%s/dt=%s/", in.Prefix, record.Esc(n.Tenant), record.Esc(n.Queue), iso[:len("2006-01-02")])
+	fmt.Fprintf(&b, "%s/tenant=%s/queue=%s/dt=%s/", in.Prefix, record.EscapeName(n.Tenant), record.EscapeName(n.Queue), iso[:len("2006-01-02")])
 	switch in.Align {
 	case "day":
 	case "hour", "none":
@@ -88,7 +88,7 @@ func dataStem(in sinkapi.Intent, n Names) (string, error) {
 
 // escPartition is a partition name as it stands in a key.
 func escPartition(name string) string {
-	esc := record.Esc(name)
+	esc := record.EscapeName(name)
 	if len(esc) <= maxPartition {
 		return esc
 	}
@@ -98,12 +98,12 @@ func escPartition(name string) string {
 
 // ManifestKey is the key of the manifest of window k.
 func ManifestKey(prefix, tenant, queue string, k uint64) string {
-	return fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/windows/%010d.json", prefix, record.Esc(tenant), record.Esc(queue), k)
+	return fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/windows/%010d.json", prefix, record.EscapeName(tenant), record.EscapeName(queue), k)
 }
 
 // CheckpointKey is the key of the checkpoint of window k.
 func CheckpointKey(prefix, tenant, queue string, k uint64) string {
-	return fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/checkpoint/%010d.json.zst", prefix, record.Esc(tenant), record.Esc(queue), k)
+	return fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/checkpoint/%010d.json.zst", prefix, record.EscapeName(tenant), record.EscapeName(queue), k)
 }
 
 // KeyError says why no store would take the keys of a queue.

@@ -48,11 +48,11 @@ func many(n int) *spread {
 }
 
 // send pushes the window through a stage, and calls most after each chunk.
-func (s *spread) send(ctx context.Context, st *Stage, pool *stages.Chunks, most func()) (up *stages.Uploaded, err error) {
+func (s *spread) send(ctx context.Context, st *Stage, pool *stages.ChunkPool, most func()) (up *stages.Uploaded, err error) {
 	defer atRest(pool)
 	emit := func(u *stages.Uploaded) error { up = u; return nil }
 	if len(s.objects) == 0 {
-		err = st.Do(ctx, stages.Chunk{Job: s.job, End: true}, emit)
+		err = st.Do(ctx, stages.Chunk{Job: s.job, EndOfJob: true}, emit)
 		return up, err
 	}
 	for i, o := range s.objects {
@@ -61,7 +61,7 @@ func (s *spread) send(ctx context.Context, st *Stage, pool *stages.Chunks, most 
 			in := taken(pool, s.job, data)
 			in.Object = &o.of
 			if j == len(chunks)-1 {
-				in.Cut, in.End = i < len(s.objects)-1, i == len(s.objects)-1
+				in.EndOfObject, in.EndOfJob = i < len(s.objects)-1, i == len(s.objects)-1
 				in.Stats = stages.Stats{Records: o.of.Last - o.of.First + 1, Partitions: 1, MinTS: record.Micros(1791009457000000 + i), MaxTS: record.Micros(1791009457500000 - i)}
 			}
 			if most != nil {
@@ -197,7 +197,7 @@ func TestSpreadWindow(t *testing.T) {
 					s.add(fmt.Sprintf("p%03d", i), int64(i), int64(2*i), pattern(n+1+i))
 				}
 				hooks := map[string]int{}
-				var pool stages.Chunks
+				var pool stages.ChunkPool
 				gate := make(chan struct{}, 1)
 				up, err := s.send(t.Context(), newTestStage(b, 5<<20, func(point string) {
 					gate <- struct{}{}
@@ -238,11 +238,11 @@ func TestSpreadMemory(t *testing.T) {
 				}
 				s.add(fmt.Sprintf("%05d", i)+strings.Repeat("\x01", 4000), 0, int64(i), blocks[:size])
 			}
-			var pool, own stages.Chunks
+			var pool, own stages.ChunkPool
 			st := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: c.part * mib, Threshold: c.threshold * mib, Describe: describe, Chunks: &own})
 			var held, manifest, flying int64
 			up, err := s.send(t.Context(), st, &pool, func() {
-				held, manifest = max(held, pool.Out()), max(manifest, own.Out())
+				held, manifest = max(held, pool.InUse()), max(manifest, own.InUse())
 				if st.cur != nil {
 					flying = max(flying, int64(len(st.cur.puts.slots)))
 				}
@@ -254,8 +254,8 @@ func TestSpreadMemory(t *testing.T) {
 			if known := Memory(c.part*mib, c.threshold*mib); held > known || held < known-mib {
 				t.Errorf("%v: %d MiB of objects were held, Memory says %d", c, held/mib, known/mib)
 			}
-			if text, _ := b.s3.Object(testManifest); manifest > ManifestMemory || len(text) < 2*MinPart || own.Out() != 0 {
-				t.Errorf("%v: a manifest of %d bytes held %d bytes, ManifestMemory is %d; %d are out", c, len(text), manifest, ManifestMemory, own.Out())
+			if text, _ := b.s3.Object(testManifest); manifest > ManifestMemory || len(text) < 2*MinPart || own.InUse() != 0 {
+				t.Errorf("%v: a manifest of %d bytes held %d bytes, ManifestMemory is %d; %d are out", c, len(text), manifest, ManifestMemory, own.InUse())
 			}
 			if flying < c.objects || flying > 16 {
 				t.Errorf("%v: %d objects at once", c, flying)
@@ -280,13 +280,13 @@ func TestSpreadFaults(t *testing.T) {
 					s := many(40)
 					rule.Op, rule.Key = "put", fmt.Sprintf("*-p-p%06d-*", n)
 					b.s3.Script(rule)
-					var pool, own stages.Chunks
+					var pool, own stages.ChunkPool
 					st := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: 5 * mib, Threshold: 5 * mib, Describe: describe, Chunks: &own})
 					if _, err := s.send(t.Context(), st, &pool, nil); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("-p-p%06d-", n)) {
 						t.Errorf("got %v", err)
 					}
-					if _, there := b.s3.Object(testManifest); there || own.Out() != 0 {
-						t.Errorf("a manifest: %v, %d bytes are out", there, own.Out())
+					if _, there := b.s3.Object(testManifest); there || own.InUse() != 0 {
+						t.Errorf("a manifest: %v, %d bytes are out", there, own.InUse())
 					}
 					before := map[string]string{}
 					for _, key := range b.s3.Keys() {
@@ -321,13 +321,13 @@ func TestLongManifestFaults(t *testing.T) {
 				s.add(fmt.Sprintf("%05d", i)+strings.Repeat("\x01", 2000), 0, 0, []byte("x"))
 			}
 			b.s3.Script(fakes3.Rule{Op: op, Key: testManifest, Status: 403, Code: "AccessDenied"})
-			var pool, own stages.Chunks
+			var pool, own stages.ChunkPool
 			st := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: 5 * mib, Threshold: 5 * mib, Describe: describe, Chunks: &own})
 			if _, err := s.send(t.Context(), st, &pool, nil); err == nil || !strings.Contains(err.Error(), testManifest) {
 				t.Errorf("%s: %v", op, err)
 			}
-			if _, there := b.s3.Object(testManifest); there || b.s3.OpenUploads() != 0 || own.Out() != 0 {
-				t.Errorf("%s: a manifest: %v, %d open uploads, %d bytes out", op, there, b.s3.OpenUploads(), own.Out())
+			if _, there := b.s3.Object(testManifest); there || b.s3.OpenUploads() != 0 || own.InUse() != 0 {
+				t.Errorf("%s: a manifest: %v, %d open uploads, %d bytes out", op, there, b.s3.OpenUploads(), own.InUse())
 			}
 			b.s3.Unscript()
 			up, err := s.send(t.Context(), st, &pool, nil)
@@ -343,7 +343,7 @@ func TestLongManifestFaults(t *testing.T) {
 func TestSpreadRedo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
-		var pool stages.Chunks
+		var pool stages.ChunkPool
 		first := many(300)
 		if _, err := first.send(t.Context(), newTestStage(b, 5<<20, nil), &pool, nil); err != nil {
 			t.Fatal(err)
@@ -376,7 +376,7 @@ func TestSpreadIsCut(t *testing.T) {
 		gone := errors.New("the lease is lost")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(10*time.Second, func() { cancel(gone) })
-		var pool stages.Chunks
+		var pool stages.ChunkPool
 		if _, err := many(100).send(ctx, newTestStage(b, 5<<20, nil), &pool, nil); !errors.Is(err, gone) {
 			t.Error(err)
 		}

@@ -28,14 +28,14 @@ func TestMemoryIsKnown(t *testing.T) {
 				b := newBucket(t, fakes3.Options{}, nil)
 				b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: 50 * time.Second}, fakes3.Rule{Op: "put", Delay: 50 * time.Second})
 				s := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: c.part * mib, Threshold: c.threshold * mib, Describe: describe})
-				var pool stages.Chunks
+				var pool stages.ChunkPool
 				job := testJob()
 				data := pattern(int(c.size * mib))
 				most := int64(0)
 				for i, d := range chunked(data, stages.ChunkBytes) {
 					in := taken(&pool, job, d)
-					in.End = int64(i) == c.size-1
-					most = max(most, pool.Out())
+					in.EndOfJob = int64(i) == c.size-1
+					most = max(most, pool.InUse())
 					if err := s.Do(t.Context(), in, func(*stages.Uploaded) error { return nil }); err != nil {
 						t.Fatal(err)
 					}
@@ -114,7 +114,7 @@ func TestHashesAreReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
 		o := newObject(StageOptions{Client: b.Client, Part: 5 * mib, Threshold: 5 * mib, Hook: func(string) {}}, "k", "text/plain", true, func(context.Context) error { return nil })
-		var pool stages.Chunks
+		var pool stages.ChunkPool
 		for i, d := range chunked(pattern(13*mib), stages.ChunkBytes) {
 			if err := o.write(t.Context(), taken(&pool, nil, d)); err != nil {
 				t.Fatal(err)
@@ -140,7 +140,7 @@ func TestMD5IsGuessed(t *testing.T) {
 			ahead bool
 		}{{3 * mib, true}, {7 * mib, true}, {8 * mib, false}, {4 * mib, false}, {2 * mib, true}} {
 			job, data := testJob(), pattern(c.size)
-			var pool stages.Chunks
+			var pool stages.ChunkPool
 			for n, d := range chunked(data, stages.ChunkBytes) {
 				in := taken(&pool, job, d)
 				if n == 0 {
@@ -152,7 +152,7 @@ func TestMD5IsGuessed(t *testing.T) {
 					}
 					continue
 				}
-				in.End = (n+1)*stages.ChunkBytes == c.size
+				in.EndOfJob = (n+1)*stages.ChunkBytes == c.size
 				if err := s.Do(t.Context(), in, func(*stages.Uploaded) error { return nil }); err != nil {
 					t.Fatal(err)
 				}
@@ -178,7 +178,7 @@ func TestManifestOfManyLosses(t *testing.T) {
 			job.Listing.Lost = append(job.Listing.Lost, record.Range{Partition: fmt.Sprint("partition ", i), From: int64(i), To: int64(2 * i)})
 		}
 		s := newTestStage(b, 5*mib, nil)
-		first, second := stages.Chunk{Job: job, Data: []byte("a")}, stages.Chunk{Job: job, Data: []byte("b"), End: true}
+		first, second := stages.Chunk{Job: job, Data: []byte("a")}, stages.Chunk{Job: job, Data: []byte("b"), EndOfJob: true}
 		if err := s.Do(t.Context(), first, nil); err != nil {
 			t.Fatal(err)
 		}

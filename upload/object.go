@@ -46,19 +46,19 @@ type object struct {
 	upload *parts  // nil until the limit is passed
 }
 
-// put1 is the most that one PUT carries, in bytes. An object that would need more memory than parts in flight do is sent in parts.
-func put1(part, threshold int64) int64 { return min(threshold, (partsInFlight+1)*part) }
+// maxSinglePut is the most that one PUT carries, in bytes. An object that would need more memory than parts in flight do is sent in parts.
+func maxSinglePut(part, threshold int64) int64 { return min(threshold, (partsInFlight+1)*part) }
 
 // Memory returns how many bytes of chunks a stage with these options holds at most: a full PUT and the chunk that exceeds it, or the parts in flight
 // and the one being filled. It does not include what the encoder and the edge before the stage hold, nor the buffers of connections (some 50 KB a
 // request).
 func Memory(part, threshold int64) int64 {
-	return max(put1(part, threshold)/stages.ChunkBytes+1, (partsInFlight+1)*part/stages.ChunkBytes) * stages.ChunkBytes
+	return max(maxSinglePut(part, threshold)/stages.ChunkBytes+1, (partsInFlight+1)*part/stages.ChunkBytes) * stages.ChunkBytes
 }
 
 // newObject starts an object; small says that it is expected to go in one PUT.
 func newObject(o StageOptions, key, contentType string, small bool, begin func(context.Context) error) *object {
-	obj := &object{c: o.Client, key: key, contentType: contentType, part: o.Part, limit: put1(o.Part, o.Threshold), begin: begin, hook: o.Hook,
+	obj := &object{c: o.Client, key: key, contentType: contentType, part: o.Part, limit: maxSinglePut(o.Part, o.Threshold), begin: begin, hook: o.Hook,
 		sha: sha256.New()}
 	if small {
 		obj.md5 = md5.New()

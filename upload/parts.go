@@ -102,7 +102,7 @@ func (p *parts) send(s *span) error {
 		s.release()
 		return err
 	}
-	beside(&p.group, p.cancel, func() {
+	goSafe(&p.group, p.cancel, func() {
 		etag, err := p.c.part(p.ctx, p.key, p.id, int32(n+1), s.data(), s.sha256())
 		s.release()
 		if err != nil {
@@ -122,10 +122,10 @@ func (p *parts) send(s *span) error {
 	return nil
 }
 
-// beside runs fn on its own goroutine. A panic there ends the upload and not the process; what fn held is left to the garbage collector.
-func beside(group *sync.WaitGroup, fail context.CancelCauseFunc, fn func()) {
+// goSafe runs fn on its own goroutine. A panic there ends the upload and not the process; what fn held is left to the garbage collector.
+func goSafe(group *sync.WaitGroup, fail context.CancelCauseFunc, fn func()) {
 	group.Go(func() {
-		if err := stages.Guard(func() error { fn(); return nil }); err != nil {
+		if err := stages.CatchPanic(func() error { fn(); return nil }); err != nil {
 			fail(err)
 		}
 	})

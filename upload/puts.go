@@ -47,7 +47,7 @@ func (p *puts) start(o *object) error {
 	}
 	n := o.chunks()
 	p.add(n)
-	beside(&p.group, p.cancel, func() {
+	goSafe(&p.group, p.cancel, func() {
 		if _, err := o.finish(p.ctx); err != nil {
 			p.cancel(err)
 		} else {

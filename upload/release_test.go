@@ -16,7 +16,7 @@ import (
 
 // encoder is a fake of the stage before: it makes a window of n chunks, and then fails if it has an error.
 type encoder struct {
-	pool *stages.Chunks
+	pool *stages.ChunkPool
 	n    int
 	err  error
 }
@@ -25,8 +25,8 @@ var _ stages.Stage[*stages.Job, stages.Chunk] = encoder{}
 
 func (e encoder) Do(_ context.Context, job *stages.Job, emit func(stages.Chunk) error) error {
 	for i := range e.n {
-		b := e.pool.Take()
-		if err := emit(stages.Chunk{Job: job, Data: b.Bytes(), Buffer: b, End: i == e.n-1 && e.err == nil}); err != nil {
+		b := e.pool.Get()
+		if err := emit(stages.Chunk{Job: job, Data: b.Bytes(), Buffer: b, EndOfJob: i == e.n-1 && e.err == nil}); err != nil {
 			return err
 		}
 	}
@@ -67,11 +67,11 @@ func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 				b.s3.Deaf(c.deaf)
 				ctx, cancel := context.WithCancelCause(t.Context())
 				time.AfterFunc(30*time.Second, func() { cancel(gone) })
-				var pool stages.Chunks
+				var pool stages.ChunkPool
 				job := testJob()
 				job.Redo = c.redo
 				up := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: 5 << 20, Threshold: 64 << 20, Describe: describe})
-				r := stages.NewRun(ctx)
+				r := stages.NewPipeline(ctx)
 				stages.Source(r, "job", func(_ context.Context, emit func(*stages.Job) error) error { return emit(job) }).
 					Via(stages.Via(r, "encode", encoder{&pool, c.chunks, c.enc}, 0)).
 					Via(stages.Via(r, "upload", up, 1)).
@@ -81,7 +81,7 @@ func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 				if err == nil || !strings.Contains(err.Error(), c.says) {
 					t.Errorf("got %v", err)
 				}
-				if n := pool.Out(); n != 0 {
+				if n := pool.InUse(); n != 0 {
 					t.Errorf("%d bytes never came back", n)
 				}
 				if n := b.s3.OpenUploads(); n != 0 && !c.deaf && c.name != "the upload is never begun" {
@@ -102,18 +102,18 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 		}
 		job := testJob()
 		job.Redo = true
-		var pool stages.Chunks
+		var pool stages.ChunkPool
 		for i, d := range chunked(pattern(9<<20), stages.ChunkBytes) {
 			if err := s.Do(t.Context(), taken(&pool, job, d), nil); err != nil {
 				t.Fatal(err)
 			}
-			if want := int64(i+1) << 20; i >= 5 && pool.Out() != 0 || i < 5 && pool.Out() != want {
-				t.Errorf("%d bytes are held after chunk %d", pool.Out(), i)
+			if want := int64(i+1) << 20; i >= 5 && pool.InUse() != 0 || i < 5 && pool.InUse() != want {
+				t.Errorf("%d bytes are held after chunk %d", pool.InUse(), i)
 			}
 		}
 		s.Close(t.Context())
 	})
-	var pool stages.Chunks // and one that was known to be uploaded
+	var pool stages.ChunkPool // and one that was known to be uploaded
 	job := testJob()
 	job.Finished = &stages.Uploaded{}
 	if err := NewStage(StageOptions{}).Do(t.Context(), taken(&pool, job, []byte("x")), func(*stages.Uploaded) error { return nil }); err != nil {
@@ -128,14 +128,14 @@ func TestChunksGoRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
 		s := NewStage(StageOptions{Client: b.Client, Sink: "default", Tenant: testTenant, Part: 5 << 20, Threshold: 5 << 20, Describe: describe})
-		var pool stages.Chunks
+		var pool stages.ChunkPool
 		seen := map[string]bool{}
 		for range 3 {
 			job := testJob()
 			for i, d := range chunked(pattern(20<<20), stages.ChunkBytes) {
 				in := taken(&pool, job, d)
 				seen[fmt.Sprintf("%p", in.Data)] = true
-				in.End = i == 19
+				in.EndOfJob = i == 19
 				if err := s.Do(t.Context(), in, func(*stages.Uploaded) error { return nil }); err != nil {
 					t.Fatal(err)
 				}
@@ -165,9 +165,9 @@ func TestPanicBelowARequest(t *testing.T) {
 			job := testJob()
 			job.Intent.Layout = c.layout
 			s := newTestStage(b, 5<<20, nil)
-			err := stages.Guard(func() error { // as the pipeline does
+			err := stages.CatchPanic(func() error { // as the pipeline does
 				for i, data := range chunked(pattern(c.size), stages.ChunkBytes) {
-					in := stages.Chunk{Job: job, Data: data, End: (i+1)*stages.ChunkBytes >= c.size}
+					in := stages.Chunk{Job: job, Data: data, EndOfJob: (i+1)*stages.ChunkBytes >= c.size}
 					if c.layout != "merged" {
 						in.Object = &stages.Object{Partition: "p"}
 					}

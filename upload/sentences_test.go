@@ -303,7 +303,7 @@ func ownWords(t *testing.T) []string {
 		say(err)
 		nothing := testJob()
 		nothing.Listing.Records = 3
-		say(newTestStage(b, 64<<20, nil).Do(t.Context(), stages.Chunk{Job: nothing, End: true}, nil))
+		say(newTestStage(b, 64<<20, nil).Do(t.Context(), stages.Chunk{Job: nothing, EndOfJob: true}, nil))
 		p := newParts(t.Context(), b.Client, sentenceKey, "id", func(string) {})
 		p.etags = make([]string, maxParts)
 		_, err = p.enter()
@@ -311,7 +311,7 @@ func ownWords(t *testing.T) []string {
 		p.cancel(nil)
 		say((&StageOptions{Part: 1}).Validate())
 		s := newTestStage(b, 64<<20, nil)
-		var pool stages.Chunks
+		var pool stages.ChunkPool
 		none := func(*stages.Uploaded) error { return nil }
 		first, second := testJob(), testJob()
 		second.Intent.K = 2

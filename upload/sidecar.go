@@ -16,7 +16,7 @@ const ManifestMemory = SidecarMemory
 // request, a long one in parts of MinPart, one at a time. The object does not exist before Finish.
 type Sidecar struct {
 	out    *object
-	chunks *stages.Chunks
+	chunks *stages.ChunkPool
 	buf    *stages.Buffer // being filled; nil = none yet
 	n      int            // bytes in it
 }
@@ -35,7 +35,7 @@ func NewSidecar(o StageOptions, key, contentType string) *Sidecar {
 func (s *Sidecar) Write(ctx context.Context, text []byte) error {
 	for len(text) > 0 {
 		if s.buf == nil {
-			s.buf = s.chunks.Take()
+			s.buf = s.chunks.Get()
 		}
 		n := copy(s.buf.Bytes()[s.n:], text)
 		s.n += n

@@ -23,7 +23,7 @@ type StageOptions struct {
 	// it decides what the stage holds (Memory).
 	Part int64
 	// Chunks is where the memory for manifests comes from; nil = a pool of its own.
-	Chunks *stages.Chunks
+	Chunks *stages.ChunkPool
 	// Describe returns the extension and the media type of a format. They come from the registry, which this package does not know.
 	Describe func(format, compression string) (ext, contentType string, err error)
 	// Hook is called at each crash point; nil does nothing.
@@ -59,7 +59,7 @@ func (o *StageOptions) defaults() {
 		o.Part = MaxPart
 	}
 	if o.Chunks == nil {
-		o.Chunks = &stages.Chunks{}
+		o.Chunks = &stages.ChunkPool{}
 	}
 }
 
@@ -102,7 +102,7 @@ func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploa
 		s.cur = nil
 		return fmt.Errorf("upload window %d of queue %q: %w", in.Job.Intent.K, in.Job.Queue.Name, err)
 	}
-	if !in.End {
+	if !in.EndOfJob {
 		return nil
 	}
 	up := s.cur.done

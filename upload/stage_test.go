@@ -219,7 +219,7 @@ func TestFinishedJobPasses(t *testing.T) {
 		job := testJob()
 		job.Finished = &stages.Uploaded{Manifest: testManifest, Records: 3, Bytes: 207}
 		var got *stages.Uploaded
-		err := newTestStage(b, 5<<20, nil).Do(t.Context(), stages.Chunk{Job: job, End: true}, func(u *stages.Uploaded) error { got = u; return nil })
+		err := newTestStage(b, 5<<20, nil).Do(t.Context(), stages.Chunk{Job: job, EndOfJob: true}, func(u *stages.Uploaded) error { got = u; return nil })
 		if err != nil || got == nil || got.Job != job || got.Records != 3 || got.Bytes != 207 || len(b.s3.Requests()) != 0 {
 			t.Errorf("%+v, %v, %d requests", got, err, len(b.s3.Requests()))
 		}
@@ -345,7 +345,7 @@ func TestOtherLife(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
 		in := testIntent()
 		look := func(id Identity, own *sinkapi.Intent) (bool, error) {
-			_, other, err := b.OtherLife(t.Context(), id, in.Prefix, in.K, own)
+			_, other, err := b.FindConflictingManifest(t.Context(), id, in.Prefix, in.K, own)
 			return other, err
 		}
 		if other, err := look(id, nil); other || err != nil {

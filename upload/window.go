@@ -21,12 +21,12 @@ type current struct {
 	s                *Stage
 	job              *stages.Job
 	ext, contentType string
-	m                *Manifest // without its objects
-	many             bool      // the layout may make several objects
-	obj              *object   // whose chunks come; nil = none
-	puts             *puts     // whole objects in flight
-	sheet            *sheet    // where the manifest goes
-	begun            bool      // a request may be sent
+	m                *Manifest       // without its objects
+	many             bool            // the layout may make several objects
+	obj              *object         // whose chunks come; nil = none
+	puts             *puts           // whole objects in flight
+	sheet            *manifestWriter // where the manifest goes
+	begun            bool            // a request may be sent
 	done             *stages.Uploaded
 }
 
@@ -81,10 +81,10 @@ func (w *current) send(ctx context.Context, in stages.Chunk) error {
 		in.Release()
 		return err
 	}
-	if err := w.obj.write(ctx, in); err != nil || !in.Cut && !in.End {
+	if err := w.obj.write(ctx, in); err != nil || !in.EndOfObject && !in.EndOfJob {
 		return err
 	}
-	if err := w.close(ctx, in.Object, in.Stats); err != nil || !in.End {
+	if err := w.close(ctx, in.Object, in.Stats); err != nil || !in.EndOfJob {
 		return err
 	}
 	return w.finish(ctx)

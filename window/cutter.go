@@ -231,7 +231,7 @@ func (c *Cutter) take(in stages.Batch) error {
 	if n := len(c.held); n > 0 {
 		low = max(low, c.held[n-1].ts)
 	}
-	for _, m := range in.Marks {
+	for _, m := range in.Appends {
 		if m.TS < low {
 			return fmt.Errorf("window %d: a mark at %d came after %d", c.k, m.TS, low)
 		}
@@ -246,10 +246,10 @@ func (c *Cutter) take(in stages.Batch) error {
 		}
 		c.held = append(c.held, group{ts: m.TS, weight: m.Weight, appends: 1})
 	}
-	if in.Ceiling < c.ceiling {
-		return fmt.Errorf("window %d: the ceiling went back from %d to %d", c.k, c.ceiling, in.Ceiling)
+	if in.Watermark < c.ceiling {
+		return fmt.Errorf("window %d: the ceiling went back from %d to %d", c.k, c.ceiling, in.Watermark)
 	}
-	c.ceiling = in.Ceiling
+	c.ceiling = in.Watermark
 	return nil
 }
 
@@ -302,7 +302,7 @@ func (c *Cutter) trim() {
 
 // again is the window of the open intent.
 func (c *Cutter) again() stages.Window {
-	w := stages.Window{K: c.k, Start: c.position, Shown: c.redo.Start, End: c.redo.End, Why: stages.Redo}
+	w := stages.Window{K: c.k, Start: c.position, KeyStart: c.redo.Start, End: c.redo.End, Reason: stages.Redo}
 	c.position, c.redo = w.End, nil
 	c.startAt(w.End)
 	c.k++
@@ -389,7 +389,7 @@ func (c *Cutter) join(g group) {
 
 // close returns the open window, ended at a cut, and opens the next one there.
 func (c *Cutter) close(x cut) stages.Window {
-	w := stages.Window{K: c.k, Start: c.position, Shown: c.start, End: x.end, Weight: c.open.weight, Appends: c.open.appends, Why: x.why}
+	w := stages.Window{K: c.k, Start: c.position, KeyStart: c.start, End: x.end, Weight: c.open.weight, Appends: c.open.appends, Reason: x.why}
 	c.k++
 	c.position = x.end
 	c.startAt(x.end)

@@ -34,7 +34,7 @@ func TestCutter(t *testing.T) {
 			var err error
 			emit := func(w stages.Window) error {
 				fmt.Fprintf(&out, "window %d: %s <= ts < %s shown %s weight %d (%s)\n",
-					w.K, show(w.Start), show(w.End), show(w.Shown), w.Weight, w.Why)
+					w.K, show(w.Start), show(w.End), show(w.KeyStart), w.Weight, w.Reason)
 				return nil
 			}
 			switch d.Cmd {
@@ -101,7 +101,7 @@ func newCutter(t *testing.T, d *datadriven.TestData) (*Cutter, error) {
 func parseBatch(t *testing.T, d *datadriven.TestData) stages.Batch {
 	var ceiling string
 	d.ScanArgs(t, "ceiling", &ceiling)
-	b := stages.Batch{Ceiling: parseTime(t, ceiling)}
+	b := stages.Batch{Watermark: parseTime(t, ceiling)}
 	for _, field := range strings.Fields(d.Input) {
 		field, times, _ := strings.Cut(field, "x")
 		i := strings.LastIndexByte(field, ':')
@@ -116,7 +116,7 @@ func parseBatch(t *testing.T, d *datadriven.TestData) stages.Batch {
 			}
 		}
 		for range n {
-			b.Marks = append(b.Marks, stages.Mark{TS: parseTime(t, field[:i]), Weight: weight})
+			b.Appends = append(b.Appends, stages.AppendSize{TS: parseTime(t, field[:i]), Weight: weight})
 		}
 	}
 	return b
@@ -191,9 +191,9 @@ func TestEmitError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	marks := []stages.Mark{{TS: 1, Weight: 1}, {TS: 2, Weight: 1}}
+	marks := []stages.AppendSize{{TS: 1, Weight: 1}, {TS: 2, Weight: 1}}
 	n := 0
-	err = c.Do(context.Background(), stages.Batch{Marks: marks, Ceiling: 9}, func(stages.Window) error { n++; return stop })
+	err = c.Do(context.Background(), stages.Batch{Appends: marks, Watermark: 9}, func(stages.Window) error { n++; return stop })
 	if err != stop || n != 1 {
 		t.Errorf("%v after %d windows", err, n)
 	}

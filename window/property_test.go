@@ -17,7 +17,7 @@ import (
 type trial struct {
 	rules    Rules
 	position record.Micros
-	marks    []stages.Mark
+	marks    []stages.AppendSize
 	ceiling  record.Micros // above all marks
 }
 
@@ -50,7 +50,7 @@ func newTrial(rng *rand.Rand) trial {
 				ts = ts.Add(time.Hour - 1).Floor(time.Hour) // exactly on a boundary
 			}
 		}
-		tr.marks = append(tr.marks, stages.Mark{TS: ts, Weight: rng.Int64N(20)})
+		tr.marks = append(tr.marks, stages.AppendSize{TS: ts, Weight: rng.Int64N(20)})
 	}
 	tr.ceiling = ts.Add(time.Duration(rng.Int64N(int64(2*time.Hour)))) + 1
 	return tr
@@ -62,10 +62,10 @@ func (tr trial) asSource(rng *rand.Rand) []stages.Batch {
 	rest := tr.marks
 	for len(rest) > 0 {
 		n := 1 + rng.IntN(len(rest))
-		out = append(out, stages.Batch{Marks: rest[:n], Ceiling: rest[n-1].TS})
+		out = append(out, stages.Batch{Appends: rest[:n], Watermark: rest[n-1].TS})
 		rest = rest[n:]
 	}
-	return append(out, stages.Batch{Ceiling: tr.ceiling})
+	return append(out, stages.Batch{Watermark: tr.ceiling})
 }
 
 // anyhow splits the marks anywhere, with any ceiling that a batch may have, even below marks in it.
@@ -74,18 +74,18 @@ func (tr trial) anyhow(rng *rand.Rand) []stages.Batch {
 	rest, low := tr.marks, record.Beginning
 	for len(rest) > 0 {
 		n := rng.IntN(min(len(rest), 9) + 1)
-		b := stages.Batch{Marks: rest[:n]}
+		b := stages.Batch{Appends: rest[:n]}
 		rest = rest[n:]
 		high := tr.ceiling
 		if len(rest) > 0 {
 			high = rest[0].TS
 		}
 		from := max(low, tr.marks[0].TS.Add(-time.Hour))
-		b.Ceiling = from + record.Micros(rng.Int64N(max(int64(high-from), 0)+1))
-		low = b.Ceiling
+		b.Watermark = from + record.Micros(rng.Int64N(max(int64(high-from), 0)+1))
+		low = b.Watermark
 		out = append(out, b)
 	}
-	return append(out, stages.Batch{Ceiling: tr.ceiling})
+	return append(out, stages.Batch{Watermark: tr.ceiling})
 }
 
 // run cuts windows and checks the rules for every window, whatever closed it.
@@ -112,13 +112,13 @@ func (tr trial) cut(t *testing.T, batches []stages.Batch, fill bool) []stages.Wi
 			if due, err = c.Fill(b); err != nil {
 				t.Fatal(err)
 			}
-			b.Marks = nil
+			b.Appends = nil
 		}
 		err = c.Do(t.Context(), b, func(w stages.Window) error {
-			if w.End > b.Ceiling {
-				t.Errorf("window %+v ends above the ceiling %d", w, b.Ceiling)
+			if w.End > b.Watermark {
+				t.Errorf("window %+v ends above the ceiling %d", w, b.Watermark)
 			}
-			if w.Start != end || w.K != k || w.Shown < w.Start || w.Shown >= w.End {
+			if w.Start != end || w.K != k || w.KeyStart < w.Start || w.KeyStart >= w.End {
 				t.Errorf("window %+v comes after %d, k %d", w, end, k)
 			}
 			end, k = w.End, k+1
@@ -130,7 +130,7 @@ func (tr trial) cut(t *testing.T, batches []stages.Batch, fill bool) []stages.Wi
 			t.Fatal(err)
 		}
 		if fill && due != (k > before) {
-			t.Errorf("ceiling %d: due %v, %d windows", b.Ceiling, due, k-before)
+			t.Errorf("ceiling %d: due %v, %d windows", b.Watermark, due, k-before)
 		}
 	}
 	s := c.Status()
@@ -153,7 +153,7 @@ func (tr trial) checkContent(t *testing.T, w stages.Window) {
 			continue
 		}
 		weight, n = weight+m.Weight, n+1
-		if m.TS < w.Shown || tr.rules.Align.unit() > 0 && tr.rules.Align.floor(m.TS) != tr.rules.Align.floor(w.Shown) {
+		if m.TS < w.KeyStart || tr.rules.Align.unit() > 0 && tr.rules.Align.floor(m.TS) != tr.rules.Align.floor(w.KeyStart) {
 			t.Errorf("window %+v holds %d", w, m.TS)
 		}
 	}
@@ -265,9 +265,9 @@ func TestMemory(t *testing.T) {
 		b := stages.Batch{}
 		for range 4096 {
 			ts++
-			b.Marks = append(b.Marks, stages.Mark{TS: ts, Weight: 1})
+			b.Appends = append(b.Appends, stages.AppendSize{TS: ts, Weight: 1})
 		}
-		b.Ceiling = ts
+		b.Watermark = ts
 		if err := c.Do(t.Context(), b, none); err != nil {
 			t.Fatal(err)
 		}
@@ -283,11 +283,11 @@ func BenchmarkCutter(b *testing.B) {
 		b.Fatal(err)
 	}
 	none := func(stages.Window) error { return nil }
-	batch := stages.Batch{Marks: make([]stages.Mark, 4096)}
+	batch := stages.Batch{Appends: make([]stages.AppendSize, 4096)}
 	for b.Loop() {
-		for i := range batch.Marks {
-			batch.Ceiling++
-			batch.Marks[i] = stages.Mark{TS: batch.Ceiling, Weight: 300}
+		for i := range batch.Appends {
+			batch.Watermark++
+			batch.Appends[i] = stages.AppendSize{TS: batch.Watermark, Weight: 300}
 		}
 		if err := c.Do(b.Context(), batch, none); err != nil {
 			b.Fatal(err)

@@ -12,7 +12,7 @@ import (
 // incarnations of one name, and within a name (Seg, Off) rises.
 //
 // It works in place: the result is l.Appends itself, l.Parts is changed in place too, and beside them 4 bytes an append (record.AppendBytes) and 36
-// bytes a partition (record.PartBytes) are held while it runs. Within a partition, stamp order is the order of places, which is that of a listing; so
+// bytes a partition (record.PartitionBytes) are held while it runs. Within a partition, stamp order is the order of places, which is that of a listing; so
 // ranking the names and one stable counting sort by rank is all of the work. A listing in another order is sorted correctly too, only slower.
 func Sort(l record.Listing) []record.Append {
 	now, ranks := rank(l)
@@ -21,7 +21,7 @@ func Sort(l record.Listing) []record.Append {
 	permute(l.Appends, place)
 	if !inOrder {
 		slices.SortFunc(l.Appends, func(a, b record.Append) int {
-			return cmp.Or(cmp.Compare(ranks[a.Part], ranks[b.Part]), comparePlaces(a, b))
+			return cmp.Or(cmp.Compare(ranks[a.Partition], ranks[b.Partition]), comparePlaces(a, b))
 		})
 	}
 	return l.Appends
@@ -41,15 +41,15 @@ type named struct {
 // rank sorts the partitions by name and id, and returns the new place of each, and the rank of the name at each new place. Names of many partitions
 // mostly differ in a few bytes after a common prefix, so most of the work is to sort keys.
 func rank(l record.Listing) (now, ranks []uint32) {
-	order := sortNames(l.Parts)
+	order := sortNames(l.Partitions)
 	now, ranks = make([]uint32, len(order)), make([]uint32, len(order))
 	for i, o := range order {
 		now[o.at] = uint32(i)
 	}
-	gather(l.Parts, order)
+	gather(l.Partitions, order)
 	for i := 1; i < len(ranks); i++ {
 		ranks[i] = ranks[i-1]
-		if l.Parts[i].Name != l.Parts[i-1].Name {
+		if l.Partitions[i].Name != l.Partitions[i-1].Name {
 			ranks[i]++
 		}
 	}
@@ -57,7 +57,7 @@ func rank(l record.Listing) (now, ranks []uint32) {
 }
 
 // gather moves the partitions to their places, following the cycles; it overwrites order.
-func gather(parts []record.Part, order []named) {
+func gather(parts []record.Partition, order []named) {
 	for i := range order {
 		first, at := parts[i], i
 		for from := int(order[at].at); from != i; from = int(order[at].at) {
@@ -69,7 +69,7 @@ func gather(parts []record.Part, order []named) {
 }
 
 // sortNames returns the old places of the partitions, ordered by name and id.
-func sortNames(parts []record.Part) []named {
+func sortNames(parts []record.Partition) []named {
 	common := commonPrefix(parts)
 	order := make([]named, len(parts))
 	for i := range parts {
@@ -122,7 +122,7 @@ func sortKeys(order []named) []named {
 }
 
 // commonPrefix returns the length of the prefix that all names share.
-func commonPrefix(parts []record.Part) int {
+func commonPrefix(parts []record.Partition) int {
 	if len(parts) == 0 {
 		return 0
 	}
@@ -149,8 +149,8 @@ func count(appends []record.Append, now, ranks []uint32) (next []uint32, inOrder
 	var last uint64
 	for i := range appends {
 		a := &appends[i]
-		a.Part = now[a.Part]
-		next[ranks[a.Part]+1]++
+		a.Partition = now[a.Partition]
+		next[ranks[a.Partition]+1]++
 		at := uint64(a.Seg)<<32 | uint64(a.Off)
 		inOrder = inOrder && at >= last
 		last = at
@@ -165,7 +165,7 @@ func count(appends []record.Append, now, ranks []uint32) (next []uint32, inOrder
 func places(appends []record.Append, ranks, next []uint32) []uint32 {
 	place := make([]uint32, len(appends))
 	for i := range appends {
-		r := ranks[appends[i].Part]
+		r := ranks[appends[i].Partition]
 		place[i] = next[r]
 		next[r]++
 	}

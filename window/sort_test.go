@@ -15,35 +15,35 @@ import (
 
 // listing returns n appends in stamp order over parts partitions. Every tenth name has two incarnations, which Sum distinguishes.
 func listing(rng *rand.Rand, n, parts int) record.Listing {
-	l := record.Listing{K: 1, Parts: make([]record.Part, parts)}
-	for i := range l.Parts {
+	l := record.Listing{K: 1, Partitions: make([]record.Partition, parts)}
+	for i := range l.Partitions {
 		name := i * 7919
 		if i%10 == 1 {
 			name = (i - 1) * 7919
 		}
-		l.Parts[i] = record.Part{ID: record.PartitionID(parts - i), Name: fmt.Sprintf("p-%x", name)}
+		l.Partitions[i] = record.Partition{ID: record.PartitionID(parts - i), Name: fmt.Sprintf("p-%x", name)}
 	}
 	for i := range n {
-		l.Appends = append(l.Appends, record.Append{Part: uint32(rng.IntN(parts)), Seg: uint32(i / 1000), Off: uint32(i % 1000), Len: 1, Sum: uint32(i)})
+		l.Appends = append(l.Appends, record.Append{Partition: uint32(rng.IntN(parts)), Seg: uint32(i / 1000), Off: uint32(i % 1000), Len: 1, Checksum: uint32(i)})
 	}
 	return l
 }
 
 func clone(l record.Listing) record.Listing {
-	l.Appends, l.Parts = slices.Clone(l.Appends), slices.Clone(l.Parts)
+	l.Appends, l.Partitions = slices.Clone(l.Appends), slices.Clone(l.Partitions)
 	return l
 }
 
 // sorted returns the expected result of Sort, computed by comparing names.
 func sorted(l record.Listing) record.Listing {
 	l = clone(l)
-	was := slices.Clone(l.Parts)
+	was := slices.Clone(l.Partitions)
 	slices.SortStableFunc(l.Appends, func(a, b record.Append) int {
-		return cmp.Or(cmp.Compare(was[a.Part].Name, was[b.Part].Name), comparePlaces(a, b))
+		return cmp.Or(cmp.Compare(was[a.Partition].Name, was[b.Partition].Name), comparePlaces(a, b))
 	})
-	slices.SortFunc(l.Parts, func(a, b record.Part) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(l.Partitions, func(a, b record.Partition) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
 	for i := range l.Appends {
-		l.Appends[i].Part = uint32(slices.Index(l.Parts, was[l.Appends[i].Part]))
+		l.Appends[i].Partition = uint32(slices.Index(l.Partitions, was[l.Appends[i].Partition]))
 	}
 	return l
 }
@@ -62,7 +62,7 @@ func TestSort(t *testing.T) {
 				if d := gocmp.Diff(want.Appends, Sort(l)); d != "" {
 					t.Errorf("%d appends %s, %d partitions: %s", n, what, parts, d)
 				}
-				if d := gocmp.Diff(want.Parts, l.Parts); d != "" {
+				if d := gocmp.Diff(want.Partitions, l.Partitions); d != "" {
 					t.Errorf("%d appends %s, %d partitions: the table: %s", n, what, parts, d)
 				}
 			}
@@ -76,17 +76,17 @@ func TestSortNames(t *testing.T) {
 		"":       " 7, B 6, a 2, a\x00 9, b 1, b 3, b 5, b 8, bb 10, ä 4, ",
 		"12345-": "12345- 7, 12345-B 6, 12345-a 2, 12345-a\x00 9, 12345-b 1, 12345-b 3, 12345-b 5, 12345-b 8, 12345-bb 10, 12345-ä 4, ",
 	} {
-		l := record.Listing{Parts: []record.Part{{ID: 9, Name: "b"}, {ID: 2, Name: "a"}, {ID: 3, Name: "b"}, {ID: 4, Name: "B"}, {ID: 5, Name: "ä"},
+		l := record.Listing{Partitions: []record.Partition{{ID: 9, Name: "b"}, {ID: 2, Name: "a"}, {ID: 3, Name: "b"}, {ID: 4, Name: "B"}, {ID: 5, Name: "ä"},
 			{ID: 6, Name: ""}, {ID: 7, Name: "bb"}, {ID: 8, Name: "a\x00"}}}
-		for i := range l.Parts {
-			l.Parts[i].Name = prefix + l.Parts[i].Name
+		for i := range l.Partitions {
+			l.Partitions[i].Name = prefix + l.Partitions[i].Name
 		}
 		for i, part := range []uint32{0, 1, 2, 4, 0, 3, 5, 2, 7, 6} {
-			l.Appends = append(l.Appends, record.Append{Part: part, Off: uint32(i + 1)})
+			l.Appends = append(l.Appends, record.Append{Partition: part, Off: uint32(i + 1)})
 		}
 		var got string
 		for _, a := range Sort(l) {
-			got += fmt.Sprintf("%s %d, ", l.Parts[a.Part].Name, a.Off)
+			got += fmt.Sprintf("%s %d, ", l.Partitions[a.Partition].Name, a.Off)
 		}
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)
@@ -98,12 +98,12 @@ func TestSortNames(t *testing.T) {
 func TestSortLongNames(t *testing.T) {
 	l := record.Listing{}
 	for i, name := range []string{"aaaaaaaaaaz", "b", "aaaaaaaaaay", "aaaaaaaa", "aaaaaaaa\x00", "aaaaaaa", ""} {
-		l.Parts = append(l.Parts, record.Part{ID: record.PartitionID(i), Name: name})
-		l.Appends = append(l.Appends, record.Append{Part: uint32(i), Off: uint32(i)})
+		l.Partitions = append(l.Partitions, record.Partition{ID: record.PartitionID(i), Name: name})
+		l.Appends = append(l.Appends, record.Append{Partition: uint32(i), Off: uint32(i)})
 	}
 	var got []string
 	for _, a := range Sort(l) {
-		got = append(got, l.Parts[a.Part].Name)
+		got = append(got, l.Partitions[a.Partition].Name)
 	}
 	if want := []string{"", "aaaaaaa", "aaaaaaaa", "aaaaaaaa\x00", "aaaaaaaaaay", "aaaaaaaaaaz", "b"}; !slices.Equal(got, want) {
 		t.Errorf("%q", got)
@@ -121,14 +121,14 @@ func TestSortRandomNames(t *testing.T) {
 				for j := range name {
 					name[j] = []byte{0, 1, 'a', 0x80, 0xff}[rng.IntN(5)]
 				}
-				l.Parts = append(l.Parts, record.Part{ID: record.PartitionID(i), Name: prefix + string(name)})
-				l.Appends = append(l.Appends, record.Append{Part: uint32(i), Off: uint32(i)})
+				l.Partitions = append(l.Partitions, record.Partition{ID: record.PartitionID(i), Name: prefix + string(name)})
+				l.Appends = append(l.Appends, record.Append{Partition: uint32(i), Off: uint32(i)})
 			}
 			want := sorted(l)
 			if d := gocmp.Diff(want.Appends, Sort(l)); d != "" {
 				t.Fatal(d)
 			}
-			if d := gocmp.Diff(want.Parts, l.Parts); d != "" {
+			if d := gocmp.Diff(want.Partitions, l.Partitions); d != "" {
 				t.Fatal(d)
 			}
 		}
@@ -159,7 +159,7 @@ func BenchmarkSort(b *testing.B) {
 				for b.Loop() {
 					b.StopTimer()
 					copy(work.Appends, l.Appends)
-					copy(work.Parts, l.Parts)
+					copy(work.Partitions, l.Partitions)
 					b.StartTimer()
 					Sort(work)
 				}

@@ -108,7 +108,7 @@ func window(size int, payload func(r *rand.Rand) []byte) (*stages.Job, encode.Re
 	header := func(i uint32) record.Header {
 		return record.Header{TS: 1791009457501942 + record.Micros(i), Partition: 1, Base: 100 * int64(i), Count: 100}
 	}
-	list := record.Listing{Parts: []record.Part{{ID: 1, Name: "customer-000123"}}}
+	list := record.Listing{Partitions: []record.Partition{{ID: 1, Name: "customer-000123"}}}
 	for at, i := 0, uint32(0); at < size; i++ {
 		if at < distinct {
 			body := make([]record.Record, 100)
@@ -119,7 +119,7 @@ func window(size int, payload func(r *rand.Rand) []byte) (*stages.Job, encode.Re
 		}
 		weight := 0
 		for _, r := range bodies[int(i)%len(bodies)] {
-			weight += record.RecordWeight(len(r.TxID), len(list.Parts[0].Name), len(r.Payload))
+			weight += record.Weight(len(r.TxID), len(list.Partitions[0].Name), len(r.Payload))
 		}
 		list.Appends = append(list.Appends, record.Append{Off: i, Len: uint32(weight)})
 		list.Records += 100
@@ -175,7 +175,7 @@ func BenchmarkWindow(b *testing.B) {
 			b.ReportAllocs()
 			b.SetBytes(int64(c.size))
 			start := cpu()
-			r := stages.NewRun(b.Context())
+			r := stages.NewPipeline(b.Context())
 			stages.Source(r, "jobs", func(_ context.Context, emit func(*stages.Job) error) error {
 				for b.Loop() {
 					next := *job
@@ -185,7 +185,7 @@ func BenchmarkWindow(b *testing.B) {
 				}
 				return nil
 			}).
-				Via(stages.Via(r, "encode", encode.New(formats.Lookup, read, func() int { return 4 }, &stages.Chunks{}, record.DefaultTenant), 0)).
+				Via(stages.Via(r, "encode", encode.New(formats.Lookup, read, func() int { return 4 }, &stages.ChunkPool{}, record.DefaultTenant), 0)).
 				Via(stages.Via(r, "upload", up, 1)).
 				To(stages.Sink(r, "done", func(context.Context, *stages.Uploaded) error { return nil }))
 			if err := r.Wait(); err != nil {

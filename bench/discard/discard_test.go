@@ -43,7 +43,7 @@ func TestUploads(t *testing.T) {
 		job := &stages.Job{Queue: sinkapi.QueueInfo{ID: 1, Name: "q"}, Intent: sinkapi.Intent{K: uint64(k + 1), Start: 1, End: 2, Layout: "merged", Align: "none", Prefix: "p"}}
 		done := false
 		for i := range size >> 20 {
-			err := stage.Do(t.Context(), stages.Chunk{Job: job, Data: make([]byte, 1<<20), End: i == size>>20-1}, func(*stages.Uploaded) error { done = true; return nil })
+			err := stage.Do(t.Context(), stages.Chunk{Job: job, Data: make([]byte, 1<<20), EndOfJob: i == size>>20-1}, func(*stages.Uploaded) error { done = true; return nil })
 			if err != nil {
 				t.Fatal(err)
 			}

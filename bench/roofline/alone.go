@@ -71,7 +71,7 @@ func Dump(ctx context.Context, file string, windows []*Window) (err error) {
 	number(out, records)
 	for _, w := range windows {
 		err := w.read(ctx, w.appends, func(i int, body record.Body) error {
-			name := w.list.Parts[w.appends[i].Part].Name
+			name := w.list.Partitions[w.appends[i].Partition].Name
 			for r, err := range body.Records() {
 				if err != nil {
 					return err

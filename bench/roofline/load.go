@@ -72,7 +72,7 @@ func load(ctx context.Context, b *broker.Broker, m *upload.Manifest, from record
 			}
 			at = appendRecord(at, r)
 		}
-		w.appends[i] = place(sorted[i].Part, start, len(at)-start)
+		w.appends[i] = place(sorted[i].Partition, start, len(at)-start)
 		return nil
 	})
 	if err == nil && len(at) > len(room) {
@@ -97,11 +97,11 @@ func list(ctx context.Context, b *broker.Broker, queue record.QueueID, m *upload
 		return l, err
 	}
 	l.K, l.Start, l.End = m.K, from, m.End
-	return l, name(b, queue, l.Parts)
+	return l, name(b, queue, l.Partitions)
 }
 
 // name fills in the names of partitions.
-func name(b *broker.Broker, queue record.QueueID, parts []record.Part) error {
+func name(b *broker.Broker, queue record.QueueID, parts []record.Partition) error {
 	return b.State().Read(func(r *state.Reader) error {
 		for i := range parts {
 			n, ok := r.PartitionName(queue, parts[i].ID)

@@ -89,7 +89,7 @@ func appendRecord(dst []byte, r record.Record) []byte {
 
 // place and spot keep a position of up to 2^64 bytes in an Append.
 func place(part uint32, at, size int) record.Append {
-	return record.Append{Part: part, Seg: uint32(uint64(at) >> 32), Off: uint32(at), Len: uint32(size)}
+	return record.Append{Partition: part, Seg: uint32(uint64(at) >> 32), Off: uint32(at), Len: uint32(size)}
 }
 
 func spot(a record.Append) (from, to uint64) {
@@ -114,7 +114,7 @@ func (b *body) each(yield func(record.Record, error) bool) {
 		tx, n := binary.Uvarint(rest)
 		payload, m := binary.Uvarint(rest[max(n, 0):])
 		if n <= 0 || m <= 0 || uint64(len(rest)-n-m) < tx+payload {
-			yield(record.Record{}, fmt.Errorf("roofline: record %d: %w", offset, record.ErrDamaged))
+			yield(record.Record{}, fmt.Errorf("roofline: record %d: %w", offset, record.ErrCorrupt))
 			return
 		}
 		rest = rest[n+m:]

@@ -31,8 +31,8 @@ func TestLoadAndSend(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := windows[0]
-	if len(w.appends) != 250 || len(w.list.Parts) != 7 || w.list.Records != 2500 {
-		t.Fatalf("%d appends of %d partitions, %d records", len(w.appends), len(w.list.Parts), w.list.Records)
+	if len(w.appends) != 250 || len(w.list.Partitions) != 7 || w.list.Records != 2500 {
+		t.Fatalf("%d appends of %d partitions, %d records", len(w.appends), len(w.list.Partitions), w.list.Records)
 	}
 	records := 0
 	err = w.read(t.Context(), w.appends, func(_ int, b record.Body) error {

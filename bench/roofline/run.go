@@ -86,7 +86,7 @@ func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 
 	var done []*stages.Uploaded
 	watch := begin()
-	r := stages.NewRun(ctx)
+	r := stages.NewPipeline(ctx)
 	stages.Source(r, "memory", func(_ context.Context, emit func(*stages.Job) error) error {
 		for _, w := range windows {
 			if err := emit(w.job(f, s)); err != nil {
@@ -95,7 +95,7 @@ func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 		}
 		return nil
 	}).
-		Via(stages.Via(r, "encode", encode.New(encode.NewRegistry(nil).Lookup, read, func() int { return s.Readers }, &stages.Chunks{}, record.DefaultTenant), 0)).
+		Via(stages.Via(r, "encode", encode.New(encode.NewRegistry(nil).Lookup, read, func() int { return s.Readers }, &stages.ChunkPool{}, record.DefaultTenant), 0)).
 		Via(stages.Via(r, "upload", up, 1)).
 		To(stages.Sink(r, "done", func(_ context.Context, u *stages.Uploaded) error {
 			done = append(done, u)

@@ -73,9 +73,9 @@ type server struct {
 	o       Options
 	tenant  [16]byte
 	routes  []compiled
-	ids     *minter
+	ids     *idGenerator
 	buffers buffers
-	room    *room
+	room    *bodyLimiter
 	pushes  sync.Pool // of *pushRequest, cleared
 	metrics []prometheus.Gatherer
 
@@ -97,7 +97,7 @@ func New(o Options) (http.Handler, error) {
 	if !ok {
 		return nil, errors.New("api: the default tenant is no UUID")
 	}
-	s := &server{o: o, tenant: tenant, routes: compile(routesFor(o)), ids: &minter{now: o.Now, rand: o.Rand},
+	s := &server{o: o, tenant: tenant, routes: compile(routesFor(o)), ids: &idGenerator{now: o.Now, rand: o.Rand},
 		started: o.Now(), room: newRoom(o.Memory, o.MaxBody)}
 	metrics, err := s.gatherers()
 	if err != nil {

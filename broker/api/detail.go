@@ -102,7 +102,7 @@ func appendPartition(b []byte, seed [16]byte, p state.Partition, view segment.Vi
 			return nil, err
 		}
 		if !ok {
-			return nil, fmt.Errorf("offset %d: %w", p.Start, record.ErrDamaged)
+			return nil, fmt.Errorf("offset %d: %w", p.Start, record.ErrCorrupt)
 		}
 		oldest = h
 	}

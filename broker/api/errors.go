@@ -114,7 +114,7 @@ func asError(err error) *Error {
 		return e
 	case errors.Is(err, raftnode.ErrDiskFull): // checked before ErrUnclear, which the same error may also match
 		return refuse(codeStorageFull, "")
-	case errors.Is(err, sinkapi.ErrUnclear), errors.Is(err, state.ErrFailed): // this node is ending; another node, or this one after its restart, can answer
+	case errors.Is(err, sinkapi.ErrOutcomeUnknown), errors.Is(err, state.ErrFailed): // this node is ending; another node, or this one after its restart, can answer
 		return refuse(codeOutcomeUnknown, "")
 	case errors.Is(err, raftnode.ErrNoLeader):
 		return refuse(codeNoLeader, "")
@@ -128,18 +128,18 @@ func asError(err error) *Error {
 	return refuse(codeInternal, "")
 }
 
-// family is the format of a route's errors.
-type family uint8
+// errorFormat is the format of a route's errors.
+type errorFormat uint8
 
 const (
-	engine family = iota // {"error":text,"code":code}
-	kvForm               // {"error":code,"reason":finer code,"detail":text}
-	plain                // {"error":text}
-	noPath               // {"code":code,"error":text,"path":path}: 404 for an unknown path
+	engine errorFormat = iota // {"error":text,"code":code}
+	kvForm                    // {"error":code,"reason":finer code,"detail":text}
+	plain                     // {"error":text}
+	noPath                    // {"code":code,"error":text,"path":path}: 404 for an unknown path
 )
 
 // write sends e in the family's format.
-func (f family) write(w http.ResponseWriter, r *http.Request, e *Error) {
+func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 	if e.RetryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(e.RetryAfter))
 	}

@@ -170,7 +170,7 @@ func (at *found) list(bytes, records int64) (size int64, err error) {
 			return 0, err
 		}
 		if !ok { // offsets have no gaps below the high watermark
-			return 0, fmt.Errorf("offset %d of partition %d: %w", at.next, at.part, record.ErrDamaged)
+			return 0, fmt.Errorf("offset %d of partition %d: %w", at.next, at.part, record.ErrCorrupt)
 		}
 		wanted := h.Base + int64(h.Count) - at.next
 		each := int64(h.Weight)/int64(h.Count) - recordOverhead
@@ -182,7 +182,7 @@ func (at *found) list(bytes, records int64) (size int64, err error) {
 	return size, nil
 }
 
-// recordOverhead is the fixed part that record.RecordWeight adds to every record.
+// recordOverhead is the fixed part that record.Weight adds to every record.
 const recordOverhead = 64
 
 // errFull stops reading when an entry has reached its limits.
@@ -250,7 +250,7 @@ func (s *stream) record(rec record.Record, ts []byte) {
 	switch {
 	case len(rec.Payload) == 0:
 		s.buf = append(s.buf, "null"...)
-	case rec.Sealed && !wellFormed(rec.Payload): // an envelope is well-formed JSON, and is shown as it is stored
+	case rec.Encrypted && !wellFormed(rec.Payload): // an envelope is well-formed JSON, and is shown as it is stored
 		s.buf = jsontext.AppendLossy(s.buf, rec.Payload)
 	default:
 		s.splice(rec.Payload)

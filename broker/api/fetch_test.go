@@ -166,7 +166,7 @@ func TestFetchDamaged(t *testing.T) {
 		for range 3 {
 			f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"`+strings.Repeat("x", c.size)+`"`))))
 		}
-		f.damage = fmt.Errorf("segment /secret: %w", record.ErrDamaged)
+		f.damage = fmt.Errorf("segment /secret: %w", record.ErrCorrupt)
 		w := httptest.NewRecorder()
 		cut := func() (cut bool) {
 			defer func() { cut = recover() == http.ErrAbortHandler }()

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// figures is GET /metrics: a few numbers of this process. Rates are averages per second since the start.
-func (s *server) figures(w http.ResponseWriter, _ *http.Request, _ []string) error {
+// handleMetrics is GET /metrics: a few numbers of this process. Rates are averages per second since the start.
+func (s *server) handleMetrics(w http.ResponseWriter, _ *http.Request, _ []string) error {
 	uptime := s.o.Now().Sub(s.started).Seconds()
 	var use syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &use); err != nil {

@@ -164,7 +164,7 @@ func FuzzPaths(f *testing.F) {
 	routes := compile(Routes())
 	const prefix = "/api/v1/resources/queues/"
 	f.Fuzz(func(t *testing.T, name, path string) {
-		for _, escaped := range []string{record.Esc(name), url.PathEscape(name)} {
+		for _, escaped := range []string{record.EscapeName(name), url.PathEscape(name)} {
 			route, params, _ := find(routes, "GET", prefix+escaped)
 			if name == "" {
 				continue

@@ -84,8 +84,8 @@ func (d *direct) Log(string) sinkapi.Log  { return bodies{d} }
 // bodies is a Log of which only Bodies is used.
 type bodies struct{ d *direct }
 
-func (bodies) Safe() record.Micros { panic("not used") }
-func (bodies) Moved(context.Context, record.Micros) ([]record.QueueID, record.Micros, error) {
+func (bodies) SafeTime() record.Micros { panic("not used") }
+func (bodies) ChangedQueues(context.Context, record.Micros) ([]record.QueueID, record.Micros, error) {
 	panic("not used")
 }
 func (bodies) Headers(context.Context, record.QueueID, record.Micros, record.Micros) iter.Seq2[record.Header, error] {

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// minter creates message ids: UUIDv7, strictly increasing on this node. An id has 48 bits of milliseconds, a 12-bit counter within the millisecond, and 62
+// idGenerator creates message ids: UUIDv7, strictly increasing on this node. An id has 48 bits of milliseconds, a 12-bit counter within the millisecond, and 62
 // random bits. If the clock stands still or steps back, the counter carries over into the next millisecond, so the ids keep increasing.
-type minter struct {
+type idGenerator struct {
 	now  func() time.Time
 	rand io.Reader
 
@@ -25,7 +25,7 @@ type minted struct {
 }
 
 // mint returns n ids.
-func (m *minter) mint(n int) (minted, error) {
+func (m *idGenerator) mint(n int) (minted, error) {
 	noise := make([]byte, 8*n)
 	first, err := m.take(noise)
 	return minted{first, noise}, err
@@ -41,7 +41,7 @@ func (m minted) at(i int) (id [16]byte) {
 }
 
 // random fills b from the random source of the ids, under a lock because the source may not allow concurrent reads.
-func (m *minter) random(b []byte) error {
+func (m *idGenerator) random(b []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, err := io.ReadFull(m.rand, b); err != nil {
@@ -51,7 +51,7 @@ func (m *minter) random(b []byte) error {
 }
 
 // take fills noise and reserves one tick for each 8 bytes of it.
-func (m *minter) take(noise []byte) (first uint64, err error) {
+func (m *idGenerator) take(noise []byte) (first uint64, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, err := io.ReadFull(m.rand, noise); err != nil {

@@ -13,7 +13,7 @@ import (
 // TestMint checks that ids are UUIDv7, always rise, and contain the milliseconds of the clock.
 func TestMint(t *testing.T) {
 	at := time.UnixMilli(1_790_000_000_123)
-	m := &minter{now: func() time.Time { return at }, rand: &counting{}}
+	m := &idGenerator{now: func() time.Time { return at }, rand: &counting{}}
 	var last [16]byte
 	for round, step := range []time.Duration{0, 0, time.Millisecond, -time.Hour, 2 * time.Second} {
 		at = at.Add(step)

@@ -12,12 +12,12 @@ import (
 // its body, and Go's heap may be twice the size of its live data.
 const roomShare = 32
 
-// room limits the total memory of request bodies larger than prealloc. If there is no room, a request waits in line before more of its body is read. Smaller
+// bodyLimiter limits the total memory of request bodies larger than prealloc. If there is no room, a request waits in line before more of its body is read. Smaller
 // bodies never wait.
 //
 // A request takes its share once and keeps it until it is answered. What it waits for meanwhile (its client, the log) needs no room, so there can be no
 // deadlock.
-type room struct {
+type bodyLimiter struct {
 	size int64
 	left *semaphore.Weighted
 
@@ -26,13 +26,13 @@ type room struct {
 }
 
 // newRoom makes room for at least two bodies of the largest size, so that one can be received while another is stored.
-func newRoom(memory uint64, largest int64) *room {
+func newRoom(memory uint64, largest int64) *bodyLimiter {
 	size := max(int64(memory/roomShare), 2*largest)
-	return &room{size: size, left: semaphore.NewWeighted(size), held: map[*http.Request]int64{}}
+	return &bodyLimiter{size: size, left: semaphore.NewWeighted(size), held: map[*http.Request]int64{}}
 }
 
 // enter waits until there is room for this many bytes of a request. It does nothing if the request has its share already.
-func (m *room) enter(r *http.Request, bytes int64) error {
+func (m *bodyLimiter) enter(r *http.Request, bytes int64) error {
 	m.mu.Lock()
 	_, again := m.held[r]
 	m.mu.Unlock()
@@ -51,7 +51,7 @@ func (m *room) enter(r *http.Request, bytes int64) error {
 }
 
 // shrink releases the part of a request's share above this many bytes.
-func (m *room) shrink(r *http.Request, bytes int64) {
+func (m *bodyLimiter) shrink(r *http.Request, bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if more := m.held[r] - bytes; more > 0 {
@@ -61,7 +61,7 @@ func (m *room) shrink(r *http.Request, bytes int64) {
 }
 
 // leave releases the whole share of a request.
-func (m *room) leave(r *http.Request) {
+func (m *bodyLimiter) leave(r *http.Request) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.left.Release(m.held[r])

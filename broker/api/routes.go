@@ -14,7 +14,7 @@ type Route struct {
 	Method  string
 	Pattern string
 
-	family family
+	family errorFormat
 	handle func(*server, http.ResponseWriter, *http.Request, []string) error
 }
 
@@ -40,7 +40,7 @@ func Routes() []Route {
 		{"DELETE", "/api/v1/system/raft/membership/members/:id", engine, (*server).removeMember},
 		{"GET", "/health", engine, (*server).health},
 		{"GET", "/status", engine, (*server).status},
-		{"GET", "/metrics", engine, (*server).figures},
+		{"GET", "/metrics", engine, (*server).handleMetrics},
 		{"GET", "/metrics/prometheus", engine, (*server).prometheus},
 		{"GET", "/", engine, (*server).root},
 	}

@@ -77,7 +77,7 @@ func (g *sealing) flag(queue int) uint32 {
 	if g.queue == nil || !g.queue[queue] {
 		return 0
 	}
-	return record.FlagSealed
+	return record.FlagEncrypted
 }
 
 // sizes returns the size of each group's record block.

@@ -102,11 +102,11 @@ func TestSealedPayloads(t *testing.T) {
 			if len(stored) != 1 || len(c.payload) > 8 && strings.Contains(stored[0], c.payload) || !strings.HasPrefix(stored[0], `{"encrypted":"`) {
 				t.Errorf("stored as %.200q", stored)
 			}
-			if want := record.FlagSealed | map[bool]uint32{true: record.FlagLineBreaks}[strings.ContainsAny(c.payload, "\r\n")]; flags[0] != want {
+			if want := record.FlagEncrypted | map[bool]uint32{true: record.FlagLineBreaks}[strings.ContainsAny(c.payload, "\r\n")]; flags[0] != want {
 				t.Errorf("flags %d, want %d", flags[0], want)
 			}
 			for h, err := range f.segments.View(f.row(t, "q").ID).Headers(record.Beginning, 1<<62) {
-				if want := record.RecordWeight(36, len("Default"), len(c.payload)); err != nil || int(h.Weight) != want {
+				if want := record.Weight(36, len("Default"), len(c.payload)); err != nil || int(h.Weight) != want {
 					t.Errorf("weight %d, want %d, %v", h.Weight, want, err)
 				}
 			}
@@ -149,7 +149,7 @@ func TestSealingFollowsTheOption(t *testing.T) {
 	f.encrypt(t, "q", true)
 	push(3)
 	_, flags := f.stored(t, "q")
-	if want := []uint32{0, record.FlagSealed, 0, record.FlagSealed}; fmt.Sprint(flags) != fmt.Sprint(want) {
+	if want := []uint32{0, record.FlagEncrypted, 0, record.FlagEncrypted}; fmt.Sprint(flags) != fmt.Sprint(want) {
 		t.Errorf("flags %v, want %v", flags, want)
 	}
 	for n := range 4 {
@@ -213,7 +213,7 @@ func TestKeyThatComesLater(t *testing.T) {
 	g := f.node(t, encryptiontest.Key(t, encryptiontest.Text), &logs)
 	g.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"sealed"`))))
 	_, flags := g.stored(t, "q")
-	if fmt.Sprint(flags) != fmt.Sprint([]uint32{0, 0, 0, record.FlagSealed}) {
+	if fmt.Sprint(flags) != fmt.Sprint([]uint32{0, 0, 0, record.FlagEncrypted}) {
 		t.Errorf("flags %v", flags)
 	}
 	for n, want := range []string{`"plain"`, `"plain"`, `"plain"`, `"sealed"`} {
@@ -283,7 +283,7 @@ func TestNoCostWithoutSealing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &server{o: Options{Broker: f.direct, Key: f.key}, ids: &minter{rand: &counting{}}}
+		s := &server{o: Options{Broker: f.direct, Key: f.key}, ids: &idGenerator{rand: &counting{}}}
 		return testing.AllocsPerRun(100, func() {
 			cmd, err := s.pushCommand(p, minted{noise: make([]byte, 8)})
 			if err != nil {

@@ -12,14 +12,14 @@ import (
 // MaxAppends is the maximum number of appends in one push (contract R6).
 const MaxAppends = 100_000
 
-const knownFrameFlags = record.FlagLineBreaks | record.FlagSealed
+const knownFrameFlags = record.FlagLineBreaks | record.FlagEncrypted
 
 // Push is the body of a push command: all or nothing, with one stamp for all its partitions.
 type Push struct {
 	Tenant  [16]byte
 	Queues  []PushQueue // no queue twice
 	Appends []PushAppend
-	// Key is the fingerprint of the key that sealed the payloads. It is 0 unless an append has record.FlagSealed.
+	// Key is the fingerprint of the key that sealed the payloads. It is 0 unless an append has record.FlagEncrypted.
 	Key uint64
 }
 
@@ -33,7 +33,7 @@ type PushQueue struct {
 type PushAppend struct {
 	Queue     int    // index into Push.Queues
 	Partition string // name
-	Flags     uint32 // frame flags: record.FlagLineBreaks, record.FlagSealed
+	Flags     uint32 // frame flags: record.FlagLineBreaks, record.FlagEncrypted
 	Count     int    // number of records in Block, at least 1
 	Block     []byte // record block (docs/formats.md section 3); aliases the body after decoding
 }
@@ -71,7 +71,7 @@ func (p Push) AppendRoom(dst []byte, sizes []int) (body []byte, blocks [][]byte)
 		dst = binary.AppendUvarint(dst, uint64(a.Queue))
 		dst = wire.AppendString(dst, a.Partition)
 		dst = binary.BigEndian.AppendUint32(dst, a.Flags)
-		sealed = sealed || a.Flags&record.FlagSealed != 0
+		sealed = sealed || a.Flags&record.FlagEncrypted != 0
 		dst = binary.AppendUvarint(dst, uint64(a.Count))
 		dst = binary.AppendUvarint(dst, uint64(sizes[i]))
 		start[i] = len(dst)
@@ -109,7 +109,7 @@ func DecodePush(body []byte) (Push, error) {
 	sealed := false
 	for range n {
 		p.Appends = append(p.Appends, decodeAppend(r, len(p.Queues)))
-		sealed = sealed || p.Appends[len(p.Appends)-1].Flags&record.FlagSealed != 0
+		sealed = sealed || p.Appends[len(p.Appends)-1].Flags&record.FlagEncrypted != 0
 	}
 	if sealed {
 		if p.Key = r.U64(); r.Err() == nil && p.Key == 0 {

@@ -176,7 +176,7 @@ func (x *Index) remember(p record.PartitionID, h Hash, r Record) {
 // bucket.
 func (x *Index) Recall(p record.PartitionID, h Hash, r Record) error {
 	if n := len(x.buckets); n == 0 || x.buckets[n-1].number != BucketOf(r.Stamp) {
-		return fmt.Errorf("ids of a frame at %d are in no row, and their bucket is not the newest: %w", r.Stamp, record.ErrDamaged)
+		return fmt.Errorf("ids of a frame at %d are in no row, and their bucket is not the newest: %w", r.Stamp, record.ErrCorrupt)
 	}
 	x.remember(p, h, r)
 	return nil

@@ -185,11 +185,11 @@ func TestRecall(t *testing.T) {
 	s.want("a", 5*hour+2, hour, 3)
 	for _, at := range []record.Micros{4 * hour, 6 * hour} {
 		r.Stamp = at
-		if err := s.index.Recall(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, record.ErrDamaged) {
+		if err := s.index.Recall(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, record.ErrCorrupt) {
 			t.Errorf("a frame at %d: %v", at, err)
 		}
 	}
-	if err := dedup.NewIndex(1, s.shared).Recall(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, record.ErrDamaged) {
+	if err := dedup.NewIndex(1, s.shared).Recall(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("without a bucket: %v", err)
 	}
 }

@@ -7,12 +7,12 @@ import (
 )
 
 // Opening wraps a reader of bodies, so that it sees payloads as the producer sent them. A payload that this key cannot open is passed on as it is stored, and
-// marked (record.Record.Sealed). Use one per goroutine, as for a call of sinkapi.Log.Bodies.
+// marked (record.Record.Encrypted). Use one per goroutine, as for a call of sinkapi.Log.Bodies.
 func Opening(k *Key, into func(i int, body record.Body) error) func(i int, body record.Body) error {
 	o := &opened{key: k}
 	o.records, o.each = o.all, o.one
 	return func(i int, body record.Body) error {
-		if body.Header().Flags&record.FlagSealed == 0 {
+		if body.Header().Flags&record.FlagEncrypted == 0 {
 			return into(i, body)
 		}
 		o.Body = body
@@ -45,7 +45,7 @@ func (o *opened) all(yield func(record.Record, error) bool) {
 func (o *opened) one(rec record.Record, err error) bool {
 	if err == nil {
 		plain, ok := o.key.Open(rec.Payload, &o.work)
-		if rec.Sealed = !ok; ok {
+		if rec.Encrypted = !ok; ok {
 			rec.Payload = plain
 		}
 	}

@@ -159,11 +159,11 @@ func TestOpening(t *testing.T) {
 	var got []string
 	into := Opening(k, func(i int, b record.Body) error {
 		for r, err := range b.Records() {
-			got = append(got, fmt.Sprintf("%d %d %s %s %v %v", i, r.Offset, r.TxID, r.Payload, r.Sealed, err))
+			got = append(got, fmt.Sprintf("%d %d %s %s %v %v", i, r.Offset, r.TxID, r.Payload, r.Encrypted, err))
 		}
 		return nil
 	})
-	for i, b := range []stored{{record.FlagSealed, records, nil}, {0, records[:1], nil}, {record.FlagSealed, records[:1], broken}} {
+	for i, b := range []stored{{record.FlagEncrypted, records, nil}, {0, records[:1], nil}, {record.FlagEncrypted, records[:1], broken}} {
 		if err := into(i, b); err != nil {
 			t.Fatal(err)
 		}
@@ -179,7 +179,7 @@ func TestOpening(t *testing.T) {
 		}
 		return nil
 	})
-	if err := first(0, stored{record.FlagSealed, records, nil}); err != nil {
+	if err := first(0, stored{record.FlagEncrypted, records, nil}); err != nil {
 		t.Fatal(err)
 	}
 }

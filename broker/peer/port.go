@@ -41,11 +41,11 @@ type Options struct {
 	Log   zerolog.Logger
 }
 
-// Port accepts streams from the other nodes of a cluster and opens streams to them.
-type Port struct {
+// Mux accepts streams from the other nodes of a cluster and opens streams to them.
+type Mux struct {
 	o       Options
-	raft    *lane
-	forward *lane
+	raft    *kindListener
+	forward *kindListener
 	heard   atomic.Bool // another node has reported the seed of its cluster
 	begun   atomic.Bool // there is a cluster, even if its seed is not known
 	stop    chan struct{}
@@ -60,7 +60,7 @@ type Port struct {
 }
 
 // New returns a port that is accepting streams.
-func New(o Options) (*Port, error) {
+func New(o Options) (*Mux, error) {
 	if o.Self.ID == "" || o.Token == "" || o.Listener == nil || o.Seed == nil || o.Now == nil {
 		return nil, errors.New("peer port: id, token, listener, seed and clock are needed")
 	}
@@ -71,20 +71,20 @@ func New(o Options) (*Port, error) {
 		}
 	}
 	o.secure()
-	p := &Port{o: o, stop: make(chan struct{}), open: map[net.Conn]Kind{}}
+	p := &Mux{o: o, stop: make(chan struct{}), open: map[net.Conn]Kind{}}
 	p.begun.Store(o.Begun)
 	address := named(o.Self.Address())
 	if o.Self.Raft == "" { // its address is not known yet: the cluster that adds this node will tell
 		address = named(o.Self.ID)
 	}
-	p.raft = &lane{port: p, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
-	p.forward = &lane{port: p, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
+	p.raft = &kindListener{port: p, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
+	p.forward = &kindListener{port: p, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
 	p.done.Go(p.accept)
 	return p, nil
 }
 
 // Lane returns a listener for the streams of one kind. Closing it does not close the port.
-func (p *Port) Lane(k Kind) net.Listener {
+func (p *Mux) Lane(k Kind) net.Listener {
 	if k == Raft {
 		return p.raft
 	}
@@ -92,7 +92,7 @@ func (p *Port) Lane(k Kind) net.Listener {
 }
 
 // Seed asks a member for the seed of its cluster. Zeros mean that it has heard of none. If the member knows of a cluster but not its seed, that is an error.
-func (p *Port) Seed(ctx context.Context, to, address string) ([16]byte, error) {
+func (p *Mux) Seed(ctx context.Context, to, address string) ([16]byte, error) {
 	c, seed, err := p.dial(ctx, to, address, Ask)
 	if err != nil {
 		return seed, err
@@ -101,25 +101,25 @@ func (p *Port) Seed(ctx context.Context, to, address string) ([16]byte, error) {
 }
 
 // Begin records that there is a cluster, because a leader has called.
-func (p *Port) Begin() { p.begun.Store(true) }
+func (p *Mux) Begin() { p.begun.Store(true) }
 
 // Heard says whether this node has heard of a cluster: a leader has called, or another node reported a seed in a greeting.
-func (p *Port) Heard() bool { return p.heard.Load() || p.begun.Load() }
+func (p *Mux) Heard() bool { return p.heard.Load() || p.begun.Load() }
 
 // hear records the seed of another node, after its proof was verified.
-func (p *Port) hear(seed [16]byte) {
+func (p *Mux) hear(seed [16]byte) {
 	if seed != [16]byte{} {
 		p.heard.Store(true)
 	}
 }
 
 // Dial opens a stream of one kind to a member. address is the one in raft's configuration.
-func (p *Port) Dial(ctx context.Context, to, address string, k Kind) (net.Conn, error) {
+func (p *Mux) Dial(ctx context.Context, to, address string, k Kind) (net.Conn, error) {
 	c, _, err := p.dial(ctx, to, address, k)
 	return c, err
 }
 
-func (p *Port) dial(ctx context.Context, to, address string, k Kind) (net.Conn, [seedLen]byte, error) {
+func (p *Mux) dial(ctx context.Context, to, address string, k Kind) (net.Conn, [seedLen]byte, error) {
 	var seed [seedLen]byte
 	m := Parse(to, address)
 	if m.Raft == "" {
@@ -143,7 +143,7 @@ func (p *Port) dial(ctx context.Context, to, address string, k Kind) (net.Conn, 
 	return c, seed, nil
 }
 
-func (p *Port) accept() {
+func (p *Mux) accept() {
 	for {
 		c, err := p.o.Listener.Accept()
 		if err != nil {
@@ -167,7 +167,7 @@ func (p *Port) accept() {
 	}
 }
 
-func (p *Port) receive(c net.Conn) {
+func (p *Mux) receive(c net.Conn) {
 	if !p.note(c, true) {
 		return
 	}
@@ -181,7 +181,7 @@ func (p *Port) receive(c net.Conn) {
 		p.hear(h.seed)
 	}
 	if err == nil && h.kind != Ask {
-		lane := p.Lane(h.kind).(*lane)
+		lane := p.Lane(h.kind).(*kindListener)
 		select {
 		case lane.conns <- &stream{Conn: c, port: p}:
 			return
@@ -196,7 +196,7 @@ func (p *Port) receive(c net.Conn) {
 }
 
 // greeted records the end of a greeting.
-func (p *Port) greeted(c net.Conn, k Kind) {
+func (p *Mux) greeted(c net.Conn, k Kind) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.open[c] = k
@@ -206,7 +206,7 @@ func (p *Port) greeted(c net.Conn, k Kind) {
 // stream is an accepted connection. Its user or the port closes it.
 type stream struct {
 	net.Conn
-	port *Port
+	port *Mux
 }
 
 // Close closes it.
@@ -216,7 +216,7 @@ func (s *stream) Close() error {
 }
 
 // note adds or removes an accepted connection. It returns false if the port is closed; then it has closed the connection.
-func (p *Port) note(c net.Conn, add bool) bool {
+func (p *Mux) note(c net.Conn, add bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !add {
@@ -239,7 +239,7 @@ func (p *Port) note(c net.Conn, add bool) bool {
 }
 
 // CloseAccepted closes all accepted streams of one kind. The other ends will open new ones.
-func (p *Port) CloseAccepted(k Kind) {
+func (p *Mux) CloseAccepted(k Kind) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for c, kind := range p.open {
@@ -250,7 +250,7 @@ func (p *Port) CloseAccepted(k Kind) {
 }
 
 // say logs a refused stream, at most once a minute, so that strangers cannot fill the log.
-func (p *Port) say(c net.Conn, h hello, err error) {
+func (p *Mux) say(c net.Conn, h hello, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return // a port scan, or a node that stops
 	}
@@ -273,7 +273,7 @@ func (p *Port) say(c net.Conn, h hello, err error) {
 }
 
 // Close stops accepting and closes the accepted streams, because raft leaves them open. Dialled streams belong to their users.
-func (p *Port) Close() error {
+func (p *Mux) Close() error {
 	var err error
 	p.once.Do(func() {
 		p.mu.Lock()
@@ -298,19 +298,19 @@ func ignoreClosed(err error) error {
 	return err
 }
 
-// lane is the listener for streams of one kind.
-type lane struct {
-	port    *Port
+// kindListener is the listener for streams of one kind.
+type kindListener struct {
+	port    *Mux
 	address named
 	conns   chan net.Conn
 	stop    chan struct{}
 	once    sync.Once
 }
 
-var _ net.Listener = (*lane)(nil)
+var _ net.Listener = (*kindListener)(nil)
 
 // Accept waits for a stream.
-func (l *lane) Accept() (net.Conn, error) {
+func (l *kindListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.conns:
 		return c, nil
@@ -321,13 +321,13 @@ func (l *lane) Accept() (net.Conn, error) {
 }
 
 // Close ends Accept.
-func (l *lane) Close() error {
+func (l *kindListener) Close() error {
 	l.once.Do(func() { close(l.stop) })
 	return nil
 }
 
 // Addr returns the node's address as in raft's configuration.
-func (l *lane) Addr() net.Addr { return l.address }
+func (l *kindListener) Addr() net.Addr { return l.address }
 
 // named is an address of raft's configuration.
 type named string

@@ -17,7 +17,7 @@ import (
 func TestSilentStrangers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n pipenet.Net
-		ports := map[string]*Port{}
+		ports := map[string]*Mux{}
 		for _, id := range []string{"1", "2"} {
 			l, err := n.Listen("raft-" + id)
 			if err != nil {

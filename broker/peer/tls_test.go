@@ -106,7 +106,7 @@ func TestTLSWanted(t *testing.T) {
 }
 
 // refused checks that b accepts no stream from a.
-func refused(t *testing.T, a, b *Port, address, want string) {
+func refused(t *testing.T, a, b *Mux, address, want string) {
 	t.Helper()
 	go func() {
 		if c, err := b.Lane(Raft).Accept(); err == nil {
@@ -143,7 +143,7 @@ func TestTLSFiles(t *testing.T) {
 }
 
 // openTLS opens a port, on TCP unless there is another network, and returns a function that gives the bytes received on it.
-func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Port, string, func() string) {
+func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Mux, string, func() string) {
 	t.Helper()
 	listen, dial := func() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }, (func(context.Context, string) (net.Conn, error))(nil)
 	if n != nil {

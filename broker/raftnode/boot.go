@@ -82,8 +82,8 @@ func (n *Node) begin() error {
 	return n.logs.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(members)})
 }
 
-// belong reads the members of the cluster, and refuses the folder of another node: raft would wait forever for a leader, which this node may not become.
-func (n *Node) belong(id raft.ServerID) (err error) {
+// checkMembership reads the members of the cluster, and refuses the folder of another node: raft would wait forever for a leader, which this node may not become.
+func (n *Node) checkMembership(id raft.ServerID) (err error) {
 	if n.members, err = readMembers(n.logs, n.store); err != nil {
 		return err
 	}

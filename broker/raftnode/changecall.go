@@ -26,7 +26,7 @@ type changed struct {
 }
 
 // takeChange handles a forwarded change on the leader.
-func (c *calls) takeChange(w http.ResponseWriter, r *http.Request) {
+func (c *forwarder) takeChange(w http.ResponseWriter, r *http.Request) {
 	var ask handedOn
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxChange)).Decode(&ask); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -61,7 +61,7 @@ func (c *calls) takeChange(w http.ResponseWriter, r *http.Request) {
 const maxChange = 1 << 20 // bytes of a change or of its answer
 
 // change forwards a membership change to the leader.
-func (c *calls) change(ctx context.Context, ask Change) (Membership, error) {
+func (c *forwarder) change(ctx context.Context, ask Change) (Membership, error) {
 	ctx, cancel := withLimit(ctx)
 	defer cancel()
 	own := c.node.Membership()

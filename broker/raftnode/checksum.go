@@ -37,8 +37,8 @@ func summed(e *raft.Log) *raft.Log {
 	return &c
 }
 
-// unsum verifies that e is the entry with this index, unchanged since it was stored, and removes the checksum from it.
-func unsum(index uint64, e *raft.Log) error {
+// verifyChecksum verifies that e is the entry with this index, unchanged since it was stored, and removes the checksum from it.
+func verifyChecksum(index uint64, e *raft.Log) error {
 	switch x := e.Extensions; {
 	case e.Index != index:
 		return fmt.Errorf("entry %d is in its place: %w", e.Index, errEntryDamaged)

@@ -19,7 +19,7 @@ func TestChecksumRoundTrip(t *testing.T) {
 		if !reflect.DeepEqual(*e, before) || bytes.Equal(s.Extensions, ext) {
 			t.Fatal("the entry that raft uses was changed")
 		}
-		if err := unsum(7, s); err != nil || !reflect.DeepEqual(*s, before) {
+		if err := verifyChecksum(7, s); err != nil || !reflect.DeepEqual(*s, before) {
 			t.Errorf("read as %+v, %v, want %+v", s, err, before)
 		}
 	}

@@ -24,7 +24,7 @@ const (
 
 // Cluster makes a node one of several. A nil Cluster is a cluster of one, which opens no port.
 type Cluster struct {
-	Port  *peer.Port
+	Port  *peer.Mux
 	Self  peer.Member
 	First []peer.Member // the first voters, including this node; read only when the log is empty
 	Join  bool          // the log is empty: wait until a leader adds this node
@@ -86,7 +86,7 @@ func (n *Node) transport() raft.Transport {
 		Stream: streams{c.Port.Lane(peer.Raft), c.Port, dialled}, MaxPool: 3, Timeout: callTimeout, Logger: logger(n.o.Log, n.o.Now).Named("net"),
 	})
 	n.followers = newFollowers(n.o.Elapsed)
-	n.carrier = &carrier{NetworkTransport: inner, seen: n.followers, arriving: newArriving(inner.Consumer(), &n.fresh, c.Port), open: dialled}
+	n.carrier = &peerTransport{NetworkTransport: inner, seen: n.followers, arriving: newArriving(inner.Consumer(), &n.fresh, c.Port), open: dialled}
 	return n.carrier
 }
 

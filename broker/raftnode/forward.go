@@ -47,16 +47,16 @@ const (
 // errNotSent marks calls that cannot have reached the leader.
 var errNotSent = errors.New("the leader could not be reached")
 
-// calls is the client and the server of forwarded commands.
-type calls struct {
+// forwarder is the client and the server of forwarded commands.
+type forwarder struct {
 	node   *Node
 	client *http.Client
 	server *http.Server
 	done   sync.WaitGroup
 }
 
-func newCalls(n *Node) *calls {
-	c := &calls{node: n}
+func newCalls(n *Node) *forwarder {
+	c := &forwarder{node: n}
 	c.client = &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			id, _, _ := strings.Cut(address, ":")
@@ -82,7 +82,7 @@ func newCalls(n *Node) *calls {
 
 const hostPrefix = "node-" // the prefix keeps a node id from being read as an IP address
 
-func (c *calls) start(l net.Listener) {
+func (c *forwarder) start(l net.Listener) {
 	c.done.Go(func() {
 		if err := c.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 			c.node.fail(fmt.Errorf("serve forwarded commands: %w", err))
@@ -90,7 +90,7 @@ func (c *calls) start(l net.Listener) {
 	})
 }
 
-func (c *calls) close() error {
+func (c *forwarder) close() error {
 	err := c.server.Close()
 	c.client.CloseIdleConnections()
 	c.done.Wait()
@@ -101,7 +101,7 @@ func (c *calls) close() error {
 }
 
 // take handles a forwarded command on the leader: it proposes it like one of its own.
-func (c *calls) take(w http.ResponseWriter, r *http.Request) {
+func (c *forwarder) take(w http.ResponseWriter, r *http.Request) {
 	kind, err := strconv.ParseUint(r.Header.Get(headerKind), 10, 8)
 	id, err2 := hex.DecodeString(r.Header.Get(headerRequest))
 	if err != nil || err2 != nil || len(id) != requestBytes {
@@ -122,7 +122,7 @@ func (c *calls) take(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(status)
 }
 
-func (c *calls) propose(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (int, string) {
+func (c *forwarder) propose(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (int, string) {
 	if c.node.o.Admit != nil {
 		if err := c.node.o.Admit(kind, body); err != nil {
 			return statusOf(err), err.Error()
@@ -137,7 +137,7 @@ func (c *calls) propose(ctx context.Context, kind command.Kind, request [16]byte
 
 func statusOf(err error) int {
 	switch {
-	case errors.Is(err, sinkapi.ErrUnclear):
+	case errors.Is(err, sinkapi.ErrOutcomeUnknown):
 		return statusUnclear
 	case errors.Is(err, ErrDiskFull):
 		return statusFull
@@ -163,7 +163,7 @@ func (l *lent) Close() error {
 }
 
 // send forwards a command to the leader. Its errors are those of Propose; nil means that the leader has applied the command.
-func (c *calls) send(ctx context.Context, leader string, kind command.Kind, request [16]byte, body []byte) error {
+func (c *forwarder) send(ctx context.Context, leader string, kind command.Kind, request [16]byte, body []byte) error {
 	l := &lent{Reader: bytes.NewReader(body), closed: make(chan struct{})}
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+leader+proposePath, l)
 	if err != nil {

@@ -98,8 +98,8 @@ func (n *Node) forgetHalfBeginning() error {
 	return nil
 }
 
-// ripen waits until this node may vote: either it founds a cluster with others, or it has caught up with an existing one.
-func (n *Node) ripen(ctx context.Context) {
+// waitUntilCanVote waits until this node may vote: either it founds a cluster with others, or it has caught up with an existing one.
+func (n *Node) waitUntilCanVote(ctx context.Context) {
 	tick := time.NewTicker(askEvery)
 	defer tick.Stop()
 	said, began := false, n.o.Elapsed()

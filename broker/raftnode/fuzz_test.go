@@ -70,11 +70,11 @@ func FuzzEntry(f *testing.F) {
 	f.Fuzz(func(t *testing.T, index, term uint64, kind byte, data, extensions []byte, bit uint32) {
 		in := &raft.Log{Index: index, Term: term, Type: raft.LogType(kind), Data: data, Extensions: extensions}
 		back := *summed(in)
-		if err := unsum(index, &back); err != nil || !bytes.Equal(back.Data, data) || !bytes.Equal(back.Extensions, extensions) {
+		if err := verifyChecksum(index, &back); err != nil || !bytes.Equal(back.Data, data) || !bytes.Equal(back.Extensions, extensions) {
 			t.Fatalf("%+v came back as %+v, %v", in, back, err)
 		}
 		moved := *summed(in)
-		if unsum(index+1, &moved) == nil {
+		if verifyChecksum(index+1, &moved) == nil {
 			t.Fatal("an entry is read in another's place")
 		}
 		for _, change := range []func(e *raft.Log){
@@ -84,7 +84,7 @@ func FuzzEntry(f *testing.F) {
 			bad := *summed(in)
 			change(&bad)
 			same := bad.Index == index && bad.Term == term && bad.Type == in.Type && bytes.Equal(bad.Data, data) && bytes.Equal(bad.Extensions, summed(in).Extensions)
-			if err := unsum(index, &bad); err == nil && !same {
+			if err := verifyChecksum(index, &bad); err == nil && !same {
 				t.Fatalf("one bit of %+v changed, and it is read as %+v", in, bad)
 			}
 		}

@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// handed tracks the commands that this node has forwarded to a leader and that are not answered yet. If that leader hangs, the others elect a new one;
+// pendingForwards tracks the commands that this node has forwarded to a leader and that are not answered yet. If that leader hangs, the others elect a new one;
 // without this, callers would wait for the old one until answerLimit. Nobody can say yet whether such a command is in the log, so its outcome is unknown.
-type handed struct {
+type pendingForwards struct {
 	mu    sync.Mutex
 	calls map[*handedCall]struct{}
 }
@@ -19,7 +19,7 @@ type handedCall struct {
 }
 
 // to registers a call to a leader. end is called when another node becomes leader, unless done was called before.
-func (h *handed) to(leader string, end context.CancelCauseFunc) (done func()) {
+func (h *pendingForwards) to(leader string, end context.CancelCauseFunc) (done func()) {
 	c := &handedCall{leader, end}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -35,7 +35,7 @@ func (h *handed) to(leader string, end context.CancelCauseFunc) (done func()) {
 }
 
 // leads cancels the calls to every node except the new leader.
-func (h *handed) leads(leader string) {
+func (h *pendingForwards) leads(leader string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for c := range h.calls {

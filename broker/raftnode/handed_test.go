@@ -29,7 +29,7 @@ func TestALeaderThatStandsStill(t *testing.T) {
 			go func() { answers <- c.push(id, "at a node that stands still, from "+id) }()
 		}
 		for range others {
-			if err := <-answers; !errors.Is(err, sinkapi.ErrUnclear) || time.Since(began) > 4*time.Second {
+			if err := <-answers; !errors.Is(err, sinkapi.ErrOutcomeUnknown) || time.Since(began) > 4*time.Second {
 				t.Errorf("answered after %s: %v", time.Since(began), err)
 			}
 		}

@@ -108,7 +108,7 @@ type rig struct {
 	fatal chan error
 }
 
-func open(t *testing.T, m Machine, change func(*Options)) *rig {
+func open(t *testing.T, m StateMachine, change func(*Options)) *rig {
 	t.Helper()
 	r, err := tryOpen(m, change)
 	if err != nil {
@@ -122,7 +122,7 @@ func open(t *testing.T, m Machine, change func(*Options)) *rig {
 	return r
 }
 
-func tryOpen(m Machine, change func(*Options)) (*rig, error) {
+func tryOpen(m StateMachine, change func(*Options)) (*rig, error) {
 	fatal := make(chan error, 1)
 	o := Options{Dir: "unused", NodeID: "1", Now: time.Now, Log: zerolog.Nop(), Fatal: func(err error) { fatal <- err }}
 	change(&o)

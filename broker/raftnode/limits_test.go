@@ -47,7 +47,7 @@ func TestDeadline(t *testing.T) {
 			switch {
 			case e.took != answerLimit:
 				t.Errorf("answered after %s: %v", e.took, e.err)
-			case errors.Is(e.err, sinkapi.ErrUnclear):
+			case errors.Is(e.err, sinkapi.ErrOutcomeUnknown):
 				unclear++
 			case errors.Is(e.err, ErrNoLeader):
 				refused++
@@ -70,11 +70,11 @@ func TestFullDiskHeals(t *testing.T) {
 	n := open(t, m, on(s))
 	full := fmt.Errorf("write: %w", error(syscall.ENOSPC))
 	s.fail.Store(&full)
-	if _, err := n.Propose(t.Context(), command.KindPush, []byte("first")); !errors.Is(err, ErrDiskFull) || !errors.Is(err, sinkapi.ErrUnclear) {
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("first")); !errors.Is(err, ErrDiskFull) || !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("the command that met the full disk: %v", err)
 	}
 	waitFor(t, func() bool { return !n.Leads() })
-	if _, err := n.Propose(t.Context(), command.KindPush, []byte("second")); !errors.Is(err, ErrDiskFull) || errors.Is(err, sinkapi.ErrUnclear) {
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("second")); !errors.Is(err, ErrDiskFull) || errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("the next one: %v", err)
 	}
 	s.fail.Store(nil)

@@ -77,7 +77,7 @@ func (l *logs) GetLog(index uint64, into *raft.Log) error {
 		return err // unwrapped: raft compares it with ==
 	}
 	if err == nil {
-		err = unsum(index, &e)
+		err = verifyChecksum(index, &e)
 	}
 	if err != nil {
 		return fmt.Errorf("raft log entry %d: %w", index, err)

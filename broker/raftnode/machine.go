@@ -12,8 +12,8 @@ import (
 	"queen/internal/record"
 )
 
-// Machine is the state that entries are applied to. Only one goroutine calls Apply.
-type Machine interface {
+// StateMachine is the state that entries are applied to. Only one goroutine calls Apply.
+type StateMachine interface {
 	// Apply applies the entry with this raft index and returns one result per command in it. An index at or below Applied changes nothing. An error names the
 	// index, and means that the state cannot go on.
 	Apply(index uint64, entry []byte) ([]any, error)
@@ -36,7 +36,7 @@ type outcome struct {
 //
 // It also reports the members that entries name, and passes results to callers that forwarded a command and wait until it is applied here.
 type machine struct {
-	to      Machine
+	to      StateMachine
 	applied func() // called after each entry that was applied
 	members func(index uint64, list raft.Configuration)
 	fatal   func(error)

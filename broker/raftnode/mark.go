@@ -24,9 +24,9 @@ const (
 	markVersion = 1
 )
 
-// mark is a side file that tells a damaged end of the raft log from a torn write. When the last batch of the log is incomplete, its bytes cannot say which of
+// tailMarker is a side file that tells a damaged end of the raft log from a torn write. When the last batch of the log is incomplete, its bytes cannot say which of
 // two things happened: the power failed during the write, and nobody was answered; or the batch was complete and acknowledged, and was damaged later. The
-// mark decides: it is the highest stored index, and is written before anybody is answered.
+// tailMarker decides: it is the highest stored index, and is written before anybody is answered.
 //
 // The mark is a lower bound. It is written in place, and not synced with each entry:
 //
@@ -39,7 +39,7 @@ const (
 // On a single node a stored entry is never taken back. In a cluster a follower stores and acknowledges entries that a later leader may overrule. Before they
 // are removed, the mark is lowered, durably in both slots (lower). A power loss in between leaves a mark that is too low: a weaker bound, but not a wrong
 // one.
-type mark struct {
+type tailMarker struct {
 	path  string
 	file  types.WritableFile
 	index atomic.Uint64   // the highest index noted
@@ -49,8 +49,8 @@ type mark struct {
 }
 
 // openMark reads the mark. It changes nothing on the disk, so a refusal leaves everything as it was.
-func openMark(dir string, files types.VFS, log zerolog.Logger) (*mark, error) {
-	m := &mark{path: filepath.Join(dir, markFile)}
+func openMark(dir string, files types.VFS, log zerolog.Logger) (*tailMarker, error) {
+	m := &tailMarker{path: filepath.Join(dir, markFile)}
 	var err error
 	m.file, err = files.OpenWriter(dir, markFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -66,7 +66,7 @@ func openMark(dir string, files types.VFS, log zerolog.Logger) (*mark, error) {
 	return m, nil
 }
 
-func (m *mark) read(log zerolog.Logger) error {
+func (m *tailMarker) read(log zerolog.Logger) error {
 	text := make([]byte, markSlots*markSpacing)
 	if _, err := m.file.ReadAt(text, 0); err != nil && !errors.Is(err, io.EOF) { // in a short file the missing slots are blank
 		return fmt.Errorf("read %s: %w", m.path, err)
@@ -127,7 +127,7 @@ func decodeMark(b []byte) (uint64, error) {
 }
 
 // check refuses a log that ends before the mark. where says for the error what was read.
-func (m *mark) check(where string, last uint64) error {
+func (m *tailMarker) check(where string, last uint64) error {
 	switch {
 	case last < m.index.Load():
 		return fmt.Errorf("%s: the log ends with entry %d but entry %d was acknowledged (%s): its end is damaged or lost, restore the folder from a copy",
@@ -140,7 +140,7 @@ func (m *mark) check(where string, last uint64) error {
 }
 
 // begin prepares the file for note: both slots hold a durable record before anything is acknowledged.
-func (m *mark) begin(dir string, files types.VFS) (err error) {
+func (m *tailMarker) begin(dir string, files types.VFS) (err error) {
 	if m.file == nil {
 		if m.file, err = files.Create(dir, markFile, markSlots*markSpacing); err != nil {
 			return fmt.Errorf("create %s: %w", m.path, err)
@@ -164,7 +164,7 @@ func (m *mark) begin(dir string, files types.VFS) (err error) {
 }
 
 // note records that all entries up to index are durable. Only one goroutine may call it.
-func (m *mark) note(index uint64) error {
+func (m *tailMarker) note(index uint64) error {
 	if index <= m.index.Load() {
 		return nil
 	}
@@ -173,7 +173,7 @@ func (m *mark) note(index uint64) error {
 }
 
 // lower takes the mark back to index, durably, before the entries after it are removed. It runs on the goroutine that calls note.
-func (m *mark) lower(index uint64) error {
+func (m *tailMarker) lower(index uint64) error {
 	if index >= m.index.Load() {
 		return nil
 	}
@@ -189,7 +189,7 @@ func (m *mark) lower(index uint64) error {
 	return nil
 }
 
-func (m *mark) write(index uint64) error {
+func (m *tailMarker) write(index uint64) error {
 	if _, err := m.file.WriteAt(encodeMark(index), int64(m.next*markSpacing)); err != nil {
 		return fmt.Errorf("write %s: %w", m.path, err)
 	}
@@ -199,14 +199,14 @@ func (m *mark) write(index uint64) error {
 }
 
 // sync makes the mark durable. It may run concurrently with note.
-func (m *mark) sync() error {
+func (m *tailMarker) sync() error {
 	if err := m.file.Sync(); err != nil {
 		return fmt.Errorf("sync %s: %w", m.path, err)
 	}
 	return nil
 }
 
-func (m *mark) close() error {
+func (m *tailMarker) close() error {
 	if m.file == nil {
 		return nil
 	}

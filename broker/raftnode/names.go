@@ -10,21 +10,21 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// named is a file system for raft-wal that makes file names durable. raft-wal v0.4.2 syncs the folder at the first Sync of a file that it created. If the
+// dirSyncFS is a file system for raft-wal that makes file names durable. raft-wal v0.4.2 syncs the folder at the first Sync of a file that it created. If the
 // process stops before that, the next process opens the file instead of creating it, and never syncs its name: a power loss may then remove the file with
 // everything that was acknowledged in it. So named syncs the folder before the first write to an opened file.
 //
 // It also separates two cases of a full disk. If it shows up before or during a write, nothing was stored, and the caller may try again (logs.go). If it
 // shows up in the sync after a write, the next process may find those bytes, so the error must not count as a full disk, whatever the system calls it.
-type named struct {
+type dirSyncFS struct {
 	types.VFS
 	mu sync.Mutex // one folder sync at a time: all use the same temporary name
 }
 
-var _ types.VFS = (*named)(nil)
+var _ types.VFS = (*dirSyncFS)(nil)
 
 // Create makes a file.
-func (n *named) Create(dir, name string, size uint64) (types.WritableFile, error) {
+func (n *dirSyncFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	f, err := n.VFS.Create(dir, name, size)
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func (n *named) Create(dir, name string, size uint64) (types.WritableFile, error
 }
 
 // OpenWriter opens a file whose first WriteAt makes its name durable.
-func (n *named) OpenWriter(dir, name string) (types.WritableFile, error) {
+func (n *dirSyncFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	f, err := n.VFS.OpenWriter(dir, name)
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (n *named) OpenWriter(dir, name string) (types.WritableFile, error) {
 // folderTemp is created and removed to sync a folder: Delete is the only operation of types.VFS that always syncs it.
 const folderTemp = "sync.tmp"
 
-func (n *named) syncFolder(dir string) error {
+func (n *dirSyncFS) syncFolder(dir string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f, err := n.VFS.Create(dir, folderTemp, 0)
@@ -63,7 +63,7 @@ func (n *named) syncFolder(dir string) error {
 
 type namedFile struct {
 	types.WritableFile
-	files *named
+	files *dirSyncFS
 	dir   string
 	done  atomic.Bool
 }

@@ -75,7 +75,7 @@ func TestAnOpenedFileKeepsItsName(t *testing.T) {
 // A temporary file that is left by a process that stopped during a folder sync does no harm.
 func TestFolderSyncAfterAStop(t *testing.T) {
 	disk := crashwal.New(nil)
-	n := &named{VFS: disk}
+	n := &dirSyncFS{VFS: disk}
 	if _, err := disk.Create(crashwal.Dir, folderTemp, 0); err != nil {
 		t.Fatal(err)
 	}

@@ -97,11 +97,11 @@ type Node struct {
 	machine   *machine
 	raft      *raft.Raft
 	prop      *proposer
-	calls     *calls     // nil: a cluster of one
-	followers *followers // nil: a cluster of one
-	carrier   *carrier   // nil: a cluster of one
+	calls     *forwarder     // nil: a cluster of one
+	followers *followers     // nil: a cluster of one
+	carrier   *peerTransport // nil: a cluster of one
 	fresh     fresh
-	handed    handed
+	handed    pendingForwards
 
 	changing  chan struct{} // holds one token during a membership change: one change at a time
 	membersMu sync.Mutex
@@ -130,7 +130,7 @@ type Node struct {
 // Open starts the node in o.Dir. An empty folder becomes a cluster of one. For a cluster of one, Open returns once the node leads and the machine has applied
 // everything that was in the log. For one of several nodes it returns at once, and CaughtUp tells when the machine has applied the log. If log and machine do
 // not fit together, the error is a sentence for the operator.
-func Open(ctx context.Context, o Options, m Machine) (*Node, error) {
+func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
@@ -183,7 +183,7 @@ func (n *Node) start(applied uint64) error {
 	if err := n.begin(); err != nil {
 		return fmt.Errorf("begin a cluster in %s: %w", n.o.Dir, err)
 	}
-	if err := n.belong(raft.ServerID(n.o.NodeID)); err != nil {
+	if err := n.checkMembership(raft.ServerID(n.o.NodeID)); err != nil {
 		return err
 	}
 	if last, err = lastCommand(n.logs, applied, last); err != nil {
@@ -208,14 +208,14 @@ func (n *Node) start(applied uint64) error {
 		n.calls = newCalls(n)
 		n.calls.start(n.o.Cluster.Port.Lane(peer.Forward))
 		n.done.Go(func() { n.watchLeader(ctx) })
-		n.done.Go(func() { n.ripen(ctx) })
+		n.done.Go(func() { n.waitUntilCanVote(ctx) })
 	}
 	return nil
 }
 
 // run starts raft. raft first reads all entries that the state lacks, and panics on one that it cannot read. run turns the panic into an error, so that the
 // boot ends with one line.
-func (n *Node) run(state standing) (err error) {
+func (n *Node) run(state snapshotStore) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("the raft log is damaged, restore the folder from a copy: %v", p)

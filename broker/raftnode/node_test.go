@@ -92,7 +92,7 @@ func TestEndOfContext(t *testing.T) {
 	unclear, withdrawn := 0, 0
 	for range 41 {
 		switch err := <-answers; {
-		case errors.Is(err, sinkapi.ErrUnclear):
+		case errors.Is(err, sinkapi.ErrOutcomeUnknown):
 			unclear++
 		case errors.Is(err, context.Canceled):
 			withdrawn++
@@ -170,7 +170,7 @@ func TestMachineErrorStopsTheNode(t *testing.T) {
 	m.mu.Lock()
 	m.fail = func(uint64) error { return bad }
 	m.mu.Unlock()
-	if _, err := n.Propose(t.Context(), command.KindPush, []byte("bad")); !errors.Is(err, sinkapi.ErrUnclear) || !errors.Is(err, bad) {
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("bad")); !errors.Is(err, sinkapi.ErrOutcomeUnknown) || !errors.Is(err, bad) {
 		t.Errorf("the failing command: %v", err)
 	}
 	select {
@@ -200,7 +200,7 @@ func TestBrokenDiskStopsTheNode(t *testing.T) {
 	n := open(t, &tape{}, on(s))
 	eio := errors.New("input/output error")
 	s.fail.Store(&eio)
-	if _, err := n.Propose(t.Context(), command.KindPush, []byte("x")); !errors.Is(err, sinkapi.ErrUnclear) {
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("x")); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("answer %v", err)
 	}
 	if err := <-n.fatal; !errors.Is(err, eio) {

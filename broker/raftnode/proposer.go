@@ -29,7 +29,7 @@ const (
 // Errors of Propose. Only ErrUnclear means that the outcome is unknown.
 var (
 	ErrNoLeader = errors.New("this node does not lead the cluster")
-	ErrUnclear  = fmt.Errorf("raft: %w", sinkapi.ErrUnclear)
+	ErrUnclear  = fmt.Errorf("raft: %w", sinkapi.ErrOutcomeUnknown)
 	ErrTooLarge = fmt.Errorf("command is larger than a raft entry may be (%d bytes)", command.MaxEntry)
 	ErrUnknown  = errors.New("the leader does not know this command: its node may be of an older version, bring all to one")
 	ErrDiskFull = errors.New("the disk of the raft log is full")

@@ -32,7 +32,7 @@ type Arrival interface {
 // would send the snapshot again.
 const restartDelay = 500 * time.Millisecond
 
-// standing is the snapshot store that raft sees.
+// snapshotStore is the snapshot store that raft sees.
 //
 // At a start it presents the state on this node's disk as a snapshot. raft never opens it (NoSnapshotRestoreOnStart): it only learns that the entries up to
 // that index are applied, and neither reads nor replays them. Later it shows the owner's newest snapshot, which raft sends to a follower that is behind the
@@ -40,34 +40,34 @@ const restartDelay = 500 * time.Millisecond
 //
 // raft is never asked to take a snapshot (truncate.go), so Create is only called when a leader sends one. Otherwise Create must return an error, not a sink
 // that discards: raft would take the discarded snapshot for a good one and truncate the log below it.
-type standing struct {
+type snapshotStore struct {
 	at   *raft.SnapshotMeta // nil: the state is empty
 	of   Snapshots          // nil: a cluster of one
 	runs *atomic.Bool       // raft has started
 	kept func(Base)         // called when a snapshot was received completely
 }
 
-var _ raft.SnapshotStore = standing{}
+var _ raft.SnapshotStore = snapshotStore{}
 
 const stateID = "state"
 
 // standingAt describes a state that has applied this index. The log still holds that entry, or a snapshot covers it.
-func standingAt(l *logs, m members, applied uint64) (standing, error) {
+func standingAt(l *logs, m members, applied uint64) (snapshotStore, error) {
 	if applied == 0 {
-		return standing{}, nil
+		return snapshotStore{}, nil
 	}
 	var last raft.Log
 	if err := l.GetLog(applied, &last); err != nil {
-		return standing{}, err
+		return snapshotStore{}, err
 	}
-	return standing{at: &raft.SnapshotMeta{
+	return snapshotStore{at: &raft.SnapshotMeta{
 		Version: raft.SnapshotVersionMax, ID: stateID, Index: applied, Term: last.Term,
 		Configuration: m.list, ConfigurationIndex: m.index,
 	}}, nil
 }
 
 // Create begins to receive a snapshot from a leader.
-func (s standing) Create(_ raft.SnapshotVersion, index, term uint64, list raft.Configuration, listIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, list raft.Configuration, listIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	if s.of == nil {
 		return nil, errNoStream
 	}
@@ -75,11 +75,11 @@ func (s standing) Create(_ raft.SnapshotVersion, index, term uint64, list raft.C
 	if err != nil {
 		return nil, err
 	}
-	return &arrival{Arrival: a, id: fmt.Sprint(index), kept: func() { s.kept(Base{index, term}) }}, nil
+	return &snapshotSink{Arrival: a, id: fmt.Sprint(index), kept: func() { s.kept(Base{index, term}) }}, nil
 }
 
 // List returns at most one snapshot.
-func (s standing) List() ([]*raft.SnapshotMeta, error) {
+func (s snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	if s.runs == nil || !s.runs.Load() {
 		if s.at == nil {
 			return nil, nil
@@ -93,7 +93,7 @@ func (s standing) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{meta}, nil
 }
 
-func (s standing) newest() (*raft.SnapshotMeta, error) {
+func (s snapshotStore) newest() (*raft.SnapshotMeta, error) {
 	if s.of == nil {
 		return nil, nil
 	}
@@ -111,7 +111,7 @@ func (s standing) newest() (*raft.SnapshotMeta, error) {
 
 // Open opens the newest snapshot for a follower. raft also opens one that was just received, to restore the state from it. The owner does that at the next
 // start, so raft gets an empty stream.
-func (s standing) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (s snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if s.of == nil {
 		return nil, nil, errNoStream
 	}
@@ -131,8 +131,8 @@ type nothing struct{}
 
 func (nothing) Read([]byte) (int, error) { return 0, io.EOF }
 
-// arrival is the sink that raft writes a received snapshot to.
-type arrival struct {
+// snapshotSink is the sink that raft writes a received snapshot to.
+type snapshotSink struct {
 	Arrival
 	id   string
 	kept func()
@@ -140,13 +140,13 @@ type arrival struct {
 	err  error
 }
 
-var _ raft.SnapshotSink = (*arrival)(nil)
+var _ raft.SnapshotSink = (*snapshotSink)(nil)
 
 // ID names it.
-func (a *arrival) ID() string { return a.id }
+func (a *snapshotSink) ID() string { return a.id }
 
 // Close keeps the complete snapshot.
-func (a *arrival) Close() error {
+func (a *snapshotSink) Close() error {
 	a.once.Do(func() {
 		if a.err = a.Keep(); a.err == nil {
 			a.kept()
@@ -156,7 +156,7 @@ func (a *arrival) Close() error {
 }
 
 // Cancel drops an incomplete snapshot.
-func (a *arrival) Cancel() error {
+func (a *snapshotSink) Cancel() error {
 	a.once.Do(func() { a.err = a.Drop() })
 	return a.err
 }

@@ -41,7 +41,7 @@ var (
 // store is raft-wal with the mark beside it.
 type store struct {
 	*wal.WAL
-	mark    *mark
+	mark    *tailMarker
 	removed *remover
 	bytes   atomic.Int64 // of its full files
 }
@@ -62,7 +62,7 @@ func OpenDisk(dir string, fileBytes int, log zerolog.Logger) (Store, error) {
 // (repairing), and refuses a log that lost acknowledged entries (mark). A refusal leaves the files unchanged.
 func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, log zerolog.Logger) (Store, error) {
 	disk := files
-	files = &named{VFS: disk}
+	files = &dirSyncFS{VFS: disk}
 	m, err := openMark(dir, files, log)
 	if err != nil {
 		return nil, fmt.Errorf("open raft log: %w", err)

@@ -29,7 +29,7 @@ import (
 type repairing struct {
 	types.MetaStore
 	files types.VFS
-	mark  *mark
+	mark  *tailMarker
 }
 
 var _ types.MetaStore = repairing{}

@@ -16,7 +16,7 @@ import (
 // streams is the StreamLayer of raft's transport. Its addresses have the form `id=address`, so that a stream goes to a certain node and not just to a place.
 type streams struct {
 	net.Listener
-	port *peer.Port
+	port *peer.Mux
 	open *links
 }
 
@@ -38,30 +38,30 @@ func at(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 	return raft.ServerAddress(id) + "=" + address
 }
 
-// carrier is raft's transport. It names the target node in each call, and records what followers answer, because raft does not tell how far they are.
-type carrier struct {
+// peerTransport is raft's transport. It names the target node in each call, and records what followers answer, because raft does not tell how far they are.
+type peerTransport struct {
 	*raft.NetworkTransport
 	seen     *followers
-	arriving *arriving
+	arriving *rpcFilter
 	open     *links
 }
 
 var (
-	_ raft.Transport   = (*carrier)(nil)
-	_ raft.WithPreVote = (*carrier)(nil)
-	_ raft.WithClose   = (*carrier)(nil)
+	_ raft.Transport   = (*peerTransport)(nil)
+	_ raft.WithPreVote = (*peerTransport)(nil)
+	_ raft.WithClose   = (*peerTransport)(nil)
 )
 
 // Consumer gives raft the calls of other nodes.
-func (c *carrier) Consumer() <-chan raft.RPC { return c.arriving.out }
+func (c *peerTransport) Consumer() <-chan raft.RPC { return c.arriving.out }
 
 // EncodePeer names a node in calls and votes.
-func (c *carrier) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
+func (c *peerTransport) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
 	return encodePeer(id, address)
 }
 
 // interrupt ends everything that waits for another node. Call it only while raft shuts down.
-func (c *carrier) interrupt() {
+func (c *peerTransport) interrupt() {
 	c.arriving.close()
 	c.open.close()
 }
@@ -82,7 +82,7 @@ func shorten(args *raft.AppendEntriesRequest) {
 }
 
 // AppendEntriesPipeline opens a pipeline.
-func (c *carrier) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+func (c *peerTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
 	p, err := c.NetworkTransport.AppendEntriesPipeline(id, at(id, target))
 	if err != nil {
 		return nil, err
@@ -91,7 +91,7 @@ func (c *carrier) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddr
 }
 
 // AppendEntries calls a follower.
-func (c *carrier) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (c *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	shorten(args)
 	err := c.NetworkTransport.AppendEntries(id, at(id, target), args, resp)
 	c.note(id, args, resp, err)
@@ -99,18 +99,18 @@ func (c *carrier) AppendEntries(id raft.ServerID, target raft.ServerAddress, arg
 }
 
 // RequestVote calls a voter.
-func (c *carrier) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (c *peerTransport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	return c.NetworkTransport.RequestVote(id, at(id, target), args, resp)
 }
 
 // RequestPreVote calls a voter.
-func (c *carrier) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (c *peerTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	return c.NetworkTransport.RequestPreVote(id, at(id, target), args, resp)
 }
 
 // InstallSnapshot sends a snapshot, unless the follower already has the entry that the snapshot covers: it may have restarted before its answer to an earlier
 // snapshot arrived.
-func (c *carrier) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (c *peerTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	ask := &raft.AppendEntriesRequest{RPCHeader: args.RPCHeader, Term: args.Term, Leader: args.Leader, PrevLogEntry: args.LastLogIndex, PrevLogTerm: args.LastLogTerm}
 	var has raft.AppendEntriesResponse
 	if err := c.AppendEntries(id, target, ask, &has); err != nil {
@@ -125,11 +125,11 @@ func (c *carrier) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, a
 }
 
 // TimeoutNow asks a node to take over the leadership.
-func (c *carrier) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (c *peerTransport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	return c.NetworkTransport.TimeoutNow(id, at(id, target), args, resp)
 }
 
-func (c *carrier) note(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, err error) {
+func (c *peerTransport) note(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, err error) {
 	if err != nil || resp.Term > args.Term {
 		return
 	}

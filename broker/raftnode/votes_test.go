@@ -253,7 +253,7 @@ func TestAnotherNodesFolder(t *testing.T) {
 		c.leader(c.ids()...)
 		c.stop("2")
 		for _, join := range []bool{false, true} {
-			var port *peer.Port
+			var port *peer.Mux
 			l, err := c.net.Listen(member("3").Raft + "'")
 			if err == nil {
 				port, err = peer.New(peer.Options{Self: member("3"), Token: "secret", Listener: l, Seed: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop()})

@@ -15,25 +15,25 @@ import (
 // help: for a snapshot it sets a deadline of days on one end and none on the other, and its main loop neither votes nor stops meanwhile.
 const stallLimit = 10 * time.Second
 
-// arriving filters the calls that other nodes make to this one. It refuses vote requests while this node may not vote (fresh.go), records how far the leader
+// rpcFilter filters the calls that other nodes make to this one. It refuses vote requests while this node may not vote (fresh.go), records how far the leader
 // has committed, and watches a snapshot that is being received.
-type arriving struct {
+type rpcFilter struct {
 	in    <-chan raft.RPC
 	out   chan raft.RPC
 	stop  chan struct{}
 	fresh *fresh
-	port  *peer.Port
+	port  *peer.Mux
 	once  sync.Once
 	done  sync.WaitGroup
 }
 
-func newArriving(in <-chan raft.RPC, f *fresh, port *peer.Port) *arriving {
-	a := &arriving{in: in, out: make(chan raft.RPC), stop: make(chan struct{}), fresh: f, port: port}
+func newArriving(in <-chan raft.RPC, f *fresh, port *peer.Mux) *rpcFilter {
+	a := &rpcFilter{in: in, out: make(chan raft.RPC), stop: make(chan struct{}), fresh: f, port: port}
 	a.done.Go(a.run)
 	return a
 }
 
-func (a *arriving) run() {
+func (a *rpcFilter) run() {
 	for {
 		select {
 		case rpc := <-a.in:
@@ -53,7 +53,7 @@ func (a *arriving) run() {
 }
 
 // look says whether raft may see a call.
-func (a *arriving) look(rpc *raft.RPC) bool {
+func (a *rpcFilter) look(rpc *raft.RPC) bool {
 	switch c := rpc.Command.(type) {
 	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest:
 		if a.fresh.holds() {
@@ -70,7 +70,7 @@ func (a *arriving) look(rpc *raft.RPC) bool {
 	return true
 }
 
-func (a *arriving) close() {
+func (a *rpcFilter) close() {
 	a.once.Do(func() { close(a.stop) })
 	a.done.Wait()
 }
@@ -79,7 +79,7 @@ func (a *arriving) close() {
 // this node stops, its port closes the streams.
 type watched struct {
 	io.Reader
-	port *peer.Port
+	port *peer.Mux
 }
 
 // Read waits for bytes, but no longer than stallLimit.

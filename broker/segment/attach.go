@@ -43,7 +43,7 @@ type lost struct {
 
 // Attach takes over the files of a queue at boot. to and dropped are what the state stores. The files may hold more: Settle removes that for good, and also
 // segments that were dropped. If they hold less, the error is ErrShort. Damage below the tail in anything that is scanned, or a tail that is not the end of a
-// frame, is an error that wraps record.ErrDamaged and names file and position. Attach changes nothing on the disk. Until Settle, only the queue's last stamp
+// frame, is an error that wraps record.ErrCorrupt and names file and position. Attach changes nothing on the disk. Until Settle, only the queue's last stamp
 // can be read.
 func (s *Store) Attach(queue record.QueueID, to Tail, dropped Dropped) error {
 	s.mu.Lock()

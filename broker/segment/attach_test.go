@@ -195,7 +195,7 @@ func TestAttachNamesWhatIsMissing(t *testing.T) {
 		t.Errorf("a sealed segment ends in a frame, no index: %v", err)
 	}
 	putFile(t, fsys, dir1+"00000001.seg", append(slices.Clone(whole), 1))
-	if err := attach(); !errors.Is(err, ErrShort) && !errors.Is(err, record.ErrDamaged) {
+	if err := attach(); !errors.Is(err, ErrShort) && !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("a sealed segment has bytes behind its last frame: %v", err)
 	}
 	if err := fsys.Remove(dir1 + "00000001.seg"); err != nil {
@@ -215,7 +215,7 @@ func TestAttachNamesWhatIsMissing(t *testing.T) {
 		bad := tail
 		bad.Len--
 		err := open(t, fsys, 600).attach(1, bad)
-		if !errors.Is(err, record.ErrDamaged) {
+		if !errors.Is(err, record.ErrCorrupt) {
 			t.Errorf("a tail inside a frame: %v", err)
 		}
 		if got := readFile(t, fsys, dir1+segmentName(tail.Seg)); int64(len(got)) != tail.Len {

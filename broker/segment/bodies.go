@@ -35,7 +35,7 @@ func (p *buffers) put(b []byte) {
 //
 // Each frame is verified first: the header and block checksums, its queue and partition, and that its header is the one that was listed. Whether the body
 // decodes to as many records as the header says is verified while into reads them, or afterwards if into did not read them all. A listing of another
-// generation is record.ErrStaleRef. Any other mismatch wraps record.ErrDamaged and names file and position. An error of into is returned unchanged. Bodies
+// generation is record.ErrStaleRef. Any other mismatch wraps record.ErrCorrupt and names file and position. An error of into is returned unchanged. Bodies
 // may run on many goroutines.
 //
 // A window (list.K > 0) is read completely, and in another order than it was written. So its segments are mapped, and the frames of a group are touched
@@ -222,10 +222,10 @@ func (b *body) open(frame []byte, list *record.Listing, a record.Append) error {
 	if err != nil {
 		return err
 	}
-	if want := list.Parts[a.Part].ID; h.queue != list.Queue || h.partition != want {
+	if want := list.Partitions[a.Partition].ID; h.queue != list.Queue || h.partition != want {
 		return fmt.Errorf("another frame is here: of queue %d, partition %d, wanted %d, %d", h.queue, h.partition, list.Queue, want)
 	}
-	if h.shown != a.Sum {
+	if h.shown != a.Checksum {
 		return fmt.Errorf("another frame is here: partition %d, stamp %d, offset %d, %d records is not what was listed", h.partition, h.ts, h.base, h.count)
 	}
 	b.block = block

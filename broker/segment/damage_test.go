@@ -59,7 +59,7 @@ func TestOneFlippedBit(t *testing.T) {
 						continue
 					}
 					found++
-					if !errors.Is(err, record.ErrDamaged) && !errors.Is(err, ErrShort) || !strings.Contains(err.Error(), name) {
+					if !errors.Is(err, record.ErrCorrupt) && !errors.Is(err, ErrShort) || !strings.Contains(err.Error(), name) {
 						t.Fatalf("bit %d %s: the error does not name the file: %v", bit, when, err)
 					}
 				}

@@ -54,7 +54,7 @@ func (v View) Firsts(parts []First, from record.Micros) error {
 			return err
 		}
 		if !ok {
-			return fmt.Errorf("queue %d: partition %d has no append at or after %d: %w", v.queue, p.Partition, from, record.ErrDamaged)
+			return fmt.Errorf("queue %d: partition %d has no append at or after %d: %w", v.queue, p.Partition, from, record.ErrCorrupt)
 		}
 		p.Stamp, p.Base = h.TS, h.Base
 	}

@@ -26,7 +26,7 @@ const (
 
 	maxBody    = 1 << 30        // a greater length is damage, not a frame
 	maxSegment = math.MaxUint32 // offsets in a segment are 32 bits
-	knownFlags = record.FlagLineBreaks | record.FlagSealed
+	knownFlags = record.FlagLineBreaks | record.FlagEncrypted
 )
 
 const (

@@ -48,7 +48,7 @@ func (m *maker) frame(payload int) Frame {
 			msg.Producer = []byte("me")
 		}
 		f.Body = AppendMessage(f.Body, msg)
-		f.Weight += int32(record.RecordWeight(len(msg.TxID), 1, len(msg.Payload)))
+		f.Weight += int32(record.Weight(len(msg.TxID), 1, len(msg.Payload)))
 	}
 	m.next[p] += int64(f.Count)
 	return f
@@ -205,12 +205,12 @@ func sameListing(l record.Listing, hs []record.Header) error {
 	if len(hs) == 0 {
 		picked.Gen = l.Gen
 	}
-	if l.Queue != picked.Queue || l.Gen != picked.Gen || !slices.Equal(l.Appends, picked.Appends) || !slices.Equal(l.Parts, picked.Parts) {
+	if l.Queue != picked.Queue || l.Gen != picked.Gen || !slices.Equal(l.Appends, picked.Appends) || !slices.Equal(l.Partitions, picked.Partitions) {
 		return fmt.Errorf("%w: listing %+v, its headers make %+v", errWrong, l, picked)
 	}
 	for i, a := range l.Appends {
 		h := hs[i]
-		if (record.Ref{Gen: l.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len}) != h.Ref || l.Parts[a.Part].ID != h.Partition {
+		if (record.Ref{Gen: l.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len}) != h.Ref || l.Partitions[a.Partition].ID != h.Partition {
 			return fmt.Errorf("%w: append %d is %+v, its header %+v", errWrong, i, a, h)
 		}
 		l.Records -= int64(h.Count)

@@ -89,15 +89,15 @@ func (l *lister) add(seg uint32, entries []byte) {
 		}
 		list.Records += int64(entryCount(e))
 		list.Weight += int64(entryWeight(e))
-		list.Appends = append(list.Appends, record.Append{Part: part, Seg: seg, Off: entryOff(e), Len: entryFrame(e), Sum: l.sum(e)})
+		list.Appends = append(list.Appends, record.Append{Partition: part, Seg: seg, Off: entryOff(e), Len: entryFrame(e), Checksum: l.sum(e)})
 	}
 }
 
 // done returns the listing. It creates Parts last, because only then their number is known.
 func (l *lister) done() record.Listing {
 	if l.parts > 0 {
-		l.list.Parts = make([]record.Part, l.parts)
-		l.seen.each(func(id record.PartitionID, at uint32) { l.list.Parts[at].ID = id })
+		l.list.Partitions = make([]record.Partition, l.parts)
+		l.seen.each(func(id record.PartitionID, at uint32) { l.list.Partitions[at].ID = id })
 	}
 	return l.list
 }

@@ -23,8 +23,8 @@ func TestAppendBytes(t *testing.T) {
 // Partitions take no more memory than the budget assumes, even if their ids are so far apart that a map is needed. The map and the Parts are what
 // remains when the listing is done.
 func TestPartBytes(t *testing.T) {
-	if n := unsafe.Sizeof(record.Part{}); n >= record.PartBytes {
-		t.Errorf("a partition takes %d bytes: PartBytes is %d", n, record.PartBytes)
+	if n := unsafe.Sizeof(record.Partition{}); n >= record.PartitionBytes {
+		t.Errorf("a partition takes %d bytes: PartBytes is %d", n, record.PartitionBytes)
 	}
 	for _, n := range []int{20_000, 50_000, 100_000, 160_000, 230_000} {
 		heap := func() int64 {
@@ -42,11 +42,11 @@ func TestPartBytes(t *testing.T) {
 		}
 		list := l.done()
 		held := heap() - before
-		if len(list.Parts) != n || l.seen.far == nil || list.Parts[n-1].ID != record.PartitionID((n-1)*1000) {
-			t.Fatal(len(list.Parts), l.seen.far == nil)
+		if len(list.Partitions) != n || l.seen.far == nil || list.Partitions[n-1].ID != record.PartitionID((n-1)*1000) {
+			t.Fatal(len(list.Partitions), l.seen.far == nil)
 		}
-		if held > int64(n)*record.PartBytes {
-			t.Errorf("%d partitions: %d bytes for each, charged are %d", n, held/int64(n), record.PartBytes)
+		if held > int64(n)*record.PartitionBytes {
+			t.Errorf("%d partitions: %d bytes for each, charged are %d", n, held/int64(n), record.PartitionBytes)
 		}
 		runtime.KeepAlive(l)
 		runtime.KeepAlive(list)

@@ -82,7 +82,7 @@ func mapped(s *Store) int {
 func TestMappedIsRead(t *testing.T) {
 	s, all := onDisk(t, 30_000, 900, 60)
 	mustRead(t, s, 1, all)
-	byPart := func(a, b record.Append) int { return int(a.Part) - int(b.Part) }
+	byPart := func(a, b record.Append) int { return int(a.Partition) - int(b.Partition) }
 	window := asWindow(t, s)
 	slices.SortStableFunc(window.Appends, byPart)
 	picked := window
@@ -195,7 +195,7 @@ func TestMappedDamage(t *testing.T) {
 		if _, err := f.WriteAt(b, off); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), name) {
+		if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), name) {
 			t.Fatalf("byte %d: %v", off, err)
 		}
 		b[0] ^= 4
@@ -229,13 +229,13 @@ func TestMappedFault(t *testing.T) {
 				}
 				return os.Truncate(file, at)
 			})
-			if !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), file+" at byte ") {
+			if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), file+" at byte ") {
 				t.Errorf("%v", err)
 			}
 			// Now the file is known to be short: another store does not map it again.
 			s.maps.close()
 			s.maps.shut, s.maps.open = false, make(map[mapKey]*mapping)
-			if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), "early") || mapped(s) != 0 {
+			if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), "early") || mapped(s) != 0 {
 				t.Errorf("read: %v", err)
 			}
 		})
@@ -253,7 +253,7 @@ func TestMappedFault(t *testing.T) {
 		}
 		return nil
 	})
-	if !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), file+" at byte ") {
+	if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), file+" at byte ") {
 		t.Errorf("in the receiver: %v", err)
 	}
 }
@@ -266,7 +266,7 @@ func TestMappedPanics(t *testing.T) {
 		"of its own": func(int, record.Body) error { panic("in the receiver") },
 		"nil":        func(int, record.Body) error { none.Count = 1; return nil },
 	} {
-		err := stages.Guard(func() error { return s.Bodies(t.Context(), &window, window.Appends, into) })
+		err := stages.CatchPanic(func() error { return s.Bodies(t.Context(), &window, window.Appends, into) })
 		var p *stages.PanicError
 		if !errors.As(err, &p) || !strings.Contains(string(p.Stack), "TestMappedPanics.func") {
 			t.Errorf("%s: %v", name, err)

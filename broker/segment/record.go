@@ -52,13 +52,13 @@ func appendString(dst, s []byte) []byte {
 }
 
 // Messages yields the records of a block in offset order. It is strict: every record that it yields would be encoded to the same bytes again. Anything else
-// ends the sequence with an error that wraps record.ErrDamaged.
+// ends the sequence with an error that wraps record.ErrCorrupt.
 func Messages(block []byte) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
 		for rest := block; len(rest) > 0; {
 			m, after, err := nextMessage(rest)
 			if err != nil {
-				yield(Message{}, fmt.Errorf("record block at byte %d: %w: %w", len(block)-len(rest), err, record.ErrDamaged))
+				yield(Message{}, fmt.Errorf("record block at byte %d: %w: %w", len(block)-len(rest), err, record.ErrCorrupt))
 				return
 			}
 			if !yield(m, nil) {
@@ -195,7 +195,7 @@ var (
 )
 
 func (b *body) bad(offset int64, err error) error {
-	return fmt.Errorf("%s at byte %d: record %d: %w: %w", b.path, b.header.Ref.Off, offset, err, record.ErrDamaged)
+	return fmt.Errorf("%s at byte %d: record %d: %w: %w", b.path, b.header.Ref.Off, offset, err, record.ErrCorrupt)
 }
 
 // countMessages counts the records of a block without using their content.

@@ -55,7 +55,7 @@ func TestRecordBlockRefusals(t *testing.T) {
 		for _, err := range Messages([]byte(block)) {
 			last = err
 		}
-		if !errors.Is(last, record.ErrDamaged) {
+		if !errors.Is(last, record.ErrCorrupt) {
 			t.Errorf("%s: %v", name, last)
 		}
 	}

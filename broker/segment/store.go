@@ -32,7 +32,7 @@ type Frame struct {
 	TS        record.Micros
 	Base      int64 // offset of the first record
 	Count     int32 // records, at least 1
-	Weight    int32 // bytes, see record.RecordWeight
+	Weight    int32 // bytes, see record.Weight
 	Flags     uint32
 	Body      []byte
 }
@@ -55,7 +55,7 @@ func (e *ShortError) Unwrap() error { return ErrShort }
 
 // damaged returns an error that names the file and the byte where stored data is not what was written.
 func damaged(file string, off int64, why error) error {
-	return fmt.Errorf("%s at byte %d: %w: %w", file, off, why, record.ErrDamaged)
+	return fmt.Errorf("%s at byte %d: %w: %w", file, off, why, record.ErrCorrupt)
 }
 
 // Store holds the segment logs of all queues of one node.

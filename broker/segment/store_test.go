@@ -168,7 +168,7 @@ func TestFirsts(t *testing.T) {
 					t.Fatalf("from %d: %+v %v, want %+v", from, got, err, want)
 				}
 			}
-			if err := v.Firsts([]First{{Partition: 2}}, 0); !errors.Is(err, record.ErrDamaged) {
+			if err := v.Firsts([]First{{Partition: 2}}, 0); !errors.Is(err, record.ErrCorrupt) {
 				t.Errorf("a partition that is not there: %v", err)
 			}
 		})
@@ -246,11 +246,11 @@ func TestBodiesRefusals(t *testing.T) {
 	} {
 		h := hs[2]
 		change(&h)
-		if err := read(1, h); !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), ".seg at byte") {
+		if err := read(1, h); !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), ".seg at byte") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := read(2, hs[0]); !errors.Is(err, record.ErrDamaged) {
+	if err := read(2, hs[0]); !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("queue: %v", err)
 	}
 	h := hs[2]
@@ -259,8 +259,8 @@ func TestBodiesRefusals(t *testing.T) {
 		t.Errorf("generation: %v", err)
 	}
 	list := Pick(1, hs)
-	list.Parts[list.Appends[2].Part].ID++ // a sum that matches by chance does not make another partition's frame this one's
-	if err := s.Bodies(t.Context(), &list, list.Appends[2:3], func(int, record.Body) error { return nil }); !errors.Is(err, record.ErrDamaged) {
+	list.Partitions[list.Appends[2].Partition].ID++ // a sum that matches by chance does not make another partition's frame this one's
+	if err := s.Bodies(t.Context(), &list, list.Appends[2:3], func(int, record.Body) error { return nil }); !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("another partition in the table: %v", err)
 	}
 	list = Pick(1, hs)
@@ -301,7 +301,7 @@ func TestBodyCount(t *testing.T) {
 				}
 				return nil
 			})
-			if !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), "00000001.seg at byte 32") || n > int(f.Count) {
+			if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), "00000001.seg at byte 32") || n > int(f.Count) {
 				t.Errorf("%+d, %d records read: %d, %v", more, limit, n, err)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 // View is a snapshot of a queue's log. It is a value, and does not change while the log grows. Many goroutines may use it until the store is closed.
 //
 // Headers of the open segment come from RAM. Those of sealed segments come from index files, a few thousand at a time. Each chunk read is verified against
-// the checksum taken at boot or when the segment was sealed. So damage is never a wrong or missing header: it is an error that wraps record.ErrDamaged and
+// the checksum taken at boot or when the segment was sealed. So damage is never a wrong or missing header: it is an error that wraps record.ErrCorrupt and
 // names file and position.
 type View struct {
 	s       *Store

@@ -12,9 +12,9 @@ import (
 	"queen/internal/durable"
 )
 
-// Lay converts a snapshot to a state and segments in two empty folders, durably. Files that never change are hard-linked, the others are copied. It does not
+// Restore converts a snapshot to a state and segments in two empty folders, durably. Files that never change are hard-linked, the others are copied. It does not
 // change the snapshot. If it fails, the caller must remove what it created.
-func Lay(disk vfs.FS, f Found, stateDir, segmentsDir string) error {
+func Restore(disk vfs.FS, f Found, stateDir, segmentsDir string) error {
 	if f.Fault != nil {
 		return f.Fault
 	}

@@ -138,7 +138,7 @@ func pushOf(next *uint32, config uint64, items ...item) command.Command {
 			queues[it.queue] = len(p.Queues)
 			p.Queues = append(p.Queues, command.PushQueue{Name: it.queue, Config: config})
 		}
-		if it.flags&record.FlagSealed != 0 {
+		if it.flags&record.FlagEncrypted != 0 {
 			p.Key = uint64(it.flags >> 8) // the remaining bits of the flags are the key
 		}
 		a := command.PushAppend{Queue: queues[it.queue], Partition: it.partition, Flags: it.flags & 0xff, Count: len(it.messages)}

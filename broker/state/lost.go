@@ -192,7 +192,7 @@ func (l *losses) store() error {
 
 // Lost returns the records of a queue that a sink has lost and reports in the window from <= stamp < before. They are sorted by partition name, then by time.
 func (r *Reader) Lost(tenant [16]byte, sink, queue string, from, before record.Micros) ([]record.Range, error) {
-	prefix := lostPrefix(tenant, sink, record.Esc(queue))
+	prefix := lostPrefix(tenant, sink, record.EscapeName(queue))
 	var rows []lostRow
 	err := scanLost(rowReader{r.s}, prefix, prefix, above(prefix), func(l lostRow) error {
 		if l.first >= from && l.first < before {

@@ -260,7 +260,7 @@ func (s *State) attachLogs() error {
 			return fmt.Errorf("queue %d: %w", id, err)
 		}
 		if last := s.segments.Last(id); q.tail != (segment.Tail{}) && !q.dropped.Has(q.tail.Seg) && last != q.last {
-			return fmt.Errorf("queue %d: its segments end with stamp %d, the state says %d: they are not of this log: %w", id, last, q.last, record.ErrDamaged)
+			return fmt.Errorf("queue %d: its segments end with stamp %d, the state says %d: they are not of this log: %w", id, last, q.last, record.ErrCorrupt)
 		}
 	}
 	return nil
@@ -305,9 +305,9 @@ func (s *State) catchUp(q *queue) error {
 		p := q.byID(h.Partition)
 		switch {
 		case p == nil:
-			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w", h.TS, h.Partition, record.ErrDamaged)
+			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w", h.TS, h.Partition, record.ErrCorrupt)
 		case h.Base != p.Next:
-			return fmt.Errorf("partition %q: a frame begins at offset %d, not %d: %w", p.Name, h.Base, p.Next, record.ErrDamaged)
+			return fmt.Errorf("partition %q: a frame begins at offset %d, not %d: %w", p.Name, h.Base, p.Next, record.ErrCorrupt)
 		}
 		s.grow(q, p, h.Base+int64(h.Count), h.TS)
 	}

@@ -99,7 +99,7 @@ func prepare(a *command.PushAppend) (preparedAppend, error) {
 		text := segment.TxText(m, scratch[:0])
 		prepared.records = append(prepared.records, preparedRecord{
 			id: m.ID, hash: dedup.HashOf(text), sent: len(m.TxID) > 0,
-			weight: uint32(record.RecordWeight(len(text), len(a.Partition), payloadLen(a, m.Payload))),
+			weight: uint32(record.Weight(len(text), len(a.Partition), payloadLen(a, m.Payload))),
 		})
 	}
 	if len(prepared.records) != a.Count {
@@ -108,9 +108,9 @@ func prepare(a *command.PushAppend) (preparedAppend, error) {
 	return prepared, nil
 }
 
-// payloadLen returns the length of a payload as its producer sent it: that is the length that counts (record.RecordWeight).
+// payloadLen returns the length of a payload as its producer sent it: that is the length that counts (record.Weight).
 func payloadLen(a *command.PushAppend, stored []byte) int {
-	if a.Flags&record.FlagSealed != 0 {
+	if a.Flags&record.FlagEncrypted != 0 {
 		if n, ok := encryption.PlainLen(stored); ok {
 			return n
 		}
@@ -137,7 +137,7 @@ func (p *push) apply(tx *transaction) (any, error) {
 			}
 			queues[a.Queue] = q
 		}
-		if a.Flags&record.FlagSealed != 0 {
+		if a.Flags&record.FlagEncrypted != 0 {
 			if err := tx.sealed(queues[a.Queue], encryption.Fingerprint(p.Key)); err != nil {
 				return nil, err
 			}
@@ -160,7 +160,7 @@ func (p *push) stale(s *State) bool {
 		q := s.queue(p.Tenant, named.Name)
 		switch {
 		case q == nil:
-		case p.appends[i].Flags&record.FlagSealed != 0:
+		case p.appends[i].Flags&record.FlagEncrypted != 0:
 			if q.row.Key != 0 && q.row.Key != encryption.Fingerprint(p.Key) {
 				return true
 			}

@@ -67,7 +67,7 @@ func (s *State) refill(id record.QueueID) (more bool, err error) {
 		return fault == nil && wanted
 	})
 	if err == nil && fault != nil {
-		err = fmt.Errorf("%w: %w", record.ErrDamaged, fault)
+		err = fmt.Errorf("%w: %w", record.ErrCorrupt, fault)
 	}
 	if err != nil || !wanted {
 		return false, err

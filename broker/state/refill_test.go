@@ -99,7 +99,7 @@ func TestDamageBehindABoot(t *testing.T) {
 	told := make(chan error, 1)
 	n = openUnfiltered(t, disk, 2, func(err error) { told <- err })
 	err := <-told
-	if !errors.Is(err, record.ErrDamaged) || !strings.Contains(err.Error(), "transaction ids of queue 1") {
+	if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), "transaction ids of queue 1") {
 		t.Errorf("the node ended with %v", err)
 	}
 	if _, again := n.Apply(n.Applied()+1, entry(20, tick())); !errors.Is(again, err) {

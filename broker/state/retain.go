@@ -149,7 +149,7 @@ type remover struct {
 func (tx *transaction) remover(q *queue, p plan, left *uint64) *remover {
 	r := &remover{tx: tx, q: q, p: p, view: tx.s.segments.View(q.row.ID), left: left, last: record.Beginning}
 	for _, s := range p.sinks {
-		r.lost = append(r.lost, losses{tx: tx, prefix: lostPrefix(q.row.Tenant, s.Name, record.Esc(q.row.Name)),
+		r.lost = append(r.lost, losses{tx: tx, prefix: lostPrefix(q.row.Tenant, s.Name, record.EscapeName(q.row.Name)),
 			grows: max(s.Position, s.Open.To), rows: make(map[record.PartitionID]*lostRow)})
 	}
 	return r
@@ -193,7 +193,7 @@ func (r *remover) walk(span retention.Span, pass bool) error {
 		*r.left -= min(*r.left, 1)
 		p := r.q.byID(h.Partition)
 		if p == nil {
-			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w", h.TS, h.Partition, record.ErrDamaged)
+			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w", h.TS, h.Partition, record.ErrCorrupt)
 		}
 		if pass {
 			r.tx.s.passed(r.q, p, h)

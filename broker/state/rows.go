@@ -253,7 +253,7 @@ func damage(err error) error {
 		return nil
 	}
 	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
-		return fmt.Errorf("%s: %w: %v", info.Path, record.ErrDamaged, info.Details)
+		return fmt.Errorf("%s: %w: %v", info.Path, record.ErrCorrupt, info.Details)
 	}
 	return err
 }

@@ -101,7 +101,9 @@ func (r sinkRows) pointer(base string) (end record.Micros, known bool, err error
 }
 
 // baseOf returns the key prefix of the rows of a sink and a queue.
-func baseOf(sink, queue string) string { return sinkPrefix + sink + ":" + record.Esc(queue) + ":" }
+func baseOf(sink, queue string) string {
+	return sinkPrefix + sink + ":" + record.EscapeName(queue) + ":"
+}
 
 // pointersMoved runs after documents have changed. If a window was committed, it forgets the losses that the window reported, and removes a deleted queue
 // that was kept only for it.
@@ -138,7 +140,7 @@ func (tx *transaction) release(tenant [16]byte, escaped string) error {
 	}
 	var same []*queue
 	for _, q := range t.hidden {
-		if record.Esc(q.row.Name) == escaped {
+		if record.EscapeName(q.row.Name) == escaped {
 			same = append(same, q)
 		}
 	}

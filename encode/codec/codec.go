@@ -37,8 +37,8 @@ type Writer interface {
 
 // List returns all codecs, the default first. The codecs of one list reuse their encoders (spare.go), so keep the list to write many objects. They
 // observe the pace, which may be nil.
-func List(pace *Pace) []Codec {
-	return []Codec{zstdCodec{&spare{}, pace}, gzipCodec{&spare{}}, plain{}}
+func List(pace *CPULimiter) []Codec {
+	return []Codec{zstdCodec{&encoderPool{}, pace}, gzipCodec{&encoderPool{}}, plain{}}
 }
 
 // Find returns the codec of this name.

@@ -17,7 +17,7 @@ const (
 // gzipMemory is what an encoder holds: its tables and its window.
 const gzipMemory = 5 << 18
 
-type gzipCodec struct{ spare *spare }
+type gzipCodec struct{ spare *encoderPool }
 
 var _ Codec = gzipCodec{}
 

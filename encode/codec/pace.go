@@ -5,15 +5,15 @@ import (
 	"sync"
 )
 
-// Pace keeps compressors from taking every processor while pushes need one. A broker that mirrors a backlog takes pushes too, and a push that waits
+// CPULimiter keeps compressors from taking every processor while pushes need one. A broker that mirrors a backlog takes pushes too, and a push that waits
 // for a processor at each of its steps takes five times as long. So while there are pushes, compression leaves one processor free; without pushes, it
-// takes what it can get. Pace decides only when a job begins, so it changes no byte of an object.
+// takes what it can get. CPULimiter decides only when a job begins, so it changes no byte of an object.
 //
 // Invariants:
 //   - A compressor that has no job in flight may always begin one, so none waits for ever, and each is at least as fast as one processor.
 //   - Only a job that is being compressed counts: the library has written nothing of it yet.
 //   - A stream that has failed or ended has no job in flight.
-type Pace struct {
+type CPULimiter struct {
 	pushes     func() uint64 // how many there were so far
 	processors func() int    // how many the process may use
 
@@ -24,18 +24,18 @@ type Pace struct {
 
 // NewPace returns the pace of a process. pushes returns how many pushes there were so far, and processors how many processors the process may use.
 // Both are called often, from any goroutine.
-func NewPace(pushes func() uint64, processors func() int) *Pace {
-	p := &Pace{pushes: pushes, processors: processors}
+func NewPace(pushes func() uint64, processors func() int) *CPULimiter {
+	p := &CPULimiter{pushes: pushes, processors: processors}
 	p.moved.L = &p.mu
 	return p
 }
 
 // free returns how many jobs may run at once while there are pushes.
-func (p *Pace) free() int { return max(1, p.processors()-1) }
+func (p *CPULimiter) free() int { return max(1, p.processors()-1) }
 
 // Readers returns a function to call before each object, which returns how many readers may read and format its rows at once. That is most, but if
 // there were pushes since the last object, no more than jobs may run at once, since the compressors cannot use more. A nil Pace knows no pushes.
-func (p *Pace) Readers(most int) func() int {
+func (p *CPULimiter) Readers(most int) func() int {
 	if p == nil {
 		return func() int { return most }
 	}
@@ -56,7 +56,7 @@ const waryJobs = 16
 // object and once for each job, in order. (The library does, at the pinned version: TestJobsAreSeen.)
 type paced struct {
 	Writer
-	p   *Pace
+	p   *CPULimiter
 	w   io.Writer
 	job int // bytes of input of a job
 	fed int // bytes of the job that is being filled
@@ -71,7 +71,7 @@ type paced struct {
 }
 
 // writer starts an object with a compressor that fresh makes.
-func (p *Pace) writer(w io.Writer, job int, fresh func(w io.Writer) (Writer, error)) (Writer, error) {
+func (p *CPULimiter) writer(w io.Writer, job int, fresh func(w io.Writer) (Writer, error)) (Writer, error) {
 	s := &paced{p: p, w: w, job: job, seen: p.pushes()}
 	var err error
 	s.Writer, err = fresh(output{s})

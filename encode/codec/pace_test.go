@@ -18,7 +18,7 @@ type spy struct {
 	sizes []int
 	most  int
 	fail  int // number of the write that fails; 0 = none
-	pace  *Pace
+	pace  *CPULimiter
 }
 
 var errSpy = errors.New("the bucket is gone")
@@ -55,7 +55,7 @@ func feed(w Writer, data []byte, size int) error {
 // TestJobsAreSeen checks what Pace assumes about the library: one write starts the frame, and each job of zstdJob bytes is one write.
 func TestJobsAreSeen(t *testing.T) {
 	var out spy
-	w, err := zstdCodec{spare: &spare{}}.Writer(&out)
+	w, err := zstdCodec{spare: &encoderPool{}}.Writer(&out)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,11 +78,11 @@ func two() int { return 2 } // number of processors
 func TestPacedBytes(t *testing.T) {
 	for _, n := range []int{0, 1, zstdJob - 1, zstdJob, zstdJob + 1, 4*zstdJob + 77} {
 		data := long(n)
-		want := compress(t, zstdCodec{spare: &spare{}}, data, nil)
+		want := compress(t, zstdCodec{spare: &encoderPool{}}, data, nil)
 		for _, size := range []int{77_777, zstdJob, 3 * zstdJob} {
 			p := NewPace(always(), two)
 			got := spy{pace: p}
-			w, err := zstdCodec{&spare{}, p}.Writer(&got)
+			w, err := zstdCodec{&encoderPool{}, p}.Writer(&got)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -103,7 +103,7 @@ func TestPacedBytes(t *testing.T) {
 func TestPaceLeavesAProcessor(t *testing.T) {
 	p := NewPace(always(), two)
 	got := spy{pace: p}
-	w, err := zstdCodec{&spare{}, p}.Writer(&got)
+	w, err := zstdCodec{&encoderPool{}, p}.Writer(&got)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,7 +151,7 @@ func TestPaceWithoutPushes(t *testing.T) {
 func TestPaceOfAFailedStream(t *testing.T) {
 	for fail := range 8 {
 		p := NewPace(always(), two)
-		w, err := zstdCodec{&spare{}, p}.Writer(&spy{fail: fail + 1})
+		w, err := zstdCodec{&encoderPool{}, p}.Writer(&spy{fail: fail + 1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -179,7 +179,7 @@ func TestReadersBesidePushes(t *testing.T) {
 			t.Errorf("object %d behind %d pushes, %d processors: %d readers, want %d", i, c.pushes, c.processors, got, c.want)
 		}
 	}
-	if got := (*Pace)(nil).Readers(4)(); got != 4 {
+	if got := (*CPULimiter)(nil).Readers(4)(); got != 4 {
 		t.Errorf("%d readers where nobody counts pushes", got)
 	}
 }

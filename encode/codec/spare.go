@@ -14,17 +14,17 @@ type compressor interface {
 	Reset(w io.Writer)
 }
 
-// spare keeps compressors for the next object: a new one takes up to 24 MB of fresh memory, a reset one none.
+// encoderPool keeps compressors for the next object: a new one takes up to 24 MB of fresh memory, a reset one none.
 //
 // Invariants:
 //   - A compressor serves one object at a time. It is kept only if its last object ended without an error: nobody knows what a failed one still
 //     holds.
 //   - A kept compressor writes the same bytes as a new one (TestReusedEncoders), and holds no reference to its last output.
 //   - As many are kept as worked in parallel. Those not used between two garbage collections are freed.
-type spare struct{ free sync.Pool }
+type encoderPool struct{ free sync.Pool }
 
 // writer starts an object with a compressor that is kept, or else with a new one.
-func (s *spare) writer(w io.Writer, fresh func(io.Writer) (compressor, error)) (Writer, error) {
+func (s *encoderPool) writer(w io.Writer, fresh func(io.Writer) (compressor, error)) (Writer, error) {
 	g := &gate{w: w}
 	if z, ok := s.free.Get().(compressor); ok {
 		z.Reset(g)
@@ -42,7 +42,7 @@ func (s *spare) writer(w io.Writer, fresh func(io.Writer) (compressor, error)) (
 type stream struct {
 	z     compressor // nil once the object has ended
 	gate  *gate
-	spare *spare
+	spare *encoderPool
 }
 
 var _ Writer = (*stream)(nil)
@@ -90,7 +90,7 @@ func (g *gate) Write(p []byte) (int, error) {
 		return 0, io.ErrClosedPipe
 	}
 	n := 0
-	err := stages.Guard(func() (err error) {
+	err := stages.CatchPanic(func() (err error) {
 		n, err = g.w.Write(p)
 		return err
 	})

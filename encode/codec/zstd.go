@@ -29,8 +29,8 @@ const zstdMemory = 28 << 20
 const zstdJob = 4 * zstdWindow
 
 type zstdCodec struct {
-	spare *spare
-	pace  *Pace // nil = none
+	spare *encoderPool
+	pace  *CPULimiter // nil = none
 }
 
 var _ Codec = zstdCodec{}

@@ -116,8 +116,8 @@ func exactly(_ []byte, n int) ([]byte, error) { return make([]byte, 0, n), nil }
 // FuzzLine checks that any record becomes exactly one line, which is read back as that record.
 func FuzzLine(f *testing.F) {
 	f.Add("p", "t", []byte(`{"a":1}`), int64(0), int64(0), uint32(0))
-	f.Add("\x00\"\\", "\n", []byte("\xff\n"), int64(-1), int64(1791009457501942), record.FlagSealed)
-	f.Add("p", strings.Repeat("\x01", 300), []byte(strings.Repeat("\xff\x02", 300)), int64(7), int64(0), record.FlagSealed)
+	f.Add("\x00\"\\", "\n", []byte("\xff\n"), int64(-1), int64(1791009457501942), record.FlagEncrypted)
+	f.Add("p", strings.Repeat("\x01", 300), []byte(strings.Repeat("\xff\x02", 300)), int64(7), int64(0), record.FlagEncrypted)
 	f.Fuzz(func(t *testing.T, name, tx string, payload []byte, base, ts int64, flags uint32) {
 		const lowest, highest = -62167219200000000, 253402300799999999 // the years 0 to 9999
 		if ts < lowest || ts > highest || base == 1<<63-1 || !bytes.Equal([]byte(name), bytes.ToValidUTF8([]byte(name), nil)) || !bytes.Equal([]byte(tx), bytes.ToValidUTF8([]byte(tx), nil)) {
@@ -125,8 +125,8 @@ func FuzzLine(f *testing.F) {
 		}
 		_, bad := jsontext.Scan(payload)
 		sealed := bad != nil && len(payload) > 0 // no producer sent it
-		h := record.Header{TS: record.Micros(ts), Base: base, Count: 1, Flags: record.FlagSealed | flags}
-		text, err := newLines(exactly).Append(nil, name, &h, one{h, record.Record{Offset: base, TxID: []byte(tx), Payload: payload, Sealed: sealed}})
+		h := record.Header{TS: record.Micros(ts), Base: base, Count: 1, Flags: record.FlagEncrypted | flags}
+		text, err := newLines(exactly).Append(nil, name, &h, one{h, record.Record{Offset: base, TxID: []byte(tx), Payload: payload, Encrypted: sealed}})
 		if err != nil || cap(text)-len(text) > maxInt+len(partNull) {
 			t.Fatalf("%d bytes in a buffer of %d: %v", len(text), cap(text), err)
 		}

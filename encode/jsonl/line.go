@@ -64,7 +64,7 @@ func (l *lines) Append(dst []byte, name string, h *record.Header, body record.Bo
 	body.Records()(l.each)
 	dst, l.dst = l.dst, nil
 	if l.err == nil && l.next != l.end {
-		l.err = fmt.Errorf("partition %q: %d records where %d are due: %w", name, l.next-h.Base, h.Count, record.ErrDamaged)
+		l.err = fmt.Errorf("partition %q: %d records where %d are due: %w", name, l.next-h.Base, h.Count, record.ErrCorrupt)
 	}
 	return dst, l.err
 }
@@ -77,7 +77,7 @@ func (l *lines) record(rec record.Record, err error) bool {
 		return false
 	}
 	if rec.Offset != l.next || l.next == l.end {
-		l.err = fmt.Errorf("partition %q: offset %d where %d is due, below %d: %w", l.partition, rec.Offset, l.next, l.end, record.ErrDamaged)
+		l.err = fmt.Errorf("partition %q: offset %d where %d is due, below %d: %w", l.partition, rec.Offset, l.next, l.end, record.ErrCorrupt)
 		return false
 	}
 	l.next++
@@ -98,7 +98,7 @@ func (l *lines) record(rec record.Record, err error) bool {
 	dst = append(dst, partTxID...)
 	dst = append(dst, txID...)
 	dst = append(dst, l.middle...)
-	if rec.Sealed {
+	if rec.Encrypted {
 		dst = rows.AppendSealed(dst, &rec)
 	} else {
 		dst = appendPayload(dst, rec.Payload, l.flags)
@@ -143,7 +143,7 @@ func appendPayload(dst, payload []byte, flags uint32) []byte {
 	}
 	at := len(dst)
 	dst = append(dst, payload...)
-	if flags&(record.FlagLineBreaks|record.FlagSealed) != 0 {
+	if flags&(record.FlagLineBreaks|record.FlagEncrypted) != 0 {
 		for i, c := range dst[at:] {
 			if c == '\n' || c == '\r' {
 				dst[at+i] = ' '

@@ -138,7 +138,7 @@ func (e *encoder) writePartitions(c file.ColumnChunkWriter) error {
 	}
 	names := e.scratch.names[:0]
 	for _, s := range e.group.spans {
-		name := e.rows.List.Parts[s.part].Name
+		name := e.rows.List.Partitions[s.part].Name
 		if len(names)+len(name) > cap(names) { // what is in use stays where it is
 			names = make([]byte, 0, max(64<<10, len(name)))
 		}

@@ -113,9 +113,9 @@ func (e *encoder) gather(ctx context.Context) error {
 			return err
 		}
 		rec := &e.ids.last
-		part := e.rows.Appends[rec.at].Part
-		name := e.rows.List.Parts[part].Name
-		weight := record.RecordWeight(len(rec.txID), len(name), rec.payload)
+		part := e.rows.Appends[rec.at].Partition
+		name := e.rows.List.Partitions[part].Name
+		weight := record.Weight(len(rec.txID), len(name), rec.payload)
 		if g.rows > 0 && g.weight+weight > groupWeight {
 			e.ids.unread = true
 			return nil
@@ -139,7 +139,7 @@ func (e *encoder) gather(ctx context.Context) error {
 // begin begins the span of a record's append.
 func (e *encoder) begin(rec *id, part uint32, name string) {
 	g := &e.group
-	if g.rows == 0 || e.rows.List.Parts[g.spans[len(g.spans)-1].part].Name != name {
+	if g.rows == 0 || e.rows.List.Partitions[g.spans[len(g.spans)-1].part].Name != name {
 		g.names += 4 + len(name)
 	}
 	g.spans = append(g.spans, span{ts: rec.ts, base: rec.offset, part: part})
@@ -175,13 +175,13 @@ func (e *encoder) end() error {
 			continue
 		}
 		if err := s.more(); err == nil {
-			return fmt.Errorf("a record was read at one time and not at another: %w", record.ErrDamaged)
+			return fmt.Errorf("a record was read at one time and not at another: %w", record.ErrCorrupt)
 		} else if !errors.Is(err, io.EOF) {
 			return err
 		}
 	}
 	if e.written != e.rows.List.Records {
-		return fmt.Errorf("%d records were read where %d are listed: %w", e.written, e.rows.List.Records, record.ErrDamaged)
+		return fmt.Errorf("%d records were read where %d are listed: %w", e.written, e.rows.List.Records, record.ErrCorrupt)
 	}
 	if err := e.w.Close(); err != nil {
 		return err

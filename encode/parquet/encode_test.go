@@ -181,7 +181,7 @@ func TestRecordsAreCounted(t *testing.T) {
 		r := w.rows(1)
 		change(w, &r)
 		var out bytes.Buffer
-		if _, err := zstd().Encode(t.Context(), &out, r); !errors.Is(err, record.ErrDamaged) {
+		if _, err := zstd().Encode(t.Context(), &out, r); !errors.Is(err, record.ErrCorrupt) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if bytes.HasSuffix(out.Bytes(), whole[len(whole)-4:]) && out.Len() > 4 {

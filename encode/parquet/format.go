@@ -89,7 +89,7 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 	}
 	o := &object{w: w}
 	// The library reports some errors by a panic, which must end this window and not the broker.
-	err = stages.Guard(func() error { return encode(ctx, f, o, r) })
+	err = stages.CatchPanic(func() error { return encode(ctx, f, o, r) })
 	if o.err != nil {
 		err = o.err // whatever the library made of it
 	}

@@ -21,28 +21,28 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // window is a sorted in-memory window.
 type window struct {
 	bodies []rowstest.Append
-	parts  []record.Part
+	parts  []record.Partition
 }
 
 // add appends one push to the partition called name, which must come after all earlier ones.
 func (w *window) add(name string, ts record.Micros, base int64, records ...record.Record) {
 	if len(w.parts) == 0 || w.parts[len(w.parts)-1].Name != name {
-		w.parts = append(w.parts, record.Part{ID: record.PartitionID(len(w.parts) + 1), Name: name})
+		w.parts = append(w.parts, record.Partition{ID: record.PartitionID(len(w.parts) + 1), Name: name})
 	}
 	h := record.Header{TS: ts, Partition: w.parts[len(w.parts)-1].ID, Base: base, Count: int32(len(records))}
 	for i := range records {
 		records[i].Offset = base + int64(i)
-		h.Weight += int32(record.RecordWeight(len(records[i].TxID), len(name), len(records[i].Payload)))
+		h.Weight += int32(record.Weight(len(records[i].TxID), len(name), len(records[i].Payload)))
 	}
 	w.bodies = append(w.bodies, rowstest.Append{H: h, All: records})
 }
 
 func (w *window) rows(readers int) rows.Rows {
-	list := record.Listing{Parts: w.parts}
+	list := record.Listing{Partitions: w.parts}
 	for i, b := range w.bodies {
 		list.Records += int64(b.H.Count)
 		list.Weight += int64(b.H.Weight)
-		list.Appends = append(list.Appends, record.Append{Part: uint32(b.H.Partition - 1), Off: uint32(i), Len: uint32(b.H.Weight)})
+		list.Appends = append(list.Appends, record.Append{Partition: uint32(b.H.Partition - 1), Off: uint32(i), Len: uint32(b.H.Weight)})
 	}
 	return rows.Rows{Appends: list.Appends, List: &list, Readers: readers, Queue: "orders", Tenant: record.DefaultTenant,
 		Read: rowstest.Read(w.bodies)}

@@ -14,7 +14,7 @@ import (
 // Where row groups and pages end. All of it shapes bytes, so it is constant, whatever memory a node has.
 const (
 	groupRows   = 100_000  // a row group ends with this many records,
-	groupWeight = 16 << 20 // or before the one that takes its weight (record.RecordWeight) above this, unless it is the only one
+	groupWeight = 16 << 20 // or before the one that takes its weight (record.Weight) above this, unless it is the only one
 	pageRows    = 20_000   // a page ends with this many values,
 	pageBytes   = 1 << 20  // or before the one that takes their PLAIN form above this, unless it is the only one
 	// dictionaryBytes is how long the dictionary of the partition names of a group may be, PLAIN. A group of more has no dictionary at all: the
@@ -73,7 +73,7 @@ func message() (*schema.GroupNode, error) {
 // unbounded reports whether a partition of the window has the empty name, or one that is too long for statistics. The broker makes none. The
 // library would leave the empty one out of the lowest and highest name of a row group, and readers would then skip the group that holds it.
 func unbounded(r rows.Rows) bool {
-	return slices.ContainsFunc(r.List.Parts, func(p record.Part) bool { return p.Name == "" || len(p.Name) > statsBytes })
+	return slices.ContainsFunc(r.List.Partitions, func(p record.Partition) bool { return p.Name == "" || len(p.Name) > statsBytes })
 }
 
 // properties sets all options of the library, so that none of its defaults shapes bytes. Pages are ended by columns.go.

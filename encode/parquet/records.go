@@ -35,7 +35,7 @@ func (l *walk) Append(dst []byte, name string, h *record.Header, body record.Bod
 	body.Records()(l.each)
 	dst, l.dst, l.h = l.dst, nil, nil
 	if l.err == nil && l.next != l.end {
-		l.err = fmt.Errorf("%d records where %d are due: %w", l.next-h.Base, h.Count, record.ErrDamaged)
+		l.err = fmt.Errorf("%d records where %d are due: %w", l.next-h.Base, h.Count, record.ErrCorrupt)
 	}
 	if l.err != nil {
 		return dst, fmt.Errorf("partition %q: %w", name, l.err)
@@ -48,7 +48,7 @@ func (l *walk) record(rec record.Record, err error) bool {
 	case err != nil:
 		l.err = fmt.Errorf("offset %d: %w", l.next, err)
 	case rec.Offset != l.next || l.next == l.end:
-		l.err = fmt.Errorf("offset %d where %d is due, below %d: %w", rec.Offset, l.next, l.end, record.ErrDamaged)
+		l.err = fmt.Errorf("offset %d where %d is due, below %d: %w", rec.Offset, l.next, l.end, record.ErrCorrupt)
 	default:
 		l.err = l.one(rec)
 		l.next++
@@ -105,7 +105,7 @@ func values(of func(rec *record.Record, scratch *[]byte) []byte) func(rows.Room)
 }
 
 func payloads(rec *record.Record, scratch *[]byte) []byte {
-	if !rec.Sealed {
+	if !rec.Encrypted {
 		return rec.Payload
 	}
 	*scratch = rows.AppendSealed((*scratch)[:0], rec)
@@ -130,7 +130,7 @@ func value(text []byte) (v, rest []byte, err error) {
 func (s *stream) value() (v []byte, err error) {
 	if err := s.more(); err != nil {
 		if errors.Is(err, io.EOF) {
-			err = fmt.Errorf("a record was read at one time and not at another: %w", record.ErrDamaged)
+			err = fmt.Errorf("a record was read at one time and not at another: %w", record.ErrCorrupt)
 		}
 		return nil, err
 	}

@@ -38,7 +38,7 @@ func open(ctx context.Context, r rows.Rows, f func(rows.Room) rows.Formatter) *s
 	})
 	go func() {
 		defer close(s.pieces)
-		s.err = stages.Guard(func() error { return rows.Pump(ctx, hand, r, f) })
+		s.err = stages.CatchPanic(func() error { return rows.Pump(ctx, hand, r, f) })
 	}()
 	return s
 }

@@ -13,7 +13,7 @@ const (
 	BufferBytes = 5 << 18
 	// runTarget is how many bytes the rows of a run should take when they are formatted: few enough that hardly any run needs a second buffer.
 	runTarget = 1 << 20
-	// lineBytes is about what a record takes in a line besides its weight (record.RecordWeight): names of members, stamp and offset. It is an
+	// lineBytes is about what a record takes in a line besides its weight (record.Weight): names of members, stamp and offset. It is an
 	// estimate that decides where runs end, and limits nothing.
 	lineBytes = 40
 )

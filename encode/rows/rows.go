@@ -44,12 +44,12 @@ func (r Rows) Check() (stages.Stats, error) {
 	s := stages.Stats{Records: r.List.Records, MinTS: r.List.MinTS, MaxTS: r.List.MaxTS}
 	var prev record.Append
 	for i, a := range r.Appends {
-		if int64(a.Part) >= int64(len(r.List.Parts)) {
-			return stages.Stats{}, fmt.Errorf("append %d is of partition %d of a listing of %d", i, a.Part, len(r.List.Parts))
+		if int64(a.Partition) >= int64(len(r.List.Partitions)) {
+			return stages.Stats{}, fmt.Errorf("append %d is of partition %d of a listing of %d", i, a.Partition, len(r.List.Partitions))
 		}
-		same := i > 0 && a.Part == prev.Part
+		same := i > 0 && a.Partition == prev.Partition
 		if i > 0 && !same {
-			was, name := r.List.Parts[prev.Part].Name, r.List.Parts[a.Part].Name
+			was, name := r.List.Partitions[prev.Partition].Name, r.List.Partitions[a.Partition].Name
 			if name < was {
 				return stages.Stats{}, fmt.Errorf("append %d: partition %q behind %q: %w", i, name, was, ErrOrder)
 			}
@@ -60,7 +60,7 @@ func (r Rows) Check() (stages.Stats, error) {
 			s.Partitions++
 		case a.Seg < prev.Seg || a.Seg == prev.Seg && a.Off <= prev.Off:
 			return stages.Stats{}, fmt.Errorf("append %d of partition %q: (%d, %d) behind (%d, %d): %w",
-				i, r.List.Parts[a.Part].Name, a.Seg, a.Off, prev.Seg, prev.Off, ErrOrder)
+				i, r.List.Partitions[a.Partition].Name, a.Seg, a.Off, prev.Seg, prev.Off, ErrOrder)
 		}
 		prev = a
 	}
@@ -91,7 +91,7 @@ func (s *sequence) follow(first, last sequence) error {
 		}
 		if !fits {
 			return fmt.Errorf("partition %q: the append of stamp %d and offset %d stands behind that of %d and %d: %w: %w",
-				first.name, first.ts, first.base, s.ts, s.base, ErrOrder, record.ErrDamaged)
+				first.name, first.ts, first.base, s.ts, s.base, ErrOrder, record.ErrCorrupt)
 		}
 	}
 	*s = last

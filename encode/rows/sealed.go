@@ -9,7 +9,7 @@ import (
 
 // PayloadLen returns how many bytes of text a record's payload takes in an object, before any changes that a format has to make; 0 = there is none.
 func PayloadLen(rec *record.Record) int {
-	if rec.Sealed {
+	if rec.Encrypted {
 		return jsontext.LossyLen(rec.Payload)
 	}
 	return len(rec.Payload)

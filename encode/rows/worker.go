@@ -23,7 +23,7 @@ func (k *worker) work(ctx context.Context) {
 		}
 		k.t = t
 		// A panic below ends this window and not the broker.
-		if err := stages.Guard(func() error { return k.format(ctx) }); err != nil {
+		if err := stages.CatchPanic(func() error { return k.format(ctx) }); err != nil {
 			k.p.fail(err)
 		}
 	}
@@ -33,9 +33,9 @@ func (k *worker) work(ctx context.Context) {
 const touchNames = 32
 
 // touch loads a byte of the names of the next appends.
-func (t *run) touch(parts []record.Part, i int) {
+func (t *run) touch(parts []record.Partition, i int) {
 	for _, a := range t.appends[i:min(i+touchNames, len(t.appends))] {
-		if name := parts[a.Part].Name; name != "" {
+		if name := parts[a.Partition].Name; name != "" {
 			t.seen ^= name[0]
 		}
 	}
@@ -50,15 +50,15 @@ func (k *worker) format(ctx context.Context) error {
 	var at sequence
 	err := k.p.rows.Read(ctx, t.appends, func(i int, body record.Body) error {
 		if i != next || i >= len(t.appends) {
-			return fmt.Errorf("read appends: got append %d of %d, expected %d: %w", i, len(t.appends), next, record.ErrDamaged)
+			return fmt.Errorf("read appends: got append %d of %d, expected %d: %w", i, len(t.appends), next, record.ErrCorrupt)
 		}
 		if i%touchNames == 0 {
-			t.touch(k.p.rows.List.Parts, i)
+			t.touch(k.p.rows.List.Partitions, i)
 		}
-		part := &k.p.rows.List.Parts[t.appends[i].Part]
+		part := &k.p.rows.List.Partitions[t.appends[i].Partition]
 		h = body.Header()
 		if h.Partition != part.ID || h.Count < 1 {
-			return fmt.Errorf("read append %d of partition %d (%q): got %d records of partition %d: %w", i, part.ID, part.Name, h.Count, h.Partition, record.ErrDamaged)
+			return fmt.Errorf("read append %d of partition %d (%q): got %d records of partition %d: %w", i, part.ID, part.Name, h.Count, h.Partition, record.ErrCorrupt)
 		}
 		if err := at.next(part.Name, &h); err != nil {
 			return err
@@ -72,7 +72,7 @@ func (k *worker) format(ctx context.Context) error {
 		return err
 	})
 	if err == nil && next != len(t.appends) {
-		err = fmt.Errorf("read appends: got %d of %d: %w", next, len(t.appends), record.ErrDamaged)
+		err = fmt.Errorf("read appends: got %d of %d: %w", next, len(t.appends), record.ErrCorrupt)
 	}
 	if err != nil {
 		return err

@@ -9,8 +9,6 @@ import (
 	"strings"
 
 	"queen/internal/secret"
-
-	"queen/internal/secret"
 )
 
 func parseNodeID(s *Setting, c *Config, env environment, v string) error {

@@ -240,8 +240,8 @@ func FuzzKey(f *testing.F) {
 			return
 		}
 		for _, text := range []string{p.tenant, p.queue} {
-			if record.Esc(unescapeName(text)) != text {
-				t.Fatalf("%q has the name %q, which would be written %q", rest, text, record.Esc(unescapeName(text)))
+			if record.EscapeName(unescapeName(text)) != text {
+				t.Fatalf("%q has the name %q, which would be written %q", rest, text, record.EscapeName(unescapeName(text)))
 			}
 		}
 		owner := "tenant=" + p.tenant + "/queue=" + p.queue + "/"

@@ -46,7 +46,7 @@ var (
 // spelled differently, such as %41 for A: it would be a second queue of one name.
 func parseKey(prefix, key string) parsed {
 	p := split(strings.TrimPrefix(key, prefix))
-	if record.Esc(unescapeName(p.tenant)) != p.tenant || record.Esc(unescapeName(p.queue)) != p.queue {
+	if record.EscapeName(unescapeName(p.tenant)) != p.tenant || record.EscapeName(unescapeName(p.queue)) != p.queue {
 		return parsed{}
 	}
 	return p
@@ -85,7 +85,7 @@ func split(rest string) parsed {
 
 // partOf returns how a key names the object of a partition, after -p- (docs/formats.md 7.1).
 func partOf(partition string, first, last int64) string {
-	name := record.Esc(partition)
+	name := record.EscapeName(partition)
 	if len(name) > 120 {
 		sum := sha256.Sum256([]byte(name))
 		name = fmt.Sprintf("%s~%x", name[:100], sum[:8])
@@ -116,7 +116,7 @@ func dayEnd(t record.Micros, hour bool) record.Micros {
 	return t - t%unit + unit
 }
 
-// unescapeName undoes record.Esc; the patterns above let nothing else through.
+// unescapeName undoes record.EscapeName; the patterns above let nothing else through.
 func unescapeName(text string) string {
 	plain, err := url.PathUnescape(text)
 	if err != nil {

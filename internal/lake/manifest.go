@@ -139,7 +139,7 @@ func (m *Manifest) check(at parsed) []string {
 			bad = append(bad, fmt.Sprintf(format, args...))
 		}
 	}
-	want(record.Esc(m.Tenant) == at.tenant && record.Esc(m.Queue) == at.queue, "names tenant %q, queue %q", m.Tenant, m.Queue)
+	want(record.EscapeName(m.Tenant) == at.tenant && record.EscapeName(m.Queue) == at.queue, "names tenant %q, queue %q", m.Tenant, m.Queue)
 	want(m.K == at.k, "names window %d", m.K)
 	want(m.Start < m.End, "tStart %d is not before tEnd %d", m.Start, m.End)
 	want(m.Sink != "", "names no sink")
@@ -196,7 +196,7 @@ func (m *Manifest) key(prefix string, o DataObject, hour bool) string {
 	if o.Partition != nil {
 		part = "-p-" + partOf(*o.Partition, *o.First, *o.Last)
 	}
-	return fmt.Sprintf("%s/tenant=%s/queue=%s/dt=%s/w-%010d-%016d-%016d%s.%s", prefix, record.Esc(m.Tenant), record.Esc(m.Queue),
+	return fmt.Sprintf("%s/tenant=%s/queue=%s/dt=%s/w-%010d-%016d-%016d%s.%s", prefix, record.EscapeName(m.Tenant), record.EscapeName(m.Queue),
 		strings.Replace(dayOf(at, hour), "/", "/hour=", 1), m.K, max(m.Start, 0), max(m.End, 0), part, m.ext())
 }
 

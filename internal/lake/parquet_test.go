@@ -25,11 +25,11 @@ func packParquet(t testing.TB, codec, queue string, all []Row) []byte {
 	bodies := make([]rowstest.Append, len(all))
 	for i, row := range all {
 		if i == 0 || row.Partition != all[i-1].Partition || row.Offset <= all[i-1].Offset {
-			list.Parts = append(list.Parts, record.Part{ID: record.PartitionID(i), Name: row.Partition})
+			list.Partitions = append(list.Partitions, record.Partition{ID: record.PartitionID(i), Name: row.Partition})
 		}
-		bodies[i] = rowstest.Append{H: record.Header{TS: row.TS, Partition: list.Parts[len(list.Parts)-1].ID, Base: row.Offset, Count: 1},
+		bodies[i] = rowstest.Append{H: record.Header{TS: row.TS, Partition: list.Partitions[len(list.Partitions)-1].ID, Base: row.Offset, Count: 1},
 			All: []record.Record{{Offset: row.Offset, TxID: []byte(row.TxID), Payload: row.Payload}}}
-		list.Appends = append(list.Appends, record.Append{Part: uint32(len(list.Parts) - 1), Off: uint32(i), Len: 100})
+		list.Appends = append(list.Appends, record.Append{Partition: uint32(len(list.Partitions) - 1), Off: uint32(i), Len: 100})
 	}
 	var out bytes.Buffer
 	_, err = f.Encode(t.Context(), &out, encode.Rows{Appends: list.Appends, List: &list, Readers: 1, Queue: queue, Tenant: tenant,

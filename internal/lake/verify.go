@@ -92,7 +92,7 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 			a.fault(object.Key, "is not a key of a lake: something else than queen wrote it, give it another prefix")
 			continue
 		}
-		if a.options.Queue != "" && p.queue != record.Esc(a.options.Queue) {
+		if a.options.Queue != "" && p.queue != record.EscapeName(a.options.Queue) {
 			continue
 		}
 		q := found[p.tenant+"/"+p.queue]

@@ -105,9 +105,9 @@ type observed struct {
 
 var _ sinkapi.Log = observed{}
 
-// Moved implements sinkapi.Log.
-func (o observed) Moved(ctx context.Context, since record.Micros) (queues []record.QueueID, safe record.Micros, err error) {
-	queues, safe, err = o.Log.Moved(ctx, since)
+// ChangedQueues implements sinkapi.Log.
+func (o observed) ChangedQueues(ctx context.Context, since record.Micros) (queues []record.QueueID, safe record.Micros, err error) {
+	queues, safe, err = o.Log.ChangedQueues(ctx, since)
 	if err == nil {
 		o.tuning.looked(len(queues))
 	}

@@ -27,13 +27,13 @@ func object(t testing.TB, codec string, names []string, payloads ...string) []by
 	var list record.Listing
 	var bodies []rowstest.Append
 	for i, name := range names {
-		list.Parts = append(list.Parts, record.Part{ID: record.PartitionID(i + 1), Name: name})
+		list.Partitions = append(list.Partitions, record.Partition{ID: record.PartitionID(i + 1), Name: name})
 		b := rowstest.Append{H: record.Header{TS: record.Micros(1000 + i), Partition: record.PartitionID(i + 1), Base: int64(i), Count: int32(len(payloads))}}
 		for j, p := range payloads {
 			b.All = append(b.All, record.Record{Offset: int64(i + j), TxID: fmt.Appendf(nil, "tx-%d", j), Payload: []byte(p)})
 		}
 		bodies = append(bodies, b)
-		list.Appends = append(list.Appends, record.Append{Part: uint32(i), Off: uint32(i), Len: 100})
+		list.Appends = append(list.Appends, record.Append{Partition: uint32(i), Off: uint32(i), Len: 100})
 		list.Records += int64(len(payloads))
 	}
 	var out bytes.Buffer

@@ -39,7 +39,7 @@ type Header struct {
 	Partition PartitionID // incarnation it went to
 	Base      int64       // offset of its first record
 	Count     int32       // records, at least 1; their offsets are Base .. Base+Count-1
-	Weight    int32       // sum of the records' weights, bytes (see RecordWeight)
+	Weight    int32       // sum of the records' weights, bytes (see Weight)
 	Flags     uint32      // FlagLineBreaks and so on
 	Ref       Ref
 }
@@ -47,20 +47,20 @@ type Header struct {
 // Flags of a Header.
 const (
 	FlagLineBreaks uint32 = 1 << 0 // at least one payload of the append holds a raw CR or LF between its tokens
-	FlagSealed     uint32 = 1 << 1 // payloads are stored as encryption envelopes
+	FlagEncrypted  uint32 = 1 << 1 // payloads are stored as encryption envelopes
 )
 
 // Record is one message. Its slices are valid only until the function they were handed to returns.
 type Record struct {
-	Offset  int64
-	TxID    []byte // transaction id as text; the message id where the producer sent none
-	Payload []byte // the producer's own text, byte for byte; empty means "no payload"
-	Sealed  bool   // this node could not open it: Payload is the stored envelope, not the producer's text (contract S9)
+	Offset    int64
+	TxID      []byte // transaction id as text; the message id where the producer sent none
+	Payload   []byte // the producer's own text, byte for byte; empty means "no payload"
+	Encrypted bool   // this node could not open it: Payload is the stored envelope, not the producer's text (contract S9)
 }
 
-// RecordWeight is what one record counts towards TARGET_MB, MEMORY_MB and bufferedBytes: 64 + transaction id + partition
+// Weight is what one record counts towards TARGET_MB, MEMORY_MB and bufferedBytes: 64 + transaction id + partition
 // name + payload text, in bytes, a missing payload counting as 4 (contract S5; "uncompressed records").
-func RecordWeight(txID, partition, payload int) int {
+func Weight(txID, partition, payload int) int {
 	if payload == 0 {
 		payload = 4
 	}
@@ -70,7 +70,7 @@ func RecordWeight(txID, partition, payload int) int {
 // Body is the body of one append as a reader sees it: its header and its records in offset order.
 type Body interface {
 	Header() Header
-	// Records yields every record of the append. An undecodable body ends the sequence with an error that wraps ErrDamaged.
+	// Records yields every record of the append. An undecodable body ends the sequence with an error that wraps ErrCorrupt.
 	Records() iter.Seq2[Record, error]
 }
 
@@ -83,25 +83,25 @@ type Range struct {
 // Append is one append of a Listing: where its frame is, and how to verify it. A window has millions of them, so it holds no header: that is in the
 // frame.
 type Append struct {
-	Part uint32 // place of its partition in the listing's Parts
-	Seg  uint32 // number of the segment file of the queue
-	Off  uint32 // bytes from the start of the file to the frame
-	Len  uint32 // bytes of the whole frame
-	Sum  uint32 // CRC32C of queue, partition, stamp, base, count, weight, flags and length, which the frame's header must repeat
+	Partition uint32 // place of its partition in the listing's Parts
+	Seg       uint32 // number of the segment file of the queue
+	Off       uint32 // bytes from the start of the file to the frame
+	Len       uint32 // bytes of the whole frame
+	Checksum  uint32 // CRC32C of queue, partition, stamp, base, count, weight, flags and length, which the frame's header must repeat
 }
 
 // AppendBytes is what one append of a listing costs in memory, bytes: the Append, and 4 more while the listing is made or sorted.
 const AppendBytes = 20 + 4
 
-// Part is a partition of a Listing: one incarnation, and its name.
-type Part struct {
+// Partition is a partition of a Listing: one incarnation, and its name.
+type Partition struct {
 	ID   PartitionID
 	Name string
 }
 
-// PartBytes is what one partition of a listing costs at most in memory, bytes: the Part, and 48 more while the listing is made (an index of
+// PartitionBytes is what one partition of a listing costs at most in memory, bytes: the Part, and 48 more while the listing is made (an index of
 // partitions by id, when the ids are far apart) or sorted. The bytes of its name are not included: Name refers to the broker's.
-const PartBytes = 24 + 48
+const PartitionBytes = 24 + 48
 
 // Listing is the content of window K as one view of this node's applied state shows it, a view in which the intent of K is
 // the open one (design invariant 2). All stamps obey Start <= TS < End. Within a queue, stamp order is the order of places, (Seg, Off):
@@ -114,15 +114,15 @@ type Listing struct {
 	Queue        QueueID
 	Gen          uint32 // generation of the segment store, see Ref
 	Appends      []Append
-	Parts        []Part // each incarnation that has an append, once
-	Records      int64  // in all appends
-	Weight       int64  // of all appends, bytes
-	MinTS, MaxTS Micros // lowest and highest stamp; meaningless when there is no append
+	Partitions   []Partition // each incarnation that has an append, once
+	Records      int64       // in all appends
+	Weight       int64       // of all appends, bytes
+	MinTS, MaxTS Micros      // lowest and highest stamp; meaningless when there is no append
 	Lost         []Range
 }
 
 // Errors that callers branch on.
 var (
 	ErrStaleRef = errors.New("stale reference") // the store was replaced or rewritten: list the window again
-	ErrDamaged  = errors.New("damaged data")    // stored bytes do not match their checksum or description
+	ErrCorrupt  = errors.New("damaged data")    // stored bytes do not match their checksum or description
 )

@@ -28,15 +28,15 @@ const (
 // goes back in line after each window while others wait there.
 const mostLive = 32
 
-// crew holds the number of live rows, each of which has a goroutine, and the rows in line for one.
-type crew struct {
+// workerPool holds the number of live rows, each of which has a goroutine, and the rows in line for one.
+type workerPool struct {
 	live   int
-	line   []*queue
+	line   []*queueRunner
 	closed bool // no new goroutines: the sink waits for those that run
 }
 
 // wake tells the row that there is something to do. Discovery calls it, so it does not block. A sleeping row keeps sleeping until its timer ends.
-func (q *queue) wake() {
+func (q *queueRunner) wake() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.woken = true
@@ -46,11 +46,11 @@ func (q *queue) wake() {
 }
 
 // start makes an idle or sleeping row live, or puts it in line. The caller holds the lock.
-func (q *queue) start() {
+func (q *queueRunner) start() {
 	if q.activity != idle && q.activity != sleeping || q.s.stopping() && !q.unfinished() {
 		return
 	}
-	if a, ok := q.s.enlist(q); ok {
+	if a, ok := q.s.schedule(q); ok {
 		q.stopTimer()
 		q.activity = a
 	}
@@ -58,12 +58,12 @@ func (q *queue) start() {
 
 // unfinished reports whether the row has to finish a window before the sink ends: one whose intent is written, or one that the drain wants closed.
 // The caller holds the lock.
-func (q *queue) unfinished() bool {
+func (q *queueRunner) unfinished() bool {
 	return q.adopted != nil && (q.adopted.ledger.Open() || !q.adopted.stale && q.adopted.cutter.Wanted())
 }
 
-// enlist gives a row a goroutine or a place in line. It does neither when the sink has ended.
-func (s *Sink) enlist(q *queue) (activity, bool) {
+// schedule gives a row a goroutine or a place in line. It does neither when the sink has ended.
+func (s *Sink) schedule(q *queueRunner) (activity, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.work == nil || s.crew.closed {
@@ -77,14 +77,14 @@ func (s *Sink) enlist(q *queue) (activity, bool) {
 	ctx := s.work
 	s.running.Go(func() {
 		for next := q; next != nil; next = s.nextInLine() {
-			s.guarded("queue "+next.name, func() { next.live(ctx) })
+			s.guarded("queue "+next.name, func() { next.runLoop(ctx) })
 		}
 	})
 	return live, true
 }
 
 // nextInLine removes the first row from the line and returns it. When it returns nil, the calling goroutine has to end.
-func (s *Sink) nextInLine() *queue {
+func (s *Sink) nextInLine() *queueRunner {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.crew.line) == 0 {
@@ -106,8 +106,8 @@ func (s *Sink) lined() bool {
 // wanted reports whether somebody waits for memory or for a turn. If so, a request that runs into a time limit ends its pass.
 func (s *Sink) wanted() bool { return s.lined() || s.shared.budget.Waiting() }
 
-// makeWay moves a live row to the end of the line, if others wait there. Its window and its feed stay as they are.
-func (q *queue) makeWay() bool {
+// yieldWorker moves a live row to the end of the line, if others wait there. Its window and its feed stay as they are.
+func (q *queueRunner) yieldWorker() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.s.mu.Lock()
@@ -120,9 +120,9 @@ func (q *queue) makeWay() bool {
 	return true
 }
 
-// attend begins a round of live: if the row is woken from now on, another round follows. It returns false when the sink stops and the row has nothing
+// beginIteration begins a round of live: if the row is woken from now on, another round follows. It returns false when the sink stops and the row has nothing
 // to finish.
-func (q *queue) attend() bool {
+func (q *queueRunner) beginIteration() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.activity, q.woken = live, false
@@ -134,8 +134,8 @@ func (q *queue) attend() bool {
 	return true
 }
 
-// rest makes the row idle. It returns false when something has come up meanwhile, and live has to go on.
-func (q *queue) rest(a *adopted) bool {
+// markIdle makes the row idle. It returns false when something has come up meanwhile, and live has to go on.
+func (q *queueRunner) markIdle(a *adopted) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if (q.woken || a.stale) && !q.s.stopping() {
@@ -154,7 +154,7 @@ const never = time.Duration(math.MaxInt64)
 
 // sleep ends live until a timer starts the row again. It returns false when the sink is stopping and the attempt has to be repeated: a stopping sink
 // waits for goroutines, not for timers.
-func (q *queue) sleep(v verdict) bool {
+func (q *queueRunner) sleep(v retryDecision) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.s.stopping() && !v.rest {
@@ -189,15 +189,15 @@ func (q *queue) sleep(v verdict) bool {
 }
 
 // stopTimer ends the wait of a sleeping row. The caller holds the lock.
-func (q *queue) stopTimer() {
+func (q *queueRunner) stopTimer() {
 	if q.timer != nil {
 		q.timer.Stop()
 		q.timer = nil
 	}
 }
 
-// outdate marks what was adopted as stale, so that the next attempt adopts again. The caller holds the lock.
-func (q *queue) outdate() {
+// invalidate marks what was adopted as stale, so that the next attempt adopts again. The caller holds the lock.
+func (q *queueRunner) invalidate() {
 	if a := q.adopted; a != nil && !a.stale {
 		a.stale = true
 		a.feed.Close()
@@ -206,7 +206,7 @@ func (q *queue) outdate() {
 }
 
 // current returns what was adopted, or nil when that is stale. The caller holds the lock.
-func (q *queue) current() *adopted {
+func (q *queueRunner) current() *adopted {
 	if q.adopted == nil || q.adopted.stale {
 		return nil
 	}
@@ -214,14 +214,14 @@ func (q *queue) current() *adopted {
 }
 
 // drained reports in status and log that the queue has drained, if this process owned it and the drain has reached it. The caller holds the lock.
-func (q *queue) drained() {
+func (q *queueRunner) drained() {
 	if q.owned && q.draining && q.status.now() != stateDrained {
-		q.s.raise(q, drained{})
+		q.s.emit(q, drained{})
 	}
 }
 
 // disown notes that this process no longer owns the queue.
-func (q *queue) disown() {
+func (q *queueRunner) disown() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.owned = false

@@ -69,7 +69,7 @@ var (
 
 func newMemory() *memory { return &memory{kv: committest.New(time.Now)} }
 
-func (m *memory) Safe() record.Micros {
+func (m *memory) SafeTime() record.Micros {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.safe()
@@ -94,7 +94,7 @@ func (m *memory) push(queue, partition string, n int) {
 	q := m.queue(queue)
 	if q == nil {
 		m.nextID++
-		q = &memQueue{info: sinkapi.QueueInfo{ID: m.nextID, Name: queue, Born: m.safe() + 1}, parts: map[string]record.PartitionID{},
+		q = &memQueue{info: sinkapi.QueueInfo{ID: m.nextID, Name: queue, CreatedAt: m.safe() + 1}, parts: map[string]record.PartitionID{},
 			names: map[record.PartitionID]string{}, next: map[record.PartitionID]int64{}}
 		m.queues = append(m.queues, q)
 	}
@@ -110,7 +110,7 @@ func (m *memory) push(queue, partition string, n int) {
 		offset := q.next[id] + int64(i)
 		r := record.Record{Offset: offset, TxID: fmt.Appendf(nil, "tx-%d-%d", id, offset),
 			Payload: fmt.Appendf(nil, `{"queue":%q,"n":%d.50,"text":"%0*d"}`, queue, offset, max(32, m.pad), offset)}
-		a.h.Weight += int32(record.RecordWeight(len(r.TxID), len(partition), len(r.Payload)))
+		a.h.Weight += int32(record.Weight(len(r.TxID), len(partition), len(r.Payload)))
 		a.records = append(a.records, r)
 	}
 	q.next[id] += int64(n)
@@ -178,7 +178,7 @@ func (m *memory) List() (all []sinkapi.QueueInfo) {
 	return all
 }
 
-func (m *memory) Moved(_ context.Context, since record.Micros) (moved []record.QueueID, safe record.Micros, err error) {
+func (m *memory) ChangedQueues(_ context.Context, since record.Micros) (moved []record.QueueID, safe record.Micros, err error) {
 	m.faults.at("moved")
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -242,7 +242,7 @@ func (m *memory) Listing(_ context.Context, id record.QueueID, sink string, k ui
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := m.byID(id)
-	keys := commit.NewKeys(sink, record.Esc(q.info.Name))
+	keys := commit.NewKeys(sink, record.EscapeName(q.info.Name))
 	in, err := sinkapi.ParseIntent(m.kv.Get(keys.Intent()).Value)
 	if err != nil || in.K != k || m.behind {
 		return record.Listing{}, sinkapi.ErrNoIntent
@@ -262,9 +262,9 @@ func (m *memory) Listing(_ context.Context, id record.QueueID, sink string, k ui
 	for _, a := range m.between(id, start, in.End) {
 		part, ok := places[a.h.Partition]
 		if !ok {
-			part = uint32(len(l.Parts))
+			part = uint32(len(l.Partitions))
 			places[a.h.Partition] = part
-			l.Parts = append(l.Parts, record.Part{ID: a.h.Partition, Name: q.names[a.h.Partition]})
+			l.Partitions = append(l.Partitions, record.Partition{ID: a.h.Partition, Name: q.names[a.h.Partition]})
 		}
 		if len(l.Appends) == 0 {
 			l.MinTS = a.h.TS
@@ -273,7 +273,7 @@ func (m *memory) Listing(_ context.Context, id record.QueueID, sink string, k ui
 		l.Records += int64(a.h.Count)
 		l.Weight += int64(a.h.Weight)
 		// An append is located by its stamp.
-		l.Appends = append(l.Appends, record.Append{Part: part, Seg: uint32(uint64(a.h.TS) >> 32), Off: uint32(a.h.TS), Len: uint32(a.h.Weight)})
+		l.Appends = append(l.Appends, record.Append{Partition: part, Seg: uint32(uint64(a.h.TS) >> 32), Off: uint32(a.h.TS), Len: uint32(a.h.Weight)})
 	}
 	for _, lost := range q.lost {
 		if start <= lost.first && lost.first < in.End {

@@ -17,13 +17,13 @@ func (s *Sink) probe(ctx context.Context) bool {
 	if err != nil && ctx.Err() != nil {
 		return false
 	}
-	s.raise(nil, probed{err})
+	s.emit(nil, probed{err})
 	return err == nil
 }
 
-// reach probes until the bucket answers, with waits that double from 1 s to 60 s. It returns false when the sink stops first. No queue is claimed
+// waitForBucket probes until the bucket answers, with waits that double from 1 s to 60 s. It returns false when the sink stops first. No queue is claimed
 // before the bucket answers.
-func (s *Sink) reach(ctx context.Context) bool {
+func (s *Sink) waitForBucket(ctx context.Context) bool {
 	for n := 0; !s.probe(ctx); n++ {
 		if s.stopping() || s.backoff.Wait(ctx, s.backoff.Delay(n)) != nil || s.stopping() {
 			return false

@@ -243,7 +243,7 @@ func TestLeaseLostBetweenPasses(t *testing.T) {
 		a := q.adopted
 		q.mu.Unlock()
 		q.lostLease(errors.New("lost"))
-		if q.rest(a) {
+		if q.markIdle(a) {
 			t.Error("the row rests without a lease")
 		}
 		q.mu.Lock()
@@ -256,7 +256,7 @@ func TestLeaseLostBetweenPasses(t *testing.T) {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		q.activity = sleeping
-		if _, ok := l.s.enlist(q); ok {
+		if _, ok := l.s.schedule(q); ok {
 			t.Error("a sink that is over starts a row")
 		}
 	})

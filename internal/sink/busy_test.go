@@ -46,7 +46,7 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 		most  time.Duration // from the blip to the next window
 	}{
 		{"a blip", errors.New("blip"), 10, 10 * time.Second},
-		{"damage", record.ErrDamaged, 3, 75 * time.Second}, // two TTLs, and the time that a window takes
+		{"damage", record.ErrCorrupt, 3, 75 * time.Second}, // two TTLs, and the time that a window takes
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inWorld(t, func(w *world) {

@@ -24,7 +24,7 @@ func (s *Sink) checkpointDue(k uint64) bool { return k%uint64(max(1, s.cfg.Check
 
 // checkpointing returns what runs after the commit of a window: it writes the checkpoint if one is due. It uses the memory of that window, before the
 // next one begins, and gives it back while it waits. If it fails, the window stays committed.
-func (q *queue) checkpointing(slot *slot) func(ctx context.Context, c commit.Committed) {
+func (q *queueRunner) checkpointing(slot *reservation) func(ctx context.Context, c commit.Committed) {
 	return func(ctx context.Context, c commit.Committed) {
 		if !q.s.checkpointDue(c.Pointer.K) {
 			return
@@ -40,15 +40,15 @@ func (q *queue) checkpointing(slot *slot) func(ctx context.Context, c commit.Com
 		}
 		switch {
 		case err == nil:
-			q.s.raise(q, checkpointWritten{c.Pointer.K, positions})
+			q.s.emit(q, checkpointWritten{c.Pointer.K, positions})
 		case ctx.Err() == nil:
-			q.s.raise(q, checkpointFailed{c.Pointer.K, err})
+			q.s.emit(q, checkpointFailed{c.Pointer.K, err})
 		}
 	}
 }
 
 // tryCheckpoint writes the checkpoint of a window and returns how many positions are in it.
-func (q *queue) tryCheckpoint(ctx context.Context, c commit.Committed) (n int, err error) {
+func (q *queueRunner) tryCheckpoint(ctx context.Context, c commit.Committed) (n int, err error) {
 	q.mu.Lock()
 	id := q.adopted.info.ID
 	q.mu.Unlock()

@@ -21,8 +21,8 @@ import (
 const maxKVKey = 512
 
 // newQueue makes the row of a queue.
-func (s *Sink) newQueue(name string) (*queue, error) {
-	q := &queue{s: s, name: name, woken: true, status: status{state: stateClaiming, end: record.Beginning, through: record.Beginning,
+func (s *Sink) newQueue(name string) (*queueRunner, error) {
+	q := &queueRunner{s: s, name: name, woken: true, status: status{state: stateClaiming, end: record.Beginning, through: record.Beginning,
 		done: s.o.former.done[name], fault: s.o.former.faults[name]}}
 	incarnation := make([]byte, 8)
 	if _, err := io.ReadFull(s.o.Rand, incarnation); err != nil {
@@ -33,18 +33,20 @@ func (s *Sink) newQueue(name string) (*queue, error) {
 	return q, nil
 }
 
-func (q *queue) keys() commit.Keys { return commit.NewKeys(q.s.cfg.Name, record.Esc(q.name)) }
+func (q *queueRunner) keys() commit.Keys {
+	return commit.NewKeys(q.s.cfg.Name, record.EscapeName(q.name))
+}
 
 // client is the bucket as this queue uses it: permitted by its lease.
-func (q *queue) client() *upload.Client { return q.s.client.Permitted(q.lease.Check) }
+func (q *queueRunner) client() *upload.Client { return q.s.client.Permitted(q.lease.Check) }
 
 // prepare makes the queue ready for a pass: it checks that the queue exists and that its keys fit, acquires the lease and reads the rows. fresh
 // reports whether it has read the rows now. If everything is in place already, it does nothing.
-func (q *queue) prepare(ctx context.Context) (a *adopted, fresh bool, err error) {
+func (q *queueRunner) prepare(ctx context.Context) (a *adopted, fresh bool, err error) {
 	q.mu.Lock()
 	last := q.adopted
 	if q.current() != nil && q.lease.Check() != nil {
-		q.outdate() // the lease was lost since the last attempt
+		q.invalidate() // the lease was lost since the last attempt
 	}
 	current := q.current()
 	q.mu.Unlock()
@@ -53,7 +55,7 @@ func (q *queue) prepare(ctx context.Context) (a *adopted, fresh bool, err error)
 	}
 	info, ok := q.s.o.Queues.Find(q.name)
 	if !ok {
-		return nil, false, q.vanish(ctx)
+		return nil, false, q.releaseMissing(ctx)
 	}
 	if err := q.checkKeys(); err != nil {
 		return nil, false, err
@@ -69,15 +71,15 @@ func (q *queue) prepare(ctx context.Context) (a *adopted, fresh bool, err error)
 }
 
 // adopt reads the rows of a queue whose lease is held.
-func (q *queue) adopt(ctx context.Context, info sinkapi.QueueInfo, last *adopted) (*adopted, error) {
-	q.s.raise(q, entered{stateRestoring})
+func (q *queueRunner) adopt(ctx context.Context, info sinkapi.QueueInfo, last *adopted) (*adopted, error) {
+	q.s.emit(q, entered{stateRestoring})
 	a := &adopted{q: q, info: info}
 	if last != nil && last.info.ID == info.ID {
 		a.ledger = last.ledger // this adoption may be the one that finds out what became of the last pointer
 	} else {
 		a.ledger = commit.NewLedger(q.lease, info, listener{q})
 	}
-	at, err := a.ledger.Adopt(ctx, q.s.latest(info))
+	at, err := a.ledger.Recover(ctx, q.s.latest(info))
 	if err != nil {
 		return nil, fmt.Errorf("adopt queue %q: %w", q.name, err)
 	}
@@ -86,7 +88,7 @@ func (q *queue) adopt(ctx context.Context, info sinkapi.QueueInfo, last *adopted
 	if a.cutter, err = window.New(q.s.rules(info.Partitions), a.at.At, a.at.K+1, a.at.Redo); err != nil {
 		return nil, &commit.Error{Kind: commit.Fatal, Err: err}
 	}
-	q.s.raise(q, restored{at, at.K - at.K%uint64(max(1, q.s.cfg.CheckpointEvery))})
+	q.s.emit(q, restored{at, at.K - at.K%uint64(max(1, q.s.cfg.CheckpointEvery))})
 	q.noteName()
 	a.feed = q.s.discovery.Watch(info.ID, a, q.wake)
 	q.mu.Lock()
@@ -103,13 +105,13 @@ func (s *Sink) latest(info sinkapi.QueueInfo) bool {
 	s.mu.Unlock()
 	// A node that was away starts its sink before it has applied what it missed, so that safe time may be old. By now this node has caught up: the
 	// claim of the queue went through the log. So count back from the present safe time.
-	began := max(since.safe, s.o.Log.Safe().Add(-s.o.Now().Sub(since.at)))
+	began := max(since.safe, s.o.Log.SafeTime().Add(-s.o.Now().Sub(since.at)))
 	s.place.mu.Lock()
 	defer s.place.mu.Unlock()
 	if s.place.book.NodeCount() > 1 { // the sink runs on other nodes, too, and they may not have found the queue yet
 		began = began.Add(-2 * s.listPeriod())
 	}
-	return s.cfg.Start == "latest" && info.Born <= began
+	return s.cfg.Start == "latest" && info.CreatedAt <= began
 }
 
 var _ source.Filler = (*adopted)(nil)
@@ -125,8 +127,8 @@ func (a *adopted) Fill(b stages.Batch) (due bool, err error) {
 // reading notes the first record of a queue that starts at its beginning: the lake is complete up to there. Only the goroutine that fills the window,
 // of discovery or of the pass, calls it.
 func (a *adopted) reading(b stages.Batch) {
-	if a.unread && len(b.Marks) > 0 {
-		a.q.s.raise(a.q, firstSeen{b.Marks[0].TS})
+	if a.unread && len(b.Appends) > 0 {
+		a.q.s.emit(a.q, firstSeen{b.Appends[0].TS})
 		a.unread = false
 	}
 }
@@ -139,16 +141,16 @@ func (a *adopted) moveTo(at commit.Position) {
 	a.at = at
 }
 
-// vanish releases the lease of a queue that does not exist. The queue's rows stay, so that k continues if it comes back.
-func (q *queue) vanish(ctx context.Context) error {
+// releaseMissing releases the lease of a queue that does not exist. The queue's rows stay, so that k continues if it comes back.
+func (q *queueRunner) releaseMissing(ctx context.Context) error {
 	if q.lease.Held() {
-		q.s.tryRelease(ctx, []*queue{q})
+		q.s.tryRelease(ctx, []*queueRunner{q})
 	}
-	return &standstill{queueMissing{}, missingWait, errors.New("the queue does not exist")}
+	return &blockedError{queueMissing{}, missingWait, errors.New("the queue does not exist")}
 }
 
 // checkKeys refuses names that no store would take (contract B9).
-func (q *queue) checkKeys() error {
+func (q *queueRunner) checkKeys() error {
 	if err := upload.CheckNames(q.s.cfg.Prefix, q.s.cfg.Tenant, q.name, q.s.cfg.Layout); err != nil {
 		return refuse(err)
 	}
@@ -160,7 +162,7 @@ func (q *queue) checkKeys() error {
 
 // checkSeal refuses a queue whose payloads this node cannot open (contract B1): it would write the sealed envelopes where a node with the key writes
 // their content. The lease is released.
-func (q *queue) checkSeal(info sinkapi.QueueInfo) error {
+func (q *queueRunner) checkSeal(info sinkapi.QueueInfo) error {
 	if info.Key == "" || info.Key == q.s.o.Key {
 		return nil
 	}
@@ -179,7 +181,7 @@ func (s *Sink) ownKey() string {
 // checkFresh refuses a queue when the bucket already has a window with its next number, from an earlier life of the queue. That window would be
 // overwritten, and its records would be in the lake twice or in no manifest. The check runs at the start of a pass, so that a refusal shows early. It
 // also runs before a redo, whose intent may have been written while the bucket did not answer.
-func (q *queue) checkFresh(ctx context.Context, a *adopted) error {
+func (q *queueRunner) checkFresh(ctx context.Context, a *adopted) error {
 	q.mu.Lock()
 	at, entering := a.at, a.entering
 	q.mu.Unlock()
@@ -191,7 +193,7 @@ func (q *queue) checkFresh(ctx context.Context, a *adopted) error {
 
 // checkBegin repeats the check right before the intent is written, since the pass may have waited long for its records or for memory. It returns the
 // queue as it is now, with the key of its sealed payloads: everything in the window has been applied here, and the first sealed payload sets the key.
-func (q *queue) checkBegin(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error) {
+func (q *queueRunner) checkBegin(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error) {
 	q.mu.Lock()
 	at, entering, info := q.adopted.at, q.adopted.entering, q.adopted.info
 	q.mu.Unlock()
@@ -208,14 +210,14 @@ func (q *queue) checkBegin(ctx context.Context, w stages.Window) (sinkapi.QueueI
 }
 
 // checkPlace looks for a manifest of window k+1 from another life of the queue; redo is the intent of that window if it is open.
-func (q *queue) checkPlace(ctx context.Context, k uint64, redo *sinkapi.Intent) error {
+func (q *queueRunner) checkPlace(ctx context.Context, k uint64, redo *sinkapi.Intent) error {
 	cfg := q.s.cfg
 	prefix := cfg.Prefix
 	if redo != nil {
 		prefix = redo.Prefix
 	}
 	id := upload.Identity{Sink: cfg.Name, Tenant: cfg.Tenant, Queue: q.name}
-	key, other, err := q.client().OtherLife(ctx, id, prefix, k+1, redo)
+	key, other, err := q.client().FindConflictingManifest(ctx, id, prefix, k+1, redo)
 	if err != nil || !other {
 		return err
 	}
@@ -229,14 +231,14 @@ func (q *queue) checkPlace(ctx context.Context, k uint64, redo *sinkapi.Intent) 
 
 // claim acquires the lease unless it is held. A queue that this process held, and that no other node is known to have taken, is claimed at once; any
 // other when placement says so. A lease row of an earlier incarnation of this node is taken over only at the first claim, soon after the start.
-func (q *queue) claim(ctx context.Context) error {
+func (q *queueRunner) claim(ctx context.Context) error {
 	if q.lease.Held() && q.lease.Check() == nil {
 		return nil
 	}
 	if err := q.turn(); err != nil {
 		return err
 	}
-	q.s.raise(q, entered{stateClaiming})
+	q.s.emit(q, entered{stateClaiming})
 	if err := q.s.claims.take(ctx); err != nil {
 		return err
 	}
@@ -257,17 +259,17 @@ func (q *queue) claim(ctx context.Context) error {
 	case !c.Held && owned:
 		return &commit.Error{Kind: commit.Fenced, Holder: c.Holder, Err: fmt.Errorf("lease of queue %q: held by %s", q.name, c.Holder)}
 	case !c.Held:
-		q.s.outrun(q.name, c.Holder)
-		return &standstill{heldElsewhere{c.Holder}, never, fmt.Errorf("held by %s", c.Holder)}
+		q.s.claimLost(q.name, c.Holder)
+		return &blockedError{heldElsewhere{c.Holder}, never, fmt.Errorf("held by %s", c.Holder)}
 	}
 	q.s.unwant(q.name)
-	q.s.raise(q, claimed{})
+	q.s.emit(q, claimed{})
 	return nil
 }
 
 // turn returns nil when this node may claim the queue now. Otherwise it returns the reason: another node has taken the queue from this one, which has
 // to be shown first; or placement has not called for it yet, and will.
-func (q *queue) turn() error {
+func (q *queueRunner) turn() error {
 	q.mu.Lock()
 	owned, called := q.owned, q.called
 	q.mu.Unlock()
@@ -281,11 +283,11 @@ func (q *queue) turn() error {
 		return nil
 	}
 	q.s.want(q.name)
-	return &standstill{parked{}, never, errors.New("not claimed here yet")}
+	return &blockedError{parked{}, never, errors.New("not claimed here yet")}
 }
 
 // call starts the claim of a queue: placement says that it is this node's turn.
-func (q *queue) call() {
+func (q *queueRunner) call() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.called = true
@@ -294,16 +296,16 @@ func (q *queue) call() {
 
 // show puts the holder of a queue that waits to be claimed here into status and log; "" = nobody holds it. It returns false when the row is busy
 // with something else, and shows nothing then.
-func (q *queue) show(holder string) bool {
+func (q *queueRunner) show(holder string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.activity != sleeping || q.timer != nil || q.owned {
 		return false
 	}
 	if holder != "" {
-		q.s.raise(q, heldElsewhere{holder})
+		q.s.emit(q, heldElsewhere{holder})
 	} else if q.status.now() != stateReleased { // stays until another node has it, or this one claims it
-		q.s.raise(q, entered{stateClaiming})
+		q.s.emit(q, entered{stateClaiming})
 	}
 	return true
 }
@@ -327,11 +329,11 @@ func (s *Sink) listPeriod() time.Duration { return max(time.Second, 10*s.cfg.Dis
 
 func (s *Sink) listOnce(ctx context.Context) {
 	if s.cfg.All {
-		var fresh []*queue // long-lived rows are allocated together, apart from the garbage of claims
+		var fresh []*queueRunner // long-lived rows are allocated together, apart from the garbage of claims
 		for _, info := range s.o.Queues.List() {
 			q, err := s.add(info.Name)
 			if err != nil {
-				s.raise(nil, waiting{"list", err})
+				s.emit(nil, waiting{"list", err})
 			}
 			if q != nil {
 				fresh = append(fresh, q)
@@ -351,7 +353,7 @@ func (s *Sink) listOnce(ctx context.Context) {
 }
 
 // compare notes how many partitions the queue has now. If it was deleted, or recreated under the same name, its pass ends and the row looks again.
-func (q *queue) compare(info sinkapi.QueueInfo, exists bool) {
+func (q *queueRunner) compare(info sinkapi.QueueInfo, exists bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	a := q.current()
@@ -365,7 +367,7 @@ func (q *queue) compare(info sinkapi.QueueInfo, exists bool) {
 	if a == nil {
 		return
 	}
-	q.outdate()
+	q.invalidate()
 	if q.pass != nil {
 		q.pass.drain()
 		return
@@ -374,7 +376,7 @@ func (q *queue) compare(info sinkapi.QueueInfo, exists bool) {
 }
 
 // forget ends the row of a queue. It returns false when something of the queue is still held or running here.
-func (q *queue) forget() bool {
+func (q *queueRunner) forget() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.activity == live || q.activity == inLine || q.current() != nil || q.lease.Held() {

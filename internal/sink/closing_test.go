@@ -88,7 +88,7 @@ func (s *season) live() {
 	}
 	s.push()
 	elapse(time.Millisecond)
-	s.caught = s.mem.Safe().Add(-s.cfg.SafeGuard)
+	s.caught = s.mem.SafeTime().Add(-s.cfg.SafeGuard)
 	l := s.start(s.change)
 	s.most = l.s.rules(3).MaxAppends
 	for range 10 + s.rng.IntN(10) {

@@ -60,7 +60,7 @@ func (s *Sink) ending() stopped {
 
 // release releases all leases, except after an abort.
 func (s *Sink) release(ctx context.Context) {
-	var held []*queue
+	var held []*queueRunner
 	for _, q := range s.all() {
 		if q.lease.Held() {
 			held = append(held, q)
@@ -116,7 +116,7 @@ func (s *Sink) Drain(ctx context.Context) error {
 }
 
 // beginDrain starts to drain a queue because the sink is stopping.
-func (q *queue) beginDrain() {
+func (q *queueRunner) beginDrain() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.stopTimer()
@@ -136,13 +136,13 @@ func (q *queue) beginDrain() {
 
 // windDown stops reading a queue. An open window is closed and finished if it has a MiB or more, or if the queue is 10 s behind. So is any window
 // that has an intent. A smaller window is left to the next life. The caller holds the lock.
-func (q *queue) windDown() {
+func (q *queueRunner) windDown() {
 	if a := q.current(); a != nil && (q.pass != nil || a.cutter.Open()) {
 		buffered := a.cutter.Status().Weight
 		lag, _ := q.lag()
 		aged := lag >= 10*time.Second
 		worth := buffered >= 1<<20 || buffered > 0 && aged
-		q.s.raise(q, draining{buffered: buffered, aged: aged, closing: worth, state: q.status.now(), leaving: q.leaving})
+		q.s.emit(q, draining{buffered: buffered, aged: aged, closing: worth, state: q.status.now(), leaving: q.leaving})
 		if worth {
 			a.cutter.Force(stages.Drain)
 		}

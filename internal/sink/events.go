@@ -16,7 +16,7 @@ import (
 type (
 	starting struct{}
 	fell     struct { // the sink as a whole
-		err  *fallen
+		err  *crashError
 		wait time.Duration
 	}
 	probed  struct{ err error }
@@ -93,8 +93,8 @@ type (
 // twinHint is the advice for a queue whose lease another process holds under this node's name.
 const twinHint = "another process runs under this node's name; give each its own QUEEN_S3_INSTANCE"
 
-// raise passes an event to the listeners.
-func (s *Sink) raise(q *queue, event any) {
+// emit passes an event to the listeners.
+func (s *Sink) emit(q *queueRunner, event any) {
 	if q == nil {
 		s.bucket.hear(event, s.o.Now())
 	} else {
@@ -105,16 +105,16 @@ func (s *Sink) raise(q *queue, event any) {
 }
 
 // listener turns what package commit reports into events.
-type listener struct{ q *queue }
+type listener struct{ q *queueRunner }
 
 var _ commit.Listener = listener{}
 
-func (l listener) PreconditionLost(string)           { l.q.s.raise(l.q, preconditionLost{}) }
-func (l listener) Waiting(_, step string, err error) { l.q.s.raise(l.q, waiting{step, err}) }
-func (l listener) Ignored(_, key string)             { l.q.s.raise(l.q, rowIgnored{key}) }
+func (l listener) PreconditionLost(string)           { l.q.s.emit(l.q, preconditionLost{}) }
+func (l listener) Waiting(_, step string, err error) { l.q.s.emit(l.q, waiting{step, err}) }
+func (l listener) Ignored(_, key string)             { l.q.s.emit(l.q, rowIgnored{key}) }
 func (l listener) Committed(c commit.Committed)      { l.q.committed(c) }
-func (q *queue) cut(w stages.Window)                 { q.s.raise(q, windowCut{w}) }
-func (q *queue) uploading(*stages.Job)               { q.s.raise(q, entered{stateUpload}) }
+func (q *queueRunner) cut(w stages.Window)           { q.s.emit(q, windowCut{w}) }
+func (q *queueRunner) uploading(*stages.Job)         { q.s.emit(q, entered{stateUpload}) }
 
 // noting calls before for each input of a stage.
 func noting[I, O any](stage stages.Stage[I, O], before func(I)) stages.Stage[I, O] {

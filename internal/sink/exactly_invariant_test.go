@@ -52,7 +52,7 @@ func few(faults []string, what string) []string {
 
 // pointerFaults returns windows up to the pointer that have no manifest.
 func (w *world) pointerFaults(queue string) []string {
-	row := w.mem.kv.Get(commit.NewKeys("default", record.Esc(queue)).Committed())
+	row := w.mem.kv.Get(commit.NewKeys("default", record.EscapeName(queue)).Committed())
 	if row.Version == 0 {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (w *world) pointerFaults(queue string) []string {
 	}
 	have := strings.Join(w.s3.Keys(), "\n")
 	for k := uint64(1); k < p.K; k++ {
-		if !strings.Contains(have, fmt.Sprintf("/queue=%s/windows/%010d.json", record.Esc(queue), k)) {
+		if !strings.Contains(have, fmt.Sprintf("/queue=%s/windows/%010d.json", record.EscapeName(queue), k)) {
 			faults = append(faults, fmt.Sprintf("the pointer is at window %d and window %d has no manifest", p.K, k))
 		}
 	}
@@ -79,7 +79,7 @@ func (w *world) manifestFaults(queue string, keys []string) []string {
 	named := map[string]bool{}
 	objects := w.objects()
 	for _, key := range keys {
-		if !strings.Contains(key, "/_queen/") || !strings.Contains(key, "/queue="+record.Esc(queue)+"/windows/") {
+		if !strings.Contains(key, "/_queen/") || !strings.Contains(key, "/queue="+record.EscapeName(queue)+"/windows/") {
 			continue
 		}
 		text, _ := w.s3.Object(key)
@@ -104,7 +104,7 @@ func (w *world) manifestFaults(queue string, keys []string) []string {
 }
 
 func isData(key, queue string) bool {
-	return !strings.Contains(key, "/_queen/") && strings.Contains(key, "/queue="+record.Esc(queue)+"/")
+	return !strings.Contains(key, "/_queen/") && strings.Contains(key, "/queue="+record.EscapeName(queue)+"/")
 }
 
 // recordFaults returns records that are lost, doubled, changed or were never pushed.

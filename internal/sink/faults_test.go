@@ -178,7 +178,7 @@ func TestWaitsForItsOwnIntent(t *testing.T) {
 // A queue whose data this node cannot read is given back, and claimed again later.
 func TestDamagedData(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.mem.broken = fmt.Errorf("segment 3: %w", record.ErrDamaged)
+		w.mem.broken = fmt.Errorf("segment 3: %w", record.ErrCorrupt)
 		w.mem.push("orders", "p", 5)
 		l := w.start(nil)
 		w.until(time.Minute, "failed", hasState(l, "orders", "failed"))

@@ -27,12 +27,12 @@ func (s *Sink) giveOne(now placement.Moment, e excess) {
 	s.place.mu.Lock()
 	s.place.book.Give(now, q.name)
 	s.place.mu.Unlock()
-	s.raise(q, e)
+	s.emit(q, e)
 	q.giveBack()
 }
 
 // giveBack starts to hand a queue over to another node: it drains as in a shutdown, then its lease is released.
-func (q *queue) giveBack() {
+func (q *queueRunner) giveBack() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.leaving, q.woken = true, true
@@ -42,7 +42,7 @@ func (q *queue) giveBack() {
 
 // cutOff ends the drain of a queue that is being given back but cannot finish, for example because the bucket is down. The next owner redoes its
 // window.
-func (q *queue) cutOff() {
+func (q *queueRunner) cutOff() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.leaving {
@@ -56,15 +56,15 @@ func (q *queue) cutOff() {
 	q.start()
 }
 
-// leaves reports whether the queue is being given back.
-func (q *queue) leaves() bool {
+// handingOff reports whether the queue is being given back.
+func (q *queueRunner) handingOff() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.leaving
 }
 
-// left reports whether a queue which is being given back has nothing more to finish here.
-func (q *queue) left() bool {
+// handoffReady reports whether a queue which is being given back has nothing more to finish here.
+func (q *queueRunner) handoffReady() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.leaving || q.s.stopping() || q.stays() {
@@ -75,7 +75,7 @@ func (q *queue) left() bool {
 
 // stays reports whether the lease of a queue is no longer held. Then there is nothing to give back, and the giving back ends. The caller holds the
 // lock.
-func (q *queue) stays() bool {
+func (q *queueRunner) stays() bool {
 	if q.lease.Held() {
 		return false
 	}
@@ -86,24 +86,24 @@ func (q *queue) stays() bool {
 	return true
 }
 
-// hasten shortens the wait after a failed attempt of a queue that is being given back. If the queue would rest, it leaves without finishing its
+// capHandoffDelay shortens the wait after a failed attempt of a queue that is being given back. If the queue would rest, it leaves without finishing its
 // window.
-func (q *queue) hasten(v verdict) verdict {
+func (q *queueRunner) capHandoffDelay(v retryDecision) retryDecision {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.leaving || q.s.stopping() || q.stays() {
 		return v
 	}
 	q.cutShort = q.cutShort || v.rest
-	return verdict{wait: min(v.wait, hurried)}
+	return retryDecision{wait: min(v.wait, hurried)}
 }
 
 // handOver releases the lease of a queue that has nothing left to finish. This node claims it again only when no other node does for a long time.
-func (q *queue) handOver(ctx context.Context) {
+func (q *queueRunner) handOver(ctx context.Context) {
 	q.mu.Lock()
-	q.outdate()
+	q.invalidate()
 	q.mu.Unlock()
-	q.s.tryRelease(ctx, []*queue{q})
+	q.s.tryRelease(ctx, []*queueRunner{q})
 	now := q.s.moment()
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -112,5 +112,5 @@ func (q *queue) handOver(ctx context.Context) {
 	q.s.place.mu.Lock()
 	q.s.place.book.Given(now, q.name)
 	q.s.place.mu.Unlock()
-	q.s.raise(q, released{})
+	q.s.emit(q, released{})
 }

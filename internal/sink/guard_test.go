@@ -66,7 +66,7 @@ func TestCompleteThroughWaitsForThePointer(t *testing.T) {
 		hold := make(chan struct{})
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: hold})
 		w.mem.push("orders", "p", 5)
-		pushed := w.mem.Safe().ISO()
+		pushed := w.mem.SafeTime().ISO()
 		w.until(time.Minute, "the upload", hasState(l, "orders", "upload"))
 		at := l.row("orders")["completeThrough"]
 		if at.(string) > pushed {

@@ -144,7 +144,7 @@ type gate struct {
 	l *life
 }
 
-func (g gate) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
+func (g gate) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	for _, op := range ops {
 		g.l.faults.at(op.Key)
 	}
@@ -161,15 +161,15 @@ type view struct {
 	l  *life
 }
 
-func (v view) Rows(ctx context.Context, keys []string) ([]sinkapi.LiveRow, error) {
+func (v view) Entries(ctx context.Context, keys []string) ([]sinkapi.LiveEntry, error) {
 	v.l.stall.wait(ctx)
 	if v.l.dead.Load() {
 		return nil, errDead
 	}
-	return v.kv.Rows(ctx, keys)
+	return v.kv.Entries(ctx, keys)
 }
 
-func (v view) Prefix(ctx context.Context, prefix string) ([]sinkapi.LiveRow, error) {
+func (v view) Prefix(ctx context.Context, prefix string) ([]sinkapi.LiveEntry, error) {
 	v.l.faults.at("applied")
 	v.l.stall.wait(ctx)
 	if v.l.dead.Load() {
@@ -283,7 +283,7 @@ func (w *world) audit(queue string) int {
 	}
 	records := 0
 	for key := range objects {
-		if !strings.Contains(key, "/tenant=") || strings.Contains(key, "/_queen/") || !strings.Contains(key, "/queue="+record.Esc(queue)+"/") {
+		if !strings.Contains(key, "/tenant=") || strings.Contains(key, "/_queen/") || !strings.Contains(key, "/queue="+record.EscapeName(queue)+"/") {
 			continue
 		}
 		if !named[key] {

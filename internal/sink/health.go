@@ -33,7 +33,7 @@ func (s *Sink) health() (verdict map[string]any, ok bool) {
 
 // stale returns how far the lake is behind a queue, including the time in which discovery could not look. counts is false when the queue does not run
 // here.
-func (q *queue) stale() (stale time.Duration, counts bool) {
+func (q *queueRunner) stale() (stale time.Duration, counts bool) {
 	q.mu.Lock()
 	lag, known := q.lag()
 	q.mu.Unlock()
@@ -50,9 +50,9 @@ func (q *queue) stale() (stale time.Duration, counts bool) {
 
 // lag updates the time through which the lake is complete for the queue, and returns how far that is behind this node's safe time; ok is false while
 // nothing is known. The caller holds the queue's lock.
-func (q *queue) lag() (lag time.Duration, ok bool) {
+func (q *queueRunner) lag() (lag time.Duration, ok bool) {
 	through, known := q.through()
-	safe := q.s.o.Log.Safe()
+	safe := q.s.o.Log.SafeTime()
 	q.status.mu.Lock()
 	defer q.status.mu.Unlock()
 	if known && q.status.watched {
@@ -66,7 +66,7 @@ func (q *queue) lag() (lag time.Duration, ok bool) {
 
 // through returns the time up to which the lake has all records of the queue; ok is false while some are known that it lacks. The caller holds the
 // queue's lock.
-func (q *queue) through() (through record.Micros, ok bool) {
+func (q *queueRunner) through() (through record.Micros, ok bool) {
 	a := q.current()
 	if a == nil || a.at.Redo != nil {
 		return 0, false

@@ -20,51 +20,51 @@ const (
 	requestDeadline = 120 * time.Second // of one request to the store: a former owner's may still be in flight for so long
 )
 
-// verdict is what follows an error: when to try again, and how.
-type verdict struct {
+// retryDecision is what follows an error: when to try again, and how.
+type retryDecision struct {
 	wait time.Duration
 	rest bool // the next attempt starts afresh, and earlier failures do not count; otherwise this one is repeated
 }
 
-// standstill is the sink's own reason why a queue cannot go on here: what people are shown, and when to look again.
-type standstill struct {
+// blockedError is the sink's own reason why a queue cannot go on here: what people are shown, and when to look again.
+type blockedError struct {
 	event any // queueMissing, heldElsewhere, failed: it sets the state
 	wait  time.Duration
 	err   error
 }
 
-func (e *standstill) Error() string { return e.err.Error() }
+func (e *blockedError) Error() string { return e.err.Error() }
 
-func (e *standstill) Unwrap() error { return e.err }
+func (e *blockedError) Unwrap() error { return e.err }
 
 // refuse is the standstill of a queue that must not be mirrored as it is: its names fit no store, or it would write over an earlier life.
-func refuse(err error) error { return &standstill{failed{err}, failedWait, err} }
+func refuse(err error) error { return &blockedError{failed{err}, failedWait, err} }
 
-// judge decides what follows a failed attempt. The next attempt always starts by reading the rows.
-func (q *queue) judge(ctx context.Context, err error) verdict {
+// handleError decides what follows a failed attempt. The next attempt always starts by reading the rows.
+func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision {
 	open, n := q.fault()
 	if ctx.Err() != nil {
-		return verdict{never, true}
+		return retryDecision{never, true}
 	}
 	if q.s.stopping() && !open {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		q.drained()
-		return verdict{never, true}
+		return retryDecision{never, true}
 	}
-	if e, ok := errors.AsType[*standstill](err); ok {
-		q.s.raise(q, e.event)
-		return verdict{e.wait, true}
+	if e, ok := errors.AsType[*blockedError](err); ok {
+		q.s.emit(q, e.event)
+		return retryDecision{e.wait, true}
 	}
 	if e, ok := errors.AsType[*stages.PanicError](err); ok {
 		err = fmt.Errorf("%w: a fault of queen, please report it with its stack, which is in the log; the queue is tried again in %v", err, failedWait)
-		q.s.raise(q, crashed{err, e.Stack})
-		return verdict{failedWait, true}
+		q.s.emit(q, crashed{err, e.Stack})
+		return retryDecision{failedWait, true}
 	}
 	if _, ok := errors.AsType[*encode.UnknownError](err); ok {
 		return q.abandon(ctx, err, failedWait)
 	}
-	if errors.Is(err, record.ErrDamaged) {
+	if errors.Is(err, record.ErrCorrupt) {
 		wait := q.faultWait()
 		return q.abandon(ctx, fmt.Errorf("%w: nothing of it was sent; the lease is given back to a node that can read it, and this one looks again in %v", err, wait), wait)
 	}
@@ -84,13 +84,13 @@ func (q *queue) judge(ctx context.Context, err error) verdict {
 	return q.again(err, q.s.backoff.Delay(n))
 }
 
-func (q *queue) judgeCommit(ctx context.Context, err error, ce *commit.Error, n int) verdict {
+func (q *queueRunner) judgeCommit(ctx context.Context, err error, ce *commit.Error, n int) retryDecision {
 	switch ce.Kind {
 	case commit.Fenced:
 		q.disown()
 		q.s.place.moved.Store(true)
-		q.s.raise(q, fenced{err, ce.Holder, ce.Twin})
-		return verdict{commit.WholeTTL(q.s.cfg.LeaseTTL), true}
+		q.s.emit(q, fenced{err, ce.Holder, ce.Twin})
+		return retryDecision{commit.WholeTTL(q.s.cfg.LeaseTTL), true}
 	case commit.Fatal:
 		return q.abandon(ctx, err, failedWait)
 	case commit.Data:
@@ -108,11 +108,11 @@ func (q *queue) judgeCommit(ctx context.Context, err error, ce *commit.Error, n 
 
 // fault counts a failure and makes the next attempt read the rows again. It reports whether a window was open, and how many failures there were
 // before.
-func (q *queue) fault() (open bool, before int) {
+func (q *queueRunner) fault() (open bool, before int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	open = q.adopted != nil && q.adopted.ledger.Open()
-	q.outdate()
+	q.invalidate()
 	before = q.failures
 	q.failures++
 	return open, before
@@ -130,26 +130,26 @@ func stepOf(err error) string {
 }
 
 // again repeats the attempt after a wait.
-func (q *queue) again(err error, wait time.Duration) verdict {
-	q.s.raise(q, waiting{stepOf(err), err})
-	return verdict{wait: wait}
+func (q *queueRunner) again(err error, wait time.Duration) retryDecision {
+	q.s.emit(q, waiting{stepOf(err), err})
+	return retryDecision{wait: wait}
 }
 
 // fail stops the queue for a while and keeps its lease.
-func (q *queue) fail(err error, wait time.Duration) verdict {
-	q.s.raise(q, failed{err})
-	return verdict{wait, true}
+func (q *queueRunner) fail(err error, wait time.Duration) retryDecision {
+	q.s.emit(q, failed{err})
+	return retryDecision{wait, true}
 }
 
 // abandon stops the queue for a while and releases its lease: another node may be able to do what this one cannot.
-func (q *queue) abandon(ctx context.Context, err error, wait time.Duration) verdict {
-	q.s.raise(q, failed{err})
-	q.s.tryRelease(ctx, []*queue{q})
-	return verdict{wait, true}
+func (q *queueRunner) abandon(ctx context.Context, err error, wait time.Duration) retryDecision {
+	q.s.emit(q, failed{err})
+	q.s.tryRelease(ctx, []*queueRunner{q})
+	return retryDecision{wait, true}
 }
 
 // faultWait is how long this node stays away from a queue whose data it cannot read: two TTLs, doubling up to an hour.
-func (q *queue) faultWait() time.Duration {
+func (q *queueRunner) faultWait() time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	wait := 2 * commit.WholeTTL(q.s.cfg.LeaseTTL)

@@ -181,13 +181,13 @@ func TestManyPartitionsInAWindow(t *testing.T) {
 		l := w.start(func(c *config.Sink) { spreading(c); c.TargetBytes = 64 << 20 })
 		var used, out int64
 		w.until(10*time.Minute, "window 1", func() bool {
-			used, out = max(used, w.shared.budget.Used()), max(out, w.shared.chunks.Out())
+			used, out = max(used, w.shared.budget.Used()), max(out, w.shared.chunks.InUse())
 			return l.k("orders") == 1
 		})
 		w.exactly("orders")
 		l.stop()
-		if used > 64<<20 || out > l.s.need.beside("per-partition") || w.shared.budget.Used() != 0 || w.shared.chunks.Out() != 0 {
-			t.Errorf("%d bytes charged, %d bytes of chunks; at the end %d and %d", used, out, w.shared.budget.Used(), w.shared.chunks.Out())
+		if used > 64<<20 || out > l.s.need.beside("per-partition") || w.shared.budget.Used() != 0 || w.shared.chunks.InUse() != 0 {
+			t.Errorf("%d bytes charged, %d bytes of chunks; at the end %d and %d", used, out, w.shared.budget.Used(), w.shared.chunks.InUse())
 		}
 		if n := len(w.s3.Keys()); n != partitions+1 {
 			t.Errorf("%d objects", n)

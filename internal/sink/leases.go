@@ -35,7 +35,7 @@ func (s *Sink) refreshOnce(ctx context.Context) {
 	defer cancel()
 	lost, err := commit.Refresh(try, s.o.KV, leases)
 	if err != nil && ctx.Err() == nil {
-		s.raise(nil, waiting{"refresh", err})
+		s.emit(nil, waiting{"refresh", err})
 	}
 	gone := map[*commit.Lease]bool{}
 	for _, l := range lost {
@@ -49,7 +49,7 @@ func (s *Sink) refreshOnce(ctx context.Context) {
 }
 
 // lostLease ends what runs for a queue whose lease is gone.
-func (q *queue) lostLease(cause error) {
+func (q *queueRunner) lostLease(cause error) {
 	q.s.place.moved.Store(true)
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -57,13 +57,13 @@ func (q *queue) lostLease(cause error) {
 		q.pass.cancel(cause)
 		return
 	}
-	q.outdate() // a live row without a pass looks again before it rests; any other is started. It then finds the lease lost
+	q.invalidate() // a live row without a pass looks again before it rests; any other is started. It then finds the lease lost
 	q.start()
 }
 
 // guardLease cancels a pass as soon as its lease has expired by this node's own clock, so that no request to the store is sent after that. The fence
 // protects the rows; this keeps a stalled node from sending at all. The returned function ends the guard.
-func (q *queue) guardLease(ctx context.Context, cancel context.CancelCauseFunc) func() {
+func (q *queueRunner) guardLease(ctx context.Context, cancel context.CancelCauseFunc) func() {
 	done := make(chan struct{})
 	stop := make(chan struct{})
 	go func() {
@@ -102,14 +102,14 @@ type timed struct{ sinkapi.KV }
 var _ sinkapi.KV = timed{}
 
 // Batch implements sinkapi.KV.
-func (k timed) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
+func (k timed) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	ctx, cancel := context.WithTimeout(ctx, kvBudget)
 	defer cancel()
 	return k.KV.Batch(ctx, ops)
 }
 
 // tryRelease releases leases as far as it can; the others expire.
-func (s *Sink) tryRelease(ctx context.Context, queues []*queue) {
+func (s *Sink) tryRelease(ctx context.Context, queues []*queueRunner) {
 	var leases []*commit.Lease
 	for _, q := range queues {
 		leases = append(leases, q.lease)
@@ -118,6 +118,6 @@ func (s *Sink) tryRelease(ctx context.Context, queues []*queue) {
 	left, err := commit.Release(ctx, s.o.KV, leases)
 	s.place.moved.Store(true)
 	if err != nil {
-		s.raise(nil, notReleased{left, err})
+		s.emit(nil, notReleased{left, err})
 	}
 }

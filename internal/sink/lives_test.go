@@ -200,7 +200,7 @@ func TestStartLine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.raise(nil, starting{})
+	s.emit(nil, starting{})
 	golden(t, "start.json", b.String())
 	if strings.Contains(b.String(), secret) || strings.Contains(b.String(), "arn:key") {
 		t.Error("the start line shows what it must not")

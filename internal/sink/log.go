@@ -72,14 +72,14 @@ func (g *logs) due(kind string, distance time.Duration) (left int, ok bool) {
 }
 
 // at adds the name of the queue to a line, if there is one.
-func at(e *zerolog.Event, q *queue) *zerolog.Event {
+func at(e *zerolog.Event, q *queueRunner) *zerolog.Event {
 	if q == nil {
 		return e
 	}
 	return e.Str(keyQueue, q.name)
 }
 
-func (g *logs) hear(q *queue, event any) {
+func (g *logs) hear(q *queueRunner, event any) {
 	switch e := event.(type) {
 	case starting:
 		g.start()
@@ -141,7 +141,7 @@ func stopping(leaving bool) string {
 }
 
 // hearPlacement is for queues that go to other nodes.
-func (g *logs) hearPlacement(q *queue, event any) {
+func (g *logs) hearPlacement(q *queueRunner, event any) {
 	switch e := event.(type) {
 	case excess:
 		at(g.l.Info(), q).Int("held", e.held).Int("share", e.share).Int("nodes", e.nodes).Int("queues", e.queues).
@@ -158,10 +158,10 @@ func (g *logs) hearPlacement(q *queue, event any) {
 }
 
 // hearWindow is for what happens to windows.
-func (g *logs) hearWindow(q *queue, event any) {
+func (g *logs) hearWindow(q *queueRunner, event any) {
 	switch e := event.(type) {
 	case windowCut:
-		if e.w.Why == stages.Pressure {
+		if e.w.Reason == stages.Pressure {
 			at(g.l.Info(), q).Uint64("k", e.w.K).Int64("buffered", e.w.Weight).Int64("appends", e.w.Appends).Int64("total", g.s.shared.budget.Used()).
 				Int64("limit", g.s.shared.budget.Limit()).Msg("memory budget reached: closing this queue's window early")
 		}
@@ -187,9 +187,9 @@ func (g *logs) hearWindow(q *queue, event any) {
 // mostLost is how many ranges of lost records a window may name in the log: retention may overtake a million partitions at once.
 const mostLost = 10
 
-func (g *logs) committed(q *queue, c commit.Committed) {
+func (g *logs) committed(q *queueRunner, c commit.Committed) {
 	p := c.Pointer
-	lag := g.s.o.Log.Safe().Sub(p.End)
+	lag := g.s.o.Log.SafeTime().Sub(p.End)
 	at(g.l.Info(), q).Uint64("k", p.K).Int64("records", p.Records).Int64("bytes", p.Bytes).Str("t_end", p.End.ISO()).
 		Float64("lag_seconds", seconds(lag)).Int64("lost", lostRecords(c.Lost)).Msg("window committed")
 	for i, r := range c.Lost {

@@ -110,7 +110,7 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 }
 
 // counters sends what this process has done for a queue. What has not happened yet has no sample.
-func (g *queueMetrics) counters(ch chan<- prometheus.Metric, queue string, done figures) {
+func (g *queueMetrics) counters(ch chan<- prometheus.Metric, queue string, done queueStats) {
 	count := func(d *prometheus.Desc, n int64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), append([]string{queue}, labels...)...)
 	}
@@ -159,7 +159,7 @@ func (g *nodeGauges) Collect(ch chan<- prometheus.Metric) {
 	}
 	ch <- prometheus.MustNewConstMetric(g.buffer, prometheus.GaugeValue, float64(buffered))
 	if watched {
-		lag := record.MicrosOf(g.s.o.Now()).Sub(g.s.o.Log.Safe())
+		lag := record.MicrosOf(g.s.o.Now()).Sub(g.s.o.Log.SafeTime())
 		ch <- prometheus.MustNewConstMetric(g.safe, prometheus.GaugeValue, seconds(lag))
 	}
 }

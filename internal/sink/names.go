@@ -7,13 +7,13 @@ import (
 	"sync"
 )
 
-// spellings finds queues whose names differ only in case.
-type spellings struct {
+// caseIndex finds queues whose names differ only in case.
+type caseIndex struct {
 	mu     sync.Mutex
 	folded map[string][]string // of the queues that have a row, by their name in lower case
 }
 
-func (n *spellings) add(name string) {
+func (n *caseIndex) add(name string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.folded == nil {
@@ -23,7 +23,7 @@ func (n *spellings) add(name string) {
 	n.folded[key] = append(n.folded[key], name)
 }
 
-func (n *spellings) remove(name string) {
+func (n *caseIndex) remove(name string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	key := strings.ToLower(name)
@@ -34,7 +34,7 @@ func (n *spellings) remove(name string) {
 }
 
 // like returns the queue whose name differs from this one only in case, the first in order; "" = there is none.
-func (n *spellings) like(name string) string {
+func (n *caseIndex) like(name string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	first := ""
@@ -68,7 +68,7 @@ func takenFor(name string) string {
 }
 
 // noteName warns once, when the queue is first adopted, if readers may misinterpret its name. The name itself is valid.
-func (q *queue) noteName() {
+func (q *queueRunner) noteName() {
 	q.mu.Lock()
 	noted := q.nameNoted
 	q.nameNoted = true
@@ -77,9 +77,9 @@ func (q *queue) noteName() {
 		return
 	}
 	if as := takenFor(q.name); as != "" {
-		q.s.raise(q, nameTaken{as})
+		q.s.emit(q, nameTaken{as})
 	}
 	if other := q.s.names.like(q.name); other != "" {
-		q.s.raise(q, nameLike{other})
+		q.s.emit(q, nameLike{other})
 	}
 }

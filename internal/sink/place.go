@@ -28,7 +28,7 @@ type place struct {
 	counted  int            // queues held, as counted into the process's load
 
 	mu   sync.Mutex
-	book *placement.Book
+	book *placement.Planner
 }
 
 func (s *Sink) newPlace() error {
@@ -61,8 +61,8 @@ func (s *Sink) unwant(queue string) {
 	s.place.book.Drop(queue)
 }
 
-// outrun notes that another node was faster to claim the queue.
-func (s *Sink) outrun(queue, holder string) {
+// claimLost notes that another node was faster to claim the queue.
+func (s *Sink) claimLost(queue, holder string) {
 	now := s.moment()
 	s.place.mu.Lock()
 	s.place.book.Lost(now, queue, holder)
@@ -86,7 +86,7 @@ func (s *Sink) beat(ctx context.Context) {
 		if err := s.beatOnce(ctx); err == nil {
 			n = 0
 		} else if ctx.Err() == nil {
-			s.raise(nil, waiting{"presence", err})
+			s.emit(nil, waiting{"presence", err})
 			wait = min(period, time.Second<<min(n, 12))
 			n++
 		}
@@ -103,13 +103,13 @@ func (s *Sink) beat(ctx context.Context) {
 func (s *Sink) beatOnce(ctx context.Context) error {
 	try, cancel := context.WithTimeout(ctx, max(time.Second, s.cfg.LeaseTTL/3))
 	defer cancel()
-	rows, err := s.place.presence.Beat(try)
+	rows, err := s.place.presence.Heartbeat(try)
 	if err != nil {
 		return err
 	}
 	nodes := make([]placement.Row, 0, len(rows))
 	for _, r := range rows {
-		nodes = append(nodes, placementRow(sinkapi.LiveRow{Row: r, Left: -1}))
+		nodes = append(nodes, placementRow(sinkapi.LiveEntry{Entry: r, TTL: -1}))
 	}
 	now := s.moment()
 	s.place.mu.Lock()
@@ -121,8 +121,8 @@ func (s *Sink) beatOnce(ctx context.Context) error {
 	return nil
 }
 
-func placementRow(r sinkapi.LiveRow) placement.Row {
-	return placement.Row{Node: commit.HolderOf(r.Row), Version: r.Version, Left: r.Left}
+func placementRow(r sinkapi.LiveEntry) placement.Row {
+	return placement.Row{Node: commit.HolderOf(r.Entry), Version: r.Version, Left: r.TTL}
 }
 
 // tryLeave deletes the presence row once all queues are given back; if it cannot, the row expires.
@@ -131,7 +131,7 @@ func (s *Sink) tryLeave(ctx context.Context) {
 		return
 	}
 	if err := s.place.presence.Leave(ctx); err != nil {
-		s.raise(nil, waiting{"presence", err})
+		s.emit(nil, waiting{"presence", err})
 	}
 }
 
@@ -144,7 +144,7 @@ func (s *Sink) watch(ctx context.Context) {
 		if err := s.look(ctx, now); err != nil {
 			soonest = watchPeriod // the rows stay due, so the book would ask for them again at once
 			if ctx.Err() == nil {
-				s.raise(nil, waiting{"placement", err})
+				s.emit(nil, waiting{"placement", err})
 			}
 		}
 		timer := time.NewTimer(max(soonest, s.decide(now)))
@@ -179,9 +179,9 @@ func (s *Sink) look(ctx context.Context, now placement.Moment) error {
 	}
 	keys := make([]string, len(due))
 	for i, queue := range due {
-		keys[i] = commit.NewKeys(s.cfg.Name, record.Esc(queue)).Lease()
+		keys[i] = commit.NewKeys(s.cfg.Name, record.EscapeName(queue)).Lease()
 	}
-	if rows, err = s.o.Applied.Rows(ctx, keys); err != nil {
+	if rows, err = s.o.Applied.Entries(ctx, keys); err != nil {
 		return fmt.Errorf("lease rows: %w", err)
 	}
 	found := make(map[string]placement.Row, len(rows))
@@ -191,7 +191,7 @@ func (s *Sink) look(ctx context.Context, now placement.Moment) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, queue := range due {
-		p.book.Saw(now, queue, found[keys[i]])
+		p.book.ObserveLease(now, queue, found[keys[i]])
 	}
 	return nil
 }
@@ -219,7 +219,7 @@ func (s *Sink) decide(now placement.Moment) time.Duration {
 		}
 	}
 	if q := s.row(gave); done && q != nil {
-		s.raise(q, settled{taker})
+		s.emit(q, settled{taker})
 	}
 	if q := s.row(leaving); q != nil && since >= s.cfg.ShutdownGrace {
 		q.cutOff()
@@ -251,7 +251,7 @@ func (s *Sink) size() placement.Size {
 }
 
 // row is the row of a queue, nil when there is none.
-func (s *Sink) row(name string) *queue {
+func (s *Sink) row(name string) *queueRunner {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.queues[name]

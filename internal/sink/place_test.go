@@ -176,11 +176,11 @@ func TestStopWhileGivingBack(t *testing.T) {
 
 // unreadable is an applied state that cannot be read, and counts the attempts.
 type unreadable struct {
-	sinkapi.Applied
+	sinkapi.LocalKV
 	asked atomic.Int64
 }
 
-func (u *unreadable) Prefix(context.Context, string) ([]sinkapi.LiveRow, error) {
+func (u *unreadable) Prefix(context.Context, string) ([]sinkapi.LiveEntry, error) {
 	u.asked.Add(1)
 	return nil, errors.New("the state cannot be read")
 }

@@ -15,7 +15,7 @@ import (
 	"queen/window"
 )
 
-// queue is one queue of a sink.
+// queueRunner is one queue of a sink.
 //
 // Most queues have nothing to do most of the time, so a queue is a row (this struct) and has no goroutine: discovery reads the headers of new appends
 // into the row's open window. When there is work (a lease to claim, a window that is due or has to be redone) the row gets a goroutine, which runs
@@ -35,7 +35,7 @@ import (
 // (lostLease), the list of queues (compare, forget), a drain, and status and metrics. Do not wait for a request or a goroutine while holding mu. The
 // locks of feeds, the cutter, the sink, the listeners and the broker's applied state may be taken under mu, never the other way round. So discovery
 // holds no lock when it calls wake.
-type queue struct {
+type queueRunner struct {
 	s      *Sink
 	name   string
 	lease  *commit.Lease
@@ -63,7 +63,7 @@ type queue struct {
 // adopted is what the rows said when this process last read them, and the open window that goes on from there. prepare makes it, and run uses it.
 // The fields at, entering and stale change, under the queue's lock.
 type adopted struct {
-	q      *queue
+	q      *queueRunner
 	info   sinkapi.QueueInfo
 	ledger *commit.Ledger
 	cutter *window.Cutter // the open window: filled by discovery, or by the pass that runs
@@ -87,7 +87,7 @@ func (p *pass) drain() { p.once.Do(func() { close(p.stop) }) }
 
 // run is one pass. It reads on from where the open window has been filled, up to the ceiling, and writes every window that is due. It returns nil
 // when all of these are committed.
-func (q *queue) run(ctx context.Context, a *adopted) error {
+func (q *queueRunner) run(ctx context.Context, a *adopted) error {
 	if err := q.checkFresh(ctx, a); err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (q *queue) run(ctx context.Context, a *adopted) error {
 	defer q.leave()
 	defer q.guardLease(ctx, cancel)()
 
-	slot := &slot{q: q}
+	slot := &reservation{q: q}
 	defer slot.Give()
 	options := q.commitOptions(a.ledger, slot)
 	headers := source.Headers{Log: q.s.o.Log, Queue: a.info.ID, From: a.cutter.From(), Guard: q.s.cfg.SafeGuard, Drain: p.stop}
@@ -105,7 +105,7 @@ func (q *queue) run(ctx context.Context, a *adopted) error {
 	defer up.Close(ctx)
 	finish := commit.NewFinish(options)
 
-	r := stages.NewRun(ctx)
+	r := stages.NewPipeline(ctx)
 	stages.Source(r, "headers", headers.Generate).
 		Via(stages.Via(r, "window", noting(a.cutter, a.reading), 1)).
 		Via(stages.Via(r, "begin", noting(commit.NewBegin(options), q.cut), 0)).
@@ -115,10 +115,10 @@ func (q *queue) run(ctx context.Context, a *adopted) error {
 	return r.Wait()
 }
 
-// live is what the queue's goroutine runs. It returns when there is nothing to do, or nothing before a timer ends, or when others in line go first.
-func (q *queue) live(ctx context.Context) {
-	for q.attend() {
-		if q.left() {
+// runLoop is what the queue's goroutine runs. It returns when there is nothing to do, or nothing before a timer ends, or when others in line go first.
+func (q *queueRunner) runLoop(ctx context.Context) {
+	for q.beginIteration() {
+		if q.handoffReady() {
 			q.handOver(ctx)
 			return
 		}
@@ -129,13 +129,13 @@ func (q *queue) live(ctx context.Context) {
 		if err == nil {
 			continue
 		}
-		v := q.hasten(q.judge(ctx, err))
+		v := q.capHandoffDelay(q.handleError(ctx, err))
 		if q.sleep(v) {
 			return
 		}
 		// The sink stops and a window is open: it is tried again until the grace is over.
 		if q.s.backoff.Wait(ctx, v.wait) != nil {
-			q.sleep(verdict{never, true})
+			q.sleep(retryDecision{never, true})
 			return
 		}
 	}
@@ -143,10 +143,10 @@ func (q *queue) live(ctx context.Context) {
 
 // attempt prepares the queue and runs a pass if one is due. ended says that the goroutine is not needed any more: the row rests, or is back in line.
 // A panic comes back as an error, so that it stops this queue and neither the others nor the broker.
-func (q *queue) attempt(ctx context.Context) (ended bool, err error) {
+func (q *queueRunner) attempt(ctx context.Context) (ended bool, err error) {
 	var a *adopted
 	var fresh, due bool
-	err = stages.Guard(func() (err error) {
+	err = stages.CatchPanic(func() (err error) {
 		if a, fresh, err = q.prepare(ctx); err == nil {
 			due, err = q.due(ctx, a)
 		}
@@ -156,28 +156,28 @@ func (q *queue) attempt(ctx context.Context) (ended bool, err error) {
 	case err != nil:
 		return false, err
 	case !due:
-		return q.rest(a), nil
-	case fresh && q.makeWay(): // queues in line may only have to be claimed, which is quick; writing this window is not
+		return q.markIdle(a), nil
+	case fresh && q.yieldWorker(): // queues in line may only have to be claimed, which is quick; writing this window is not
 		return true, nil
 	}
-	if err := stages.Guard(func() error { return q.run(ctx, a) }); err != nil {
+	if err := stages.CatchPanic(func() error { return q.run(ctx, a) }); err != nil {
 		return false, err
 	}
 	q.settle()
-	return q.makeWay(), nil
+	return q.yieldWorker(), nil
 }
 
 // due reports whether a pass has to run. When the sink stops or the queue leaves, only a window that has to be redone or was forced to close is worth
 // one.
-func (q *queue) due(ctx context.Context, a *adopted) (bool, error) {
-	if q.s.stopping() || q.leaves() {
+func (q *queueRunner) due(ctx context.Context, a *adopted) (bool, error) {
+	if q.s.stopping() || q.handingOff() {
 		return a.cutter.Wanted(), nil
 	}
 	return a.feed.Fill(ctx)
 }
 
 // enter notes that a pass begins. If reading has to end anyway, it does not start, and the pass only finishes what is open.
-func (q *queue) enter(a *adopted, cancel context.CancelCauseFunc) *pass {
+func (q *queueRunner) enter(a *adopted, cancel context.CancelCauseFunc) *pass {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.pass = &pass{cancel: cancel, stop: make(chan struct{})}
@@ -189,7 +189,7 @@ func (q *queue) enter(a *adopted, cancel context.CancelCauseFunc) *pass {
 }
 
 // leave notes that the pass has ended.
-func (q *queue) leave() {
+func (q *queueRunner) leave() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.status.leave()
@@ -197,36 +197,36 @@ func (q *queue) leave() {
 }
 
 // settle notes that a pass has committed all its windows.
-func (q *queue) settle() {
+func (q *queueRunner) settle() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.failures, q.faults = 0, 0
 }
 
 // read reads bodies of appends from the log.
-func (q *queue) read(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+func (q *queueRunner) read(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
 	err := q.s.o.Log.Bodies(ctx, list, appends, into)
 	if ctx.Err() == nil {
-		q.s.raise(q, bodiesRead{err})
+		q.s.emit(q, bodiesRead{err})
 	}
 	return err
 }
 
-func (q *queue) encoder() *encode.Stage {
+func (q *queueRunner) encoder() *encode.Stage {
 	return encode.New(q.s.shared.formats.Lookup, q.read, q.s.shared.pace.Readers(q.s.need.readers), &q.s.shared.chunks, q.s.cfg.Tenant)
 }
 
 // committing is the last step of the pipeline: it commits an uploaded window.
-func (q *queue) committing(finish *commit.Finish) func(context.Context, *stages.Uploaded) error {
+func (q *queueRunner) committing(finish *commit.CommitStage) func(context.Context, *stages.Uploaded) error {
 	return func(ctx context.Context, up *stages.Uploaded) error {
-		q.s.raise(q, entered{stateCommit})
+		q.s.emit(q, entered{stateCommit})
 		return finish.Do(ctx, up)
 	}
 }
 
 // committed is called when a window is committed. It resets the count of failures. The end of a pass alone would not do: the pass of a busy queue may
 // never end.
-func (q *queue) committed(c commit.Committed) {
+func (q *queueRunner) committed(c commit.Committed) {
 	q.mu.Lock()
 	q.adopted.moveTo(commit.Position{K: c.Pointer.K, At: c.Pointer.End, Manifest: c.Pointer.Manifest})
 	q.failures, q.faults = 0, 0
@@ -235,34 +235,34 @@ func (q *queue) committed(c commit.Committed) {
 		q.adopted.cutter.Pause(true)
 	}
 	q.mu.Unlock()
-	q.s.raise(q, windowCommitted{c})
+	q.s.emit(q, windowCommitted{c})
 }
 
-func (q *queue) commitOptions(ledger *commit.Ledger, slot *slot) commit.Options {
+func (q *queueRunner) commitOptions(ledger *commit.Ledger, slot *reservation) commit.Options {
 	return commit.Options{Ledger: ledger, Turns: commit.NewTurns(), Pins: q.s.pins, Latency: requestDeadline, Finisher: finisher{q},
 		Sort: window.Sort, Known: q.s.known, Crash: q.s.crash, Slot: slot, Check: q.checkBegin, After: q.checkpointing(slot)}
 }
 
 // finisher looks in the bucket for windows that an earlier life has uploaded completely.
-type finisher struct{ q *queue }
+type finisher struct{ q *queueRunner }
 
-var _ commit.Finisher = finisher{}
+var _ commit.UploadFinder = finisher{}
 
 func (f finisher) Finished(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
 	s := f.q.s
 	if in := job.Intent; (in.Bucket != s.pins.Bucket || in.Endpoint != s.pins.Endpoint) && f.q.tellBucket(in.K) {
-		s.raise(f.q, bucketChanged{in})
+		s.emit(f.q, bucketChanged{in})
 	}
 	up, ok, err := f.q.client().Finished(ctx, upload.Identity{Sink: s.cfg.Name, Tenant: s.cfg.Tenant, Queue: f.q.name}, job.Intent)
 	if ok {
-		s.raise(f.q, foundFinished{job.Intent.K})
+		s.emit(f.q, foundFinished{job.Intent.K})
 	}
 	return up, ok, err
 }
 
 // tellBucket reports whether the log still has to say that the bucket has changed since window k was begun. That is so once, however often the window
 // is redone.
-func (q *queue) tellBucket(k uint64) bool {
+func (q *queueRunner) tellBucket(k uint64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	told := q.bucketTold

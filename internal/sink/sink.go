@@ -40,7 +40,7 @@ type Options struct {
 	KV     sinkapi.KV
 	Queues sinkapi.Queues
 	// Applied shows the KV rows that this node has applied, so that it costs nothing to watch what other nodes hold.
-	Applied sinkapi.Applied
+	Applied sinkapi.LocalKV
 	Now     stages.Now
 	Key     string                                                            // fingerprint of the encryption key that Log opens payloads with; "" = it has none
 	Logger  zerolog.Logger                                                    // with its component set
@@ -49,7 +49,7 @@ type Options struct {
 	Abort   func()                                                            // ends the process at QUEEN_S3_CRASH_AT; nil = nothing
 	Shared  *Shared                                                           // with the other sinks of the process; nil = there are none
 
-	former *former // from the sink that this one replaces; nil = it is the first
+	former *carryOver // from the sink that this one replaces; nil = it is the first
 }
 
 // Sink mirrors the queues of one tenant into one bucket.
@@ -57,10 +57,10 @@ type Sink struct {
 	o         Options
 	cfg       *config.Sink
 	client    *upload.Client
-	pins      commit.Pins
+	pins      commit.OutputSpec
 	discovery *source.Discovery
 	shared    *Shared
-	need      need
+	need      memoryPlan
 	claims    semaphore
 	store     *commit.Store
 	backoff   commit.Backoff
@@ -68,17 +68,17 @@ type Sink struct {
 	logs      *logs
 	bucket    bucketStatus
 	place     place
-	names     spellings
+	names     caseIndex
 
 	mu      sync.Mutex
-	queues  map[string]*queue
-	sorted  []*queue // queues by name; nil = has to be sorted again
+	queues  map[string]*queueRunner
+	sorted  []*queueRunner // queues by name; nil = has to be sorted again
 	phase   string
-	unit    unit
+	unit    restartStats
 	started time.Time
 	since   birth           // of the first sink of this process
 	work    context.Context // of the queues' goroutines; nil before Run
-	crew    crew
+	crew    workerPool
 	abort   context.CancelCauseFunc // ends everything
 	cut     context.CancelCauseFunc // ends work
 	running sync.WaitGroup
@@ -90,7 +90,7 @@ type Sink struct {
 	ended    chan struct{}
 	fall     sync.Once
 	fell     chan struct{} // closed when a fault in its own code ends the sink
-	fault    *fallen       // that fault; set before fell is closed
+	fault    *crashError   // that fault; set before fell is closed
 	stuck    chan struct{} // closed when a failed sink takes too long to end: nobody waits for it any more
 }
 
@@ -113,7 +113,7 @@ func New(o Options) (*Sink, error) {
 	if _, err := io.ReadFull(o.Rand, seed[:]); err != nil {
 		return nil, fmt.Errorf("sink: seed of the jitter: %w", err)
 	}
-	s := &Sink{o: o, cfg: o.Config, phase: phaseStarting, queues: map[string]*queue{}, claims: newSemaphore(claimsAtOnce),
+	s := &Sink{o: o, cfg: o.Config, phase: phaseStarting, queues: map[string]*queueRunner{}, claims: newSemaphore(claimsAtOnce),
 		nudged: make(chan struct{}, 1), draining: make(chan struct{}), ended: make(chan struct{}), fell: make(chan struct{}), stuck: make(chan struct{}),
 		jitters: mathrand.New(mathrand.NewPCG(binary.LittleEndian.Uint64(seed[:8]), binary.LittleEndian.Uint64(seed[8:])))}
 	s.backoff = commit.Backoff{First: time.Second, Max: time.Minute, Jitter: s.random, Hurry: s.draining}
@@ -128,7 +128,7 @@ func New(o Options) (*Sink, error) {
 	}
 	s.need = needOf(s.shared.budget.Limit(), s.cfg.MultipartThreshold, s.cfg.FetchConcurrency, s.shared.formats.Memory())
 	if o.former == nil {
-		o.former = &former{counters: newCounters()}
+		o.former = &carryOver{counters: newCounters()}
 		s.o.former = o.former
 	}
 	s.unit = o.former.unit
@@ -138,7 +138,7 @@ func New(o Options) (*Sink, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sink: %w", err)
 	}
-	s.pins = commit.Pins{Format: format.Name(), Compression: format.Compression(), Level: format.Level(), Layout: s.cfg.Layout,
+	s.pins = commit.OutputSpec{Format: format.Name(), Compression: format.Compression(), Level: format.Level(), Layout: s.cfg.Layout,
 		Align: s.cfg.Align, Prefix: s.cfg.Prefix, Bucket: s.cfg.Bucket, Endpoint: s.cfg.Endpoint, Writer: format.Writer(), Encoder: format.Encoder()}
 	if s.client, err = upload.New(s.clientOptions()); err != nil {
 		return nil, fmt.Errorf("sink: %w", err)
@@ -158,7 +158,7 @@ func New(o Options) (*Sink, error) {
 func (s *Sink) clientOptions() upload.ClientOptions {
 	return upload.ClientOptions{Endpoint: s.cfg.Endpoint, Region: s.cfg.Region, Bucket: s.cfg.Bucket, AccessKey: s.cfg.AccessKey,
 		SecretKey: s.cfg.SecretKey, SessionToken: s.cfg.SessionToken, Ambient: s.cfg.Ambient, PathStyle: s.cfg.PathStyle, SSE: s.cfg.SSE, KMSKeyID: s.cfg.SSEKMSKeyID,
-		Dial: s.o.Dial, Random: s.random, Wanted: s.wanted, AbortTimeout: s.cleanup, Observe: func(op upload.Op, code int) { s.raise(nil, requested{op, code}) }}
+		Dial: s.o.Dial, Random: s.random, Wanted: s.wanted, AbortTimeout: s.cleanup, Observe: func(op upload.Op, code int) { s.emit(nil, requested{op, code}) }}
 }
 
 func (s *Sink) uploadOptions(client *upload.Client) upload.StageOptions {
@@ -216,16 +216,16 @@ func (s *Sink) Run(ctx context.Context) error {
 	defer close(s.ended)
 	defer s.client.Close()
 	s.mu.Lock()
-	s.work, s.abort, s.cut, s.started, s.since = work, abort, cut, s.o.Now(), cmp.Or(s.o.former.since, birth{s.o.Now(), s.o.Log.Safe()})
+	s.work, s.abort, s.cut, s.started, s.since = work, abort, cut, s.o.Now(), cmp.Or(s.o.former.since, birth{s.o.Now(), s.o.Log.SafeTime()})
 	s.mu.Unlock()
-	s.raise(nil, starting{})
+	s.emit(nil, starting{})
 	defer s.setPhase(phaseStopped)
 
 	serving, stop := s.untilDrain(ctx)
 	defer stop()
 	var end stopped
 	reached := false
-	s.guarded("probe", func() { reached = s.reach(serving) })
+	s.guarded("probe", func() { reached = s.waitForBucket(serving) })
 	if reached {
 		s.setPhase(phaseRunning)
 		end = s.serve(ctx, serving)
@@ -233,7 +233,7 @@ func (s *Sink) Run(ctx context.Context) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	s.raise(nil, end)
+	s.emit(nil, end)
 	return nil
 }
 
@@ -293,17 +293,17 @@ func (s *Sink) random() float64 {
 }
 
 // all returns the rows sorted by name.
-func (s *Sink) all() []*queue {
+func (s *Sink) all() []*queueRunner {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sorted == nil {
-		s.sorted = slices.SortedFunc(maps.Values(s.queues), func(a, b *queue) int { return cmp.Compare(a.name, b.name) })
+		s.sorted = slices.SortedFunc(maps.Values(s.queues), func(a, b *queueRunner) int { return cmp.Compare(a.name, b.name) })
 	}
 	return slices.Clone(s.sorted)
 }
 
 // add makes the row of a queue that has none; it is nil for one that has.
-func (s *Sink) add(name string) (*queue, error) {
+func (s *Sink) add(name string) (*queueRunner, error) {
 	s.mu.Lock()
 	_, known := s.queues[name]
 	s.mu.Unlock()
@@ -321,7 +321,7 @@ func (s *Sink) add(name string) (*queue, error) {
 	return q, nil
 }
 
-func (s *Sink) remove(q *queue) {
+func (s *Sink) remove(q *queueRunner) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.queues, q.name)
@@ -333,13 +333,13 @@ func (s *Sink) remove(q *queue) {
 // looked is called after each look of discovery.
 func (s *Sink) looked(err error) {
 	if err != nil {
-		s.raise(nil, waiting{"discovery", err})
+		s.emit(nil, waiting{"discovery", err})
 		for _, q := range s.all() {
-			s.raise(q, lookFailed{err})
+			s.emit(q, lookFailed{err})
 		}
 		return
 	}
-	s.raise(nil, seen{})
+	s.emit(nil, seen{})
 }
 
 // Registry returns the metrics of this sink: all families of contract S12 in its order, including those without samples.

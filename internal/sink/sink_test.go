@@ -97,11 +97,11 @@ type awayLog struct {
 	kv *committest.KV
 }
 
-func (a awayLog) Safe() record.Micros {
+func (a awayLog) SafeTime() record.Micros {
 	if a.kv.Get("s3:default:orders:lease").Version == 0 {
 		return 1
 	}
-	return a.Log.Safe()
+	return a.Log.SafeTime()
 }
 
 // A node that starts its sink before it has caught up with the log leaves out a backlog all the same.

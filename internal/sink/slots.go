@@ -20,10 +20,10 @@ import (
 type Shared struct {
 	budget   *stages.Budget
 	encoders permits
-	chunks   stages.Chunks   // of all objects being written
-	formats  encode.Registry // with the encoders of all objects
-	load     atomic.Int64    // queues that the sinks hold
-	pace     *codec.Pace     // nil: nobody counts pushes
+	chunks   stages.ChunkPool  // of all objects being written
+	formats  encode.Registry   // with the encoders of all objects
+	load     atomic.Int64      // queues that the sinks hold
+	pace     *codec.CPULimiter // nil: nobody counts pushes
 }
 
 // SharedOptions are what a process gives its sinks.
@@ -38,7 +38,7 @@ type SharedOptions struct {
 
 // NewShared returns the share of a process.
 func NewShared(o SharedOptions) *Shared {
-	var pace *codec.Pace
+	var pace *codec.CPULimiter
 	if o.Pushes != nil {
 		pace = codec.NewPace(o.Pushes, o.Processors)
 	}
@@ -48,8 +48,8 @@ func NewShared(o SharedOptions) *Shared {
 // chunksBetween is how many chunks are between encoder and upload: the one being filled, and the one after it.
 const chunksBetween = 2
 
-// need is the memory that a window takes while it is written. While it fills, it is only a few counters.
-type need struct {
+// memoryPlan is the memory that a window takes while it is written. While it fills, it is only a few counters.
+type memoryPlan struct {
 	part      int64 // bytes of a part of an upload
 	threshold int64 // bytes up to which an object goes in one request
 	slot      int64 // bytes besides the list: encoder, records read ahead, parts
@@ -63,8 +63,8 @@ const promisedBytes = 40
 
 // needOf divides a memory limit. A part of an upload is a twelfth of it, which leaves room for lists at 64 MiB, and at most an eighth is read ahead.
 // With less than some 52 MiB (58 in a layout of many objects) a window needs more than there is; then one is still written at a time.
-func needOf(memory, threshold int64, readers int, encoder int64) need {
-	n := need{memory: memory, part: min(max(memory/12, upload.MinPart), upload.MaxPart) &^ (stages.ChunkBytes - 1)}
+func needOf(memory, threshold int64, readers int, encoder int64) memoryPlan {
+	n := memoryPlan{memory: memory, part: min(max(memory/12, upload.MinPart), upload.MaxPart) &^ (stages.ChunkBytes - 1)}
 	n.threshold = min(threshold, 3*n.part)
 	n.readers = int(max(1, min(int64(readers), memory/8/rows.BufferBytes-1)))
 	n.slot = upload.Memory(n.part, n.threshold) + chunksBetween*stages.ChunkBytes + encoder + rows.Memory(n.readers)
@@ -73,7 +73,7 @@ func needOf(memory, threshold int64, readers int, encoder int64) need {
 
 // beside is what writing a window takes besides its list. In the merged layout the manifest is made when the object has been sent; in any other both
 // are in memory at the same time.
-func (n need) beside(layout string) int64 {
+func (n memoryPlan) beside(layout string) int64 {
 	if layout == "merged" {
 		return n.slot
 	}
@@ -82,40 +82,40 @@ func (n need) beside(layout string) int64 {
 
 // appends returns how many appends a window may hold when its queue has this many partitions. Its list takes at most half of the memory, and at most
 // what the rest of the writing leaves free, but never less than what is promised (promisedBytes).
-func (n need) appends(partitions int64, layout string) int64 {
+func (n memoryPlan) appends(partitions int64, layout string) int64 {
 	room := max(min(n.memory/2, n.memory-n.beside(layout)), n.memory/2/promisedBytes*record.AppendBytes)
-	most := (room - partitions*record.PartBytes) / record.AppendBytes
+	most := (room - partitions*record.PartitionBytes) / record.AppendBytes
 	if most < partitions { // each append may have a partition of its own
-		most = room / (record.AppendBytes + record.PartBytes)
+		most = room / (record.AppendBytes + record.PartitionBytes)
 	}
 	return max(1024, most)
 }
 
 // window is what writing a window takes.
-func (n need) window(appends, partitions int64, layout string) int64 {
-	return n.beside(layout) + appends*record.AppendBytes + min(appends, partitions)*record.PartBytes
+func (n memoryPlan) window(appends, partitions int64, layout string) int64 {
+	return n.beside(layout) + appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
 }
 
-// slot is one pass's hold on memory; it implements commit.Slot. Each window takes all that it needs in one request, from before its intent until its
+// reservation is one pass's hold on memory; it implements commit.Slot. Each window takes all that it needs in one request, from before its intent until its
 // pointer has moved, and asks for no more meanwhile, so no two windows can wait for each other. A pass that fails gives its memory back before it
 // waits. While somebody waits for memory, a request that runs into a time limit ends its pass (upload.ClientOptions.Wanted); and no window takes
 // memory while its bucket does not answer at all (bucketStatus.answering).
-type slot struct {
-	q *queue
+type reservation struct {
+	q *queueRunner
 
 	mu     sync.Mutex
 	held   int64 // bytes
 	wanted int64 // bytes that the last window asked for
 }
 
-var _ commit.Slot = (*slot)(nil)
+var _ commit.Slot = (*reservation)(nil)
 
 // Take waits for the memory of a window. Status shows that the queue waits: its window is cut but not begun.
-func (s *slot) Take(ctx context.Context, w stages.Window) error {
+func (s *reservation) Take(ctx context.Context, w stages.Window) error {
 	sink := s.q.s
-	sink.raise(s.q, entered{stateIntent})
+	sink.emit(s.q, entered{stateIntent})
 	appends := w.Appends
-	if w.Why == stages.Redo { // cut by an earlier life, maybe with other settings
+	if w.Reason == stages.Redo { // cut by an earlier life, maybe with other settings
 		var err error
 		if appends, err = s.count(ctx, w); err != nil {
 			return err
@@ -126,7 +126,7 @@ func (s *slot) Take(ctx context.Context, w stages.Window) error {
 	}
 	s.q.mu.Lock()
 	partitions, layout := s.q.partitions, sink.pins.Layout
-	if in := s.q.adopted.at.Redo; w.Why == stages.Redo && in != nil {
+	if in := s.q.adopted.at.Redo; w.Reason == stages.Redo && in != nil {
 		layout = in.Layout
 	}
 	s.q.mu.Unlock()
@@ -144,11 +144,11 @@ func (s *slot) Take(ctx context.Context, w stages.Window) error {
 }
 
 // retake waits for the memory of the last window again. The slot must hold none when it is called.
-func (s *slot) retake(ctx context.Context) error {
+func (s *reservation) retake(ctx context.Context) error {
 	s.mu.Lock()
 	wanted := s.wanted
 	s.mu.Unlock()
-	charged, err := s.q.s.shared.budget.Take(ctx, s.q.s, wanted)
+	charged, err := s.q.s.shared.budget.Acquire(ctx, s.q.s, wanted)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (s *slot) retake(ctx context.Context) error {
 }
 
 // count counts the appends of a window.
-func (s *slot) count(ctx context.Context, w stages.Window) (n int64, err error) {
+func (s *reservation) count(ctx context.Context, w stages.Window) (n int64, err error) {
 	s.q.mu.Lock()
 	id := s.q.adopted.info.ID
 	s.q.mu.Unlock()
@@ -173,10 +173,10 @@ func (s *slot) count(ctx context.Context, w stages.Window) (n int64, err error) 
 }
 
 // Give gives the memory back if it is held.
-func (s *slot) Give() {
+func (s *reservation) Give() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.q.s.shared.budget.Give(s.held)
+	s.q.s.shared.budget.Release(s.held)
 	s.held = 0
 }
 
@@ -209,7 +209,7 @@ func (e encoding) Do(ctx context.Context, job *stages.Job, emit func(stages.Chun
 	return e.Stage.Do(ctx, job, func(c stages.Chunk) error {
 		e.free.give()
 		held = false
-		if err := emit(c); err != nil || c.End {
+		if err := emit(c); err != nil || c.EndOfJob {
 			return err
 		}
 		if err := e.free.take(ctx); err != nil {

@@ -147,7 +147,7 @@ func (c chunky) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk)
 		if c.err != nil && i == 1 {
 			return c.err
 		}
-		if err := emit(stages.Chunk{Job: job, End: i == c.n-1}); err != nil {
+		if err := emit(stages.Chunk{Job: job, EndOfJob: i == c.n-1}); err != nil {
 			return err
 		}
 	}

@@ -148,7 +148,7 @@ func kvPictures() []picture {
 			prepare: func(w *world) { w.mem.push(longName, "p", 1) }},
 		{name: "data that cannot be read", state: "failed", ok: true, says: "segment 3", prepare: func(w *world) {
 			w.mem.push("orders", "p", 5)
-			w.mem.broken = fmt.Errorf("segment 3: %w", record.ErrDamaged)
+			w.mem.broken = fmt.Errorf("segment 3: %w", record.ErrCorrupt)
 		}},
 		{name: "a fault of the program", state: "crashed", ok: true, says: "in the log", prepare: func(w *world) { w.mem.push("orders", "p", 5); w.mem.panics = true }},
 		{name: "a fault of the program, for long", state: "crashed", says: "in the log", prepare: func(w *world) { w.mem.push("orders", "p", 5); w.mem.panics = true },

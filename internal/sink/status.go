@@ -43,7 +43,7 @@ type status struct {
 	k       uint64
 	end     record.Micros // tEnd of the last window; Beginning when there is none
 	through record.Micros // complete up to here: it never goes back. Beginning when nothing is known
-	done    *figures      // by this process; nil while it is nothing
+	done    *queueStats   // by this process; nil while it is nothing
 	point   point
 	fault   *fault // the last one
 }
@@ -70,8 +70,8 @@ func (p *point) hear(event any) {
 	}
 }
 
-// figures are what a process has done for a queue.
-type figures struct {
+// queueStats are what a process has done for a queue.
+type queueStats struct {
 	windows, records, lost int64
 	bytes                  []formatBytes // of objects, in the order in which the formats came up: nearly always one
 	fetched, unfetched     int64         // calls for bodies, and those that failed
@@ -84,7 +84,7 @@ type formatBytes struct {
 }
 
 // window counts a window.
-func (f *figures) window(c commit.Committed) {
+func (f *queueStats) window(c commit.Committed) {
 	f.windows++
 	f.records += c.Pointer.Records
 	f.lost += lostRecords(c.Lost)
@@ -96,7 +96,7 @@ func (f *figures) window(c commit.Committed) {
 }
 
 // allBytes is the sum over all formats.
-func (f *figures) allBytes() (n int64) {
+func (f *queueStats) allBytes() (n int64) {
 	for _, b := range f.bytes {
 		n += b.n
 	}
@@ -192,15 +192,15 @@ func (t *status) fail(err error, now time.Time) { t.fault = &fault{err.Error(), 
 func (t *status) forget() { t.watched, t.through, t.redo = false, record.Beginning, false }
 
 // doing returns the figures to add to. The caller holds the lock.
-func (t *status) doing() *figures {
+func (t *status) doing() *queueStats {
 	if t.done == nil {
-		t.done = &figures{}
+		t.done = &queueStats{}
 	}
 	return t.done
 }
 
 // figures returns what was done for the queue, and whether it runs here, which gives it gauges.
-func (t *status) figures() (done figures, runs bool) {
+func (t *status) figures() (done queueStats, runs bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.done != nil {
@@ -300,7 +300,7 @@ func (s *Sink) report() map[string]any {
 }
 
 // report is the queue's row.
-func (q *queue) report() (row map[string]any, owned bool) {
+func (q *queueRunner) report() (row map[string]any, owned bool) {
 	owned = q.lease.Check() == nil // a node that is cut off is told nothing, but its lease expires all the same
 	q.mu.Lock()
 	lag, lagKnown := q.lag()
@@ -310,7 +310,7 @@ func (q *queue) report() (row map[string]any, owned bool) {
 	done, _ := t.figures()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	safe := q.s.o.Log.Safe() // read under the lock, so that completeThrough is never above it
+	safe := q.s.o.Log.SafeTime() // read under the lock, so that completeThrough is never above it
 	state := t.state
 	if !owned && slices.Contains([]string{stateRestoring, stateFilling, stateIntent, stateUpload, stateCommit}, state) {
 		state = stateClaiming // it claims the queue as soon as the log answers
@@ -336,7 +336,7 @@ func (q *queue) report() (row map[string]any, owned bool) {
 func seconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1e6 }
 
 // buffered is the weight of the open window in bytes. The caller holds the lock.
-func (q *queue) buffered() int64 {
+func (q *queueRunner) buffered() int64 {
 	a := q.current()
 	if a == nil {
 		return 0

@@ -26,38 +26,38 @@ const (
 	fallLimit    = 30 * time.Second
 )
 
-// fallen is the error of a sink that a fault in its own code has ended.
-type fallen struct {
+// crashError is the error of a sink that a fault in its own code has ended.
+type crashError struct {
 	part string
 	err  error // a *stages.PanicError
 }
 
-func (f *fallen) Error() string { return f.part + ": " + f.err.Error() }
-func (f *fallen) Unwrap() error { return f.err }
+func (f *crashError) Error() string { return f.part + ": " + f.err.Error() }
+func (f *crashError) Unwrap() error { return f.err }
 
 // guarded runs a part of the sink that serves all queues. A panic in it ends the sink.
 func (s *Sink) guarded(part string, fn func()) {
-	err := stages.Guard(func() error { fn(); return nil })
+	err := stages.CatchPanic(func() error { fn(); return nil })
 	if err == nil {
 		return
 	}
-	fault := &fallen{part, err}
+	fault := &crashError{part, err}
 	s.fall.Do(func() { s.fault = fault; close(s.fell) })
 	s.abort(fault) // the first one is the reason
 }
 
-// unit is what status says about restarts of the sink.
-type unit struct {
+// restartStats is what status says about restarts of the sink.
+type restartStats struct {
 	restarts int
 	lastExit string
 	backoff  time.Duration // the present wait before a restart; 0 = there is none
 }
 
-// former is what a sink takes over from the one before it in its process: what was counted, and the last errors.
-type former struct {
+// carryOver is what a sink takes over from the one before it in its process: what was counted, and the last errors.
+type carryOver struct {
 	counters *counters
-	unit     unit
-	done     map[string]*figures
+	unit     restartStats
+	done     map[string]*queueStats
 	faults   map[string]*fault
 	since    birth
 }
@@ -69,8 +69,8 @@ type birth struct {
 }
 
 // leaveBehind makes what the next sink takes over. Nothing of this sink may run any more.
-func (s *Sink) leaveBehind() *former {
-	f := &former{counters: s.metrics.counters, done: map[string]*figures{}, faults: map[string]*fault{}}
+func (s *Sink) leaveBehind() *carryOver {
+	f := &carryOver{counters: s.metrics.counters, done: map[string]*queueStats{}, faults: map[string]*fault{}}
 	s.mu.Lock()
 	f.unit, f.since = s.unit, s.since
 	s.mu.Unlock()
@@ -116,7 +116,7 @@ func (v *Supervisor) Run(ctx context.Context) error {
 	for {
 		s := v.current()
 		err := s.runGuarded(ctx)
-		fault, ok := err.(*fallen) // not errors.As: a wrapped one comes from a sink that has not ended
+		fault, ok := err.(*crashError) // not errors.As: a wrapped one comes from a sink that has not ended
 		if !ok {
 			return err
 		}
@@ -153,11 +153,11 @@ func (s *Sink) runGuarded(ctx context.Context) error {
 }
 
 // another waits and returns the sink that replaces a failed one, or nil when a drain or the end of ctx comes first.
-func (v *Supervisor) another(ctx context.Context, s *Sink, fault *fallen, wait time.Duration) (*Sink, error) {
+func (v *Supervisor) another(ctx context.Context, s *Sink, fault *crashError, wait time.Duration) (*Sink, error) {
 	s.mu.Lock()
 	s.phase, s.unit.lastExit, s.unit.backoff = phaseBackoff, fault.Error(), wait
 	s.mu.Unlock()
-	s.raise(nil, fell{fault, wait})
+	s.emit(nil, fell{fault, wait})
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	select {

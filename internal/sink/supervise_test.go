@@ -203,7 +203,7 @@ func TestFallenSinkWaitsLonger(t *testing.T) {
 // A panic in any part that serves all queues ends only the sink, and status names the part.
 func TestEachPartIsGuarded(t *testing.T) {
 	for part, place := range map[string]string{"discovery": "moved", "list": "list", "placement": "applied", "bucket": "the bucket cannot be reached", "refresh": leaseKey,
-		"presence": commit.PresencePrefix("default") + record.Esc("node-1@h")} {
+		"presence": commit.PresencePrefix("default") + record.EscapeName("node-1@h")} {
 		t.Run(part, func(t *testing.T) {
 			inWorld(t, func(w *world) {
 				w.mem.push("orders", "p", 5)

@@ -26,7 +26,7 @@ func TestCompleteThroughBesideDiscovery(t *testing.T) {
 	q := s.all()[0]
 	q.status.watched = true
 	for i := range 5000 {
-		at := w.mem.Safe().Add(-cfg.SafeGuard)
+		at := w.mem.SafeTime().Add(-cfg.SafeGuard)
 		a := &adopted{q: q, info: info}
 		a.at.At = at
 		if a.cutter, err = window.New(s.rules(1), at, 1, nil); err != nil {
@@ -86,8 +86,8 @@ type lateLog struct {
 	up atomic.Pointer[func()]
 }
 
-func (h *lateLog) Safe() record.Micros {
-	safe := h.Log.Safe()
+func (h *lateLog) SafeTime() record.Micros {
+	safe := h.Log.SafeTime()
 	if up := h.up.Swap(nil); up != nil {
 		(*up)()
 	}

@@ -40,7 +40,7 @@ func (p Pointer) Encode() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return MarshalRow(pointerRow{K: p.K, TEnd: tEnd, Manifest: p.Manifest, Records: p.Records, Bytes: p.Bytes, CommittedAtMs: p.CommittedAtMs})
+	return MarshalEntry(pointerRow{K: p.K, TEnd: tEnd, Manifest: p.Manifest, Records: p.Records, Bytes: p.Bytes, CommittedAtMs: p.CommittedAtMs})
 }
 
 // ParsePointer reads a committed row. tEnd is what ISO writes, or an integer of microseconds as an earlier product wrote it. Unknown members are
@@ -158,8 +158,8 @@ func ParseStart(value []byte) (record.Micros, error) {
 	return 0, errors.New("neither earliest nor latest with a stamp")
 }
 
-// MarshalRow is compact JSON without the escapes that are meant for HTML pages.
-func MarshalRow(v any) ([]byte, error) {
+// MarshalEntry is compact JSON without the escapes that are meant for HTML pages.
+func MarshalEntry(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)

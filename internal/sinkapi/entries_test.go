@@ -97,7 +97,7 @@ func TestRowsRoundTrip(t *testing.T) {
 	}
 	in := sinkapi.Intent{K: 9, Start: 5, End: 7, From: &from, At: "at", Format: "f", Compression: "c", Level: 3, Layout: "l", Align: "a",
 		Prefix: "p", Bucket: "b", Endpoint: "e", Writer: "w", Encoder: "n", NotBefore: 8}
-	if text, err = sinkapi.MarshalRow(in); err != nil {
+	if text, err = sinkapi.MarshalEntry(in); err != nil {
 		t.Fatal(err)
 	}
 	got, err := sinkapi.ParseIntent(text)
@@ -108,7 +108,7 @@ func TestRowsRoundTrip(t *testing.T) {
 		t.Errorf("%+v, want %+v", got, in)
 	}
 	for _, at := range []record.Micros{record.Beginning, 0, 17} {
-		if text, err = sinkapi.MarshalRow(sinkapi.StartAt(at, 7)); err != nil {
+		if text, err = sinkapi.MarshalEntry(sinkapi.StartAt(at, 7)); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := sinkapi.ParseStart(text); err != nil || got != at {
@@ -139,7 +139,7 @@ func FuzzRows(f *testing.F) {
 			}
 		}
 		if at, err := sinkapi.ParseStart(text); err == nil {
-			row, err := sinkapi.MarshalRow(sinkapi.StartAt(at, 7))
+			row, err := sinkapi.MarshalEntry(sinkapi.StartAt(at, 7))
 			if err != nil {
 				t.Fatal(err)
 			}

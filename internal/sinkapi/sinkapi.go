@@ -14,7 +14,7 @@ import (
 // (contract B1). Its JSON form is the row itself (docs/formats.md section 8).
 type Intent struct {
 	K           uint64         `json:"k"`
-	Start       record.Micros  `json:"tStart"` // as shown in keys and manifest (Window.Shown)
+	Start       record.Micros  `json:"tStart"` // as shown in keys and manifest (Window.KeyStart)
 	End         record.Micros  `json:"tEnd"`
 	From        *record.Micros `json:"from,omitempty"` // position the window was cut from; nil = the beginning
 	At          string         `json:"at"`             // wall clock of the intent, ISO with six digits: the manifest's committedAt
@@ -51,7 +51,7 @@ const PositionBytes = 16 + 8 + 16
 type QueueInfo struct {
 	ID         record.QueueID
 	Name       string
-	Born       record.Micros // when it was created: earlier stamps are of another queue of that name
+	CreatedAt  record.Micros // when it was created: earlier stamps are of another queue of that name
 	Partitions int           // how many there were at the time of the call
 	// Key is the fingerprint of the encryption key that its sealed payloads are sealed with; "" = it holds none. Once set it stays.
 	Key string
@@ -59,10 +59,10 @@ type QueueInfo struct {
 
 // Log is this node's applied state as a reader sees it. It takes no lease and moves no cursor. It is bound to one tenant.
 type Log interface {
-	// Safe returns this node's safe time: whatever it has not applied yet will be stamped above it. It never goes back.
-	Safe() record.Micros
-	// Moved returns the queues with an append stamped at or after since, and the safe time that was taken before looking.
-	Moved(ctx context.Context, since record.Micros) (queues []record.QueueID, safe record.Micros, err error)
+	// SafeTime returns this node's safe time: whatever it has not applied yet will be stamped above it. It never goes back.
+	SafeTime() record.Micros
+	// ChangedQueues returns the queues with an append stamped at or after since, and the safe time that was taken before looking.
+	ChangedQueues(ctx context.Context, since record.Micros) (queues []record.QueueID, safe record.Micros, err error)
 	// Headers yields the appends with from <= TS < before in stamp order. Bodies are not touched.
 	Headers(ctx context.Context, queue record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error]
 	// Listing lists window k of a queue from one view in which the intent of (sink, queue, k) is the open one; it fails with
@@ -74,7 +74,7 @@ type Log interface {
 	Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]Position, error)
 	// Bodies calls into once for each append, in the order given; list is the listing that they belong to. It never skips one: a listing of another
 	// generation is an error (ErrStaleRef), and so is a frame that is damaged, or is not the one that was listed, or holds other records than its
-	// header says (ErrDamaged). A Body is valid until into returns.
+	// header says (ErrCorrupt). A Body is valid until into returns.
 	Bodies(ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error) error
 }
 
@@ -112,8 +112,8 @@ type Op struct {
 	After    string  // getPrefix: only keys above this one; "" = from the first
 }
 
-// Row is a live KV row.
-type Row struct {
+// Entry is a live KV row.
+type Entry struct {
 	Key     string
 	Value   []byte
 	Version uint64
@@ -121,17 +121,17 @@ type Row struct {
 
 // Result answers the Op at the same index.
 type Result struct {
-	Applied bool   // writes
-	Reason  string // why a write was not applied: exists, absent, version
-	Row     Row    // get; writes: the row as it is now (Version 0 = there is none)
-	Found   bool   // get
-	Rows    []Row  // getMany, getPrefix
-	More    bool   // getPrefix: truncated
+	Applied bool    // writes
+	Reason  string  // why a write was not applied: exists, absent, version
+	Entry   Entry   // get; writes: the row as it is now (Version 0 = there is none)
+	Found   bool    // get
+	Entries []Entry // getMany, getPrefix
+	More    bool    // getPrefix: truncated
 }
 
-// Lost says that a required operation lost and the batch wrote nothing. Where several lost, Index is one of them: read all
+// Conflict says that a required operation lost and the batch wrote nothing. Where several lost, Index is one of them: read all
 // rows and decide from what they say.
-type Lost struct {
+type Conflict struct {
 	Index   int
 	Reason  string
 	Version uint64
@@ -143,26 +143,26 @@ type Lost struct {
 type KV interface {
 	// Batch runs ops as one log entry. Exactly one of results, lost and err is set. An err that wraps ErrUnclear means that the
 	// batch may or may not have happened; any other err means that it has not.
-	Batch(ctx context.Context, ops []Op) (results []Result, lost *Lost, err error)
+	Batch(ctx context.Context, ops []Op) (results []Result, lost *Conflict, err error)
 }
 
-// LiveRow is a live KV row as this node has applied it.
-type LiveRow struct {
-	Row
-	Left time.Duration // time until it expires, on the led clock; negative = not known, or never
+// LiveEntry is a live KV row as this node has applied it.
+type LiveEntry struct {
+	Entry
+	TTL time.Duration // time until it expires, on the led clock; negative = not known, or never
 }
 
-// Applied reads KV rows, of the same namespace and tenant as a KV, in this node's applied state. It costs no log entry and never waits. The node may
+// LocalKV reads KV rows, of the same namespace and tenant as a KV, in this node's applied state. It costs no log entry and never waits. The node may
 // be behind, so what it shows only decides when to ask the log (contract S7). Expired rows are left out. The caller owns the result.
-type Applied interface {
-	// Rows returns the live rows under keys, in any order; keys without one are left out.
-	Rows(ctx context.Context, keys []string) ([]LiveRow, error)
+type LocalKV interface {
+	// Entries returns the live rows under keys, in any order; keys without one are left out.
+	Entries(ctx context.Context, keys []string) ([]LiveEntry, error)
 	// Prefix returns all live rows whose keys begin with prefix, in byte order.
-	Prefix(ctx context.Context, prefix string) ([]LiveRow, error)
+	Prefix(ctx context.Context, prefix string) ([]LiveEntry, error)
 }
 
 // Errors that callers branch on.
 var (
-	ErrUnclear  = errors.New("outcome unknown")              // a write may or may not have happened: read the rows back
-	ErrNoIntent = errors.New("intent not open on this node") // not applied here yet, or already committed
+	ErrOutcomeUnknown = errors.New("outcome unknown")              // a write may or may not have happened: read the rows back
+	ErrNoIntent       = errors.New("intent not open on this node") // not applied here yet, or already committed
 )

@@ -20,12 +20,12 @@ type rows struct {
 	l *life
 }
 
-func (r rows) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
+func (r rows) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	w := r.l.m.w
 	odds := w.pick(120)
 	if odds < 3 {
 		w.count("KV batch lost")
-		return nil, nil, fmt.Errorf("the batch was lost: %w", sinkapi.ErrUnclear)
+		return nil, nil, fmt.Errorf("the batch was lost: %w", sinkapi.ErrOutcomeUnknown)
 	}
 	if odds < 5 {
 		w.count("KV batch held up")
@@ -42,7 +42,7 @@ func (r rows) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *s
 	}
 	if err == nil && odds < 8 && odds >= 5 {
 		w.count("KV answer lost")
-		return nil, nil, fmt.Errorf("the answer was lost: %w", sinkapi.ErrUnclear)
+		return nil, nil, fmt.Errorf("the answer was lost: %w", sinkapi.ErrOutcomeUnknown)
 	}
 	return results, lost, err
 }
@@ -111,7 +111,7 @@ func (o *owners) note(w *world, id int, ops []sinkapi.Op, results []sinkapi.Resu
 			if err := json.Unmarshal(op.Value, &doc); err != nil {
 				w.fail("node %d wrote %s: %v", id, op.Key, err)
 			}
-			one := leaseWrite{version: results[i].Row.Version, owner: doc.Instance + "/" + doc.Incarnation}
+			one := leaseWrite{version: results[i].Entry.Version, owner: doc.Instance + "/" + doc.Incarnation}
 			if len(ops) > 1 { // a claim is alone; this is a refresh, or moves a row of the queue
 				one.moved = op.Key
 			}

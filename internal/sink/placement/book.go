@@ -33,8 +33,8 @@ type Options struct {
 	Jitter func() float64
 }
 
-// Book is what one node knows about the nodes and queues of a sink. It is not safe for concurrent use.
-type Book struct {
+// Planner is what one node knows about the nodes and queues of a sink. It is not safe for concurrent use.
+type Planner struct {
 	o     Options
 	nodes map[string]*node   // by name; without this one
 	rows  map[string]*waiter // queues that this node wants and does not hold, by name
@@ -75,8 +75,8 @@ type giving struct {
 }
 
 // New returns an empty book.
-func New(o Options) *Book {
-	return &Book{o: o, nodes: map[string]*node{}, rows: map[string]*waiter{}, here: never, over: never}
+func New(o Options) *Planner {
+	return &Planner{o: o, nodes: map[string]*node{}, rows: map[string]*waiter{}, here: never, over: never}
 }
 
 // Row is a lease row or a presence row.
@@ -87,7 +87,7 @@ type Row struct {
 }
 
 // Nodes takes the presence rows of all nodes, read at one moment.
-func (b *Book) Nodes(now Moment, rows []Row) {
+func (b *Planner) Nodes(now Moment, rows []Row) {
 	there := map[string]bool{}
 	for _, r := range rows {
 		if r.Node == b.o.Instance {
@@ -116,14 +116,14 @@ func (b *Book) Nodes(now Moment, rows []Row) {
 
 // Here notes that this node's presence row is written. Before that, nothing is claimed or given back: the other nodes do not count this one yet, and
 // it may not know those that start at the same time.
-func (b *Book) Here(now Moment) {
+func (b *Planner) Here(now Moment) {
 	if b.here == never {
 		b.here = now
 	}
 }
 
 // hurry makes the lease rows of a node that has gone due soon: it may have released them.
-func (b *Book) hurry(now Moment, name string) {
+func (b *Planner) hurry(now Moment, name string) {
 	for _, w := range b.rows {
 		if w.holder == name {
 			w.expires = min(w.expires, now)
@@ -131,7 +131,7 @@ func (b *Book) hurry(now Moment, name string) {
 	}
 }
 
-func (b *Book) expiry(now Moment, r Row, fresh bool, before Moment) Moment {
+func (b *Planner) expiry(now Moment, r Row, fresh bool, before Moment) Moment {
 	switch {
 	case r.Left >= 0:
 		return now + r.Left
@@ -142,17 +142,17 @@ func (b *Book) expiry(now Moment, r Row, fresh bool, before Moment) Moment {
 }
 
 // Want notes that this node wants a queue and does not hold it.
-func (b *Book) Want(queue string) {
+func (b *Planner) Want(queue string) {
 	if b.rows[queue] == nil {
 		b.rows[queue] = &waiter{name: queue, looked: never, free: never}
 	}
 }
 
 // Drop forgets a queue: this node holds it now, or it does not exist any more.
-func (b *Book) Drop(queue string) { delete(b.rows, queue) }
+func (b *Planner) Drop(queue string) { delete(b.rows, queue) }
 
 // Lost notes that a claim found another holder. The applied state of this node is behind the log, so it may still show the queue as free.
-func (b *Book) Lost(now Moment, queue, holder string) {
+func (b *Planner) Lost(now Moment, queue, holder string) {
 	b.Want(queue)
 	w := b.rows[queue]
 	w.take(holder)
@@ -170,8 +170,8 @@ func (w *waiter) take(holder string) {
 	}
 }
 
-// Saw takes the lease row of a queue as this node's applied state shows it.
-func (b *Book) Saw(now Moment, queue string, r Row) {
+// ObserveLease takes the lease row of a queue as this node's applied state shows it.
+func (b *Planner) ObserveLease(now Moment, queue string, r Row) {
 	w := b.rows[queue]
 	if w == nil {
 		return
@@ -194,7 +194,7 @@ func (b *Book) Saw(now Moment, queue string, r Row) {
 
 // countOut treats a node as gone because it let a lease expire. Its presence row may exist for a while longer, but counts only after it is written
 // again.
-func (b *Book) countOut(name string) {
+func (b *Planner) countOut(name string) {
 	if n := b.nodes[name]; n != nil {
 		n.out = true
 	}
@@ -208,7 +208,7 @@ type Size struct {
 }
 
 // NodeCount returns how many nodes share the queues.
-func (b *Book) NodeCount() int {
+func (b *Planner) NodeCount() int {
 	n := 1
 	for _, other := range b.nodes {
 		if !other.out {
@@ -219,7 +219,7 @@ func (b *Book) NodeCount() int {
 }
 
 // Share returns how many of the given number of queues are this node's share.
-func (b *Book) Share(queues int) int {
+func (b *Planner) Share(queues int) int {
 	n := b.NodeCount()
 	return (queues + n - 1) / n
 }

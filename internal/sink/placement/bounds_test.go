@@ -110,11 +110,11 @@ func TestKilledOwner(t *testing.T) {
 			w.nodes["c"].beat()
 		}
 		w.nodes["c"].kill()
-		rows, err := w.kv.Rows(t.Context(), []string{"s3:s:" + w.nodes["c"].holds()[0] + ":lease"})
+		rows, err := w.kv.Entries(t.Context(), []string{"s3:s:" + w.nodes["c"].holds()[0] + ":lease"})
 		if err != nil || len(rows) != 1 {
 			t.Fatal(rows, err)
 		}
-		ends := rows[0].Left // when its leases expire; they were refreshed at most 10 s ago
+		ends := rows[0].TTL // when its leases expire; they were refreshed at most 10 s ago
 		took := w.until(ends+2*time.Second, "three each", w.is("a=3 b=3"))
 		if took < ends {
 			t.Errorf("claimed after %v, the lease had %v to live", took, ends)

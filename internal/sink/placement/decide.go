@@ -21,13 +21,13 @@ const (
 
 // period is the interval between two looks at a lease row that is not expected to change. It is short enough to see each row between its last refresh
 // and its expiry, which tells a released lease from an expired one.
-func (b *Book) period() time.Duration {
+func (b *Planner) period() time.Duration {
 	return min(b.o.TTL/3, max(shortestLook, time.Duration(len(b.rows))*perRow))
 }
 
 // Due returns the queues whose lease rows have to be looked at now, sorted: each one after a period, and before that those that may have expired and
 // the one that was given back. If any is due, rows that are due soon come along, because rows are read together.
-func (b *Book) Due(now Moment) []string {
+func (b *Planner) Due(now Moment) []string {
 	var due, soon []string
 	period := b.period()
 	for name, w := range b.rows {
@@ -57,7 +57,7 @@ func (w *waiter) due(period time.Duration) Moment {
 }
 
 // Claims returns the queues to claim now, in this order, and marks them as claimed. Drop, Lost or Want has to follow for each.
-func (b *Book) Claims(now Moment, size Size) []string {
+func (b *Planner) Claims(now Moment, size Size) []string {
 	if b.here == never {
 		return nil
 	}
@@ -74,7 +74,7 @@ func (b *Book) Claims(now Moment, size Size) []string {
 }
 
 // ahead returns how many claims are in progress.
-func (b *Book) ahead() (n int) {
+func (b *Planner) ahead() (n int) {
 	for _, w := range b.rows {
 		if w.claimed {
 			n++
@@ -85,7 +85,7 @@ func (b *Book) ahead() (n int) {
 
 // candidates returns the queues that may be claimed, in the order of their turn. They include those whose lease row names this node: an earlier life
 // of it left them.
-func (b *Book) candidates() []*waiter {
+func (b *Planner) candidates() []*waiter {
 	var all []*waiter
 	for _, w := range b.rows {
 		if !w.claimed && (w.free != never || w.own(b)) {
@@ -98,10 +98,10 @@ func (b *Book) candidates() []*waiter {
 	return all
 }
 
-func (w *waiter) own(b *Book) bool { return w.holder == b.o.Instance }
+func (w *waiter) own(b *Planner) bool { return w.holder == b.o.Instance }
 
 // moment returns when to claim a queue, given the number of claims ahead of it.
-func (b *Book) moment(w *waiter, size Size, ahead int) Moment {
+func (b *Planner) moment(w *waiter, size Size, ahead int) Moment {
 	if w.own(b) {
 		return max(b.here, w.rest)
 	}
@@ -113,7 +113,7 @@ func (b *Book) moment(w *waiter, size Size, ahead int) Moment {
 }
 
 // Next returns when Claims or Due may have something new, at most limit from now.
-func (b *Book) Next(now Moment, size Size, limit time.Duration) time.Duration {
+func (b *Planner) Next(now Moment, size Size, limit time.Duration) time.Duration {
 	next := now + limit
 	ahead, period := b.ahead(), b.period()
 	for _, w := range b.rows {
@@ -132,7 +132,7 @@ type Change struct {
 }
 
 // Changes returns the changes that have not been reported yet; see Told.
-func (b *Book) Changes() []Change {
+func (b *Planner) Changes() []Change {
 	var all []Change
 	for name, w := range b.rows {
 		if w.looked != never && !w.shown {
@@ -144,14 +144,14 @@ func (b *Book) Changes() []Change {
 }
 
 // Told notes that a change was reported.
-func (b *Book) Told(c Change) {
+func (b *Planner) Told(c Change) {
 	if w := b.rows[c.Queue]; w != nil && w.holder == c.Holder {
 		w.shown = true
 	}
 }
 
 // Excess reports whether one of the queues that this node holds is to be given back now.
-func (b *Book) Excess(now Moment, size Size) bool {
+func (b *Planner) Excess(now Moment, size Size) bool {
 	if b.here == never || size.Held <= b.Share(size.Queues) {
 		b.over = never
 		return false
@@ -159,19 +159,19 @@ func (b *Book) Excess(now Moment, size Size) bool {
 	if b.over == never {
 		b.over = now
 	}
-	return now-b.over >= b.patience() && b.giving.queue == "" && b.alive(now)
+	return now-b.over >= b.rebalanceDelay() && b.giving.queue == "" && b.alive(now)
 }
 
-// patience is how long this node must hold too many queues before it gives one back: a TTL, and twice as long each time that no node took the queue,
+// rebalanceDelay is how long this node must hold too many queues before it gives one back: a TTL, and twice as long each time that no node took the queue,
 // up to an hour. A live node may be unable to take a queue: it lacks a key or what an intent asks for, or it is far behind. It counts as a node all
 // the same, since its row does not say so. So the queue returns after the cool-down, and the next attempt comes later each time.
-func (b *Book) patience() Moment {
+func (b *Planner) rebalanceDelay() Moment {
 	return min(b.o.TTL<<min(b.refused, 16), max(b.o.TTL, time.Hour))
 }
 
 // alive reports whether all nodes that count have been heard from lately. One that has missed two beats is probably gone, and a queue given back for
 // it would have no owner.
-func (b *Book) alive(now Moment) bool {
+func (b *Planner) alive(now Moment) bool {
 	for _, n := range b.nodes {
 		if !n.out && n.expires-now < b.o.TTL/3 {
 			return false
@@ -197,10 +197,10 @@ func Least(held []Held) string {
 }
 
 // Give notes that a queue is being given back. Given has to follow, or Kept if it is not released after all.
-func (b *Book) Give(now Moment, queue string) { b.giving = giving{queue, now, never} }
+func (b *Planner) Give(now Moment, queue string) { b.giving = giving{queue, now, never} }
 
 // Given notes that the queue is released. This node does not claim it for two TTLs.
-func (b *Book) Given(now Moment, queue string) {
+func (b *Planner) Given(now Moment, queue string) {
 	b.Want(queue)
 	w := b.rows[queue]
 	w.rest, w.claimed = now+2*b.o.TTL, false
@@ -210,14 +210,14 @@ func (b *Book) Given(now Moment, queue string) {
 }
 
 // Kept notes that a queue is not being given back any more.
-func (b *Book) Kept(queue string) {
+func (b *Planner) Kept(queue string) {
 	if b.giving.queue == queue {
 		b.giving = giving{}
 	}
 }
 
 // Giving is the queue that is being given back, "" when there is none, and how long it has not been released.
-func (b *Book) Giving(now Moment) (queue string, unreleased time.Duration) {
+func (b *Planner) Giving(now Moment) (queue string, unreleased time.Duration) {
 	if g := b.giving; g.queue != "" && g.released == never {
 		return g.queue, now - g.begun
 	}
@@ -225,7 +225,7 @@ func (b *Book) Giving(now Moment) (queue string, unreleased time.Duration) {
 }
 
 // Settled returns what became of the queue that was given back: another node holds it, or none took it within a TTL. Then the next one may follow.
-func (b *Book) Settled(now Moment) (queue, holder string, ok bool) {
+func (b *Planner) Settled(now Moment) (queue, holder string, ok bool) {
 	g := b.giving
 	if g.queue == "" || g.released == never {
 		return "", "", false

@@ -33,7 +33,7 @@ type member struct {
 	name      string
 	lives     int
 	jitter    float64
-	book      *placement.Book
+	book      *placement.Planner
 	leases    map[string]*commit.Lease
 	presence  *commit.Presence
 	buffered  map[string]int64
@@ -90,7 +90,7 @@ func (m *member) holds() (held []string) {
 
 // beat writes the presence row and reads those of the others.
 func (m *member) beat() {
-	rows, err := m.presence.Beat(m.w.t.Context())
+	rows, err := m.presence.Heartbeat(m.w.t.Context())
 	if err != nil {
 		m.w.printf("%s: %v", m.name, err)
 		return
@@ -121,8 +121,8 @@ func (m *member) refresh() {
 	}
 }
 
-func seen(r sinkapi.LiveRow) placement.Row {
-	return placement.Row{Node: commit.HolderOf(r.Row), Version: r.Version, Left: r.Left}
+func seen(r sinkapi.LiveEntry) placement.Row {
+	return placement.Row{Node: commit.HolderOf(r.Entry), Version: r.Version, Left: r.TTL}
 }
 
 // look reads the rows that are due from the applied state, which all nodes share here.
@@ -138,7 +138,7 @@ func (m *member) look() (due []string) {
 	m.book.Nodes(m.w.now, nodes)
 	due = m.book.Due(m.w.now)
 	for _, q := range due {
-		rows, err := m.w.kv.Rows(m.w.t.Context(), []string{commit.NewKeys("s", q).Lease()})
+		rows, err := m.w.kv.Entries(m.w.t.Context(), []string{commit.NewKeys("s", q).Lease()})
 		if err != nil {
 			m.w.t.Fatal(err)
 		}
@@ -146,7 +146,7 @@ func (m *member) look() (due []string) {
 		if len(rows) == 1 {
 			row = seen(rows[0])
 		}
-		m.book.Saw(m.w.now, q, row)
+		m.book.ObserveLease(m.w.now, q, row)
 	}
 	return due
 }

@@ -53,7 +53,7 @@ type KV struct {
 
 var (
 	_ sinkapi.KV      = (*KV)(nil)
-	_ sinkapi.Applied = (*KV)(nil)
+	_ sinkapi.LocalKV = (*KV)(nil)
 )
 
 // New returns an empty store.
@@ -76,7 +76,7 @@ func (k *KV) Trace(f func(line string)) {
 }
 
 // Batch implements sinkapi.KV.
-func (k *KV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost, error) {
+func (k *KV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, nil, context.Cause(ctx)
 	}
@@ -87,20 +87,20 @@ func (k *KV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *si
 		fault = k.fault(ops)
 	}
 	var results []sinkapi.Result
-	var lost *sinkapi.Lost
+	var lost *sinkapi.Conflict
 	var err error
 	switch fault {
 	case NotLeader:
 		err = ErrNoLeader
 	case UnclearUnapplied:
-		err = fmt.Errorf("kv: %w", sinkapi.ErrUnclear)
+		err = fmt.Errorf("kv: %w", sinkapi.ErrOutcomeUnknown)
 	case Late:
 		k.late = append(k.late, ops)
-		err = fmt.Errorf("kv: %w", sinkapi.ErrUnclear)
+		err = fmt.Errorf("kv: %w", sinkapi.ErrOutcomeUnknown)
 	default:
 		results, lost = k.apply(ops)
 		if fault == UnclearApplied {
-			results, lost, err = nil, nil, fmt.Errorf("kv: %w", sinkapi.ErrUnclear)
+			results, lost, err = nil, nil, fmt.Errorf("kv: %w", sinkapi.ErrOutcomeUnknown)
 		}
 	}
 	if k.trace != nil {
@@ -123,7 +123,7 @@ func (k *KV) Land() {
 }
 
 // Get returns a live row, with version 0 when there is none.
-func (k *KV) Get(key string) sinkapi.Row {
+func (k *KV) Get(key string) sinkapi.Entry {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.get(key)
@@ -156,8 +156,8 @@ func (k *KV) Keys() []string {
 	return live
 }
 
-// Rows implements sinkapi.Applied, for a node that has applied everything.
-func (k *KV) Rows(ctx context.Context, keys []string) (rows []sinkapi.LiveRow, err error) {
+// Entries implements sinkapi.LocalKV, for a node that has applied everything.
+func (k *KV) Entries(ctx context.Context, keys []string) (rows []sinkapi.LiveEntry, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, key := range keys {
@@ -168,8 +168,8 @@ func (k *KV) Rows(ctx context.Context, keys []string) (rows []sinkapi.LiveRow, e
 	return rows, ctx.Err()
 }
 
-// Prefix implements sinkapi.Applied.
-func (k *KV) Prefix(ctx context.Context, prefix string) (rows []sinkapi.LiveRow, err error) {
+// Prefix implements sinkapi.LocalKV.
+func (k *KV) Prefix(ctx context.Context, prefix string) (rows []sinkapi.LiveEntry, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for key := range k.rows {
@@ -180,27 +180,27 @@ func (k *KV) Prefix(ctx context.Context, prefix string) (rows []sinkapi.LiveRow,
 			rows = append(rows, k.live(row))
 		}
 	}
-	slices.SortFunc(rows, func(a, b sinkapi.LiveRow) int { return strings.Compare(a.Key, b.Key) })
+	slices.SortFunc(rows, func(a, b sinkapi.LiveEntry) int { return strings.Compare(a.Key, b.Key) })
 	return rows, ctx.Err()
 }
 
-func (k *KV) live(row sinkapi.Row) sinkapi.LiveRow {
+func (k *KV) live(row sinkapi.Entry) sinkapi.LiveEntry {
 	expires := k.rows[row.Key].expires
 	if expires.IsZero() {
-		return sinkapi.LiveRow{Row: row, Left: -1}
+		return sinkapi.LiveEntry{Entry: row, TTL: -1}
 	}
-	return sinkapi.LiveRow{Row: row, Left: expires.Sub(k.Now())}
+	return sinkapi.LiveEntry{Entry: row, TTL: expires.Sub(k.Now())}
 }
 
-func (k *KV) get(key string) sinkapi.Row {
+func (k *KV) get(key string) sinkapi.Entry {
 	r, ok := k.rows[key]
 	if !ok || !r.expires.IsZero() && !r.expires.After(k.Now()) {
-		return sinkapi.Row{Key: key}
+		return sinkapi.Entry{Key: key}
 	}
-	return sinkapi.Row{Key: key, Value: bytes.Clone(r.value), Version: r.version}
+	return sinkapi.Entry{Key: key, Value: bytes.Clone(r.value), Version: r.version}
 }
 
-func (k *KV) put(op sinkapi.Op) sinkapi.Row {
+func (k *KV) put(op sinkapi.Op) sinkapi.Entry {
 	k.version += 7 // opaque: nobody may count on +1
 	r := row{value: bytes.Clone(op.Value), version: k.version}
 	if !op.Forever {
@@ -211,7 +211,7 @@ func (k *KV) put(op sinkapi.Op) sinkapi.Row {
 }
 
 // apply runs a batch: single-key operations in the order of their keys, then the multi-key reads, which see the writes.
-func (k *KV) apply(ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost) {
+func (k *KV) apply(ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict) {
 	check(ops)
 	order := make([]int, len(ops))
 	for i := range order {
@@ -229,7 +229,7 @@ func (k *KV) apply(ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Lost) {
 			k.restore(undo)
 			k.version = beforeVersion
 			r := results[i]
-			return nil, &sinkapi.Lost{Index: i, Reason: r.Reason, Version: r.Row.Version, Value: r.Row.Value}
+			return nil, &sinkapi.Conflict{Index: i, Reason: r.Reason, Version: r.Entry.Version, Value: r.Entry.Value}
 		}
 	}
 	for i, op := range ops {
@@ -254,7 +254,7 @@ func (k *KV) single(op sinkapi.Op) (r sinkapi.Result) {
 	expect := op.Expect
 	switch op.Kind {
 	case sinkapi.OpGet:
-		return sinkapi.Result{Row: now, Found: now.Version != 0}
+		return sinkapi.Result{Entry: now, Found: now.Version != 0}
 	case sinkapi.OpPutIfAbsent:
 		expect = new(uint64)
 	case sinkapi.OpPut, sinkapi.OpDelete:
@@ -268,13 +268,13 @@ func (k *KV) single(op sinkapi.Op) (r sinkapi.Result) {
 		} else if now.Version == 0 {
 			reason = "absent"
 		}
-		return sinkapi.Result{Reason: reason, Row: now}
+		return sinkapi.Result{Reason: reason, Entry: now}
 	}
 	if op.Kind == sinkapi.OpDelete {
 		delete(k.rows, op.Key)
-		return sinkapi.Result{Applied: true, Row: now}
+		return sinkapi.Result{Applied: true, Entry: now}
 	}
-	return sinkapi.Result{Applied: true, Row: k.put(op)}
+	return sinkapi.Result{Applied: true, Entry: k.put(op)}
 }
 
 func (k *KV) multi(op sinkapi.Op, r *sinkapi.Result) {
@@ -284,16 +284,16 @@ func (k *KV) multi(op sinkapi.Op, r *sinkapi.Result) {
 		slices.Sort(keys)
 		for _, key := range keys {
 			if row := k.get(key); row.Version != 0 {
-				r.Rows = append(r.Rows, row)
+				r.Entries = append(r.Entries, row)
 			}
 		}
 	case sinkapi.OpGetPrefix:
 		for _, key := range slices.Sorted(maps.Keys(k.rows)) {
 			if row := k.get(key); strings.HasPrefix(key, op.Key) && key > op.After && row.Version != 0 {
-				if r.More = len(r.Rows) == op.Limit; r.More {
+				if r.More = len(r.Entries) == op.Limit; r.More {
 					return
 				}
-				r.Rows = append(r.Rows, row)
+				r.Entries = append(r.Entries, row)
 			}
 		}
 	}

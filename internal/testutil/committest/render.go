@@ -8,7 +8,7 @@ import (
 )
 
 // render shows a batch and its answer, one line per operation, keys by their last part.
-func render(ops []sinkapi.Op, results []sinkapi.Result, lost *sinkapi.Lost, err error) string {
+func render(ops []sinkapi.Op, results []sinkapi.Result, lost *sinkapi.Conflict, err error) string {
 	var b strings.Builder
 	for i, op := range ops {
 		if i > 0 {
@@ -63,20 +63,20 @@ func renderResult(op sinkapi.Op, r sinkapi.Result) string {
 		if !r.Found {
 			return " -> none"
 		}
-		return fmt.Sprintf(" -> %s @%d", r.Row.Value, r.Row.Version)
+		return fmt.Sprintf(" -> %s @%d", r.Entry.Value, r.Entry.Version)
 	case sinkapi.OpGetMany, sinkapi.OpGetPrefix:
 		var b strings.Builder
 		b.WriteString(" ->")
-		for _, row := range r.Rows {
+		for _, row := range r.Entries {
 			fmt.Fprintf(&b, " %s@%d", short(row.Key), row.Version)
 		}
-		if len(r.Rows) == 0 {
+		if len(r.Entries) == 0 {
 			b.WriteString(" none")
 		}
 		return b.String()
 	}
 	if r.Applied {
-		return fmt.Sprintf(" -> @%d", r.Row.Version)
+		return fmt.Sprintf(" -> @%d", r.Entry.Version)
 	}
-	return fmt.Sprintf(" -> not applied: %s, now @%d", r.Reason, r.Row.Version)
+	return fmt.Sprintf(" -> not applied: %s, now @%d", r.Reason, r.Entry.Version)
 }

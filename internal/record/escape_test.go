@@ -36,7 +36,7 @@ func TestEsc(t *testing.T) {
 		{"\xff\x7f", "%FF%7F"},
 	}
 	for _, tt := range tests {
-		if got := Esc(tt.name); got != tt.want {
+		if got := EscapeName(tt.name); got != tt.want {
 			t.Errorf("Esc(%q) = %q, want %q", tt.name, got, tt.want)
 		}
 	}
@@ -48,14 +48,14 @@ func FuzzEsc(f *testing.F) {
 	f.Add("a b/ключ%2F~\x00")
 	escaped := regexp.MustCompile(`^([A-Za-z0-9._-]|%[0-9A-F]{2})*$`)
 	f.Fuzz(func(t *testing.T, name string) {
-		esc := Esc(name)
+		esc := EscapeName(name)
 		if !escaped.MatchString(esc) {
 			t.Fatalf("Esc(%q) = %q", name, esc)
 		}
 		if back, err := url.PathUnescape(esc); err != nil || back != name {
 			t.Fatalf("Esc(%q) = %q decodes to %q, %v", name, esc, back, err)
 		}
-		if cut := len(name) / 2; Esc(name[:cut])+Esc(name[cut:]) != esc {
+		if cut := len(name) / 2; EscapeName(name[:cut])+EscapeName(name[cut:]) != esc {
 			t.Fatalf("Esc(%q) = %q is not made of its parts", name, esc)
 		}
 	})

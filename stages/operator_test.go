@@ -15,17 +15,17 @@ func TestWiringMistakes(t *testing.T) {
 	text := step[string, string]{do: func(_ context.Context, in string, emit func(string) error) error { return emit(in) }}
 	ran := func(context.Context, int) error { t.Error("something ran"); return nil }
 	for name, c := range map[string]struct {
-		wire func(run *Run)
+		wire func(run *Pipeline)
 		want string
 	}{
 		"type": {
-			func(run *Run) {
+			func(run *Pipeline) {
 				Source(run, "numbers", count(3)).Via(Via(run, "text", text, 1)).To(Sink(run, "end", ran))
 			},
 			"pipeline: numbers gives int, text wants string",
 		},
 		"twice behind": {
-			func(run *Run) {
+			func(run *Pipeline) {
 				src, end := Source(run, "numbers", count(3)), Sink(run, "end", ran)
 				src.Via(Via(run, "a", pass(1), 1))
 				src.Via(Via(run, "b", pass(1), 1)).To(end)
@@ -33,7 +33,7 @@ func TestWiringMistakes(t *testing.T) {
 			"pipeline: numbers is joined twice: to a and to b",
 		},
 		"twice in front": {
-			func(run *Run) {
+			func(run *Pipeline) {
 				end := Via(run, "a", pass(1), 1)
 				Source(run, "one", count(3)).Via(end)
 				Source(run, "two", count(3)).Via(end).To(Sink(run, "end", ran))
@@ -41,8 +41,8 @@ func TestWiringMistakes(t *testing.T) {
 			"pipeline: a is joined twice: behind one and behind two",
 		},
 		"two runs": {
-			func(run *Run) {
-				other := NewRun(t.Context())
+			func(run *Pipeline) {
+				other := NewPipeline(t.Context())
 				Source(run, "numbers", count(3)).Via(Via(other, "a", pass(1), 1)).To(Sink(other, "end", ran))
 				if err := other.Wait(); err == nil {
 					t.Error("no error in the other run")
@@ -51,7 +51,7 @@ func TestWiringMistakes(t *testing.T) {
 			"pipeline: numbers and a belong to different runs",
 		},
 	} {
-		run := NewRun(t.Context())
+		run := NewPipeline(t.Context())
 		c.wire(run)
 		if err := run.Wait(); err == nil || err.Error() != c.want {
 			t.Errorf("%s: %v", name, err)
@@ -61,7 +61,7 @@ func TestWiringMistakes(t *testing.T) {
 
 // A stage for an interface accepts elements of a wider interface, and nil is a valid element.
 func TestInterfaceElements(t *testing.T) {
-	run := NewRun(t.Context())
+	run := NewPipeline(t.Context())
 	gen := func(_ context.Context, emit func(error) error) error {
 		return errors.Join(emit(nil), emit(errors.New("x")))
 	}
@@ -88,7 +88,7 @@ func (s *foreignSink) AwaitCompletion() { <-s.done }
 
 func TestForeignFlows(t *testing.T) {
 	for _, fail := range []bool{false, true} {
-		run := NewRun(t.Context())
+		run := NewPipeline(t.Context())
 		sink := &foreignSink{in: make(chan any), done: make(chan struct{})}
 		go func() {
 			defer close(sink.done)
@@ -112,7 +112,7 @@ func TestForeignFlows(t *testing.T) {
 			t.Errorf("%v %v", sink.got, err)
 		}
 	}
-	run := NewRun(t.Context())
+	run := NewPipeline(t.Context())
 	Source(run, "numbers", count(3)).
 		Via(flow.NewMap(func(i int) any { return "x" }, 1)).
 		Via(Via(run, "a", pass(1), 1)).
@@ -134,7 +134,7 @@ func (s foreignSource) Via(f streams.Flow) streams.Flow {
 // A stopped stage keeps receiving, because a sender before it may not know the run and would block.
 func TestStoppedStageTakesTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		run, fault := NewRun(t.Context()), errors.New("fault")
+		run, fault := NewPipeline(t.Context()), errors.New("fault")
 		src, sent := make(foreignSource), 0
 		go func() {
 			defer close(src)
@@ -153,7 +153,7 @@ func TestStoppedStageTakesTheRest(t *testing.T) {
 
 // A reader outside of the run that stopped reading does not block the end of a cancelled run.
 func TestNobodyReads(t *testing.T) {
-	run, fault := NewRun(t.Context()), errors.New("fault")
+	run, fault := NewPipeline(t.Context()), errors.New("fault")
 	out := Source(run, "numbers", count(0)).Out()
 	<-out
 	run.Fail(fault)
@@ -165,7 +165,7 @@ func TestNobodyReads(t *testing.T) {
 // After a cancel, a stage is not called again, not even to drain.
 func TestNoDrainAfterCancel(t *testing.T) {
 	fault := errors.New("fault")
-	run := NewRun(t.Context())
+	run := NewPipeline(t.Context())
 	drained := func(context.Context, func(int) error) error { t.Error("drained"); return nil }
 	do := func(_ context.Context, in int, emit func(int) error) error {
 		run.Fail(fault)
@@ -182,7 +182,7 @@ func TestNoDrainAfterCancel(t *testing.T) {
 
 // A consumer that uses Out directly gets the elements too.
 func TestFanOut(t *testing.T) {
-	run := NewRun(t.Context())
+	run := NewPipeline(t.Context())
 	var sums [2]int
 	parts := flow.FanOut(Source(run, "numbers", count(10)), 2)
 	ended := make(chan struct{})

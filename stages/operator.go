@@ -12,31 +12,31 @@ import (
 // errGone is the error of a stage that ended its goroutine instead of returning.
 var errGone = errors.New("ended its goroutine")
 
-// box is one source, stage or sink of a pipeline, with the edge in front of it. Its constructors return it as the interface for its role.
-type box struct {
-	run             *Run
+// operator is one source, stage or sink of a pipeline, with the edge in front of it. Its constructors return it as the interface for its role.
+type operator struct {
+	run             *Pipeline
 	name            string
 	inType, outType reflect.Type // nil: a source has no input, a sink no output
 	in              chan any     // the edge in front; nil for a source
 	out             chan<- any   // the edge behind: the next box's in; nil for a sink
 	outside         chan any     // out, when it was asked for from outside
-	prev, next      *box         // neighbours, if they are boxes too
+	prev, next      *operator    // neighbours, if they are boxes too
 	work            func(ctx context.Context) error
 	done            chan struct{} // closed when the box has ended
 	started         bool
 }
 
 var (
-	_ streams.Source = (*box)(nil)
-	_ streams.Flow   = (*box)(nil)
-	_ streams.Sink   = (*box)(nil)
+	_ streams.Source = (*operator)(nil)
+	_ streams.Flow   = (*operator)(nil)
+	_ streams.Sink   = (*operator)(nil)
 )
 
 // In returns the edge in front of the box, for an outlet from outside of this package. The sender closes it.
-func (b *box) In() chan<- any { return b.in }
+func (b *operator) In() chan<- any { return b.in }
 
 // Out returns the edge behind the box, for an inlet from outside of this package. Asking for it starts the boxes up to here.
-func (b *box) Out() <-chan any {
+func (b *operator) Out() <-chan any {
 	if b.outside == nil {
 		b.outside = make(chan any)
 		b.join(b.outside, nil)
@@ -46,8 +46,8 @@ func (b *box) Out() <-chan any {
 }
 
 // Via joins the next flow. If that is not a box, it has started already, so Via starts the boxes up to here.
-func (b *box) Via(f streams.Flow) streams.Flow {
-	next, ours := f.(*box)
+func (b *operator) Via(f streams.Flow) streams.Flow {
+	next, ours := f.(*operator)
 	b.join(f.In(), next)
 	if !ours {
 		b.start()
@@ -56,8 +56,8 @@ func (b *box) Via(f streams.Flow) streams.Flow {
 }
 
 // To joins the sink, starts the pipeline and waits until the sink has ended.
-func (b *box) To(s streams.Sink) {
-	next, ours := s.(*box)
+func (b *operator) To(s streams.Sink) {
+	next, ours := s.(*operator)
 	b.join(s.In(), next)
 	b.start()
 	if ours {
@@ -67,10 +67,10 @@ func (b *box) To(s streams.Sink) {
 }
 
 // AwaitCompletion waits until the box has ended.
-func (b *box) AwaitCompletion() { <-b.done }
+func (b *operator) AwaitCompletion() { <-b.done }
 
 // join sets the edge behind b; next is nil when the receiver is not a box. A mistake stops the run before it starts.
-func (b *box) join(edge chan<- any, next *box) {
+func (b *operator) join(edge chan<- any, next *operator) {
 	switch {
 	case b.out != nil:
 		b.run.Fail(fmt.Errorf("pipeline: %s is joined twice: to %s and to %s", b.name, b.next.label(), next.label()))
@@ -95,7 +95,7 @@ func (b *box) join(edge chan<- any, next *box) {
 }
 
 // label returns the name of a box, or a name for a neighbour that is none.
-func (b *box) label() string {
+func (b *operator) label() string {
 	if b == nil {
 		return "a flow from outside"
 	}
@@ -103,7 +103,7 @@ func (b *box) label() string {
 }
 
 // start starts the box and all boxes in front of it.
-func (b *box) start() {
+func (b *operator) start() {
 	for ; b != nil && !b.started; b = b.prev {
 		b.started = true
 		b.run.boxes.Add(1)
@@ -112,7 +112,7 @@ func (b *box) start() {
 }
 
 // live is the box's goroutine: it works, discards the rest of the input, and closes the edge behind.
-func (b *box) live() {
+func (b *operator) live() {
 	defer b.run.boxes.Done()
 	defer close(b.done)
 	defer func() {
@@ -137,16 +137,16 @@ func (b *box) live() {
 }
 
 // try works unless the run has stopped already.
-func (b *box) try() error {
+func (b *operator) try() error {
 	ctx := b.run.ctx
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return Guard(func() error { return b.work(ctx) })
+	return CatchPanic(func() error { return b.work(ctx) })
 }
 
 // send passes v to the edge behind, or fails with the reason why the run stopped. It takes ownership of v either way.
-func (b *box) send(ctx context.Context, v any) error {
+func (b *operator) send(ctx context.Context, v any) error {
 	if ctx.Err() != nil {
 		discard(v)
 		return context.Cause(ctx)
