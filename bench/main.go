@@ -1,8 +1,10 @@
-// Command bench measures Queen: `go run ./bench`, or `make bench`. It prints every number of the contract, with its target, its ratio and how
-// to make it again, or what it needs before it can be measured.
+// Command bench measures Queen: `go run ./bench`, or `make bench`. It prints every number of the
+// contract, with its target, its ratio and how to make it again, or what it needs before it can be
+// measured.
 //
-// It also runs as the other processes that a measurement needs besides the broker (roles.go), so that only the go tool is needed. What is measured,
-// and how, is in package measure; what the lines mean is in README.md.
+// It also runs as the other processes that a measurement needs besides the broker (roles.go), so
+// that only the go tool is needed. What is measured, and how, is in package measure; what the lines
+// mean is in README.md.
 package main
 
 import (
@@ -66,15 +68,38 @@ type options struct {
 
 // quick and full are the two profiles.
 func quick() measure.Sizes {
-	return measure.Sizes{Runs: 3, BackfillMB: 100, Records: []int{1, 10, 100}, Partitions: []int{10, 100_000}, TargetMB: 128, Push: 2 * time.Second,
-		Connections: 16, Rate: 20_000, BusyMB: 300, MemoryMB: 100, Appends: []int{100, 1}, Budgets: []int{64, 128, 512}, Targets: []int{128, 2048},
-		MemoryPush: time.Second, IdleQueues: 10_000, IdleInterval: 10 * time.Second, Lag: 10 * time.Second, RestartMB: 1000}
+	return measure.Sizes{
+		Runs:         3,
+		BackfillMB:   100,
+		Records:      []int{1, 10, 100},
+		Partitions:   []int{10, 100_000},
+		TargetMB:     128,
+		Push:         2 * time.Second,
+		Connections:  16,
+		Rate:         20_000,
+		BusyMB:       300,
+		MemoryMB:     100,
+		Appends:      []int{100, 1},
+		Budgets:      []int{64, 128, 512},
+		Targets:      []int{128, 2048},
+		MemoryPush:   time.Second,
+		IdleQueues:   10_000,
+		IdleInterval: 10 * time.Second,
+		Lag:          10 * time.Second,
+		RestartMB:    1000,
+	}
 }
 
 func full() measure.Sizes {
 	s := quick()
-	s.BackfillMB, s.BusyMB, s.MemoryMB, s.RestartMB = 2000, 2000, 2000, 10_000
-	s.Push, s.MemoryPush, s.IdleInterval, s.Lag = 10*time.Second, 5*time.Second, 30*time.Second, 30*time.Second
+	s.BackfillMB = 2000
+	s.BusyMB = 2000
+	s.MemoryMB = 2000
+	s.RestartMB = 10_000
+	s.Push = 10 * time.Second
+	s.MemoryPush = 5 * time.Second
+	s.IdleInterval = 30 * time.Second
+	s.Lag = 30 * time.Second
 	return s
 }
 
@@ -82,7 +107,8 @@ func parse(args []string) (options, error) {
 	o := options{sizes: quick(), title: "quick profile: sizes below those that the targets are stated for"}
 	for _, a := range args {
 		if a == "-full" || a == "--full" {
-			o.sizes, o.title = full(), "full profile"
+			o.sizes = full()
+			o.title = "full profile"
 		}
 	}
 	s := &o.sizes
@@ -109,7 +135,8 @@ func parse(args []string) (options, error) {
 	f.IntVar(&s.RestartMB, "restart-mb", s.RestartMB, "payload of the log of a restart, MB")
 	f.StringVar(&o.work, "work", os.TempDir(), "a folder on the disk to measure on")
 	f.StringVar(&o.results, "results", "", "a folder to keep the results in, as bench/results; none are kept without")
-	f.StringVar(&o.profile, "profile", "", "take processor profiles of backfills and pushes into this folder, and say where the time went")
+	f.StringVar(&o.profile, "profile", "",
+		"take processor profiles of backfills and pushes into this folder, and say where the time went")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -127,8 +154,10 @@ func parse(args []string) (options, error) {
 
 func check(o options) error {
 	s := o.sizes
-	for _, n := range []int{s.Runs, s.BackfillMB, s.TargetMB, s.Connections, s.Rate, s.BusyMB, s.MemoryMB, s.IdleQueues, s.RestartMB,
-		int(s.Push), int(s.MemoryPush), int(s.IdleInterval), int(s.Lag / time.Second)} {
+	for _, n := range []int{
+		s.Runs, s.BackfillMB, s.TargetMB, s.Connections, s.Rate, s.BusyMB, s.MemoryMB, s.IdleQueues, s.RestartMB,
+		int(s.Push), int(s.MemoryPush), int(s.IdleInterval), int(s.Lag / time.Second),
+	} {
 		if n < 1 {
 			return errors.New("every size must be at least 1, and lags be watched for a second")
 		}
@@ -171,7 +200,8 @@ func bench(ctx context.Context, o options) (err error) {
 		return err
 	}
 	queen := filepath.Join(work, "queen")
-	if out, err := exec.CommandContext(ctx, "go", "build", "-trimpath", "-o", queen, "./cmd/queen").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, "go", "build", "-trimpath", "-o", queen, "./cmd/queen").
+		CombinedOutput(); err != nil {
 		return fmt.Errorf("build queen: %w\n%s", err, out)
 	}
 	r := &report.Report{Machine: m, Began: time.Now(), Title: o.title, Load: load, Taken: o.only}
@@ -191,16 +221,19 @@ func bench(ctx context.Context, o options) (err error) {
 	return errors.Join(take(ctx, b, o.only), finish(r, o))
 }
 
-// take takes the measurements one after the other. When one fails, the others are still taken and reported.
+// take takes the measurements one after the other. When one fails, the others are still taken and
+// reported.
 func take(ctx context.Context, b *measure.Bench, kinds []string) (failed error) {
 	for _, kind := range kinds {
-		began, used := time.Now(), procfs.Ended()
+		began := time.Now()
+		used := procfs.Ended()
 		if err := b.Run(ctx, kind); err != nil {
 			failed = errors.Join(failed, err)
 			b.Report.Failed = append(b.Report.Failed, kind)
 			b.Say("%v", err)
 		}
-		b.Say("%s took %.0f s, and %.0f s of processor time of all its processes", kind, time.Since(began).Seconds(), (procfs.Ended() - used).Seconds())
+		b.Say("%s took %.0f s, and %.0f s of processor time of all its processes",
+			kind, time.Since(began).Seconds(), (procfs.Ended() - used).Seconds())
 		if ctx.Err() != nil {
 			break
 		}

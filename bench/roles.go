@@ -27,15 +27,19 @@ import (
 	"queen/upload"
 )
 
-// roles returns what this program can be when a measurement starts it. Each role prints one JSON value at its end, except for the two servers.
+// roles returns what this program can be when a measurement starts it. Each role prints one JSON
+// value at its end, except for the two servers.
 func roles() map[string]func(ctx context.Context, f *flag.FlagSet, args []string) error {
 	return map[string]func(context.Context, *flag.FlagSet, []string) error{
-		"fill": asFill, "load": asLoad, "roofline": asRoofline, "alone": asAlone, "discard": asDiscard, "serve": asServe,
+		"fill": asFill, "load": asLoad, "roofline": asRoofline, "alone": asAlone, "discard": asDiscard,
+		"serve": asServe,
 	}
 }
 
 // asRole runs a role until it is done, a signal comes, or the measurement that started it is gone.
-func asRole(ctx context.Context, name string, role func(context.Context, *flag.FlagSet, []string) error, args []string) error {
+func asRole(
+	ctx context.Context, name string, role func(context.Context, *flag.FlagSet, []string) error, args []string,
+) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	parent := os.Getppid()
@@ -105,7 +109,14 @@ func asRoofline(ctx context.Context, f *flag.FlagSet, args []string) error {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	s.Client = upload.ClientOptions{Endpoint: *endpoint, Region: "us-east-1", Bucket: "discard", AccessKey: "bench", SecretKey: "bench-secret", PathStyle: true}
+	s.Client = upload.ClientOptions{
+		Endpoint:  *endpoint,
+		Region:    "us-east-1",
+		Bucket:    "discard",
+		AccessKey: "bench",
+		SecretKey: "bench-secret",
+		PathStyle: true,
+	}
 	windows, err := inMemory(ctx, *dir, *list)
 	if err != nil {
 		return err
@@ -133,7 +144,8 @@ func inMemory(ctx context.Context, dir, list string) ([]*roofline.Window, error)
 	return windows, err
 }
 
-// asAlone measures an encoder alone. It writes the records to a file, for the writer that it is compared with.
+// asAlone measures an encoder alone. It writes the records to a file, for the writer that it is
+// compared with.
 func asAlone(ctx context.Context, f *flag.FlagSet, args []string) error {
 	dir := f.String("dir", "", "data folder")
 	list := f.String("manifests", "", "file with the manifests of the backfill")
@@ -171,7 +183,8 @@ func asDiscard(ctx context.Context, f *flag.FlagSet, args []string) error {
 	return nil
 }
 
-// startProfile takes a profile into a new file, which is complete when the profile is stopped and open until the program ends.
+// startProfile takes a profile into a new file, which is complete when the profile is stopped and
+// open until the program ends.
 func startProfile(file string) error {
 	out, err := os.Create(file)
 	if err != nil {
@@ -183,8 +196,8 @@ func startProfile(file string) error {
 // goroutinesEvery is how often goroutines are counted, which costs nothing.
 const goroutinesEvery = 5 * time.Millisecond
 
-// asServe is the broker inside this program: the same node from the same settings, with a processor profile between SIGUSR1 and SIGUSR2. At its end
-// it prints the highest number of its goroutines.
+// asServe is the broker inside this program: the same node from the same settings, with a processor
+// profile between SIGUSR1 and SIGUSR2. At its end it prints the highest number of its goroutines.
 func asServe(ctx context.Context, f *flag.FlagSet, args []string) error {
 	file := f.String("profile", "", "where the profile goes; it is made when the first is taken")
 	if err := f.Parse(args); err != nil {
@@ -195,13 +208,20 @@ func asServe(ctx context.Context, f *flag.FlagSet, args []string) error {
 		return err
 	}
 	fatal := make(chan error, 1)
-	n, err := node.New(node.Options{Config: c, Now: time.Now, Log: logline.New(os.Stderr, c.LogJSON, time.Now), Abort: runtime.Goexit,
-		Memory: node.Memory(), Tune: node.Tune(os.Environ()), Fatal: func(err error) {
+	n, err := node.New(node.Options{
+		Config: c,
+		Now:    time.Now,
+		Log:    logline.New(os.Stderr, c.LogJSON, time.Now),
+		Abort:  runtime.Goexit,
+		Memory: node.Memory(),
+		Tune:   node.Tune(os.Environ()),
+		Fatal: func(err error) {
 			select {
 			case fatal <- err:
 			default:
 			}
-		}})
+		},
+	})
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// alike waits until some nodes have applied the same entries, and checks that all of them have the same shared rows (state.Shared).
+// alike waits until some nodes have applied the same entries, and checks that all of them have the
+// same shared rows (state.Shared).
 func (c *trio) alike(what string, ids ...int) {
 	c.t.Helper()
 	for range 1000 {
@@ -37,7 +38,8 @@ func (c *trio) alike(what string, ids ...int) {
 		}
 		for _, id := range ids[1:] {
 			if a, b := strings.Join(rows[ids[0]], "\n"), strings.Join(rows[id], "\n"); a != b {
-				c.t.Errorf("%s: the states of nodes %d and %d differ: %d and %d rows, first %s", what, ids[0], id, len(rows[ids[0]]), len(rows[id]), firstOther(rows[ids[0]], rows[id]))
+				c.t.Errorf("%s: the states of nodes %d and %d differ: %d and %d rows, first %s",
+					what, ids[0], id, len(rows[ids[0]]), len(rows[id]), firstOther(rows[ids[0]], rows[id]))
 			}
 		}
 		return
@@ -57,8 +59,12 @@ func firstOther(a, b []string) string {
 // row writes a row of a sink through a node.
 func (c *trio) row(id int, queue, row, value string, ttl time.Duration) {
 	c.t.Helper()
-	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: "s3:default:" + queue + ":" + row, Value: json.RawMessage(value), TTL: ttl, Forever: ttl == 0}
-	if _, lost, err := c.nodes[id].KV(record.DefaultTenant).Batch(c.t.Context(), []sinkapi.Op{op}); err != nil || lost != nil {
+	op := sinkapi.Op{
+		Kind: sinkapi.OpPut, Key: "s3:default:" + queue + ":" + row, Value: json.RawMessage(value), TTL: ttl,
+		Forever: ttl == 0,
+	}
+	if _, lost, err := c.nodes[id].KV(record.DefaultTenant).Batch(c.t.Context(), []sinkapi.Op{op}); err != nil ||
+		lost != nil {
 		c.t.Fatalf("row %s of %s: %v %v", row, queue, lost, err)
 	}
 }
@@ -76,8 +82,9 @@ func (c *trio) command(id int, kind command.Kind, body []byte) any {
 // leapProven is the time after which a clock that jumped is trusted.
 const leapProven = time.Minute
 
-// TestTheStateOfASnapshot checks that a node that starts from a snapshot has the same rows as the others, and that later entries keep them the same.
-// The rows include transaction ids in RAM and on disk, an expiring lease, a queue that was deleted with an open window, and its lost records. All
+// TestTheStateOfASnapshot checks that a node that starts from a snapshot has the same rows as the
+// others, and that later entries keep them the same. The rows include transaction ids in RAM and on
+// disk, an expiring lease, a queue that was deleted with an open window, and its lost records. All
 // nodes list that window alike.
 func TestTheStateOfASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -138,7 +145,9 @@ func TestTheStateOfASnapshot(t *testing.T) {
 		c.alike("after another start", 1, 2, 3)
 		ahead.Store(int64(2 * time.Hour))    // transaction ids become rows,
 		time.Sleep(leapProven + time.Second) // and the lease expires
-		c.row(3, "held", "committed", fmt.Sprintf(`{"k":1,"tEnd":%q,"manifest":"m","records":5,"bytes":9,"committedAtMs":1}`, c.nodes[3].State().Now().ISO()), 0)
+		c.row(3, "held", "committed",
+			fmt.Sprintf(`{"k":1,"tEnd":%q,"manifest":"m","records":5,"bytes":9,"committedAtMs":1}`,
+				c.nodes[3].State().Now().ISO()), 0)
 		for n := range 3 {
 			c.push(1+n, "many", uint64(1<<20+most+n), 1, 1)
 		}
@@ -146,7 +155,8 @@ func TestTheStateOfASnapshot(t *testing.T) {
 		if c.queueID(3, "held") == id {
 			t.Error("the queue was not made anew")
 		}
-		if _, err := c.nodes[3].Log(record.DefaultTenant).Listing(t.Context(), id, "default", 1); !errors.Is(err, errNoQueue) {
+		if _, err := c.nodes[3].Log(record.DefaultTenant).Listing(t.Context(), id, "default", 1); !errors.Is(err,
+			errNoQueue) {
 			t.Errorf("the deleted queue is still there: %v", err)
 		}
 	})

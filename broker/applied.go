@@ -20,7 +20,8 @@ type applied struct {
 
 var _ sinkapi.LocalKV = (*applied)(nil)
 
-// Applied returns the namespace queen-s3 of one tenant as this node has applied it. The broker must be open.
+// Applied returns the namespace queen-s3 of one tenant as this node has applied it. The broker must
+// be open.
 func (b *Broker) Applied(tenant string) sinkapi.LocalKV {
 	id, err := tenantID(tenant)
 	return &applied{state: b.state, tenant: id, bad: err}

@@ -22,7 +22,8 @@ const (
 	behindAll  = 100 // appends in the snapshot of the others
 )
 
-// behind stops node 3, which has some appends, and continues without it until the log of the others begins after its last entry.
+// behind stops node 3, which has some appends, and continues without it until the log of the others
+// begins after its last entry.
 func (c *trio) behind() {
 	c.t.Helper()
 	c.settled(1, 2, 3)
@@ -116,8 +117,9 @@ func (c *trio) comeBack(what string) {
 	}
 }
 
-// TestPowerLossWhileASnapshotComesIn cuts the power of a node before each change on its disks, from the moment at which a leader sends it a snapshot
-// until it has restarted from it. The node starts alone with its old state or with that of the snapshot, and gets the rest from the others.
+// TestPowerLossWhileASnapshotComesIn cuts the power of a node before each change on its disks, from
+// the moment at which a leader sends it a snapshot until it has restarted from it. The node starts
+// alone with its old state or with that of the snapshot, and gets the rest from the others.
 func TestPowerLossWhileASnapshotComesIn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := coldTrio(t, 3)
@@ -160,7 +162,8 @@ func TestPowerLossWhileASnapshotComesIn(t *testing.T) {
 			c.comeBack(m.name)
 			c.stop(3)
 		}
-		t.Logf("%d of %d moments, %d with the state that it had, %d with the new one", len(made), len(power.made), old, whole)
+		t.Logf("%d of %d moments, %d with the state that it had, %d with the new one",
+			len(made), len(power.made), old, whole)
 		if old < 10 || whole < 10 {
 			t.Error("the test does not test")
 		}
@@ -172,7 +175,8 @@ func thin(made []cut) (kept []cut) {
 	for i, m := range made {
 		near := false
 		for _, other := range made[max(0, i-1):min(len(made), i+2)] {
-			near = near || strings.Contains(other.name, restoreFile) || strings.HasSuffix(other.name, "/"+snapshotsDir) || strings.Contains(other.name, "incoming/SNAPSHOT")
+			near = near || strings.Contains(other.name, restoreFile) ||
+				strings.HasSuffix(other.name, "/"+snapshotsDir) || strings.Contains(other.name, "incoming/SNAPSHOT")
 		}
 		if near || i%5 == 0 {
 			kept = append(kept, m)
@@ -181,8 +185,9 @@ func thin(made []cut) (kept []cut) {
 	return kept
 }
 
-// TestAnEmptyLogBehindASnapshot checks a node that installed a snapshot and stopped before it had stored a later entry. It starts from the snapshot,
-// however often that happens, and then continues with the others.
+// TestAnEmptyLogBehindASnapshot checks a node that installed a snapshot and stopped before it had
+// stored a later entry. It starts from the snapshot, however often that happens, and then continues
+// with the others.
 func TestAnEmptyLogBehindASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 3)
@@ -216,8 +221,9 @@ func TestAnEmptyLogBehindASnapshot(t *testing.T) {
 	})
 }
 
-// TestAnOlderSnapshotWhileANewerOneWaits checks that a node that waits for a restart from a snapshot refuses an older one, and the same one again.
-// Otherwise RESTORE would name the older one.
+// TestAnOlderSnapshotWhileANewerOneWaits checks that a node that waits for a restart from a
+// snapshot refuses an older one, and the same one again. Otherwise RESTORE would name the older
+// one.
 func TestAnOlderSnapshotWhileANewerOneWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 3)

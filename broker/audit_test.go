@@ -53,7 +53,9 @@ func (a *audit) open(fs *crashdisk.FS) {
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segs, Fatal: func(err error) { a.t.Errorf("fatal: %v", err) }})
+	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segs, Fatal: func(err error) {
+		a.t.Errorf("fatal: %v", err)
+	}})
 	if err != nil {
 		a.t.Fatal(err)
 	}
@@ -69,7 +71,8 @@ func (l *life) close() { _, _ = l.State.Close(), l.segs.Close() }
 
 // crash ends the process. The disk keeps some of the unsynced data.
 func (a *audit) crash() {
-	// The store's background work decides how often the disk draws random numbers, so the disk has its own: a seed takes the same steps each time.
+	// The store's background work decides how often the disk draws random numbers, so the disk has
+	// its own: a seed takes the same steps each time.
 	own := rand.New(rand.NewPCG(a.rng.Uint64(), 77))
 	fs := a.n.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 50, 100}[a.rng.IntN(3)], RNG: own})
 	a.n.close()

@@ -9,7 +9,8 @@ import (
 	"queen/internal/record"
 )
 
-// BenchmarkPush pushes 100 records of 256 bytes to one partition, from many callers, on the disk of the temporary folder.
+// BenchmarkPush pushes 100 records of 256 bytes to one partition, from many callers, on the disk of
+// the temporary folder.
 func BenchmarkPush(b *testing.B) {
 	const records = 100
 	o := options(b, b.TempDir())

@@ -16,9 +16,11 @@ import (
 	"queen/broker/state"
 )
 
-// look reads the parts of the folder, and refuses them if they do not fit together. Afterwards everything that the state does not know is removed from the
-// segments for good; that is only allowed if the log holds it. look changes nothing on the disk, with two exceptions: it repairs a raft log that a power loss
-// left torn, and it replaces a state or segments that are lost or behind from a snapshot.
+// look reads the parts of the folder, and refuses them if they do not fit together. Afterwards
+// everything that the state does not know is removed from the segments for good; that is only
+// allowed if the log holds it. look changes nothing on the disk, with two exceptions: it repairs a
+// raft log that a power loss left torn, and it replaces a state or segments that are lost or behind
+// from a snapshot.
 func (b *Broker) look(seed [16]byte) error {
 	if err := b.finishRestore(seed); err != nil {
 		return err
@@ -52,14 +54,24 @@ func (b *Broker) load(seed [16]byte) error {
 	if err != nil {
 		return fmt.Errorf("generation of the segments: %w", err)
 	}
-	b.segs, err = segment.Open(segment.Options{FS: b.disk, Dir: filepath.Join(b.o.Dir, segmentsDir), SealBytes: b.o.SealBytes,
-		Generation: binary.BigEndian.Uint32(generation[:])})
+	b.segs, err = segment.Open(segment.Options{
+		FS:         b.disk,
+		Dir:        filepath.Join(b.o.Dir, segmentsDir),
+		SealBytes:  b.o.SealBytes,
+		Generation: binary.BigEndian.Uint32(generation[:]),
+	})
 	if err != nil {
 		return fmt.Errorf("open segments: %w", err)
 	}
 	folder := filepath.Join(b.o.Dir, stateDir)
 	err = ofState(folder, func() error {
-		b.state, err = state.Load(state.Options{FS: b.disk, Dir: folder, Segments: b.segs, Filters: b.o.Filters, Fatal: b.fatal})
+		b.state, err = state.Load(state.Options{
+			FS:       b.disk,
+			Dir:      folder,
+			Segments: b.segs,
+			Filters:  b.o.Filters,
+			Fatal:    b.fatal,
+		})
 		return err
 	})
 	if err != nil {
@@ -75,7 +87,8 @@ func (b *Broker) unload() error {
 		errs = append(errs, b.state.Close())
 	}
 	errs = append(errs, b.segs.Close())
-	b.state, b.segs = nil, nil
+	b.state = nil
+	b.segs = nil
 	return errors.Join(errs...)
 }
 
@@ -85,7 +98,9 @@ func (b *Broker) openLogInside() error {
 	if err != nil {
 		return err
 	}
-	if len(inside) > 0 || b.o.FS != nil { // opening would create a log, so look first; in tests it is in memory, and has to be opened to know
+	// opening would create a log, so look first; in tests it is in memory, and has to be opened to
+	// know
+	if len(inside) > 0 || b.o.FS != nil {
 		return b.openLog()
 	}
 	return nil
@@ -102,7 +117,8 @@ func (b *Broker) validateLog() error {
 		return err
 	}
 	if len(queues) > 0 {
-		return fmt.Errorf("data folder %s: %s holds the records of %d queues but %s and %s hold nothing: they are lost, restore the folder from a copy",
+		return fmt.Errorf("data folder %s: %s holds the records of %d queues but %s and %s hold nothing: "+
+			"they are lost, restore the folder from a copy",
 			b.o.Dir, segmentsDir, len(queues), raftDir, stateDir)
 	}
 	b.o.Log.Info().Str("dir", b.o.Dir).Msg("the data folder is empty: a new log begins")
@@ -118,7 +134,8 @@ func (b *Broker) openLog() (err error) {
 	return err
 }
 
-// begin creates missing parts, cuts the segments back to the state, and starts raft, which replays the rest.
+// begin creates missing parts, cuts the segments back to the state, and starts raft, which replays
+// the rest.
 func (b *Broker) begin(ctx context.Context, seed [16]byte) error {
 	line := formatWhole
 	if b.o.Cluster != nil {
@@ -150,8 +167,9 @@ func (b *Broker) begin(ctx context.Context, seed [16]byte) error {
 		cache = 0
 	}
 	b.node, err = raftnode.Open(ctx, raftnode.Options{
-		Cluster: cluster, Admit: b.admitForwarded, Snapshots: transfers{b}, Base: b.base, Restart: b.restart,
-		Dir: filepath.Join(b.o.Dir, raftDir), NodeID: strconv.Itoa(b.o.NodeID), Now: b.o.Now, Elapsed: b.o.Elapsed, Log: b.o.Log,
+		Cluster: cluster, Admit: b.admitForwarded, Snapshots: transfers{b: b}, Base: b.base, Restart: b.restart,
+		Dir: filepath.Join(b.o.Dir, raftDir), NodeID: strconv.Itoa(b.o.NodeID), Now: b.o.Now, Elapsed: b.o.Elapsed,
+		Log: b.o.Log,
 		OpenStore: func(string) (raftnode.Store, error) {
 			store := b.store
 			b.store = nil // the node closes the store, even if it does not start
@@ -163,8 +181,8 @@ func (b *Broker) begin(ctx context.Context, seed [16]byte) error {
 	return err
 }
 
-// ofState runs a step of opening the state. Some damage makes pebble panic, and some gives an error of many lines; ofState turns both into an error of one
-// line.
+// ofState runs a step of opening the state. Some damage makes pebble panic, and some gives an error
+// of many lines; ofState turns both into an error of one line.
 func ofState(dir string, open func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

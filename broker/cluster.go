@@ -42,8 +42,9 @@ func (c *Cluster) Validate() error {
 	return errors.Join(errs...)
 }
 
-// joinCluster opens the raft port to the other nodes. It returns nil for a node that is alone. had is the seed in the folder; zeros: none. It is used until
-// the state has a seed again, which may need a leader: a founder that lost its disk asks whether there is a cluster.
+// joinCluster opens the raft port to the other nodes. It returns nil for a node that is alone. had
+// is the seed in the folder; zeros: none. It is used until the state has a seed again, which may
+// need a leader: a founder that lost its disk asks whether there is a cluster.
 func (b *Broker) joinCluster(had [16]byte) (*raftnode.Cluster, error) {
 	c := b.o.Cluster
 	if c == nil {
@@ -59,8 +60,17 @@ func (b *Broker) joinCluster(had [16]byte) (*raftnode.Cluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("raft log: %w", err)
 	}
-	port, err := peer.New(peer.Options{Self: c.Self, Token: c.Token, Listener: c.Listener, Dial: c.Dial, TLS: c.TLS, Seed: seed, Begun: had == [16]byte{} && last > raftnode.FreshEntries,
-		Now: b.o.Now, Log: b.o.Log})
+	port, err := peer.New(peer.Options{
+		Self:     c.Self,
+		Token:    c.Token,
+		Listener: c.Listener,
+		Dial:     c.Dial,
+		TLS:      c.TLS,
+		Seed:     seed,
+		Begun:    had == [16]byte{} && last > raftnode.FreshEntries,
+		Now:      b.o.Now,
+		Log:      b.o.Log,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -82,8 +92,8 @@ func (b *Broker) leaveCluster() error {
 // settleEvery is the poll interval of a node that waits for its cluster.
 const settleEvery = 50 * time.Millisecond
 
-// settle waits until this node has applied what was in its log at boot, and has the cluster's seed, which a leader proposes. Then it stores the seed in the
-// folder. If that fails, the node stops.
+// settle waits until this node has applied what was in its log at boot, and has the cluster's seed,
+// which a leader proposes. Then it stores the seed in the folder. If that fails, the node stops.
 func (b *Broker) settle(ctx context.Context, seed [16]byte) {
 	tick := time.NewTicker(settleEvery)
 	defer tick.Stop()
@@ -110,7 +120,8 @@ func (b *Broker) settle(ctx context.Context, seed [16]byte) {
 	}
 }
 
-// tryFound proposes a seed if this node leads. The result shows in the state; if nothing came of it, the next round or the next leader tries again.
+// tryFound proposes a seed if this node leads. The result shows in the state; if nothing came of
+// it, the next round or the next leader tries again.
 func (b *Broker) tryFound(ctx context.Context) {
 	if !b.node.Leads() {
 		return
@@ -132,5 +143,6 @@ func (b *Broker) keepSeed(had, have [16]byte) error {
 	return markClustered(b.disk, b.o.Dir, have)
 }
 
-// Settled returns a channel that is closed once this node has applied what was in its log at the start. From then on it can be read and accepts commands.
+// Settled returns a channel that is closed once this node has applied what was in its log at the
+// start. From then on it can be read and accepts commands.
 func (b *Broker) Settled() <-chan struct{} { return b.settled }

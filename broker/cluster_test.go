@@ -48,7 +48,10 @@ func newTrio(t *testing.T, n int) *trio {
 
 // coldTrio returns a trio whose nodes are not started yet.
 func coldTrio(t *testing.T, n int) *trio {
-	c := &trio{t: t, disks: map[int]*crashdisk.FS{}, wals: map[int]*crashwal.FS{}, nodes: map[int]*Broker{}, restarts: make(chan int, 10)}
+	c := &trio{
+		t: t, disks: map[int]*crashdisk.FS{}, wals: map[int]*crashwal.FS{}, nodes: map[int]*Broker{},
+		restarts: make(chan int, 10),
+	}
 	for i := range n {
 		c.first = append(c.first, peerOf(i+1))
 	}
@@ -63,7 +66,9 @@ func (c *trio) options(id int, join bool) Options {
 	o := onMemory(c.disks[id], c.wals[id], func(err error) { c.t.Errorf("node %d: fatal: %v", id, err) })
 	o.Restart = func() { c.restarts <- id }
 	o.NodeID, o.Now, o.Log = id, time.Now, zerolog.Nop()
-	o.Cluster = &Cluster{Self: peerOf(id), First: c.first, Join: join, Token: "secret", Listener: l, Dial: c.net.Dialer(peerOf(id).Raft)}
+	o.Cluster = &Cluster{
+		Self: peerOf(id), First: c.first, Join: join, Token: "secret", Listener: l, Dial: c.net.Dialer(peerOf(id).Raft),
+	}
 	if join {
 		o.Cluster.First = nil
 	}
@@ -171,8 +176,8 @@ func (c *trio) records(id int, queue string) (out []string) {
 	return out
 }
 
-// TestClusterOfBrokers checks that three empty folders become one cluster with one seed. What any node takes is on all of them, also after each has
-// restarted.
+// TestClusterOfBrokers checks that three empty folders become one cluster with one seed. What any
+// node takes is on all of them, also after each has restarted.
 func TestClusterOfBrokers(t *testing.T) { clusterOfBrokers(t, nil) }
 
 // TestClusterOverTLS is TestClusterOfBrokers with TLS between the nodes.
@@ -214,8 +219,10 @@ func clusterOfBrokers(t *testing.T, change func(id int, o *Options)) {
 			for id := 1; id <= 3; id++ {
 				text, err := readFile(c.disks[id], "/data/"+formatFile)
 				other, _ := c.nodes[id].State().Seed()
-				if got, err2 := parseFormat("/data", text); err != nil || err2 != nil || !known || got != seed || other != seed {
-					t.Errorf("node %d: %v %v, seed %x of the folder, %x of the state, %x of node 1", id, err, err2, got, other, seed)
+				if got, err2 := parseFormat("/data", text); err != nil || err2 != nil || !known || got != seed ||
+					other != seed {
+					t.Errorf("node %d: %v %v, seed %x of the folder, %x of the state, %x of node 1",
+						id, err, err2, got, other, seed)
 				}
 			}
 		}
@@ -239,8 +246,8 @@ func clusterOfBrokers(t *testing.T, change func(id int, o *Options)) {
 	})
 }
 
-// TestFollowerGetsSnapshot checks a node that needs log entries which the others have truncated. It gets a snapshot, restarts from it and catches up.
-// So does a new node that joins.
+// TestFollowerGetsSnapshot checks a node that needs log entries which the others have truncated. It
+// gets a snapshot, restarts from it and catches up. So does a new node that joins.
 func TestFollowerGetsSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 3)
@@ -306,11 +313,15 @@ func TestFollowerGetsSnapshot(t *testing.T) {
 	})
 }
 
-// TestGrow checks that a single node can become a cluster of three. It gets an address; two empty nodes are added, get a snapshot because the log was
-// truncated, and are promoted. Then the first node is removed, and the others have everything and continue.
+// TestGrow checks that a single node can become a cluster of three. It gets an address; two empty
+// nodes are added, get a snapshot because the log was truncated, and are promoted. Then the first
+// node is removed, and the others have everything and continue.
 func TestGrow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &trio{t: t, disks: map[int]*crashdisk.FS{1: crashdisk.New()}, wals: map[int]*crashwal.FS{1: crashwal.New(nil)}, nodes: map[int]*Broker{}, restarts: make(chan int, 10)}
+		c := &trio{
+			t: t, disks: map[int]*crashdisk.FS{1: crashdisk.New()}, wals: map[int]*crashwal.FS{1: crashwal.New(nil)},
+			nodes: map[int]*Broker{}, restarts: make(chan int, 10),
+		}
 		defer c.stopAll()
 		alone := onMemory(c.disks[1], c.wals[1], func(err error) { t.Error("fatal:", err) })
 		b, err := New(alone)
@@ -337,7 +348,8 @@ func TestGrow(t *testing.T) {
 			m, err := c.nodes[by].Node().Change(t.Context(), ch)
 			var refusal *raftnode.ChangeError
 			for range 100 { // the leadership may move, also after a change of the voters
-				if !errors.As(err, &refusal) || refusal.Code != "leader_changed" && refusal.Code != "leader_unreachable" {
+				if !errors.As(err, &refusal) || refusal.Code != "leader_changed" &&
+					refusal.Code != "leader_unreachable" {
 					break
 				}
 				time.Sleep(100 * time.Millisecond)

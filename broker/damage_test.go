@@ -27,11 +27,13 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// These tests flip one bit in the data folder of a node that was closed or killed. The next start must either give back every record, document and
-// transaction id unchanged, or fail with an error that names the file or the entry. It must never return wrong bytes, or drop records without an
+// These tests flip one bit in the data folder of a node that was closed or killed. The next start
+// must either give back every record, document and transaction id unchanged, or fail with an error
+// that names the file or the entry. It must never return wrong bytes, or drop records without an
 // error.
 //
-// They try damagePlaces places for each kind of file. `make e2e` tries 40, and QUEEN_DAMAGE_PLACES=200 as many as were once tried by hand.
+// They try damagePlaces places for each kind of file. `make e2e` tries 40, and
+// QUEEN_DAMAGE_PLACES=200 as many as were once tried by hand.
 
 const (
 	damagePlaces  = 10
@@ -75,7 +77,10 @@ func buildFolders(t *testing.T) map[string]folder {
 			work.Go(func() error {
 				for i := range damagePushes / 16 {
 					n := (round*4+w)*damagePushes/16 + i
-					a := acked{queue: fmt.Sprint("q", n%damageQueues), partition: fmt.Sprint("p", n/damageQueues%5), first: uint64(n) * 1000, count: damageCount}
+					a := acked{
+						queue: fmt.Sprint("q", n%damageQueues), partition: fmt.Sprint("p", n/damageQueues%5),
+						first: uint64(n) * 1000, count: damageCount,
+					}
 					r, err := push(t.Context(), b, a.queue, a.partition, a.first, a.count, 10)
 					if err != nil {
 						return err
@@ -97,7 +102,8 @@ func buildFolders(t *testing.T) map[string]folder {
 			}
 			key, value := fmt.Sprint("doc", i), fmt.Sprintf(`{"doc":%d,"round":%d,"pad":"%0200d"}`, i, round, i)
 			op := sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: []byte(value), Forever: true}
-			if _, lost, err := b.KV(record.DefaultTenant).Batch(t.Context(), []sinkapi.Op{op}); err != nil || lost != nil {
+			if _, lost, err := b.KV(record.DefaultTenant).Batch(t.Context(), []sinkapi.Op{op}); err != nil ||
+				lost != nil {
 				t.Fatal(lost, err)
 			}
 			want.docs[key] = value
@@ -115,7 +121,8 @@ func buildFolders(t *testing.T) map[string]folder {
 	return map[string]folder{"closed": {live, want}, "killed": {killed, want}}
 }
 
-// copyQuiet copies a folder in use at a moment without changes: ticks are 500 ms apart. A file that is renamed during the copy counts as a change.
+// copyQuiet copies a folder in use at a moment without changes: ticks are 500 ms apart. A file that
+// is renamed during the copy counts as a change.
 func copyQuiet(t *testing.T, b *Broker, from, to string) {
 	t.Helper()
 	for range 20 {
@@ -168,8 +175,8 @@ type place struct {
 	from, to int64
 }
 
-// placesOf lists the ranges of a folder by kind. It leaves out the unwritten zeros at the end of the newest raft log file, and the space between the
-// records of raft/acked.
+// placesOf lists the ranges of a folder by kind. It leaves out the unwritten zeros at the end of
+// the newest raft log file, and the space between the records of raft/acked.
 func placesOf(t *testing.T, dir string) map[string][]place {
 	t.Helper()
 	kinds := make(map[string][]place)
@@ -195,7 +202,8 @@ func placesOf(t *testing.T, dir string) map[string][]place {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The newest file of the raft log is a kind of its own, since its end may be torn. So are the last bytes that were written to it.
+	// The newest file of the raft log is a kind of its own, since its end may be torn. So are the
+	// last bytes that were written to it.
 	logs := kinds["raft/*.wal"]
 	slices.SortFunc(logs, func(a, b place) int { return strings.Compare(a.path, b.path) })
 	newest := len(logs) - 1
@@ -249,7 +257,8 @@ func TestDamage(t *testing.T) {
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 7))
 	var table strings.Builder
-	fmt.Fprintf(&table, "\n%-32s %7s %12s %16s %16s\n", "kind", "places", "right bytes", "refused at boot", "refused at read")
+	fmt.Fprintf(&table, "\n%-32s %7s %12s %16s %16s\n",
+		"kind", "places", "right bytes", "refused at boot", "refused at read")
 	folders := buildFolders(t)
 	folders["no state"] = withoutState(t, folders["killed"])
 	for _, end := range []string{"closed", "killed", "no state"} {
@@ -285,13 +294,15 @@ func TestDamage(t *testing.T) {
 			if err := work.Wait(); err != nil {
 				t.Fatal(err)
 			}
-			fmt.Fprintf(&table, "%-32s %7d %12d %16d %16d\n", end+": "+kind, places, count[right], count[refusedBoot], count[refusedRead])
+			fmt.Fprintf(&table, "%-32s %7d %12d %16d %16d\n",
+				end+": "+kind, places, count[right], count[refusedBoot], count[refusedRead])
 		}
 	}
 	t.Log(table.String())
 }
 
-// tryDamaged opens a copy of a folder with one byte changed, and reads everything. It returns nil if all is correct, or if the refusal names the damage.
+// tryDamaged opens a copy of a folder with one byte changed, and reads everything. It returns nil
+// if all is correct, or if the refusal names the damage.
 func tryDamaged(dir string, f folder, path string, at int64, mask byte) (v verdict, err error) {
 	defer os.RemoveAll(dir)
 	if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(f.dir))); err != nil {
@@ -335,27 +346,31 @@ func tryDamaged(dir string, f folder, path string, at int64, mask byte) (v verdi
 	return right, nil
 }
 
-// summedInSnapshot reports whether a start detects any change of the file, even if the file is not needed.
+// summedInSnapshot reports whether a start detects any change of the file, even if the file is not
+// needed.
 func summedInSnapshot(path string) bool {
 	kind := strings.TrimPrefix(kindOf(path), "snapshots/")
-	return strings.HasPrefix(path, snapshotsDir) && (kind == "SNAPSHOT" || kind == "FORMAT" || strings.HasPrefix(kind, "state/") && kind != "state/*.sst")
+	return strings.HasPrefix(path, snapshotsDir) && (kind == "SNAPSHOT" || kind == "FORMAT" ||
+		strings.HasPrefix(kind, "state/") && kind != "state/*.sst")
 }
 
 // withoutState returns a copy of a folder that only a snapshot can repair.
 func withoutState(t *testing.T, f folder) folder {
 	t.Helper()
 	without := folder{filepath.Join(t.TempDir(), "without"), f.want}
-	if err := errors.Join(os.CopyFS(without.dir, os.DirFS(f.dir)), os.RemoveAll(filepath.Join(without.dir, stateDir))); err != nil {
+	if err := errors.Join(os.CopyFS(without.dir, os.DirFS(f.dir)),
+		os.RemoveAll(filepath.Join(without.dir, stateDir))); err != nil {
 		t.Fatal(err)
 	}
 	return without
 }
 
-// named checks that a refusal names the damaged file or an entry of the raft log. For a file in which pebble lists other files, their folder is
-// enough, because the error is about a listed file.
+// named checks that a refusal names the damaged file or an entry of the raft log. For a file in
+// which pebble lists other files, their folder is enough, because the error is about a listed file.
 func named(err error, path string) error {
 	text, base := err.Error(), filepath.Base(path)
-	if _, file, linked := strings.Cut(base, "-"); linked && strings.HasPrefix(path, snapshotsDir) && strings.HasSuffix(base, ".seg") {
+	if _, file, linked := strings.Cut(base, "-"); linked && strings.HasPrefix(path, snapshotsDir) &&
+		strings.HasSuffix(base, ".seg") {
 		base = file // linked under the name of its queue's folder
 	}
 	listed := strings.HasPrefix(base, "MANIFEST") || strings.HasPrefix(base, "OPTIONS")
@@ -422,7 +437,8 @@ func readDocuments(b *Broker, want map[string]string) error {
 	})
 }
 
-// pushAgain pushes all records again: each must be a duplicate, at its old offset. A new record follows after them.
+// pushAgain pushes all records again: each must be a duplicate, at its old offset. A new record
+// follows after them.
 func pushAgain(ctx context.Context, b *Broker, want map[uint64]acked) error {
 	next := make(map[string]int64)
 	for _, first := range slices.Sorted(maps.Keys(want)) {

@@ -14,10 +14,13 @@ const (
 	flushRounds = 6               // rounds of flushEvery
 	flushBytes  = 256 << 20       // keeps pebble's memory small
 	checkBytes  = 64 << 20        // the loop checks the disk each time this many bytes were applied
-	diskReserve = 512 << 20       // bytes that must stay free: pushes stop before the raft log, the segments and pebble run out of space
+	// bytes that must stay free: pushes stop before the raft log, the segments and pebble run out
+	// of space
+	diskReserve = 512 << 20
 )
 
-// machine is the state that raft drives. It wakes the flush loop after every checkBytes of applied entries.
+// machine is the state that raft drives. It wakes the flush loop after every checkBytes of applied
+// entries.
 type machine struct {
 	*state.State
 	wake chan struct{}
@@ -36,20 +39,23 @@ func (m machine) Apply(index uint64, entry []byte) ([]any, error) {
 	return results, err
 }
 
-// flushLoop makes the applied state durable outside of the raft log: every 5 s, and after every 256 MiB. If little was applied, it waits up to 30 s: a broker
-// that only refreshes leases writes the same rows again and again, and each flush costs pebble a table and a part of a compaction. The loop also watches the
-// disk, deletes files and takes snapshots.
+// flushLoop makes the applied state durable outside of the raft log: every 5 s, and after every 256
+// MiB. If little was applied, it waits up to 30 s: a broker that only refreshes leases writes the
+// same rows again and again, and each flush costs pebble a table and a part of a compaction. The
+// loop also watches the disk, deletes files and takes snapshots.
 func (b *Broker) flushLoop(ctx context.Context) {
 	tick := time.NewTicker(flushEvery)
 	defer tick.Stop()
 	for rounds := 0; ; {
-		due, ticked := false, false
+		due := false
+		ticked := false
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 			rounds++
-			due, ticked = flushDue(b.state.Unflushed(), rounds, b.state.Reclaiming()), true
+			due = flushDue(b.state.Unflushed(), rounds, b.state.Reclaiming())
+			ticked = true
 		case <-b.wake:
 			due = b.state.Unflushed() >= flushBytes
 		}
@@ -73,13 +79,15 @@ func (b *Broker) flushLoop(ctx context.Context) {
 	}
 }
 
-// flushDue says whether to flush the state; rounds counts those since the last flush. If files wait for deletion, it does not wait for more entries.
+// flushDue says whether to flush the state; rounds counts those since the last flush. If files wait
+// for deletion, it does not wait for more entries.
 func flushDue(unflushed int64, rounds int, reclaiming bool) bool {
 	return unflushed >= flushSmall || unflushed > 0 && (rounds >= flushRounds || reclaiming)
 }
 
-// reclaim deletes files of records that retention or a delete removed. It does so one round after the last reference is gone, so that readers who found the
-// files earlier can finish. It excludes snapshots, which would miss the files.
+// reclaim deletes files of records that retention or a delete removed. It does so one round after
+// the last reference is gone, so that readers who found the files earlier can finish. It excludes
+// snapshots, which would miss the files.
 func (b *Broker) reclaim() error {
 	b.snaps.mu.Lock()
 	defer b.snaps.mu.Unlock()
@@ -99,7 +107,8 @@ func (b *Broker) flush() error {
 	return b.node.Flush()
 }
 
-// watchDisk checks whether the disk still has its reserve. A file system that does not report its free space (in memory) is never full.
+// watchDisk checks whether the disk still has its reserve. A file system that does not report its
+// free space (in memory) is never full.
 func (b *Broker) watchDisk() {
 	usage, err := b.disk.GetDiskUsage(b.o.Dir)
 	full := err == nil && usage.AvailBytes < diskReserve
@@ -108,7 +117,8 @@ func (b *Broker) watchDisk() {
 	}
 	if full {
 		b.o.Log.Error().Str("dir", b.o.Dir).Uint64("free", usage.AvailBytes).Uint64("wanted", diskReserve).
-			Msg("the disk of the data folder is nearly full: pushes are refused with 507 until so many bytes are free; make room, or let retention take more")
+			Msg("the disk of the data folder is nearly full: pushes are refused with 507 until so many bytes are " +
+				"free; make room, or let retention take more")
 	} else {
 		b.o.Log.Info().Msg("the disk of the data folder has room again")
 	}

@@ -2,8 +2,8 @@ package broker
 
 import "testing"
 
-// TestFlushDue checks when a round flushes: much data at once, little data after six rounds, and any data at once if files wait to be deleted.
-// Without data it never flushes.
+// TestFlushDue checks when a round flushes: much data at once, little data after six rounds, and
+// any data at once if files wait to be deleted. Without data it never flushes.
 func TestFlushDue(t *testing.T) {
 	for _, c := range []struct {
 		unflushed  int64
@@ -12,7 +12,8 @@ func TestFlushDue(t *testing.T) {
 		due        bool
 	}{
 		{0, 1, false, false}, {0, 100, false, false}, {0, 100, true, false},
-		{1, 1, false, false}, {1, flushRounds - 1, false, false}, {1, flushRounds, false, true}, {1, flushRounds + 1, false, true},
+		{1, 1, false, false}, {1, flushRounds - 1, false, false}, {1, flushRounds, false, true},
+		{1, flushRounds + 1, false, true},
 		{1, 1, true, true},
 		{flushSmall - 1, 1, false, false}, {flushSmall, 1, false, true}, {flushBytes, 1, false, true},
 	} {

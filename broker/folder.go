@@ -28,7 +28,9 @@ const (
 
 	snapshotsDir = "snapshots"
 	restoreFile  = "RESTORE"
-	fromLeader   = "from leader" // second line of RESTORE if the snapshot came from another node: the raft log then continues from it
+	// second line of RESTORE if the snapshot came from another node: the raft log then continues
+	// from it
+	fromLeader = "from leader"
 
 	formatWhole  = "queen data 1" // the raft log begins with its first entry
 	formatCut    = "queen data 2" // the log may begin later, after the entry that a snapshot covers
@@ -36,8 +38,9 @@ const (
 	noSeed       = "seed -"       // of a node that does not know its cluster's seed yet
 )
 
-// seedOf reads the cluster seed from FORMAT. If the folder is new, it creates FORMAT. A single node then takes a new seed from random. One of several nodes
-// creates none: it learns the seed from the log, and has zeros until then.
+// seedOf reads the cluster seed from FORMAT. If the folder is new, it creates FORMAT. A single node
+// then takes a new seed from random. One of several nodes creates none: it learns the seed from the
+// log, and has zeros until then.
 func seedOf(disk vfs.FS, dir string, random io.Reader, several bool) (seed [16]byte, err error) {
 	text, err := readFile(disk, filepath.Join(dir, formatFile))
 	switch {
@@ -56,15 +59,18 @@ func seedOf(disk vfs.FS, dir string, random io.Reader, several bool) (seed [16]b
 		return seed, fmt.Errorf("data folder: %w", err)
 	}
 	if seed, err = parseFormat(dir, text); err == nil && seed == [16]byte{} && !several {
-		err = fmt.Errorf("data folder %s is of a node that waits for its cluster: start it as a member again (QUEEN_RAFT_PEERS or QUEEN_RAFT_JOIN), or use another folder", dir)
+		err = fmt.Errorf("data folder %s is of a node that waits for its cluster: "+
+			"start it as a member again (QUEEN_RAFT_PEERS or QUEEN_RAFT_JOIN), or use another folder", dir)
 	}
 	return seed, err
 }
 
-// ownParts are the parts that hold a copy of FORMAT, because nothing else in them says which cluster they belong to. The state has its seed in a row.
+// ownParts are the parts that hold a copy of FORMAT, because nothing else in them says which
+// cluster they belong to. The state has its seed in a row.
 func ownParts() []string { return []string{raftDir, segmentsDir} }
 
-// sameCluster refuses a folder if one of its parts belongs to another cluster or does not say to which. It changes nothing.
+// sameCluster refuses a folder if one of its parts belongs to another cluster or does not say to
+// which. It changes nothing.
 func sameCluster(disk vfs.FS, dir string, seed [16]byte) error {
 	for _, part := range ownParts() {
 		text, err := readFile(disk, filepath.Join(dir, part, formatFile))
@@ -74,7 +80,8 @@ func sameCluster(disk vfs.FS, dir string, seed [16]byte) error {
 				return err
 			}
 			if len(inside) > 0 {
-				return fmt.Errorf("data folder %s: %s holds %s but no %s, so it cannot be told whose it is: restore the folder from one copy", dir, part, inside[0], formatFile)
+				return fmt.Errorf("data folder %s: %s holds %s but no %s, so it cannot be told whose it is: "+
+					"restore the folder from one copy", dir, part, inside[0], formatFile)
 			}
 			continue
 		}
@@ -85,7 +92,8 @@ func sameCluster(disk vfs.FS, dir string, seed [16]byte) error {
 		if err != nil {
 			return err
 		}
-		if have != seed && seed != [16]byte{} && have != [16]byte{} { // zeros: a process stopped while it wrote a seed that it had just learned
+		// zeros: a process stopped while it wrote a seed that it had just learned
+		if have != seed && seed != [16]byte{} && have != [16]byte{} {
 			return twoClusters(dir, part, have, seed)
 		}
 	}
@@ -93,7 +101,8 @@ func sameCluster(disk vfs.FS, dir string, seed [16]byte) error {
 }
 
 func twoClusters(dir, part string, have, seed [16]byte) error {
-	return fmt.Errorf("data folder %s: %s has the seed %x but %s is of the cluster with the seed %x: its parts come from two clusters, restore the folder from one copy",
+	return fmt.Errorf("data folder %s: %s has the seed %x but %s is of the cluster with the seed %x: "+
+		"its parts come from two clusters, restore the folder from one copy",
 		dir, formatFile, seed, part, have)
 }
 
@@ -108,7 +117,8 @@ func contents(disk vfs.FS, dir string) ([]string, error) {
 	return names, nil
 }
 
-// mustBeNew refuses a folder that has lost its FORMAT: a new seed would change the UUID of every id.
+// mustBeNew refuses a folder that has lost its FORMAT: a new seed would change the UUID of every
+// id.
 func mustBeNew(disk vfs.FS, dir string) error {
 	for _, name := range []string{raftDir, stateDir, segmentsDir, snapshotsDir} {
 		inside, err := disk.List(filepath.Join(dir, name))
@@ -122,7 +132,9 @@ func mustBeNew(disk vfs.FS, dir string) error {
 func parseFormat(dir, text string) (seed [16]byte, err error) {
 	first, rest, _ := strings.Cut(text, "\n")
 	if first != formatWhole && first != formatCut && first != formatMember {
-		return seed, fmt.Errorf("data folder %s has the format %q, this binary reads %q, %q and %q: use the binary that wrote it, or a newer one; if no binary writes this, %s is damaged, restore it from a copy",
+		return seed, fmt.Errorf("data folder %s has the format %q, this binary reads %q, %q and %q: "+
+			"use the binary that wrote it, or a newer one; if no binary writes this, %s is damaged, "+
+			"restore it from a copy",
 			dir, first, formatWhole, formatCut, formatMember, formatFile)
 	}
 	if first == formatMember && rest == noSeed+"\n" {
@@ -143,8 +155,8 @@ func writeFormat(disk vfs.FS, dir, line string, seed [16]byte) error {
 	return durable.WriteFile(disk, dir, formatFile, fmt.Appendf(nil, "%s\nseed %x\n", line, seed))
 }
 
-// sayLogIsCut marks the folder before the raft log is cut for the first time, so that binaries which need the whole log refuse it. The copies of FORMAT come
-// first.
+// sayLogIsCut marks the folder before the raft log is cut for the first time, so that binaries
+// which need the whole log refuse it. The copies of FORMAT come first.
 func sayLogIsCut(disk vfs.FS, dir string) error {
 	for _, part := range append(ownParts(), "") {
 		part = filepath.Join(dir, part)
@@ -166,7 +178,8 @@ func sayLogIsCut(disk vfs.FS, dir string) error {
 	return nil
 }
 
-// markClustered marks the folder as one node of several, with the seed of its cluster. The copies of FORMAT come first.
+// markClustered marks the folder as one node of several, with the seed of its cluster. The copies
+// of FORMAT come first.
 func markClustered(disk vfs.FS, dir string, seed [16]byte) error {
 	for _, part := range append(ownParts(), "") {
 		part = filepath.Join(dir, part)
@@ -174,7 +187,8 @@ func markClustered(disk vfs.FS, dir string, seed [16]byte) error {
 		if err != nil {
 			return fmt.Errorf("data folder: %w", err)
 		}
-		if have, err := parseFormat(part, text); err != nil || strings.HasPrefix(text, formatMember+"\n") && have == seed {
+		if have, err := parseFormat(part, text); err != nil || strings.HasPrefix(text, formatMember+"\n") &&
+			have == seed {
 			if err != nil {
 				return err
 			}
@@ -208,8 +222,9 @@ func makeFolder(disk vfs.FS, dir string) error {
 	return durable.SyncDir(disk, filepath.Dir(dir))
 }
 
-// makeParts creates the folders inside the data folder and their copies of FORMAT, durably. If the entry of a new folder is not synced, a power loss can
-// remove the folder with a synced raft log in it.
+// makeParts creates the folders inside the data folder and their copies of FORMAT, durably. If the
+// entry of a new folder is not synced, a power loss can remove the folder with a synced raft log in
+// it.
 func makeParts(disk vfs.FS, dir, line string, seed [16]byte) error {
 	for _, name := range []string{raftDir, stateDir, segmentsDir} {
 		if err := disk.MkdirAll(filepath.Join(dir, name), 0o755); err != nil {
@@ -232,7 +247,8 @@ func makeParts(disk vfs.FS, dir, line string, seed [16]byte) error {
 	return nil
 }
 
-// lock is a flock on the file LOCK, held while the node runs. The kernel releases it when the process ends, in whatever way.
+// lock is a flock on the file LOCK, held while the node runs. The kernel releases it when the
+// process ends, in whatever way.
 type lock struct{ file *os.File }
 
 // takeLock locks the data folder. If another process uses it, the error says so.
@@ -247,7 +263,8 @@ func takeLock(dir string) (*lock, error) {
 		return &lock{file: f}, nil
 	}
 	if errors.Is(err, syscall.EWOULDBLOCK) {
-		err = fmt.Errorf("data folder %s is in use by another process: stop that process, or set QUEEN_RAFT_DIR to another folder", dir)
+		err = fmt.Errorf("data folder %s is in use by another process: stop that process, "+
+			"or set QUEEN_RAFT_DIR to another folder", dir)
 	} else {
 		err = fmt.Errorf("lock %s: %w", name, err)
 	}

@@ -51,7 +51,8 @@ func TestFormatSurvivesPowerLoss(t *testing.T) {
 
 func TestFormatRefusals(t *testing.T) {
 	tests := []struct{ name, text, want string }{
-		{"newer", "queen data 4\nseed 30313233343536373839616263646566\n", `data folder /d has the format "queen data 4", this binary reads "queen data 1", "queen data 2" and "queen data 3"`},
+		{"newer", "queen data 4\nseed 30313233343536373839616263646566\n",
+			`data folder /d has the format "queen data 4", this binary reads "queen data 1", "queen data 2" and "queen data 3"`},
 		{"empty", "", `data folder /d has the format ""`},
 		{"no seed", "queen data 1\n", "FORMAT is damaged"},
 		{"short seed", "queen data 1\nseed 3031\n", "FORMAT is damaged"},
@@ -64,7 +65,8 @@ func TestFormatRefusals(t *testing.T) {
 			t.Fatal(err)
 		}
 		write(t, disk, "/d/FORMAT", tt.text)
-		if _, err := seedOf(disk, "/d", bytes.NewReader(seedBytes), false); err == nil || !strings.Contains(err.Error(), tt.want) {
+		if _, err := seedOf(disk, "/d", bytes.NewReader(seedBytes), false); err == nil ||
+			!strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 		}
 	}
@@ -76,7 +78,8 @@ func TestFormatRefusals(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(t, disk, "/d/raft/meta", "x")
-	if _, err := seedOf(disk, "/d", bytes.NewReader(seedBytes), false); err == nil || !strings.Contains(err.Error(), "holds raft but no FORMAT") {
+	if _, err := seedOf(disk, "/d", bytes.NewReader(seedBytes), false); err == nil ||
+		!strings.Contains(err.Error(), "holds raft but no FORMAT") {
 		t.Errorf("a folder without FORMAT: %v", err)
 	}
 }
@@ -101,7 +104,8 @@ func TestLockNamesTheFolder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := takeLock(dir); err == nil || !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "in use by another process") {
+	if _, err := takeLock(dir); err == nil || !strings.Contains(err.Error(), dir) ||
+		!strings.Contains(err.Error(), "in use by another process") {
 		t.Errorf("second lock: %v", err)
 	}
 	if err := first.release(); err != nil {

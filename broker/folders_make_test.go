@@ -31,7 +31,8 @@ const (
 	archiveMost = 300_000 // bytes
 )
 
-// folderID returns the message id of a record in these folders. It follows from the transaction id, which is the message id itself if the producer sent none.
+// folderID returns the message id of a record in these folders. It follows from the transaction id,
+// which is the message id itself if the producer sent none.
 func folderID(tx string) [16]byte {
 	if id, err := uuid.Parse(tx); err == nil {
 		return id
@@ -40,7 +41,8 @@ func folderID(tx string) [16]byte {
 	return [16]byte(sum[:16])
 }
 
-// makeArchive writes a folder of this build and the listing that it must give back. The folder is copied while in use, so raft replays its end.
+// makeArchive writes a folder of this build and the listing that it must give back. The folder is
+// copied while in use, so raft replays its end.
 func makeArchive(t *testing.T, name string) {
 	t.Helper()
 	archive, golden := filepath.Join(foldersDir, name+".tar.zst"), filepath.Join(foldersDir, name+".txt")
@@ -84,7 +86,8 @@ func firstLife(t *testing.T, b *Broker, clock *folderClock, serial *int) {
 	documentRows(t, b, "before")
 }
 
-// secondLife takes a snapshot in the middle, which flushes the state, and is then killed: raft replays the rest.
+// secondLife takes a snapshot in the middle, which flushes the state, and is then killed: raft
+// replays the rest.
 func secondLife(t *testing.T, b *Broker, clock *folderClock, serial *int) {
 	t.Helper()
 	pushRounds(t, b, clock, 6, serial)
@@ -99,7 +102,8 @@ func secondLife(t *testing.T, b *Broker, clock *folderClock, serial *int) {
 	pushRounds(t, b, clock, 3, serial)
 }
 
-// pushRounds pushes into every partition, one round every 1.2 seconds: first each by itself, then into several queues with one command.
+// pushRounds pushes into every partition, one round every 1.2 seconds: first each by itself, then
+// into several queues with one command.
 func pushRounds(t *testing.T, b *Broker, clock *folderClock, rounds int, serial *int) {
 	t.Helper()
 	for range rounds {
@@ -113,8 +117,12 @@ func pushRounds(t *testing.T, b *Broker, clock *folderClock, rounds int, serial 
 		for i, partition := range []string{"Default", "across", "Default"} {
 			*serial++
 			tx := fmt.Sprint("across ", *serial)
-			block := segment.AppendMessage(nil, segment.Message{ID: folderID(tx), TxID: []byte(tx), Payload: []byte(tx[len("across "):])})
-			p.Appends = append(p.Appends, command.PushAppend{Queue: i / 2, Partition: partition, Count: 1, Block: block})
+			block := segment.AppendMessage(nil, segment.Message{
+				ID: folderID(tx), TxID: []byte(tx), Payload: []byte(tx[len("across "):]),
+			})
+			p.Appends = append(p.Appends, command.PushAppend{
+				Queue: i / 2, Partition: partition, Count: 1, Block: block,
+			})
 		}
 		if _, err := b.Propose(t.Context(), command.KindPush, p.Append(nil)); err != nil {
 			t.Fatal(err)
@@ -148,13 +156,19 @@ func configureFolder(t *testing.T, b *Broker) {
 // pushEach pushes into every partition, and some records twice.
 func pushEach(t *testing.T, b *Broker, serial *int) {
 	t.Helper()
-	payloads := []string{`{"total":42.00}`, "{\r\n \"n\": 9007199254740993123\n}", `"é 🛒 \u003c<>&"`, ``, `null`, `""`, ` [ 1 , -0 ] `}
-	for _, p := range [][2]string{{folderQueue, "Default"}, {folderQueue, "клиент/1"}, {folderQueue, "a b%2F+~"}, {"a/b", "p0"}, {"a/b", "p1"},
-		{"plain", "Default"}} {
+	payloads := []string{
+		`{"total":42.00}`, "{\r\n \"n\": 9007199254740993123\n}", `"é 🛒 \u003c<>&"`, ``, `null`, `""`, ` [ 1 , -0 ] `,
+	}
+	for _, p := range [][2]string{
+		{folderQueue, "Default"}, {folderQueue, "клиент/1"}, {folderQueue, "a b%2F+~"}, {"a/b", "p0"}, {"a/b", "p1"},
+		{"plain", "Default"},
+	} {
 		var messages []segment.Message
 		for range 1 + *serial%4 {
 			*serial++
-			m := segment.Message{TxID: fmt.Appendf(nil, "tx %d \"\\\t é", *serial), Payload: []byte(payloads[*serial%len(payloads)])}
+			m := segment.Message{
+				TxID: fmt.Appendf(nil, "tx %d \"\\\t é", *serial), Payload: []byte(payloads[*serial%len(payloads)]),
+			}
 			m.ID = folderID(string(m.TxID))
 			switch *serial % 5 {
 			case 0:
@@ -167,7 +181,8 @@ func pushEach(t *testing.T, b *Broker, serial *int) {
 			messages = append(messages, m)
 		}
 		want := 0
-		if m := messages[0]; m.TxID != nil { // twice in one append; a message without a transaction id is never a duplicate
+		// twice in one append; a message without a transaction id is never a duplicate
+		if m := messages[0]; m.TxID != nil {
 			messages, want = append(messages, m), 1
 		}
 		answer, err := b.Propose(t.Context(), command.KindPush, onePush(t, p[0], p[1], messages...))
@@ -180,20 +195,30 @@ func pushEach(t *testing.T, b *Broker, serial *int) {
 	}
 }
 
-// sinkRows writes the rows of a sink that has committed window k-1 and has an open intent for window k.
+// sinkRows writes the rows of a sink that has committed window k-1 and has an open intent for
+// window k.
 func sinkRows(t *testing.T, b *Broker, k int) {
 	t.Helper()
 	base := "s3:" + folderSink + ":" + record.EscapeName(folderQueue) + ":"
 	now := b.State().Now()
 	ops := []sinkapi.Op{
-		{Kind: sinkapi.OpPut, Key: base + "lease", TTL: shortLife, Value: []byte(`{"instance":"node-1","incarnation":"0123456789abcdef","sinceMs":1790935200000}`)},
+		{
+			Kind: sinkapi.OpPut, Key: base + "lease", TTL: shortLife,
+			Value: []byte(`{"instance":"node-1","incarnation":"0123456789abcdef","sinceMs":1790935200000}`),
+		},
 		{Kind: sinkapi.OpPut, Key: base + "start", Forever: true, Value: []byte(`{"start":"earliest"}`)},
-		{Kind: sinkapi.OpPut, Key: base + "intent", Forever: true, Value: fmt.Appendf(nil, `{"k":%d,"tStart":%d,"tEnd":%d,"at":"2026-10-02T10:00:30.000000Z","format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"hour","prefix":"queen","bucket":"lake","endpoint":"http://127.0.0.1:9000","writer":"queen-s3/2.0.0 jsonl+zstd","encoder":"klauspost/compress v1.20.4 zstd level 3"}`, k, now-9_000_000, now)},
+		{
+			Kind: sinkapi.OpPut, Key: base + "intent", Forever: true,
+			Value: fmt.Appendf(nil,
+				`{"k":%d,"tStart":%d,"tEnd":%d,"at":"2026-10-02T10:00:30.000000Z","format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"hour","prefix":"queen","bucket":"lake","endpoint":"http://127.0.0.1:9000","writer":"queen-s3/2.0.0 jsonl+zstd","encoder":"klauspost/compress v1.20.4 zstd level 3"}`, k, now-9_000_000, now),
+		},
 	}
 	if k > 1 {
-		ops = append(ops, sinkapi.Op{Kind: sinkapi.OpPut, Key: base + "committed", Forever: true, Value: fmt.Appendf(nil,
-			`{"k":%d,"tEnd":"%s","manifest":"queen/_queen/tenant=%s/queue=%s/windows/%010d.json","records":9,"bytes":999,"committedAtMs":1790935201000}`,
-			k-1, (now - 9_000_000).ISO(), record.DefaultTenant, record.EscapeName(folderQueue), k-1)})
+		ops = append(ops, sinkapi.Op{
+			Kind: sinkapi.OpPut, Key: base + "committed", Forever: true, Value: fmt.Appendf(nil,
+				`{"k":%d,"tEnd":"%s","manifest":"queen/_queen/tenant=%s/queue=%s/windows/%010d.json","records":9,"bytes":999,"committedAtMs":1790935201000}`,
+				k-1, (now - 9_000_000).ISO(), record.DefaultTenant, record.EscapeName(folderQueue), k-1),
+		})
 	}
 	_, lost, err := b.KV(record.DefaultTenant).Batch(t.Context(), ops)
 	if err != nil || lost != nil {
@@ -201,7 +226,8 @@ func sinkRows(t *testing.T, b *Broker, k int) {
 	}
 }
 
-// documentRows writes documents of an application: some live forever, others for either TTL, and some are overwritten, counted or deleted.
+// documentRows writes documents of an application: some live forever, others for either TTL, and
+// some are overwritten, counted or deleted.
 func documentRows(t *testing.T, b *Broker, round string) {
 	t.Helper()
 	micros := func(d time.Duration) record.Micros { return record.Micros(d / time.Microsecond) }
@@ -241,7 +267,8 @@ type everything struct {
 	documents  map[string]kv.Row // by namespace, a space, and key
 }
 
-// list reads everything that the default tenant has. It leaves out where frames lie in segments, because a replay places them anew.
+// list reads everything that the default tenant has. It leaves out where frames lie in segments,
+// because a replay places them anew.
 func list(t *testing.T, b *Broker) *everything {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -263,19 +290,23 @@ func list(t *testing.T, b *Broker) *everything {
 }
 
 // queue lists a queue, its partitions in creation order and its records in stamp order.
-func (l *everything) queue(ctx context.Context, text *strings.Builder, b *Broker, seed [16]byte, id record.QueueID) error {
+func (l *everything) queue(
+	ctx context.Context, text *strings.Builder, b *Broker, seed [16]byte, id record.QueueID,
+) error {
 	var row *state.QueueRow
 	names := make(map[record.PartitionID]string)
 	err := b.State().Read(func(r *state.Reader) error {
 		row, _ = r.QueueByID(id)
-		fmt.Fprintf(text, "\nqueue %d %q %s created %s config %d namespace %q task %q\n", id, row.Name, state.UUID(seed, state.KindQueue, uint64(id)),
+		fmt.Fprintf(text, "\nqueue %d %q %s created %s config %d namespace %q task %q\n",
+			id, row.Name, state.UUID(seed, state.KindQueue, uint64(id)),
 			row.Created.ISO(), row.Config, row.Namespace, row.Task)
 		for _, o := range row.Options {
 			fmt.Fprintf(text, "option %+v\n", o)
 		}
 		parts, _ := r.Partitions(id, 0, record.Beginning, 1000)
 		for _, p := range parts {
-			fmt.Fprintf(text, "partition %d %q %s created %s next %d start %d last %s\n", p.ID, p.Name, state.UUID(seed, state.KindPartition, uint64(p.ID)),
+			fmt.Fprintf(text, "partition %d %q %s created %s next %d start %d last %s\n",
+				p.ID, p.Name, state.UUID(seed, state.KindPartition, uint64(p.ID)),
 				p.Created.ISO(), p.Next, p.Start, p.Last.ISO())
 			names[p.ID] = p.Name
 			l.partitions = append(l.partitions, listedPartition{row.Name, p.Name, p.Next})
@@ -296,7 +327,8 @@ func (l *everything) queue(ctx context.Context, text *strings.Builder, b *Broker
 	list := segment.Pick(id, hs)
 	return log.Bodies(ctx, &list, list.Appends, func(i int, body record.Body) error {
 		h := hs[i]
-		fmt.Fprintf(text, "append %s partition %d base %d count %d weight %d flags %d\n", h.TS.ISO(), h.Partition, h.Base, h.Count, h.Weight, h.Flags)
+		fmt.Fprintf(text, "append %s partition %d base %d count %d weight %d flags %d\n",
+			h.TS.ISO(), h.Partition, h.Base, h.Count, h.Weight, h.Flags)
 		for r, err := range body.Records() {
 			if err != nil {
 				return err
@@ -322,7 +354,8 @@ func (l *everything) rows(text *strings.Builder, b *Broker) error {
 			}
 			fmt.Fprintf(text, "\nnamespace %s\n", ns)
 			for _, d := range rows {
-				fmt.Fprintf(text, "document %q version %d expires %d updated %s %s\n", d.Key, d.Version, d.Expires, d.Updated.ISO(), d.Value)
+				fmt.Fprintf(text, "document %q version %d expires %d updated %s %s\n",
+					d.Key, d.Version, d.Expires, d.Updated.ISO(), d.Value)
 				l.documents[ns+" "+d.Key] = d
 			}
 		}

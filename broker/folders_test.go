@@ -25,13 +25,16 @@ import (
 	"queen/internal/record"
 )
 
-// Folders of earlier builds, and what each must give back, are in testdata/folders (see README.md there). Every build must open them all.
+// Folders of earlier builds, and what each must give back, are in testdata/folders (see README.md
+// there). Every build must open them all.
 
 const foldersDir = "testdata/folders"
 
-var writeFolder = flag.String("write", "", "name of a folder that TestFolders makes with this build, such as v1-2762678")
+var writeFolder = flag.String("write", "",
+	"name of a folder that TestFolders makes with this build, such as v1-2762678")
 
-// folderClock is a wall clock that only moves when told to, so that the listing of a folder does not depend on the day of the test.
+// folderClock is a wall clock that only moves when told to, so that the listing of a folder does
+// not depend on the day of the test.
 type folderClock struct{ at time.Time }
 
 func (c *folderClock) options(t testing.TB, dir string) Options {
@@ -42,7 +45,8 @@ func (c *folderClock) options(t testing.TB, dir string) Options {
 	return o
 }
 
-// TestFolders checks that this build opens the folder of every earlier build, as a kill left it, with all its content, and can continue with it.
+// TestFolders checks that this build opens the folder of every earlier build, as a kill left it,
+// with all its content, and can continue with it.
 func TestFolders(t *testing.T) {
 	if *writeFolder != "" {
 		makeArchive(t, *writeFolder)
@@ -72,7 +76,8 @@ func TestFolders(t *testing.T) {
 			openEarlier(t, dir, now, want)
 			lost := filepath.Join(t.TempDir(), "lost")
 			unpack(t, archive, lost)
-			if _, err := os.Stat(filepath.Join(lost, snapshotsDir)); err == nil { // and its snapshot can replace its state
+			// and its snapshot can replace its state
+			if _, err := os.Stat(filepath.Join(lost, snapshotsDir)); err == nil {
 				must(t, os.RemoveAll(filepath.Join(lost, stateDir)))
 				must(t, os.RemoveAll(filepath.Join(lost, segmentsDir)))
 				openEarlier(t, lost, now, want)
@@ -103,7 +108,8 @@ func openEarlier(t *testing.T, dir string, now record.Micros, want string) {
 	same(t, "closed and opened again", list(t, b).text, grown.text)
 	duplicates(t, b, grown)
 
-	// The led clock advances by at most a second per command. After this many commands, documents that live as long as a lease have expired.
+	// The led clock advances by at most a second per command. After this many commands, documents
+	// that live as long as a lease have expired.
 	for range shortLife/time.Second + 1 {
 		clock.at = clock.at.Add(time.Second)
 		if _, err := b.Propose(t.Context(), command.KindTick, nil); err != nil {
@@ -114,7 +120,8 @@ func openEarlier(t *testing.T, dir string, now record.Micros, want string) {
 	gone := 0
 	for key, d := range first.documents {
 		if _, there := left[key]; there == (d.Expires <= now+record.Micros(shortLife/time.Microsecond)) {
-			t.Errorf("document %s, which expires at %d, is there at %s: %v", key, d.Expires, record.MicrosOf(clock.at).ISO(), there)
+			t.Errorf("document %s, which expires at %d, is there at %s: %v",
+				key, d.Expires, record.MicrosOf(clock.at).ISO(), there)
 		} else if !there {
 			gone++
 		}
@@ -140,7 +147,8 @@ func same(t *testing.T, when, got, want string) {
 	}
 }
 
-// duplicates pushes every transaction id of a listing again, in one append per partition, and expects only duplicates.
+// duplicates pushes every transaction id of a listing again, in one append per partition, and
+// expects only duplicates.
 func duplicates(t *testing.T, b *Broker, l *everything) {
 	t.Helper()
 	for _, p := range l.partitions {
@@ -149,7 +157,9 @@ func duplicates(t *testing.T, b *Broker, l *everything) {
 		for _, r := range l.records {
 			if r.queue == p.queue && r.partition == p.name {
 				want = append(want, state.Dup{Index: len(want), Offset: r.offset, ID: folderID(r.tx)})
-				messages = append(messages, segment.Message{ID: [16]byte{99}, TxID: []byte(r.tx), Payload: []byte(`"again"`)})
+				messages = append(messages, segment.Message{
+					ID: [16]byte{99}, TxID: []byte(r.tx), Payload: []byte(`"again"`),
+				})
 			}
 		}
 		answer, err := b.Propose(t.Context(), command.KindPush, onePush(t, p.queue, p.name, messages...))
@@ -188,7 +198,8 @@ func windowOpen(t *testing.T, b *Broker, l *everything) {
 	}
 }
 
-// grow pushes one record into every partition of a listing and into a new one, and checks the version of every document.
+// grow pushes one record into every partition of a listing and into a new one, and checks the
+// version of every document.
 func grow(t *testing.T, b *Broker, l *everything) {
 	t.Helper()
 	for _, p := range append(slices.Clone(l.partitions), listedPartition{queue: "new queue", name: "new"}) {
@@ -230,7 +241,8 @@ func batch(t *testing.T, b *Broker, ops ...kv.Op) []kv.Result {
 	return answer.(*kv.Outcome).Results
 }
 
-// onePush returns a push of some messages as a node would build it, with the flag for line breaks in payloads.
+// onePush returns a push of some messages as a node would build it, with the flag for line breaks
+// in payloads.
 func onePush(t testing.TB, queue, partition string, messages ...segment.Message) []byte {
 	t.Helper()
 	tenant, err := tenantID(record.DefaultTenant)
@@ -255,7 +267,9 @@ func loadedIndex(t *testing.T, dir string) uint64 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Load(state.Options{FS: vfs.Default, Dir: filepath.Join(dir, stateDir), Segments: segs, Fatal: func(err error) { t.Error(err) }})
+	s, err := state.Load(state.Options{
+		FS: vfs.Default, Dir: filepath.Join(dir, stateDir), Segments: segs, Fatal: func(err error) { t.Error(err) },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -283,7 +297,9 @@ func pack(dir, archive string) error {
 		if err != nil {
 			return err
 		}
-		if err := w.WriteHeader(&tar.Header{Name: path, Size: int64(len(text)), Mode: 0o644, Format: tar.FormatUSTAR}); err != nil {
+		if err := w.WriteHeader(&tar.Header{
+			Name: path, Size: int64(len(text)), Mode: 0o644, Format: tar.FormatUSTAR,
+		}); err != nil {
 			return err
 		}
 		_, err = w.Write(text)
@@ -317,7 +333,8 @@ func unpack(t *testing.T, archive, dir string) {
 		}
 		name := filepath.Join(dir, filepath.FromSlash(h.Name))
 		text, err := io.ReadAll(r)
-		if err := errors.Join(err, os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, text, 0o644)); err != nil {
+		if err := errors.Join(err, os.MkdirAll(filepath.Dir(name), 0o755),
+			os.WriteFile(name, text, 0o644)); err != nil {
 			t.Fatal(err)
 		}
 	}

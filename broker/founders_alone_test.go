@@ -12,7 +12,8 @@ import (
 	"queen/broker/raftnode"
 )
 
-// grown returns a cluster of three that began with one node, so the first node's list of first members has only itself.
+// grown returns a cluster of three that began with one node, so the first node's list of first
+// members has only itself.
 func grown(t *testing.T) *trio {
 	c := newTrio(t, 1)
 	c.settled(1)
@@ -48,9 +49,10 @@ func (c *trio) members(by int, ch raftnode.Change) {
 	c.t.Fatalf("%+v: nobody leads", ch)
 }
 
-// TestTheOnlyFounderWithoutItsDisk checks node 1 of a cluster that grew later, so its list of first members has only itself. After it has lost its
-// disk, it must not found a new cluster, whose pushes nobody else would have. It gets the data of the others, even if it cannot reach them and they
-// can reach it.
+// TestTheOnlyFounderWithoutItsDisk checks node 1 of a cluster that grew later, so its list of first
+// members has only itself. After it has lost its disk, it must not found a new cluster, whose
+// pushes nobody else would have. It gets the data of the others, even if it cannot reach them and
+// they can reach it.
 func TestTheOnlyFounderWithoutItsDisk(t *testing.T) {
 	for _, deaf := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -67,7 +69,9 @@ func TestTheOnlyFounderWithoutItsDisk(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			if deaf {
 				c.change = func(_ int, o *Options) {
-					o.Cluster.Dial = func(context.Context, string) (net.Conn, error) { return nil, errors.New("connection refused") }
+					o.Cluster.Dial = func(context.Context, string) (net.Conn, error) {
+						return nil, errors.New("connection refused")
+					}
 				}
 			}
 			c.start(1, false)
@@ -81,8 +85,9 @@ func TestTheOnlyFounderWithoutItsDisk(t *testing.T) {
 	}
 }
 
-// TestAFounderWithoutItsDiskInTheFirstMoment checks a voter that stopped when it had the first entry of a leader but not the seed yet, and missed
-// acknowledged pushes. Its log shows that there is a cluster, so it must not found another one with a node that has lost its disk.
+// TestAFounderWithoutItsDiskInTheFirstMoment checks a voter that stopped when it had the first
+// entry of a leader but not the seed yet, and missed acknowledged pushes. Its log shows that there
+// is a cluster, so it must not found another one with a node that has lost its disk.
 func TestAFounderWithoutItsDiskInTheFirstMoment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, away := firstMoment(t)
@@ -110,8 +115,8 @@ func TestAFounderWithoutItsDiskInTheFirstMoment(t *testing.T) {
 	})
 }
 
-// firstMoment returns a new cluster of which one node was stopped. That node has an entry of a leader, votes, and does not know the seed. It retries
-// until chance gives such a moment.
+// firstMoment returns a new cluster of which one node was stopped. That node has an entry of a
+// leader, votes, and does not know the seed. It retries until chance gives such a moment.
 func firstMoment(t *testing.T) (c *trio, stopped int) {
 	t.Helper()
 	for range 200 {
@@ -133,7 +138,8 @@ func firstMoment(t *testing.T) (c *trio, stopped int) {
 	return nil, 0
 }
 
-// unaware waits for a follower that has an entry of a leader and does not know the seed; 0 = there was none.
+// unaware waits for a follower that has an entry of a leader and does not know the seed; 0 = there
+// was none.
 func (c *trio) unaware() int {
 	c.t.Helper()
 	for range 5000 {
@@ -167,8 +173,8 @@ func (c *trio) votes(id int) bool {
 	return fresh == 0
 }
 
-// TestTheOnlyFounderHearsOfAClusterWithoutALeader is the same while another node is away, so that the last one cannot lead. Node 1 learns of the
-// cluster because that node asks for votes.
+// TestTheOnlyFounderHearsOfAClusterWithoutALeader is the same while another node is away, so that
+// the last one cannot lead. Node 1 learns of the cluster because that node asks for votes.
 func TestTheOnlyFounderHearsOfAClusterWithoutALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := grown(t)

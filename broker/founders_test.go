@@ -35,8 +35,9 @@ func (c *trio) same(n int, ids ...int) {
 	}
 }
 
-// TestAFounderWithoutItsDisk checks a founder that has lost its disk. Node 3 misses pushes that nodes 1 and 2 acknowledge. Then node 2 starts with an
-// empty disk while node 1 is away. Its vote would make node 3 the leader and lose those pushes, so it does not vote before it has them.
+// TestAFounderWithoutItsDisk checks a founder that has lost its disk. Node 3 misses pushes that
+// nodes 1 and 2 acknowledge. Then node 2 starts with an empty disk while node 1 is away. Its vote
+// would make node 3 the leader and lose those pushes, so it does not vote before it has them.
 func TestAFounderWithoutItsDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 3)
@@ -66,8 +67,8 @@ func TestAFounderWithoutItsDisk(t *testing.T) {
 	})
 }
 
-// allVote waits until a founder that came a moment after the others has caught up. Before that it does not vote, and with one good disk of three
-// nobody could lead.
+// allVote waits until a founder that came a moment after the others has caught up. Before that it
+// does not vote, and with one good disk of three nobody could lead.
 func allVote() { time.Sleep(time.Second) }
 
 // nobodyLeads checks that none of these nodes leads within half a minute.
@@ -83,8 +84,9 @@ func (c *trio) nobodyLeads(ids ...int) {
 	}
 }
 
-// TestAFounderWithoutItsDiskSoonAfterTheBeginning is the same when node 3 lost power before its state was ever flushed. Without a leader, only its
-// folder tells it that there is a cluster, and it must not found another one with node 2.
+// TestAFounderWithoutItsDiskSoonAfterTheBeginning is the same when node 3 lost power before its
+// state was ever flushed. Without a leader, only its folder tells it that there is a cluster, and
+// it must not found another one with node 2.
 func TestAFounderWithoutItsDiskSoonAfterTheBeginning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := coldTrio(t, 3)
@@ -118,8 +120,8 @@ func TestAFounderWithoutItsDiskSoonAfterTheBeginning(t *testing.T) {
 	})
 }
 
-// TestAFirstMemberComesLate checks that one of three first members founds nothing alone, but two do. The third starts after they have acknowledged
-// pushes, joins and votes.
+// TestAFirstMemberComesLate checks that one of three first members founds nothing alone, but two
+// do. The third starts after they have acknowledged pushes, joins and votes.
 func TestAFirstMemberComesLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := coldTrio(t, 3)
@@ -144,8 +146,8 @@ func TestAFirstMemberComesLate(t *testing.T) {
 	})
 }
 
-// TestAForwardedCommandThatNobodyKnows checks that the leader refuses a forwarded command that it cannot decode, for example from a newer version. In
-// the log it would stop every node.
+// TestAForwardedCommandThatNobodyKnows checks that the leader refuses a forwarded command that it
+// cannot decode, for example from a newer version. In the log it would stop every node.
 func TestAForwardedCommandThatNobodyKnows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 3) // a fatal error of a node fails the test
@@ -157,7 +159,9 @@ func TestAForwardedCommandThatNobodyKnows(t *testing.T) {
 				continue
 			}
 			for what, send := range map[string]func() (any, error){
-				"an unknown kind": func() (any, error) { return c.nodes[id].Node().Propose(t.Context(), command.Kind(99), []byte("x")) },
+				"an unknown kind": func() (any, error) {
+					return c.nodes[id].Node().Propose(t.Context(), command.Kind(99), []byte("x"))
+				},
 				"half a push": func() (any, error) {
 					return c.nodes[id].Node().Propose(t.Context(), command.KindPush, whole[:len(whole)/2])
 				},

@@ -21,7 +21,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // options returns the options of a node on the disk in dir. A fatal error fails the test.
 func options(t testing.TB, dir string) Options {
-	return Options{Dir: dir, NodeID: 1, Now: time.Now, Log: zerolog.Nop(), Fatal: func(err error) { t.Error("fatal:", err) }}
+	return Options{Dir: dir, NodeID: 1, Now: time.Now, Log: zerolog.Nop(), Fatal: func(err error) {
+		t.Error("fatal:", err)
+	}}
 }
 
 func start(t testing.TB, o Options) *Broker {
@@ -71,7 +73,9 @@ func pushBody(queue, partition string, first uint64, count, size int) []byte {
 	return p.Append(nil)
 }
 
-func push(ctx context.Context, b *Broker, queue, partition string, first uint64, count, size int) (*state.PushResult, error) {
+func push(
+	ctx context.Context, b *Broker, queue, partition string, first uint64, count, size int,
+) (*state.PushResult, error) {
 	answer, err := b.Propose(ctx, command.KindPush, pushBody(queue, partition, first, count, size))
 	if err != nil {
 		return nil, err

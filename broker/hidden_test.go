@@ -19,8 +19,10 @@ func (a *audit) names(sink string) []string {
 	return names
 }
 
-// TestDeletedQueueIsOfWhoHasItsWindow checks that a queue deleted during an open window stays visible to the sink of that window, also in the list of
-// all queues, where a sink of `*` finds it after a restart. No other sink sees it: that one would have its records both in an object and in `lost`.
+// TestDeletedQueueIsOfWhoHasItsWindow checks that a queue deleted during an open window stays
+// visible to the sink of that window, also in the list of all queues, where a sink of `*` finds it
+// after a restart. No other sink sees it: that one would have its records both in an object and in
+// `lost`.
 func TestDeletedQueueIsOfWhoHasItsWindow(t *testing.T) {
 	a := newAudit(t, 1)
 	defer func() { a.n.close() }()

@@ -10,9 +10,11 @@ import (
 
 const minute = record.Micros(60_000_000)
 
-// TestRetentionWaitsForASinkThatKeepsUp checks that retention of 60 s loses nothing with windows of 5 minutes, although every record is past its
-// deadline long before its window closes (contract S10). The same holds for maxWaitTimeSeconds. A sink that is behind by more than two windows, the
-// guard and a minute loses records, and each offset is reported. A hold prevents that, up to its cap.
+// TestRetentionWaitsForASinkThatKeepsUp checks that retention of 60 s loses nothing with windows of
+// 5 minutes, although every record is past its deadline long before its window closes (contract
+// S10). The same holds for maxWaitTimeSeconds. A sink that is behind by more than two windows, the
+// guard and a minute loses records, and each offset is reported. A hold prevents that, up to its
+// cap.
 func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
@@ -35,7 +37,8 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 				other.adopted = other == l
 			}
 			a.put(l, "start", fmt.Sprintf(`{"start":"earliest","wait":%d}`, 2*5*minute+5_000_000+minute))
-			a.apply(command.KindConfigure, command.Configure{Tenant: a.tenant(), Queue: l.queue, Options: tc.options}.Append(nil))
+			a.apply(command.KindConfigure,
+				command.Configure{Tenant: a.tenant(), Queue: l.queue, Options: tc.options}.Append(nil))
 			l.at = record.Beginning
 			var first, closed record.Micros // stamp of the open window's first record; when its end was decided
 			for range 1440 {                // two hours
@@ -66,13 +69,16 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 	}
 }
 
-// seconds returns the options of a queue: retentionSeconds, maxWaitTimeSeconds, and the cap of a hold; 0 = not set.
+// seconds returns the options of a queue: retentionSeconds, maxWaitTimeSeconds, and the cap of a
+// hold; 0 = not set.
 func seconds(retention, most, hold int64) []command.Option {
 	options := []command.Option{{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
 		{Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: retention},
 		{Number: command.OptMaxWaitTimeSeconds, Type: command.TypeInt, Int: most}}
 	if hold > 0 {
-		options = append(options, command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: "default"},
+		options = append(options, command.Option{
+			Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: "default",
+		},
 			command.Option{Number: command.OptRetentionSinkHoldMaxSeconds, Type: command.TypeInt, Int: hold})
 	}
 	return options

@@ -53,7 +53,8 @@ func (d *documents) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Resu
 	return results, nil, nil
 }
 
-// operations converts the sink's operations to those of package kv, and validates them: every command in the log must be applicable.
+// operations converts the sink's operations to those of package kv, and validates them: every
+// command in the log must be applicable.
 func operations(ops []sinkapi.Op) ([]kv.Op, error) {
 	out := make([]kv.Op, len(ops))
 	for i, op := range ops {
@@ -61,7 +62,16 @@ func operations(ops []sinkapi.Op) ([]kv.Op, error) {
 		if !known {
 			return nil, fmt.Errorf("kv batch: operation %d: unknown kind %q", i, op.Kind)
 		}
-		o := kv.Op{Kind: kind, NS: sinkNamespace, Key: op.Key, Keys: op.Keys, Expect: op.Expect, Required: op.Required, Limit: op.Limit, Forever: op.Forever}
+		o := kv.Op{
+			Kind:     kind,
+			NS:       sinkNamespace,
+			Key:      op.Key,
+			Keys:     op.Keys,
+			Expect:   op.Expect,
+			Required: op.Required,
+			Limit:    op.Limit,
+			Forever:  op.Forever,
+		}
 		if op.After != "" {
 			o.After = &op.After
 		}

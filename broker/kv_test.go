@@ -32,7 +32,10 @@ func answered(seen *command.KV, answer any, err error) *documents {
 func TestBatchBecomesOneCommand(t *testing.T) {
 	five := uint64(5)
 	ops := []sinkapi.Op{
-		{Kind: sinkapi.OpPut, Key: "lease", Value: []byte(`{ "a": 1.50, "b": "<x>" }`), TTL: 30 * time.Second, Expect: &five, Required: true},
+		{
+			Kind: sinkapi.OpPut, Key: "lease", Value: []byte(`{ "a": 1.50, "b": "<x>" }`), TTL: 30 * time.Second,
+			Expect: &five, Required: true,
+		},
 		{Kind: sinkapi.OpPutIfAbsent, Key: "start", Value: []byte(`{}`), Forever: true},
 		{Kind: sinkapi.OpDelete, Key: "old", Expect: &five},
 		{Kind: sinkapi.OpGet, Key: "one"},
@@ -64,7 +67,8 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 		t.Errorf("results\n%+v, want\n%+v", got, want)
 	}
 	first := seen.Ops[0]
-	if len(seen.Ops) != 6 || first.NS != "queen-s3" || string(first.Value) != `{"a":1.50,"b":"<x>"}` || first.TTL != 30_000_000 || *first.Expect != 5 || !first.Required {
+	if len(seen.Ops) != 6 || first.NS != "queen-s3" || string(first.Value) != `{"a":1.50,"b":"<x>"}` ||
+		first.TTL != 30_000_000 || *first.Expect != 5 || !first.Required {
 		t.Errorf("command %+v", seen.Ops)
 	}
 	if seen.Tenant[15] != 1 {
@@ -75,8 +79,11 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 func TestLostBatch(t *testing.T) {
 	var seen command.KV
 	out := &kv.Outcome{Lost: &kv.Lost{FailedIndex: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}}
-	got, lost, err := answered(&seen, out, nil).Batch(t.Context(), []sinkapi.Op{{Kind: sinkapi.OpGet, Key: "a"}, {Kind: sinkapi.OpGet, Key: "b"}})
-	if want := (sinkapi.Conflict{Index: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}); got != nil || err != nil || lost == nil || !reflect.DeepEqual(*lost, want) {
+	got, lost, err := answered(&seen, out, nil).Batch(t.Context(), []sinkapi.Op{
+		{Kind: sinkapi.OpGet, Key: "a"}, {Kind: sinkapi.OpGet, Key: "b"},
+	})
+	if want := (sinkapi.Conflict{Index: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}); got != nil ||
+		err != nil || lost == nil || !reflect.DeepEqual(*lost, want) {
 		t.Errorf("results %v, lost %+v, %v", got, lost, err)
 	}
 }
@@ -84,7 +91,8 @@ func TestLostBatch(t *testing.T) {
 func TestBatchErrors(t *testing.T) {
 	var seen command.KV
 	ok := []sinkapi.Op{{Kind: sinkapi.OpGet, Key: "a"}}
-	if _, _, err := answered(&seen, nil, sinkapi.ErrOutcomeUnknown).Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
+	if _, _, err := answered(&seen, nil, sinkapi.ErrOutcomeUnknown).
+		Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("unclear: %v", err)
 	}
 	if _, _, err := answered(&seen, "what", nil).Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
@@ -108,13 +116,16 @@ func TestBatchErrors(t *testing.T) {
 	}
 }
 
-// TestApplied checks that rows are shown as this node has applied them, with their remaining led time. Expired rows are not shown.
+// TestApplied checks that rows are shown as this node has applied them, with their remaining led
+// time. Expired rows are not shown.
 func TestApplied(t *testing.T) {
 	b := start(t, options(t, t.TempDir()))
 	store, shown := b.KV(record.DefaultTenant), b.Applied(record.DefaultTenant)
 	put := func(key string, ttl time.Duration) {
 		t.Helper()
-		_, lost, err := store.Batch(t.Context(), []sinkapi.Op{{Kind: sinkapi.OpPut, Key: key, Value: []byte(`{"a":1}`), TTL: ttl, Forever: ttl == 0}})
+		_, lost, err := store.Batch(t.Context(), []sinkapi.Op{
+			{Kind: sinkapi.OpPut, Key: key, Value: []byte(`{"a":1}`), TTL: ttl, Forever: ttl == 0},
+		})
 		if err != nil || lost != nil {
 			t.Fatal(lost, err)
 		}
@@ -123,14 +134,17 @@ func TestApplied(t *testing.T) {
 	put("s3:b", 0)
 	put("t", 0)
 	rows, err := shown.Entries(t.Context(), []string{"s3:b", "none", "s3:a"})
-	if err != nil || len(rows) != 2 || rows[0].Key != "s3:b" || rows[0].TTL >= 0 || rows[1].TTL <= 20*time.Second || rows[1].TTL > 30*time.Second || string(rows[1].Value) != `{"a":1}` || rows[1].Version == 0 {
+	if err != nil || len(rows) != 2 || rows[0].Key != "s3:b" || rows[0].TTL >= 0 || rows[1].TTL <= 20*time.Second ||
+		rows[1].TTL > 30*time.Second || string(rows[1].Value) != `{"a":1}` || rows[1].Version == 0 {
 		t.Errorf("%+v, %v", rows, err)
 	}
 	rows, err = shown.Prefix(t.Context(), "s3:")
 	if err != nil || len(rows) != 2 || rows[0].Key != "s3:a" || rows[1].Key != "s3:b" {
 		t.Errorf("%+v, %v", rows, err)
 	}
-	results, _, err := store.Batch(t.Context(), []sinkapi.Op{{Kind: sinkapi.OpGetPrefix, Key: "s3:", Limit: 10, After: "s3:a"}})
+	results, _, err := store.Batch(t.Context(), []sinkapi.Op{
+		{Kind: sinkapi.OpGetPrefix, Key: "s3:", Limit: 10, After: "s3:a"},
+	})
 	if err != nil || len(results) != 1 || len(results[0].Entries) != 1 || results[0].Entries[0].Key != "s3:b" {
 		t.Errorf("after a key: %+v, %v", results, err)
 	}

@@ -19,8 +19,9 @@ var errNoQueue = errors.New("queue is not known")
 
 // log shows the applied state of one tenant to the sink.
 //
-// Invariant: everything that a call returns comes from one view. The view of a queue's log is taken under the state's read lock, together with the rows that
-// say what to read. It is read after the lock was released, which is safe because appends never change.
+// Invariant: everything that a call returns comes from one view. The view of a queue's log is taken
+// under the state's read lock, together with the rows that say what to read. It is read after the
+// lock was released, which is safe because appends never change.
 type log struct {
 	state  *state.State
 	segs   *segment.Store
@@ -31,7 +32,8 @@ type log struct {
 
 var _ sinkapi.Log = (*log)(nil)
 
-// ctxEvery is how many headers are read between two checks of the context. namesAtOnce is how many names are looked up under one lock.
+// ctxEvery is how many headers are read between two checks of the context. namesAtOnce is how many
+// names are looked up under one lock.
 const (
 	ctxEvery    = 4096
 	namesAtOnce = 4096
@@ -41,7 +43,9 @@ const (
 func (l *log) SafeTime() record.Micros { return l.state.Now() }
 
 // ChangedQueues returns the queues of the tenant that have an append stamped at or after since.
-func (l *log) ChangedQueues(ctx context.Context, since record.Micros) (moved []record.QueueID, safe record.Micros, err error) {
+func (l *log) ChangedQueues(
+	ctx context.Context, since record.Micros,
+) (moved []record.QueueID, safe record.Micros, err error) {
 	if l.bad != nil {
 		return nil, 0, l.bad
 	}
@@ -56,7 +60,9 @@ func (l *log) ChangedQueues(ctx context.Context, since record.Micros) (moved []r
 }
 
 // Headers yields the appends with from <= TS < before in stamp order, except removed ones.
-func (l *log) Headers(ctx context.Context, queue record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error] {
+func (l *log) Headers(
+	ctx context.Context, queue record.QueueID, from, before record.Micros,
+) iter.Seq2[record.Header, error] {
 	return func(yield func(record.Header, error) bool) {
 		var view segment.View
 		var live []retention.Span
@@ -139,11 +145,15 @@ func (l *log) list(ctx context.Context, queue record.QueueID, sink string, k uin
 	if err != nil {
 		return record.Listing{}, err
 	}
-	list.K, list.Start, list.End, list.Lost = k, start, end, lost
+	list.K = k
+	list.Start = start
+	list.End = end
+	list.Lost = lost
 	return list, l.name(queue, list.Partitions)
 }
 
-// listable refuses a deleted queue that is kept only for the windows of other sinks: what this sink had not read of it counts as lost.
+// listable refuses a deleted queue that is kept only for the windows of other sinks: what this sink
+// had not read of it counts as lost.
 func (l *log) listable(r *state.Reader, row *state.QueueRow, sink string) error {
 	if !r.IsHidden(row.ID) {
 		return nil
@@ -155,7 +165,8 @@ func (l *log) listable(r *state.Reader, row *state.QueueRow, sink string) error 
 	return err
 }
 
-// name fills in the names of partitions, a few thousand per lock. Names never change, so several locks are safe.
+// name fills in the names of partitions, a few thousand per lock. Names never change, so several
+// locks are safe.
 func (l *log) name(queue record.QueueID, parts []record.Partition) error {
 	for len(parts) > 0 {
 		some := parts[:min(len(parts), namesAtOnce)]
@@ -178,7 +189,9 @@ func (l *log) name(queue record.QueueID, parts []record.Partition) error {
 }
 
 // Bodies reads the bodies of listed appends in the given order, and decrypts sealed payloads.
-func (l *log) Bodies(ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error) error {
+func (l *log) Bodies(
+	ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error,
+) error {
 	sealed := false
 	err := l.state.Read(func(r *state.Reader) error {
 		row, err := l.queue(r, list.Queue)

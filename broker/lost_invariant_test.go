@@ -18,9 +18,10 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// TestEachRecordOnce is the audit of retention (contract S10, B6; design invariant 2). It mixes pushes, retention in small steps, deleted and
-// recreated queues, crashes, deleted files, and sinks that fall behind, redo windows or are adopted late. An open window always lists the same, and
-// in the end each offset of each incarnation of a partition is in one object or in one `lost` range.
+// TestEachRecordOnce is the audit of retention (contract S10, B6; design invariant 2). It mixes
+// pushes, retention in small steps, deleted and recreated queues, crashes, deleted files, and sinks
+// that fall behind, redo windows or are adopted late. An open window always lists the same, and in
+// the end each offset of each incarnation of a partition is in one object or in one `lost` range.
 func TestEachRecordOnce(t *testing.T) {
 	seeds, lost, objects := rounds.Of(24, 4), 0, 0
 	for seed := range uint64(seeds) {
@@ -158,7 +159,10 @@ func (a *audit) push(queue string) {
 }
 
 func (a *audit) put(l *lake, row, value string) {
-	op := kv.Op{Kind: kv.Put, NS: sinkNamespace, Key: "s3:" + l.sink + ":" + record.EscapeName(l.queue) + ":" + row, Value: []byte(value), Forever: true}
+	op := kv.Op{
+		Kind: kv.Put, NS: sinkNamespace, Key: "s3:" + l.sink + ":" + record.EscapeName(l.queue) + ":" + row,
+		Value: []byte(value), Forever: true,
+	}
 	a.apply(command.KindKV, command.KV{Tenant: a.tenant(), Ops: []kv.Op{op}}.Append(nil))
 }
 
@@ -234,7 +238,9 @@ func (a *audit) list(l *lake) {
 			if err != nil {
 				return err
 			}
-			now.Records = append(now.Records, offset{l.queue, list.Partitions[list.Appends[i].Partition].Name, rec.Offset})
+			now.Records = append(now.Records, offset{
+				l.queue, list.Partitions[list.Appends[i].Partition].Name, rec.Offset,
+			})
 		}
 		return nil
 	})
@@ -306,7 +312,8 @@ func (a *audit) end() {
 			a.t.Errorf("%s of %s: %d records are lost, and the broker told of %d", l.sink, l.queue, l.lost, l.told)
 		}
 		if diff := cmp.Diff(a.pushed[l], l.got); diff != "" {
-			a.t.Errorf("%s of %s: offsets that were pushed, and how often they are in an object or in lost:\n%s", l.sink, l.queue, diff)
+			a.t.Errorf("%s of %s: offsets that were pushed, and how often they are in an object or in lost:\n%s",
+				l.sink, l.queue, diff)
 		}
 	}
 }

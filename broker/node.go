@@ -28,26 +28,33 @@ import (
 type Options struct {
 	Dir    string // data folder; created if missing
 	NodeID int    // raft id of this node, 1 or more
-	// Cluster makes this node one of several; nil: it is alone. The broker closes the listener in it, even if Open fails.
+	// Cluster makes this node one of several; nil: it is alone. The broker closes the listener in
+	// it, even if Open fails.
 	Cluster *Cluster
 	Now     func() time.Time // wall clock
-	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of Now.
+	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of
+	// Now.
 	Elapsed func() time.Duration
 	Log     zerolog.Logger
 	Key     *encryption.Key // decrypts sealed payloads for readers; nil: they see what is stored
-	// FS holds everything except the raft log. Nil: the disk; the folder is then locked against other processes.
+	// FS holds everything except the raft log. Nil: the disk; the folder is then locked against
+	// other processes.
 	FS        vfs.FS
 	OpenStore func(dir string) (raftnode.Store, error) // the raft log; nil: on disk
 	Rand      io.Reader                                // cluster seed and request ids; nil: crypto/rand
 	SealBytes int64                                    // length at which a segment is sealed; 0: 64 MiB
-	// SnapshotBytes is the size of the full raft log files at which a snapshot replaces them; 0: 512 MiB.
+	// SnapshotBytes is the size of the full raft log files at which a snapshot replaces them; 0:
+	// 512 MiB.
 	SnapshotBytes int64
-	// Fatal is called once, with the error after which only a restart is safe. It must not wait for Close.
+	// Fatal is called once, with the error after which only a restart is safe. It must not wait for
+	// Close.
 	Fatal func(error)
-	// Filters is the RAM for the filters that avoid most look-ups of transaction ids, in bytes; 0: 512 MiB.
+	// Filters is the RAM for the filters that avoid most look-ups of transaction ids, in bytes; 0:
+	// 512 MiB.
 	Filters int64
-	// Restart is called once, when a snapshot from another node is about to replace the state. The owner then has to close this broker and open another one
-	// on the same folder. Required with Cluster; it must not wait for Close.
+	// Restart is called once, when a snapshot from another node is about to replace the state. The
+	// owner then has to close this broker and open another one on the same folder. Required with
+	// Cluster; it must not wait for Close.
 	Restart func()
 }
 
@@ -74,11 +81,14 @@ func (o Options) Validate() error {
 
 // Broker is one node: the replicated log and the state that results from it.
 //
-// Opening: take the lock and read FORMAT. Check snapshots, segments, state and raft log; this changes nothing (boot.go), unless state or segments must be
-// replaced from a snapshot (restore.go). Then the state cuts the segments back to what it knows, raft replays what the state lacks, and the cluster is
-// founded. Closing is the reverse: raft, so that nothing more is applied; the state, which flushes; the segments; the lock.
+// Opening: take the lock and read FORMAT. Check snapshots, segments, state and raft log; this
+// changes nothing (boot.go), unless state or segments must be replaced from a snapshot
+// (restore.go). Then the state cuts the segments back to what it knows, raft replays what the state
+// lacks, and the cluster is founded. Closing is the reverse: raft, so that nothing more is applied;
+// the state, which flushes; the segments; the lock.
 //
-// Invariant: the interfaces below only show applied entries, and show nothing before everything that was in the log at boot is applied.
+// Invariant: the interfaces below only show applied entries, and show nothing before everything
+// that was in the log at boot is applied.
 type Broker struct {
 	o     Options
 	disk  vfs.FS
@@ -126,8 +136,9 @@ func New(o Options) (*Broker, error) {
 	return b, nil
 }
 
-// Open opens the data folder. For a node that is alone, Open returns once it leads and has applied everything that was in its log. For one of several it
-// returns at once, and Settled tells when it is ready. If Open fails, nothing stays open.
+// Open opens the data folder. For a node that is alone, Open returns once it leads and has applied
+// everything that was in its log. For one of several it returns at once, and Settled tells when it
+// is ready. If Open fails, nothing stays open.
 func (b *Broker) Open(ctx context.Context) error {
 	if err := b.open(ctx); err != nil {
 		return errors.Join(err, b.Close())
@@ -223,8 +234,9 @@ func (b *Broker) Close() error {
 	return b.err
 }
 
-// Propose makes one command durable, applies it, and returns the state's result (raftnode.Node.Propose). While the disk has less than its reserve free, a
-// push fails with raftnode.ErrDiskFull.
+// Propose makes one command durable, applies it, and returns the state's result
+// (raftnode.Node.Propose). While the disk has less than its reserve free, a push fails with
+// raftnode.ErrDiskFull.
 func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	if err := b.admit(kind); err != nil {
 		return nil, err
@@ -241,7 +253,8 @@ func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (a
 	return answer, err
 }
 
-// admitForwarded checks a command that another node forwards. It refuses what this node may not propose now, or does not know.
+// admitForwarded checks a command that another node forwards. It refuses what this node may not
+// propose now, or does not know.
 func (b *Broker) admitForwarded(kind command.Kind, body []byte) error {
 	if err := b.admit(kind); err != nil {
 		return err
@@ -297,7 +310,8 @@ func (b *Broker) Queues(tenant, sink string) sinkapi.Queues {
 	return &queues{state: b.state, tenant: id, sink: sink, bad: err}
 }
 
-// tenantID parses a tenant's UUID. A tenant whose name is not a UUID has no queues and no documents.
+// tenantID parses a tenant's UUID. A tenant whose name is not a UUID has no queues and no
+// documents.
 func tenantID(tenant string) ([16]byte, error) {
 	id, err := uuid.Parse(tenant)
 	if err != nil {

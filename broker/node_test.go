@@ -150,7 +150,8 @@ func TestMovedAndHeaders(t *testing.T) {
 	if err != nil || len(moved) != 2 || safe < f.stamps[4] || f.log.SafeTime() < safe {
 		t.Errorf("moved %v, safe %d, %v", moved, safe, err)
 	}
-	if moved, _, err := f.log.ChangedQueues(t.Context(), f.stamps[4]+1); err != nil || slices.Contains(moved, f.queue.ID) {
+	if moved, _, err := f.log.ChangedQueues(t.Context(), f.stamps[4]+1); err != nil ||
+		slices.Contains(moved, f.queue.ID) {
 		t.Errorf("a queue moved after its last stamp: %v, %v", moved, err)
 	}
 	if got := headers(t, f.log, f.queue.ID, f.stamps[1], f.stamps[3]); !slices.Equal(got, f.stamps[1:3]) {
@@ -161,8 +162,8 @@ func TestMovedAndHeaders(t *testing.T) {
 	}
 }
 
-// A listing has exactly the appends between the bounds of its window, and Bodies returns their records. Window 1 is [stamps[1], stamps[3]), window 2
-// is [stamps[3], stamps[4]].
+// A listing has exactly the appends between the bounds of its window, and Bodies returns their
+// records. Window 1 is [stamps[1], stamps[3]), window 2 is [stamps[3], stamps[4]].
 func TestListingAndBodies(t *testing.T) {
 	f, ctx := feed(t), t.Context()
 	if _, err := f.log.Listing(ctx, f.queue.ID, "lake", 1); !errors.Is(err, sinkapi.ErrNoIntent) {
@@ -171,17 +172,20 @@ func TestListingAndBodies(t *testing.T) {
 	f.put(t, "start", `{"start":"latest", "t":`+micros(f.stamps[1])+`}`)
 	f.put(t, "intent", `{"k":1,"tStart":0,"tEnd":`+micros(f.stamps[3])+`}`)
 	list, err := f.log.Listing(ctx, f.queue.ID, "lake", 1)
-	if err != nil || list.K != 1 || list.Start != f.stamps[1] || list.End != f.stamps[3] || len(list.Appends) != 2 || len(list.Lost) != 0 {
+	if err != nil || list.K != 1 || list.Start != f.stamps[1] || list.End != f.stamps[3] || len(list.Appends) != 2 ||
+		len(list.Lost) != 0 {
 		t.Fatalf("window 1: %+v, %v", list, err)
 	}
-	if len(list.Partitions) != 2 || list.Partitions[list.Appends[0].Partition].Name != "p1" || list.Partitions[list.Appends[1].Partition].Name != "p0" {
+	if len(list.Partitions) != 2 || list.Partitions[list.Appends[0].Partition].Name != "p1" ||
+		list.Partitions[list.Appends[1].Partition].Name != "p0" {
 		t.Errorf("partitions %v", list.Partitions)
 	}
 	var weight int64
 	for _, n := range []uint64{10, 11, 20, 21} {
 		weight += int64(record.Weight(len("tx-10"), len("p1"), len(message(n, 10).Payload)))
 	}
-	if list.Queue != f.queue.ID || list.Records != 4 || list.Weight != weight || list.MinTS != f.stamps[1] || list.MaxTS != f.stamps[2] {
+	if list.Queue != f.queue.ID || list.Records != 4 || list.Weight != weight || list.MinTS != f.stamps[1] ||
+		list.MaxTS != f.stamps[2] {
 		t.Errorf("counted: %+v", list)
 	}
 	if _, err := f.log.Listing(ctx, f.queue.ID, "other sink", 1); !errors.Is(err, sinkapi.ErrNoIntent) {
@@ -192,7 +196,8 @@ func TestListingAndBodies(t *testing.T) {
 		t.Errorf("listing of a committed window: %v", err)
 	}
 	f.put(t, "intent", `{"k":2,"tStart":0,"tEnd":`+micros(f.stamps[4]+1)+`}`)
-	if list, err = f.log.Listing(ctx, f.queue.ID, "lake", 2); err != nil || list.Start != f.stamps[3] || len(list.Appends) != 2 {
+	if list, err = f.log.Listing(ctx, f.queue.ID, "lake", 2); err != nil || list.Start != f.stamps[3] ||
+		len(list.Appends) != 2 {
 		t.Fatalf("window 2: %+v, %v", list, err)
 	}
 	var payloads [][]byte
@@ -205,7 +210,8 @@ func TestListingAndBodies(t *testing.T) {
 		}
 		return nil
 	})
-	if err != nil || len(payloads) != 4 || !bytes.Equal(payloads[0], message(30, 10).Payload) || !bytes.Equal(payloads[3], message(41, 10).Payload) {
+	if err != nil || len(payloads) != 4 || !bytes.Equal(payloads[0], message(30, 10).Payload) ||
+		!bytes.Equal(payloads[3], message(41, 10).Payload) {
 		t.Errorf("bodies %q, %v", payloads, err)
 	}
 }
@@ -241,7 +247,8 @@ func TestOtherTenantsSeeNothing(t *testing.T) {
 				t.Errorf("%s: read a header", tenant)
 			}
 		}
-		if err := log.Bodies(t.Context(), &record.Listing{Queue: mine.ID}, make([]record.Append, 1), func(int, record.Body) error { return nil }); err == nil {
+		if err := log.Bodies(t.Context(), &record.Listing{Queue: mine.ID}, make([]record.Append, 1),
+			func(int, record.Body) error { return nil }); err == nil {
 			t.Errorf("%s: read a body", tenant)
 		}
 	}

@@ -25,8 +25,8 @@ const (
 	partOther
 )
 
-// partFolders makes the folders of two clusters from the same workload, so that their files have the same names and lengths: as they were when the
-// node was killed, and when it was closed.
+// partFolders makes the folders of two clusters from the same workload, so that their files have
+// the same names and lengths: as they were when the node was killed, and when it was closed.
 func partFolders(t *testing.T) map[string][2]folder {
 	t.Helper()
 	out := make(map[string][2]folder)
@@ -102,7 +102,8 @@ func fingerprint(dir string) (map[string]string, error) {
 	})
 }
 
-// tryParts starts a node in a folder. It must either refuse with one line and leave the disk unchanged, or hold what is expected.
+// tryParts starts a node in a folder. It must either refuse with one line and leave the disk
+// unchanged, or hold what is expected.
 func tryParts(dir string, want map[uint64]acked) (refusal string, err error) {
 	before, err := fingerprint(dir)
 	if err != nil {
@@ -134,8 +135,9 @@ func tryParts(dir string, want map[uint64]acked) (refusal string, err error) {
 	return "", errors.Join(err, b.Close(), fatal.get())
 }
 
-// TestPartsOfTheFolder tries every combination in which FORMAT, raft, state and segments are present, missing, or from another cluster. A start
-// either gives back everything, or refuses and leaves the folder unchanged.
+// TestPartsOfTheFolder tries every combination in which FORMAT, raft, state and segments are
+// present, missing, or from another cluster. A start either gives back everything, or refuses and
+// leaves the folder unchanged.
 func TestPartsOfTheFolder(t *testing.T) {
 	parts := []string{formatFile, raftDir, stateDir, segmentsDir}
 	for end, pair := range partFolders(t) {
@@ -157,8 +159,10 @@ func TestPartsOfTheFolder(t *testing.T) {
 					return from[part] == owner || orMissing && from[part] == partMissing
 				}
 				none := from[raftDir]+from[stateDir]+from[segmentsDir] == 0
-				// A missing state is rebuilt from the log, and so are the segments: without a state, nothing is expected of them.
-				whole := owner != partMissing && same(raftDir, false) && same(stateDir, true) && same(segmentsDir, from[stateDir] == partMissing)
+				// A missing state is rebuilt from the log, and so are the segments: without a
+				// state, nothing is expected of them.
+				whole := owner != partMissing && same(raftDir, false) && same(stateDir, true) &&
+					same(segmentsDir, from[stateDir] == partMissing)
 				want := map[uint64]acked{}
 				if whole && !none {
 					want = pair[owner-partMine].want.pushes
@@ -179,7 +183,8 @@ func TestPartsOfTheFolder(t *testing.T) {
 	}
 }
 
-// TestFilesOfAnotherQueue checks single files and folders inside the parts that are missing or from elsewhere.
+// TestFilesOfAnotherQueue checks single files and folders inside the parts that are missing or from
+// elsewhere.
 func TestFilesOfAnotherQueue(t *testing.T) {
 	const one, two = "segments/0000000000000001", "segments/0000000000000002"
 	pair := partFolders(t)["closed"]
@@ -190,18 +195,32 @@ func TestFilesOfAnotherQueue(t *testing.T) {
 		change func(dir string) error
 		want   string // in the refusal; "" = everything is there
 	}{
-		"a queue of another cluster": {func(dir string) error { return replace(dir, one, filepath.Join(pair[1].dir, one)) }, "queue 1"},
-		"another queue":              {func(dir string) error { return replace(dir, one, filepath.Join(pair[0].dir, two)) }, "queue 1"},
-		"no queue":                   {func(dir string) error { return os.RemoveAll(filepath.Join(dir, two)) }, "queue 2"},
-		"no raft/FORMAT":             {func(dir string) error { return os.Remove(filepath.Join(dir, "raft/FORMAT")) }, "raft holds"},
-		"no segments/FORMAT":         {func(dir string) error { return os.Remove(filepath.Join(dir, "segments/FORMAT")) }, "segments holds"},
+		"a queue of another cluster": {func(dir string) error {
+			return replace(dir, one, filepath.Join(pair[1].dir, one))
+		}, "queue 1"},
+		"another queue": {func(dir string) error {
+			return replace(dir, one, filepath.Join(pair[0].dir, two))
+		}, "queue 1"},
+		"no queue": {func(dir string) error {
+			return os.RemoveAll(filepath.Join(dir, two))
+		}, "queue 2"},
+		"no raft/FORMAT": {func(dir string) error {
+			return os.Remove(filepath.Join(dir, "raft/FORMAT"))
+		}, "raft holds"},
+		"no segments/FORMAT": {func(dir string) error {
+			return os.Remove(filepath.Join(dir, "segments/FORMAT"))
+		}, "segments holds"},
 		"no files of the state but its lock": {func(dir string) error {
 			return errors.Join(os.RemoveAll(filepath.Join(dir, "state")), os.Mkdir(filepath.Join(dir, "state"), 0o755))
 		}, ""},
-		"a folder that is nobody's": {func(dir string) error { return os.Mkdir(filepath.Join(dir, "segments", "0000000000000077"), 0o755) }, ""},
+		"a folder that is nobody's": {func(dir string) error {
+			return os.Mkdir(filepath.Join(dir, "segments", "0000000000000077"), 0o755)
+		}, ""},
 	} {
 		dir := t.TempDir()
-		if err := assemble(dir, pair, map[string]int{formatFile: partMine, raftDir: partMine, stateDir: partMine, segmentsDir: partMine}); err != nil {
+		if err := assemble(dir, pair, map[string]int{
+			formatFile: partMine, raftDir: partMine, stateDir: partMine, segmentsDir: partMine,
+		}); err != nil {
 			t.Fatal(err)
 		}
 		if err := c.change(dir); err != nil {
@@ -215,8 +234,9 @@ func TestFilesOfAnotherQueue(t *testing.T) {
 	}
 }
 
-// TestSegmentsWithoutALog checks that segments whose raft log and state are missing are never removed: the folder is refused every time. An empty
-// folder starts a new log, with a line that says so.
+// TestSegmentsWithoutALog checks that segments whose raft log and state are missing are never
+// removed: the folder is refused every time. An empty folder starts a new log, with a line that
+// says so.
 func TestSegmentsWithoutALog(t *testing.T) {
 	pair := partFolders(t)["closed"]
 	dir := t.TempDir()
@@ -225,7 +245,8 @@ func TestSegmentsWithoutALog(t *testing.T) {
 	}
 	for range 2 {
 		refusal, err := tryParts(dir, nil)
-		if err != nil || !strings.Contains(refusal, "segments holds the records of 2 queues but raft and state hold nothing") {
+		if err != nil ||
+			!strings.Contains(refusal, "segments holds the records of 2 queues but raft and state hold nothing") {
 			t.Errorf("%q, %v", refusal, err)
 		}
 	}

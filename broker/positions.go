@@ -12,7 +12,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// Positions returns, for each partition of a queue, the offset at which reading continues from the stamp at. That stamp must be in the past of the log clock.
+// Positions returns, for each partition of a queue, the offset at which reading continues from the
+// stamp at. That stamp must be in the past of the log clock.
 func (l *log) Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]sinkapi.Position, error) {
 	var out []sinkapi.Position
 	var after record.PartitionID
@@ -28,7 +29,8 @@ func (l *log) Positions(ctx context.Context, queue record.QueueID, at record.Mic
 				return err
 			}
 			if out == nil {
-				out = make([]sinkapi.Position, 0, r.PartitionCount(queue)) // allocated once: a slice that grows takes twice the memory for a while
+				// allocated once: a slice that grows takes twice the memory for a while
+				out = make([]sinkapi.Position, 0, r.PartitionCount(queue))
 			}
 			page, more = r.Partitions(queue, after, record.Beginning, namesAtOnce)
 			view, seed = r.Segments(queue), r.Seed()
@@ -46,7 +48,11 @@ func (l *log) Positions(ctx context.Context, queue record.QueueID, at record.Mic
 			if err != nil {
 				return nil, fmt.Errorf("position of queue %d, partition %q: %w", queue, p.Name, err)
 			}
-			out = append(out, sinkapi.Position{Name: p.Name, Offset: offset, ID: state.UUIDBytes(seed, state.KindPartition, uint64(p.ID))})
+			out = append(out, sinkapi.Position{
+				Name:   p.Name,
+				Offset: offset,
+				ID:     state.UUIDBytes(seed, state.KindPartition, uint64(p.ID)),
+			})
 		}
 	}
 	slices.SortFunc(out, func(a, b sinkapi.Position) int { return cmp.Compare(a.Name, b.Name) })

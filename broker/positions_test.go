@@ -11,8 +11,8 @@ import (
 	"queen/internal/record"
 )
 
-// The positions of a moment stay the same while the log grows, segments are sealed and the node restarts. Partitions that were created later are not
-// among them.
+// The positions of a moment stay the same while the log grows, segments are sealed and the node
+// restarts. Partitions that were created later are not among them.
 func TestPositions(t *testing.T) {
 	dir := t.TempDir()
 	o := options(t, dir)
@@ -50,7 +50,8 @@ func TestPositions(t *testing.T) {
 	}
 	seed, _ := b.State().Seed()
 	first := moments[b.State().Now()+1]
-	if want := fmt.Sprintf("a 32 %x|b 38 %x|p", state.UUIDBytes(seed, state.KindPartition, 2), state.UUIDBytes(seed, state.KindPartition, 1)); !strings.HasPrefix(first, want) {
+	if want := fmt.Sprintf("a 32 %x|b 38 %x|p", state.UUIDBytes(seed, state.KindPartition, 2),
+		state.UUIDBytes(seed, state.KindPartition, 1)); !strings.HasPrefix(first, want) {
 		t.Errorf("at the end: %.200s, want %s", first, want)
 	}
 	if got := read(record.Beginning); got != "" {

@@ -24,12 +24,13 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// These tests cut the power before and after every sync of the broker, and before some of its other writes. The disks then hold what was synced, and
-// none, some or all of the rest. A broker that opens on them must have every push that was acknowledged before the cut, byte for byte, with rising
-// stamps.
+// These tests cut the power before and after every sync of the broker, and before some of its other
+// writes. The disks then hold what was synced, and none, some or all of the rest. A broker that
+// opens on them must have every push that was acknowledged before the cut, byte for byte, with
+// rising stamps.
 //
-// There are two disks, one for the raft log and one for everything else. The second one is copied first: the raft log may then be a little ahead, as
-// after any flush, but never behind.
+// There are two disks, one for the raft log and one for everything else. The second one is copied
+// first: the raft log may then be a little ahead, as after any flush, but never behind.
 
 const (
 	lossQueues     = 3
@@ -98,8 +99,9 @@ func (c *cuts) cut(where string, wanted bool) {
 	if !c.on || !wanted {
 		return
 	}
-	// While the folder is created or opened, the unsynced data is kept as a whole or not at all: pebble creates a manifest and the marker that names
-	// it before it syncs their folder, and relies on a file system that keeps the order of names.
+	// While the folder is created or opened, the unsynced data is kept as a whole or not at all:
+	// pebble creates a manifest and the marker that names it before it syncs their folder, and
+	// relies on a file system that keeps the order of names.
 	some := min(1, len(c.acks))
 	if c.whole != nil && c.whole() {
 		some = 0
@@ -191,7 +193,8 @@ func lossWorker(ctx context.Context, b *Broker, c *cuts, w, pushes int) error {
 	return nil
 }
 
-// checkLoss opens a broker on the disks after a cut, and checks that nothing acknowledged is missing.
+// checkLoss opens a broker on the disks after a cut, and checks that nothing acknowledged is
+// missing.
 func checkLoss(m cut) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
@@ -241,8 +244,9 @@ func checkLoss(m cut) (err error) {
 	}
 }
 
-// readAll reads every record of every queue as the sink does, and checks what holds for any log: stamps rise within a queue and no two pushes share
-// one, offsets have no gap, and every payload matches its id.
+// readAll reads every record of every queue as the sink does, and checks what holds for any log:
+// stamps rise within a queue and no two pushes share one, offsets have no gap, and every payload
+// matches its id.
 func readAll(ctx context.Context, b *Broker) (map[uint64]acked, error) {
 	kept := make(map[uint64]acked)
 	stamps := make(map[record.Micros]bool)
@@ -296,7 +300,8 @@ func readAppend(body record.Body) (acked, error) {
 		if i == 0 {
 			a.first = n
 		}
-		if n != a.first+i || r.Offset != h.Base+int64(i) || !bytes.Equal(r.Payload, message(n, 300).Payload) && !bytes.Equal(r.Payload, message(n, 10).Payload) {
+		if n != a.first+i || r.Offset != h.Base+int64(i) || !bytes.Equal(r.Payload, message(n, 300).Payload) &&
+			!bytes.Equal(r.Payload, message(n, 10).Payload) {
 			return a, fmt.Errorf("record %d of push %d at offset %d is %q %q", i, a.first, r.Offset, r.TxID, r.Payload)
 		}
 		i++

@@ -15,8 +15,9 @@ type queues struct {
 
 var _ sinkapi.Queues = (*queues)(nil)
 
-// Find returns the queue with this name. If a queue of that name was deleted while a window of this sink was open, Find returns the deleted one until the
-// window is committed: the sink has to finish it before it continues with the next queue of that name.
+// Find returns the queue with this name. If a queue of that name was deleted while a window of this
+// sink was open, Find returns the deleted one until the window is committed: the sink has to finish
+// it before it continues with the next queue of that name.
 func (q *queues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 	if q.bad != nil {
 		return found, false
@@ -30,7 +31,8 @@ func (q *queues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 			row, is = r.Queue(q.tenant, name)
 		}
 		if is {
-			found, ok = infoOf(r, row), true
+			found = infoOf(r, row)
+			ok = true
 		}
 		return nil
 	})
@@ -38,11 +40,17 @@ func (q *queues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 }
 
 func infoOf(r *state.Reader, row *state.QueueRow) sinkapi.QueueInfo {
-	return sinkapi.QueueInfo{ID: row.ID, Name: row.Name, CreatedAt: row.Created, Partitions: r.PartitionCount(row.ID), Key: row.Key.String()}
+	return sinkapi.QueueInfo{
+		ID:         row.ID,
+		Name:       row.Name,
+		CreatedAt:  row.Created,
+		Partitions: r.PartitionCount(row.ID),
+		Key:        row.Key.String(),
+	}
 }
 
-// List returns all queues in creation order, or nil if the state has failed. Deleted queues that Find still returns come last: a sink of all queues has to
-// finish their windows, too.
+// List returns all queues in creation order, or nil if the state has failed. Deleted queues that
+// Find still returns come last: a sink of all queues has to finish their windows, too.
 func (q *queues) List() []sinkapi.QueueInfo {
 	if q.bad != nil {
 		return nil

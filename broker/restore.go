@@ -14,8 +14,8 @@ import (
 	"queen/internal/durable"
 )
 
-// findSnapshots returns the newest complete snapshot, if there is one. It logs broken ones. Nothing needs them while state and log are intact, and a new
-// snapshot will replace them.
+// findSnapshots returns the newest complete snapshot, if there is one. It logs broken ones. Nothing
+// needs them while state and log are intact, and a new snapshot will replace them.
 func (b *Broker) findSnapshots(seed [16]byte) (whole *snapshot.Found, broken error, err error) {
 	found, err := snapshot.Find(b.disk, filepath.Join(b.o.Dir, snapshotsDir), seed)
 	if err != nil {
@@ -29,23 +29,27 @@ func (b *Broker) findSnapshots(seed [16]byte) (whole *snapshot.Found, broken err
 			return f, broken, nil
 		}
 		b.snaps.wanted = true
-		b.o.Log.Error().Err(f.Fault).Str("snapshot", f.Dir).Msg("a snapshot is broken and is not used: a new one takes its place")
+		b.o.Log.Error().Err(f.Fault).Str("snapshot", f.Dir).
+			Msg("a snapshot is broken and is not used: a new one takes its place")
 		broken = errors.Join(broken, f.Fault)
 	}
 	return nil, broken, nil
 }
 
-// withBroken adds the broken snapshots, which might have helped, to the reason why a folder cannot be opened. The result is one line.
+// withBroken adds the broken snapshots, which might have helped, to the reason why a folder cannot
+// be opened. The result is one line.
 func withBroken(err, broken error) error {
 	if err == nil || broken == nil {
 		return err
 	}
-	return fmt.Errorf("%w; no snapshot helps, what there is is broken: %s", err, strings.ReplaceAll(broken.Error(), "\n", "; "))
+	return fmt.Errorf("%w; no snapshot helps, what there is is broken: %s",
+		err, strings.ReplaceAll(broken.Error(), "\n", "; "))
 }
 
-// restore replaces a state or segments that are lost or behind a snapshot with that snapshot, and loads them. why says what is wrong with them; nil means
-// that the state is only behind. Before it changes anything, restore checks that the log continues from the snapshot up to the last entry that the old state
-// had, and that the snapshot can be opened.
+// restore replaces a state or segments that are lost or behind a snapshot with that snapshot, and
+// loads them. why says what is wrong with them; nil means that the state is only behind. Before it
+// changes anything, restore checks that the log continues from the snapshot up to the last entry
+// that the old state had, and that the snapshot can be opened.
 func (b *Broker) restore(whole *snapshot.Found, why error, seed [16]byte) error {
 	if why == nil {
 		why = fmt.Errorf("the state stands at entry %d, behind the snapshot", b.state.Applied())
@@ -77,11 +81,13 @@ func (b *Broker) restore(whole *snapshot.Found, why error, seed [16]byte) error 
 	return b.load(seed)
 }
 
-// verifySnapshot opens the snapshot in a separate folder. This verifies what its list of files cannot: rows, indexes, positions. It leaves nothing behind.
+// verifySnapshot opens the snapshot in a separate folder. This verifies what its list of files
+// cannot: rows, indexes, positions. It leaves nothing behind.
 func (b *Broker) verifySnapshot(whole *snapshot.Found) (err error) {
 	trial := filepath.Join(b.o.Dir, snapshotsDir, snapshot.TrialName)
 	defer func() { err = errors.Join(err, b.disk.RemoveAll(trial)) }()
-	stateAt, segmentsAt := filepath.Join(trial, stateDir), filepath.Join(trial, segmentsDir)
+	stateAt := filepath.Join(trial, stateDir)
+	segmentsAt := filepath.Join(trial, segmentsDir)
 	if err := b.layOut(whole, stateAt, segmentsAt); err != nil {
 		return err
 	}
@@ -118,8 +124,9 @@ func (b *Broker) layOut(whole *snapshot.Found, stateAt, segmentsAt string) error
 	return snapshot.Restore(b.disk, *whole, stateAt, segmentsAt)
 }
 
-// installSnapshot carries out the replacement that the file RESTORE describes. It always starts from the beginning, however far an earlier process came: this is
-// safe because it never changes the snapshot.
+// installSnapshot carries out the replacement that the file RESTORE describes. It always starts
+// from the beginning, however far an earlier process came: this is safe because it never changes
+// the snapshot.
 func (b *Broker) installSnapshot(whole *snapshot.Found) error {
 	segmentsAt := filepath.Join(b.o.Dir, segmentsDir)
 	if err := b.layOut(whole, filepath.Join(b.o.Dir, stateDir), segmentsAt); err != nil {
@@ -146,7 +153,11 @@ func (b *Broker) continueLog(m *snapshot.Manifest) error {
 	if err := b.openLog(); err != nil {
 		return err
 	}
-	err := raftnode.Continue(filepath.Join(b.o.Dir, raftDir), b.store, m.Applied, raftnode.Point{Term: m.Term, MembersAt: m.MembersAt, Members: m.Members})
+	err := raftnode.Continue(filepath.Join(b.o.Dir, raftDir), b.store, m.Applied, raftnode.Point{
+		Term:      m.Term,
+		MembersAt: m.MembersAt,
+		Members:   m.Members,
+	})
 	err = errors.Join(err, b.store.Close())
 	b.store = nil
 	return err
@@ -167,14 +178,17 @@ func (b *Broker) finishRestore(seed [16]byte) error {
 		return err
 	}
 	for i := range found {
-		own, sent := found[i].Name+"\n", found[i].Name+"\n"+fromLeader+"\n"
+		own := found[i].Name + "\n"
+		sent := found[i].Name + "\n" + fromLeader + "\n"
 		if text != own && text != sent {
 			continue
 		}
 		if err := found[i].Fault; err != nil {
-			return fmt.Errorf("%s says that state and segments are being replaced from a snapshot, which is broken, restore the folder from a copy: %w", path, err)
+			return fmt.Errorf("%s says that state and segments are being replaced from a snapshot, which is broken, "+
+				"restore the folder from a copy: %w", path, err)
 		}
-		b.o.Log.Warn().Str("snapshot", found[i].Dir).Bool("from_leader", text == sent).Msg("state and segments are replaced from a snapshot: an earlier process had begun")
+		b.o.Log.Warn().Str("snapshot", found[i].Dir).Bool("from_leader", text == sent).
+			Msg("state and segments are replaced from a snapshot: an earlier process had begun")
 		if text == sent {
 			if err := b.continueLog(found[i].Manifest); err != nil {
 				return err
@@ -182,11 +196,13 @@ func (b *Broker) finishRestore(seed [16]byte) error {
 		}
 		return b.installSnapshot(&found[i])
 	}
-	if strings.HasSuffix(text, "\n"+fromLeader+"\n") { // RESTORE was written before the snapshot got its name: nothing has begun
+	// RESTORE was written before the snapshot got its name: nothing has begun
+	if strings.HasSuffix(text, "\n"+fromLeader+"\n") {
 		if err := b.disk.Remove(path); err != nil {
 			return fmt.Errorf("data folder: %w", err)
 		}
 		return durable.SyncDir(b.disk, b.o.Dir)
 	}
-	return fmt.Errorf("%s names the snapshot %q, which is not there: restore the folder from a copy", path, strings.TrimSuffix(text, "\n"))
+	return fmt.Errorf("%s names the snapshot %q, which is not there: restore the folder from a copy",
+		path, strings.TrimSuffix(text, "\n"))
 }

@@ -19,8 +19,9 @@ const (
 	retainTimes = 1000   // commands or look-ups per round: the rest waits for the next round
 )
 
-// retainLoop proposes retain commands every 5 s. The loop only finds queues with something to remove. What is removed is decided when the command is applied,
-// by the log clock and the rows at that moment.
+// retainLoop proposes retain commands every 5 s. The loop only finds queues with something to
+// remove. What is removed is decided when the command is applied, by the log clock and the rows at
+// that moment.
 func (b *Broker) retainLoop(ctx context.Context) {
 	tick := time.NewTicker(retainEvery)
 	defer tick.Stop()
@@ -43,8 +44,8 @@ func (b *Broker) retainLoop(ctx context.Context) {
 	}
 }
 
-// retain removes everything that is due now. If this node does not lead, its disk is full or the outcome of a command is unclear, it stops: the next round
-// tries again.
+// retain removes everything that is due now. If this node does not lead, its disk is full or the
+// outcome of a command is unclear, it stops: the next round tries again.
 func (b *Broker) retain(ctx context.Context) error {
 	var from record.QueueID
 	for range retainTimes {
@@ -72,12 +73,15 @@ func (b *Broker) retain(ctx context.Context) error {
 	return nil
 }
 
-// nextRound says whether a command with this error should be tried again in the next round, in five seconds. Any other error ends the node.
+// nextRound says whether a command with this error should be tried again in the next round, in five
+// seconds. Any other error ends the node.
 func nextRound(err error) bool {
-	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, raftnode.ErrDiskFull) || errors.Is(err, sinkapi.ErrOutcomeUnknown)
+	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, raftnode.ErrDiskFull) ||
+		errors.Is(err, sinkapi.ErrOutcomeUnknown)
 }
 
-// logLostRecords logs, once, the records that a command removed before a sink had read them. The window that reports them may come much later, or never.
+// logLostRecords logs, once, the records that a command removed before a sink had read them. The
+// window that reports them may come much later, or never.
 func (b *Broker) logLostRecords(answer any) {
 	var went state.Retained
 	by := "retention"
@@ -85,7 +89,8 @@ func (b *Broker) logLostRecords(answer any) {
 	case state.Retained:
 		went = a
 	case *state.Deleted:
-		went, by = a.Retained, "delete"
+		went = a.Retained
+		by = "delete"
 	}
 	for _, q := range went {
 		for _, l := range q.Lost {

@@ -14,8 +14,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// TestRetentionOutlivesAFullDisk checks that a retention command fails without ending the node if the disk is full, there is no leader or the outcome
-// is unclear. The next round tries again.
+// TestRetentionOutlivesAFullDisk checks that a retention command fails without ending the node if
+// the disk is full, there is no leader or the outcome is unclear. The next round tries again.
 func TestRetentionOutlivesAFullDisk(t *testing.T) {
 	for _, err := range []error{raftnode.ErrDiskFull, raftnode.ErrNoLeader, raftnode.ErrUnclear} {
 		if !nextRound(fmt.Errorf("propose: %w", err)) {
@@ -27,7 +27,8 @@ func TestRetentionOutlivesAFullDisk(t *testing.T) {
 	}
 }
 
-// TestRetentionReachesTheLastQueue checks that queues whose records wait for a sink don't keep retention from those after them. It looks at a few at a time.
+// TestRetentionReachesTheLastQueue checks that queues whose records wait for a sink don't keep
+// retention from those after them. It looks at a few at a time.
 func TestRetentionReachesTheLastQueue(t *testing.T) {
 	var ahead atomic.Int64
 	o := options(t, t.TempDir())
@@ -41,13 +42,20 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 	var starts []sinkapi.Op
 	for i := range most {
 		name := fmt.Sprintf("q%03d", i)
-		c := command.Configure{Tenant: tenant, Queue: name, Options: []command.Option{{Number: command.OptMaxWaitTimeSeconds, Type: command.TypeInt, Int: 1}}}
+		c := command.Configure{
+			Tenant: tenant, Queue: name, Options: []command.Option{
+				{Number: command.OptMaxWaitTimeSeconds, Type: command.TypeInt, Int: 1},
+			},
+		}
 		if _, err := b.Propose(t.Context(), command.KindConfigure, c.Append(nil)); err != nil {
 			t.Fatal(err)
 		}
 		mustPush(t, b, name, "p", uint64(i), 1)
 		if i < most-1 {
-			starts = append(starts, sinkapi.Op{Kind: sinkapi.OpPut, Key: "s3:lake:" + name + ":start", Value: []byte(`{"start":"earliest","wait":3600000000}`), Forever: true})
+			starts = append(starts, sinkapi.Op{
+				Kind: sinkapi.OpPut, Key: "s3:lake:" + name + ":start",
+				Value: []byte(`{"start":"earliest","wait":3600000000}`), Forever: true,
+			})
 		}
 	}
 	for chunk := range slices.Chunk(starts, 50) {

@@ -28,7 +28,10 @@ func pushSealed(t testing.TB, b *Broker, k *encryption.Key, queue string, payloa
 		stored := k.Seal(nil, []byte(p), [encryption.IVBytes]byte{byte(i)}, new(encryption.Work))
 		a.Block = segment.AppendMessage(a.Block, segment.Message{ID: [16]byte{15: byte(i)}, Payload: stored})
 	}
-	p := command.Push{Tenant: tenant, Queues: []command.PushQueue{{Name: queue}}, Appends: []command.PushAppend{a}, Key: uint64(k.Fingerprint())}
+	p := command.Push{
+		Tenant: tenant, Queues: []command.PushQueue{{Name: queue}}, Appends: []command.PushAppend{a},
+		Key: uint64(k.Fingerprint()),
+	}
 	answer, err := b.Propose(t.Context(), command.KindPush, p.Append(nil))
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +39,8 @@ func pushSealed(t testing.TB, b *Broker, k *encryption.Key, queue string, payloa
 	return answer.(*state.PushResult)
 }
 
-// payloads reads a queue as the sink does, and puts "!" in front of payloads that could not be opened.
+// payloads reads a queue as the sink does, and puts "!" in front of payloads that could not be
+// opened.
 func payloads(t testing.TB, b *Broker, queue string) (out []string) {
 	t.Helper()
 	info, ok := b.Queues(record.DefaultTenant, "lake").Find(queue)
@@ -65,7 +69,8 @@ func payloads(t testing.TB, b *Broker, queue string) (out []string) {
 	return out
 }
 
-// After a restart, sealed payloads are readable only with the key that sealed the queue. The disk holds no plain text.
+// After a restart, sealed payloads are readable only with the key that sealed the queue. The disk
+// holds no plain text.
 func TestSealedRestart(t *testing.T) {
 	dir := t.TempDir()
 	key := encryptiontest.Key(t, encryptiontest.Text)
@@ -89,7 +94,8 @@ func TestSealedRestart(t *testing.T) {
 		}
 		b = start(t, with(k))
 		got := strings.Join(payloads(t, b, "orders"), "|")
-		if opened := k == key; opened != (got == `{"secret":"hunter2"}|"hunter2"`) || !opened && !strings.HasPrefix(got, `!{"encrypted":"`) {
+		if opened := k == key; opened != (got == `{"secret":"hunter2"}|"hunter2"`) ||
+			!opened && !strings.HasPrefix(got, `!{"encrypted":"`) {
 			t.Errorf("with key %v: %s", k, got)
 		}
 		for queue, want := range map[string]string{"orders": key.String(), "plain": ""} {

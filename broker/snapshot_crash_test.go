@@ -25,7 +25,10 @@ func (noLinks) Link(from, to string) error {
 // lossPushes pushes records from .. to-1 and notes which were acknowledged.
 func lossPushes(ctx context.Context, b *Broker, c *cuts, from, to int) error {
 	for i := from; i < to; i++ {
-		a := acked{queue: fmt.Sprintf("q%d", i%lossQueues), partition: fmt.Sprintf("p%d", i%lossPartitions), first: uint64(i * 100), count: 1 + i%5}
+		a := acked{
+			queue: fmt.Sprintf("q%d", i%lossQueues), partition: fmt.Sprintf("p%d", i%lossPartitions),
+			first: uint64(i * 100), count: 1 + i%5,
+		}
 		r, err := push(ctx, b, a.queue, a.partition, a.first, a.count, 300)
 		if err != nil {
 			return err
@@ -72,8 +75,9 @@ func (c *cuts) checkAll(t *testing.T, least int) {
 	}
 }
 
-// TestPowerLossInASnapshot cuts the power before every disk operation while two snapshots are taken, the second of which replaces the first, and
-// while the log is truncated after each. No acknowledged push may be lost.
+// TestPowerLossInASnapshot cuts the power before every disk operation while two snapshots are
+// taken, the second of which replaces the first, and while the log is truncated after each. No
+// acknowledged push may be lost.
 func TestPowerLossInASnapshot(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -89,15 +93,16 @@ func TestPowerLossInASnapshot(t *testing.T) {
 			t.Fatalf("round %d: no snapshot was taken, entry %d is applied", round, b.state.Applied())
 		}
 		if first := b.Status().FirstLog; first != b.snaps.newest.Applied {
-			t.Errorf("round %d: the log begins at entry %d, the snapshot stands at %d", round, first, b.snaps.newest.Applied)
+			t.Errorf("round %d: the log begins at entry %d, the snapshot stands at %d",
+				round, first, b.snaps.newest.Applied)
 		}
 	}
 	must(t, b.Close())
 	c.checkAll(t, 100)
 }
 
-// TestPowerLossInARestore removes the state, the segments or both, and cuts the power before every operation of the start that restores them from the
-// snapshot. No acknowledged push may be lost.
+// TestPowerLossInARestore removes the state, the segments or both, and cuts the power before every
+// operation of the start that restores them from the snapshot. No acknowledged push may be lost.
 func TestPowerLossInARestore(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -131,8 +136,9 @@ func TestPowerLossInARestore(t *testing.T) {
 	}
 }
 
-// TestRestoreNeverGoesBack checks that a node refuses to start if its segments and the end of its log are lost, so that snapshot and log together
-// have less than the state had applied. Acknowledged pushes must not vanish silently.
+// TestRestoreNeverGoesBack checks that a node refuses to start if its segments and the end of its
+// log are lost, so that snapshot and log together have less than the state had applied.
+// Acknowledged pushes must not vanish silently.
 func TestRestoreNeverGoesBack(t *testing.T) {
 	c := newCuts(1)
 	c.cutEach(false)

@@ -13,7 +13,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// snapLife is the folder of a node that got pushes, took a snapshot, got more pushes, and was closed.
+// snapLife is the folder of a node that got pushes, took a snapshot, got more pushes, and was
+// closed.
 type snapLife struct {
 	folder
 	index uint64 // index of the snapshot
@@ -33,7 +34,10 @@ func (l snapLife) snap(parts ...string) string {
 func pushSome(t *testing.T, b *Broker, want expected, from, to int) {
 	t.Helper()
 	for n := from; n < to; n++ {
-		a := acked{queue: fmt.Sprint("q", n%damageQueues), partition: fmt.Sprint("p", n/damageQueues%5), first: uint64(n) * 1000, count: damageCount}
+		a := acked{
+			queue: fmt.Sprint("q", n%damageQueues), partition: fmt.Sprint("p", n/damageQueues%5),
+			first: uint64(n) * 1000, count: damageCount,
+		}
 		r, err := push(t.Context(), b, a.queue, a.partition, a.first, a.count, 10)
 		if err != nil {
 			t.Fatal(err)
@@ -71,7 +75,8 @@ func buildSnapLife(t *testing.T) snapLife {
 	return l
 }
 
-// reopen opens the folder, reads all records back, and takes a snapshot; with last it also pushes everything again. It returns the lines of the log.
+// reopen opens the folder, reads all records back, and takes a snapshot; with last it also pushes
+// everything again. It returns the lines of the log.
 func (l snapLife) reopen(t *testing.T, last bool) (string, error) {
 	t.Helper()
 	var lines lockedBuffer
@@ -114,8 +119,9 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// TestSnapshotTakesThePlaceOfTheLog checks that a folder opens as before after the log was truncated at a snapshot. If the state or the segments are
-// lost or old, they are restored from the snapshot and the rest of the log.
+// TestSnapshotTakesThePlaceOfTheLog checks that a folder opens as before after the log was
+// truncated at a snapshot. If the state or the segments are lost or old, they are restored from the
+// snapshot and the rest of the log.
 func TestSnapshotTakesThePlaceOfTheLog(t *testing.T) {
 	damages := map[string]struct {
 		do       func(t *testing.T, l snapLife)
@@ -128,8 +134,10 @@ func TestSnapshotTakesThePlaceOfTheLog(t *testing.T) {
 			must(t, os.RemoveAll(l.path(stateDir)))
 			must(t, os.RemoveAll(l.path(segmentsDir)))
 		}, true},
-		"no segment":      {func(t *testing.T, l snapLife) { must(t, os.Remove(l.segment(t, 0))) }, true},
-		"a short segment": {func(t *testing.T, l snapLife) { must(t, os.Truncate(l.segment(t, -1), l.lengthInSnapshot(t)+1)) }, true},
+		"no segment": {func(t *testing.T, l snapLife) { must(t, os.Remove(l.segment(t, 0))) }, true},
+		"a short segment": {func(t *testing.T, l snapLife) {
+			must(t, os.Truncate(l.segment(t, -1), l.lengthInSnapshot(t)+1))
+		}, true},
 		"an old state": {func(t *testing.T, l snapLife) {
 			must(t, os.RemoveAll(l.path(stateDir)))
 			must(t, os.CopyFS(l.path(stateDir), os.DirFS(l.old)))
@@ -180,15 +188,17 @@ func (l snapLife) lengthInSnapshot(t *testing.T) int64 {
 	for line := range strings.SplitSeq(string(text), "\n") {
 		var n int64
 		var word, name string
-		if _, err := fmt.Sscanf(line, "file %d %s %s", &n, &word, &name); err == nil && strings.HasSuffix(name, "0000000000000001-"+filepath.Base(l.segment(t, -1))) {
+		if _, err := fmt.Sscanf(line, "file %d %s %s", &n, &word, &name); err == nil &&
+			strings.HasSuffix(name, "0000000000000001-"+filepath.Base(l.segment(t, -1))) {
 			length = n
 		}
 	}
 	return length
 }
 
-// TestBrokenSnapshot checks that a damaged snapshot is reported with its file. If state and log are intact, the node starts and takes another one. If
-// the snapshot is needed, the node refuses to start and changes nothing.
+// TestBrokenSnapshot checks that a damaged snapshot is reported with its file. If state and log are
+// intact, the node starts and takes another one. If the snapshot is needed, the node refuses to
+// start and changes nothing.
 func TestBrokenSnapshot(t *testing.T) {
 	damages := map[string]func(t *testing.T, l snapLife) (file string){
 		"cut list": func(t *testing.T, l snapLife) string {
@@ -239,7 +249,8 @@ func TestBrokenSnapshot(t *testing.T) {
 			must(t, os.Rename(l.path(stateDir), aside)) // now the snapshot is needed
 			before := listing(t, l.dir)
 			_, err := l.reopen(t, false)
-			if err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "restore the folder from a copy") {
+			if err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), file) ||
+				!strings.Contains(err.Error(), "restore the folder from a copy") {
 				t.Errorf("opened, or not refused with one line that names %s: %v", file, err)
 			}
 			if after := listing(t, l.dir); after != before {
@@ -247,7 +258,8 @@ func TestBrokenSnapshot(t *testing.T) {
 			}
 			must(t, os.Rename(aside, l.path(stateDir))) // now it is not needed
 			lines, err := l.reopen(t, false)
-			if err != nil || !strings.Contains(lines, "a snapshot is broken and is not used") || !strings.Contains(lines, file) {
+			if err != nil || !strings.Contains(lines, "a snapshot is broken and is not used") ||
+				!strings.Contains(lines, file) {
 				t.Errorf("%v, log: %s", err, lines)
 			}
 			if lines, err = l.reopen(t, true); err != nil || strings.Contains(lines, "broken") {
@@ -257,7 +269,8 @@ func TestBrokenSnapshot(t *testing.T) {
 	}
 }
 
-// TestTrial checks that damage that the file list cannot reveal is found before the restore changes anything.
+// TestTrial checks that damage that the file list cannot reveal is found before the restore changes
+// anything.
 func TestTrial(t *testing.T) {
 	l := buildSnapLife(t)
 	names, err := filepath.Glob(l.snap(stateDir, "*.sst"))
@@ -271,7 +284,8 @@ func TestTrial(t *testing.T) {
 	must(t, os.RemoveAll(l.path(stateDir)))
 	must(t, os.CopyFS(l.path(stateDir), os.DirFS(l.old)))
 	before := listing(t, l.dir)
-	if _, err := l.reopen(t, false); err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), ".sst") || !strings.Contains(err.Error(), l.snap()) {
+	if _, err := l.reopen(t, false); err == nil || strings.Contains(err.Error(), "\n") ||
+		!strings.Contains(err.Error(), ".sst") || !strings.Contains(err.Error(), l.snap()) {
 		t.Errorf("opened, or not refused with one line that names table and snapshot: %v", err)
 	}
 	if after := listing(t, l.dir); after != before {
@@ -293,8 +307,8 @@ func listing(t *testing.T, dir string) string {
 	return b.String()
 }
 
-// TestOldFolder checks that a folder of an earlier build, with its whole log, opens. FORMAT is updated before the log is truncated, so that such a
-// build refuses the folder afterwards.
+// TestOldFolder checks that a folder of an earlier build, with its whole log, opens. FORMAT is
+// updated before the log is truncated, so that such a build refuses the folder afterwards.
 func TestOldFolder(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	fatal := func(err error) { t.Error("fatal:", err) }
@@ -324,8 +338,8 @@ func TestOldFolder(t *testing.T) {
 	must(t, b.Close())
 }
 
-// TestSnapshotsBoundTheLog checks that the size of the log decides when a snapshot is due, including bytes from before a restart, and that full files
-// are removed after it.
+// TestSnapshotsBoundTheLog checks that the size of the log decides when a snapshot is due,
+// including bytes from before a restart, and that full files are removed after it.
 func TestSnapshotsBoundTheLog(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	o := damageOptions(dir, zerolog.Nop(), func(err error) { t.Error("fatal:", err) })
@@ -348,7 +362,8 @@ func TestSnapshotsBoundTheLog(t *testing.T) {
 		t.Errorf("%d bytes of the log are left", left)
 	}
 	must(t, b.Close())
-	if names, err := filepath.Glob(filepath.Join(dir, raftDir, "*.wal")); err != nil || len(names) > 2 { // they are removed in the background
+	// they are removed in the background
+	if names, err := filepath.Glob(filepath.Join(dir, raftDir, "*.wal")); err != nil || len(names) > 2 {
 		t.Errorf("files of the log: %v, %v", names, err)
 	}
 	b = start(t, o)
@@ -356,7 +371,8 @@ func TestSnapshotsBoundTheLog(t *testing.T) {
 	must(t, b.Close())
 }
 
-// TestNoHardLinks checks a file system without hard links: no snapshot is taken, the log stays whole, and the node continues.
+// TestNoHardLinks checks a file system without hard links: no snapshot is taken, the log stays
+// whole, and the node continues.
 func TestNoHardLinks(t *testing.T) {
 	c := newCuts(1)
 	c.on = false

@@ -11,8 +11,9 @@ import (
 
 const (
 	snapshotBytes = 512 << 20 // full files of the raft log that trigger a snapshot, in bytes
-	pinnedBytes   = 1 << 30   // files that only the old snapshot keeps, in bytes; above this, a new snapshot releases them
-	snapshotPause = 12        // ticks (flushEvery) between a failed snapshot and the next attempt
+	// files that only the old snapshot keeps, in bytes; above this, a new snapshot releases them
+	pinnedBytes   = 1 << 30
+	snapshotPause = 12 // ticks (flushEvery) between a failed snapshot and the next attempt
 )
 
 // snapshots holds the newest snapshot and what decides when the next one is due.
@@ -22,11 +23,14 @@ type snapshots struct {
 	wanted bool               // the current snapshot is broken or missing
 	pause  int                // ticks until the next attempt
 
-	sending  atomic.Int64 // streams of the newest snapshot to other nodes; without mu it may only fall
-	replaced uint64       // entry of a snapshot that was received: it replaces state and segments at the next start. Until then no snapshot is taken and no file removed
+	sending atomic.Int64 // streams of the newest snapshot to other nodes; without mu it may only fall
+	// entry of a snapshot that was received: it replaces state and segments at the next start.
+	// Until then no snapshot is taken and no file removed
+	replaced uint64
 }
 
-// snapshotDue says whether to take a snapshot now. The log since the last snapshot is measured by the size of its files, so the decision survives a restart.
+// snapshotDue says whether to take a snapshot now. The log since the last snapshot is measured by
+// the size of its files, so the decision survives a restart.
 func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	b.snaps.mu.Lock()
 	defer b.snaps.mu.Unlock()
@@ -49,7 +53,8 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	return pinned >= pinnedBytes, err
 }
 
-// trySnapshot takes a snapshot if one is due. The node can go on without one: the log keeps growing, and trySnapshot tries again after a pause.
+// trySnapshot takes a snapshot if one is due. The node can go on without one: the log keeps
+// growing, and trySnapshot tries again after a pause.
 func (b *Broker) trySnapshot(tick bool) {
 	due, err := b.snapshotDue(tick)
 	if err == nil && due && b.failure.Load() == nil {
@@ -59,12 +64,14 @@ func (b *Broker) trySnapshot(tick bool) {
 		b.snaps.mu.Lock()
 		b.snaps.pause = snapshotPause
 		b.snaps.mu.Unlock()
-		b.o.Log.Error().Err(err).Dur("again_in", snapshotPause*flushEvery).Str("dir", b.o.Dir).Msg("no snapshot was taken: it is tried again, and until one is taken the raft log grows; nothing is lost")
+		b.o.Log.Error().Err(err).Dur("again_in", snapshotPause*flushEvery).Str("dir", b.o.Dir).
+			Msg("no snapshot was taken: it is tried again, and until one is taken the raft log grows; nothing is lost")
 	}
 }
 
-// snapshot takes a snapshot and cuts off what it replaces. The order matters: first the snapshot becomes durable, then older snapshots are removed, which
-// need more of the log, and only then is the log cut.
+// snapshot takes a snapshot and cuts off what it replaces. The order matters: first the snapshot
+// becomes durable, then older snapshots are removed, which need more of the log, and only then is
+// the log cut.
 func (b *Broker) snapshot() error {
 	b.snaps.mu.Lock()
 	defer b.snaps.mu.Unlock()
@@ -92,7 +99,8 @@ func (b *Broker) snapshot() error {
 	return b.cutLog(b.snaps.newest.Applied)
 }
 
-// cutLog removes the older snapshots and the part of the raft log that the snapshot at this index replaces.
+// cutLog removes the older snapshots and the part of the raft log that the snapshot at this index
+// replaces.
 func (b *Broker) cutLog(index uint64) error {
 	if err := snapshot.Keep(b.disk, filepath.Join(b.o.Dir, snapshotsDir), index); err != nil {
 		return err

@@ -30,7 +30,8 @@ func (s slow) Write(b []byte) (done int, err error) {
 	return done, err
 }
 
-// behind returns a trio whose node 3 is away and will need a snapshot, which the others have. wrap wraps each connection between them.
+// behind returns a trio whose node 3 is away and will need a snapshot, which the others have. wrap
+// wraps each connection between them.
 func behind(t *testing.T, wrap func(net.Conn) net.Conn) *trio {
 	t.Helper()
 	c := coldTrio(t, 3)
@@ -84,8 +85,9 @@ func (c *trio) sends(id int) bool {
 	return c.nodes[id].snaps.sending.Load() > 0
 }
 
-// TestTheEndOfASnapshotWaitsForNothing checks that a snapshot can be read to its end while old files are being removed. That may take longer than 10
-// s, after which the receiver gives up a stalled stream.
+// TestTheEndOfASnapshotWaitsForNothing checks that a snapshot can be read to its end while old
+// files are being removed. That may take longer than 10 s, after which the receiver gives up a
+// stalled stream.
 func TestTheEndOfASnapshotWaitsForNothing(t *testing.T) {
 	b := start(t, options(t, t.TempDir()))
 	mustPush(t, b, "q", "p", 0, 1)
@@ -111,10 +113,12 @@ func TestTheEndOfASnapshotWaitsForNothing(t *testing.T) {
 	must(t, r.Close())
 }
 
-// closeLimit is the longest time that a node of a cluster may take to stop: a transfer of the leadership that nobody accepts, and the requests in flight.
+// closeLimit is the longest time that a node of a cluster may take to stop: a transfer of the
+// leadership that nobody accepts, and the requests in flight.
 const closeLimit = 20 * time.Second
 
-// TestStopWhileASnapshotStreams checks that a snapshot transfer, which takes minutes, delays the stop of neither the sender nor the receiver.
+// TestStopWhileASnapshotStreams checks that a snapshot transfer, which takes minutes, delays the
+// stop of neither the sender nor the receiver.
 func TestStopWhileASnapshotStreams(t *testing.T) {
 	for _, end := range []string{"sender", "receiver"} {
 		t.Run(end, func(t *testing.T) {
@@ -135,8 +139,9 @@ func TestStopWhileASnapshotStreams(t *testing.T) {
 	}
 }
 
-// TestALeaderVanishesWhileItSendsASnapshot checks that a node that receives a snapshot waits at most 10 s for a sender that has vanished, and then
-// votes. The other node becomes the leader and sends its own snapshot, and both continue.
+// TestALeaderVanishesWhileItSendsASnapshot checks that a node that receives a snapshot waits at
+// most 10 s for a sender that has vanished, and then votes. The other node becomes the leader and
+// sends its own snapshot, and both continue.
 func TestALeaderVanishesWhileItSendsASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, from, on := streams(t)
@@ -144,7 +149,8 @@ func TestALeaderVanishesWhileItSendsASnapshot(t *testing.T) {
 		next := 3 - from
 		c.cut(from, true)
 		for began := time.Now(); c.nodes[next].Status().Role != "leader"; time.Sleep(50 * time.Millisecond) {
-			if time.Since(began) > 30*time.Second { // the 10 s, and elections: once in a thousand times, votes are split for 5 s
+			// the 10 s, and elections: once in a thousand times, votes are split for 5 s
+			if time.Since(began) > 30*time.Second {
 				t.Fatalf("nobody is elected within 30 s: %+v %+v", c.nodes[next].Status(), c.nodes[3].Status())
 			}
 		}
@@ -163,8 +169,9 @@ func TestALeaderVanishesWhileItSendsASnapshot(t *testing.T) {
 	})
 }
 
-// TestAReceiverVanishesWhileItGetsASnapshot checks that the sender gives up the transfer, which keeps its snapshot and its log from being removed.
-// The receiver gets a whole snapshot when it is back.
+// TestAReceiverVanishesWhileItGetsASnapshot checks that the sender gives up the transfer, which
+// keeps its snapshot and its log from being removed. The receiver gets a whole snapshot when it is
+// back.
 func TestAReceiverVanishesWhileItGetsASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, from, on := streams(t)
@@ -182,7 +189,8 @@ func TestAReceiverVanishesWhileItGetsASnapshot(t *testing.T) {
 	})
 }
 
-// mute is a connection that returns no answers once much was written while it is on: the other end has got everything, and hangs.
+// mute is a connection that returns no answers once much was written while it is on: the other end
+// has got everything, and hangs.
 type mute struct {
 	net.Conn
 	on    *atomic.Bool
@@ -205,8 +213,9 @@ func (m *mute) Read(b []byte) (int, error) {
 	}
 }
 
-// TestAReceiverStandsStillWithAWholeSnapshot checks a node that has received a snapshot and never confirms it, for example because its disk hangs.
-// raft may wait for its answer for hours or days. The others take new snapshots meanwhile; otherwise their raft logs would fill the disk.
+// TestAReceiverStandsStillWithAWholeSnapshot checks a node that has received a snapshot and never
+// confirms it, for example because its disk hangs. raft may wait for its answer for hours or days.
+// The others take new snapshots meanwhile; otherwise their raft logs would fill the disk.
 func TestAReceiverStandsStillWithAWholeSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var on atomic.Bool

@@ -9,8 +9,9 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// TestWindowsTile checks that consecutive windows list every append exactly once, whether they end on a stamp or a microsecond after one. A committed
-// window cannot be listed again: a late owner would overwrite its object.
+// TestWindowsTile checks that consecutive windows list every append exactly once, whether they end
+// on a stamp or a microsecond after one. A committed window cannot be listed again: a late owner
+// would overwrite its object.
 func TestWindowsTile(t *testing.T) {
 	b := start(t, options(t, t.TempDir()))
 	f := fed{Broker: b, log: b.Log(record.DefaultTenant)}
@@ -37,7 +38,8 @@ func TestWindowsTile(t *testing.T) {
 		}
 		f.put(t, "committed", fmt.Sprintf(`{"k":%d,"tEnd":"%s"}`, k, end.ISO()))
 		if again, err := f.log.Listing(t.Context(), f.queue.ID, "lake", k); !errors.Is(err, sinkapi.ErrNoIntent) {
-			t.Errorf("window %d is committed, and its listing still says %d appends: a late owner would put them over its %d",
+			t.Errorf("window %d is committed, and its listing still says %d appends: "+
+				"a late owner would put them over its %d",
 				k, len(again.Appends), len(list.Appends))
 		}
 	}

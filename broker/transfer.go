@@ -12,8 +12,9 @@ import (
 	"queen/internal/durable"
 )
 
-// transfers sends snapshots to other nodes and receives one from a leader. A received snapshot replaces state and segments at the next start, for which it
-// asks the owner. The file RESTORE names the snapshot, so that a crash at any moment leads to the same result.
+// transfers sends snapshots to other nodes and receives one from a leader. A received snapshot
+// replaces state and segments at the next start, for which it asks the owner. The file RESTORE
+// names the snapshot, so that a crash at any moment leads to the same result.
 type transfers struct{ b *Broker }
 
 var _ raftnode.Snapshots = transfers{}
@@ -26,10 +27,12 @@ func (t transfers) Newest() (uint64, raftnode.Point, int64, bool) {
 	if m == nil {
 		return 0, raftnode.Point{}, 0, false
 	}
-	return m.Applied, raftnode.Point{Term: m.Term, MembersAt: m.MembersAt, Members: m.Members}, snapshot.StreamSize(m), true
+	return m.Applied, raftnode.Point{Term: m.Term, MembersAt: m.MembersAt,
+		Members: m.Members}, snapshot.StreamSize(m), true
 }
 
-// Send opens the newest snapshot as a stream. Until the stream is read to its end or closed, no other snapshot is taken, because that would remove this one.
+// Send opens the newest snapshot as a stream. Until the stream is read to its end or closed, no
+// other snapshot is taken, because that would remove this one.
 func (t transfers) Send(index uint64) (io.ReadCloser, error) {
 	s := &t.b.snaps
 	s.mu.Lock()
@@ -42,8 +45,9 @@ func (t transfers) Send(index uint64) (io.ReadCloser, error) {
 		return nil, err
 	}
 	s.sending.Add(1)
-	t.b.o.Log.Info().Uint64("entry", index).Int64("bytes", snapshot.StreamSize(s.newest)).Msg("a snapshot is sent to a node that is behind the log")
-	return &sending{r, sync.OnceFunc(func() { s.sending.Add(-1) })}, nil
+	t.b.o.Log.Info().Uint64("entry", index).Int64("bytes", snapshot.StreamSize(s.newest)).
+		Msg("a snapshot is sent to a node that is behind the log")
+	return &sending{ReadCloser: r, end: sync.OnceFunc(func() { s.sending.Add(-1) })}, nil
 }
 
 // sending is the stream of a snapshot to another node.
@@ -52,7 +56,8 @@ type sending struct {
 	end func() // releases the snapshot; must not block, because that would delay the last bytes
 }
 
-// Read reads the stream. At its end the snapshot is released. Close may come much later: raft waits hours or days for the other node to confirm.
+// Read reads the stream. At its end the snapshot is released. Close may come much later: raft waits
+// hours or days for the other node to confirm.
 func (s *sending) Read(b []byte) (int, error) {
 	n, err := s.ReadCloser.Read(b)
 	if errors.Is(err, io.EOF) {
@@ -67,7 +72,8 @@ func (s *sending) Close() error {
 	return s.ReadCloser.Close()
 }
 
-// Receive begins to receive a snapshot. Once it is complete, this node takes no snapshots of its own until the restart.
+// Receive begins to receive a snapshot. Once it is complete, this node takes no snapshots of its
+// own until the restart.
 func (t transfers) Receive(index uint64, p raftnode.Point) (raftnode.Arrival, error) {
 	b := t.b
 	seed, _ := b.state.Seed()
@@ -81,8 +87,9 @@ func (t transfers) Receive(index uint64, p raftnode.Point) (raftnode.Arrival, er
 	if err != nil {
 		return nil, err
 	}
-	b.o.Log.Info().Uint64("entry", index).Uint64("applied", b.state.Applied()).Msg("this node is behind the log: a snapshot comes in")
-	return &receiving{in, b}, nil
+	b.o.Log.Info().Uint64("entry", index).Uint64("applied", b.state.Applied()).
+		Msg("this node is behind the log: a snapshot comes in")
+	return &receiving{Incoming: in, b: b}, nil
 }
 
 type receiving struct {
@@ -90,9 +97,10 @@ type receiving struct {
 	b *Broker
 }
 
-// Keep makes the received snapshot the newest one in the folder, to be installed at the next start. It first checks that the snapshot opens. It writes
-// RESTORE before the snapshot gets its name: without RESTORE, a start would take a snapshot above the state for one of this node's own, and would expect the
-// log to hold what the state had.
+// Keep makes the received snapshot the newest one in the folder, to be installed at the next start.
+// It first checks that the snapshot opens. It writes RESTORE before the snapshot gets its name:
+// without RESTORE, a start would take a snapshot above the state for one of this node's own, and
+// would expect the log to hold what the state had.
 func (r *receiving) Keep() error {
 	s := &r.b.snaps
 	s.mu.Lock()

@@ -16,9 +16,10 @@ type Position struct {
 	Manifest string // key of the last committed window's manifest, "" before the first
 }
 
-// Recover reads the rows of a queue whose lease was just acquired, or whose last pass ended in an error, and returns where it continues. The very first
-// adoption decides where the queue starts (contract S11): with latest at this node's present safe time, otherwise at the beginning. The setting is
-// never consulted again.
+// Recover reads the rows of a queue whose lease was just acquired, or whose last pass ended in an
+// error, and returns where it continues. The very first adoption decides where the queue starts
+// (contract S11): with latest at this node's present safe time, otherwise at the beginning. The
+// setting is never consulted again.
 func (g *Ledger) Recover(ctx context.Context, latest bool) (Position, error) {
 	r, err := g.adoptRows(ctx)
 	if err != nil {
@@ -38,7 +39,8 @@ func (g *Ledger) Recover(ctx context.Context, latest bool) (Position, error) {
 	if err != nil {
 		return Position{}, err
 	}
-	if at, err := sinkapi.ParseStart(r.targets[start].Value); err == nil && sinkapi.ParseWait(r.targets[start].Value) != g.store().Wait {
+	if at, err := sinkapi.ParseStart(r.targets[start].Value); err == nil &&
+		sinkapi.ParseWait(r.targets[start].Value) != g.store().Wait {
 		if _, err := g.writeStart(ctx, at); err != nil {
 			return Position{}, err
 		}
@@ -46,8 +48,8 @@ func (g *Ledger) Recover(ctx context.Context, latest bool) (Position, error) {
 	return p, nil
 }
 
-// writeStart writes the start row: where the queue starts, which stays as it was decided, and how long retention waits for this sink, which
-// follows the settings.
+// writeStart writes the start row: where the queue starts, which stays as it was decided, and how
+// long retention waits for this sink, which follows the settings.
 func (g *Ledger) writeStart(ctx context.Context, at record.Micros) (sinkapi.Entry, error) {
 	value, err := sinkapi.MarshalEntry(sinkapi.StartAt(at, g.store().Wait))
 	if err != nil {
@@ -77,7 +79,8 @@ func (g *Ledger) adoptRows(ctx context.Context) (rows, error) {
 	return r, nil
 }
 
-// settleDoubt reports a window as committed if this process sent its pointer, never got an answer, and the row now holds that very pointer.
+// settleDoubt reports a window as committed if this process sent its pointer, never got an answer,
+// and the row now holds that very pointer.
 func (g *Ledger) settleDoubt(pointer sinkapi.Entry) {
 	if d := g.doubt; d != nil && pointer.Version != 0 && sameJSON(pointer.Value, d.value) {
 		g.listen.Committed(d.window)
@@ -87,30 +90,43 @@ func (g *Ledger) settleDoubt(pointer sinkapi.Entry) {
 
 // position derives the queue's position from its rows.
 func (g *Ledger) position(r rows) (Position, error) {
-	g.k, g.end, g.open, g.start = 0, 0, nil, record.Beginning
+	g.k = 0
+	g.end = 0
+	g.open = nil
+	g.start = record.Beginning
 	var pointer sinkapi.Pointer
 	var err error
 	if r.targets[committed].Version != 0 {
-		// A pointer that cannot be read is not "no pointer": counting from 1 again would write records twice.
+		// A pointer that cannot be read is not "no pointer": counting from 1 again would write
+		// records twice.
 		if pointer, err = sinkapi.ParsePointer(r.targets[committed].Value); err != nil {
-			return Position{}, errFatal("the row %s cannot be read (%w): restore it, or delete it to mirror the queue from its start row again", g.key(committed), err)
+			return Position{}, errFatal("the row %s cannot be read (%w): restore it, "+
+				"or delete it to mirror the queue from its start row again", g.key(committed), err)
 		}
 	}
-	g.k, g.end = pointer.K, pointer.End
-	// A correct pointer is a guard below the safe time of its writer, and these rows were read through the log after it. A pointer in the future
-	// would skip every record up to there, with no lag to show for it.
+	g.k = pointer.K
+	g.end = pointer.End
+	// A correct pointer is a guard below the safe time of its writer, and these rows were read
+	// through the log after it. A pointer in the future would skip every record up to there, with
+	// no lag to show for it.
 	safe := g.store().Log.SafeTime()
 	if g.k > 0 && g.end > safe {
-		return Position{}, errFatal("the row %s says that the lake is complete through %s and the log's safe time is %s: no sink wrote that; "+
-			"restore the row, or delete it to mirror the queue from its start row again", g.key(committed), g.end.ISO(), safe.ISO())
+		return Position{}, errFatal(
+			"the row %s says that the lake is complete through %s and the log's safe time is %s: no sink wrote that; "+
+				"restore the row, or delete it to mirror the queue from its start row again", g.key(committed),
+			g.end.ISO(), safe.ISO())
 	}
 	g.settleDoubt(r.targets[committed])
 	if g.start, err = sinkapi.ParseStart(r.targets[start].Value); err != nil && g.k == 0 {
-		return Position{}, errFatal("the row %s cannot be read (%w): restore it, or delete it to decide the start of the queue again", g.key(start), err)
+		return Position{},
+			errFatal("the row %s cannot be read (%w): restore it, or delete it to decide the start of the queue again",
+				g.key(start), err)
 	}
 	if g.k == 0 && g.start > safe {
-		return Position{}, errFatal("the row %s starts the queue at %s and the log's safe time is %s: no sink wrote that; "+
-			"restore the row, or delete it to decide the start of the queue again", g.key(start), g.start.ISO(), safe.ISO())
+		return Position{},
+			errFatal("the row %s starts the queue at %s and the log's safe time is %s: no sink wrote that; "+
+				"restore the row, or delete it to decide the start of the queue again", g.key(start),
+				g.start.ISO(), safe.ISO())
 	}
 	p := Position{K: g.k, At: g.position0(), Manifest: pointer.Manifest}
 	if r.targets[intent].Version == 0 {
@@ -122,7 +138,8 @@ func (g *Ledger) position(r rows) (Position, error) {
 		return p, nil
 	}
 	if in.K == g.k+1 {
-		g.open, p.Redo = &in, &in
+		g.open = &in
+		p.Redo = &in
 	}
 	return p, nil
 }
@@ -135,5 +152,6 @@ func (g *Ledger) position0() record.Micros {
 	return g.start
 }
 
-// Open reports whether a window is between its intent and its pointer. Call it only while no pass runs.
+// Open reports whether a window is between its intent and its pointer. Call it only while no pass
+// runs.
 func (g *Ledger) Open() bool { return g.open != nil }

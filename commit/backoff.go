@@ -5,11 +5,13 @@ import (
 	"time"
 )
 
-// hurried is the longest wait while the process is stopping: short, but not zero, which would be a hot loop.
+// hurried is the longest wait while the process is stopping: short, but not zero, which would be a
+// hot loop.
 const hurried = 250 * time.Millisecond
 
-// Backoff is the rule for everything that is retried without limit: delays double from First to Max, each multiplied by a random factor in [0.75,
-// 1.25). Once Hurry is closed, no wait is longer than 250 ms (contract S13).
+// Backoff is the rule for everything that is retried without limit: delays double from First to
+// Max, each multiplied by a random factor in [0.75, 1.25). Once Hurry is closed, no wait is longer
+// than 250 ms (contract S13).
 type Backoff struct {
 	First, Max time.Duration
 	Jitter     func() float64  // in [0, 1); safe for several goroutines

@@ -18,7 +18,8 @@ const (
 	AfterCommit  = "after_commit"
 )
 
-// OutputSpec are the values that shape the bytes and keys of the windows that this process begins; an intent records them (contract B1).
+// OutputSpec are the values that shape the bytes and keys of the windows that this process begins;
+// an intent records them (contract B1).
 type OutputSpec struct {
 	Format, Compression      string
 	Level                    int
@@ -29,7 +30,8 @@ type OutputSpec struct {
 
 // UploadFinder looks for a window that an earlier life uploaded completely.
 type UploadFinder interface {
-	// Finished returns the upload that fits the intent, or false when the bucket holds none. A look that failed is an error.
+	// Finished returns the upload that fits the intent, or false when the bucket holds none. A look
+	// that failed is an error.
 	Finished(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error)
 }
 
@@ -52,33 +54,40 @@ func (t Turns) give() { <-t }
 
 // Options is what Begin and Finish of one pass need besides the ledger.
 type Options struct {
-	Ledger   *Ledger
-	Turns    Turns
-	Pins     OutputSpec
-	Latency  time.Duration // how long a request of the old owner may still be in flight; a window waits for it before another encoder redoes it
+	Ledger *Ledger
+	Turns  Turns
+	Pins   OutputSpec
+	// how long a request of the old owner may still be in flight; a window waits for it before
+	// another encoder redoes it
+	Latency  time.Duration
 	Finisher UploadFinder
 	Sort     func(record.Listing) []record.Append
-	// Known reports whether this binary can write the intent: as it is, with another encoder (then repinned differs), or not at all (then err is a
-	// whole sentence).
+	// Known reports whether this binary can write the intent: as it is, with another encoder (then
+	// repinned differs), or not at all (then err is a whole sentence).
 	Known func(in sinkapi.Intent) (repinned sinkapi.Intent, err error)
 	Crash func(point string)
-	// Check is called right before the intent of a new window is written, and returns the queue as it is by then. Its error ends the pass, and
-	// nothing is written. nil = the queue is taken as it was when adopted.
+	// Check is called right before the intent of a new window is written, and returns the queue as
+	// it is by then. Its error ends the pass, and nothing is written. nil = the queue is taken as
+	// it was when adopted.
 	Check func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error)
-	// After is called when a window is committed, while its turn and its slot are still held. nil does nothing.
+	// After is called when a window is committed, while its turn and its slot are still held. nil
+	// does nothing.
 	After func(ctx context.Context, c Committed)
-	// Slot is the memory to write one window. All of it is taken before the intent (no hold-and-wait), and Finish gives it back.
+	// Slot is the memory to write one window. All of it is taken before the intent (no
+	// hold-and-wait), and Finish gives it back.
 	Slot Slot
 }
 
-// Slot is one window's share of the node's memory: Take waits for all that the window needs. Give is safe without Take, and twice.
+// Slot is one window's share of the node's memory: Take waits for all that the window needs. Give
+// is safe without Take, and twice.
 type Slot interface {
 	Take(ctx context.Context, w stages.Window) error
 	Give()
 }
 
-// IntentStage fixes a window: it writes the intent (or finds it, in a redo). When this node has applied the intent, IntentStage lists the window from a view in
-// which that intent is the open one.
+// IntentStage fixes a window: it writes the intent (or finds it, in a redo). When this node has
+// applied the intent, IntentStage lists the window from a view in which that intent is the open
+// one.
 type IntentStage struct {
 	o Options
 	g *Ledger
@@ -121,9 +130,22 @@ func (b *IntentStage) first(ctx context.Context, w stages.Window, job *stages.Jo
 		return errData("window %d does not follow the pointer at %d", w.K, b.g.k)
 	}
 	p := b.o.Pins
-	job.Intent = sinkapi.Intent{K: w.K, Start: w.KeyStart, End: w.End, At: record.MicrosOf(b.g.store().Now()).ISO(), Format: p.Format,
-		Compression: p.Compression, Level: p.Level, Layout: p.Layout, Align: p.Align, Prefix: p.Prefix, Bucket: p.Bucket,
-		Endpoint: p.Endpoint, Writer: p.Writer, Encoder: p.Encoder}
+	job.Intent = sinkapi.Intent{
+		K:           w.K,
+		Start:       w.KeyStart,
+		End:         w.End,
+		At:          record.MicrosOf(b.g.store().Now()).ISO(),
+		Format:      p.Format,
+		Compression: p.Compression,
+		Level:       p.Level,
+		Layout:      p.Layout,
+		Align:       p.Align,
+		Prefix:      p.Prefix,
+		Bucket:      p.Bucket,
+		Endpoint:    p.Endpoint,
+		Writer:      p.Writer,
+		Encoder:     p.Encoder,
+	}
 	if w.Start != record.Beginning {
 		job.Intent.From = &w.Start
 	}
@@ -154,7 +176,8 @@ func (b *IntentStage) redo(ctx context.Context, w stages.Window, job *stages.Job
 	}
 	if safe := b.g.store().Log.SafeTime(); job.Intent.End > safe {
 		// Such a window may still get new records, so two listings of it may differ (contract S5).
-		return errFatal("the row %s ends window %d at %s and the log's safe time is %s: no sink wrote that; restore the row or delete it",
+		return errFatal("the row %s ends window %d at %s and the log's safe time is %s: no sink wrote that; "+
+			"restore the row or delete it",
 			b.g.key(intent), w.K, job.Intent.End.ISO(), safe.ISO())
 	}
 	up, ok, err := b.o.Finisher.Finished(ctx, job)
@@ -166,8 +189,8 @@ func (b *IntentStage) redo(ctx context.Context, w stages.Window, job *stages.Job
 		return nil
 	}
 	if repinned != job.Intent {
-		// This encoder puts different bytes under the same keys. So record that first, and let the old owner's requests that are still in flight land
-		// before ours.
+		// This encoder puts different bytes under the same keys. So record that first, and let the
+		// old owner's requests that are still in flight land before ours.
 		repinned.NotBefore = b.g.store().Log.SafeTime().Add(b.o.Latency)
 		job.Intent = repinned
 		if err := b.intent(ctx, repinned); err != nil {
@@ -185,15 +208,18 @@ func (b *IntentStage) known(in sinkapi.Intent) (sinkapi.Intent, error) {
 	return b.o.Known(in)
 }
 
-// await waits until the safe time has reached t; before that, a request of the old owner may still be in flight. t is on the log clock: if this
-// process ends, the next one waits for the rest, and a drain does not shorten the wait. The safe time from which t was computed is not older than our
-// claim of the queue, because the rows of this pass were read through the log after the claim, and the old owner begins no request after that. The
-// log clock may leap, which makes no request faster. So whatever was left of the wait when this process first saw t also has to pass on its own
-// clock.
+// await waits until the safe time has reached t; before that, a request of the old owner may still
+// be in flight. t is on the log clock: if this process ends, the next one waits for the rest, and a
+// drain does not shorten the wait. The safe time from which t was computed is not older than our
+// claim of the queue, because the rows of this pass were read through the log after the claim, and
+// the old owner begins no request after that. The log clock may leap, which makes no request
+// faster. So whatever was left of the wait when this process first saw t also has to pass on its
+// own clock.
 //
 // The slot is given back during the wait, since nothing is written.
 func (b *IntentStage) await(ctx context.Context, w stages.Window, t record.Micros) error {
-	store, quiet := b.g.store(), b.g.quietFor(t)
+	store := b.g.store()
+	quiet := b.g.quietFor(t)
 	for waited := false; ; waited = true {
 		left := max(t.Sub(store.Log.SafeTime()), quiet.Sub(store.Now()))
 		if left <= 0 && waited {
@@ -233,7 +259,8 @@ func (b *IntentStage) list(ctx context.Context, job *stages.Job) error {
 		l, err := b.g.store().Log.Listing(ctx, b.g.queue.ID, b.g.store().Sink, job.Intent.K)
 		if err == nil {
 			if l.K != job.Intent.K || l.End != job.Intent.End {
-				return errData("the log lists window %d up to %d, the intent says %d up to %d", l.K, l.End, job.Intent.K, job.Intent.End)
+				return errData("the log lists window %d up to %d, the intent says %d up to %d",
+					l.K, l.End, job.Intent.K, job.Intent.End)
 			}
 			job.Listing, job.Sorted = l, b.o.Sort(l)
 			return nil
@@ -241,7 +268,8 @@ func (b *IntentStage) list(ctx context.Context, job *stages.Job) error {
 		if !errors.Is(err, sinkapi.ErrNoIntent) {
 			return fmt.Errorf("list: %w", err)
 		}
-		// Another owner may have committed the window meanwhile; then the intent never opens here and the lease says why.
+		// Another owner may have committed the window meanwhile; then the intent never opens here
+		// and the lease says why.
 		if err := b.g.lease.Check(); err != nil {
 			return err
 		}

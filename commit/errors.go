@@ -15,9 +15,11 @@ const (
 	Retry Kind = iota
 	// Fenced: another process holds the queue. Not an error of this node: look again after a TTL.
 	Fenced
-	// Fatal: only a person, or a node with another binary or setting, can help. The text is a whole sentence.
+	// Fatal: only a person, or a node with another binary or setting, can help. The text is a whole
+	// sentence.
 	Fatal
-	// Data: what this node reads from its own log does not fit together; another node may have a good copy.
+	// Data: what this node reads from its own log does not fit together; another node may have a
+	// good copy.
 	Data
 )
 
@@ -47,7 +49,8 @@ func KindOf(err error) Kind {
 	return Retry
 }
 
-// errMoved ends a pass whose rows have changed since it last saw them: the next one starts from the rows at once.
+// errMoved ends a pass whose rows have changed since it last saw them: the next one starts from the
+// rows at once.
 func errMoved(format string, args ...any) error {
 	return &Error{Kind: Retry, Err: fmt.Errorf(format, args...)}
 }

@@ -17,13 +17,15 @@ type Committed struct {
 	Lost    []record.Range
 }
 
-// pendingCommit is a window whose pointer was sent but not yet seen in its row. The next adoption finds out whether it landed.
+// pendingCommit is a window whose pointer was sent but not yet seen in its row. The next adoption
+// finds out whether it landed.
 type pendingCommit struct {
 	window Committed
 	value  []byte // of the row
 }
 
-// CommitStage moves the pointer of an uploaded window with a fenced write, and gives the turn back. It is the end of the pipeline.
+// CommitStage moves the pointer of an uploaded window with a fenced write, and gives the turn back.
+// It is the end of the pipeline.
 type CommitStage struct {
 	o Options
 	g *Ledger
@@ -32,18 +34,25 @@ type CommitStage struct {
 // NewFinish returns the stage.
 func NewFinish(o Options) *CommitStage { return &CommitStage{o: o, g: o.Ledger} }
 
-// Do writes the pointer row of a window. Do itself tells the ledger's listener, at once, because a cancelled pipeline hands nothing on. When no
-// answer came and reading the row back failed too, the next Adopt of this ledger tells the listener.
+// Do writes the pointer row of a window. Do itself tells the ledger's listener, at once, because a
+// cancelled pipeline hands nothing on. When no answer came and reading the row back failed too, the
+// next Adopt of this ledger tells the listener.
 func (f *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	f.o.Crash(BeforeCommit)
-	p := sinkapi.Pointer{K: up.Job.Intent.K, End: up.Job.Intent.End, Manifest: up.Manifest, Records: up.Records, Bytes: up.Bytes,
-		CommittedAtMs: f.g.store().Now().UnixMilli()}
+	p := sinkapi.Pointer{
+		K:             up.Job.Intent.K,
+		End:           up.Job.Intent.End,
+		Manifest:      up.Manifest,
+		Records:       up.Records,
+		Bytes:         up.Bytes,
+		CommittedAtMs: f.g.store().Now().UnixMilli(),
+	}
 	value, err := p.Encode()
 	if err != nil {
 		return err
 	}
 	window := Committed{Intent: up.Job.Intent, Redo: up.Job.Redo, Pointer: p, Lost: up.Lost}
-	f.g.doubt = &pendingCommit{window, value}
+	f.g.doubt = &pendingCommit{window: window, value: value}
 	landed, err := f.g.write(ctx, "commit", committed, value)
 	if !landed {
 		return fmt.Errorf("commit window %d of %s: %w", p.K, f.g.queue.Name, err)

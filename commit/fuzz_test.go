@@ -7,8 +7,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// FuzzLease checks that every lease row has a holder, whatever it contains, and that reading a row and writing it again keeps its meaning. A store
-// that compacts JSON does not change a row.
+// FuzzLease checks that every lease row has a holder, whatever it contains, and that reading a row
+// and writing it again keeps its meaning. A store that compacts JSON does not change a row.
 func FuzzLease(f *testing.F) {
 	f.Add([]byte(`{"instance":"node-1","incarnation":"0123456789abcdef","sinceMs":1790935200000}`))
 	f.Add([]byte(`{"instance":"","incarnation":null}`))

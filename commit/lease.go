@@ -16,11 +16,13 @@ import (
 //
 // Invariants:
 //
-//   - One write at a time: whoever writes the row holds the turn from building the batch to absorbing its answer, so a refresh
-//     and a fenced batch never fence each other.
-//   - version is the version of the row as this handle last wrote or found it; versions are opaque and never computed.
-//   - deadline is the moment just before the last successful write was sent, plus the TTL, on this process's monotonic clock.
-//     The row cannot run out before it, because the store starts counting later than we do.
+//   - One write at a time: whoever writes the row holds the turn from building the batch to
+//     absorbing its answer, so a refresh and a fenced batch never fence each other.
+//   - version is the version of the row as this handle last wrote or found it; versions are opaque
+//     and never computed.
+//   - deadline is the moment just before the last successful write was sent, plus the TTL, on this
+//     process's monotonic clock. The row cannot run out before it, because the store starts
+//     counting later than we do.
 //   - Once lost is set the handle writes nothing until Acquire succeeds again.
 //
 // The row itself decides who owns the queue; the handle only remembers what it was told.
@@ -49,10 +51,12 @@ type Store struct {
 	Instance string        // name of this node; survives a restart
 	TTL      time.Duration // of a lease; whole seconds are counted, at least one
 	Backoff  Backoff       // of writes that are tried again
-	Wait     record.Micros // how long retention of every kind waits for this sink past a record's deadline (contract S10)
+	// how long retention of every kind waits for this sink past a record's deadline (contract S10)
+	Wait record.Micros
 }
 
-// NewLease returns a handle that holds nothing yet. incarnation is 16 hex digits, new for each handle.
+// NewLease returns a handle that holds nothing yet. incarnation is 16 hex digits, new for each
+// handle.
 func NewLease(store *Store, keys Keys, incarnation string) *Lease {
 	return &Lease{store: store, keys: keys, incarnation: incarnation, turn: make(chan struct{}, 1)}
 }
@@ -73,14 +77,16 @@ type Claim struct {
 	Twin   bool   // the holder carries our own name in another incarnation
 }
 
-// Acquire reads the row and takes it if it is free or ours. With atStart, it also takes over the row of an earlier incarnation of this node. Without,
-// such a row belongs to another process: two processes under one name would otherwise take it from each other for ever.
+// Acquire reads the row and takes it if it is free or ours. With atStart, it also takes over the
+// row of an earlier incarnation of this node. Without, such a row belongs to another process: two
+// processes under one name would otherwise take it from each other for ever.
 func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 	if err := l.lock(ctx); err != nil {
 		return Claim{}, err
 	}
 	defer l.unlock()
-	// An unclear claim is settled by looking again, and so is a lost race. Three looks are enough: each one tells more.
+	// An unclear claim is settled by looking again, and so is a lost race. Three looks are enough:
+	// each one tells more.
 	var err error
 	for range 3 {
 		var c Claim
@@ -109,7 +115,8 @@ func (l *Lease) look(ctx context.Context, atStart bool) (Claim, error) {
 		if !twin {
 			since = doc.SinceMs
 		}
-		op.Kind, op.Expect = sinkapi.OpPut, &row.Version
+		op.Kind = sinkapi.OpPut
+		op.Expect = &row.Version
 	}
 	if op.Value, err = l.document(since); err != nil {
 		return Claim{}, err
@@ -127,7 +134,8 @@ func (l *Lease) look(ctx context.Context, atStart bool) (Claim, error) {
 	case !results[0].Applied:
 		doc := parseLease(results[0].Entry.Value)
 		if results[0].Entry.Version == 0 || doc.Incarnation == l.incarnation {
-			return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), sinkapi.ErrOutcomeUnknown) // it ran out, or our own late write won: look again
+			// it ran out, or our own late write won: look again
+			return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), sinkapi.ErrOutcomeUnknown)
 		}
 		l.found(results[0].Entry) // the handle may have held the row until now
 
@@ -135,14 +143,17 @@ func (l *Lease) look(ctx context.Context, atStart bool) (Claim, error) {
 		return Claim{Holder: doc.Instance, Twin: doc.Instance == l.store.Instance}, nil
 	}
 	l.mu.Lock()
-	l.sinceMs, l.held, l.lost = since, true, nil
+	l.sinceMs = since
+	l.held = true
+	l.lost = nil
 	l.mu.Unlock()
 	l.wrote(results[0].Entry.Version, sent)
 	return Claim{Held: true}, nil
 }
 
-// Check returns nil while this process may send requests for the queue: it holds the lease and its own deadline has not passed. The client of
-// the bucket asks it before each attempt of a request; batches of KV have the fence.
+// Check returns nil while this process may send requests for the queue: it holds the lease and its
+// own deadline has not passed. The client of the bucket asks it before each attempt of a request;
+// batches of KV have the fence.
 func (l *Lease) Check() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -178,13 +189,22 @@ func (l *Lease) Lost() error {
 	return l.lost
 }
 
-// fence is operation 0 of every batch: the lease row, rewritten at the version this handle knows. The caller holds the turn.
+// fence is operation 0 of every batch: the lease row, rewritten at the version this handle knows.
+// The caller holds the turn.
 func (l *Lease) fence() (sinkapi.Op, error) {
 	l.mu.Lock()
-	version, since := l.version, l.sinceMs
+	version := l.version
+	since := l.sinceMs
 	l.mu.Unlock()
 	value, err := l.document(since)
-	return sinkapi.Op{Kind: sinkapi.OpPut, Key: l.key(), Value: value, TTL: l.ttl(), Expect: &version, Required: true}, err
+	return sinkapi.Op{
+		Kind:     sinkapi.OpPut,
+		Key:      l.key(),
+		Value:    value,
+		TTL:      l.ttl(),
+		Expect:   &version,
+		Required: true,
+	}, err
 }
 
 func (l *Lease) document(since int64) ([]byte, error) {
@@ -215,7 +235,8 @@ func (l *Lease) unlock() { <-l.turn }
 func (l *Lease) wrote(version uint64, sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.version, l.unclear = version, time.Time{}
+	l.version = version
+	l.unclear = time.Time{}
 	if d := sent.Add(l.ttl()); d.After(l.deadline) {
 		l.deadline = d
 	}
@@ -230,20 +251,23 @@ func (l *Lease) sentUnclear(sent time.Time) {
 	}
 }
 
-// found notes the row as a read, or a failed write, shows it. It returns true if the row is ours; otherwise the lease is lost.
+// found notes the row as a read, or a failed write, shows it. It returns true if the row is ours;
+// otherwise the lease is lost.
 func (l *Lease) found(row sinkapi.Entry) bool {
 	doc := parseLease(row.Value)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case row.Version == 0:
-		// It expired and nobody holds it. Another owner may have come, committed and gone in between.
+		// It expired and nobody holds it. Another owner may have come, committed and gone in
+		// between.
 		l.lost = errMoved("lease %s: ran out", l.key())
 	case doc.Instance != l.store.Instance || doc.Incarnation != l.incarnation:
 		l.lost = errFenced(l.key(), doc, doc.Instance == l.store.Instance)
 	default:
 		if l.version != row.Version && !l.unclear.IsZero() {
-			// One of our unclear writes had landed. Whichever it was, it was not sent before the earliest of them.
+			// One of our unclear writes had landed. Whichever it was, it was not sent before the
+			// earliest of them.
 			if d := l.unclear.Add(l.ttl()); d.After(l.deadline) {
 				l.deadline = d
 			}

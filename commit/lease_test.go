@@ -27,7 +27,8 @@ func leases(kv *committest.KV, n int) (all []*commit.Lease) {
 	return all
 }
 
-// All leases of a node are refreshed and released in batches of 256, and stay valid as long as they are refreshed.
+// All leases of a node are refreshed and released in batches of 256, and stay valid as long as they
+// are refreshed.
 func TestRefreshAndReleaseMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -65,7 +66,8 @@ func TestRefreshAndReleaseMany(t *testing.T) {
 	})
 }
 
-// A release that keeps failing ends after ten seconds. Nobody refreshes the rows any more, so they expire.
+// A release that keeps failing ends after ten seconds. Nobody refreshes the rows any more, so they
+// expire.
 func TestReleaseGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -91,7 +93,8 @@ func TestReleaseGivesUp(t *testing.T) {
 	})
 }
 
-// Releasing a lease that was never claimed costs the log nothing. A lease whose claim had no answer may have been acquired, so its row is deleted.
+// Releasing a lease that was never claimed costs the log nothing. A lease whose claim had no answer
+// may have been acquired, so its row is deleted.
 func TestReleaseOfWhatWasNotClaimed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -116,16 +119,18 @@ func TestReleaseOfWhatWasNotClaimed(t *testing.T) {
 	})
 }
 
-// Concurrent refreshes and batches of one lease never fence each other (contract B2), even on a slow store. A refused write would cost two more
-// batches to read the rows again.
+// Concurrent refreshes and batches of one lease never fence each other (contract B2), even on a
+// slow store. A refused write would cost two more batches to read the rows again.
 func TestNeverFencesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		slow := slowKV{kv}
 		w := newWorld()
 		w.kv = kv
-		l := commit.NewLease(&commit.Store{KV: slow, Log: w, Now: time.Now, Sink: "default", Instance: "n", TTL: time.Second,
-			Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Jitter: func() float64 { return 0 }}}, commit.NewKeys("default", "q"), "a")
+		l := commit.NewLease(&commit.Store{KV: slow, Log: w, Now: time.Now, Sink: "default", Instance: "n",
+			TTL:     time.Second,
+			Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Jitter: func() float64 { return 0 }}},
+			commit.NewKeys("default", "q"), "a")
 		if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 			t.Fatal(c, err)
 		}
@@ -175,7 +180,8 @@ func TestRefreshPassesByABusyLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		hung := &hangingKV{KV: kv, resume: make(chan struct{})}
-		busy := commit.NewLease(&commit.Store{KV: hung, Now: time.Now, Instance: "n", TTL: 10 * time.Second}, commit.NewKeys("default", "busy"), "a")
+		busy := commit.NewLease(&commit.Store{KV: hung, Now: time.Now, Instance: "n", TTL: 10 * time.Second},
+			commit.NewKeys("default", "busy"), "a")
 		free := leases(kv, 1)[0]
 		for _, l := range []*commit.Lease{busy, free} {
 			if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
@@ -217,7 +223,10 @@ func (h *hangingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Resu
 
 // one runs one window that ends one microsecond after it starts.
 func (p *proc) one(t *testing.T) error {
-	o := commit.Options{Ledger: p.ledger, Turns: commit.NewTurns(), Finisher: p.w, Sort: p.w.sort, Known: p.known, Crash: func(string) {}, Slot: p.w}
+	o := commit.Options{
+		Ledger: p.ledger, Turns: commit.NewTurns(), Finisher: p.w, Sort: p.w.sort, Known: p.known,
+		Crash: func(string) {}, Slot: p.w,
+	}
 	w := stages.Window{K: p.pos.K + 1, Start: p.pos.At, KeyStart: p.pos.At, End: p.pos.At + 1}
 	return commit.NewBegin(o).Do(t.Context(), w, func(job *stages.Job) error {
 		up := &stages.Uploaded{Job: job, Manifest: "m"}
@@ -251,7 +260,8 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
-// A stop shortens waits to a quarter of a second, both those that run and later ones, but never to zero.
+// A stop shortens waits to a quarter of a second, both those that run and later ones, but never to
+// zero.
 func TestBackoffHurries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hurry := make(chan struct{})

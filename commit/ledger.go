@@ -9,7 +9,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// Ledger is one queue's rows as this process last saw and wrote them, and the only way to write them.
+// Ledger is one queue's rows as this process last saw and wrote them, and the only way to write
+// them.
 //
 // A write is a round, repeated until the rows give a clear answer:
 //
@@ -20,9 +21,10 @@ import (
 //	   refused  -> not written: give the turn back, wait, next round
 //	   unclear, or a precondition lost (whatever index it names) -> read the rows and decide
 //
-// Decide, from all four rows read at one moment: the lease is ours at whatever version -> adopt it; then the target is what we wanted to
-// write -> done; the target is as we knew it -> next round; anything else -> the pass ends and starts again from the rows. Another
-// holder -> fenced. No holder -> the pass ends; the next one acquires again.
+// Decide, from all four rows read at one moment: the lease is ours at whatever version -> adopt it;
+// then the target is what we wanted to write -> done; the target is as we knew it -> next round;
+// anything else -> the pass ends and starts again from the rows. Another holder -> fenced. No
+// holder -> the pass ends; the next one acquires again.
 type Ledger struct {
 	lease  *Lease // it knows the store and the keys
 	listen Listener
@@ -30,8 +32,9 @@ type Ledger struct {
 
 	known [targets]uint64 // versions of the rows as last seen; guarded by the lease's turn
 
-	// These need no lock. Adopt writes them while no pass runs. In a pass, only Begin touches them until it has emitted its job, and then only
-	// Finish. Turns lets Begin go on only when Finish is done.
+	// These need no lock. Adopt writes them while no pass runs. In a pass, only Begin touches them
+	// until it has emitted its job, and then only Finish. Turns lets Begin go on only when Finish
+	// is done.
 	k     uint64        // of the pointer as last seen; 0 when there is none
 	end   record.Micros // of the pointer
 	start record.Micros
@@ -46,10 +49,11 @@ type quiet struct {
 	until time.Time
 }
 
-// quietFor returns when the wait until t is over on this process's own clock, counted from when this process first saw t.
+// quietFor returns when the wait until t is over on this process's own clock, counted from when
+// this process first saw t.
 func (g *Ledger) quietFor(t record.Micros) time.Time {
 	if g.quiet.of != t {
-		g.quiet = quiet{t, g.store().Now().Add(t.Sub(g.store().Log.SafeTime()))}
+		g.quiet = quiet{of: t, until: g.store().Now().Add(t.Sub(g.store().Log.SafeTime()))}
 	}
 	return g.quiet.until
 }
@@ -58,8 +62,9 @@ func (g *Ledger) quietFor(t record.Micros) time.Time {
 type Listener interface {
 	// PreconditionLost: a batch was sent and rolled back because the lease was not ours any more.
 	PreconditionLost(queue string)
-	// Committed: the pointer of a window is known to have landed. Once for each window of this ledger, except for one whose answer was lost and whose
-	// row nobody could read back before the process ended, the queue was recreated, or another owner moved the pointer on.
+	// Committed: the pointer of a window is known to have landed. Once for each window of this
+	// ledger, except for one whose answer was lost and whose row nobody could read back before the
+	// process ended, the queue was recreated, or another owner moved the pointer on.
 	Committed(window Committed)
 	// Waiting: a step failed and is retried automatically.
 	Waiting(queue, step string, err error)
@@ -76,8 +81,8 @@ func (g *Ledger) store() *Store { return g.lease.store }
 
 func (g *Ledger) key(t target) string { return g.lease.keys.of(t) }
 
-// write puts value into a row with a fenced write. landed is true when the row holds it, even if err says that the lease has gone since: for a
-// pointer that is what counts.
+// write puts value into a row with a fenced write. landed is true when the row holds it, even if
+// err says that the lease has gone since: for a pointer that is what counts.
 func (g *Ledger) write(ctx context.Context, step string, row target, value []byte) (landed bool, err error) {
 	unclear := false
 	for n := 0; ; n++ {
@@ -98,7 +103,8 @@ func (g *Ledger) write(ctx context.Context, step string, row target, value []byt
 	}
 }
 
-// errOwn: the fence met a newer version that is our own. The ledger knows it now, so the next round need not wait.
+// errOwn: the fence met a newer version that is our own. The ledger knows it now, so the next round
+// need not wait.
 var errOwn = errors.New("lost to our own newer version")
 
 // round is one round. An error with a negative wait asks for another one.
@@ -154,8 +160,8 @@ func (g *Ledger) round(ctx context.Context, row target, value []byte, unclear *b
 	return true, nil
 }
 
-// decide reads the rows to find out what became of a write of value to a row: landed; not landed and no error (write again); or an error that says
-// why not. The caller holds the turn.
+// decide reads the rows to find out what became of a write of value to a row: landed; not landed
+// and no error (write again); or an error that says why not. The caller holds the turn.
 func (g *Ledger) decide(ctx context.Context, row target, value []byte) (landed bool, err error) {
 	r, err := readRows(ctx, g.store().KV, g.lease.keys)
 	if err != nil {

@@ -12,40 +12,51 @@ import (
 // presencePage is how many presence rows are read at once.
 const presencePage = 1000
 
-// Presence is this process's presence row, one of those that say which nodes run a sink (contract S7). It is not safe for concurrent use.
+// Presence is this process's presence row, one of those that say which nodes run a sink (contract
+// S7). It is not safe for concurrent use.
 type Presence struct {
 	store       *Store
 	incarnation string // 16 hex digits, new for each process
 	since       int64  // wall clock of the first beat, milliseconds; 0 = there was none
 }
 
-// NewPresence returns the handle of a process whose row is not written yet. incarnation is 16 hex digits, new for each handle.
+// NewPresence returns the handle of a process whose row is not written yet. incarnation is 16 hex
+// digits, new for each handle.
 func NewPresence(store *Store, incarnation string) *Presence {
 	return &Presence{store: store, incarnation: incarnation}
 }
 
-// PresencePrefix is what the keys of all presence rows of a sink begin with. No key of a queue begins with it: the queue's name is escaped and has no
-// '='.
+// PresencePrefix is what the keys of all presence rows of a sink begin with. No key of a queue
+// begins with it: the queue's name is escaped and has no '='.
 func PresencePrefix(sink string) string { return "s3:" + sink + ":node=" }
 
 func (p *Presence) key() string {
 	return PresencePrefix(p.store.Sink) + record.EscapeName(p.store.Instance)
 }
 
-// Heartbeat rewrites the row and returns the rows of all live nodes, this one included. They come from the same batch; more than 1000 rows take further
-// batches.
+// Heartbeat rewrites the row and returns the rows of all live nodes, this one included. They come
+// from the same batch; more than 1000 rows take further batches.
 func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 	if p.since == 0 {
 		p.since = p.store.Now().UnixMilli()
 	}
-	value, err := sinkapi.MarshalEntry(leaseDoc{Instance: p.store.Instance, Incarnation: p.incarnation, SinceMs: p.since})
+	value, err := sinkapi.MarshalEntry(leaseDoc{
+		Instance:    p.store.Instance,
+		Incarnation: p.incarnation,
+		SinceMs:     p.since,
+	})
 	if err != nil {
 		return nil, err
 	}
 	ops := []sinkapi.Op{{Kind: sinkapi.OpPut, Key: p.key(), Value: value, TTL: WholeTTL(p.store.TTL)}}
 	var rows []sinkapi.Entry
 	for after := ""; ; {
-		ops = append(ops, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: PresencePrefix(p.store.Sink), Limit: presencePage, After: after})
+		ops = append(ops, sinkapi.Op{
+			Kind:  sinkapi.OpGetPrefix,
+			Key:   PresencePrefix(p.store.Sink),
+			Limit: presencePage,
+			After: after,
+		})
 		results, lost, err := p.store.KV.Batch(ctx, ops)
 		if err != nil || lost != nil || len(results) != len(ops) {
 			return nil, fmt.Errorf("presence row %s: %w", p.key(), cause(err))
@@ -58,11 +69,13 @@ func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 		if n := len(page.Entries); n == 0 || page.Entries[n-1].Key <= after {
 			return nil, fmt.Errorf("presence rows after %q: %w", after, errShape)
 		}
-		after, ops = page.Entries[len(page.Entries)-1].Key, nil
+		after = page.Entries[len(page.Entries)-1].Key
+		ops = nil
 	}
 }
 
-// Leave deletes the row if it is of this process. A failure is retried after 100 ms, doubling to 1 s, for at most 10 s in all; then the row expires.
+// Leave deletes the row if it is of this process. A failure is retried after 100 ms, doubling to 1
+// s, for at most 10 s in all; then the row expires.
 func (p *Presence) Leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -86,7 +99,9 @@ func (p *Presence) leave(ctx context.Context) error {
 	if !results[0].Found || parseLease(row.Value).Incarnation != p.incarnation {
 		return nil
 	}
-	if err := deleteRows(ctx, p.store.KV, []sinkapi.Op{{Kind: sinkapi.OpDelete, Key: p.key(), Expect: &row.Version}}); err != nil {
+	if err := deleteRows(ctx, p.store.KV, []sinkapi.Op{
+		{Kind: sinkapi.OpDelete, Key: p.key(), Expect: &row.Version},
+	}); err != nil {
 		return fmt.Errorf("delete presence row %s: %w", p.key(), err)
 	}
 	return nil

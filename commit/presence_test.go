@@ -14,17 +14,21 @@ import (
 )
 
 func presence(kv sinkapi.KV, instance, incarnation string) *commit.Presence {
-	return commit.NewPresence(&commit.Store{KV: kv, Now: time.Now, Sink: "default", Instance: instance, TTL: 3500 * time.Millisecond}, incarnation)
+	return commit.NewPresence(&commit.Store{
+		KV: kv, Now: time.Now, Sink: "default", Instance: instance, TTL: 3500 * time.Millisecond,
+	}, incarnation)
 }
 
-// One batch writes the presence row and reads the first thousand rows of the sink's nodes. Each further thousand costs one more batch.
+// One batch writes the presence row and reads the first thousand rows of the sink's nodes. Each
+// further thousand costs one more batch.
 func TestBeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		kv.Put("s3:default:node:lease", `{"instance":"a queue of that name","incarnation":"x","sinceMs":1}`, 0)
 		kv.Put("s3:other:node=n9", `{"instance":"n9","incarnation":"x","sinceMs":1}`, 0)
 		for i := range 2500 {
-			kv.Put(fmt.Sprintf("s3:default:node=n%04d", i), fmt.Sprintf(`{"instance":"n%04d","incarnation":"x","sinceMs":1}`, i), 0)
+			kv.Put(fmt.Sprintf("s3:default:node=n%04d",
+				i), fmt.Sprintf(`{"instance":"n%04d","incarnation":"x","sinceMs":1}`, i), 0)
 		}
 		var batches []string
 		kv.Trace(func(line string) { batches = append(batches, line) })
@@ -43,7 +47,8 @@ func TestBeat(t *testing.T) {
 		if _, err := p.Heartbeat(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if row := kv.Get("s3:default:node=node-1%40host"); !strings.Contains(string(row.Value), `"sinceMs":946684800000}`) {
+		if row := kv.Get("s3:default:node=node-1%40host"); !strings.Contains(string(row.Value),
+			`"sinceMs":946684800000}`) {
 			t.Errorf("since the first beat: %s", row.Value)
 		}
 		<-time.After(2 * time.Second)
@@ -66,7 +71,8 @@ func (f forgetful) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Resul
 	return f.KV.Batch(ctx, ops)
 }
 
-// A beat ends with an error if the store returns the same page again. Otherwise it would read forever.
+// A beat ends with an error if the store returns the same page again. Otherwise it would read
+// forever.
 func TestBeatEnds(t *testing.T) {
 	kv := committest.New(time.Now)
 	for i := range 1500 {
@@ -77,7 +83,8 @@ func TestBeatEnds(t *testing.T) {
 	}
 }
 
-// Leave does not delete a row that another process wrote under the same name, and gives up after ten seconds if the store keeps failing.
+// Leave does not delete a row that another process wrote under the same name, and gives up after
+// ten seconds if the store keeps failing.
 func TestLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -108,7 +115,8 @@ func TestLeave(t *testing.T) {
 	})
 }
 
-// Leave deletes the presence row even if a delayed beat arrives between its read and its delete, and changes the version.
+// Leave deletes the presence row even if a delayed beat arrives between its read and its delete,
+// and changes the version.
 func TestLeaveMeetsALateBeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)

@@ -15,15 +15,19 @@ import (
 // batchOps is how many operations one batch may have.
 const batchOps = 256
 
-// batchesAtOnce is how many refresh batches are in flight at once. Those that wait while the log syncs one entry go into the next one together, so
-// many leases cost fewer syncs than batches.
+// batchesAtOnce is how many refresh batches are in flight at once. Those that wait while the log
+// syncs one entry go into the next one together, so many leases cost fewer syncs than batches.
 const batchesAtOnce = 4
 
-// Refresh rewrites the rows of all held leases, 256 to a batch, and returns those that turned out to be lost. It skips leases that are being written
-// at this moment: a fenced batch refreshes its own. An error concerns the batches that had no clear answer; the next refresh settles their leases.
+// Refresh rewrites the rows of all held leases, 256 to a batch, and returns those that turned out
+// to be lost. It skips leases that are being written at this moment: a fenced batch refreshes its
+// own. An error concerns the batches that had no clear answer; the next refresh settles their
+// leases.
 func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease, err error) {
 	batches := slices.Collect(slices.Chunk(leases, batchOps))
-	losses, errs, panics := make([][]*Lease, len(batches)), make([]error, len(batches)), make([]any, len(batches))
+	losses := make([][]*Lease, len(batches))
+	errs := make([]error, len(batches))
+	panics := make([]any, len(batches))
 	var group errgroup.Group
 	group.SetLimit(batchesAtOnce)
 	for i, batch := range batches {
@@ -43,7 +47,8 @@ func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease
 }
 
 func refreshSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease, err error) {
-	mine, ops := make([]*Lease, 0, len(leases)), make([]sinkapi.Op, 0, len(leases))
+	mine := make([]*Lease, 0, len(leases))
+	ops := make([]sinkapi.Op, 0, len(leases))
 	defer func() {
 		for _, l := range mine {
 			l.unlock()
@@ -89,9 +94,11 @@ func refreshSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*L
 	return lost, nil
 }
 
-// Release reads each lease row, and deletes it at its version if it belongs to this incarnation. A failure is retried after 100 ms, doubling to 1 s,
-// for at most 10 s in all. After that the rows expire, since none of these handles refreshes its row any more. It returns how many leases it could
-// not release. A lease that was never claimed, such as that of a queue whose encryption key this node lacks, costs the log nothing.
+// Release reads each lease row, and deletes it at its version if it belongs to this incarnation. A
+// failure is retried after 100 ms, doubling to 1 s, for at most 10 s in all. After that the rows
+// expire, since none of these handles refreshes its row any more. It returns how many leases it
+// could not release. A lease that was never claimed, such as that of a queue whose encryption key
+// this node lacks, costs the log nothing.
 func Release(ctx context.Context, kv sinkapi.KV, leases []*Lease) (left int, err error) {
 	leases = slices.DeleteFunc(slices.Clone(leases), func(l *Lease) bool { return !l.mayHold() })
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -102,7 +109,8 @@ func Release(ctx context.Context, kv sinkapi.KV, leases []*Lease) (left int, err
 		for at := 0; at < len(leases); at += batchOps {
 			some := leases[at:min(at+batchOps, len(leases))]
 			if e := releaseSome(ctx, kv, some); e != nil {
-				rest, err = append(rest, some...), e
+				rest = append(rest, some...)
+				err = e
 			}
 		}
 		if len(rest) == 0 {
@@ -152,8 +160,9 @@ func releaseSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
 	return nil
 }
 
-// deleteRows deletes rows at the versions that were just read. It is an error if one has another version by now: an earlier write of this process,
-// whose answer was lost, may have landed in between, so the caller has to look again.
+// deleteRows deletes rows at the versions that were just read. It is an error if one has another
+// version by now: an earlier write of this process, whose answer was lost, may have landed in
+// between, so the caller has to look again.
 func deleteRows(ctx context.Context, kv sinkapi.KV, ops []sinkapi.Op) error {
 	results, _, err := kv.Batch(ctx, ops)
 	if err != nil || len(results) != len(ops) {

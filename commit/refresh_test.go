@@ -14,7 +14,8 @@ import (
 	"queen/internal/testutil/committest"
 )
 
-// slowly is a store whose batches take a second each. A batch that writes the key in fails gets an error.
+// slowly is a store whose batches take a second each. A batch that writes the key in fails gets an
+// error.
 type slowly struct {
 	sinkapi.KV
 	fails     string
@@ -35,7 +36,8 @@ func (k *slowly) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result,
 	return k.KV.Batch(ctx, ops)
 }
 
-// Eight refresh batches run four at a time. Refresh reports lost leases and failed batches, whatever happens to the other batches.
+// Eight refresh batches run four at a time. Refresh reports lost leases and failed batches,
+// whatever happens to the other batches.
 func TestRefreshesTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -46,7 +48,12 @@ func TestRefreshesTogether(t *testing.T) {
 			}
 		}
 		for _, name := range []string{"q5", "q2000"} {
-			if _, _, err := kv.Batch(t.Context(), []sinkapi.Op{{Kind: sinkapi.OpPut, Key: commit.NewKeys("default", name).Lease(), Value: []byte(`{"instance":"node-2"}`), TTL: time.Minute}}); err != nil {
+			if _, _, err := kv.Batch(t.Context(), []sinkapi.Op{
+				{
+					Kind: sinkapi.OpPut, Key: commit.NewKeys("default", name).Lease(),
+					Value: []byte(`{"instance":"node-2"}`), TTL: time.Minute,
+				},
+			}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -90,7 +97,8 @@ func TestRefreshPanicsWhereItIsCalled(t *testing.T) {
 	t.Errorf("%d lost, %v", len(lost), err)
 }
 
-// racing is a store that calls before right ahead of each batch whose first operation is of one kind.
+// racing is a store that calls before right ahead of each batch whose first operation is of one
+// kind.
 type racing struct {
 	sinkapi.KV
 	kind   sinkapi.OpKind
@@ -104,7 +112,8 @@ func (r racing) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, 
 	return r.KV.Batch(ctx, ops)
 }
 
-// Release deletes a lease row even if a delayed refresh arrives between its read and its delete, and changes the version.
+// Release deletes a lease row even if a delayed refresh arrives between its read and its delete,
+// and changes the version.
 func TestReleaseMeetsALateRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -119,20 +128,23 @@ func TestReleaseMeetsALateRefresh(t *testing.T) {
 			t.Fatal("the answer was not lost")
 		}
 		kv.Script(nil)
-		if left, err := commit.Release(t.Context(), racing{kv, sinkapi.OpDelete, kv.Land}, all); left != 0 || err != nil || len(kv.Keys()) != 0 {
+		if left, err := commit.Release(t.Context(), racing{kv, sinkapi.OpDelete, kv.Land}, all); left != 0 ||
+			err != nil || len(kv.Keys()) != 0 {
 			t.Errorf("left %d: %v, rows %v", left, err, kv.Keys())
 		}
 	})
 }
 
-// A node that loses the race for its own expired lease to another node no longer believes that it holds it.
+// A node that loses the race for its own expired lease to another node no longer believes that it
+// holds it.
 func TestLostRaceIsNotHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		key := commit.NewKeys("default", "q").Lease()
 		other := func() { kv.Put(key, `{"instance":"node-2","incarnation":"b","sinceMs":1}`, time.Minute) }
 		race := &racing{KV: kv, kind: sinkapi.OpPut, before: other}
-		l := commit.NewLease(&commit.Store{KV: race, Now: time.Now, Instance: "node-1", TTL: 3 * time.Second}, commit.NewKeys("default", "q"), "a1")
+		l := commit.NewLease(&commit.Store{KV: race, Now: time.Now, Instance: "node-1", TTL: 3 * time.Second},
+			commit.NewKeys("default", "q"), "a1")
 		if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 			t.Fatal(c, err)
 		}

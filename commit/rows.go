@@ -9,14 +9,15 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// Keys are the keys of one queue of one sink (docs/formats.md section 8). They are built on demand, since a sink may have ten thousand idle queues.
+// Keys are the keys of one queue of one sink (docs/formats.md section 8). They are built on demand,
+// since a sink may have ten thousand idle queues.
 type Keys struct {
 	base string // what all of them begin with
 }
 
 // NewKeys returns the keys of a queue whose name is given in its escaped form.
 func NewKeys(sink, escapedQueue string) Keys {
-	return Keys{"s3:" + sink + ":" + escapedQueue + ":"}
+	return Keys{base: "s3:" + sink + ":" + escapedQueue + ":"}
 }
 
 // Lease is the key of the lease row.
@@ -64,7 +65,8 @@ func parseLease(value []byte) leaseDoc {
 	return d
 }
 
-// HolderOf returns the name of the node that a lease row or presence row belongs to. A row that cannot be read is held by "unknown".
+// HolderOf returns the name of the node that a lease row or presence row belongs to. A row that
+// cannot be read is held by "unknown".
 func HolderOf(row sinkapi.Entry) string { return parseLease(row.Value).Instance }
 
 // sameJSON reports whether b may be what the store shows for a: it compacts JSON.
@@ -76,7 +78,8 @@ func sameJSON(a, b []byte) bool {
 	return json.Compact(&x, a) == nil && json.Compact(&y, b) == nil && bytes.Equal(x.Bytes(), y.Bytes())
 }
 
-// rows is all that the store knows of a queue, read at one moment. A row that does not exist has version 0.
+// rows is all that the store knows of a queue, read at one moment. A row that does not exist has
+// version 0.
 type rows struct {
 	lease   sinkapi.Entry
 	targets [targets]sinkapi.Entry
@@ -84,7 +87,9 @@ type rows struct {
 
 // readRows reads the four rows in one getMany, which goes through the log.
 func readRows(ctx context.Context, kv sinkapi.KV, k Keys) (rows, error) {
-	results, lost, err := kv.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGetMany, Keys: []string{k.Committed(), k.Intent(), k.Lease(), k.Start()}}})
+	results, lost, err := kv.Batch(ctx, []sinkapi.Op{
+		{Kind: sinkapi.OpGetMany, Keys: []string{k.Committed(), k.Intent(), k.Lease(), k.Start()}},
+	})
 	if err != nil || lost != nil || len(results) != 1 {
 		return rows{}, errAgain("read rows of %s: %w", k.Lease(), cause(err))
 	}

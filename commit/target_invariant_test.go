@@ -15,8 +15,9 @@ import (
 	"queen/stages"
 )
 
-// An intent that arrives late, after its pass has ended, is not overwritten unread. The next refresh learns the new version of the lease, so the
-// fence of the next pass matches: only the changed intent row reveals it.
+// An intent that arrives late, after its pass has ended, is not overwritten unread. The next
+// refresh learns the new version of the lease, so the fence of the next pass matches: only the
+// changed intent row reveals it.
 func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -33,8 +34,10 @@ func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 		}
 		adopt()
 		begin := func(ctx context.Context, end record.Micros) error {
-			o := commit.Options{Ledger: p.ledger, Turns: commit.NewTurns(), Pins: p.pins, Finisher: w, Sort: w.sort, Known: p.known,
-				Crash: func(string) {}, Slot: w}
+			o := commit.Options{
+				Ledger: p.ledger, Turns: commit.NewTurns(), Pins: p.pins, Finisher: w, Sort: w.sort, Known: p.known,
+				Crash: func(string) {}, Slot: w,
+			}
 			win := stages.Window{K: 1, Start: p.pos.At, KeyStart: p.pos.At, End: end, Reason: stages.Size}
 			return commit.NewBegin(o).Do(ctx, win, func(*stages.Job) error { return nil })
 		}

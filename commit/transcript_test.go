@@ -17,8 +17,8 @@ import (
 	"queen/internal/testutil/committest"
 )
 
-// TestTranscripts steps ledgers by hand and compares every KV batch, every object that would be put, and every listing, in order. Regenerate the
-// transcripts with -rewrite and review them.
+// TestTranscripts steps ledgers by hand and compares every KV batch, every object that would be
+// put, and every listing, in order. Regenerate the transcripts with -rewrite and review them.
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) {
@@ -142,8 +142,10 @@ func (w *world) stage(t *testing.T, d *datadriven.TestData, name string) {
 	case "behind":
 		w.behind = int(number(t, name))
 	case "fault":
-		kinds := map[string]committest.Fault{"unclear-applied": committest.UnclearApplied, "unclear-unapplied": committest.UnclearUnapplied,
-			"not-leader": committest.NotLeader, "late": committest.Late}
+		kinds := map[string]committest.Fault{
+			"unclear-applied": committest.UnclearApplied, "unclear-unapplied": committest.UnclearUnapplied,
+			"not-leader": committest.NotLeader, "late": committest.Late,
+		}
 		w.faults = append(w.faults, fault{name, kinds[d.CmdArgs[1].Key]})
 	case "land":
 		w.kv.Land()

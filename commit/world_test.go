@@ -25,8 +25,10 @@ func (w *world) process(t *testing.T, d *datadriven.TestData) *proc {
 	d.MaybeScanArgs(t, "encoder", &encoder)
 	p := &proc{w: w, pins: commit.OutputSpec{Format: "jsonl", Compression: "zstd", Level: 3, Layout: "merged",
 		Align: "hour", Prefix: "queen", Bucket: "b", Endpoint: "http://s3", Writer: "w1", Encoder: encoder}}
-	p.lease = commit.NewLease(&commit.Store{KV: w.kv, Log: w, Now: time.Now, Sink: "default", Wait: sinkapi.DefaultWait, Instance: instance, TTL: 30*time.Second + 500*time.Millisecond,
-		Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Jitter: func() float64 { return 0.5 }}}, commit.NewKeys("default", "q"), incarnation)
+	p.lease = commit.NewLease(&commit.Store{KV: w.kv, Log: w, Now: time.Now, Sink: "default", Wait: sinkapi.DefaultWait,
+		Instance: instance, TTL: 30*time.Second + 500*time.Millisecond,
+		Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Jitter: func() float64 { return 0.5 }}},
+		commit.NewKeys("default", "q"), incarnation)
 	p.ledger = commit.NewLedger(p.lease, sinkapi.QueueInfo{ID: queueID, Name: "q"}, w)
 	return p
 }
@@ -46,7 +48,9 @@ func (p *proc) window(t *testing.T, d *datadriven.TestData) (err error) {
 		w.KeyStart = record.Micros(shown)
 	}
 	if d.Cmd == "redo" {
-		w = stages.Window{K: p.pos.Redo.K, Start: p.pos.At, KeyStart: p.pos.Redo.Start, End: p.pos.Redo.End, Reason: stages.Redo}
+		w = stages.Window{
+			K: p.pos.Redo.K, Start: p.pos.At, KeyStart: p.pos.Redo.Start, End: p.pos.Redo.End, Reason: stages.Redo,
+		}
 	}
 	if d.Cmd != "redo" {
 		p.w.safe = max(p.w.safe, w.End) // no window is cut above it
@@ -65,8 +69,11 @@ func (p *proc) window(t *testing.T, d *datadriven.TestData) (err error) {
 			panic(errCrash)
 		}
 	}
-	o := commit.Options{Ledger: p.ledger, Turns: commit.NewTurns(), Pins: p.pins, Latency: 20 * time.Second, Finisher: p.w, Sort: p.w.sort,
-		Known: p.known, Crash: at, Slot: p.w}
+	o := commit.Options{
+		Ledger: p.ledger, Turns: commit.NewTurns(), Pins: p.pins, Latency: 20 * time.Second, Finisher: p.w,
+		Sort:  p.w.sort,
+		Known: p.known, Crash: at, Slot: p.w,
+	}
 	p.w.committed = func(c commit.Committed) { p.pos = commit.Position{K: c.Pointer.K, At: c.Pointer.End} }
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -149,7 +156,8 @@ func (w *world) Waiting(_, step string, err error)     { w.printf("event: %s wai
 func (w *world) Ignored(_, key string)                 { w.printf("event: %s ignored", key) }
 func (w *world) sort(l record.Listing) []record.Append { return l.Appends }
 
-// SafeTime and the methods below implement sinkapi.Log over the rows: an intent in the store counts as applied.
+// SafeTime and the methods below implement sinkapi.Log over the rows: an intent in the store counts
+// as applied.
 func (w *world) SafeTime() record.Micros {
 	if w.since.IsZero() {
 		return w.safe

@@ -16,8 +16,9 @@ import (
 // CheckpointType is the media type of a checkpoint.
 const CheckpointType = "application/zstd"
 
-// Checkpoint writes where each partition continues after window k: compact JSON in one zstd frame (docs/formats.md 7.5). positions are sorted by
-// name. Like a format's, its bytes are a pure function of what it is given. If it returns an error, what was written is not a checkpoint.
+// Checkpoint writes where each partition continues after window k: compact JSON in one zstd frame
+// (docs/formats.md 7.5). positions are sorted by name. Like a format's, its bytes are a pure
+// function of what it is given. If it returns an error, what was written is not a checkpoint.
 func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions []sinkapi.Position) error {
 	z, err := r.zstd(w)
 	if err != nil {

@@ -36,16 +36,22 @@ func checkpoint(t testing.TB, k uint64, end record.Micros, positions ...sinkapi.
 	return string(plain), out.Bytes()
 }
 
-// A checkpoint has exactly the text shown in docs/formats.md 7.5. The id of an incarnation is left out if it is unknown.
+// A checkpoint has exactly the text shown in docs/formats.md 7.5. The id of an incarnation is left
+// out if it is unknown.
 func TestCheckpoint(t *testing.T) {
-	got, _ := checkpoint(t, 20, 1791010800000000, sinkapi.Position{Name: "cust-1", Offset: 12, ID: [16]byte{0x5f, 0x0c, 0x11, 0x22, 0x33, 0x44, 0x8a, 0x55, 0x9b, 0x66, 0x77, 0x88, 0x99, 0xaa, 0xbb, 0xcc}},
+	got, _ := checkpoint(t, 20, 1791010800000000, sinkapi.Position{
+		Name: "cust-1", Offset: 12, ID: [16]byte{
+			0x5f, 0x0c, 0x11, 0x22, 0x33, 0x44, 0x8a, 0x55, 0x9b, 0x66, 0x77, 0x88, 0x99, 0xaa, 0xbb, 0xcc,
+		},
+	},
 		sinkapi.Position{Name: "a\"\n<ü>", Offset: 1<<63 - 1})
 	want := `{"k":20,"tEnd":1791010800000000,"positions":[["cust-1",12,"5f0c1122-3344-8a55-9b66-778899aabbcc"],["a\"\n<ü>",9223372036854775807]]}`
 	if got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	doc, err := os.ReadFile("../docs/formats.md")
-	if err != nil || !strings.Contains(string(doc), `{"k":20,"tEnd":1791010800000000,"positions":[["cust-1",12,"5f0c1122-3344-8a55-9b66-778899aabbcc"]`) {
+	if err != nil || !strings.Contains(string(doc),
+		`{"k":20,"tEnd":1791010800000000,"positions":[["cust-1",12,"5f0c1122-3344-8a55-9b66-778899aabbcc"]`) {
 		t.Errorf("the document does not show it: %v", err)
 	}
 	if got, _ := checkpoint(t, 1, -1); got != `{"k":1,"tEnd":-1,"positions":[]}` {
@@ -53,13 +59,16 @@ func TestCheckpoint(t *testing.T) {
 	}
 }
 
-// The same positions give the same bytes on any number of cores. A million of them, with ids, take less than 39 MiB.
+// The same positions give the same bytes on any number of cores. A million of them, with ids, take
+// less than 39 MiB.
 func TestCheckpointIsPure(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	positions := make([]sinkapi.Position, rounds.Of(1_000_000, 50_000))
 	for i := range positions {
 		id := sha256.Sum256(fmt.Append(nil, i))
-		positions[i] = sinkapi.Position{Name: fmt.Sprintf("customer-%07d", i), Offset: int64(i) * 7, ID: [16]byte(id[:16])}
+		positions[i] = sinkapi.Position{
+			Name: fmt.Sprintf("customer-%07d", i), Offset: int64(i) * 7, ID: [16]byte(id[:16]),
+		}
 	}
 	sums := map[string]bool{}
 	for _, procs := range []int{1, 2, 8} {

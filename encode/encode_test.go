@@ -41,9 +41,12 @@ func TestLines(t *testing.T) {
 	got, stats := encode(t, f, odd(), 1)
 	want := strings.Join([]string{
 		`{"partition":"","offset":0,"transactionId":"t1","ts":"2026-10-03T06:37:37.501942Z","payload":{ "a" : 1, "h":"<a>&", "n":9007199254740993123, "t":42.00, "u":"\u00e9\/", "ls":"` + "\u2028" + `" }}`,
-		`{"partition":"a\"\\\u0001\u001f\b\f\n\r\t/` + "\x7f" + `","offset":5,"transactionId":"t\"2","ts":"1969-12-31T23:59:59.999999Z","payload":{   "a": 1 }}`,
-		`{"partition":"a\"\\\u0001\u001f\b\f\n\r\t/` + "\x7f" + `","offset":6,"transactionId":"t3","ts":"1969-12-31T23:59:59.999999Z","payload":null}`,
-		`{"partition":"a\"\\\u0001\u001f\b\f\n\r\t/` + "\x7f" + `","offset":7,"transactionId":"t4","ts":"1969-12-31T23:59:59.999999Z","payload":null}`,
+		`{"partition":"a\"\\\u0001\u001f\b\f\n\r\t/` + "\x7f" +
+			`","offset":5,"transactionId":"t\"2","ts":"1969-12-31T23:59:59.999999Z","payload":{   "a": 1 }}`,
+		`{"partition":"a\"\\\u0001\u001f\b\f\n\r\t/` + "\x7f" +
+			`","offset":6,"transactionId":"t3","ts":"1969-12-31T23:59:59.999999Z","payload":null}`,
+		`{"partition":"a\"\\\u0001\u001f\b\f\n\r\t/` + "\x7f" +
+			`","offset":7,"transactionId":"t4","ts":"1969-12-31T23:59:59.999999Z","payload":null}`,
 		`{"partition":"b","offset":0,"transactionId":"old incarnation","ts":"1970-01-01T00:00:00.000000Z","payload":"x"}`,
 		`{"partition":"b","offset":0,"transactionId":"new incarnation","ts":"9999-12-31T23:59:59.999999Z","payload":-0}`,
 		`{"partition":"b","offset":1,"transactionId":"","ts":"9999-12-31T23:59:59.999999Z","payload":1E+400}`,
@@ -57,17 +60,21 @@ func TestLines(t *testing.T) {
 	}
 }
 
-// golden has the hash of each encoder's output. If one of them changes, the Encoder id must change too (contract B1). Otherwise nodes with the old
-// and the new encoder would write different bytes under one key.
+// golden has the hash of each encoder's output. If one of them changes, the Encoder id must change
+// too (contract B1). Otherwise nodes with the old and the new encoder would write different bytes
+// under one key.
 var golden = map[string]string{
 	"jsonl/1 klauspost/compress v1.20.4 zstd default w512k jobs": "9b59ad31010882cf1bb4e54c1bd04cf20376df7b7eac135578a6188ca0c77e13",
 	"jsonl/1 klauspost/compress v1.20.4 gzip 6":                  "3e4e7ca3fbf59f182de6f4feac57b4755eef291fa1b56d0b0712a7b9f9efcbac",
 	"jsonl/1 plain": "ffc580731c47a6d2f03e4db1e2e88aab2849a786baa8e322ad6e1ce9e4821a38",
-	"parquet/1 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, arrow-go v18.8.0, klauspost/compress v1.20.4 zstd default w1m pages": "d0069460feb5cb532d99726ace8a6f4924d59e83dc020635f8356c44cf03dd98",
-	"parquet/1 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, arrow-go v18.8.0, klauspost/compress v1.20.4 snappy amd64":           "94b55d472de2c0b1a78478fd1e3f0b610468f746e6e7de6f10913b9e0b8aac6e",
+	"parquet/1 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, arrow-go v18.8.0, " +
+		"klauspost/compress v1.20.4 zstd default w1m pages": "d0069460feb5cb532d99726ace8a6f4924d59e83dc020635f8356c44cf03dd98",
+	"parquet/1 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, arrow-go v18.8.0, " +
+		"klauspost/compress v1.20.4 snappy amd64": "94b55d472de2c0b1a78478fd1e3f0b610468f746e6e7de6f10913b9e0b8aac6e",
 }
 
-// P19: the same rows give the same bytes, equal to the golden ones, for any number of readers and cores.
+// P19: the same rows give the same bytes, equal to the golden ones, for any number of readers and
+// cores.
 func TestP19GoldenBytes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	l := large(7, 6_000)
@@ -83,14 +90,16 @@ func TestP19GoldenBytes(t *testing.T) {
 				h.Write(small)
 				h.Write(empty)
 				if got, want := hex.EncodeToString(h.Sum(nil)), golden[f.Encoder()]; got != want {
-					t.Errorf("%s, %d procs, %d readers: %s, want %q: other bytes need another Encoder()", f.Encoder(), procs, readers, got, want)
+					t.Errorf("%s, %d procs, %d readers: %s, want %q: other bytes need another Encoder()",
+						f.Encoder(), procs, readers, got, want)
 				}
 			}
 		}
 	}
 }
 
-// Encoder ids have the versions of the linked libraries, and manifests have the major version of the import path.
+// Encoder ids have the versions of the linked libraries, and manifests have the major version of
+// the import path.
 func TestEncoderNamesTheLinkedLibrary(t *testing.T) {
 	compress, arrow := linked(t, "github.com/klauspost/compress"), linked(t, "github.com/apache/arrow-go/v18")
 	for _, f := range formats(t) {
@@ -98,7 +107,8 @@ func TestEncoderNamesTheLinkedLibrary(t *testing.T) {
 			t.Errorf("%q does not name klauspost/compress %s", f.Encoder(), compress)
 		}
 		if major, _, _ := strings.Cut(strings.TrimPrefix(arrow, "v"), "."); f.Name() == "parquet" &&
-			(!strings.Contains(f.Encoder(), "arrow-go "+arrow+",") || !strings.Contains(f.Writer(), "parquet/"+major+" ")) {
+			(!strings.Contains(f.Encoder(), "arrow-go "+arrow+",") ||
+				!strings.Contains(f.Writer(), "parquet/"+major+" ")) {
 			t.Errorf("%q and %q do not name arrow-go %s", f.Encoder(), f.Writer(), arrow)
 		}
 	}
@@ -128,7 +138,8 @@ func linked(t *testing.T, module string) string {
 func TestRegistry(t *testing.T) {
 	var got []string
 	for _, f := range formats(t) {
-		got = append(got, fmt.Sprintf("%s %s level=%d ext=%s type=%s writer=%q", f.Name(), f.Compression(), f.Level(), f.Ext(), f.ContentType(), f.Writer()))
+		got = append(got, fmt.Sprintf("%s %s level=%d ext=%s type=%s writer=%q",
+			f.Name(), f.Compression(), f.Level(), f.Ext(), f.ContentType(), f.Writer()))
 		if g, err := Lookup(f.Name(), f.Compression()); err != nil || g.Encoder() != f.Encoder() {
 			t.Errorf("lookup %s %s: %v", f.Name(), f.Compression(), err)
 		}
@@ -144,8 +155,11 @@ func TestRegistry(t *testing.T) {
 		t.Errorf("the formats and compressions are\n%s", strings.Join(got, "\n"))
 	}
 	var e *UnknownError
-	for _, unknown := range [][2]string{{"parquet", "gzip"}, {"parquet", "none"}, {"jsonl", "snappy"}, {"avro", "zstd"}} {
-		if _, err := Lookup(unknown[0], unknown[1]); !errors.As(err, &e) || e.Format != unknown[0] || e.Compression != unknown[1] {
+	for _, unknown := range [][2]string{
+		{"parquet", "gzip"}, {"parquet", "none"}, {"jsonl", "snappy"}, {"avro", "zstd"},
+	} {
+		if _, err := Lookup(unknown[0], unknown[1]); !errors.As(err, &e) || e.Format != unknown[0] ||
+			e.Compression != unknown[1] {
 			t.Errorf("%s: %v", unknown, err)
 		}
 	}
@@ -168,7 +182,10 @@ func TestRoundTrip(t *testing.T) {
 						payload = strings.NewReplacer("\r", " ", "\n", " ").Replace(payload)
 						payload = cmp.Or(payload, "null")
 					}
-					want := Row{Partition: l.names[b.H.Partition], Offset: r.Offset, TxID: string(r.TxID), TS: b.H.TS, Payload: []byte(payload)}
+					want := Row{
+						Partition: l.names[b.H.Partition], Offset: r.Offset, TxID: string(r.TxID), TS: b.H.TS,
+						Payload: []byte(payload),
+					}
 					if fmt.Sprintf("%+v", got[i]) != fmt.Sprintf("%+v", want) {
 						t.Fatalf("%s: row %d: %+v, want %+v", f.Ext(), i, got[i], want)
 					}
@@ -244,7 +261,8 @@ func steps() *log {
 	return l
 }
 
-// Stamps and offsets that are out of order fail the window, also at the boundary of two runs, and in whatever order the workers read them.
+// Stamps and offsets that are out of order fail the window, also at the boundary of two runs, and
+// in whatever order the workers read them.
 func TestHeadersOutOfOrder(t *testing.T) {
 	for name, change := range map[string]func(l *log){
 		"stamps": func(l *log) { l.bodies[1].H.TS = 9 },
@@ -264,14 +282,16 @@ func TestHeadersOutOfOrder(t *testing.T) {
 				}
 			}
 			f, _ := Lookup("jsonl", "none")
-			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, rows.ErrOrder) || !errors.Is(err, record.ErrCorrupt) {
+			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, rows.ErrOrder) ||
+				!errors.Is(err, record.ErrCorrupt) {
 				t.Errorf("%s, large runs %v: %v", name, large, err)
 			}
 		}
 	}
 }
 
-// Bodies that differ from their headers fail the window: nothing is ever skipped (design invariant 2).
+// Bodies that differ from their headers fail the window: nothing is ever skipped (design invariant
+// 2).
 func TestBodiesAreChecked(t *testing.T) {
 	for name, change := range map[string]func(l *log, r *Rows){
 		"one record less": func(l *log, _ *Rows) { l.bodies[1].All = l.bodies[1].All[:1] },
@@ -307,7 +327,8 @@ func TestBodiesAreChecked(t *testing.T) {
 	}
 }
 
-// An error of a reader, the writer or the context ends the encoding, which returns it and leaves no goroutine behind.
+// An error of a reader, the writer or the context ends the encoding, which returns it and leaves no
+// goroutine behind.
 func TestErrorsEndTheEncoding(t *testing.T) {
 	boom := errors.New("boom")
 	l := large(1, 4_000)
@@ -327,14 +348,18 @@ func TestErrorsEndTheEncoding(t *testing.T) {
 					if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, boom) {
 						t.Errorf("%s, reader at %d: %v", f.Ext(), at, err)
 					}
-					r.Read = func(context.Context, []record.Append, func(int, record.Body) error) error { panic("in the reader") }
+					r.Read = func(context.Context, []record.Append, func(int, record.Body) error) error {
+						panic("in the reader")
+					}
 					_, err := f.Encode(t.Context(), &bytes.Buffer{}, r)
 					var p *stages.PanicError
-					if !errors.As(err, &p) || p.Value != "in the reader" || !strings.Contains(string(p.Stack), "TestErrorsEndTheEncoding") {
+					if !errors.As(err, &p) || p.Value != "in the reader" ||
+						!strings.Contains(string(p.Stack), "TestErrorsEndTheEncoding") {
 						t.Errorf("%s, panic: %v", f.Ext(), err)
 					}
 				}
-				if _, err := f.Encode(t.Context(), &failing{after: 100_000, err: boom}, l.rows(readers)); !errors.Is(err, boom) {
+				if _, err := f.Encode(t.Context(), &failing{after: 100_000, err: boom},
+					l.rows(readers)); !errors.Is(err, boom) {
 					t.Errorf("%s, writer: %v", f.Ext(), err)
 				}
 				ctx, cancel := context.WithCancelCause(t.Context())
@@ -403,13 +428,14 @@ func (g *gateWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// A payload that could not be opened is written as a JSON string of the stored bytes in every format, even if these are an envelope. An opened
-// payload is written as it is (contract S9).
+// A payload that could not be opened is written as a JSON string of the stored bytes in every
+// format, even if these are an envelope. An opened payload is written as it is (contract S9).
 func TestSealedPayloads(t *testing.T) {
 	const envelope = `{"encrypted":"AA==","iv":"AAAAAAAAAAAAAAAAAAAAAA==","authTag":"AAAAAAAAAAAAAAAAAAAAAA=="}`
 	for _, f := range formats(t) {
 		l := &log{}
-		l.add(1, "p", 0, 0, testRecord("a", `{"a":1}`), testRecord("b", "\xff\"\x01é"), testRecord("c", envelope), testRecord("d", `[2]`), testRecord("e", envelope), testRecord("f", ""))
+		l.add(1, "p", 0, 0, testRecord("a", `{"a":1}`), testRecord("b", "\xff\"\x01é"), testRecord("c", envelope),
+			testRecord("d", `[2]`), testRecord("e", envelope), testRecord("f", ""))
 		l.bodies[0].H.Flags = record.FlagEncrypted
 		for _, i := range []int{1, 2, 5} {
 			l.bodies[0].All[i].Encrypted = true
@@ -419,7 +445,8 @@ func TestSealedPayloads(t *testing.T) {
 		for _, row := range collect(t, f.Decode(bytes.NewReader(got))) {
 			payloads = append(payloads, string(row.Payload))
 		}
-		want := `{"a":1}|"` + "\uFFFD" + `\"\u0001é"|"` + strings.ReplaceAll(envelope, `"`, `\"`) + `"|[2]|` + envelope + `|""`
+		want := `{"a":1}|"` + "\uFFFD" + `\"\u0001é"|"` + strings.ReplaceAll(envelope, `"`,
+			`\"`) + `"|[2]|` + envelope + `|""`
 		if strings.Join(payloads, "|") != want {
 			t.Errorf("%s: got %s, want %s", f.Encoder(), strings.Join(payloads, "|"), want)
 		}

@@ -8,11 +8,13 @@ import (
 	"queen/stages"
 )
 
-// Layout is how the records of a window are spread over data objects. Its objects are a pure function of the listing, and come in a fixed order.
+// Layout is how the records of a window are spread over data objects. Its objects are a pure
+// function of the listing, and come in a fixed order.
 type Layout struct {
 	Name string // as in settings, intents and manifests
-	// next returns how many of the remaining sorted appends make the next object: at least 1, and at least 1 remains. nil = each window is one
-	// object, even without appends; otherwise a window without appends has no object.
+	// next returns how many of the remaining sorted appends make the next object: at least 1, and
+	// at least 1 remains. nil = each window is one object, even without appends; otherwise a window
+	// without appends has no object.
 	next func(list *record.Listing, rest []record.Append) int
 }
 
@@ -45,7 +47,8 @@ func samePartition(list *record.Listing, rest []record.Append) int {
 	return len(rest)
 }
 
-// objects writes the objects of a job, one after the other, so that together they take no more memory than the largest of them.
+// objects writes the objects of a job, one after the other, so that together they take no more
+// memory than the largest of them.
 func (s *Stage) objects(ctx context.Context, f Format, w *chunker) error {
 	job := w.job
 	layout, err := layoutOf(job.Intent.Layout)
@@ -75,7 +78,9 @@ func (s *Stage) objects(ctx context.Context, f Format, w *chunker) error {
 }
 
 // object writes one object; list is the part of the listing that belongs to this object.
-func (s *Stage) object(ctx context.Context, f Format, list *record.Listing, appends []record.Append, w *chunker, end bool) error {
+func (s *Stage) object(
+	ctx context.Context, f Format, list *record.Listing, appends []record.Append, w *chunker, end bool,
+) error {
 	stats, err := f.Encode(ctx, w, Rows{
 		Appends: appends,
 		List:    list,
@@ -90,51 +95,69 @@ func (s *Stage) object(ctx context.Context, f Format, list *record.Listing, appe
 		return err
 	}
 	last := w.take()
-	last.EndOfObject, last.EndOfJob, last.Stats = !end, end, stats
+	last.EndOfObject = !end
+	last.EndOfJob = end
+	last.Stats = stats
 	return w.emit(last)
 }
 
-// excerpt is the listing of the appends of one object: its Parts are those of these appends, so what a format sees of an object does not depend on
-// what else is in the window. The appends are changed in place to point to them, because a copy would take as much memory as the list. That is safe
-// since a job is encoded once.
+// excerpt is the listing of the appends of one object: its Parts are those of these appends, so
+// what a format sees of an object does not depend on what else is in the window. The appends are
+// changed in place to point to them, because a copy would take as much memory as the list. That is
+// safe since a job is encoded once.
 func excerpt(whole *record.Listing, appends []record.Append) *record.Listing {
-	low, high := appends[0].Partition, appends[0].Partition
+	low := appends[0].Partition
+	high := appends[0].Partition
 	for _, a := range appends {
-		low, high = min(low, a.Partition), max(high, a.Partition)
+		low = min(low, a.Partition)
+		high = max(high, a.Partition)
 	}
 	for i := range appends {
 		appends[i].Partition -= low
 	}
 	list := *whole
-	list.Partitions, list.Appends, list.Records, list.Weight = whole.Partitions[low:high+1], appends, 0, 0
+	list.Partitions = whole.Partitions[low : high+1]
+	list.Appends = appends
+	list.Records = 0
+	list.Weight = 0
 	return &list
 }
 
-// measure reads the headers of the appends of one object: its key has offsets in it, and must be known before the first byte is sent. A listing has
-// no offsets (it takes 24 bytes an append), so the frames are read once more, and nothing of them is kept. It returns the object, and sets the sums
-// of its listing.
+// measure reads the headers of the appends of one object: its key has offsets in it, and must be
+// known before the first byte is sent. A listing has no offsets (it takes 24 bytes an append), so
+// the frames are read once more, and nothing of them is kept. It returns the object, and sets the
+// sums of its listing.
 func (s *Stage) measure(ctx context.Context, list *record.Listing) (*stages.Object, error) {
 	object := &stages.Object{Partition: list.Partitions[list.Appends[0].Partition].Name}
 	n := 0
 	err := s.read(ctx, list, list.Appends, func(i int, body record.Body) error {
 		h := body.Header()
-		if i != n || i >= len(list.Appends) || h.Partition != list.Partitions[list.Appends[i].Partition].ID || h.Count < 1 {
-			return fmt.Errorf("measure partition %q: got append %d of %d with %d records of partition %d, expected append %d: %w",
+		if i != n || i >= len(list.Appends) || h.Partition != list.Partitions[list.Appends[i].Partition].ID ||
+			h.Count < 1 {
+			return fmt.Errorf(
+				"measure partition %q: got append %d of %d with %d records of partition %d, expected append %d: %w",
 				object.Partition, i, len(list.Appends), h.Count, h.Partition, n, record.ErrCorrupt)
 		}
-		first, last := h.Base, h.Base+int64(h.Count)-1
+		first := h.Base
+		last := h.Base + int64(h.Count) - 1
 		if n == 0 {
-			object.First, object.Last, list.MinTS, list.MaxTS = first, last, h.TS, h.TS
+			object.First = first
+			object.Last = last
+			list.MinTS = h.TS
+			list.MaxTS = h.TS
 		}
-		object.First, object.Last = min(object.First, first), max(object.Last, last)
-		list.MinTS, list.MaxTS = min(list.MinTS, h.TS), max(list.MaxTS, h.TS)
+		object.First = min(object.First, first)
+		object.Last = max(object.Last, last)
+		list.MinTS = min(list.MinTS, h.TS)
+		list.MaxTS = max(list.MaxTS, h.TS)
 		list.Records += int64(h.Count)
 		list.Weight += int64(h.Weight)
 		n++
 		return nil
 	})
 	if err == nil && n != len(list.Appends) {
-		err = fmt.Errorf("measure partition %q: got %d of %d appends: %w", object.Partition, n, len(list.Appends), record.ErrCorrupt)
+		err = fmt.Errorf("measure partition %q: got %d of %d appends: %w",
+			object.Partition, n, len(list.Appends), record.ErrCorrupt)
 	}
 	return object, err
 }

@@ -74,19 +74,23 @@ func random(seed uint64) *log {
 				ts += record.Micros(1 + r.IntN(3_000_000))
 				var records []record.Record
 				for range 1 + r.IntN(5) {
-					records = append(records, testRecord(fmt.Sprint("tx", r.Uint64()), fmt.Sprintf(`{"n":%d}`, r.Uint64())))
+					records = append(records, testRecord(fmt.Sprint("tx", r.Uint64()), fmt.Sprintf(`{"n":%d}`,
+						r.Uint64())))
 				}
 				l.add(id, name, ts, base, records...)
 				base += int64(len(records) + r.IntN(3))
 			}
 		}
 	}
-	slices.SortStableFunc(l.bodies, func(a, b rowstest.Append) int { return cmp.Compare(l.names[a.H.Partition], l.names[b.H.Partition]) })
+	slices.SortStableFunc(l.bodies, func(a, b rowstest.Append) int {
+		return cmp.Compare(l.names[a.H.Partition], l.names[b.H.Partition])
+	})
 	return l
 }
 
-// Both layouts have the same records in the same order. With one object per partition, each object has only that partition and gives its offsets. The
-// numbers of cores and readers do not change a byte.
+// Both layouts have the same records in the same order. With one object per partition, each object
+// has only that partition and gives its offsets. The numbers of cores and readers do not change a
+// byte.
 func TestLayoutsHoldTheSame(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for seed := range uint64(25) {
@@ -97,7 +101,9 @@ func TestLayoutsHoldTheSame(t *testing.T) {
 			runtime.GOMAXPROCS(8)
 			for name, want := range map[string][]object{"merged": merged, "per-partition": spread} {
 				got := objectsOf(t, l, f, name, 4)
-				if !slices.EqualFunc(got, want, func(a, b object) bool { return bytes.Equal(a.data, b.data) && a.stats == b.stats }) {
+				if !slices.EqualFunc(got, want, func(a, b object) bool {
+					return bytes.Equal(a.data, b.data) && a.stats == b.stats
+				}) {
 					t.Errorf("seed %d, %s, %s: other bytes with 8 cores and 4 readers", seed, f.Ext(), name)
 				}
 			}
@@ -129,8 +135,10 @@ func compareLayouts(t *testing.T, what string, f Format, merged, spread []object
 				t.Errorf("%s: a record of %q in the object of %q", what, r.Partition, last)
 			}
 		}
-		if *o.of != (stages.Object{Partition: last, First: low, Last: high}) || o.stats.Records != int64(len(rows)) || o.stats.Partitions != 1 {
-			t.Errorf("%s: object %+v, stats %+v: its offsets are %d to %d, its records %d", what, o.of, o.stats, low, high, len(rows))
+		if *o.of != (stages.Object{Partition: last, First: low, Last: high}) || o.stats.Records != int64(len(rows)) ||
+			o.stats.Partitions != 1 {
+			t.Errorf("%s: object %+v, stats %+v: its offsets are %d to %d, its records %d",
+				what, o.of, o.stats, low, high, len(rows))
 		}
 		if i == 0 {
 			sum.MinTS, sum.MaxTS = o.stats.MinTS, o.stats.MaxTS
@@ -142,7 +150,8 @@ func compareLayouts(t *testing.T, what string, f Format, merged, spread []object
 		t.Errorf("%s: sums %+v, merged %+v, %d objects", what, sum, merged[0].stats, len(spread))
 	}
 	if !slices.EqualFunc(got, want, func(a, b Row) bool {
-		return a.Partition == b.Partition && a.Offset == b.Offset && a.TxID == b.TxID && a.TS == b.TS && bytes.Equal(a.Payload, b.Payload)
+		return a.Partition == b.Partition && a.Offset == b.Offset && a.TxID == b.TxID && a.TS == b.TS &&
+			bytes.Equal(a.Payload, b.Payload)
 	}) {
 		t.Errorf("%s: %d records in objects of their own, %d merged: not the same", what, len(got), len(want))
 	}
@@ -159,7 +168,8 @@ func (s *spy) Encode(ctx context.Context, w io.Writer, r Rows) (stages.Stats, er
 	return s.Format.Encode(ctx, w, r)
 }
 
-// For each object, a format gets the same as for a window of that partition alone: no other names, and exact sums.
+// For each object, a format gets the same as for a window of that partition alone: no other names,
+// and exact sums.
 func TestObjectsAreWindowsOfTheirOwn(t *testing.T) {
 	for seed := range uint64(25) {
 		l := random(seed)
@@ -167,7 +177,9 @@ func TestObjectsAreWindowsOfTheirOwn(t *testing.T) {
 		s := &spy{Format: f}
 		j := job(l, f)
 		j.Intent.Layout = "per-partition"
-		read := func(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+		read := func(
+			ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
+		) error {
 			return l.read(ctx, appends, func(i int, b record.Body) error {
 				if id := list.Partitions[appends[i].Partition].ID; id != b.Header().Partition {
 					t.Errorf("seed %d: an append of partition %d is read as one of %d", seed, b.Header().Partition, id)
@@ -175,7 +187,8 @@ func TestObjectsAreWindowsOfTheirOwn(t *testing.T) {
 				return into(i, b)
 			})
 		}
-		st := New(func(string, string) (Format, error) { return s, nil }, read, func() int { return 2 }, &stages.ChunkPool{}, "tenant")
+		st := New(func(string, string) (Format, error) { return s, nil }, read, func() int { return 2 },
+			&stages.ChunkPool{}, "tenant")
 		if err := st.Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil }); err != nil {
 			t.Fatal(err)
 		}
@@ -187,7 +200,9 @@ func TestObjectsAreWindowsOfTheirOwn(t *testing.T) {
 				}
 			}
 			want := alone.listing()
-			if list.Records != want.Records || list.Weight != want.Weight || list.MinTS != want.MinTS || list.MaxTS != want.MaxTS || !slices.Equal(list.Partitions, want.Partitions) || len(list.Appends) != len(want.Appends) {
+			if list.Records != want.Records || list.Weight != want.Weight || list.MinTS != want.MinTS ||
+				list.MaxTS != want.MaxTS || !slices.Equal(list.Partitions, want.Partitions) ||
+				len(list.Appends) != len(want.Appends) {
 				t.Errorf("seed %d, partition %q: shown %+v, alone it is %+v", seed, list.Partitions[0].Name, list, want)
 			}
 		}
@@ -205,12 +220,14 @@ func TestUnknownLayout(t *testing.T) {
 		return nil
 	}
 	var unknown *UnknownError
-	if err := New(Lookup, read, once, &stages.ChunkPool{}, "tenant").Do(t.Context(), j, nil); !errors.As(err, &unknown) || unknown.Layout != "by-hour" {
+	if err := New(Lookup, read, once, &stages.ChunkPool{}, "tenant").
+		Do(t.Context(), j, nil); !errors.As(err, &unknown) || unknown.Layout != "by-hour" {
 		t.Error(err)
 	}
 }
 
-// While an object is measured, a read that returns too few bodies or another append fails the window.
+// While an object is measured, a read that returns too few bodies or another append fails the
+// window.
 func TestMeasuredReadsAreWhole(t *testing.T) {
 	l := odd()
 	f, _ := Lookup("jsonl", "none")
@@ -222,10 +239,15 @@ func TestMeasuredReadsAreWhole(t *testing.T) {
 	} {
 		j := job(l, f)
 		j.Intent.Layout = "per-partition"
-		read := func(ctx context.Context, _ *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+		read := func(
+			ctx context.Context, _ *record.Listing, appends []record.Append, into func(int, record.Body) error,
+		) error {
 			return l.read(ctx, change(appends), into)
 		}
-		err := New(Lookup, read, once, &stages.ChunkPool{}, "tenant").Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil })
+		err := New(Lookup, read, once, &stages.ChunkPool{}, "tenant").Do(t.Context(), j, func(c stages.Chunk) error {
+			c.Release()
+			return nil
+		})
 		if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), "measure partition") {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -17,8 +17,9 @@ import (
 	"queen/internal/testutil/heaptest"
 )
 
-// sized returns a window with this number of appends and records per append, in frames as long as the broker's: there, a record without a transaction
-// id takes 19 bytes besides its payload. In a line, its message id is text.
+// sized returns a window with this number of appends and records per append, in frames as long as
+// the broker's: there, a record without a transaction id takes 19 bytes besides its payload. In a
+// line, its message id is text.
 func sized(appends, records int, payload string) (*log, []record.Append) {
 	l := &log{}
 	for i := range appends {
@@ -47,7 +48,8 @@ var windows = map[string]struct {
 	"large and small in one append":  {3, 4, `"` + string(bytes.Repeat([]byte("x"), 2<<20)) + `"`, 2<<20 + 1<<10},
 }
 
-// While writes are blocked, reading ahead takes as much memory as rows.Memory says, plus one record at most.
+// While writes are blocked, reading ahead takes as much memory as rows.Memory says, plus one record
+// at most.
 func TestReadAheadMemory(t *testing.T) {
 	for name, w := range windows {
 		t.Run(name, func(t *testing.T) {
@@ -93,13 +95,15 @@ func TestReadAheadGarbage(t *testing.T) {
 		}
 		runtime.ReadMemStats(&after)
 		perAppend := int64(256 * w.appends) // the bodies of the test and their iterators
-		if took, limit := int64(after.TotalAlloc-before.TotalAlloc), rows.Memory(readers)+w.line+perAppend+256<<10; took > limit {
+		if took, limit := int64(after.TotalAlloc-before.TotalAlloc),
+			rows.Memory(readers)+w.line+perAppend+256<<10; took > limit {
 			t.Errorf("%s: %d bytes were allocated, expected at most %d", name, took, limit)
 		}
 	}
 }
 
-// The lines are the same however a window is split into pieces. No piece is larger than a run, unless it is a single record.
+// The lines are the same however a window is split into pieces. No piece is larger than a run,
+// unless it is a single record.
 func TestPieces(t *testing.T) {
 	f, _ := Lookup("jsonl", "none")
 	for name, w := range windows {
@@ -107,7 +111,8 @@ func TestPieces(t *testing.T) {
 		want := sha256.New()
 		for _, b := range l.bodies {
 			for _, rec := range b.All {
-				fmt.Fprintf(want, `{"partition":"customer-000001","offset":%d,"transactionId":"%s","ts":"%s","payload":%s}`+"\n",
+				fmt.Fprintf(want,
+					`{"partition":"customer-000001","offset":%d,"transactionId":"%s","ts":"%s","payload":%s}`+"\n",
 					rec.Offset, rec.TxID, b.H.TS.AppendISO(nil), rec.Payload)
 			}
 		}

@@ -1,8 +1,9 @@
 // Package encode turns the sorted appends of a window into the bytes of its object.
 //
-// registry.go has the one list of formats, layout.go the list of layouts; stage.go is the step of the pipeline. Each format is a folder (jsonl,
-// parquet), the compressors are in codec, and rows has what all formats share. Package upload does the uploading. A new format is a folder and a line
-// in NewRegistry; read docs/formats.md section 7 first.
+// registry.go has the one list of formats, layout.go the list of layouts; stage.go is the step of
+// the pipeline. Each format is a folder (jsonl, parquet), the compressors are in codec, and rows
+// has what all formats share. Package upload does the uploading. A new format is a folder and a
+// line in NewRegistry; read docs/formats.md section 7 first.
 package encode
 
 import (
@@ -24,8 +25,8 @@ type (
 	Row  = rows.Row
 )
 
-// Format writes and reads one kind of object. What it writes is a pure function of the rows' content: the same bytes on
-// every node, for any number of readers and cores (contract B1).
+// Format writes and reads one kind of object. What it writes is a pure function of the rows'
+// content: the same bytes on every node, for any number of readers and cores (contract B1).
 type Format interface {
 	Name() string        // jsonl, parquet
 	Compression() string // the effective codec: zstd, gzip, none; zstd, snappy
@@ -61,8 +62,8 @@ func NewRegistry(pace *codec.CPULimiter) Registry {
 	return all
 }
 
-// UnknownError says that an intent or a setting names a format or a layout that this binary does not have. Such a window is left to a node that has
-// it.
+// UnknownError says that an intent or a setting names a format or a layout that this binary does
+// not have. Such a window is left to a node that has it.
 type UnknownError struct {
 	Format, Compression string
 	Layout              string // "" = it is the format that is not known
@@ -70,15 +71,19 @@ type UnknownError struct {
 
 func (e *UnknownError) Error() string {
 	if e.Layout != "" {
-		return fmt.Sprintf("layout %q is not known to this version of queen: the one that began the window, or a newer one, has to finish it", e.Layout)
+		return fmt.Sprintf("layout %q is not known to this version of queen: the one that began the window, "+
+			"or a newer one, has to finish it", e.Layout)
 	}
-	return fmt.Sprintf("format %q with compression %q is not known to this version of queen: the one that began the window, or a newer one, has to finish it", e.Format, e.Compression)
+	return fmt.Sprintf("format %q with compression %q is not known to this version of queen: "+
+		"the one that began the window, or a newer one, has to finish it", e.Format, e.Compression)
 }
 
-// Registry is a list of formats that reuse their encoders, so keep one to encode many objects. Encoders that are not used for a while are freed.
+// Registry is a list of formats that reuse their encoders, so keep one to encode many objects.
+// Encoders that are not used for a while are freed.
 type Registry []Format
 
-// Memory is what encoding one object takes at most, in bytes, whatever its format: an intent to redo may ask for any.
+// Memory is what encoding one object takes at most, in bytes, whatever its format: an intent to
+// redo may ask for any.
 func (r Registry) Memory() (most int64) {
 	for _, f := range r {
 		most = max(most, f.Memory())

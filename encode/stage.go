@@ -10,10 +10,13 @@ import (
 )
 
 // ReadFunc reads bodies of appends of a listing, as sinkapi.Log.Bodies does.
-type ReadFunc func(ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error) error
+type ReadFunc func(
+	ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error,
+) error
 
-// EncoderError says that a window's intent pins an encoder which this binary does not have: it would write different bytes under the same key. The
-// intent must be rewritten first, with a fenced write (contract B1).
+// EncoderError says that a window's intent pins an encoder which this binary does not have: it
+// would write different bytes under the same key. The intent must be rewritten first, with a fenced
+// write (contract B1).
 type EncoderError struct {
 	K          uint64
 	Want, Have string // encoder ids of the intent and of this binary
@@ -23,12 +26,14 @@ func (e *EncoderError) Error() string {
 	return fmt.Sprintf("window %d: its intent asks for the encoder %q, this version has %q", e.K, e.Want, e.Have)
 }
 
-// Stage encodes one job at a time and emits its objects, one after the other (layout.go), in chunks of stages.ChunkBytes. It uses the intent's format
-// and layout, never a setting. Besides the encoder and what is read ahead, it holds one chunk: the one being filled or emitted.
+// Stage encodes one job at a time and emits its objects, one after the other (layout.go), in chunks
+// of stages.ChunkBytes. It uses the intent's format and layout, never a setting. Besides the
+// encoder and what is read ahead, it holds one chunk: the one being filled or emitted.
 //
-// The chunks of a job come in order; the last one of an object has Cut or End and Stats set and may be shorter or empty. A job whose upload an
-// earlier life finished passes as one such chunk, without data. Do returns after the encoder has ended, so a job that failed
-// sends nothing any more. Emit is called by the encoder's goroutine, one call at a time.
+// The chunks of a job come in order; the last one of an object has Cut or End and Stats set and may
+// be shorter or empty. A job whose upload an earlier life finished passes as one such chunk,
+// without data. Do returns after the encoder has ended, so a job that failed sends nothing any
+// more. Emit is called by the encoder's goroutine, one call at a time.
 type Stage struct {
 	lookup  func(format, compression string) (Format, error)
 	read    ReadFunc
@@ -39,14 +44,19 @@ type Stage struct {
 
 var _ stages.Stage[*stages.Job, stages.Chunk] = (*Stage)(nil)
 
-// New returns the stage for the queues of a tenant. readers is called before each object and returns how many body reads may be in flight, at least
-// 1. The memory of emitted chunks comes from chunks, and emit takes ownership of a chunk whether it fails or not.
-func New(lookup func(format, compression string) (Format, error), read ReadFunc, readers func() int, chunks *stages.ChunkPool, tenant string) *Stage {
+// New returns the stage for the queues of a tenant. readers is called before each object and
+// returns how many body reads may be in flight, at least
+//  1. The memory of emitted chunks comes from chunks, and emit takes ownership of a chunk whether it
+//     fails or not.
+func New(
+	lookup func(format, compression string) (Format, error), read ReadFunc, readers func() int,
+	chunks *stages.ChunkPool, tenant string,
+) *Stage {
 	return &Stage{lookup: lookup, read: read, readers: readers, chunks: chunks, tenant: tenant}
 }
 
-// Check reports whether this binary can write the window of an intent as the intent wants it: nil, an *UnknownError or an
-// *EncoderError.
+// Check reports whether this binary can write the window of an intent as the intent wants it: nil,
+// an *UnknownError or an *EncoderError.
 func Check(lookup func(format, compression string) (Format, error), in sinkapi.Intent) (Format, error) {
 	f, err := lookup(in.Format, in.Compression)
 	if err != nil {
@@ -81,7 +91,8 @@ func (s *Stage) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk)
 // Drain has nothing to emit: Do ends each object.
 func (s *Stage) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
-// chunker cuts what an encoder writes into chunks of exactly stages.ChunkBytes. Each has memory of its own until its receiver releases it.
+// chunker cuts what an encoder writes into chunks of exactly stages.ChunkBytes. Each has memory of
+// its own until its receiver releases it.
 type chunker struct {
 	job    *stages.Job
 	emit   func(stages.Chunk) error
@@ -115,7 +126,8 @@ func (c *chunker) take() stages.Chunk {
 	if c.buf != nil {
 		out.Data = c.buf.Bytes()[:c.n:c.n]
 	}
-	c.buf, c.n = nil, 0
+	c.buf = nil
+	c.n = 0
 	return out
 }
 

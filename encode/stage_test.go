@@ -16,20 +16,26 @@ func job(l *log, f Format) *stages.Job {
 	list := l.listing()
 	list.Queue = 9
 	return &stages.Job{
-		Queue:   sinkapi.QueueInfo{ID: 9, Name: "orders"},
-		Intent:  sinkapi.Intent{K: 4, Format: f.Name(), Compression: f.Compression(), Level: f.Level(), Encoder: f.Encoder(), Layout: "merged"},
+		Queue: sinkapi.QueueInfo{ID: 9, Name: "orders"},
+		Intent: sinkapi.Intent{
+			K: 4, Format: f.Name(), Compression: f.Compression(), Level: f.Level(), Encoder: f.Encoder(),
+			Layout: "merged",
+		},
 		Listing: list,
 		Sorted:  list.Appends,
 	}
 }
 
 func newStage(t *testing.T, l *log, chunks *stages.ChunkPool) *Stage {
-	return New(Lookup, func(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
-		if list.Queue != 9 {
-			t.Errorf("reads queue %d", list.Queue)
-		}
-		return l.read(ctx, appends, into)
-	}, func() int { return 2 }, chunks, "t")
+	return New(Lookup,
+		func(
+			ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
+		) error {
+			if list.Queue != 9 {
+				t.Errorf("reads queue %d", list.Queue)
+			}
+			return l.read(ctx, appends, into)
+		}, func() int { return 2 }, chunks, "t")
 }
 
 // The chunks of a job form its object, cut at each MiB, with the statistics in the last one.
@@ -100,7 +106,8 @@ func TestStageFinishedJob(t *testing.T) {
 	}
 }
 
-// The intent decides the encoder. If this binary does not have it, the error names it, and no body is read.
+// The intent decides the encoder. If this binary does not have it, the error names it, and no body
+// is read.
 func TestStageRefusesOtherEncoders(t *testing.T) {
 	l := odd()
 	f, _ := Lookup("jsonl", "gzip")
@@ -116,7 +123,8 @@ func TestStageRefusesOtherEncoders(t *testing.T) {
 	var unknown *UnknownError
 	j := job(l, f)
 	j.Intent.Encoder = "klauspost/compress v9"
-	if err := New(Lookup, read, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) || enc.K != 4 || enc.Want != "klauspost/compress v9" || enc.Have != f.Encoder() {
+	if err := New(Lookup, read, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) ||
+		enc.K != 4 || enc.Want != "klauspost/compress v9" || enc.Have != f.Encoder() {
 		t.Errorf("other encoder: %v", err)
 	}
 	j = job(l, f)
@@ -126,7 +134,8 @@ func TestStageRefusesOtherEncoders(t *testing.T) {
 	}
 	j = job(l, f)
 	j.Intent.Format = "avro"
-	if err := New(Lookup, read, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &unknown) || unknown.Format != "avro" {
+	if err := New(Lookup, read, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &unknown) ||
+		unknown.Format != "avro" {
 		t.Errorf("other format: %v", err)
 	}
 }

@@ -42,7 +42,9 @@ func (l *log) listing() record.Listing {
 		list.MinTS, list.MaxTS = min(list.MinTS, b.H.TS), max(list.MaxTS, b.H.TS)
 		list.Records += int64(b.H.Count)
 		list.Weight += int64(b.H.Weight)
-		list.Appends = append(list.Appends, record.Append{Partition: uint32(part), Off: uint32(i), Len: uint32(b.H.Weight)})
+		list.Appends = append(list.Appends, record.Append{
+			Partition: uint32(part), Off: uint32(i), Len: uint32(b.H.Weight),
+		})
 	}
 	return list
 }
@@ -74,7 +76,8 @@ func testRecord(txID, payload string) record.Record {
 	return record.Record{TxID: []byte(txID), Payload: []byte(payload)}
 }
 
-// large returns a window of some megabytes that is always the same: partitions with appends of 1 to 20 records.
+// large returns a window of some megabytes that is always the same: partitions with appends of 1 to
+// 20 records.
 func large(seed uint64, appends int) *log {
 	r := rand.New(rand.NewPCG(seed, 1))
 	l := &log{}
@@ -86,7 +89,8 @@ func large(seed uint64, appends int) *log {
 			var records []record.Record
 			for range 1 + r.IntN(20) {
 				records = append(records, testRecord(fmt.Sprintf("%016x", r.Uint64()),
-					fmt.Sprintf(`{"order":%d,"status":"status %d","total":%d.%02d}`, r.IntN(1e6), r.IntN(9), r.IntN(1000), r.IntN(100))))
+					fmt.Sprintf(`{"order":%d,"status":"status %d","total":%d.%02d}`,
+						r.IntN(1e6), r.IntN(9), r.IntN(1000), r.IntN(100))))
 			}
 			l.add(record.PartitionID(p+1), fmt.Sprintf("cust-%06d", p), ts, base, records...)
 			base += int64(len(records))
@@ -98,8 +102,10 @@ func large(seed uint64, appends int) *log {
 // odd returns a small window with everything that is difficult in a line.
 func odd() *log {
 	l := &log{}
-	l.add(1, "", 1791009457501942, 0, testRecord("t1", `{ "a" : 1, "h":"<a>&", "n":9007199254740993123, "t":42.00, "u":"\u00e9\/", "ls":"`+"\u2028"+`" }`))
-	l.add(2, "a\"\\\x01\x1f\b\f\n\r\t/\x7f", -1, 5, testRecord("t\"2", "{\r\n \"a\":\r1\n}"), testRecord("t3", ""), testRecord("t4", "null"))
+	l.add(1, "", 1791009457501942, 0, testRecord("t1",
+		`{ "a" : 1, "h":"<a>&", "n":9007199254740993123, "t":42.00, "u":"\u00e9\/", "ls":"`+"\u2028"+`" }`))
+	l.add(2, "a\"\\\x01\x1f\b\f\n\r\t/\x7f", -1, 5, testRecord("t\"2", "{\r\n \"a\":\r1\n}"), testRecord("t3", ""),
+		testRecord("t4", "null"))
 	l.add(3, "b", 0, 0, testRecord("old incarnation", `"x"`))
 	l.add(4, "b", 253402300799999999, 0, testRecord("new incarnation", `-0`), testRecord("", `1E+400`))
 	l.add(5, "ключ", 1791009457501942, 1<<62, testRecord("😀", `[1,1,{"k":1,"k":2}]`))

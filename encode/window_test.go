@@ -21,9 +21,11 @@ import (
 	"queen/window"
 )
 
-// These tests take a window from a real segment store through listing, sort, reader and format, as a backfill does.
+// These tests take a window from a real segment store through listing, sort, reader and format, as
+// a backfill does.
 
-// stored returns a log with this number of appends, records per append (of about 300 bytes) and partitions.
+// stored returns a log with this number of appends, records per append (of about 300 bytes) and
+// partitions.
 func stored(t testing.TB, o segment.Options, appends, records, partitions int) *segment.Store {
 	t.Helper()
 	o.Generation = 3
@@ -41,10 +43,16 @@ func stored(t testing.TB, o segment.Options, appends, records, partitions int) *
 	n := 0
 	for i := range appends {
 		p := i * 7919 % partitions
-		f := segment.Frame{Partition: record.PartitionID(p + 1), TS: record.Micros(1791009457501942 + int64(i)*1000), Base: next[p], Count: int32(records)}
+		f := segment.Frame{
+			Partition: record.PartitionID(p + 1), TS: record.Micros(1791009457501942 + int64(i)*1000), Base: next[p],
+			Count: int32(records),
+		}
 		for range records {
 			n++
-			m := segment.Message{Payload: fmt.Appendf(nil, `{"order":%d,"status":"status %d","total":%d.50,"text":"%0*d"}`, n, n%9, n%1000, 220, n)}
+			m := segment.Message{
+				Payload: fmt.Appendf(nil, `{"order":%d,"status":"status %d","total":%d.50,"text":"%0*d"}`,
+					n, n%9, n%1000, 220, n),
+			}
 			m.ID[0], m.ID[9], m.ID[15] = byte(n), byte(n>>8), byte(n>>16)
 			if n%3 == 0 {
 				m.TxID = fmt.Appendf(nil, "tx-%d", n)
@@ -81,12 +89,15 @@ func rowsOf(t testing.TB, s *segment.Store, k uint64) encode.Rows {
 		}}
 }
 
-// The bytes of an object do not depend on how its bodies were read: mapped, read from the same files, or from an in-memory file system.
+// The bytes of an object do not depend on how its bodies were read: mapped, read from the same
+// files, or from an in-memory file system.
 func TestMappedAndReadBytes(t *testing.T) {
 	appends, seal := rounds.Of(30_000, 3_000), int64(rounds.Of(4<<20, 400<<10))
 	const records, partitions = 3, 500
-	onDisk := stored(t, segment.Options{FS: vfs.Default, Dir: t.TempDir(), SealBytes: seal}, appends, records, partitions)
-	inMemory := stored(t, segment.Options{FS: vfs.NewMem(), Dir: "segments", SealBytes: seal}, appends, records, partitions)
+	onDisk := stored(t, segment.Options{FS: vfs.Default, Dir: t.TempDir(), SealBytes: seal}, appends,
+		records, partitions)
+	inMemory := stored(t, segment.Options{FS: vfs.NewMem(), Dir: "segments", SealBytes: seal}, appends,
+		records, partitions)
 	if n := onDisk.View(1).Tail().Seg; n < 5 {
 		t.Fatalf("the log ends in segment %d: too few are sealed", n)
 	}
@@ -107,8 +118,8 @@ func TestMappedAndReadBytes(t *testing.T) {
 	}
 }
 
-// Listing and sorting a window of one append per partition takes no more memory than is charged for its appends and partitions, garbage included. The
-// names belong to the state.
+// Listing and sorting a window of one append per partition takes no more memory than is charged for
+// its appends and partitions, garbage included. The names belong to the state.
 func TestListingMemory(t *testing.T) {
 	const n = 100_000
 	s := stored(t, segment.Options{FS: vfs.Default, Dir: t.TempDir()}, n, 1, n)
@@ -131,7 +142,8 @@ func TestListingMemory(t *testing.T) {
 		t.Errorf("room for %d partitions, there are %d", cap(list.Partitions), n)
 	}
 	if took := after.TotalAlloc - before.TotalAlloc; took > n*(record.AppendBytes+record.PartitionBytes)+64<<10 {
-		t.Errorf("%d bytes an append of its own partition, charged are %d and %d", took/n, record.AppendBytes, record.PartitionBytes)
+		t.Errorf("%d bytes an append of its own partition, charged are %d and %d",
+			took/n, record.AppendBytes, record.PartitionBytes)
 	}
 }
 
@@ -143,8 +155,8 @@ func used() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkWindow reports the processor time of listing, of sorting, and of reading and formatting. Each is the minimum of all rounds, because other
-// programs use caches and cores too.
+// BenchmarkWindow reports the processor time of listing, of sorting, and of reading and formatting.
+// Each is the minimum of all rounds, because other programs use caches and cores too.
 func BenchmarkWindow(b *testing.B) {
 	for _, records := range []int{1, 10, 100} {
 		for _, partitions := range []int{100, 100_000} {

@@ -45,12 +45,14 @@ type Filler interface {
 	Open() bool
 }
 
-// Discovery looks for new appends, once an interval for all queues of a sink. It fills the open windows of queues whose pipeline does not run, and
-// starts the pipelines of those whose window is due. So a queue that only fills a window costs a row and the reading of its headers, no more.
+// Discovery looks for new appends, once an interval for all queues of a sink. It fills the open
+// windows of queues whose pipeline does not run, and starts the pipelines of those whose window is
+// due. So a queue that only fills a window costs a row and the reading of its headers, no more.
 //
-// Why a queue cannot be missed: a look asks for stamps above the safe time of the look before, and what that look could not see is
-// stamped above it. A queue that is reported stays due until it has been read up to a ceiling above the safe time of that look; a queue
-// that is new here, or whose pipeline ended, is due at once.
+// Why a queue cannot be missed: a look asks for stamps above the safe time of the look before, and
+// what that look could not see is stamped above it. A queue that is reported stays due until it has
+// been read up to a ceiling above the safe time of that look; a queue that is new here, or whose
+// pipeline ended, is due at once.
 type Discovery struct {
 	o Options
 
@@ -81,11 +83,13 @@ func NewDiscovery(o Options) (*Discovery, error) {
 		return nil, err
 	}
 	return &Discovery{
-		o: o, feeds: map[record.QueueID]*Feed{}, due: map[*Feed]struct{}{}, open: map[*Feed]struct{}{}, safe: record.Beginning,
+		o: o, feeds: map[record.QueueID]*Feed{}, due: map[*Feed]struct{}{}, open: map[*Feed]struct{}{},
+		safe: record.Beginning,
 	}, nil
 }
 
-// Run looks at once and then once an interval, until ctx ends. A failed look is reported to Looked, and the next one makes up for it.
+// Run looks at once and then once an interval, until ctx ends. A failed look is reported to Looked,
+// and the next one makes up for it.
 func (d *Discovery) Run(ctx context.Context) {
 	tick := time.NewTicker(d.o.Interval)
 	defer tick.Stop()
@@ -124,8 +128,8 @@ func (d *Discovery) Look(ctx context.Context) error {
 	return nil
 }
 
-// look fills one quiet feed up to the ceiling and reports whether its pipeline has to run. That is so after a failed read too: the pipeline will meet
-// the error and report it.
+// look fills one quiet feed up to the ceiling and reports whether its pipeline has to run. That is
+// so after a failed read too: the pipeline will meet the error and report it.
 func (d *Discovery) look(ctx context.Context, f *Feed, ceiling record.Micros) bool {
 	d.mu.Lock()
 	_, unread := d.due[f]
@@ -157,8 +161,9 @@ func (d *Discovery) Safe() (safe record.Micros, ok bool) {
 	return d.safe, d.looked
 }
 
-// Watch adds a queue that this sink runs from now on. Its pipeline counts as running until Done; after that start is called, on the goroutine
-// of Look, when a window is due; it must not block. It replaces an earlier feed of the queue.
+// Watch adds a queue that this sink runs from now on. Its pipeline counts as running until Done;
+// after that start is called, on the goroutine of Look, when a window is due; it must not block. It
+// replaces an earlier feed of the queue.
 func (d *Discovery) Watch(queue record.QueueID, filler Filler, start func()) *Feed {
 	since := d.since()
 	d.mu.Lock()
@@ -174,14 +179,15 @@ func (d *Discovery) Watch(queue record.QueueID, filler Filler, start func()) *Fe
 // ceiling returns the present ceiling.
 func (d *Discovery) ceiling() record.Micros { return d.o.Log.SafeTime().Add(-d.o.Guard) }
 
-// since returns the first stamp that no look has covered yet. The first look begins right above the present safe time: older stamps are found when
-// each new feed is read.
+// since returns the first stamp that no look has covered yet. The first look begins right above the
+// present safe time: older stamps are found when each new feed is read.
 func (d *Discovery) since() record.Micros {
 	safe := d.o.Log.SafeTime()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.looked {
-		d.safe, d.looked = safe, true
+		d.safe = safe
+		d.looked = true
 	}
 	if d.safe == math.MaxInt64 {
 		return d.safe
@@ -245,22 +251,26 @@ func (d *Discovery) forget(f *Feed) {
 // fillMarks is how many appends of a backlog are read into a row before its pipeline takes over.
 const fillMarks = 4096
 
-// Fill fills the window up to the present ceiling, as far as a row does that (fillMarks), and reports whether the pipeline has to run: a window is
-// due, or there is more to read. Only the owner of a running feed calls it.
+// Fill fills the window up to the present ceiling, as far as a row does that (fillMarks), and
+// reports whether the pipeline has to run: a window is due, or there is more to read. Only the
+// owner of a running feed calls it.
 func (f *Feed) Fill(ctx context.Context) (due bool, err error) {
 	return f.fill(ctx, f.d.ceiling(), true) // safe time first, then the view: nothing below is missed
 }
 
-// fill reads only if there may be something to read. Only whole stamps are passed on, so that the next read begins with a new one.
+// fill reads only if there may be something to read. Only whole stamps are passed on, so that the
+// next read begins with a new one.
 func (f *Feed) fill(ctx context.Context, ceiling record.Micros, unread bool) (due bool, err error) {
-	batch, more := stages.Batch{Watermark: ceiling}, false
+	batch := stages.Batch{Watermark: ceiling}
+	more := false
 	if from := f.filler.From(); unread && from < ceiling {
 		for h, err := range f.d.o.Log.Headers(ctx, f.queue, from, ceiling) {
 			if err != nil {
 				return false, err
 			}
 			if n := len(batch.Appends); n >= fillMarks && batch.Appends[n-1].TS != h.TS {
-				batch.Watermark, more = h.TS, true
+				batch.Watermark = h.TS
+				more = true
 				break
 			}
 			batch.Appends = append(batch.Appends, stages.AppendSize{TS: h.TS, Weight: int64(h.Weight)})
@@ -270,7 +280,8 @@ func (f *Feed) fill(ctx context.Context, ceiling record.Micros, unread bool) (du
 	return due || more, err
 }
 
-// Done notes that the pipeline has ended, for whatever reason. It may be started again from the next look on.
+// Done notes that the pipeline has ended, for whatever reason. It may be started again from the
+// next look on.
 func (f *Feed) Done() {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
@@ -281,12 +292,15 @@ func (f *Feed) Done() {
 	f.d.due[f] = struct{}{}
 }
 
-// Through returns up to where a quiet queue is known to be complete, apart from what its open window holds. ok is false while its pipeline runs.
+// Through returns up to where a quiet queue is known to be complete, apart from what its open
+// window holds. ok is false while its pipeline runs.
 //
-// If a queue is not due, the last look has shown that it has nothing unread up to the safe time of that look, which is a guard above that look's
-// ceiling. So an idle queue follows the present ceiling between looks, and its lag does not depend on when the log's clock happens to step.
+// If a queue is not due, the last look has shown that it has nothing unread up to the safe time of
+// that look, which is a guard above that look's ceiling. So an idle queue follows the present
+// ceiling between looks, and its lag does not depend on when the log's clock happens to step.
 func (f *Feed) Through() (through record.Micros, ok bool) {
-	from, ceiling := f.filler.From(), f.d.ceiling()
+	from := f.filler.From()
+	ceiling := f.d.ceiling()
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
 	if f.running || f.closed {
@@ -298,7 +312,8 @@ func (f *Feed) Through() (through record.Micros, ok bool) {
 	return max(from, min(ceiling, f.d.safe)), true
 }
 
-// Close forgets the feed: its start is not called again, unless a Look is calling it right now. The sink has to end a running pipeline itself.
+// Close forgets the feed: its start is not called again, unless a Look is calling it right now. The
+// sink has to end a running pipeline itself.
 func (f *Feed) Close() {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()

@@ -75,7 +75,8 @@ func (w *watched) look(t *testing.T, safe record.Micros) []record.QueueID {
 	return w.started
 }
 
-// Between two looks, an idle queue is complete up to the present ceiling, but never beyond the safe time of the last look: a record may have come since.
+// Between two looks, an idle queue is complete up to the present ceiling, but never beyond the safe
+// time of the last look: a record may have come since.
 func TestThroughBetweenLooks(t *testing.T) {
 	log := newLog()
 	w := newWatched(t, log)
@@ -162,7 +163,8 @@ func TestDiscovery(t *testing.T) {
 	}
 }
 
-// Discovery reads a backlog in whole stamps, up to some thousand appends, and leaves the rest to the pipeline.
+// Discovery reads a backlog in whole stamps, up to some thousand appends, and leaves the rest to
+// the pipeline.
 func TestDiscoveryLeavesABacklog(t *testing.T) {
 	log := newLog()
 	for i := range record.Micros(5000) {
@@ -200,7 +202,8 @@ func TestDiscoveryBehindAPipeline(t *testing.T) {
 	}
 }
 
-// After a failure, the records of a pipeline are still below the ceiling. It is started again at the look after Done, not earlier.
+// After a failure, the records of a pipeline are still below the ceiling. It is started again at
+// the look after Done, not earlier.
 func TestDiscoveryStartsAgain(t *testing.T) {
 	log := newLog()
 	log.push(1, 10, 100)

@@ -12,7 +12,8 @@ import (
 // BatchMarks is how many marks a batch holds at most.
 const BatchMarks = 1024
 
-// Headers reads the append headers of one queue for one pipeline: everything from the queue's position up to the ceiling, once.
+// Headers reads the append headers of one queue for one pipeline: everything from the queue's
+// position up to the ceiling, once.
 type Headers struct {
 	Log   sinkapi.Log
 	Queue record.QueueID
@@ -24,8 +25,9 @@ type Headers struct {
 	Drain <-chan struct{}
 }
 
-// Generate is the generator for stages.Source. The ceiling of each batch says how far the reading got: in the middle, it is the stamp of the last
-// mark, which further marks may share; at the end, it is the real ceiling. A stream that is drained from the start is empty.
+// Generate is the generator for stages.Source. The ceiling of each batch says how far the reading
+// got: in the middle, it is the stamp of the last mark, which further marks may share; at the end,
+// it is the real ceiling. A stream that is drained from the start is empty.
 func (h Headers) Generate(ctx context.Context, emit func(stages.Batch) error) error {
 	if h.Batch <= 0 {
 		h.Batch = BatchMarks
@@ -33,7 +35,8 @@ func (h Headers) Generate(ctx context.Context, emit func(stages.Batch) error) er
 	if h.stopped() {
 		return nil
 	}
-	// Safe time first, then the view that Headers takes: so nothing below the ceiling can be missed.
+	// Safe time first, then the view that Headers takes: so nothing below the ceiling can be
+	// missed.
 	if err := h.look(ctx, h.Log.SafeTime().Add(-h.Guard), emit); err != nil {
 		return err
 	}
@@ -50,7 +53,8 @@ func (h Headers) stopped() bool {
 	}
 }
 
-// look emits the appends with From <= TS < ceiling. When the drain begins it stops early, with no batch that claims the ceiling.
+// look emits the appends with From <= TS < ceiling. When the drain begins it stops early, with no
+// batch that claims the ceiling.
 func (h Headers) look(ctx context.Context, ceiling record.Micros, emit func(stages.Batch) error) error {
 	var marks []stages.AppendSize
 	if h.From < ceiling {

@@ -88,7 +88,8 @@ func TestHeadersFrom(t *testing.T) {
 	}
 }
 
-// A drain during a backlog ends the stream after the current batch. No batch claims more than was read.
+// A drain during a backlog ends the stream after the current batch. No batch claims more than was
+// read.
 func TestHeadersDrainInBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, drain := newLog(), make(chan struct{})

@@ -16,8 +16,9 @@ import (
 	"queen/window"
 )
 
-// For an hour, a queue is busy at times and its pipeline sometimes fails. Every record is in exactly one window, there is never more than one
-// pipeline, none runs while the queue is idle, and in the end nothing is left over.
+// For an hour, a queue is busy at times and its pipeline sometimes fails. Every record is in
+// exactly one window, there is never more than one pipeline, none runs while the queue is idle, and
+// in the end nothing is left over.
 func TestLife(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) { life(t, rand.New(rand.NewPCG(seed, 3))) })
@@ -88,7 +89,8 @@ func life(t *testing.T, rng *rand.Rand) {
 			log.tick(clock())
 		}
 		synctest.Wait()
-		if through, ok := q.feed.Through(); running != 0 || !ok || clock().Sub(through) > guard+15*time.Second+2*time.Second {
+		if through, ok := q.feed.Through(); running != 0 || !ok ||
+			clock().Sub(through) > guard+15*time.Second+2*time.Second {
 			t.Errorf("after ten idle minutes: %d pipelines, through %d of %d, %v", running, through, clock(), ok)
 		}
 	}
@@ -116,7 +118,8 @@ func checkWindows(t *testing.T, appends []record.Header, windows []stages.Window
 	}
 }
 
-// Ten thousand idle or filling queues need no goroutines, and a look in which nothing moved reads nothing.
+// Ten thousand idle or filling queues need no goroutines, and a look in which nothing moved reads
+// nothing.
 func TestIdleQueues(t *testing.T) {
 	log := newLog()
 	d, err := source.NewDiscovery(source.Options{Log: log, Interval: time.Second})

@@ -73,13 +73,17 @@ func (l *memLog) ChangedQueues(_ context.Context, since record.Micros) ([]record
 	return moved, l.safe, nil
 }
 
-func (l *memLog) Headers(_ context.Context, q record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error] {
+func (l *memLog) Headers(
+	_ context.Context, q record.QueueID, from, before record.Micros,
+) iter.Seq2[record.Header, error] {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reads++
 	hs, fault := l.appends[q], l.fault
 	at := func(ts record.Micros) int {
-		i, _ := slices.BinarySearchFunc(hs, ts, func(h record.Header, ts record.Micros) int { return cmp.Compare(h.TS, ts) })
+		i, _ := slices.BinarySearchFunc(hs, ts, func(h record.Header, ts record.Micros) int {
+			return cmp.Compare(h.TS, ts)
+		})
 		return i
 	}
 	part := slices.Clone(hs[at(from):max(at(from), at(before))])

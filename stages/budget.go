@@ -8,17 +8,21 @@ import (
 	"sync"
 )
 
-// Budget is the limit for the memory that the sinks of a node hold together, in bytes (contract B3).
+// Budget is the limit for the memory that the sinks of a node hold together, in bytes (contract
+// B3).
 //
-// Whoever needs memory takes all of it in one request, and asks for no more while holding it. So no two can wait for each other. Requests are granted
-// to the owner (a sink, with its bucket) whose last grant is the oldest, and in order within one: an owner whose requests pile up because its bucket
-// does not answer delays another by one grant at most.
+// Whoever needs memory takes all of it in one request, and asks for no more while holding it. So no
+// two can wait for each other. Requests are granted to the owner (a sink, with its bucket) whose
+// last grant is the oldest, and in order within one: an owner whose requests pile up because its
+// bucket does not answer delays another by one grant at most.
 //
 // Invariants:
 //
 //  1. Used is the sum of what was granted and not given back. It is at most Limit.
-//  2. A request larger than Limit counts as one of Limit: it is granted when nothing else is held, so every request gets its turn.
-//  3. The request whose turn it is waits for room and no other passes it, so that large ones do not starve.
+//  2. A request larger than Limit counts as one of Limit: it is granted when nothing else is held,
+//     so every request gets its turn.
+//  3. The request whose turn it is waits for room and no other passes it, so that large ones do not
+//     starve.
 type Budget struct {
 	limit int64
 	held  func(bytes int64)
@@ -36,8 +40,8 @@ type request struct {
 	granted chan struct{} // closed when it is
 }
 
-// NewBudget returns a budget of that many bytes, at least 1. held is called with the sum each time it changes, in order and under the budget's lock;
-// it may be nil.
+// NewBudget returns a budget of that many bytes, at least 1. held is called with the sum each time
+// it changes, in order and under the budget's lock; it may be nil.
 func NewBudget(limit int64, held func(bytes int64)) *Budget {
 	if held == nil {
 		held = func(int64) {}
@@ -62,8 +66,8 @@ func (b *Budget) Waiting() bool {
 	return len(b.owners) > 0
 }
 
-// Acquire waits until it is the owner's turn and there is room, and returns the bytes that it charged, which Give takes back. It fails only
-// with the cause of ctx, and then holds nothing.
+// Acquire waits until it is the owner's turn and there is room, and returns the bytes that it
+// charged, which Give takes back. It fails only with the cause of ctx, and then holds nothing.
 func (b *Budget) Acquire(ctx context.Context, owner any, bytes int64) (charged int64, err error) {
 	if bytes < 0 {
 		return 0, fmt.Errorf("budget: %d bytes are asked for", bytes)
@@ -133,7 +137,8 @@ func (b *Budget) turn() any {
 	return slices.MinFunc(b.owners, func(x, y any) int { return cmp.Compare(b.served[x], b.served[y]) })
 }
 
-// withdraw removes a request from its owner's line, and the owner with the last of them. The caller holds the lock.
+// withdraw removes a request from its owner's line, and the owner with the last of them. The caller
+// holds the lock.
 func (b *Budget) withdraw(owner any, r *request) {
 	rest := slices.DeleteFunc(b.waiting[owner], func(x *request) bool { return x == r })
 	if len(rest) > 0 {

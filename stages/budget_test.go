@@ -37,7 +37,8 @@ func take(t *testing.T, b *stages.Budget, owner string, bytes int64, then func()
 	return x
 }
 
-// Requests for one bucket may pile up, but one for another bucket is served as soon as memory is returned.
+// Requests for one bucket may pile up, but one for another bucket is served as soon as memory is
+// returned.
 func TestBudgetGoesRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
@@ -61,7 +62,8 @@ func TestBudgetGoesRound(t *testing.T) {
 	})
 }
 
-// Small requests can overtake a large one at most once per other owner, so the large one is served. A request above the limit gets all memory.
+// Small requests can overtake a large one at most once per other owner, so the large one is served.
+// A request above the limit gets all memory.
 func TestBudgetDoesNotStarveTheLarge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
@@ -111,7 +113,8 @@ func TestBudgetCancel(t *testing.T) {
 	})
 }
 
-// In random sequences of requests, cancels and returns, the limit is never exceeded, every request is served, and in the end nothing is held.
+// In random sequences of requests, cancels and returns, the limit is never exceeded, every request
+// is served, and in the end nothing is held.
 func TestBudgetHolds(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
@@ -120,7 +123,8 @@ func TestBudgetHolds(t *testing.T) {
 			var most, served, ended atomic.Int64
 			var all []context.CancelCauseFunc
 			for i := range 200 {
-				owner, bytes, holds := fmt.Sprint(rng.IntN(5)), rng.Int64N(150), time.Duration(rng.IntN(1000))*time.Millisecond
+				owner, bytes, holds := fmt.Sprint(rng.IntN(5)), rng.Int64N(150),
+					time.Duration(rng.IntN(1000))*time.Millisecond
 				ctx, cancel := context.WithCancelCause(t.Context())
 				all = append(all, cancel)
 				go func() {
@@ -144,7 +148,8 @@ func TestBudgetHolds(t *testing.T) {
 			}
 			<-time.After(time.Hour)
 			if most.Load() > 100 || b.Used() != 0 || b.Waiting() || served.Load() < 150 || ended.Load() != 200 {
-				t.Errorf("seed %d: most %d, used %d, served %d, ended %d", seed, most.Load(), b.Used(), served.Load(), ended.Load())
+				t.Errorf("seed %d: most %d, used %d, served %d, ended %d",
+					seed, most.Load(), b.Used(), served.Load(), ended.Load())
 			}
 		})
 	}

@@ -5,17 +5,19 @@ import (
 	"sync/atomic"
 )
 
-// Release gives the chunk's memory back. Data must not be touched after that. Releasing a chunk twice panics: its memory may belong to another window
-// by then.
+// Release gives the chunk's memory back. Data must not be touched after that. Releasing a chunk
+// twice panics: its memory may belong to another window by then.
 func (c Chunk) Release() {
 	if c.Buffer != nil {
 		c.Buffer.release()
 	}
 }
 
-// ChunkPool is the pool of the memory for chunks. Without it, each MiB of an object would become garbage, and garbage that is not collected yet counts
-// as memory. It never refuses, since an encoder reserves its memory before it begins. It keeps no more than was in use at once, and garbage
-// collections free what is not used, so that an idle sink holds none. The zero value is ready to use, also by several goroutines.
+// ChunkPool is the pool of the memory for chunks. Without it, each MiB of an object would become
+// garbage, and garbage that is not collected yet counts as memory. It never refuses, since an
+// encoder reserves its memory before it begins. It keeps no more than was in use at once, and
+// garbage collections free what is not used, so that an idle sink holds none. The zero value is
+// ready to use, also by several goroutines.
 type ChunkPool struct {
 	free sync.Pool // of *Buffer
 	out  atomic.Int64

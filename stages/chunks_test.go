@@ -44,7 +44,8 @@ func (p passing) Do(_ context.Context, in Chunk, emit func(Chunk) error) error {
 
 func (passing) Drain(context.Context, func(Chunk) error) error { return nil }
 
-// However a pipeline ends, elements between the stages and those that cannot be passed on are released exactly once.
+// However a pipeline ends, elements between the stages and those that cannot be passed on are
+// released exactly once.
 func TestWhatIsThrownAwayIsReleased(t *testing.T) {
 	boom := errors.New("boom")
 	for name, c := range map[string]struct {

@@ -12,7 +12,8 @@ import (
 // errGone is the error of a stage that ended its goroutine instead of returning.
 var errGone = errors.New("ended its goroutine")
 
-// operator is one source, stage or sink of a pipeline, with the edge in front of it. Its constructors return it as the interface for its role.
+// operator is one source, stage or sink of a pipeline, with the edge in front of it. Its
+// constructors return it as the interface for its role.
 type operator struct {
 	run             *Pipeline
 	name            string
@@ -32,10 +33,12 @@ var (
 	_ streams.Sink   = (*operator)(nil)
 )
 
-// In returns the edge in front of the box, for an outlet from outside of this package. The sender closes it.
+// In returns the edge in front of the box, for an outlet from outside of this package. The sender
+// closes it.
 func (b *operator) In() chan<- any { return b.in }
 
-// Out returns the edge behind the box, for an inlet from outside of this package. Asking for it starts the boxes up to here.
+// Out returns the edge behind the box, for an inlet from outside of this package. Asking for it
+// starts the boxes up to here.
 func (b *operator) Out() <-chan any {
 	if b.outside == nil {
 		b.outside = make(chan any)
@@ -45,7 +48,8 @@ func (b *operator) Out() <-chan any {
 	return b.outside
 }
 
-// Via joins the next flow. If that is not a box, it has started already, so Via starts the boxes up to here.
+// Via joins the next flow. If that is not a box, it has started already, so Via starts the boxes up
+// to here.
 func (b *operator) Via(f streams.Flow) streams.Flow {
 	next, ours := f.(*operator)
 	b.join(f.In(), next)
@@ -69,7 +73,8 @@ func (b *operator) To(s streams.Sink) {
 // AwaitCompletion waits until the box has ended.
 func (b *operator) AwaitCompletion() { <-b.done }
 
-// join sets the edge behind b; next is nil when the receiver is not a box. A mistake stops the run before it starts.
+// join sets the edge behind b; next is nil when the receiver is not a box. A mistake stops the run
+// before it starts.
 func (b *operator) join(edge chan<- any, next *operator) {
 	switch {
 	case b.out != nil:
@@ -80,7 +85,8 @@ func (b *operator) join(edge chan<- any, next *operator) {
 		return
 	case next == nil:
 	case next.prev != nil:
-		b.run.Fail(fmt.Errorf("pipeline: %s is joined twice: behind %s and behind %s", next.name, next.prev.name, b.name))
+		b.run.Fail(fmt.Errorf("pipeline: %s is joined twice: behind %s and behind %s",
+			next.name, next.prev.name, b.name))
 		edge, next = make(chan any), nil // an edge to nowhere: the run has failed, nothing is sent
 	case next.run != b.run:
 		b.run.Fail(fmt.Errorf("pipeline: %s and %s belong to different runs", b.name, next.name))
@@ -88,7 +94,8 @@ func (b *operator) join(edge chan<- any, next *operator) {
 	case !b.outType.AssignableTo(next.inType):
 		b.run.Fail(fmt.Errorf("pipeline: %s gives %v, %s wants %v", b.name, b.outType, next.name, next.inType))
 	}
-	b.out, b.next = edge, next
+	b.out = edge
+	b.next = next
 	if next != nil {
 		next.prev = b
 	}
@@ -111,7 +118,8 @@ func (b *operator) start() {
 	}
 }
 
-// live is the box's goroutine: it works, discards the rest of the input, and closes the edge behind.
+// live is the box's goroutine: it works, discards the rest of the input, and closes the edge
+// behind.
 func (b *operator) live() {
 	defer b.run.boxes.Done()
 	defer close(b.done)
@@ -145,7 +153,8 @@ func (b *operator) try() error {
 	return CatchPanic(func() error { return b.work(ctx) })
 }
 
-// send passes v to the edge behind, or fails with the reason why the run stopped. It takes ownership of v either way.
+// send passes v to the edge behind, or fails with the reason why the run stopped. It takes
+// ownership of v either way.
 func (b *operator) send(ctx context.Context, v any) error {
 	if ctx.Err() != nil {
 		discard(v)
@@ -160,7 +169,8 @@ func (b *operator) send(ctx context.Context, v any) error {
 	}
 }
 
-// discard drops an element that nobody will work on, and releases its memory if it has some to give back (Chunk).
+// discard drops an element that nobody will work on, and releases its memory if it has some to give
+// back (Chunk).
 func discard(v any) {
 	if r, ok := v.(interface{ Release() }); ok {
 		r.Release()

@@ -12,7 +12,9 @@ import (
 )
 
 func TestWiringMistakes(t *testing.T) {
-	text := step[string, string]{do: func(_ context.Context, in string, emit func(string) error) error { return emit(in) }}
+	text := step[string, string]{do: func(_ context.Context, in string, emit func(string) error) error {
+		return emit(in)
+	}}
 	ran := func(context.Context, int) error { t.Error("something ran"); return nil }
 	for name, c := range map[string]struct {
 		wire func(run *Pipeline)

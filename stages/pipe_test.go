@@ -77,7 +77,8 @@ func TestDrainKeepsAllInOrder(t *testing.T) {
 	}
 }
 
-// faulty runs an endless source through two stages into a sink. The part named at calls bad for its 100th element, or at its drain.
+// faulty runs an endless source through two stages into a sink. The part named at calls bad for its
+// 100th element, or at its drain.
 func faulty(t *testing.T, parent context.Context, at string, drains bool, bad func() error) error {
 	run := NewPipeline(parent)
 	maybe := func(name string, n int) error {
@@ -127,7 +128,8 @@ func TestPanicInEachBox(t *testing.T) {
 	for _, name := range []string{"source", "a", "b", "sink"} {
 		err := faulty(t, t.Context(), name, false, func() error { panic("boom") })
 		var p *PanicError
-		if !errors.As(err, &p) || err.Error() != name+": panic: boom" || !strings.Contains(string(p.Stack), "pipe_test.go") {
+		if !errors.As(err, &p) || err.Error() != name+": panic: boom" ||
+			!strings.Contains(string(p.Stack), "pipe_test.go") {
 			t.Errorf("%s: %v", name, err)
 		}
 		fault := errors.New("fault")
@@ -178,7 +180,8 @@ func TestFirstErrorWins(t *testing.T) {
 	})
 }
 
-// A slow sink slows the source down: the elements in between never exceed what edges and stages can hold.
+// A slow sink slows the source down: the elements in between never exceed what edges and stages can
+// hold.
 func TestBackPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const bufferA, bufferB, boxes = 5, 3, 4

@@ -1,4 +1,5 @@
-// Package stages has the runtime that joins stages into a pipeline, the memory budget, and the values that flow between the stages of the sink.
+// Package stages has the runtime that joins stages into a pipeline, the memory budget, and the
+// values that flow between the stages of the sink.
 package stages
 
 import (
@@ -29,17 +30,20 @@ const (
 
 // Window is one cut: the records with Start <= ts < End.
 type Window struct {
-	K        uint64
-	Start    record.Micros // position of the queue when the window was cut: tEnd of k-1, or where the queue starts
-	KeyStart record.Micros // tStart in keys and manifest: Start, or the last boundary stepped over, or the floored first stamp
+	K     uint64
+	Start record.Micros // position of the queue when the window was cut: tEnd of k-1, or where the queue starts
+	// tStart in keys and manifest: Start, or the last boundary stepped over, or the floored first
+	// stamp
+	KeyStart record.Micros
 	End      record.Micros
 	Weight   int64 // bytes, as seen while it filled; 0 in a redo
 	Appends  int64 // as seen while it filled; 0 in a redo
 	Reason   Reason
 }
 
-// Batch is what the source passes to the window stage: appends in stamp order, and the ceiling below which it has read everything. An empty batch
-// with a higher ceiling is how time passes for a window.
+// Batch is what the source passes to the window stage: appends in stamp order, and the ceiling
+// below which it has read everything. An empty batch with a higher ceiling is how time passes for a
+// window.
 type Batch struct {
 	Appends   []AppendSize
 	Watermark record.Micros // safe time minus guard: everything below it has been passed on
@@ -47,12 +51,14 @@ type Batch struct {
 
 // Job is one window on its way to the bucket, from the moment its intent is applied here.
 type Job struct {
-	Queue    sinkapi.QueueInfo
-	Intent   sinkapi.Intent
-	Redo     bool            // the intent was found, not written, by this run
-	Listing  record.Listing  // empty when Finished is set; its Parts are sorted by name
-	Sorted   []record.Append // Listing.Appends in the order of the object: partition name bytes, then stamp; used up by encoding
-	Finished *Uploaded       // an earlier life uploaded all of it: only the pointer has to move
+	Queue   sinkapi.QueueInfo
+	Intent  sinkapi.Intent
+	Redo    bool           // the intent was found, not written, by this run
+	Listing record.Listing // empty when Finished is set; its Parts are sorted by name
+	// Listing.Appends in the order of the object: partition name bytes, then stamp; used up by
+	// encoding
+	Sorted   []record.Append
+	Finished *Uploaded // an earlier life uploaded all of it: only the pointer has to move
 }
 
 // Object names one of the data objects of a window whose layout makes several.
@@ -61,11 +67,13 @@ type Object struct {
 	First, Last int64 // lowest and highest offset in it
 }
 
-// Chunk is a piece of the encoded objects of a job, in order: all chunks of one object, then those of the next. It belongs to its receiver, which
-// releases it once nothing reads Data any more.
+// Chunk is a piece of the encoded objects of a job, in order: all chunks of one object, then those
+// of the next. It belongs to its receiver, which releases it once nothing reads Data any more.
 type Chunk struct {
-	Job         *Job
-	Object      *Object // which object it is of; nil = the only one of the window (or, with End and without Data, none: the window holds nothing)
+	Job *Job
+	// which object it is of; nil = the only one of the window (or, with End and without Data, none:
+	// the window holds nothing)
+	Object      *Object
 	Data        []byte
 	Buffer      *Buffer // the memory of Data; nil = it need not be given back
 	EndOfObject bool    // the last chunk of its object, and another object follows; Stats is set
@@ -92,6 +100,6 @@ type Uploaded struct {
 	Lost     []record.Range
 }
 
-// Now returns the wall clock. The sink uses it for what people read (committedAt, sinceMs, checkedAt) and for its own lease
-// deadline through the monotonic part; never for a window.
+// Now returns the wall clock. The sink uses it for what people read (committedAt, sinceMs,
+// checkedAt) and for its own lease deadline through the monotonic part; never for a window.
 type Now func() time.Time

@@ -14,8 +14,9 @@ import (
 	"queen/stages"
 )
 
-// earlyConn is a connection to a store that answers as soon as it has seen the start of a request. Its writes are slow: the one with the first bytes
-// of the body returns only when late is closed, and reports success although the connection was closed in between.
+// earlyConn is a connection to a store that answers as soon as it has seen the start of a request.
+// Its writes are slow: the one with the first bytes of the body returns only when late is closed,
+// and reports success although the connection was closed in between.
 type earlyConn struct {
 	answer string
 	late   chan struct{}
@@ -32,7 +33,9 @@ type earlyConn struct {
 var _ net.Conn = (*earlyConn)(nil)
 
 func newEarlyConn(answer string) *earlyConn {
-	return &earlyConn{answer: answer, late: make(chan struct{}), begun: make(chan struct{}), closed: make(chan struct{})}
+	return &earlyConn{
+		answer: answer, late: make(chan struct{}), begun: make(chan struct{}), closed: make(chan struct{}),
+	}
 }
 
 func (c *earlyConn) Write(p []byte) (int, error) {
@@ -71,8 +74,9 @@ func (*earlyConn) SetDeadline(time.Time) error      { return nil }
 func (*earlyConn) SetReadDeadline(time.Time) error  { return nil }
 func (*earlyConn) SetWriteDeadline(time.Time) error { return nil }
 
-// No byte of a body is read after the request has ended. A store may answer before it has read the body, while the transport still sends it. The
-// chunks are then reused for another window, whose bytes must not go out under the first one's key.
+// No byte of a body is read after the request has ended. A store may answer before it has read the
+// body, while the transport still sends it. The chunks are then reused for another window, whose
+// bytes must not go out under the first one's key.
 func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 	const yes = "HTTP/1.1 200 OK\r\nETag: \"x\"\r\nContent-Length: 0\r\n\r\n"
 	const no = "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n"
@@ -80,12 +84,18 @@ func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 		answer string
 		part   bool
 		fails  bool
-	}{"part": {yes, true, false}, "put": {yes, false, false}, "refused part": {no, true, true}, "refused put": {no, false, true}} {
+	}{
+		"part": {yes, true, false}, "put": {yes, false, false}, "refused part": {no, true, true},
+		"refused put": {no, false, true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				conn := newEarlyConn(c.answer)
-				client, err := New(ClientOptions{Endpoint: "http://early.test", Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true,
-					Dial: func(context.Context, string, string) (net.Conn, error) { return conn, nil }})
+				client, err := New(ClientOptions{
+					Endpoint: "http://early.test", Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s",
+					PathStyle: true,
+					Dial:      func(context.Context, string, string) (net.Conn, error) { return conn, nil },
+				})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -8,11 +8,12 @@ import (
 	"time"
 )
 
-// adaptiveLimiter limits how many requests to one bucket are in flight at once, after the store has said that they are too many. The waits between attempts
-// slow down one request; brake slows down all requests to this bucket, and to no other.
+// adaptiveLimiter limits how many requests to one bucket are in flight at once, after the store has
+// said that they are too many. The waits between attempts slow down one request; brake slows down
+// all requests to this bucket, and to no other.
 //
-// Each 503 or 429 halves the limit, down to one; each request that succeeds raises it by one. Above `plenty` there is no limit again. Waiting
-// requests get their turn in order.
+// Each 503 or 429 halves the limit, down to one; each request that succeeds raises it by one. Above
+// `plenty` there is no limit again. Waiting requests get their turn in order.
 type adaptiveLimiter struct {
 	mu      sync.Mutex
 	limit   int // 0 = no bound
@@ -24,7 +25,8 @@ type adaptiveLimiter struct {
 const plenty = 64
 
 // errBusy is a request that did not get its turn.
-var errBusy = errors.New("it did not get its turn: the store has asked for fewer requests, and those before it take long")
+var errBusy = errors.New(
+	"it did not get its turn: the store has asked for fewer requests, and those before it take long")
 
 // enter waits for a turn, at most d.
 func (b *adaptiveLimiter) enter(ctx context.Context, d time.Duration) error {

@@ -1,9 +1,10 @@
 // Package upload writes to a bucket: object keys, the S3 client, multipart uploads and manifests.
 //
-// It is the only package that uses the AWS SDK. Client is one bucket with its retry policy; object.go streams one object to it; stage.go is the step
-// of the pipeline that uploads a window: its objects, then its manifest. Nothing is ever deleted. The sink uses only PUT, GET, multipart uploads, and
-// HEAD as a check (contract S2); List and Open are for tools that read a lake. Package commit moves the pointers and decides about windows. Formats:
-// docs/formats.md 7.
+// It is the only package that uses the AWS SDK. Client is one bucket with its retry policy;
+// object.go streams one object to it; stage.go is the step of the pipeline that uploads a window:
+// its objects, then its manifest. Nothing is ever deleted. The sink uses only PUT, GET, multipart
+// uploads, and HEAD as a check (contract S2); List and Open are for tools that read a lake. Package
+// commit moves the pointers and decides about windows. Formats: docs/formats.md 7.
 package upload
 
 import (
@@ -23,8 +24,8 @@ import (
 	"queen/internal/secret"
 )
 
-// Client is one bucket. It is safe for concurrent use. Each call makes up to Attempts attempts with waits between them and then
-// returns an *Error; ctx ends it at once.
+// Client is one bucket. It is safe for concurrent use. Each call makes up to Attempts attempts with
+// waits between them and then returns an *Error; ctx ends it at once.
 type Client struct {
 	o         ClientOptions
 	api       *s3.Client
@@ -34,7 +35,8 @@ type Client struct {
 	permit    func() error // asked before each attempt; nil = none is needed
 }
 
-// ClientOptions describe a bucket and how to talk to it. The zero value of each field below the first block is its default.
+// ClientOptions describe a bucket and how to talk to it. The zero value of each field below the
+// first block is its default.
 type ClientOptions struct {
 	Endpoint  string // http:// or https://, host, optional port
 	Region    string // the region that requests are signed for
@@ -43,22 +45,29 @@ type ClientOptions struct {
 	SecretKey secret.String
 	// SessionToken belongs to temporary keys.
 	SessionToken secret.String
-	// Ambient uses the credentials of this process instead of given ones (credentials.go). They belong to the operator: never write with them to a
-	// bucket that somebody else names.
+	// Ambient uses the credentials of this process instead of given ones (credentials.go). They
+	// belong to the operator: never write with them to a bucket that somebody else names.
 	Ambient   bool
 	PathStyle bool // bucket in the path and not in the host name
 
 	SSE      string // "", AES256 or aws:kms
 	KMSKeyID string // with aws:kms
 
-	Dial           func(ctx context.Context, network, addr string) (net.Conn, error) // nil: a dialer with a limit of 5 s
-	Observe        func(op Op, code int)                                             // called for each attempt; code 0 = no answer
-	Attempts       int                                                               // tries of one request; 6
-	RequestTimeout time.Duration                                                     // of one attempt, body included; 120 s
-	AnswerTimeout  time.Duration                                                     // from the end of a request to the start of its answer; 60 s
-	AbortTimeout   func() time.Duration                                              // for aborting a failed upload, asked each time; nil = 10 s
-	Random         func() float64                                                    // in [0, 1), for waits; math/rand/v2
-	Wanted         func() bool                                                       // see retry.go: somebody waits for what the caller holds; nil = never
+	// nil: a dialer with a limit of 5 s
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// called for each attempt; code 0 = no answer
+	Observe  func(op Op, code int)
+	Attempts int // tries of one request; 6
+	// of one attempt, body included; 120 s
+	RequestTimeout time.Duration
+	// from the end of a request to the start of its answer; 60 s
+	AnswerTimeout time.Duration
+	// for aborting a failed upload, asked each time; nil = 10 s
+	AbortTimeout func() time.Duration
+	// in [0, 1), for waits; math/rand/v2
+	Random func() float64
+	// see retry.go: somebody waits for what the caller holds; nil = never
+	Wanted func() bool
 }
 
 const (
@@ -99,7 +108,8 @@ func (o *ClientOptions) Validate() error {
 	var problems []error
 	u, err := url.Parse(o.Endpoint)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
-		problems = append(problems, fmt.Errorf("endpoint: %q is not http:// or https:// with a host and nothing behind it", o.Endpoint))
+		problems = append(problems,
+			fmt.Errorf("endpoint: %q is not http:// or https:// with a host and nothing behind it", o.Endpoint))
 	}
 	for _, f := range []struct{ name, value string }{
 		{"region", o.Region}, {"bucket", o.Bucket},
@@ -146,8 +156,9 @@ func New(o ClientOptions) (*Client, error) {
 	return c, nil
 }
 
-// Permitted returns this client with a permit: permit is called before each attempt, on the goroutine of the request. Its error ends the call, and
-// nothing is sent. So a process that stood still while its lease expired sends nothing when it wakes.
+// Permitted returns this client with a permit: permit is called before each attempt, on the
+// goroutine of the request. Its error ends the call, and nothing is sent. So a process that stood
+// still while its lease expired sends nothing when it wakes.
 func (c *Client) Permitted(permit func() error) *Client {
 	with := *c
 	with.permit = permit

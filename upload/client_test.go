@@ -15,7 +15,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// P18: an attempt has a time limit if the store accepts it and never answers, never reads, or stops reading in the middle of a body.
+// P18: an attempt has a time limit if the store accepts it and never answers, never reads, or stops
+// reading in the middle of a body.
 func TestP18SilenceIsBounded(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -39,7 +40,9 @@ func TestP18SilenceIsBounded(t *testing.T) {
 				b.s3.Script(c.rule)
 				b.s3.Deaf(c.deaf)
 				var err error
-				within(t, c.most, c.most+time.Second, func() { err = b.Put(t.Context(), "k", "text/plain", pattern(1<<20)) })
+				within(t, c.most, c.most+time.Second, func() {
+					err = b.Put(t.Context(), "k", "text/plain", pattern(1<<20))
+				})
 				var e *Error
 				if !errors.As(err, &e) || !e.Retryable || e.Status != 0 {
 					t.Fatalf("got %v", err)
@@ -68,7 +71,8 @@ func TestP18CancelEndsAHungRequest(t *testing.T) {
 	})
 }
 
-// P27: a client gets through ten minutes of 503 with growing waits, and the SDK adds no retries of its own.
+// P27: a client gets through ten minutes of 503 with growing waits, and the SDK adds no retries of
+// its own.
 func TestP27TenMinutesOf503(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -116,7 +120,9 @@ func TestP27Waits(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(c.random, c.retryAfter), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Random = func() float64 { return c.random } })
+				b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) {
+					o.Random = func() float64 { return c.random }
+				})
 				rule := fakes3.Rule{Status: 429, Header: http.Header{}}
 				if c.retryAfter != "" {
 					rule.Header.Set("Retry-After", c.retryAfter)
@@ -124,7 +130,8 @@ func TestP27Waits(t *testing.T) {
 				b.s3.Script(rule)
 				within(t, c.want, c.want, func() {
 					var e *Error
-					if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); !errors.As(err, &e) || e.Status != 429 {
+					if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); !errors.As(err, &e) ||
+						e.Status != 429 {
 						t.Errorf("got %v", err)
 					}
 				})
@@ -136,8 +143,8 @@ func TestP27Waits(t *testing.T) {
 	}
 }
 
-// An answer that no store gives for a stored object is not a success, whatever its status: it may come from a proxy. The number of parts in an ETag
-// must match the parts sent.
+// An answer that no store gives for a stored object is not a success, whatever its status: it may
+// come from a proxy. The number of parts in an ETag must match the parts sent.
 func TestAnswersThatAreNoSuccess(t *testing.T) {
 	md5 := strings.Repeat("0", 32)
 	for name, rule := range map[string]fakes3.Rule{
@@ -145,7 +152,8 @@ func TestAnswersThatAreNoSuccess(t *testing.T) {
 		"a page of a proxy":   {Op: "put", Status: 200, Body: "<html>maintenance</html>", Times: 1},
 		"a page for complete": {Op: "multipart_complete", Status: 200, Body: "<html>maintenance</html>", Times: 1},
 		"another part count": {Op: "multipart_complete", Status: 200, Times: 1,
-			Body: `<CompleteMultipartUploadResult><ETag>&quot;` + md5 + `-9&quot;</ETag></CompleteMultipartUploadResult>`},
+			Body: `<CompleteMultipartUploadResult><ETag>&quot;` + md5 +
+				`-9&quot;</ETag></CompleteMultipartUploadResult>`},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBucket(t, fakes3.Options{}, nil)
@@ -171,7 +179,8 @@ func TestAbsentIsTheKey(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
 		for _, code := range []string{"UnknownAccessKey", "NoSuchBucket"} {
 			b.s3.Script(fakes3.Rule{Op: "get", Status: 404, Code: code, Times: 1})
-			if _, found, err := b.Get(t.Context(), "k", 10); found || err == nil || !strings.Contains(err.Error(), code) {
+			if _, found, err := b.Get(t.Context(), "k", 10); found || err == nil ||
+				!strings.Contains(err.Error(), code) {
 				t.Errorf("404 %s: found %v, %v", code, found, err)
 			}
 		}
@@ -181,7 +190,8 @@ func TestAbsentIsTheKey(t *testing.T) {
 	})
 }
 
-// P36: the probe needs no more rights than the sink, and tells a refused request from an absent object.
+// P36: the probe needs no more rights than the sink, and tells a refused request from an absent
+// object.
 func TestP36Probe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -191,17 +201,21 @@ func TestP36Probe(t *testing.T) {
 		if r := b.s3.Requests(); len(r) != 2 || r[0].Op != "head" || r[0].Key != "queen/" || r[1].Op != "get" {
 			t.Errorf("requests: %s", transcript(r))
 		}
-		for _, code := range []string{"NoSuchBucket", "UnknownAccessKey"} { // a HEAD cannot tell them from a missing key
+		// a HEAD cannot tell them from a missing key
+		for _, code := range []string{"NoSuchBucket", "UnknownAccessKey"} {
 			b.s3.Script(fakes3.Rule{Op: "get", Status: 404, Code: code, Times: 1})
 			if err := b.Probe(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), code) {
 				t.Errorf("404 %s: %v", code, err)
 			}
 		}
-		b.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied", Times: 1}) // no right to list, which is not needed
+		// no right to list, which is not needed
+		b.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied", Times: 1})
 		if err := b.Probe(t.Context(), "queen"); err != nil {
 			t.Errorf("403 where the key is absent: %v", err)
 		}
-		b.s3.Script(fakes3.Rule{Op: "head", Status: 403, Times: 2}, fakes3.Rule{Op: "get", Status: 403, Code: "InvalidAccessKeyId", Times: 1})
+		b.s3.Script(fakes3.Rule{Op: "head", Status: 403, Times: 2}, fakes3.Rule{
+			Op: "get", Status: 403, Code: "InvalidAccessKeyId", Times: 1,
+		})
 		if err := b.Probe(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), "InvalidAccessKeyId") {
 			t.Errorf("403 without a reason: %v", err)
 		}
@@ -217,14 +231,15 @@ func TestP36Probe(t *testing.T) {
 	})
 }
 
-// P36: an access key that may not list gets 403 for every key that is not there. That is enough for the sink. Without the right to read or to write it is
-// not, and the probe names what is missing.
+// P36: an access key that may not list gets 403 for every key that is not there. That is enough for
+// the sink. Without the right to read or to write it is not, and the probe names what is missing.
 func TestP36ProbeWithoutListing(t *testing.T) {
 	for op, right := range map[string]string{"put": "s3:PutObject", "head": "s3:GetObject"} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBucket(t, fakes3.Options{Hide: true}, nil)
 			b.s3.Script(fakes3.Rule{Op: op, Status: 403, Code: "AccessDenied", Body: "Access Denied"})
-			if err := b.Probe(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), right+" on this bucket and prefix") {
+			if err := b.Probe(t.Context(), "queen"); err == nil ||
+				!strings.Contains(err.Error(), right+" on this bucket and prefix") {
 				t.Errorf("without %s: %v", right, err)
 			}
 		})
@@ -256,7 +271,8 @@ func TestP40BodyIsReplayed(t *testing.T) {
 			})
 			reqs := b.s3.Requests()
 			last := reqs[len(reqs)-1]
-			if len(reqs) != 3 || last.SHA256 != sha(data) || last.Header.Get("Content-Length") != fmt.Sprint(len(data)) {
+			if len(reqs) != 3 || last.SHA256 != sha(data) ||
+				last.Header.Get("Content-Length") != fmt.Sprint(len(data)) {
 				t.Errorf("cut %d: %s", cut, transcript(reqs, "Content-Length"))
 			}
 		})

@@ -19,10 +19,12 @@ import (
 
 // keys is where the credentials of a client come from.
 //
-// Fixed ones come from the settings. Ambient ones are those of this process, found in the ways and the order of the AWS SDK: the AWS_ variables, a
-// web identity token, the shared files (static keys, a role, a credential_process), a container's address, the instance's profile. Temporary ones are
-// fetched again a minute before they expire. When the store refuses the credentials, all sources are read again, including files, since keys in a
-// file are replaced without an expiry date.
+// Fixed ones come from the settings. Ambient ones are those of this process, found in the ways and
+// the order of the AWS SDK: the AWS_ variables, a web identity token, the shared files (static
+// keys, a role, a credential_process), a container's address, the instance's profile. Temporary
+// ones are fetched again a minute before they expire. When the store refuses the credentials, all
+// sources are read again, including files, since keys in a file are replaced without an expiry
+// date.
 type keys struct {
 	load func(ctx context.Context) (aws.CredentialsProvider, error) // nil: they are fixed
 
@@ -37,37 +39,46 @@ type keys struct {
 
 var _ aws.CredentialsProvider = (*keys)(nil)
 
-// earlier is how long before their expiry temporary credentials are fetched again: a request is signed once and may wait a little before it is sent.
+// earlier is how long before their expiry temporary credentials are fetched again: a request is
+// signed once and may wait a little before it is sent.
 const earlier = time.Minute
 
 // noCredentials is why a request could not be signed.
 type noCredentials struct{ err error }
 
 func (e *noCredentials) Error() string {
-	return "there are no credentials to sign it with: " + shown(strings.TrimPrefix(e.err.Error(), "failed to refresh cached credentials, "), maxMessage)
+	return "there are no credentials to sign it with: " +
+		shown(strings.TrimPrefix(e.err.Error(), "failed to refresh cached credentials, "), maxMessage)
 }
 
 func (e *noCredentials) Unwrap() error { return e.err }
 
 func (o *ClientOptions) keys() *keys {
 	if !o.Ambient {
-		return &keys{from: credentials.NewStaticCredentialsProvider(o.AccessKey, string(o.SecretKey), string(o.SessionToken))}
+		return &keys{
+			from: credentials.NewStaticCredentialsProvider(o.AccessKey, string(o.SecretKey), string(o.SessionToken)),
+		}
 	}
 	region := o.Region
 	return &keys{renewing: make(chan struct{}, 1), load: func(ctx context.Context) (aws.CredentialsProvider, error) {
-		// Connections are not kept, since this runs about once an hour. Proxy variables are ignored, as for the store itself.
-		client := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) { t.Proxy, t.DisableKeepAlives = nil, true })
-		c, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client), awsconfig.WithDefaultRegion(region),
+		// Connections are not kept, since this runs about once an hour. Proxy variables are
+		// ignored, as for the store itself.
+		client := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
+			t.Proxy, t.DisableKeepAlives = nil, true
+		})
+		c, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client),
+			awsconfig.WithDefaultRegion(region),
 			awsconfig.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = earlier }))
 		return c.Credentials, err
 	}}
 }
 
-// Retrieve implements aws.CredentialsProvider: it is called for each request. Its error is a *noCredentials.
+// Retrieve implements aws.CredentialsProvider: it is called for each request. Its error is a
+// *noCredentials.
 func (k *keys) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	from, n, err := k.source(ctx)
 	if err != nil {
-		return aws.Credentials{}, &noCredentials{err}
+		return aws.Credentials{}, &noCredentials{err: err}
 	}
 	got, err := from.Retrieve(ctx) // it may take a while, and a request waits no longer than its own limit
 	k.mu.Lock()
@@ -76,7 +87,7 @@ func (k *keys) Retrieve(ctx context.Context) (aws.Credentials, error) {
 		if k.load != nil && k.loads == n {
 			k.from = nil // what is missing may be there by the next request
 		}
-		return aws.Credentials{}, &noCredentials{err}
+		return aws.Credentials{}, &noCredentials{err: err}
 	}
 	if k.loads == n {
 		k.last = got
@@ -84,7 +95,8 @@ func (k *keys) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	return got, nil
 }
 
-// source returns the source of credentials, and loads it first if needed. Loading reads files and sends no request.
+// source returns the source of credentials, and loads it first if needed. Loading reads files and
+// sends no request.
 func (k *keys) source(ctx context.Context) (from aws.CredentialsProvider, load int, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -110,8 +122,9 @@ func (k *keys) generation() int {
 	return k.gen
 }
 
-// renew reads all sources again, after the store has refused what was used when the generation was gen. It reports whether there are other
-// credentials now. Of several requests that were refused at once, one reads and the others wait for it.
+// renew reads all sources again, after the store has refused what was used when the generation was
+// gen. It reports whether there are other credentials now. Of several requests that were refused at
+// once, one reads and the others wait for it.
 func (k *keys) renew(ctx context.Context, gen int) bool {
 	if k.load == nil {
 		return false
@@ -141,8 +154,9 @@ func (k *keys) renew(ctx context.Context, gen int) bool {
 	return true
 }
 
-// signer signs with the SDK's signer. That one caches what it derives from a secret by the id of the key alone, so it would never use a new secret
-// under the same id. So each secret gets an SDK signer of its own here.
+// signer signs with the SDK's signer. That one caches what it derives from a secret by the id of
+// the key alone, so it would never use a new secret under the same id. So each secret gets an SDK
+// signer of its own here.
 type signer struct {
 	mu     sync.Mutex
 	secret string
@@ -152,13 +166,15 @@ type signer struct {
 var _ s3.HTTPSignerV4 = (*signer)(nil)
 
 // SignHTTP implements s3.HTTPSignerV4.
-func (s *signer) SignHTTP(ctx context.Context, c aws.Credentials, r *http.Request, payloadHash, service, region string, at time.Time,
+func (s *signer) SignHTTP(ctx context.Context, c aws.Credentials, r *http.Request, payloadHash, service, region string,
+	at time.Time,
 	options ...func(*v4.SignerOptions),
 ) error {
 	s.mu.Lock()
 	if s.signer == nil || s.secret != c.SecretAccessKey {
 		s.secret = c.SecretAccessKey
-		s.signer = v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true }) // S3 signs the path as it is sent
+		// S3 signs the path as it is sent
+		s.signer = v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true })
 	}
 	with := s.signer
 	s.mu.Unlock()
@@ -172,7 +188,8 @@ func same(a, b aws.Credentials) bool {
 // refused reports whether an answer is about the credentials, so that new ones may help.
 func refused(e *Error) bool {
 	switch e.Code {
-	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAccessKeyId", "UnknownAccessKey", "XAdminUserNotFound", "SignatureDoesNotMatch":
+	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAccessKeyId", "UnknownAccessKey",
+		"XAdminUserNotFound", "SignatureDoesNotMatch":
 		return true
 	}
 	return false

@@ -20,7 +20,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// alone removes all credentials from the test's environment: variables, files of the machine, and the metadata service.
+// alone removes all credentials from the test's environment: variables, files of the machine, and
+// the metadata service.
 func alone(t *testing.T) (dir string) {
 	t.Helper()
 	for _, line := range os.Environ() {
@@ -36,7 +37,8 @@ func alone(t *testing.T) (dir string) {
 	return dir
 }
 
-// ambient returns a bucket whose client uses the credentials of the process. It runs in real time, since some of them are fetched over TCP.
+// ambient returns a bucket whose client uses the credentials of the process. It runs in real time,
+// since some of them are fetched over TCP.
 func ambient(t *testing.T, c fakes3.Credentials) *bucket {
 	t.Helper()
 	b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) {
@@ -55,7 +57,8 @@ func write(t *testing.T, dir, name, text string) {
 	}
 }
 
-// B11: requests are signed with credentials from every source of the AWS SDK, including the session token.
+// B11: requests are signed with credentials from every source of the AWS SDK, including the session
+// token.
 func TestB11Sources(t *testing.T) {
 	want := fakes3.Credentials{Access: "AKIDSOURCE", Secret: "source-secret", Token: "source-token"}
 	for name, prepare := range map[string]func(t *testing.T, dir string){
@@ -65,7 +68,8 @@ func TestB11Sources(t *testing.T) {
 			t.Setenv("AWS_SESSION_TOKEN", want.Token)
 		},
 		"file": func(t *testing.T, dir string) {
-			write(t, dir, "credentials", "[default]\naws_access_key_id=AKIDSOURCE\naws_secret_access_key=source-secret\naws_session_token=source-token\n")
+			write(t, dir, "credentials",
+				"[default]\naws_access_key_id=AKIDSOURCE\naws_secret_access_key=source-secret\naws_session_token=source-token\n")
 		},
 		"profile": func(t *testing.T, dir string) {
 			t.Setenv("AWS_PROFILE", "lake")
@@ -73,7 +77,9 @@ func TestB11Sources(t *testing.T) {
 				"[lake]\naws_access_key_id=AKIDSOURCE\naws_secret_access_key=source-secret\naws_session_token=source-token\n")
 		},
 		"process": func(t *testing.T, dir string) {
-			write(t, dir, "give", "#!/bin/sh\necho '"+`{"Version":1,"AccessKeyId":"AKIDSOURCE","SecretAccessKey":"source-secret","SessionToken":"source-token"}`+"'\n")
+			write(t, dir, "give",
+				"#!/bin/sh\necho '"+
+					`{"Version":1,"AccessKeyId":"AKIDSOURCE","SecretAccessKey":"source-secret","SessionToken":"source-token"}`+"'\n")
 			write(t, dir, "config", "[default]\ncredential_process="+filepath.Join(dir, "give")+"\n")
 		},
 		"web identity": func(t *testing.T, dir string) {
@@ -84,7 +90,8 @@ func TestB11Sources(t *testing.T) {
 		},
 		"container": func(t *testing.T, _ string) {
 			t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
-				fmt.Fprintf(w, `{"AccessKeyId":%q,"SecretAccessKey":%q,"Token":%q,"Expiration":"2099-01-01T00:00:00Z"}`, want.Access, want.Secret, want.Token)
+				fmt.Fprintf(w, `{"AccessKeyId":%q,"SecretAccessKey":%q,"Token":%q,"Expiration":"2099-01-01T00:00:00Z"}`,
+					want.Access, want.Secret, want.Token)
 			}).URL)
 		},
 		"instance": func(t *testing.T, _ string) {
@@ -95,7 +102,8 @@ func TestB11Sources(t *testing.T) {
 					w.Header().Set("X-Aws-Ec2-Metadata-Token-Ttl-Seconds", "21600")
 					fmt.Fprint(w, "imds-token")
 				case strings.HasSuffix(r.URL.Path, "/lake-role"):
-					fmt.Fprintf(w, `{"Code":"Success","AccessKeyId":%q,"SecretAccessKey":%q,"Token":%q,"Expiration":"2099-01-01T00:00:00Z"}`, want.Access, want.Secret, want.Token)
+					fmt.Fprintf(w,
+						`{"Code":"Success","AccessKeyId":%q,"SecretAccessKey":%q,"Token":%q,"Expiration":"2099-01-01T00:00:00Z"}`, want.Access, want.Secret, want.Token)
 				default:
 					fmt.Fprint(w, "lake-role")
 				}
@@ -127,19 +135,22 @@ func sts(t *testing.T, give func(n int) fakes3.Credentials, life time.Duration) 
 	t.Helper()
 	var n atomic.Int64
 	return serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.ParseForm() != nil || r.Form.Get("Action") != "AssumeRoleWithWebIdentity" || r.Form.Get("WebIdentityToken") == "" {
+		if r.ParseForm() != nil || r.Form.Get("Action") != "AssumeRoleWithWebIdentity" ||
+			r.Form.Get("WebIdentityToken") == "" {
 			w.WriteHeader(http.StatusBadRequest)
 			return
 		}
 		c := give(int(n.Add(1)))
-		fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleWithWebIdentityResult><Credentials>`+
-			`<AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey><SessionToken>%s</SessionToken><Expiration>%s</Expiration>`+
-			`</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`,
+		fmt.Fprintf(w,
+			`<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleWithWebIdentityResult><Credentials>`+
+				`<AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey><SessionToken>%s</SessionToken><Expiration>%s</Expiration>`+
+				`</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`,
 			c.Access, c.Secret, c.Token, time.Now().Add(life).UTC().Format(time.RFC3339))
 	})
 }
 
-// B11: configured keys take precedence over all other credentials of the process, and temporary ones include their token.
+// B11: configured keys take precedence over all other credentials of the process, and temporary
+// ones include their token.
 func TestB11GivenKeysComeFirst(t *testing.T) {
 	alone(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "other")
@@ -155,13 +166,15 @@ func TestB11GivenKeysComeFirst(t *testing.T) {
 	}
 }
 
-// B11: without credentials, the error says what is missing and what to do. They are used as soon as they exist.
+// B11: without credentials, the error says what is missing and what to do. They are used as soon as
+// they exist.
 func TestB11None(t *testing.T) {
 	dir := alone(t)
 	b := ambient(t, fakes3.Credentials{Access: "A", Secret: "S"})
 	err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 	var e *Error
-	if !errors.As(err, &e) || !e.Retryable || e.Status != 0 || !strings.Contains(err.Error(), "no credentials to sign it with") ||
+	if !errors.As(err, &e) || !e.Retryable || e.Status != 0 ||
+		!strings.Contains(err.Error(), "no credentials to sign it with") ||
 		!strings.Contains(err.Error(), "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY") {
 		t.Fatalf("got %v", err)
 	}
@@ -174,7 +187,8 @@ func TestB11None(t *testing.T) {
 	}
 }
 
-// P26: temporary credentials are renewed before they expire, so that no request is refused, and not for each request.
+// P26: temporary credentials are renewed before they expire, so that no request is refused, and not
+// for each request.
 func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
 	dir := alone(t)
 	var mu sync.Mutex
@@ -211,8 +225,8 @@ func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
 	}
 }
 
-// P26: when the store refuses the credentials, all sources are read again. The current window continues with the new ones, its parts and its
-// manifest, and nothing is restarted.
+// P26: when the store refuses the credentials, all sources are read again. The current window
+// continues with the new ones, its parts and its manifest, and nothing is restarted.
 func TestP26RotatedWhileAWindowIsOnItsWay(t *testing.T) {
 	dir := alone(t)
 	file := func(n int) {
@@ -239,10 +253,12 @@ func TestP26RotatedWhileAWindowIsOnItsWay(t *testing.T) {
 	}
 }
 
-// P26: a refusal because of credentials is always reported as such. Nothing is dropped, and the same request succeeds once they are right.
+// P26: a refusal because of credentials is always reported as such. Nothing is dropped, and the
+// same request succeeds once they are right.
 func TestP26RefusedUntilRotated(t *testing.T) {
 	for name, to := range map[string]fakes3.Credentials{
-		"unknown key": {Access: "A2", Secret: "S2"}, "wrong secret": {Access: "A1", Secret: "S2"}, "expired token": {Access: "A1", Secret: "S1", Token: "T2"},
+		"unknown key": {Access: "A2", Secret: "S2"}, "wrong secret": {Access: "A1", Secret: "S2"},
+		"expired token": {Access: "A1", Secret: "S1", Token: "T2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := alone(t)
@@ -279,9 +295,12 @@ func (slow) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	return aws.Credentials{}, context.Cause(ctx)
 }
 
-// A hanging source of credentials holds no request beyond its own deadline, and no request waits behind another.
+// A hanging source of credentials holds no request beyond its own deadline, and no request waits
+// behind another.
 func TestSlowSourceIsBounded(t *testing.T) {
-	k := &keys{renewing: make(chan struct{}, 1), load: func(context.Context) (aws.CredentialsProvider, error) { return slow{}, nil }}
+	k := &keys{renewing: make(chan struct{}, 1), load: func(context.Context) (aws.CredentialsProvider, error) {
+		return slow{}, nil
+	}}
 	first, endFirst := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() {

@@ -30,7 +30,9 @@ type Error struct {
 	RetryAfter time.Duration // what the answer asked for, at most 60 s
 	Err        error         // cause; its text is not shown when the store answered
 
-	skew time.Duration // how far the clock that signed the request is ahead of the one that dated the answer; 0 = not known
+	// how far the clock that signed the request is ahead of the one that dated the answer; 0 = not
+	// known
+	skew time.Duration
 }
 
 // Error says in one sentence what was asked, what the store said, and what to do.
@@ -74,7 +76,8 @@ func firstOf(a, b string) string {
 	return b
 }
 
-// Limits for a store's own words, in characters: it may send anything, and they go into logs and status.
+// Limits for a store's own words, in characters: it may send anything, and they go into logs and
+// status.
 const (
 	maxMessage = 300
 	maxWord    = 80
@@ -115,7 +118,8 @@ func (c *Client) failure(op Op, key string, err error) *Error {
 	if errors.As(err, &api) {
 		e.Code, e.Message = shown(api.ErrorCode(), maxWord), shown(api.ErrorMessage(), maxMessage)
 	}
-	if text := http.StatusText(e.Status); e.Code == "UnknownError" || e.Message == text && e.Code == strings.ReplaceAll(text, " ", "") {
+	if text := http.StatusText(e.Status); e.Code == "UnknownError" ||
+		e.Message == text && e.Code == strings.ReplaceAll(text, " ", "") {
 		e.Code, e.Message = "", "" // the SDK's words for an answer without an error document
 	}
 	if e.Message == "UnknownError" {
@@ -132,14 +136,16 @@ func (c *Client) failure(op Op, key string, err error) *Error {
 	}
 	var short *shortAnswer
 	if errors.As(err, &short) {
-		e.Status, e.Err = short.status, short.err
+		e.Status = short.status
+		e.Err = short.err
 	}
 	e.Retryable = retryable(e, err)
 	e.Hint = c.hint(e, resp)
 	return e
 }
 
-// silence returns why there is no answer. It leaves out how the SDK and the transport name the request, since Op and Key do that already.
+// silence returns why there is no answer. It leaves out how the SDK and the transport name the
+// request, since Op and Key do that already.
 func (c *Client) silence(err error) error {
 	if none, ok := errors.AsType[*noCredentials](err); ok {
 		return none
@@ -168,13 +174,17 @@ type shortAnswer struct {
 
 func (s *shortAnswer) Error() string { return s.err.Error() }
 
-// retryable decides by what happened, not by which layer reported it: no answer, 408, 429, 5xx and broken answers may pass; every other 4xx is final.
+// retryable decides by what happened, not by which layer reported it: no answer, 408, 429, 5xx and
+// broken answers may pass; every other 4xx is final.
 func retryable(e *Error, err error) bool {
 	switch e.Code {
-	// Stores give these a status of 400, but they mean that a body was damaged or stalled in transit, or that the store is overloaded.
-	case "RequestTimeout", "BadDigest", "IncompleteBody", "XAmzContentSHA256Mismatch", "SlowDown", "InternalError", "ServiceUnavailable":
+	// Stores give these a status of 400, but they mean that a body was damaged or stalled in
+	// transit, or that the store is overloaded.
+	case "RequestTimeout", "BadDigest", "IncompleteBody", "XAmzContentSHA256Mismatch", "SlowDown", "InternalError",
+		"ServiceUnavailable":
 		return true
-	// And these one of 409: something else was done to the key at the same moment, a late request of our own for example.
+	// And these one of 409: something else was done to the key at the same moment, a late request
+	// of our own for example.
 	case "OperationAborted", "ConditionalRequestConflict":
 		return true
 	}

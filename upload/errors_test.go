@@ -27,11 +27,14 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 		{403, "AccessDenied", "not authorized to perform: kms:GenerateDataKey", nil, false, "kms:Decrypt"},
 		{403, "InvalidAccessKeyId", "no such key", nil, false, "does not know this access key"},
 		{403, "SignatureDoesNotMatch", "no match", nil, false, "secret key is wrong"},
-		{301, "PermanentRedirect", "use the endpoint", http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}}, false, "the bucket is in region eu-west-1, requests are signed for us-east-1"},
-		{400, "AuthorizationHeaderMalformed", "the region 'us-east-1' is wrong; expecting 'eu-west-1'", nil, false, "set the region"},
+		{301, "PermanentRedirect", "use the endpoint", http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}}, false,
+			"the bucket is in region eu-west-1, requests are signed for us-east-1"},
+		{400, "AuthorizationHeaderMalformed", "the region 'us-east-1' is wrong; expecting 'eu-west-1'", nil, false,
+			"set the region"},
 		{404, "NoSuchBucket", "The bucket does not exist", nil, false, `there is no bucket "lake"`},
 		{400, "KeyTooLongError", "Your key is too long", nil, false, "shorter prefix or queue name"},
-		{400, "XMinioInvalidObjectName", "Object name contains unsupported characters.", nil, false, "shorter prefix or queue name"},
+		{400, "XMinioInvalidObjectName", "Object name contains unsupported characters.", nil, false,
+			"shorter prefix or queue name"},
 		{400, "ExpiredToken", "expired", nil, false, "credentials have expired"},
 		{411, "MissingContentLength", "length", nil, false, "411 MissingContentLength: length"},
 		{501, "NotImplemented", "A header you provided", nil, true, "501 NotImplemented"},
@@ -48,10 +51,12 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 				b.s3.Script(fakes3.Rule{Status: c.status, Code: c.code, Body: c.message, Header: c.header})
 				err := b.Put(t.Context(), "queen/k", "text/plain", []byte("x"))
 				var e *Error
-				if !errors.As(err, &e) || e.Retryable != c.retryable || e.Status != c.status || e.Code != c.code || e.Op != OpPut || e.Key != "queen/k" || e.Bucket != "lake" {
+				if !errors.As(err, &e) || e.Retryable != c.retryable || e.Status != c.status || e.Code != c.code ||
+					e.Op != OpPut || e.Key != "queen/k" || e.Bucket != "lake" {
 					t.Fatalf("got %#v", e)
 				}
-				if !strings.Contains(err.Error(), c.words) || !strings.HasPrefix(err.Error(), "put s3://lake/queen/k: ") {
+				if !strings.Contains(err.Error(), c.words) ||
+					!strings.HasPrefix(err.Error(), "put s3://lake/queen/k: ") {
 					t.Errorf("words: %s", err)
 				}
 				if strings.Contains(err.Error(), testSecret) {
@@ -75,7 +80,9 @@ func TestNoAnswerSaysWhere(t *testing.T) {
 		b.s3.Script(fakes3.Rule{Cut: fakes3.CutBefore})
 		err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 		var e *Error
-		if !errors.As(err, &e) || !e.Retryable || e.Status != 0 || err.Error() != "put s3://lake/k: no answer: the connection was closed: EOF (check that http://fakes3.test can be reached from here)" {
+		if !errors.As(err, &e) || !e.Retryable || e.Status != 0 ||
+			err.Error() != "put s3://lake/k: no answer: the connection was closed: "+
+				"EOF (check that http://fakes3.test can be reached from here)" {
 			t.Fatalf("got %v", err)
 		}
 	})

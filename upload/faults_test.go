@@ -16,7 +16,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// B8: if the clock is off by an hour, the client learns the store's time from the first refusal. Later requests are signed with it and accepted.
+// B8: if the clock is off by an hour, the client learns the store's time from the first refusal.
+// Later requests are signed with it and accepted.
 func TestWrongClockIsLearned(t *testing.T) {
 	for _, ahead := range []time.Duration{time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -24,7 +25,8 @@ func TestWrongClockIsLearned(t *testing.T) {
 			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil {
 				t.Fatal(err)
 			}
-			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil || b.counted("put 403") != 1 || b.counted("put 200") != 2 {
+			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil || b.counted("put 403") != 1 ||
+				b.counted("put 200") != 2 {
 				t.Errorf("%v: %s", err, transcript(b.s3.Requests()))
 			}
 			fresh := newBucket(t, fakes3.Options{Now: func() time.Time { return time.Now().Add(ahead) }}, nil)
@@ -35,7 +37,8 @@ func TestWrongClockIsLearned(t *testing.T) {
 	}
 }
 
-// B8: if the store refuses even its own time, the client retries only once, and the error gives the difference of the clocks.
+// B8: if the store refuses even its own time, the client retries only once, and the error gives the
+// difference of the clocks.
 func TestWrongClockIsSaid(t *testing.T) {
 	for ahead, words := range map[time.Duration]string{
 		2 * time.Hour:     "this machine's clock is 2h0m0s behind the store's",
@@ -45,7 +48,8 @@ func TestWrongClockIsSaid(t *testing.T) {
 			b := newBucket(t, fakes3.Options{}, nil)
 			date := time.Now().Add(ahead).UTC().Format(http.TimeFormat)
 			b.s3.Script(fakes3.Rule{Status: 403, Code: "RequestTimeTooSkewed", Header: http.Header{"Date": {date}}})
-			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err == nil || len(b.s3.Requests()) != 2 || !strings.Contains(err.Error(), words) {
+			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err == nil || len(b.s3.Requests()) != 2 ||
+				!strings.Contains(err.Error(), words) {
 				t.Errorf("%d requests, %v", len(b.s3.Requests()), err)
 			}
 		})
@@ -62,20 +66,22 @@ func TestP18TrickledAnswers(t *testing.T) {
 			_, _, err := b.Get(ctx, "big", 1<<20)
 			return err
 		}},
-		"completion": {fakes3.Rule{Op: "multipart_complete", Trickle: time.Second}, func(ctx context.Context, b *bucket) error {
-			id, err := b.create(ctx, "k", "text/plain")
-			if err != nil {
-				return err
-			}
-			etag, err := b.part(ctx, "k", id, 1, [][]byte{[]byte("x")}, sha([]byte("x")))
-			if err != nil {
-				return err
-			}
-			return b.complete(ctx, "k", id, []string{etag}, 1)
-		}},
-		"refusal": {fakes3.Rule{Op: "put", Status: 403, Body: strings.Repeat(" ", 1000), Trickle: time.Second}, func(ctx context.Context, b *bucket) error {
-			return b.Put(ctx, "k", "text/plain", []byte("x"))
-		}},
+		"completion": {fakes3.Rule{Op: "multipart_complete", Trickle: time.Second},
+			func(ctx context.Context, b *bucket) error {
+				id, err := b.create(ctx, "k", "text/plain")
+				if err != nil {
+					return err
+				}
+				etag, err := b.part(ctx, "k", id, 1, [][]byte{[]byte("x")}, sha([]byte("x")))
+				if err != nil {
+					return err
+				}
+				return b.complete(ctx, "k", id, []string{etag}, 1)
+			}},
+		"refusal": {fakes3.Rule{Op: "put", Status: 403, Body: strings.Repeat(" ", 1000), Trickle: time.Second},
+			func(ctx context.Context, b *bucket) error {
+				return b.Put(ctx, "k", "text/plain", []byte("x"))
+			}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
@@ -83,7 +89,8 @@ func TestP18TrickledAnswers(t *testing.T) {
 			b.s3.Script(c.rule)
 			within(t, 120*time.Second, 121*time.Second, func() {
 				err := c.do(t.Context(), b)
-				if e, ok := errors.AsType[*Error](err); !ok || !strings.Contains(err.Error(), "the attempt took too long: over 2m0s") && e.Status < 300 {
+				if e, ok := errors.AsType[*Error](err); !ok ||
+					!strings.Contains(err.Error(), "the attempt took too long: over 2m0s") && e.Status < 300 {
 					t.Errorf("%s: %v", name, err)
 				}
 			})
@@ -91,12 +98,14 @@ func TestP18TrickledAnswers(t *testing.T) {
 	}
 }
 
-// P18: reading an opened object has no total time limit, but fails if no byte comes within the limit.
+// P18: reading an opened object has no total time limit, but fails if no byte comes within the
+// limit.
 func TestP18OpenedObjectStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
 		b.s3.Put("k", pattern(20))
-		b.s3.Script(fakes3.Rule{Op: "get", Trickle: 50 * time.Second, Times: 1}, fakes3.Rule{Op: "get", Trickle: 70 * time.Second})
+		b.s3.Script(fakes3.Rule{Op: "get", Trickle: 50 * time.Second, Times: 1},
+			fakes3.Rule{Op: "get", Trickle: 70 * time.Second})
 		body, err := b.Open(t.Context(), "k")
 		if err != nil {
 			t.Fatal(err)
@@ -113,14 +122,16 @@ func TestP18OpenedObjectStops(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer body.Close()
-			if _, err := io.ReadAll(body); !errors.Is(err, errIdle) || err.Error() != "get s3://lake/k: the object has stopped in the middle: no byte of it has come for 1m0s" {
+			if _, err := io.ReadAll(body); !errors.Is(err, errIdle) ||
+				err.Error() != "get s3://lake/k: the object has stopped in the middle: no byte of it has come for 1m0s" {
 				t.Errorf("got %v", err)
 			}
 		})
 	})
 }
 
-// A body that breaks off is continued at the same offset, but not if the object has changed, and not forever.
+// A body that breaks off is continued at the same offset, but not if the object has changed, and
+// not forever.
 func TestOpenReadsOn(t *testing.T) {
 	want := pattern(1000)
 	half := fakes3.Rule{Op: "get", Cut: fakes3.CutAnswer}
@@ -132,14 +143,19 @@ func TestOpenReadsOn(t *testing.T) {
 		gets  int
 		says  string
 	}{
-		"broken twice":              {rules: []fakes3.Rule{twice}, gets: 3},
-		"broken for ever":           {rules: []fakes3.Rule{half}, gets: 11, says: "EOF"}, // 500, 750, ... 999 bytes, and then half of one, which is none
-		"another object":            {rules: []fakes3.Rule{once}, moved: true, gets: 2, says: "412 PreconditionFailed"},
-		"a store that has no rests": {rules: []fakes3.Rule{once, {Op: "get", Status: 200, Body: string(want)}}, says: errNotRest.Error()},
+		"broken twice": {rules: []fakes3.Rule{twice}, gets: 3},
+		// 500, 750, ... 999 bytes, and then half of one, which is none
+		"broken for ever": {rules: []fakes3.Rule{half}, gets: 11, says: "EOF"},
+		"another object":  {rules: []fakes3.Rule{once}, moved: true, gets: 2, says: "412 PreconditionFailed"},
+		"a store that has no rests": {
+			rules: []fakes3.Rule{once, {Op: "get", Status: 200, Body: string(want)}}, says: errNotRest.Error(),
+		},
 		"a store that sends less": {rules: []fakes3.Rule{once, {Op: "get", Status: 206, Body: string(want[500:800]),
 			Header: http.Header{"Content-Range": {"bytes 500-799/1000"}}}}, says: errNotRest.Error()},
-		"a store that sends another part": {rules: []fakes3.Rule{once, {Op: "get", Status: 206, Body: string(want[400:]),
-			Header: http.Header{"Content-Range": {"bytes 400-999/1000"}}}}, says: errNotRest.Error()},
+		"a store that sends another part": {
+			rules: []fakes3.Rule{once, {Op: "get", Status: 206, Body: string(want[400:]),
+				Header: http.Header{"Content-Range": {"bytes 400-999/1000"}}}}, says: errNotRest.Error(),
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -155,7 +171,8 @@ func TestOpenReadsOn(t *testing.T) {
 					b.s3.Put("k", pattern(999))
 				}
 				got, err := io.ReadAll(body)
-				if c.says == "" && (err != nil || !bytes.Equal(got, want)) || c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says)) {
+				if c.says == "" && (err != nil || !bytes.Equal(got, want)) ||
+					c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says)) {
 					t.Errorf("%d bytes, %v", len(got), err)
 				}
 				if n := len(b.s3.Requests()); c.gets > 0 && n != c.gets {
@@ -166,12 +183,14 @@ func TestOpenReadsOn(t *testing.T) {
 	}
 }
 
-// Opening an object is retried like any other request, so that a store that is busy once does not end an audit of hours.
+// Opening an object is retried like any other request, so that a store that is busy once does not
+// end an audit of hours.
 func TestOpenIsTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
 		b.s3.Put("k", pattern(20))
-		b.s3.Script(fakes3.Rule{Op: "get", Status: 503, Code: "SlowDown", Times: 1}, fakes3.Rule{Op: "get", Cut: fakes3.CutBefore, Times: 1})
+		b.s3.Script(fakes3.Rule{Op: "get", Status: 503, Code: "SlowDown", Times: 1},
+			fakes3.Rule{Op: "get", Cut: fakes3.CutBefore, Times: 1})
 		body, err := b.Open(t.Context(), "k")
 		if err != nil {
 			t.Fatal(err)
@@ -191,7 +210,8 @@ func TestEndlessDocuments(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
 		b.s3.Script(fakes3.Rule{Op: "multipart_create", Status: 200, Body: "<InitiateMultipartUploadResult>" + long},
 			fakes3.Rule{Op: "put", Status: 403, Body: "<Error><Code>" + long})
-		if _, err := b.create(t.Context(), "k", "text/plain"); err == nil || !strings.Contains(err.Error(), "longer than 16 MiB") {
+		if _, err := b.create(t.Context(), "k", "text/plain"); err == nil ||
+			!strings.Contains(err.Error(), "longer than 16 MiB") {
 			t.Errorf("document: %.200v", err)
 		}
 		err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
@@ -205,10 +225,14 @@ func TestEndlessDocuments(t *testing.T) {
 func TestStoresWordsAreTamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
-		b.s3.Script(fakes3.Rule{Status: 400, Code: "Bad\nCode" + strings.Repeat("c", 200), Body: "one\r\n2026-01-01 ERROR forged \u202e" + strings.Repeat("m", 1000),
-			Header: http.Header{"X-Amz-Request-Id": {"id" + strings.Repeat("i", 200)}}})
+		b.s3.Script(fakes3.Rule{
+			Status: 400, Code: "Bad\nCode" + strings.Repeat("c", 200),
+			Body:   "one\r\n2026-01-01 ERROR forged \u202e" + strings.Repeat("m", 1000),
+			Header: http.Header{"X-Amz-Request-Id": {"id" + strings.Repeat("i", 200)}},
+		})
 		err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
-		if text := err.Error(); strings.ContainsAny(text, "\r\n\x1b\u202e") || len(text) > 800 || !strings.Contains(text, "one 2026-01-01 ERROR forged") {
+		if text := err.Error(); strings.ContainsAny(text, "\r\n\x1b\u202e") || len(text) > 800 ||
+			!strings.Contains(text, "one 2026-01-01 ERROR forged") {
 			t.Errorf("%q", text)
 		}
 	})
@@ -222,7 +246,8 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 			b.s3.Script(fakes3.Rule{Status: status, Header: http.Header{"Location": {"http://elsewhere.test/lake/k"}}})
 			err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 			e, ok := errors.AsType[*Error](err)
-			if reqs := b.s3.Requests(); !ok || e.Retryable || len(reqs) != 1 || reqs[0].Host != "fakes3.test" || e.Hint == "" {
+			if reqs := b.s3.Requests(); !ok || e.Retryable || len(reqs) != 1 || reqs[0].Host != "fakes3.test" ||
+				e.Hint == "" {
 				t.Errorf("%d: %d requests, %v", status, len(b.s3.Requests()), err)
 			}
 			if err := b.Probe(t.Context(), "queen"); err == nil {
@@ -237,17 +262,25 @@ func TestProbeNamesTheRegion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "head", Status: 301, Header: http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}}},
-			fakes3.Rule{Op: "get", Status: 301, Code: "PermanentRedirect", Body: "use another endpoint", Header: http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}}})
-		if err := b.Probe(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), "the bucket is in region eu-west-1, requests are signed for us-east-1") {
+			fakes3.Rule{
+				Op: "get", Status: 301, Code: "PermanentRedirect", Body: "use another endpoint",
+				Header: http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}},
+			})
+		if err := b.Probe(t.Context(), "queen"); err == nil ||
+			!strings.Contains(err.Error(), "the bucket is in region eu-west-1, requests are signed for us-east-1") {
 			t.Error(err)
 		}
 	})
 }
 
-// P36: the error names each missing right, and no unnecessary right is needed: PutObject and GetObject are enough to upload a window.
+// P36: the error names each missing right, and no unnecessary right is needed: PutObject and
+// GetObject are enough to upload a window.
 func TestP36MissingRight(t *testing.T) {
-	for op, right := range map[string]string{"put": "s3:PutObject", "multipart_create": "s3:PutObject", "multipart_part": "s3:PutObject",
-		"multipart_complete": "s3:PutObject", "list": "s3:ListBucket", "multipart_abort": "s3:AbortMultipartUpload", "get": "s3:GetObject", "head": "s3:GetObject"} {
+	for op, right := range map[string]string{
+		"put": "s3:PutObject", "multipart_create": "s3:PutObject", "multipart_part": "s3:PutObject",
+		"multipart_complete": "s3:PutObject", "list": "s3:ListBucket", "multipart_abort": "s3:AbortMultipartUpload",
+		"get": "s3:GetObject", "head": "s3:GetObject",
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(fakes3.Rule{Op: op, Status: 403, Code: "AccessDenied", Body: "Access Denied"})
@@ -267,7 +300,8 @@ func TestP36MissingRight(t *testing.T) {
 			}
 			if op == "get" || op == "head" {
 				b.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"})
-				if err := b.Probe(t.Context(), "queen"); op == "head" && (err == nil || !strings.Contains(err.Error(), right)) {
+				if err := b.Probe(t.Context(), "queen"); op == "head" &&
+					(err == nil || !strings.Contains(err.Error(), right)) {
 					t.Errorf("probe without %s: %v", right, err)
 				}
 			}
@@ -275,7 +309,8 @@ func TestP36MissingRight(t *testing.T) {
 	}
 }
 
-// P34: an attempt aborts only its own upload. Uploads of others stay, even for the same key, and the next attempt starts a new one.
+// P34: an attempt aborts only its own upload. Uploads of others stay, even for the same key, and
+// the next attempt starts a new one.
 func TestP34ForeignUploadsStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -313,12 +348,14 @@ func TestP34ForeignUploadsStay(t *testing.T) {
 	})
 }
 
-// P37: encryption headers are sent only where stores accept them, and not at all if no encryption is set.
+// P37: encryption headers are sent only where stores accept them, and not at all if no encryption
+// is set.
 func TestP37RefusedEncryption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct{ sse, key string }{{"", ""}, {"AES256", ""}, {"aws:kms", ""}, {"aws:kms", "key-1"}} {
 			b := newBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
-				if opOf(r) != OpPut && opOf(r) != OpMultipartCreate && r.Header.Get("X-Amz-Server-Side-Encryption") != "" {
+				if opOf(r) != OpPut && opOf(r) != OpMultipartCreate &&
+					r.Header.Get("X-Amz-Server-Side-Encryption") != "" {
 					r.Header.Set("X-Amz-Content-Sha256", "refused") // so that the signature fails
 				}
 			}}, func(o *ClientOptions) { o.SSE, o.KMSKeyID = c.sse, c.key })
@@ -326,7 +363,8 @@ func TestP37RefusedEncryption(t *testing.T) {
 				t.Errorf("%+v: %v", c, err)
 			}
 			for _, r := range b.s3.Requests() {
-				if r.Op == "put" && (r.Header.Get("X-Amz-Server-Side-Encryption") != c.sse || r.Header.Get("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id") != c.key) {
+				if r.Op == "put" && (r.Header.Get("X-Amz-Server-Side-Encryption") != c.sse ||
+					r.Header.Get("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id") != c.key) {
 					t.Errorf("%+v: %v", c, r.Header)
 				}
 			}
@@ -334,8 +372,9 @@ func TestP37RefusedEncryption(t *testing.T) {
 	})
 }
 
-// P56: the client uses only what works alike in all stores: no DELETE of an object, no condition, no listing, and no key that is the folder of
-// another, which a store on a file system could not hold.
+// P56: the client uses only what works alike in all stores: no DELETE of an object, no condition,
+// no listing, and no key that is the folder of another, which a store on a file system could not
+// hold.
 func TestP56OnlyWhatAllStoresHave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -369,18 +408,26 @@ func TestP56OnlyWhatAllStoresHave(t *testing.T) {
 	})
 }
 
-// P57: when two completions race and a gateway answers one with 404 or 409, the object decides whether the upload succeeded. Otherwise there is a new
-// attempt.
+// P57: when two completions race and a gateway answers one with 404 or 409, the object decides
+// whether the upload succeeded. Otherwise there is a new attempt.
 func TestP57RacingCompletes(t *testing.T) {
 	for name, rules := range map[string][]fakes3.Rule{
-		"the winner's answer was lost":  {{Op: "multipart_complete", Times: 1, Cut: fakes3.CutAfter}},
-		"a conflict that passes":        {{Op: "multipart_complete", Times: 1, Status: 409, Code: "OperationAborted"}},
-		"a conflict, and it is done":    {{Op: "multipart_complete", Times: 1, Status: 409, Code: "OperationAborted", Apply: true}},
-		"busy, and it is done":          {{Op: "multipart_complete", Times: 1, Status: 500, Code: "InternalError", Apply: true}},
-		"a put that meets a late one":   {{Op: "put", Times: 2, Status: 409, Code: "ConditionalRequestConflict"}},
-		"good status, error, and done":  {{Op: "multipart_complete", Times: 1, Status: 200, Code: "InternalError", Apply: true}},
-		"good status, error, not done":  {{Op: "multipart_complete", Times: 2, Status: 200, Code: "InternalError"}},
-		"an upload that a rule removed": {{Op: "multipart_complete", Times: 1, Status: 500}, {Op: "multipart_complete", Times: 1, Status: 404, Code: "NoSuchUpload"}},
+		"the winner's answer was lost": {{Op: "multipart_complete", Times: 1, Cut: fakes3.CutAfter}},
+		"a conflict that passes":       {{Op: "multipart_complete", Times: 1, Status: 409, Code: "OperationAborted"}},
+		"a conflict, and it is done": {{
+			Op: "multipart_complete", Times: 1, Status: 409, Code: "OperationAborted", Apply: true,
+		}},
+		"busy, and it is done": {{
+			Op: "multipart_complete", Times: 1, Status: 500, Code: "InternalError", Apply: true,
+		}},
+		"a put that meets a late one": {{Op: "put", Times: 2, Status: 409, Code: "ConditionalRequestConflict"}},
+		"good status, error, and done": {{
+			Op: "multipart_complete", Times: 1, Status: 200, Code: "InternalError", Apply: true,
+		}},
+		"good status, error, not done": {{Op: "multipart_complete", Times: 2, Status: 200, Code: "InternalError"}},
+		"an upload that a rule removed": {{Op: "multipart_complete", Times: 1, Status: 500}, {
+			Op: "multipart_complete", Times: 1, Status: 404, Code: "NoSuchUpload",
+		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBucket(t, fakes3.Options{}, nil)
@@ -398,7 +445,8 @@ func TestP57RacingCompletes(t *testing.T) {
 	}
 }
 
-// P61: a thousand failures of every kind leave no connection and no goroutine behind (TestMain checks for goroutines).
+// P61: a thousand failures of every kind leave no connection and no goroutine behind (TestMain
+// checks for goroutines).
 func TestP61NothingIsLeft(t *testing.T) {
 	b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts, o.Dial = 1, nil })
 	endpoint, err := b.s3.ListenTCP()
@@ -414,7 +462,10 @@ func TestP61NothingIsLeft(t *testing.T) {
 	if err := client.Put(t.Context(), "long", "text/plain", pattern(1<<20)); err != nil {
 		t.Fatal(err)
 	}
-	faults := []fakes3.Rule{{Cut: fakes3.CutBefore}, {Cut: fakes3.CutMid}, {Op: "put", Cut: fakes3.CutAfter}, {Op: "put", Status: 503}, {Status: 403, Code: "AccessDenied"}, {Status: 200}, {Status: 500, Body: "<x"}}
+	faults := []fakes3.Rule{
+		{Cut: fakes3.CutBefore}, {Cut: fakes3.CutMid}, {Op: "put", Cut: fakes3.CutAfter}, {Op: "put", Status: 503},
+		{Status: 403, Code: "AccessDenied"}, {Status: 200}, {Status: 500, Body: "<x"},
+	}
 	run := func(n int) {
 		for i := range n {
 			b.s3.Unscript()
@@ -455,7 +506,8 @@ func openFiles(t *testing.T) int {
 func TestP17FiftyFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
-		b.s3.Script(fakes3.Rule{Times: 10, Cut: fakes3.CutBefore}, fakes3.Rule{Times: 10, Status: 500}, fakes3.Rule{Times: 10, Status: 503},
+		b.s3.Script(fakes3.Rule{Times: 10, Cut: fakes3.CutBefore}, fakes3.Rule{Times: 10, Status: 500},
+			fakes3.Rule{Times: 10, Status: 503},
 			fakes3.Rule{Times: 10, Cut: fakes3.CutMid}, fakes3.Rule{Times: 10, Cut: fakes3.CutAfter})
 		data := pattern(40 << 20)
 		s := newTestStage(b, 5<<20, nil)

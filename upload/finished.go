@@ -18,16 +18,18 @@ import (
 // Identity says whose windows a manifest describes.
 type Identity struct{ Sink, Tenant, Queue string }
 
-// Finished looks for the manifest of an intent's window. It is found if there is a manifest that matches the intent: the same window, bounds, format,
-// compression, layout, writer and `at`, of the same sink, tenant and queue. Then the whole window is in the bucket, and only the pointer has to move.
-// The result's Job is nil.
+// Finished looks for the manifest of an intent's window. It is found if there is a manifest that
+// matches the intent: the same window, bounds, format, compression, layout, writer and `at`, of the
+// same sink, tenant and queue. Then the whole window is in the bucket, and only the pointer has to
+// move. The result's Job is nil.
 //
-// An absent, unreadable or different manifest is found=false: the window is uploaded again, to the same keys. So is a refused request (403
-// AccessDenied): stores answer so for an absent object that the access key may not list. Any other failure is an error, because it does not say that
-// the manifest is absent; it is an *Error whose Retryable says whether to look again.
+// An absent, unreadable or different manifest is found=false: the window is uploaded again, to the
+// same keys. So is a refused request (403 AccessDenied): stores answer so for an absent object that
+// the access key may not list. Any other failure is an error, because it does not say that the
+// manifest is absent; it is an *Error whose Retryable says whether to look again.
 //
-// `at` is compared because an intent that is rewritten for another encoder gets a new one, and the manifest of the first encoder must not stand for
-// the objects of the second.
+// `at` is compared because an intent that is rewritten for another encoder gets a new one, and the
+// manifest of the first encoder must not stand for the objects of the second.
 func (c *Client) Finished(ctx context.Context, id Identity, in sinkapi.Intent) (*stages.Uploaded, bool, error) {
 	key := ManifestKey(in.Prefix, id.Tenant, id.Queue, in.K)
 	m, found, err := c.manifest(ctx, key)
@@ -44,10 +46,14 @@ func (c *Client) Finished(ctx context.Context, id Identity, in sinkapi.Intent) (
 	return up, true, nil
 }
 
-// FindConflictingManifest reports whether window k has a manifest that the present life of the queue cannot have written. If this life has no intent of that window
-// (own is nil), that is any manifest; otherwise one with other bounds, of another sink, tenant or queue, or one that cannot be read. Overwriting it
-// would take windows out of the lake. 403 AccessDenied counts as absent, as in Finished; any other failure is an error.
-func (c *Client) FindConflictingManifest(ctx context.Context, id Identity, prefix string, k uint64, own *sinkapi.Intent) (key string, other bool, err error) {
+// FindConflictingManifest reports whether window k has a manifest that the present life of the
+// queue cannot have written. If this life has no intent of that window (own is nil), that is any
+// manifest; otherwise one with other bounds, of another sink, tenant or queue, or one that cannot
+// be read. Overwriting it would take windows out of the lake. 403 AccessDenied counts as absent, as
+// in Finished; any other failure is an error.
+func (c *Client) FindConflictingManifest(
+	ctx context.Context, id Identity, prefix string, k uint64, own *sinkapi.Intent,
+) (key string, other bool, err error) {
 	key = ManifestKey(prefix, id.Tenant, id.Queue, k)
 	m, found, err := c.manifest(ctx, key)
 	if err != nil || !found || own == nil {
@@ -56,7 +62,8 @@ func (c *Client) FindConflictingManifest(ctx context.Context, id Identity, prefi
 	return key, m == nil || !m.concerns(id, *own), nil
 }
 
-// manifest reads a manifest without keeping its objects, since there may be very many. m is nil if the object is not a manifest.
+// manifest reads a manifest without keeping its objects, since there may be very many. m is nil if
+// the object is not a manifest.
 func (c *Client) manifest(ctx context.Context, key string) (m *Manifest, found bool, err error) {
 	found, err = c.stream(ctx, key, func(body io.Reader) {
 		if m, err = readManifest(body, func(Object) {}); err != nil {
@@ -66,8 +73,8 @@ func (c *Client) manifest(ctx context.Context, key string) (m *Manifest, found b
 	return m, found, err
 }
 
-// stream reads an object with fn. When the answer breaks off, the whole object is requested again and fn starts anew. An object that is not there is
-// found=false and no error.
+// stream reads an object with fn. When the answer breaks off, the whole object is requested again
+// and fn starts anew. An object that is not there is found=false and no error.
 func (c *Client) stream(ctx context.Context, key string, fn func(body io.Reader)) (found bool, err error) {
 	err = c.retry(ctx, OpGet, key, func(ctx context.Context) error {
 		out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.o.Bucket), Key: aws.String(key)})
@@ -77,7 +84,7 @@ func (c *Client) stream(ctx context.Context, key string, fn func(body io.Reader)
 		defer out.Body.Close()
 		body := &noted{r: out.Body}
 		if fn(body); body.err != nil {
-			return &shortAnswer{http.StatusOK, fmt.Errorf("its body ended early: %w", body.err)}
+			return &shortAnswer{status: http.StatusOK, err: fmt.Errorf("its body ended early: %w", body.err)}
 		}
 		return nil
 	})
@@ -101,7 +108,8 @@ func (r *noted) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// hidden returns err, or nil for 403 AccessDenied, which may stand for an absent object that the access key may not list.
+// hidden returns err, or nil for 403 AccessDenied, which may stand for an absent object that the
+// access key may not list.
 func hidden(err error) error {
 	if e, ok := errors.AsType[*Error](err); ok && e.Status == http.StatusForbidden && e.Code == "AccessDenied" {
 		return nil
@@ -109,9 +117,11 @@ func hidden(err error) error {
 	return err
 }
 
-// concerns reports whether a manifest describes the window of an intent, in whatever format it was written.
+// concerns reports whether a manifest describes the window of an intent, in whatever format it was
+// written.
 func (m *Manifest) concerns(id Identity, in sinkapi.Intent) bool {
-	return m.Sink == id.Sink && m.Tenant == id.Tenant && m.Queue == id.Queue && m.K == in.K && m.Start == in.Start && m.End == in.End
+	return m.Sink == id.Sink && m.Tenant == id.Tenant && m.Queue == id.Queue && m.K == in.K && m.Start == in.Start &&
+		m.End == in.End
 }
 
 func (m *Manifest) matches(id Identity, in sinkapi.Intent) bool {

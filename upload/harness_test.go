@@ -39,9 +39,10 @@ func newBucket(t *testing.T, server fakes3.Options, change func(*ClientOptions))
 	}
 	b := &bucket{s3: fakes3.New(server), seen: map[string]int{}}
 	o := ClientOptions{
-		Endpoint: b.s3.Endpoint(), Region: "us-east-1", Bucket: "lake", AccessKey: "key", SecretKey: testSecret, PathStyle: true,
-		Dial:   b.s3.Dial,
-		Random: func() float64 { return 1 },
+		Endpoint: b.s3.Endpoint(), Region: "us-east-1", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
+		PathStyle: true,
+		Dial:      b.s3.Dial,
+		Random:    func() float64 { return 1 },
 		Observe: func(op Op, code int) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
@@ -69,7 +70,8 @@ func (b *bucket) counted(what string) int {
 	return b.seen[what]
 }
 
-// transcript lists requests as "op key status" with the named headers. Consecutive parts are sorted by number.
+// transcript lists requests as "op key status" with the named headers. Consecutive parts are sorted
+// by number.
 func transcript(reqs []fakes3.Request, headers ...string) string {
 	var out strings.Builder
 	slices.SortStableFunc(reqs, func(a, b fakes3.Request) int {
@@ -150,10 +152,13 @@ func describe(format, compression string) (string, string, error) {
 }
 
 func newTestStage(b *bucket, threshold int64, hook func(string)) *Stage {
-	return NewStage(StageOptions{Client: b.Client, Sink: "default", Tenant: testTenant, Threshold: threshold, Describe: describe, Hook: hook})
+	return NewStage(StageOptions{
+		Client: b.Client, Sink: "default", Tenant: testTenant, Threshold: threshold, Describe: describe, Hook: hook,
+	})
 }
 
-// send uploads an object through the stage in chunks, as an encoder makes them, and returns the result. Afterwards it checks that the stage holds no chunk.
+// send uploads an object through the stage in chunks, as an encoder makes them, and returns the
+// result. Afterwards it checks that the stage holds no chunk.
 func send(ctx context.Context, s *Stage, job *stages.Job, data []byte) (*stages.Uploaded, error) {
 	var out *stages.Uploaded
 	emit := func(u *stages.Uploaded) error {

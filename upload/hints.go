@@ -47,7 +47,8 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 func (c *Client) statusHint(e *Error, resp *smithyhttp.ResponseError) string {
 	switch {
 	case strings.HasPrefix(e.Code, "KMS"):
-		return "the key of QUEEN_S3_SSE_KMS_KEY_ID is not there, not enabled, or in another region than the bucket: correct it"
+		return "the key of QUEEN_S3_SSE_KMS_KEY_ID is not there, not enabled, " +
+			"or in another region than the bucket: correct it"
 	case e.Status < 300:
 		return "something else than the store may have answered: check what stands between here and " + c.o.Endpoint
 	case e.Status == http.StatusMovedPermanently, e.Status == http.StatusTemporaryRedirect:
@@ -55,9 +56,11 @@ func (c *Client) statusHint(e *Error, resp *smithyhttp.ResponseError) string {
 	case e.Status == http.StatusForbidden && strings.Contains(strings.ToLower(e.Message), "kms"):
 		return "the key must allow kms:GenerateDataKey and, for multipart uploads, kms:Decrypt"
 	case e.Status == http.StatusForbidden && e.Code == "" && e.Op != OpHead:
-		return "the answer does not say why: the access key may lack " + permission(e.Op) + ", or something between here and " + c.o.Endpoint + " has answered"
+		return "the answer does not say why: the access key may lack " + permission(e.Op) +
+			", or something between here and " + c.o.Endpoint + " has answered"
 	case e.Status == http.StatusForbidden:
-		return "the access key needs " + permission(e.Op) + " on this bucket and prefix; a wrong secret or clock can look the same"
+		return "the access key needs " + permission(e.Op) +
+			" on this bucket and prefix; a wrong secret or clock can look the same"
 	case e.Status == http.StatusNotFound:
 		return fmt.Sprintf("check that there is a bucket %q at %s, and that QUEEN_S3_PATH_STYLE is as the store wants it", c.o.Bucket, c.o.Endpoint)
 	case e.Status == http.StatusPreconditionFailed && e.Op == OpGet:
@@ -81,11 +84,13 @@ func (c *Client) silenceHint(e *Error) string {
 	text := e.Err.Error()
 	switch {
 	case errors.As(e.Err, new(*noCredentials)):
-		return "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, or give this process AWS credentials: docs/operate.md says how"
+		return "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, or give this process AWS credentials: " +
+			"docs/operate.md says how"
 	case errors.Is(e.Err, errBusy):
 		return "nothing is lost; it is tried again"
 	case errors.As(e.Err, &dns):
-		return fmt.Sprintf("the name of the endpoint %s cannot be resolved: check the endpoint, path style and DNS", c.o.Endpoint)
+		return fmt.Sprintf("the name of the endpoint %s cannot be resolved: check the endpoint, path style and DNS",
+			c.o.Endpoint)
 	case strings.Contains(text, "HTTP response to HTTPS client"):
 		return fmt.Sprintf("what listens at %s speaks plain HTTP: write http://, or correct the port", c.o.Endpoint)
 	case errors.Is(e.Err, errDeadline):
@@ -93,7 +98,8 @@ func (c *Client) silenceHint(e *Error) string {
 	case strings.Contains(text, "tls:") && !strings.Contains(text, "certificate"):
 		return "no TLS connection can be made: check that " + c.o.Endpoint + " speaks TLS 1.2 or newer there"
 	case strings.Contains(text, "x509:"), strings.Contains(text, "tls:"):
-		return "the store's certificate is not accepted here: check the endpoint; SSL_CERT_FILE names a file with the authorities to trust"
+		return "the store's certificate is not accepted here: check the endpoint; " +
+			"SSL_CERT_FILE names a file with the authorities to trust"
 	case !e.Retryable:
 		return "no request can be made of these settings: check endpoint, region and bucket name"
 	}
@@ -112,7 +118,8 @@ func clockHint(apart time.Duration) string {
 	return "this machine's clock and the store's are too far apart; " + most
 }
 
-// skew is how far the clock with which a request was signed is ahead of the store's, which dates its answer; 0 when either is not there.
+// skew is how far the clock with which a request was signed is ahead of the store's, which dates
+// its answer; 0 when either is not there.
 func skew(resp *smithyhttp.Response) time.Duration {
 	if resp.Response == nil || resp.Request == nil {
 		return 0
@@ -131,7 +138,8 @@ func (c *Client) regionHint(resp *smithyhttp.ResponseError) string {
 			return fmt.Sprintf("the bucket is in region %s, requests are signed for %s: set the region and its endpoint", r, c.o.Region)
 		}
 	}
-	return fmt.Sprintf("the bucket is not in region %s, or its endpoint is another one: set the region and endpoint", c.o.Region)
+	return fmt.Sprintf("the bucket is not in region %s, or its endpoint is another one: set the region and endpoint",
+		c.o.Region)
 }
 
 // permission is the right that an operation needs.

@@ -30,12 +30,16 @@ func TestKeys(t *testing.T) {
 		name, got, want string
 	}{
 		{"hour", key(func(*sinkapi.Intent) {}), testData},
-		{"day", key(func(in *sinkapi.Intent) { in.Align = "day" }), root + "dt=2026-10-03/w-0000000001-1791007200000000-1791009458377855.jsonl.zst"},
+		{"day", key(func(in *sinkapi.Intent) { in.Align = "day" }),
+			root + "dt=2026-10-03/w-0000000001-1791007200000000-1791009458377855.jsonl.zst"},
 		{"none", key(func(in *sinkapi.Intent) { in.Align = "none" }), testData},
-		{"last microsecond of a day", key(func(in *sinkapi.Intent) { in.Start = 1791071999999999 }), root + "dt=2026-10-03/hour=23/w-0000000001-1791071999999999-1791009458377855.jsonl.zst"},
-		{"before the epoch", key(func(in *sinkapi.Intent) { in.Start, in.End = record.Beginning, -1 }), root + "dt=1970-01-01/hour=00/w-0000000001-0000000000000000-0000000000000000.jsonl.zst"},
+		{"last microsecond of a day", key(func(in *sinkapi.Intent) { in.Start = 1791071999999999 }),
+			root + "dt=2026-10-03/hour=23/w-0000000001-1791071999999999-1791009458377855.jsonl.zst"},
+		{"before the epoch", key(func(in *sinkapi.Intent) { in.Start, in.End = record.Beginning, -1 }),
+			root + "dt=1970-01-01/hour=00/w-0000000001-0000000000000000-0000000000000000.jsonl.zst"},
 		{"manifest", ManifestKey("queen", testTenant, "orders", 1), testManifest},
-		{"prefix and escapes", ManifestKey("a/b", "t/1", "q=%2F", 12345678901), "a/b/_queen/tenant=t%2F1/queue=q%3D%252F/windows/12345678901.json"},
+		{"prefix and escapes", ManifestKey("a/b", "t/1", "q=%2F", 12345678901),
+			"a/b/_queen/tenant=t%2F1/queue=q%3D%252F/windows/12345678901.json"},
 	} {
 		if c.got != c.want {
 			t.Errorf("%s:\n%s\n%s", c.name, c.got, c.want)
@@ -79,11 +83,13 @@ func TestP15LongNames(t *testing.T) {
 	}{
 		{"plain", "queen", "orders", ""},
 		{"longest plain name", "queen", strings.Repeat("q", 255-len("queue=")), ""},
-		{"one more", "queen", strings.Repeat("q", 256-len("queue=")), "the segment queue= of its object keys would have 256 bytes"},
+		{"one more", "queen", strings.Repeat("q", 256-len("queue=")),
+			"the segment queue= of its object keys would have 256 bytes"},
 		{"42 Cyrillic letters", "queen", strings.Repeat("ж", 42), "after percent-encoding, stores take 255"},
 		{"41 Cyrillic letters", "queen", strings.Repeat("ж", 41), ""},
 		{"prefix segment", strings.Repeat("p", 256), "orders", "QUEEN_S3_PREFIX has a segment of 256 bytes"},
-		{"in all", strings.Repeat("pppppppppppp/", 60) + "p", strings.Repeat("q", 200), "stores take 1024; use a shorter prefix"},
+		{"in all", strings.Repeat("pppppppppppp/", 60) + "p", strings.Repeat("q", 200),
+			"stores take 1024; use a shorter prefix"},
 	} {
 		err := CheckNames(c.prefix, testTenant, c.queue, "merged")
 		var e *KeyError
@@ -101,7 +107,12 @@ func goldenManifest() *Manifest {
 	return &Manifest{
 		Sink: "default", Tenant: testTenant, Queue: "orders", K: 1, Start: 1791007200000000, End: 1791009458377855,
 		Format: "jsonl", Compression: "zstd", Layout: "merged",
-		Objects: []Object{{Key: testData, Bytes: 207, Records: 3, SHA256: "5f2ac4baa20940c6c33a5e3c7207ef7d1087db6538fea0cce88cb16ff43def78"}},
+		Objects: []Object{
+			{
+				Key: testData, Bytes: 207, Records: 3,
+				SHA256: "5f2ac4baa20940c6c33a5e3c7207ef7d1087db6538fea0cce88cb16ff43def78",
+			},
+		},
 		Records: 3, Bytes: 207, Partitions: 2, MinTS: &ts, MaxTS: &ts, Lost: []Lost{},
 		Writer: "queen-s3/2.0.0 jsonl+zstd", CommittedAt: "2026-10-03T06:37:44.741000Z",
 	}
@@ -133,7 +144,8 @@ func TestManifestStrings(t *testing.T) {
 	m.Lost = []Lost{{Partition: m.Queue, From: 9007199254740993, To: 1<<63 - 1}, {Partition: "p", From: 0, To: 0}}
 	m.Objects = append(m.Objects, Object{Key: "z"})
 	text := m.Append(nil)
-	if want := `"queue":"a\"\\/\b\f\n\r\t\u0000\u001f` + "\x7f<&>\u2028é😀" + `","k":1`; !strings.Contains(string(text), want) {
+	if want := `"queue":"a\"\\/\b\f\n\r\t\u0000\u001f` + "\x7f<&>\u2028é😀" + `","k":1`; !strings.Contains(string(text),
+		want) {
 		t.Errorf("no %s in\n%s", want, text)
 	}
 	got, err := ParseManifest(text)
@@ -149,10 +161,14 @@ func TestManifestStrings(t *testing.T) {
 func TestManifestIsStrict(t *testing.T) {
 	good := string(goldenManifest().Append(nil))
 	for name, bad := range map[string]string{
-		"empty": "", "newline": good + "\n", "cut": good[:len(good)-1], "space": strings.Replace(good, ":1,", ": 1,", 1),
-		"more": strings.Replace(good, `"k":1`, `"k":1,"x":2`, 1), "order": strings.Replace(good, `"k":1,"tStart":1791007200000000`, `"tStart":1791007200000000,"k":1`, 1),
-		"twice": strings.Replace(good, `"k":1`, `"k":2,"k":1`, 1), "fraction": strings.Replace(good, `"k":1`, `"k":1.0`, 1),
-		"null": strings.Replace(good, `"lost":[]`, `"lost":null`, 1), "escape": strings.Replace(good, "orders", `\u006frders`, 1), "array": "[" + good + "]",
+		"empty": "", "newline": good + "\n", "cut": good[:len(good)-1],
+		"space":    strings.Replace(good, ":1,", ": 1,", 1),
+		"more":     strings.Replace(good, `"k":1`, `"k":1,"x":2`, 1),
+		"order":    strings.Replace(good, `"k":1,"tStart":1791007200000000`, `"tStart":1791007200000000,"k":1`, 1),
+		"twice":    strings.Replace(good, `"k":1`, `"k":2,"k":1`, 1),
+		"fraction": strings.Replace(good, `"k":1`, `"k":1.0`, 1),
+		"null":     strings.Replace(good, `"lost":[]`, `"lost":null`, 1),
+		"escape":   strings.Replace(good, "orders", `\u006frders`, 1), "array": "[" + good + "]",
 	} {
 		if m, err := ParseManifest([]byte(bad)); err == nil {
 			t.Errorf("%s: accepted as %+v", name, m)
@@ -175,8 +191,8 @@ func FuzzParseManifest(f *testing.F) {
 	})
 }
 
-// FuzzBodySeeks checks that a body can be read again from any byte, given in any of the three ways, however it is split into chunks. A position
-// outside of the object is refused and changes nothing.
+// FuzzBodySeeks checks that a body can be read again from any byte, given in any of the three ways,
+// however it is split into chunks. A position outside of the object is refused and changes nothing.
 func FuzzBodySeeks(f *testing.F) {
 	f.Add([]byte("hello world"), 3, 5)
 	f.Fuzz(func(t *testing.T, data []byte, size, at int) {
@@ -193,7 +209,10 @@ func FuzzBodySeeks(f *testing.F) {
 			}
 			return
 		}
-		for whence, offset := range []int{io.SeekStart: at, io.SeekCurrent: at - len(data), io.SeekEnd: at - len(data)} { // each read ends at the end
+		// each read ends at the end
+		for whence, offset := range []int{
+			io.SeekStart: at, io.SeekCurrent: at - len(data), io.SeekEnd: at - len(data),
+		} {
 			if n, err := b.Seek(int64(offset), whence); err != nil || n != int64(at) {
 				t.Fatalf("seek %d by %d: %d, %v", whence, offset, n, err)
 			}

@@ -48,7 +48,9 @@ func many(n int) *spread {
 }
 
 // send pushes the window through a stage, and calls most after each chunk.
-func (s *spread) send(ctx context.Context, st *Stage, pool *stages.ChunkPool, most func()) (up *stages.Uploaded, err error) {
+func (s *spread) send(
+	ctx context.Context, st *Stage, pool *stages.ChunkPool, most func(),
+) (up *stages.Uploaded, err error) {
 	defer atRest(pool)
 	emit := func(u *stages.Uploaded) error { up = u; return nil }
 	if len(s.objects) == 0 {
@@ -62,7 +64,10 @@ func (s *spread) send(ctx context.Context, st *Stage, pool *stages.ChunkPool, mo
 			in.Object = &o.of
 			if j == len(chunks)-1 {
 				in.EndOfObject, in.EndOfJob = i < len(s.objects)-1, i == len(s.objects)-1
-				in.Stats = stages.Stats{Records: o.of.Last - o.of.First + 1, Partitions: 1, MinTS: record.Micros(1791009457000000 + i), MaxTS: record.Micros(1791009457500000 - i)}
+				in.Stats = stages.Stats{
+					Records: o.of.Last - o.of.First + 1, Partitions: 1, MinTS: record.Micros(1791009457000000 + i),
+					MaxTS: record.Micros(1791009457500000 - i),
+				}
 			}
 			if most != nil {
 				most()
@@ -90,34 +95,47 @@ func (s *spread) stored(t *testing.T, b *bucket, up *stages.Uploaded) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want := Object{Key: key, Bytes: int64(len(o.data)), Records: o.of.Last - o.of.First + 1, SHA256: sha(o.data), Of: &o.of}
+		want := Object{
+			Key: key, Bytes: int64(len(o.data)), Records: o.of.Last - o.of.First + 1, SHA256: sha(o.data), Of: &o.of,
+		}
 		if got, _ := b.s3.Object(key); !bytes.Equal(got, o.data) {
 			t.Fatalf("%s has %d bytes of %d", key, len(got), len(o.data))
 		}
-		if got := m.Objects[i]; *got.Of != *want.Of || got.Key != want.Key || got.Bytes != want.Bytes || got.Records != want.Records || got.SHA256 != want.SHA256 {
+		if got := m.Objects[i]; *got.Of != *want.Of || got.Key != want.Key || got.Bytes != want.Bytes ||
+			got.Records != want.Records || got.SHA256 != want.SHA256 {
 			t.Fatalf("the manifest says %+v, want %+v", got, want)
 		}
 		records, size = records+want.Records, size+want.Bytes
 	}
-	if len(m.Objects) != len(s.objects) || m.Records != records || m.Bytes != size || m.Partitions != len(s.objects) || up.Records != records || up.Bytes != size || up.Manifest != testManifest {
-		t.Errorf("%d objects, manifest %d records, %d bytes, %d partitions; uploaded %+v", len(m.Objects), m.Records, m.Bytes, m.Partitions, up)
+	if len(m.Objects) != len(s.objects) || m.Records != records || m.Bytes != size || m.Partitions != len(s.objects) ||
+		up.Records != records || up.Bytes != size || up.Manifest != testManifest {
+		t.Errorf("%d objects, manifest %d records, %d bytes, %d partitions; uploaded %+v",
+			len(m.Objects), m.Records, m.Bytes, m.Partitions, up)
 	}
 	if n := len(b.s3.Keys()); n != len(s.objects)+1 || b.s3.OpenUploads() != 0 {
 		t.Errorf("%d keys, %d open uploads", n, b.s3.OpenUploads())
 	}
 }
 
-// The keys of partitions match testdata/partitions.golden and never collide, even for long names and names that other encoders confuse.
+// The keys of partitions match testdata/partitions.golden and never collide, even for long names
+// and names that other encoders confuse.
 func TestPartitionKeys(t *testing.T) {
 	in := testIntent()
 	in.Layout = "per-partition"
 	var out strings.Builder
 	seen := map[string]bool{}
-	for _, name := range append([]string{"", "cust-1", "a b", "a%20b", "a/b", "a=b", "a:b", "a+b", "a~b", "50%", ".", "..", "../../etc", "a/../b", "ключ", "é", "e\u0301", "🛒",
-		"007", "null", "__HIVE_DEFAULT_PARTITION__", "\x00", "\n", `"`, "{}", "<script>", " ", "a+b@c.d", `{"id":1}`, "https://x/y?z=1#f", "a-000000000000-000000000003"},
-		strings.Repeat("x", 120), strings.Repeat("x", 121), strings.Repeat("x", 122), strings.Repeat("ж", 20), strings.Repeat("ж", 21), strings.Repeat("y", 411)) {
+	for _, name := range append([]string{"", "cust-1", "a b", "a%20b", "a/b", "a=b", "a:b", "a+b", "a~b", "50%",
+		".", "..", "../../etc", "a/../b", "ключ", "é", "e\u0301", "🛒",
+		"007", "null", "__HIVE_DEFAULT_PARTITION__", "\x00", "\n", `"`, "{}", "<script>", " ", "a+b@c.d", `{"id":1}`,
+		"https://x/y?z=1#f", "a-000000000000-000000000003"},
+		strings.Repeat("x", 120), strings.Repeat("x", 121), strings.Repeat("x", 122), strings.Repeat("ж", 20),
+		strings.Repeat("ж", 21), strings.Repeat("y", 411)) {
 		for _, offsets := range [][2]int64{{0, 3}, {999999999999, 1<<63 - 1}} {
-			key, err := DataKey(in, Names{Tenant: testTenant, Queue: "orders", Ext: "parquet", Object: &stages.Object{Partition: name, First: offsets[0], Last: offsets[1]}})
+			key, err := DataKey(in, Names{
+				Tenant: testTenant, Queue: "orders", Ext: "parquet", Object: &stages.Object{
+					Partition: name, First: offsets[0], Last: offsets[1],
+				},
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -137,17 +155,22 @@ func TestPartitionKeys(t *testing.T) {
 	}
 }
 
-// The date in a key follows the alignment. If an intent starts before every stamp, it is that of the first record, or else of the window's end.
+// The date in a key follows the alignment. If an intent starts before every stamp, it is that of
+// the first record, or else of the window's end.
 func TestPathTime(t *testing.T) {
 	const first, end = 1791003600000000, 1791093600000000 // 2026-10-03T05:00, 2026-10-04T06:00
 	for _, c := range []struct {
 		start, first record.Micros
 		align, want  string
 	}{
-		{1791007200000000, first, "hour", "dt=2026-10-03/hour=06/w-0000000001-1791007200000000-"}, {1791007200000000, first, "day", "dt=2026-10-03/w-0000000001-1791007200000000-"},
-		{1791007200000000, first, "none", "dt=2026-10-03/hour=06/w-0000000001-1791007200000000-"}, {-5, first, "hour", "dt=1970-01-01/hour=00/w-0000000001-0000000000000000-"},
-		{record.Beginning, first, "hour", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"}, {record.Beginning, first, "day", "dt=2026-10-03/w-0000000001-0000000000000000-"},
-		{record.Beginning, first, "none", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"}, {record.Beginning, record.Beginning, "hour", "dt=2026-10-04/hour=06/w-0000000001-0000000000000000-"},
+		{1791007200000000, first, "hour", "dt=2026-10-03/hour=06/w-0000000001-1791007200000000-"},
+		{1791007200000000, first, "day", "dt=2026-10-03/w-0000000001-1791007200000000-"},
+		{1791007200000000, first, "none", "dt=2026-10-03/hour=06/w-0000000001-1791007200000000-"},
+		{-5, first, "hour", "dt=1970-01-01/hour=00/w-0000000001-0000000000000000-"},
+		{record.Beginning, first, "hour", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"},
+		{record.Beginning, first, "day", "dt=2026-10-03/w-0000000001-0000000000000000-"},
+		{record.Beginning, first, "none", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"},
+		{record.Beginning, record.Beginning, "hour", "dt=2026-10-04/hour=06/w-0000000001-0000000000000000-"},
 	} {
 		for _, layout := range []string{"merged", "per-partition"} {
 			in, names := testIntent(), Names{Tenant: testTenant, Queue: "orders", Ext: "jsonl", First: c.first}
@@ -160,7 +183,8 @@ func TestPathTime(t *testing.T) {
 			if got, err := DataKey(in, names); err != nil || got != want+".jsonl" {
 				t.Errorf("%v %s: %s %v", c, layout, got, err)
 			}
-			if pattern, err := DataPattern(in, testTenant, "orders"); err != nil || !strings.HasSuffix(pattern, "*") || c.start != record.Beginning && !strings.HasPrefix(want, strings.TrimRight(pattern, ".*")) {
+			if pattern, err := DataPattern(in, testTenant, "orders"); err != nil || !strings.HasSuffix(pattern, "*") ||
+				c.start != record.Beginning && !strings.HasPrefix(want, strings.TrimRight(pattern, ".*")) {
 				t.Errorf("%v: %s %v", c, pattern, err)
 			}
 		}
@@ -185,10 +209,14 @@ func TestLongestPartitionKey(t *testing.T) {
 	}
 }
 
-// Small objects are uploaded concurrently, large ones in parts and alone. The manifest comes last and lists them in the order of the partitions.
+// Small objects are uploaded concurrently, large ones in parts and alone. The manifest comes last
+// and lists them in the order of the partitions.
 func TestSpreadWindow(t *testing.T) {
-	for name, sizes := range map[string][]int{"none": {}, "one": {10}, "small": {10, 20, 30}, "large between": {10, 7 << 20, 20}, "large first": {12 << 20, 1}, "all large": {6 << 20, 6 << 20},
-		"many": make([]int, 100)} {
+	for name, sizes := range map[string][]int{
+		"none": {}, "one": {10}, "small": {10, 20, 30}, "large between": {10, 7 << 20, 20},
+		"large first": {12 << 20, 1}, "all large": {6 << 20, 6 << 20},
+		"many": make([]int, 100),
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBucket(t, fakes3.Options{}, nil)
@@ -220,13 +248,16 @@ func TestSpreadWindow(t *testing.T) {
 	}
 }
 
-// With a slow store, the number of concurrent objects is limited, and memory stays within Memory and ManifestMemory, whatever the number and sizes of
-// the objects.
+// With a slow store, the number of concurrent objects is limited, and memory stays within Memory
+// and ManifestMemory, whatever the number and sizes of the objects.
 func TestSpreadMemory(t *testing.T) {
-	for _, c := range []struct{ part, threshold, objects int64 }{{5, 64, 12}, {5, 5, 12}, {16, 64, putsInFlight}}[:rounds.Of(3, 1)] { // MiB, MiB, least number of concurrent objects
+	// MiB, MiB, least number of concurrent objects
+	for _, c := range []struct{ part, threshold, objects int64 }{{5, 64, 12}, {5, 5, 12},
+		{16, 64, putsInFlight}}[:rounds.Of(3, 1)] {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBucket(t, fakes3.Options{}, nil)
-			b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: time.Second}, fakes3.Rule{Op: "put", Delay: time.Second})
+			b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: time.Second},
+				fakes3.Rule{Op: "put", Delay: time.Second})
 			s := newSpread()
 			blocks := pattern(51 * mib)
 			for i := range 450 { // 24 KB each in the manifest
@@ -239,7 +270,10 @@ func TestSpreadMemory(t *testing.T) {
 				s.add(fmt.Sprintf("%05d", i)+strings.Repeat("\x01", 4000), 0, int64(i), blocks[:size])
 			}
 			var pool, own stages.ChunkPool
-			st := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: c.part * mib, Threshold: c.threshold * mib, Describe: describe, Chunks: &own})
+			st := NewStage(StageOptions{
+				Client: b.Client, Tenant: testTenant, Part: c.part * mib, Threshold: c.threshold * mib,
+				Describe: describe, Chunks: &own,
+			})
 			var held, manifest, flying int64
 			up, err := s.send(t.Context(), st, &pool, func() {
 				held, manifest = max(held, pool.InUse()), max(manifest, own.InUse())
@@ -254,8 +288,10 @@ func TestSpreadMemory(t *testing.T) {
 			if known := Memory(c.part*mib, c.threshold*mib); held > known || held < known-mib {
 				t.Errorf("%v: %d MiB of objects were held, Memory says %d", c, held/mib, known/mib)
 			}
-			if text, _ := b.s3.Object(testManifest); manifest > ManifestMemory || len(text) < 2*MinPart || own.InUse() != 0 {
-				t.Errorf("%v: a manifest of %d bytes held %d bytes, ManifestMemory is %d; %d are out", c, len(text), manifest, ManifestMemory, own.InUse())
+			if text, _ := b.s3.Object(testManifest); manifest > ManifestMemory || len(text) < 2*MinPart ||
+				own.InUse() != 0 {
+				t.Errorf("%v: a manifest of %d bytes held %d bytes, ManifestMemory is %d; %d are out",
+					c, len(text), manifest, ManifestMemory, own.InUse())
 			}
 			if flying < c.objects || flying > 16 {
 				t.Errorf("%v: %d objects at once", c, flying)
@@ -264,8 +300,9 @@ func TestSpreadMemory(t *testing.T) {
 	}
 }
 
-// If any object of a window cannot be stored, the window fails with the name of that object, without a manifest, and releases everything. The next
-// attempt puts the same bytes under the same keys.
+// If any object of a window cannot be stored, the window fails with the name of that object,
+// without a manifest, and releases everything. The next attempt puts the same bytes under the same
+// keys.
 func TestSpreadFaults(t *testing.T) {
 	for _, n := range []int{0, 1, 20, 38, 39} {
 		for name, rule := range map[string]fakes3.Rule{
@@ -281,8 +318,12 @@ func TestSpreadFaults(t *testing.T) {
 					rule.Op, rule.Key = "put", fmt.Sprintf("*-p-p%06d-*", n)
 					b.s3.Script(rule)
 					var pool, own stages.ChunkPool
-					st := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: 5 * mib, Threshold: 5 * mib, Describe: describe, Chunks: &own})
-					if _, err := s.send(t.Context(), st, &pool, nil); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("-p-p%06d-", n)) {
+					st := NewStage(StageOptions{
+						Client: b.Client, Tenant: testTenant, Part: 5 * mib, Threshold: 5 * mib, Describe: describe,
+						Chunks: &own,
+					})
+					if _, err := s.send(t.Context(), st, &pool, nil); err == nil ||
+						!strings.Contains(err.Error(), fmt.Sprintf("-p-p%06d-", n)) {
 						t.Errorf("got %v", err)
 					}
 					if _, there := b.s3.Object(testManifest); there || own.InUse() != 0 {
@@ -311,7 +352,8 @@ func TestSpreadFaults(t *testing.T) {
 	}
 }
 
-// If a part of a long manifest or its completion fails, there is no manifest and no open upload, and the next attempt stores it.
+// If a part of a long manifest or its completion fails, there is no manifest and no open upload,
+// and the next attempt stores it.
 func TestLongManifestFaults(t *testing.T) {
 	for _, op := range []string{"multipart_create", "multipart_part", "multipart_complete"}[:rounds.Of(3, 1)] {
 		synctest.Test(t, func(t *testing.T) {
@@ -322,12 +364,17 @@ func TestLongManifestFaults(t *testing.T) {
 			}
 			b.s3.Script(fakes3.Rule{Op: op, Key: testManifest, Status: 403, Code: "AccessDenied"})
 			var pool, own stages.ChunkPool
-			st := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: 5 * mib, Threshold: 5 * mib, Describe: describe, Chunks: &own})
-			if _, err := s.send(t.Context(), st, &pool, nil); err == nil || !strings.Contains(err.Error(), testManifest) {
+			st := NewStage(StageOptions{
+				Client: b.Client, Tenant: testTenant, Part: 5 * mib, Threshold: 5 * mib, Describe: describe,
+				Chunks: &own,
+			})
+			if _, err := s.send(t.Context(), st, &pool, nil); err == nil ||
+				!strings.Contains(err.Error(), testManifest) {
 				t.Errorf("%s: %v", op, err)
 			}
 			if _, there := b.s3.Object(testManifest); there || b.s3.OpenUploads() != 0 || own.InUse() != 0 {
-				t.Errorf("%s: a manifest: %v, %d open uploads, %d bytes out", op, there, b.s3.OpenUploads(), own.InUse())
+				t.Errorf("%s: a manifest: %v, %d open uploads, %d bytes out",
+					op, there, b.s3.OpenUploads(), own.InUse())
 			}
 			b.s3.Unscript()
 			up, err := s.send(t.Context(), st, &pool, nil)
@@ -339,7 +386,8 @@ func TestLongManifestFaults(t *testing.T) {
 	}
 }
 
-// A redo sends nothing if its window is already uploaded, even with hundreds of objects. If the manifest is that of another window, it sends everything.
+// A redo sends nothing if its window is already uploaded, even with hundreds of objects. If the
+// manifest is that of another window, it sends everything.
 func TestSpreadRedo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -386,12 +434,17 @@ func TestSpreadIsCut(t *testing.T) {
 	})
 }
 
-// A very long manifest is read without keeping its objects in memory, and as strictly as a short one.
+// A very long manifest is read without keeping its objects in memory, and as strictly as a short
+// one.
 func TestLongManifestIsRead(t *testing.T) {
 	m := goldenManifest()
 	m.Layout, m.Objects = "per-partition", nil
 	for i := range 20_000 {
-		m.Objects = append(m.Objects, Object{Key: fmt.Sprint("k", i), Bytes: int64(i), SHA256: "x", Of: &stages.Object{Partition: fmt.Sprint("p\"", i), Last: int64(i)}})
+		m.Objects = append(m.Objects, Object{
+			Key: fmt.Sprint("k", i), Bytes: int64(i), SHA256: "x", Of: &stages.Object{
+				Partition: fmt.Sprint("p\"", i), Last: int64(i),
+			},
+		})
 	}
 	text := m.Append(nil)
 	n := 0
@@ -404,7 +457,10 @@ func TestLongManifestIsRead(t *testing.T) {
 	if err != nil || n != len(m.Objects) || got.Objects != nil || got.Writer != m.Writer {
 		t.Error(n, got, err)
 	}
-	for _, c := range [][2]string{{`"lastOffset":7}`, `"lastOffset":07}`}, {`"lastOffset":7}`, `"lastOffset":7},`}, {`,"firstOffset":0`, ``}, {`"partition":"p\"7"`, `"partition":"p\u00227"`}, {`},{`, `}{`}} {
+	for _, c := range [][2]string{
+		{`"lastOffset":7}`, `"lastOffset":07}`}, {`"lastOffset":7}`, `"lastOffset":7},`}, {`,"firstOffset":0`, ``},
+		{`"partition":"p\"7"`, `"partition":"p\u00227"`}, {`},{`, `}{`},
+	} {
 		if !bytes.Contains(text, []byte(c[0])) {
 			t.Fatal(c)
 		}

@@ -8,8 +8,8 @@ import (
 	"queen/stages"
 )
 
-// Manifest says what a window consists of (docs/formats.md 7.3). It is a pure function of the intent and of the bytes that
-// were sent, so a redo writes the same manifest.
+// Manifest says what a window consists of (docs/formats.md 7.3). It is a pure function of the
+// intent and of the bytes that were sent, so a redo writes the same manifest.
 type Manifest struct {
 	Sink        string        `json:"sink"`
 	Tenant      string        `json:"tenant"`
@@ -38,7 +38,8 @@ type Object struct {
 	Bytes   int64  `json:"bytes"` // stored, after compression
 	Records int64  `json:"records"`
 	SHA256  string `json:"sha256"` // lower-case hex of the stored bytes
-	// Of says which of several objects of the window it is: partition, firstOffset, lastOffset. nil = it is the only one, and the three are left out.
+	// Of says which of several objects of the window it is: partition, firstOffset, lastOffset. nil
+	// = it is the only one, and the three are left out.
 	Of *stages.Object `json:"-"`
 }
 
@@ -49,7 +50,8 @@ type Lost struct {
 	To        int64  `json:"to"`
 }
 
-// Append writes the manifest as compact JSON, its fields in the order of docs/formats.md 7.3, without a newline.
+// Append writes the manifest as compact JSON, its fields in the order of docs/formats.md 7.3,
+// without a newline.
 func (m *Manifest) Append(dst []byte) []byte {
 	dst = m.appendHead(dst)
 	for i, o := range m.Objects {

@@ -18,16 +18,22 @@ import (
 
 const mib = 1 << 20
 
-// With a slow store, the encoder runs ahead as far as it may. Then the stage holds exactly as much as Memory says, and never more.
+// With a slow store, the encoder runs ahead as far as it may. Then the stage holds exactly as much
+// as Memory says, and never more.
 func TestMemoryIsKnown(t *testing.T) {
 	for _, c := range []struct{ part, threshold, size, want int64 }{ // MiB
-		{16, 64, 66, 49}, {16, 5, 66, 48}, {5, 64, 26, 16}, {5, 5, 26, 15}, {5, 12, 26, 15}, {8, 20, 33, 24}, {5, 64, 15, 16},
+		{16, 64, 66, 49}, {16, 5, 66, 48}, {5, 64, 26, 16}, {5, 5, 26, 15}, {5, 12, 26, 15}, {8, 20, 33, 24},
+		{5, 64, 15, 16},
 	} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBucket(t, fakes3.Options{}, nil)
-				b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: 50 * time.Second}, fakes3.Rule{Op: "put", Delay: 50 * time.Second})
-				s := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: c.part * mib, Threshold: c.threshold * mib, Describe: describe})
+				b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: 50 * time.Second},
+					fakes3.Rule{Op: "put", Delay: 50 * time.Second})
+				s := NewStage(StageOptions{
+					Client: b.Client, Tenant: testTenant, Part: c.part * mib, Threshold: c.threshold * mib,
+					Describe: describe,
+				})
 				var pool stages.ChunkPool
 				job := testJob()
 				data := pattern(int(c.size * mib))
@@ -53,7 +59,8 @@ func TestMemoryIsKnown(t *testing.T) {
 	}
 }
 
-// Parts have the configured size, except for the last. A single PUT carries at most three times that size.
+// Parts have the configured size, except for the last. A single PUT carries at most three times
+// that size.
 func TestPartSize(t *testing.T) {
 	for _, c := range []struct {
 		part, threshold int64 // MiB
@@ -67,7 +74,10 @@ func TestPartSize(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBucket(t, fakes3.Options{}, nil)
-			s := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: c.part * mib, Threshold: c.threshold * mib, Describe: describe})
+			s := NewStage(StageOptions{
+				Client: b.Client, Tenant: testTenant, Part: c.part * mib, Threshold: c.threshold * mib,
+				Describe: describe,
+			})
 			data := pattern(c.size)
 			if _, err := send(t.Context(), s, testJob(), data); err != nil {
 				t.Fatal(err)
@@ -93,13 +103,17 @@ func TestPartSize(t *testing.T) {
 	}
 }
 
-// An impossible part size fails the window before anything is sent, and the error gives the allowed range.
+// An impossible part size fails the window before anything is sent, and the error gives the allowed
+// range.
 func TestImpossibleParts(t *testing.T) {
 	for _, part := range []int64{1, 4 * mib, 5*mib + 1, 17 * mib, -1} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBucket(t, fakes3.Options{}, nil)
-			s := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: part, Threshold: 5 * mib, Describe: describe})
-			if _, err := send(t.Context(), s, testJob(), pattern(7*mib)); err == nil || !strings.Contains(err.Error(), "from 5242880 to 16777216") {
+			s := NewStage(StageOptions{
+				Client: b.Client, Tenant: testTenant, Part: part, Threshold: 5 * mib, Describe: describe,
+			})
+			if _, err := send(t.Context(), s, testJob(), pattern(7*mib)); err == nil ||
+				!strings.Contains(err.Error(), "from 5242880 to 16777216") {
 				t.Errorf("parts of %d bytes: %v", part, err)
 			}
 			if n := len(b.s3.Requests()); n != 0 {
@@ -109,11 +123,13 @@ func TestImpossibleParts(t *testing.T) {
 	}
 }
 
-// Parts are hashed while they fill, so that nothing is left to hash after the last byte, and no byte of the first part is hashed twice.
+// Parts are hashed while they fill, so that nothing is left to hash after the last byte, and no
+// byte of the first part is hashed twice.
 func TestHashesAreReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
-		o := newObject(StageOptions{Client: b.Client, Part: 5 * mib, Threshold: 5 * mib, Hook: func(string) {}}, "k", "text/plain", true, func(context.Context) error { return nil })
+		o := newObject(StageOptions{Client: b.Client, Part: 5 * mib, Threshold: 5 * mib, Hook: func(string) {}}, "k",
+			"text/plain", true, func(context.Context) error { return nil })
 		var pool stages.ChunkPool
 		for i, d := range chunked(pattern(13*mib), stages.ChunkBytes) {
 			if err := o.write(t.Context(), taken(&pool, nil, d)); err != nil {
@@ -121,7 +137,8 @@ func TestHashesAreReady(t *testing.T) {
 			}
 			for _, s := range o.held {
 				if s.first && s.sha != nil || !s.first && o.upload != nil && s.hashed != len(s.chunks) {
-					t.Errorf("chunk %d: a part of %d chunks, the first %v, %d of them hashed by itself", i, len(s.chunks), s.first, s.hashed)
+					t.Errorf("chunk %d: a part of %d chunks, the first %v, %d of them hashed by itself",
+						i, len(s.chunks), s.first, s.hashed)
 				}
 			}
 		}
@@ -130,11 +147,14 @@ func TestHashesAreReady(t *testing.T) {
 	})
 }
 
-// The MD5 of a single PUT is correct whether it was computed ahead or not. After an object in parts it is not computed ahead.
+// The MD5 of a single PUT is correct whether it was computed ahead or not. After an object in parts
+// it is not computed ahead.
 func TestMD5IsGuessed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
-		s := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: 5 * mib, Threshold: 5 * mib, Describe: describe})
+		s := NewStage(StageOptions{
+			Client: b.Client, Tenant: testTenant, Part: 5 * mib, Threshold: 5 * mib, Describe: describe,
+		})
 		for i, c := range []struct {
 			size  int
 			ahead bool
@@ -162,7 +182,8 @@ func TestMD5IsGuessed(t *testing.T) {
 			}
 			sum := md5.Sum(data)
 			reqs := b.s3.Requests()
-			if r := reqs[len(reqs)-2]; r.Op != "put" || r.Key != testData || r.Header.Get("Content-Md5") != base64.StdEncoding.EncodeToString(sum[:]) {
+			if r := reqs[len(reqs)-2]; r.Op != "put" || r.Key != testData ||
+				r.Header.Get("Content-Md5") != base64.StdEncoding.EncodeToString(sum[:]) {
 				t.Errorf("object %d: %s %s with Content-MD5 %s", i, r.Op, r.Key, r.Header.Get("Content-Md5"))
 			}
 		}
@@ -175,10 +196,13 @@ func TestManifestOfManyLosses(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
 		job := testJob()
 		for i := range 150_000 {
-			job.Listing.Lost = append(job.Listing.Lost, record.Range{Partition: fmt.Sprint("partition ", i), From: int64(i), To: int64(2 * i)})
+			job.Listing.Lost = append(job.Listing.Lost, record.Range{
+				Partition: fmt.Sprint("partition ", i), From: int64(i), To: int64(2 * i),
+			})
 		}
 		s := newTestStage(b, 5*mib, nil)
-		first, second := stages.Chunk{Job: job, Data: []byte("a")}, stages.Chunk{Job: job, Data: []byte("b"), EndOfJob: true}
+		first, second := stages.Chunk{Job: job, Data: []byte("a")},
+			stages.Chunk{Job: job, Data: []byte("b"), EndOfJob: true}
 		if err := s.Do(t.Context(), first, nil); err != nil {
 			t.Fatal(err)
 		}

@@ -15,7 +15,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
-// LongestAbort is the time limit for aborting a failed upload. The abort must outlive the cancellation that made the upload fail, and end soon.
+// LongestAbort is the time limit for aborting a failed upload. The abort must outlive the
+// cancellation that made the upload fail, and end soon.
 const LongestAbort = 10 * time.Second
 
 // errNoETag is an answer without the tag that completing the upload needs.
@@ -34,16 +35,18 @@ func (c *Client) create(ctx context.Context, key, contentType string) (id string
 			return err
 		}
 		if id = aws.ToString(out.UploadId); id == "" {
-			return &shortAnswer{http.StatusOK, errors.New("its answer has no upload id")}
+			return &shortAnswer{status: http.StatusOK, err: errors.New("its answer has no upload id")}
 		}
 		return nil
 	})
 	return id, err
 }
 
-// part sends part number n (from 1), whose hash is sha256Hex, and returns its tag as the store wrote it: an opaque string, never a checksum. After it
-// has returned, nothing reads the chunks.
-func (c *Client) part(ctx context.Context, key, id string, n int32, chunks [][]byte, sha256Hex string) (etag string, err error) {
+// part sends part number n (from 1), whose hash is sha256Hex, and returns its tag as the store
+// wrote it: an opaque string, never a checksum. After it has returned, nothing reads the chunks.
+func (c *Client) part(
+	ctx context.Context, key, id string, n int32, chunks [][]byte, sha256Hex string,
+) (etag string, err error) {
 	err = c.retry(ctx, OpMultipartPart, key, func(ctx context.Context) error {
 		b := newBody(chunks)
 		defer b.detach()
@@ -55,15 +58,17 @@ func (c *Client) part(ctx context.Context, key, id string, n int32, chunks [][]b
 			return err
 		}
 		if etag = aws.ToString(out.ETag); etag == "" {
-			return &shortAnswer{http.StatusOK, errNoETag}
+			return &shortAnswer{status: http.StatusOK, err: errNoETag}
 		}
 		return nil
 	})
 	return etag, err
 }
 
-// complete joins the parts. A good status proves nothing, since the answer can be an error document. An earlier attempt may also have succeeded with
-// its answer lost, so that the next one finds no such upload. Then the object decides: either it is there with all its bytes, or it is not.
+// complete joins the parts. A good status proves nothing, since the answer can be an error
+// document. An earlier attempt may also have succeeded with its answer lost, so that the next one
+// finds no such upload. Then the object decides: either it is there with all its bytes, or it is
+// not.
 func (c *Client) complete(ctx context.Context, key, id string, etags []string, size int64) error {
 	parts := make([]types.CompletedPart, len(etags))
 	for i, tag := range etags {
@@ -94,28 +99,33 @@ func (c *Client) complete(ctx context.Context, key, id string, etags []string, s
 		return headErr
 	case !found || got != size:
 		e.Retryable = true // a new upload of the same bytes settles it
-		e.Hint = fmt.Sprintf("the upload is gone and the object is not whole: it has %d of %d bytes; it is begun anew", got, size)
+		e.Hint = fmt.Sprintf("the upload is gone and the object is not whole: it has %d of %d bytes; it is begun anew",
+			got, size)
 		return e
 	}
 	return nil
 }
 
-// checkCompleted checks the ETag of a completed upload. ETags are opaque, but most are a digest and the number of parts. If that number is wrong, the
-// store has not completed what was sent.
+// checkCompleted checks the ETag of a completed upload. ETags are opaque, but most are a digest and
+// the number of parts. If that number is wrong, the store has not completed what was sent.
 func checkCompleted(etag string, parts int) error {
 	if etag == "" {
-		return &shortAnswer{http.StatusOK, errNoETag}
+		return &shortAnswer{status: http.StatusOK, err: errNoETag}
 	}
 	digest, count, _ := strings.Cut(strings.Trim(etag, `"`), "-")
 	_, notHex := hex.DecodeString(digest)
 	if n, err := strconv.Atoi(count); len(digest) == 32 && notHex == nil && err == nil && n != parts {
-		return &shortAnswer{http.StatusOK, fmt.Errorf("its answer says that the object has %d parts, %d were sent", n, parts)}
+		return &shortAnswer{
+			status: http.StatusOK,
+			err:    fmt.Errorf("its answer says that the object has %d parts, %d were sent", n, parts),
+		}
 	}
 	return nil
 }
 
-// tryAbort aborts an upload that this process began, to free its parts. Its outcome does not matter, since the bucket's lifecycle rule for incomplete
-// uploads removes what is left. It works although ctx has ended.
+// tryAbort aborts an upload that this process began, to free its parts. Its outcome does not
+// matter, since the bucket's lifecycle rule for incomplete uploads removes what is left. It works
+// although ctx has ended.
 func (c *Client) tryAbort(ctx context.Context, key, id string) {
 	abortTimeout := c.o.AbortTimeout()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)

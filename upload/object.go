@@ -12,16 +12,19 @@ import (
 	"queen/stages"
 )
 
-// object streams one data object to a bucket: in one PUT up to the limit, above it in parts that are sent while the next ones are being made.
+// object streams one data object to a bucket: in one PUT up to the limit, above it in parts that
+// are sent while the next ones are being made.
 //
 // Invariants:
-//   - The bytes are hashed in the order in which they come, so the hash is that of the object, however it is sent. All digests of a request are ready
-//     when the body is whole. (The MD5 is a guess: an object that is sent in parts does not need it, so it is computed on the way only if the last
-//     object went in one PUT.)
+//   - The bytes are hashed in the order in which they come, so the hash is that of the object,
+//     however it is sent. All digests of a request are ready when the body is whole. (The MD5 is a
+//     guess: an object that is sent in parts does not need it, so it is computed on the way only if
+//     the last object went in one PUT.)
 //   - No request is sent before begin has returned nil.
-//   - At most Memory bytes are held. Chunks are kept, not copied, and are released when the request that carries them is over and nothing can read
-//     them any more, or when the object is aborted.
-//   - The first failing part fails the object. Every goroutine ends before finish or abort returns, and no chunk is held then.
+//   - At most Memory bytes are held. Chunks are kept, not copied, and are released when the request
+//     that carries them is over and nothing can read them any more, or when the object is aborted.
+//   - The first failing part fails the object. Every goroutine ends before finish or abort returns,
+//     and no chunk is held then.
 //   - A failed object aborts the upload it created, and no other.
 //
 // Outline:
@@ -46,27 +49,39 @@ type object struct {
 	upload *parts  // nil until the limit is passed
 }
 
-// maxSinglePut is the most that one PUT carries, in bytes. An object that would need more memory than parts in flight do is sent in parts.
+// maxSinglePut is the most that one PUT carries, in bytes. An object that would need more memory
+// than parts in flight do is sent in parts.
 func maxSinglePut(part, threshold int64) int64 { return min(threshold, (partsInFlight+1)*part) }
 
-// Memory returns how many bytes of chunks a stage with these options holds at most: a full PUT and the chunk that exceeds it, or the parts in flight
-// and the one being filled. It does not include what the encoder and the edge before the stage hold, nor the buffers of connections (some 50 KB a
+// Memory returns how many bytes of chunks a stage with these options holds at most: a full PUT and
+// the chunk that exceeds it, or the parts in flight and the one being filled. It does not include
+// what the encoder and the edge before the stage hold, nor the buffers of connections (some 50 KB a
 // request).
 func Memory(part, threshold int64) int64 {
-	return max(maxSinglePut(part, threshold)/stages.ChunkBytes+1, (partsInFlight+1)*part/stages.ChunkBytes) * stages.ChunkBytes
+	return max(maxSinglePut(part, threshold)/stages.ChunkBytes+1,
+		(partsInFlight+1)*part/stages.ChunkBytes) * stages.ChunkBytes
 }
 
 // newObject starts an object; small says that it is expected to go in one PUT.
 func newObject(o StageOptions, key, contentType string, small bool, begin func(context.Context) error) *object {
-	obj := &object{c: o.Client, key: key, contentType: contentType, part: o.Part, limit: maxSinglePut(o.Part, o.Threshold), begin: begin, hook: o.Hook,
-		sha: sha256.New()}
+	obj := &object{
+		c:           o.Client,
+		key:         key,
+		contentType: contentType,
+		part:        o.Part,
+		limit:       maxSinglePut(o.Part, o.Threshold),
+		begin:       begin,
+		hook:        o.Hook,
+		sha:         sha256.New(),
+	}
 	if small {
 		obj.md5 = md5.New()
 	}
 	return obj
 }
 
-// write takes ownership of a chunk, whether it fails or not. It blocks while the maximum number of parts is in flight.
+// write takes ownership of a chunk, whether it fails or not. It blocks while the maximum number of
+// parts is in flight.
 func (o *object) write(ctx context.Context, chunk stages.Chunk) error {
 	if len(chunk.Data) == 0 {
 		chunk.Release()
@@ -151,7 +166,8 @@ func (o *object) chunks() (n int64) {
 	return n
 }
 
-// finish sends what is left. When it returns nil, the store has the object. parts is how many requests carried it.
+// finish sends what is left. When it returns nil, the store has the object. parts is how many
+// requests carried it.
 func (o *object) finish(ctx context.Context) (parts int, err error) {
 	sum := o.sum()
 	if o.upload == nil {
@@ -192,7 +208,10 @@ func (o *object) single(ctx context.Context, sha256Hex string) error {
 			o.md5.Write(data)
 		}
 	}
-	err := o.c.put(ctx, o.key, o.contentType, all, digests{sha256Hex, base64.StdEncoding.EncodeToString(o.md5.Sum(nil))})
+	err := o.c.put(ctx, o.key, o.contentType, all, digests{
+		sha256: sha256Hex,
+		md5:    base64.StdEncoding.EncodeToString(o.md5.Sum(nil)),
+	})
 	o.drop()
 	return err
 }
@@ -205,7 +224,8 @@ func (o *object) drop() {
 	o.held = nil
 }
 
-// abort ends an object that is not finished. It is safe on any object and works although ctx has ended.
+// abort ends an object that is not finished. It is safe on any object and works although ctx has
+// ended.
 func (o *object) abort(ctx context.Context) {
 	o.drop()
 	if u := o.upload; u != nil {

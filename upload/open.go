@@ -12,8 +12,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// Open streams an object. When the body breaks off, or no byte of it comes for AnswerTimeout, it requests the rest, as long as the last answer
-// brought something: an audit of hours must not end with one connection. For an absent object, it returns an error that IsAbsent reports. It is for
+// Open streams an object. When the body breaks off, or no byte of it comes for AnswerTimeout, it
+// requests the rest, as long as the last answer brought something: an audit of hours must not end
+// with one connection. For an absent object, it returns an error that IsAbsent reports. It is for
 // tools: the sink reads nothing large.
 func (c *Client) Open(ctx context.Context, key string) (io.ReadCloser, error) {
 	first, err := c.open(ctx, key, 0, nil)
@@ -71,10 +72,19 @@ func (c *Client) open(ctx context.Context, key string, from int64, etag *string)
 		}
 		if from > 0 && !isRest(aws.ToString(out.ContentRange), from) {
 			cancel(nil)
-			return errors.Join(&shortAnswer{http.StatusOK, errNotRest}, out.Body.Close())
+			return errors.Join(&shortAnswer{status: http.StatusOK, err: errNotRest}, out.Body.Close())
 		}
 		idle := time.AfterFunc(c.o.AnswerTimeout, func() { cancel(errIdle) })
-		body = &part{out.Body, ctx, cancel, idle, c.o.AnswerTimeout, func(err error) error { return c.named(OpGet, key, err) }, from, out.ETag}
+		body = &part{
+			ReadCloser: out.Body,
+			ctx:        ctx,
+			cancel:     cancel,
+			idle:       idle,
+			limit:      c.o.AnswerTimeout,
+			named:      func(err error) error { return c.named(OpGet, key, err) },
+			from:       from,
+			etag:       out.ETag,
+		}
 		return nil
 	})
 	return body, err
@@ -85,7 +95,8 @@ var (
 	errNotRest = errors.New("the store was asked for the rest of the object and sent something else")
 )
 
-// isRest reports whether an answer holds the object from a byte on, to its end. It may hold another part than was requested, and says so.
+// isRest reports whether an answer holds the object from a byte on, to its end. It may hold another
+// part than was requested, and says so.
 func isRest(contentRange string, from int64) bool {
 	var first, last, size int64
 	n, _ := fmt.Sscanf(contentRange, "bytes %d-%d/%d", &first, &last, &size)

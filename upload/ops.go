@@ -17,10 +17,15 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
-// Put writes one object in one request. Content-MD5 lets the store refuse a body that was damaged in transit.
+// Put writes one object in one request. Content-MD5 lets the store refuse a body that was damaged
+// in transit.
 func (c *Client) Put(ctx context.Context, key, contentType string, data []byte) error {
-	sha, sum := sha256.Sum256(data), md5.Sum(data)
-	return c.put(ctx, key, contentType, [][]byte{data}, digests{hex.EncodeToString(sha[:]), base64.StdEncoding.EncodeToString(sum[:])})
+	sha := sha256.Sum256(data)
+	sum := md5.Sum(data)
+	return c.put(ctx, key, contentType, [][]byte{data}, digests{
+		sha256: hex.EncodeToString(sha[:]),
+		md5:    base64.StdEncoding.EncodeToString(sum[:]),
+	})
 }
 
 // digests are what a request says of its body.
@@ -43,7 +48,8 @@ func (c *Client) put(ctx context.Context, key, contentType string, chunks [][]by
 			SSEKMSKeyId:          c.kmsKey(),
 		}, signedHash(sums.sha256))
 		if err == nil && aws.ToString(out.ETag) == "" {
-			return &shortAnswer{http.StatusOK, errNoETag} // a store that has the object sends a tag, so something else has answered
+			// a store that has the object sends a tag, so something else has answered
+			return &shortAnswer{status: http.StatusOK, err: errNoETag}
 		}
 		return err
 	})
@@ -56,7 +62,8 @@ func (c *Client) kmsKey() *string {
 	return aws.String(c.o.KMSKeyID)
 }
 
-// Get reads an object of at most limit bytes into memory. An object that is not there is found=false and no error.
+// Get reads an object of at most limit bytes into memory. An object that is not there is
+// found=false and no error.
 func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte, found bool, err error) {
 	err = c.retry(ctx, OpGet, key, func(ctx context.Context) error {
 		out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.o.Bucket), Key: aws.String(key)})
@@ -66,7 +73,7 @@ func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte,
 		defer out.Body.Close()
 		data, err = io.ReadAll(io.LimitReader(out.Body, limit+1))
 		if err != nil {
-			return &shortAnswer{http.StatusOK, fmt.Errorf("its body ended early: %w", err)}
+			return &shortAnswer{status: http.StatusOK, err: fmt.Errorf("its body ended early: %w", err)}
 		}
 		return nil
 	})
@@ -74,7 +81,8 @@ func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte,
 		return nil, false, nil
 	}
 	if err == nil && int64(len(data)) > limit {
-		err = c.named(OpGet, key, fmt.Errorf("the object is longer than the %d bytes that are read of one: something else than queen wrote it", limit))
+		err = c.named(OpGet, key,
+			fmt.Errorf("the object is longer than the %d bytes that are read of one: something else than queen wrote it", limit))
 	}
 	return data, err == nil, err
 }
@@ -82,11 +90,13 @@ func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte,
 // IsAbsent reports whether err says that an object does not exist.
 func IsAbsent(err error) bool { return absent(err) }
 
-// absent reports whether the store says that the key does not exist. Some stores also answer 404 for an unknown bucket or access key, so the code
-// counts too. The answer to a HEAD has no body, so for that only the status counts.
+// absent reports whether the store says that the key does not exist. Some stores also answer 404
+// for an unknown bucket or access key, so the code counts too. The answer to a HEAD has no body, so
+// for that only the status counts.
 func absent(err error) bool {
 	var e *Error
-	return errors.As(err, &e) && e.Status == http.StatusNotFound && (e.Code == "" || e.Code == "NoSuchKey" || e.Code == "NotFound")
+	return errors.As(err, &e) && e.Status == http.StatusNotFound && (e.Code == "" || e.Code == "NoSuchKey" ||
+		e.Code == "NotFound")
 }
 
 // Head returns the size of an object. One that is not there is found=false and no error.
@@ -110,14 +120,18 @@ type Listed struct {
 	Size int64
 }
 
-// List yields the objects under a prefix in key order, starting after the key `after`. For tools and the audit: nothing that the sink commits depends
-// on a listing (contract S2).
+// List yields the objects under a prefix in key order, starting after the key `after`. For tools
+// and the audit: nothing that the sink commits depends on a listing (contract S2).
 func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[Listed, error] {
 	return func(yield func(Listed, error) bool) {
 		for {
 			var out *s3.ListObjectsV2Output
 			err := c.retry(ctx, OpList, prefix, func(ctx context.Context) (err error) {
-				in := &s3.ListObjectsV2Input{Bucket: aws.String(c.o.Bucket), Prefix: aws.String(prefix), MaxKeys: aws.Int32(1000)}
+				in := &s3.ListObjectsV2Input{
+					Bucket:  aws.String(c.o.Bucket),
+					Prefix:  aws.String(prefix),
+					MaxKeys: aws.Int32(1000),
+				}
 				if after != "" {
 					in.StartAfter = aws.String(after)
 				}

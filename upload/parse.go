@@ -20,7 +20,8 @@ const (
 	maxLost = 256 << 20
 )
 
-// ParseManifest reads a manifest strictly: anything but the exact bytes that Append writes is an error.
+// ParseManifest reads a manifest strictly: anything but the exact bytes that Append writes is an
+// error.
 func ParseManifest(text []byte) (*Manifest, error) {
 	var objects []Object
 	m, err := readManifest(bytes.NewReader(text), func(o Object) { objects = append(objects, o) })
@@ -31,8 +32,9 @@ func ParseManifest(text []byte) (*Manifest, error) {
 	return m, nil
 }
 
-// readManifest reads a manifest as strictly as ParseManifest and passes its objects on one by one, so that they take no memory: a window of 100,000
-// partitions has tens of megabytes of them. Sums and numbers are not compared with each other.
+// readManifest reads a manifest as strictly as ParseManifest and passes its objects on one by one,
+// so that they take no memory: a window of 100,000 partitions has tens of megabytes of them. Sums
+// and numbers are not compared with each other.
 func readManifest(from io.Reader, object func(Object)) (*Manifest, error) {
 	p := &manifestParser{r: bufio.NewReaderSize(from, 32<<10)}
 	m := &Manifest{Lost: []Lost{}}
@@ -67,7 +69,8 @@ func readManifest(from io.Reader, object func(Object)) (*Manifest, error) {
 	return m, nil
 }
 
-// manifestParser reads from the front of a text. After the first error it reads nothing more and returns zeros.
+// manifestParser reads from the front of a text. After the first error it reads nothing more and
+// returns zeros.
 type manifestParser struct {
 	r    *bufio.Reader
 	read int64 // bytes
@@ -133,7 +136,8 @@ func (p *manifestParser) lost() (l Lost) {
 	return l
 }
 
-// more reports whether another element of a list begins here, and skips the comma before it. An element begins with open; close ends the list.
+// more reports whether another element of a list begins here, and skips the comma before it. An
+// element begins with open; close ends the list.
 func (p *manifestParser) more(open, close byte) bool {
 	b, err := p.r.Peek(1)
 	if p.err != nil || err != nil || b[0] == close {

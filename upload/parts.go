@@ -13,8 +13,9 @@ import (
 
 // Limits of multipart uploads.
 const (
-	// MinPart and MaxPart are the limits for the size of every part but the last, in bytes: the protocol allows no smaller ones, and larger ones make
-	// no upload faster. The size does not change the object's bytes, only how they are sent.
+	// MinPart and MaxPart are the limits for the size of every part but the last, in bytes: the
+	// protocol allows no smaller ones, and larger ones make no upload faster. The size does not
+	// change the object's bytes, only how they are sent.
 	MinPart = 5 << 20
 	MaxPart = 16 << 20
 	// partsInFlight is how many parts of one object are sent at once.
@@ -95,7 +96,8 @@ func newParts(ctx context.Context, c *Client, key, id string, hook func(string))
 	return p
 }
 
-// send starts to send the next part, and waits only for room. It takes ownership of the span, whether it fails or not.
+// send starts to send the next part, and waits only for room. It takes ownership of the span,
+// whether it fails or not.
 func (p *parts) send(s *span) error {
 	n, err := p.enter()
 	if err != nil {
@@ -122,7 +124,8 @@ func (p *parts) send(s *span) error {
 	return nil
 }
 
-// goSafe runs fn on its own goroutine. A panic there ends the upload and not the process; what fn held is left to the garbage collector.
+// goSafe runs fn on its own goroutine. A panic there ends the upload and not the process; what fn
+// held is left to the garbage collector.
 func goSafe(group *sync.WaitGroup, fail context.CancelCauseFunc, fn func()) {
 	group.Go(func() {
 		if err := stages.CatchPanic(func() error { fn(); return nil }); err != nil {
@@ -146,7 +149,9 @@ func (p *parts) enter() (n int, err error) {
 	between := p.answered > 0
 	p.mu.Unlock()
 	if n >= maxParts {
-		return 0, p.c.named(OpMultipartPart, p.key, fmt.Errorf("the object has more than %d parts, and no store takes more: set a smaller QUEEN_S3_TARGET_MB", maxParts))
+		return 0, p.c.named(OpMultipartPart, p.key,
+			fmt.Errorf("the object has more than %d parts, and no store takes more: set a smaller QUEEN_S3_TARGET_MB",
+				maxParts))
 	}
 	if between {
 		p.hook(PointMidUpload)

@@ -23,7 +23,8 @@ func TestP31PermitIsAskedBeforeEachAttempt(t *testing.T) {
 		{"before the first request", 0, fakes3.Rule{}, 1 << 20, ""},
 		{"between two tries", 1, fakes3.Rule{Op: "put", Status: 500}, 1 << 20, "put"},
 		{"between the object and its manifest", 1, fakes3.Rule{}, 1 << 20, "put"},
-		{"between the parts and their end", 3, fakes3.Rule{}, MaxPart + 1<<20, "multipart_create multipart_part multipart_part multipart_abort"},
+		{"between the parts and their end", 3, fakes3.Rule{}, MaxPart + 1<<20,
+			"multipart_create multipart_part multipart_part multipart_abort"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -39,7 +40,9 @@ func TestP31PermitIsAskedBeforeEachAttempt(t *testing.T) {
 					}
 					return nil
 				})
-				stage := NewStage(StageOptions{Client: permitted, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, Describe: describe})
+				stage := NewStage(StageOptions{
+					Client: permitted, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, Describe: describe,
+				})
 				if _, err := send(t.Context(), stage, testJob(), pattern(c.size)); !errors.Is(err, refused) {
 					t.Errorf("error %v", err)
 				}
@@ -51,7 +54,8 @@ func TestP31PermitIsAskedBeforeEachAttempt(t *testing.T) {
 	}
 }
 
-// While somebody waits for the caller's memory, an attempt that reached a time limit is the last one. One that fails fast is still retried.
+// While somebody waits for the caller's memory, an attempt that reached a time limit is the last
+// one. One that fails fast is still retried.
 func TestSlowAttemptIsTheLastWhileWanted(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -60,15 +64,20 @@ func TestSlowAttemptIsTheLastWhileWanted(t *testing.T) {
 		sent   int
 		most   time.Duration
 	}{
-		{"no answer, wanted", func() fakes3.Rule { return fakes3.Rule{Hold: make(chan struct{})} }, true, 1, 61 * time.Second},
-		{"stalled, wanted", func() fakes3.Rule { return fakes3.Rule{Stall: make(chan struct{})} }, true, 1, 121 * time.Second},
-		{"no answer", func() fakes3.Rule { return fakes3.Rule{Hold: make(chan struct{})} }, false, 6, 391 * time.Second},
+		{"no answer, wanted", func() fakes3.Rule { return fakes3.Rule{Hold: make(chan struct{})} }, true, 1,
+			61 * time.Second},
+		{"stalled, wanted", func() fakes3.Rule { return fakes3.Rule{Stall: make(chan struct{})} }, true, 1,
+			121 * time.Second},
+		{"no answer", func() fakes3.Rule { return fakes3.Rule{Hold: make(chan struct{})} }, false, 6,
+			391 * time.Second},
 		{"busy, wanted", func() fakes3.Rule { return fakes3.Rule{Status: 503} }, true, 6, 32 * time.Second},
 		{"cut, wanted", func() fakes3.Rule { return fakes3.Rule{Cut: fakes3.CutBefore} }, true, 6, 32 * time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Wanted = func() bool { return c.wanted } })
+				b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) {
+					o.Wanted = func() bool { return c.wanted }
+				})
 				b.s3.Script(c.rule())
 				var err error
 				within(t, 0, c.most, func() { err = b.Put(t.Context(), "k", "text/plain", pattern(1<<20)) })

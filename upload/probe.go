@@ -15,12 +15,14 @@ import (
 // probeReach is how long a probe may take to connect and send.
 const probeReach = 5 * time.Second
 
-// Probe checks whether the bucket answers, with a HEAD of "<prefix>/"; "not found" is as good as "found" (contract B8). The answer to a HEAD cannot
-// say what was not found, or why it was refused. So a GET of the same key follows in these cases, and a missing bucket or an unknown access key
-// becomes an error with the store's own code. Each request is one attempt; the caller decides when to probe again.
+// Probe checks whether the bucket answers, with a HEAD of "<prefix>/"; "not found" is as good as
+// "found" (contract B8). The answer to a HEAD cannot say what was not found, or why it was refused.
+// So a GET of the same key follows in these cases, and a missing bucket or an unknown access key
+// becomes an error with the store's own code. Each request is one attempt; the caller decides when
+// to probe again.
 //
-// If this machine's clock is wrong, the SDK learns the store's time from the answer and signs with it from then on. So a HEAD that was refused for
-// that is sent once more.
+// If this machine's clock is wrong, the SDK learns the store's time from the answer and signs with
+// it from then on. So a HEAD that was refused for that is sent once more.
 func (c *Client) Probe(ctx context.Context, prefix string) error {
 	key := prefix + "/"
 	limit := c.o.AnswerTimeout + probeReach // tells an answer that does not begin from a request that is not accepted
@@ -64,9 +66,10 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 	return get
 }
 
-// probeHidden tells a store that hides absent keys from one that refuses to read. AWS answers 403 to both when the access key lacks s3:ListBucket, which
-// the sink does not need. So it creates the key that it looked for: an empty object, like the folders that S3 consoles create. If it can be read, all
-// is well, and the next probe finds it at once.
+// probeHidden tells a store that hides absent keys from one that refuses to read. AWS answers 403
+// to both when the access key lacks s3:ListBucket, which the sink does not need. So it creates the
+// key that it looked for: an empty object, like the folders that S3 consoles create. If it can be
+// read, all is well, and the next probe finds it at once.
 func (c *Client) probeHidden(ctx context.Context, key string, refused *Error) error {
 	if err := c.Put(ctx, key, "application/x-directory", nil); err != nil {
 		return err

@@ -5,7 +5,8 @@ import (
 	"sync"
 )
 
-// putsInFlight is how many objects of a window are sent at once, each in one request: as many as the client keeps connections.
+// putsInFlight is how many objects of a window are sent at once, each in one request: as many as
+// the client keeps connections.
 const putsInFlight = 16
 
 // puts sends whole objects of one window in parallel, each in one request.
@@ -13,7 +14,8 @@ const putsInFlight = 16
 // Invariants:
 //   - The chunks that they hold, and those that room has granted, are at most `most` together.
 //   - The first that fails ends the others, and its error is what each later call returns.
-//   - When idle returns nil, the store has confirmed all of them. After stop no goroutine runs and no chunk is held.
+//   - When idle returns nil, the store has confirmed all of them. After stop no goroutine runs and
+//     no chunk is held.
 //
 // start, room, idle and stop are called by one goroutine.
 type puts struct {
@@ -35,7 +37,8 @@ func newPuts(ctx context.Context, most int64, hook func(string)) *puts {
 	return p
 }
 
-// start starts to send an object, and waits only for its turn. It takes ownership of the object, whether it fails or not.
+// start starts to send an object, and waits only for its turn. It takes ownership of the object,
+// whether it fails or not.
 func (p *puts) start(o *object) error {
 	select {
 	case p.slots <- struct{}{}:
@@ -79,8 +82,9 @@ func (p *puts) idle() error {
 	return p.until(func(held int64) bool { return held == 0 })
 }
 
-// until reads what is held before it checks for a failure. An object that fails reports that before it releases its chunks, so chunks that are free
-// here were not freed by a failure. The other way round, an object could fail in between, and the window would count as sent without it.
+// until reads what is held before it checks for a failure. An object that fails reports that before
+// it releases its chunks, so chunks that are free here were not freed by a failure. The other way
+// round, an object could fail in between, and the window would count as sent without it.
 func (p *puts) until(free func(held int64) bool) error {
 	for {
 		p.mu.Lock()

@@ -21,7 +21,8 @@ func (b *between) Err() error {
 	return err
 }
 
-// An object that fails while the window checks whether it has to wait must not count as sent: the manifest would name it.
+// An object that fails while the window checks whether it has to wait must not count as sent: the
+// manifest would name it.
 func TestFailureBetweenTwoLooks(t *testing.T) {
 	for name, wait := range map[string]func(p *puts) error{
 		"idle": (*puts).idle,

@@ -14,7 +14,8 @@ import (
 	"queen/stages"
 )
 
-// encoder is a fake of the stage before: it makes a window of n chunks, and then fails if it has an error.
+// encoder is a fake of the stage before: it makes a window of n chunks, and then fails if it has an
+// error.
 type encoder struct {
 	pool *stages.ChunkPool
 	n    int
@@ -26,7 +27,9 @@ var _ stages.Stage[*stages.Job, stages.Chunk] = encoder{}
 func (e encoder) Do(_ context.Context, job *stages.Job, emit func(stages.Chunk) error) error {
 	for i := range e.n {
 		b := e.pool.Get()
-		if err := emit(stages.Chunk{Job: job, Data: b.Bytes(), Buffer: b, EndOfJob: i == e.n-1 && e.err == nil}); err != nil {
+		if err := emit(stages.Chunk{
+			Job: job, Data: b.Bytes(), Buffer: b, EndOfJob: i == e.n-1 && e.err == nil,
+		}); err != nil {
 			return err
 		}
 	}
@@ -35,8 +38,8 @@ func (e encoder) Do(_ context.Context, job *stages.Job, emit func(stages.Chunk) 
 
 func (encoder) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
-// All chunks of a failed window are released when the pipeline has ended and the stage is closed, wherever they were: in the encoder, between the
-// stages, in a hanging part, or in a waiting one.
+// All chunks of a failed window are released when the pipeline has ended and the stage is closed,
+// wherever they were: in the encoder, between the stages, in a hanging part, or in a waiting one.
 func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 	gone := errors.New("the lease is lost")
 	for _, c := range []struct {
@@ -48,17 +51,55 @@ func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 		redo   bool
 		says   string
 	}{
-		{name: "a part has no answer", rule: func() fakes3.Rule { return fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})} }, chunks: 40, says: gone.Error()},
-		{name: "a part is not read", rule: func() fakes3.Rule { return fakes3.Rule{Op: "multipart_part", Stall: make(chan struct{})} }, chunks: 40, says: gone.Error()},
-		{name: "the upload is never begun", rule: func() fakes3.Rule { return fakes3.Rule{Op: "multipart_create", Hold: make(chan struct{})} }, chunks: 40, says: gone.Error()},
-		{name: "a PUT has no answer", rule: func() fakes3.Rule { return fakes3.Rule{Op: "put", Hold: make(chan struct{})} }, chunks: 4, says: gone.Error()},
-		{name: "a PUT is not read", rule: func() fakes3.Rule { return fakes3.Rule{Op: "put", Stall: make(chan struct{})} }, chunks: 4, says: gone.Error()},
+		{
+			name: "a part has no answer", rule: func() fakes3.Rule {
+				return fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})}
+			}, chunks: 40, says: gone.Error(),
+		},
+		{
+			name: "a part is not read", rule: func() fakes3.Rule {
+				return fakes3.Rule{Op: "multipart_part", Stall: make(chan struct{})}
+			}, chunks: 40, says: gone.Error(),
+		},
+		{
+			name: "the upload is never begun", rule: func() fakes3.Rule {
+				return fakes3.Rule{Op: "multipart_create", Hold: make(chan struct{})}
+			}, chunks: 40, says: gone.Error(),
+		},
+		{
+			name: "a PUT has no answer", rule: func() fakes3.Rule {
+				return fakes3.Rule{Op: "put", Hold: make(chan struct{})}
+			}, chunks: 4, says: gone.Error(),
+		},
+		{
+			name: "a PUT is not read", rule: func() fakes3.Rule {
+				return fakes3.Rule{Op: "put", Stall: make(chan struct{})}
+			}, chunks: 4, says: gone.Error(),
+		},
 		{name: "deaf", rule: func() fakes3.Rule { return fakes3.Rule{} }, deaf: true, chunks: 40, says: gone.Error()},
-		{name: "a part is refused", rule: func() fakes3.Rule { return fakes3.Rule{Op: "multipart_part", Part: 2, Status: 403} }, chunks: 40, says: "403"},
-		{name: "a PUT is refused", rule: func() fakes3.Rule { return fakes3.Rule{Op: "put", Status: 403} }, chunks: 4, says: "403"},
-		{name: "complete is refused", rule: func() fakes3.Rule { return fakes3.Rule{Op: "multipart_complete", Status: 403} }, chunks: 40, says: "403"},
-		{name: "the look before it is refused", rule: func() fakes3.Rule { return fakes3.Rule{Op: "get", Status: 400} }, chunks: 40, redo: true, says: "400"},
-		{name: "the encoder fails", rule: func() fakes3.Rule { return fakes3.Rule{} }, chunks: 33, enc: errors.New("a body is damaged"), says: "a body is damaged"},
+		{
+			name: "a part is refused", rule: func() fakes3.Rule {
+				return fakes3.Rule{Op: "multipart_part", Part: 2, Status: 403}
+			}, chunks: 40, says: "403",
+		},
+		{
+			name: "a PUT is refused", rule: func() fakes3.Rule { return fakes3.Rule{Op: "put", Status: 403} },
+			chunks: 4, says: "403",
+		},
+		{
+			name: "complete is refused", rule: func() fakes3.Rule {
+				return fakes3.Rule{Op: "multipart_complete", Status: 403}
+			}, chunks: 40, says: "403",
+		},
+		{
+			name: "the look before it is refused", rule: func() fakes3.Rule {
+				return fakes3.Rule{Op: "get", Status: 400}
+			}, chunks: 40, redo: true, says: "400",
+		},
+		{
+			name: "the encoder fails", rule: func() fakes3.Rule { return fakes3.Rule{} }, chunks: 33,
+			enc: errors.New("a body is damaged"), says: "a body is damaged",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -70,9 +111,13 @@ func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 				var pool stages.ChunkPool
 				job := testJob()
 				job.Redo = c.redo
-				up := NewStage(StageOptions{Client: b.Client, Tenant: testTenant, Part: 5 << 20, Threshold: 64 << 20, Describe: describe})
+				up := NewStage(StageOptions{
+					Client: b.Client, Tenant: testTenant, Part: 5 << 20, Threshold: 64 << 20, Describe: describe,
+				})
 				r := stages.NewPipeline(ctx)
-				stages.Source(r, "job", func(_ context.Context, emit func(*stages.Job) error) error { return emit(job) }).
+				stages.Source(r, "job", func(_ context.Context, emit func(*stages.Job) error) error {
+					return emit(job)
+				}).
 					Via(stages.Via(r, "encode", encoder{&pool, c.chunks, c.enc}, 0)).
 					Via(stages.Via(r, "upload", up, 1)).
 					To(stages.Sink(r, "done", func(context.Context, *stages.Uploaded) error { return nil }))
@@ -92,11 +137,15 @@ func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 	}
 }
 
-// A window that turns out to be uploaded already holds no memory, neither for earlier chunks nor for later ones.
+// A window that turns out to be uploaded already holds no memory, neither for earlier chunks nor
+// for later ones.
 func TestFinishedWindowHoldsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
-		s := NewStage(StageOptions{Client: b.Client, Sink: "default", Tenant: testTenant, Part: 5 << 20, Threshold: 5 << 20, Describe: describe})
+		s := NewStage(StageOptions{
+			Client: b.Client, Sink: "default", Tenant: testTenant, Part: 5 << 20, Threshold: 5 << 20,
+			Describe: describe,
+		})
 		if _, err := send(t.Context(), s, testJob(), pattern(7<<20)); err != nil {
 			t.Fatal(err)
 		}
@@ -116,18 +165,24 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 	var pool stages.ChunkPool // and one that was known to be uploaded
 	job := testJob()
 	job.Finished = &stages.Uploaded{}
-	if err := NewStage(StageOptions{}).Do(t.Context(), taken(&pool, job, []byte("x")), func(*stages.Uploaded) error { return nil }); err != nil {
+	if err := NewStage(StageOptions{}).Do(t.Context(), taken(&pool, job, []byte("x")), func(*stages.Uploaded) error {
+		return nil
+	}); err != nil {
 		t.Error(err)
 	}
 	atRest(&pool)
 }
 
-// Memory is reused: consecutive windows take little more of it than one. (With the race detector, a pool drops a quarter of what is put into it.)
+// Memory is reused: consecutive windows take little more of it than one. (With the race detector, a
+// pool drops a quarter of what is put into it.)
 func TestChunksGoRound(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection may empty the pool
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
-		s := NewStage(StageOptions{Client: b.Client, Sink: "default", Tenant: testTenant, Part: 5 << 20, Threshold: 5 << 20, Describe: describe})
+		s := NewStage(StageOptions{
+			Client: b.Client, Sink: "default", Tenant: testTenant, Part: 5 << 20, Threshold: 5 << 20,
+			Describe: describe,
+		})
 		var pool stages.ChunkPool
 		seen := map[string]bool{}
 		for range 3 {

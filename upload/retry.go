@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Waits between the attempts of one request: full jitter in [step/10, step], step doubling from the first to the last.
+// Waits between the attempts of one request: full jitter in [step/10, step], step doubling from the
+// first to the last.
 const (
 	firstStep = time.Second
 	lastStep  = 60 * time.Second
@@ -17,15 +18,20 @@ const (
 // errDeadline is the cause of an attempt that took too long.
 var errDeadline = errors.New("the attempt took too long")
 
-// retry makes attempts until one succeeds, one fails for good, ctx ends, or they are used up. Each has its own deadline.
+// retry makes attempts until one succeeds, one fails for good, ctx ends, or they are used up. Each
+// has its own deadline.
 //
-// While somebody waits for what the caller holds (Wanted), an attempt that runs into a time limit is the last one: a store that accepts requests and
-// never answers would otherwise block it for all attempts, minutes each. Attempts that fail quickly are repeated all the same: their waits are 31 s
-// together unless the store asks for more, and giving up a multipart upload for one busy answer would mean sending all of its parts again.
+// While somebody waits for what the caller holds (Wanted), an attempt that runs into a time limit
+// is the last one: a store that accepts requests and never answers would otherwise block it for all
+// attempts, minutes each. Attempts that fail quickly are repeated all the same: their waits are 31
+// s together unless the store asks for more, and giving up a multipart upload for one busy answer
+// would mean sending all of its parts again.
 //
-// A final refusal gets one more attempt at once if something has changed since: there are other credentials, or the store's time is known now.
+// A final refusal gets one more attempt at once if something has changed since: there are other
+// credentials, or the store's time is known now.
 //
-// It returns nil, ctx's cause or the permit's refusal with the request named, or the *Error of the last attempt.
+// It returns nil, ctx's cause or the permit's refusal with the request named, or the *Error of the
+// last attempt.
 func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx context.Context) error) error {
 	step, changed := firstStep, (*Error)(nil) // changed: the refusal after which something has changed
 	for n := 1; ; n++ {
@@ -58,7 +64,9 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 }
 
 // try makes one attempt when it is its turn. slow says that a time limit ended it.
-func (c *Client) try(ctx context.Context, op Op, key string, attempt func(ctx context.Context) error) (e *Error, slow bool) {
+func (c *Client) try(
+	ctx context.Context, op Op, key string, attempt func(ctx context.Context) error,
+) (e *Error, slow bool) {
 	if op != OpMultipartAbort { // an abort relieves the store
 		if err := c.brake.enter(ctx, c.o.AnswerTimeout); err != nil {
 			return c.unsent(op, key, err), true
@@ -88,8 +96,8 @@ func (c *Client) unsent(op Op, key string, why error) *Error {
 	return e
 }
 
-// changed reports whether a refused request may be accepted now: the SDK has seen the store's clock in its answer, or the process has other
-// credentials.
+// changed reports whether a refused request may be accepted now: the SDK has seen the store's clock
+// in its answer, or the process has other credentials.
 func (c *Client) changed(ctx context.Context, e *Error, gen int) bool {
 	if e.Code == "RequestTimeTooSkewed" || !refused(e) {
 		return e.skew.Abs() > skewed
@@ -99,8 +107,8 @@ func (c *Client) changed(ctx context.Context, e *Error, gen int) bool {
 	return c.keys.renew(ctx, gen)
 }
 
-// permitted asks for the permit of one attempt. Aborting an upload needs none: it affects only what this client began, and it is due precisely when
-// the permit is lost.
+// permitted asks for the permit of one attempt. Aborting an upload needs none: it affects only what
+// this client began, and it is due precisely when the permit is lost.
 func (c *Client) permitted(op Op) error {
 	if c.permit == nil || op == OpMultipartAbort {
 		return nil

@@ -35,14 +35,16 @@ const sentenceKey = "queen/k"
 
 var update = flag.Bool("update", false, "write testdata/sentences.golden")
 
-// TestSentences collects every text of this package that users can see: in a row's lastError, in bucket.error, in a log line or from `queen lake`.
-// Review testdata/sentences.golden as somebody on call would read it. The test fails if a literal of the source is in none of them.
+// TestSentences collects every text of this package that users can see: in a row's lastError, in
+// bucket.error, in a log line or from `queen lake`. Review testdata/sentences.golden as somebody on
+// call would read it. The test fails if a literal of the source is in none of them.
 func TestSentences(t *testing.T) {
 	var b strings.Builder
 	section := func(title string, lines []string) {
 		fmt.Fprintf(&b, "# %s\n", title)
 		for _, line := range lines {
-			line = strings.ReplaceAll(line, "io: read/write on closed pipe", "unexpected EOF") // depends on which of the two ends closed first
+			// depends on which of the two ends closed first
+			line = strings.ReplaceAll(line, "io: read/write on closed pipe", "unexpected EOF")
 			fmt.Fprintf(&b, "%s\n", ports.ReplaceAllString(line, "127.0.0.1:PORT"))
 		}
 		b.WriteString("\n")
@@ -85,30 +87,85 @@ func saidByStores(t *testing.T) []string {
 	synctest.Test(t, func(t *testing.T) {
 		date := func(ahead time.Duration) string { return time.Now().Add(ahead).UTC().Format(http.TimeFormat) }
 		for _, r := range []fakes3.Rule{
-			{Status: 301, Code: "PermanentRedirect", Body: "The bucket you are attempting to access must be addressed using the specified endpoint.", Header: with("X-Amz-Bucket-Region", "eu-west-1")},
-			{Status: 307, Code: "TemporaryRedirect", Body: "Please re-send this request to the specified temporary endpoint.", Header: id},
-			{Status: 400, Code: "AuthorizationHeaderMalformed", Body: "The authorization header is malformed; the region 'us-east-1' is wrong; expecting 'eu-west-1'", Header: id},
-			{Status: 400, Code: "BadDigest", Body: "The Content-MD5 you specified did not match what we received.", Header: id},
+			{
+				Status: 301, Code: "PermanentRedirect",
+				Body:   "The bucket you are attempting to access must be addressed using the specified endpoint.",
+				Header: with("X-Amz-Bucket-Region", "eu-west-1"),
+			},
+			{
+				Status: 307, Code: "TemporaryRedirect",
+				Body: "Please re-send this request to the specified temporary endpoint.", Header: id,
+			},
+			{
+				Status: 400, Code: "AuthorizationHeaderMalformed",
+				Body:   "The authorization header is malformed; the region 'us-east-1' is wrong; expecting 'eu-west-1'",
+				Header: id,
+			},
+			{
+				Status: 400, Code: "BadDigest", Body: "The Content-MD5 you specified did not match what we received.",
+				Header: id,
+			},
 			{Status: 400, Code: "ExpiredToken", Body: "The provided token has expired.", Header: id},
-			{Status: 400, Code: "InvalidRequest", Body: "Missing required header for this request: x-amz-object-lock-mode", Header: id},
+			{
+				Status: 400, Code: "InvalidRequest",
+				Body: "Missing required header for this request: x-amz-object-lock-mode", Header: id,
+			},
 			{Status: 400, Code: "KeyTooLongError", Body: "Your key is too long", Header: id},
 			{Status: 403, Code: "AccessDenied", Body: "Access Denied", Header: id},
-			{Status: 403, Code: "AccessDenied", Body: "User is not authorized to perform: kms:GenerateDataKey on this resource", Header: id},
-			{Status: 403, Code: "InvalidAccessKeyId", Body: "The AWS Access Key Id you provided does not exist in our records.", Header: id},
-			{Status: 403, Code: "RequestTimeTooSkewed", Body: "The difference between the request time and the current time is too large.", Header: with("Date", date(time.Hour))},
-			{Status: 403, Code: "RequestTimeTooSkewed", Body: "The difference between the request time and the current time is too large.", Header: with("Date", date(-time.Hour))},
-			{Status: 403, Code: "RequestTimeTooSkewed", Body: "The difference between the request time and the current time is too large.", Header: with("Date", "yesterday")},
-			{Status: 403, Code: "SignatureDoesNotMatch", Body: "The request signature we calculated does not match the signature you provided.", Header: id},
+			{
+				Status: 403, Code: "AccessDenied",
+				Body: "User is not authorized to perform: kms:GenerateDataKey on this resource", Header: id,
+			},
+			{
+				Status: 403, Code: "InvalidAccessKeyId",
+				Body: "The AWS Access Key Id you provided does not exist in our records.", Header: id,
+			},
+			{
+				Status: 403, Code: "RequestTimeTooSkewed",
+				Body:   "The difference between the request time and the current time is too large.",
+				Header: with("Date", date(time.Hour)),
+			},
+			{
+				Status: 403, Code: "RequestTimeTooSkewed",
+				Body:   "The difference between the request time and the current time is too large.",
+				Header: with("Date", date(-time.Hour)),
+			},
+			{
+				Status: 403, Code: "RequestTimeTooSkewed",
+				Body:   "The difference between the request time and the current time is too large.",
+				Header: with("Date", "yesterday"),
+			},
+			{
+				Status: 403, Code: "SignatureDoesNotMatch",
+				Body: "The request signature we calculated does not match the signature you provided.", Header: id,
+			},
 			{Status: 404, Code: "NoSuchBucket", Body: "The specified bucket does not exist", Header: id},
 			{Status: 404, Code: "NotHere", Body: "nothing is here", Header: id},
-			{Status: 409, Code: "OperationAborted", Body: "A conflicting conditional operation is currently in progress against this resource.", Header: id},
+			{
+				Status: 409, Code: "OperationAborted",
+				Body: "A conflicting conditional operation is currently in progress against this resource.", Header: id,
+			},
 			{Status: 409, Code: "ObjectParentIsFile", Body: "Object parent already exists as a file", Header: id},
 			{Status: 429, Code: "QpsLimitExceeded", Body: "Too many requests", Header: id},
 			{Status: 400, Code: "KMS.NotFoundException", Body: "Invalid keyId 'key-1'", Header: id},
-			{Status: 507, Code: "XMinioStorageFull", Body: "Storage backend has reached its minimum free drive threshold.", Header: id},
-			{Status: 400, Code: "RequestTimeout", Body: "Your socket connection to the server was not read from or written to within the timeout period.", Header: id},
-			{Status: 500, Code: "InternalError", Body: "We encountered an internal error. Please try again.", Header: id},
-			{Status: 501, Code: "NotImplemented", Body: "A header you provided implies functionality that is not implemented.", Header: id},
+			{
+				Status: 507, Code: "XMinioStorageFull",
+				Body: "Storage backend has reached its minimum free drive threshold.", Header: id,
+			},
+			{
+				Status: 400, Code: "RequestTimeout",
+				Body: "Your socket connection to the server was not read from or written to within the " +
+					"timeout period.",
+				Header: id,
+			},
+			{
+				Status: 500, Code: "InternalError", Body: "We encountered an internal error. Please try again.",
+				Header: id,
+			},
+			{
+				Status: 501, Code: "NotImplemented",
+				Body: "A header you provided implies functionality that is not implemented.", Header: id,
+			},
 			{Status: 503, Code: "SlowDown", Body: "Please reduce your request rate.", Header: id},
 		} {
 			b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
@@ -125,7 +182,9 @@ func saidByStores(t *testing.T) []string {
 		b = newBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "multipart_complete", Times: 1, Status: 500})
 		out = append(out, b.complete(t.Context(), sentenceKey, "gone", []string{"x"}, 100).Error())
-		b.s3.Script(fakes3.Rule{Op: "head", Status: 403}, fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied", Body: "Access Denied"})
+		b.s3.Script(fakes3.Rule{Op: "head", Status: 403}, fakes3.Rule{
+			Op: "get", Status: 403, Code: "AccessDenied", Body: "Access Denied",
+		})
 		out = append(out, b.Probe(t.Context(), "queen").Error())
 		b.s3.Script(fakes3.Rule{Op: "multipart_abort", Status: 403, Code: "AccessDenied"})
 		out = append(out, b.failureOf(t, OpMultipartAbort).Error())
@@ -136,12 +195,15 @@ func saidByStores(t *testing.T) []string {
 // failureOf returns the client's error for a refused request of one kind.
 func (b *bucket) failureOf(t *testing.T, op Op) error {
 	return b.retry(t.Context(), op, sentenceKey, func(ctx context.Context) error {
-		_, err := b.api.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &b.o.Bucket, Key: aws.String(sentenceKey), UploadId: aws.String("id")})
+		_, err := b.api.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{
+			Bucket: &b.o.Bucket, Key: aws.String(sentenceKey), UploadId: aws.String("id"),
+		})
 		return err
 	})
 }
 
-// brokenAnswers returns the errors for answers of a broken store, or of something that is not a store.
+// brokenAnswers returns the errors for answers of a broken store, or of something that is not a
+// store.
 func brokenAnswers(t *testing.T) []string {
 	var out []string
 	synctest.Test(t, func(t *testing.T) {
@@ -153,16 +215,26 @@ func brokenAnswers(t *testing.T) []string {
 			{fakes3.Rule{Op: "put", Status: 400, Body: "Client sent an HTTP request to an HTTPS server."}, nil},
 			{fakes3.Rule{Op: "put", Status: 403, Body: "<html>Forbidden by the firewall</html>"}, nil},
 			{fakes3.Rule{Op: "put", Status: 404, Body: "404 page not found"}, nil},
-			{fakes3.Rule{Op: "put", Status: 302, Body: "to the login page", Header: http.Header{"Location": {"/login"}}}, nil},
+			{fakes3.Rule{
+				Op: "put", Status: 302, Body: "to the login page", Header: http.Header{"Location": {"/login"}},
+			}, nil},
 			{fakes3.Rule{Op: "put", Status: 407, Body: "proxy"}, nil},
 			{fakes3.Rule{Op: "put", Status: 502, Body: "<html>Bad Gateway</html>"}, nil},
 			{fakes3.Rule{Op: "put", Status: 599}, nil},
 			{fakes3.Rule{Op: "multipart_create", Status: 200, Body: "<html>"}, creating},
 			{fakes3.Rule{Op: "multipart_create", Status: 200}, creating},
-			{fakes3.Rule{Op: "multipart_create", Status: 200, Body: "<a>" + strings.Repeat("x", maxDocument)}, creating},
-			{fakes3.Rule{Op: "multipart_complete", Status: 200, Code: "InternalError", Body: "We encountered an internal error."}, completing},
-			{fakes3.Rule{Op: "multipart_complete", Status: 200, Body: `<CompleteMultipartUploadResult><ETag>"` + strings.Repeat("0", 32) + `-9"</ETag></CompleteMultipartUploadResult>`}, completing},
-			{fakes3.Rule{Op: "multipart_complete", Status: 200, Body: strings.Repeat(" ", 1000), Cut: fakes3.CutAnswer}, completing},
+			{fakes3.Rule{
+				Op: "multipart_create", Status: 200, Body: "<a>" + strings.Repeat("x", maxDocument),
+			}, creating},
+			{fakes3.Rule{
+				Op: "multipart_complete", Status: 200, Code: "InternalError", Body: "We encountered an internal error.",
+			}, completing},
+			{fakes3.Rule{
+				Op: "multipart_complete", Status: 200, Body: `<CompleteMultipartUploadResult><ETag>"` +
+					strings.Repeat("0", 32) + `-9"</ETag></CompleteMultipartUploadResult>`,
+			}, completing},
+			{fakes3.Rule{Op: "multipart_complete", Status: 200, Body: strings.Repeat(" ", 1000), Cut: fakes3.CutAnswer},
+				completing},
 			{fakes3.Rule{Op: "get", Cut: fakes3.CutAnswer}, func(b *bucket) error {
 				b.s3.Put("k", pattern(1000))
 				_, _, err := b.Get(context.Background(), "k", 1<<20)
@@ -177,7 +249,9 @@ func brokenAnswers(t *testing.T) []string {
 			b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
 			b.s3.Script(c.rule)
 			if c.do == nil {
-				c.do = func(b *bucket) error { return b.Put(context.Background(), sentenceKey, "text/plain", []byte("x")) }
+				c.do = func(b *bucket) error {
+					return b.Put(context.Background(), sentenceKey, "text/plain", []byte("x"))
+				}
 			}
 			out = append(out, c.do(b).Error())
 		}
@@ -202,7 +276,10 @@ func silences(t *testing.T) []string {
 		return c.Put(t.Context(), sentenceKey, "text/plain", []byte("x")).Error()
 	}
 	client := func(endpoint string, dial func(context.Context, string, string) (net.Conn, error)) *Client {
-		c, err := New(ClientOptions{Endpoint: endpoint, Region: "us-east-1", Bucket: "lake", AccessKey: "key", SecretKey: testSecret, PathStyle: true, Attempts: 1, Dial: dial})
+		c, err := New(ClientOptions{
+			Endpoint: endpoint, Region: "us-east-1", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
+			PathStyle: true, Attempts: 1, Dial: dial,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -226,10 +303,17 @@ func silences(t *testing.T) []string {
 		put(client("https://"+secure.Listener.Addr().String(), nil)),
 		put(client("https://"+plain.Listener.Addr().String(), nil)),
 		put(client("https://"+old.Listener.Addr().String(), nil)),
-		put(client("http://s3.test", failing(&net.OpError{Op: "dial", Net: "tcp", Addr: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 80}, Err: syscall.ECONNREFUSED}))),
+		put(client("http://s3.test", failing(&net.OpError{
+			Op: "dial", Net: "tcp", Addr: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 80}, Err: syscall.ECONNREFUSED,
+		}))),
 		put(client("http://s3.test", failing(&net.DNSError{Err: "no such host", Name: "s3.test", IsNotFound: true}))),
-		put(client("http://s3.test", failing(&net.OpError{Op: "dial", Net: "tcp", Addr: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 80}, Err: os.ErrDeadlineExceeded}))))
-	odd, err := New(ClientOptions{Endpoint: "http://s3.test", Region: "us east", Bucket: "lake", AccessKey: "key", SecretKey: testSecret})
+		put(client("http://s3.test", failing(&net.OpError{
+			Op: "dial", Net: "tcp", Addr: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 80},
+			Err: os.ErrDeadlineExceeded,
+		}))))
+	odd, err := New(ClientOptions{
+		Endpoint: "http://s3.test", Region: "us east", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,11 +326,13 @@ func silences(t *testing.T) []string {
 		}
 		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
 		b.s3.Script(fakes3.Rule{Cut: fakes3.CutBefore})
-		out = append(out, b.Put(t.Context(), sentenceKey, "text/plain", []byte("x")).Error(), b.unsent(OpPut, sentenceKey, errBusy).Error())
+		out = append(out, b.Put(t.Context(), sentenceKey, "text/plain", []byte("x")).Error(),
+			b.unsent(OpPut, sentenceKey, errBusy).Error())
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(errors.New("the sink stops"))
 		out = append(out, b.Put(ctx, sentenceKey, "text/plain", []byte("x")).Error(), b.Probe(ctx, "queen").Error())
-		_, _, err := b.Permitted(func() error { return errors.New("the lease may have run out") }).Head(t.Context(), sentenceKey)
+		_, _, err := b.Permitted(func() error { return errors.New("the lease may have run out") }).
+			Head(t.Context(), sentenceKey)
 		out = append(out, err.Error())
 	})
 	return out
@@ -256,7 +342,9 @@ func silences(t *testing.T) []string {
 func missingKeys(t *testing.T) []string {
 	alone(t)
 	b := ambient(t, fakes3.Credentials{Access: "A", Secret: "S"})
-	return []string{b.Put(t.Context(), sentenceKey, "text/plain", []byte("x")).Error(), b.Probe(t.Context(), "queen").Error()}
+	return []string{
+		b.Put(t.Context(), sentenceKey, "text/plain", []byte("x")).Error(), b.Probe(t.Context(), "queen").Error(),
+	}
 }
 
 // readAll reads an object whose body breaks off, and returns the final error.
@@ -324,7 +412,9 @@ func ownWords(t *testing.T) []string {
 		b.s3.Put("k", []byte("some bytes"))
 		b.s3.Script(fakes3.Rule{Op: "get", Trickle: 70 * time.Second})
 		say(readAll(t, b, "k"))
-		for _, rest := range []fakes3.Rule{{Status: 412, Code: "PreconditionFailed"}, {Status: 200, Body: "some bytes"}} {
+		for _, rest := range []fakes3.Rule{
+			{Status: 412, Code: "PreconditionFailed"}, {Status: 200, Body: "some bytes"},
+		} {
 			b.s3.Unscript()
 			b.s3.Script(fakes3.Rule{Cut: fakes3.CutAnswer, Times: 1}, rest)
 			say(readAll(t, b, "k"))

@@ -2,7 +2,8 @@ package upload
 
 import "context"
 
-// manifestWriter is the manifest of a window, written while its objects are: a window of 100,000 partitions has tens of megabytes of them.
+// manifestWriter is the manifest of a window, written while its objects are: a window of 100,000
+// partitions has tens of megabytes of them.
 type manifestWriter struct {
 	side  *Sidecar
 	text  []byte // scratch: what is written next
@@ -21,7 +22,8 @@ func (s *manifestWriter) object(ctx context.Context, o Object) error {
 	return s.write(ctx)
 }
 
-// finish writes what comes after the objects and sends the rest. When it returns nil, the store has the manifest.
+// finish writes what comes after the objects and sends the rest. When it returns nil, the store has
+// the manifest.
 func (s *manifestWriter) finish(ctx context.Context, m *Manifest) error {
 	s.text = m.appendSums(s.text)
 	for i, l := range m.Lost { // retention may have taken something of each partition

@@ -6,14 +6,16 @@ import (
 	"queen/stages"
 )
 
-// SidecarMemory is how many bytes of chunks a sidecar takes at most: one part, and the chunk that is filled.
+// SidecarMemory is how many bytes of chunks a sidecar takes at most: one part, and the chunk that
+// is filled.
 const SidecarMemory = MinPart + stages.ChunkBytes
 
 // ManifestMemory is what the manifest takes while a window with several objects is uploaded.
 const ManifestMemory = SidecarMemory
 
-// Sidecar is an object beside the data: a manifest or a checkpoint. It is written sequentially and takes little memory. A short one is sent in one
-// request, a long one in parts of MinPart, one at a time. The object does not exist before Finish.
+// Sidecar is an object beside the data: a manifest or a checkpoint. It is written sequentially and
+// takes little memory. A short one is sent in one request, a long one in parts of MinPart, one at a
+// time. The object does not exist before Finish.
 type Sidecar struct {
 	out    *object
 	chunks *stages.ChunkPool
@@ -25,7 +27,9 @@ type Sidecar struct {
 func NewSidecar(o StageOptions, key, contentType string) *Sidecar {
 	o.defaults()
 	s := &Sidecar{chunks: o.Chunks}
-	o.Part, o.Threshold, o.Hook = MinPart, MinPart, func(string) {}
+	o.Part = MinPart
+	o.Threshold = MinPart
+	o.Hook = func(string) {}
 	s.out = newObject(o, key, contentType, true, func(context.Context) error { return nil })
 	s.out.alone = true
 	return s
@@ -55,7 +59,8 @@ func (s *Sidecar) hand(ctx context.Context) error {
 		return nil
 	}
 	c := stages.Chunk{Buffer: s.buf, Data: s.buf.Bytes()[:s.n:s.n]}
-	s.buf, s.n = nil, 0
+	s.buf = nil
+	s.n = 0
 	return s.out.write(ctx, c)
 }
 

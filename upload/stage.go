@@ -9,7 +9,8 @@ import (
 
 // The crash points of this package (contract S15).
 const (
-	PointMidUpload   = "mid_upload"   // between two parts; for an object sent in one request, after it and before the manifest
+	// between two parts; for an object sent in one request, after it and before the manifest
+	PointMidUpload   = "mid_upload"
 	PointAfterUpload = "after_upload" // after the manifest
 )
 
@@ -17,32 +18,37 @@ const (
 type StageOptions struct {
 	Client       *Client
 	Sink, Tenant string
-	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT; it is never more than three parts.
+	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT;
+	// it is never more than three parts.
 	Threshold int64
-	// Part is the size in bytes of every part but the last, a whole number of chunks from MinPart to MaxPart; 0 = MaxPart. With Threshold
-	// it decides what the stage holds (Memory).
+	// Part is the size in bytes of every part but the last, a whole number of chunks from MinPart
+	// to MaxPart; 0 = MaxPart. With Threshold it decides what the stage holds (Memory).
 	Part int64
 	// Chunks is where the memory for manifests comes from; nil = a pool of its own.
 	Chunks *stages.ChunkPool
-	// Describe returns the extension and the media type of a format. They come from the registry, which this package does not know.
+	// Describe returns the extension and the media type of a format. They come from the registry,
+	// which this package does not know.
 	Describe func(format, compression string) (ext, contentType string, err error)
 	// Hook is called at each crash point; nil does nothing.
 	Hook func(point string)
 }
 
-// Stage uploads one window at a time: its objects while they are still being encoded (window.go), then its manifest. Chunks come in order and
-// the one marked End makes it emit what was uploaded.
+// Stage uploads one window at a time: its objects while they are still being encoded (window.go),
+// then its manifest. Chunks come in order and the one marked End makes it emit what was uploaded.
 //
 // Invariants:
-//   - A redo looks for a finished upload once more right before its first request, because the old owner's may have landed since; if it is there,
-//     nothing is sent and its manifest is committed.
-//   - The manifest exists only after the store has confirmed all objects completely, and has the hashes of the bytes that were sent. (Parts of a long
-//     manifest are sent earlier; they are no object until the upload is completed, which is done last.)
+//   - A redo looks for a finished upload once more right before its first request, because the old
+//     owner's may have landed since; if it is there, nothing is sent and its manifest is committed.
+//   - The manifest exists only after the store has confirmed all objects completely, and has the
+//     hashes of the bytes that were sent. (Parts of a long manifest are sent earlier; they are no
+//     object until the upload is completed, which is done last.)
 //   - Nothing is deleted. A failed upload is aborted, the one that this stage began and no other.
-//   - For a window with one object the stage holds at most Memory; with several, ManifestMemory more, however many they are.
+//   - For a window with one object the stage holds at most Memory; with several, ManifestMemory
+//     more, however many they are.
 //   - Between windows, after a window that failed, and after Close it holds no chunk.
 //
-// Close must be called when the pipeline has ended: a pipeline that is cancelled calls neither Do nor Drain again.
+// Close must be called when the pipeline has ended: a pipeline that is cancelled calls neither Do
+// nor Drain again.
 type Stage struct {
 	o     StageOptions
 	cur   *current
@@ -66,12 +72,14 @@ func (o *StageOptions) defaults() {
 // Validate reports a part size that no upload can have.
 func (o *StageOptions) Validate() error {
 	if o.Part != 0 && (o.Part < MinPart || o.Part > MaxPart || o.Part%stages.ChunkBytes != 0) {
-		return fmt.Errorf("upload: parts of %d bytes: want a multiple of %d from %d to %d", o.Part, stages.ChunkBytes, MinPart, MaxPart)
+		return fmt.Errorf("upload: parts of %d bytes: want a multiple of %d from %d to %d",
+			o.Part, stages.ChunkBytes, MinPart, MaxPart)
 	}
 	return nil
 }
 
-// NewStage returns the stage; it does nothing yet. Options that are not valid fail its first window.
+// NewStage returns the stage; it does nothing yet. Options that are not valid fail its first
+// window.
 func NewStage(o StageOptions) *Stage {
 	o.defaults()
 	return &Stage{o: o}
@@ -95,7 +103,8 @@ func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploa
 	}
 	if s.cur.job != in.Job {
 		in.Release()
-		return fmt.Errorf("upload: a chunk of window %d in the middle of window %d", in.Job.Intent.K, s.cur.job.Intent.K)
+		return fmt.Errorf("upload: a chunk of window %d in the middle of window %d",
+			in.Job.Intent.K, s.cur.job.Intent.K)
 	}
 	if err := s.cur.take(ctx, in); err != nil {
 		s.cur.abort(ctx)
@@ -120,8 +129,9 @@ func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error
 	return fmt.Errorf("upload: window %d ended in the middle", k)
 }
 
-// Close gives up the window in progress, if there is one: it waits for the stage's goroutines and aborts the upload it began, which takes at most
-// some seconds, although ctx has ended. It is safe to call twice.
+// Close gives up the window in progress, if there is one: it waits for the stage's goroutines and
+// aborts the upload it began, which takes at most some seconds, although ctx has ended. It is safe
+// to call twice.
 func (s *Stage) Close(ctx context.Context) {
 	if s.cur != nil {
 		s.cur.abort(ctx)

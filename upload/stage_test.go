@@ -19,8 +19,9 @@ import (
 	"queen/stages"
 )
 
-// The transcripts in testdata/stage list every request of a window in order of arrival, and concurrent parts by number. DATA and MANIFEST stand for
-// the two keys, which TestKeys checks. Commands:
+// The transcripts in testdata/stage list every request of a window in order of arrival, and
+// concurrent parts by number. DATA and MANIFEST stand for the two keys, which TestKeys checks.
+// Commands:
 //
 //	upload bytes=<n> threshold=<n> [redo] [lost] [script=<name>]
 func TestTranscripts(t *testing.T) {
@@ -55,7 +56,8 @@ func TestTranscripts(t *testing.T) {
 			if err != nil {
 				fmt.Fprintf(&out, "error: %v\n", err)
 			} else {
-				fmt.Fprintf(&out, "records=%d bytes=%d lost=%d manifest=%s\n", up.Records, up.Bytes, len(up.Lost), up.Manifest)
+				fmt.Fprintf(&out, "records=%d bytes=%d lost=%d manifest=%s\n",
+					up.Records, up.Bytes, len(up.Lost), up.Manifest)
 			}
 			text, _ := b.s3.Object(testManifest)
 			fmt.Fprintf(&out, "manifest %s\nopen uploads %d\n", text, b.s3.OpenUploads())
@@ -76,7 +78,8 @@ func slowParts(seconds ...int) []fakes3.Rule {
 	return out
 }
 
-// scripts returns the rules of the store in the transcripts. Each part is answered at its own time, so that the transcript is always the same.
+// scripts returns the rules of the store in the transcripts. Each part is answered at its own time,
+// so that the transcript is always the same.
 func scripts(name string) []fakes3.Rule {
 	switch name {
 	case "":
@@ -86,19 +89,25 @@ func scripts(name string) []fakes3.Rule {
 	case "late-first-part":
 		return slowParts(5, 1, 2)
 	case "part-refused":
-		refused := fakes3.Rule{Op: "multipart_part", Part: 2, Delay: time.Second, Status: 403, Code: "AccessDenied", Body: "Access Denied"}
+		refused := fakes3.Rule{
+			Op: "multipart_part", Part: 2, Delay: time.Second, Status: 403, Code: "AccessDenied", Body: "Access Denied",
+		}
 		return append([]fakes3.Rule{refused}, slowParts(2)...)
 	case "put-busy":
 		return []fakes3.Rule{{Op: "put", Times: 2, Status: 503, Code: "SlowDown", Body: "slow down"}}
 	case "manifest-refused":
-		return []fakes3.Rule{{Op: "put", Key: "0000000001.json", Status: 403, Code: "AccessDenied", Body: "Access Denied"}}
+		return []fakes3.Rule{
+			{Op: "put", Key: "0000000001.json", Status: 403, Code: "AccessDenied", Body: "Access Denied"},
+		}
 	}
 	panic("no script " + name)
 }
 
-// P8: a completion that answers 200 with an error document is retried. If the upload is gone then, the object decides whether it succeeded.
+// P8: a completion that answers 200 with an error document is retried. If the upload is gone then,
+// the object decides whether it succeeded.
 func TestP8CompleteAnswersErrorWith200(t *testing.T) {
-	const broken = `<?xml version="1.0" encoding="UTF-8"?>` + "\n<Error><Code>InternalError</Code><Message>We encountered an internal error.</Message></Error>"
+	const broken = `<?xml version="1.0" encoding="UTF-8"?>` +
+		"\n<Error><Code>InternalError</Code><Message>We encountered an internal error.</Message></Error>"
 	for _, c := range []struct {
 		name    string
 		rules   []fakes3.Rule
@@ -107,17 +116,23 @@ func TestP8CompleteAnswersErrorWith200(t *testing.T) {
 	}{
 		{"twice, then it works", []fakes3.Rule{{Op: "multipart_complete", Times: 2, Status: 200, Body: broken}}, "",
 			"multipart_complete multipart_complete multipart_complete put"},
-		{"it had landed", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Status: 200, Body: broken, Apply: true}}, "",
+		{"it had landed", []fakes3.Rule{
+			{Op: "multipart_complete", Times: 1, Status: 200, Body: broken, Apply: true},
+		}, "",
 			"multipart_complete multipart_complete head put"},
 		{"the answer was lost", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Cut: fakes3.CutAfter}}, "",
 			"multipart_complete multipart_complete head put"},
-		{"an answer without a tag", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Status: 200, Body: "<CompleteMultipartUploadResult/>"}}, "",
+		{"an answer without a tag", []fakes3.Rule{
+			{Op: "multipart_complete", Times: 1, Status: 200, Body: "<CompleteMultipartUploadResult/>"},
+		}, "",
 			"multipart_complete multipart_complete put"},
 		{"half an answer", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Cut: fakes3.CutAnswer}}, "",
 			"multipart_complete multipart_complete head put"},
-		{"gone at once", []fakes3.Rule{{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}}, "404 NoSuchUpload",
+		{"gone at once", []fakes3.Rule{{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}},
+			"404 NoSuchUpload",
 			"multipart_complete multipart_abort"},
-		{"gone, and no object", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Status: 500}, {Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}}, "the object is not whole",
+		{"gone, and no object", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Status: 500},
+			{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}}, "the object is not whole",
 			"multipart_complete multipart_complete head multipart_abort"},
 		{"never", []fakes3.Rule{{Op: "multipart_complete", Status: 200, Body: broken}}, "InternalError",
 			strings.Repeat("multipart_complete ", 6) + "multipart_abort"},
@@ -145,7 +160,8 @@ func TestP8CompleteAnswersErrorWith200(t *testing.T) {
 	}
 }
 
-// P34: a cancelled upload is aborted even though its context has ended. Uploads of others are not touched.
+// P34: a cancelled upload is aborted even though its context has ended. Uploads of others are not
+// touched.
 func TestP34AbortOutlivesTheCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -172,7 +188,8 @@ func TestP34AbortOutlivesTheCancel(t *testing.T) {
 	})
 }
 
-// P34: Close aborts the upload of a pipeline that was cancelled between two chunks, because its stages are not called again.
+// P34: Close aborts the upload of a pipeline that was cancelled between two chunks, because its
+// stages are not called again.
 func TestP34CloseAborts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -219,14 +236,17 @@ func TestFinishedJobPasses(t *testing.T) {
 		job := testJob()
 		job.Finished = &stages.Uploaded{Manifest: testManifest, Records: 3, Bytes: 207}
 		var got *stages.Uploaded
-		err := newTestStage(b, 5<<20, nil).Do(t.Context(), stages.Chunk{Job: job, EndOfJob: true}, func(u *stages.Uploaded) error { got = u; return nil })
-		if err != nil || got == nil || got.Job != job || got.Records != 3 || got.Bytes != 207 || len(b.s3.Requests()) != 0 {
+		err := newTestStage(b, 5<<20, nil).Do(t.Context(), stages.Chunk{Job: job, EndOfJob: true},
+			func(u *stages.Uploaded) error { got = u; return nil })
+		if err != nil || got == nil || got.Job != job || got.Records != 3 || got.Bytes != 207 ||
+			len(b.s3.Requests()) != 0 {
 			t.Errorf("%+v, %v, %d requests", got, err, len(b.s3.Requests()))
 		}
 	})
 }
 
-// The same job puts the same bytes under the same keys, whatever the threshold and however often it runs.
+// The same job puts the same bytes under the same keys, whatever the threshold and however often it
+// runs.
 func TestRedoIsIdentical(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -248,7 +268,8 @@ func TestRedoIsIdentical(t *testing.T) {
 	})
 }
 
-// If the old owner has finished a window meanwhile, its redo sends nothing and uses that manifest, both for one PUT and for parts.
+// If the old owner has finished a window meanwhile, its redo sends nothing and uses that manifest,
+// both for one PUT and for parts.
 func TestRedoFindsAFinishedUpload(t *testing.T) {
 	for _, threshold := range []int64{64 << 20, 5 << 20} {
 		synctest.Test(t, func(t *testing.T) {
@@ -290,15 +311,25 @@ func TestFinished(t *testing.T) {
 			t.Fatal(err)
 		}
 		up, found, err := b.Finished(t.Context(), id, testIntent())
-		if err != nil || !found || up.Manifest != testManifest || up.Records != 3 || up.Bytes != 1000 || len(up.Lost) != 1 || up.Lost[0] != job.Listing.Lost[0] {
+		if err != nil || !found || up.Manifest != testManifest || up.Records != 3 || up.Bytes != 1000 ||
+			len(up.Lost) != 1 || up.Lost[0] != job.Listing.Lost[0] {
 			t.Fatalf("%+v %v %v", up, found, err)
 		}
 		for name, change := range map[string]func(id *Identity, in *sinkapi.Intent){
-			"sink": func(id *Identity, _ *sinkapi.Intent) { id.Sink = "other" }, "start": func(_ *Identity, in *sinkapi.Intent) { in.Start-- },
-			"end": func(_ *Identity, in *sinkapi.Intent) { in.End++ }, "format": func(_ *Identity, in *sinkapi.Intent) { in.Format = "parquet" },
-			"codec": func(_ *Identity, in *sinkapi.Intent) { in.Compression = "gzip" }, "layout": func(_ *Identity, in *sinkapi.Intent) { in.Layout = "x" },
-			"writer": func(_ *Identity, in *sinkapi.Intent) { in.Writer = "x" }, "at": func(_ *Identity, in *sinkapi.Intent) { in.At = "2026-10-03T06:37:44.741001Z" },
-			"k": func(_ *Identity, in *sinkapi.Intent) { in.K = 2 }, "queue": func(id *Identity, _ *sinkapi.Intent) { id.Queue = "q" },
+			"sink":  func(id *Identity, _ *sinkapi.Intent) { id.Sink = "other" },
+			"start": func(_ *Identity, in *sinkapi.Intent) { in.Start-- },
+			"end":   func(_ *Identity, in *sinkapi.Intent) { in.End++ },
+			"format": func(_ *Identity, in *sinkapi.Intent) {
+				in.Format = "parquet"
+			},
+			"codec":  func(_ *Identity, in *sinkapi.Intent) { in.Compression = "gzip" },
+			"layout": func(_ *Identity, in *sinkapi.Intent) { in.Layout = "x" },
+			"writer": func(_ *Identity, in *sinkapi.Intent) { in.Writer = "x" },
+			"at":     func(_ *Identity, in *sinkapi.Intent) { in.At = "2026-10-03T06:37:44.741001Z" },
+			"k":      func(_ *Identity, in *sinkapi.Intent) { in.K = 2 },
+			"queue": func(id *Identity, _ *sinkapi.Intent) {
+				id.Queue = "q"
+			},
 			"tenant": func(id *Identity, _ *sinkapi.Intent) { id.Tenant = "t" },
 		} {
 			other, in := id, testIntent()
@@ -324,7 +355,8 @@ func TestP36RefusedLookIsAbsent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "get", Times: 1, Status: 403, Code: "AccessDenied"},
-			fakes3.Rule{Op: "get", Skip: 0, Times: 1, Status: 403, Code: "InvalidAccessKeyId"}, fakes3.Rule{Op: "get", Status: 503})
+			fakes3.Rule{Op: "get", Skip: 0, Times: 1, Status: 403, Code: "InvalidAccessKeyId"},
+			fakes3.Rule{Op: "get", Status: 503})
 		if _, found, err := b.Finished(t.Context(), id, testIntent()); found || err != nil {
 			t.Errorf("AccessDenied: %v %v", found, err)
 		}
@@ -338,7 +370,8 @@ func TestP36RefusedLookIsAbsent(t *testing.T) {
 	})
 }
 
-// A manifest from another life of the queue is recognized. If there is an own intent, a manifest with the same bounds comes from an own attempt.
+// A manifest from another life of the queue is recognized. If there is an own intent, a manifest
+// with the same bounds comes from an own attempt.
 func TestOtherLife(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {
@@ -364,15 +397,18 @@ func TestOtherLife(t *testing.T) {
 			own  *sinkapi.Intent
 			want bool
 		}{
-			{"no intent", id, nil, true}, {"own", id, &in, false}, {"own, written otherwise", id, &written, false}, {"end", id, &ended, true},
+			{"no intent", id, nil, true}, {"own", id, &in, false}, {"own, written otherwise", id, &written, false},
+			{"end", id, &ended, true},
 			{"start", id, &started, true}, {"sink", Identity{"other", id.Tenant, id.Queue}, &in, true},
 		} {
 			if other, err := look(c.id, c.own); other != c.want || err != nil {
 				t.Errorf("%s: %v %v", c.name, other, err)
 			}
 		}
-		b.s3.Script(fakes3.Rule{Op: "get", Times: 1, Status: 403, Code: "AccessDenied"}, fakes3.Rule{Op: "get", Times: 1, Status: 403},
-			fakes3.Rule{Op: "get", Times: 1, Status: 404, Code: "NoSuchBucket"}, fakes3.Rule{Op: "get", Times: 6, Status: 500})
+		b.s3.Script(fakes3.Rule{Op: "get", Times: 1, Status: 403, Code: "AccessDenied"},
+			fakes3.Rule{Op: "get", Times: 1, Status: 403},
+			fakes3.Rule{Op: "get", Times: 1, Status: 404, Code: "NoSuchBucket"},
+			fakes3.Rule{Op: "get", Times: 6, Status: 500})
 		if other, err := look(id, nil); other || err != nil {
 			t.Errorf("AccessDenied: %v %v", other, err)
 		}

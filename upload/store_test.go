@@ -13,11 +13,15 @@ import (
 	"queen/internal/secret"
 )
 
-// realStore returns a client of a running store, whose address and keys are in the environment. test/e2e starts one and runs the tests of this file.
+// realStore returns a client of a running store, whose address and keys are in the environment.
+// test/e2e starts one and runs the tests of this file.
 func realStore(t *testing.T, change func(*ClientOptions)) *Client {
 	t.Helper()
-	o := ClientOptions{Endpoint: os.Getenv("STORE_ENDPOINT"), Region: "us-east-1", Bucket: os.Getenv("STORE_BUCKET"), AccessKey: os.Getenv("STORE_ACCESS_KEY"),
-		SecretKey: secret.String(os.Getenv("STORE_SECRET_KEY")), PathStyle: true, Attempts: 1}
+	o := ClientOptions{
+		Endpoint: os.Getenv("STORE_ENDPOINT"), Region: "us-east-1", Bucket: os.Getenv("STORE_BUCKET"),
+		AccessKey: os.Getenv("STORE_ACCESS_KEY"),
+		SecretKey: secret.String(os.Getenv("STORE_SECRET_KEY")), PathStyle: true, Attempts: 1,
+	}
 	if change != nil {
 		change(&o)
 	}
@@ -31,12 +35,17 @@ func realStore(t *testing.T, change func(*ClientOptions)) *Client {
 
 // hostileKeys returns keys that are as hostile as a prefix and an escaped name can be, and more.
 func hostileKeys() []string {
-	return []string{"plain", "a b", "a+b", "a%20b", "a%2Fb", "50%", "a=b", "a:b", "a~b", "a&b=c;d", "a,b", "a@b$c", "!*'()", "a#b?c", `a"b<c>d`, "a|b^c`d",
-		"{json}", "[0]", "ключ", "注文", "🛒", "e\u0301", "\u00e9", "é%C3%A9", "..a", "a..", "...", "queue=..", "tenant=../x", "tenant=x/queue=_queen/w",
-		strings.Repeat("s", 255), strings.Repeat("d/", 400) + "k"}
+	return []string{
+		"plain", "a b", "a+b", "a%20b", "a%2Fb", "50%",
+		"a=b", "a:b", "a~b", "a&b=c;d", "a,b", "a@b$c", "!*'()", "a#b?c", `a"b<c>d`, "a|b^c`d",
+		"{json}", "[0]", "ключ", "注文", "🛒", "e\u0301", "\u00e9", "é%C3%A9",
+		"..a", "a..", "...", "queue=..", "tenant=../x", "tenant=x/queue=_queen/w",
+		strings.Repeat("s", 255), strings.Repeat("d/", 400) + "k",
+	}
 }
 
-// P14: a real store accepts each key with its signature and returns it unchanged, with PUT, GET, HEAD and in a listing in byte order.
+// P14: a real store accepts each key with its signature and returns it unchanged, with PUT, GET,
+// HEAD and in a listing in byte order.
 func TestP14RealStoreTakesEveryKey(t *testing.T) {
 	c := realStore(t, nil)
 	prefix := "names/"
@@ -71,12 +80,14 @@ func TestP14RealStoreTakesEveryKey(t *testing.T) {
 	}
 }
 
-// No setting and no name produces these keys, because stores resolve them. Their signature is still valid: the store's answer is about the key.
+// No setting and no name produces these keys, because stores resolve them. Their signature is still
+// valid: the store's answer is about the key.
 func TestRealStoreAndResolvedKeys(t *testing.T) {
 	c := realStore(t, nil)
 	for _, key := range []string{"x/../y", "x//y", "./z", "..", "a/./b", "/lead"} {
 		err := c.Put(t.Context(), key, "text/plain", []byte("x"))
-		if e, ok := errors.AsType[*Error](err); ok && (e.Code == "SignatureDoesNotMatch" || e.Status == 0 || e.Status == 403) {
+		if e, ok := errors.AsType[*Error](err); ok && (e.Code == "SignatureDoesNotMatch" || e.Status == 0 ||
+			e.Status == 403) {
 			t.Errorf("%q: %v", key, err)
 		}
 	}
@@ -92,7 +103,8 @@ func TestRealStoreFaultsAreSaid(t *testing.T) {
 		"can be reached from here":              func(o *ClientOptions) { o.Endpoint = "http://127.0.0.1:1" },
 	} {
 		c := realStore(t, change)
-		if err := c.Put(t.Context(), "k", "text/plain", []byte("x")); err == nil || !strings.Contains(err.Error(), words) {
+		if err := c.Put(t.Context(), "k", "text/plain", []byte("x")); err == nil ||
+			!strings.Contains(err.Error(), words) {
 			t.Errorf("put: %v, want %q", err, words)
 		}
 		if err := c.Probe(t.Context(), "queen"); err == nil {
@@ -102,7 +114,8 @@ func TestRealStoreFaultsAreSaid(t *testing.T) {
 		}
 	}
 	long := realStore(t, nil)
-	if err := long.Put(t.Context(), strings.Repeat("s", 256), "text/plain", []byte("x")); err == nil || !strings.Contains(err.Error(), "use a shorter prefix or queue name") {
+	if err := long.Put(t.Context(), strings.Repeat("s", 256), "text/plain", []byte("x")); err == nil ||
+		!strings.Contains(err.Error(), "use a shorter prefix or queue name") {
 		t.Errorf("a long segment: %v", err)
 	}
 	if err := long.Probe(t.Context(), "queen"); err != nil {
@@ -110,14 +123,17 @@ func TestRealStoreFaultsAreSaid(t *testing.T) {
 	}
 }
 
-// A real store takes windows in parts with each encryption setting. Completing twice, aborting and missing uploads work as expected.
+// A real store takes windows in parts with each encryption setting. Completing twice, aborting and
+// missing uploads work as expected.
 func TestRealStoreWindows(t *testing.T) {
 	for i, sse := range []string{"", "AES256", "aws:kms"} {
 		c := realStore(t, func(o *ClientOptions) { o.SSE, o.Attempts = sse, 6 })
 		job := testJob()
 		job.Intent.Prefix = "windows" + string(rune('a'+i))
 		data := pattern(23 << 20)
-		s := NewStage(StageOptions{Client: c, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, Part: MinPart, Describe: describe})
+		s := NewStage(StageOptions{
+			Client: c, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, Part: MinPart, Describe: describe,
+		})
 		for range 2 { // the second one overwrites the first
 			up, err := send(t.Context(), s, job, data)
 			if err != nil || up == nil {

@@ -29,12 +29,13 @@ func (b *bucket) forever(t *testing.T, key string, data []byte) {
 	}
 }
 
-// P27: when nine of ten requests are answered 503 for 2 minutes, the rate drops to a trickle and everything still arrives. Afterwards the client uses
-// the whole bandwidth again.
+// P27: when nine of ten requests are answered 503 for 2 minutes, the rate drops to a trickle and
+// everything still arrives. Afterwards the client uses the whole bandwidth again.
 func TestP27NineOfTenAre503(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Random = func() float64 { return 0.5 } })
-		b.s3.Script(fakes3.Rule{Op: "put", Status: 503, Code: "SlowDown", Pass: 10, Delay: time.Second}, fakes3.Rule{Op: "put", Delay: time.Second})
+		b.s3.Script(fakes3.Rule{Op: "put", Status: 503, Code: "SlowDown", Pass: 10, Delay: time.Second},
+			fakes3.Rule{Op: "put", Delay: time.Second})
 		time.AfterFunc(2*time.Minute, func() {
 			b.s3.Unscript()
 			b.s3.Script(fakes3.Rule{Op: "put", Delay: time.Second})
@@ -79,12 +80,14 @@ func TestP27NineOfTenAre503(t *testing.T) {
 		b.brake.mu.Lock()
 		defer b.brake.mu.Unlock()
 		if b.brake.limit != 0 || b.brake.busy != 0 || len(b.brake.waiting) != 0 {
-			t.Errorf("the bound is %d afterwards, %d are busy, %d wait", b.brake.limit, b.brake.busy, len(b.brake.waiting))
+			t.Errorf("the bound is %d afterwards, %d are busy, %d wait",
+				b.brake.limit, b.brake.busy, len(b.brake.waiting))
 		}
 	})
 }
 
-// P27: after many requests got a 503, they are sent one by one, and with each success one more at a time.
+// P27: after many requests got a 503, they are sent one by one, and with each success one more at a
+// time.
 func TestP27OneByOneAfter503(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Random = func() float64 { return 1 } })
@@ -113,7 +116,8 @@ func TestP27OneByOneAfter503(t *testing.T) {
 	})
 }
 
-// A request that does not get its turn fails after a while, like one without an answer. Otherwise it would wait forever for a store that hangs.
+// A request that does not get its turn fails after a while, like one without an answer. Otherwise
+// it would wait forever for a store that hangs.
 func TestTurnIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Wanted = func() bool { return true } })
@@ -130,7 +134,8 @@ func TestTurnIsBounded(t *testing.T) {
 		synctest.Wait()
 		within(t, 60*time.Second, 60*time.Second, func() {
 			err := b.Put(t.Context(), "k2", "text/plain", []byte("x"))
-			if e, ok := errors.AsType[*Error](err); !ok || !e.Retryable || !errors.Is(err, errBusy) || !strings.Contains(err.Error(), "did not get its turn") {
+			if e, ok := errors.AsType[*Error](err); !ok || !e.Retryable || !errors.Is(err, errBusy) ||
+				!strings.Contains(err.Error(), "did not get its turn") {
 				t.Errorf("got %v", err)
 			}
 		})

@@ -9,7 +9,8 @@ import (
 	"queen/stages"
 )
 
-// current is the window in progress: the object whose chunks are arriving, the objects in flight in one request each, and the manifest.
+// current is the window in progress: the object whose chunks are arriving, the objects in flight in
+// one request each, and the manifest.
 //
 // Outline:
 //
@@ -49,7 +50,8 @@ func (s *Stage) start(ctx context.Context, job *stages.Job) (*current, error) {
 	for _, l := range job.Listing.Lost {
 		w.m.Lost = append(w.m.Lost, Lost{Partition: l.Partition, From: l.From, To: l.To})
 	}
-	w.puts = newPuts(ctx, Memory(s.o.Part, s.o.Threshold)/stages.ChunkBytes-1, s.o.Hook) // the chunk that waits for room is held too
+	// the chunk that waits for room is held too
+	w.puts = newPuts(ctx, Memory(s.o.Part, s.o.Threshold)/stages.ChunkBytes-1, s.o.Hook)
 	w.sheet = newSheet(s.o, ManifestKey(in.Prefix, s.o.Tenant, job.Queue.Name, in.K), w.m)
 	return w, nil
 }
@@ -107,7 +109,8 @@ func (w *current) open(of *stages.Object) error {
 	return nil
 }
 
-// room waits until the chunk can be held beside what is in flight. An object that is sent in parts takes all the memory.
+// room waits until the chunk can be held beside what is in flight. An object that is sent in parts
+// takes all the memory.
 func (w *current) room(in stages.Chunk) error {
 	if !w.many {
 		return nil
@@ -124,7 +127,8 @@ func (w *current) begin(ctx context.Context) error {
 		return nil
 	}
 	if w.job.Redo {
-		up, found, err := w.s.o.Client.Finished(ctx, Identity{Sink: w.m.Sink, Tenant: w.m.Tenant, Queue: w.m.Queue}, w.job.Intent)
+		up, found, err := w.s.o.Client.Finished(ctx, Identity{Sink: w.m.Sink, Tenant: w.m.Tenant, Queue: w.m.Queue},
+			w.job.Intent)
 		if err != nil {
 			return err
 		}
@@ -138,13 +142,15 @@ func (w *current) begin(ctx context.Context) error {
 	return nil
 }
 
-// close sends the rest of an object whose chunks have all come. If it is one of several and needs only one request, it is sent while the next ones
-// come.
+// close sends the rest of an object whose chunks have all come. If it is one of several and needs
+// only one request, it is sent while the next ones come.
 func (w *current) close(ctx context.Context, of *stages.Object, st stages.Stats) error {
 	obj := w.obj
 	s := obj.whole()
 	if s.bytes == 0 && w.job.Listing.Records > 0 { // the uncompressed text of an empty window has none
-		return obj.c.named(OpPut, obj.key, fmt.Errorf("the encoder made an object without a byte of a window with %d records: nothing is written", w.job.Listing.Records))
+		return obj.c.named(OpPut, obj.key,
+			fmt.Errorf("the encoder made an object without a byte of a window with %d records: nothing is written",
+				w.job.Listing.Records))
 	}
 	if w.many && obj.upload == nil {
 		if err := w.begin(ctx); err != nil {
@@ -196,7 +202,13 @@ func (w *current) finish(ctx context.Context) error {
 	}
 	w.puts.stop()
 	w.s.o.Hook(PointAfterUpload)
-	w.done = &stages.Uploaded{Job: w.job, Manifest: w.sheet.side.out.key, Records: w.m.Records, Bytes: w.m.Bytes, Lost: w.job.Listing.Lost}
+	w.done = &stages.Uploaded{
+		Job:      w.job,
+		Manifest: w.sheet.side.out.key,
+		Records:  w.m.Records,
+		Bytes:    w.m.Bytes,
+		Lost:     w.job.Listing.Lost,
+	}
 	return nil
 }
 

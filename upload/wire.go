@@ -76,13 +76,14 @@ func (o *observer) RoundTrip(r *http.Request) (*http.Response, error) {
 	op := opOf(r)
 	o.seen(op, resp.StatusCode)
 	if op != OpGet || resp.StatusCode >= 300 {
-		resp.Body = &document{resp.Body, maxDocument}
+		resp.Body = &document{ReadCloser: resp.Body, left: maxDocument}
 	}
 	return resp, nil
 }
 
-// maxDocument is the limit for an answer that is not an object, in bytes: such an answer is read into memory as a whole, whoever sent it. The largest
-// one is a page of a listing, 1000 keys of 1 KiB.
+// maxDocument is the limit for an answer that is not an object, in bytes: such an answer is read
+// into memory as a whole, whoever sent it. The largest one is a page of a listing, 1000 keys of 1
+// KiB.
 const maxDocument = 16 << 20
 
 // document is the body of such an answer.
@@ -105,48 +106,56 @@ var errLongAnswer = fmt.Errorf("its answer is longer than %d MiB", maxDocument>>
 // apiOptions change the SDK's requests where stores differ from the one it was made for.
 func apiOptions() []func(*middleware.Stack) error {
 	return []func(*middleware.Stack) error{
-		// Front ends of some stores rewrite Accept-Encoding on the way, so it must not be signed; the SDK would. Without it nothing
-		// asks for a compressed answer, since the transport does not either.
+		// Front ends of some stores rewrite Accept-Encoding on the way, so it must not be signed;
+		// the SDK would. Without it nothing asks for a compressed answer, since the transport does
+		// not either.
 		func(s *middleware.Stack) error {
-			return s.Finalize.Insert(finalize("queenUnsignedHeaders", func(ctx context.Context, r *smithyhttp.Request) context.Context {
-				r.Header.Del("Accept-Encoding")
-				r.Header.Del("Amz-Sdk-Invocation-Id")
-				r.Header.Del("Amz-Sdk-Request")
-				return ctx
-			}), "Signing", middleware.Before)
+			return s.Finalize.Insert(finalize("queenUnsignedHeaders",
+				func(ctx context.Context, r *smithyhttp.Request) context.Context {
+					r.Header.Del("Accept-Encoding")
+					r.Header.Del("Amz-Sdk-Invocation-Id")
+					r.Header.Del("Amz-Sdk-Request")
+					return ctx
+				}), "Signing", middleware.Before)
 		},
 	}
 }
 
-// signedHash makes a request carry and sign this hash of its body, over TLS too, and saves the SDK from hashing it again for each
-// attempt.
+// signedHash makes a request carry and sign this hash of its body, over TLS too, and saves the SDK
+// from hashing it again for each attempt.
 func signedHash(sha256Hex string) func(*s3.Options) {
 	return func(o *s3.Options) {
 		o.APIOptions = append(o.APIOptions, func(s *middleware.Stack) error {
-			return s.Finalize.Add(finalize("queenPayloadHash", func(ctx context.Context, _ *smithyhttp.Request) context.Context {
-				return v4.SetPayloadHash(ctx, sha256Hex)
-			}), middleware.Before)
+			return s.Finalize.Add(finalize("queenPayloadHash",
+				func(ctx context.Context, _ *smithyhttp.Request) context.Context {
+					return v4.SetPayloadHash(ctx, sha256Hex)
+				}), middleware.Before)
 		})
 	}
 }
 
-func finalize(id string, change func(context.Context, *smithyhttp.Request) context.Context) middleware.FinalizeMiddleware {
-	return middleware.FinalizeMiddlewareFunc(id, func(ctx context.Context, in middleware.FinalizeInput, next middleware.FinalizeHandler) (
-		middleware.FinalizeOutput, middleware.Metadata, error,
-	) {
-		r, ok := in.Request.(*smithyhttp.Request)
-		if !ok {
-			return middleware.FinalizeOutput{}, middleware.Metadata{}, fmt.Errorf("%s: request is a %T", id, in.Request)
-		}
-		return next.HandleFinalize(change(ctx, r), in)
-	})
+func finalize(
+	id string, change func(context.Context, *smithyhttp.Request) context.Context,
+) middleware.FinalizeMiddleware {
+	return middleware.FinalizeMiddlewareFunc(id,
+		func(ctx context.Context, in middleware.FinalizeInput, next middleware.FinalizeHandler) (
+			middleware.FinalizeOutput, middleware.Metadata, error,
+		) {
+			r, ok := in.Request.(*smithyhttp.Request)
+			if !ok {
+				return middleware.FinalizeOutput{}, middleware.Metadata{}, fmt.Errorf("%s: request is a %T",
+					id, in.Request)
+			}
+			return next.HandleFinalize(change(ctx, r), in)
+		})
 }
 
-// body reads a list of chunks as one stream that can be rewound. So the chunks need not be joined, and an attempt can start again from the first
-// byte.
+// body reads a list of chunks as one stream that can be rewound. So the chunks need not be joined,
+// and an attempt can start again from the first byte.
 //
-// An attempt can end while the transport still sends its body: the store answered early, or the attempt was cancelled. So the caller detaches the
-// body when the attempt returns, and from then on no byte of the chunks is read: they may belong to another window by now. (This version of the SDK
+// An attempt can end while the transport still sends its body: the store answered early, or the
+// attempt was cancelled. So the caller detaches the body when the attempt returns, and from then on
+// no byte of the chunks is read: they may belong to another window by now. (This version of the SDK
 // closes its hold on a body too, but memory safety must not depend on that.)
 type body struct {
 	size int64
@@ -176,7 +185,8 @@ func newBody(chunks [][]byte) *body {
 func (b *body) detach() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.chunks, b.gone = nil, true
+	b.chunks = nil
+	b.gone = true
 }
 
 func (b *body) Read(p []byte) (int, error) {
@@ -186,7 +196,8 @@ func (b *body) Read(p []byte) (int, error) {
 		return 0, errDetached
 	}
 	for b.chunk < len(b.chunks) && b.off == len(b.chunks[b.chunk]) {
-		b.chunk, b.off = b.chunk+1, 0
+		b.chunk = b.chunk + 1
+		b.off = 0
 	}
 	if b.chunk == len(b.chunks) {
 		return 0, io.EOF
@@ -209,7 +220,9 @@ func (b *body) Seek(offset int64, whence int) (int64, error) {
 	if offset < 0 || offset > b.size {
 		return 0, fmt.Errorf("seek to %d of %d bytes", offset, b.size)
 	}
-	b.at, b.chunk, b.off = offset, 0, 0
+	b.at = offset
+	b.chunk = 0
+	b.off = 0
 	for left := offset; b.chunk < len(b.chunks); b.chunk++ {
 		if left <= int64(len(b.chunks[b.chunk])) {
 			b.off = int(left)

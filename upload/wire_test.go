@@ -11,7 +11,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// P6: requests have no default checksums, trailers or chunked bodies of the SDK, which some stores refuse.
+// P6: requests have no default checksums, trailers or chunked bodies of the SDK, which some stores
+// refuse.
 func TestP6NoChecksumHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
@@ -20,7 +21,8 @@ func TestP6NoChecksumHeaders(t *testing.T) {
 		}
 		for _, r := range b.s3.Requests() {
 			for name := range r.Header {
-				if low := strings.ToLower(name); strings.HasPrefix(low, "x-amz-checksum") || strings.HasPrefix(low, "x-amz-sdk-checksum") ||
+				if low := strings.ToLower(name); strings.HasPrefix(low, "x-amz-checksum") ||
+					strings.HasPrefix(low, "x-amz-sdk-checksum") ||
 					low == "x-amz-trailer" || low == "content-encoding" || low == "expect" {
 					t.Errorf("%s sends %s", r.Op, name)
 				}
@@ -28,7 +30,8 @@ func TestP6NoChecksumHeaders(t *testing.T) {
 			if r.Header.Get("Content-Length") == "" && r.Bytes > 0 || len(r.Header["Transfer-Encoding"]) > 0 {
 				t.Errorf("%s sends a body of unknown length", r.Op)
 			}
-			if strings.Contains(r.Header.Get("X-Amz-Content-Sha256"), "STREAMING") || r.Header.Get("X-Amz-Content-Sha256") == "UNSIGNED-PAYLOAD" {
+			if strings.Contains(r.Header.Get("X-Amz-Content-Sha256"), "STREAMING") ||
+				r.Header.Get("X-Amz-Content-Sha256") == "UNSIGNED-PAYLOAD" {
 				t.Errorf("%s does not sign its body", r.Op)
 			}
 		}
@@ -105,8 +108,10 @@ func TestP37EncryptionHeaders(t *testing.T) {
 		}
 		for _, r := range b.s3.Requests() {
 			want := r.Op == "put" || r.Op == "multipart_create"
-			got := r.Header.Get("X-Amz-Server-Side-Encryption") == "aws:kms" && r.Header.Get("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id") == "key-1"
-			none := len(r.Header["X-Amz-Server-Side-Encryption"]) == 0 && len(r.Header["X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"]) == 0
+			got := r.Header.Get("X-Amz-Server-Side-Encryption") == "aws:kms" &&
+				r.Header.Get("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id") == "key-1"
+			none := len(r.Header["X-Amz-Server-Side-Encryption"]) == 0 &&
+				len(r.Header["X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"]) == 0
 			if want && !got || !want && !none {
 				t.Errorf("%s: %v", r.Op, r.Header)
 			}
@@ -124,7 +129,8 @@ func TestP38P39NoUnwantedHeaders(t *testing.T) {
 		for _, r := range b.s3.Requests() {
 			for name, values := range r.Header {
 				switch name {
-				case "Content-Encoding", "X-Amz-Acl", "X-Amz-Tagging", "X-Amz-Storage-Class", "Accept-Encoding", "Expect":
+				case "Content-Encoding", "X-Amz-Acl", "X-Amz-Tagging", "X-Amz-Storage-Class",
+					"Accept-Encoding", "Expect":
 					t.Errorf("%s sends %s: %q", r.Op, name, values)
 				}
 				if len(values) != 1 || values[0] == "" {
@@ -139,7 +145,8 @@ func TestP38P39NoUnwantedHeaders(t *testing.T) {
 func TestObserve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(t, fakes3.Options{}, nil)
-		b.s3.Script(fakes3.Rule{Op: "multipart_part", Times: 1, Status: 503}, fakes3.Rule{Op: "put", Times: 1, Cut: fakes3.CutBefore})
+		b.s3.Script(fakes3.Rule{Op: "multipart_part", Times: 1, Status: 503},
+			fakes3.Rule{Op: "put", Times: 1, Cut: fakes3.CutBefore})
 		if _, err := send(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
 			t.Fatal(err)
 		}

@@ -51,21 +51,26 @@ func (a Align) floor(t record.Micros) record.Micros {
 	return t
 }
 
-// Cutter is the window stage of one queue: Batches in, Windows out. It is pure: no clock, no I/O, no goroutine.
+// Cutter is the window stage of one queue: Batches in, Windows out. It is pure: no clock, no I/O,
+// no goroutine.
 //
-// A window is filled without a pipeline (Fill), and closed in one (Do). What the cutter keeps does not grow with the window: the sums over all
-// appends below the ceiling, and one (stamp, weight, count) for each stamp at or above it. There is at most one of those when the source keeps to its
-// ceiling: the stamp that it is in the middle of. The sums are enough because every closing rule can be decided when a new stamp turns up, from what lies
-// below it.
+// A window is filled without a pipeline (Fill), and closed in one (Do). What the cutter keeps does
+// not grow with the window: the sums over all appends below the ceiling, and one (stamp, weight,
+// count) for each stamp at or above it. There is at most one of those when the source keeps to its
+// ceiling: the stamp that it is in the middle of. The sums are enough because every closing rule
+// can be decided when a new stamp turns up, from what lies below it.
 //
 // Invariants:
 //
-//  1. Windows tile: Start of a window is the End of the one before, k counts up by one, and no window is empty.
-//  2. An end is never above the ceiling of the batch that closed it (a redo's end was below one when it was first decided).
+//  1. Windows tile: Start of a window is the End of the one before, k counts up by one, and no
+//     window is empty.
+//  2. An end is never above the ceiling of the batch that closed it (a redo's end was below one
+//     when it was first decided).
 //  3. A window never splits a stamp: its records are exactly those with Start <= ts < End.
-//  4. Ceiling, then marks, only go up; a mark below an earlier ceiling is an error, for its window may be gone.
-//  5. Which records share a window depends on the sequence of marks alone, not on how it was cut into batches, as long as only
-//     size, boundary and MaxAppends close.
+//  4. Ceiling, then marks, only go up; a mark below an earlier ceiling is an error, for its window
+//     may be gone.
+//  5. Which records share a window depends on the sequence of marks alone, not on how it was cut
+//     into batches, as long as only size, boundary and MaxAppends close.
 //
 // For each stamp s at or below the ceiling, in order, and then for the ceiling itself:
 //
@@ -75,8 +80,9 @@ func (a Align) floor(t record.Micros) record.Micros {
 //	s below the ceiling:         s joins the open window
 //	ceiling only:                age, pressure, drain: close at the ceiling
 //
-// Age waits while a stamp lies exactly at the ceiling: that is what a source shows in the middle of a look, and a backlog must
-// not be cut by age before it has been read up to the ceiling (contract B7).
+// Age waits while a stamp lies exactly at the ceiling: that is what a source shows in the middle of
+// a look, and a backlog must not be cut by age before it has been read up to the ceiling (contract
+// B7).
 type Cutter struct {
 	rules Rules
 
@@ -110,8 +116,9 @@ type group struct {
 
 var _ stages.Stage[stages.Batch, stages.Window] = (*Cutter)(nil)
 
-// New returns the cutter of a queue whose position is given and whose next window is nextK. position is Beginning for a queue that is
-// read from its start. redo, when not nil, is the intent that is open: it becomes the first window, whatever the rules say.
+// New returns the cutter of a queue whose position is given and whose next window is nextK.
+// position is Beginning for a queue that is read from its start. redo, when not nil, is the intent
+// that is open: it becomes the first window, whatever the rules say.
 func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent) (*Cutter, error) {
 	switch {
 	case rules.Target < 1:
@@ -135,16 +142,16 @@ func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent
 	return c, nil
 }
 
-// From returns the stamp from which the source has to read: the position, or the end of the window that is redone, or the ceiling up to which it has
-// been filled.
+// From returns the stamp from which the source has to read: the position, or the end of the window
+// that is redone, or the ceiling up to which it has been filled.
 func (c *Cutter) From() record.Micros {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return max(c.filter, c.ceiling)
 }
 
-// Fill takes a batch like Do, but closes nothing: due reports whether Do would emit a window now, whatever batch it gets. So a window can fill
-// without a pipeline.
+// Fill takes a batch like Do, but closes nothing: due reports whether Do would emit a window now,
+// whatever batch it gets. So a window can fill without a pipeline.
 func (c *Cutter) Fill(in stages.Batch) (due bool, err error) {
 	if err := c.take(in); err != nil {
 		return false, err
@@ -176,7 +183,8 @@ func (c *Cutter) Do(_ context.Context, in stages.Batch, emit func(stages.Window)
 	return nil
 }
 
-// Pause(true) makes Do close nothing, as Fill does. After Pause(false) the next batch closes what has become due. Drain ignores it.
+// Pause(true) makes Do close nothing, as Fill does. After Pause(false) the next batch closes what
+// has become due. Drain ignores it.
 func (c *Cutter) Pause(on bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -189,8 +197,9 @@ func (c *Cutter) isPaused() bool {
 	return c.paused
 }
 
-// Drain emits at most one window, and only one that is to be redone or that Force asked for. What stays open is filled further, or cut by the
-// next pipeline, whose source begins at From: stamps at or above the ceiling, which may have come in part, are forgotten here and read again.
+// Drain emits at most one window, and only one that is to be redone or that Force asked for. What
+// stays open is filled further, or cut by the next pipeline, whose source begins at From: stamps at
+// or above the ceiling, which may have come in part, are forgotten here and read again.
 func (c *Cutter) Drain(_ context.Context, emit func(stages.Window) error) error {
 	c.mu.Lock()
 	wanted := c.force != "" || c.redo != nil
@@ -208,8 +217,8 @@ func (c *Cutter) Drain(_ context.Context, emit func(stages.Window) error) error 
 	return nil
 }
 
-// Force asks for a close at the ceiling, with that reason (Pressure or Drain), at the next batch or at the drain. The next close of any
-// reason fulfils it; so does finding nothing open.
+// Force asks for a close at the ceiling, with that reason (Pressure or Drain), at the next batch or
+// at the drain. The next close of any reason fulfils it; so does finding nothing open.
 func (c *Cutter) Force(why stages.Reason) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -273,7 +282,8 @@ type cut struct {
 	why stages.Reason
 }
 
-// decide lets held stamps join the open window up to the first close that is due, and returns that close. Asked again, it returns the same.
+// decide lets held stamps join the open window up to the first close that is due, and returns that
+// close. Asked again, it returns the same.
 func (c *Cutter) decide() (cut, bool) {
 	taken := 0
 	defer func() { c.held = c.held[taken:] }()
@@ -303,13 +313,15 @@ func (c *Cutter) trim() {
 // again is the window of the open intent.
 func (c *Cutter) again() stages.Window {
 	w := stages.Window{K: c.k, Start: c.position, KeyStart: c.redo.Start, End: c.redo.End, Reason: stages.Redo}
-	c.position, c.redo = w.End, nil
+	c.position = w.End
+	c.redo = nil
 	c.startAt(w.End)
 	c.k++
 	return w
 }
 
-// before reports whether the open window has to close before stamp g joins it, and steps over boundaries below g if nothing is open.
+// before reports whether the open window has to close before stamp g joins it, and steps over
+// boundaries below g if nothing is open.
 func (c *Cutter) before(g group) (cut, bool) {
 	if c.open.appends == 0 {
 		c.step(g.ts)
@@ -319,12 +331,13 @@ func (c *Cutter) before(g group) (cut, bool) {
 		return x, true
 	}
 	if limit := c.rules.MaxAppends; limit > 0 && c.open.appends+g.appends > limit {
-		return cut{g.ts, stages.Pressure}, true
+		return cut{end: g.ts, why: stages.Pressure}, true
 	}
 	return cut{}, false
 }
 
-// atCeiling tries the rules that close at the ceiling. reading says that the source is in the middle of the stamp there.
+// atCeiling tries the rules that close at the ceiling. reading says that the source is in the
+// middle of the stamp there.
 func (c *Cutter) atCeiling(reading bool) (cut, bool) {
 	if c.open.appends == 0 {
 		if c.start != record.Beginning {
@@ -340,23 +353,24 @@ func (c *Cutter) atCeiling(reading bool) (cut, bool) {
 	}
 	switch limit := c.rules.MaxAppends; {
 	case !reading && c.ceiling.Sub(c.open.first) >= c.rules.MaxAge:
-		return cut{c.ceiling, stages.Age}, true
+		return cut{end: c.ceiling, why: stages.Age}, true
 	case limit > 0 && c.open.appends >= limit:
-		return cut{c.ceiling, stages.Pressure}, true
+		return cut{end: c.ceiling, why: stages.Pressure}, true
 	case c.force != "":
-		return cut{c.ceiling, c.force}, true
+		return cut{end: c.ceiling, why: c.force}, true
 	default:
 		return cut{}, false
 	}
 }
 
-// bySize closes the open window at limit if it weighs enough, or at the boundary if limit is at or past it.
+// bySize closes the open window at limit if it weighs enough, or at the boundary if limit is at or
+// past it.
 func (c *Cutter) bySize(limit record.Micros) (cut, bool) {
 	switch {
 	case c.open.weight >= c.rules.Target:
-		return cut{min(limit, c.boundary), stages.Size}, true
+		return cut{end: min(limit, c.boundary), why: stages.Size}, true
 	case limit >= c.boundary:
-		return cut{c.boundary, stages.Boundary}, true
+		return cut{end: c.boundary, why: stages.Boundary}, true
 	default:
 		return cut{}, false
 	}
@@ -364,14 +378,16 @@ func (c *Cutter) bySize(limit record.Micros) (cut, bool) {
 
 // startAt sets the start of the empty window, and with it the boundary that it must not cross.
 func (c *Cutter) startAt(t record.Micros) {
-	c.start, c.boundary = t, math.MaxInt64
+	c.start = t
+	c.boundary = math.MaxInt64
 	if u := c.rules.Align.unit(); u > 0 && t != record.Beginning {
 		c.boundary = t.Floor(u).Add(u)
 	}
 }
 
-// step moves the start of an empty window to the last boundary at or below t: the stretch between holds nothing, so it needs neither
-// an object nor a row. A queue that starts at the beginning starts at its first stamp.
+// step moves the start of an empty window to the last boundary at or below t: the stretch between
+// holds nothing, so it needs neither an object nor a row. A queue that starts at the beginning
+// starts at its first stamp.
 func (c *Cutter) step(t record.Micros) {
 	if c.start == record.Beginning || t >= c.boundary {
 		c.startAt(c.rules.Align.floor(t))
@@ -389,10 +405,19 @@ func (c *Cutter) join(g group) {
 
 // close returns the open window, ended at a cut, and opens the next one there.
 func (c *Cutter) close(x cut) stages.Window {
-	w := stages.Window{K: c.k, Start: c.position, KeyStart: c.start, End: x.end, Weight: c.open.weight, Appends: c.open.appends, Reason: x.why}
+	w := stages.Window{
+		K:        c.k,
+		Start:    c.position,
+		KeyStart: c.start,
+		End:      x.end,
+		Weight:   c.open.weight,
+		Appends:  c.open.appends,
+		Reason:   x.why,
+	}
 	c.k++
 	c.position = x.end
 	c.startAt(x.end)
-	c.open, c.force = sums{}, ""
+	c.open = sums{}
+	c.force = ""
 	return w
 }

@@ -24,8 +24,8 @@ import (
 //	force why=<reason>
 //	drain
 //
-// A <t> is microseconds, "begin", or hours:minutes[:seconds] of the day after the epoch, with "d+" in front for later days. The
-// answer lists the windows and then what is open.
+// A <t> is microseconds, "begin", or hours:minutes[:seconds] of the day after the epoch, with "d+"
+// in front for later days. The answer lists the windows and then what is open.
 func TestCutter(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		var c *Cutter
@@ -70,7 +70,8 @@ func state(c *Cutter) string {
 		}
 		return fmt.Sprintf("empty: k %d from %s\n", s.K, show(s.Start))
 	}
-	return fmt.Sprintf("open: k %d from %s first %s weight %d appends %d\n", s.K, show(s.Start), show(s.First), s.Weight, s.Appends)
+	return fmt.Sprintf("open: k %d from %s first %s weight %d appends %d\n",
+		s.K, show(s.Start), show(s.First), s.Weight, s.Appends)
 }
 
 func newCutter(t *testing.T, d *datadriven.TestData) (*Cutter, error) {
@@ -134,7 +135,8 @@ func parseTime(t *testing.T, s string) record.Micros {
 		return parseTime(t, clock).Add(time.Duration(n) * 24 * time.Hour)
 	}
 	if h, rest, ok := strings.Cut(s, ":"); ok {
-		d, err := time.ParseDuration(h + "h" + strings.Replace(rest, ":", "m", 1) + map[bool]string{true: "s", false: "m"}[strings.Contains(rest, ":")])
+		d, err := time.ParseDuration(h + "h" + strings.Replace(rest, ":", "m",
+			1) + map[bool]string{true: "s", false: "m"}[strings.Contains(rest, ":")])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -193,7 +195,10 @@ func TestEmitError(t *testing.T) {
 	}
 	marks := []stages.AppendSize{{TS: 1, Weight: 1}, {TS: 2, Weight: 1}}
 	n := 0
-	err = c.Do(context.Background(), stages.Batch{Appends: marks, Watermark: 9}, func(stages.Window) error { n++; return stop })
+	err = c.Do(context.Background(), stages.Batch{Appends: marks, Watermark: 9}, func(stages.Window) error {
+		n++
+		return stop
+	})
 	if err != stop || n != 1 {
 		t.Errorf("%v after %d windows", err, n)
 	}

@@ -56,7 +56,8 @@ func newTrial(rng *rand.Rand) trial {
 	return tr
 }
 
-// asSource makes batches like package source: in the middle of a look, the ceiling is the stamp of the last mark.
+// asSource makes batches like package source: in the middle of a look, the ceiling is the stamp of
+// the last mark.
 func (tr trial) asSource(rng *rand.Rand) []stages.Batch {
 	var out []stages.Batch
 	rest := tr.marks
@@ -153,7 +154,8 @@ func (tr trial) checkContent(t *testing.T, w stages.Window) {
 			continue
 		}
 		weight, n = weight+m.Weight, n+1
-		if m.TS < w.KeyStart || tr.rules.Align.unit() > 0 && tr.rules.Align.floor(m.TS) != tr.rules.Align.floor(w.KeyStart) {
+		if m.TS < w.KeyStart ||
+			tr.rules.Align.unit() > 0 && tr.rules.Align.floor(m.TS) != tr.rules.Align.floor(w.KeyStart) {
 			t.Errorf("window %+v holds %d", w, m.TS)
 		}
 	}
@@ -191,7 +193,8 @@ func (tr trial) want() [][]record.Micros {
 		for n < len(rest) && rest[n].TS == ts {
 			n++
 		}
-		crossed := len(open) > 0 && tr.rules.Align.unit() > 0 && tr.rules.Align.floor(open[0]) != tr.rules.Align.floor(ts)
+		crossed := len(open) > 0 && tr.rules.Align.unit() > 0 &&
+			tr.rules.Align.floor(open[0]) != tr.rules.Align.floor(ts)
 		if len(open) > 0 && (crossed || full(n)) {
 			out, open, weight = append(out, open), nil, 0
 		}
@@ -236,8 +239,9 @@ func checkTrial(t *testing.T, seed uint64) {
 	}
 }
 
-// However a sequence is split into batches, windows tile, have whole stamps of one calendar unit, and end below the ceiling. If only size, boundary
-// and number of appends close them, they always have the same records.
+// However a sequence is split into batches, windows tile, have whole stamps of one calendar unit,
+// and end below the ceiling. If only size, boundary and number of appends close them, they always
+// have the same records.
 func TestAnyCutting(t *testing.T) {
 	for seed := range uint64(2000) {
 		checkTrial(t, seed)
@@ -247,7 +251,8 @@ func TestAnyCutting(t *testing.T) {
 	}
 }
 
-// FuzzCutting checks the rules of TestAnyCutting for any seed: windows tile the sequence, and have the same records however it is split into batches.
+// FuzzCutting checks the rules of TestAnyCutting for any seed: windows tile the sequence, and have
+// the same records however it is split into batches.
 func FuzzCutting(f *testing.F) {
 	f.Add(uint64(1))
 	f.Fuzz(checkTrial)

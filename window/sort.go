@@ -7,13 +7,16 @@ import (
 	"queen/internal/record"
 )
 
-// Sort puts a listing in the order of the object: partition name as bytes, then stamp, then offset. Two incarnations of one name are one partition
-// here and interleave by stamp. Parts is sorted too, by name and then by id, and the appends point to the new places: so Part falls only between
+// Sort puts a listing in the order of the object: partition name as bytes, then stamp, then offset.
+// Two incarnations of one name are one partition here and interleave by stamp. Parts is sorted too,
+// by name and then by id, and the appends point to the new places: so Part falls only between
 // incarnations of one name, and within a name (Seg, Off) rises.
 //
-// It works in place: the result is l.Appends itself, l.Parts is changed in place too, and beside them 4 bytes an append (record.AppendBytes) and 36
-// bytes a partition (record.PartitionBytes) are held while it runs. Within a partition, stamp order is the order of places, which is that of a listing; so
-// ranking the names and one stable counting sort by rank is all of the work. A listing in another order is sorted correctly too, only slower.
+// It works in place: the result is l.Appends itself, l.Parts is changed in place too, and beside
+// them 4 bytes an append (record.AppendBytes) and 36 bytes a partition (record.PartitionBytes) are
+// held while it runs. Within a partition, stamp order is the order of places, which is that of a
+// listing; so ranking the names and one stable counting sort by rank is all of the work. A listing
+// in another order is sorted correctly too, only slower.
 func Sort(l record.Listing) []record.Append {
 	now, ranks := rank(l)
 	next, inOrder := count(l.Appends, now, ranks)
@@ -31,18 +34,21 @@ func comparePlaces(a, b record.Append) int {
 	return cmp.Or(cmp.Compare(a.Seg, b.Seg), cmp.Compare(a.Off, b.Off))
 }
 
-// named is a partition while the names are sorted: eight bytes of its name after the common prefix of all names, and its old place. The key is an
-// array, since with an integer the struct would take 16 bytes.
+// named is a partition while the names are sorted: eight bytes of its name after the common prefix
+// of all names, and its old place. The key is an array, since with an integer the struct would take
+// 16 bytes.
 type named struct {
 	key [8]byte
 	at  uint32
 }
 
-// rank sorts the partitions by name and id, and returns the new place of each, and the rank of the name at each new place. Names of many partitions
-// mostly differ in a few bytes after a common prefix, so most of the work is to sort keys.
+// rank sorts the partitions by name and id, and returns the new place of each, and the rank of the
+// name at each new place. Names of many partitions mostly differ in a few bytes after a common
+// prefix, so most of the work is to sort keys.
 func rank(l record.Listing) (now, ranks []uint32) {
 	order := sortNames(l.Partitions)
-	now, ranks = make([]uint32, len(order)), make([]uint32, len(order))
+	now = make([]uint32, len(order))
+	ranks = make([]uint32, len(order))
 	for i, o := range order {
 		now[o.at] = uint32(i)
 	}
@@ -59,7 +65,8 @@ func rank(l record.Listing) (now, ranks []uint32) {
 // gather moves the partitions to their places, following the cycles; it overwrites order.
 func gather(parts []record.Partition, order []named) {
 	for i := range order {
-		first, at := parts[i], i
+		first := parts[i]
+		at := i
 		for from := int(order[at].at); from != i; from = int(order[at].at) {
 			parts[at], order[at].at = parts[from], uint32(at)
 			at = from
@@ -82,7 +89,8 @@ func sortNames(parts []record.Partition) []named {
 			continue
 		}
 		slices.SortFunc(order[first:i], func(a, b named) int {
-			p, q := &parts[a.at], &parts[b.at]
+			p := &parts[a.at]
+			q := &parts[b.at]
 			return cmp.Or(cmp.Compare(p.Name, q.Name), cmp.Compare(p.ID, q.ID))
 		})
 		first = i
@@ -90,7 +98,8 @@ func sortNames(parts []record.Partition) []named {
 	return order
 }
 
-// sortKeys sorts by key, byte by byte from the last one on, and leaves out the bytes that are the same in all.
+// sortKeys sorts by key, byte by byte from the last one on, and leaves out the bytes that are the
+// same in all.
 func sortKeys(order []named) []named {
 	var differs [8]byte
 	for i := range order {
@@ -137,8 +146,9 @@ func commonPrefix(parts []record.Partition) int {
 	return len(common)
 }
 
-// count points the appends to where their partitions are now, and returns the place of the first append of each name. inOrder says that
-// they are in the order of their places, so that a stable sort by name is all that is needed.
+// count points the appends to where their partitions are now, and returns the place of the first
+// append of each name. inOrder says that they are in the order of their places, so that a stable
+// sort by name is all that is needed.
 func count(appends []record.Append, now, ranks []uint32) (next []uint32, inOrder bool) {
 	names := 0
 	if n := len(ranks); n > 0 {

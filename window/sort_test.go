@@ -13,7 +13,8 @@ import (
 	"queen/internal/record"
 )
 
-// listing returns n appends in stamp order over parts partitions. Every tenth name has two incarnations, which Sum distinguishes.
+// listing returns n appends in stamp order over parts partitions. Every tenth name has two
+// incarnations, which Sum distinguishes.
 func listing(rng *rand.Rand, n, parts int) record.Listing {
 	l := record.Listing{K: 1, Partitions: make([]record.Partition, parts)}
 	for i := range l.Partitions {
@@ -24,7 +25,10 @@ func listing(rng *rand.Rand, n, parts int) record.Listing {
 		l.Partitions[i] = record.Partition{ID: record.PartitionID(parts - i), Name: fmt.Sprintf("p-%x", name)}
 	}
 	for i := range n {
-		l.Appends = append(l.Appends, record.Append{Partition: uint32(rng.IntN(parts)), Seg: uint32(i / 1000), Off: uint32(i % 1000), Len: 1, Checksum: uint32(i)})
+		l.Appends = append(l.Appends, record.Append{
+			Partition: uint32(rng.IntN(parts)), Seg: uint32(i / 1000), Off: uint32(i % 1000), Len: 1,
+			Checksum: uint32(i),
+		})
 	}
 	return l
 }
@@ -41,7 +45,9 @@ func sorted(l record.Listing) record.Listing {
 	slices.SortStableFunc(l.Appends, func(a, b record.Append) int {
 		return cmp.Or(cmp.Compare(was[a.Partition].Name, was[b.Partition].Name), comparePlaces(a, b))
 	})
-	slices.SortFunc(l.Partitions, func(a, b record.Partition) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(l.Partitions, func(a, b record.Partition) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
+	})
 	for i := range l.Appends {
 		l.Appends[i].Partition = uint32(slices.Index(l.Partitions, was[l.Appends[i].Partition]))
 	}
@@ -70,14 +76,20 @@ func TestSort(t *testing.T) {
 	}
 }
 
-// Names are compared as bytes. A partition that was deleted and recreated counts as one in the object.
+// Names are compared as bytes. A partition that was deleted and recreated counts as one in the
+// object.
 func TestSortNames(t *testing.T) {
 	for prefix, want := range map[string]string{
-		"":       " 7, B 6, a 2, a\x00 9, b 1, b 3, b 5, b 8, bb 10, ä 4, ",
-		"12345-": "12345- 7, 12345-B 6, 12345-a 2, 12345-a\x00 9, 12345-b 1, 12345-b 3, 12345-b 5, 12345-b 8, 12345-bb 10, 12345-ä 4, ",
+		"": " 7, B 6, a 2, a\x00 9, b 1, b 3, b 5, b 8, bb 10, ä 4, ",
+		"12345-": "12345- 7, 12345-B 6, 12345-a 2, 12345-a\x00 9, 12345-b 1, 12345-b 3, 12345-b 5, 12345-b 8, " +
+			"12345-bb 10, 12345-ä 4, ",
 	} {
-		l := record.Listing{Partitions: []record.Partition{{ID: 9, Name: "b"}, {ID: 2, Name: "a"}, {ID: 3, Name: "b"}, {ID: 4, Name: "B"}, {ID: 5, Name: "ä"},
-			{ID: 6, Name: ""}, {ID: 7, Name: "bb"}, {ID: 8, Name: "a\x00"}}}
+		l := record.Listing{
+			Partitions: []record.Partition{
+				{ID: 9, Name: "b"}, {ID: 2, Name: "a"}, {ID: 3, Name: "b"}, {ID: 4, Name: "B"}, {ID: 5, Name: "ä"},
+				{ID: 6, Name: ""}, {ID: 7, Name: "bb"}, {ID: 8, Name: "a\x00"},
+			},
+		}
 		for i := range l.Partitions {
 			l.Partitions[i].Name = prefix + l.Partitions[i].Name
 		}
@@ -94,7 +106,8 @@ func TestSortNames(t *testing.T) {
 	}
 }
 
-// Names that share their first eight bytes, which are compared first, or that are shorter are sorted correctly.
+// Names that share their first eight bytes, which are compared first, or that are shorter are
+// sorted correctly.
 func TestSortLongNames(t *testing.T) {
 	l := record.Listing{}
 	for i, name := range []string{"aaaaaaaaaaz", "b", "aaaaaaaaaay", "aaaaaaaa", "aaaaaaaa\x00", "aaaaaaa", ""} {
@@ -105,7 +118,8 @@ func TestSortLongNames(t *testing.T) {
 	for _, a := range Sort(l) {
 		got = append(got, l.Partitions[a.Partition].Name)
 	}
-	if want := []string{"", "aaaaaaa", "aaaaaaaa", "aaaaaaaa\x00", "aaaaaaaaaay", "aaaaaaaaaaz", "b"}; !slices.Equal(got, want) {
+	if want := []string{"", "aaaaaaa", "aaaaaaaa", "aaaaaaaa\x00", "aaaaaaaaaay", "aaaaaaaaaaz",
+		"b"}; !slices.Equal(got, want) {
 		t.Errorf("%q", got)
 	}
 }
@@ -121,7 +135,9 @@ func TestSortRandomNames(t *testing.T) {
 				for j := range name {
 					name[j] = []byte{0, 1, 'a', 0x80, 0xff}[rng.IntN(5)]
 				}
-				l.Partitions = append(l.Partitions, record.Partition{ID: record.PartitionID(i), Name: prefix + string(name)})
+				l.Partitions = append(l.Partitions, record.Partition{
+					ID: record.PartitionID(i), Name: prefix + string(name),
+				})
 				l.Appends = append(l.Appends, record.Append{Partition: uint32(i), Off: uint32(i)})
 			}
 			want := sorted(l)

@@ -1,7 +1,9 @@
-// Package child starts the processes that a benchmark needs, reads what they print, and ends them again.
+// Package child starts the processes that a benchmark needs, reads what they print, and ends them
+// again.
 //
-// Each process is ended by its own pid and in no other way: when it is told to end, when its context ends, or when the benchmark that started it
-// does. The programs themselves are up to package measure.
+// Each process is ended by its own pid and in no other way: when it is told to end, when its
+// context ends, or when the benchmark that started it does. The programs themselves are up to
+// package measure.
 package child
 
 import (
@@ -37,9 +39,16 @@ type Process struct {
 	hear  func(Line)
 }
 
-// Start starts a process whose two outputs are read line by line. It is killed when ctx ends. hear, if not nil, is called for each line as it comes.
+// Start starts a process whose two outputs are read line by line. It is killed when ctx ends. hear,
+// if not nil, is called for each line as it comes.
 func Start(ctx context.Context, name string, args, env []string, hear func(Line)) (*Process, error) {
-	p := &Process{cmd: exec.CommandContext(ctx, name, args...), name: name, done: make(chan struct{}), grew: make(chan struct{}), hear: hear}
+	p := &Process{
+		cmd:  exec.CommandContext(ctx, name, args...),
+		name: name,
+		done: make(chan struct{}),
+		grew: make(chan struct{}),
+		hear: hear,
+	}
 	p.cmd.Env = env
 	p.cmd.WaitDelay = 5 * time.Second
 	r, w := io.Pipe()
@@ -53,7 +62,7 @@ func Start(ctx context.Context, name string, args, env []string, hear func(Line)
 		s := bufio.NewScanner(r)
 		s.Buffer(nil, 64<<20)
 		for s.Scan() {
-			p.add(Line{s.Text(), time.Now()})
+			p.add(Line{Text: s.Text(), At: time.Now()})
 		}
 		_, _ = io.Copy(io.Discard, r) // a line longer than the buffer must not block the process
 	}()
@@ -130,7 +139,8 @@ func (p *Process) failure(err error) error {
 // Signal sends a signal to the process.
 func (p *Process) Signal(s syscall.Signal) { _ = p.cmd.Process.Signal(s) }
 
-// Stop asks the process to end (SIGTERM) and kills it when it has not within limit, which is an error. So is a failure of its own.
+// Stop asks the process to end (SIGTERM) and kills it when it has not within limit, which is an
+// error. So is a failure of its own.
 func (p *Process) Stop(limit time.Duration) error {
 	p.Signal(syscall.SIGTERM)
 	timer := time.NewTimer(limit)
@@ -153,7 +163,8 @@ func (p *Process) Kill() {
 	<-p.done
 }
 
-// Result waits for the end of a process that prints one JSON value as its last line, and reads that.
+// Result waits for the end of a process that prints one JSON value as its last line, and reads
+// that.
 func (p *Process) Result(into any) error {
 	<-p.done
 	lines := p.Lines()

@@ -1,5 +1,5 @@
-// Package contract lists what `make bench` has to measure: every number of the contract's section 4, each once. Package measure takes the numbers,
-// and package report compares them with this list.
+// Package contract lists what `make bench` has to measure: every number of the contract's section
+// 4, each once. Package measure takes the numbers, and package report compares them with this list.
 package contract
 
 // Row is one number of the contract.
@@ -14,12 +14,17 @@ type Row struct {
 // Rows are all numbers in the order of the contract.
 func Rows() []Row {
 	return []Row{
-		{"backfill.jsonl", "backfill of one queue, JSONL+zstd", "backfill, JSONL+zstd", ">= 0.95, 0.92, 0.85 of the roofline at 100, 10, 1 records an append", "backfill"},
-		{"backfill.parquet", "the same, Parquet+zstd", "backfill, Parquet+zstd", ">= 0.90, 0.85, 0.80 of the roofline at 100, 10, 1 records an append", "parquet"},
+		{"backfill.jsonl", "backfill of one queue, JSONL+zstd", "backfill, JSONL+zstd",
+			">= 0.95, 0.92, 0.85 of the roofline at 100, 10, 1 records an append", "backfill"},
+		{"backfill.parquet", "the same, Parquet+zstd", "backfill, Parquet+zstd",
+			">= 0.90, 0.85, 0.80 of the roofline at 100, 10, 1 records an append", "parquet"},
 		{"encoder.jsonl", "encoders alone", "encoder alone, JSONL+zstd", ">= 0.9 of bare zstd", "backfill"},
-		{"encoder.parquet", "encoders alone", "encoder alone, Parquet", ">= 0.9 of the best other Go writer a core", "parquet-encoder"},
-		{"memory.jsonl", "memory of the sink", "memory of the sink, JSONL", "<= QUEEN_S3_MEMORY_MB + 64 MB + 3 x the largest record", "memory"},
-		{"memory.parquet", "memory of the sink", "memory of the sink, Parquet", "<= QUEEN_S3_MEMORY_MB + 64 MB + 8 x the largest record", "parquet-memory"},
+		{"encoder.parquet", "encoders alone", "encoder alone, Parquet", ">= 0.9 of the best other Go writer a core",
+			"parquet-encoder"},
+		{"memory.jsonl", "memory of the sink", "memory of the sink, JSONL",
+			"<= QUEEN_S3_MEMORY_MB + 64 MB + 3 x the largest record", "memory"},
+		{"memory.parquet", "memory of the sink", "memory of the sink, Parquet",
+			"<= QUEEN_S3_MEMORY_MB + 64 MB + 8 x the largest record", "parquet-memory"},
 		{"scale.partitions", "cost of scale", "time a record, 100,000 partitions against 10", "<= 1.5x", "backfill"},
 		{"scale.idle.cpu", "cost of scale", "10,000 idle queues, processor", "< 3 % of a core", "idle"},
 		{"scale.idle.memory", "cost of scale", "10,000 idle queues, memory", "< 50 MB", "idle"},

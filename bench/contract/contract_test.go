@@ -5,13 +5,15 @@ import (
 	"testing"
 )
 
-// Every row of the table in section 4 is in the list, in order, with the right number of figures: none is missing or counted twice.
+// Every row of the table in section 4 is in the list, in order, with the right number of figures:
+// none is missing or counted twice.
 func TestEveryRowOnce(t *testing.T) {
 	want := []struct {
 		part    string
 		numbers int
 	}{
-		{"backfill of one queue, JSONL+zstd", 1}, {"the same, Parquet+zstd", 1}, {"encoders alone", 2}, {"memory of the sink", 2},
+		{"backfill of one queue, JSONL+zstd", 1}, {"the same, Parquet+zstd", 1}, {"encoders alone", 2},
+		{"memory of the sink", 2},
 		{"cost of scale", 4}, {"lag", 2}, {"push", 3}, {"restart", 2},
 	}
 	got, names, whats := map[string]int{}, map[string]bool{}, map[string]bool{}

@@ -23,7 +23,8 @@ import (
 	"queen/upload"
 )
 
-// serving is the variable that makes this test binary the server, so that the server's work does not count in the figures.
+// serving is the variable that makes this test binary the server, so that the server's work does
+// not count in the figures.
 const serving = "QUEEN_BENCH_DISCARD"
 
 func TestMain(m *testing.M) {
@@ -63,7 +64,9 @@ func far(b *testing.B) *upload.Client {
 	if err != nil {
 		b.Fatal(err)
 	}
-	client, err := upload.New(upload.ClientOptions{Endpoint: strings.TrimSpace(url), Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true})
+	client, err := upload.New(upload.ClientOptions{
+		Endpoint: strings.TrimSpace(url), Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true,
+	})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -98,10 +101,12 @@ func (a append100) Records() iter.Seq2[record.Record, error] {
 	}
 }
 
-// distinct is the number of bytes of records before the same payloads repeat, far more than any compressor's window.
+// distinct is the number of bytes of records before the same payloads repeat, far more than any
+// compressor's window.
 const distinct = 16 << 20
 
-// window returns a job of about `size` bytes of records in appends of 100, and a function that reads its bodies. Appends are located by number.
+// window returns a job of about `size` bytes of records in appends of 100, and a function that
+// reads its bodies. Appends are located by number.
 func window(size int, payload func(r *rand.Rand) []byte) (*stages.Job, encode.ReadFunc) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var bodies [][]record.Record
@@ -113,7 +118,9 @@ func window(size int, payload func(r *rand.Rand) []byte) (*stages.Job, encode.Re
 		if at < distinct {
 			body := make([]record.Record, 100)
 			for n := range body {
-				body[n] = record.Record{TxID: fmt.Appendf(nil, "01a1007b-855d-7001-8107-%012d", 100*int(i)+n), Payload: payload(r)}
+				body[n] = record.Record{
+					TxID: fmt.Appendf(nil, "01a1007b-855d-7001-8107-%012d", 100*int(i)+n), Payload: payload(r),
+				}
 			}
 			bodies = append(bodies, body)
 		}
@@ -128,19 +135,22 @@ func window(size int, payload func(r *rand.Rand) []byte) (*stages.Job, encode.Re
 	}
 	list.MinTS, list.MaxTS = header(0).TS, header(uint32(len(list.Appends)-1)).TS
 	job := &stages.Job{Queue: sinkapi.QueueInfo{ID: 1, Name: "q"}, Listing: list, Sorted: list.Appends}
-	return job, func(_ context.Context, _ *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
-		for i, a := range appends {
-			if err := into(i, append100{h: header(a.Off), r: bodies[int(a.Off)%len(bodies)]}); err != nil {
-				return err
+	return job,
+		func(_ context.Context, _ *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+			for i, a := range appends {
+				if err := into(i, append100{h: header(a.Off), r: bodies[int(a.Off)%len(bodies)]}); err != nil {
+					return err
+				}
 			}
+			return nil
 		}
-		return nil
-	}
 }
 
 func typical(r *rand.Rand) []byte {
-	return fmt.Appendf(nil, `{"order":%d,"customer":"cust-%06d","status":"paid","total":%d.%02d,"items":[{"sku":"A-%05d","n":%d},{"sku":"B-%05d","n":%d}],"note":"left at the door, rang twice","ip":"10.%d.%d.%d","at":"2026-10-03T06:%02d:%02dZ"}`,
-		r.IntN(1e9), r.IntN(1e6), r.IntN(500), r.IntN(100), r.IntN(1e5), r.IntN(9), r.IntN(1e5), r.IntN(9), r.IntN(256), r.IntN(256), r.IntN(256), r.IntN(60), r.IntN(60))
+	return fmt.Appendf(nil,
+		`{"order":%d,"customer":"cust-%06d","status":"paid","total":%d.%02d,"items":[{"sku":"A-%05d","n":%d},{"sku":"B-%05d","n":%d}],"note":"left at the door, rang twice","ip":"10.%d.%d.%d","at":"2026-10-03T06:%02d:%02dZ"}`,
+		r.IntN(1e9), r.IntN(1e6), r.IntN(500), r.IntN(100), r.IntN(1e5), r.IntN(9), r.IntN(1e5), r.IntN(9), r.IntN(256),
+		r.IntN(256), r.IntN(256), r.IntN(60), r.IntN(60))
 }
 
 func incompressible(r *rand.Rand) []byte {
@@ -151,7 +161,8 @@ func incompressible(r *rand.Rand) []byte {
 	return fmt.Appendf(nil, `"%s"`, base64.StdEncoding.EncodeToString(raw))
 }
 
-// BenchmarkWindow measures the cost of encoding and sending a window: processor seconds of this process per GB of records, and allocations.
+// BenchmarkWindow measures the cost of encoding and sending a window: processor seconds of this
+// process per GB of records, and allocations.
 func BenchmarkWindow(b *testing.B) {
 	client := far(b)
 	formats := encode.NewRegistry(nil)
@@ -160,8 +171,10 @@ func BenchmarkWindow(b *testing.B) {
 		size              int
 		payload           func(*rand.Rand) []byte
 	}{
-		{"typical zstd 128 MiB", "zstd", 128 << 20, typical}, {"incompressible zstd 128 MiB", "zstd", 128 << 20, incompressible},
-		{"incompressible none 128 MiB", "none", 128 << 20, incompressible}, {"typical zstd 100 KB", "zstd", 100_000, typical},
+		{"typical zstd 128 MiB", "zstd", 128 << 20, typical},
+		{"incompressible zstd 128 MiB", "zstd", 128 << 20, incompressible},
+		{"incompressible none 128 MiB", "none", 128 << 20, incompressible},
+		{"typical zstd 100 KB", "zstd", 100_000, typical},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			f, err := formats.Lookup("jsonl", c.compression)
@@ -169,9 +182,14 @@ func BenchmarkWindow(b *testing.B) {
 				b.Fatal(err)
 			}
 			job, read := window(c.size, c.payload)
-			job.Intent = sinkapi.Intent{K: 1, Start: 1, End: 2, Format: "jsonl", Compression: c.compression, Level: f.Level(), Encoder: f.Encoder(), Layout: "merged", Align: "none", Prefix: "p"}
-			up := upload.NewStage(upload.StageOptions{Client: client, Sink: "s", Tenant: record.DefaultTenant, Threshold: 64 << 20,
-				Describe: func(string, string) (string, string, error) { return f.Ext(), f.ContentType(), nil }})
+			job.Intent = sinkapi.Intent{
+				K: 1, Start: 1, End: 2, Format: "jsonl", Compression: c.compression, Level: f.Level(),
+				Encoder: f.Encoder(), Layout: "merged", Align: "none", Prefix: "p",
+			}
+			up := upload.NewStage(upload.StageOptions{
+				Client: client, Sink: "s", Tenant: record.DefaultTenant, Threshold: 64 << 20,
+				Describe: func(string, string) (string, string, error) { return f.Ext(), f.ContentType(), nil },
+			})
 			b.ReportAllocs()
 			b.SetBytes(int64(c.size))
 			start := cpu()
@@ -185,7 +203,8 @@ func BenchmarkWindow(b *testing.B) {
 				}
 				return nil
 			}).
-				Via(stages.Via(r, "encode", encode.New(formats.Lookup, read, func() int { return 4 }, &stages.ChunkPool{}, record.DefaultTenant), 0)).
+				Via(stages.Via(r, "encode", encode.New(formats.Lookup, read, func() int { return 4 },
+					&stages.ChunkPool{}, record.DefaultTenant), 0)).
 				Via(stages.Via(r, "upload", up, 1)).
 				To(stages.Sink(r, "done", func(context.Context, *stages.Uploaded) error { return nil }))
 			if err := r.Wait(); err != nil {

@@ -1,8 +1,10 @@
-// Package discard is an S3 server that reads what it is sent and discards it. It is the store of the benchmarks, and runs in its own process so that
-// its work does not count in their figures. It answers PUT, multipart uploads and HEAD as a store does, and keeps the manifests of windows, since
-// they say what was uploaded and when.
+// Package discard is an S3 server that reads what it is sent and discards it. It is the store of
+// the benchmarks, and runs in its own process so that its work does not count in their figures. It
+// answers PUT, multipart uploads and HEAD as a store does, and keeps the manifests of windows,
+// since they say what was uploaded and when.
 //
-// It is not a store and checks no signature. Tests of correctness use internal/testutil/fakes3 and a real gateway.
+// It is not a store and checks no signature. Tests of correctness use internal/testutil/fakes3 and
+// a real gateway.
 package discard
 
 import (
@@ -19,7 +21,8 @@ import (
 	"time"
 )
 
-// Control is the path of the server's own two requests: GET of it returns Seen, DELETE forgets it. No bucket can have this name.
+// Control is the path of the server's own two requests: GET of it returns Seen, DELETE forgets it.
+// No bucket can have this name.
 const Control = "/-/seen"
 
 // Seen is what the server was sent.
@@ -27,8 +30,9 @@ type Seen struct {
 	Requests  int64             `json:"requests"`
 	Bytes     int64             `json:"bytes"`     // of bodies
 	Manifests []json.RawMessage `json:"manifests"` // in the order of their arrival
-	// Spans are how long the upload of each manifest's window took: from the start of the first request that sends something, since the manifest
-	// before, to the end of this one. They are meaningful only while a single queue is mirrored, whose windows follow each other.
+	// Spans are how long the upload of each manifest's window took: from the start of the first
+	// request that sends something, since the manifest before, to the end of this one. They are
+	// meaningful only while a single queue is mirrored, whose windows follow each other.
 	Spans []time.Duration `json:"spans"`
 }
 

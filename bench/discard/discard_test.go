@@ -17,11 +17,14 @@ import (
 	"queen/upload"
 )
 
-// The real client accepts the server as a store, for a window of one PUT and for one in several parts.
+// The real client accepts the server as a store, for a window of one PUT and for one in several
+// parts.
 func TestUploads(t *testing.T) {
 	server := httptest.NewServer(&Server{})
 	defer server.Close()
-	client, err := upload.New(upload.ClientOptions{Endpoint: server.URL, Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true, Attempts: 1})
+	client, err := upload.New(upload.ClientOptions{
+		Endpoint: server.URL, Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true, Attempts: 1,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,12 +41,19 @@ func TestUploads(t *testing.T) {
 	}
 	const size = 40 << 20
 	for k, threshold := range []int64{size, 16 << 20} {
-		stage := upload.NewStage(upload.StageOptions{Client: client, Sink: "s", Tenant: record.DefaultTenant, Threshold: threshold,
-			Describe: func(string, string) (string, string, error) { return f.Ext(), f.ContentType(), nil }})
-		job := &stages.Job{Queue: sinkapi.QueueInfo{ID: 1, Name: "q"}, Intent: sinkapi.Intent{K: uint64(k + 1), Start: 1, End: 2, Layout: "merged", Align: "none", Prefix: "p"}}
+		stage := upload.NewStage(upload.StageOptions{
+			Client: client, Sink: "s", Tenant: record.DefaultTenant, Threshold: threshold,
+			Describe: func(string, string) (string, string, error) { return f.Ext(), f.ContentType(), nil },
+		})
+		job := &stages.Job{
+			Queue: sinkapi.QueueInfo{ID: 1, Name: "q"}, Intent: sinkapi.Intent{
+				K: uint64(k + 1), Start: 1, End: 2, Layout: "merged", Align: "none", Prefix: "p",
+			},
+		}
 		done := false
 		for i := range size >> 20 {
-			err := stage.Do(t.Context(), stages.Chunk{Job: job, Data: make([]byte, 1<<20), EndOfJob: i == size>>20-1}, func(*stages.Uploaded) error { done = true; return nil })
+			err := stage.Do(t.Context(), stages.Chunk{Job: job, Data: make([]byte, 1<<20), EndOfJob: i == size>>20-1},
+				func(*stages.Uploaded) error { done = true; return nil })
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -85,7 +95,8 @@ func ask(t *testing.T, url, method string) (seen Seen) {
 	return seen
 }
 
-// The time of an upload runs from its first request to its manifest. The pause before the next upload does not count.
+// The time of an upload runs from its first request to its manifest. The pause before the next
+// upload does not count.
 func TestSpans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Server{}

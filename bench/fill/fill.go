@@ -1,7 +1,9 @@
-// Package fill makes the data folder that a benchmark starts from: one queue with a given number of records in appends of a given size
-// over a given number of partitions, or many queues with a record each.
+// Package fill makes the data folder that a benchmark starts from: one queue with a given number of
+// records in appends of a given size over a given number of partitions, or many queues with a
+// record each.
 //
-// It writes through the broker itself, as commands of its log, and leaves out only HTTP and JSON. The load test is package load.
+// It writes through the broker itself, as commands of its log, and leaves out only HTTP and JSON.
+// The load test is package load.
 package fill
 
 import (
@@ -51,12 +53,18 @@ func Make(ctx context.Context, s Shape) (err error) {
 		return fmt.Errorf("fill: %+v makes no folder", s)
 	}
 	failed := make(chan error, 1)
-	b, err := broker.New(broker.Options{Dir: s.Dir, NodeID: 1, Now: time.Now, Log: zerolog.Nop(), Fatal: func(err error) {
-		select {
-		case failed <- err:
-		default:
-		}
-	}})
+	b, err := broker.New(broker.Options{
+		Dir:    s.Dir,
+		NodeID: 1,
+		Now:    time.Now,
+		Log:    zerolog.Nop(),
+		Fatal: func(err error) {
+			select {
+			case failed <- err:
+			default:
+			}
+		},
+	})
 	if err != nil {
 		return err
 	}
@@ -105,7 +113,8 @@ func (f *filler) claim() (record, at, count int64) {
 	defer f.mu.Unlock()
 	appends := min(max(1, int64(pushBytes/s.Payload/s.Append)), int64(s.Partitions))
 	count = min(appends*int64(s.Append), s.Records-f.next)
-	record, at = f.next, f.at
+	record = f.next
+	at = f.at
 	f.next += count
 	f.at += (count + int64(s.Append) - 1) / int64(s.Append)
 	return record, at, count
@@ -131,7 +140,10 @@ func (f *filler) push(ctx context.Context, ids *rand.ChaCha8, record, at, count 
 	for ; count > 0; at++ {
 		n := min(count, int64(s.Append))
 		count -= n
-		a := command.PushAppend{Partition: records.Partition(int(uint64(at) * stride % uint64(s.Partitions))), Count: int(n)}
+		a := command.PushAppend{
+			Partition: records.Partition(int(uint64(at) * stride % uint64(s.Partitions))),
+			Count:     int(n),
+		}
 		a.Block = make([]byte, 0, int(n)*(s.Payload+records.TxIDSize+24))
 		for range n {
 			a.Block = f.message(a.Block, ids, uint64(record))
@@ -143,7 +155,10 @@ func (f *filler) push(ctx context.Context, ids *rand.ChaCha8, record, at, count 
 }
 
 func (f *filler) message(dst []byte, ids *rand.ChaCha8, i uint64) []byte {
-	m := segment.Message{TxID: records.AppendTxID(nil, f.shape.Run, i), Payload: records.AppendPayload(nil, i, f.shape.Payload)}
+	m := segment.Message{
+		TxID:    records.AppendTxID(nil, f.shape.Run, i),
+		Payload: records.AppendPayload(nil, i, f.shape.Payload),
+	}
 	_, _ = ids.Read(m.ID[:]) // never fails
 	return segment.AppendMessage(dst, m)
 }
@@ -173,7 +188,12 @@ func (f *filler) queues(ctx context.Context) error {
 		p := command.Push{Tenant: f.tenant}
 		for i := first; i < min(first+together, f.shape.Queues); i++ {
 			p.Queues = append(p.Queues, command.PushQueue{Name: fmt.Sprintf("idle-%d", i)})
-			p.Appends = append(p.Appends, command.PushAppend{Queue: i - first, Partition: "Default", Count: 1, Block: f.message(nil, ids, uint64(i))})
+			p.Appends = append(p.Appends, command.PushAppend{
+				Queue:     i - first,
+				Partition: "Default",
+				Count:     1,
+				Block:     f.message(nil, ids, uint64(i)),
+			})
 		}
 		if err := f.propose(ctx, p); err != nil {
 			return fmt.Errorf("fill %s: %w", f.shape.Dir, err)

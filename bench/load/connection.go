@@ -16,7 +16,8 @@ import (
 // pushLimit is how long one push may take before the load is an error.
 const pushLimit = 30 * time.Second
 
-// body is the request of one connection, head and all. Only ids and partitions change from push to push.
+// body is the request of one connection, head and all. Only ids and partitions change from push to
+// push.
 type body struct {
 	bytes      []byte
 	partitions []int // where each item's partition number is
@@ -64,7 +65,8 @@ func (b *body) set(o Options, connection int, n uint64) {
 			b.bytes[at+d] = byte('0' + partition%10)
 			partition /= 10
 		}
-		records.PutTxID(b.bytes[b.ids[i]:], o.Run, (n*uint64(o.Connections)+uint64(connection))*uint64(o.Batch)+uint64(i))
+		records.PutTxID(b.bytes[b.ids[i]:], o.Run,
+			(n*uint64(o.Connections)+uint64(connection))*uint64(o.Batch)+uint64(i))
 	}
 }
 
@@ -79,7 +81,8 @@ func connection(ctx context.Context, o Options, number int, began time.Time, p *
 		return fmt.Errorf("load: %w", err)
 	}
 	defer c.Close()
-	b, r := newBody(o, number), bufio.NewReaderSize(c, 64<<10)
+	b := newBody(o, number)
+	r := bufio.NewReaderSize(c, 64<<10)
 	var answer bytes.Buffer
 	for n := uint64(0); ctx.Err() == nil; n++ {
 		due, ok := turn(ctx, o, number, n, began)
@@ -98,8 +101,9 @@ func connection(ctx context.Context, o Options, number int, began time.Time, p *
 	return nil
 }
 
-// turn waits until push n of a connection is due and says when that was. A push that is late because the one before took long is counted from when it
-// was due. Otherwise a slow broker would get fewer pushes and look fast.
+// turn waits until push n of a connection is due and says when that was. A push that is late
+// because the one before took long is counted from when it was due. Otherwise a slow broker would
+// get fewer pushes and look fast.
 func turn(ctx context.Context, o Options, number int, n uint64, began time.Time) (time.Time, bool) {
 	if o.Rate == 0 {
 		return time.Now(), true

@@ -1,8 +1,10 @@
-// Package load pushes messages to a broker over HTTP with connections that stay open, and measures how long each push takes. It runs in its own
-// process, so that its work does not count in the broker's figures.
+// Package load pushes messages to a broker over HTTP with connections that stay open, and measures
+// how long each push takes. It runs in its own process, so that its work does not count in the
+// broker's figures.
 //
-// Bodies are made once, and only ids and partitions are written into them, since the client takes its processor time from the broker's cores. Every
-// answer is read and counted: a push that was not stored completely is an error, never a fast push.
+// Bodies are made once, and only ids and partitions are written into them, since the client takes
+// its processor time from the broker's cores. Every answer is read and counted: a push that was not
+// stored completely is an error, never a fast push.
 package load
 
 import (
@@ -24,15 +26,16 @@ type Options struct {
 	Address     string // host:port of the broker
 	Pid         int    // of the broker, for its processor time; 0 = not measured
 	Connections int
-	Batch       int           // messages a push
-	Spread      int           // partitions a push, a divisor of Batch: 1 or as many as messages
-	Partitions  int           // in all
-	Payload     int           // bytes
-	Rate        int           // messages a second over all connections; 0 = each connection pushes as soon as it is answered
-	Warm        time.Duration // pushed before anything is measured
-	Duration    time.Duration // measured; ctx may end it earlier
-	Run         uint64        // numbers the transaction ids
-	Queue       string        // what is pushed to
+	Batch       int // messages a push
+	Spread      int // partitions a push, a divisor of Batch: 1 or as many as messages
+	Partitions  int // in all
+	Payload     int // bytes
+	// messages a second over all connections; 0 = each connection pushes as soon as it is answered
+	Rate     int
+	Warm     time.Duration // pushed before anything is measured
+	Duration time.Duration // measured; ctx may end it earlier
+	Run      uint64        // numbers the transaction ids
+	Queue    string        // what is pushed to
 }
 
 // Queue is the default queue.
@@ -45,7 +48,8 @@ func (o Options) Validate() error {
 		errs = append(errs, errors.New("load: queue, connections, batch, payload and duration must be set"))
 	}
 	if o.Spread < 1 || o.Batch%max(o.Spread, 1) != 0 || o.Partitions < o.Spread || o.Partitions > 10_000 {
-		errs = append(errs, errors.New("load: spread must divide the batch, and there must be as many partitions, at most 10,000"))
+		errs = append(errs,
+			errors.New("load: spread must divide the batch, and there must be as many partitions, at most 10,000"))
 	}
 	return errors.Join(errs...)
 }
@@ -74,7 +78,8 @@ type phase struct {
 	took     []time.Duration
 }
 
-// note takes a push that was due at one time and answered at another. Only pushes completely inside the measured time count.
+// note takes a push that was due at one time and answered at another. Only pushes completely inside
+// the measured time count.
 func (p *phase) note(due, answered time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -134,7 +139,8 @@ func Run(ctx context.Context, o Options) (Result, error) {
 		return r, err
 	}
 	slices.Sort(p.took)
-	r.CPU, r.Pushes = after-before, len(p.took)
+	r.CPU = after - before
+	r.Pushes = len(p.took)
 	r.Messages = int64(r.Pushes) * int64(o.Batch)
 	if r.Pushes == 0 {
 		return r, fmt.Errorf("load: nothing was pushed within %s", r.Wall)

@@ -61,7 +61,10 @@ func run(t *testing.T, o Options, answer string, pushes int) ([]request, Result,
 
 func TestPushes(t *testing.T) {
 	for _, spread := range []int{1, 5} {
-		o := Options{Queue: "q-7", Connections: 3, Batch: 5, Spread: spread, Partitions: 10, Payload: 256, Duration: time.Minute, Run: 7}
+		o := Options{
+			Queue: "q-7", Connections: 3, Batch: 5, Spread: spread, Partitions: 10, Payload: 256,
+			Duration: time.Minute, Run: 7,
+		}
 		bodies, r, err := run(t, o, `{"status":"queued"}`, 40)
 		if err != nil || r.Pushes == 0 || r.Messages != int64(r.Pushes)*5 || r.P50 > r.P99 || r.P99 > r.Max {
 			t.Fatalf("%+v %v", r, err)
@@ -87,7 +90,8 @@ func TestPushes(t *testing.T) {
 
 func TestDuplicatesAreAnError(t *testing.T) {
 	o := Options{Queue: "q-7", Connections: 1, Batch: 2, Spread: 1, Partitions: 1, Payload: 256, Duration: time.Minute}
-	if _, _, err := run(t, o, `{"status":"duplicate"}`, 1<<30); err == nil || !strings.Contains(err.Error(), "0 of 2 queued") {
+	if _, _, err := run(t, o, `{"status":"duplicate"}`, 1<<30); err == nil ||
+		!strings.Contains(err.Error(), "0 of 2 queued") {
 		t.Errorf("%v", err)
 	}
 }
@@ -109,7 +113,10 @@ func TestValidate(t *testing.T) {
 		t.Error(err)
 	}
 	for _, change := range []func(*Options){
-		func(o *Options) { o.Spread = 3 }, func(o *Options) { o.Partitions = 4 }, func(o *Options) { o.Connections = 0 }, func(o *Options) { o.Duration = 0 }, func(o *Options) { o.Queue = "" },
+		func(o *Options) {
+			o.Spread = 3
+		}, func(o *Options) { o.Partitions = 4 }, func(o *Options) { o.Connections = 0 },
+		func(o *Options) { o.Duration = 0 }, func(o *Options) { o.Queue = "" },
 	} {
 		bad := good
 		change(&bad)

@@ -1,6 +1,8 @@
-// Package machine says where a number was measured: on which machine, under which load, and at which commit.
+// Package machine says where a number was measured: on which machine, under which load, and at
+// which commit.
 //
-// A number without this line is not worth printing. Only Linux is supported, as everywhere in the benchmarks.
+// A number without this line is not worth printing. Only Linux is supported, as everywhere in the
+// benchmarks.
 package machine
 
 import (
@@ -50,12 +52,15 @@ func Read(ctx context.Context, dir string) (Machine, error) {
 
 // String is the machine on one line.
 func (m Machine) String() string {
-	return fmt.Sprintf("%s, %d cores, %.0f GiB, Linux %s, %s, commit %s", m.CPU, m.Cores, float64(m.RAM)/(1<<30), m.Kernel, m.Go, m.Commit)
+	return fmt.Sprintf("%s, %d cores, %.0f GiB, Linux %s, %s, commit %s",
+		m.CPU, m.Cores, float64(m.RAM)/(1<<30), m.Kernel, m.Go, m.Commit)
 }
 
 // Slug names the machine in the name of a file: the processor and how many cores, in lower case.
 func (m Machine) Slug() string {
-	words := strings.FieldsFunc(strings.ToLower(m.CPU), func(r rune) bool { return !('a' <= r && r <= 'z' || '0' <= r && r <= '9') })
+	words := strings.FieldsFunc(strings.ToLower(m.CPU), func(r rune) bool {
+		return !('a' <= r && r <= 'z' || '0' <= r && r <= '9')
+	})
 	return strings.Join(append(words, strconv.Itoa(m.Cores), "cores"), "-")
 }
 
@@ -97,7 +102,8 @@ func Load() string {
 
 const tmpfs = 0x01021994
 
-// OnDisk refuses a folder in memory: fsync costs nothing there, so the number would say nothing about a real broker.
+// OnDisk refuses a folder in memory: fsync costs nothing there, so the number would say nothing
+// about a real broker.
 func OnDisk(dir string) error {
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(dir, &s); err != nil {

@@ -3,7 +3,8 @@ package machine
 import "testing"
 
 func TestParse(t *testing.T) {
-	if got := ParseModel("processor\t: 0\nmodel name\t: AMD  EPYC 7B13\nmodel name\t: other\n"); got != "AMD EPYC 7B13" {
+	if got := ParseModel(
+		"processor\t: 0\nmodel name\t: AMD  EPYC 7B13\nmodel name\t: other\n"); got != "AMD EPYC 7B13" {
 		t.Errorf("%q", got)
 	}
 	if got := ParseModel("no such line\n"); got == "" {

@@ -36,7 +36,8 @@ func backfillTarget(format string, perAppend int) float64 {
 // statedMB is the payload that the targets of backfill and memory are stated for, MB.
 const statedMB = 2000
 
-// encoderTarget is the least share of the bare compressor, scaleTarget the most that a record may cost with many partitions.
+// encoderTarget is the least share of the bare compressor, scaleTarget the most that a record may
+// cost with many partitions.
 const (
 	encoderTarget = 0.90
 	scaleTarget   = 1.5
@@ -54,10 +55,13 @@ type sample struct {
 	before, after Ceiling
 }
 
-// roof is what the sample's backfill is compared with: the mean of the two, since a machine that gets slower or faster meanwhile does so
-// for the backfill too.
+// roof is what the sample's backfill is compared with: the mean of the two, since a machine that
+// gets slower or faster meanwhile does so for the backfill too.
 func (s sample) roof() roofline.Cost {
-	return roofline.Cost{Wall: (s.before.Send.Wall + s.after.Send.Wall) / 2, CPU: (s.before.Send.CPU + s.after.Send.CPU) / 2}
+	return roofline.Cost{
+		Wall: (s.before.Send.Wall + s.after.Send.Wall) / 2,
+		CPU:  (s.before.Send.CPU + s.after.Send.CPU) / 2,
+	}
 }
 
 func (s sample) ratio() float64 {
@@ -93,21 +97,33 @@ func (b *Bench) backfills(ctx context.Context) error {
 	return nil
 }
 
-// scaleLine compares the wall times of the most and the fewest partitions; both had as many records.
+// scaleLine compares the wall times of the most and the fewest partitions; both had as many
+// records.
 func (b *Bench) scaleLine(walls []float64, perAppend int) error {
-	few, many := b.Sizes.Partitions[0], b.Sizes.Partitions[len(walls)-1]
+	few := b.Sizes.Partitions[0]
+	many := b.Sizes.Partitions[len(walls)-1]
 	records := float64(b.Sizes.BackfillMB) * 1e6 / backfillPayload
-	least, most := walls[0], walls[len(walls)-1]
+	least := walls[0]
+	most := walls[len(walls)-1]
 	ratio := numbers.Ratio(most, least)
-	return b.add(report.Line{Row: "scale.partitions", What: fmt.Sprintf("time a record, appends of %d, %d against %d partitions", perAppend, many, few),
-		Target: fmt.Sprintf("<= %.2f", scaleTarget), Measured: fmt.Sprintf("%.0f ns against %.0f ns", 1e9*most/records, 1e9*least/records),
-		Ratio: fmt.Sprintf("%.2f", ratio), Result: report.AtMost(ratio, scaleTarget, b.Sizes.BackfillMB >= statedMB && many >= 100_000),
-		Notes: []string{fmt.Sprintf("wall time of the two backfills: %.2f s against %.2f s", most, least)}},
-		"-only backfill -mb", strconv.Itoa(b.Sizes.BackfillMB), "-records", strconv.Itoa(perAppend), "-partitions", fmt.Sprintf("%d,%d", few, many))
+	return b.add(report.Line{
+		Row:    "scale.partitions",
+		What:   fmt.Sprintf("time a record, appends of %d, %d against %d partitions", perAppend, many, few),
+		Target: fmt.Sprintf("<= %.2f", scaleTarget),
+		Measured: fmt.Sprintf("%.0f ns against %.0f ns",
+			1e9*most/records, 1e9*least/records),
+		Ratio: fmt.Sprintf("%.2f", ratio),
+		Result: report.AtMost(ratio, scaleTarget, b.Sizes.BackfillMB >= statedMB &&
+			many >= 100_000),
+		Notes: []string{fmt.Sprintf("wall time of the two backfills: %.2f s against %.2f s", most, least)},
+	},
+		"-only backfill -mb", strconv.Itoa(b.Sizes.BackfillMB), "-records", strconv.Itoa(perAppend), "-partitions",
+		fmt.Sprintf("%d,%d", few, many))
 }
 
-// backfill measures one shape and returns the median wall time in seconds. One backfill goes before and is not counted: it fills the page
-// cache, and its manifests are what the first roofline sends. From then on rooflines and backfills take turns.
+// backfill measures one shape and returns the median wall time in seconds. One backfill goes before
+// and is not counted: it fills the page cache, and its manifests are what the first roofline sends.
+// From then on rooflines and backfills take turns.
 func (b *Bench) backfill(ctx context.Context, s *store, perAppend, partitions int) (wall float64, err error) {
 	dir, records, err := b.log(ctx, b.Sizes.BackfillMB, perAppend, partitions)
 	if err != nil {
@@ -120,7 +136,8 @@ func (b *Bench) backfill(ctx context.Context, s *store, perAppend, partitions in
 	var settings map[string]string
 	var notes []string
 	for run := range 1 + b.Sizes.Runs {
-		settings = with(sinkOn(s, "run"+strconv.Itoa(run)), "QUEEN_S3_TARGET_MB", strconv.Itoa(b.Sizes.TargetMB), "QUEEN_S3_FORMAT", b.format)
+		settings = with(sinkOn(s, "run"+strconv.Itoa(run)), "QUEEN_S3_TARGET_MB", strconv.Itoa(b.Sizes.TargetMB),
+			"QUEEN_S3_FORMAT", b.format)
 		one, profile, err := b.backfillOnce(ctx, s, dir, settings, records)
 		if err != nil {
 			return 0, err
@@ -133,7 +150,7 @@ func (b *Bench) backfill(ctx context.Context, s *store, perAppend, partitions in
 			return 0, err
 		}
 		if run > 0 {
-			all = append(all, sample{one, before, roof})
+			all = append(all, sample{fill: one, before: before, after: roof})
 		}
 		before = roof
 		if notes, err = b.summary(ctx, profile); err != nil {
@@ -143,7 +160,9 @@ func (b *Bench) backfill(ctx context.Context, s *store, perAppend, partitions in
 	return b.backfillLines(all, last, settings, perAppend, partitions, notes)
 }
 
-func (b *Bench) backfillOnce(ctx context.Context, s *store, dir string, settings map[string]string, records int64) (m mirrored, profile string, err error) {
+func (b *Bench) backfillOnce(
+	ctx context.Context, s *store, dir string, settings map[string]string, records int64,
+) (m mirrored, profile string, err error) {
 	if _, err := s.manifests(ctx); err != nil { // what was sent before is forgotten
 		return m, "", err
 	}
@@ -172,7 +191,8 @@ func (b *Bench) roofline(ctx context.Context, s *store, dir string, manifests []
 	}
 	defer os.Remove(list)
 	threshold := int64(64 << 20) // of QUEEN_S3_MULTIPART_THRESHOLD_MB
-	err = b.helper(ctx, &c, "roofline", "-format", b.format, "-dir", dir, "-manifests", list, "-endpoint", s.url, "-threshold", strconv.FormatInt(threshold, 10))
+	err = b.helper(ctx, &c, "roofline", "-format", b.format, "-dir", dir, "-manifests", list, "-endpoint", s.url,
+		"-threshold", strconv.FormatInt(threshold, 10))
 	if err != nil {
 		return c, err
 	}
@@ -215,38 +235,53 @@ func around(all []sample, of func(Ceiling) float64) []float64 {
 	return append([]float64{of(all[0].before)}, column(all, func(s sample) float64 { return of(s.after) })...)
 }
 
-func (b *Bench) backfillLines(all []sample, last []*upload.Manifest, settings map[string]string, perAppend, partitions int, notes []string) (float64, error) {
+func (b *Bench) backfillLines(
+	all []sample, last []*upload.Manifest, settings map[string]string, perAppend, partitions int, notes []string,
+) (float64, error) {
 	gb := float64(b.Sizes.BackfillMB) / 1000
 	walls := column(all, func(s sample) float64 { return s.fill.cost.Wall.Seconds() })
 	roofs := around(all, func(c Ceiling) float64 { return c.Send.Wall.Seconds() })
 	cpus := column(all, func(s sample) float64 { return s.fill.cost.CPU.Seconds() / gb })
 	roofCPUs := around(all, func(c Ceiling) float64 { return c.Send.CPU.Seconds() / gb })
-	ratios, byCPU := column(all, sample.ratio), column(all, sample.byCPU)
+	ratios := column(all, sample.ratio)
+	byCPU := column(all, sample.byCPU)
 	readies := column(all, func(s sample) float64 { return s.fill.ready.Seconds() })
 	firsts := column(all, func(s sample) float64 { return s.fill.first.Seconds() })
-	wall, ratio, target := numbers.Median(walls), numbers.Median(ratios), backfillTarget(b.format, perAppend)
+	wall := numbers.Median(walls)
+	ratio := numbers.Median(ratios)
+	target := backfillTarget(b.format, perAppend)
 	var stored int64
 	for _, m := range last {
 		stored += m.Bytes
 	}
 	lines := float64(all[0].after.Bare.Lines)
-	size := fmt.Sprintf("%.3f GB of payload, %.2f GB of lines, stored %.1f times smaller, in %d windows", gb, lines/1e9, lines/float64(stored), len(last))
+	size := fmt.Sprintf("%.3f GB of payload, %.2f GB of lines, stored %.1f times smaller, in %d windows",
+		gb, lines/1e9, lines/float64(stored), len(last))
 	if b.format == "parquet" {
-		size = fmt.Sprintf("%.3f GB of payload, stored %.1f times smaller than that, in %d windows", gb, gb*1e9/float64(stored), len(last))
+		size = fmt.Sprintf("%.3f GB of payload, stored %.1f times smaller than that, in %d windows",
+			gb, gb*1e9/float64(stored), len(last))
 	}
 	shape := fmt.Sprintf("appends of %d, %d partitions", perAppend, partitions)
-	flags := []string{"-only", b.kind, "-mb", strconv.Itoa(b.Sizes.BackfillMB), "-target-mb", strconv.Itoa(b.Sizes.TargetMB),
-		"-records", strconv.Itoa(perAppend), "-partitions", strconv.Itoa(partitions)}
+	flags := []string{
+		"-only", b.kind, "-mb", strconv.Itoa(b.Sizes.BackfillMB), "-target-mb", strconv.Itoa(b.Sizes.TargetMB),
+		"-records", strconv.Itoa(perAppend), "-partitions", strconv.Itoa(partitions),
+	}
 	err := b.add(report.Line{
-		Row: "backfill." + b.format, What: map[string]string{"jsonl": "backfill, ", "parquet": "backfill, Parquet, "}[b.format] + shape, Target: fmt.Sprintf(">= %.2f of the roofline", target),
+		Row: "backfill." + b.format, What: map[string]string{"jsonl": "backfill, ",
+			"parquet": "backfill, Parquet, "}[b.format] + shape, Target: fmt.Sprintf(">= %.2f of the roofline", target),
 		Measured: fmt.Sprintf("%.0f MB/s, %.1f CPU-s/GB", gb*1000/wall, numbers.Median(cpus)),
-		Ratio:    fmt.Sprintf("%.2f, by CPU %.2f", ratio, numbers.Median(byCPU)), Result: report.AtLeast(ratio, target, b.Sizes.BackfillMB >= statedMB),
+		Ratio:    fmt.Sprintf("%.2f, by CPU %.2f", ratio, numbers.Median(byCPU)),
+		Result:   report.AtLeast(ratio, target, b.Sizes.BackfillMB >= statedMB),
 		Notes: append([]string{
 			size,
-			"counted from the line that the queue's rows are read, before its first record is, to the line of its last pointer; roofline, backfill and roofline take turns",
-			fmt.Sprintf("wall s: %s; rooflines around them: %s; ratios: %s", numbers.List(walls, 2), numbers.List(roofs, 2), numbers.List(ratios, 2)),
-			fmt.Sprintf("CPU-s/GB of payload: %s; rooflines around them: %s; ratios by CPU: %s (median %.2f)", numbers.List(cpus, 2), numbers.List(roofCPUs, 2), numbers.List(byCPU, 2), numbers.Median(byCPU)),
-			fmt.Sprintf("s until the first pointer: %s; not counted: from the sink's start until the queue's rows were read: %s", numbers.List(firsts, 2), numbers.List(readies, 2)),
+			"counted from the line that the queue's rows are read, before its first record is, " +
+				"to the line of its last pointer; roofline, backfill and roofline take turns",
+			fmt.Sprintf("wall s: %s; rooflines around them: %s; ratios: %s",
+				numbers.List(walls, 2), numbers.List(roofs, 2), numbers.List(ratios, 2)),
+			fmt.Sprintf("CPU-s/GB of payload: %s; rooflines around them: %s; ratios by CPU: %s (median %.2f)",
+				numbers.List(cpus, 2), numbers.List(roofCPUs, 2), numbers.List(byCPU, 2), numbers.Median(byCPU)),
+			fmt.Sprintf("s until the first pointer: %s; not counted: from the sink's start until the queue's rows "+
+				"were read: %s", numbers.List(firsts, 2), numbers.List(readies, 2)),
 			shown(settings)}, notes...),
 	}, flags...)
 	if err != nil {
@@ -258,7 +293,8 @@ func (b *Bench) backfillLines(all []sample, last []*upload.Manifest, settings ma
 	return wall, b.encoderLine(all, shape, flags)
 }
 
-// encoderLine reports the encoder alone, from records in memory to nowhere, against the library on the finished lines.
+// encoderLine reports the encoder alone, from records in memory to nowhere, against the library on
+// the finished lines.
 func (b *Bench) encoderLine(all []sample, shape string, flags []string) error {
 	lines := float64(all[0].after.Bare.Lines)
 	walls := column(all, func(s sample) float64 { return s.after.Bare.Encode.Wall.Seconds() })
@@ -271,10 +307,13 @@ func (b *Bench) encoderLine(all []sample, shape string, flags []string) error {
 	})
 	ratio := numbers.Median(ratios)
 	return b.add(report.Line{
-		Row: "encoder.jsonl", What: "encoder alone, " + shape, Target: ">= 0.90 of bare zstd", Measured: fmt.Sprintf("%.0f MB/s of lines", lines/1e6/numbers.Median(walls)),
-		Ratio: fmt.Sprintf("%.2f", ratio), Result: report.AtLeast(ratio, encoderTarget, b.Sizes.BackfillMB >= statedMB),
+		Row: "encoder.jsonl", What: "encoder alone, " + shape, Target: ">= 0.90 of bare zstd",
+		Measured: fmt.Sprintf("%.0f MB/s of lines", lines/1e6/numbers.Median(walls)),
+		Ratio: fmt.Sprintf("%.2f",
+			ratio), Result: report.AtLeast(ratio, encoderTarget, b.Sizes.BackfillMB >= statedMB),
 		Notes: []string{
-			fmt.Sprintf("wall s: %s; bare: %s; ratios: %s", numbers.List(walls, 2), numbers.List(bares, 2), numbers.List(ratios, 2)),
+			fmt.Sprintf("wall s: %s; bare: %s; ratios: %s",
+				numbers.List(walls, 2), numbers.List(bares, 2), numbers.List(ratios, 2)),
 			fmt.Sprintf("ratios by CPU: %s (median %.2f)", numbers.List(byCPU, 2), numbers.Median(byCPU)),
 			fmt.Sprintf("bare zstd: %.0f MB/s of lines", lines/1e6/numbers.Median(bares))},
 	}, flags...)

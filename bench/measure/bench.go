@@ -1,8 +1,9 @@
-// Package measure takes the measurements of `make bench`, one file for each kind: backfill, the encoder against another, push, memory, idle queues,
-// lag, restart, takeover.
+// Package measure takes the measurements of `make bench`, one file for each kind: backfill, the
+// encoder against another, push, memory, idle queues, lag, restart, takeover.
 //
-// Everything that is measured is a real queen process on a real disk; the load, the object store and the roofline are processes of their own. This
-// package starts and ends them, reads their figures, and turns those into report lines. bench/README.md says what each line means.
+// Everything that is measured is a real queen process on a real disk; the load, the object store
+// and the roofline are processes of their own. This package starts and ends them, reads their
+// figures, and turns those into report lines. bench/README.md says what each line means.
 package measure
 
 import (
@@ -54,11 +55,13 @@ const pushBatch = 100
 
 // Bench is one run of the benchmarks.
 type Bench struct {
-	Self    string // this program: it is also the load, the store and the roofline
-	Queen   string // the broker's binary
-	Work    string // a folder on a disk, emptied bit by bit
-	Sizes   Sizes
-	Profile string // a folder: run the broker inside this program and keep processor profiles there; "" = the binary, and none
+	Self  string // this program: it is also the load, the store and the roofline
+	Queen string // the broker's binary
+	Work  string // a folder on a disk, emptied bit by bit
+	Sizes Sizes
+	// a folder: run the broker inside this program and keep processor profiles there; "" = the
+	// binary, and none
+	Profile string
 	Report  *report.Report
 	Say     func(format string, args ...any) // progress
 	kind    string                           // what is being measured: names profiles
@@ -68,19 +71,24 @@ type Bench struct {
 
 // Kinds are the measurements by the name that -only takes, in their order.
 func Kinds() []string {
-	return []string{"backfill", "parquet", "push", "latency", "memory", "parquet-memory", "parquet-encoder", "idle", "lag", "restart", "takeover"}
+	return []string{
+		"backfill", "parquet", "push", "latency", "memory", "parquet-memory", "parquet-encoder", "idle", "lag",
+		"restart", "takeover",
+	}
 }
 
 // Run takes the measurements of one kind.
 func (b *Bench) Run(ctx context.Context, kind string) error {
 	run := map[string]func(context.Context) error{
-		"backfill": b.backfills, "parquet": b.backfills, "parquet-memory": b.memory, "parquet-encoder": b.encoders, "push": b.pushes, "latency": b.busy, "memory": b.memory,
+		"backfill": b.backfills, "parquet": b.backfills, "parquet-memory": b.memory, "parquet-encoder": b.encoders,
+		"push": b.pushes, "latency": b.busy, "memory": b.memory,
 		"idle": b.idle, "lag": b.lag, "restart": b.restarts, "takeover": b.takeovers,
 	}[kind]
 	if run == nil {
 		return fmt.Errorf("no measurement %q: there are %s", kind, strings.Join(Kinds(), ", "))
 	}
-	b.kind, b.format = kind, "jsonl"
+	b.kind = kind
+	b.format = "jsonl"
 	if strings.HasPrefix(kind, "parquet") {
 		b.format = "parquet"
 	}
@@ -104,7 +112,8 @@ func (b *Bench) folder(name string) string {
 	return filepath.Join(b.Work, fmt.Sprintf("%s-%d", name, b.folders))
 }
 
-// helperLimit is the time limit for a process, in case it hangs; making 10 GB of log on a slow disk must fit.
+// helperLimit is the time limit for a process, in case it hangs; making 10 GB of log on a slow disk
+// must fit.
 const helperLimit = 30 * time.Minute
 
 // helper runs this program in another role to its end and reads its result.
@@ -139,20 +148,23 @@ func (b *Bench) fill(ctx context.Context, what string, args ...string) (string, 
 // log makes a data folder of one queue.
 func (b *Bench) log(ctx context.Context, megabytes, perAppend, partitions int) (dir string, records int64, err error) {
 	records = int64(megabytes) * 1_000_000 / backfillPayload
-	dir, err = b.fill(ctx, fmt.Sprintf("a log of %d MB, %d records an append, %d partitions", megabytes, perAppend, partitions),
-		"-records", strconv.FormatInt(records, 10), "-append", strconv.Itoa(perAppend), "-partitions", strconv.Itoa(partitions),
+	dir, err = b.fill(ctx, fmt.Sprintf("a log of %d MB, %d records an append, %d partitions",
+		megabytes, perAppend, partitions),
+		"-records", strconv.FormatInt(records, 10), "-append", strconv.Itoa(perAppend), "-partitions",
+		strconv.Itoa(partitions),
 		"-payload", strconv.Itoa(backfillPayload))
 	return dir, records, err
 }
 
-// environ is the environment of a child: this process's without any setting of a broker or of Go's runtime, so that all processes have the
-// same collector and the same cores, and the given ones.
+// environ is the environment of a child: this process's without any setting of a broker or of Go's
+// runtime, so that all processes have the same collector and the same cores, and the given ones.
 func environ(settings map[string]string) []string {
 	var out []string
 	for _, kv := range os.Environ() {
 		name, _, _ := strings.Cut(kv, "=")
 		switch {
-		case strings.HasPrefix(name, "QUEEN_"), slices.Contains([]string{"PORT", "GOGC", "GOMEMLIMIT", "GOMAXPROCS", "GODEBUG"}, name):
+		case strings.HasPrefix(name, "QUEEN_"),
+			slices.Contains([]string{"PORT", "GOGC", "GOMEMLIMIT", "GOMAXPROCS", "GODEBUG"}, name):
 		default:
 			out = append(out, kv)
 		}

@@ -37,7 +37,8 @@ type broker struct {
 // address is host:port.
 func (q *broker) address() string { return strings.TrimPrefix(q.url, "http://") }
 
-// manyLines is room for what a broker logs while nobody reads: ten thousand queues log several lines each.
+// manyLines is room for what a broker logs while nobody reads: ten thousand queues log several
+// lines each.
 const manyLines = 1 << 17
 
 // start runs a broker on a folder. It returns as soon as the process runs; see ready.
@@ -61,7 +62,8 @@ func (b *Bench) startReady(ctx context.Context, dir string, settings map[string]
 	return q, nil
 }
 
-// startInside runs the same broker inside this program (role serve), which can be profiled and counts its goroutines.
+// startInside runs the same broker inside this program (role serve), which can be profiled and
+// counts its goroutines.
 func (b *Bench) startInside(ctx context.Context, dir string, settings map[string]string) (*broker, error) {
 	if b.Profile == "" {
 		return b.launch(ctx, dir, settings, "", b.Self, "serve")
@@ -70,7 +72,9 @@ func (b *Bench) startInside(ctx context.Context, dir string, settings map[string
 	return b.launch(ctx, dir, settings, file, b.Self, "serve", "-profile", file)
 }
 
-func (b *Bench) launch(ctx context.Context, dir string, settings map[string]string, profile, program string, args ...string) (*broker, error) {
+func (b *Bench) launch(
+	ctx context.Context, dir string, settings map[string]string, profile, program string, args ...string,
+) (*broker, error) {
 	q := &broker{lines: make(chan child.Line, manyLines), file: profile}
 	all := map[string]string{"PORT": "0", "QUEEN_BIND_ADDR": "127.0.0.1", "QUEEN_RAFT_DIR": dir}
 	for k, v := range settings {
@@ -190,7 +194,7 @@ func (b *Bench) store(ctx context.Context) (*store, error) {
 		p.Kill()
 		return nil, err
 	}
-	return &store{p, "http://" + strings.TrimPrefix(l.Text, "listening ")}, nil
+	return &store{Process: p, url: "http://" + strings.TrimPrefix(l.Text, "listening ")}, nil
 }
 
 // seen returns what the store was sent since it was asked last.
@@ -225,11 +229,13 @@ const (
 	secretKey = "bench-secret"
 )
 
-// sinkOn are the settings of a broker that mirrors the backlog into a store. Each name has rows of its own, so that one folder can be
-// mirrored from its beginning as often as wanted. Guard and discovery are waits, not work: they are set short.
+// sinkOn are the settings of a broker that mirrors the backlog into a store. Each name has rows of
+// its own, so that one folder can be mirrored from its beginning as often as wanted. Guard and
+// discovery are waits, not work: they are set short.
 func sinkOn(s *store, name string) map[string]string {
 	return map[string]string{
-		"QUEEN_S3_EMBEDDED": "true", "QUEEN_S3_QUEUES": fill.Queue, "QUEEN_S3_START": "earliest", "QUEEN_S3_SINK": name, "QUEEN_S3_PREFIX": name,
+		"QUEEN_S3_EMBEDDED": "true", "QUEEN_S3_QUEUES": fill.Queue, "QUEEN_S3_START": "earliest", "QUEEN_S3_SINK": name,
+		"QUEEN_S3_PREFIX":   name,
 		"QUEEN_S3_ENDPOINT": s.url, "QUEEN_S3_REGION": region, "QUEEN_S3_BUCKET": bucket, "QUEEN_S3_PATH_STYLE": "true",
 		"QUEEN_S3_ACCESS_KEY": accessKey, "QUEEN_S3_SECRET_KEY": secretKey,
 		"QUEEN_S3_SAFE_GUARD_MS": "0", "QUEEN_S3_DISCOVERY_INTERVAL_MS": "10", "QUEEN_S3_MAX_WINDOW_MS": "100",
@@ -248,12 +254,14 @@ func with(settings map[string]string, pairs ...string) map[string]string {
 	return out
 }
 
-// shown prints settings as a command line, without the address of the store, which differs in each run.
+// shown prints settings as a command line, without the address of the store, which differs in each
+// run.
 func shown(settings map[string]string) string {
 	var out []string
 	for k, v := range settings {
 		switch k {
-		case "QUEEN_S3_ENDPOINT", "QUEEN_S3_ACCESS_KEY", "QUEEN_S3_SECRET_KEY", "QUEEN_S3_REGION", "QUEEN_S3_BUCKET", "QUEEN_S3_PATH_STYLE":
+		case "QUEEN_S3_ENDPOINT", "QUEEN_S3_ACCESS_KEY", "QUEEN_S3_SECRET_KEY", "QUEEN_S3_REGION", "QUEEN_S3_BUCKET",
+			"QUEEN_S3_PATH_STYLE":
 		default:
 			out = append(out, k+"="+v)
 		}

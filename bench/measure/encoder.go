@@ -14,7 +14,8 @@ import (
 	"queen/bench/roofline"
 )
 
-// otherTarget is the least share of another library's records a second of processor time (contract 4).
+// otherTarget is the least share of another library's records a second of processor time (contract
+// 4).
 const otherTarget = 0.90
 
 const (
@@ -34,7 +35,8 @@ func best(a, b roofline.Alone) roofline.Alone {
 	return b
 }
 
-// encoders compares the Parquet encoder with that of parquet-go, which is in another module, since the broker must not depend on it.
+// encoders compares the Parquet encoder with that of parquet-go, which is in another module, since
+// the broker must not depend on it.
 func (b *Bench) encoders(ctx context.Context) (err error) {
 	other, err := filepath.Abs(filepath.Join(b.Work, "parquetgo")) // it is built from another folder
 	if err != nil {
@@ -57,7 +59,8 @@ func (b *Bench) encoders(ctx context.Context) (err error) {
 		for range aloneTurns {
 			var now pair
 			rounds := strconv.Itoa(aloneRounds)
-			if err := b.helper(ctx, &now.ours, "alone", "-format", b.format, "-dir", dir, "-manifests", list, "-records", file, "-rounds", rounds); err != nil {
+			if err := b.helper(ctx, &now.ours, "alone", "-format", b.format, "-dir", dir, "-manifests", list,
+				"-records", file, "-rounds", rounds); err != nil {
 				return err
 			}
 			if err := result(ctx, &now.other, other, "-records", file, "-rounds", rounds); err != nil {
@@ -66,7 +69,7 @@ func (b *Bench) encoders(ctx context.Context) (err error) {
 			if now.ours.Records != now.other.Records {
 				return fmt.Errorf("we wrote %d records, the other writer %d", now.ours.Records, now.other.Records)
 			}
-			p = pair{best(p.ours, now.ours), best(p.other, now.other)}
+			p = pair{ours: best(p.ours, now.ours), other: best(p.other, now.other)}
 		}
 		all = append(all, p)
 	}
@@ -84,7 +87,8 @@ func (b *Bench) windows(ctx context.Context) (dir, list string, err error) {
 	if err != nil {
 		return "", "", err
 	}
-	if _, _, err := b.backfillOnce(ctx, s, dir, with(sinkOn(s, "alone"), "QUEEN_S3_FORMAT", b.format), records); err != nil {
+	if _, _, err := b.backfillOnce(ctx, s, dir, with(sinkOn(s, "alone"), "QUEEN_S3_FORMAT", b.format),
+		records); err != nil {
 		return "", "", errors.Join(err, os.RemoveAll(dir))
 	}
 	manifests, err := s.manifests(ctx)
@@ -99,28 +103,38 @@ func perCPU(a roofline.Alone) float64 {
 	return numbers.Ratio(float64(a.Records), a.Cost.CPU.Seconds())
 }
 
-// encodersLine reports the ratio by processor time, which is that of one core: how many cores an encoder keeps busy is another matter.
+// encodersLine reports the ratio by processor time, which is that of one core: how many cores an
+// encoder keeps busy is another matter.
 func (b *Bench) encodersLine(all []pair) error {
 	ours := column(all, func(p pair) float64 { return perCPU(p.ours) })
 	others := column(all, func(p pair) float64 { return perCPU(p.other) })
 	ratios := column(all, func(p pair) float64 { return numbers.Ratio(perCPU(p.ours), perCPU(p.other)) })
-	ratio, last := numbers.Median(ratios), all[len(all)-1]
+	ratio := numbers.Median(ratios)
+	last := all[len(all)-1]
 	perRecord := func(a roofline.Alone) float64 { return numbers.Ratio(float64(a.Bytes), float64(a.Records)) }
 	return b.add(report.Line{
-		Row: "encoder.parquet", What: "encoder alone, Parquet, against parquet-go", Target: fmt.Sprintf(">= %.2f a core", otherTarget),
-		Measured: fmt.Sprintf("%s against %s records/CPU-s", numbers.Count(numbers.Median(ours)), numbers.Count(numbers.Median(others))),
-		Ratio:    fmt.Sprintf("%.2f", ratio), Result: report.AtLeast(ratio, otherTarget, true),
+		Row: "encoder.parquet", What: "encoder alone, Parquet, against parquet-go",
+		Target: fmt.Sprintf(">= %.2f a core", otherTarget),
+		Measured: fmt.Sprintf("%s against %s records/CPU-s",
+			numbers.Count(numbers.Median(ours)), numbers.Count(numbers.Median(others))),
+		Ratio: fmt.Sprintf("%.2f", ratio), Result: report.AtLeast(ratio, otherTarget, true),
 		Notes: []string{
-			fmt.Sprintf("records/CPU-s: %s; parquet-go: %s; ratios: %s", numbers.List(ours, 0), numbers.List(others, 0), numbers.List(ratios, 2)),
-			fmt.Sprintf("wall s: %s; parquet-go: %s", numbers.List(column(all, func(p pair) float64 { return p.ours.Cost.Wall.Seconds() }), 2),
+			fmt.Sprintf("records/CPU-s: %s; parquet-go: %s; ratios: %s",
+				numbers.List(ours, 0), numbers.List(others, 0), numbers.List(ratios, 2)),
+			fmt.Sprintf("wall s: %s; parquet-go: %s",
+				numbers.List(column(all, func(p pair) float64 { return p.ours.Cost.Wall.Seconds() }), 2),
 				numbers.List(column(all, func(p pair) float64 { return p.other.Cost.Wall.Seconds() }), 2)),
-			fmt.Sprintf("%d records of %d bytes in memory; a run is the best of %d rounds of each, in %d turns; stored in %.1f bytes a record, by parquet-go in %.1f",
-				last.ours.Records, backfillPayload, aloneRounds*aloneTurns, aloneTurns, perRecord(last.ours), perRecord(last.other))},
+			fmt.Sprintf("%d records of %d bytes in memory; a run is the best of %d rounds of each, in %d turns; "+
+				"stored in %.1f bytes a record, by parquet-go in %.1f",
+				last.ours.Records, backfillPayload, aloneRounds*aloneTurns, aloneTurns, perRecord(last.ours),
+				perRecord(last.other))},
 	}, "-only parquet-encoder")
 }
 
 // noEncoderLine says that there is nothing to compare with, and why.
 func (b *Bench) noEncoderLine(why string) error {
-	return b.add(report.Line{Row: "encoder.parquet", What: "encoder alone, Parquet: the other writer cannot be built", Target: fmt.Sprintf(">= %.2f a core", otherTarget),
-		Measured: "-", Ratio: "-", Result: report.Nothing, Notes: []string{"go build in test/parquetgo: " + why}}, "-only parquet-encoder")
+	return b.add(report.Line{Row: "encoder.parquet", What: "encoder alone, Parquet: the other writer cannot be built",
+		Target:   fmt.Sprintf(">= %.2f a core", otherTarget),
+		Measured: "-", Ratio: "-", Result: report.Nothing, Notes: []string{"go build in test/parquetgo: " + why}},
+		"-only parquet-encoder")
 }

@@ -32,7 +32,8 @@ const (
 // adoptLimit is how long ten thousand queues may take to be mirrored, or taken back.
 const adoptLimit = 8 * time.Minute
 
-// LineGoroutines is what a broker inside this program (role serve) prints before the highest number of its goroutines.
+// LineGoroutines is what a broker inside this program (role serve) prints before the highest number
+// of its goroutines.
 const LineGoroutines = "most goroutines: "
 
 // quiet is what a process cost while nothing happened.
@@ -57,7 +58,8 @@ func (b *Bench) idle(ctx context.Context) (err error) {
 		return err
 	}
 	defer s.Kill()
-	dir, err := b.fill(ctx, fmt.Sprintf("%d queues with a record each", b.Sizes.IdleQueues), "-queues", strconv.Itoa(b.Sizes.IdleQueues))
+	dir, err := b.fill(ctx, fmt.Sprintf("%d queues with a record each", b.Sizes.IdleQueues), "-queues",
+		strconv.Itoa(b.Sizes.IdleQueues))
 	if err != nil {
 		return err
 	}
@@ -84,8 +86,8 @@ func (b *Bench) idle(ctx context.Context) (err error) {
 	return b.idleLines(on, off, all, settings)
 }
 
-// atOnce mirrors all queues, each of which has a record that no window holds yet, in a broker inside this program, since the product has no
-// page that counts goroutines.
+// atOnce mirrors all queues, each of which has a record that no window holds yet, in a broker
+// inside this program, since the product has no page that counts goroutines.
 func (b *Bench) atOnce(ctx context.Context, dir string, settings map[string]string) (o burst, err error) {
 	q, err := b.startInside(ctx, dir, settings)
 	if err != nil {
@@ -109,7 +111,8 @@ func (b *Bench) atOnce(ctx context.Context, dir string, settings map[string]stri
 		return o, err
 	}
 	stop()
-	o.anon, o.after = float64((<-done).Anon)/1e6, float64(now.Anon)/1e6
+	o.anon = float64((<-done).Anon) / 1e6
+	o.after = float64(now.Anon) / 1e6
 	if err := q.Stop(stopLimit); err != nil {
 		return o, err
 	}
@@ -126,7 +129,8 @@ func mostGoroutines(lines []string) (int, error) {
 	return 0, fmt.Errorf("the broker did not print %q", LineGoroutines)
 }
 
-// rest starts a broker, waits until its sink, if it has one, has all queues, and then measures it at rest.
+// rest starts a broker, waits until its sink, if it has one, has all queues, and then measures it
+// at rest.
 func (b *Bench) rest(ctx context.Context, dir string, settings map[string]string) (o quiet, err error) {
 	q, err := b.startReady(ctx, dir, settings)
 	if err != nil {
@@ -228,25 +232,51 @@ func (b *Bench) idleLines(on, off []quiet, all burst, settings map[string]string
 	}
 	base := numbers.Median(column(off, anon))
 	lines := []report.Line{
-		{Row: "scale.idle.cpu", What: n + " idle queues, processor", Target: "< 3 % of a core", Measured: fmt.Sprintf("%.2f %%", 100*cores),
-			Ratio: fmt.Sprintf("%.2f", cores/idleCPU), Result: report.AtMost(cores, idleCPU, stated), Notes: []string{
-				fmt.Sprintf("%% of a core during %s: with the sink %s; without %s", b.Sizes.IdleInterval, numbers.List(column(on, percent), 2), numbers.List(column(off, percent), 2))}},
-		{Row: "scale.idle.memory", What: n + " idle queues, memory", Target: "< 50 MB", Measured: fmt.Sprintf("%.0f MB", cost), Ratio: fmt.Sprintf("%.2f", cost/idleMemory),
-			Result: report.AtMost(cost, idleMemory, stated), Notes: []string{"RssAnon at the end, MB: with the sink " + numbers.List(column(on, anon), 0) + "; without " + numbers.List(column(off, anon), 0)}},
-		{Row: "scale.idle.memory", What: n + " idle queues, goroutines", Target: "-", Measured: fmt.Sprintf("%.0f", numbers.Median(column(on, routines))), Ratio: "-", Result: report.Shown,
-			Notes: []string{"counted in the stack dump of SIGQUIT: with the sink " + numbers.List(column(on, routines), 0) + "; without " + numbers.List(column(off, routines), 0)}},
-		{Row: "scale.idle.lag", What: n + " idle queues, lag of the worst", Target: fmt.Sprintf("<= %.0f s", idleLag), Measured: fmt.Sprintf("%.3f s", lag),
+		{
+			Row: "scale.idle.cpu", What: n + " idle queues, processor", Target: "< 3 % of a core",
+			Measured: fmt.Sprintf("%.2f %%", 100*cores),
+			Ratio:    fmt.Sprintf("%.2f", cores/idleCPU), Result: report.AtMost(cores, idleCPU, stated),
+			Notes: []string{
+				fmt.Sprintf("%% of a core during %s: with the sink %s; without %s", b.Sizes.IdleInterval,
+					numbers.List(column(on, percent), 2), numbers.List(column(off, percent), 2))},
+		},
+		{
+			Row: "scale.idle.memory", What: n + " idle queues, memory", Target: "< 50 MB",
+			Measured: fmt.Sprintf("%.0f MB", cost), Ratio: fmt.Sprintf("%.2f", cost/idleMemory),
+			Result: report.AtMost(cost, idleMemory, stated), Notes: []string{
+				"RssAnon at the end, MB: with the sink " + numbers.List(column(on, anon), 0) + "; without " +
+					numbers.List(column(off, anon), 0),
+			},
+		},
+		{
+			Row: "scale.idle.memory", What: n + " idle queues, goroutines", Target: "-", Measured: fmt.Sprintf("%.0f",
+				numbers.Median(column(on, routines))), Ratio: "-", Result: report.Shown,
+			Notes: []string{
+				"counted in the stack dump of SIGQUIT: with the sink " + numbers.List(column(on, routines),
+					0) + "; without " + numbers.List(column(off, routines), 0),
+			},
+		},
+		{
+			Row: "scale.idle.lag", What: n + " idle queues, lag of the worst", Target: fmt.Sprintf("<= %.0f s",
+				idleLag), Measured: fmt.Sprintf("%.3f s", lag),
 			Ratio: fmt.Sprintf("%.2f", lag/idleLag), Result: report.AtMost(lag, idleLag, stated), Notes: []string{
-				fmt.Sprintf("the most of %d looks at /status, of the worst queue: %s s; queues that it names a lag for: %s of %d; guard and discovery are the defaults", idleLooks,
-					numbers.List(column(on, worst), 3), numbers.List(known, 0), b.Sizes.IdleQueues)}},
+				fmt.Sprintf("the most of %d looks at /status, of the worst queue: %s s; "+
+					"queues that it names a lag for: %s of %d; guard and discovery are the defaults", idleLooks,
+					numbers.List(column(on, worst), 3), numbers.List(known, 0), b.Sizes.IdleQueues)},
+		},
 	}
 	for i := range lines {
-		lines[i].Notes = append(lines[i].Notes, "fresh processes on a folder whose queues are all mirrored", shown(settings))
+		lines[i].Notes = append(lines[i].Notes, "fresh processes on a folder whose queues are all mirrored",
+			shown(settings))
 	}
 	lines = append(lines, report.Line{Row: "scale.idle.memory", What: n + " queues with work at once", Target: "-",
-		Measured: fmt.Sprintf("%d goroutines, %.0f MB", all.goroutines, all.anon-base), Ratio: "-", Result: report.Shown, Notes: []string{
-			fmt.Sprintf("one record each, adopted and mirrored in %.1f s by one process: the most goroutines, and the most RssAnon over a broker without a sink (%.0f MB against %.0f)", all.took.Seconds(), all.anon, base),
-			fmt.Sprintf("RssAnon %s after the last pointer: %.0f MB; one process, not a median", idleSettle, all.after), shown(settings)}})
+		Measured: fmt.Sprintf("%d goroutines, %.0f MB", all.goroutines, all.anon-base), Ratio: "-",
+		Result: report.Shown, Notes: []string{
+			fmt.Sprintf("one record each, adopted and mirrored in %.1f s by one process: the most goroutines, "+
+				"and the most RssAnon over a broker without a sink (%.0f MB against %.0f)", all.took.Seconds(),
+				all.anon, base),
+			fmt.Sprintf("RssAnon %s after the last pointer: %.0f MB; one process, not a median", idleSettle, all.after),
+			shown(settings)}})
 	for _, l := range lines {
 		if err := b.add(l, flags...); err != nil {
 			return err

@@ -15,8 +15,8 @@ import (
 	"queen/bench/report"
 )
 
-// The lag of queues (contract 4): guard and 2 s when nothing comes; a window, the guard and an upload when something does. Guard and
-// discovery are the product's defaults.
+// The lag of queues (contract 4): guard and 2 s when nothing comes; a window, the guard and an
+// upload when something does. Guard and discovery are the product's defaults.
 const (
 	lagWindow   = 3 * time.Second // QUEEN_S3_MAX_WINDOW_MS
 	lagIdle     = idleGuard + 2   // s
@@ -26,7 +26,8 @@ const (
 	lagPushMost = 10 * time.Minute
 )
 
-// lags has the largest lags of two queues of one sink, and the longest upload of the busy one, all in s.
+// lags has the largest lags of two queues of one sink, and the longest upload of the busy one, all
+// in s.
 type lags struct {
 	idle, busy, upload float64
 }
@@ -58,8 +59,11 @@ func (b *Bench) lag(ctx context.Context) (err error) {
 	return b.lagLines(all, settings)
 }
 
-// lagOnce watches two queues, one that gets nothing any more and one that is pushed to all the time, from the first window of the second on.
-func (b *Bench) lagOnce(ctx context.Context, s *store, dir string, settings map[string]string, records int64, run int) (o lags, err error) {
+// lagOnce watches two queues, one that gets nothing any more and one that is pushed to all the
+// time, from the first window of the second on.
+func (b *Bench) lagOnce(
+	ctx context.Context, s *store, dir string, settings map[string]string, records int64, run int,
+) (o lags, err error) {
 	q, err := b.startReady(ctx, dir, settings)
 	if err != nil {
 		return o, err
@@ -68,7 +72,8 @@ func (b *Bench) lagOnce(ctx context.Context, s *store, dir string, settings map[
 	if _, err := mirror(ctx, q, fill.Queue, records, lagLimit); err != nil {
 		return o, err
 	}
-	p, err := child.Start(ctx, b.Self, append(b.loadArgs(q, 1, b.Sizes.Rate, run, 0, lagPushMost), "-queue", pushedIn(run)), environ(nil), nil)
+	p, err := child.Start(ctx, b.Self, append(b.loadArgs(q, 1, b.Sizes.Rate, run, 0, lagPushMost), "-queue",
+		pushedIn(run)), environ(nil), nil)
 	if err != nil {
 		return o, err
 	}
@@ -90,7 +95,8 @@ func (b *Bench) lagOnce(ctx context.Context, s *store, dir string, settings map[
 		if !ok || !okay {
 			return o, fmt.Errorf("/status names no lag of %s or of %s: %v", fill.Queue, pushedIn(run), now)
 		}
-		o.idle, o.busy = max(o.idle, idle), max(o.busy, busy)
+		o.idle = max(o.idle, idle)
+		o.busy = max(o.busy, busy)
 		if err := sleep(ctx, lagLook); err != nil {
 			return o, err
 		}
@@ -135,15 +141,28 @@ func (b *Bench) lagLines(all []lags, settings map[string]string) error {
 	idles := column(all, func(l lags) float64 { return l.idle })
 	busies := column(all, func(l lags) float64 { return l.busy })
 	uploads := column(all, func(l lags) float64 { return l.upload })
-	idle, busy, most := numbers.Median(idles), numbers.Median(busies), lagWindow.Seconds()+idleGuard+numbers.Median(uploads)
-	note := fmt.Sprintf("lagSeconds of /status every %s for %s; guard and discovery are the defaults", lagLook, b.Sizes.Lag)
+	idle := numbers.Median(idles)
+	busy := numbers.Median(busies)
+	most := lagWindow.Seconds() + idleGuard + numbers.Median(uploads)
+	note := fmt.Sprintf("lagSeconds of /status every %s for %s; guard and discovery are the defaults",
+		lagLook, b.Sizes.Lag)
 	for _, l := range []report.Line{
-		{Row: "lag.idle", What: "lag of an idle queue", Target: fmt.Sprintf("<= %.0f s", lagIdle), Measured: fmt.Sprintf("%.2f s", idle),
-			Ratio: fmt.Sprintf("%.2f", idle/lagIdle), Result: report.AtMost(idle, lagIdle, true), Notes: []string{"most of each run, s: " + numbers.List(idles, 2)}},
-		{Row: "lag.busy", What: "lag of a busy queue", Target: fmt.Sprintf("<= %.2f s", most), Measured: fmt.Sprintf("%.2f s", busy),
+		{
+			Row: "lag.idle", What: "lag of an idle queue", Target: fmt.Sprintf("<= %.0f s", lagIdle),
+			Measured: fmt.Sprintf("%.2f s", idle),
+			Ratio:    fmt.Sprintf("%.2f", idle/lagIdle), Result: report.AtMost(idle, lagIdle, true), Notes: []string{
+				"most of each run, s: " + numbers.List(idles, 2),
+			},
+		},
+		{
+			Row: "lag.busy", What: "lag of a busy queue", Target: fmt.Sprintf("<= %.2f s",
+				most), Measured: fmt.Sprintf("%.2f s", busy),
 			Ratio: fmt.Sprintf("%.2f", busy/most), Result: report.AtMost(busy, most, true), Notes: []string{
-				fmt.Sprintf("most of each run, s: %s; target: a window of %s, a guard of %.0f s, and the longest upload, s: %s", numbers.List(busies, 2), lagWindow, idleGuard, numbers.List(uploads, 3)),
-				numbers.Count(float64(b.Sizes.Rate)) + " msg/s are pushed meanwhile"}},
+				fmt.Sprintf("most of each run, s: %s; target: a window of %s, a guard of %.0f s, "+
+					"and the longest upload, s: %s", numbers.List(busies, 2), lagWindow, idleGuard,
+					numbers.List(uploads, 3)),
+				numbers.Count(float64(b.Sizes.Rate)) + " msg/s are pushed meanwhile"},
+		},
 	} {
 		l.Notes = append(l.Notes, note, shown(settings))
 		if err := b.add(l, "-only lag -lag", b.Sizes.Lag.String(), "-rate", strconv.Itoa(b.Sizes.Rate)); err != nil {

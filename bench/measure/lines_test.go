@@ -18,9 +18,15 @@ import (
 
 func newBench() *Bench {
 	kinds := Kinds()
-	return &Bench{kind: "backfill", format: "jsonl", Report: &report.Report{Taken: kinds}, Say: func(string, ...any) {}, Sizes: Sizes{Runs: 1, BackfillMB: 2000, Records: []int{100},
-		Partitions: []int{10, 100_000}, TargetMB: 128, Push: time.Second, Connections: 1, Rate: 1000, BusyMB: 2000, MemoryMB: 2000, Appends: []int{100},
-		Budgets: []int{64}, Targets: []int{128}, MemoryPush: time.Second, IdleQueues: 10_000, IdleInterval: time.Second, Lag: time.Second, RestartMB: 10_000}}
+	return &Bench{
+		kind: "backfill", format: "jsonl", Report: &report.Report{Taken: kinds}, Say: func(string, ...any) {},
+		Sizes: Sizes{Runs: 1, BackfillMB: 2000, Records: []int{100},
+			Partitions: []int{10, 100_000}, TargetMB: 128, Push: time.Second, Connections: 1, Rate: 1000, BusyMB: 2000,
+			MemoryMB: 2000, Appends: []int{100},
+			Budgets: []int{64}, Targets: []int{128}, MemoryPush: time.Second, IdleQueues: 10_000,
+			IdleInterval: time.Second,
+			Lag:          time.Second, RestartMB: 10_000},
+	}
 }
 
 func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
@@ -34,7 +40,10 @@ func filled(t *testing.T) *Bench {
 	ceiling := func(s float64) Ceiling {
 		return Ceiling{Send: cost(s), Bare: roofline.Bare{Lines: 3e9, Encode: cost(5), Bare: cost(4)}}
 	}
-	samples := []sample{{mirrored{cost: cost(10)}, ceiling(8), ceiling(12)}, {mirrored{cost: cost(20)}, ceiling(12), ceiling(14)}, {mirrored{cost: cost(12)}, ceiling(14), ceiling(10)}}
+	samples := []sample{
+		{mirrored{cost: cost(10)}, ceiling(8), ceiling(12)}, {mirrored{cost: cost(20)}, ceiling(12), ceiling(14)},
+		{mirrored{cost: cost(12)}, ceiling(14), ceiling(10)},
+	}
 	s := &store{}
 	pushed := func(n int64, p99 float64) []load.Result {
 		return []load.Result{{Messages: n, Wall: time.Second, CPU: time.Second, P99: seconds(p99), Pushes: 10}}
@@ -57,7 +66,8 @@ func filled(t *testing.T) *Bench {
 			return b.memoryLine(m, mem(200), mem(40), m.settings(s, 1))
 		},
 		func() error {
-			return b.idleLines([]quiet{{0.05, 90, 60, make([]float64, 10_000)}}, []quiet{{0.03, 50, 20, nil}}, burst{time.Second, 300, 100, 4000}, nil)
+			return b.idleLines([]quiet{{0.05, 90, 60, make([]float64, 10_000)}}, []quiet{{0.03, 50, 20, nil}},
+				burst{time.Second, 300, 100, 4000}, nil)
 		},
 		func() error { return b.lagLines([]lags{{6.5, 9, 1.5}}, nil) },
 		func() error { return b.restartLines([]float64{4}, []float64{6}) },
@@ -65,7 +75,11 @@ func filled(t *testing.T) *Bench {
 			return b.takeoverLines([]taken{{2, 10, 11}, {1, 15, 16}, {1, 8, 9}}, []taken{{0, 10, 15}})
 		},
 		func() error {
-			return b.encodersLine([]pair{{roofline.Alone{Records: 1000, Bytes: 80_000, Cost: cost(1)}, roofline.Alone{Records: 1000, Bytes: 90_000, Cost: cost(0.8)}}})
+			return b.encodersLine([]pair{
+				{roofline.Alone{Records: 1000, Bytes: 80_000, Cost: cost(1)}, roofline.Alone{
+					Records: 1000, Bytes: 90_000, Cost: cost(0.8),
+				}},
+			})
 		},
 		func() error {
 			b.kind, b.format = "parquet", "parquet"
@@ -113,7 +127,8 @@ func TestFigures(t *testing.T) {
 	}{
 		{"backfill, appends of 100, 10 partitions", "167 MB/s, 12.0 CPU-s/GB", "1.00, by CPU 1.00", report.Pass},
 		{"encoder alone, appends of 100, 10 partitions", "600 MB/s of lines", "0.80", "short by 11.1 %"},
-		{"time a record, appends of 100, 100000 against 10 partitions", "2400 ns against 1500 ns", "1.60", "short by 6.7 %"},
+		{"time a record, appends of 100, 100000 against 10 partitions", "2400 ns against 1500 ns", "1.60",
+			"short by 6.7 %"},
 		{"push, batches of 100 to one partition", "240,000 msg/CPU-s", "0.96", "short by 4.0 %"},
 		{"push, batches of 100 to 100 partitions", "100,000 msg/CPU-s", "-", report.Shown},
 		{"push p99, sink at full speed against none", "12.0 ms against 10.0 ms", "1.20", report.Pass},
@@ -177,7 +192,8 @@ func TestQueueWithoutLag(t *testing.T) {
 	}
 }
 
-// The time is measured from when the queue's rows are read. Earlier lines and those of other queues do not count.
+// The time is measured from when the queue's rows are read. Earlier lines and those of other queues
+// do not count.
 func TestMirror(t *testing.T) {
 	p, err := child.Start(t.Context(), "/bin/sh", []string{"-c", "exec tail -f /dev/null"}, nil, nil)
 	if err != nil {
@@ -190,23 +206,28 @@ func TestMirror(t *testing.T) {
 		after float64
 		text  string
 	}{
-		{0, lineStart + " sink=x"}, {1, lineRestored + " queue=other"}, {2, lineRestored + " queue=backlog"}, {3, lineCommitted + " queue=backlog2 records=60"},
-		{4, linePressure + " queue=backlog"}, {5, lineCommitted + " queue=backlog k=1 records=40"}, {6, lineRestored + " queue=backlog"},
+		{0, lineStart + " sink=x"}, {1, lineRestored + " queue=other"}, {2, lineRestored + " queue=backlog"},
+		{3, lineCommitted + " queue=backlog2 records=60"},
+		{4, linePressure + " queue=backlog"}, {5, lineCommitted + " queue=backlog k=1 records=40"},
+		{6, lineRestored + " queue=backlog"},
 		{9, lineCommitted + " queue=backlog k=2 records=60"}, {50, lineCommitted + " queue=backlog k=3 records=60"},
 	} {
 		q.lines <- child.Line{Text: "INFO queen-s3: " + l.text, At: t0.Add(seconds(l.after))}
 	}
 	m, err := mirror(t.Context(), q, "backlog", 100, time.Minute)
-	if err != nil || m.cost.Wall != 7*time.Second || m.ready != 2*time.Second || m.first != 3*time.Second || m.windows != 2 || m.pressure != 1 {
+	if err != nil || m.cost.Wall != 7*time.Second || m.ready != 2*time.Second || m.first != 3*time.Second ||
+		m.windows != 2 || m.pressure != 1 {
 		t.Errorf("%+v %v", m, err)
 	}
 	p.Kill()
-	if _, err := mirror(t.Context(), q, "backlog", 100, time.Minute); err == nil || !strings.Contains(err.Error(), "ended") {
+	if _, err := mirror(t.Context(), q, "backlog", 100, time.Minute); err == nil ||
+		!strings.Contains(err.Error(), "ended") {
 		t.Errorf("%v", err)
 	}
 }
 
-// The time ends with the last queue. Lines from before the kill and those of other queues do not count.
+// The time ends with the last queue. Lines from before the kill and those of other queues do not
+// count.
 func TestFollow(t *testing.T) {
 	killed := time.Unix(1000, 0)
 	nodes := []*broker{{lines: make(chan child.Line, 10)}, {lines: make(chan child.Line, 10)}}
@@ -215,8 +236,10 @@ func TestFollow(t *testing.T) {
 		after float64
 		text  string
 	}{
-		{0, -1, lineCommitted + " queue=q1 k=1"}, {0, 1, lineOwned + " queue=q10"}, {0, 2, lineOwned + " queue=q1"}, {1, 3, lineOwned + " queue=q2"},
-		{1, 1.5, lineLeads + " term=3"}, {0, 4, lineCommitted + " queue=q1 k=2"}, {1, 5, lineCommitted + " queue=q2 k=2"}, {1, 9, lineCommitted + " queue=q2 k=3"},
+		{0, -1, lineCommitted + " queue=q1 k=1"}, {0, 1, lineOwned + " queue=q10"}, {0, 2, lineOwned + " queue=q1"},
+		{1, 3, lineOwned + " queue=q2"},
+		{1, 1.5, lineLeads + " term=3"}, {0, 4, lineCommitted + " queue=q1 k=2"},
+		{1, 5, lineCommitted + " queue=q2 k=2"}, {1, 9, lineCommitted + " queue=q2 k=3"},
 	} {
 		nodes[l.node].lines <- child.Line{Text: l.text, At: killed.Add(seconds(l.after))}
 	}
@@ -247,15 +270,18 @@ func TestMostGoroutines(t *testing.T) {
 	}
 }
 
-// Each combination of memory and window size is measured once, with the smallest appends over the most partitions.
+// Each combination of memory and window size is measured once, with the smallest appends over the
+// most partitions.
 func TestMemoryShapes(t *testing.T) {
 	b := &Bench{Sizes: Sizes{Budgets: []int{64, 128, 512}, Targets: []int{128, 2048}}}
 	got := b.memoryShapes(1, true)
-	if len(got) != 6 || got[1] != (memoryShape{1, 100_000, true, 64, 2048}) || got[4] != (memoryShape{1, 100_000, true, 512, 128}) || partitionsOf(100) != 10 {
+	if len(got) != 6 || got[1] != (memoryShape{1, 100_000, true, 64, 2048}) ||
+		got[4] != (memoryShape{1, 100_000, true, 512, 128}) || partitionsOf(100) != 10 {
 		t.Errorf("%+v", got)
 	}
 	s := got[1].settings(&store{}, 7)
-	if s["QUEEN_S3_MEMORY_MB"] != "64" || s["QUEEN_S3_TARGET_MB"] != "2048" || s["QUEEN_S3_QUEUES"] != "backlog,pushed-7" {
+	if s["QUEEN_S3_MEMORY_MB"] != "64" || s["QUEEN_S3_TARGET_MB"] != "2048" ||
+		s["QUEEN_S3_QUEUES"] != "backlog,pushed-7" {
 		t.Errorf("%v", s)
 	}
 }

@@ -7,7 +7,8 @@ import (
 )
 
 func TestField(t *testing.T) {
-	const line = "2026-01-02T03:04:05.000Z INFO queen-s3: window committed queue=backlog k=3 records=12345 bytes=99 t_end=x lag_seconds=1.5 lost=0"
+	const line = "2026-01-02T03:04:05.000Z INFO queen-s3: window committed queue=backlog k=3 records=12345 bytes=99 " +
+		"t_end=x lag_seconds=1.5 lost=0"
 	for key, want := range map[string]int64{"k": 3, "records": 12345, "bytes": 99, "lost": 0} {
 		if got, ok := field(line, key); !ok || got != want {
 			t.Errorf("%s is %d, %v", key, got, ok)
@@ -27,7 +28,8 @@ func TestSettings(t *testing.T) {
 		t.Errorf("%v %v", s, changed)
 	}
 	text := shown(changed)
-	if !strings.HasSuffix(text, " QUEEN_S3_TARGET_MB=5 queen") || strings.Contains(text, "SECRET") || strings.Contains(text, "ENDPOINT") {
+	if !strings.HasSuffix(text, " QUEEN_S3_TARGET_MB=5 queen") || strings.Contains(text, "SECRET") ||
+		strings.Contains(text, "ENDPOINT") {
 		t.Error(text)
 	}
 }
@@ -40,7 +42,8 @@ func TestEnviron(t *testing.T) {
 	t.Setenv("GOMEMLIMIT", "1GiB")
 	t.Setenv("SOMETHING", "else")
 	got := environ(map[string]string{"QUEEN_RAFT_DIR": "d"})
-	if slices.Contains(got, "QUEEN_S3_TARGET_MB=1") || slices.Contains(got, "PORT=1") || slices.Contains(got, "GOGC=5") || slices.Contains(got, "GOMEMLIMIT=1GiB") || !slices.Contains(got, "SOMETHING=else") ||
+	if slices.Contains(got, "QUEEN_S3_TARGET_MB=1") || slices.Contains(got, "PORT=1") || slices.Contains(got,
+		"GOGC=5") || slices.Contains(got, "GOMEMLIMIT=1GiB") || !slices.Contains(got, "SOMETHING=else") ||
 		!slices.Contains(got, "QUEEN_RAFT_DIR=d") {
 		t.Errorf("%v", got)
 	}

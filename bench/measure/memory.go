@@ -16,7 +16,8 @@ import (
 	"queen/bench/report"
 )
 
-// memorySlack is what the sink may take on top of its budget (contract 4): 64 MB, and some times the largest record.
+// memorySlack is what the sink may take on top of its budget (contract 4): 64 MB, and some times
+// the largest record.
 func memorySlack(format string) int {
 	if format == "parquet" {
 		return 64<<20 + 8*backfillPayload
@@ -43,7 +44,8 @@ type memoryShape struct {
 	budget, target        int // QUEEN_S3_MEMORY_MB, QUEEN_S3_TARGET_MB
 }
 
-// partitionsOf is how many partitions the log of a memory measurement has: the smallest appends go with the most partitions, the hardest case.
+// partitionsOf is how many partitions the log of a memory measurement has: the smallest appends go
+// with the most partitions, the hardest case.
 func partitionsOf(perAppend int) int {
 	if perAppend < 10 {
 		return 100_000
@@ -56,7 +58,13 @@ func (b *Bench) memoryShapes(perAppend int, pushing bool) []memoryShape {
 	var out []memoryShape
 	for _, budget := range b.Sizes.Budgets {
 		for _, target := range b.Sizes.Targets {
-			out = append(out, memoryShape{perAppend, partitionsOf(perAppend), pushing, budget, target})
+			out = append(out, memoryShape{
+				perAppend:  perAppend,
+				partitions: partitionsOf(perAppend),
+				pushing:    pushing,
+				budget:     budget,
+				target:     target,
+			})
 		}
 	}
 	return out
@@ -82,8 +90,8 @@ type watched struct {
 	windows mirrored
 }
 
-// memoryOf takes all measurements on one log. The broker without a sink is the same for all budgets and window sizes: it is measured as
-// often as each of them, once.
+// memoryOf takes all measurements on one log. The broker without a sink is the same for all budgets
+// and window sizes: it is measured as often as each of them, once.
 func (b *Bench) memoryOf(ctx context.Context, s *store, perAppend int) (err error) {
 	dir, records, err := b.log(ctx, b.Sizes.MemoryMB, perAppend, partitionsOf(perAppend))
 	if err != nil {
@@ -96,7 +104,8 @@ func (b *Bench) memoryOf(ctx context.Context, s *store, perAppend int) (err erro
 	run := 0
 	for _, pushing := range []bool{false, true} {
 		shapes := b.memoryShapes(perAppend, pushing)
-		on, off := make([][]watched, len(shapes)), []watched(nil)
+		on := make([][]watched, len(shapes))
+		off := []watched(nil)
 		for range b.Sizes.Runs {
 			run++
 			one, err := b.watch(ctx, dir, nil, 0, pushing, run)
@@ -106,7 +115,8 @@ func (b *Bench) memoryOf(ctx context.Context, s *store, perAppend int) (err erro
 			off = append(off, one)
 			for i, m := range shapes {
 				run++
-				if one, err = b.watch(ctx, dir, with(m.settings(s, run), "QUEEN_S3_FORMAT", b.format), records, pushing, run); err != nil {
+				if one, err = b.watch(ctx, dir, with(m.settings(s, run), "QUEEN_S3_FORMAT", b.format), records, pushing,
+					run); err != nil {
 					return fmt.Errorf("%+v: %w", m, err)
 				}
 				on[i] = append(on[i], one)
@@ -121,7 +131,8 @@ func (b *Bench) memoryOf(ctx context.Context, s *store, perAppend int) (err erro
 	return nil
 }
 
-// warmLog opens and closes a folder once: the first start after a log was made has work that later ones do not.
+// warmLog opens and closes a folder once: the first start after a log was made has work that later
+// ones do not.
 func (b *Bench) warmLog(ctx context.Context, dir string) error {
 	q, err := b.startReady(ctx, dir, nil)
 	if err != nil {
@@ -131,10 +142,12 @@ func (b *Bench) warmLog(ctx context.Context, dir string) error {
 	return q.Stop(stopLimit)
 }
 
-// settings are those of one run. Each has its own sink and, under pushes, its own pushed queue, so that what earlier runs pushed does not matter.
+// settings are those of one run. Each has its own sink and, under pushes, its own pushed queue, so
+// that what earlier runs pushed does not matter.
 func (m memoryShape) settings(s *store, run int) map[string]string {
 	name := fmt.Sprintf("memory%d", run)
-	out := with(sinkOn(s, name), "QUEEN_S3_TARGET_MB", strconv.Itoa(m.target), "QUEEN_S3_MEMORY_MB", strconv.Itoa(m.budget))
+	out := with(sinkOn(s, name), "QUEEN_S3_TARGET_MB", strconv.Itoa(m.target), "QUEEN_S3_MEMORY_MB",
+		strconv.Itoa(m.budget))
 	if m.pushing {
 		out["QUEEN_S3_QUEUES"], out["QUEEN_S3_MAX_WINDOW_MS"] = fill.Queue+","+pushedIn(run), "3000"
 	}
@@ -145,7 +158,9 @@ func (m memoryShape) settings(s *store, run int) map[string]string {
 func pushedIn(run int) string { return fmt.Sprintf("%s-%d", load.Queue, run) }
 
 // watch starts a broker on a folder, lets it do its work, and returns the most memory it had.
-func (b *Bench) watch(ctx context.Context, dir string, settings map[string]string, records int64, pushing bool, run int) (w watched, err error) {
+func (b *Bench) watch(
+	ctx context.Context, dir string, settings map[string]string, records int64, pushing bool, run int,
+) (w watched, err error) {
 	q, err := b.start(ctx, dir, settings)
 	if err != nil {
 		return w, err
@@ -160,7 +175,8 @@ func (b *Bench) watch(ctx context.Context, dir string, settings map[string]strin
 	}
 	var p *child.Process
 	if pushing {
-		if p, err = child.Start(ctx, b.Self, append(b.loadArgs(q, 1, b.Sizes.Rate, run, 0, b.Sizes.MemoryPush), "-queue", pushedIn(run)), environ(nil), nil); err != nil {
+		if p, err = child.Start(ctx, b.Self, append(b.loadArgs(q, 1, b.Sizes.Rate, run, 0, b.Sizes.MemoryPush),
+			"-queue", pushedIn(run)), environ(nil), nil); err != nil {
 			return w, err
 		}
 		defer p.Kill()
@@ -189,21 +205,36 @@ func (b *Bench) memoryLine(m memoryShape, on, off []watched, settings map[string
 	high := func(w watched) float64 { return float64(w.high.High) / (1 << 20) }
 	extra := numbers.Median(column(on, anon)) - numbers.Median(column(off, anon))
 	most := float64(m.budget<<20+memorySlack(b.format)) / (1 << 20)
-	what := map[string]string{"jsonl": "memory, ", "parquet": "memory, Parquet, "}[b.format] + fmt.Sprintf("appends of %d, MEMORY_MB=%d TARGET_MB=%d", m.perAppend, m.budget, m.target)
+	what := map[string]string{"jsonl": "memory, ", "parquet": "memory, Parquet, "}[b.format] +
+		fmt.Sprintf("appends of %d, MEMORY_MB=%d TARGET_MB=%d", m.perAppend, m.budget, m.target)
 	var notes []string
 	if m.pushing {
 		what += ", under pushes"
-		notes = append(notes, fmt.Sprintf("%s msg/s are pushed meanwhile for %s to another queue that is mirrored too, in both processes", numbers.Count(float64(b.Sizes.Rate)), b.Sizes.MemoryPush))
+		notes = append(notes,
+			fmt.Sprintf("%s msg/s are pushed meanwhile for %s to another queue that is mirrored too, in both processes",
+				numbers.Count(float64(b.Sizes.Rate)), b.Sizes.MemoryPush))
 	}
 	notes = append(notes,
-		"RssAnon high-water, MiB: with the sink "+numbers.List(column(on, anon), 0)+"; without "+numbers.List(column(off, anon), 0),
-		"VmHWM (mapped files too), MiB: with "+numbers.List(column(on, high), 0)+"; without "+numbers.List(column(off, high), 0),
-		"windows: "+numbers.List(column(on, func(w watched) float64 { return float64(w.windows.windows) }), 0)+"; closed by memory: "+
+		"RssAnon high-water, MiB: with the sink "+numbers.List(column(on, anon),
+			0)+"; without "+numbers.List(column(off, anon), 0),
+		"VmHWM (mapped files too), MiB: with "+numbers.List(column(on, high),
+			0)+"; without "+numbers.List(column(off, high), 0),
+		"windows: "+numbers.List(column(on, func(w watched) float64 { return float64(w.windows.windows) }),
+			0)+"; closed by memory: "+
 			numbers.List(column(on, func(w watched) float64 { return float64(w.windows.pressure) }), 0),
-		fmt.Sprintf("log of %d MB of payload over %d partitions, a fresh process each, looked at every %s; the product's defaults are MEMORY_MB=%d TARGET_MB=%d",
+		fmt.Sprintf("log of %d MB of payload over %d partitions, a fresh process each, looked at every %s; "+
+			"the product's defaults are MEMORY_MB=%d TARGET_MB=%d",
 			b.Sizes.MemoryMB, m.partitions, sampleEvery, defaultMemory, defaultTarget), shown(settings))
-	return b.add(report.Line{Row: "memory." + b.format, What: what, Target: fmt.Sprintf("<= %.0f MiB", most), Measured: fmt.Sprintf("%.0f MiB", extra),
-		Ratio: fmt.Sprintf("%.2f", extra/most), Result: report.AtMost(extra, most, b.Sizes.MemoryMB >= statedMB), Notes: notes},
-		"-only", b.kind, "-memory-mb", strconv.Itoa(b.Sizes.MemoryMB), "-appends", strconv.Itoa(m.perAppend), "-budgets", strconv.Itoa(m.budget),
+	return b.add(report.Line{
+		Row:      "memory." + b.format,
+		What:     what,
+		Target:   fmt.Sprintf("<= %.0f MiB", most),
+		Measured: fmt.Sprintf("%.0f MiB", extra),
+		Ratio:    fmt.Sprintf("%.2f", extra/most),
+		Result:   report.AtMost(extra, most, b.Sizes.MemoryMB >= statedMB),
+		Notes:    notes,
+	},
+		"-only", b.kind, "-memory-mb", strconv.Itoa(b.Sizes.MemoryMB), "-appends", strconv.Itoa(m.perAppend),
+		"-budgets", strconv.Itoa(m.budget),
 		"-targets", strconv.Itoa(m.target), "-rate", strconv.Itoa(b.Sizes.Rate))
 }

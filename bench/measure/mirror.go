@@ -19,7 +19,8 @@ const (
 	linePressure  = "memory budget reached"
 )
 
-// mirrored is one mirroring of a backlog, from when the queue's rows are read, right before its first record, to its last pointer.
+// mirrored is one mirroring of a backlog, from when the queue's rows are read, right before its
+// first record, to its last pointer.
 type mirrored struct {
 	cost     roofline.Cost
 	ready    time.Duration // from the sink's start to that moment: not in cost
@@ -28,7 +29,8 @@ type mirrored struct {
 	pressure int // windows that memory closed
 }
 
-// mirror waits until a broker that was just started has mirrored this many records of a queue, or of all queues if it is "".
+// mirror waits until a broker that was just started has mirrored this many records of a queue, or
+// of all queues if it is "".
 func mirror(ctx context.Context, q *broker, queue string, records int64, limit time.Duration) (mirrored, error) {
 	var (
 		m              mirrored
@@ -67,7 +69,8 @@ func mirror(ctx context.Context, q *broker, queue string, records int64, limit t
 		case <-q.Done():
 			return m, errors.New("the broker ended:\n  " + strings.Join(tail(q.Lines(), 15), "\n  "))
 		case <-ctx.Done():
-			return m, fmt.Errorf("%d of %d records are not mirrored: %w:\n  %s", left, records, context.Cause(ctx), strings.Join(tail(q.Lines(), 15), "\n  "))
+			return m, fmt.Errorf("%d of %d records are not mirrored: %w:\n  %s",
+				left, records, context.Cause(ctx), strings.Join(tail(q.Lines(), 15), "\n  "))
 		}
 	}
 	after, err := procfs.CPU(q.Pid())

@@ -18,7 +18,8 @@ import (
 	"queen/bench/report"
 )
 
-// After its owner was killed, a queue goes on at another node within the TTL of its lease and 2 s (contract 4).
+// After its owner was killed, a queue goes on at another node within the TTL of its lease and 2 s
+// (contract 4).
 const (
 	takeoverTTL    = 10 * time.Second // QUEEN_S3_LEASE_TTL_MS
 	takeoverTarget = takeoverTTL + 2*time.Second
@@ -34,8 +35,9 @@ const (
 	lineLeads = "this node leads the cluster"
 )
 
-// taken has the times after the kill, in s: until another node led the cluster (0: the killed one did not lead), until other nodes owned all of its
-// queues, and until each of these had its next window in the lake.
+// taken has the times after the kill, in s: until another node led the cluster (0: the killed one
+// did not lead), until other nodes owned all of its queues, and until each of these had its next
+// window in the lake.
 type taken struct{ led, owned, moved float64 }
 
 func (b *Bench) takeovers(ctx context.Context) error {
@@ -61,8 +63,9 @@ func (b *Bench) takeovers(ctx context.Context) error {
 	return b.takeoverLines(leaders, followers)
 }
 
-// takeover kills one node of a fresh cluster at the worst moment, which is right after it has refreshed its leases, and with records that it has not
-// mirrored yet, so that the others have something to continue.
+// takeover kills one node of a fresh cluster at the worst moment, which is right after it has
+// refreshed its leases, and with records that it has not mirrored yet, so that the others have
+// something to continue.
 func (b *Bench) takeover(ctx context.Context, s *store, name string, leads bool) (t taken, err error) {
 	c, err := b.cluster(ctx, s, name)
 	defer func() { err = errors.Join(err, c.end()) }()
@@ -102,7 +105,8 @@ type cluster struct {
 	queues []string
 }
 
-// cluster starts the nodes and waits until all of them serve. The caller has to end it even if that fails.
+// cluster starts the nodes and waits until all of them serve. The caller has to end it even if that
+// fails.
 func (b *Bench) cluster(ctx context.Context, s *store, name string) (*cluster, error) {
 	c := &cluster{name: name}
 	for i := range takeoverQueues {
@@ -117,13 +121,16 @@ func (b *Bench) cluster(ctx context.Context, s *store, name string) (*cluster, e
 		peers = append(peers, fmt.Sprintf("%d=127.0.0.1:%d/127.0.0.1:%d", i+1, ports[2*i], ports[2*i+1]))
 	}
 	for i := range takeoverNodes {
-		dir, port := b.folder("node"), strconv.Itoa(ports[2*i+1])
-		q, err := b.start(ctx, dir, with(clusterSettings(s, c), "PORT", port, "QUEEN_RAFT_NODE_ID", strconv.Itoa(i+1), "QUEEN_RAFT_PEERS", strings.Join(peers, ",")))
+		dir := b.folder("node")
+		port := strconv.Itoa(ports[2*i+1])
+		q, err := b.start(ctx, dir, with(clusterSettings(s, c), "PORT", port, "QUEEN_RAFT_NODE_ID", strconv.Itoa(i+1),
+			"QUEEN_RAFT_PEERS", strings.Join(peers, ",")))
 		if err != nil {
 			return c, err
 		}
 		q.url = "http://127.0.0.1:" + port
-		c.nodes, c.dirs = append(c.nodes, q), append(c.dirs, dir)
+		c.nodes = append(c.nodes, q)
+		c.dirs = append(c.dirs, dir)
 	}
 	return c, until(ctx, "all nodes are healthy", func(ctx context.Context) (bool, error) {
 		return !slices.ContainsFunc(c.nodes, func(q *broker) bool { return !healthy(ctx, q.url) }), nil
@@ -132,7 +139,8 @@ func (b *Bench) cluster(ctx context.Context, s *store, name string) (*cluster, e
 
 // clusterSettings are those that all nodes share. Guard and discovery are the product's defaults.
 func clusterSettings(s *store, c *cluster) map[string]string {
-	settings := with(sinkOn(s, c.name), "QUEEN_S3_QUEUES", strings.Join(c.queues, ","), "QUEEN_S3_LEASE_TTL_MS", strconv.FormatInt(takeoverTTL.Milliseconds(), 10),
+	settings := with(sinkOn(s, c.name), "QUEEN_S3_QUEUES", strings.Join(c.queues, ","), "QUEEN_S3_LEASE_TTL_MS",
+		strconv.FormatInt(takeoverTTL.Milliseconds(), 10),
 		"QUEEN_RAFT_TOKEN", "bench-token")
 	delete(settings, "QUEEN_S3_SAFE_GUARD_MS")
 	delete(settings, "QUEEN_S3_DISCOVERY_INTERVAL_MS")
@@ -191,7 +199,8 @@ func (c *cluster) push(ctx context.Context, q *broker) error {
 	return nil
 }
 
-// settled waits until each node runs as many queues as the others, and each queue's first record is in the lake.
+// settled waits until each node runs as many queues as the others, and each queue's first record is
+// in the lake.
 func (c *cluster) settled(ctx context.Context) error {
 	return until(ctx, "the queues are shared evenly", func(ctx context.Context) (bool, error) {
 		for _, q := range c.nodes {
@@ -240,7 +249,8 @@ func (c *cluster) choose(ctx context.Context, leads bool) (victim *broker, other
 	return victim, others, nil
 }
 
-// refreshed waits until the lease row of a queue is written again. A node writes all of its leases at once.
+// refreshed waits until the lease row of a queue is written again. A node writes all of its leases
+// at once.
 func (c *cluster) refreshed(ctx context.Context, q *broker, queue string) error {
 	first := uint64(0)
 	return until(ctx, "the leases are refreshed", func(ctx context.Context) (bool, error) {
@@ -298,13 +308,16 @@ func (b *Bench) takeoverLines(leaders, followers []taken) error {
 		moved := column(l.all, func(t taken) float64 { return t.moved })
 		t := numbers.Median(moved)
 		notes := []string{
-			"s from kill -9 until the last of its queues had its next window in the lake: " + numbers.List(moved, 2) + "; until another node owned it: " + numbers.List(owned, 2),
-			fmt.Sprintf("%d nodes, %d queues, a time to live of %s; killed right after it refreshed its leases, so this is the longest that it takes", takeoverNodes,
+			"s from kill -9 until the last of its queues had its next window in the lake: " + numbers.List(moved,
+				2) + "; until another node owned it: " + numbers.List(owned, 2),
+			fmt.Sprintf("%d nodes, %d queues, a time to live of %s; killed right after it refreshed its leases, "+
+				"so this is the longest that it takes", takeoverNodes,
 				takeoverQueues, takeoverTTL)}
 		if led := column(l.all, func(t taken) float64 { return t.led }); slices.Max(led) > 0 {
 			notes = append(notes, "s until another node led the cluster: "+numbers.List(led, 2))
 		}
-		err := b.add(report.Line{Row: "restart.takeover", What: l.who, Target: fmt.Sprintf("<= %.0f s", most), Measured: fmt.Sprintf("%.2f s", t),
+		err := b.add(report.Line{Row: "restart.takeover", What: l.who, Target: fmt.Sprintf("<= %.0f s",
+			most), Measured: fmt.Sprintf("%.2f s", t),
 			Ratio: fmt.Sprintf("%.2f", t/most), Result: report.AtMost(t, most, true), Notes: notes}, "-only takeover")
 		if err != nil {
 			return err

@@ -1,6 +1,8 @@
-// Package numbers is the arithmetic of the benchmarks: medians, percentiles and how numbers are printed.
+// Package numbers is the arithmetic of the benchmarks: medians, percentiles and how numbers are
+// printed.
 //
-// It measures nothing and knows no unit but the ones it prints. Package measure takes the samples, package report shows them.
+// It measures nothing and knows no unit but the ones it prints. Package measure takes the samples,
+// package report shows them.
 package numbers
 
 import (
@@ -12,8 +14,8 @@ import (
 	"time"
 )
 
-// Median returns the middle of the values, the mean of the two middle ones when their number is even, and NaN when there is none.
-// The values keep their order.
+// Median returns the middle of the values, the mean of the two middle ones when their number is
+// even, and NaN when there is none. The values keep their order.
 func Median(values []float64) float64 {
 	if len(values) == 0 {
 		return math.NaN()
@@ -26,8 +28,8 @@ func Median(values []float64) float64 {
 	return (s[n/2-1] + s[n/2]) / 2
 }
 
-// Percentile returns the smallest of the sorted values that at least a share p of them (0 < p <= 1) does not exceed; the zero value
-// when there is none.
+// Percentile returns the smallest of the sorted values that at least a share p of them (0 < p <= 1)
+// does not exceed; the zero value when there is none.
 func Percentile[T cmp.Ordered](sorted []T, p float64) T {
 	if len(sorted) == 0 {
 		var none T
@@ -65,7 +67,8 @@ func Count(v float64) string {
 	text := fmt.Sprintf("%.0f", v)
 	sign := ""
 	if strings.HasPrefix(text, "-") {
-		sign, text = "-", text[1:]
+		sign = "-"
+		text = text[1:]
 	}
 	for i := len(text) - 3; i > 0; i -= 3 {
 		text = text[:i] + "," + text[i:]

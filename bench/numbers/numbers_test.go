@@ -38,7 +38,8 @@ func TestPercentile(t *testing.T) {
 		p    float64
 		want int
 	}{
-		{hundred, 0.5, 50}, {hundred, 0.99, 99}, {hundred, 1, 100}, {hundred, 0.001, 1}, {[]int{7}, 0.99, 7}, {[]int{1, 2}, 0.99, 2},
+		{hundred, 0.5, 50}, {hundred, 0.99, 99}, {hundred, 1, 100}, {hundred, 0.001, 1}, {[]int{7}, 0.99, 7},
+		{[]int{1, 2}, 0.99, 2},
 		{[]int{1, 2}, 0.5, 1}, {nil, 0.5, 0},
 	} {
 		if got := Percentile(c.in, c.p); got != c.want {
@@ -49,7 +50,8 @@ func TestPercentile(t *testing.T) {
 
 func TestPrinting(t *testing.T) {
 	for _, c := range []struct{ got, want string }{
-		{Count(0), "0"}, {Count(999), "999"}, {Count(1000), "1,000"}, {Count(-1234567), "-1,234,567"}, {Count(math.NaN()), "NaN"},
+		{Count(0), "0"}, {Count(999), "999"}, {Count(1000), "1,000"}, {Count(-1234567), "-1,234,567"},
+		{Count(math.NaN()), "NaN"},
 		{Millis(1500 * time.Microsecond), "1.5 ms"}, {List([]float64{1, 0.256}, 2), "1.00 0.26"},
 	} {
 		if c.got != c.want {

@@ -1,6 +1,8 @@
-// Package procfs reads what Linux says about a process: processor time, anonymous memory, and the goroutines of a stack dump.
+// Package procfs reads what Linux says about a process: processor time, anonymous memory, and the
+// goroutines of a stack dump.
 //
-// It only reads, and only files of one pid. Parsing is separate from reading, so that it can be tested on stored text.
+// It only reads, and only files of one pid. Parsing is separate from reading, so that it can be
+// tested on stored text.
 package procfs
 
 import (
@@ -14,10 +16,12 @@ import (
 	"time"
 )
 
-// ticks is USER_HZ, the unit of the times in /proc/<pid>/stat: 100 a second on every Linux that Go runs on.
+// ticks is USER_HZ, the unit of the times in /proc/<pid>/stat: 100 a second on every Linux that Go
+// runs on.
 const ticks = 100
 
-// CPU returns the processor time that a process has used, all of its threads, user and system. Its resolution is 10 ms.
+// CPU returns the processor time that a process has used, all of its threads, user and system. Its
+// resolution is 10 ms.
 func CPU(pid int) (time.Duration, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -35,7 +39,8 @@ func Ended() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// ParseStat reads utime and stime from the text of /proc/<pid>/stat. The command name may hold spaces and parentheses.
+// ParseStat reads utime and stime from the text of /proc/<pid>/stat. The command name may hold
+// spaces and parentheses.
 func ParseStat(text string) (time.Duration, error) {
 	end := strings.LastIndexByte(text, ')')
 	if end < 0 {
@@ -103,8 +108,8 @@ func ParseStatus(text string) (Memory, error) {
 	return m, nil
 }
 
-// HighWater samples the memory of a process until ctx ends or the process is gone, and returns the maximum of each value. It misses peaks between two
-// samples.
+// HighWater samples the memory of a process until ctx ends or the process is gone, and returns the
+// maximum of each value. It misses peaks between two samples.
 func HighWater(ctx context.Context, pid int, every time.Duration) Memory {
 	var high Memory
 	tick := time.NewTicker(every)

@@ -24,13 +24,16 @@ func TestParseStat(t *testing.T) {
 }
 
 func TestParseStatus(t *testing.T) {
-	const text = "Name:\tqueen\nVmHWM:\t    2048 kB\nVmRSS:\t  1024 kB\nRssAnon:\t     512 kB\nRssFile:\t 512 kB\nThreads:\t9\n"
+	const text = "Name:\tqueen\nVmHWM:\t    2048 kB\nVmRSS:\t  1024 kB\nRssAnon:\t     512 kB\nRssFile:\t 512 " +
+		"kB\nThreads:\t9\n"
 	got, err := ParseStatus(text)
 	if want := (Memory{Anon: 512 << 10, RSS: 1 << 20, High: 2 << 20}); err != nil || got != want {
 		t.Errorf("%+v %v", got, err)
 	}
-	for _, bad := range []string{"", strings.Replace(text, "RssAnon", "RssOther", 1), strings.Replace(text, "512 kB", "512 MB", 1),
-		strings.Replace(text, "2048", "many", 1)} {
+	for _, bad := range []string{
+		"", strings.Replace(text, "RssAnon", "RssOther", 1), strings.Replace(text, "512 kB", "512 MB", 1),
+		strings.Replace(text, "2048", "many", 1),
+	} {
 		if got, err := ParseStatus(bad); err == nil {
 			t.Errorf("%q: %+v", bad, got)
 		}
@@ -69,7 +72,8 @@ x.y()
 
 func TestEnded(t *testing.T) {
 	before := Ended()
-	if out, err := exec.CommandContext(t.Context(), "/bin/sh", "-c", "i=0; while [ $i -lt 200000 ]; do i=$((i+1)); done").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "/bin/sh", "-c",
+		"i=0; while [ $i -lt 200000 ]; do i=$((i+1)); done").CombinedOutput(); err != nil {
 		t.Fatalf("%v %s", err, out)
 	}
 	if after := Ended(); after <= before {

@@ -1,7 +1,8 @@
-// Package profile summarizes a processor profile: how much time each package took, and under which lines of Queen's code it was spent.
+// Package profile summarizes a processor profile: how much time each package took, and under which
+// lines of Queen's code it was spent.
 //
-// It reads the text that `go tool pprof -top` prints, so it needs the go tool and no library. The profile is of a whole process; package measure
-// decides when it starts and ends.
+// It reads the text that `go tool pprof -top` prints, so it needs the go tool and no library. The
+// profile is of a whole process; package measure decides when it starts and ends.
 package profile
 
 import (
@@ -52,12 +53,15 @@ func ParseTop(text string) ([]Row, error) {
 
 // Package returns the import path of a function as a profile names it.
 func Package(function string) string {
-	path, rest := "", function
+	path := ""
+	rest := function
 	if i := strings.LastIndexByte(function, '/'); i >= 0 && !strings.ContainsAny(function[:i], "([") {
-		path, rest = function[:i+1], function[i+1:]
+		path = function[:i+1]
+		rest = function[i+1:]
 	} else if i := strings.IndexAny(function, "(["); i >= 0 { // the last slash is in a type argument or a receiver
 		if j := strings.LastIndexByte(function[:i], '/'); j >= 0 {
-			path, rest = function[:j+1], function[j+1:]
+			path = function[:j+1]
+			rest = function[j+1:]
 		}
 	}
 	name, _, _ := strings.Cut(rest, ".")
@@ -76,9 +80,11 @@ func ByPackage(rows []Row, n int) []Entry {
 	}
 	var out []Entry
 	for name, share := range sums {
-		out = append(out, Entry{name, share})
+		out = append(out, Entry{Name: name, Share: share})
 	}
-	slices.SortFunc(out, func(a, b Entry) int { return cmp.Or(cmp.Compare(b.Share, a.Share), cmp.Compare(a.Name, b.Name)) })
+	slices.SortFunc(out, func(a, b Entry) int {
+		return cmp.Or(cmp.Compare(b.Share, a.Share), cmp.Compare(a.Name, b.Name))
+	})
 	return out[:min(n, len(out))]
 }
 
@@ -88,8 +94,12 @@ func work(function string) string {
 	for _, kind := range []struct{ what, parts string }{
 		{"copying and clearing", "memmove memclr memequal"},
 		{"allocation", "mallocgc nextfree mcache mcentral mheap newobject makeslice growslice"},
-		{"collector", "gcbg gcdrain gcmark gcassist scan greyobject findobject mark sweep wbbuf heapbits barrier typepointers spanof"},
-		{"scheduling", "futex findrunnable schedule steal lock note park usleep osyield procyield netpoll epoll mcall ready runq wake casgstatus execute gosched"},
+		{"collector",
+			"gcbg gcdrain gcmark gcassist scan greyobject findobject mark sweep wbbuf heapbits barrier " +
+				"typepointers spanof"},
+		{"scheduling",
+			"futex findrunnable schedule steal lock note park usleep osyield procyield netpoll epoll mcall ready " +
+				"runq wake casgstatus execute gosched"},
 		{"maps and hashes", "map hash"},
 	} {
 		for _, part := range strings.Fields(kind.parts) {
@@ -114,8 +124,9 @@ func Packages(ctx context.Context, file string, n int) ([]Entry, error) {
 	return ByPackage(rows, n), nil
 }
 
-// Lines summarizes a profile by lines of Queen's own code: what a library or the runtime does is charged to the line that called it. What no line of
-// Queen called (mostly the garbage collector) is left out.
+// Lines summarizes a profile by lines of Queen's own code: what a library or the runtime does is
+// charged to the line that called it. What no line of Queen called (mostly the garbage collector)
+// is left out.
 func Lines(ctx context.Context, file string, n int) ([]Entry, error) {
 	text, err := top(ctx, "-lines", "-show=^queen/", "-nodecount="+strconv.Itoa(n), file)
 	if err != nil {
@@ -127,7 +138,7 @@ func Lines(ctx context.Context, file string, n int) ([]Entry, error) {
 	}
 	var out []Entry
 	for _, r := range rows {
-		out = append(out, Entry{r.Name, r.Flat / 100})
+		out = append(out, Entry{Name: r.Name, Share: r.Flat / 100})
 	}
 	return out, nil
 }

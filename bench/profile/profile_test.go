@@ -62,7 +62,8 @@ func TestByPackage(t *testing.T) {
 
 func TestRuntime(t *testing.T) {
 	for in, want := range map[string]string{
-		"runtime.memmove": "copying and clearing", "runtime.gcDrain": "collector", "runtime.scanObject": "collector", "runtime.futex": "scheduling",
+		"runtime.memmove": "copying and clearing", "runtime.gcDrain": "collector", "runtime.scanObject": "collector",
+		"runtime.futex":               "scheduling",
 		"runtime.mallocgcSmallNoscan": "allocation", "runtime.nanotime": "other",
 	} {
 		if got := work(in); got != want {

@@ -1,7 +1,9 @@
-// Package records makes the records of the benchmarks: the same ones for the same numbers, everywhere and always.
+// Package records makes the records of the benchmarks: the same ones for the same numbers,
+// everywhere and always.
 //
-// A payload is a JSON object as a shop might send it: fields that repeat, numbers that do not, a few words of text. It compresses about
-// five times in the sink's objects. A transaction id is a UUID in its text form, which compresses hardly at all.
+// A payload is a JSON object as a shop might send it: fields that repeat, numbers that do not, a
+// few words of text. It compresses about five times in the sink's objects. A transaction id is a
+// UUID in its text form, which compresses hardly at all.
 package records
 
 import (
@@ -18,9 +20,14 @@ const MinPayload = 160
 var (
 	statuses   = []string{"created", "paid", "packed", "shipped", "delivered", "returned"}
 	currencies = []string{"EUR", "USD", "GBP", "SEK"}
-	words      = []string{"please", "ring", "twice", "leave", "with", "neighbour", "gift", "wrap", "red", "ribbon", "fragile", "no", "plastic",
-		"before", "noon", "after", "work", "second", "floor", "behind", "gate", "call", "first", "and", "then", "garage", "code", "dog",
-		"invoice", "separate", "thanks", "garden", "blue", "door", "office", "desk", "spare", "parts", "urgent", "sample"}
+	words      = []string{
+		"please", "ring", "twice", "leave", "with", "neighbour", "gift", "wrap", "red", "ribbon", "fragile",
+		"no", "plastic",
+		"before", "noon", "after", "work", "second", "floor", "behind", "gate", "call", "first", "and", "then",
+		"garage", "code", "dog",
+		"invoice", "separate", "thanks", "garden", "blue", "door", "office", "desk", "spare", "parts",
+		"urgent", "sample",
+	}
 )
 
 // random is splitmix64: small, fast and the same on every machine.

@@ -1,7 +1,9 @@
-// Package report prints the results of the benchmarks and keeps them: a table for people, JSON lines for programs.
+// Package report prints the results of the benchmarks and keeps them: a table for people, JSON
+// lines for programs.
 //
-// It compares values with their limits; both come from package measure. It also names the numbers of the contract that are missing (package
-// contract). Every line has its command, machine and commit.
+// It compares values with their limits; both come from package measure. It also names the numbers
+// of the contract that are missing (package contract). Every line has its command, machine and
+// commit.
 package report
 
 import (
@@ -21,7 +23,8 @@ import (
 	"queen/bench/machine"
 )
 
-// Verdict says how a line compares with its target: one of those below, or by how much it falls short.
+// Verdict says how a line compares with its target: one of those below, or by how much it falls
+// short.
 type Verdict string
 
 // The verdicts. A line that falls short says "short by 4.2 %", at whatever size it was measured.
@@ -32,8 +35,8 @@ const (
 	Nothing Verdict = "NO FIGURE"   // the measurement gives no number
 )
 
-// AtLeast judges a value that must reach a limit above 0; stated says that it was measured at the size that the target is stated for, or at a
-// larger one.
+// AtLeast judges a value that must reach a limit above 0; stated says that it was measured at the
+// size that the target is stated for, or at a larger one.
 func AtLeast(value, limit float64, stated bool) Verdict {
 	return judge(value >= limit, (limit-value)/limit, stated)
 }
@@ -79,7 +82,8 @@ type Report struct {
 	lines   []Line
 }
 
-// Add takes a line. One without a command, or of no number that the contract asks for, is a mistake of the caller.
+// Add takes a line. One without a command, or of no number that the contract asks for, is a mistake
+// of the caller.
 func (r *Report) Add(l Line) error {
 	if l.What == "" || l.Command == "" || l.Measured == "" || l.Target == "" || l.Ratio == "" || l.Result == "" {
 		return fmt.Errorf("report: a line is not complete: %+v", l)
@@ -100,8 +104,8 @@ type Gap struct {
 	Why string
 }
 
-// Gaps returns the rows of the contract without a judged line (or a reported one, where the contract asks for no more), and why each is missing. No
-// row is left out silently.
+// Gaps returns the rows of the contract without a judged line (or a reported one, where the
+// contract asks for no more), and why each is missing. No row is left out silently.
 func (r *Report) Gaps() []Gap {
 	have := map[string]bool{}
 	for _, l := range r.lines {
@@ -113,11 +117,11 @@ func (r *Report) Gaps() []Gap {
 		switch {
 		case have[row.ID]:
 		case !slices.Contains(r.Taken, row.Kind):
-			out = append(out, Gap{row, "not in this run: -only " + row.Kind})
+			out = append(out, Gap{Row: row, Why: "not in this run: -only " + row.Kind})
 		case slices.Contains(r.Failed, row.Kind):
-			out = append(out, Gap{row, "FAILED: the measurement ended before it"})
+			out = append(out, Gap{Row: row, Why: "FAILED: the measurement ended before it"})
 		default:
-			out = append(out, Gap{row, "not in this run: the flags leave it out"})
+			out = append(out, Gap{Row: row, Why: "not in this run: the flags leave it out"})
 		}
 	}
 	return out
@@ -132,13 +136,15 @@ func (r *Report) Warning() string {
 	if v, err := strconv.ParseFloat(first, 64); err != nil || v <= quietLoad {
 		return ""
 	}
-	return fmt.Sprintf("WARNING: the load average was %s at the start: something else runs here, and no figure below is worth quoting", first)
+	return fmt.Sprintf("WARNING: the load average was %s at the start: something else runs here, "+
+		"and no figure below is worth quoting", first)
 }
 
 // Write prints the table, then each line with its runs, its command and where it was measured.
 func (r *Report) Write(w io.Writer) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "queen bench, %s, %s\n%s, load average at start %s\n", r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Title, r.Machine, r.Load)
+	fmt.Fprintf(&b, "queen bench, %s, %s\n%s, load average at start %s\n",
+		r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Title, r.Machine, r.Load)
 	if warning := r.Warning(); warning != "" {
 		b.WriteString(warning + "\n")
 	}
@@ -215,15 +221,20 @@ func (r *Report) WriteJSON(w io.Writer) error {
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)
 	for _, l := range r.lines {
-		if err := e.Encode(record{Line: l, Began: r.Began.UTC().Format(time.RFC3339), Machine: r.Machine, AtStart: r.Load}); err != nil {
+		if err := e.Encode(record{
+			Line:    l,
+			Began:   r.Began.UTC().Format(time.RFC3339),
+			Machine: r.Machine,
+			AtStart: r.Load,
+		}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// Save writes <date>-<machine>-<commit>.txt and .jsonl into dir and returns the path of the first. An earlier run of the same day and commit is
-// not overwritten: the name gets a number.
+// Save writes <date>-<machine>-<commit>.txt and .jsonl into dir and returns the path of the first.
+// An earlier run of the same day and commit is not overwritten: the name gets a number.
 func (r *Report) Save(dir string) (string, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err

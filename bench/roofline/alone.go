@@ -16,11 +16,13 @@ import (
 type Alone struct {
 	Records int64 `json:"records"`
 	Bytes   int64 `json:"bytes"` // of the objects
-	Cost    Cost  `json:"cost"`  // of the round that took the least processor time: what else runs on a machine only adds to that
+	// of the round that took the least processor time: what else runs on a machine only adds to
+	// that
+	Cost Cost `json:"cost"`
 }
 
-// Encode encodes each window in a number of rounds and discards the result. One round before them is not counted: it fills the pools, which a running
-// sink has filled long ago.
+// Encode encodes each window in a number of rounds and discards the result. One round before them
+// is not counted: it fills the pools, which a running sink has filled long ago.
 func Encode(ctx context.Context, windows []*Window, s Settings, rounds int) (Alone, error) {
 	var a Alone
 	f, err := encode.Lookup(s.Format, s.Compression)
@@ -54,8 +56,9 @@ func (c *counter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Dump writes the records of windows into a file, in the order of their objects, for a program that uses none of our packages. The file has the
-// number of records, then for each its offset, its stamp, and the partition's name, the transaction id and the payload with their lengths before
+// Dump writes the records of windows into a file, in the order of their objects, for a program that
+// uses none of our packages. The file has the number of records, then for each its offset, its
+// stamp, and the partition's name, the transaction id and the payload with their lengths before
 // them. Numbers are 8 bytes, little endian.
 func Dump(ctx context.Context, file string, windows []*Window) (err error) {
 	f, err := os.Create(file)

@@ -16,8 +16,9 @@ import (
 	"queen/window"
 )
 
-// Load reads the windows that these manifests name, which are all of one queue and follow each other, out of a data folder into memory.
-// The folder is open meanwhile and closed when Load returns.
+// Load reads the windows that these manifests name, which are all of one queue and follow each
+// other, out of a data folder into memory. The folder is open meanwhile and closed when Load
+// returns.
 func Load(ctx context.Context, dir string, manifests []*upload.Manifest) (windows []*Window, err error) {
 	b, err := broker.New(broker.Options{Dir: dir, NodeID: 1, Now: time.Now, Log: zerolog.Nop(), Fatal: func(error) {}})
 	if err != nil {
@@ -83,7 +84,9 @@ func load(ctx context.Context, b *broker.Broker, m *upload.Manifest, from record
 }
 
 // list returns the content of a window, as the sink lists it.
-func list(ctx context.Context, b *broker.Broker, queue record.QueueID, m *upload.Manifest, from record.Micros) (record.Listing, error) {
+func list(
+	ctx context.Context, b *broker.Broker, queue record.QueueID, m *upload.Manifest, from record.Micros,
+) (record.Listing, error) {
 	var view segment.View
 	err := b.State().Read(func(r *state.Reader) error {
 		view = r.Segments(queue)
@@ -96,7 +99,9 @@ func list(ctx context.Context, b *broker.Broker, queue record.QueueID, m *upload
 	if err != nil {
 		return l, err
 	}
-	l.K, l.Start, l.End = m.K, from, m.End
+	l.K = m.K
+	l.Start = from
+	l.End = m.End
 	return l, name(b, queue, l.Partitions)
 }
 

@@ -1,8 +1,10 @@
-// Package roofline measures the best that a backfill could be: the same windows, with their records in memory in the order of the
-// object, through the same encode and upload stages to the same server. No log is read, nothing is listed or sorted, no row is written.
+// Package roofline measures the best that a backfill could be: the same windows, with their records
+// in memory in the order of the object, through the same encode and upload stages to the same
+// server. No log is read, nothing is listed or sorted, no row is written.
 //
-// load.go takes the records out of a data folder into memory, before any clock runs; run.go sends them, and compresses the same bytes with the bare
-// library. The manifests of a backfill say which windows there are, so that both make the same objects; their hashes are compared. See
+// load.go takes the records out of a data folder into memory, before any clock runs; run.go sends
+// them, and compresses the same bytes with the bare library. The manifests of a backfill say which
+// windows there are, so that both make the same objects; their hashes are compared. See
 // bench/README.md for what the numbers mean.
 package roofline
 
@@ -28,8 +30,8 @@ type Window struct {
 	data     []byte          // all appends in the same order: header, then records
 }
 
-// memory allocates outside of the collector's heap. With the records on the heap, the collector would run far less often than in the process that is
-// compared with this roofline.
+// memory allocates outside of the collector's heap. With the records on the heap, the collector
+// would run far less often than in the process that is compared with this roofline.
 func memory(size int) ([]byte, error) {
 	if size == 0 {
 		return nil, nil
@@ -56,7 +58,8 @@ func (w *Window) free() error {
 		raw := unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(w.appends))), n*int(unsafe.Sizeof(record.Append{})))
 		errs = append(errs, syscall.Munmap(raw))
 	}
-	w.data, w.appends = nil, nil
+	w.data = nil
+	w.appends = nil
 	return errors.Join(errs...)
 }
 
@@ -75,12 +78,15 @@ func appendHeader(dst []byte, h record.Header) []byte {
 
 func readHeader(b []byte) record.Header {
 	return record.Header{
-		TS: record.Micros(binary.BigEndian.Uint64(b)), Partition: record.PartitionID(binary.BigEndian.Uint64(b[8:])), Base: int64(binary.BigEndian.Uint64(b[16:])),
-		Count: int32(binary.BigEndian.Uint32(b[24:])), Weight: int32(binary.BigEndian.Uint32(b[28:])), Flags: binary.BigEndian.Uint32(b[32:]),
+		TS: record.Micros(binary.BigEndian.Uint64(b)), Partition: record.PartitionID(binary.BigEndian.Uint64(b[8:])),
+		Base:  int64(binary.BigEndian.Uint64(b[16:])),
+		Count: int32(binary.BigEndian.Uint32(b[24:])), Weight: int32(binary.BigEndian.Uint32(b[28:])),
+		Flags: binary.BigEndian.Uint32(b[32:]),
 	}
 }
 
-// appendRecord writes a record as it is kept in memory: the two lengths, then transaction id and payload.
+// appendRecord writes a record as it is kept in memory: the two lengths, then transaction id and
+// payload.
 func appendRecord(dst []byte, r record.Record) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(r.TxID)))
 	dst = binary.AppendUvarint(dst, uint64(len(r.Payload)))
@@ -132,7 +138,8 @@ func (w *Window) read(ctx context.Context, appends []record.Append, into func(in
 	for i, a := range appends {
 		from, to := spot(a)
 		frame := w.data[from:to]
-		b.header, b.block = readHeader(frame), frame[headerLen:]
+		b.header = readHeader(frame)
+		b.block = frame[headerLen:]
 		if err := into(i, b); err != nil {
 			return err
 		}

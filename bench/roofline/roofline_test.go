@@ -14,7 +14,8 @@ import (
 	"queen/upload"
 )
 
-// The records of a folder are loaded as they are in the log, and pass through the stages as one window each.
+// The records of a folder are loaded as they are in the log, and pass through the stages as one
+// window each.
 func TestLoadAndSend(t *testing.T) {
 	dir := t.TempDir()
 	shape := fill.Shape{Dir: dir, Records: 2500, Append: 10, Partitions: 7, Payload: 300}
@@ -25,7 +26,10 @@ func TestLoadAndSend(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &upload.Manifest{Tenant: record.DefaultTenant, Queue: fill.Queue, K: 1, Start: 1, End: 1 << 60, Records: shape.Records, Layout: "merged"}
+	m := &upload.Manifest{
+		Tenant: record.DefaultTenant, Queue: fill.Queue, K: 1, Start: 1, End: 1 << 60, Records: shape.Records,
+		Layout: "merged",
+	}
 	windows, err := Load(t.Context(), dir, []*upload.Manifest{m})
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +63,9 @@ func send(t *testing.T, windows []*Window, m *upload.Manifest, f encode.Format) 
 	server := httptest.NewServer(&discard.Server{})
 	defer server.Close()
 	s := Settings{Format: "jsonl", Compression: "zstd", Readers: 4, Threshold: 64 << 20, Prefix: "r",
-		Client: upload.ClientOptions{Endpoint: server.URL, Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true}}
+		Client: upload.ClientOptions{
+			Endpoint: server.URL, Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true,
+		}}
 	b, err := Compress(t.Context(), windows, s)
 	if err != nil || b.Lines < 2500*336 {
 		t.Fatalf("%+v %v", b, err)
@@ -82,7 +88,8 @@ func size(t *testing.T, w *Window, f encode.Format) int64 {
 	return int64(n)
 }
 
-// alone checks that the encoder writes the same without a bucket, and that the other writer gets all records.
+// alone checks that the encoder writes the same without a bucket, and that the other writer gets
+// all records.
 func alone(t *testing.T, windows []*Window) {
 	t.Helper()
 	f, err := encode.Lookup("parquet", "zstd")
@@ -99,7 +106,8 @@ func alone(t *testing.T, windows []*Window) {
 	}
 	text, err := os.ReadFile(file)
 	const each = 5*8 + len("customer-0") + 36 + 300
-	if err != nil || len(text) != 8+2500*each || binary.LittleEndian.Uint64(text) != 2500 || string(text[8+3*8:][:len("customer-0")]) != "customer-0" {
+	if err != nil || len(text) != 8+2500*each || binary.LittleEndian.Uint64(text) != 2500 ||
+		string(text[8+3*8:][:len("customer-0")]) != "customer-0" {
 		t.Errorf("%d bytes, %v", len(text), err)
 	}
 }

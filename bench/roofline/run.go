@@ -31,7 +31,7 @@ type Cost struct {
 	CPU  time.Duration `json:"cpu"` // of this process, all threads
 }
 
-func (c Cost) plus(d Cost) Cost { return Cost{c.Wall + d.Wall, c.CPU + d.CPU} }
+func (c Cost) plus(d Cost) Cost { return Cost{Wall: c.Wall + d.Wall, CPU: c.CPU + d.CPU} }
 
 // clock measures from its creation on.
 type clock struct {
@@ -39,9 +39,9 @@ type clock struct {
 	cpu  time.Duration
 }
 
-func begin() clock { return clock{time.Now(), used()} }
+func begin() clock { return clock{wall: time.Now(), cpu: used()} }
 
-func (c clock) stop() Cost { return Cost{time.Since(c.wall), used() - c.cpu} }
+func (c clock) stop() Cost { return Cost{Wall: time.Since(c.wall), CPU: used() - c.cpu} }
 
 // used returns the processor time of this process so far.
 func used() time.Duration {
@@ -55,14 +55,28 @@ func used() time.Duration {
 // job returns a window as the sink would begin it.
 func (w *Window) job(f encode.Format, s Settings) *stages.Job {
 	m := w.Manifest
-	in := sinkapi.Intent{K: m.K, Start: m.Start, End: m.End, At: m.CommittedAt, Format: f.Name(), Compression: f.Compression(), Level: f.Level(),
-		Layout: m.Layout, Align: "hour", Prefix: s.Prefix, Bucket: s.Client.Bucket, Endpoint: s.Client.Endpoint, Writer: f.Writer(), Encoder: f.Encoder()}
+	in := sinkapi.Intent{
+		K:           m.K,
+		Start:       m.Start,
+		End:         m.End,
+		At:          m.CommittedAt,
+		Format:      f.Name(),
+		Compression: f.Compression(),
+		Level:       f.Level(),
+		Layout:      m.Layout,
+		Align:       "hour",
+		Prefix:      s.Prefix,
+		Bucket:      s.Client.Bucket,
+		Endpoint:    s.Client.Endpoint,
+		Writer:      f.Writer(),
+		Encoder:     f.Encoder(),
+	}
 	return &stages.Job{Queue: sinkapi.QueueInfo{ID: 1, Name: m.Queue}, Intent: in,
 		Listing: w.list, Sorted: w.appends}
 }
 
-// Send runs all windows through the pipeline's encode and upload stages. Windows follow each other without a pause: while the end of one is being
-// sent, the next is already being encoded.
+// Send runs all windows through the pipeline's encode and upload stages. Windows follow each other
+// without a pause: while the end of one is being sent, the next is already being encoded.
 func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 	f, err := encode.Lookup(s.Format, s.Compression)
 	if err != nil {
@@ -74,11 +88,18 @@ func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 	}
 	defer client.Close()
 	jobs := map[uint64]*Window{}
-	read := func(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+	read := func(
+		ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
+	) error {
 		return jobs[list.K].read(ctx, appends, into)
 	}
-	up := upload.NewStage(upload.StageOptions{Client: client, Sink: "roofline", Tenant: record.DefaultTenant, Threshold: s.Threshold,
-		Describe: func(string, string) (string, string, error) { return f.Ext(), f.ContentType(), nil }})
+	up := upload.NewStage(upload.StageOptions{
+		Client:    client,
+		Sink:      "roofline",
+		Tenant:    record.DefaultTenant,
+		Threshold: s.Threshold,
+		Describe:  func(string, string) (string, string, error) { return f.Ext(), f.ContentType(), nil },
+	})
 	defer up.Close(ctx)
 	for _, w := range windows {
 		jobs[w.Manifest.K] = w
@@ -95,7 +116,8 @@ func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 		}
 		return nil
 	}).
-		Via(stages.Via(r, "encode", encode.New(encode.NewRegistry(nil).Lookup, read, func() int { return s.Readers }, &stages.ChunkPool{}, record.DefaultTenant), 0)).
+		Via(stages.Via(r, "encode", encode.New(encode.NewRegistry(nil).Lookup, read, func() int { return s.Readers },
+			&stages.ChunkPool{}, record.DefaultTenant), 0)).
 		Via(stages.Via(r, "upload", up, 1)).
 		To(stages.Sink(r, "done", func(_ context.Context, u *stages.Uploaded) error {
 			done = append(done, u)
@@ -108,15 +130,16 @@ func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 	return cost, compare(windows, done)
 }
 
-// compare makes sure that the roofline made the objects that the backfill made. Their hashes are in the manifests that the server keeps;
-// here it is the sizes and counts.
+// compare makes sure that the roofline made the objects that the backfill made. Their hashes are in
+// the manifests that the server keeps; here it is the sizes and counts.
 func compare(windows []*Window, done []*stages.Uploaded) error {
 	if len(done) != len(windows) {
 		return fmt.Errorf("roofline: %d of %d windows uploaded", len(done), len(windows))
 	}
 	for i, u := range done {
 		if m := windows[i].Manifest; u.Records != m.Records || u.Bytes != m.Bytes {
-			return fmt.Errorf("roofline: window %d: %d records in %d bytes, the backfill made %d in %d", m.K, u.Records, u.Bytes, m.Records, m.Bytes)
+			return fmt.Errorf("roofline: window %d: %d records in %d bytes, the backfill made %d in %d",
+				m.K, u.Records, u.Bytes, m.Records, m.Bytes)
 		}
 	}
 	return nil
@@ -132,8 +155,9 @@ type Bare struct {
 // writeBytes is the size of the writes to the bare compressor.
 const writeBytes = 1 << 20
 
-// Compress encodes each window, discards the result, and compresses the same lines with the library alone: the codec's own constructor, which is the
-// library's encoder with the options that objects are written with (codec_test.go of this package holds it to that).
+// Compress encodes each window, discards the result, and compresses the same lines with the library
+// alone: the codec's own constructor, which is the library's encoder with the options that objects
+// are written with (codec_test.go of this package holds it to that).
 func Compress(ctx context.Context, windows []*Window, s Settings) (Bare, error) {
 	var b Bare
 	if s.Format != "jsonl" {

@@ -22,8 +22,9 @@ import (
 
 // Broker is what the routes need from a broker.
 type Broker interface {
-	// Propose makes one command durable, applies it, and returns the state's result. An error that wraps sinkapi.ErrUnclear means that the command may have
-	// happened; any other error means that it did not.
+	// Propose makes one command durable, applies it, and returns the state's result. An error that
+	// wraps sinkapi.ErrUnclear means that the command may have happened; any other error means that
+	// it did not.
 	Propose(ctx context.Context, kind command.Kind, body []byte) (any, error)
 	// State returns this node's applied state.
 	State() *state.State
@@ -35,8 +36,10 @@ type Broker interface {
 
 // Options of the HTTP interface. Broker, MaxBody, Now and Rand are required.
 type Options struct {
-	Broker    Broker
-	Members   Members          // manages the members of the cluster; nil: this node is always alone, and has no membership routes
+	Broker Broker
+	// manages the members of the cluster; nil: this node is always alone, and has no membership
+	// routes
+	Members   Members
 	MaxBody   int64            // largest request body, in bytes
 	Memory    uint64           // memory limit of the process in bytes, of which large bodies may use a part; 0: unknown
 	Now       func() time.Time // wall clock, only for message ids and uptime
@@ -46,8 +49,12 @@ type Options struct {
 	Version   string                // of the program, shown by /health
 	Status    func() any            // the block `s3` of /status; if it is nil or returns nil, there is no block
 	Gatherers []prometheus.Gatherer // added to /metrics/prometheus
-	Settled   <-chan struct{}       // closed when the node has applied what was in its log at the start; until then /api returns 503; nil: it has
-	Stop      <-chan struct{}       // closed when the node stops: pending long polls are answered, and /health returns 503; nil: never
+	// closed when the node has applied what was in its log at the start; until then /api returns
+	// 503; nil: it has
+	Settled <-chan struct{}
+	// closed when the node stops: pending long polls are answered, and /health returns 503; nil:
+	// never
+	Stop <-chan struct{}
 }
 
 // Validate reports all problems at once.
@@ -68,7 +75,8 @@ func (o Options) Validate() error {
 	return errors.Join(errs...)
 }
 
-// server answers requests. Its only mutable state is counters, buffers and the room for large bodies.
+// server answers requests. Its only mutable state is counters, buffers and the room for large
+// bodies.
 type server struct {
 	o       Options
 	tenant  [16]byte
@@ -120,7 +128,8 @@ func (s *server) settled() bool {
 	}
 }
 
-// ServeHTTP finds the route and runs its handler. It writes an error in the format of the route's family.
+// ServeHTTP finds the route and runs its handler. It writes an error in the format of the route's
+// family.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.requests.Add(1)
 	route, params, allow := find(s.routes, r.Method, rawPath(r.URL))

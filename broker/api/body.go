@@ -11,10 +11,12 @@ import (
 // prealloc limits how many bytes the broker allocates because of a Content-Length alone.
 const prealloc = 1 << 20
 
-// buffers is a pool of request buffers. A buffer that is not returned is garbage-collected as usual.
+// buffers is a pool of request buffers. A buffer that is not returned is garbage-collected as
+// usual.
 type buffers struct{ pool sync.Pool }
 
-// Sizes of buffers, in bytes. Most requests fit the smallest, so that the pool's buffers are interchangeable. Buffers larger than keepBuffer are not kept.
+// Sizes of buffers, in bytes. Most requests fit the smallest, so that the pool's buffers are
+// interchangeable. Buffers larger than keepBuffer are not kept.
 const (
 	leastBuffer = 64 << 10
 	keepBuffer  = 1 << 20
@@ -35,7 +37,8 @@ func (p *buffers) put(b []byte) {
 	}
 }
 
-// body reads the whole request body. A body over the limit is refused before it is parsed, and if its length is known, before it is read.
+// body reads the whole request body. A body over the limit is refused before it is parsed, and if
+// its length is known, before it is read.
 func (s *server) body(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	return s.bodyInto(w, r, func(n int) []byte { return make([]byte, 0, n) })
 }
@@ -74,12 +77,14 @@ func (s *server) bodyInto(w http.ResponseWriter, r *http.Request, get func(int) 
 	}
 }
 
-// enlarge copies the received part of a body to a larger buffer. Once the client has sent as much as is allocated for a Content-Length alone, the new buffer
-// has room for the whole body.
+// enlarge copies the received part of a body to a larger buffer. Once the client has sent as much
+// as is allocated for a Content-Length alone, the new buffer has room for the whole body.
 func (s *server) enlarge(r *http.Request, b []byte) ([]byte, error) {
-	size, weight := r.ContentLength+1, r.ContentLength
+	size := r.ContentLength + 1
+	weight := r.ContentLength
 	if r.ContentLength < 0 {
-		size, weight = min(2*int64(cap(b)), s.o.MaxBody+1), s.o.MaxBody
+		size = min(2*int64(cap(b)), s.o.MaxBody+1)
+		weight = s.o.MaxBody
 	}
 	if size > prealloc+1 {
 		if err := s.room.enter(r, weight); err != nil {
@@ -90,5 +95,6 @@ func (s *server) enlarge(r *http.Request, b []byte) ([]byte, error) {
 }
 
 func (s *server) bodyTooLarge() error {
-	return refuse(codeBodyTooLarge, fmt.Sprintf("request body is larger than %d bytes (QUEEN_MAX_BODY_BYTES)", s.o.MaxBody))
+	return refuse(codeBodyTooLarge, fmt.Sprintf("request body is larger than %d bytes (QUEEN_MAX_BODY_BYTES)",
+		s.o.MaxBody))
 }

@@ -33,10 +33,12 @@ type page struct {
 	fault string
 }
 
-// changed is POST /api/v1/partitions/changed. It lists the partitions of a queue in creation order, all of them or those written since some time, from this
-// node's applied state. safeTime is read before the first page, so the pages miss nothing that is stamped at or below it.
+// changed is POST /api/v1/partitions/changed. It lists the partitions of a queue in creation order,
+// all of them or those written since some time, from this node's applied state. safeTime is read
+// before the first page, so the pages miss nothing that is stamped at or below it.
 //
-// An entry may have to scan a million partitions, and pushes wait while the state is read: so each entry takes the lock separately.
+// An entry may have to scan a million partitions, and pushes wait while the state is read: so each
+// entry takes the lock separately.
 func (s *server) changed(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.body(w, r)
 	if err != nil {
@@ -165,7 +167,8 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 		case name.Is("since") && v.Kind() != jsontext.Null:
 			t, ok := parseTime(v)
 			if e.since = record.MicrosOf(t); !ok {
-				return refuse(codeBadBody, fmt.Sprintf("bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i))
+				return refuse(codeBadBody,
+					fmt.Sprintf("bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i))
 			}
 		}
 		return nil
@@ -176,7 +179,8 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 	return e, err
 }
 
-// timeLayouts are the accepted formats of a time. Without a zone it is UTC. The seconds may have a fraction.
+// timeLayouts are the accepted formats of a time. Without a zone it is UTC. The seconds may have a
+// fraction.
 func timeLayouts() []string {
 	return []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02 15:04:05", "2006-01-02"}
 }

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestChangedBesidePushes checks that pushes can proceed while a request reads a queue's partitions again and again.
+// TestChangedBesidePushes checks that pushes can proceed while a request reads a queue's partitions
+// again and again.
 func TestChangedBesidePushes(t *testing.T) {
 	f := newFixture(t, nil)
 	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", manyGroups(20_000))
@@ -17,7 +18,8 @@ func TestChangedBesidePushes(t *testing.T) {
 	for pushes := 0; ; pushes++ {
 		select {
 		case answer := <-done:
-			if n := strings.Count(answer, `"partitions":[],"next":null`); n != maxFetchEntries || pushes < maxFetchEntries/10 {
+			if n := strings.Count(answer, `"partitions":[],"next":null`); n != maxFetchEntries ||
+				pushes < maxFetchEntries/10 {
 				t.Errorf("%d entries were answered, and %d pushes came through meanwhile", n, pushes)
 			}
 			return

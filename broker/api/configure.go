@@ -17,7 +17,8 @@ import (
 
 const configureTimeout = 30 * time.Second
 
-// configure is POST /api/v1/configure. It creates a queue or changes its options, and returns all of them.
+// configure is POST /api/v1/configure. It creates a queue or changes its options, and returns all
+// of them.
 func (s *server) configure(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.body(w, r)
 	if err != nil {
@@ -40,7 +41,8 @@ func (s *server) configure(w http.ResponseWriter, r *http.Request, _ []string) e
 	}
 	s.warnIdle(row, cmd.Options)
 	for _, name := range unknown {
-		s.o.Log.Warn().Str("queue", row.Name).Str("option", name).Msg("no option of a queue has this name, and it is ignored")
+		s.o.Log.Warn().Str("queue", row.Name).Str("option", name).
+			Msg("no option of a queue has this name, and it is ignored")
 	}
 	b := member([]byte(`{"configured":true,`), "queueId", s.queueUUID(row))
 	b = member(append(b, `,"partitionId":null,`...), "queue", row.Name)
@@ -51,7 +53,8 @@ func (s *server) configure(w http.ResponseWriter, r *http.Request, _ []string) e
 	return nil
 }
 
-// warnIdle logs which of the options that were set have no effect, in this version or without a key: the user may rely on them.
+// warnIdle logs which of the options that were set have no effect, in this version or without a
+// key: the user may rely on them.
 func (s *server) warnIdle(row *state.QueueRow, set []command.Option) {
 	specs := state.OptionSpecs()
 	for _, o := range set {
@@ -75,7 +78,8 @@ func (s *server) queueUUID(row *state.QueueRow) string {
 	return state.UUID(seed, state.KindQueue, uint64(row.ID))
 }
 
-// parseConfigure parses the body. It also returns the names among the options that do not exist. Every error is an *Error.
+// parseConfigure parses the body. It also returns the names among the options that do not exist.
+// Every error is an *Error.
 func parseConfigure(body []byte) (_ *command.Configure, unknown []string, _ error) {
 	top, err := membersOf(jsontext.Value{Text: body})
 	if err != nil {
@@ -116,7 +120,8 @@ func parseConfigure(body []byte) (_ *command.Configure, unknown []string, _ erro
 	return cmd, unknown, parseLabels(cmd, top, options)
 }
 
-// unknownOptions returns a few of the names that are not options. They are logged, because a misspelled retention option would silently remove nothing.
+// unknownOptions returns a few of the names that are not options. They are logged, because a
+// misspelled retention option would silently remove nothing.
 func unknownOptions(members map[string]jsontext.Value) []string {
 	known := map[string]bool{"namespace": true, "task": true}
 	for _, spec := range state.OptionSpecs() {
@@ -131,7 +136,8 @@ func unknownOptions(members map[string]jsontext.Value) []string {
 	return out
 }
 
-// membersOf returns the members of an object by decoded name. If a name occurs several times, the last one counts.
+// membersOf returns the members of an object by decoded name. If a name occurs several times, the
+// last one counts.
 func membersOf(object jsontext.Value) (map[string]jsontext.Value, error) {
 	out := make(map[string]jsontext.Value)
 	c := jsontext.NewCursor(object.Text)
@@ -214,8 +220,9 @@ func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) err
 	return nil
 }
 
-// parseLabels reads namespace and task from the top level, or else from the options. At the top level, null means "not set", because clients send it that
-// way. As an option, null means the default, which comes from the queue's name.
+// parseLabels reads namespace and task from the top level, or else from the options. At the top
+// level, null means "not set", because clients send it that way. As an option, null means the
+// default, which comes from the queue's name.
 func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value) error {
 	namespace, rest, _ := strings.Cut(cmd.Queue, ".")
 	task, _, _ := strings.Cut(rest, ".")
@@ -239,7 +246,8 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 			return refuse(codeBadRequest, l.name+" must be a string")
 		}
 		if len(b) > nameBudget {
-			return refuse(codeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d", l.name, len(b), nameBudget))
+			return refuse(codeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d",
+				l.name, len(b), nameBudget))
 		}
 		label := string(b)
 		*l.to = &label

@@ -10,16 +10,17 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestIdleOptionsAreSaid checks that an option without effect yet is logged each time it is set to something else than its default. For encryption
-// the line says what that means.
+// TestIdleOptionsAreSaid checks that an option without effect yet is logged each time it is set to
+// something else than its default. For encryption the line says what that means.
 func TestIdleOptionsAreSaid(t *testing.T) {
 	for options, want := range map[string][]string{
 		`{}`: nil,
 		`{"leaseTime":300,"retentionEnabled":false,"encryptionEnabled":false,"retentionSinkHold":""}`: nil, // defaults
-		`{"leaseTime":null}`:         nil,
-		`{"dedupWindowSeconds":60}`:  nil, // has an effect
-		`{"minPopWaitTime":-5}`:      nil, // clamped to the default
-		`{"encryptionEnabled":true}`: {"encryptionEnabled: encryptionEnabled is on and this node has no QUEEN_ENCRYPTION_KEY: payloads are stored unencrypted"},
+		`{"leaseTime":null}`:        nil,
+		`{"dedupWindowSeconds":60}`: nil, // has an effect
+		`{"minPopWaitTime":-5}`:     nil, // clamped to the default
+		`{"encryptionEnabled":true}`: {"encryptionEnabled: encryptionEnabled is on and this node has no " +
+			"QUEEN_ENCRYPTION_KEY: payloads are stored unencrypted"},
 		`{"retentionEnabled":true,"retentionSeconds":60,"completedRetentionSeconds":5,"maxWaitTimeSeconds":7}`: {
 			"completedRetentionSeconds: stored; has no effect in this version"},
 		`{"retentionSinkHold":"lake","leaseTime":30}`: {

@@ -9,11 +9,13 @@ import (
 	"queen/broker/state"
 )
 
-// deleteQueue is DELETE /api/v1/resources/queues/:queue. Deleting a missing queue is not an error, so that a delete can be repeated.
+// deleteQueue is DELETE /api/v1/resources/queues/:queue. Deleting a missing queue is not an error,
+// so that a delete can be repeated.
 func (s *server) deleteQueue(w http.ResponseWriter, r *http.Request, params []string) error {
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
-	answer, err := s.o.Broker.Propose(ctx, command.KindDelete, command.Delete{Tenant: s.tenant, Queue: params[0]}.Append(nil))
+	answer, err := s.o.Broker.Propose(ctx, command.KindDelete,
+		command.Delete{Tenant: s.tenant, Queue: params[0]}.Append(nil))
 	if err != nil {
 		return err
 	}

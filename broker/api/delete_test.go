@@ -9,19 +9,23 @@ import (
 	"queen/internal/record"
 )
 
-// TestBelowStart checks that removed records are below logStart in every answer, and that a reader that asks for one learns where to continue.
+// TestBelowStart checks that removed records are below logStart in every answer, and that a reader
+// that asks for one learns where to continue.
 func TestBelowStart(t *testing.T) {
 	f := newFixture(t, nil)
 	f.ok(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":4}}`)
 	for range 8 { // a second each
-		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`)
+		f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+			`{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`)
 	}
-	if _, err := f.Propose(t.Context(), command.KindRetain, command.Retain{Most: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
+	if _, err := f.Propose(t.Context(), command.KindRetain,
+		command.Retain{Most: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
 		t.Fatal(err)
 	}
 	const low = `"highWatermark":16,"logStartOffset":8`
 	for _, c := range []struct{ method, target, body, want string }{
-		{"POST", "/api/v1/fetch", `{"entries":[{"queue":"q","offset":7}]}`, `"records":[],` + low + `,"error":"OFFSET_OUT_OF_RANGE"`},
+		{"POST", "/api/v1/fetch", `{"entries":[{"queue":"q","offset":7}]}`,
+			`"records":[],` + low + `,"error":"OFFSET_OUT_OF_RANGE"`},
 		{"POST", "/api/v1/fetch", `{"entries":[{"queue":"q","offset":8}]}`, `[{"offset":8,`},
 		{"POST", "/api/v1/fetch/offsets", `{"entries":[{"queue":"q","timestamp":0}]}`, `"offset":8,`},
 		{"POST", "/api/v1/partitions/changed", `{"entries":[{"queue":"q"}]}`, `"lastOffset":15,"logStart":8,`},
@@ -34,14 +38,16 @@ func TestBelowStart(t *testing.T) {
 	}
 }
 
-// TestSegmentsThatAreThere checks that queues report the number of segments that exist, not of those that ever existed.
+// TestSegmentsThatAreThere checks that queues report the number of segments that exist, not of
+// those that ever existed.
 func TestSegmentsThatAreThere(t *testing.T) {
 	f := newFixture(t, nil)
 	f.ok(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":1}}`)
 	check := func(want string) {
 		t.Helper()
 		for _, target := range []string{"/api/v1/resources/queues", "/api/v1/resources/queues/q"} {
-			if got := f.ok(t, http.StatusOK, "GET", target, ""); !strings.Contains(got, `"segments":{"segments":`+want+`,`) {
+			if got := f.ok(t, http.StatusOK, "GET", target, ""); !strings.Contains(got,
+				`"segments":{"segments":`+want+`,`) {
 				t.Errorf("%s: %s, want %s segments", target, got, want)
 			}
 		}
@@ -51,7 +57,8 @@ func TestSegmentsThatAreThere(t *testing.T) {
 		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
 		check("1")
 		for range 2 { // a second each; the second one removes all
-			if _, err := f.Propose(t.Context(), command.KindRetain, command.Retain{Most: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
+			if _, err := f.Propose(t.Context(), command.KindRetain,
+				command.Retain{Most: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -69,24 +76,31 @@ func TestSegmentsThatAreThere(t *testing.T) {
 	}
 }
 
-// TestDelete checks that a deleted queue is gone at once. A push creates a new one with another id, whose offsets start at 0.
+// TestDelete checks that a deleted queue is gone at once. A push creates a new one with another id,
+// whose offsets start at 0.
 func TestDelete(t *testing.T) {
 	f := newFixture(t, nil)
 	const push = `{"items":[{"queue":"a/b","payload":1,"transactionId":"t"}]}`
 	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", push)
 	first := f.ok(t, http.StatusOK, "POST", "/api/v1/partitions/changed", `{"entries":[{"queue":"a/b"}]}`)
-	for _, want := range []string{`{"deleted":true,"existed":true,"queue":"a/b"}`, `{"deleted":false,"existed":false,"queue":"a/b","message":"Queue not found"}`} {
+	for _, want := range []string{
+		`{"deleted":true,"existed":true,"queue":"a/b"}`,
+		`{"deleted":false,"existed":false,"queue":"a/b","message":"Queue not found"}`,
+	} {
 		if got := f.ok(t, http.StatusOK, "DELETE", "/api/v1/resources/queues/a%2Fb", ""); got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}
-	if got := f.ok(t, http.StatusOK, "POST", "/api/v1/fetch", `{"entries":[{"queue":"a/b","offset":0}]}`); !strings.Contains(got, unknownPartition) {
+	if got := f.ok(t, http.StatusOK, "POST", "/api/v1/fetch",
+		`{"entries":[{"queue":"a/b","offset":0}]}`); !strings.Contains(got, unknownPartition) {
 		t.Error(got)
 	}
-	if got := f.ok(t, http.StatusCreated, "POST", "/api/v1/push", push); !strings.Contains(got, `"status":"queued","offset":0`) {
+	if got := f.ok(t, http.StatusCreated, "POST", "/api/v1/push", push); !strings.Contains(got,
+		`"status":"queued","offset":0`) {
 		t.Errorf("an id of the queue before counts: %s", got)
 	}
-	if again := f.ok(t, http.StatusOK, "POST", "/api/v1/partitions/changed", `{"entries":[{"queue":"a/b"}]}`); again == first {
+	if again := f.ok(t, http.StatusOK, "POST", "/api/v1/partitions/changed",
+		`{"entries":[{"queue":"a/b"}]}`); again == first {
 		t.Errorf("the same incarnation: %s", again)
 	}
 }

@@ -10,12 +10,15 @@ import (
 	"queen/internal/record"
 )
 
-// detailPage is how many partitions are read per lock of the state. They are looked up and written after the lock is released.
+// detailPage is how many partitions are read per lock of the state. They are looked up and written
+// after the lock is released.
 const detailPage = 1024
 
-// queue is GET /api/v1/resources/queues/:queue: one queue with all its partitions, in creation order.
+// queue is GET /api/v1/resources/queues/:queue: one queue with all its partitions, in creation
+// order.
 //
-// As in the list of queues, every stored message is pending, and values that the broker does not count are null.
+// As in the list of queues, every stored message is pending, and values that the broker does not
+// count are null.
 func (s *server) queue(w http.ResponseWriter, r *http.Request, params []string) error {
 	var row *state.QueueRow
 	var segments int64
@@ -53,7 +56,9 @@ func (s *server) queue(w http.ResponseWriter, r *http.Request, params []string) 
 // appendPartitions writes the partitions of a queue and returns how many messages they hold.
 func (s *server) appendPartitions(ctx context.Context, out *stream, id record.QueueID) (messages int64, err error) {
 	seed, _ := s.o.Broker.State().Seed()
-	first, after, more := true, record.PartitionID(0), true
+	first := true
+	after := record.PartitionID(0)
+	more := true
 	for more {
 		if err := ctx.Err(); err != nil { // the client has disconnected
 			return 0, err
@@ -72,7 +77,8 @@ func (s *server) appendPartitions(ctx context.Context, out *stream, id record.Qu
 			if !first {
 				out.buf = append(out.buf, ',')
 			}
-			first, after = false, p.ID
+			first = false
+			after = p.ID
 			if out.buf, err = appendPartition(out.buf, seed, p, view); err != nil {
 				return 0, fmt.Errorf("%s: %w", p.Name, err)
 			}
@@ -85,7 +91,8 @@ func (s *server) appendPartitions(ctx context.Context, out *stream, id record.Qu
 	return messages, nil
 }
 
-// appendPartition writes one partition. Its oldest message is looked up in the view, from the creation of the partition on: no append is stamped earlier.
+// appendPartition writes one partition. Its oldest message is looked up in the view, from the
+// creation of the partition on: no append is stamped earlier.
 func appendPartition(b []byte, seed [16]byte, p state.Partition, view segment.View) ([]byte, error) {
 	kept := p.Next - p.Start
 	b = member(append(b, '{'), "id", state.UUID(seed, state.KindPartition, uint64(p.ID)))

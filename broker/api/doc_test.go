@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestDocAPI checks docs/api.md against a broker: each exchange on the page must be answered as shown, in that order, and the page must name every
-// route and every code.
+// TestDocAPI checks docs/api.md against a broker: each exchange on the page must be answered as
+// shown, in that order, and the page must name every route and every code.
 func TestDocAPI(t *testing.T) {
 	text, err := os.ReadFile("../../docs/api.md")
 	if err != nil {
@@ -22,7 +22,8 @@ func TestDocAPI(t *testing.T) {
 	f := newFixture(t, nil)
 	exchanges := regexp.MustCompile("(?s)```http\n(.*?)\n\n(\\d+)\n(.*?)```").FindAllStringSubmatch(page, -1)
 	if fences := strings.Count(page, "```http\n"); len(exchanges) != fences || fences == 0 {
-		t.Errorf("%d of %d blocks are an exchange: request line, body, an empty line, status, answer", len(exchanges), fences)
+		t.Errorf("%d of %d blocks are an exchange: request line, body, an empty line, status, answer",
+			len(exchanges), fences)
 	}
 	for _, e := range exchanges {
 		line, body, _ := strings.Cut(e[1], "\n")

@@ -62,9 +62,13 @@ func errorTable() []row {
 		{codeKVError, http.StatusInternalServerError, 0, "internal error"},
 		{codeNoLeader, http.StatusServiceUnavailable, 1, "no leader is known: try again"},
 		{codeTimeout, http.StatusServiceUnavailable, 1, "not answered in time: try again"},
-		{codeOutcomeUnknown, http.StatusServiceUnavailable, 1, "the outcome is unknown, it may have been stored: try again"},
-		{codeStorageFull, http.StatusInsufficientStorage, 0, "the disk of this node is full and nothing was stored: make room where its data folder is, then send it again"},
-		{codeEncryption, http.StatusConflict, 0, "this node does not have the encryption key of the queue: give it that key in QUEEN_ENCRYPTION_KEY"},
+		{codeOutcomeUnknown, http.StatusServiceUnavailable, 1,
+			"the outcome is unknown, it may have been stored: try again"},
+		{codeStorageFull, http.StatusInsufficientStorage, 0,
+			"the disk of this node is full and nothing was stored: make room where its data folder is, " +
+				"then send it again"},
+		{codeEncryption, http.StatusConflict, 0,
+			"this node does not have the encryption key of the queue: give it that key in QUEEN_ENCRYPTION_KEY"},
 		{codeInternal, http.StatusInternalServerError, 0, "internal error"},
 	}
 }
@@ -80,7 +84,8 @@ type Error struct {
 
 func (e *Error) Error() string { return string(e.Code) + ": " + e.Text }
 
-// refuse returns an Error with the table's values for code. An empty text is replaced by the one in the table.
+// refuse returns an Error with the table's values for code. An empty text is replaced by the one in
+// the table.
 func refuse(code Code, text string) *Error {
 	for _, r := range errorTable() {
 		if r.code == code {
@@ -106,7 +111,8 @@ func badBodyAt(offset int, reason string) *Error {
 	return refuse(codeBadBody, "bad body: "+reason+" at byte "+strconv.Itoa(offset))
 }
 
-// asError returns the Error in err, or converts an error of the broker. Only a truly unknown outcome is reported as unknown.
+// asError returns the Error in err, or converts an error of the broker. Only a truly unknown
+// outcome is reported as unknown.
 func asError(err error) *Error {
 	var e *Error
 	switch {
@@ -114,7 +120,8 @@ func asError(err error) *Error {
 		return e
 	case errors.Is(err, raftnode.ErrDiskFull): // checked before ErrUnclear, which the same error may also match
 		return refuse(codeStorageFull, "")
-	case errors.Is(err, sinkapi.ErrOutcomeUnknown), errors.Is(err, state.ErrFailed): // this node is ending; another node, or this one after its restart, can answer
+	case errors.Is(err, sinkapi.ErrOutcomeUnknown), errors.Is(err, state.ErrFailed):
+		// this node is ending; another node, or this one after its restart, can answer
 		return refuse(codeOutcomeUnknown, "")
 	case errors.Is(err, raftnode.ErrNoLeader):
 		return refuse(codeNoLeader, "")

@@ -20,8 +20,8 @@ const (
 	outOfRange       = "OFFSET_OUT_OF_RANGE"
 )
 
-// found is what exists for one entry of a fetch: its bounds and the first appends, all from one view of the state. Bodies are read later, while the answer is
-// written.
+// found is what exists for one entry of a fetch: its bounds and the first appends, all from one
+// view of the state. Bodies are read later, while the answer is written.
 type found struct {
 	queue     record.QueueID
 	part      record.PartitionID
@@ -32,7 +32,8 @@ type found struct {
 	fault     string          // error code of the entry
 }
 
-// fetch is POST /api/v1/fetch. It reads records by offset from this node's applied state, without a lease or a cursor.
+// fetch is POST /api/v1/fetch. It reads records by offset from this node's applied state, without a
+// lease or a cursor.
 func (s *server) fetch(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.body(w, r)
 	if err != nil {
@@ -82,10 +83,12 @@ func (s *server) await(ctx context.Context, f *fetchRequest) ([]found, error) {
 	}
 }
 
-// keptAppends is how many listed appends of an entry are kept until the entry is written; the rest is listed again.
+// keptAppends is how many listed appends of an entry are kept until the entry is written; the rest
+// is listed again.
 const keptAppends = 100
 
-// look finds what exists for each entry. size is the approximate number of record bytes, or negative if an entry has an error.
+// look finds what exists for each entry. size is the approximate number of record bytes, or
+// negative if an entry has an error.
 func (s *server) look(f *fetchRequest) (all []found, size int64, err error) {
 	all = make([]found, len(f.entries))
 	err = s.o.Broker.State().Read(func(rd *state.Reader) error {
@@ -99,12 +102,14 @@ func (s *server) look(f *fetchRequest) (all []found, size int64, err error) {
 	}
 	fault := false
 	for i := range all {
-		e, at := &f.entries[i], &all[i]
+		e := &f.entries[i]
+		at := &all[i]
 		if at.fault != "" {
 			fault = true
 			continue
 		}
-		// Only list what the decision to wait needs. The rest is listed while the answer is written, one entry at a time.
+		// Only list what the decision to wait needs. The rest is listed while the answer is
+		// written, one entry at a time.
 		n, err := at.list(min(max(f.minBytes-size, 1), int64(e.maxBytes)), maxFetchRecords)
 		if err != nil {
 			return nil, 0, fmt.Errorf("fetch %s/%s: %w", e.queue, e.partition, err)
@@ -122,7 +127,8 @@ func (s *server) look(f *fetchRequest) (all []found, size int64, err error) {
 	return all, size, nil
 }
 
-// bounds fills in the bounds of the partition, and the view to read from if there is something at the offset.
+// bounds fills in the bounds of the partition, and the view to read from if there is something at
+// the offset.
 func (s *server) bounds(rd *state.Reader, e *fetchEntry, at *found) {
 	if s.extent(rd, e.queue, e.partition, at); at.fault != "" {
 		return
@@ -137,7 +143,8 @@ func (s *server) bounds(rd *state.Reader, e *fetchEntry, at *found) {
 	}
 }
 
-// extent fills in the bounds of a partition. A partition that was never written is empty, from 0 to 0, and ok is false.
+// extent fills in the bounds of a partition. A partition that was never written is empty, from 0 to
+// 0, and ok is false.
 func (s *server) extent(rd *state.Reader, queue, partition string, at *found) (p state.Partition, ok bool) {
 	q, ok := rd.Queue(s.tenant, queue)
 	if !ok {
@@ -145,7 +152,10 @@ func (s *server) extent(rd *state.Reader, queue, partition string, at *found) (p
 		return p, false
 	}
 	if p, ok = rd.Partition(q.ID, partition); ok {
-		at.queue, at.part, at.low, at.high = q.ID, p.ID, p.Start, p.Next
+		at.queue = q.ID
+		at.part = p.ID
+		at.low = p.Start
+		at.high = p.Next
 	}
 	return p, ok
 }
@@ -160,8 +170,8 @@ func (at *found) appendExtent(b []byte) []byte {
 	return b
 }
 
-// list finds the next appends, enough for this many bytes and records. It returns their approximate size: each record counts its weight without the fixed
-// part.
+// list finds the next appends, enough for this many bytes and records. It returns their approximate
+// size: each record counts its weight without the fixed part.
 func (at *found) list(bytes, records int64) (size int64, err error) {
 	at.appends = at.appends[:0]
 	for at.next < at.high && size < bytes && records > 0 {
@@ -234,7 +244,8 @@ func (rs *records) append(_ int, body record.Body) error {
 		if rs.n > 0 {
 			rs.out.buf = append(rs.out.buf, ',')
 		}
-		rs.n, rs.size = rs.n+1, rs.size+len(rec.Payload)
+		rs.n = rs.n + 1
+		rs.size = rs.size + len(rec.Payload)
 		rs.out.record(rec, ts)
 		if !rs.out.spill() {
 			return rs.out.err

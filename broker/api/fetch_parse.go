@@ -43,8 +43,8 @@ func parseFetch(body []byte) (*fetchRequest, error) {
 	return f, nil
 }
 
-// parseEntries parses the body of a read by offset or time: an object with a list of at most maxFetchEntries entries and some integer fields. Every error is
-// an *Error.
+// parseEntries parses the body of a read by offset or time: an object with a list of at most
+// maxFetchEntries entries and some integer fields. Every error is an *Error.
 func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.Cursor, i int) error) error {
 	c := jsontext.NewCursor(body)
 	seen := false
@@ -53,7 +53,8 @@ func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.
 			seen = true
 			return c.Array(func(i int) error {
 				if i == maxFetchEntries {
-					return refuse(codeBadRequest, fmt.Sprintf("too many entries: at most %d are allowed", maxFetchEntries))
+					return refuse(codeBadRequest, fmt.Sprintf("too many entries: at most %d are allowed",
+						maxFetchEntries))
 				}
 				return entry(c, i)
 			})
@@ -108,7 +109,8 @@ func (f *fetchRequest) parseEntry(c *jsontext.Cursor, i int) error {
 	return nil
 }
 
-// readPlace stores the queue or the partition of an entry. err is the error from reading v. Other members are ignored.
+// readPlace stores the queue or the partition of an entry. err is the error from reading v. Other
+// members are ignored.
 func readPlace(name jsontext.Name, v jsontext.Value, err error, queue, partition *string) error {
 	switch {
 	case err != nil:
@@ -132,7 +134,8 @@ func setText(to *string, v jsontext.Value, field string) error {
 	return err
 }
 
-// integer reads a whole number. null leaves the value unchanged. A number beyond 64 bits becomes the largest or smallest one.
+// integer reads a whole number. null leaves the value unchanged. A number beyond 64 bits becomes
+// the largest or smallest one.
 func integer(c *jsontext.Cursor, field string, to *int64) error {
 	v, err := c.Value()
 	if err != nil || v.Kind() == jsontext.Null {

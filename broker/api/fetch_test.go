@@ -41,14 +41,16 @@ func fetch(t *testing.T, f *fixture, body string) fetched {
 	return out
 }
 
-// Paging by "last offset + 1" returns every record once, from any offset, for appends of one and of many records.
+// Paging by "last offset + 1" returns every record once, from any offset, for appends of one and of
+// many records.
 func TestFetchPages(t *testing.T) {
 	f := newFixture(t, nil)
 	want := int64(0)
 	for i := range 60 {
 		var items []string
 		for range 1 + i%7*i {
-			items = append(items, fmt.Sprintf(`{"queue":"q","payload":%d},{"queue":"q","partition":"other","payload":0}`, want))
+			items = append(items,
+				fmt.Sprintf(`{"queue":"q","payload":%d},{"queue":"q","partition":"other","payload":0}`, want))
 			want++
 		}
 		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
@@ -56,7 +58,8 @@ func TestFetchPages(t *testing.T) {
 	for _, maxBytes := range []int{1, 100, 8 << 20} {
 		next := int64(0)
 		for next < want {
-			got := fetch(t, f, fmt.Sprintf(`{"entries":[{"queue":"q","offset":%d,"maxBytes":%d}]}`, next, maxBytes)).Entries[0]
+			got := fetch(t, f, fmt.Sprintf(`{"entries":[{"queue":"q","offset":%d,"maxBytes":%d}]}`,
+				next, maxBytes)).Entries[0]
 			size := 0
 			if len(got.Records) == 0 || got.HighWatermark != want {
 				t.Fatalf("at %d: %d records, high watermark %d", next, len(got.Records), got.HighWatermark)
@@ -81,11 +84,14 @@ func TestFetchPages(t *testing.T) {
 	}
 }
 
-// A fetch returns at most 10,000 records per entry, whatever their size. The answer is sent in pieces and is still complete.
+// A fetch returns at most 10,000 records per entry, whatever their size. The answer is sent in
+// pieces and is still complete.
 func TestFetchRecordLimit(t *testing.T) {
 	f := newFixture(t, nil)
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.TrimSuffix(strings.Repeat(`{"queue":"q","payload":1},`, 10_050), ",")+`]}`)
-	got := fetch(t, f, `{"entries":[{"queue":"q","offset":7},{"queue":"q","offset":10049},{"queue":"q","offset":10050}]}`)
+	f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+		`{"items":[`+strings.TrimSuffix(strings.Repeat(`{"queue":"q","payload":1},`, 10_050), ",")+`]}`)
+	got := fetch(t, f,
+		`{"entries":[{"queue":"q","offset":7},{"queue":"q","offset":10049},{"queue":"q","offset":10050}]}`)
 	if n := len(got.Entries[0].Records); n != maxFetchRecords || got.Entries[0].Records[0].Offset != 7 {
 		t.Errorf("%d records", n)
 	}
@@ -136,7 +142,9 @@ func TestFetchWaits(t *testing.T) {
 	}
 
 	// The wait ends without a record.
-	if got := answerOf(t, poll(t.Context(), f, `{"entries":[{"queue":"q","offset":2}],"maxWaitMs":1}`)); !strings.Contains(got, `"records":[],"highWatermark":2`) {
+	if got := answerOf(t,
+		poll(t.Context(), f, `{"entries":[{"queue":"q","offset":2}],"maxWaitMs":1}`)); !strings.Contains(got,
+		`"records":[],"highWatermark":2`) {
 		t.Errorf("got %s", got)
 	}
 
@@ -150,13 +158,14 @@ func TestFetchWaits(t *testing.T) {
 	if got := answerOf(t, stopped); !strings.Contains(got, `"highWatermark":2`) {
 		t.Errorf("got %s", got)
 	}
-	if w := f.do("GET", "/health", nil); w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), `"status":"settling"`) {
+	if w := f.do("GET", "/health", nil); w.Code != http.StatusServiceUnavailable ||
+		!strings.Contains(w.Body.String(), `"status":"settling"`) {
 		t.Errorf("health of a node that stops: %d %s", w.Code, w.Body)
 	}
 }
 
-// If stored bytes cannot be read, the answer is a 500, or a cut connection if part of it is already sent. The client never takes half an answer for a
-// whole one.
+// If stored bytes cannot be read, the answer is a 500, or a cut connection if part of it is already
+// sent. The client never takes half an answer for a whole one.
 func TestFetchDamaged(t *testing.T) {
 	for _, c := range []struct {
 		size int
@@ -164,22 +173,26 @@ func TestFetchDamaged(t *testing.T) {
 	}{{10, false}, {2 * flushAt, true}} {
 		f := newFixture(t, nil)
 		for range 3 {
-			f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"`+strings.Repeat("x", c.size)+`"`))))
+			f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+				string(pushBody([]byte(`"`+strings.Repeat("x", c.size)+`"`))))
 		}
 		f.damage = fmt.Errorf("segment /secret: %w", record.ErrCorrupt)
 		w := httptest.NewRecorder()
 		cut := func() (cut bool) {
 			defer func() { cut = recover() == http.ErrAbortHandler }()
-			f.h.ServeHTTP(w, httptest.NewRequest("POST", "/api/v1/fetch", strings.NewReader(`{"entries":[{"queue":"q","maxBytes":8388608}]}`)))
+			f.h.ServeHTTP(w, httptest.NewRequest("POST", "/api/v1/fetch",
+				strings.NewReader(`{"entries":[{"queue":"q","maxBytes":8388608}]}`)))
 			return false
 		}()
-		if cut != c.cut || !cut && (w.Code != http.StatusInternalServerError || w.Body.String() != `{"error":"internal error"}`) {
+		if cut != c.cut ||
+			!cut && (w.Code != http.StatusInternalServerError || w.Body.String() != `{"error":"internal error"}`) {
 			t.Errorf("payloads of %d bytes: cut %v, %d %.100s", c.size, cut, w.Code, w.Body)
 		}
 	}
 }
 
-// TestFetchHoldsLittle checks that a fetch lists and reads records while it writes the answer, so its memory does not grow with their number.
+// TestFetchHoldsLittle checks that a fetch lists and reads records while it writes the answer, so
+// its memory does not grow with their number.
 func TestFetchHoldsLittle(t *testing.T) {
 	const pushes = 2*keptAppends + 50
 	f := newFixture(t, nil)

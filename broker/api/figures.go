@@ -8,7 +8,8 @@ import (
 	"syscall"
 )
 
-// handleMetrics is GET /metrics: a few numbers of this process. Rates are averages per second since the start.
+// handleMetrics is GET /metrics: a few numbers of this process. Rates are averages per second since
+// the start.
 func (s *server) handleMetrics(w http.ResponseWriter, _ *http.Request, _ []string) error {
 	uptime := s.o.Now().Sub(s.started).Seconds()
 	var use syscall.Rusage
@@ -37,7 +38,8 @@ func appendCount(b []byte, total int64, seconds float64) []byte {
 
 func appendFloat(b []byte, f float64) []byte { return strconv.AppendFloat(b, f, 'f', 3, 64) }
 
-// resident returns the resident memory of this process in bytes, or 0 if the system does not report it.
+// resident returns the resident memory of this process in bytes, or 0 if the system does not report
+// it.
 func resident() int64 {
 	text, err := os.ReadFile("/proc/self/statm")
 	if err != nil {

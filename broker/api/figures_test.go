@@ -34,8 +34,10 @@ func TestFigures(t *testing.T) {
 	if err := json.Unmarshal([]byte(text), &got); err != nil {
 		t.Fatal(text, err)
 	}
-	if got.Uptime != 4 || got.Requests.Total != 3 || got.Requests.Rate != 0.75 || got.Messages.Total != 2 || got.Messages.Rate != 0.5 ||
-		got.Memory.RSS < 1<<20 || got.CPU.User+got.CPU.System <= 0 || got.Engine != "raft" || got.Raft.Role != "leader" ||
+	if got.Uptime != 4 || got.Requests.Total != 3 || got.Requests.Rate != 0.75 || got.Messages.Total != 2 ||
+		got.Messages.Rate != 0.5 ||
+		got.Memory.RSS < 1<<20 || got.CPU.User+got.CPU.System <= 0 || got.Engine != "raft" ||
+		got.Raft.Role != "leader" ||
 		got.Raft.Applied != 7 || !got.Raft.StorageReady {
 		t.Errorf("%s", text)
 	}
@@ -45,10 +47,12 @@ func TestFigures(t *testing.T) {
 func TestFullDiskShows(t *testing.T) {
 	f := newFixture(t, nil)
 	f.report.Full = true
-	if text := f.ok(t, http.StatusOK, "GET", "/health", ""); !strings.Contains(text, `"status":"healthy"`) || !strings.Contains(text, `"storageReady":false`) {
+	if text := f.ok(t, http.StatusOK, "GET", "/health", ""); !strings.Contains(text, `"status":"healthy"`) ||
+		!strings.Contains(text, `"storageReady":false`) {
 		t.Error(text)
 	}
-	if text := f.ok(t, http.StatusOK, "GET", "/metrics/prometheus", ""); !strings.Contains(text, "queen_raft_storage_full 1\n") {
+	if text := f.ok(t, http.StatusOK, "GET", "/metrics/prometheus", ""); !strings.Contains(text,
+		"queen_raft_storage_full 1\n") {
 		t.Error(text)
 	}
 	f.report.Full = false

@@ -18,7 +18,8 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// refusedWell checks that a refused body gets a 4xx, and that the reported position lies in the body.
+// refusedWell checks that a refused body gets a 4xx, and that the reported position lies in the
+// body.
 func refusedWell(t *testing.T, body []byte, err error) {
 	t.Helper()
 	var e *Error
@@ -32,33 +33,40 @@ func refusedWell(t *testing.T, body []byte, err error) {
 	}
 }
 
-// isJSON reports whether the standard library accepts a body. Its limit of 10,000 levels is for the whole body, ours for each value in it.
+// isJSON reports whether the standard library accepts a body. Its limit of 10,000 levels is for the
+// whole body, ours for each value in it.
 func isJSON(body []byte) bool {
 	const levels = 10_000
-	return utf8.Valid(body) && (json.Valid(body) || bytes.Count(body, []byte("["))+bytes.Count(body, []byte("{")) > levels)
+	return utf8.Valid(body) &&
+		(json.Valid(body) || bytes.Count(body, []byte("["))+bytes.Count(body, []byte("{")) > levels)
 }
 
-// plainEntries returns the entries of a read as encoding/json decodes them, where that can be compared: it takes member names that differ only in
-// case, or in escapes, for the same.
+// plainEntries returns the entries of a read as encoding/json decodes them, where that can be
+// compared: it takes member names that differ only in case, or in escapes, for the same.
 func plainEntries(body []byte) []struct{ Queue string } {
 	var ref struct {
 		Entries []struct{ Queue string }
 	}
 	lower := strings.ToLower(string(body))
-	if lower != string(body) || strings.Contains(lower, `\`) || strings.Count(lower, `"entries"`) != 1 || json.Unmarshal(body, &ref) != nil ||
+	if lower != string(body) || strings.Contains(lower, `\`) || strings.Count(lower, `"entries"`) != 1 ||
+		json.Unmarshal(body, &ref) != nil ||
 		strings.Count(lower, `"queue"`) != len(ref.Entries) {
 		return nil
 	}
 	return ref.Entries
 }
 
-// FuzzReads checks the bodies of fetch, fetch/offsets and partitions/changed. An accepted body is JSON and UTF-8, is within the limits, and has the
-// same queues as encoding/json finds. A refused one gets a 4xx and a position in the body. Parsing allocates at most a fixed multiple of the body.
+// FuzzReads checks the bodies of fetch, fetch/offsets and partitions/changed. An accepted body is
+// JSON and UTF-8, is within the limits, and has the same queues as encoding/json finds. A refused
+// one gets a 4xx and a position in the body. Parsing allocates at most a fixed multiple of the
+// body.
 func FuzzReads(f *testing.F) {
 	for kind, bodies := range [][]string{
 		{`{"entries":[{"queue":"q","partition":7,"offset":3,"maxBytes":0}],"maxWaitMs":99999999999999999999,"minBytes":-1}`, `{"entries":[{"queue":"q","offset":-1}]}`},
-		{`{"entries":[{"queue":"q","timestamp":"2026-10-03T06:37:37.5019421+02:00"},{"queue":"q","timestamp":-1}]}`, `{"entries":[{"queue":"q","timestamp":1e3}]}`},
-		{`{"entries":[{"queue":"q","since":"2026-10-03","after":"p|18446744073709551616","limit":0}]}`, `{"entries":[{"queue":"\ud800"}],"entries":[]}`},
+		{`{"entries":[{"queue":"q","timestamp":"2026-10-03T06:37:37.5019421+02:00"},{"queue":"q","timestamp":-1}]}`,
+			`{"entries":[{"queue":"q","timestamp":1e3}]}`},
+		{`{"entries":[{"queue":"q","since":"2026-10-03","after":"p|18446744073709551616","limit":0}]}`,
+			`{"entries":[{"queue":"\ud800"}],"entries":[]}`},
 	} {
 		for _, body := range bodies {
 			f.Add(byte(kind), []byte(body))
@@ -91,7 +99,8 @@ func parseRead(kind byte, body []byte) (queues []string, err error) {
 			return nil, err
 		}
 		for _, e := range f.entries {
-			if e.offset < 0 || e.maxBytes < 1 || e.maxBytes > maxMaxBytes || e.partition == "" || f.waitMs < 0 || f.waitMs > maxWaitMillis {
+			if e.offset < 0 || e.maxBytes < 1 || e.maxBytes > maxMaxBytes || e.partition == "" || f.waitMs < 0 ||
+				f.waitMs > maxWaitMillis {
 				return nil, fmt.Errorf("accepted with %+v of %+v", e, f)
 			}
 			queues = append(queues, e.queue)
@@ -117,12 +126,15 @@ func parseRead(kind byte, body []byte) (queues []string, err error) {
 	return queues, nil
 }
 
-// FuzzConfigure checks that an accepted body is JSON and UTF-8, names a queue, and passes through the log unchanged, with options that the state
-// accepts. A refused one gets a 4xx and a position in the body.
+// FuzzConfigure checks that an accepted body is JSON and UTF-8, names a queue, and passes through
+// the log unchanged, with options that the state accepts. A refused one gets a 4xx and a position
+// in the body.
 func FuzzConfigure(f *testing.F) {
 	for _, body := range []string{
-		`{"queue":"q"}`, `{"queue":"shop.orders","namespace":null,"task":"t","mode":"replace","options":{"leaseTime":60,"retentionSinkHold":"lake","encryptionEnabled":false}}`,
-		`{"queue":"q","maxQueueSize":9,"maxSize":null,"minPopWaitTime":-1}`, `{"queue":"q","options":{"namespace":null,"leaseTime":1e3}}`,
+		`{"queue":"q"}`,
+		`{"queue":"shop.orders","namespace":null,"task":"t","mode":"replace","options":{"leaseTime":60,"retentionSinkHold":"lake","encryptionEnabled":false}}`,
+		`{"queue":"q","maxQueueSize":9,"maxSize":null,"minPopWaitTime":-1}`,
+		`{"queue":"q","options":{"namespace":null,"leaseTime":1e3}}`,
 		`{"queue":"q","options":[]}`, `{"\u0071ueue":"\ud83d\ude00","options":{"ttl":9223372036854775808}}`,
 	} {
 		f.Add([]byte(body))
@@ -152,11 +164,13 @@ func FuzzConfigure(f *testing.F) {
 	})
 }
 
-// FuzzPaths checks that any name, escaped as a client or the lake does it, reaches the handler unchanged and as one segment. A raw path leads to at
-// most one route, and its segments are decoded as by the standard library.
+// FuzzPaths checks that any name, escaped as a client or the lake does it, reaches the handler
+// unchanged and as one segment. A raw path leads to at most one route, and its segments are decoded
+// as by the standard library.
 func FuzzPaths(f *testing.F) {
 	for _, s := range [][2]string{
-		{"a/b", "/api/v1/kv/ns/a%2Fb//c/"}, {"..", "/api/v1/kv/../.."}, {"50%", "/api/v1/kv/n/%zz"}, {"ключ+ ", "/%61pi/v1/push"},
+		{"a/b", "/api/v1/kv/ns/a%2Fb//c/"}, {"..", "/api/v1/kv/../.."}, {"50%", "/api/v1/kv/n/%zz"},
+		{"ключ+ ", "/%61pi/v1/push"},
 		{"a%20b", "//api/v1/push"}, {"\x00?#", "/api/v1/resources/queues/%ff"}, {"", "/api/v1/resources/queues//"},
 	} {
 		f.Add(s[0], s[1])

@@ -24,8 +24,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// direct is a broker without raft. It applies proposals at once to a real in-memory state machine. Its clock starts at 2026-10-02T10:00:00Z and
-// advances one second per command.
+// direct is a broker without raft. It applies proposals at once to a real in-memory state machine.
+// Its clock starts at 2026-10-02T10:00:00Z and advances one second per command.
 type direct struct {
 	mu       sync.Mutex
 	st       *state.State
@@ -97,7 +97,9 @@ func (bodies) Listing(context.Context, record.QueueID, string, uint64) (record.L
 func (bodies) Positions(context.Context, record.QueueID, record.Micros) ([]sinkapi.Position, error) {
 	panic("not used")
 }
-func (b bodies) Bodies(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+func (b bodies) Bodies(
+	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
+) error {
 	return b.d.segments.Bodies(ctx, list, appends, encryption.Opening(b.d.key, func(i int, body record.Body) error {
 		if i > 0 && b.d.damage != nil {
 			return b.d.damage
@@ -133,7 +135,9 @@ func newFixture(t testing.TB, change func(*Options)) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	st, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) { t.Error(err) }})
+	st, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
+		t.Error(err)
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +150,9 @@ func newFixture(t testing.TB, change func(*Options)) *fixture {
 		}
 	})
 	d := &direct{st: st, segments: segments, clock: record.Micros(start.UnixMicro()) - 1_000_000}
-	d.report = raftnode.Status{ID: "1", Role: "leader", Leader: "1", Ready: true, Term: 2, LastLog: 9, Commit: 8, Applied: 7, Waiting: 3}
+	d.report = raftnode.Status{
+		ID: "1", Role: "leader", Leader: "1", Ready: true, Term: 2, LastLog: 9, Commit: 8, Applied: 7, Waiting: 3,
+	}
 	if _, err := d.apply(command.KindFound, []byte("0123456789abcdef")); err != nil {
 		t.Fatal(err)
 	}

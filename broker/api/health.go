@@ -29,10 +29,12 @@ func (s *server) stopping() bool {
 // health is GET /health. It returns 200 if clients may send requests to this node.
 func (s *server) health(w http.ResponseWriter, _ *http.Request, _ []string) error {
 	st := s.o.Broker.Status()
-	word, status := "healthy", http.StatusOK
+	word := "healthy"
+	status := http.StatusOK
 	ready := st.Ready || st.Role != "leader" && st.Leader != "" // a leader must also be accepting proposals
 	if !ready || !s.settled() || st.Failure != "" || s.stopping() {
-		word, status = "settling", http.StatusServiceUnavailable
+		word = "settling"
+		status = http.StatusServiceUnavailable
 	}
 	b := member([]byte("{"), "status", word)
 	b = append(b, `,"engine":"raft"`...)
@@ -42,8 +44,8 @@ func (s *server) health(w http.ResponseWriter, _ *http.Request, _ []string) erro
 	return nil
 }
 
-// appendRaft appends the raft block of /health and /metrics. storageReady means that a push can be stored: there was no fatal error, and the disk has its
-// reserve free.
+// appendRaft appends the raft block of /health and /metrics. storageReady means that a push can be
+// stored: there was no fatal error, and the disk has its reserve free.
 func appendRaft(b []byte, st raftnode.Status) []byte {
 	b = member(append(b, '{'), "role", st.Role)
 	b = appendBool(append(b, `,"leader":`...), st.Role == "leader")

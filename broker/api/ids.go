@@ -8,8 +8,10 @@ import (
 	"time"
 )
 
-// idGenerator creates message ids: UUIDv7, strictly increasing on this node. An id has 48 bits of milliseconds, a 12-bit counter within the millisecond, and 62
-// random bits. If the clock stands still or steps back, the counter carries over into the next millisecond, so the ids keep increasing.
+// idGenerator creates message ids: UUIDv7, strictly increasing on this node. An id has 48 bits of
+// milliseconds, a 12-bit counter within the millisecond, and 62 random bits. If the clock stands
+// still or steps back, the counter carries over into the next millisecond, so the ids keep
+// increasing.
 type idGenerator struct {
 	now  func() time.Time
 	rand io.Reader
@@ -28,7 +30,7 @@ type minted struct {
 func (m *idGenerator) mint(n int) (minted, error) {
 	noise := make([]byte, 8*n)
 	first, err := m.take(noise)
-	return minted{first, noise}, err
+	return minted{first: first, noise: noise}, err
 }
 
 // at returns id i.
@@ -40,7 +42,8 @@ func (m minted) at(i int) (id [16]byte) {
 	return id
 }
 
-// random fills b from the random source of the ids, under a lock because the source may not allow concurrent reads.
+// random fills b from the random source of the ids, under a lock because the source may not allow
+// concurrent reads.
 func (m *idGenerator) random(b []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

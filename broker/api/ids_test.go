@@ -47,7 +47,10 @@ func TestMint(t *testing.T) {
 }
 
 func TestParseUUID(t *testing.T) {
-	for _, bad := range []string{"", "0190a0b0-0000-7000-8000-0000000000f", "0190a0b00-000-7000-8000-0000000000ff", "0190a0b0-0000-7000-8000-0000000000fg", "{190a0b0-0000-7000-8000-0000000000f}"} {
+	for _, bad := range []string{
+		"", "0190a0b0-0000-7000-8000-0000000000f", "0190a0b00-000-7000-8000-0000000000ff",
+		"0190a0b0-0000-7000-8000-0000000000fg", "{190a0b0-0000-7000-8000-0000000000f}",
+	} {
 		if _, ok := parseUUID([]byte(bad)); ok {
 			t.Errorf("parseUUID(%q) took it", bad)
 		}

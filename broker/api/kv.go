@@ -18,7 +18,8 @@ import (
 // kvTimeout is how long a batch may wait for its command to be applied.
 const kvTimeout = 30 * time.Second
 
-// kvBatch is POST /api/v1/kv. A failed precondition is a 200, because the status describes the call and not its operations.
+// kvBatch is POST /api/v1/kv. A failed precondition is a 200, because the status describes the call
+// and not its operations.
 func (s *server) kvBatch(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.body(w, r)
 	if err != nil {
@@ -52,10 +53,11 @@ func (s *server) kvBatch(w http.ResponseWriter, r *http.Request, _ []string) err
 	return nil
 }
 
-// runKV proposes a batch and waits until it is applied. Reads go through the log too, which makes them linearizable.
+// runKV proposes a batch and waits until it is applied. Reads go through the log too, which makes
+// them linearizable.
 //
-// Clients can read the sink's leases, intents and pointers but never write them, even while the sink is off: the next sink trusts these rows, and a moved
-// pointer would leave a hole in the lake.
+// Clients can read the sink's leases, intents and pointers but never write them, even while the
+// sink is off: the next sink trusts these rows, and a moved pointer would leave a hole in the lake.
 func (s *server) runKV(ctx context.Context, ops []kv.Op) (*kv.Outcome, error) {
 	for i := range ops {
 		if ops[i].NS == state.SinkNamespace && ops[i].Kind.Writes() {
@@ -100,11 +102,16 @@ func (s *server) kvDelete(w http.ResponseWriter, r *http.Request, p []string) er
 	return s.kvOne(w, r, "delete", p, body)
 }
 
-// kvOne handles the routes with the key in the path: one operation, whose other members are in the body. The answer is its single result. A read returns the
-// version as ETag.
+// kvOne handles the routes with the key in the path: one operation, whose other members are in the
+// body. The answer is its single result. A read returns the version as ETag.
 func (s *server) kvOne(w http.ResponseWriter, r *http.Request, op string, p []string, body []byte) error {
 	if r.URL.RawQuery != "" || r.URL.ForceQuery {
-		return kvRefused(&kv.Error{Status: http.StatusBadRequest, Code: kv.CodeBadRequest, Reason: kv.NoQueryString, Detail: "a query string is not allowed here"})
+		return kvRefused(&kv.Error{
+			Status: http.StatusBadRequest,
+			Code:   kv.CodeBadRequest,
+			Reason: kv.NoQueryString,
+			Detail: "a query string is not allowed here",
+		})
 	}
 	rest, err := pathMembers(body)
 	if err != nil {
@@ -135,7 +142,8 @@ func (s *server) kvOne(w http.ResponseWriter, r *http.Request, op string, p []st
 	return nil
 }
 
-// pathMembers returns the text between the braces of the body. It refuses members that the path sets already.
+// pathMembers returns the text between the braces of the body. It refuses members that the path
+// sets already.
 func pathMembers(body []byte) ([]byte, error) {
 	if body == nil {
 		return nil, nil
@@ -158,14 +166,24 @@ func pathMembers(body []byte) ([]byte, error) {
 		return nil, kvBadBody(err.Error())
 	}
 	if named != "" {
-		return nil, kvRefused(&kv.Error{Status: http.StatusBadRequest, Code: kv.CodeBadRequest, Reason: kv.FieldInPath, Detail: named + " is in the path and can't be in the body"})
+		return nil, kvRefused(&kv.Error{
+			Status: http.StatusBadRequest,
+			Code:   kv.CodeBadRequest,
+			Reason: kv.FieldInPath,
+			Detail: named + " is in the path and can't be in the body",
+		})
 	}
 	inner := bytes.Trim(body, " \t\r\n")
 	return bytes.Trim(inner[1:len(inner)-1], " \t\r\n"), nil
 }
 
 func kvBadBody(detail string) error {
-	return kvRefused(&kv.Error{Status: http.StatusBadRequest, Code: kv.CodeBadRequest, Reason: kv.BadBody, Detail: detail})
+	return kvRefused(&kv.Error{
+		Status: http.StatusBadRequest,
+		Code:   kv.CodeBadRequest,
+		Reason: kv.BadBody,
+		Detail: detail,
+	})
 }
 
 // kvRefused converts a refusal of package kv to an Error of this package.
@@ -177,7 +195,8 @@ func kvRefused(err error) error {
 	return &Error{Code: Code(e.Code), Status: e.Status, Text: e.Detail, Reason: e.Reason}
 }
 
-// kvUnavailable converts an engine error to the codes of the KV family. An unknown outcome is reported as a timeout.
+// kvUnavailable converts an engine error to the codes of the KV family. An unknown outcome is
+// reported as a timeout.
 func kvUnavailable(e *Error) *Error {
 	reason := "kv_retry"
 	switch e.Code {

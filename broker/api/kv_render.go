@@ -68,7 +68,8 @@ func appendRows(b []byte, r *kv.Result) []byte {
 	return b
 }
 
-// appendRow appends the members of a row, without braces. A row that was read without its value has no value member.
+// appendRow appends the members of a row, without braces. A row that was read without its value has
+// no value member.
 func appendRow(b []byte, row *kv.Row) []byte {
 	b = member(b, "key", row.Key)
 	if row.Value != nil {

@@ -28,7 +28,8 @@ const (
 // changeStatus returns the HTTP status for the code of a refusal.
 func changeStatus(code string) int {
 	switch code {
-	case "in_flight", "no_quorum", "last_voter", "learner_behind", "already_voter", "address_mismatch", "membership_changed", "leader_changed":
+	case "in_flight", "no_quorum", "last_voter", "learner_behind", "already_voter", "address_mismatch",
+		"membership_changed", "leader_changed":
 		return http.StatusConflict
 	case "leader_unreachable":
 		return http.StatusServiceUnavailable

@@ -19,8 +19,8 @@ type offsetsEntry struct {
 	given            bool // the request has a timestamp
 }
 
-// offsets is POST /api/v1/fetch/offsets. It converts times to offsets, from this node's applied state. For a time after the last record, offset and ts are
-// null.
+// offsets is POST /api/v1/fetch/offsets. It converts times to offsets, from this node's applied
+// state. For a time after the last record, offset and ts are null.
 func (s *server) offsets(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.body(w, r)
 	if err != nil {
@@ -84,7 +84,9 @@ func parseOffsets(body []byte) ([]offsetsEntry, error) {
 				return readPlace(name, v, err, &e.queue, &e.partition)
 			}
 			if e.from, e.given = parseTimestamp(v); !e.given {
-				return refuse(codeBadBody, fmt.Sprintf("bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a time such as 2026-10-03T06:00:00Z", i))
+				return refuse(codeBadBody,
+					fmt.Sprintf("bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a "+
+						"time such as 2026-10-03T06:00:00Z", i))
 			}
 			return nil
 		})
@@ -102,8 +104,8 @@ func parseOffsets(body []byte) ([]offsetsEntry, error) {
 	return entries, err
 }
 
-// parseTimestamp parses whole milliseconds since the epoch, or a time in the format of `since`. It rounds up to the next microsecond, because the wanted
-// records are stamped at or after the time.
+// parseTimestamp parses whole milliseconds since the epoch, or a time in the format of `since`. It
+// rounds up to the next microsecond, because the wanted records are stamped at or after the time.
 func parseTimestamp(v jsontext.Value) (record.Micros, bool) {
 	if v.Kind() != jsontext.Number {
 		t, ok := parseTime(v)

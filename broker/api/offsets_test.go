@@ -12,7 +12,8 @@ import (
 	"queen/internal/record"
 )
 
-// fetch/offsets gives the same offsets as a walk through all records, for every stamp and the moments next to it.
+// fetch/offsets gives the same offsets as a walk through all records, for every stamp and the
+// moments next to it.
 func TestOffsetsAgreeWithFetch(t *testing.T) {
 	f := newFixture(t, nil)
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -24,7 +25,8 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
 	}
 	for p := range 5 {
-		records := fetch(t, f, fmt.Sprintf(`{"entries":[{"queue":"q","partition":"p%d","offset":0}]}`, p)).Entries[0].Records
+		records := fetch(t, f, fmt.Sprintf(`{"entries":[{"queue":"q","partition":"p%d","offset":0}]}`,
+			p)).Entries[0].Records
 		var moments []record.Micros
 		for _, r := range records {
 			at, err := record.ParseISO(r.TS)
@@ -41,20 +43,24 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 					TS     *string
 				}
 			}
-			answer := f.ok(t, http.StatusOK, "POST", "/api/v1/fetch/offsets", fmt.Sprintf(`{"entries":[{"queue":"q","partition":"p%d","timestamp":%q}]}`, p, at.ISO()))
+			answer := f.ok(t, http.StatusOK, "POST", "/api/v1/fetch/offsets",
+				fmt.Sprintf(`{"entries":[{"queue":"q","partition":"p%d","timestamp":%q}]}`, p, at.ISO()))
 			if err := json.Unmarshal([]byte(answer), &got); err != nil {
 				t.Fatal(err)
 			}
-			i := slices.IndexFunc(records, func(r testRecord) bool { return r.TS >= at.ISO() }) // ISO text sorts as time
+			// ISO text sorts as time
+			i := slices.IndexFunc(records, func(r testRecord) bool { return r.TS >= at.ISO() })
 			e := got.Entries[0]
-			if i < 0 && (e.Offset != nil || e.TS != nil) || i >= 0 && (e.Offset == nil || *e.Offset != records[i].Offset || *e.TS != records[i].TS) {
+			if i < 0 && (e.Offset != nil || e.TS != nil) ||
+				i >= 0 && (e.Offset == nil || *e.Offset != records[i].Offset || *e.TS != records[i].TS) {
 				t.Fatalf("p%d at %s: %s, want record %d of %d", p, at.ISO(), answer, i, len(records))
 			}
 		}
 	}
 }
 
-// The detail of a queue names every partition once, over several pages, and its sums equal those of the listing.
+// The detail of a queue names every partition once, over several pages, and its sums equal those of
+// the listing.
 func TestDetailPages(t *testing.T) {
 	f := newFixture(t, nil)
 	n := detailPage*2 + 7
@@ -74,10 +80,12 @@ func TestDetailPages(t *testing.T) {
 		Segments struct{ Messages int64 }
 		Totals   struct{ Total, Pending int64 }
 	}
-	if err := json.Unmarshal([]byte(f.ok(t, http.StatusOK, "GET", "/api/v1/resources/queues/q", "")), &got); err != nil {
+	if err := json.Unmarshal([]byte(f.ok(t, http.StatusOK, "GET", "/api/v1/resources/queues/q", "")),
+		&got); err != nil {
 		t.Fatal(err)
 	}
-	if len(got.Partitions) != n || got.Totals.Total != int64(n+10) || got.Totals.Pending != got.Totals.Total || got.Segments.Messages != got.Totals.Total {
+	if len(got.Partitions) != n || got.Totals.Total != int64(n+10) || got.Totals.Pending != got.Totals.Total ||
+		got.Segments.Messages != got.Totals.Total {
 		t.Fatalf("%d partitions, totals %+v, want %d and %d", len(got.Partitions), got.Totals, n, n+10)
 	}
 	for i, p := range got.Partitions {
@@ -85,7 +93,8 @@ func TestDetailPages(t *testing.T) {
 		if i < 10 {
 			want = 2
 		}
-		if p.Name != fmt.Sprintf("p%d", i) || p.Messages != want || p.OldestMessage != "2026-10-02T10:00:01.000000Z" || (p.NewestMessage > p.OldestMessage) != (i < 10) {
+		if p.Name != fmt.Sprintf("p%d", i) || p.Messages != want || p.OldestMessage != "2026-10-02T10:00:01.000000Z" ||
+			(p.NewestMessage > p.OldestMessage) != (i < 10) {
 			t.Fatalf("partition %d: %+v", i, p)
 		}
 	}

@@ -37,17 +37,22 @@ func payloadCases() []payloadCase {
 	}
 	for _, p := range []string{
 		`{"total":42.00}`, `{"n":9007199254740993123}`, `1e400`, `-0`, `1E+2`, `{"a":1,"a":2}`, `"\ud800"`, `"\u0000"`,
-		`"\u00e9\/\u003c"`, `"\u00E9\/\u003C"`, "\"é🛒\u2028\u2029\u0085\x7f\"", `"<a href='x'>&amp;</a>"`, `{ "a" :  1 }`,
-		"{\n  \"a\": [\n    1\n  ]\n}", "{\r\n  \"a\": 1\r\n}", "{\r\"a\":\r1\r}", `5`, `true`, `"hi"`, `[]`, `[1,2]`, `null`, `""`, `{"":1}`,
-		nest(500), nest(2000), `{"partition":"x","offset":0,"payload":1}`, `"\n\"payload\":}\n"`, `"2026-10-03"`, `"=1+1"`,
+		`"\u00e9\/\u003c"`, `"\u00E9\/\u003C"`, "\"é🛒\u2028\u2029\u0085\x7f\"", `"<a href='x'>&amp;</a>"`,
+		`{ "a" :  1 }`,
+		"{\n  \"a\": [\n    1\n  ]\n}", "{\r\n  \"a\": 1\r\n}", "{\r\"a\":\r1\r}", `5`, `true`, `"hi"`, `[]`, `[1,2]`,
+		`null`, `""`, `{"":1}`,
+		nest(500), nest(2000), `{"partition":"x","offset":0,"payload":1}`, `"\n\"payload\":}\n"`,
+		`"2026-10-03"`, `"=1+1"`,
 		`"; DROP TABLE q; --"`, `"<script>alert(1)</script>"`,
 		`{ "a" : 1, "h":"<a>&", "n":9007199254740993123, "t":42.00, "u":"\u00e9\/", "ls":"` + "\u2028" + `" }`,
 	} {
 		cases = append(cases, payloadCase{p[:min(len(p), 40)], p, true})
 	}
 	for _, p := range []string{
-		"\"a\x00b\"", "\"a\tb\"", "\"a\nb\"", "\"a\xffb\"", "\"\xc0\x80\"", "\"\xed\xa0\x80\"", "\"\xf5\x80\x80\x80\"", "\xef\xbb\xbf{}",
-		"", "   ", "NaN", "01", "{a:1}", "[1,]", `{"a":1,}`, "1 2", "{} {}", "'x'", "tru", `"\x41"`, "\u00a01", "Infinity", "+1", ".5",
+		"\"a\x00b\"", "\"a\tb\"", "\"a\nb\"", "\"a\xffb\"", "\"\xc0\x80\"", "\"\xed\xa0\x80\"", "\"\xf5\x80\x80\x80\"",
+		"\xef\xbb\xbf{}",
+		"", "   ", "NaN", "01", "{a:1}", "[1,]", `{"a":1,}`, "1 2", "{} {}", "'x'", "tru", `"\x41"`, "\u00a01",
+		"Infinity", "+1", ".5",
 	} {
 		cases = append(cases, payloadCase{fmt.Sprintf("refused %q", p), p, false})
 	}
@@ -69,14 +74,16 @@ func noise(n int) string {
 	return base64.StdEncoding.EncodeToString(raw)
 }
 
-// TestPayloads checks that an accepted payload is returned byte for byte, and that a refused one stores nothing.
+// TestPayloads checks that an accepted payload is returned byte for byte, and that a refused one
+// stores nothing.
 func TestPayloads(t *testing.T) {
 	for _, c := range payloadCases() {
 		t.Run(c.name, func(t *testing.T) {
 			f := newFixture(t, nil)
 			w := f.do("POST", "/api/v1/push", pushBody([]byte(c.payload)))
 			if !c.accepted {
-				if w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), `"code":"bad_body"`) || !strings.Contains(w.Body.String(), " at byte ") {
+				if w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), `"code":"bad_body"`) ||
+					!strings.Contains(w.Body.String(), " at byte ") {
 					t.Errorf("%d %.200s", w.Code, w.Body)
 				}
 				f.untouched(t, c.name)
@@ -152,7 +159,8 @@ func checkBreaks(t *testing.T, f *fixture, want bool) {
 func TestBodyLimit(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.MaxBody = 1000 })
 	big := pushBody([]byte(`"` + strings.Repeat("x", 1000) + `"`))
-	if w := f.do("POST", "/api/v1/push", big); w.Code != http.StatusRequestEntityTooLarge || strings.HasPrefix(w.Body.String(), "{") {
+	if w := f.do("POST", "/api/v1/push", big); w.Code != http.StatusRequestEntityTooLarge ||
+		strings.HasPrefix(w.Body.String(), "{") {
 		t.Errorf("known length: %d %s", w.Code, w.Body)
 	}
 	r, _ := http.NewRequest("POST", "/api/v1/push", struct{ *bytes.Reader }{bytes.NewReader(big)})

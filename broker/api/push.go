@@ -15,8 +15,9 @@ import (
 // pushTimeout is how long a push may wait for its command to be stored.
 const pushTimeout = 30 * time.Second
 
-// push is POST /api/v1/push. A push is one command: all or nothing, with one stamp for all its partitions (contract R6). The body is parsed in one pass.
-// Payloads are not copied until they are written to the record blocks of the command.
+// push is POST /api/v1/push. A push is one command: all or nothing, with one stamp for all its
+// partitions (contract R6). The body is parsed in one pass. Payloads are not copied until they are
+// written to the record blocks of the command.
 func (s *server) push(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.bodyInto(w, r, s.buffers.get)
 	if err != nil {
@@ -57,8 +58,9 @@ func (s *server) push(w http.ResponseWriter, r *http.Request, _ []string) error 
 	return p.render(out, &s.buffers, ids, result)
 }
 
-// propose stores a push. If the push is stale, because it was prepared for settings that have changed, nothing was stored, and propose prepares it again.
-// Before that it waits until this node has applied something new: that is what made the push stale.
+// propose stores a push. If the push is stale, because it was prepared for settings that have
+// changed, nothing was stored, and propose prepares it again. Before that it waits until this node
+// has applied something new: that is what made the push stale.
 func (s *server) propose(ctx context.Context, p *pushRequest, ids minted) (*state.PushResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
@@ -88,8 +90,9 @@ func (s *server) propose(ctx context.Context, p *pushRequest, ids minted) (*stat
 	}
 }
 
-// submit proposes a command that lies in a buffer of the pool, and returns the buffer. If the buffer is too large for the pool, submit keeps no reference to
-// it: the log soon has its own copy, and storing and applying such a push takes longer than everything else.
+// submit proposes a command that lies in a buffer of the pool, and returns the buffer. If the
+// buffer is too large for the pool, submit keeps no reference to it: the log soon has its own copy,
+// and storing and applying such a push takes longer than everything else.
 func (s *server) submit(ctx context.Context, cmd []byte) (any, error) {
 	if cap(cmd) > keepBuffer {
 		return s.o.Broker.Propose(ctx, command.KindPush, cmd)
@@ -101,7 +104,8 @@ func (s *server) submit(ctx context.Context, cmd []byte) (any, error) {
 
 // pushCommand encodes the push into a buffer of the pool.
 func (s *server) pushCommand(p *pushRequest, ids minted) ([]byte, error) {
-	total, overhead := 0, 64
+	total := 0
+	overhead := 64
 	for _, g := range p.groups {
 		overhead += len(g.partition) + 32
 	}
@@ -131,7 +135,12 @@ func (s *server) pushCommand(p *pushRequest, ids minted) ([]byte, error) {
 	sizes := sealing.sizes(p)
 	for i, g := range p.groups {
 		total += sizes[i]
-		cmd.Appends[i] = command.PushAppend{Queue: g.queue, Partition: g.partition, Flags: g.flags | sealing.flag(g.queue), Count: g.count}
+		cmd.Appends[i] = command.PushAppend{
+			Queue:     g.queue,
+			Partition: g.partition,
+			Flags:     g.flags | sealing.flag(g.queue),
+			Count:     g.count,
+		}
 	}
 	if total > command.MaxEntry {
 		return nil, pushTooLarge(total)
@@ -142,22 +151,30 @@ func (s *server) pushCommand(p *pushRequest, ids minted) ([]byte, error) {
 	}
 	for i := range p.items {
 		it := &p.items[i]
-		m := segment.Message{ID: ids.at(i), TxID: p.bytes(it.tx), Trace: p.bytes(it.trace), Payload: p.bytes(it.payload)}
+		m := segment.Message{
+			ID:      ids.at(i),
+			TxID:    p.bytes(it.tx),
+			Trace:   p.bytes(it.trace),
+			Payload: p.bytes(it.payload),
+		}
 		if sealing.on {
 			sealing.seal(&m, p.groups[it.group].queue, i)
 		}
 		blocks[it.group] = segment.AppendMessage(blocks[it.group], m)
 	}
 	for i, g := range p.groups {
-		if len(blocks[i]) != sizes[i] { // then the block was moved out of out, which may hold bytes of another push in its place
-			return nil, fmt.Errorf("push: partition %q has %d bytes of records, %d were expected", g.partition, len(blocks[i]), sizes[i])
+		// then the block was moved out of out, which may hold bytes of another push in its place
+		if len(blocks[i]) != sizes[i] {
+			return nil, fmt.Errorf("push: partition %q has %d bytes of records, %d were expected",
+				g.partition, len(blocks[i]), sizes[i])
 		}
 	}
 	return out, nil
 }
 
 func pushTooLarge(n int) error {
-	return refuse(codeTooLarge, fmt.Sprintf("the push has %d bytes encoded, at most %d are allowed", n, command.MaxEntry))
+	return refuse(codeTooLarge, fmt.Sprintf("the push has %d bytes encoded, at most %d are allowed",
+		n, command.MaxEntry))
 }
 
 // tally follows the records of one append while its items are rendered.
@@ -167,7 +184,8 @@ type tally struct {
 	next  int64 // offset of the next stored record
 }
 
-// render writes one element per item, in input order. A duplicate gets the id and offset of the message that was stored first.
+// render writes one element per item, in input order. A duplicate gets the id and offset of the
+// message that was stored first.
 func (p *pushRequest) render(out *stream, buffers *buffers, ids minted, result *state.PushResult) error {
 	at := make([]tally, len(p.groups))
 	for i, a := range result.Appends {
@@ -182,9 +200,13 @@ func (p *pushRequest) render(out *stream, buffers *buffers, ids minted, result *
 	for i := range p.items {
 		it := &p.items[i]
 		t := &at[it.group]
-		id, offset, status := ids.at(i), t.next, "queued"
+		id := ids.at(i)
+		offset := t.next
+		status := "queued"
 		if len(t.dups) > 0 && t.dups[0].Index == t.index {
-			id, offset, status = t.dups[0].ID, t.dups[0].Offset, "duplicate"
+			id = t.dups[0].ID
+			offset = t.dups[0].Offset
+			status = "duplicate"
 			t.dups = t.dups[1:]
 		} else {
 			t.next++
@@ -203,7 +225,9 @@ func (p *pushRequest) render(out *stream, buffers *buffers, ids minted, result *
 	return nil
 }
 
-func (p *pushRequest) appendPushed(b []byte, index int, id [16]byte, it *item, queue []byte, status string, offset int64) []byte {
+func (p *pushRequest) appendPushed(
+	b []byte, index int, id [16]byte, it *item, queue []byte, status string, offset int64,
+) []byte {
 	b = appendInt(append(b, `{"index":`...), int64(index))
 	b = appendUUID(append(b, `,"message_id":"`...), id)
 	b = append(b, `","transaction_id":`...)

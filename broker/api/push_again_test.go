@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestARequestIsUsedAgain checks that a reused request shows nothing of the push before, whether that was accepted or refused halfway.
+// TestARequestIsUsedAgain checks that a reused request shows nothing of the push before, whether
+// that was accepted or refused halfway.
 func TestARequestIsUsedAgain(t *testing.T) {
 	bodies := []string{
 		`{"items":[{"queue":"a","partition":"p","payload":1,"transactionId":"t1","traceId":"0190a0b0-0000-7000-8000-0000000000ff"},{"queue":"b","payload":[1,` + "\n" + `2]},{"queue":"a","partition":"p","payload":{}}]}`,
@@ -17,7 +18,8 @@ func TestARequestIsUsedAgain(t *testing.T) {
 		`{"items":[]}`,
 		`{"items":[{"queue":"a","partition":"x","payload":1},{"queue":"a","partition":"y","payload":1}]}`,
 		`{"items":[{"queue":"a","partition":"z","payload":1},{"queue":"a","partition":"y","payload":1}]}`,
-		`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"c","partition":"p","payload":"x"},`, 300), ",") + `]}`,
+		`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"c","partition":"p","payload":"x"},`, 300),
+			",") + `]}`,
 		`{"items":[{"payload":5}]}`, // no queue, though the item before had one
 		`{"items":[{"queue":"c","payload":5},{"queue":"c","partition":null,"payload":5},{"queue":"c","partition":"Default","payload":5}]}`,
 	}
@@ -36,7 +38,8 @@ func TestARequestIsUsedAgain(t *testing.T) {
 			if err != nil {
 				continue
 			}
-			if fmt.Sprint(got.queues) != fmt.Sprint(want.queues) || fmt.Sprintf("%+v", got.groups) != fmt.Sprintf("%+v", want.groups) ||
+			if fmt.Sprint(got.queues) != fmt.Sprint(want.queues) || fmt.Sprintf("%+v", got.groups) != fmt.Sprintf("%+v",
+				want.groups) ||
 				len(got.items) != len(want.items) || len(got.items) > 0 && !reflect.DeepEqual(got.items, want.items) {
 				t.Fatalf("%d after %d: %+v, want %+v", j, i, got, want)
 			}
@@ -44,15 +47,22 @@ func TestARequestIsUsedAgain(t *testing.T) {
 	}
 }
 
-// TestNamesLikeTheItemBefore checks the shortcut for items that name their queue and partition in the same bytes as the item before: they get the
-// same group, and no others do.
+// TestNamesLikeTheItemBefore checks the shortcut for items that name their queue and partition in
+// the same bytes as the item before: they get the same group, and no others do.
 func TestNamesLikeTheItemBefore(t *testing.T) {
-	names := []string{`"queue":"a"`, `"queue":"a","partition":null`, `"queue":"a","partition":"Default"`, `"queue":"a","partition":""`, `"queue":"a","partition":"p"`,
-		`"queue":"a","partition":"\u0070"`, `"queue":"a","partition":"q"`, `"queue":"b","partition":"q"`, `"queue":"\u0062","partition":"q"`, `"queue":"b"`}
-	groups := []string{"a/Default", "a/Default", "a/Default", "a/Default", "a/p", "a/p", "a/q", "b/q", "b/q", "b/Default"}
+	names := []string{
+		`"queue":"a"`, `"queue":"a","partition":null`, `"queue":"a","partition":"Default"`,
+		`"queue":"a","partition":""`, `"queue":"a","partition":"p"`,
+		`"queue":"a","partition":"\u0070"`, `"queue":"a","partition":"q"`, `"queue":"b","partition":"q"`,
+		`"queue":"\u0062","partition":"q"`, `"queue":"b"`,
+	}
+	groups := []string{
+		"a/Default", "a/Default", "a/Default", "a/Default", "a/p", "a/p", "a/q", "b/q", "b/q", "b/Default",
+	}
 	for i := range names {
 		for j := range names {
-			p, err := parsePush([]byte(`{"items":[{` + names[i] + `,"payload":1},{` + names[j] + `,"payload":2},{"payload":3,` + names[j] + `},{` + names[i] + `,"payload":4}]}`))
+			p, err := parsePush([]byte(`{"items":[{` + names[i] + `,"payload":1},{` + names[j] +
+				`,"payload":2},{"payload":3,` + names[j] + `},{` + names[i] + `,"payload":4}]}`))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -19,8 +19,8 @@ const (
 
 const defaultPartition = "Default"
 
-// item is one message of a push, in input order. A push may have more than a million items. So an item stores positions, not pointers, which the garbage
-// collector would have to follow.
+// item is one message of a push, in input order. A push may have more than a million items. So an
+// item stores positions, not pointers, which the garbage collector would have to follow.
 type item struct {
 	payload span
 	tx      span   // empty: not sent
@@ -28,10 +28,11 @@ type item struct {
 	group   uint32 // index into pushRequest.groups
 }
 
-// span is a range of bytes, see pushRequest.bytes. 32 bits are enough, because a body is far smaller than 4 GiB.
+// span is a range of bytes, see pushRequest.bytes. 32 bits are enough, because a body is far
+// smaller than 4 GiB.
 type span struct{ at, size uint32 }
 
-func spanOf(v jsontext.Value) span { return span{uint32(v.Offset), uint32(len(v.Text))} }
+func spanOf(v jsontext.Value) span { return span{at: uint32(v.Offset), size: uint32(len(v.Text))} }
 
 // group holds the totals of all messages for one (queue, partition).
 type group struct {
@@ -53,7 +54,8 @@ type pushRequest struct {
 
 	byQueue map[string]int
 	byGroup map[groupKey]int
-	// Queue and partition of the last item, as raw bytes of the request: consecutive items mostly go to the same partition.
+	// Queue and partition of the last item, as raw bytes of the request: consecutive items mostly
+	// go to the same partition.
 	queueText, partitionText []byte
 
 	cursor jsontext.Cursor
@@ -73,7 +75,8 @@ func newPushRequest() *pushRequest {
 
 // bytes returns the bytes of a span.
 func (p *pushRequest) bytes(s span) []byte {
-	from, at := p.body, int(s.at)
+	from := p.body
+	at := int(s.at)
 	if at >= len(from) {
 		from, at = p.extra, at-len(from)
 	}
@@ -83,10 +86,11 @@ func (p *pushRequest) bytes(s span) []byte {
 // own stores bytes that are not in the body and returns their span.
 func (p *pushRequest) own(b []byte) span {
 	p.extra = append(p.extra, b...)
-	return span{uint32(len(p.body) + len(p.extra) - len(b)), uint32(len(b))}
+	return span{at: uint32(len(p.body) + len(p.extra) - len(b)), size: uint32(len(b))}
 }
 
-// parse validates and splits the body of a push in one pass. The request must be new or cleared. Every error is an *Error.
+// parse validates and splits the body of a push in one pass. The request must be new or cleared.
+// Every error is an *Error.
 func (p *pushRequest) parse(body []byte) error {
 	p.body = body
 	p.items = slices.Grow(p.items, len(body)/usualItem+1)
@@ -125,7 +129,8 @@ const (
 	keepGroups = 1024
 )
 
-// clear prepares the request for another body, and says whether it is worth reusing. No reference to the old body remains.
+// clear prepares the request for another body, and says whether it is worth reusing. No reference
+// to the old body remains.
 func (p *pushRequest) clear() bool {
 	if cap(p.items) > keepItems || cap(p.groups) > keepGroups || cap(p.extra) > keepBuffer {
 		return false
@@ -134,9 +139,13 @@ func (p *pushRequest) clear() bool {
 	clear(p.queues)
 	clear(p.byQueue)
 	clear(p.byGroup)
-	p.queues, p.groups, p.items = p.queues[:0], p.groups[:0], p.items[:0]
-	p.body, p.extra = nil, p.extra[:0]
-	p.queueText, p.partitionText = nil, nil
+	p.queues = p.queues[:0]
+	p.groups = p.groups[:0]
+	p.items = p.items[:0]
+	p.body = nil
+	p.extra = p.extra[:0]
+	p.queueText = nil
+	p.partitionText = nil
 	p.cursor.Reset(nil)
 	return true
 }
@@ -198,10 +207,11 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 		return err
 	}
 	if len(tx) > maxTransactionID {
-		return refuse(codeBadRequest, fmt.Sprintf("transactionId of item %d has %d bytes, at most %d are allowed", len(p.items), len(tx), maxTransactionID))
+		return refuse(codeBadRequest, fmt.Sprintf("transactionId of item %d has %d bytes, at most %d are allowed",
+			len(p.items), len(tx), maxTransactionID))
 	}
 	if len(tx)+2 == len(f.tx.Text) { // it has no escapes
-		it.tx = span{uint32(f.tx.Offset) + 1, uint32(len(tx))}
+		it.tx = span{at: uint32(f.tx.Offset) + 1, size: uint32(len(tx))}
 	} else if len(tx) > 0 {
 		it.tx = p.own(tx)
 	}
@@ -213,13 +223,14 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	} else if it.group, err = p.groupOf(queue, partition); err != nil {
 		return err
 	}
-	p.queueText, p.partitionText = f.queue.Text, f.partition.Text
+	p.queueText = f.queue.Text
+	p.partitionText = f.partition.Text
 	p.add(&it, f.payload.Breaks)
 	return nil
 }
 
-// names decodes the queue and the partition of an item that starts at this byte of the body. again means that they are the same as for the previous item, and
-// were not decoded.
+// names decodes the queue and the partition of an item that starts at this byte of the body. again
+// means that they are the same as for the previous item, and were not decoded.
 func (p *pushRequest) names(f *fields, start int) (queue, partition []byte, again bool, err error) {
 	if len(p.items) > 0 && bytes.Equal(f.queue.Text, p.queueText) && bytes.Equal(f.partition.Text, p.partitionText) {
 		return nil, nil, true, nil
@@ -228,7 +239,10 @@ func (p *pushRequest) names(f *fields, start int) (queue, partition []byte, agai
 		return nil, nil, false, err
 	}
 	if len(queue) == 0 {
-		return nil, nil, false, &jsontext.Error{Offset: start, Reason: "queue is missing in item " + strconv.Itoa(len(p.items))}
+		return nil, nil, false, &jsontext.Error{
+			Offset: start,
+			Reason: "queue is missing in item " + strconv.Itoa(len(p.items)),
+		}
 	}
 	partition, err = text(f.partition, "partition")
 	return queue, partition, false, err
@@ -242,8 +256,11 @@ func (p *pushRequest) add(it *item, breaks bool) {
 	if breaks {
 		at.flags |= record.FlagLineBreaks
 	}
-	if len(p.items) == cap(p.items) { // grow to the estimated total: repeated doubling would take several times as much memory in the end
-		all, done := len(p.body), p.cursor.Offset()
+	// grow to the estimated total: repeated doubling would take several times as much memory in the
+	// end
+	if len(p.items) == cap(p.items) {
+		all := len(p.body)
+		done := p.cursor.Offset()
 		p.items = slices.Grow(p.items, len(p.items)*(all-done)/done+1)
 	}
 	p.items = append(p.items, *it)
@@ -255,7 +272,7 @@ func (p *pushRequest) groupOf(queue, partition []byte) (uint32, error) {
 	}
 	q, known := p.byQueue[string(queue)]
 	if known {
-		if g, ok := p.byGroup[groupKey{q, string(partition)}]; ok {
+		if g, ok := p.byGroup[groupKey{queue: q, partition: string(partition)}]; ok {
 			return uint32(g), nil
 		}
 	}
@@ -272,7 +289,7 @@ func (p *pushRequest) groupOf(queue, partition []byte) (uint32, error) {
 	}
 	g := len(p.groups)
 	p.groups = append(p.groups, group{queue: q, partition: string(partition)})
-	p.byGroup[groupKey{q, p.groups[g].partition}] = g
+	p.byGroup[groupKey{queue: q, partition: p.groups[g].partition}] = g
 	return uint32(g), nil
 }
 
@@ -299,20 +316,25 @@ func traceOf(v jsontext.Value) (id [16]byte, ok bool) {
 	return parseUUID(v.Text[1 : len(v.Text)-1])
 }
 
-// checkNames enforces the limit on the combined length of the names. The error names the longest one.
+// checkNames enforces the limit on the combined length of the names. The error names the longest
+// one.
 func checkNames(queue, partition string) error {
 	tenant := len(record.DefaultTenant)
 	if tenant+len(queue)+len(partition) <= nameBudget {
 		return nil
 	}
-	field, n := "queue", len(queue)
+	field := "queue"
+	n := len(queue)
 	if len(partition) > n {
-		field, n = "partition", len(partition)
+		field = "partition"
+		n = len(partition)
 	}
-	return refuse(codeNameTooLong, fmt.Sprintf("%s is too long: %d bytes; queue and partition may have %d together", field, n, nameBudget-tenant))
+	return refuse(codeNameTooLong, fmt.Sprintf("%s is too long: %d bytes; queue and partition may have %d together",
+		field, n, nameBudget-tenant))
 }
 
-// recordSize returns the size of the item's record if its stored payload has this many bytes (docs/formats.md section 3).
+// recordSize returns the size of the item's record if its stored payload has this many bytes
+// (docs/formats.md section 3).
 func recordSize(it *item, payload int) int {
 	return 17 + prefixed(int(it.tx.size)) + int(it.trace.size) + prefixed(payload)
 }

@@ -39,7 +39,8 @@ func TestParsePushGroups(t *testing.T) {
 	var got []string
 	for _, it := range p.items {
 		g := p.groups[it.group]
-		got = append(got, fmt.Sprintf("%s/%s tx=%q trace=%v %s", p.queues[g.queue], g.partition, p.bytes(it.tx), it.trace.size == 16, p.bytes(it.payload)))
+		got = append(got, fmt.Sprintf("%s/%s tx=%q trace=%v %s",
+			p.queues[g.queue], g.partition, p.bytes(it.tx), it.trace.size == 16, p.bytes(it.payload)))
 	}
 	want := []string{
 		`a/Default tx="" trace=false 1`, "a/Default tx=\"t1\" trace=false [1,\n\t\t\t2]", `b/p tx="" trace=true null`,
@@ -58,7 +59,9 @@ func TestBlocksFit(t *testing.T) {
 	for _, n := range []int{0, 1, 127, 128, 16383, 16384, 65535} {
 		for _, trace := range [][]byte{nil, make([]byte, 16)} {
 			it := item{tx: span{size: uint32(n)}, trace: span{size: uint32(len(trace))}}
-			m := segment.Message{TxID: bytes.Repeat([]byte("t"), n), Payload: bytes.Repeat([]byte("1"), n), Trace: trace}
+			m := segment.Message{
+				TxID: bytes.Repeat([]byte("t"), n), Payload: bytes.Repeat([]byte("1"), n), Trace: trace,
+			}
 			if got := len(segment.AppendMessage(nil, m)); got != recordSize(&it, n) {
 				t.Errorf("record of %d bytes, computed %d", got, recordSize(&it, n))
 			}
@@ -66,13 +69,17 @@ func TestBlocksFit(t *testing.T) {
 	}
 }
 
-// FuzzPushParse checks that an accepted body is JSON and UTF-8 by the standard library, its payloads are valid slices of the body, and the groups add
-// up. A refused one gets a 4xx and a position in the body.
+// FuzzPushParse checks that an accepted body is JSON and UTF-8 by the standard library, its
+// payloads are valid slices of the body, and the groups add up. A refused one gets a 4xx and a
+// position in the body.
 func FuzzPushParse(f *testing.F) {
 	for _, s := range []string{
-		`{"items":[]}`, `{"items":[{"queue":"q","payload":{"total":42.00}}]}`, `{"items":[{"queue":"q","payload":1},{"queue":"q","partition":"p","payload":[
-1],"transactionId":"t","traceId":"0190a0b0-0000-7000-8000-0000000000ff"}]} `, `{"items":[{"queue":"q"}]}`, `{"items":null}`, `[]`,
-		`{"items":[{"queue":"\ud800","payload":1}]}`, "{\"items\":[{\"queue\":\"q\",\"payload\":\"\xff\"}]}", `{"items":[{"queue":"q","queue":"q","payload":1}]}`,
+		`{"items":[]}`, `{"items":[{"queue":"q","payload":{"total":42.00}}]}`,
+		`{"items":[{"queue":"q","payload":1},{"queue":"q","partition":"p","payload":[
+1],"transactionId":"t","traceId":"0190a0b0-0000-7000-8000-0000000000ff"}]} `, `{"items":[{"queue":"q"}]}`,
+		`{"items":null}`, `[]`,
+		`{"items":[{"queue":"\ud800","payload":1}]}`, "{\"items\":[{\"queue\":\"q\",\"payload\":\"\xff\"}]}",
+		`{"items":[{"queue":"q","queue":"q","payload":1}]}`,
 		`{"items":[],"items":[]}`, `{"\u0069tems":[{"queue":5,"payload":1}]}`,
 	} {
 		f.Add([]byte(s))
@@ -106,7 +113,8 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 		Items []struct{ Payload json.RawMessage }
 	}
 	if err := json.Unmarshal(body, &ref); err != nil || len(ref.Items) != len(p.items) {
-		// encoding/json does not distinguish members that differ only in case. Then there is nothing to compare.
+		// encoding/json does not distinguish members that differ only in case. Then there is
+		// nothing to compare.
 		ref.Items = nil
 	}
 	counts, sizes := make([]int, len(p.groups)), make([]int, len(p.groups))
@@ -124,7 +132,8 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 		counts[it.group]++
 		sizes[it.group] += recordSize(&it, len(payload))
 	}
-	if ref.Items != nil && !bytes.Contains(bytes.ToLower(body), []byte(`\u`)) && bytes.Count(bytes.ToLower(body), []byte(`"payload"`)) == len(p.items) {
+	if ref.Items != nil && !bytes.Contains(bytes.ToLower(body), []byte(`\u`)) &&
+		bytes.Count(bytes.ToLower(body), []byte(`"payload"`)) == len(p.items) {
 		for i, it := range p.items {
 			if ref.Items[i].Payload != nil && !bytes.Equal(ref.Items[i].Payload, p.bytes(it.payload)) {
 				t.Fatalf("payload %d is %q, encoding/json says %q", i, p.bytes(it.payload), ref.Items[i].Payload)
@@ -138,8 +147,9 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 	}
 }
 
-// TestMillionsOfItems checks that parsing a push of the smallest records takes little more memory than its body (twice that with the race detector,
-// where slices.Grow makes two lists). It once took 18 times as much.
+// TestMillionsOfItems checks that parsing a push of the smallest records takes little more memory
+// than its body (twice that with the race detector, where slices.Grow makes two lists). It once
+// took 18 times as much.
 func TestMillionsOfItems(t *testing.T) {
 	body := []byte(`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"q","payload":1},`, 1<<17), ",") + `]}`)
 	hostile.Bounded(t, 5*len(body)/2, 1, func() {
@@ -153,7 +163,8 @@ func BenchmarkParsePush100(b *testing.B) {
 	payload := `{"orderId":"ord-2026-000123456","customer":{"id":482910,"name":"Maria Rossi","vip":true},"items":[{"sku":"A-1002","qty":2,"price":19.90},{"sku":"B-77","qty":1,"price":5.00}],"total":44.80,"currency":"EUR","note":null,"ts":"2026-10-03T06:37:37.501942Z"}`
 	var items []string
 	for i := range 100 {
-		items = append(items, fmt.Sprintf(`{"queue":"orders","partition":"c1","payload":%s,"transactionId":"0190a0b0-0000-7000-8000-%012d"}`, payload, i))
+		items = append(items,
+			fmt.Sprintf(`{"queue":"orders","partition":"c1","payload":%s,"transactionId":"0190a0b0-0000-7000-8000-%012d"}`, payload, i))
 	}
 	body := []byte(`{"items":[` + strings.Join(items, ",") + `]}`)
 	b.SetBytes(int64(len(body)))

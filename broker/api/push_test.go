@@ -35,10 +35,12 @@ func TestPushEncodedLimit(t *testing.T) {
 		t.Errorf("%d %.200s", w.Code, w.Body)
 	}
 	f.untouched(t, "too large")
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"`+strings.Repeat("x", command.MaxEntry-wrapper-200)+`"`))))
+	f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+		string(pushBody([]byte(`"`+strings.Repeat("x", command.MaxEntry-wrapper-200)+`"`))))
 }
 
-// A push may have the maximum number of partitions, and more items than fit one write of the answer.
+// A push may have the maximum number of partitions, and more items than fit one write of the
+// answer.
 func TestPushLarge(t *testing.T) {
 	f, n := newFixture(t, nil), rounds.Of(100_000, 10_000)
 	answer := f.ok(t, http.StatusCreated, "POST", "/api/v1/push", manyPartitions(n))
@@ -47,7 +49,8 @@ func TestPushLarge(t *testing.T) {
 		t.Fatalf("%d elements, %v", len(all), err)
 	}
 	for i, p := range all {
-		if p.Index != i || p.Status != "queued" || p.Offset != 0 || p.TransactionID != p.MessageID || i > 0 && p.MessageID <= all[i-1].MessageID {
+		if p.Index != i || p.Status != "queued" || p.Offset != 0 || p.TransactionID != p.MessageID ||
+			i > 0 && p.MessageID <= all[i-1].MessageID {
 			t.Fatalf("element %d is %+v", i, p)
 		}
 	}
@@ -66,8 +69,8 @@ func TestPushStale(t *testing.T) {
 	}
 }
 
-// After a stale answer, the push waits until this node has applied something new. It does not repeat the command in a loop, and the wait ends with
-// the request.
+// After a stale answer, the push waits until this node has applied something new. It does not
+// repeat the command in a loop, and the wait ends with the request.
 func TestPushStaleWaits(t *testing.T) {
 	f := newFixture(t, nil)
 	f.stale, f.hushed = 1<<30, true
@@ -75,7 +78,8 @@ func TestPushStaleWaits(t *testing.T) {
 	answered := make(chan *httptest.ResponseRecorder, 1)
 	go func() {
 		w := httptest.NewRecorder()
-		f.h.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "POST", "/api/v1/push", bytes.NewReader(pushBody([]byte("1")))))
+		f.h.ServeHTTP(w,
+			httptest.NewRequestWithContext(ctx, "POST", "/api/v1/push", bytes.NewReader(pushBody([]byte("1")))))
 		answered <- w
 	}()
 	tries := func() int { f.mu.Lock(); defer f.mu.Unlock(); return f.proposed }
@@ -98,7 +102,8 @@ func TestPushStaleWaits(t *testing.T) {
 		runtime.Gosched()
 	}
 	cancel()
-	if w := <-answered; w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), `"code":"timeout"`) {
+	if w := <-answered; w.Code != http.StatusServiceUnavailable ||
+		!strings.Contains(w.Body.String(), `"code":"timeout"`) {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 }
@@ -108,10 +113,12 @@ func TestPushLimits(t *testing.T) {
 	f := newFixture(t, nil)
 	tx := strings.Repeat("é", 32_767) + "x" // 65,535 bytes
 	name := strings.Repeat("n", 200)
-	body := fmt.Sprintf(`{"items":[{"queue":%q,"partition":%q,"payload":1,"transactionId":"\u0041%s"}]}`, name, strings.Repeat("p", 211), tx[1+1:])
+	body := fmt.Sprintf(`{"items":[{"queue":%q,"partition":%q,"payload":1,"transactionId":"\u0041%s"}]}`,
+		name, strings.Repeat("p", 211), tx[1+1:])
 	answer := f.ok(t, http.StatusCreated, "POST", "/api/v1/push", body)
 	var all []pushed
-	if err := json.Unmarshal([]byte(answer), &all); err != nil || all[0].TransactionID != "A"+tx[2:] || all[0].QueueName != name {
+	if err := json.Unmarshal([]byte(answer), &all); err != nil || all[0].TransactionID != "A"+tx[2:] ||
+		all[0].QueueName != name {
 		t.Errorf("%.300s: %v", answer, err)
 	}
 }
@@ -125,9 +132,11 @@ func TestPushConcurrent(t *testing.T) {
 	for c := range clients {
 		wg.Go(func() {
 			for range rounds {
-				w := f.do("POST", "/api/v1/push", []byte(`{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`))
+				w := f.do("POST", "/api/v1/push",
+					[]byte(`{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`))
 				var got []pushed
-				if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || len(got) != 2 || got[1].Offset != got[0].Offset+1 {
+				if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || len(got) != 2 ||
+					got[1].Offset != got[0].Offset+1 {
 					t.Errorf("%d %s", w.Code, w.Body)
 				}
 				answers[c] = append(answers[c], got...)
@@ -141,7 +150,8 @@ func TestPushConcurrent(t *testing.T) {
 			ids[p.MessageID], offsets[p.Offset] = true, true
 		}
 	}
-	if want := clients * rounds * 2; len(ids) != want || len(offsets) != want || !offsets[0] || !offsets[int64(want-1)] {
+	if want := clients * rounds * 2; len(ids) != want || len(offsets) != want || !offsets[0] ||
+		!offsets[int64(want-1)] {
 		t.Errorf("%d ids, %d offsets", len(ids), len(offsets))
 	}
 }
@@ -150,7 +160,8 @@ func TestPushConcurrent(t *testing.T) {
 func BenchmarkPush100(b *testing.B) {
 	f := newFixture(b, nil)
 	payload := `{"orderId":"ord-2026-000123456","customer":{"id":482910,"name":"Maria Rossi","vip":true},"items":[{"sku":"A-1002","qty":2,"price":19.90},{"sku":"B-77","qty":1,"price":5.00}],"total":44.80,"currency":"EUR","note":null,"ts":"2026-10-03T06:37:37.501942Z"}`
-	body := []byte(`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"orders","partition":"c1","payload":`+payload+`},`, 100), ",") + `]}`)
+	body := []byte(`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"orders","partition":"c1","payload":`+
+		payload+`},`, 100), ",") + `]}`)
 	b.ReportAllocs()
 	for b.Loop() {
 		if w := f.do("POST", "/api/v1/push", body); w.Code != http.StatusCreated {

@@ -19,7 +19,9 @@ var _ Broker = (*broker.Broker)(nil)
 func TestRealBroker(t *testing.T) {
 	dir := t.TempDir()
 	open := func() (*fixture, *broker.Broker) {
-		b, err := broker.New(broker.Options{Dir: dir, NodeID: 1, Now: time.Now, Log: zerolog.Nop(), Fatal: func(err error) { t.Error(err) }})
+		b, err := broker.New(broker.Options{
+			Dir: dir, NodeID: 1, Now: time.Now, Log: zerolog.Nop(), Fatal: func(err error) { t.Error(err) },
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -35,7 +37,8 @@ func TestRealBroker(t *testing.T) {
 		return &fixture{h: h}, b
 	}
 	f, b := open()
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":{ "a" :42.00 },"transactionId":"t"},{"queue":"q","payload":"\ud800"}]}`)
+	f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+		`{"items":[{"queue":"q","payload":{ "a" :42.00 },"transactionId":"t"},{"queue":"q","payload":"\ud800"}]}`)
 	f.ok(t, http.StatusOK, "POST", "/api/v1/kv", `[{"op":"put","ns":"n","key":"k","value":1,"forever":true}]`)
 	f.ok(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"leaseTime":5}}`)
 	f.ok(t, http.StatusOK, "GET", "/health", "")
@@ -53,7 +56,9 @@ func TestRealBroker(t *testing.T) {
 			t.Errorf("%s %s: %s", c.method, c.target, got)
 		}
 	}
-	if got := f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1,"transactionId":"t"}]}`); !strings.Contains(got, `"status":"duplicate","offset":0`) {
+	if got := f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+		`{"items":[{"queue":"q","payload":1,"transactionId":"t"}]}`); !strings.Contains(got,
+		`"status":"duplicate","offset":0`) {
 		t.Errorf("a repeated push after a restart: %s", got)
 	}
 	if err := b.Close(); err != nil {

@@ -10,9 +10,11 @@ import (
 // countPage is how many partitions are counted per lock of the state.
 const countPage = 4096
 
-// queues is GET /api/v1/resources/queues: all queues in creation order. With ?stats=lanes only partitions are counted.
+// queues is GET /api/v1/resources/queues: all queues in creation order. With ?stats=lanes only
+// partitions are counted.
 //
-// Nothing consumes yet, so every stored message is pending. Values that the broker does not count are null.
+// Nothing consumes yet, so every stored message is pending. Values that the broker does not count
+// are null.
 func (s *server) queues(w http.ResponseWriter, r *http.Request, _ []string) error {
 	lanes := r.URL.Query().Get("stats") == "lanes"
 	var rows []*state.QueueRow
@@ -55,9 +57,11 @@ func (s *server) queues(w http.ResponseWriter, r *http.Request, _ []string) erro
 	return nil
 }
 
-// count returns how many messages and segments a queue has. It reads one page of partitions at a time.
+// count returns how many messages and segments a queue has. It reads one page of partitions at a
+// time.
 func (s *server) count(id record.QueueID) (messages, segments int64, err error) {
-	after, more := record.PartitionID(0), true
+	after := record.PartitionID(0)
+	more := true
 	for more && err == nil {
 		err = s.o.Broker.State().Read(func(rd *state.Reader) error {
 			var page []state.Partition

@@ -12,7 +12,8 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// halting is a body that reports when more of it is read than is allowed without a reservation, and then waits.
+// halting is a body that reports when more of it is read than is allowed without a reservation, and
+// then waits.
 type halting struct {
 	io.Reader
 	read   int
@@ -38,7 +39,8 @@ func (h *halting) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// TestRoom checks that large bodies are read only while there is memory for them. The next one waits until its deadline; small ones don't wait.
+// TestRoom checks that large bodies are read only while there is memory for them. The next one
+// waits until its deadline; small ones don't wait.
 func TestRoom(t *testing.T) {
 	const largest = 3 << 20
 	f := newFixture(t, func(o *Options) { o.MaxBody = largest })
@@ -72,7 +74,8 @@ func TestRoom(t *testing.T) {
 	refused := send(ctx, third, largest)
 	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte("1"))))
 	cancel()
-	if w := <-refused; w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), `"code":"timeout"`) || third.read > prealloc+1 {
+	if w := <-refused; w.Code != http.StatusServiceUnavailable ||
+		!strings.Contains(w.Body.String(), `"code":"timeout"`) || third.read > prealloc+1 {
 		t.Errorf("without room: %d %s, %d bytes were read", w.Code, w.Body, third.read)
 	}
 

@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// Route is one line of the route table. In a pattern, `:name` matches one non-empty segment, and a final `*name` matches the rest of the path, including
-// slashes.
+// Route is one line of the route table. In a pattern, `:name` matches one non-empty segment, and a
+// final `*name` matches the rest of the path, including slashes.
 type Route struct {
 	Method  string
 	Pattern string
@@ -49,15 +49,18 @@ func Routes() []Route {
 // membershipPath is the prefix of the routes that manage nodes, not data.
 const membershipPath = "/api/v1/system/raft/"
 
-// needsState says whether a route reads or changes the replicated state. Until a node has applied what was in its log at the start, such routes return 503.
-// The membership routes work before that, or no node could ever be added.
+// needsState says whether a route reads or changes the replicated state. Until a node has applied
+// what was in its log at the start, such routes return 503. The membership routes work before that,
+// or no node could ever be added.
 func (r *Route) needsState() bool {
 	return strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, membershipPath)
 }
 
 // routesFor leaves out routes that this node cannot serve.
 func routesFor(o Options) []Route {
-	return slices.DeleteFunc(Routes(), func(r Route) bool { return o.Members == nil && strings.HasPrefix(r.Pattern, membershipPath) })
+	return slices.DeleteFunc(Routes(), func(r Route) bool {
+		return o.Members == nil && strings.HasPrefix(r.Pattern, membershipPath)
+	})
 }
 
 // compiled is a route with its pattern split into segments.
@@ -69,13 +72,13 @@ type compiled struct {
 func compile(routes []Route) []compiled {
 	var out []compiled
 	for _, r := range routes {
-		out = append(out, compiled{r, strings.Split(r.Pattern, "/")[1:]})
+		out = append(out, compiled{Route: r, segments: strings.Split(r.Pattern, "/")[1:]})
 	}
 	return out
 }
 
-// rawPath returns the path as the client sent it. If the path contains a raw non-ASCII byte, EscapedPath would re-encode it from its decoded form, in which
-// %2F is already a slash.
+// rawPath returns the path as the client sent it. If the path contains a raw non-ASCII byte,
+// EscapedPath would re-encode it from its decoded form, in which %2F is already a slash.
 func rawPath(u *url.URL) string {
 	if u.RawPath != "" {
 		return u.RawPath
@@ -83,8 +86,8 @@ func rawPath(u *url.URL) string {
 	return u.EscapedPath()
 }
 
-// find returns the route for a method and a path. If there is none, it returns the methods that the path supports, sorted; an empty list means an unknown
-// path.
+// find returns the route for a method and a path. If there is none, it returns the methods that the
+// path supports, sorted; an empty list means an unknown path.
 func find(routes []compiled, method, path string) (*compiled, []string, []string) {
 	if method == http.MethodHead {
 		method = http.MethodGet

@@ -76,7 +76,8 @@ func TestPathsAsSent(t *testing.T) {
 		t.Errorf("params %q", params)
 	}
 	f := newFixture(t, nil)
-	for _, path := range []string{"//", "//health", "/health/", "/./health", "/a/../health", "/health%2F", "/%2e/health", "/api/v1/queue", "/streams/v1/cycle"} {
+	for _, path := range []string{"//", "//health", "/health/", "/./health", "/a/../health", "/health%2F",
+		"/%2e/health", "/api/v1/queue", "/streams/v1/cycle"} {
 		w := f.do("GET", path, nil)
 		want := `{"code":"no_such_route","error":"not found","path":"` + path + `"}`
 		if w.Code != http.StatusNotFound || w.Body.String() != want || w.Header().Get("Location") != "" {
@@ -84,7 +85,8 @@ func TestPathsAsSent(t *testing.T) {
 		}
 	}
 	w := f.do("DELETE", "/api/v1/push", nil)
-	if w.Code != http.StatusMethodNotAllowed || w.Header().Get("Allow") != "POST" || w.Body.String() != `{"error":"method not allowed","code":"method_not_allowed"}` {
+	if w.Code != http.StatusMethodNotAllowed || w.Header().Get("Allow") != "POST" ||
+		w.Body.String() != `{"error":"method not allowed","code":"method_not_allowed"}` {
 		t.Errorf("DELETE push: %d %s %v", w.Code, w.Body, w.Header())
 	}
 }

@@ -10,8 +10,9 @@ import (
 	"queen/internal/record"
 )
 
-// sealing decides which payloads of a push are sealed: those of queues with encryptionEnabled, if this node has the key. The zero value seals nothing, so a
-// push without such a queue costs nothing extra.
+// sealing decides which payloads of a push are sealed: those of queues with encryptionEnabled, if
+// this node has the key. The zero value seals nothing, so a push without such a queue costs nothing
+// extra.
 type sealing struct {
 	on    bool
 	queue []bool // by index of pushRequest.queues
@@ -31,8 +32,9 @@ func (g *sealing) want(i, queues int, row *state.QueueRow) {
 	g.rows = append(g.rows, row)
 }
 
-// prepareSealing decides whether payloads are sealed. A queue that was ever sealed accepts neither plain text nor payloads sealed with another key: those
-// could never be opened again. For any other queue, a node without a key stores plain text and logs a warning (wire contract 7.4).
+// prepareSealing decides whether payloads are sealed. A queue that was ever sealed accepts neither
+// plain text nor payloads sealed with another key: those could never be opened again. For any other
+// queue, a node without a key stores plain text and logs a warning (wire contract 7.4).
 func (s *server) prepareSealing(g *sealing, p *pushRequest) error {
 	for _, row := range g.rows {
 		if row.Key == 0 || row.Key == s.o.Key.Fingerprint() {
@@ -42,8 +44,12 @@ func (s *server) prepareSealing(g *sealing, p *pushRequest) error {
 		if s.o.Key != nil {
 			has = "has another, " + s.o.Key.String()
 		}
-		return refuse(codeEncryption, fmt.Sprintf("the payloads of queue %q are sealed with the encryption key %s and this node %s: give it that key in "+
-			"QUEEN_ENCRYPTION_KEY, or configure encryptionEnabled=false to store payloads as they are", row.Name, row.Key, has))
+		return refuse(codeEncryption,
+			fmt.Sprintf(
+				"the payloads of queue %q are sealed with the encryption key %s and this node %s: give it that key in "+
+					"QUEEN_ENCRYPTION_KEY, or configure encryptionEnabled=false to store payloads as they are",
+				row.Name,
+				row.Key, has))
 	}
 	if len(g.rows) == 0 {
 		return nil
@@ -53,7 +59,9 @@ func (s *server) prepareSealing(g *sealing, p *pushRequest) error {
 		g.queue = nil
 		return nil
 	}
-	g.on, g.key, g.ivs = true, s.o.Key, make([]byte, len(p.items)*encryption.IVBytes)
+	g.on = true
+	g.key = s.o.Key
+	g.ivs = make([]byte, len(p.items)*encryption.IVBytes)
 	return s.ids.random(g.ivs)
 }
 
@@ -63,7 +71,8 @@ const plainEvery = time.Minute
 // sayPlain warns that payloads are stored unencrypted although the queue wants encryption.
 func (s *server) sayPlain(queue string) {
 	now := s.o.Now().UnixNano()
-	if last := s.saidPlain.Load(); last != 0 && now-last < int64(plainEvery) || !s.saidPlain.CompareAndSwap(s.saidPlain.Load(), now) {
+	if last := s.saidPlain.Load(); last != 0 && now-last < int64(plainEvery) ||
+		!s.saidPlain.CompareAndSwap(s.saidPlain.Load(), now) {
 		return
 	}
 	s.o.Log.Warn().Str("queue", queue).Msg(plainText)
@@ -98,7 +107,8 @@ func (g *sealing) sizes(p *pushRequest) []int {
 	return sizes
 }
 
-// seal replaces the payload of item i with its envelope, if its queue seals. The result is valid until the next call.
+// seal replaces the payload of item i with its envelope, if its queue seals. The result is valid
+// until the next call.
 func (g *sealing) seal(m *segment.Message, queue, i int) {
 	if g.flag(queue) == 0 {
 		return

@@ -26,7 +26,10 @@ func withKey(t testing.TB, text string) func(*Options) {
 // node returns the same broker behind another node, with another key or none.
 func (f *fixture) node(t testing.TB, key *encryption.Key, logs *bytes.Buffer) *fixture {
 	t.Helper()
-	o := Options{Broker: f.direct, MaxBody: 32 << 20, Rand: &counting{n: 1 << 32}, Log: zerolog.New(logs), Now: func() time.Time { return time.Unix(1e9, 0) }, Key: key}
+	o := Options{
+		Broker: f.direct, MaxBody: 32 << 20, Rand: &counting{n: 1 << 32}, Log: zerolog.New(logs),
+		Now: func() time.Time { return time.Unix(1e9, 0) }, Key: key,
+	}
 	h, err := New(o)
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +40,8 @@ func (f *fixture) node(t testing.TB, key *encryption.Key, logs *bytes.Buffer) *f
 
 func (f *fixture) encrypt(t testing.TB, queue string, on bool) {
 	t.Helper()
-	f.ok(t, http.StatusOK, "POST", "/api/v1/configure", fmt.Sprintf(`{"queue":%q,"options":{"encryptionEnabled":%v}}`, queue, on))
+	f.ok(t, http.StatusOK, "POST", "/api/v1/configure", fmt.Sprintf(`{"queue":%q,"options":{"encryptionEnabled":%v}}`,
+		queue, on))
 }
 
 // stored returns the payloads of a queue as they are in its log, and the flags of their appends.
@@ -86,7 +90,8 @@ func (f *fixture) row(t testing.TB, queue string) (row state.QueueRow) {
 	return row
 }
 
-// In a queue with encryption, every payload is stored sealed, with the same weight and flags as in plain text, and returned byte for byte.
+// In a queue with encryption, every payload is stored sealed, with the same weight and flags as in
+// plain text, and returned byte for byte.
 func TestSealedPayloads(t *testing.T) {
 	for _, c := range payloadCases() {
 		if !c.accepted {
@@ -99,10 +104,12 @@ func TestSealedPayloads(t *testing.T) {
 				t.Fatalf("%d %.200s", w.Code, w.Body)
 			}
 			stored, flags := f.stored(t, "q")
-			if len(stored) != 1 || len(c.payload) > 8 && strings.Contains(stored[0], c.payload) || !strings.HasPrefix(stored[0], `{"encrypted":"`) {
+			if len(stored) != 1 || len(c.payload) > 8 && strings.Contains(stored[0], c.payload) ||
+				!strings.HasPrefix(stored[0], `{"encrypted":"`) {
 				t.Errorf("stored as %.200q", stored)
 			}
-			if want := record.FlagEncrypted | map[bool]uint32{true: record.FlagLineBreaks}[strings.ContainsAny(c.payload, "\r\n")]; flags[0] != want {
+			if want := record.FlagEncrypted | map[bool]uint32{true: record.FlagLineBreaks}[strings.ContainsAny(
+				c.payload, "\r\n")]; flags[0] != want {
 				t.Errorf("flags %d, want %d", flags[0], want)
 			}
 			for h, err := range f.segments.View(f.row(t, "q").ID).Headers(record.Beginning, 1<<62) {
@@ -117,7 +124,8 @@ func TestSealedPayloads(t *testing.T) {
 	}
 }
 
-// One push can go to a queue with encryption and to one without. Equal payloads are sealed as different texts, and a repeated push is still a duplicate.
+// One push can go to a queue with encryption and to one without. Equal payloads are sealed as
+// different texts, and a repeated push is still a duplicate.
 func TestSealedBesideOpen(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.Text))
 	f.encrypt(t, "secret", true)
@@ -129,7 +137,8 @@ func TestSealedBesideOpen(t *testing.T) {
 	}
 	open, _ := f.stored(t, "open")
 	secret, _ := f.stored(t, "secret")
-	if fmt.Sprint(open) != "[[1]]" || len(secret) != 4 || secret[0] == secret[1] || f.row(t, "open").Key != 0 || f.row(t, "secret").Key != f.key.Fingerprint() {
+	if fmt.Sprint(open) != "[[1]]" || len(secret) != 4 || secret[0] == secret[1] || f.row(t, "open").Key != 0 ||
+		f.row(t, "secret").Key != f.key.Fingerprint() {
 		t.Errorf("open %q, secret %q", open, secret)
 	}
 	if got := fetchOne(t, f, "secret", "p", 0); string(got) != `{"encrypted":"AA==","iv":"AA==","authTag":"AA=="}` {
@@ -137,7 +146,8 @@ func TestSealedBesideOpen(t *testing.T) {
 	}
 }
 
-// Each payload is stored as the queue was configured at the time of its push, even if encryption is turned on, off and on again. All of them can be read.
+// Each payload is stored as the queue was configured at the time of its push, even if encryption is
+// turned on, off and on again. All of them can be read.
 func TestSealingFollowsTheOption(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.Text))
 	push := func(n int) { f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody(fmt.Append(nil, n)))) }
@@ -159,8 +169,8 @@ func TestSealingFollowsTheOption(t *testing.T) {
 	}
 }
 
-// A node without the right key returns sealed payloads as they are stored, refuses pushes to the queue, and says what to do. When encryption is
-// turned off, it accepts them again.
+// A node without the right key returns sealed payloads as they are stored, refuses pushes to the
+// queue, and says what to do. When encryption is turned off, it accepts them again.
 func TestWrongAndMissingKey(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.Text))
 	f.encrypt(t, "q", true)
@@ -178,12 +188,15 @@ func TestWrongAndMissingKey(t *testing.T) {
 			t.Errorf("with key %v: fetch shows %s, want %s", c.key, got, stored[0])
 		}
 		answer := g.ok(t, http.StatusConflict, "POST", "/api/v1/push", string(pushBody([]byte(`1`))))
-		for _, want := range []string{`"code":"encryption_required"`, right, c.says, "QUEEN_ENCRYPTION_KEY", "encryptionEnabled=false"} {
+		for _, want := range []string{
+			`"code":"encryption_required"`, right, c.says, "QUEEN_ENCRYPTION_KEY", "encryptionEnabled=false",
+		} {
 			if !strings.Contains(answer, want) {
 				t.Errorf("with key %v: %s does not say %s", c.key, answer, want)
 			}
 		}
-		if shown := answer + logs.String(); strings.Contains(shown, encryptiontest.Text) || strings.Contains(shown, "hunter2") {
+		if shown := answer + logs.String(); strings.Contains(shown, encryptiontest.Text) ||
+			strings.Contains(shown, "hunter2") {
 			t.Errorf("a secret is shown: %s", shown)
 		}
 	}
@@ -198,7 +211,8 @@ func TestWrongAndMissingKey(t *testing.T) {
 	}
 }
 
-// Without any key, payloads are stored in plain text, and one line a minute says so. A key that is added later seals from then on.
+// Without any key, payloads are stored in plain text, and one line a minute says so. A key that is
+// added later seals from then on.
 func TestKeyThatComesLater(t *testing.T) {
 	var logs bytes.Buffer
 	f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&logs) })
@@ -237,12 +251,15 @@ func (c *configureFirst) Propose(ctx context.Context, kind command.Kind, body []
 	return c.direct.Propose(ctx, kind, body)
 }
 
-// H10: a push is prepared in plain text, and encryption is turned on and acknowledged before its command arrives. Nothing of it may be stored in plain text.
+// H10: a push is prepared in plain text, and encryption is turned on and acknowledged before its
+// command arrives. Nothing of it may be stored in plain text.
 func TestH10SealingRace(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.Text))
 	f.encrypt(t, "q", false)
 	race := &configureFirst{direct: f.direct, then: func() { f.encrypt(t, "q", true) }}
-	h, err := New(Options{Broker: race, MaxBody: 1 << 20, Rand: &counting{}, Log: zerolog.Nop(), Now: time.Now, Key: f.key})
+	h, err := New(Options{
+		Broker: race, MaxBody: 1 << 20, Rand: &counting{}, Log: zerolog.Nop(), Now: time.Now, Key: f.key,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -267,7 +284,8 @@ func TestSealedTooLarge(t *testing.T) {
 	}
 	body.WriteString(`]}`)
 	before := f.proposed
-	if w := f.do("POST", "/api/v1/push", []byte(body.String())); w.Code != http.StatusRequestEntityTooLarge || !strings.Contains(w.Body.String(), "bytes encoded") {
+	if w := f.do("POST", "/api/v1/push", []byte(body.String())); w.Code != http.StatusRequestEntityTooLarge ||
+		!strings.Contains(w.Body.String(), "bytes encoded") {
 		t.Errorf("%d %.200s", w.Code, w.Body)
 	}
 	if f.proposed != before {

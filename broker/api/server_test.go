@@ -42,14 +42,16 @@ func raw(t *testing.T, addr, request string) (*http.Response, string) {
 	return r, string(body)
 }
 
-// Over a real connection, too, paths are neither redirected nor cleaned, and a body that is too large ends the connection.
+// Over a real connection, too, paths are neither redirected nor cleaned, and a body that is too
+// large ends the connection.
 func TestRealServer(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.MaxBody = 1000 })
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent()) // pebble's own goroutines end later, in the cleanup
 	server := httptest.NewServer(f.h)
 	defer server.Close()
 	addr := server.Listener.Addr().String()
-	for _, path := range []string{"//health", "/x/../health", "/./health", "/health//", "/%2e%2e/health", "/api/v1/kv/n/../../health"} {
+	for _, path := range []string{"//health", "/x/../health", "/./health", "/health//", "/%2e%2e/health",
+		"/api/v1/kv/n/../../health"} {
 		r, body := raw(t, addr, "GET "+path+" HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n")
 		want := http.StatusNotFound
 		if strings.Contains(path, "/kv/") {
@@ -73,7 +75,8 @@ func TestRealServer(t *testing.T) {
 	}
 }
 
-// TestMetrics compares a whole scrape. The first families of the broker and those of the sink keep their order, and newer ones follow them.
+// TestMetrics compares a whole scrape. The first families of the broker and those of the sink keep
+// their order, and newer ones follow them.
 func TestMetrics(t *testing.T) {
 	other := prometheus.NewRegistry()
 	lag := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "queen_s3_lag_seconds", Help: "lag"}, []string{"queue"})
@@ -103,15 +106,18 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// A follower does not lead, and a node that has applied nothing yet has no safe time that could lag.
+// A follower does not lead, and a node that has applied nothing yet has no safe time that could
+// lag.
 func TestMetricsOfAFollower(t *testing.T) {
 	f := newFixture(t, nil)
 	f.report.Role, f.report.Leader = "follower", "2"
-	if text := f.ok(t, http.StatusOK, "GET", "/metrics/prometheus", ""); !strings.Contains(text, "\nqueen_raft_leader 0\n") || !strings.Contains(text, "\nqueen_raft_safe_lag_seconds 0\n") {
+	if text := f.ok(t, http.StatusOK, "GET", "/metrics/prometheus", ""); !strings.Contains(text,
+		"\nqueen_raft_leader 0\n") || !strings.Contains(text, "\nqueen_raft_safe_lag_seconds 0\n") {
 		t.Error(text)
 	}
 	f.st = new(state.State)
-	if text := f.ok(t, http.StatusOK, "GET", "/metrics/prometheus", ""); strings.Contains(text, "queen_raft_safe_lag_seconds") {
+	if text := f.ok(t, http.StatusOK, "GET", "/metrics/prometheus", ""); strings.Contains(text,
+		"queen_raft_safe_lag_seconds") {
 		t.Error(text)
 	}
 }

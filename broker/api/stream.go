@@ -8,8 +8,9 @@ import (
 // flushAt is how many bytes of an answer are buffered before they are sent.
 const flushAt = 256 << 10
 
-// stream writes a JSON answer of any length. An answer below flushAt is sent in one write with a Content-Length, a longer one in pieces. The handler appends
-// to buf and calls spill between elements.
+// stream writes a JSON answer of any length. An answer below flushAt is sent in one write with a
+// Content-Length, a longer one in pieces. The handler appends to buf and calls spill between
+// elements.
 type stream struct {
 	w      http.ResponseWriter
 	status int
@@ -18,7 +19,8 @@ type stream struct {
 	err    error
 }
 
-// spill sends the buffer if it has reached flushAt. It returns false if the client has disconnected.
+// spill sends the buffer if it has reached flushAt. It returns false if the client has
+// disconnected.
 func (s *stream) spill() bool {
 	if len(s.buf) < flushAt {
 		return s.err == nil
@@ -57,8 +59,8 @@ func (s *stream) finish() {
 	s.send()
 }
 
-// abort ends the answer after an error. If nothing was sent yet, it returns the error. Otherwise it cuts the connection, so that no client takes half an
-// answer for a complete one.
+// abort ends the answer after an error. If nothing was sent yet, it returns the error. Otherwise it
+// cuts the connection, so that no client takes half an answer for a complete one.
 func (s *server) abort(out *stream, err error) error {
 	if !out.begun {
 		return err

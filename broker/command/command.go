@@ -1,9 +1,10 @@
-// Package command is the codec for the content of the raft log: entries, their commands and the bodies of commands, exactly as defined in docs/formats.md
-// section 2.
+// Package command is the codec for the content of the raft log: entries, their commands and the
+// bodies of commands, exactly as defined in docs/formats.md section 2.
 //
-// It is only a codec. broker/state defines what a command does; broker/raftnode and broker/api propose commands. Decoders are strict, because every node must
-// read an entry the same way. They refuse an unknown version, kind, flag or option, a wrong checksum and extra bytes. Whatever they accept is encoded to the
-// same bytes again. Read push.go, kvbody.go and configure.go next.
+// It is only a codec. broker/state defines what a command does; broker/raftnode and broker/api
+// propose commands. Decoders are strict, because every node must read an entry the same way. They
+// refuse an unknown version, kind, flag or option, a wrong checksum and extra bytes. Whatever they
+// accept is encoded to the same bytes again. Read push.go, kvbody.go and configure.go next.
 package command
 
 import (
@@ -31,8 +32,9 @@ const (
 
 // Sizes, in bytes.
 const (
-	MaxEntry   = 48 << 20 // largest entry of the raft log; larger ones are refused before they are proposed (contract R6)
-	HeaderSize = 36       // length of a command before its body
+	// largest entry of the raft log; larger ones are refused before they are proposed (contract R6)
+	MaxEntry   = 48 << 20
+	HeaderSize = 36 // length of a command before its body
 )
 
 const (
@@ -41,7 +43,8 @@ const (
 	crcOffset      = 32
 )
 
-// ErrVersion matches errors about a version or kind that this build does not know: a newer build wrote the entry.
+// ErrVersion matches errors about a version or kind that this build does not know: a newer build
+// wrote the entry.
 var ErrVersion = errors.New("unknown version or kind")
 
 // ErrChecksum matches errors about bytes that differ from what was written.
@@ -90,7 +93,8 @@ func AppendCommand(dst []byte, c Command) []byte {
 	return append(dst, c.Body...)
 }
 
-// Decode returns the commands of an entry. It only verifies the checksums of the bodies; DecodePush and the other functions decode them.
+// Decode returns the commands of an entry. It only verifies the checksums of the bodies; DecodePush
+// and the other functions decode them.
 func Decode(entry []byte) ([]Command, error) {
 	if len(entry) > MaxEntry {
 		return nil, fmt.Errorf("entry of %d bytes: at most %d", len(entry), MaxEntry)
@@ -113,7 +117,8 @@ func Decode(entry []byte) ([]Command, error) {
 	return commands, nil
 }
 
-// Requests returns the request ids of an entry's commands. The entry must have been decoded before: it is not verified again.
+// Requests returns the request ids of an entry's commands. The entry must have been decoded before:
+// it is not verified again.
 func Requests(entry []byte) [][16]byte {
 	var ids [][16]byte
 	for rest := entry[min(1, len(entry)):]; len(rest) >= HeaderSize; {
@@ -158,7 +163,8 @@ func checksum(header, body []byte) uint32 {
 	return crc32.Update(crc32.Checksum(header[:crcOffset], table), table, body)
 }
 
-// DecodeFound returns the cluster seed of a found command. A seed of zeros is refused, because the state uses it for "none".
+// DecodeFound returns the cluster seed of a found command. A seed of zeros is refused, because the
+// state uses it for "none".
 func DecodeFound(body []byte) (seed [16]byte, err error) {
 	if len(body) != len(seed) {
 		return seed, fmt.Errorf("found body of %d bytes, not %d", len(body), len(seed))

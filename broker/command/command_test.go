@@ -46,7 +46,10 @@ func exampleKV() command.KV {
 		{Kind: kv.GetMany, NS: "n", Keys: []string{"a", "b"}},
 		{Kind: kv.GetPrefix, NS: "n", Key: "p", Limit: 1000, After: ptr("p1"), KeysOnly: true},
 		{Kind: kv.GetPrefix, NS: "n", Key: "p", Limit: 1},
-		{Kind: kv.Put, NS: "n", Key: "k", Value: []byte(`{"t":42.00}`), TTL: 30_000_000, Expect: ptr(uint64(812)), Required: true},
+		{
+			Kind: kv.Put, NS: "n", Key: "k", Value: []byte(`{"t":42.00}`), TTL: 30_000_000, Expect: ptr(uint64(812)),
+			Required: true,
+		},
 		{Kind: kv.Put, NS: "n", Key: "l", Value: []byte("null"), Forever: true},
 		{Kind: kv.PutIfAbsent, NS: "n", Key: "m", Value: []byte("1"), Forever: true, Required: true},
 		{Kind: kv.Delete, NS: "n", Key: "d", Expect: ptr(uint64(0))},
@@ -123,9 +126,12 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestFirstBytes spells out the header of a command by hand, so that a wrong golden file would be noticed.
+// TestFirstBytes spells out the header of a command by hand, so that a wrong golden file would be
+// noticed.
 func TestFirstBytes(t *testing.T) {
-	got := command.AppendCommand(command.AppendEntry(nil), command.Command{Kind: command.KindTick, Time: 0x0102, Request: id(0)})
+	got := command.AppendCommand(command.AppendEntry(nil), command.Command{
+		Kind: command.KindTick, Time: 0x0102, Request: id(0),
+	})
 	want := "01" + "01" + "02" + "0000" + "00000000" + "0000000000000102" + "000102030405060708090a0b0c0d0e0f"
 	if h := hex.EncodeToString(got); h[:len(want)] != want || len(got) != 1+command.HeaderSize {
 		t.Errorf("got %s, want %s and 4 bytes of checksum", h, want)
@@ -165,12 +171,14 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestDamage checks that an entry with a flipped bit or a truncated one is refused, except if it ends between two commands.
+// TestDamage checks that an entry with a flipped bit or a truncated one is refused, except if it
+// ends between two commands.
 func TestDamage(t *testing.T) {
 	entry := exampleEntry()
 	ends := map[int]bool{1: true}
 	for at := 1; at < len(entry); {
-		at += command.HeaderSize + int(uint32(entry[at+4])<<24|uint32(entry[at+5])<<16|uint32(entry[at+6])<<8|uint32(entry[at+7]))
+		at += command.HeaderSize +
+			int(uint32(entry[at+4])<<24|uint32(entry[at+5])<<16|uint32(entry[at+6])<<8|uint32(entry[at+7]))
 		ends[at] = true
 	}
 	for i := range entry {
@@ -266,11 +274,13 @@ func TestRefusedBodies(t *testing.T) {
 		"configure: left over":        {decodeConfigure, append(exampleConfigure().Append(nil), 0)},
 		"retain: no queue":            {decodeRetain, command.Retain{Most: 1}.Append(nil)},
 		"retain: nothing":             {decodeRetain, command.Retain{Queues: []record.QueueID{1}}.Append(nil)},
-		"retain: order":               {decodeRetain, command.Retain{Most: 1, Queues: []record.QueueID{2, 2}}.Append(nil)},
-		"retain: too many":            {decodeRetain, command.Retain{Most: 1, Queues: queueIDs(command.MaxRetain + 1)}.Append(nil)},
-		"retain: left over":           {decodeRetain, append(exampleRetain().Append(nil), 0)},
-		"delete: left over":           {decodeDelete, append(exampleDelete().Append(nil), 0)},
-		"delete: short":               {decodeDelete, make([]byte, 15)},
+		"retain: order": {decodeRetain,
+			command.Retain{Most: 1, Queues: []record.QueueID{2, 2}}.Append(nil)},
+		"retain: too many": {decodeRetain,
+			command.Retain{Most: 1, Queues: queueIDs(command.MaxRetain + 1)}.Append(nil)},
+		"retain: left over": {decodeRetain, append(exampleRetain().Append(nil), 0)},
+		"delete: left over": {decodeDelete, append(exampleDelete().Append(nil), 0)},
+		"delete: short":     {decodeDelete, make([]byte, 15)},
 	} {
 		if err := tc.decode(tc.body); !errors.Is(err, wire.ErrMalformed) {
 			t.Errorf("%s: %v, want ErrMalformed", name, err)
@@ -283,9 +293,14 @@ func TestRefusedBodies(t *testing.T) {
 	}
 }
 
-// TestForeignFields checks that fields which a kind of operation does not have are never encoded, whatever a caller sets.
+// TestForeignFields checks that fields which a kind of operation does not have are never encoded,
+// whatever a caller sets.
 func TestForeignFields(t *testing.T) {
-	body := command.KV{Ops: []kv.Op{{Kind: kv.Get, NS: "n", Key: "k", Required: true, Expect: ptr(uint64(1)), Forever: true, Limit: 3}}}
+	body := command.KV{
+		Ops: []kv.Op{
+			{Kind: kv.Get, NS: "n", Key: "k", Required: true, Expect: ptr(uint64(1)), Forever: true, Limit: 3},
+		},
+	}
 	got, err := command.DecodeKV(body.Append(nil))
 	if err != nil || len(got.Ops) != 1 || cmp.Diff(got.Ops[0], kv.Op{Kind: kv.Get, NS: "n", Key: "k"}) != "" {
 		t.Errorf("%+v, %v", got, err)
@@ -294,7 +309,8 @@ func TestForeignFields(t *testing.T) {
 
 func TestOptionsAreSorted(t *testing.T) {
 	c := command.Configure{Options: []command.Option{
-		{Number: 4, Type: command.TypeInt, Int: 1}, {Number: 2, Type: command.TypeInt, Int: 2}, {Number: 4, Type: command.TypeInt, Int: 3},
+		{Number: 4, Type: command.TypeInt, Int: 1}, {Number: 2, Type: command.TypeInt, Int: 2},
+		{Number: 4, Type: command.TypeInt, Int: 3},
 	}}
 	got, err := command.DecodeConfigure(c.Append(nil))
 	want := []command.Option{{Number: 2, Type: command.TypeInt, Int: 2}, {Number: 4, Type: command.TypeInt, Int: 3}}

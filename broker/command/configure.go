@@ -9,7 +9,8 @@ import (
 	"queen/broker/command/wire"
 )
 
-// Option numbers, as in docs/formats.md section 2. Names, defaults and ranges are in broker/state/options.go.
+// Option numbers, as in docs/formats.md section 2. Names, defaults and ranges are in
+// broker/state/options.go.
 const (
 	OptLeaseTime uint64 = iota + 1
 	OptRetryLimit
@@ -52,7 +53,8 @@ type Option struct {
 	Str    string
 }
 
-// OptionTypeOf returns the type of an option's values; ok is false if there is no option with this number.
+// OptionTypeOf returns the type of an option's values; ok is false if there is no option with this
+// number.
 func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	switch number {
 	case OptDeadLetterQueue, OptDLQAfterMaxRetries, OptRetentionEnabled, OptEncryptionEnabled:
@@ -63,7 +65,8 @@ func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	return TypeInt, number >= OptLeaseTime && number <= OptRetentionSinkHoldMaxSeconds
 }
 
-// AppendOptions appends a list of options, sorted by number. If an option occurs several times, the last value counts.
+// AppendOptions appends a list of options, sorted by number. If an option occurs several times, the
+// last value counts.
 func AppendOptions(dst []byte, options []Option) []byte {
 	sorted := slices.Clone(options)
 	slices.Reverse(sorted)
@@ -85,7 +88,8 @@ func AppendOptions(dst []byte, options []Option) []byte {
 	return dst
 }
 
-// ReadOptions decodes a list of options. The numbers must be known and rising, and each value must have the option's type or be the default.
+// ReadOptions decodes a list of options. The numbers must be known and rising, and each value must
+// have the option's type or be the default.
 func ReadOptions(r *wire.Reader) []Option {
 	var options []Option
 	last := uint64(0)

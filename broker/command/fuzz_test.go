@@ -16,7 +16,8 @@ func checksum(b []byte) []byte {
 
 const commandHead = 36 // bytes before the body
 
-// sealed corrects the checksums of an entry's commands, as far as their lengths make sense, because the fuzzer would not guess them.
+// sealed corrects the checksums of an entry's commands, as far as their lengths make sense, because
+// the fuzzer would not guess them.
 func sealed(entry []byte) []byte {
 	out := bytes.Clone(entry)
 	for at := 1; len(out)-at >= commandHead; {
@@ -31,7 +32,8 @@ func sealed(entry []byte) []byte {
 	return out
 }
 
-// FuzzDecode checks that an accepted entry encodes back to the same bytes, allocates at most a few times its size, and is refused with any one bit changed.
+// FuzzDecode checks that an accepted entry encodes back to the same bytes, allocates at most a few
+// times its size, and is refused with any one bit changed.
 func FuzzDecode(f *testing.F) {
 	f.Add(exampleEntry(), uint32(0))
 	f.Add([]byte{1}, uint32(3))
@@ -67,7 +69,8 @@ func same(t *testing.T, commands []command.Command, entry []byte) {
 	}
 }
 
-// FuzzBodies checks that an accepted body encodes back to the same bytes, and allocates at most a few times its size. Its checksum is outside of the body.
+// FuzzBodies checks that an accepted body encodes back to the same bytes, and allocates at most a
+// few times its size. Its checksum is outside of the body.
 func FuzzBodies(f *testing.F) {
 	f.Add(byte(0), examplePush().Append(nil))
 	f.Add(byte(1), exampleKV().Append(nil))

@@ -122,7 +122,8 @@ func allowedFlags(kind kv.Kind) byte {
 	return 0
 }
 
-// DecodeKV decodes the body of a KV command. It does not check the limits of the HTTP interface (lengths, numbers) again.
+// DecodeKV decodes the body of a KV command. It does not check the limits of the HTTP interface
+// (lengths, numbers) again.
 func DecodeKV(body []byte) (KV, error) {
 	r := wire.NewReader(body)
 	k := KV{Tenant: r.ID()}
@@ -144,7 +145,9 @@ func decodeOp(r *wire.Reader) kv.Op {
 		r.Failf("unknown operation %d or flags %#x", op.Kind, flags)
 		return op
 	}
-	op.Required, op.Forever, op.KeysOnly = flags&opRequired != 0, flags&opForever != 0, flags&opKeysOnly != 0
+	op.Required = flags&opRequired != 0
+	op.Forever = flags&opForever != 0
+	op.KeysOnly = flags&opKeysOnly != 0
 	op.NS, op.Key = r.String(), r.String()
 	if n := len(op.NS); n == 0 || n > kv.MaxNamespace {
 		r.Failf("namespace of %d bytes", n)

@@ -19,11 +19,13 @@ type Push struct {
 	Tenant  [16]byte
 	Queues  []PushQueue // no queue twice
 	Appends []PushAppend
-	// Key is the fingerprint of the key that sealed the payloads. It is 0 unless an append has record.FlagEncrypted.
+	// Key is the fingerprint of the key that sealed the payloads. It is 0 unless an append has
+	// record.FlagEncrypted.
 	Key uint64
 }
 
-// PushQueue names a queue and the configuration version for which the push was prepared; 0: the queue did not exist.
+// PushQueue names a queue and the configuration version for which the push was prepared; 0: the
+// queue did not exist.
 type PushQueue struct {
 	Name   string
 	Config uint64
@@ -38,7 +40,8 @@ type PushAppend struct {
 	Block     []byte // record block (docs/formats.md section 3); aliases the body after decoding
 }
 
-// Append appends the encoded body. The caller must follow the rules on the fields; DecodePush verifies them.
+// Append appends the encoded body. The caller must follow the rules on the fields; DecodePush
+// verifies them.
 func (p Push) Append(dst []byte) []byte {
 	sizes := make([]int, len(p.Appends))
 	for i, a := range p.Appends {
@@ -51,10 +54,12 @@ func (p Push) Append(dst []byte) []byte {
 	return dst
 }
 
-// AppendRoom is like Append, but only reserves room for blocks of these sizes. The caller must append exactly that many bytes to each of the returned empty
-// blocks: otherwise old content of dst's memory ends up in the body.
+// AppendRoom is like Append, but only reserves room for blocks of these sizes. The caller must
+// append exactly that many bytes to each of the returned empty blocks: otherwise old content of
+// dst's memory ends up in the body.
 func (p Push) AppendRoom(dst []byte, sizes []int) (body []byte, blocks [][]byte) {
-	start, total := make([]int, len(sizes)), 0
+	start := make([]int, len(sizes))
+	total := 0
 	for _, n := range sizes {
 		total += n
 	}
@@ -155,9 +160,10 @@ func (p Push) checkOnce() error {
 	}
 	seen := make(map[place]struct{}, len(p.Appends))
 	for _, a := range p.Appends {
-		at := place{a.Queue, a.Partition}
+		at := place{queue: a.Queue, partition: a.Partition}
 		if _, twice := seen[at]; twice {
-			return fmt.Errorf("queue %q, partition %q: two appends: %w", p.Queues[a.Queue].Name, a.Partition, wire.ErrMalformed)
+			return fmt.Errorf("queue %q, partition %q: two appends: %w",
+				p.Queues[a.Queue].Name, a.Partition, wire.ErrMalformed)
 		}
 		seen[at] = struct{}{}
 	}

@@ -11,9 +11,12 @@ import (
 // MaxRetain is how many queues one retain command may name.
 const MaxRetain = 256
 
-// Retain asks to remove what the retention rules of some queues allow. The state decides what that is when the command is applied.
+// Retain asks to remove what the retention rules of some queues allow. The state decides what that
+// is when the command is applied.
 type Retain struct {
-	Most   uint64 // limit of appends to look at, but those with the same stamp stay together; the rest is left to the next command
+	// limit of appends to look at, but those with the same stamp stay together; the rest is left to
+	// the next command
+	Most   uint64
 	Queues []record.QueueID
 }
 

@@ -6,8 +6,9 @@ import (
 	"queen/internal/record"
 )
 
-// TestCapacity checks the filters for 360 million ids an hour. With an eighth of the memory of a 16 GiB machine, each id gets at least 8 bits; with a
-// quarter of that there are still some. Expired filters return their memory, and unused ones take none.
+// TestCapacity checks the filters for 360 million ids an hour. With an eighth of the memory of a 16
+// GiB machine, each id gets at least 8 bits; with a quarter of that there are still some. Expired
+// filters return their memory, and unused ones take none.
 func TestCapacity(t *testing.T) {
 	const hourly, batch = 360_000_000, 16 << 10
 	for memory, least := range map[int64]float64{2 << 30: 8, 512 << 20: 1.5} {

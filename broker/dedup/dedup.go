@@ -1,14 +1,18 @@
-// Package dedup remembers transaction ids, so that a producer can safely repeat a push. It keeps them per partition, for a time window on the log clock, in
-// buckets of one hour that are dropped as a whole (docs/formats.md section 5, tables I, U and D).
+// Package dedup remembers transaction ids, so that a producer can safely repeat a push. It keeps
+// them per partition, for a time window on the log clock, in buckets of one hour that are dropped
+// as a whole (docs/formats.md section 5, tables I, U and D).
 //
-// The package is pure, over a small Tx. It decides nothing about a push: broker/state/push.go looks up each record and stores the ones that are new. Read
-// this file, then recent.go (ids that are only in RAM), store.go (how they become rows), filter.go (Bloom filters, which avoid most look-ups), memory.go
-// (memory of the filters), load.go (boot) and refill.go (filters that are rebuilt after the boot).
+// The package is pure, over a small Tx. It decides nothing about a push: broker/state/push.go looks
+// up each record and stores the ones that are new. Read this file, then recent.go (ids that are
+// only in RAM), store.go (how they become rows), filter.go (Bloom filters, which avoid most
+// look-ups), memory.go (memory of the filters), load.go (boot) and refill.go (filters that are
+// rebuilt after the boot).
 //
-// One row per id would cost more than everything else that is done for a record. So the newest ids of all queues, some thousands, are only in RAM; a boot
-// reads them again from the frames in the segments. From time to time they are all moved to rows. A row holds many ids: those whose hashes begin with the
-// same bits. As a bucket grows, later ids go to rows that share more bits. So a row stays small however many ids there are (hundreds of millions per hour do
-// not fit a map).
+// One row per id would cost more than everything else that is done for a record. So the newest ids
+// of all queues, some thousands, are only in RAM; a boot reads them again from the frames in the
+// segments. From time to time they are all moved to rows. A row holds many ids: those whose hashes
+// begin with the same bits. As a bucket grows, later ids go to rows that share more bits. So a row
+// stays small however many ids there are (hundreds of millions per hour do not fit a map).
 package dedup
 
 import (
@@ -25,7 +29,8 @@ const (
 	span   = record.Micros(3600) * second // length of a bucket
 	second = record.Micros(1_000_000)
 
-	// minHorizon is the minimum time for which an id is kept, in seconds: an ack also uses it to find its message.
+	// minHorizon is the minimum time for which an id is kept, in seconds: an ack also uses it to
+	// find its message.
 	minHorizon = 900
 )
 
@@ -47,7 +52,8 @@ type Record struct {
 
 // Tx is the part of the state that this package needs.
 type Tx interface {
-	// Get calls read with the row of a key as it was before the current entry. It does not call read if there is no row.
+	// Get calls read with the row of a key as it was before the current entry. It does not call
+	// read if there is no row.
 	Get(key []byte, read func(row []byte) error) error
 	// Append appends to the row of a key, or creates it.
 	Append(key, value []byte) error
@@ -55,7 +61,8 @@ type Tx interface {
 	DeleteRange(lower, upper []byte) error
 }
 
-// Shared is what the indexes of all queues have in common. Its fields must be set before the first id is inserted.
+// Shared is what the indexes of all queues have in common. Its fields must be set before the first
+// id is inserted.
 type Shared struct {
 	Seed [16]byte // of the cluster: producers choose the ids, but must not be able to choose their rows
 	Left int64    // bytes that filters may still take. Ids whose filter does not fit have none
@@ -71,8 +78,9 @@ func (s *Shared) Recent() int { return s.recent }
 //
 // Invariants:
 //   - An id is either in recent or in a row, and everything in recent is newer than any row.
-//   - Between two entries, the ids in recent all belong to the newest bucket. They are the ids of the frames after the position in the queue's U row:
-//     broker/state stores them in the entry that begins a new bucket.
+//   - Between two entries, the ids in recent all belong to the newest bucket. They are the ids of
+//     the frames after the position in the queue's U row: broker/state stores them in the entry
+//     that begins a new bucket.
 //   - Only an insert begins or drops a bucket, so the buckets can be read from the rows.
 //   - Filters decide nothing: without them the same ids are found.
 type Index struct {
@@ -102,11 +110,11 @@ func NewIndex(queue record.QueueID, shared *Shared) *Index {
 	return &Index{queue: queue, shared: shared}
 }
 
-// Find looks for an id that was stored less than window ago; a record exactly as old as the window does not count. If an id has several records, the newest
-// counts.
+// Find looks for an id that was stored less than window ago; a record exactly as old as the window
+// does not count. If an id has several records, the newest counts.
 func (x *Index) Find(tx Tx, p record.PartitionID, h Hash, now, window record.Micros) (Record, bool, error) {
 	at := x.shared.placeOf(p, h)
-	if r, found := x.recent.find(id{at, p, h}); found {
+	if r, found := x.recent.find(id{at: at, partition: p, hash: h}); found {
 		kept := BucketOf(r.Stamp) >= x.buckets[0].number // false if this entry has just dropped the bucket
 		return r, kept && now-r.Stamp < window, nil
 	}
@@ -120,14 +128,16 @@ func (x *Index) Find(tx Tx, p record.PartitionID, h Hash, now, window record.Mic
 	return Record{}, false, nil
 }
 
-// inBucket looks for an id in the rows of a bucket. In most cases the filters rule it out without a read.
+// inBucket looks for an id in the rows of a bucket. In most cases the filters rule it out without a
+// read.
 func (x *Index) inBucket(tx Tx, b *bucket, at place, p record.PartitionID, h Hash) (Record, bool, error) {
 	for i := len(b.levels) - 1; i >= 0; i-- {
 		l := &b.levels[i]
 		if l.filter != nil && !l.filter.has(at) {
 			continue
 		}
-		if r, found, err := inRow(tx, groupKey(x.queue, b.number, l.number, at.group(l.number)), p, h); found || err != nil {
+		if r, found, err := inRow(tx, groupKey(x.queue, b.number, l.number, at.group(l.number)), p, h); found ||
+			err != nil {
 			return r, found, err
 		}
 	}
@@ -154,11 +164,12 @@ func inRow(tx Tx, key []byte, p record.PartitionID, h Hash) (r Record, found boo
 	return r, found, nil
 }
 
-// Expect announces that this many ids are about to be inserted. It only saves memory while lists of very many ids grow.
+// Expect announces that this many ids are about to be inserted. It only saves memory while lists of
+// very many ids grow.
 func (x *Index) Expect(ids int) { x.recent.expect(ids) }
 
-// Insert remembers an id with its record, which must be the newest of the queue. If the record begins a new bucket, buckets that ended at least a horizon ago
-// are dropped.
+// Insert remembers an id with its record, which must be the newest of the queue. If the record
+// begins a new bucket, buckets that ended at least a horizon ago are dropped.
 func (x *Index) Insert(tx Tx, p record.PartitionID, h Hash, r Record, horizon record.Micros) error {
 	if err := x.begin(tx, r.Stamp, horizon); err != nil {
 		return err
@@ -168,15 +179,16 @@ func (x *Index) Insert(tx Tx, p record.PartitionID, h Hash, r Record, horizon re
 }
 
 func (x *Index) remember(p record.PartitionID, h Hash, r Record) {
-	x.recent.add(entry{id{x.shared.placeOf(p, h), p, h}, r})
+	x.recent.add(entry{id: id{at: x.shared.placeOf(p, h), partition: p, hash: h}, record: r})
 	x.shared.recent++
 }
 
-// Recall remembers an id from a frame that was stored before the boot and is not in a row yet. The index must be loaded, and the id must belong to the newest
-// bucket.
+// Recall remembers an id from a frame that was stored before the boot and is not in a row yet. The
+// index must be loaded, and the id must belong to the newest bucket.
 func (x *Index) Recall(p record.PartitionID, h Hash, r Record) error {
 	if n := len(x.buckets); n == 0 || x.buckets[n-1].number != BucketOf(r.Stamp) {
-		return fmt.Errorf("ids of a frame at %d are in no row, and their bucket is not the newest: %w", r.Stamp, record.ErrCorrupt)
+		return fmt.Errorf("ids of a frame at %d are in no row, and their bucket is not the newest: %w",
+			r.Stamp, record.ErrCorrupt)
 	}
 	x.remember(p, h, r)
 	return nil
@@ -214,21 +226,26 @@ func (b *bucket) release(shared *Shared) {
 		if l.refill != nil {
 			l.refill.filter.release(shared)
 		}
-		l.filter, l.refill = nil, nil
+		l.filter = nil
+		l.refill = nil
 	}
 	if b.single != nil {
 		b.single.filter.release(shared)
 	}
 }
 
-// place says where an id is stored. high selects the row and the block of a filter, low the bits in the block.
+// place says where an id is stored. high selects the row and the block of a filter, low the bits in
+// the block.
 type place struct{ high, low uint64 }
 
 // placeOf mixes a partition and a hash with the seed: 128-bit products, with both halves xored.
 func (s *Shared) placeOf(p record.PartitionID, h Hash) place {
 	a := binary.BigEndian.Uint64(h[:8]) ^ binary.BigEndian.Uint64(s.Seed[:8])
 	b := binary.BigEndian.Uint64(h[8:]) ^ binary.BigEndian.Uint64(s.Seed[8:]) ^ uint64(p)*0x9e3779b97f4a7c15
-	return place{fold(a^0x2d358dccaa6c78a5, b^0x8bb84b93962eacc9), fold(a^0x4b33a62ed433d4a3, b^0x4d5a2da51de1aa47)}
+	return place{
+		high: fold(a^0x2d358dccaa6c78a5, b^0x8bb84b93962eacc9),
+		low:  fold(a^0x4b33a62ed433d4a3, b^0x4d5a2da51de1aa47),
+	}
 }
 
 func fold(a, b uint64) uint64 {
@@ -236,12 +253,14 @@ func fold(a, b uint64) uint64 {
 	return high ^ low
 }
 
-// Horizon returns how long ids of a queue are kept. Its arguments are two options of the queue, in seconds.
+// Horizon returns how long ids of a queue are kept. Its arguments are two options of the queue, in
+// seconds.
 func Horizon(dedupWindow, completedRetention int64) record.Micros {
 	return Seconds(max(dedupWindow, completedRetention, minHorizon))
 }
 
-// Seconds converts an option in seconds to a span. Negative values count as 0, and it never overflows.
+// Seconds converts an option in seconds to a span. Negative values count as 0, and it never
+// overflows.
 func Seconds(n int64) record.Micros {
 	const most = int64(1) << 62 / int64(second)
 	return record.Micros(min(max(n, 0), most)) * second

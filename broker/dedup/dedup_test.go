@@ -15,7 +15,8 @@ import (
 	"queen/internal/record"
 )
 
-// TestWindow checks the edge of the dedup window: a record exactly as old as the window is outside, one a microsecond younger is inside, also across buckets.
+// TestWindow checks the edge of the dedup window: a record exactly as old as the window is outside,
+// one a microsecond younger is inside, also across buckets.
 func TestWindow(t *testing.T) {
 	for _, m := range modes() {
 		for _, stamp := range []record.Micros{1, hour - 1, hour, 5*hour + 17} {
@@ -32,7 +33,8 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-// TestNewestCounts checks that the younger record decides if an id was stored again after its window, wherever the two are.
+// TestNewestCounts checks that the younger record decides if an id was stored again after its
+// window, wherever the two are.
 func TestNewestCounts(t *testing.T) {
 	for i, first := range modes() {
 		for _, then := range modes()[:i+1] { // ids that were first in RAM are not followed by a row of an earlier build
@@ -54,7 +56,8 @@ func TestNewestCounts(t *testing.T) {
 	}
 }
 
-// TestNewestLevelCounts checks that an id in two levels of a bucket is answered from the one that was filled later.
+// TestNewestLevelCounts checks that an id in two levels of a bucket is answered from the one that
+// was filled later.
 func TestNewestLevelCounts(t *testing.T) {
 	s := newStore(t, inRows, newTx(), 1)
 	s.insert("a", 1, 10, hour)
@@ -81,8 +84,9 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
-// TestDrop checks that a bucket is dropped when the queue starts a new one and the old one ended a full horizon ago, not earlier. Other queues keep
-// theirs, and rows of an earlier build are dropped in the same way.
+// TestDrop checks that a bucket is dropped when the queue starts a new one and the old one ended a
+// full horizon ago, not earlier. Other queues keep theirs, and rows of an earlier build are dropped
+// in the same way.
 func TestDrop(t *testing.T) {
 	for _, m := range modes() {
 		horizon := 2 * hour
@@ -110,7 +114,8 @@ func TestDrop(t *testing.T) {
 	}
 }
 
-// TestDropOfRecent checks that an id in RAM is dropped with its bucket, whether or not it has become a row. If its bucket stays, it becomes a row there.
+// TestDropOfRecent checks that an id in RAM is dropped with its bucket, whether or not it has
+// become a row. If its bucket stays, it becomes a row there.
 func TestDropOfRecent(t *testing.T) {
 	s := newStore(t, inRAM, newTx(), 1)
 	s.insert("first", 0, 1, hour)
@@ -123,7 +128,8 @@ func TestDropOfRecent(t *testing.T) {
 		if err := s.index.Insert(s.tx, s.p, h, dedup.Record{Offset: 1, Stamp: at, ID: [16]byte{1}}, hour); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.index.Insert(s.tx, s.p, dedup.HashOf([]byte("b")), dedup.Record{Offset: 2, Stamp: tc.then}, tc.horizon); err != nil {
+		if err := s.index.Insert(s.tx, s.p, dedup.HashOf([]byte("b")), dedup.Record{Offset: 2, Stamp: tc.then},
+			tc.horizon); err != nil {
 			t.Fatal(err)
 		}
 		want := int64(-1)
@@ -139,7 +145,8 @@ func TestDropOfRecent(t *testing.T) {
 	}
 }
 
-// TestLoad checks that an index loaded from the rows finds the same ids as the one that wrote them, with all, some or none of the filters.
+// TestLoad checks that an index loaded from the rows finds the same ids as the one that wrote them,
+// with all, some or none of the filters.
 func TestLoad(t *testing.T) {
 	for _, m := range []mode{inRows, single} {
 		s := newStore(t, m, newTx(), 2)
@@ -173,7 +180,8 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestRecall checks that ids that were only in RAM are found again after a boot. If they belong to another bucket than the newest, that is damage.
+// TestRecall checks that ids that were only in RAM are found again after a boot. If they belong to
+// another bucket than the newest, that is damage.
 func TestRecall(t *testing.T) {
 	s := newStore(t, inRAM, newTx(), 1)
 	s.insert("first", 0, 5*hour, hour)
@@ -189,20 +197,23 @@ func TestRecall(t *testing.T) {
 			t.Errorf("a frame at %d: %v", at, err)
 		}
 	}
-	if err := dedup.NewIndex(1, s.shared).Recall(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, record.ErrCorrupt) {
+	if err := dedup.NewIndex(1, s.shared).Recall(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err,
+		record.ErrCorrupt) {
 		t.Errorf("without a bucket: %v", err)
 	}
 }
 
-// TestManyIDs checks a bucket with many ids: all of them are found and no others, rows stay small, few lookups are in vain, and memory stays within
-// its limit and is returned. An index loaded from the rows does as well and continues in the same rows.
+// TestManyIDs checks a bucket with many ids: all of them are found and no others, rows stay small,
+// few lookups are in vain, and memory stays within its limit and is returned. An index loaded from
+// the rows does as well and continues in the same rows.
 func TestManyIDs(t *testing.T) {
 	const n = 30_000
 	s := newStore(t, inRAM, newTx(), 1)
 	s.shared.Left = 8 << 20
 	insert := func(from, end int) {
 		for i := from; i < end; i++ {
-			if err := s.index.Insert(s.tx, record.PartitionID(i%7), numbered(i), dedup.Record{Offset: int64(i), Stamp: 1}, hour); err != nil {
+			if err := s.index.Insert(s.tx, record.PartitionID(i%7), numbered(i),
+				dedup.Record{Offset: int64(i), Stamp: 1}, hour); err != nil {
 				t.Fatal(err)
 			}
 			if i%997 == 0 || i == end-1 {
@@ -214,7 +225,8 @@ func TestManyIDs(t *testing.T) {
 		t.Helper()
 		s.tx.gets = 0
 		for i := range n {
-			if r, found, err := s.index.Find(s.tx, record.PartitionID(i%7), numbered(i), 1, hour); !found || err != nil || r.Offset != int64(i) {
+			if r, found, err := s.index.Find(s.tx, record.PartitionID(i%7), numbered(i), 1, hour); !found ||
+				err != nil || r.Offset != int64(i) {
 				t.Fatalf("id %d: %v %v %v", i, r, found, err)
 			}
 			if _, found, _ := s.index.Find(s.tx, record.PartitionID(i%7+1), numbered(i), 1, hour); found {
@@ -262,8 +274,10 @@ func TestRowBytes(t *testing.T) {
 	s.shared.Seed = [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
 	s.insert("o-1", 5, hour+1, hour)
 	sum := sha256.Sum256([]byte("o-1"))
-	record := "01" + "0000000000000002" + hex.EncodeToString(sum[:16]) + "0000000000000005" + "00000000d693a401" + "05" + strings.Repeat("00", 15)
-	if got := hex.EncodeToString([]byte(s.tx.rows["I\x01\x02\x03\x04\x05\x06\x07\x08\x00\x00\x00\x01\x00\x00\x00\x00\x00"])); got != record {
+	record := "01" + "0000000000000002" + hex.EncodeToString(sum[:16]) + "0000000000000005" + "00000000d693a401" +
+		"05" + strings.Repeat("00", 15)
+	if got := hex.EncodeToString(
+		[]byte(s.tx.rows["I\x01\x02\x03\x04\x05\x06\x07\x08\x00\x00\x00\x01\x00\x00\x00\x00\x00"])); got != record {
 		t.Errorf("%s, want %s", got, record)
 	}
 	for i := range 5000 {
@@ -302,7 +316,9 @@ func placeByHand(seed [16]byte, row string) int {
 func TestDamagedRow(t *testing.T) {
 	for _, m := range []mode{inRows, single} {
 		size := map[mode]int{inRows: 57, single: 33}[m]
-		for _, row := range []string{"", "\x02" + strings.Repeat("\x00", size-1), "\x01", strings.Repeat("\x01", size+1)} {
+		for _, row := range []string{
+			"", "\x02" + strings.Repeat("\x00", size-1), "\x01", strings.Repeat("\x01", size+1),
+		} {
 			s := newStore(t, m, newTx(), 2)
 			s.insert("a", 1, 1, hour)
 			for k := range s.tx.rows {

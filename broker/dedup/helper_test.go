@@ -123,7 +123,8 @@ func (s *store) want(tx string, now, window record.Micros, offset int64) {
 		s.t.Fatal(err)
 	}
 	if found != (offset >= 0) || found && (r.Offset != offset || r.ID != [16]byte{byte(offset)}) {
-		s.t.Errorf("%s: id %s at %d, window %d: found %v %+v, want offset %d", s.mode, tx, now, window, found, r, offset)
+		s.t.Errorf("%s: id %s at %d, window %d: found %v %+v, want offset %d",
+			s.mode, tx, now, window, found, r, offset)
 	}
 }
 

@@ -8,13 +8,16 @@ import (
 	"queen/internal/record"
 )
 
-// Rows reads the state at boot. It calls fn for the rows with lower <= key < upper, in byte order, until fn returns false. Keys and values are only valid
-// until fn returns.
+// Rows reads the state at boot. It calls fn for the rows with lower <= key < upper, in byte order,
+// until fn returns false. Keys and values are only valid until fn returns.
 type Rows func(lower, upper []byte, fn func(key, value []byte) bool) error
 
-// Load reads the index of a queue from its rows. stored is what Stored returned when the newest rows were written. Buckets from since on get their filters
-// back until budget is used up, a number of ids shared by all queues.
-func Load(queue record.QueueID, shared *Shared, rows Rows, since record.Micros, budget *int, stored uint64) (*Index, error) {
+// Load reads the index of a queue from its rows. stored is what Stored returned when the newest
+// rows were written. Buckets from since on get their filters back until budget is used up, a number
+// of ids shared by all queues.
+func Load(
+	queue record.QueueID, shared *Shared, rows Rows, since record.Micros, budget *int, stored uint64,
+) (*Index, error) {
 	x := NewIndex(queue, shared)
 	for next := uint64(0); next <= math.MaxUint32; {
 		b, found, err := x.nextBucket(rows, uint32(next))
@@ -43,7 +46,8 @@ func (x *Index) nextBucket(rows Rows, from uint32) (b bucket, found bool, err er
 	for _, table := range []byte{tableSingle, tableGroup} {
 		err := rows(bucketKey(table, x.queue, from), bucketKey(table, x.queue+1, 0), func(key, _ []byte) bool {
 			if number, ok := bucketOfKey(key); ok && (!found || number < b.number) {
-				b.number, found = number, true
+				b.number = number
+				found = true
 			}
 			return false
 		})
@@ -54,10 +58,11 @@ func (x *Index) nextBucket(rows Rows, from uint32) (b bucket, found bool, err er
 	if !found {
 		return b, false, nil
 	}
-	err = rows(bucketKey(tableSingle, x.queue, b.number), bucketEnd(tableSingle, x.queue, b.number), func(_, _ []byte) bool {
-		b.single = &level{}
-		return false
-	})
+	err = rows(bucketKey(tableSingle, x.queue, b.number), bucketEnd(tableSingle, x.queue, b.number),
+		func(_, _ []byte) bool {
+			b.single = &level{}
+			return false
+		})
 	end := bucketEnd(tableGroup, x.queue, b.number)
 	for next := 0; err == nil && next <= math.MaxUint8; {
 		from := groupKey(x.queue, b.number, uint8(next), 0)
@@ -82,7 +87,9 @@ func bucketOfKey(key []byte) (uint32, bool) {
 
 // loadFilters rebuilds the filters of a bucket from its rows.
 func (x *Index) loadFilters(b *bucket, rows Rows, budget *int) error {
-	for i := range b.levels { // small levels first: a large one would leave no memory for them, and every look-up asks each level
+	// small levels first: a large one would leave no memory for them, and every look-up asks each
+	// level
+	for i := range b.levels {
 		if err := x.loadFilter(b, &b.levels[i], rows, budget); err != nil {
 			return err
 		}
@@ -91,15 +98,16 @@ func (x *Index) loadFilters(b *bucket, rows Rows, budget *int) error {
 		return nil
 	}
 	var all []place
-	err := rows(bucketKey(tableSingle, x.queue, b.number), bucketEnd(tableSingle, x.queue, b.number), func(key, _ []byte) bool {
-		*budget -= singleCost
-		if *budget < 0 || len(key) != singleKeySize {
-			all = nil
-			return false
-		}
-		all = append(all, x.shared.placeOf(record.PartitionID(binary.BigEndian.Uint64(key[13:])), Hash(key[21:])))
-		return true
-	})
+	err := rows(bucketKey(tableSingle, x.queue, b.number), bucketEnd(tableSingle, x.queue, b.number),
+		func(key, _ []byte) bool {
+			*budget -= singleCost
+			if *budget < 0 || len(key) != singleKeySize {
+				all = nil
+				return false
+			}
+			all = append(all, x.shared.placeOf(record.PartitionID(binary.BigEndian.Uint64(key[13:])), Hash(key[21:])))
+			return true
+		})
 	if err != nil || all == nil {
 		return err
 	}
@@ -151,8 +159,8 @@ func (x *Index) loadFilter(b *bucket, l *level, rows Rows, budget *int) error {
 	return nil
 }
 
-// expected is the number of ids for which the filter of a level is sized. The first batch that is stored in a level may contain ids that still count for the
-// level before; atOnce covers them.
+// expected is the number of ids for which the filter of a level is sized. The first batch that is
+// stored in a level may contain ids that still count for the level before; atOnce covers them.
 func (x *Index) expected(b *bucket, l *level) uint64 {
 	most := levelIDs(l.number)
 	if n := x.held(b, l); n > 0 {

@@ -20,8 +20,9 @@ type entry struct {
 	record Record
 }
 
-// recent holds the ids of a queue that are only in RAM: a list of entries in order of arrival, and an open hash table of positions in that list. A slot also
-// holds some bits of the id, so that a look-up rarely compares a wrong entry.
+// recent holds the ids of a queue that are only in RAM: a list of entries in order of arrival, and
+// an open hash table of positions in that list. A slot also holds some bits of the id, so that a
+// look-up rarely compares a wrong entry.
 type recent struct {
 	entries []entry
 	slots   []slot // length: a power of two, at least twice the number of entries
@@ -49,7 +50,8 @@ func (t *recent) find(wanted id) (Record, bool) {
 
 // place returns the index of the slot that holds an id, or of the free slot where it belongs.
 func (t *recent) place(wanted *id) uint64 {
-	mask, bits := uint64(len(t.slots)-1), slotOf(wanted.at, 0)
+	mask := uint64(len(t.slots) - 1)
+	bits := slotOf(wanted.at, 0)
 	for i := wanted.at.low & mask; ; i = (i + 1) & mask {
 		s := t.slots[i]
 		if s == 0 || s>>32 == bits>>32 && t.entries[s.entry()].id == *wanted {

@@ -27,11 +27,13 @@ func (s *store) insertMany(from, end int) {
 	}
 }
 
-// vain looks up n ids that exist and n that don't, and returns the number of rows read for the latter.
+// vain looks up n ids that exist and n that don't, and returns the number of rows read for the
+// latter.
 func (s *store) vain(n int) int {
 	s.t.Helper()
 	for i := range n {
-		if r, found, err := s.index.Find(s.tx, s.p, numbered(i), 1, hour); !found || err != nil || r.Offset != int64(i) {
+		if r, found, err := s.index.Find(s.tx, s.p, numbered(i), 1, hour); !found || err != nil ||
+			r.Offset != int64(i) {
 			s.t.Fatalf("id %d: %v %v %v", i, r, found, err)
 		}
 	}
@@ -57,8 +59,8 @@ func (s *store) rows(r *dedup.Refill) (keys, rows []string) {
 	return keys, rows
 }
 
-// TestRefill checks filters that are built in the background after a boot. They hold the ids stored before and during that time, are used only once
-// they are complete, and return their memory.
+// TestRefill checks filters that are built in the background after a boot. They hold the ids stored
+// before and during that time, are used only once they are complete, and return their memory.
 func TestRefill(t *testing.T) {
 	const before, step = 3000, 100
 	s := many(t, before)
@@ -98,7 +100,8 @@ func TestRefill(t *testing.T) {
 	}
 }
 
-// TestRefillOfWhatGoes checks that a bucket that is dropped while its filter is being built takes the filter with it.
+// TestRefillOfWhatGoes checks that a bucket that is dropped while its filter is being built takes
+// the filter with it.
 func TestRefillOfWhatGoes(t *testing.T) {
 	for _, whole := range []bool{false, true} {
 		s := many(t, 2000)
@@ -133,7 +136,8 @@ func TestRefillOfWhatGoes(t *testing.T) {
 	}
 }
 
-// TestFilterDensities checks that less memory means more lookups in vain, but never all of them as long as any filter fits.
+// TestFilterDensities checks that less memory means more lookups in vain, but never all of them as
+// long as any filter fits.
 func TestFilterDensities(t *testing.T) {
 	const n = 5000
 	vain := map[int64]int{}
@@ -142,7 +146,8 @@ func TestFilterDensities(t *testing.T) {
 		s.index = s.load(1, 0, memory, 2*n)
 		vain[memory] = s.vain(n)
 	}
-	if a, b, c, d := vain[128<<10], vain[46<<10], vain[20<<10], vain[12<<10]; a > n/100 || b < a || c < b || d <= c || d > n/2 {
+	if a, b, c, d := vain[128<<10], vain[46<<10], vain[20<<10], vain[12<<10]; a > n/100 || b < a || c < b ||
+		d <= c || d > n/2 {
 		t.Errorf("look-ups in vain for %d ids by memory: %v", n, vain)
 	}
 }

@@ -19,7 +19,9 @@ const (
 	singleKeySize   = 1 + 8 + 4 + 8 + 16
 	singleValueSize = 1 + 8 + 8 + 16
 
-	firstLevelIDs = 64   // level 0 takes the first ids of a bucket, up to this number; each later level is four times as large
+	// level 0 takes the first ids of a bucket, up to this number; each later level is four times as
+	// large
+	firstLevelIDs = 64
 	groupIDs      = 1024 // a level has one row for this many ids
 )
 
@@ -34,13 +36,15 @@ func levelOf(ids uint64) (number uint8) {
 // levelIDs returns the number of ids in a bucket up to which they go to this level or a lower one.
 func levelIDs(number uint8) uint64 { return firstLevelIDs << (2 * number) }
 
-// groupBits returns how many leading bits the ids in a row of this level share. That gives one row per groupIDs ids.
+// groupBits returns how many leading bits the ids in a row of this level share. That gives one row
+// per groupIDs ids.
 func groupBits(number uint8) int { return max(0, 2*int(number)-4) }
 
 // group returns the row of a level that holds an id.
 func (at place) group(level uint8) uint32 { return uint32(at.high >> (64 - groupBits(level))) }
 
-// Pending returns how many ids are only in RAM, and whether they must be stored before the entry ends.
+// Pending returns how many ids are only in RAM, and whether they must be stored before the entry
+// ends.
 func (x *Index) Pending() (ids int, begun bool) { return len(x.recent.entries), x.begun }
 
 // Bytes returns about how many bytes Store will write to the batch.
@@ -93,14 +97,18 @@ func (x *Index) Drop(tx Tx) error {
 		x.buckets[i].release(x.shared)
 	}
 	x.shared.recent -= len(x.recent.entries)
-	x.buckets, x.recent, x.begun = nil, recent{}, false
+	x.buckets = nil
+	x.recent = recent{}
+	x.begun = false
 	return nil
 }
 
-// keepEntries is the number of ids in RAM above which a queue keeps their memory: it is so busy that it needs it again at once. Only few queues can be.
+// keepEntries is the number of ids in RAM above which a queue keeps their memory: it is so busy
+// that it needs it again at once. Only few queues can be.
 const keepEntries = 4 << 10
 
-// mostKept is the number of ids above which the memory is released anyway: a queue must not keep the memory of one huge push and then fall silent.
+// mostKept is the number of ids above which the memory is released anyway: a queue must not keep
+// the memory of one huge push and then fall silent.
 const mostKept = 32 << 10
 
 func compareBucket(e entry, number int64) int {
@@ -133,7 +141,8 @@ func (x *Index) storeIn(tx Tx, b *bucket, entries []entry) error {
 	return nil
 }
 
-// levelFor returns the level for this many more ids of a bucket, and adds the level if it does not exist yet.
+// levelFor returns the level for this many more ids of a bucket, and adds the level if it does not
+// exist yet.
 func (x *Index) levelFor(b *bucket, more uint64) *level {
 	number := levelOf(b.stored + more)
 	n := len(b.levels)
@@ -148,10 +157,11 @@ func (x *Index) levelFor(b *bucket, more uint64) *level {
 	return l
 }
 
-// byGroup sorts entries by their group. Each element has the group in the upper 32 bits and the position of the entry in the lower 32 bits. Entries of the
-// same group keep their order.
+// byGroup sorts entries by their group. Each element has the group in the upper 32 bits and the
+// position of the entry in the lower 32 bits. Entries of the same group keep their order.
 func byGroup(entries []entry, level uint8) []uint64 {
-	order, next := make([]uint64, len(entries)), make([]uint64, len(entries))
+	order := make([]uint64, len(entries))
+	next := make([]uint64, len(entries))
 	for i := range entries {
 		order[i] = uint64(entries[i].at.group(level))<<32 | uint64(i)
 	}
@@ -199,7 +209,8 @@ func checkGroup(row []byte) error {
 	return nil
 }
 
-// newestIn returns the last record of an id in a row. It is the newest, because rows grow at their end.
+// newestIn returns the last record of an id in a row. It is the newest, because rows grow at their
+// end.
 func newestIn(row []byte, p record.PartitionID, h Hash) (r Record, found bool, err error) {
 	if err := checkGroup(row); err != nil {
 		return r, false, err

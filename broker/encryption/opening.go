@@ -6,11 +6,13 @@ import (
 	"queen/internal/record"
 )
 
-// Opening wraps a reader of bodies, so that it sees payloads as the producer sent them. A payload that this key cannot open is passed on as it is stored, and
-// marked (record.Record.Encrypted). Use one per goroutine, as for a call of sinkapi.Log.Bodies.
+// Opening wraps a reader of bodies, so that it sees payloads as the producer sent them. A payload
+// that this key cannot open is passed on as it is stored, and marked (record.Record.Encrypted). Use
+// one per goroutine, as for a call of sinkapi.Log.Bodies.
 func Opening(k *Key, into func(i int, body record.Body) error) func(i int, body record.Body) error {
 	o := &opened{key: k}
-	o.records, o.each = o.all, o.one
+	o.records = o.all
+	o.each = o.one
 	return func(i int, body record.Body) error {
 		if body.Header().Flags&record.FlagEncrypted == 0 {
 			return into(i, body)
@@ -33,7 +35,8 @@ type opened struct {
 
 var _ record.Body = (*opened)(nil)
 
-// Records yields the records with opened payloads. A payload is valid until the next record is read.
+// Records yields the records with opened payloads. A payload is valid until the next record is
+// read.
 func (o *opened) Records() iter.Seq2[record.Record, error] { return o.records }
 
 func (o *opened) all(yield func(record.Record, error) bool) {

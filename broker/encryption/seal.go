@@ -1,11 +1,13 @@
-// Package encryption is encryption at rest: AES-256-GCM in the envelope of the wire contract (docs/formats.md section 10). All nodes of a cluster share one key.
+// Package encryption is encryption at rest: AES-256-GCM in the envelope of the wire contract
+// (docs/formats.md section 10). All nodes of a cluster share one key.
 //
-// A push is sealed when its command is prepared, before it is proposed. So the bytes of the command decide what is stored, not the node that applies it.
-// Sealing is random, so nothing that must be reproducible (offsets, transaction ids, objects of the lake) depends on an envelope. Payloads are opened where
-// bodies leave the broker (opening.go), in one place for all readers.
+// A push is sealed when its command is prepared, before it is proposed. So the bytes of the command
+// decide what is stored, not the node that applies it. Sealing is random, so nothing that must be
+// reproducible (offsets, transaction ids, objects of the lake) depends on an envelope. Payloads are
+// opened where bodies leave the broker (opening.go), in one place for all readers.
 //
-// The package stores no key except the one it is given, and reveals only its fingerprint. The state decides which queues seal, and with which key:
-// broker/state/push.go.
+// The package stores no key except the one it is given, and reveals only its fingerprint. The state
+// decides which queues seal, and with which key: broker/state/push.go.
 package encryption
 
 import (
@@ -24,7 +26,8 @@ import (
 const (
 	// KeyBytes is the length of a key. It is written as twice as many hex digits.
 	KeyBytes = 32
-	// IVBytes is the number of random bytes in an envelope. The first 12 are the GCM nonce; the others are stored but not used.
+	// IVBytes is the number of random bytes in an envelope. The first 12 are the GCM nonce; the
+	// others are stored but not used.
 	IVBytes = 16
 
 	nonceBytes = 12
@@ -50,7 +53,8 @@ func (f Fingerprint) String() string {
 	return fmt.Sprintf("%016x", uint64(f))
 }
 
-// Key seals and opens payloads. A node without a key has a nil Key. A Key is safe for concurrent use.
+// Key seals and opens payloads. A node without a key has a nil Key. A Key is safe for concurrent
+// use.
 type Key struct {
 	aead  cipher.AEAD
 	print Fingerprint
@@ -98,7 +102,8 @@ func (k *Key) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 // SealedLen returns the length of the envelope for a payload of this length.
 func SealedLen(plain int) int { return around + base64.StdEncoding.EncodedLen(plain) }
 
-// PlainLen returns the length of the payload in an envelope. It needs no key. ok is false if the bytes do not have the form of an envelope.
+// PlainLen returns the length of the payload in an envelope. It needs no key. ok is false if the
+// bytes do not have the form of an envelope.
 func PlainLen(stored []byte) (n int, ok bool) {
 	text, _, _, ok := split(stored)
 	if !ok {
@@ -119,11 +124,13 @@ func decodedLen(text []byte) int {
 // Work is scratch memory for successive calls on one goroutine. Its zero value is ready for use.
 type Work struct{ buf []byte }
 
-// Seal appends the envelope of a payload to dst. The iv must be random and must never be reused with this key.
+// Seal appends the envelope of a payload to dst. The iv must be random and must never be reused
+// with this key.
 func (k *Key) Seal(dst, plain []byte, iv [IVBytes]byte, w *Work) []byte {
 	w.buf = append(w.buf[:0], iv[:]...)
 	w.buf = k.aead.Seal(w.buf, w.buf[:nonceBytes], plain, nil)
-	sealed, tag := w.buf[IVBytes:IVBytes+len(plain)], w.buf[IVBytes+len(plain):]
+	sealed := w.buf[IVBytes : IVBytes+len(plain)]
+	tag := w.buf[IVBytes+len(plain):]
 	dst = slices.Grow(dst, SealedLen(len(plain)))
 	dst = base64.StdEncoding.AppendEncode(append(dst, partText...), sealed)
 	dst = base64.StdEncoding.AppendEncode(append(dst, partIV...), w.buf[:IVBytes])
@@ -131,8 +138,8 @@ func (k *Key) Seal(dst, plain []byte, iv [IVBytes]byte, w *Work) []byte {
 	return append(dst, partEnd...)
 }
 
-// Open returns the payload of an envelope. The payload lies in w and is valid until w is used again. ok is false if the bytes are not an envelope, or were
-// not sealed with this key.
+// Open returns the payload of an envelope. The payload lies in w and is valid until w is used
+// again. ok is false if the bytes are not an envelope, or were not sealed with this key.
 func (k *Key) Open(stored []byte, w *Work) (plain []byte, ok bool) {
 	text, iv, tag, ok := split(stored)
 	if k == nil || !ok {
@@ -145,7 +152,8 @@ func (k *Key) Open(stored []byte, w *Work) (plain []byte, ok bool) {
 		length int
 	}{{iv, IVBytes}, {text, decodedLen(text)}, {tag, tagBytes}} {
 		end := len(w.buf) + part.length
-		if w.buf, err = strict.AppendDecode(w.buf, part.text); err != nil || len(w.buf) != end { // the length differs if the decoder skipped line breaks
+		// the length differs if the decoder skipped line breaks
+		if w.buf, err = strict.AppendDecode(w.buf, part.text); err != nil || len(w.buf) != end {
 			return nil, false
 		}
 	}
@@ -167,7 +175,8 @@ func split(stored []byte) (text, iv, tag []byte, ok bool) {
 	}
 	rest, ok := stored, true
 	take := func(n int) (b []byte) {
-		b, rest = rest[:n], rest[n:]
+		b = rest[:n]
+		rest = rest[n:]
 		return b
 	}
 	is := func(want string) { ok = string(take(len(want))) == want && ok }

@@ -48,12 +48,17 @@ func TestExample(t *testing.T) {
 	}
 }
 
-// Payloads of every kind and length are returned byte for byte. An envelope does not open with another key or with a changed byte.
+// Payloads of every kind and length are returned byte for byte. An envelope does not open with
+// another key or with a changed byte.
 func TestRoundTrip(t *testing.T) {
 	k, other := key(t, text), key(t, "ff"+text[2:])
 	var seal, open, wrong Work
-	for _, plain := range []string{"", "1", "12", `{ "total" : 42.00 }`, "{\r\n\"a\":\t1}", `"\ud800"`, "\"é🛒\u2028\x7f\"", `1e400`, `{"a":1,"a":2}`,
-		`{"encrypted":"AA==","iv":"AA==","authTag":"AA=="}`, `"` + strings.Repeat("x", 1<<20) + `"`, strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000)} {
+	for _, plain := range []string{
+		"", "1", "12", `{ "total" : 42.00 }`, "{\r\n\"a\":\t1}", `"\ud800"`, "\"é🛒\u2028\x7f\"", `1e400`,
+		`{"a":1,"a":2}`,
+		`{"encrypted":"AA==","iv":"AA==","authTag":"AA=="}`, `"` + strings.Repeat("x", 1<<20) + `"`,
+		strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000),
+	} {
 		stored := k.Seal([]byte("before "), []byte(plain), iv(7), &seal)[len("before "):]
 		if !json.Valid(stored) || len(stored) != SealedLen(len(plain)) {
 			t.Fatalf("%.40q: %d bytes of %.80s, want %d", plain, len(stored), stored, SealedLen(len(plain)))
@@ -82,7 +87,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// ivTail reports whether a position of an envelope is in the four bytes that are stored with the nonce and not used.
+// ivTail reports whether a position of an envelope is in the four bytes that are stored with the
+// nonce and not used.
 func ivTail(stored []byte, at int) bool {
 	first := bytes.Index(stored, []byte(partIV)) + len(partIV)
 	return at >= first+16 && at < first+shortText
@@ -113,7 +119,9 @@ func TestKeyIsNeverShown(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := k.Fingerprint().String()
-	for _, shown := range []string{fmt.Sprint(k), fmt.Sprintf("%v %+v %s %x", k, k, k, k), fmt.Sprintf("%#v", k), string(js)} {
+	for _, shown := range []string{
+		fmt.Sprint(k), fmt.Sprintf("%v %+v %s %x", k, k, k, k), fmt.Sprintf("%#v", k), string(js),
+	} {
 		if !strings.Contains(shown, want) || strings.Contains(strings.ToLower(shown), text[:8]) {
 			t.Errorf("shown as %s", shown)
 		}
@@ -148,13 +156,16 @@ func (b stored) Records() iter.Seq2[record.Record, error] {
 	}
 }
 
-// A reader gets the payloads as producers sent them. One that cannot be opened is returned as stored, and marked. Payloads that were never sealed are
-// not touched, whatever they contain.
+// A reader gets the payloads as producers sent them. One that cannot be opened is returned as
+// stored, and marked. Payloads that were never sealed are not touched, whatever they contain.
 func TestOpening(t *testing.T) {
 	k := key(t, text)
 	sealed := k.Seal(nil, []byte(`{"a":1}`), iv(1), new(Work))
 	other := key(t, "ff"+text[2:]).Seal(nil, []byte(`2`), iv(1), new(Work))
-	records := []record.Record{{Offset: 0, TxID: []byte("t"), Payload: sealed}, {Offset: 1, Payload: other}, {Offset: 2, Payload: []byte("junk")}, {Offset: 3, Payload: sealed}}
+	records := []record.Record{
+		{Offset: 0, TxID: []byte("t"), Payload: sealed}, {Offset: 1, Payload: other},
+		{Offset: 2, Payload: []byte("junk")}, {Offset: 3, Payload: sealed},
+	}
 	broken := fmt.Errorf("broken")
 	var got []string
 	into := Opening(k, func(i int, b record.Body) error {
@@ -163,12 +174,15 @@ func TestOpening(t *testing.T) {
 		}
 		return nil
 	})
-	for i, b := range []stored{{record.FlagEncrypted, records, nil}, {0, records[:1], nil}, {record.FlagEncrypted, records[:1], broken}} {
+	for i, b := range []stored{
+		{record.FlagEncrypted, records, nil}, {0, records[:1], nil}, {record.FlagEncrypted, records[:1], broken},
+	} {
 		if err := into(i, b); err != nil {
 			t.Fatal(err)
 		}
 	}
-	want := fmt.Sprintf("0 0 t {\"a\":1} false <nil>|0 1  %s true <nil>|0 2  junk true <nil>|0 3  {\"a\":1} false <nil>|1 0 t %s false <nil>|"+
+	want := fmt.Sprintf("0 0 t {\"a\":1} false <nil>|0 1  %s true <nil>|0 2  junk true <nil>|0 3  {\"a\":1} false "+
+		"<nil>|1 0 t %s false <nil>|"+
 		"2 0 t {\"a\":1} false <nil>|2 0   false broken", other, sealed)
 	if strings.Join(got, "|") != want {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "|"), want)
@@ -184,8 +198,9 @@ func TestOpening(t *testing.T) {
 	}
 }
 
-// FuzzOpen checks that an envelope that opens is exactly what the key makes of its payload and iv. A sealed payload opens only with its key, and not
-// with one bit changed. Both take at most a few times the memory of their input.
+// FuzzOpen checks that an envelope that opens is exactly what the key makes of its payload and iv.
+// A sealed payload opens only with its key, and not with one bit changed. Both take at most a few
+// times the memory of their input.
 func FuzzOpen(f *testing.F) {
 	k, other := key(f, text), key(f, "ff"+text[2:])
 	f.Add([]byte(`{"a":1}`), uint32(3))

@@ -9,18 +9,21 @@ import (
 	"queen/internal/record"
 )
 
-// MaxRead is the maximum size of the keys and values that all multi-key reads of a batch return together. Anything above it is left out, and Truncated says
-// so; but the first row is always returned. In a getPrefix, expired documents and values that were not requested count too, because nothing else is applied
-// while they are read.
+// MaxRead is the maximum size of the keys and values that all multi-key reads of a batch return
+// together. Anything above it is left out, and Truncated says so; but the first row is always
+// returned. In a getPrefix, expired documents and values that were not requested count too, because
+// nothing else is applied while they are read.
 const MaxRead = 4 << 20
 
-// Tx is the part of the state that Apply needs: ordered rows, in which reads see earlier writes, and the version counter.
+// Tx is the part of the state that Apply needs: ordered rows, in which reads see earlier writes,
+// and the version counter.
 type Tx interface {
 	// Get returns a row, or nil if there is none. The caller may keep it but must not change it.
 	Get(key []byte) ([]byte, error)
 	Set(key, value []byte) error
 	Delete(key []byte) error
-	// Scan calls fn for each row with lower <= key < upper, in byte order, until fn returns false. fn must copy what it keeps, and must not change rows.
+	// Scan calls fn for each row with lower <= key < upper, in byte order, until fn returns false.
+	// fn must copy what it keeps, and must not change rows.
 	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 	// NextVersion returns the version for the next write. Versions are never reused.
 	NextVersion() uint64
@@ -30,13 +33,15 @@ type Tx interface {
 // batch is one run of Apply.
 //
 // Invariants:
-//   - Nothing is written before all single-key operations are decided. So a failed required operation leaves no trace, not even a used version.
+//   - Nothing is written before all single-key operations are decided. So a failed required
+//     operation leaves no trace, not even a used version.
 //   - staged has at most one write per key.
 //   - Versions are assigned in the order of evaluation.
 //
 // Outline:
-//  1. Decide the single-key operations in the order of (namespace, key, index in the batch): read the document, including staged changes, decide, and stage
-//     the write. A required operation that fails ends the run.
+//  1. Decide the single-key operations in the order of (namespace, key, index in the batch): read
+//     the document, including staged changes, decide, and stage the write. A required operation
+//     that fails ends the run.
 //  2. Write the staged changes to the Tx and move the version counter.
 //  3. Run getMany and getPrefix in batch order. They see all writes.
 type batch struct {
@@ -54,8 +59,8 @@ type batch struct {
 // change is a decided write: the stored document, live or expired, and its replacement; nil: none.
 type change struct{ old, next *document }
 
-// Apply runs a batch of operations of one tenant at these times of the log clock and the led clock. An error means that the store or a stored row is at
-// fault, never an operation.
+// Apply runs a batch of operations of one tenant at these times of the log clock and the led clock.
+// An error means that the store or a stored row is at fault, never an operation.
 func Apply(tx Tx, tenant [16]byte, now, led record.Micros, ops []Op) (Outcome, error) {
 	b := &batch{
 		tx: tx, tenant: tenant, now: now, led: led, budget: MaxRead,
@@ -85,7 +90,8 @@ func Apply(tx Tx, tenant [16]byte, now, led record.Micros, ops []Op) (Outcome, e
 	return Outcome{Results: b.results}, nil
 }
 
-// evaluationOrder returns the indexes of the single-key operations, sorted by (namespace, key, index).
+// evaluationOrder returns the indexes of the single-key operations, sorted by (namespace, key,
+// index).
 func evaluationOrder(ops []Op) []int {
 	var order []int
 	for i := range ops {
@@ -111,7 +117,8 @@ func (b *batch) single(i int, op *Op) (lost bool, err error) {
 		live = nil
 	}
 	r := &b.results[i]
-	r.Kind, r.Key = op.Kind, op.Key
+	r.Kind = op.Kind
+	r.Key = op.Key
 	if op.Kind == Get {
 		if live != nil {
 			r.Found, r.Row = true, live.shown(op.Key, b.now, b.led)
@@ -119,7 +126,8 @@ func (b *batch) single(i int, op *Op) (lost bool, err error) {
 		return false, nil
 	}
 	if live != nil {
-		r.Value, r.Version = live.text, live.version
+		r.Value = live.text
+		r.Version = live.version
 	}
 	next, reason := b.decide(op, live)
 	if reason != "" {
@@ -134,15 +142,18 @@ func (b *batch) single(i int, op *Op) (lost bool, err error) {
 			b.stage(key, stored, nil)
 		}
 	default:
-		next.version, next.updated = b.next, b.now
+		next.version = b.next
+		next.updated = b.now
 		b.next++
 		b.stage(key, stored, &next)
-		r.Value, r.Version = next.text, next.version
+		r.Value = next.text
+		r.Version = next.version
 	}
 	return false, nil
 }
 
-// decide returns the document that the operation writes (version and time are set later), or the reason why it fails.
+// decide returns the document that the operation writes (version and time are set later), or the
+// reason why it fails.
 func (b *batch) decide(op *Op, live *document) (next document, reason string) {
 	if reason := precondition(op, live); reason != "" {
 		return document{}, reason
@@ -181,7 +192,8 @@ func precondition(op *Op, live *document) string {
 
 // incr adds to an integer, or creates it. Only creating it sets the expiry.
 func (b *batch) incr(op *Op, live *document) (next document, reason string) {
-	old, expires := int64(0), b.expiry(op)
+	old := int64(0)
+	expires := b.expiry(op)
 	if live != nil {
 		var err error
 		if old, err = strconv.ParseInt(string(live.text), 10, 64); err != nil {
@@ -205,7 +217,8 @@ func (b *batch) expiry(op *Op) record.Micros {
 	return saturate(b.led, op.TTL)
 }
 
-// stored returns the document with this key, including staged changes. It may be live or expired; nil: none.
+// stored returns the document with this key, including staged changes. It may be live or expired;
+// nil: none.
 func (b *batch) stored(key string) (*document, error) {
 	if c := b.staged[key]; c != nil {
 		return c.next, nil
@@ -220,7 +233,7 @@ func (b *batch) stage(key string, stored, next *document) {
 		return
 	}
 	b.order = append(b.order, key)
-	b.staged[key] = &change{stored, next}
+	b.staged[key] = &change{old: stored, next: next}
 }
 
 // write writes the staged changes, each with its expiry row.

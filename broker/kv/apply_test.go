@@ -15,7 +15,8 @@ import (
 	"queen/internal/record"
 )
 
-// TestApply runs the transcripts. Commands: batch (arguments now and led in µs, tenant; the body is the HTTP form), fill, sweep, find, list and dump.
+// TestApply runs the transcripts. Commands: batch (arguments now and led in µs, tenant; the body is
+// the HTTP form), fill, sweep, find, list and dump.
 func TestApply(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		tx := newMemTx()
@@ -49,7 +50,9 @@ func run(t *testing.T, tx *memTx, d *datadriven.TestData) string {
 		return show(out)
 	case "fill":
 		for i := range count {
-			op := kv.Op{Kind: kv.Put, NS: ns, Key: fmt.Sprintf("f%04d", i), Value: bytes.Repeat([]byte("1"), size), TTL: 1}
+			op := kv.Op{
+				Kind: kv.Put, NS: ns, Key: fmt.Sprintf("f%04d", i), Value: bytes.Repeat([]byte("1"), size), TTL: 1,
+			}
 			if _, err := kv.Apply(tx, id, at, life, []kv.Op{op}); err != nil {
 				return err.Error()
 			}
@@ -67,7 +70,8 @@ func run(t *testing.T, tx *memTx, d *datadriven.TestData) string {
 		return fmt.Sprintf("%v %v %v\n", showRow(row), ok, err)
 	case "list":
 		rows, more, err := kv.List(tx, id, at, life, ns, key, limit)
-		return fmt.Sprintf("%s more=%v %v\n", show(kv.Outcome{Results: []kv.Result{{Kind: kv.GetPrefix, Rows: rows}}}), more, err)
+		return fmt.Sprintf("%s more=%v %v\n",
+			show(kv.Outcome{Results: []kv.Result{{Kind: kv.GetPrefix, Rows: rows}}}), more, err)
 	case "dump":
 		return tx.dump()
 	}
@@ -75,7 +79,8 @@ func run(t *testing.T, tx *memTx, d *datadriven.TestData) string {
 	return ""
 }
 
-// TestReadsAreBounded checks that the multi-key reads of a batch return at most 4 MiB together, but at least one row, and report that there is more.
+// TestReadsAreBounded checks that the multi-key reads of a batch return at most 4 MiB together, but
+// at least one row, and report that there is more.
 func TestReadsAreBounded(t *testing.T) {
 	tx := newMemTx()
 	var keys []string
@@ -123,12 +128,15 @@ func (s *scanned) Scan(lower, upper []byte, fn func(key, value []byte) bool) err
 	})
 }
 
-// TestLooksAreBounded checks that the rows a batch reads are limited like those it returns, because it runs under a lock. This also holds if only
-// keys are requested, or if expired documents are not swept yet. Following the cursor gives every key.
+// TestLooksAreBounded checks that the rows a batch reads are limited like those it returns, because
+// it runs under a lock. This also holds if only keys are requested, or if expired documents are not
+// swept yet. Following the cursor gives every key.
 func TestLooksAreBounded(t *testing.T) {
 	tx := &scanned{memTx: newMemTx()}
 	put := func(key string, ttl record.Micros) {
-		op := kv.Op{Kind: kv.Put, NS: "n", Key: key, Value: bytes.Repeat([]byte("1"), kv.MaxValue), TTL: ttl, Forever: ttl == 0}
+		op := kv.Op{
+			Kind: kv.Put, NS: "n", Key: key, Value: bytes.Repeat([]byte("1"), kv.MaxValue), TTL: ttl, Forever: ttl == 0,
+		}
 		if _, err := kv.Apply(tx, [16]byte{}, 1, 1, []kv.Op{op}); err != nil {
 			t.Fatal(err)
 		}
@@ -174,8 +182,9 @@ func TestLooksAreBounded(t *testing.T) {
 	}
 }
 
-// TestInvariants checks after each random batch: a lost batch changes nothing, expiry rows match their documents, the versions of a key strictly rise
-// even across deletes, and the same batch on the same rows has the same outcome.
+// TestInvariants checks after each random batch: a lost batch changes nothing, expiry rows match
+// their documents, the versions of a key strictly rise even across deletes, and the same batch on
+// the same rows has the same outcome.
 func TestInvariants(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	tx, twin := newMemTx(), newMemTx()
@@ -276,13 +285,19 @@ func checkExpiryRows(t *testing.T, tx *memTx) {
 func TestDamagedRow(t *testing.T) {
 	for _, row := range []string{"", "\x02" + strings.Repeat("x", 30), "\x01short"} {
 		tx := newMemTx()
-		if _, err := kv.Apply(tx, [16]byte{1}, 1, 1, []kv.Op{{Kind: kv.Put, NS: "n", Key: "k", Value: []byte("1"), Forever: true}}); err != nil {
+		if _, err := kv.Apply(tx, [16]byte{1}, 1, 1, []kv.Op{
+			{Kind: kv.Put, NS: "n", Key: "k", Value: []byte("1"), Forever: true},
+		}); err != nil {
 			t.Fatal(err)
 		}
 		for k := range tx.rows {
 			tx.rows[k] = row
 		}
-		for _, op := range []kv.Op{{Kind: kv.Get, NS: "n", Key: "k"}, {Kind: kv.GetMany, NS: "n", Keys: []string{"k"}}, {Kind: kv.GetPrefix, NS: "n", Key: "k", Limit: 1}} {
+		for _, op := range []kv.Op{
+			{Kind: kv.Get, NS: "n", Key: "k"}, {Kind: kv.GetMany, NS: "n", Keys: []string{"k"}}, {
+				Kind: kv.GetPrefix, NS: "n", Key: "k", Limit: 1,
+			},
+		} {
 			if _, err := kv.Apply(tx, [16]byte{1}, 1, 1, []kv.Op{op}); err == nil {
 				t.Errorf("%v of row %q: no error", op.Kind, row)
 			}

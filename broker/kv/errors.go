@@ -12,7 +12,8 @@ const (
 	MaxLimit     = 1000     // rows of a getPrefix
 	DefaultLimit = 100
 
-	// MaxStoreKey limits the combined length of tenant (36 bytes of UUID text), namespace and key in batches that come over HTTP.
+	// MaxStoreKey limits the combined length of tenant (36 bytes of UUID text), namespace and key
+	// in batches that come over HTTP.
 	MaxStoreKey = 511
 
 	// MaxTTL is the longest time to live except "forever", in seconds: a hundred years.

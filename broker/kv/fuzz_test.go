@@ -8,7 +8,8 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// FuzzDocumentRow checks that a document row that can be read gives the same bytes when written again, and is shown as long as it lives.
+// FuzzDocumentRow checks that a document row that can be read gives the same bytes when written
+// again, and is shown as long as it lives.
 func FuzzDocumentRow(f *testing.F) {
 	row := document{version: 7, expires: 9, updated: 11, text: []byte(`{"n":42.00}`)}.append(nil)
 	f.Add(row, int64(8), int64(3))
@@ -29,7 +30,8 @@ func FuzzDocumentRow(f *testing.F) {
 		if now < 0 || led < 0 || !d.live(at) {
 			return
 		}
-		if shown := d.shown("k", record.Micros(now), at); shown.Version != d.version || (shown.Expires == Never) != (d.expires == Never) || shown.Expires < record.Micros(now) {
+		if shown := d.shown("k", record.Micros(now), at); shown.Version != d.version ||
+			(shown.Expires == Never) != (d.expires == Never) || shown.Expires < record.Micros(now) {
 			t.Errorf("%+v at %d, led %d, is shown as %+v", d, now, led, shown)
 		}
 	})

@@ -116,7 +116,8 @@ func showRow(r kv.Row) string {
 	if r.Expires != kv.Never {
 		expires = kv.FormatTime(r.Expires)
 	}
-	return fmt.Sprintf("%s = %s, version %d, expires %s, updated %s", r.Key, text(r.Value), r.Version, expires, kv.FormatTime(r.Updated))
+	return fmt.Sprintf("%s = %s, version %d, expires %s, updated %s",
+		r.Key, text(r.Value), r.Version, expires, kv.FormatTime(r.Updated))
 }
 
 func text(v []byte) string {

@@ -87,7 +87,9 @@ type Row struct {
 	Key     string
 	Value   []byte // compact JSON; nil if only keys were requested
 	Version uint64
-	Expires record.Micros // expected expiry on the log clock; later if the led clock falls behind; Never: it does not expire
+	// expected expiry on the log clock; later if the led clock falls behind; Never: it does not
+	// expire
+	Expires record.Micros
 	Updated record.Micros // stamp of the command that wrote the document
 }
 
@@ -96,8 +98,8 @@ type Result struct {
 	Kind Kind
 	Key  string // single-key operations
 
-	// Writes and check: the new value and version if applied, otherwise the current ones (nil and 0: no live document). An applied delete returns what it
-	// removed.
+	// Writes and check: the new value and version if applied, otherwise the current ones (nil and
+	// 0: no live document). An applied delete returns what it removed.
 	Applied bool
 	Reason  string // set if not applied
 	Value   []byte

@@ -13,7 +13,8 @@ import (
 	"queen/internal/record"
 )
 
-// ParseBatch parses the HTTP form of a batch: {"operations":[...]} or just the list. The error is always an *Error.
+// ParseBatch parses the HTTP form of a batch: {"operations":[...]} or just the list. The error is
+// always an *Error.
 func ParseBatch(body []byte) ([]Op, error) {
 	list, fault := operations(body)
 	if fault != nil {
@@ -58,9 +59,10 @@ func operations(body []byte) ([]json.RawMessage, *Error) {
 	return list, nil
 }
 
-// membersOf returns the members of an object that have one of these names. If a name occurs several times, the last one counts. The result is nil if the
-// text, which must be valid JSON, is not an object. Other members are skipped without decoding: a body with millions of them would take fifty times its size
-// in memory.
+// membersOf returns the members of an object that have one of these names. If a name occurs several
+// times, the last one counts. The result is nil if the text, which must be valid JSON, is not an
+// object. Other members are skipped without decoding: a body with millions of them would take fifty
+// times its size in memory.
 func membersOf(text []byte, names ...string) map[string]json.RawMessage {
 	c := jsontext.NewCursor(text)
 	if kind, _ := c.Peek(); kind != jsontext.Object {
@@ -81,8 +83,9 @@ func membersOf(text []byte, names ...string) map[string]json.RawMessage {
 	return out
 }
 
-// elements returns the first elements of a list, at most this many, and the length of the list. ok is false if the text, which must be valid JSON, is not a
-// list. The other elements are skipped as in membersOf.
+// elements returns the first elements of a list, at most this many, and the length of the list. ok
+// is false if the text, which must be valid JSON, is not a list. The other elements are skipped as
+// in membersOf.
 func elements(text []byte, most int) (list []json.RawMessage, n int, ok bool) {
 	c := jsontext.NewCursor(text)
 	if kind, _ := c.Peek(); kind != jsontext.Array {
@@ -114,7 +117,8 @@ func invalidUTF8(b []byte) int {
 	return -1
 }
 
-// fields holds the members of an operation while it is parsed. The first error is kept. A member that is null counts as missing, except value.
+// fields holds the members of an operation while it is parsed. The first error is kept. A member
+// that is null counts as missing, except value.
 type fields struct {
 	m     map[string]json.RawMessage
 	fault *Error
@@ -122,8 +126,11 @@ type fields struct {
 
 func parseOp(raw json.RawMessage, op *Op) *Error {
 	tenant := []string{"tenant", "tenantId", "tenant_id"}
-	f := fields{m: membersOf(raw, append(tenant, "op", "ns", "key", "keys", "prefix", "after", "keysOnly", "limit", "required", "expect", "ttlSeconds", "forever",
-		"value", "delta", "min", "max")...)}
+	f := fields{
+		m: membersOf(raw, append(tenant, "op", "ns", "key", "keys", "prefix", "after", "keysOnly", "limit", "required",
+			"expect", "ttlSeconds", "forever",
+			"value", "delta", "min", "max")...),
+	}
 	if f.m == nil {
 		return refuse(BadBody, "an operation is a JSON object")
 	}
@@ -200,7 +207,8 @@ func (f *fields) read(name, reason, what string, into any) {
 	}
 }
 
-// halfPair says whether JSON text has an escape for half of a surrogate pair, which has no UTF-8 form.
+// halfPair says whether JSON text has an escape for half of a surrogate pair, which has no UTF-8
+// form.
 func halfPair(raw []byte) bool {
 	for i := 0; i < len(raw); i++ {
 		if raw[i] != '\\' {

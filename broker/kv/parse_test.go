@@ -30,12 +30,17 @@ func TestParseBatch(t *testing.T) {
 			{Kind: kv.GetPrefix, NS: "n", Key: "p", Limit: 1, After: ptr("p1"), KeysOnly: true},
 			{Kind: kv.GetPrefix, NS: "n", Key: "p", Limit: 1000}},
 		`[{"op":"put","ns":"queen-s3","key":"k","value": { "b" : 42.00 , "a": [1e400 ,"<&\u2028"] },"ttlSeconds":30,"expect":812,"required":true}]`: {
-			{Kind: kv.Put, NS: "queen-s3", Key: "k", Value: []byte(`{"b":42.00,"a":[1e400,"<&\u2028"]}`), TTL: 30_000_000, Expect: ptr(uint64(812)), Required: true}},
+			{
+				Kind: kv.Put, NS: "queen-s3", Key: "k", Value: []byte(`{"b":42.00,"a":[1e400,"<&\u2028"]}`),
+				TTL: 30_000_000, Expect: ptr(uint64(812)), Required: true,
+			}},
 		`[{"op":"put","ns":"n","key":"k","value":null,"forever":true,"ttlSeconds":null,"expect":null,"required":null}]`: {
 			{Kind: kv.Put, NS: "n", Key: "k", Value: []byte(`null`), Forever: true}},
 		`[{"op":"putIfAbsent","ns":"n","key":"k","value":1,"ttlSeconds":1,"forever":false}]`: {
 			{Kind: kv.PutIfAbsent, NS: "n", Key: "k", Value: []byte(`1`), TTL: 1_000_000}},
-		`[{"op":"delete","ns":"n","key":"k","expect":0}]`: {{Kind: kv.Delete, NS: "n", Key: "k", Expect: ptr(uint64(0))}},
+		`[{"op":"delete","ns":"n","key":"k","expect":0}]`: {{
+			Kind: kv.Delete, NS: "n", Key: "k", Expect: ptr(uint64(0)),
+		}},
 		`[{"op":"incr","ns":"n","key":"k","delta":-1,"min":-5,"max":9,"forever":true}]`: {
 			{Kind: kv.Incr, NS: "n", Key: "k", Delta: -1, Min: ptr(int64(-5)), Max: ptr(int64(9)), Forever: true}},
 		`[{"op":"check","ns":"n","key":"k","expect":3},{"op":"put","ns":"n","key":"k","value":"ö","forever":true}]`: {
@@ -60,32 +65,49 @@ func TestParseBatchRefuses(t *testing.T) {
 		return `[{"op":"put","ns":"n","key":"k","value":1,"forever":true` + fields + `}]`
 	}
 	for _, tc := range []struct{ body, reason string }{
-		{``, kv.BadBody}, {`7`, kv.BadBody}, {`null`, kv.BadBody}, {`{}`, kv.BadBody}, {`{"operations":{}}`, kv.BadBody},
-		{`{"operations":null}`, kv.BadBody}, {`[1]`, kv.BadBody}, {`[null]`, kv.BadBody}, {`[]x`, kv.BadBody}, {"[\"\xff\"]", kv.BadBody},
-		{`[{}]`, kv.UnknownOp}, {`[{"op":"x"}]`, kv.UnknownOp}, {`[{"op":7}]`, kv.UnknownOp}, {`[{"op":"Get","ns":"n","key":"k"}]`, kv.UnknownOp},
+		{``, kv.BadBody}, {`7`, kv.BadBody}, {`null`, kv.BadBody}, {`{}`, kv.BadBody},
+		{`{"operations":{}}`, kv.BadBody},
+		{`{"operations":null}`, kv.BadBody}, {`[1]`, kv.BadBody}, {`[null]`, kv.BadBody}, {`[]x`, kv.BadBody},
+		{"[\"\xff\"]", kv.BadBody},
+		{`[{}]`, kv.UnknownOp}, {`[{"op":"x"}]`, kv.UnknownOp}, {`[{"op":7}]`, kv.UnknownOp},
+		{`[{"op":"Get","ns":"n","key":"k"}]`, kv.UnknownOp},
 		{`[{"op":"get","key":"k"}]`, kv.BadNamespace}, {`[{"op":"get","ns":"N","key":"k"}]`, kv.BadNamespace},
-		{`[{"op":"get","ns":".n","key":"k"}]`, kv.BadNamespace}, {`[{"op":"get","ns":"` + strings.Repeat("n", 65) + `","key":"k"}]`, kv.BadNamespace},
+		{`[{"op":"get","ns":".n","key":"k"}]`, kv.BadNamespace},
+		{`[{"op":"get","ns":"` + strings.Repeat("n", 65) + `","key":"k"}]`, kv.BadNamespace},
 		{`[{"op":"get","ns":7,"key":"k"}]`, kv.BadNamespace}, {`[{"op":"get","ns":"n","Key":"k"}]`, kv.BadKey},
-		{`[{"op":"get","ns":"n"}]`, kv.BadKey}, {`[{"op":"get","ns":"n","key":""}]`, kv.BadKey}, {`[{"op":"get","ns":"n","key":"a\u0000"}]`, kv.BadKey},
+		{`[{"op":"get","ns":"n"}]`, kv.BadKey}, {`[{"op":"get","ns":"n","key":""}]`, kv.BadKey},
+		{`[{"op":"get","ns":"n","key":"a\u0000"}]`, kv.BadKey},
 		{`[{"op":"get","ns":"n","key":"` + strings.Repeat("k", 513) + `"}]`, kv.BadKey},
 		{`[{"op":"get","ns":"n","key":"` + strings.Repeat("k", 475) + `"}]`, kv.BadKey},
-		{`[{"op":"getMany","ns":"n","keys":["a",""]}]`, kv.BadKey}, {`[{"op":"getMany","ns":"n"}]`, kv.BadBody}, {`[{"op":"getMany","ns":"n","keys":"a"}]`, kv.BadBody},
-		{`[{"op":"getPrefix","ns":"n"}]`, kv.PrefixRequired}, {`[{"op":"getPrefix","ns":"n","prefix":""}]`, kv.PrefixRequired},
-		{`[{"op":"getPrefix","ns":"n","prefix":"p","limit":1.5}]`, kv.BadBody}, {`[{"op":"getPrefix","ns":"n","prefix":"p","keysOnly":1}]`, kv.BadBody},
-		{`[{"op":"put","ns":"n","key":"k","value":1}]`, kv.ExpiryNotGiven}, {`[{"op":"put","ns":"n","key":"k","value":1,"forever":false}]`, kv.ExpiryNotGiven},
-		{`[{"op":"incr","ns":"n","key":"k","delta":1}]`, kv.ExpiryNotGiven}, {`[{"op":"put","ns":"n","key":"k","forever":true}]`, kv.BadBody},
-		{op(`,"ttlSeconds":1`), kv.BadTTL}, {op(`,"ttlSeconds":0`), kv.BadTTL}, {op(`,"ttlSeconds":-1`), kv.BadTTL}, {op(`,"ttlSeconds":1.5`), kv.BadTTL},
-		{op(`,"ttlSeconds":"1"`), kv.BadTTL}, {`[{"op":"put","ns":"n","key":"k","value":1,"ttlSeconds":9223372036854775807}]`, kv.BadTTL},
+		{`[{"op":"getMany","ns":"n","keys":["a",""]}]`, kv.BadKey}, {`[{"op":"getMany","ns":"n"}]`, kv.BadBody},
+		{`[{"op":"getMany","ns":"n","keys":"a"}]`, kv.BadBody},
+		{`[{"op":"getPrefix","ns":"n"}]`, kv.PrefixRequired},
+		{`[{"op":"getPrefix","ns":"n","prefix":""}]`, kv.PrefixRequired},
+		{`[{"op":"getPrefix","ns":"n","prefix":"p","limit":1.5}]`, kv.BadBody},
+		{`[{"op":"getPrefix","ns":"n","prefix":"p","keysOnly":1}]`, kv.BadBody},
+		{`[{"op":"put","ns":"n","key":"k","value":1}]`, kv.ExpiryNotGiven},
+		{`[{"op":"put","ns":"n","key":"k","value":1,"forever":false}]`, kv.ExpiryNotGiven},
+		{`[{"op":"incr","ns":"n","key":"k","delta":1}]`, kv.ExpiryNotGiven},
+		{`[{"op":"put","ns":"n","key":"k","forever":true}]`, kv.BadBody},
+		{op(`,"ttlSeconds":1`), kv.BadTTL}, {op(`,"ttlSeconds":0`), kv.BadTTL}, {op(`,"ttlSeconds":-1`), kv.BadTTL},
+		{op(`,"ttlSeconds":1.5`), kv.BadTTL},
+		{op(`,"ttlSeconds":"1"`), kv.BadTTL},
+		{`[{"op":"put","ns":"n","key":"k","value":1,"ttlSeconds":9223372036854775807}]`, kv.BadTTL},
 		{`[{"op":"put","ns":"n","key":"k","value":1,"forever":1}]`, kv.BadTTL},
-		{op(`,"expect":-1`), kv.BadExpect}, {op(`,"expect":1.0`), kv.BadExpect}, {op(`,"expect":"1"`), kv.BadExpect}, {op(`,"required":"x"`), kv.BadBody},
-		{`[{"op":"check","ns":"n","key":"k"}]`, kv.BadExpect}, {`[{"op":"incr","ns":"n","key":"k","delta":1,"forever":true,"expect":1}]`, kv.BadExpect},
+		{op(`,"expect":-1`), kv.BadExpect}, {op(`,"expect":1.0`), kv.BadExpect}, {op(`,"expect":"1"`), kv.BadExpect},
+		{op(`,"required":"x"`), kv.BadBody},
+		{`[{"op":"check","ns":"n","key":"k"}]`, kv.BadExpect},
+		{`[{"op":"incr","ns":"n","key":"k","delta":1,"forever":true,"expect":1}]`, kv.BadExpect},
 		{`[{"op":"putIfAbsent","ns":"n","key":"k","value":1,"forever":true,"expect":1}]`, kv.BadExpect},
-		{`[{"op":"incr","ns":"n","key":"k","forever":true}]`, kv.BadBody}, {`[{"op":"incr","ns":"n","key":"k","forever":true,"delta":1.5}]`, kv.BadBody},
+		{`[{"op":"incr","ns":"n","key":"k","forever":true}]`, kv.BadBody},
+		{`[{"op":"incr","ns":"n","key":"k","forever":true,"delta":1.5}]`, kv.BadBody},
 		{`[{"op":"incr","ns":"n","key":"k","forever":true,"delta":1,"min":2,"max":1}]`, kv.BadBody},
 		{op(`,"tenant":"t"`), kv.TenantNotAnInput}, {op(`,"tenantId":null`), kv.TenantNotAnInput},
 		{many(257, `{"op":"get","ns":"n","key":"k"}`), kv.TooManyOps},
-		{`[{"op":"getMany","ns":"n","keys":` + many(1024, `"a"`) + `},{"op":"getMany","ns":"n","keys":["a"]}]`, kv.TooManyKeys},
-		{`[{"op":"delete","ns":"n","key":"k"},{"op":"incr","ns":"n","key":"k","delta":1,"forever":true}]`, kv.DuplicateKey},
+		{`[{"op":"getMany","ns":"n","keys":` + many(1024, `"a"`) + `},{"op":"getMany","ns":"n","keys":["a"]}]`,
+			kv.TooManyKeys},
+		{`[{"op":"delete","ns":"n","key":"k"},{"op":"incr","ns":"n","key":"k","delta":1,"forever":true}]`,
+			kv.DuplicateKey},
 		{`[{"op":"put","ns":"n","key":"k","forever":true,"value":"` + value() + `x"}]`, kv.ValueTooLarge},
 	} {
 		ops, err := kv.ParseBatch([]byte(tc.body))
@@ -119,16 +141,21 @@ func TestParseBatchEdges(t *testing.T) {
 	}
 }
 
-// TestMillionsAreNotDecoded checks that elements that are refused or ignored, however many there are, take no more memory than the body.
+// TestMillionsAreNotDecoded checks that elements that are refused or ignored, however many there
+// are, take no more memory than the body.
 func TestMillionsAreNotDecoded(t *testing.T) {
 	const n = 1 << 20
 	var members strings.Builder
 	for i := range n / 8 {
 		fmt.Fprintf(&members, `"%x":0,"\u0061":0,`, i)
 	}
-	for _, body := range []string{many(n, "0"), many(n, "{}"), `{` + members.String() + `"operations":[]}`, `[{` + members.String() + `"op":"get","ns":"n","key":"k"}]`,
-		`[{"op":"getMany","ns":"n","keys":` + many(n, `""`) + `}]`} {
-		hostile.Bounded(t, len(body), 2, func() { _, _ = kv.ParseBatch([]byte(body)) }) // once for the copy, once for escaped names
+	for _, body := range []string{
+		many(n, "0"), many(n, "{}"), `{` + members.String() + `"operations":[]}`,
+		`[{` + members.String() + `"op":"get","ns":"n","key":"k"}]`,
+		`[{"op":"getMany","ns":"n","keys":` + many(n, `""`) + `}]`,
+	} {
+		// once for the copy, once for escaped names
+		hostile.Bounded(t, len(body), 2, func() { _, _ = kv.ParseBatch([]byte(body)) })
 	}
 }
 
@@ -154,11 +181,14 @@ func TestKindNames(t *testing.T) {
 	}
 }
 
-// FuzzParseBatch checks that an accepted batch is JSON and UTF-8, passes Validate, and is the same after it was encoded for the log and decoded.
-// Parsing allocates at most a fixed multiple of the body.
+// FuzzParseBatch checks that an accepted batch is JSON and UTF-8, passes Validate, and is the same
+// after it was encoded for the log and decoded. Parsing allocates at most a fixed multiple of the
+// body.
 func FuzzParseBatch(f *testing.F) {
-	f.Add([]byte(`{"operations":[{"op":"put","ns":"n","key":"k","value":{"a":1},"ttlSeconds":3,"expect":1,"required":true}]}`))
-	f.Add([]byte(`[{"op":"getMany","ns":"n","keys":["a"]},{"op":"getPrefix","ns":"n","prefix":"p","after":"q","limit":3}]`))
+	f.Add([]byte(
+		`{"operations":[{"op":"put","ns":"n","key":"k","value":{"a":1},"ttlSeconds":3,"expect":1,"required":true}]}`))
+	f.Add([]byte(
+		`[{"op":"getMany","ns":"n","keys":["a"]},{"op":"getPrefix","ns":"n","prefix":"p","after":"q","limit":3}]`))
 	f.Add([]byte(`[{"op":"incr","ns":"n","key":"k","delta":1,"min":0,"max":3,"forever":true},{"op":"check","ns":"n","key":"c","expect":0}]`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var ops []kv.Op
@@ -183,16 +213,22 @@ func FuzzParseBatch(f *testing.F) {
 	})
 }
 
-// A key with half a surrogate pair is refused: it has no UTF-8 form, and as U+FFFD it would be the same as another key.
+// A key with half a surrogate pair is refused: it has no UTF-8 form, and as U+FFFD it would be the
+// same as another key.
 func TestHalfPair(t *testing.T) {
 	for text, want := range map[string]bool{
-		`"a"`: false, `"\u0041"`: false, `"\ud83d\ude00"`: false, `"\\ud800"`: false, `"\\\ud800"`: true, `"\ud83d\ude00\ud83d"`: true,
-		`"\ude00\ud83d"`: true, `"\ud83dx\ude00"`: true, `"\ud83d\ud83d\ude00"`: true, `"\uFFFD"`: false, `"\n\udbff"`: true,
+		`"a"`: false, `"\u0041"`: false, `"\ud83d\ude00"`: false, `"\\ud800"`: false, `"\\\ud800"`: true,
+		`"\ud83d\ude00\ud83d"`: true,
+		`"\ude00\ud83d"`:       true, `"\ud83dx\ude00"`: true, `"\ud83d\ud83d\ude00"`: true, `"\uFFFD"`: false,
+		`"\n\udbff"`: true,
 	} {
-		for _, op := range []string{`"op":"get","key":` + text, `"op":"getMany","keys":["a",` + text + `]`, `"op":"getPrefix","prefix":` + text,
-			`"op":"getPrefix","prefix":"a","after":` + text} {
+		for _, op := range []string{
+			`"op":"get","key":` + text, `"op":"getMany","keys":["a",` + text + `]`, `"op":"getPrefix","prefix":` + text,
+			`"op":"getPrefix","prefix":"a","after":` + text,
+		} {
 			_, err := kv.ParseBatch([]byte(`[{"ns":"n",` + op + `}]`))
-			if refused := err != nil && strings.Contains(err.Error(), "half a surrogate pair"); refused != want || (err != nil) != want {
+			if refused := err != nil && strings.Contains(err.Error(), "half a surrogate pair"); refused != want ||
+				(err != nil) != want {
 				t.Errorf("%s: %v", op, err)
 			}
 		}

@@ -66,10 +66,12 @@ func decodeDocument(row []byte) (document, error) {
 	}, nil
 }
 
-// live reports whether the document exists at this time of the led clock. At exactly its expiry it no longer does.
+// live reports whether the document exists at this time of the led clock. At exactly its expiry it
+// no longer does.
 func (d document) live(led record.Micros) bool { return d.expires > led }
 
-// shown returns the document as readers see it. Its expiry is converted to the log clock: now plus the remaining time on the led clock.
+// shown returns the document as readers see it. Its expiry is converted to the log clock: now plus
+// the remaining time on the led clock.
 func (d document) shown(key string, now, led record.Micros) Row {
 	row := Row{Key: key, Value: d.text, Version: d.version, Expires: Never, Updated: d.updated}
 	if d.expires != Never {
@@ -86,7 +88,8 @@ func saturate(at, span record.Micros) record.Micros {
 	return at + span
 }
 
-// FormatTime formats a time as documents show it: ISO with the offset +00:00. The fraction has no trailing zeros, and is left out if it is zero.
+// FormatTime formats a time as documents show it: ISO with the offset +00:00. The fraction has no
+// trailing zeros, and is left out if it is zero.
 func FormatTime(at record.Micros) string {
 	return time.UnixMicro(int64(at)).UTC().Format("2006-01-02T15:04:05.999999+00:00")
 }

@@ -37,7 +37,8 @@ func load(tx getter, key []byte) (*document, error) {
 
 // replace writes a change of a document and updates its expiry row.
 func replace(tx Tx, key []byte, c change) error {
-	old, next := c.old, c.next
+	old := c.old
+	next := c.next
 	if old != nil && old.expires != Never {
 		if err := tx.Delete(expiryKey(old.expires, key)); err != nil {
 			return err
@@ -87,7 +88,8 @@ func (b *batch) prefix(tx scanner, op *Op, r *Result) error {
 		}
 		if !d.live(b.led) { // expired but not swept yet: it must be skipped, and there may be millions of these
 			if b.budget -= len(key) + len(value); b.budget <= 0 {
-				r.Truncated, r.passed = true, string(key[cut:])
+				r.Truncated = true
+				r.passed = string(key[cut:])
 			}
 			return !r.Truncated
 		}
@@ -126,18 +128,21 @@ func (b *batch) many(op *Op, r *Result) error {
 	return nil
 }
 
-// fits adds a row to a result, unless the batch has reached its read limit. The first row always fits.
+// fits adds a row to a result, unless the batch has reached its read limit. The first row always
+// fits.
 func (b *batch) fits(row Row, r *Result) bool {
 	size := len(row.Key) + len(row.Value)
 	if size > b.budget && b.begun {
 		return false
 	}
-	b.budget, b.begun = b.budget-size, true
+	b.budget = b.budget - size
+	b.begun = true
 	r.Rows = append(r.Rows, row)
 	return true
 }
 
-// prefixEnd returns the first key above all keys with this prefix. There always is one, because a prefix begins with a table byte.
+// prefixEnd returns the first key above all keys with this prefix. There always is one, because a
+// prefix begins with a table byte.
 func prefixEnd(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	for len(end) > 0 && end[len(end)-1] == 0xff {
@@ -147,7 +152,8 @@ func prefixEnd(prefix []byte) []byte {
 	return end
 }
 
-// Sweep removes up to MaxSweep documents that have expired at this time of the led clock, earliest expiry first.
+// Sweep removes up to MaxSweep documents that have expired at this time of the led clock, earliest
+// expiry first.
 func Sweep(tx Tx, led record.Micros) error {
 	var gone [][]byte
 	upper := binary.BigEndian.AppendUint64([]byte{tableExpiry}, uint64(led)+1)
@@ -193,14 +199,18 @@ func Find(tx getter, tenant [16]byte, now, led record.Micros, ns, key string) (R
 func NextKey(tx scanner, tenant [16]byte, ns, from string) (next string, ok bool, err error) {
 	base := documentKey(tenant, ns, "")
 	err = tx.Scan(documentKey(tenant, ns, from), prefixEnd(base), func(key, _ []byte) bool {
-		next, ok = string(key[len(base):]), true
+		next = string(key[len(base):])
+		ok = true
 		return false
 	})
 	return next, ok, err
 }
 
-// List returns up to limit live documents whose keys have this prefix, in byte order of the keys. more says that there are others.
-func List(tx scanner, tenant [16]byte, now, led record.Micros, ns, prefix string, limit int) (rows []Row, more bool, err error) {
+// List returns up to limit live documents whose keys have this prefix, in byte order of the keys.
+// more says that there are others.
+func List(
+	tx scanner, tenant [16]byte, now, led record.Micros, ns, prefix string, limit int,
+) (rows []Row, more bool, err error) {
 	r := Result{}
 	b := batch{tenant: tenant, now: now, led: led, budget: MaxRead}
 	err = b.prefix(tx, &Op{NS: ns, Key: prefix, Limit: limit}, &r)

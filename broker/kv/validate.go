@@ -6,7 +6,8 @@ import (
 	"queen/internal/record"
 )
 
-// Validate returns the reason why a batch must not become a command, or nil. Values must be compact JSON already.
+// Validate returns the reason why a batch must not become a command, or nil. Values must be compact
+// JSON already.
 func Validate(ops []Op) error {
 	if err := validate(ops); err != nil {
 		return err
@@ -32,7 +33,7 @@ func validate(ops []Op) *Error {
 		if !op.Kind.Writes() {
 			continue
 		}
-		at := place{op.NS, op.Key}
+		at := place{ns: op.NS, key: op.Key}
 		if first, twice := written[at]; twice {
 			return refuse(DuplicateKey, "operation %d writes the same key", first).at(i)
 		}

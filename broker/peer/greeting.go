@@ -16,8 +16,9 @@ import (
 //	dialler:  kind, nonce[32], seed[16], len+id of the dialler, len+id of the wanted node, proof[32]
 //	acceptor: result, seed[16], proof[32]
 //
-// A proof is an HMAC-SHA256 with the token as key, over a word for the side, both nonces, both ids, the kind and the side's seed. So it is valid for one
-// stream in one direction. The token itself is never sent.
+// A proof is an HMAC-SHA256 with the token as key, over a word for the side, both nonces, both ids,
+// the kind and the side's seed. So it is valid for one stream in one direction. The token itself is
+// never sent.
 const (
 	greetingMagic   = "QPEER"
 	greetingVersion = 1
@@ -48,7 +49,8 @@ const (
 
 var errNoSeed = errors.New("it knows of a cluster and not of its seed yet: it has to reach a leader first")
 
-var errProof = errors.New("it does not know the cluster's token, or has another one: QUEEN_RAFT_TOKEN must be the same on every node")
+var errProof = errors.New(
+	"it does not know the cluster's token, or has another one: QUEEN_RAFT_TOKEN must be the same on every node")
 
 // refusal returns the error for a result.
 func refusal(result byte) error {
@@ -79,7 +81,10 @@ type hello struct {
 
 func (h hello) proof(token string, side string, theirs [nonceLen]byte, seed [seedLen]byte) []byte {
 	m := hmac.New(sha256.New, []byte(token))
-	for _, part := range [][]byte{[]byte(side), theirs[:], h.nonce[:], {byte(h.kind), byte(len(h.from)), byte(len(h.to))}, []byte(h.from), []byte(h.to), seed[:]} {
+	for _, part := range [][]byte{
+		[]byte(side), theirs[:], h.nonce[:], {byte(h.kind), byte(len(h.from)), byte(len(h.to))}, []byte(h.from),
+		[]byte(h.to), seed[:],
+	} {
 		m.Write(part)
 	}
 	return m.Sum(nil)
@@ -92,7 +97,8 @@ func greet(c io.ReadWriter, token string, h hello) (seed [seedLen]byte, err erro
 	}
 	var first [len(greetingMagic) + 1 + nonceLen]byte
 	if _, err := io.ReadFull(c, first[:]); errors.Is(err, io.EOF) {
-		return seed, errors.New("it closed the stream without a word: it stops, or it waits for TLS, which all nodes speak (QUEEN_RAFT_TLS_CERT) or none")
+		return seed, errors.New("it closed the stream without a word: it stops, or it waits for TLS, " +
+			"which all nodes speak (QUEEN_RAFT_TLS_CERT) or none")
 	} else if err != nil {
 		return seed, err
 	}
@@ -132,8 +138,10 @@ func greet(c io.ReadWriter, token string, h hello) (seed [seedLen]byte, err erro
 	return seed, nil
 }
 
-// answer is the acceptor's side of the greeting. It sends the reason of a refusal, so that it appears in the other node's log. begun says that there is a
-// cluster: while this node does not know its seed, an Ask is refused, so that the asking node does not conclude that there is no cluster.
+// answer is the acceptor's side of the greeting. It sends the reason of a refusal, so that it
+// appears in the other node's log. begun says that there is a cluster: while this node does not
+// know its seed, an Ask is refused, so that the asking node does not conclude that there is no
+// cluster.
 func answer(c io.ReadWriter, token, self string, seed [seedLen]byte, begun bool) (hello, error) {
 	var nonce [nonceLen]byte
 	if _, err := rand.Read(nonce[:]); err != nil {
@@ -149,7 +157,8 @@ func answer(c io.ReadWriter, token, self string, seed [seedLen]byte, begun bool)
 	result := byte(welcome)
 	switch {
 	case subtle.ConstantTimeCompare(proof, h.proof(token, "dialler", nonce, h.seed)) != 1:
-		result, err = badProof, errProof
+		result = badProof
+		err = errProof
 	case h.kind != Raft && h.kind != Forward && h.kind != Ask:
 		result, err = badKind, fmt.Errorf("a stream of kind %d", h.kind)
 	case h.to != self:
@@ -157,7 +166,8 @@ func answer(c io.ReadWriter, token, self string, seed [seedLen]byte, begun bool)
 	case !sameSeed(seed, h.seed):
 		result, err = otherSeed, errors.New("it belongs to another cluster")
 	case begun && h.kind == Ask && seed == [seedLen]byte{}:
-		result, err = noSeed, errNoSeed
+		result = noSeed
+		err = errNoSeed
 	}
 	out := append([]byte{result}, seed[:]...)
 	if result == badProof { // tell a stranger nothing
@@ -196,7 +206,8 @@ func readHello(c io.Reader) (h hello, proof []byte, err error) {
 	return h, proof, err
 }
 
-// sameSeed says whether two nodes may belong to one cluster. A seed of zeros is not known yet and matches any other.
+// sameSeed says whether two nodes may belong to one cluster. A seed of zeros is not known yet and
+// matches any other.
 func sameSeed(a, b [seedLen]byte) bool {
 	var none [seedLen]byte
 	return a == b || a == none || b == none

@@ -25,8 +25,8 @@ func (c cut) Read([]byte) (int, error) {
 	return 0, io.ErrUnexpectedEOF
 }
 
-// TestDialLimit checks that a dial to a silent node ends at its time limit, with an error that says so. If the node hangs up just when the limit or
-// the caller closes the stream, only the dial ends.
+// TestDialLimit checks that a dial to a silent node ends at its time limit, with an error that says
+// so. If the node hangs up just when the limit or the caller closes the stream, only the dial ends.
 func TestDialLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ends []net.Conn
@@ -49,14 +49,17 @@ func TestDialLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, err := New(Options{Self: Member{ID: "1", Raft: "raft-1", HTTP: "http-1"}, Token: "secret", Listener: l, Dial: dial,
-			Seed: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop()})
+		p, err := New(Options{
+			Self: Member{ID: "1", Raft: "raft-1", HTTP: "http-1"}, Token: "secret", Listener: l, Dial: dial,
+			Seed: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop(),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer p.Close()
 		address, begin := Member{ID: "2", Raft: "raft-2", HTTP: "http-2"}.Address(), time.Now()
-		if c, err := p.Dial(t.Context(), "2", address, Raft); c != nil || !errors.Is(err, errSilent) || time.Since(begin) != dialLimit {
+		if c, err := p.Dial(t.Context(), "2", address, Raft); c != nil || !errors.Is(err, errSilent) ||
+			time.Since(begin) != dialLimit {
 			t.Errorf("a node that says nothing, after %s: %v, %v", time.Since(begin), c, err)
 		}
 		for range 100 {

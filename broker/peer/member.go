@@ -12,11 +12,12 @@ type Member struct {
 	HTTP string // host:port of its HTTP API
 }
 
-// Address returns the member's address as in raft's configuration: `raft/http`, the format of QUEEN_RAFT_PEERS.
+// Address returns the member's address as in raft's configuration: `raft/http`, the format of
+// QUEEN_RAFT_PEERS.
 func (m Member) Address() string { return m.Raft + "/" + m.HTTP }
 
-// Parse parses an address from raft's configuration. A node that was founded alone has its id as address: no other node can reach it, and both parts are
-// empty.
+// Parse parses an address from raft's configuration. A node that was founded alone has its id as
+// address: no other node can reach it, and both parts are empty.
 func Parse(id, address string) Member {
 	raft, http, found := strings.Cut(address, "/")
 	if !found {
@@ -27,5 +28,6 @@ func Parse(id, address string) Member {
 
 // errUnreachable reports that no address of a member is known.
 func errUnreachable(id, address string) error {
-	return fmt.Errorf("node %s: no address of it is known (%q): it was founded alone, and has to be started with QUEEN_RAFT_PEERS that name it", id, address)
+	return fmt.Errorf("node %s: no address of it is known (%q): it was founded alone, "+
+		"and has to be started with QUEEN_RAFT_PEERS that name it", id, address)
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// greetingLimit is the time limit of a greeting, dialLimit that of connecting and greeting together.
+// greetingLimit is the time limit of a greeting, dialLimit that of connecting and greeting
+// together.
 const (
 	greetingLimit = 5 * time.Second
 	dialLimit     = 5 * time.Second
@@ -23,7 +24,8 @@ const (
 	maxGreetings  = 64          // at the same time; above this, the oldest greeting is cancelled
 )
 
-var errSilent = fmt.Errorf("it did not greet within %s: it is overloaded or stopped, or something else answers there", dialLimit)
+var errSilent = fmt.Errorf("it did not greet within %s: it is overloaded or stopped, or something else answers there",
+	dialLimit)
 
 // Options of a Port. All but Dial and TLS are required.
 type Options struct {
@@ -91,7 +93,8 @@ func (p *Mux) Lane(k Kind) net.Listener {
 	return p.forward
 }
 
-// Seed asks a member for the seed of its cluster. Zeros mean that it has heard of none. If the member knows of a cluster but not its seed, that is an error.
+// Seed asks a member for the seed of its cluster. Zeros mean that it has heard of none. If the
+// member knows of a cluster but not its seed, that is an error.
 func (p *Mux) Seed(ctx context.Context, to, address string) ([16]byte, error) {
 	c, seed, err := p.dial(ctx, to, address, Ask)
 	if err != nil {
@@ -103,7 +106,8 @@ func (p *Mux) Seed(ctx context.Context, to, address string) ([16]byte, error) {
 // Begin records that there is a cluster, because a leader has called.
 func (p *Mux) Begin() { p.begun.Store(true) }
 
-// Heard says whether this node has heard of a cluster: a leader has called, or another node reported a seed in a greeting.
+// Heard says whether this node has heard of a cluster: a leader has called, or another node
+// reported a seed in a greeting.
 func (p *Mux) Heard() bool { return p.heard.Load() || p.begun.Load() }
 
 // hear records the seed of another node, after its proof was verified.
@@ -215,7 +219,8 @@ func (s *stream) Close() error {
 	return s.Conn.Close()
 }
 
-// note adds or removes an accepted connection. It returns false if the port is closed; then it has closed the connection.
+// note adds or removes an accepted connection. It returns false if the port is closed; then it has
+// closed the connection.
 func (p *Mux) note(c net.Conn, add bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -229,7 +234,9 @@ func (p *Mux) note(c net.Conn, add bool) bool {
 		return false
 	default:
 	}
-	if len(p.fresh) == maxGreetings { // strangers must not use up the file descriptors; a real node greets at once, so it is never the oldest
+	// strangers must not use up the file descriptors; a real node greets at once, so it is never
+	// the oldest
+	if len(p.fresh) == maxGreetings {
 		drop(p.fresh[0])
 		p.fresh = p.fresh[1:]
 	}
@@ -268,11 +275,13 @@ func (p *Mux) say(c net.Conn, h hello, err error) {
 	if p.quiet > 0 {
 		e = e.Int("more", p.quiet)
 	}
-	p.said, p.quiet = now, 0
+	p.said = now
+	p.quiet = 0
 	e.Msg("a stream of another node was refused")
 }
 
-// Close stops accepting and closes the accepted streams, because raft leaves them open. Dialled streams belong to their users.
+// Close stops accepting and closes the accepted streams, because raft leaves them open. Dialled
+// streams belong to their users.
 func (p *Mux) Close() error {
 	var err error
 	p.once.Do(func() {

@@ -21,7 +21,10 @@ func open(t *testing.T, id, token string, seed byte) (*Mux, string) {
 		t.Fatal(err)
 	}
 	self := Member{ID: id, Raft: l.Addr().String(), HTTP: "127.0.0.1:1"}
-	p, err := New(Options{Self: self, Token: token, Listener: l, Seed: func() [16]byte { return [16]byte{seed} }, Now: time.Now, Log: zerolog.Nop()})
+	p, err := New(Options{
+		Self: self, Token: token, Listener: l, Seed: func() [16]byte { return [16]byte{seed} }, Now: time.Now,
+		Log: zerolog.Nop(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +36,8 @@ func open(t *testing.T, id, token string, seed byte) (*Mux, string) {
 	return p, self.Address()
 }
 
-// TestStream checks that a stream of each kind reaches the listener of its kind and carries bytes both ways.
+// TestStream checks that a stream of each kind reaches the listener of its kind and carries bytes
+// both ways.
 func TestStream(t *testing.T) {
 	a, _ := open(t, "1", "secret", 7)
 	b, address := open(t, "2", "secret", 0)
@@ -68,7 +72,8 @@ func TestStream(t *testing.T) {
 	}
 }
 
-// TestRefused checks that a node with a wrong token, of another cluster, or that looks for another node gets no stream, and is told why.
+// TestRefused checks that a node with a wrong token, of another cluster, or that looks for another
+// node gets no stream, and is told why.
 func TestRefused(t *testing.T) {
 	b, address := open(t, "2", "secret", 7)
 	go func() {

@@ -12,8 +12,8 @@ import (
 	"queen/internal/testutil/pipenet"
 )
 
-// TestSilentStrangers checks that silent connections from strangers occupy at most maxGreetings places, each only as long as a greeting may take, and
-// never keep a node of the cluster out.
+// TestSilentStrangers checks that silent connections from strangers occupy at most maxGreetings
+// places, each only as long as a greeting may take, and never keep a node of the cluster out.
 func TestSilentStrangers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n pipenet.Net
@@ -23,8 +23,11 @@ func TestSilentStrangers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			ports[id], err = New(Options{Self: Member{ID: id, Raft: "raft-" + id, HTTP: "http-" + id}, Token: "secret", Listener: l, Dial: n.Dialer("raft-" + id),
-				Seed: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop()})
+			ports[id], err = New(Options{
+				Self: Member{ID: id, Raft: "raft-" + id, HTTP: "http-" + id}, Token: "secret", Listener: l,
+				Dial: n.Dialer("raft-" + id),
+				Seed: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop(),
+			})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -10,13 +10,17 @@ import (
 	"os"
 )
 
-// Files names the PEM files that a node needs to use TLS with the others. Either all nodes of a cluster use TLS, or none.
+// Files names the PEM files that a node needs to use TLS with the others. Either all nodes of a
+// cluster use TLS, or none.
 type Files struct {
-	Cert, Key string // this node's certificate, issued for the host of its raft address, followed by its chain; and its key
+	// this node's certificate, issued for the host of its raft address, followed by its chain; and
+	// its key
+	Cert, Key string
 	CA        string // the CA that signs the certificates of all nodes
 }
 
-// Load reads the files. Both ends of a stream must show a certificate signed by the CA. The greeting then follows as it does without TLS.
+// Load reads the files. Both ends of a stream must show a certificate signed by the CA. The
+// greeting then follows as it does without TLS.
 func (f Files) Load() (*tls.Config, error) {
 	own, err := tls.LoadX509KeyPair(f.Cert, f.Key)
 	if err != nil {
@@ -44,7 +48,7 @@ func (o *Options) secure() {
 	if o.TLS == nil {
 		return
 	}
-	o.Listener = listener{o.Listener, o.TLS}
+	o.Listener = listener{Listener: o.Listener, config: o.TLS}
 	plain := o.Dial
 	o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		host, _, err := net.SplitHostPort(address)
@@ -61,11 +65,12 @@ func (o *Options) secure() {
 		if err := over.HandshakeContext(ctx); err != nil {
 			return nil, errors.Join(fmt.Errorf("TLS with the node at %s: %w", address, err), ignoreClosed(c.Close()))
 		}
-		return encrypted{over}, nil
+		return encrypted{Conn: over}, nil
 	}
 }
 
-// listener adds TLS to accepted connections. The handshake counts towards the time limit of the greeting.
+// listener adds TLS to accepted connections. The handshake counts towards the time limit of the
+// greeting.
 type listener struct {
 	net.Listener
 	config *tls.Config
@@ -77,11 +82,11 @@ func (l listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return encrypted{tls.Server(c, l.config)}, nil
+	return encrypted{Conn: tls.Server(c, l.config)}, nil
 }
 
-// encrypted is a TLS stream that closes at once. TLS would wait until the other end accepts its closing message, which is not needed: every protocol here
-// marks its own end.
+// encrypted is a TLS stream that closes at once. TLS would wait until the other end accepts its
+// closing message, which is not needed: every protocol here marks its own end.
 type encrypted struct{ *tls.Conn }
 
 // Close closes the connection.

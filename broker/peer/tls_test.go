@@ -30,7 +30,8 @@ func node(t *testing.T, a *certtest.Authority, ip string) *tls.Config {
 	return c
 }
 
-// TestTLS checks that a stream with TLS carries bytes both ways, and that nothing of them is readable on the wire.
+// TestTLS checks that a stream with TLS carries bytes both ways, and that nothing of them is
+// readable on the wire.
 func TestTLS(t *testing.T) {
 	ca := certtest.New(t)
 	a, _, _ := openTLS(t, nil, "1", node(t, ca, "127.0.0.1"))
@@ -59,12 +60,14 @@ func TestTLS(t *testing.T) {
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if got := seen(); len(got) < len(text) || strings.Contains(got, "somebody") || strings.Contains(got, greetingMagic) {
+	if got := seen(); len(got) < len(text) || strings.Contains(got, "somebody") ||
+		strings.Contains(got, greetingMagic) {
 		t.Errorf("on the wire: %q", got)
 	}
 }
 
-// TestTLSRefused checks that a node gets no stream without TLS, with a certificate of another authority, or with that of another host.
+// TestTLSRefused checks that a node gets no stream without TLS, with a certificate of another
+// authority, or with that of another host.
 func TestTLSRefused(t *testing.T) {
 	ca, other := certtest.New(t), certtest.New(t)
 	good := node(t, ca, "127.0.0.1")
@@ -77,7 +80,8 @@ func TestTLSRefused(t *testing.T) {
 	}{
 		{"the other has none", good, nil, "first record does not look like a TLS handshake"},
 		{"the dialler's is signed by another", strangerTrusts, good, "unknown certificate authority"},
-		{"the other's is signed by another", good, node(t, other, "127.0.0.1"), "certificate signed by unknown authority"},
+		{"the other's is signed by another", good, node(t, other, "127.0.0.1"),
+			"certificate signed by unknown authority"},
 		{"the other's is that of another host", good, node(t, ca, "127.0.0.9"), "127.0.0.9, not 127.0.0.1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -88,7 +92,8 @@ func TestTLSRefused(t *testing.T) {
 	}
 }
 
-// TestTLSWanted checks that a node without TLS is refused, and that its error names the likely reason after the other side gives up.
+// TestTLSWanted checks that a node without TLS is refused, and that its error names the likely
+// reason after the other side gives up.
 func TestTLSWanted(t *testing.T) {
 	ca := certtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -99,7 +104,8 @@ func TestTLSWanted(t *testing.T) {
 	})
 	here, there := net.Pipe()
 	drop(there)
-	if _, err := greet(here, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil || !strings.Contains(err.Error(), "QUEEN_RAFT_TLS_CERT") {
+	if _, err := greet(here, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil ||
+		!strings.Contains(err.Error(), "QUEEN_RAFT_TLS_CERT") {
 		t.Error(err)
 	}
 	drop(here)
@@ -136,18 +142,22 @@ func TestTLSFiles(t *testing.T) {
 		{at("none"), key, ca.CA}, {cert, at("none"), ca.CA}, {cert, key, at("none")},
 		{at("empty"), key, ca.CA}, {cert, at("empty"), ca.CA}, {cert, key, at("empty")},
 	} {
-		if _, err := f.Load(); err == nil || !strings.Contains(err.Error(), at("none")) && !strings.Contains(err.Error(), at("empty")) {
+		if _, err := f.Load(); err == nil || !strings.Contains(err.Error(), at("none")) &&
+			!strings.Contains(err.Error(), at("empty")) {
 			t.Errorf("%+v: %v", f, err)
 		}
 	}
 }
 
-// openTLS opens a port, on TCP unless there is another network, and returns a function that gives the bytes received on it.
+// openTLS opens a port, on TCP unless there is another network, and returns a function that gives
+// the bytes received on it.
 func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Mux, string, func() string) {
 	t.Helper()
-	listen, dial := func() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }, (func(context.Context, string) (net.Conn, error))(nil)
+	listen, dial := func() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") },
+		(func(context.Context, string) (net.Conn, error))(nil)
 	if n != nil {
-		listen, dial = func() (net.Listener, error) { return n.Listen("127.0.0.1:740" + id) }, n.Dialer("127.0.0.1:740"+id)
+		listen, dial = func() (net.Listener, error) { return n.Listen("127.0.0.1:740" + id) },
+			n.Dialer("127.0.0.1:740"+id)
 	}
 	l, err := listen()
 	if err != nil {
@@ -155,7 +165,10 @@ func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Mux, stri
 	}
 	self := Member{ID: id, Raft: l.Addr().String(), HTTP: "127.0.0.1:1"}
 	tap := &tapped{Listener: l}
-	p, err := New(Options{Self: self, Token: "secret", Listener: tap, Dial: dial, TLS: c, Seed: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop()})
+	p, err := New(Options{
+		Self: self, Token: "secret", Listener: tap, Dial: dial, TLS: c, Seed: func() [16]byte { return [16]byte{} },
+		Now: time.Now, Log: zerolog.Nop(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

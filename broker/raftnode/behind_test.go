@@ -17,12 +17,15 @@ import (
 	"queen/internal/record"
 )
 
-// TestFullDiskAfterTheEndWasTakenBack checks a follower that has deleted the overruled end of its log, and then meets a full disk before it has
-// stored the new entries. raft would go on with a wrong view of the log, so the node ends. After a restart it catches up with the others.
+// TestFullDiskAfterTheEndWasTakenBack checks a follower that has deleted the overruled end of its
+// log, and then meets a full disk before it has stored the new entries. raft would go on with a
+// wrong view of the log, so the node ends. After a restart it catches up with the others.
 func TestFullDiskAfterTheEndWasTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fatal := make(chan error, 3)
-		c := newClusterOf(t, 3, func(_ string, _ *peer.Options, o *Options) { o.Fatal = func(err error) { fatal <- err } })
+		c := newClusterOf(t, 3, func(_ string, _ *peer.Options, o *Options) {
+			o.Fatal = func(err error) { fatal <- err }
+		})
 		defer c.stopAll()
 		old := c.leader(c.ids()...)
 		if err := c.push(old, "before"); err != nil {
@@ -60,7 +63,8 @@ func TestFullDiskAfterTheEndWasTakenBack(t *testing.T) {
 		c.start(old, false)
 		time.Sleep(20 * time.Second)
 		synctest.Wait()
-		if got, want := c.tapes[old].seen(), c.tapes[next].seen(); !slices.Equal(got, want) || !slices.Contains(want, "meanwhile "+others[0]) {
+		if got, want := c.tapes[old].seen(), c.tapes[next].seen(); !slices.Equal(got, want) ||
+			!slices.Contains(want, "meanwhile "+others[0]) {
 			t.Errorf("after a restart node %s applied %q, the others %q", old, got, want)
 		}
 		if len(fatal) > 0 {
@@ -69,8 +73,8 @@ func TestFullDiskAfterTheEndWasTakenBack(t *testing.T) {
 	})
 }
 
-// TestLargeEntriesToAFollowerThatIsBehind checks that one call carries at most 8 MiB of entries, or a single larger entry, and that the follower gets
-// all of them.
+// TestLargeEntriesToAFollowerThatIsBehind checks that one call carries at most 8 MiB of entries, or
+// a single larger entry, and that the follower gets all of them.
 func TestLargeEntriesToAFollowerThatIsBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -114,8 +118,8 @@ func TestLargeEntriesToAFollowerThatIsBehind(t *testing.T) {
 	})
 }
 
-// TestANewLeaderProvesItsLeap checks a node whose wall clock jumps ahead by an hour while it follows. When it becomes the leader, its clock is
-// trusted after 60 s, not at once.
+// TestANewLeaderProvesItsLeap checks a node whose wall clock jumps ahead by an hour while it
+// follows. When it becomes the leader, its clock is trusted after 60 s, not at once.
 func TestANewLeaderProvesItsLeap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead [4]atomic.Int64
@@ -154,12 +158,15 @@ func TestANewLeaderProvesItsLeap(t *testing.T) {
 	})
 }
 
-// TestFullDiskWhileTheMembersChange checks a leader whose disk is full when it changes the members. raft takes the change as made, so the node ends.
-// After a restart it has the members that its log names.
+// TestFullDiskWhileTheMembersChange checks a leader whose disk is full when it changes the members.
+// raft takes the change as made, so the node ends. After a restart it has the members that its log
+// names.
 func TestFullDiskWhileTheMembersChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fatal := make(chan error, 3)
-		c := newClusterOf(t, 3, func(_ string, _ *peer.Options, o *Options) { o.Fatal = func(err error) { fatal <- err } })
+		c := newClusterOf(t, 3, func(_ string, _ *peer.Options, o *Options) {
+			o.Fatal = func(err error) { fatal <- err }
+		})
 		defer c.stopAll()
 		leader := c.leader(c.ids()...)
 		for _, id := range c.ids() {
@@ -168,7 +175,9 @@ func TestFullDiskWhileTheMembersChange(t *testing.T) {
 		full := error(syscall.ENOSPC)
 		c.stores[leader].fail.Store(&full)
 		other := c.others(leader)[0]
-		if m, err := c.nodes[leader].Change(t.Context(), Change{Op: OpRemove, IDs: []int{number(raft.ServerID(other))}}); err == nil {
+		if m, err := c.nodes[leader].Change(t.Context(), Change{
+			Op: OpRemove, IDs: []int{number(raft.ServerID(other))},
+		}); err == nil {
 			t.Errorf("node %s is removed: %+v", other, m)
 		}
 		c.stores[leader].fail.Store(nil) // there is room again
@@ -181,7 +190,8 @@ func TestFullDiskWhileTheMembersChange(t *testing.T) {
 		synctest.Wait()
 		for _, id := range c.ids() {
 			if m := c.nodes[id].Membership(); len(m.Voters) != 3 || m.ChangeInFlight {
-				t.Errorf("nobody was removed, and node %s knows the voters %v, a change is in flight: %v", id, m.Voters, m.ChangeInFlight)
+				t.Errorf("nobody was removed, and node %s knows the voters %v, a change is in flight: %v",
+					id, m.Voters, m.ChangeInFlight)
 			}
 		}
 		if len(fatal) > 0 {

@@ -8,11 +8,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Check verifies that a log continues a state that has applied this index, and that every entry after it can be read. It returns the index of the last entry,
-// and changes nothing. Call it before removing something that the state does not know: from then on only the log has it. A nil store stands for a log that
-// does not exist; dir is for the error.
+// Check verifies that a log continues a state that has applied this index, and that every entry
+// after it can be read. It returns the index of the last entry, and changes nothing. Call it before
+// removing something that the state does not know: from then on only the log has it. A nil store
+// stands for a log that does not exist; dir is for the error.
 //
-// base is the entry that a complete snapshot covers, if there is one: the log may begin right after it.
+// base is the entry that a complete snapshot covers, if there is one: the log may begin right after
+// it.
 func Check(dir string, s Store, applied uint64, base Base) (last uint64, err error) {
 	if s == nil {
 		return 0, ends(dir, 0, applied, base)
@@ -33,7 +35,8 @@ func Check(dir string, s Store, applied uint64, base Base) (last uint64, err err
 // Base is the last entry that a snapshot covers. Zeros: there is no snapshot.
 type Base struct{ Index, Term uint64 }
 
-// bounds refuses a log that does not continue the state: raft would silently skip the entries between them.
+// bounds refuses a log that does not continue the state: raft would silently skip the entries
+// between them.
 func bounds(dir string, s Store, applied uint64, base Base) (last uint64, err error) {
 	first, err := s.FirstIndex()
 	if err != nil {
@@ -42,8 +45,10 @@ func bounds(dir string, s Store, applied uint64, base Base) (last uint64, err er
 	if last, err = s.LastIndex(); err != nil {
 		return 0, fmt.Errorf("read the raft log in %s: %w", dir, err)
 	}
-	if first > 1 && first > applied && (first > applied+1 || base.Index != applied) { // raft also needs the term of the last applied entry, from the log or from base
-		return 0, fmt.Errorf("the raft log in %s begins at entry %d but the state ends at entry %d: what lies between is missing, restore the folder from a copy", dir, first, applied)
+	// raft also needs the term of the last applied entry, from the log or from base
+	if first > 1 && first > applied && (first > applied+1 || base.Index != applied) {
+		return 0, fmt.Errorf("the raft log in %s begins at entry %d but the state ends at entry %d: "+
+			"what lies between is missing, restore the folder from a copy", dir, first, applied)
 	}
 	return last, ends(dir, last, applied, base)
 }
@@ -51,7 +56,8 @@ func bounds(dir string, s Store, applied uint64, base Base) (last uint64, err er
 // ends refuses a log that ends before the state. An empty log may continue from a snapshot.
 func ends(dir string, last, applied uint64, base Base) error {
 	if last < applied && (last > 0 || base.Index != applied) {
-		return fmt.Errorf("the raft log in %s ends at entry %d but the state has applied entry %d: the end of the log is lost, restore the folder from a copy", dir, last, applied)
+		return fmt.Errorf("the raft log in %s ends at entry %d but the state has applied entry %d: "+
+			"the end of the log is lost, restore the folder from a copy", dir, last, applied)
 	}
 	return nil
 }
@@ -61,9 +67,11 @@ const (
 	notFound    = "not found"   // raft's error text for a missing value
 )
 
-// begin founds a cluster in an empty log: entry 1, of term 1, names its members. raft.BootstrapCluster does the same, but a power loss between its two writes
-// leaves a term without members; raft takes that for a cluster, and no node ever leads. Without entry 1 no election can have taken place, so a later term
-// means that the log is lost. One of several nodes does not found its cluster here (fresh.go).
+// begin founds a cluster in an empty log: entry 1, of term 1, names its members.
+// raft.BootstrapCluster does the same, but a power loss between its two writes leaves a term
+// without members; raft takes that for a cluster, and no node ever leads. Without entry 1 no
+// election can have taken place, so a later term means that the log is lost. One of several nodes
+// does not found its cluster here (fresh.go).
 func (n *Node) begin() error {
 	last, err := n.store.LastIndex()
 	if err != nil || last > 0 || n.o.Cluster != nil {
@@ -74,15 +82,22 @@ func (n *Node) begin() error {
 	case err != nil && err.Error() != notFound:
 		return err
 	case term > 1:
-		return fmt.Errorf("the raft log is empty but this node has been in term %d: the log is lost, restore the folder from a copy", term)
+		return fmt.Errorf("the raft log is empty but this node has been in term %d: the log is lost, "+
+			"restore the folder from a copy", term)
 	}
 	if err := n.store.SetUint64([]byte(currentTerm), 1); err != nil {
 		return err
 	}
-	return n.logs.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(members)})
+	return n.logs.StoreLog(&raft.Log{
+		Index: 1,
+		Term:  1,
+		Type:  raft.LogConfiguration,
+		Data:  raft.EncodeConfiguration(members),
+	})
 }
 
-// checkMembership reads the members of the cluster, and refuses the folder of another node: raft would wait forever for a leader, which this node may not become.
+// checkMembership reads the members of the cluster, and refuses the folder of another node: raft
+// would wait forever for a leader, which this node may not become.
 func (n *Node) checkMembership(id raft.ServerID) (err error) {
 	if n.members, err = readMembers(n.logs, n.store); err != nil {
 		return err
@@ -93,17 +108,23 @@ func (n *Node) checkMembership(id raft.ServerID) (err error) {
 	}
 	switch found := slices.Contains(names, string(id)); {
 	case n.o.Cluster == nil && found && len(names) > 1:
-		return fmt.Errorf("the raft log in %s is of a cluster of the nodes %s: start this one with QUEEN_RAFT_TOKEN and the address that the others know (QUEEN_RAFT_PEERS or QUEEN_RAFT_LISTEN)",
+		return fmt.Errorf("the raft log in %s is of a cluster of the nodes %s: "+
+			"start this one with QUEEN_RAFT_TOKEN and the address that the others know (QUEEN_RAFT_PEERS or "+
+			"QUEEN_RAFT_LISTEN)",
 			n.o.Dir, strings.Join(names, ", "))
-	case found, n.o.Cluster != nil: // it waits to be added or for the cluster to begin, or it was removed; sameNode checks whose log it is
+	case found, n.o.Cluster != nil:
+		// it waits to be added or for the cluster to begin, or it was removed; sameNode checks
+		// whose log it is
 		return nil
 	}
-	return fmt.Errorf("the raft log in %s is that of node %s, and this is node %s: give it its own number again (QUEEN_RAFT_NODE_ID), or use another folder",
+	return fmt.Errorf("the raft log in %s is that of node %s, and this is node %s: "+
+		"give it its own number again (QUEEN_RAFT_NODE_ID), or use another folder",
 		n.o.Dir, strings.Join(names, ", "), id)
 }
 
-// Continue prepares a log to go on from a snapshot that a leader sent. It removes entries of the history that the snapshot replaces, and stores the members
-// that the snapshot names. It is safe to call again.
+// Continue prepares a log to go on from a snapshot that a leader sent. It removes entries of the
+// history that the snapshot replaces, and stores the members that the snapshot names. It is safe to
+// call again.
 func Continue(dir string, s Store, index uint64, p Point) error {
 	l := &logs{store: s, shared: true, applied: func() uint64 { return 0 }}
 	first, err := l.FirstIndex()
@@ -135,7 +156,7 @@ func Continue(dir string, s Store, index uint64, p Point) error {
 	if err != nil {
 		return err
 	}
-	if err := s.Set([]byte(membersKey), members{p.MembersAt, p.Members, list}.encode()); err != nil {
+	if err := s.Set([]byte(membersKey), members{index: p.MembersAt, data: p.Members, list: list}.encode()); err != nil {
 		return fmt.Errorf("raft log in %s: keep the members of the cluster: %w", dir, err)
 	}
 	return nil

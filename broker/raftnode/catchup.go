@@ -10,7 +10,8 @@ import (
 // lookEvery is the poll interval of the loops that wait for this node to catch up.
 const lookEvery = 10 * time.Millisecond
 
-// lastCommand returns the index of the last command in the log after applied, or applied if there is none.
+// lastCommand returns the index of the last command in the log after applied, or applied if there
+// is none.
 func lastCommand(l *logs, applied, last uint64) (uint64, error) {
 	for index := last; index > applied; index-- {
 		var e raft.Log
@@ -24,14 +25,18 @@ func lastCommand(l *logs, applied, last uint64) (uint64, error) {
 	return applied, nil
 }
 
-// catchUp waits until a leader is known and the machine has applied the last command that was in the log at boot. If the leader lacks some of those entries,
-// they are removed and never applied; then the current end of the log is enough.
+// catchUp waits until a leader is known and the machine has applied the last command that was in
+// the log at boot. If the leader lacks some of those entries, they are removed and never applied;
+// then the current end of the log is enough.
 func (n *Node) catchUp(ctx context.Context, last uint64) {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
 	for {
-		if _, leader := n.raft.LeaderWithID(); leader != "" && n.raft.CommitIndex() > 0 && n.machine.to.Applied() >= min(last, n.raft.LastIndex()) {
-			if string(leader) != n.o.NodeID { // the log clock follows another node's clock: from now on this node's clock has to prove a leap
+		if _, leader := n.raft.LeaderWithID(); leader != "" && n.raft.CommitIndex() > 0 &&
+			n.machine.to.Applied() >= min(last, n.raft.LastIndex()) {
+			// the log clock follows another node's clock: from now on this node's clock has to
+			// prove a leap
+			if string(leader) != n.o.NodeID {
 				n.clockMu.Lock()
 				n.clock.begun = true
 				n.clockMu.Unlock()
@@ -47,5 +52,6 @@ func (n *Node) catchUp(ctx context.Context, last uint64) {
 	}
 }
 
-// CaughtUp returns a channel that is closed once this node has heard from a leader and has applied what was in its log at the start.
+// CaughtUp returns a channel that is closed once this node has heard from a leader and has applied
+// what was in its log at the start.
 func (n *Node) CaughtUp() <-chan struct{} { return n.caught }

@@ -27,8 +27,9 @@ type Change struct {
 const (
 	OpAdd     = "add"     // IDs[0] becomes a learner: it receives the log but does not vote
 	OpPromote = "promote" // learners become voters
-	OpVoters  = "voters"  // exactly these are the voters: learners among them are promoted, other voters become learners
-	OpRemove  = "remove"  // IDs[0] is no longer a member
+	// exactly these are the voters: learners among them are promoted, other voters become learners
+	OpVoters = "voters"
+	OpRemove = "remove" // IDs[0] is no longer a member
 )
 
 // ChangeError is a refused change. Code is an error code of the API.
@@ -42,14 +43,18 @@ var _ error = (*ChangeError)(nil)
 func (e *ChangeError) Error() string { return e.Text }
 
 func refused(code, format string, args ...any) *ChangeError {
-	return &ChangeError{code, fmt.Sprintf(format, args...)}
+	return &ChangeError{Code: code, Text: fmt.Sprintf(format, args...)}
 }
 
-// Change changes the members. The leader does it; any other node forwards the request. Each step changes one member, so that the majorities before and after
-// it overlap. If a step fails, the earlier ones stay done. Each step names the membership that it was checked against, and repeating a change is safe.
+// Change changes the members. The leader does it; any other node forwards the request. Each step
+// changes one member, so that the majorities before and after it overlap. If a step fails, the
+// earlier ones stay done. Each step names the membership that it was checked against, and repeating
+// a change is safe.
 func (n *Node) Change(ctx context.Context, c Change) (Membership, error) {
 	if n.o.Cluster == nil {
-		return n.Membership(), refused("bad_request", "this node is alone: start it with QUEEN_RAFT_PEERS that name it, and QUEEN_RAFT_TOKEN, so that others can reach it")
+		return n.Membership(), refused("bad_request",
+			"this node is alone: start it with QUEEN_RAFT_PEERS that name it, and QUEEN_RAFT_TOKEN, "+
+				"so that others can reach it")
 	}
 	if !n.Leads() {
 		return n.calls.change(ctx, c)
@@ -59,7 +64,8 @@ func (n *Node) Change(ctx context.Context, c Change) (Membership, error) {
 	select {
 	case n.changing <- struct{}{}:
 	case <-ctx.Done():
-		return n.Membership(), refused("in_flight", "another change of the members took all of the time; nothing of this one was begun: repeat it")
+		return n.Membership(), refused("in_flight",
+			"another change of the members took all of the time; nothing of this one was begun: repeat it")
 	}
 	defer func() { <-n.changing }()
 	err := n.change(ctx, c)
@@ -108,7 +114,9 @@ func (n *Node) add(ctx context.Context, m Membership, c Change) error {
 		case have.NodeID != id && have.Raft == c.Raft:
 			return refused("address_mismatch", "node %d has the raft address %s", have.NodeID, c.Raft)
 		case have.NodeID == id && (have.Raft != c.Raft || have.HTTP != c.HTTP):
-			return refused("address_mismatch", "node %d is a member at %s/%s: remove it before it is added with other addresses", id, have.Raft, have.HTTP)
+			return refused("address_mismatch",
+				"node %d is a member at %s/%s: remove it before it is added with other addresses",
+				id, have.Raft, have.HTTP)
 		case have.NodeID == id && have.Voter:
 			return refused("already_voter", "node %d is a voter already", id)
 		case have.NodeID == id:
@@ -116,7 +124,8 @@ func (n *Node) add(ctx context.Context, m Membership, c Change) error {
 		}
 	}
 	at := peer.Member{Raft: c.Raft, HTTP: c.HTTP}
-	return n.settle(ctx, n.raft.AddNonvoter(raft.ServerID(strconv.Itoa(id)), raft.ServerAddress(at.Address()), m.MembershipIndex, left(ctx)))
+	return n.settle(ctx, n.raft.AddNonvoter(raft.ServerID(strconv.Itoa(id)), raft.ServerAddress(at.Address()),
+		m.MembershipIndex, left(ctx)))
 }
 
 func (n *Node) promote(ctx context.Context, m Membership, c Change) error {
@@ -126,7 +135,8 @@ func (n *Node) promote(ctx context.Context, m Membership, c Change) error {
 			return refused("not_a_learner", "node %d is no learner: add it first", id)
 		}
 		if !one.Voter && !c.Force && (one.Live == nil || !*one.Live || *one.Lag > promoteMaxLag) {
-			return refused("learner_behind", "node %d does not answer or lacks more than %d entries: wait, or say force", id, promoteMaxLag)
+			return refused("learner_behind",
+				"node %d does not answer or lacks more than %d entries: wait, or say force", id, promoteMaxLag)
 		}
 	}
 	if err := enough(m, append(slices.Clone(m.Voters), c.IDs...)); err != nil {
@@ -150,7 +160,8 @@ func (n *Node) makeVoter(ctx context.Context, id int) error {
 		return nil
 	}
 	address, _ := n.addressOf(strconv.Itoa(id))
-	return n.settle(ctx, n.raft.AddVoter(raft.ServerID(strconv.Itoa(id)), raft.ServerAddress(address), m.MembershipIndex, left(ctx)))
+	return n.settle(ctx, n.raft.AddVoter(raft.ServerID(strconv.Itoa(id)), raft.ServerAddress(address),
+		m.MembershipIndex, left(ctx)))
 }
 
 func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
@@ -169,7 +180,8 @@ func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
 		if slices.Contains(c.IDs, id) {
 			continue
 		}
-		if err := n.settle(ctx, n.raft.DemoteVoter(raft.ServerID(strconv.Itoa(id)), n.Membership().MembershipIndex, left(ctx))); err != nil {
+		if err := n.settle(ctx, n.raft.DemoteVoter(raft.ServerID(strconv.Itoa(id)), n.Membership().MembershipIndex,
+			left(ctx))); err != nil {
 			return err
 		}
 	}
@@ -193,7 +205,8 @@ func (n *Node) remove(ctx context.Context, m Membership, id int) error {
 	return n.settle(ctx, n.raft.RemoveServer(raft.ServerID(strconv.Itoa(id)), m.MembershipIndex, left(ctx)))
 }
 
-// enough refuses a change unless a majority answers both among the current voters and among the new ones.
+// enough refuses a change unless a majority answers both among the current voters and among the new
+// ones.
 func enough(m Membership, then []int) error {
 	for _, voters := range [][]int{m.Voters, then} {
 		seen := map[int]bool{}
@@ -205,7 +218,8 @@ func enough(m Membership, then []int) error {
 			seen[id] = true
 		}
 		if live < len(seen)/2+1 {
-			return refused("no_quorum", "of the voters %v only %d answer: a majority has to, or the cluster would stand still", voters, live)
+			return refused("no_quorum",
+				"of the voters %v only %d answer: a majority has to, or the cluster would stand still", voters, live)
 		}
 	}
 	return nil
@@ -247,16 +261,20 @@ func (n *Node) settle(ctx context.Context, f raft.IndexFuture) error {
 	go func() { done <- f.Error() }()
 	select {
 	case <-ctx.Done():
-		return refused("timeout", "the change is not committed in time; it may still be: read the members before it is repeated")
+		return refused("timeout",
+			"the change is not committed in time; it may still be: read the members before it is repeated")
 	case err := <-done:
 		switch {
 		case err == nil:
 			return n.applied(ctx, f.Index())
 		case errors.Is(err, raft.ErrEnqueueTimeout):
 			return refused("timeout", "the change was not begun in time: repeat it")
-		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrLeadershipTransferInProgress):
-			return refused("leader_changed", "the leader changed meanwhile: read the members before the change is repeated (%v)", err)
+		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost),
+			errors.Is(err, raft.ErrLeadershipTransferInProgress):
+			return refused("leader_changed",
+				"the leader changed meanwhile: read the members before the change is repeated (%v)", err)
 		}
-		return refused("membership_changed", "the members changed meanwhile: read them before the change is repeated (%v)", err)
+		return refused("membership_changed",
+			"the members changed meanwhile: read them before the change is repeated (%v)", err)
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// TestChangeInItsTime checks that a membership change, asked of any node, waits no longer than its deadline while another change runs.
+// TestChangeInItsTime checks that a membership change, asked of any node, waits no longer than its
+// deadline while another change runs.
 func TestChangeInItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -24,7 +25,8 @@ func TestChangeInItsTime(t *testing.T) {
 				_, err := c.nodes[id].Change(ctx, ask)
 				cancel()
 				var refusal *ChangeError
-				if took := time.Since(began); took < limit || took > limit+time.Millisecond || !errors.As(err, &refusal) {
+				if took := time.Since(began); took < limit || took > limit+time.Millisecond ||
+					!errors.As(err, &refusal) {
 					t.Errorf("node %s, %s: %v after %s", id, limit, err, took)
 					continue
 				}

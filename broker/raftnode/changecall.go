@@ -10,10 +10,12 @@ import (
 	"time"
 )
 
-// A membership change goes to the leader as JSON. The answer is the resulting Membership, or the code of a refusal.
+// A membership change goes to the leader as JSON. The answer is the resulting Membership, or the
+// code of a refusal.
 const changePath = "/members"
 
-// handedOn is a change on its way to the leader. LimitMs is how long the caller waits; 0, from an earlier build, means changeLimit.
+// handedOn is a change on its way to the leader. LimitMs is how long the caller waits; 0, from an
+// earlier build, means changeLimit.
 type handedOn struct {
 	Change
 	LimitMs int64
@@ -47,7 +49,8 @@ func (c *forwarder) takeChange(w http.ResponseWriter, r *http.Request) {
 		out.Membership, err = c.node.Change(ctx, ask.Change)
 	}
 	if errors.As(err, &refusal) {
-		out.Code, out.Text = refusal.Code, refusal.Text
+		out.Code = refusal.Code
+		out.Text = refusal.Text
 	}
 	text, err := json.Marshal(out)
 	if err != nil {
@@ -72,11 +75,12 @@ func (c *forwarder) change(ctx context.Context, ask Change) (Membership, error) 
 	if leader == "" || string(leader) == c.node.o.NodeID {
 		return unreachable(ErrNoLeader)
 	}
-	text, err := json.Marshal(handedOn{ask, left(ctx).Milliseconds()})
+	text, err := json.Marshal(handedOn{Change: ask, LimitMs: left(ctx).Milliseconds()})
 	if err != nil {
 		return own, err
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+string(leader)+changePath, bytes.NewReader(text))
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+string(leader)+changePath,
+		bytes.NewReader(text))
 	if err != nil {
 		return own, err
 	}
@@ -85,15 +89,19 @@ func (c *forwarder) change(ctx context.Context, ask Change) (Membership, error) 
 	case errors.Is(err, errNotSent):
 		return unreachable(err)
 	case err != nil:
-		return own, refused("timeout", "the leader did not answer; the change may have been made: read the members before it is repeated (%v)", err)
+		return own, refused("timeout",
+			"the leader did not answer; the change may have been made: read the members before it is repeated (%v)",
+			err)
 	}
 	defer drain(resp.Body)
 	var got changed
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxChange)).Decode(&got); err != nil || resp.StatusCode != http.StatusOK {
-		return own, refused("timeout", "the leader's answer cannot be read (%s): read the members before the change is repeated", resp.Status)
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxChange)).Decode(&got); err != nil ||
+		resp.StatusCode != http.StatusOK {
+		return own, refused("timeout",
+			"the leader's answer cannot be read (%s): read the members before the change is repeated", resp.Status)
 	}
 	if got.Code != "" {
-		return got.Membership, &ChangeError{got.Code, got.Text}
+		return got.Membership, &ChangeError{Code: got.Code, Text: got.Text}
 	}
 	return got.Membership, nil
 }

@@ -9,9 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft-wal stores a checksum per batch, and verifies only the last one. So each entry carries its own checksum, in the extensions field that raft leaves to
-// the store (docs/formats.md section 2.1): a version byte, a CRC32C of the entry, then the original extensions. It covers everything that raft acts on.
-// AppendedAt is left out, because raft only uses it for metrics.
+// raft-wal stores a checksum per batch, and verifies only the last one. So each entry carries its
+// own checksum, in the extensions field that raft leaves to the store (docs/formats.md section
+// 2.1): a version byte, a CRC32C of the entry, then the original extensions. It covers everything
+// that raft acts on. AppendedAt is left out, because raft only uses it for metrics.
 const (
 	sumVersion = 1
 	sumLen     = 1 + 4
@@ -29,15 +30,18 @@ func entrySum(e *raft.Log, ext []byte) uint32 {
 	return crc32.Update(crc32.Update(crc32.Update(0, table, head[:]), table, e.Data), table, ext)
 }
 
-// summed returns a copy of an entry with its checksum added. It is a copy because raft still uses the entry itself.
+// summed returns a copy of an entry with its checksum added. It is a copy because raft still uses
+// the entry itself.
 func summed(e *raft.Log) *raft.Log {
 	c := *e
-	c.Extensions = binary.BigEndian.AppendUint32(append(make([]byte, 0, sumLen+len(e.Extensions)), sumVersion), entrySum(e, e.Extensions))
+	c.Extensions = binary.BigEndian.AppendUint32(append(make([]byte, 0, sumLen+len(e.Extensions)), sumVersion),
+		entrySum(e, e.Extensions))
 	c.Extensions = append(c.Extensions, e.Extensions...)
 	return &c
 }
 
-// verifyChecksum verifies that e is the entry with this index, unchanged since it was stored, and removes the checksum from it.
+// verifyChecksum verifies that e is the entry with this index, unchanged since it was stored, and
+// removes the checksum from it.
 func verifyChecksum(index uint64, e *raft.Log) error {
 	switch x := e.Extensions; {
 	case e.Index != index:

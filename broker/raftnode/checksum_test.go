@@ -13,7 +13,10 @@ import (
 
 func TestChecksumRoundTrip(t *testing.T) {
 	for _, ext := range [][]byte{nil, []byte("extensions of raft's own")} {
-		e := &raft.Log{Index: 7, Term: 3, Type: raft.LogCommand, Data: []byte("data"), Extensions: ext, AppendedAt: time.Unix(1, 2)}
+		e := &raft.Log{
+			Index: 7, Term: 3, Type: raft.LogCommand, Data: []byte("data"), Extensions: ext,
+			AppendedAt: time.Unix(1, 2),
+		}
 		before := *e
 		s := summed(e)
 		if !reflect.DeepEqual(*e, before) || bytes.Equal(s.Extensions, ext) {
@@ -25,11 +28,14 @@ func TestChecksumRoundTrip(t *testing.T) {
 	}
 }
 
-// A flipped bit in a stored entry, where raft-wal does not check a checksum, is either detected or changes nothing that raft uses.
+// A flipped bit in a stored entry, where raft-wal does not check a checksum, is either detected or
+// changes nothing that raft uses.
 func TestEveryBitOfAnEntry(t *testing.T) {
 	s := newMemStore()
 	l := &logs{store: s, limit: -1}
-	e := &raft.Log{Index: 300, Term: 2, Type: raft.LogCommand, Data: []byte("forty-two"), AppendedAt: time.Unix(1_700_000_000, 5)}
+	e := &raft.Log{
+		Index: 300, Term: 2, Type: raft.LogCommand, Data: []byte("forty-two"), AppendedAt: time.Unix(1_700_000_000, 5),
+	}
 	var stored bytes.Buffer
 	codec := &wal.BinaryCodec{}
 	if err := codec.Encode(summed(e), &stored); err != nil {
@@ -76,7 +82,8 @@ func TestEntryWithoutChecksum(t *testing.T) {
 	}
 	l := &logs{store: s, limit: -1}
 	var e raft.Log
-	if err := l.GetLog(1, &e); err == nil || !strings.Contains(err.Error(), "raft log entry 1: it carries no checksum") {
+	if err := l.GetLog(1, &e); err == nil ||
+		!strings.Contains(err.Error(), "raft log entry 1: it carries no checksum") {
 		t.Error(err)
 	}
 	if err := l.GetLog(2, &e); err != raft.ErrLogNotFound {

@@ -12,18 +12,23 @@ const (
 	leapProof = 60 * time.Second // how long a leap must last before it is believed
 )
 
-// Clock decides which time a leader proposes. It reads no clock itself, and is not safe for concurrent use.
+// Clock decides which time a leader proposes. It reads no clock itself, and is not safe for
+// concurrent use.
 //
-// It remembers one point: the value of the log clock at a monotonic moment. Two lines rise from this point: the floor at half the monotonic rate, and steady
-// at the full rate. A proposal is the wall clock, with two exceptions:
+// It remembers one point: the value of the log clock at a monotonic moment. Two lines rise from
+// this point: the floor at half the monotonic rate, and steady at the full rate. A proposal is the
+// wall clock, with two exceptions:
 //
-//   - It is never below the floor: the log clock never runs slower than half the monotonic clock, however far the wall clock was set back.
-//   - If the wall clock is more than 10 s above steady, it has leapt. A leap is believed once it has lasted for 60 s. Until then the log clock follows
-//     steady, so that a leap which is corrected leaves no trace. The first proposal of a process believes the wall clock at once, because there is no
-//     monotonic time to compare with.
+//   - It is never below the floor: the log clock never runs slower than half the monotonic clock,
+//     however far the wall clock was set back.
+//   - If the wall clock is more than 10 s above steady, it has leapt. A leap is believed once it
+//     has lasted for 60 s. Until then the log clock follows steady, so that a leap which is
+//     corrected leaves no trace. The first proposal of a process believes the wall clock at once,
+//     because there is no monotonic time to compare with.
 //
-// Each proposal becomes the new point. So does an applied entry above the floor (it came from another leader, or its commands were spread over time). An
-// applied entry below the floor does not: the time from proposal to apply must not slow the clock.
+// Each proposal becomes the new point. So does an applied entry above the floor (it came from
+// another leader, or its commands were spread over time). An applied entry below the floor does
+// not: the time from proposal to apply must not slow the clock.
 type Clock struct {
 	last   record.Micros // the point: value of the log clock
 	lastAt time.Duration // the point: monotonic moment
@@ -37,16 +42,18 @@ type Clock struct {
 // Applied records that the log clock has the value now, at the monotonic moment mono.
 func (c *Clock) Applied(now record.Micros, mono time.Duration) {
 	if now > c.floor(mono) {
-		c.last, c.lastAt = now, mono
+		c.last = now
+		c.lastAt = mono
 	}
 }
 
-// Propose returns the time that the next entry carries, given the wall clock and the monotonic clock (time since any fixed
-// moment of this process).
+// Propose returns the time that the next entry carries, given the wall clock and the monotonic
+// clock (time since any fixed moment of this process).
 func (c *Clock) Propose(wall record.Micros, mono time.Duration) record.Micros {
 	p := c.choose(wall, mono)
 	c.begun = true
-	c.last, c.lastAt = p, max(mono, c.lastAt)
+	c.last = p
+	c.lastAt = max(mono, c.lastAt)
 	return p
 }
 
@@ -58,7 +65,9 @@ func (c *Clock) choose(wall record.Micros, mono time.Duration) record.Micros {
 	}
 	off := wall - micros(mono)
 	if !c.leaping || off-c.leapOff > micros(leapLimit) || c.leapOff-off > micros(leapLimit) {
-		c.leaping, c.leapAt, c.leapOff = true, mono, off
+		c.leaping = true
+		c.leapAt = mono
+		c.leapOff = off
 	}
 	if mono-c.leapAt < leapProof {
 		return steady

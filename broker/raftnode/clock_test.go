@@ -7,7 +7,8 @@ import (
 	"queen/internal/record"
 )
 
-// clockStep is one step of a clock test: it applies (if apply is set) and then proposes. Times are milliseconds after T = 1,000,000 s; mono counts from 0.
+// clockStep is one step of a clock test: it applies (if apply is set) and then proposes. Times are
+// milliseconds after T = 1,000,000 s; mono counts from 0.
 type clockStep struct {
 	mono  int64 // ms
 	apply int64 // log clock applied at this moment, ms after T; -1 = nothing
@@ -28,7 +29,8 @@ func TestClock(t *testing.T) {
 		{"the first proposal of a process believes its wall clock", []clockStep{
 			{0, 0, hour, hour}, {500, hour, hour + 500, hour + 500}}},
 		{"a folder from the future: half the monotonic time", []clockStep{
-			{0, hour, 0, hour}, {1000, -1, 1000, hour + 500}, {1000, hour + 500, 1000, hour + 500}, {3000, -1, 3000, hour + 1500}}},
+			{0, hour, 0, hour}, {1000, -1, 1000, hour + 500}, {1000, hour + 500, 1000, hour + 500},
+			{3000, -1, 3000, hour + 1500}}},
 		{"a step back runs at half speed until the wall clock is there", []clockStep{
 			{0, 0, 0, 0}, {1000, 1000, 1000, 1000},
 			{2000, -1, -5000, 1500}, {2000, 1500, -5000, 1500}, {10_000, -1, 3000, 5500},
@@ -39,10 +41,12 @@ func TestClock(t *testing.T) {
 			{0, 0, 0, 0}, {1000, 0, hour, 1000}, {2000, 1000, hour + 1000, 2000}, {30_000, 2000, hour + 29_000, 30_000},
 			{31_000, 30_000, 31_000, 31_000}, {32_000, 31_000, 32_000, 32_000}}},
 		{"a leap is believed after 60 s of it", []clockStep{
-			{0, 0, 0, 0}, {1000, 0, hour, 1000}, {60_999, 1000, hour + 59_999, 60_999}, {61_000, 60_999, hour + 60_000, hour + 60_000},
+			{0, 0, 0, 0}, {1000, 0, hour, 1000}, {60_999, 1000, hour + 59_999, 60_999},
+			{61_000, 60_999, hour + 60_000, hour + 60_000},
 			{62_000, hour + 60_000, hour + 61_000, hour + 61_000}}},
 		{"another leap starts the 60 s again", []clockStep{
-			{0, 0, 0, 0}, {1000, 0, hour, 1000}, {50_000, 1000, 2*hour + 49_000, 50_000}, {70_000, 50_000, 2*hour + 69_000, 70_000},
+			{0, 0, 0, 0}, {1000, 0, hour, 1000}, {50_000, 1000, 2*hour + 49_000, 50_000},
+			{70_000, 50_000, 2*hour + 69_000, 70_000},
 			{110_000, 70_000, 2*hour + 109_000, 2*hour + 109_000}}},
 		{"a leap that went in between starts the 60 s again", []clockStep{
 			{0, 0, 0, 0}, {1000, 0, hour, 1000}, {2000, 1000, 2000, 2000}, {3000, 2000, hour + 2000, 3000},
@@ -68,8 +72,9 @@ func TestClock(t *testing.T) {
 	}
 }
 
-// Under load, an entry is applied some time after it was proposed, and others are proposed meanwhile. That slows neither the floor (wall clock far
-// behind) nor the steady line (a jump that is not trusted yet).
+// Under load, an entry is applied some time after it was proposed, and others are proposed
+// meanwhile. That slows neither the floor (wall clock far behind) nor the steady line (a jump that
+// is not trusted yet).
 func TestClockUnderLoad(t *testing.T) {
 	const start = record.Micros(1 << 50)
 	for _, tt := range []struct {
@@ -104,7 +109,8 @@ func TestClockUnderLoad(t *testing.T) {
 	}
 }
 
-// FuzzClock checks that a proposed time never falls behind half the monotonic time, whatever the wall clock does and however late entries are applied.
+// FuzzClock checks that a proposed time never falls behind half the monotonic time, whatever the
+// wall clock does and however late entries are applied.
 func FuzzClock(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 250, 128, 7})
 	f.Fuzz(func(t *testing.T, jumps []byte) {

@@ -12,8 +12,8 @@ import (
 	"queen/broker/peer"
 )
 
-// Timeouts of a cluster. The others miss a dead leader after 1 to 2 s, and an election takes about one more second: clients see 503 for at most about 4 s
-// (contract R3).
+// Timeouts of a cluster. The others miss a dead leader after 1 to 2 s, and an election takes about
+// one more second: clients see 503 for at most about 4 s (contract R3).
 const (
 	heartbeatTimeout = time.Second
 	leaseTimeout     = 500 * time.Millisecond // a leader that hears from no majority for this long steps down
@@ -31,7 +31,8 @@ type Cluster struct {
 }
 
 func (o Options) validateCluster() error {
-	c, id := o.Cluster, o.NodeID
+	c := o.Cluster
+	id := o.NodeID
 	if c == nil {
 		return nil
 	}
@@ -51,7 +52,8 @@ func (o Options) validateCluster() error {
 	return errors.Join(errs...)
 }
 
-// founders are the members that entry 1 names in an empty log: the same bytes on each of the first nodes. Empty: this node waits to be added.
+// founders are the members that entry 1 names in an empty log: the same bytes on each of the first
+// nodes. Empty: this node waits to be added.
 func (o Options) founders() raft.Configuration {
 	var list raft.Configuration
 	if o.Cluster == nil {
@@ -60,13 +62,18 @@ func (o Options) founders() raft.Configuration {
 		return list
 	}
 	for _, m := range o.Cluster.First {
-		list.Servers = append(list.Servers, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(m.ID), Address: raft.ServerAddress(m.Address())})
+		list.Servers = append(list.Servers, raft.Server{
+			Suffrage: raft.Voter,
+			ID:       raft.ServerID(m.ID),
+			Address:  raft.ServerAddress(m.Address()),
+		})
 	}
 	slices.SortFunc(list.Servers, func(a, b raft.Server) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	return list
 }
 
-// address is this node's address in raft's configuration. It is the node's id while no other node can reach it.
+// address is this node's address in raft's configuration. It is the node's id while no other node
+// can reach it.
 func (o Options) address() raft.ServerAddress {
 	if o.Cluster == nil || o.Cluster.Self.Raft == "" {
 		return raft.ServerAddress(o.NodeID)
@@ -83,10 +90,16 @@ func (n *Node) transport() raft.Transport {
 	c := n.o.Cluster
 	dialled := &links{}
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: streams{c.Port.Lane(peer.Raft), c.Port, dialled}, MaxPool: 3, Timeout: callTimeout, Logger: logger(n.o.Log, n.o.Now).Named("net"),
+		Stream: streams{Listener: c.Port.Lane(peer.Raft), port: c.Port, open: dialled}, MaxPool: 3,
+		Timeout: callTimeout, Logger: logger(n.o.Log, n.o.Now).Named("net"),
 	})
 	n.followers = newFollowers(n.o.Elapsed)
-	n.carrier = &peerTransport{NetworkTransport: inner, seen: n.followers, arriving: newArriving(inner.Consumer(), &n.fresh, c.Port), open: dialled}
+	n.carrier = &peerTransport{
+		NetworkTransport: inner,
+		seen:             n.followers,
+		arriving:         newArriving(inner.Consumer(), &n.fresh, c.Port),
+		open:             dialled,
+	}
 	return n.carrier
 }
 
@@ -95,10 +108,13 @@ func (n *Node) tune(c *raft.Config) {
 	if n.o.Cluster == nil {
 		return
 	}
-	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = heartbeatTimeout, heartbeatTimeout, leaseTimeout
+	c.HeartbeatTimeout = heartbeatTimeout
+	c.ElectionTimeout = heartbeatTimeout
+	c.LeaderLeaseTimeout = leaseTimeout
 	c.CommitTimeout = commitEvery
 	if n.fresh.holds() {
-		c.HeartbeatTimeout, c.ElectionTimeout = neverElect, neverElect
+		c.HeartbeatTimeout = neverElect
+		c.ElectionTimeout = neverElect
 	}
 	c.ShutdownOnRemove = false // a removed node says so in its status, and serves what it has
 }
@@ -118,7 +134,8 @@ func (n *Node) addressOf(id string) (string, bool) {
 	return "", false
 }
 
-// tryHandOver passes the leadership to another voter, so that a stop costs no election. If that fails, the others hold an election.
+// tryHandOver passes the leadership to another voter, so that a stop costs no election. If that
+// fails, the others hold an election.
 func (n *Node) tryHandOver() {
 	if n.o.Cluster == nil || n.raft.State() != raft.Leader || len(n.Members()) < 2 {
 		return
@@ -133,12 +150,14 @@ func (n *Node) tryHandOver() {
 			n.o.Log.Warn().Err(err).Msg("the leadership could not be handed over: the others hold an election")
 		}
 	case <-limit.C:
-		n.o.Log.Warn().Dur("within", handOverLimit).Msg("the leadership was not taken in time: the others hold an election")
+		n.o.Log.Warn().Dur("within", handOverLimit).
+			Msg("the leadership was not taken in time: the others hold an election")
 	}
 }
 
-// tryRename stores this node's reachable address in the configuration: a node that was founded alone has none there, and a node that moved has an old one. It
-// is best effort, at the beginning of each term, and runs beside everything else because it may wait.
+// tryRename stores this node's reachable address in the configuration: a node that was founded
+// alone has none there, and a node that moved has an old one. It is best effort, at the beginning
+// of each term, and runs beside everything else because it may wait.
 func (n *Node) tryRename() {
 	if n.o.Cluster == nil || n.o.Cluster.Self.Raft == "" {
 		return
@@ -147,5 +166,6 @@ func (n *Node) tryRename() {
 	if !ok || have == string(n.o.address()) {
 		return
 	}
-	n.raft.AddVoter(raft.ServerID(n.o.NodeID), n.o.address(), 0, callTimeout) // the result does not matter: the next term tries again
+	// the result does not matter: the next term tries again
+	n.raft.AddVoter(raft.ServerID(n.o.NodeID), n.o.address(), 0, callTimeout)
 }

@@ -27,7 +27,8 @@ type cluster struct {
 	tapes  map[string]*tape
 	nodes  map[string]*Node
 	first  []peer.Member
-	change func(id string, p *peer.Options, o *Options) // changes the options of each node at each start; nil = no change
+	// changes the options of each node at each start; nil = no change
+	change func(id string, p *peer.Options, o *Options)
 }
 
 // noSnapshots is an owner without snapshots.
@@ -44,7 +45,9 @@ func member(id string) peer.Member {
 func newCluster(t *testing.T, n int) *cluster { return newClusterOf(t, n, nil) }
 
 func newClusterOf(t *testing.T, n int, change func(string, *peer.Options, *Options)) *cluster {
-	c := &cluster{t: t, stores: map[string]*memStore{}, tapes: map[string]*tape{}, nodes: map[string]*Node{}, change: change}
+	c := &cluster{
+		t: t, stores: map[string]*memStore{}, tapes: map[string]*tape{}, nodes: map[string]*Node{}, change: change,
+	}
 	for i := range n {
 		c.first = append(c.first, member(fmt.Sprint(i+1)))
 	}
@@ -66,8 +69,14 @@ func (c *cluster) start(id string, join bool) {
 	}
 	p := peer.Options{Self: member(id), Token: "secret", Listener: l, Dial: c.net.Dialer(member(id).Raft),
 		Seed: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop()}
-	o := Options{Dir: "node-" + id, NodeID: id, Now: time.Now, OpenStore: func(string) (Store, error) { return c.stores[id], nil }, Log: zerolog.Nop(), Fatal: func(err error) { c.t.Errorf("node %s: fatal: %v", id, err) },
-		Cluster: &Cluster{Self: member(id), First: c.first, Join: join}, Snapshots: noSnapshots{}, Restart: func() { c.t.Error("a snapshot came in") }}
+	o := Options{
+		Dir: "node-" + id, NodeID: id, Now: time.Now, OpenStore: func(string) (Store, error) {
+			return c.stores[id], nil
+		}, Log: zerolog.Nop(), Fatal: func(err error) { c.t.Errorf("node %s: fatal: %v", id, err) },
+		Cluster: &Cluster{Self: member(id), First: c.first, Join: join}, Snapshots: noSnapshots{}, Restart: func() {
+			c.t.Error("a snapshot came in")
+		},
+	}
 	if join {
 		o.Cluster.First = nil
 	}
@@ -107,8 +116,9 @@ func (c *cluster) ids() []string {
 	return ids
 }
 
-// leader waits until one of the nodes leads, the others know it, and all may vote. A node that has just been founded may not vote for a moment, so a
-// cluster that loses its leader by then gets no other.
+// leader waits until one of the nodes leads, the others know it, and all may vote. A node that has
+// just been founded may not vote for a moment, so a cluster that loses its leader by then gets no
+// other.
 func (c *cluster) leader(among ...string) string {
 	c.t.Helper()
 	for range 2000 {
@@ -155,7 +165,8 @@ func (c *cluster) caughtUp(id string) {
 	}
 }
 
-// TestThreeNodes checks that a command given to any node is applied on all, in one order and with one stamp, and that the node that took it answers.
+// TestThreeNodes checks that a command given to any node is applied on all, in one order and with
+// one stamp, and that the node that took it answers.
 func TestThreeNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -185,14 +196,16 @@ func TestThreeNodes(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		for _, id := range c.ids()[1:] {
-			if a, b := c.tapes["1"], c.tapes[id]; !slices.Equal(a.bodies, b.bodies) || !slices.Equal(a.stamps, b.stamps) || len(a.bodies) != 60 {
+			if a, b := c.tapes["1"], c.tapes[id]; !slices.Equal(a.bodies, b.bodies) ||
+				!slices.Equal(a.stamps, b.stamps) || len(a.bodies) != 60 {
 				t.Errorf("node %s applied %d commands, node 1 %d, not the same", id, len(b.bodies), len(a.bodies))
 			}
 		}
 	})
 }
 
-// TestLeaderStops checks that the remaining nodes keep everything that was acknowledged, and go on within 4 s. The old leader catches up when it returns.
+// TestLeaderStops checks that the remaining nodes keep everything that was acknowledged, and go on
+// within 4 s. The old leader catches up when it returns.
 func TestLeaderStops(t *testing.T) {
 	for _, cut := range []bool{false, true} {
 		t.Run(fmt.Sprintf("cut %v", cut), func(t *testing.T) {
@@ -230,7 +243,8 @@ func TestLeaderStops(t *testing.T) {
 				time.Sleep(30 * time.Second)
 				synctest.Wait()
 				want := c.tapes[next].seen()
-				if got := c.tapes[old].seen(); !slices.Equal(got, want) || !slices.Contains(want, "before") || !slices.Contains(want, "meanwhile "+others[0]) {
+				if got := c.tapes[old].seen(); !slices.Equal(got, want) || !slices.Contains(want, "before") ||
+					!slices.Contains(want, "meanwhile "+others[0]) {
 					t.Errorf("the node that was away applied %q, the others %q", got, want)
 				}
 			})

@@ -16,7 +16,8 @@ import (
 	"queen/internal/testutil/crashwal"
 )
 
-// told is what a log has acknowledged: entries 1..last, each with its term. While the end is deleted, entries from cutting on may or may not exist.
+// told is what a log has acknowledged: entries 1..last, each with its term. While the end is
+// deleted, entries from cutting on may or may not exist.
 type told struct {
 	terms   []uint64 // term of entry i+1
 	cutting uint64   // 0 = nothing is being deleted
@@ -30,11 +31,15 @@ type tailCut struct {
 }
 
 func termEntry(index, term uint64) *raft.Log {
-	return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(index), byte(term)}, 150+int(index*37%200))}
+	return &raft.Log{
+		Index: index, Term: term, Type: raft.LogCommand,
+		Data: bytes.Repeat([]byte{byte(index), byte(term)}, 150+int(index*37%200)),
+	}
 }
 
-// TestPowerLossWhileTheEndIsTakenBack checks a follower that stores entries, deletes an overruled end, across files and back to the very beginning,
-// and stores others. After a power loss at any disk event, the log opens with the last entry stored at each index, and takes new ones.
+// TestPowerLossWhileTheEndIsTakenBack checks a follower that stores entries, deletes an overruled
+// end, across files and back to the very beginning, and stores others. After a power loss at any
+// disk event, the log opens with the last entry stored at each index, and takes new ones.
 func TestPowerLossWhileTheEndIsTakenBack(t *testing.T) {
 	var mu sync.Mutex // the log creates its files in a goroutine of its own
 	var now told
@@ -45,7 +50,9 @@ func TestPowerLossWhileTheEndIsTakenBack(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, percent := range []int{0, 50, 100} {
-			made = append(made, tailCut{e, disk.CrashClone(percent, rng, nil), told{append([]uint64(nil), now.terms...), now.cutting}})
+			made = append(made, tailCut{
+				e, disk.CrashClone(percent, rng, nil), told{append([]uint64(nil), now.terms...), now.cutting},
+			})
 		}
 	})
 	update := func(f func()) { mu.Lock(); defer mu.Unlock(); f() }
@@ -54,7 +61,9 @@ func TestPowerLossWhileTheEndIsTakenBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	next := uint64(1)
-	for term, step := range []struct{ entries, back uint64 }{{5, 3}, {9, 1}, {30, 25}, {12, 12}, {3, 20}, {6, 100}, {20, 4}, {2, 0}} {
+	for term, step := range []struct{ entries, back uint64 }{
+		{5, 3}, {9, 1}, {30, 25}, {12, 12}, {3, 20}, {6, 100}, {20, 4}, {2, 0},
+	} {
 		term := uint64(term + 1)
 		for range step.entries {
 			if err := s.StoreLog(termEntry(next, term)); err != nil {
@@ -124,10 +133,15 @@ func checkTail(m tailCut) error {
 	return s.Close()
 }
 
-// TestContinueRefusesADamagedEntry checks that Continue does not empty the log when it cannot read the entry at the snapshot's index.
+// TestContinueRefusesADamagedEntry checks that Continue does not empty the log when it cannot read
+// the entry at the snapshot's index.
 func TestContinueRefusesADamagedEntry(t *testing.T) {
 	s, m := filled(t, 10)
-	p := Point{Term: 1, MembersAt: 1, Members: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "1", Address: "1"}}})}
+	p := Point{
+		Term: 1, MembersAt: 1, Members: raft.EncodeConfiguration(raft.Configuration{
+			Servers: []raft.Server{{ID: "1", Address: "1"}},
+		}),
+	}
 	var e raft.Log
 	if err := s.InmemStore.GetLog(m.applied-2, &e); err != nil {
 		t.Fatal(err)
@@ -138,7 +152,8 @@ func TestContinueRefusesADamagedEntry(t *testing.T) {
 	if err := s.InmemStore.StoreLog(&e); err != nil {
 		t.Fatal(err)
 	}
-	if err := Continue("raft", s, e.Index, p); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("raft log entry %d", e.Index)) {
+	if err := Continue("raft", s, e.Index, p); err == nil ||
+		!strings.Contains(err.Error(), fmt.Sprintf("raft log entry %d", e.Index)) {
 		t.Errorf("with a damaged entry: %v", err)
 	}
 	last, err := s.LastIndex()
@@ -148,8 +163,11 @@ func TestContinueRefusesADamagedEntry(t *testing.T) {
 	if err := s.InmemStore.StoreLog(&whole); err != nil {
 		t.Fatal(err)
 	}
-	for _, term := range []uint64{whole.Term, whole.Term + 1} { // the same entry: the log goes on; another one: nothing of it counts
-		if err := Continue("raft", s, whole.Index, Point{Term: term, MembersAt: p.MembersAt, Members: p.Members}); err != nil {
+	// the same entry: the log goes on; another one: nothing of it counts
+	for _, term := range []uint64{whole.Term, whole.Term + 1} {
+		if err := Continue("raft", s, whole.Index, Point{
+			Term: term, MembersAt: p.MembersAt, Members: p.Members,
+		}); err != nil {
 			t.Fatal(err)
 		}
 		want := last
@@ -162,8 +180,9 @@ func TestContinueRefusesADamagedEntry(t *testing.T) {
 	}
 }
 
-// TestTheEndBehindASnapshotIsTakenBack checks a node whose entries after an installed snapshot are all overruled, and which loses power while it
-// deletes them. It starts with an empty log at the snapshot's index.
+// TestTheEndBehindASnapshotIsTakenBack checks a node whose entries after an installed snapshot are
+// all overruled, and which loses power while it deletes them. It starts with an empty log at the
+// snapshot's index.
 func TestTheEndBehindASnapshotIsTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const stands = 100
@@ -177,7 +196,9 @@ func TestTheEndBehindASnapshotIsTakenBack(t *testing.T) {
 			return s
 		}
 		s := open()
-		list := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "1", Address: "1"}, {ID: "2", Address: "2"}, {ID: "3", Address: "3"}}})
+		list := raft.EncodeConfiguration(raft.Configuration{
+			Servers: []raft.Server{{ID: "1", Address: "1"}, {ID: "2", Address: "2"}, {ID: "3", Address: "3"}},
+		})
 		if err := Continue(crashwal.Dir, s, stands, Point{Term: 3, MembersAt: 1, Members: list}); err != nil {
 			t.Fatal(err)
 		}
@@ -186,7 +207,9 @@ func TestTheEndBehindASnapshotIsTakenBack(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		l := &logs{store: s, shared: true, fatal: func(err error) { t.Error(err) }, applied: func() uint64 { return stands }}
+		l := &logs{store: s, shared: true, fatal: func(err error) { t.Error(err) }, applied: func() uint64 {
+			return stands
+		}}
 		if err := l.DeleteRange(stands+1, stands+20); err != nil {
 			t.Fatal(err)
 		}
@@ -194,7 +217,10 @@ func TestTheEndBehindASnapshotIsTakenBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		disk = disk.CrashClone(0, nil, nil)
-		c := &cluster{t: t, stores: map[string]*memStore{}, tapes: map[string]*tape{}, nodes: map[string]*Node{}, first: []peer.Member{member("1"), member("2"), member("3")}}
+		c := &cluster{
+			t: t, stores: map[string]*memStore{}, tapes: map[string]*tape{}, nodes: map[string]*Node{},
+			first: []peer.Member{member("1"), member("2"), member("3")},
+		}
 		c.change = func(_ string, _ *peer.Options, o *Options) {
 			s := open()
 			if last, err := Check(o.Dir, s, stands, Base{stands, 3}); err != nil || last != 0 {

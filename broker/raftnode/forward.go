@@ -21,9 +21,10 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// A follower forwards its commands to the leader, over HTTP on a separate stream (docs/formats.md section 9). The leader answers once it has applied the
-// command, and sends no result. The follower takes the result from its own machine when the command, known by its request id, is applied here. So a follower
-// answers from the state that it shows, and results need no encoding.
+// A follower forwards its commands to the leader, over HTTP on a separate stream (docs/formats.md
+// section 9). The leader answers once it has applied the command, and sends no result. The follower
+// takes the result from its own machine when the command, known by its request id, is applied here.
+// So a follower answers from the state that it shows, and results need no encoding.
 const (
 	proposePath   = "/propose"
 	headerKind    = "Queen-Command"
@@ -84,7 +85,8 @@ const hostPrefix = "node-" // the prefix keeps a node id from being read as an I
 
 func (c *forwarder) start(l net.Listener) {
 	c.done.Go(func() {
-		if err := c.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+		if err := c.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) &&
+			!errors.Is(err, net.ErrClosed) {
 			c.node.fail(fmt.Errorf("serve forwarded commands: %w", err))
 		}
 	})
@@ -109,7 +111,8 @@ func (c *forwarder) take(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var body bytes.Buffer
-	body.Grow(int(min(max(r.ContentLength, 0), command.MaxEntry)) + bytes.MinRead) // avoids copies while a large push is received
+	// avoids copies while a large push is received
+	body.Grow(int(min(max(r.ContentLength, 0), command.MaxEntry)) + bytes.MinRead)
 	if _, err := body.ReadFrom(http.MaxBytesReader(w, r.Body, command.MaxEntry)); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -162,7 +165,8 @@ func (l *lent) Close() error {
 	return nil
 }
 
-// send forwards a command to the leader. Its errors are those of Propose; nil means that the leader has applied the command.
+// send forwards a command to the leader. Its errors are those of Propose; nil means that the leader
+// has applied the command.
 func (c *forwarder) send(ctx context.Context, leader string, kind command.Kind, request [16]byte, body []byte) error {
 	l := &lent{Reader: bytes.NewReader(body), closed: make(chan struct{})}
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+leader+proposePath, l)
@@ -241,7 +245,8 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	case r := <-result:
 		return r, nil
 	case <-limit.Done():
-		return nil, fmt.Errorf("%w (it is applied on node %s, and not here yet: %w)", ErrUnclear, leader, context.Cause(limit))
+		return nil, fmt.Errorf("%w (it is applied on node %s, and not here yet: %w)",
+			ErrUnclear, leader, context.Cause(limit))
 	case <-n.failed:
 		return nil, fmt.Errorf("%w (it is applied on node %s, and this node has failed)", ErrUnclear, leader)
 	case <-n.closed:
@@ -249,7 +254,8 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	}
 }
 
-// hand sends a command to the leader and waits for the answer, but only while no other node becomes leader.
+// hand sends a command to the leader and waits for the answer, but only while no other node becomes
+// leader.
 func (n *Node) hand(ctx context.Context, leader raft.ServerID, kind command.Kind, request [16]byte, body []byte) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)

@@ -11,13 +11,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A node with an empty log is either new or has lost its disk. In the second case it has voted, and has acknowledged entries that it no longer has: its vote
-// could elect a leader without them. The two cases look the same. So such a node neither votes nor stands for election until it has everything that the
-// cluster had when the node came. It stores this rule in the stable store (freshKey) before anything else.
+// A node with an empty log is either new or has lost its disk. In the second case it has voted, and
+// has acknowledged entries that it no longer has: its vote could elect a leader without them. The
+// two cases look the same. So such a node neither votes nor stands for election until it has
+// everything that the cluster had when the node came. It stores this rule in the stable store
+// (freshKey) before anything else.
 //
-// A cluster begins when a node reaches a majority of its first members, itself included, and none of them has heard of an existing cluster. Members that were
-// added later are in no list of first members, but they call each other and this node at least once per dial timeout. So a node founds nothing once a node of
-// a cluster has called it. If it is the only one in its list, it has nobody to ask, and first gives others the time to call.
+// A cluster begins when a node reaches a majority of its first members, itself included, and none
+// of them has heard of an existing cluster. Members that were added later are in no list of first
+// members, but they call each other and this node at least once per dial timeout. So a node founds
+// nothing once a node of a cluster has called it. If it is the only one in its list, it has nobody
+// to ask, and first gives others the time to call.
 const (
 	freshKey   = "Fresh"
 	aloneFor   = 6 * time.Second // longer than one dial of the other nodes, which retry all the time (peer: 5 s)
@@ -26,7 +30,8 @@ const (
 	neverElect = 24 * time.Hour // the election timeout of a node that may not stand for election
 )
 
-// FreshEntries is how many entries a founder writes by itself. A longer log holds an entry of a leader.
+// FreshEntries is how many entries a founder writes by itself. A longer log holds an entry of a
+// leader.
 const FreshEntries = 1
 
 var errFresh = errors.New("this node came with an empty log and does not vote before it has what the cluster has")
@@ -49,7 +54,8 @@ func (f *fresh) heard(commit, term uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.is && commit > 0 {
-		f.commit, f.term = commit, term
+		f.commit = commit
+		f.term = term
 	}
 }
 
@@ -86,8 +92,9 @@ func (n *Node) readFresh(applied uint64) error {
 	return n.forgetHalfBeginning()
 }
 
-// forgetHalfBeginning undoes what a power loss between the two writes of raft.BootstrapCluster leaves: term 1 without entry 1. raft would take that for a
-// cluster, and no node would ever lead. This is safe because no vote is given in term 1: the first election is for term 2.
+// forgetHalfBeginning undoes what a power loss between the two writes of raft.BootstrapCluster
+// leaves: term 1 without entry 1. raft would take that for a cluster, and no node would ever lead.
+// This is safe because no vote is given in term 1: the first election is for term 2.
 func (n *Node) forgetHalfBeginning() error {
 	switch term, err := n.store.GetUint64([]byte(currentTerm)); {
 	case err != nil && err.Error() != notFound:
@@ -98,11 +105,13 @@ func (n *Node) forgetHalfBeginning() error {
 	return nil
 }
 
-// waitUntilCanVote waits until this node may vote: either it founds a cluster with others, or it has caught up with an existing one.
+// waitUntilCanVote waits until this node may vote: either it founds a cluster with others, or it
+// has caught up with an existing one.
 func (n *Node) waitUntilCanVote(ctx context.Context) {
 	tick := time.NewTicker(askEvery)
 	defer tick.Stop()
-	said, began := false, n.o.Elapsed()
+	said := false
+	began := n.o.Elapsed()
 	for n.fresh.holds() {
 		done, err := n.caughtUpFresh()
 		alone := len(n.o.Cluster.First) == 1 && n.o.Elapsed()-began < aloneFor
@@ -118,7 +127,9 @@ func (n *Node) waitUntilCanVote(ctx context.Context) {
 		}
 		if !said && !done {
 			said = true
-			n.o.Log.Info().Msg("the log of this node is empty: it waits for a majority of the first members, or for what the cluster has, before it votes")
+			n.o.Log.Info().
+				Msg("the log of this node is empty: it waits for a majority of the first members, " +
+					"or for what the cluster has, before it votes")
 		}
 		select {
 		case <-tick.C:
@@ -134,7 +145,8 @@ func (n *Node) vote() error {
 		return err
 	}
 	r := n.raft.ReloadableConfig()
-	r.HeartbeatTimeout, r.ElectionTimeout = heartbeatTimeout, heartbeatTimeout
+	r.HeartbeatTimeout = heartbeatTimeout
+	r.ElectionTimeout = heartbeatTimeout
 	if err := n.raft.ReloadConfig(r); err != nil {
 		return err
 	}
@@ -144,8 +156,9 @@ func (n *Node) vote() error {
 	return nil
 }
 
-// caughtUpFresh says whether this node has everything that was committed when it came. A leader's commit index counts once it points to an entry of that
-// leader's own term: everything that was committed earlier lies below it.
+// caughtUpFresh says whether this node has everything that was committed when it came. A leader's
+// commit index counts once it points to an entry of that leader's own term: everything that was
+// committed earlier lies below it.
 func (n *Node) caughtUpFresh() (bool, error) {
 	commit, term := n.fresh.told()
 	if commit == 0 || n.raft.CommitIndex() < commit {
@@ -161,7 +174,8 @@ func (n *Node) caughtUpFresh() (bool, error) {
 	return e.Term == term, nil
 }
 
-// tryBegin founds a cluster if a majority of the first members answers and none has heard of an existing one.
+// tryBegin founds a cluster if a majority of the first members answers and none has heard of an
+// existing one.
 func (n *Node) tryBegin(ctx context.Context) (bool, error) {
 	first := n.o.Cluster.First
 	var asking sync.WaitGroup
@@ -198,7 +212,8 @@ func (n *Node) tryBegin(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// sameNode stores which node owns this log, and refuses any other node: it could vote a second time in a term in which the owner has voted.
+// sameNode stores which node owns this log, and refuses any other node: it could vote a second time
+// in a term in which the owner has voted.
 func (n *Node) sameNode() error {
 	const key = "Node"
 	value, err := n.store.Get([]byte(key))
@@ -206,7 +221,8 @@ func (n *Node) sameNode() error {
 		return err
 	}
 	if len(value) > 0 && string(value) != n.o.NodeID {
-		return fmt.Errorf("the raft log in %s is that of node %s, and this is node %s: give it its own number again (QUEEN_RAFT_NODE_ID), or use another folder", n.o.Dir, value, n.o.NodeID)
+		return fmt.Errorf("the raft log in %s is that of node %s, and this is node %s: "+
+			"give it its own number again (QUEEN_RAFT_NODE_ID), or use another folder", n.o.Dir, value, n.o.NodeID)
 	}
 	if len(value) > 0 || n.o.Cluster == nil {
 		return nil
@@ -214,5 +230,6 @@ func (n *Node) sameNode() error {
 	return n.store.Set([]byte(key), []byte(n.o.NodeID))
 }
 
-// encodePeer is a node's identity in raft's calls and votes. It is unique even if two nodes were given the same address.
+// encodePeer is a node's identity in raft's calls and votes. It is unique even if two nodes were
+// given the same address.
 func encodePeer(id raft.ServerID, address raft.ServerAddress) []byte { return []byte(at(id, address)) }

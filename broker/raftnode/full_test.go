@@ -11,7 +11,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// full is a disk that, once on is set, has no room for a new file (names), or reports that it is full at a sync.
+// full is a disk that, once on is set, has no room for a new file (names), or reports that it is
+// full at a sync.
 type full struct {
 	types.VFS
 	names bool
@@ -43,8 +44,9 @@ func (f fullFile) Sync() error {
 	return f.WritableFile.Sync()
 }
 
-// TestAFullDiskTookNothing checks when a full disk is reported as such. The caller may then push the entry again, so it must not be in the log after
-// a restart. An entry that was written and could not be synced may be there, so that is another error, and the node ends.
+// TestAFullDiskTookNothing checks when a full disk is reported as such. The caller may then push
+// the entry again, so it must not be in the log after a restart. An entry that was written and
+// could not be synced may be there, so that is another error, and the node ends.
 func TestAFullDiskTookNothing(t *testing.T) {
 	for _, names := range []bool{true, false} {
 		dir, on := t.TempDir(), false

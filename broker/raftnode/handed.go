@@ -6,8 +6,10 @@ import (
 	"sync"
 )
 
-// pendingForwards tracks the commands that this node has forwarded to a leader and that are not answered yet. If that leader hangs, the others elect a new one;
-// without this, callers would wait for the old one until answerLimit. Nobody can say yet whether such a command is in the log, so its outcome is unknown.
+// pendingForwards tracks the commands that this node has forwarded to a leader and that are not
+// answered yet. If that leader hangs, the others elect a new one; without this, callers would wait
+// for the old one until answerLimit. Nobody can say yet whether such a command is in the log, so
+// its outcome is unknown.
 type pendingForwards struct {
 	mu    sync.Mutex
 	calls map[*handedCall]struct{}
@@ -18,9 +20,10 @@ type handedCall struct {
 	end    context.CancelCauseFunc
 }
 
-// to registers a call to a leader. end is called when another node becomes leader, unless done was called before.
+// to registers a call to a leader. end is called when another node becomes leader, unless done was
+// called before.
 func (h *pendingForwards) to(leader string, end context.CancelCauseFunc) (done func()) {
-	c := &handedCall{leader, end}
+	c := &handedCall{leader: leader, end: end}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.calls == nil {

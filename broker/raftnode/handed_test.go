@@ -9,8 +9,9 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// TestALeaderThatStandsStill checks a command that was forwarded to a leader that no longer answers. The caller is told that the outcome is unclear
-// as soon as there is a new leader, not at its deadline. The next command succeeds.
+// TestALeaderThatStandsStill checks a command that was forwarded to a leader that no longer
+// answers. The caller is told that the outcome is unclear as soon as there is a new leader, not at
+// its deadline. The next command succeeds.
 func TestALeaderThatStandsStill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

@@ -13,38 +13,52 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// expected matches warnings and errors that raft logs when nothing is wrong: on a lone node at every start, in a cluster whenever another node stops, and
-// events that this package logs itself (lead, watchLeader).
+// expected matches warnings and errors that raft logs when nothing is wrong: on a lone node at
+// every start, in a cluster whenever another node stops, and events that this package logs itself
+// (lead, watchLeader).
 func expected(message string, args []any) bool {
 	switch message {
-	case "heartbeat timeout reached, starting election", "no known peers, aborting election", "failed to decode incoming command", "peer has newer term, stopping replication",
-		"Election timeout reached, restarting election", "appendEntries rejected, sending older logs", "rejecting pre-vote request since we have a leader", "rejecting vote request since we have a leader":
+	case "heartbeat timeout reached, starting election", "no known peers, aborting election",
+		"failed to decode incoming command", "peer has newer term, stopping replication",
+		"Election timeout reached, restarting election", "appendEntries rejected, sending older logs",
+		"rejecting pre-vote request since we have a leader", "rejecting vote request since we have a leader":
 		return true
 	case "failed to get previous log", "failed to get log": // the follower is behind; any other error is damage
-		return slices.ContainsFunc(args, func(a any) bool { err, ok := a.(error); return ok && errors.Is(err, raft.ErrLogNotFound) })
+		return slices.ContainsFunc(args, func(a any) bool {
+			err, ok := a.(error)
+			return ok && errors.Is(err, raft.ErrLogNotFound)
+		})
 	case "failed to accept connection": // when a member stops: its port is closed first
-		return slices.ContainsFunc(args, func(a any) bool { err, ok := a.(error); return ok && errors.Is(err, net.ErrClosed) })
+		return slices.ContainsFunc(args, func(a any) bool {
+			err, ok := a.(error)
+			return ok && errors.Is(err, net.ErrClosed)
+		})
 	}
 	return false
 }
 
-// absentPeer matches messages about a node that does not answer. raft repeats them several times a second for each such node.
+// absentPeer matches messages about a node that does not answer. raft repeats them several times a
+// second for each such node.
 func absentPeer(message string) bool {
 	switch message {
-	case "failed to appendEntries to", "failed to heartbeat to", "failed to contact", "failed to make requestVote RPC", "failed to make prevote RPC", "failed to pipeline appendEntries",
-		"failed to start pipeline replication to", "unable to get address for server, using fallback address", "failed to make requestPreVote RPC":
+	case "failed to appendEntries to", "failed to heartbeat to", "failed to contact", "failed to make requestVote RPC",
+		"failed to make prevote RPC", "failed to pipeline appendEntries",
+		"failed to start pipeline replication to", "unable to get address for server, using fallback address",
+		"failed to make requestPreVote RPC":
 		return true
 	}
 	return false
 }
 
-// voteless is what raft logs, once, on a node that hears from no leader and has no vote to elect one.
+// voteless is what raft logs, once, on a node that hears from no leader and has no vote to elect
+// one.
 const voteless = "heartbeat timeout reached, not part of a stable configuration or a non-voter, not triggering a leader election"
 
 // absentEvery is how often a node that does not answer is reported.
 const absentEvery = 30 * time.Second
 
-// logger returns raft's logger. It writes to log: warnings and errors at their own level, everything else at debug.
+// logger returns raft's logger. It writes to log: warnings and errors at their own level,
+// everything else at debug.
 func logger(log zerolog.Logger, now func() time.Time) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Output: io.Discard, Level: hclog.Off})
 	l.RegisterSink(&logSink{log: log, now: now}) // a pointer, because sinks are map keys
@@ -69,7 +83,9 @@ func (s *logSink) Accept(_ string, level hclog.Level, message string, args ...an
 	case absentPeer(message):
 		s.sayAbsent(args)
 	case message == voteless:
-		s.log.Warn().Msg("this node hears from no leader and has no vote in the cluster: if it was removed from the cluster, stop it")
+		s.log.Warn().
+			Msg("this node hears from no leader and has no vote in the cluster: " +
+				"if it was removed from the cluster, stop it")
 	case level >= hclog.Error:
 		at = zerolog.ErrorLevel
 	case level == hclog.Warn:
@@ -98,7 +114,8 @@ func (s *logSink) Accept(_ string, level hclog.Level, message string, args ...an
 
 // sayAbsent reports a node that does not answer, at most once per absentEvery.
 func (s *logSink) sayAbsent(args []any) {
-	id, why := "", error(nil)
+	id := ""
+	why := error(nil)
 	for i := 0; i+1 < len(args); i += 2 {
 		switch v := args[i+1].(type) {
 		case raft.Server:
@@ -112,7 +129,9 @@ func (s *logSink) sayAbsent(args []any) {
 	if id == "" { // a second message about the same node that only has its address
 		return
 	}
-	if why != nil && why.Error() == errFresh.Error() { // the node does answer: this is the first election of a new cluster (over the wire, an error is only its text)
+	// the node does answer: this is the first election of a new cluster (over the wire, an error is
+	// only its text)
+	if why != nil && why.Error() == errFresh.Error() {
 		return
 	}
 	s.mu.Lock()
@@ -125,5 +144,7 @@ func (s *logSink) sayAbsent(args []any) {
 		s.said = map[string]time.Time{}
 	}
 	s.said[id] = now
-	s.log.Warn().Str("node", id).AnErr("why", why).Msg("another node of the cluster does not answer: it is asked again; see whether it runs, and whether its raft port can be reached from here")
+	s.log.Warn().Str("node", id).AnErr("why", why).
+		Msg("another node of the cluster does not answer: it is asked again; see whether it runs, " +
+			"and whether its raft port can be reached from here")
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestWhatRaftSays checks that an ordinary start, stop or removal of a node logs nothing that looks like a fault.
+// TestWhatRaftSays checks that an ordinary start, stop or removal of a node logs nothing that looks
+// like a fault.
 func TestWhatRaftSays(t *testing.T) {
 	var b bytes.Buffer
 	l := logger(zerolog.New(&b).Level(zerolog.InfoLevel), time.Now)
@@ -27,7 +28,8 @@ func TestWhatRaftSays(t *testing.T) {
 	l.Error("failed to accept connection", "error", io.ErrUnexpectedEOF)
 	l.Warn(voteless)
 	lines := strings.Split(b.String(), "\n")
-	if len(lines) != 3 || !strings.Contains(lines[0], `"level":"error"`) || !strings.Contains(lines[1], "if it was removed from the cluster, stop it") {
+	if len(lines) != 3 || !strings.Contains(lines[0], `"level":"error"`) ||
+		!strings.Contains(lines[1], "if it was removed from the cluster, stop it") {
 		t.Errorf("%q", lines)
 	}
 }

@@ -12,8 +12,9 @@ import (
 	"queen/broker/peer"
 )
 
-// TestEachHoldHasItsTime checks how long the log is kept for followers: for one that is briefly behind, each time that the log is to be truncated,
-// and for one that gets nothing, for ten minutes.
+// TestEachHoldHasItsTime checks how long the log is kept for followers: for one that is briefly
+// behind, each time that the log is to be truncated, and for one that gets nothing, for ten
+// minutes.
 func TestEachHoldHasItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
@@ -56,7 +57,8 @@ func TestEachHoldHasItsTime(t *testing.T) {
 		c.nodes[leader].followers.note(behind, 0, true)
 		cut(true)
 		time.Sleep(time.Second)
-		c.cut(other, []string{leader}, true) // briefly behind: it has its own time, although the other has used up its own
+		// briefly behind: it has its own time, although the other has used up its own
+		c.cut(other, []string{leader}, true)
 		cut(false)
 		c.cut(other, []string{leader}, false)
 		c.cut(behind, []string{leader}, false)
@@ -91,8 +93,8 @@ func (l *late) Keep() error {
 	return errNoStream
 }
 
-// TestTheLogIsKeptBehindASnapshotThatWasSent checks that the log after a snapshot is kept while the follower still examines it. Otherwise the
-// follower would need another snapshot, again and again.
+// TestTheLogIsKeptBehindASnapshotThatWasSent checks that the log after a snapshot is kept while the
+// follower still examines it. Otherwise the follower would need another snapshot, again and again.
 func TestTheLogIsKeptBehindASnapshotThatWasSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
@@ -139,7 +141,8 @@ func TestTheLogIsKeptBehindASnapshotThatWasSent(t *testing.T) {
 		<-s.whole
 		time.Sleep(time.Second)
 		if _, whole := cut(); whole || node.Status().FirstLog > at {
-			t.Errorf("the log begins at entry %d, and node %s has a snapshot of entry %d", node.Status().FirstLog, behind, at)
+			t.Errorf("the log begins at entry %d, and node %s has a snapshot of entry %d",
+				node.Status().FirstLog, behind, at)
 		}
 	})
 }

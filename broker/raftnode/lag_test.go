@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// TestANodeWithoutItsDiskIsBehind checks that the leader reports the true lag of a node that had everything and comes back with an empty, slow disk.
+// TestANodeWithoutItsDiskIsBehind checks that the leader reports the true lag of a node that had
+// everything and comes back with an empty, slow disk.
 func TestANodeWithoutItsDiskIsBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -26,7 +27,8 @@ func TestANodeWithoutItsDiskIsBehind(t *testing.T) {
 		c.start(lost, false)
 		time.Sleep(5 * time.Second)
 		if m, ok := find(c.nodes[leader].Membership(), int(lost[0]-'0')); !ok || !*m.Live || *m.Lag < 40 {
-			t.Errorf("node %s has entry %d, live: %v, it lacks %d: it has lost its disk, and lacks more than 40", lost, *m.Matched, *m.Live, *m.Lag)
+			t.Errorf("node %s has entry %d, live: %v, it lacks %d: it has lost its disk, and lacks more than 40",
+				lost, *m.Matched, *m.Live, *m.Lag)
 		}
 		release()
 		time.Sleep(15 * time.Second)

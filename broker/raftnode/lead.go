@@ -10,13 +10,15 @@ import (
 // barrierEvery is how often a new leader retries the barrier that begins its term.
 const barrierEvery = 20 * time.Millisecond
 
-// lead follows the leadership, and begins each term in which this node leads. raft announces a term only once. It refuses the barrier while it still ends an
-// earlier leadership transfer (up to callTimeout, if the target does not answer). So lead retries for as long as raft leads here: no other node will become
-// leader meanwhile.
+// lead follows the leadership, and begins each term in which this node leads. raft announces a term
+// only once. It refuses the barrier while it still ends an earlier leadership transfer (up to
+// callTimeout, if the target does not answer). So lead retries for as long as raft leads here: no
+// other node will become leader meanwhile.
 func (n *Node) lead(ctx context.Context) {
 	var again <-chan time.Time // nil: nothing to retry
 	for {
-		leader, said := true, again != nil
+		leader := true
+		said := again != nil
 		select {
 		case <-ctx.Done():
 			return
@@ -34,14 +36,16 @@ func (n *Node) lead(ctx context.Context) {
 		// A node that is not raft's leader now is told again when its next term begins.
 		if err := n.beginTerm(); err != nil && n.raft.State() == raft.Leader {
 			if !said {
-				n.o.Log.Warn().Err(err).Uint64("term", n.raft.CurrentTerm()).Msg("this node was elected and cannot take commands yet: it tries until it can")
+				n.o.Log.Warn().Err(err).Uint64("term", n.raft.CurrentTerm()).
+					Msg("this node was elected and cannot take commands yet: it tries until it can")
 			}
 			again = time.After(barrierEvery)
 		}
 	}
 }
 
-// beginTerm accepts proposals once a barrier of this term is applied: then the state holds everything that earlier leaders committed.
+// beginTerm accepts proposals once a barrier of this term is applied: then the state holds
+// everything that earlier leaders committed.
 func (n *Node) beginTerm() error {
 	if err := n.raft.Barrier(0).Error(); err != nil {
 		return err
@@ -49,7 +53,8 @@ func (n *Node) beginTerm() error {
 	if n.dead() {
 		return nil
 	}
-	if n.machine.replaced.Load() { // a snapshot replaces the state at the next start: until then this node cannot decide anything
+	// a snapshot replaces the state at the next start: until then this node cannot decide anything
+	if n.machine.replaced.Load() {
 		n.done.Go(n.tryHandOver)
 		return nil
 	}
@@ -66,10 +71,14 @@ func (n *Node) beginTerm() error {
 	return nil
 }
 
-// watchLeader logs who leads, or that no leader is known. It also ends the wait for commands that were forwarded to an earlier leader.
+// watchLeader logs who leads, or that no leader is known. It also ends the wait for commands that
+// were forwarded to an earlier leader.
 func (n *Node) watchLeader(ctx context.Context) {
 	seen := make(chan raft.Observation, 8)
-	o := raft.NewObserver(seen, false, func(o *raft.Observation) bool { _, ok := o.Data.(raft.LeaderObservation); return ok })
+	o := raft.NewObserver(seen, false, func(o *raft.Observation) bool {
+		_, ok := o.Data.(raft.LeaderObservation)
+		return ok
+	})
 	n.raft.RegisterObserver(o)
 	defer n.raft.DeregisterObserver(o)
 	for {
@@ -83,10 +92,12 @@ func (n *Node) watchLeader(ctx context.Context) {
 			}
 			switch string(l.LeaderID) {
 			case "":
-				n.o.Log.Warn().Uint64("term", n.raft.CurrentTerm()).Msg("no leader is known: commands wait for an election")
+				n.o.Log.Warn().Uint64("term", n.raft.CurrentTerm()).
+					Msg("no leader is known: commands wait for an election")
 			case n.o.NodeID: // lead logs this, once the node accepts commands
 			default:
-				n.o.Log.Info().Str("node", string(l.LeaderID)).Uint64("term", n.raft.CurrentTerm()).Msg("another node leads the cluster")
+				n.o.Log.Info().Str("node", string(l.LeaderID)).Uint64("term", n.raft.CurrentTerm()).
+					Msg("another node leads the cluster")
 			}
 		}
 	}

@@ -8,19 +8,22 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// give makes one node ask another to take the leadership, as raft does in a transfer, and waits for the immediate effects.
+// give makes one node ask another to take the leadership, as raft does in a transfer, and waits for
+// the immediate effects.
 func (c *cluster) give(from, to string) {
 	c.t.Helper()
 	ask := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3}}
-	if err := c.nodes[from].carrier.TimeoutNow(raft.ServerID(to), raft.ServerAddress(member(to).Address()), ask, &raft.TimeoutNowResponse{}); err != nil {
+	if err := c.nodes[from].carrier.TimeoutNow(raft.ServerID(to), raft.ServerAddress(member(to).Address()), ask,
+		&raft.TimeoutNowResponse{}); err != nil {
 		c.t.Fatal(err)
 	}
 	synctest.Wait()
 }
 
-// TestALeaderWhileItsOldTransferEnds checks a leader that starts a transfer to a node it cannot reach, loses the leadership to a third one and gets
-// it back, all before the call to the first ends. Until then raft refuses all commands, even the barrier of the new term. Afterwards the node must
-// lead: nobody else would, because the others know a leader.
+// TestALeaderWhileItsOldTransferEnds checks a leader that starts a transfer to a node it cannot
+// reach, loses the leadership to a third one and gets it back, all before the call to the first
+// ends. Until then raft refuses all commands, even the barrier of the new term. Afterwards the node
+// must lead: nobody else would, because the others know a leader.
 func TestALeaderWhileItsOldTransferEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -29,11 +32,14 @@ func TestALeaderWhileItsOldTransferEnds(t *testing.T) {
 		if err := c.push(leader, "before"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(200 * time.Millisecond) // all have it, and the leader's clock does not tick yet: the transfer only waits for its call
+		// all have it, and the leader's clock does not tick yet: the transfer only waits for its
+		// call
+		time.Sleep(200 * time.Millisecond)
 		away, third := c.others(leader)[0], c.others(leader)[1]
 		c.net.Cut(member(leader).Raft, member(away).Raft, true)
 		n := c.nodes[leader]
-		n.raft.LeadershipTransferToServer(raft.ServerID(away), raft.ServerAddress(member(away).Address())) // ends when the call does
+		// ends when the call does
+		n.raft.LeadershipTransferToServer(raft.ServerID(away), raft.ServerAddress(member(away).Address()))
 		synctest.Wait()
 		c.give(leader, third)
 		c.give(c.leader(third), leader)
@@ -55,6 +61,8 @@ func TestALeaderWhileItsOldTransferEnds(t *testing.T) {
 			t.Errorf("node %s: %v", away, err)
 		}
 		time.Sleep(time.Second)
-		c.sameEverywhere(map[string]bool{"before": true, "after, from " + leader: true, "after, from " + third: true, "after, from " + away: true})
+		c.sameEverywhere(map[string]bool{
+			"before": true, "after, from " + leader: true, "after, from " + third: true, "after, from " + away: true,
+		})
 	})
 }

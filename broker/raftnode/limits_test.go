@@ -15,7 +15,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// If the disk never answers, each caller gets an answer after 30 s, not earlier: unclear, or refused if its command was not taken.
+// If the disk never answers, each caller gets an answer after 30 s, not earlier: unclear, or
+// refused if its command was not taken.
 func TestDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
@@ -70,11 +71,13 @@ func TestFullDiskHeals(t *testing.T) {
 	n := open(t, m, on(s))
 	full := fmt.Errorf("write: %w", error(syscall.ENOSPC))
 	s.fail.Store(&full)
-	if _, err := n.Propose(t.Context(), command.KindPush, []byte("first")); !errors.Is(err, ErrDiskFull) || !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("first")); !errors.Is(err, ErrDiskFull) ||
+		!errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("the command that met the full disk: %v", err)
 	}
 	waitFor(t, func() bool { return !n.Leads() })
-	if _, err := n.Propose(t.Context(), command.KindPush, []byte("second")); !errors.Is(err, ErrDiskFull) || errors.Is(err, sinkapi.ErrOutcomeUnknown) {
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("second")); !errors.Is(err, ErrDiskFull) ||
+		errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("the next one: %v", err)
 	}
 	s.fail.Store(nil)

@@ -21,20 +21,25 @@ var errLogBroken = errors.New("the raft log has failed before")
 
 // logs is the raft.LogStore that raft sees. It adds three things to the store on disk:
 //
-//   - a cache of the newest entries, bounded in bytes (raft.LogCache counts entries, and one entry may have 48 MiB);
+//   - a cache of the newest entries, bounded in bytes (raft.LogCache counts entries, and one entry
+//     may have 48 MiB);
 //   - a guard that tells a full disk from a broken one;
-//   - a checksum with each entry, so that a damaged entry is an error that names its index (contract R7).
+//   - a checksum with each entry, so that a damaged entry is an error that names its index
+//     (contract R7).
 //
-// The cache is either empty or holds a contiguous run of entries that ends with the newest one stored here.
+// The cache is either empty or holds a contiguous run of entries that ends with the newest one
+// stored here.
 type logs struct {
 	store raft.LogStore
 	limit int64       // bytes; below 1 nothing is kept
 	fatal func(error) // called when a write failed and the disk can no longer be trusted
 
-	shared  bool                 // other nodes may lead: uncommitted entries at the end may be removed
-	applied func() uint64        // last index that the machine applied: it must never be removed
-	base    atomic.Pointer[Base] // the entry that a snapshot covers: its term is known even if the log begins after it; nil: none
-	leads   func() bool          // says whether raft leads here; nil: it does not
+	shared  bool          // other nodes may lead: uncommitted entries at the end may be removed
+	applied func() uint64 // last index that the machine applied: it must never be removed
+	// the entry that a snapshot covers: its term is known even if the log begins after it; nil:
+	// none
+	base  atomic.Pointer[Base]
+	leads func() bool // says whether raft leads here; nil: it does not
 
 	full   atomic.Bool // the last write found the disk full
 	cut    atomic.Bool // the end was removed and nothing stored since: raft thinks that it is still there
@@ -98,8 +103,9 @@ func (l *logs) cached(index uint64) *raft.Log {
 // StoreLog makes one entry durable.
 func (l *logs) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs makes entries durable with one fsync. A full disk is ErrDiskFull and can be retried, except where raft already assumes a different log. After any
-// other error it is unknown what the disk holds, so the node stops (design section 4).
+// StoreLogs makes entries durable with one fsync. A full disk is ErrDiskFull and can be retried,
+// except where raft already assumes a different log. After any other error it is unknown what the
+// disk holds, so the node stops (design section 4).
 func (l *logs) StoreLogs(entries []*raft.Log) error {
 	if l.broken.Load() { // raft itself would go on, as the leader of another term
 		return errLogBroken
@@ -125,13 +131,16 @@ func (l *logs) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
-// changesMembers says whether a leader stores a membership change. raft uses the new members even if storing fails, and would go on with members that no log
-// names.
+// changesMembers says whether a leader stores a membership change. raft uses the new members even
+// if storing fails, and would go on with members that no log names.
 func (l *logs) changesMembers(entries []*raft.Log) bool {
-	return l.leads != nil && l.leads() && slices.ContainsFunc(entries, func(e *raft.Log) bool { return e.Type == raft.LogConfiguration })
+	return l.leads != nil && l.leads() && slices.ContainsFunc(entries, func(e *raft.Log) bool {
+		return e.Type == raft.LogConfiguration
+	})
 }
 
-// DeleteRange removes a prefix or a suffix of the log. A suffix is removed when another leader overrules it; nothing in it was applied.
+// DeleteRange removes a prefix or a suffix of the log. A suffix is removed when another leader
+// overrules it; nothing in it was applied.
 func (l *logs) DeleteRange(from, to uint64) error {
 	if l.broken.Load() {
 		return errLogBroken
@@ -142,7 +151,8 @@ func (l *logs) DeleteRange(from, to uint64) error {
 		return errors.Join(err, l.store.DeleteRange(from, to))
 	}
 	if applied := l.applied(); from <= applied {
-		err := fmt.Errorf("raft log: entries %d to %d may not be taken back, entry %d is applied: the leader lacks what was acknowledged, a member has lost its disk", from, to, applied)
+		err := fmt.Errorf("raft log: entries %d to %d may not be taken back, entry %d is applied: "+
+			"the leader lacks what was acknowledged, a member has lost its disk", from, to, applied)
 		return l.stopAt(err)
 	}
 	l.cut.Store(true)
@@ -166,7 +176,8 @@ func (l *logs) stopAt(err error) error {
 	return err
 }
 
-// tailCutter is a store that keeps a mark of its end, which has to be lowered before the end is removed.
+// tailCutter is a store that keeps a mark of its end, which has to be lowered before the end is
+// removed.
 type tailCutter interface{ CutTail(from uint64) error }
 
 func (l *logs) keep(entries []*raft.Log) {
@@ -176,7 +187,8 @@ func (l *logs) keep(entries []*raft.Log) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if n := len(l.run); n > 0 && entries[0].Index != l.run[n-1].Index+1 {
-		l.run, l.bytes = nil, 0
+		l.run = nil
+		l.bytes = 0
 	}
 	for _, e := range entries {
 		l.run = append(l.run, e)
@@ -194,7 +206,8 @@ func (l *logs) keep(entries []*raft.Log) {
 func (l *logs) forget() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.run, l.bytes = nil, 0
+	l.run = nil
+	l.bytes = 0
 }
 
 func cost(e *raft.Log) int64 { return int64(len(e.Data)) + int64(len(e.Extensions)) + entryOverhead }

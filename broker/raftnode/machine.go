@@ -14,16 +14,19 @@ import (
 
 // StateMachine is the state that entries are applied to. Only one goroutine calls Apply.
 type StateMachine interface {
-	// Apply applies the entry with this raft index and returns one result per command in it. An index at or below Applied changes nothing. An error names the
-	// index, and means that the state cannot go on.
+	// Apply applies the entry with this raft index and returns one result per command in it. An
+	// index at or below Applied changes nothing. An error names the index, and means that the state
+	// cannot go on.
 	Apply(index uint64, entry []byte) ([]any, error)
-	// Applied returns the index of the newest entry that the state has applied. It may be lower than the end of the stored log.
+	// Applied returns the index of the newest entry that the state has applied. It may be lower
+	// than the end of the stored log.
 	Applied() uint64
 	// Now returns the log clock after that entry.
 	Now() record.Micros
 }
 
-// errBroken is the outcome of entries after a machine error. They are in the log, and are applied after a restart.
+// errBroken is the outcome of entries after a machine error. They are in the log, and are applied
+// after a restart.
 var errBroken = errors.New("the state stopped at an error")
 
 // outcome is the machine's result for one entry.
@@ -32,16 +35,19 @@ type outcome struct {
 	err     error
 }
 
-// machine is the raft.FSM around a Machine. It stops at the first error: later entries must not be applied to a state that lacks one.
+// machine is the raft.FSM around a Machine. It stops at the first error: later entries must not be
+// applied to a state that lacks one.
 //
-// It also reports the members that entries name, and passes results to callers that forwarded a command and wait until it is applied here.
+// It also reports the members that entries name, and passes results to callers that forwarded a
+// command and wait until it is applied here.
 type machine struct {
 	to      StateMachine
 	applied func() // called after each entry that was applied
 	members func(index uint64, list raft.Configuration)
 	fatal   func(error)
 	broken  atomic.Bool
-	// replaced: a snapshot was received and replaces the state at the next start. The entries after it are applied then.
+	// replaced: a snapshot was received and replaces the state at the next start. The entries after
+	// it are applied then.
 	replaced atomic.Bool
 
 	mu      sync.Mutex
@@ -116,7 +122,8 @@ func (m *machine) StoreConfiguration(index uint64, list raft.Configuration) {
 // Snapshot refuses: raft is never asked for one (truncate.go).
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) { return nil, errNoStream }
 
-// Restore is called after a snapshot was received. It reads nothing: the owner installs the snapshot at the next start.
+// Restore is called after a snapshot was received. It reads nothing: the owner installs the
+// snapshot at the next start.
 func (m *machine) Restore(r io.ReadCloser) error {
 	if !m.replaced.Load() {
 		return errNoStream

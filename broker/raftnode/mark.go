@@ -24,21 +24,26 @@ const (
 	markVersion = 1
 )
 
-// tailMarker is a side file that tells a damaged end of the raft log from a torn write. When the last batch of the log is incomplete, its bytes cannot say which of
-// two things happened: the power failed during the write, and nobody was answered; or the batch was complete and acknowledged, and was damaged later. The
-// tailMarker decides: it is the highest stored index, and is written before anybody is answered.
+// tailMarker is a side file that tells a damaged end of the raft log from a torn write. When the
+// last batch of the log is incomplete, its bytes cannot say which of two things happened: the power
+// failed during the write, and nobody was answered; or the batch was complete and acknowledged, and
+// was damaged later. The tailMarker decides: it is the highest stored index, and is written before
+// anybody is answered.
 //
 // The mark is a lower bound. It is written in place, and not synced with each entry:
 //
 //   - After a kill it is exact, because the page cache still has it.
-//   - After a power loss it may be too old, but never too new: the entry was synced before the mark was written.
+//   - After a power loss it may be too old, but never too new: the entry was synced before the mark
+//     was written.
 //
-// Writes alternate between two slots, so that a torn write leaves the other slot intact. A damaged slot is logged and written again. If both are damaged, or
-// the mark is missing while the log has entries, the node does not start.
+// Writes alternate between two slots, so that a torn write leaves the other slot intact. A damaged
+// slot is logged and written again. If both are damaged, or the mark is missing while the log has
+// entries, the node does not start.
 //
-// On a single node a stored entry is never taken back. In a cluster a follower stores and acknowledges entries that a later leader may overrule. Before they
-// are removed, the mark is lowered, durably in both slots (lower). A power loss in between leaves a mark that is too low: a weaker bound, but not a wrong
-// one.
+// On a single node a stored entry is never taken back. In a cluster a follower stores and
+// acknowledges entries that a later leader may overrule. Before they are removed, the mark is
+// lowered, durably in both slots (lower). A power loss in between leaves a mark that is too low: a
+// weaker bound, but not a wrong one.
 type tailMarker struct {
 	path  string
 	file  types.WritableFile
@@ -48,7 +53,8 @@ type tailMarker struct {
 	blank bool            // neither slot was ever written
 }
 
-// openMark reads the mark. It changes nothing on the disk, so a refusal leaves everything as it was.
+// openMark reads the mark. It changes nothing on the disk, so a refusal leaves everything as it
+// was.
 func openMark(dir string, files types.VFS, log zerolog.Logger) (*tailMarker, error) {
 	m := &tailMarker{path: filepath.Join(dir, markFile)}
 	var err error
@@ -68,11 +74,13 @@ func openMark(dir string, files types.VFS, log zerolog.Logger) (*tailMarker, err
 
 func (m *tailMarker) read(log zerolog.Logger) error {
 	text := make([]byte, markSlots*markSpacing)
-	if _, err := m.file.ReadAt(text, 0); err != nil && !errors.Is(err, io.EOF) { // in a short file the missing slots are blank
+	// in a short file the missing slots are blank
+	if _, err := m.file.ReadAt(text, 0); err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("read %s: %w", m.path, err)
 	}
 	m.blank = true
-	whole, newest := 0, 0
+	whole := 0
+	newest := 0
 	var faults []error
 	for i := range markSlots {
 		slot := text[i*markSpacing:][:markLen]
@@ -94,11 +102,13 @@ func (m *tailMarker) read(log zerolog.Logger) error {
 	switch {
 	case len(faults) == 0:
 	case whole == 0:
-		return fmt.Errorf("%w (and no other record: %d damaged): it cannot be told whether the raft log is whole, restore the folder from a copy",
+		return fmt.Errorf("%w (and no other record: %d damaged): it cannot be told whether the raft log is whole, "+
+			"restore the folder from a copy",
 			faults[0], len(faults))
 	default:
 		log.Warn().Str("file", m.path).Uint64("index", m.index.Load()).AnErr("fault", faults[0]).
-			Msg("one of two records of the last acknowledged entry is damaged: the other one is used, and it is written again")
+			Msg("one of two records of the last acknowledged entry is damaged: the other one is used, " +
+				"and it is written again")
 	}
 	m.next = (newest + 1) % markSlots
 	return nil
@@ -114,7 +124,8 @@ func encodeMark(index uint64) []byte {
 
 func decodeMark(b []byte) (uint64, error) {
 	const body = markLen - 4
-	if string(b[:4]) != markMagic || crc32.Checksum(b[:body], crc32.MakeTable(crc32.Castagnoli)) != binary.BigEndian.Uint32(b[body:]) {
+	if string(b[:4]) != markMagic ||
+		crc32.Checksum(b[:body], crc32.MakeTable(crc32.Castagnoli)) != binary.BigEndian.Uint32(b[body:]) {
 		return 0, errors.New("checksum differs, the record is damaged")
 	}
 	if v := binary.BigEndian.Uint16(b[4:]); v != markVersion {
@@ -130,16 +141,19 @@ func decodeMark(b []byte) (uint64, error) {
 func (m *tailMarker) check(where string, last uint64) error {
 	switch {
 	case last < m.index.Load():
-		return fmt.Errorf("%s: the log ends with entry %d but entry %d was acknowledged (%s): its end is damaged or lost, restore the folder from a copy",
+		return fmt.Errorf("%s: the log ends with entry %d but entry %d was acknowledged (%s): "+
+			"its end is damaged or lost, restore the folder from a copy",
 			where, last, m.index.Load(), m.path)
 	case m.blank && last > 0:
-		return fmt.Errorf("%s is missing or empty but the log ends with entry %d: it cannot be told whether that is the whole log, restore the folder from a copy",
+		return fmt.Errorf("%s is missing or empty but the log ends with entry %d: "+
+			"it cannot be told whether that is the whole log, restore the folder from a copy",
 			m.path, last)
 	}
 	return nil
 }
 
-// begin prepares the file for note: both slots hold a durable record before anything is acknowledged.
+// begin prepares the file for note: both slots hold a durable record before anything is
+// acknowledged.
 func (m *tailMarker) begin(dir string, files types.VFS) (err error) {
 	if m.file == nil {
 		if m.file, err = files.Create(dir, markFile, markSlots*markSpacing); err != nil {
@@ -151,7 +165,8 @@ func (m *tailMarker) begin(dir string, files types.VFS) (err error) {
 		if m.slots[i] {
 			continue
 		}
-		m.next, written = i, true
+		m.next = i
+		written = true
 		if err := m.write(m.index.Load()); err != nil {
 			return err
 		}
@@ -172,7 +187,8 @@ func (m *tailMarker) note(index uint64) error {
 	return m.write(index)
 }
 
-// lower takes the mark back to index, durably, before the entries after it are removed. It runs on the goroutine that calls note.
+// lower takes the mark back to index, durably, before the entries after it are removed. It runs on
+// the goroutine that calls note.
 func (m *tailMarker) lower(index uint64) error {
 	if index >= m.index.Load() {
 		return nil

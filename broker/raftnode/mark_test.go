@@ -16,7 +16,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// setMark makes the mark of a folder say that nothing above index was acknowledged, like an older mark after a power loss.
+// setMark makes the mark of a folder say that nothing above index was acknowledged, like an older
+// mark after a power loss.
 func setMark(t *testing.T, dir string, index uint64) {
 	t.Helper()
 	text := make([]byte, markSlots*markSpacing)
@@ -46,7 +47,8 @@ func content(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// mustRefuse checks that a folder is refused with a one-line error that contains all words, and that its files stay as they were.
+// mustRefuse checks that a folder is refused with a one-line error that contains all words, and
+// that its files stay as they were.
 func mustRefuse(t *testing.T, dir string, words ...string) {
 	t.Helper()
 	before := content(t, dir)
@@ -124,7 +126,8 @@ func TestEveryBitOfTheLastBatch(t *testing.T) {
 		}
 		s, err := reopen(dir)
 		if err != nil {
-			if !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "ends with entry 2 but entry 3 was acknowledged") {
+			if !strings.Contains(err.Error(), name) ||
+				!strings.Contains(err.Error(), "ends with entry 2 but entry 3 was acknowledged") {
 				t.Fatalf("byte %d: %v", at, err)
 			}
 			refused++
@@ -210,7 +213,8 @@ func TestDamagedMark(t *testing.T) {
 	checkLog(t, func() string { d := t.TempDir(); fullLog(t, d, 3); return d }(), 3)
 }
 
-// A power loss while the folder is created leaves an empty mark beside an empty log. That counts as a new log, not as damage.
+// A power loss while the folder is created leaves an empty mark beside an empty log. That counts as
+// a new log, not as damage.
 func TestBlankMarkOfAnEmptyLog(t *testing.T) {
 	for _, size := range []int{0, markSlots * markSpacing} {
 		dir := t.TempDir()
@@ -261,7 +265,8 @@ type noWrite struct{ types.WritableFile }
 
 func (noWrite) WriteAt([]byte, int64) (int, error) { return 0, syscall.ENOSPC }
 
-// If entries are stored but the mark cannot be written, they are not acknowledged. The error does not invite a retry, because the entries are in the log.
+// If entries are stored but the mark cannot be written, they are not acknowledged. The error does
+// not invite a retry, because the entries are in the log.
 func TestAMarkThatCannotBeWritten(t *testing.T) {
 	dir := t.TempDir()
 	fullLog(t, dir, 1)
@@ -269,7 +274,8 @@ func TestAMarkThatCannotBeWritten(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.StoreLog(walEntry(2)); err == nil || errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), markFile) {
+	if err := s.StoreLog(walEntry(2)); err == nil || errors.Is(err, syscall.ENOSPC) ||
+		!strings.Contains(err.Error(), markFile) {
 		t.Errorf("stored with %v", err)
 	}
 	if err := s.Close(); err != nil {

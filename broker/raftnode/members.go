@@ -8,11 +8,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// membersKey stores the members of the cluster in the stable store: u64 raft index of the entry that named them, then the data of that entry. The key exists
-// once an entry after the first one named members, or once the log no longer begins at entry 1 (docs/formats.md section 1.2).
+// membersKey stores the members of the cluster in the stable store: u64 raft index of the entry
+// that named them, then the data of that entry. The key exists once an entry after the first one
+// named members, or once the log no longer begins at entry 1 (docs/formats.md section 1.2).
 //
-// A snapshot holds the members too, for nodes that have nothing else. They are not read from there: a broken snapshot beside an intact state must not keep a
-// node from starting.
+// A snapshot holds the members too, for nodes that have nothing else. They are not read from there:
+// a broken snapshot beside an intact state must not keep a node from starting.
 const membersKey = "Members"
 
 // members are the nodes of the cluster, as one log entry names them.
@@ -22,8 +23,9 @@ type members struct {
 	list  raft.Configuration
 }
 
-// readMembers reads the members of the cluster: those of the newest applied entry that named them, or else those of entry 1. raft itself reads the entries
-// that are not applied yet. A node that waits to be added has neither.
+// readMembers reads the members of the cluster: those of the newest applied entry that named them,
+// or else those of entry 1. raft itself reads the entries that are not applied yet. A node that
+// waits to be added has neither.
 func readMembers(l *logs, s Store) (members, error) {
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -47,26 +49,28 @@ func readMembers(l *logs, s Store) (members, error) {
 		return members{}, fmt.Errorf("raft log entry 1 does not name the members of the cluster: %w", errEntryDamaged)
 	}
 	list, err := decodeMembers(e.Data)
-	return members{1, e.Data, list}, err
+	return members{index: 1, data: e.Data, list: list}, err
 }
 
 // keptMembers decodes the value of membersKey.
 func keptMembers(value []byte) (members, error) {
 	if len(value) <= 8 {
-		return members{}, errors.New("the raft log begins behind its entry 1, and raft/meta does not name the members of the cluster: restore the folder from a copy")
+		return members{}, errors.New("the raft log begins behind its entry 1, " +
+			"and raft/meta does not name the members of the cluster: restore the folder from a copy")
 	}
 	list, err := decodeMembers(value[8:])
-	return members{binary.BigEndian.Uint64(value), value[8:], list}, err
+	return members{index: binary.BigEndian.Uint64(value), data: value[8:], list: list}, err
 }
 
-// noteMembers stores the members that a committed entry names. They are durable before the log may be cut after that entry (Truncate).
+// noteMembers stores the members that a committed entry names. They are durable before the log may
+// be cut after that entry (Truncate).
 func (n *Node) noteMembers(index uint64, list raft.Configuration) {
 	n.membersMu.Lock()
 	defer n.membersMu.Unlock()
 	if index <= n.members.index {
 		return
 	}
-	m := members{index, raft.EncodeConfiguration(list), list}
+	m := members{index: index, data: raft.EncodeConfiguration(list), list: list}
 	if err := n.store.Set([]byte(membersKey), m.encode()); err != nil {
 		n.fail(fmt.Errorf("raft log: keep the members of the cluster: %w", err))
 		return

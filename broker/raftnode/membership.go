@@ -18,8 +18,9 @@ const (
 
 // Membership describes the members of the cluster, in the format of the API (contract R3).
 type Membership struct {
-	NodeID              int      `json:"nodeId"`
-	Source              string   `json:"source"` // leader: the leader's own knowledge; follower: what this node has heard
+	NodeID int `json:"nodeId"`
+	// leader: the leader's own knowledge; follower: what this node has heard
+	Source              string   `json:"source"`
 	ViewAgeMs           int64    `json:"viewAgeMs"`
 	Leader              *int     `json:"leader"`
 	Term                uint64   `json:"term"`
@@ -50,15 +51,19 @@ type Member struct {
 
 // Membership returns the members as this node knows them.
 func (n *Node) Membership() Membership {
-	kept, latest := n.kept(), n.raft.GetConfiguration().Configuration()
+	kept := n.kept()
+	latest := n.raft.GetConfiguration().Configuration()
 	committed := n.raft.CommitIndex()
-	inFlight := !slices.Equal(latest.Servers, kept.list.Servers) // raft uses new members before their entry is committed and applied
+	// raft uses new members before their entry is committed and applied
+	inFlight := !slices.Equal(latest.Servers, kept.list.Servers)
 	_, leader := n.raft.LeaderWithID()
 	m := Membership{
-		NodeID: number(raft.ServerID(n.o.NodeID)), Source: "follower", Term: n.raft.CurrentTerm(), Voters: []int{}, Learners: []int{},
+		NodeID: number(raft.ServerID(n.o.NodeID)), Source: "follower", Term: n.raft.CurrentTerm(), Voters: []int{},
+		Learners:        []int{},
 		MembershipIndex: kept.index, MembershipCommitted: !inFlight, ChangeInFlight: inFlight,
-		LastLogIndex: n.raft.LastIndex(), CommittedIndex: committed, LiveWithinMs: memberLive.Milliseconds(), PromoteMaxLag: promoteMaxLag,
-		Members: []Member{},
+		LastLogIndex: n.raft.LastIndex(), CommittedIndex: committed, LiveWithinMs: memberLive.Milliseconds(),
+		PromoteMaxLag: promoteMaxLag,
+		Members:       []Member{},
 	}
 	if leader != "" {
 		id := number(leader)
@@ -89,17 +94,25 @@ func (n *Node) member(s raft.Server, leads bool, last uint64) Member {
 	if !leads {
 		return m
 	}
-	matched, lag, ack, live := last, uint64(0), int64(0), true
+	matched := last
+	lag := uint64(0)
+	ack := int64(0)
+	live := true
 	if string(s.ID) != n.o.NodeID {
 		f, heard := n.heard(string(s.ID))
 		since := n.o.Elapsed() - f.at
 		matched, lag, live = f.matched, last-min(last, f.matched), heard && since <= memberLive
 		if ack = since.Milliseconds(); !heard {
-			m.Matched, m.Lag, m.Live = &matched, &lag, &live
+			m.Matched = &matched
+			m.Lag = &lag
+			m.Live = &live
 			return m
 		}
 	}
-	m.Matched, m.Lag, m.LastAckMs, m.Live = &matched, &lag, &ack, &live
+	m.Matched = &matched
+	m.Lag = &lag
+	m.LastAckMs = &ack
+	m.Live = &live
 	return m
 }
 

@@ -29,9 +29,11 @@ const (
 	metaSegment = 68 // bytes of one log file's record
 )
 
-// metaFile is the meta store of raft-wal. It holds the list of log files, and raft's term and vote. It is one small file that is replaced whole at each
-// change (temporary name, sync, rename, folder sync), so it is never torn: bytes that do not match the checksum are damage, and are refused. raft-wal's own
-// store, bbolt, falls back to an older state when its newest one is damaged; raft-wal then removes the log files that the older state does not list.
+// metaFile is the meta store of raft-wal. It holds the list of log files, and raft's term and vote.
+// It is one small file that is replaced whole at each change (temporary name, sync, rename, folder
+// sync), so it is never torn: bytes that do not match the checksum are damage, and are refused.
+// raft-wal's own store, bbolt, falls back to an older state when its newest one is damaged;
+// raft-wal then removes the log files that the older state does not list.
 //
 // Changes are rare: an election, a new log file.
 type metaFile struct {
@@ -53,7 +55,8 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.dir, m.path = dir, m.fs.PathJoin(dir, metaName)
-	m.state, m.stable = types.PersistentState{}, make(map[string][]byte)
+	m.state = types.PersistentState{}
+	m.stable = make(map[string][]byte)
 	text, err := m.read()
 	if errors.Is(err, fs.ErrNotExist) {
 		return m.state, m.make()
@@ -76,7 +79,8 @@ func (m *metaFile) read() ([]byte, error) {
 	return text, errors.Join(err, f.Close())
 }
 
-// make writes the first, empty file. If the folder holds a log, its meta file was lost: make refuses, because going on would remove that log.
+// make writes the first, empty file. If the folder holds a log, its meta file was lost: make
+// refuses, because going on would remove that log.
 func (m *metaFile) make() error {
 	names, err := m.fs.List(m.dir)
 	if err != nil {
@@ -98,7 +102,8 @@ func (m *metaFile) replace(s types.PersistentState, stable map[string][]byte) er
 	if err := durable.WriteFile(m.fs, m.dir, metaName, encodeMeta(s, stable)); err != nil {
 		return err
 	}
-	m.state, m.stable = s, stable
+	m.state = s
+	m.stable = stable
 	return nil
 }
 
@@ -153,7 +158,9 @@ func encodeMeta(s types.PersistentState, stable map[string][]byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, s.NextSegmentID)
 	b = binary.AppendUvarint(b, uint64(len(s.Segments)))
 	for _, f := range s.Segments {
-		for _, n := range []uint64{f.ID, f.BaseIndex, f.MinIndex, f.MaxIndex, f.Codec, f.IndexStart, nanos(f.CreateTime), nanos(f.SealTime)} {
+		for _, n := range []uint64{
+			f.ID, f.BaseIndex, f.MinIndex, f.MaxIndex, f.Codec, f.IndexStart, nanos(f.CreateTime), nanos(f.SealTime),
+		} {
 			b = binary.BigEndian.AppendUint64(b, n)
 		}
 		b = binary.BigEndian.AppendUint32(b, f.SizeLimit)
@@ -185,7 +192,14 @@ func decodeMeta(b []byte) (s types.PersistentState, stable map[string][]byte, er
 	r := wire.NewReader(b[metaHeader:])
 	s.NextSegmentID = r.U64()
 	for range r.Count(metaSegment) {
-		f := types.SegmentInfo{ID: r.U64(), BaseIndex: r.U64(), MinIndex: r.U64(), MaxIndex: r.U64(), Codec: r.U64(), IndexStart: r.U64()}
+		f := types.SegmentInfo{
+			ID:         r.U64(),
+			BaseIndex:  r.U64(),
+			MinIndex:   r.U64(),
+			MaxIndex:   r.U64(),
+			Codec:      r.U64(),
+			IndexStart: r.U64(),
+		}
 		f.CreateTime, f.SealTime = fromNanos(r.U64()), fromNanos(r.U64())
 		f.SizeLimit = r.U32()
 		s.Segments = append(s.Segments, f)

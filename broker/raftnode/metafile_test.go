@@ -36,7 +36,10 @@ func metaDisk(t *testing.T) *vfs.MemFS {
 func metaState(n uint64) types.PersistentState {
 	s := types.PersistentState{NextSegmentID: n}
 	for i := range n % 4 {
-		f := types.SegmentInfo{ID: i, BaseIndex: 1 + 10*i, MinIndex: 1 + 10*i, Codec: 1, CreateTime: time.Unix(0, int64(i+1)), SizeLimit: 1 << 20}
+		f := types.SegmentInfo{
+			ID: i, BaseIndex: 1 + 10*i, MinIndex: 1 + 10*i, Codec: 1, CreateTime: time.Unix(0, int64(i+1)),
+			SizeLimit: 1 << 20,
+		}
 		if i+1 < n%4 {
 			f.MaxIndex, f.IndexStart, f.SealTime = 10+10*i, 77, time.Unix(5, int64(i))
 		}
@@ -87,7 +90,8 @@ func TestMetaFileKeeps(t *testing.T) {
 	}
 }
 
-// Every flipped bit of the meta file and every truncation is detected, and the error names the file.
+// Every flipped bit of the meta file and every truncation is detected, and the error names the
+// file.
 func TestEveryBitOfTheMetaFile(t *testing.T) {
 	whole := encodeMeta(metaState(3), map[string][]byte{"CurrentTerm": {1, 2, 3}, "LastVoteCand": []byte("1")})
 	if _, _, err := decodeMeta(whole); err != nil {
@@ -116,12 +120,14 @@ func TestEveryBitOfTheMetaFile(t *testing.T) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (&metaFile{fs: disk}).Load(metaDir); err == nil || !strings.Contains(err.Error(), "/raft/meta: checksum differs") {
+	if _, err := (&metaFile{fs: disk}).Load(metaDir); err == nil ||
+		!strings.Contains(err.Error(), "/raft/meta: checksum differs") {
 		t.Error(err)
 	}
 }
 
-// After a power loss before any write operation, the meta file holds either the last committed state or the one that was being committed.
+// After a power loss before any write operation, the meta file holds either the last committed
+// state or the one that was being committed.
 func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 	disk, rng := metaDisk(t), rand.New(rand.NewPCG(3, 4))
 	committed := -1 // nothing, not even the empty file
@@ -135,7 +141,8 @@ func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
-			if got := int(s.NextSegmentID); got != max(committed, 0) && got != committed+1 || !reflect.DeepEqual(s, metaState(uint64(got))) {
+			if got := int(s.NextSegmentID); got != max(committed, 0) && got != committed+1 ||
+				!reflect.DeepEqual(s, metaState(uint64(got))) {
 				t.Fatalf("%s, %d%%: read %+v, committed was %d", name, percent, s, committed)
 			}
 		}
@@ -161,7 +168,8 @@ func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 	}
 }
 
-// A failed write changes nothing in memory either. Otherwise a later write would bring the change to disk.
+// A failed write changes nothing in memory either. Otherwise a later write would bring the change
+// to disk.
 func TestMetaFileThatCannotBeWritten(t *testing.T) {
 	broken := errors.New("input/output error")
 	var fail bool

@@ -10,12 +10,16 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// dirSyncFS is a file system for raft-wal that makes file names durable. raft-wal v0.4.2 syncs the folder at the first Sync of a file that it created. If the
-// process stops before that, the next process opens the file instead of creating it, and never syncs its name: a power loss may then remove the file with
-// everything that was acknowledged in it. So named syncs the folder before the first write to an opened file.
+// dirSyncFS is a file system for raft-wal that makes file names durable. raft-wal v0.4.2 syncs the
+// folder at the first Sync of a file that it created. If the process stops before that, the next
+// process opens the file instead of creating it, and never syncs its name: a power loss may then
+// remove the file with everything that was acknowledged in it. So named syncs the folder before the
+// first write to an opened file.
 //
-// It also separates two cases of a full disk. If it shows up before or during a write, nothing was stored, and the caller may try again (logs.go). If it
-// shows up in the sync after a write, the next process may find those bytes, so the error must not count as a full disk, whatever the system calls it.
+// It also separates two cases of a full disk. If it shows up before or during a write, nothing was
+// stored, and the caller may try again (logs.go). If it shows up in the sync after a write, the
+// next process may find those bytes, so the error must not count as a full disk, whatever the
+// system calls it.
 type dirSyncFS struct {
 	types.VFS
 	mu sync.Mutex // one folder sync at a time: all use the same temporary name
@@ -43,7 +47,8 @@ func (n *dirSyncFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	return &namedFile{WritableFile: f, files: n, dir: dir}, nil
 }
 
-// folderTemp is created and removed to sync a folder: Delete is the only operation of types.VFS that always syncs it.
+// folderTemp is created and removed to sync a folder: Delete is the only operation of types.VFS
+// that always syncs it.
 const folderTemp = "sync.tmp"
 
 func (n *dirSyncFS) syncFolder(dir string) error {
@@ -82,7 +87,8 @@ func (f *namedFile) WriteAt(p []byte, off int64) (int, error) {
 // Sync makes the bytes durable.
 func (f *namedFile) Sync() error {
 	if err := f.WritableFile.Sync(); err != nil {
-		return fmt.Errorf("after the bytes were written: %v", err) // %v: hides ENOSPC, because this must not be retried even if the disk is full
+		// %v: hides ENOSPC, because this must not be retried even if the disk is full
+		return fmt.Errorf("after the bytes were written: %v", err)
 	}
 	return nil
 }

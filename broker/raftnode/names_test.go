@@ -10,8 +10,9 @@ import (
 	"queen/internal/testutil/crashwal"
 )
 
-// A process stops after it has created a log file and before it has synced the folder. The next process stores entries in that file, and then the
-// power fails. raft-wal alone syncs only the content and loses the file with its acknowledged entries.
+// A process stops after it has created a log file and before it has synced the folder. The next
+// process stores entries in that file, and then the power fails. raft-wal alone syncs only the
+// content and loses the file with its acknowledged entries.
 func TestAnOpenedFileKeepsItsName(t *testing.T) {
 	ours := func(disk *crashwal.FS) (Store, error) {
 		return OpenWAL(crashwal.Dir, disk, disk.Meta(), smallFile, zerolog.Nop())

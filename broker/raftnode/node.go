@@ -19,7 +19,8 @@ import (
 	"queen/internal/record"
 )
 
-// Timeouts of a cluster of one. No other node can lead, so an election costs only the wait for a leader's heartbeat.
+// Timeouts of a cluster of one. No other node can lead, so an election costs only the wait for a
+// leader's heartbeat.
 const (
 	electionTimeout = 20 * time.Millisecond
 	drainLimit      = 10 * time.Second // how long Close waits for commands in flight
@@ -31,24 +32,29 @@ type Options struct {
 	NodeID string // also the node's raft address while it is the only one
 	// Cluster makes this node one of several. Nil: a cluster of one, which opens no port.
 	Cluster *Cluster
-	// Snapshots stores the snapshots that are sent to followers or received from a leader; required with Cluster. Base is the entry that the newest snapshot
-	// covers: the log may begin right after it.
+	// Snapshots stores the snapshots that are sent to followers or received from a leader; required
+	// with Cluster. Base is the entry that the newest snapshot covers: the log may begin right
+	// after it.
 	Snapshots Snapshots
 	Base      Base
-	// Restart is called once, when a complete snapshot was received: the owner then closes everything and starts again. It must not wait for Close.
+	// Restart is called once, when a complete snapshot was received: the owner then closes
+	// everything and starts again. It must not wait for Close.
 	Restart func()
-	// Admit checks commands that another node forwards, before they are proposed; nil: none is refused. It must refuse a command that cannot be applied with
-	// ErrUnknown: in the log, that command would stop every node.
+	// Admit checks commands that another node forwards, before they are proposed; nil: none is
+	// refused. It must refuse a command that cannot be applied with ErrUnknown: in the log, that
+	// command would stop every node.
 	Admit func(kind command.Kind, body []byte) error
 	Now   func() time.Time // wall clock
-	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of Now.
-	Elapsed    func() time.Duration
-	Log        zerolog.Logger
-	OpenStore  func(dir string) (Store, error) // nil: raft-wal on disk
-	Rand       io.Reader                       // request ids; nil: crypto/rand
-	CacheBytes int64                           // memory for the newest entries, which followers read back; 0: 64 MiB, below 0: none
-	// Fatal is called once, with the error after which the node cannot go on: the state refused an entry, or the log's disk failed. It must not wait for
-	// Close.
+	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of
+	// Now.
+	Elapsed   func() time.Duration
+	Log       zerolog.Logger
+	OpenStore func(dir string) (Store, error) // nil: raft-wal on disk
+	Rand      io.Reader                       // request ids; nil: crypto/rand
+	// memory for the newest entries, which followers read back; 0: 64 MiB, below 0: none
+	CacheBytes int64
+	// Fatal is called once, with the error after which the node cannot go on: the state refused an
+	// entry, or the log's disk failed. It must not wait for Close.
 	Fatal func(error)
 }
 
@@ -72,7 +78,8 @@ func (o Options) Validate() error {
 
 func (o Options) defaults() Options {
 	if o.Elapsed == nil {
-		now, start := o.Now, o.Now()
+		now := o.Now
+		start := o.Now()
 		o.Elapsed = func() time.Duration { return now().Sub(start) }
 	}
 	if o.OpenStore == nil {
@@ -88,8 +95,9 @@ func (o Options) defaults() Options {
 	return o
 }
 
-// Node is one member of the cluster. Beside raft's goroutines it runs lead (follows the leadership), pack and answer (proposer.go) and catchUp; in a cluster
-// also the server of forwarded commands (forward.go), watchLeader and ripen. Close waits for all of them.
+// Node is one member of the cluster. Beside raft's goroutines it runs lead (follows the
+// leadership), pack and answer (proposer.go) and catchUp; in a cluster also the server of forwarded
+// commands (forward.go), watchLeader and ripen. Close waits for all of them.
 type Node struct {
 	o         Options
 	store     Store
@@ -127,15 +135,23 @@ type Node struct {
 	closing error
 }
 
-// Open starts the node in o.Dir. An empty folder becomes a cluster of one. For a cluster of one, Open returns once the node leads and the machine has applied
-// everything that was in the log. For one of several nodes it returns at once, and CaughtUp tells when the machine has applied the log. If log and machine do
-// not fit together, the error is a sentence for the operator.
+// Open starts the node in o.Dir. An empty folder becomes a cluster of one. For a cluster of one,
+// Open returns once the node leads and the machine has applied everything that was in the log. For
+// one of several nodes it returns at once, and CaughtUp tells when the machine has applied the log.
+// If log and machine do not fit together, the error is a sentence for the operator.
 func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
 	o = o.defaults()
-	n := &Node{o: o, led: make(chan struct{}), failed: make(chan struct{}), caught: make(chan struct{}), closed: make(chan struct{}), changing: make(chan struct{}, 1)}
+	n := &Node{
+		o:        o,
+		led:      make(chan struct{}),
+		failed:   make(chan struct{}),
+		caught:   make(chan struct{}),
+		closed:   make(chan struct{}),
+		changing: make(chan struct{}, 1),
+	}
 	store, err := o.OpenStore(o.Dir)
 	if err != nil {
 		return nil, err
@@ -191,7 +207,9 @@ func (n *Node) start(applied uint64) error {
 	}
 	state, err := standingAt(n.logs, n.members, applied)
 	if err == nil {
-		state.of, state.runs, state.kept = n.o.Snapshots, &n.runs, n.arrived
+		state.of = n.o.Snapshots
+		state.runs = &n.runs
+		state.kept = n.arrived
 		err = n.run(state)
 	}
 	if err != nil {
@@ -213,15 +231,16 @@ func (n *Node) start(applied uint64) error {
 	return nil
 }
 
-// run starts raft. raft first reads all entries that the state lacks, and panics on one that it cannot read. run turns the panic into an error, so that the
-// boot ends with one line.
+// run starts raft. raft first reads all entries that the state lacks, and panics on one that it
+// cannot read. run turns the panic into an error, so that the boot ends with one line.
 func (n *Node) run(state snapshotStore) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("the raft log is damaged, restore the folder from a copy: %v", p)
 		}
 	}()
-	n.raft, err = raft.NewRaft(n.config(), n.machine, n.logs, &terms{n.store, n.fail}, state, n.transport())
+	n.raft, err = raft.NewRaft(n.config(), n.machine, n.logs, &terms{StableStore: n.store, fatal: n.fail}, state,
+		n.transport())
 	n.runs.Store(err == nil)
 	return err
 }
@@ -243,9 +262,11 @@ func (n *Node) config() *raft.Config {
 	return c
 }
 
-// Propose makes one command durable, applies it, and returns the machine's result. It waits for at most 30 s. ErrTooLarge, ErrNoLeader and the end of ctx
-// mean that nothing happened. ErrUnclear means that the command may have happened, or may still happen. A full disk is ErrDiskFull; for the command that
-// meets it first the outcome is unclear as well. The caller must not change the body before Propose returns.
+// Propose makes one command durable, applies it, and returns the machine's result. It waits for at
+// most 30 s. ErrTooLarge, ErrNoLeader and the end of ctx mean that nothing happened. ErrUnclear
+// means that the command may have happened, or may still happen. A full disk is ErrDiskFull; for
+// the command that meets it first the outcome is unclear as well. The caller must not change the
+// body before Propose returns.
 func (n *Node) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	if n.calls != nil && !n.Leads() {
 		return n.forward(ctx, kind, body)
@@ -281,14 +302,16 @@ func (n *Node) dead() bool {
 }
 
 func (n *Node) nextTime() record.Micros {
-	wall, mono := record.Micros(n.o.Now().UnixMicro()), n.o.Elapsed()
+	wall := record.Micros(n.o.Now().UnixMicro())
+	mono := n.o.Elapsed()
 	n.clockMu.Lock()
 	defer n.clockMu.Unlock()
 	return n.clock.Propose(wall, mono)
 }
 
 func (n *Node) noteTime() {
-	now, mono := n.machine.to.Now(), n.o.Elapsed()
+	now := n.machine.to.Now()
+	mono := n.o.Elapsed()
 	n.clockMu.Lock()
 	defer n.clockMu.Unlock()
 	n.clock.Applied(now, mono)
@@ -304,7 +327,8 @@ func (n *Node) fail(err error) {
 	})
 }
 
-// Flush makes the mark durable, which is not synced with each entry (mark.go). A disk failure is fatal.
+// Flush makes the mark durable, which is not synced with each entry (mark.go). A disk failure is
+// fatal.
 func (n *Node) Flush() error {
 	s, ok := n.store.(syncer)
 	if !ok || n.dead() {
@@ -318,7 +342,8 @@ func (n *Node) Flush() error {
 	return nil
 }
 
-// Close answers the commands in flight, refuses those in the queue, and stops raft and its store. It is safe to call twice.
+// Close answers the commands in flight, refuses those in the queue, and stops raft and its store.
+// It is safe to call twice.
 func (n *Node) Close() error {
 	n.close1.Do(func() {
 		close(n.closed)

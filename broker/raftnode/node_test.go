@@ -30,7 +30,8 @@ func TestOneWriteServesAllThatWait(t *testing.T) {
 			}
 		})
 	}
-	// The first write is held until every caller waits, so that the other commands have to share the next writes.
+	// The first write is held until every caller waits, so that the other commands have to share
+	// the next writes.
 	waitFor(t, func() bool { return n.Status().Waiting == callers })
 	release()
 	wg.Wait()
@@ -170,7 +171,8 @@ func TestMachineErrorStopsTheNode(t *testing.T) {
 	m.mu.Lock()
 	m.fail = func(uint64) error { return bad }
 	m.mu.Unlock()
-	if _, err := n.Propose(t.Context(), command.KindPush, []byte("bad")); !errors.Is(err, sinkapi.ErrOutcomeUnknown) || !errors.Is(err, bad) {
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("bad")); !errors.Is(err, sinkapi.ErrOutcomeUnknown) ||
+		!errors.Is(err, bad) {
 		t.Errorf("the failing command: %v", err)
 	}
 	select {

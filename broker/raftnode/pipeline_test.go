@@ -25,9 +25,10 @@ func (l layer) Dial(to raft.ServerAddress, limit time.Duration) (net.Conn, error
 	return l.net.Dialer("a")(ctx, string(to))
 }
 
-// TestNobodyReadsThePipeline checks that the sender of a pipeline does not block when raft no longer reads its answers. raft stops reading at an
-// answer that reveals a gap or a newer term, while it still sends. If the sender blocked, the follower would get nothing more, and the node could not
-// stop.
+// TestNobodyReadsThePipeline checks that the sender of a pipeline does not block when raft no
+// longer reads its answers. raft stops reading at an answer that reveals a gap or a newer term,
+// while it still sends. If the sender blocked, the follower would get nothing more, and the node
+// could not stop.
 func TestNobodyReadsThePipeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n pipenet.Net
@@ -37,7 +38,9 @@ func TestNobodyReadsThePipeline(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			ends[address] = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: layer{l, &n}, MaxPool: 1, Timeout: callTimeout})
+			ends[address] = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+				Stream: layer{l, &n}, MaxPool: 1, Timeout: callTimeout,
+			})
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		go func() {
@@ -60,7 +63,8 @@ func TestNobodyReadsThePipeline(t *testing.T) {
 		sent := make(chan error, 1)
 		go func() {
 			for i := range uint64(calls) {
-				if _, err := p.AppendEntries(&raft.AppendEntriesRequest{Term: 1, PrevLogEntry: i}, &raft.AppendEntriesResponse{}); err != nil {
+				if _, err := p.AppendEntries(&raft.AppendEntriesRequest{Term: 1, PrevLogEntry: i},
+					&raft.AppendEntriesResponse{}); err != nil {
 					sent <- err
 					return
 				}

@@ -31,7 +31,8 @@ var (
 	ErrNoLeader = errors.New("this node does not lead the cluster")
 	ErrUnclear  = fmt.Errorf("raft: %w", sinkapi.ErrOutcomeUnknown)
 	ErrTooLarge = fmt.Errorf("command is larger than a raft entry may be (%d bytes)", command.MaxEntry)
-	ErrUnknown  = errors.New("the leader does not know this command: its node may be of an older version, bring all to one")
+	ErrUnknown  = errors.New(
+		"the leader does not know this command: its node may be of an older version, bring all to one")
 	ErrDiskFull = errors.New("the disk of the raft log is full")
 )
 
@@ -40,18 +41,20 @@ type applier interface {
 	Apply(entry []byte, timeout time.Duration) raft.ApplyFuture
 }
 
-// proposer turns commands into entries. Callers run propose; one goroutine runs pack, another runs answer:
+// proposer turns commands into entries. Callers run propose; one goroutine runs pack, another runs
+// answer:
 //
 //	propose: put the command into the queue, wait for its answer
 //	pack:    wait for a command and for room in flight; take all waiting commands, up to 256 KiB or one larger command;
 //	         give them a time and encode them; hand the entry to raft
 //	answer:  entries come back in log order; give each command its result
 //
-// raft's channel has room for all entries in flight, so everything that was packed during one fsync shares the next one: the number of fsyncs does not grow
-// with the number of callers.
+// raft's channel has room for all entries in flight, so everything that was packed during one fsync
+// shares the next one: the number of fsyncs does not grow with the number of callers.
 //
-// Invariants: a command leaves the queue once, either packed or withdrawn. raft never sees a withdrawn command. Each packed command gets exactly one answer.
-// A body is only read under mu and before its command is packed: the caller may give up at any moment, and may then reuse the body.
+// Invariants: a command leaves the queue once, either packed or withdrawn. raft never sees a
+// withdrawn command. Each packed command gets exactly one answer. A body is only read under mu and
+// before its command is packed: the caller may give up at any moment, and may then reuse the body.
 type proposer struct {
 	log   applier
 	time  func() record.Micros // returns the time for the next entry
@@ -140,7 +143,8 @@ func (p *proposer) poke() {
 	}
 }
 
-// giveUp ends the wait for a command. If raft has not seen the command, it is withdrawn; otherwise its outcome is unknown.
+// giveUp ends the wait for a command. If raft has not seen the command, it is withdrawn; otherwise
+// its outcome is unknown.
 func (p *proposer) giveUp(c *proposal, why error) (any, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -211,8 +215,9 @@ func (p *proposer) send(ctx context.Context) bool {
 	}
 	weight := int64(entryShare)
 	if extra := int64(len(entry)) - weight; extra > 0 {
-		// Only this goroutine acquires room, so waiting while it holds a share cannot deadlock. The wait does not end with ctx: the group is packed already,
-		// and a close must not lose it. Room is released as entries in flight are answered.
+		// Only this goroutine acquires room, so waiting while it holds a share cannot deadlock. The
+		// wait does not end with ctx: the group is packed already, and a close must not lose it.
+		// Room is released as entries in flight are answered.
 		if err := p.room.Acquire(context.WithoutCancel(ctx), extra); err != nil {
 			panic(err) // cannot happen: there is no deadline, and extra is less than the total
 		}
@@ -226,7 +231,8 @@ func (p *proposer) send(ctx context.Context) bool {
 func (p *proposer) take() ([]*proposal, []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	n, size := 0, 1
+	n := 0
+	size := 1
 	for n < len(p.queue) {
 		more := command.HeaderSize + len(p.queue[n].body)
 		if n > 0 && size+more > groupBytes {
@@ -246,13 +252,15 @@ func (p *proposer) take() ([]*proposal, []byte) {
 	return group, p.entry(group, size)
 }
 
-// entry encodes a group. All its commands carry the same time; it is spread when they are applied. The caller holds mu.
+// entry encodes a group. All its commands carry the same time; it is spread when they are applied.
+// The caller holds mu.
 func (p *proposer) entry(group []*proposal, size int) []byte {
 	at := p.time()
 	entry := command.AppendEntry(make([]byte, 0, size))
 	for _, c := range group {
 		entry = command.AppendCommand(entry, command.Command{Kind: c.kind, Time: at, Request: c.request, Body: c.body})
-		c.packed, c.body = true, nil
+		c.packed = true
+		c.body = nil
 	}
 	return entry
 }
@@ -269,7 +277,8 @@ func (p *proposer) refuse() {
 	p.queue = nil
 }
 
-// answer gives each command its result. It ends when pack has ended and everything in flight is answered.
+// answer gives each command its result. It ends when pack has ended and everything in flight is
+// answered.
 func (p *proposer) answer() {
 	for f := range p.flight {
 		results, err := settle(f.future, len(f.group))

@@ -25,8 +25,9 @@ type endless struct{ raft.ApplyFuture }
 
 func (endless) Error() error { return errors.New("over") }
 
-// TestBodyIsTheCallersAgain checks that the caller may reuse the body once Propose has returned, even if it gave up while the command was being
-// packed. The entry holds what was proposed. (With -race the test fails even if the bytes happen to be right.)
+// TestBodyIsTheCallersAgain checks that the caller may reuse the body once Propose has returned,
+// even if it gave up while the command was being packed. The entry holds what was proposed. (With
+// -race the test fails even if the bytes happen to be right.)
 func TestBodyIsTheCallersAgain(t *testing.T) {
 	packing := make(chan struct{})
 	log := oneEntry{got: make(chan []byte, 1)}

@@ -12,12 +12,14 @@ import (
 
 // remover removes log files in the background, piece by piece.
 //
-// raft-wal removes files while it holds the lock that every append needs. Removing a file of 64 MiB takes 30 ms: when a snapshot replaced eight of them,
-// pushes stalled for 200 to 400 ms. Also, when a file system frees much space at once, every fsync waits for that. So remover first truncates each file in
-// steps.
+// raft-wal removes files while it holds the lock that every append needs. Removing a file of 64 MiB
+// takes 30 ms: when a snapshot replaced eight of them, pushes stalled for 200 to 400 ms. Also, when
+// a file system frees much space at once, every fsync waits for that. So remover first truncates
+// each file in steps.
 //
-// No entry depends on this work: the list of log files is durable before a file is removed, no name is used twice, and the next start removes files that are
-// not in the list, whatever their length. Files that can't be truncated, such as those in memory, are removed at once.
+// No entry depends on this work: the list of log files is durable before a file is removed, no name
+// is used twice, and the next start removes files that are not in the list, whatever their length.
+// Files that can't be truncated, such as those in memory, are removed at once.
 type remover struct {
 	types.VFS
 	disk    types.VFS // the same files, without the wrapper: real ones can be truncated
@@ -62,13 +64,16 @@ func (r *remover) Delete(dir, name string) error {
 		r.tryShorten(disk)
 		_ = f.Close() // the content does not matter any more
 		if err := r.VFS.Delete(dir, name); err != nil {
-			r.log.Error().Err(err).Str("file", filepath.Join(dir, name)).Msg("a file of the raft log that is not needed any more could not be removed: the next start tries again")
+			r.log.Error().Err(err).Str("file", filepath.Join(dir, name)).
+				Msg("a file of the raft log that is not needed any more could not be removed: " +
+					"the next start tries again")
 		}
 	})
 	return nil
 }
 
-// tryShorten truncates a file in steps, down to at most cutBytes. If that fails, the file is removed as it is.
+// tryShorten truncates a file in steps, down to at most cutBytes. If that fails, the file is
+// removed as it is.
 func (r *remover) tryShorten(f onDisk) {
 	info, err := f.Stat()
 	if err != nil {

@@ -28,7 +28,8 @@ func (s slowRemoval) Delete(dir, name string) error {
 	return s.VFS.Delete(dir, name)
 }
 
-// TestRemovalInTheBackground checks that entries can be stored while files that are no longer needed are removed, and that a close waits for the removal.
+// TestRemovalInTheBackground checks that entries can be stored while files that are no longer
+// needed are removed, and that a close waits for the removal.
 func TestRemovalInTheBackground(t *testing.T) {
 	dir, disk := t.TempDir(), slowRemoval{fs.New(), make(chan struct{})}
 	s, err := OpenWAL(dir, disk, &metaFile{fs: vfs.Default}, 64<<10, zerolog.Nop())
@@ -60,12 +61,14 @@ func TestRemovalInTheBackground(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if names, err := filepath.Glob(filepath.Join(dir, "*.wal")); err != nil || len(names) != 2 { // one with entry 39, and one that takes new entries
+	// one with entry 39, and one that takes new entries
+	if names, err := filepath.Glob(filepath.Join(dir, "*.wal")); err != nil || len(names) != 2 {
 		t.Errorf("%q are left, %v", names, err)
 	}
 }
 
-// TestShortenedFile checks that the next start removes a file that a process had truncated and was about to remove.
+// TestShortenedFile checks that the next start removes a file that a process had truncated and was
+// about to remove.
 func TestShortenedFile(t *testing.T) {
 	dir := t.TempDir()
 	left := filepath.Join(dir, fmt.Sprintf("%020d-%016x.wal", 1, 99))

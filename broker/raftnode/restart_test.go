@@ -93,13 +93,15 @@ func TestRefusesALogThatDoesNotFitTheState(t *testing.T) {
 		t.Fatal(err)
 	}
 	last, _ := s.LastIndex()
-	if _, err := tryOpen(&tape{applied: last + 1}, on(s)); err == nil || !strings.Contains(err.Error(), "the end of the log is lost") {
+	if _, err := tryOpen(&tape{applied: last + 1}, on(s)); err == nil ||
+		!strings.Contains(err.Error(), "the end of the log is lost") {
 		t.Errorf("state ahead of the log: %v", err)
 	}
 	if err := s.DeleteRange(1, 5); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tryOpen(&tape{applied: 4}, on(s)); err == nil || !strings.Contains(err.Error(), "begins at entry 6 but the state ends at entry 4") {
+	if _, err := tryOpen(&tape{applied: 4}, on(s)); err == nil ||
+		!strings.Contains(err.Error(), "begins at entry 6 but the state ends at entry 4") {
 		t.Errorf("state behind the log: %v", err)
 	}
 }
@@ -131,7 +133,8 @@ func TestUnreadableEntryIsOneLine(t *testing.T) {
 	_, err := tryOpen(&tape{}, func(o *Options) {
 		o.OpenStore = func(string) (Store, error) { return &unreadable{s, 4}, nil }
 	})
-	if err == nil || !strings.Contains(err.Error(), "the raft log is damaged") || !strings.Contains(err.Error(), "checksum differs") {
+	if err == nil || !strings.Contains(err.Error(), "the raft log is damaged") ||
+		!strings.Contains(err.Error(), "checksum differs") {
 		t.Errorf("open: %v", err)
 	}
 }

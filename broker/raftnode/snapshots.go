@@ -11,13 +11,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Snapshots stores the owner's snapshots. Only followers that are too far behind for the log need them.
+// Snapshots stores the owner's snapshots. Only followers that are too far behind for the log need
+// them.
 type Snapshots interface {
 	// Newest describes the newest durable snapshot; ok is false when there is none.
 	Newest() (index uint64, p Point, size int64, ok bool)
-	// Send opens the snapshot at this index as a stream of the size that Newest returned. The snapshot is kept until the stream is read to its end or closed.
+	// Send opens the snapshot at this index as a stream of the size that Newest returned. The
+	// snapshot is kept until the stream is read to its end or closed.
 	Send(index uint64) (io.ReadCloser, error)
-	// Receive begins to store a snapshot that a leader sends. Once Keep has returned, this snapshot must replace the state.
+	// Receive begins to store a snapshot that a leader sends. Once Keep has returned, this snapshot
+	// must replace the state.
 	Receive(index uint64, p Point) (Arrival, error)
 }
 
@@ -28,18 +31,20 @@ type Arrival interface {
 	Drop() error // the snapshot is incomplete
 }
 
-// restartDelay is the time between receiving a snapshot and telling the owner to restart. raft answers the leader meanwhile; without an answer the leader
-// would send the snapshot again.
+// restartDelay is the time between receiving a snapshot and telling the owner to restart. raft
+// answers the leader meanwhile; without an answer the leader would send the snapshot again.
 const restartDelay = 500 * time.Millisecond
 
 // snapshotStore is the snapshot store that raft sees.
 //
-// At a start it presents the state on this node's disk as a snapshot. raft never opens it (NoSnapshotRestoreOnStart): it only learns that the entries up to
-// that index are applied, and neither reads nor replays them. Later it shows the owner's newest snapshot, which raft sends to a follower that is behind the
-// log.
+// At a start it presents the state on this node's disk as a snapshot. raft never opens it
+// (NoSnapshotRestoreOnStart): it only learns that the entries up to that index are applied, and
+// neither reads nor replays them. Later it shows the owner's newest snapshot, which raft sends to a
+// follower that is behind the log.
 //
-// raft is never asked to take a snapshot (truncate.go), so Create is only called when a leader sends one. Otherwise Create must return an error, not a sink
-// that discards: raft would take the discarded snapshot for a good one and truncate the log below it.
+// raft is never asked to take a snapshot (truncate.go), so Create is only called when a leader
+// sends one. Otherwise Create must return an error, not a sink that discards: raft would take the
+// discarded snapshot for a good one and truncate the log below it.
 type snapshotStore struct {
 	at   *raft.SnapshotMeta // nil: the state is empty
 	of   Snapshots          // nil: a cluster of one
@@ -51,7 +56,8 @@ var _ raft.SnapshotStore = snapshotStore{}
 
 const stateID = "state"
 
-// standingAt describes a state that has applied this index. The log still holds that entry, or a snapshot covers it.
+// standingAt describes a state that has applied this index. The log still holds that entry, or a
+// snapshot covers it.
 func standingAt(l *logs, m members, applied uint64) (snapshotStore, error) {
 	if applied == 0 {
 		return snapshotStore{}, nil
@@ -67,7 +73,9 @@ func standingAt(l *logs, m members, applied uint64) (snapshotStore, error) {
 }
 
 // Create begins to receive a snapshot from a leader.
-func (s snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, list raft.Configuration, listIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s snapshotStore) Create(
+	_ raft.SnapshotVersion, index, term uint64, list raft.Configuration, listIndex uint64, _ raft.Transport,
+) (raft.SnapshotSink, error) {
 	if s.of == nil {
 		return nil, errNoStream
 	}
@@ -75,7 +83,9 @@ func (s snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, list r
 	if err != nil {
 		return nil, err
 	}
-	return &snapshotSink{Arrival: a, id: fmt.Sprint(index), kept: func() { s.kept(Base{index, term}) }}, nil
+	return &snapshotSink{Arrival: a, id: fmt.Sprint(index), kept: func() {
+		s.kept(Base{Index: index, Term: term})
+	}}, nil
 }
 
 // List returns at most one snapshot.
@@ -109,8 +119,8 @@ func (s snapshotStore) newest() (*raft.SnapshotMeta, error) {
 		Configuration: list, ConfigurationIndex: p.MembersAt, Size: size}, nil
 }
 
-// Open opens the newest snapshot for a follower. raft also opens one that was just received, to restore the state from it. The owner does that at the next
-// start, so raft gets an empty stream.
+// Open opens the newest snapshot for a follower. raft also opens one that was just received, to
+// restore the state from it. The owner does that at the next start, so raft gets an empty stream.
 func (s snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if s.of == nil {
 		return nil, nil, errNoStream

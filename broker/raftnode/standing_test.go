@@ -39,20 +39,25 @@ func filled(t *testing.T, entries int) (*memStore, *tape) {
 	return s, m
 }
 
-// TestStartReadsWhatTheStateMisses checks that a start reads little more than the entries that the state lacks, however long the log is.
+// TestStartReadsWhatTheStateMisses checks that a start reads little more than the entries that the
+// state lacks, however long the log is.
 func TestStartReadsWhatTheStateMisses(t *testing.T) {
 	s, m := filled(t, 300)
 	for _, misses := range []uint64{0, 7} {
 		again := &tape{applied: m.applied - misses, now: m.now}
 		c := &readCounter{memStore: s}
-		n := open(t, again, func(o *Options) { o.OpenStore = func(string) (Store, error) { return c, nil }; o.CacheBytes = -1 })
+		n := open(t, again, func(o *Options) {
+			o.OpenStore = func(string) (Store, error) { return c, nil }
+			o.CacheBytes = -1
+		})
 		if got := c.reads.Load(); got > 2*int64(misses)+20 {
 			t.Errorf("%d entries were read at the start of a state that misses %d of %d", got, misses, m.applied)
 		}
 		if _, err := n.Propose(t.Context(), command.KindPush, []byte("next")); err != nil {
 			t.Fatal(err)
 		}
-		if seen := again.seen(); len(seen) > int(misses)+1 || (len(seen) > 1) != (misses > 0) || seen[len(seen)-1] != "next" {
+		if seen := again.seen(); len(seen) > int(misses)+1 || (len(seen) > 1) != (misses > 0) ||
+			seen[len(seen)-1] != "next" {
 			t.Errorf("applied %q", seen)
 		}
 		if err := n.Close(); err != nil {
@@ -71,7 +76,8 @@ func TestCheck(t *testing.T) {
 	if got, err := Check("d", s, m.applied-3, Base{}); got != last || err != nil {
 		t.Errorf("whole: %d, %v", got, err)
 	}
-	if _, err := Check("d", s, last+1, Base{}); err == nil || !strings.Contains(err.Error(), "the end of the log is lost") {
+	if _, err := Check("d", s, last+1, Base{}); err == nil ||
+		!strings.Contains(err.Error(), "the end of the log is lost") {
 		t.Errorf("a state ahead of its log: %v", err)
 	}
 	var e raft.Log
@@ -91,8 +97,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestNothingIsWrittenAfterAFailure checks that nothing is written after a failed write. raft would hold another election and go on writing, to a
-// disk whose content nobody knows.
+// TestNothingIsWrittenAfterAFailure checks that nothing is written after a failed write. raft would
+// hold another election and go on writing, to a disk whose content nobody knows.
 func TestNothingIsWrittenAfterAFailure(t *testing.T) {
 	s := newMemStore()
 	told := 0

@@ -17,10 +17,12 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// segmentBytes is the size of one file of the raft log. Files are preallocated, so even a small log takes this much disk space.
+// segmentBytes is the size of one file of the raft log. Files are preallocated, so even a small log
+// takes this much disk space.
 const segmentBytes = 64 << 20
 
-// Store keeps the raft log and the few values (term, vote) that raft must not lose. StoreLogs returns once everything is durable.
+// Store keeps the raft log and the few values (term, vote) that raft must not lose. StoreLogs
+// returns once everything is durable.
 type Store interface {
 	raft.LogStore
 	raft.StableStore
@@ -46,8 +48,8 @@ type store struct {
 	bytes   atomic.Int64 // of its full files
 }
 
-// OpenDisk opens the log in a folder on disk, and creates the folder if it is missing (its parent must exist). fileBytes is the size of new log files; 0: 64
-// MiB.
+// OpenDisk opens the log in a folder on disk, and creates the folder if it is missing (its parent
+// must exist). fileBytes is the size of new log files; 0: 64 MiB.
 func OpenDisk(dir string, fileBytes int, log zerolog.Logger) (Store, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -58,8 +60,9 @@ func OpenDisk(dir string, fileBytes int, log zerolog.Logger) (Store, error) {
 	return OpenWAL(dir, fs.New(), &metaFile{fs: vfs.Default}, fileBytes, log)
 }
 
-// OpenWAL opens raft-wal in an existing folder, on any file system and meta store, with files of the given size. It repairs what a power loss may have left
-// (repairing), and refuses a log that lost acknowledged entries (mark). A refusal leaves the files unchanged.
+// OpenWAL opens raft-wal in an existing folder, on any file system and meta store, with files of
+// the given size. It repairs what a power loss may have left (repairing), and refuses a log that
+// lost acknowledged entries (mark). A refusal leaves the files unchanged.
 func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, log zerolog.Logger) (Store, error) {
 	disk := files
 	files = &dirSyncFS{VFS: disk}
@@ -68,7 +71,7 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 		return nil, fmt.Errorf("open raft log: %w", err)
 	}
 	s := &store{mark: m, removed: newRemover(files, disk, log)}
-	meta = sizing{repairing{MetaStore: meta, files: files, mark: m}, &s.bytes}
+	meta = sizing{MetaStore: repairing{MetaStore: meta, files: files, mark: m}, bytes: &s.bytes}
 	w, err := unpanicked(func() (*wal.WAL, error) {
 		return wal.Open(dir, wal.WithLogger(logger(log, nil).Named("wal")), wal.WithSegmentSize(fileBytes),
 			wal.WithSegmentFiler(segment.NewFiler(dir, s.removed)), wal.WithMetaStore(meta))
@@ -92,7 +95,8 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 	return s, nil
 }
 
-// unpanicked turns a panic of raft-wal into an error: raft-wal trusts the bytes that it reads and may panic on damaged ones.
+// unpanicked turns a panic of raft-wal into an error: raft-wal trusts the bytes that it reads and
+// may panic on damaged ones.
 func unpanicked[T any](run func() (T, error)) (got T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -105,18 +109,21 @@ func unpanicked[T any](run func() (T, error)) (got T, err error) {
 // StoreLog stores one entry.
 func (s *store) StoreLog(e *raft.Log) error { return s.StoreLogs([]*raft.Log{e}) }
 
-// StoreLogs stores entries with one fsync, and notes the last one in the mark before any caller is answered.
+// StoreLogs stores entries with one fsync, and notes the last one in the mark before any caller is
+// answered.
 func (s *store) StoreLogs(entries []*raft.Log) error {
 	if err := s.WAL.StoreLogs(entries); err != nil || len(entries) == 0 {
 		return err
 	}
 	if err := s.mark.note(entries[len(entries)-1].Index); err != nil {
-		return fmt.Errorf("after the entries were stored: %v", err) // %v: hides ENOSPC, because this must not be retried even if the disk is full
+		// %v: hides ENOSPC, because this must not be retried even if the disk is full
+		return fmt.Errorf("after the entries were stored: %v", err)
 	}
 	return nil
 }
 
-// DeleteRange removes entries from either end of the log. It refuses a range that holds the last acknowledged entry: that one must never be lost.
+// DeleteRange removes entries from either end of the log. It refuses a range that holds the last
+// acknowledged entry: that one must never be lost.
 func (s *store) DeleteRange(from, to uint64) error {
 	if noted := s.mark.index.Load(); from <= noted && noted <= to {
 		return fmt.Errorf("raft log: entries %d to %d may not be removed, entry %d was acknowledged", from, to, noted)
@@ -124,7 +131,8 @@ func (s *store) DeleteRange(from, to uint64) error {
 	return s.WAL.DeleteRange(from, to)
 }
 
-// CutTail removes the entries from this index to the end. They were stored here but never committed.
+// CutTail removes the entries from this index to the end. They were stored here but never
+// committed.
 func (s *store) CutTail(from uint64) error {
 	last, err := s.WAL.LastIndex()
 	if err != nil || from > last {

@@ -15,17 +15,22 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// repairing is a meta store of raft-wal that repairs the newest log file before raft-wal v0.4.2 opens it. After a power loss, or a close at the wrong moment,
-// raft-wal leaves two problems that make a log unusable:
+// repairing is a meta store of raft-wal that repairs the newest log file before raft-wal v0.4.2
+// opens it. After a power loss, or a close at the wrong moment, raft-wal leaves two problems that
+// make a log unusable:
 //
-//   - The batch that fills a file ends with an index frame, and raft-wal begins the next file only after it has answered that batch. If the process stops in
-//     between, the file is sealed but the meta store says that it is not, and every later append fails.
-//   - The remains of a torn batch stay behind the last whole batch. An index frame in them makes the file look sealed, and other bytes may be taken for
-//     frames once shorter batches are written over them.
+//   - The batch that fills a file ends with an index frame, and raft-wal begins the next file only
+//     after it has answered that batch. If the process stops in between, the file is sealed but the
+//     meta store says that it is not, and every later append fails.
+//   - The remains of a torn batch stay behind the last whole batch. An index frame in them makes
+//     the file look sealed, and other bytes may be taken for frames once shorter batches are
+//     written over them.
 //
-// So Load reads the newest file once. If its last whole batch seals the file, Load records that in the meta store; and it overwrites everything after that
-// batch with zeros. A batch with a wrong checksum and a whole batch after it is damage, not a torn write. So is anything that makes the log end before the
-// mark. Damage is an error that names the file, and then nothing is changed (contract R7).
+// So Load reads the newest file once. If its last whole batch seals the file, Load records that in
+// the meta store; and it overwrites everything after that batch with zeros. A batch with a wrong
+// checksum and a whole batch after it is damage, not a torn write. So is anything that makes the
+// log end before the mark. Damage is an error that names the file, and then nothing is changed
+// (contract R7).
 type repairing struct {
 	types.MetaStore
 	files types.VFS
@@ -56,8 +61,8 @@ func (r repairing) Load(dir string) (types.PersistentState, error) {
 	return r.repair(dir, s, end)
 }
 
-// checkSealed verifies the header of a full file. raft-wal does so too, but its errors do not name the file. The entries are verified one by one when they
-// are read (checksum.go).
+// checkSealed verifies the header of a full file. raft-wal does so too, but its errors do not name
+// the file. The entries are verified one by one when they are read (checksum.go).
 func (r repairing) checkSealed(dir string, info types.SegmentInfo) error {
 	name := logFile(dir, info)
 	f, err := r.files.OpenReader(dir, segment.FileName(info))
@@ -67,7 +72,8 @@ func (r repairing) checkSealed(dir string, info types.SegmentInfo) error {
 	head := make([]byte, walHeader)
 	_, err = f.ReadAt(head, 0)
 	if err == nil && string(head) != string(walHead(info)) {
-		err = fmt.Errorf("%w: its header is not the one it was made with, restore the folder from a copy", types.ErrCorrupt)
+		err = fmt.Errorf("%w: its header is not the one it was made with, restore the folder from a copy",
+			types.ErrCorrupt)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("raft log file %s: %w", name, err)
@@ -123,8 +129,9 @@ func walHead(info types.SegmentInfo) []byte {
 	return head
 }
 
-// Frames in the files of raft-wal: a header of 8 bytes (type, 3 zeros, u32 little-endian length or checksum), the payload, then zeros up to a multiple of 8.
-// The file begins with a header of 32 bytes, which belongs to the first batch.
+// Frames in the files of raft-wal: a header of 8 bytes (type, 3 zeros, u32 little-endian length or
+// checksum), the payload, then zeros up to a multiple of 8. The file begins with a header of 32
+// bytes, which belongs to the first batch.
 const (
 	walMagic       = 0x58eb6b0d // the last of its eight bytes is version 0
 	walHeader      = 32
@@ -159,7 +166,8 @@ func scanTail(f io.ReaderAt) (tail, error) {
 			at += walFrameHeader
 			whole := sum.Sum32() == value
 			if whole && torn {
-				return good, fmt.Errorf("%w: the batch behind byte %d has another checksum, and batches behind it are whole: restore the folder from a copy", types.ErrCorrupt, good.end)
+				return good, fmt.Errorf("%w: the batch behind byte %d has another checksum, "+
+					"and batches behind it are whole: restore the folder from a copy", types.ErrCorrupt, good.end)
 			}
 			if torn = torn || !whole; whole {
 				good = now
@@ -187,9 +195,11 @@ func scanTail(f io.ReaderAt) (tail, error) {
 	return good, nil
 }
 
-// clearBehind overwrites the file with zeros from an offset to its end, if it is not zero already, and syncs it.
+// clearBehind overwrites the file with zeros from an offset to its end, if it is not zero already,
+// and syncs it.
 func clearBehind(f types.WritableFile, from int64) error {
-	buf, zeros := make([]byte, 256<<10), make([]byte, 256<<10)
+	buf := make([]byte, 256<<10)
+	zeros := make([]byte, 256<<10)
 	changed := false
 	for {
 		n, err := f.ReadAt(buf, from)

@@ -18,7 +18,8 @@ import (
 
 const smallFile = 4 << 10 // so that a few entries fill it
 
-// brokenOff is a file system on which no second file can be created. A full file stays the newest one, as after a power loss before the next was created.
+// brokenOff is a file system on which no second file can be created. A full file stays the newest
+// one, as after a power loss before the next was created.
 type brokenOff struct {
 	types.VFS
 	made int
@@ -48,7 +49,8 @@ func walEntry(i uint64) *raft.Log {
 	return &raft.Log{Index: i, Term: 1, Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i)}, 500)}
 }
 
-// fullLog creates a folder whose log has n entries in one file, without a next file even if it is full. It returns the file.
+// fullLog creates a folder whose log has n entries in one file, without a next file even if it is
+// full. It returns the file.
 func fullLog(t *testing.T, dir string, n uint64) string {
 	t.Helper()
 	w, err := OpenWAL(dir, &brokenOff{VFS: fs.New()}, deaf{&metaFile{fs: vfs.Default}}, smallFile, zerolog.Nop())
@@ -74,7 +76,8 @@ func reopen(dir string) (Store, error) {
 	return OpenWAL(dir, fs.New(), &metaFile{fs: vfs.Default}, smallFile, zerolog.Nop())
 }
 
-// checkLog checks that the log has entries 1..n, appends more across a file boundary, and checks all of them after reopening.
+// checkLog checks that the log has entries 1..n, appends more across a file boundary, and checks
+// all of them after reopening.
 func checkLog(t *testing.T, dir string, n uint64) {
 	t.Helper()
 	w, err := reopen(dir)
@@ -129,7 +132,8 @@ func TestFullFileThatWasNotFollowed(t *testing.T) {
 	checkLog(t, dir, filling)
 }
 
-// The same bytes count as a torn batch if its entry was never acknowledged, and as damage if it was.
+// The same bytes count as a torn batch if its entry was never acknowledged, and as damage if it
+// was.
 func TestTornBatchOfAFullFile(t *testing.T) {
 	for _, where := range []string{"in the entry", "in the commit"} {
 		t.Run(where, func(t *testing.T) {
@@ -204,7 +208,8 @@ func flip(t *testing.T, name string, at int64) {
 	}
 }
 
-// FuzzScanTail checks that a scan ends on any content, and that the part it calls whole lies within the file.
+// FuzzScanTail checks that a scan ends on any content, and that the part it calls whole lies within
+// the file.
 func FuzzScanTail(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(append(make([]byte, walHeader), frameCommit, 0, 0, 0, 1, 2, 3, 4))
@@ -222,7 +227,8 @@ func FuzzScanTail(f *testing.F) {
 
 func TestLostLogIsRefused(t *testing.T) {
 	s := newMemStore()
-	if err := s.SetUint64([]byte(currentTerm), 1); err != nil { // the power failed between the first two writes of a new log
+	// the power failed between the first two writes of a new log
+	if err := s.SetUint64([]byte(currentTerm), 1); err != nil {
 		t.Fatal(err)
 	}
 	n := open(t, &tape{}, on(s))

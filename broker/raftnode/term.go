@@ -9,15 +9,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// terms is the stable store that raft sees: term and vote. raft panics when it can't store a term, and only logs when it can't store a vote. After such an
-// error it is unknown what the disk holds, so raft must not go on in either case: terms stops the node in order.
+// terms is the stable store that raft sees: term and vote. raft panics when it can't store a term,
+// and only logs when it can't store a vote. After such an error it is unknown what the disk holds,
+// so raft must not go on in either case: terms stops the node in order.
 type terms struct {
 	raft.StableStore
 	fatal func(error)
 }
 
-// SetUint64 stores the term, or the term of a vote. It does not write a term again that is stored already: at boot raft sets the term that it has just read,
-// and the booting goroutine has to return from here (see stored).
+// SetUint64 stores the term, or the term of a vote. It does not write a term again that is stored
+// already: at boot raft sets the term that it has just read, and the booting goroutine has to
+// return from here (see stored).
 func (t *terms) SetUint64(key []byte, value uint64) error {
 	if have, err := t.GetUint64(key); err == nil && have == value && string(key) == currentTerm {
 		return nil
@@ -28,8 +30,9 @@ func (t *terms) SetUint64(key []byte, value uint64) error {
 // Set stores who was voted for.
 func (t *terms) Set(key, value []byte) error { return t.stored(key, t.StableStore.Set(key, value)) }
 
-// stored returns an error only when raft can live with it: a vote that does not fit on a full disk is not given. Any other error ends the calling goroutine,
-// because raft would panic or go on as if nothing had happened. Its deferred calls still run, so raft can be shut down.
+// stored returns an error only when raft can live with it: a vote that does not fit on a full disk
+// is not given. Any other error ends the calling goroutine, because raft would panic or go on as if
+// nothing had happened. Its deferred calls still run, so raft can be shut down.
 func (t *terms) stored(key []byte, err error) error {
 	if err == nil || errors.Is(err, syscall.ENOSPC) && string(key) != currentTerm {
 		return err

@@ -45,8 +45,9 @@ func elect(t *testing.T, s *sickStore) (*rig, error) {
 	return tryOpen(m, func(o *Options) { o.OpenStore = func(string) (Store, error) { return s, nil } })
 }
 
-// TestTermNotStored checks that a node ends with an error if the disk fails to store a term or a vote. It must neither panic nor hang. If there is no
-// room for a vote, the node does not vote, and tries again.
+// TestTermNotStored checks that a node ends with an error if the disk fails to store a term or a
+// vote. It must neither panic nor hang. If there is no room for a vote, the node does not vote, and
+// tries again.
 func TestTermNotStored(t *testing.T) {
 	for _, c := range []struct {
 		key  string
@@ -80,7 +81,8 @@ func TestTermNotStored(t *testing.T) {
 	}
 }
 
-// TestSameTermIsNotWritten checks that a boot does not write the term again. It needs no room on a full disk then, and cannot fail where nobody waits for it.
+// TestSameTermIsNotWritten checks that a boot does not write the term again. It needs no room on a
+// full disk then, and cannot fail where nobody waits for it.
 func TestSameTermIsNotWritten(t *testing.T) {
 	s := &sickStore{memStore: newMemStore(), key: currentTerm, err: syscall.EIO}
 	if err := s.memStore.SetUint64([]byte(currentTerm), 7); err != nil {

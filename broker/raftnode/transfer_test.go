@@ -11,8 +11,9 @@ import (
 	"queen/broker/command"
 )
 
-// TestLeadershipMovesWithWritesOnTheirWay checks commands on every node while the leadership moves. An acknowledged command is applied once, on all
-// nodes. A refused one is applied nowhere, so it may be sent again. An unclear one is applied once or not at all.
+// TestLeadershipMovesWithWritesOnTheirWay checks commands on every node while the leadership moves.
+// An acknowledged command is applied once, on all nodes. A refused one is applied nowhere, so it
+// may be sent again. An unclear one is applied once or not at all.
 func TestLeadershipMovesWithWritesOnTheirWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -90,7 +91,8 @@ func (c *cluster) judge(answers map[string]error) {
 			}
 		}
 	}
-	if c.t.Logf("%d commands: %d done, %d unclear, on each node", len(answers), done/3, unclear/3); done == 0 || unclear == 0 {
+	if c.t.Logf("%d commands: %d done, %d unclear, on each node", len(answers), done/3, unclear/3); done == 0 ||
+		unclear == 0 {
 		c.t.Error("the test does not test")
 	}
 }

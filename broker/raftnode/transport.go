@@ -13,7 +13,8 @@ import (
 	"queen/broker/peer"
 )
 
-// streams is the StreamLayer of raft's transport. Its addresses have the form `id=address`, so that a stream goes to a certain node and not just to a place.
+// streams is the StreamLayer of raft's transport. Its addresses have the form `id=address`, so that
+// a stream goes to a certain node and not just to a place.
 type streams struct {
 	net.Listener
 	port *peer.Mux
@@ -38,7 +39,8 @@ func at(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 	return raft.ServerAddress(id) + "=" + address
 }
 
-// peerTransport is raft's transport. It names the target node in each call, and records what followers answer, because raft does not tell how far they are.
+// peerTransport is raft's transport. It names the target node in each call, and records what
+// followers answer, because raft does not tell how far they are.
 type peerTransport struct {
 	*raft.NetworkTransport
 	seen     *followers
@@ -66,11 +68,12 @@ func (c *peerTransport) interrupt() {
 	c.open.close()
 }
 
-// maxAppend limits the bytes of entries in one call (a single entry may be larger). It bounds the memory that a lagging follower costs, and what has to
-// arrive within callTimeout.
+// maxAppend limits the bytes of entries in one call (a single entry may be larger). It bounds the
+// memory that a lagging follower costs, and what has to arrive within callTimeout.
 const maxAppend = 8 << 20
 
-// shorten drops the entries of a call that exceed maxAppend. raft reads the call again afterwards, and continues after the last entry in it.
+// shorten drops the entries of a call that exceed maxAppend. raft reads the call again afterwards,
+// and continues after the last entry in it.
 func shorten(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range args.Entries {
@@ -82,7 +85,9 @@ func shorten(args *raft.AppendEntriesRequest) {
 }
 
 // AppendEntriesPipeline opens a pipeline.
-func (c *peerTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+func (c *peerTransport) AppendEntriesPipeline(
+	id raft.ServerID, target raft.ServerAddress,
+) (raft.AppendPipeline, error) {
 	p, err := c.NetworkTransport.AppendEntriesPipeline(id, at(id, target))
 	if err != nil {
 		return nil, err
@@ -91,7 +96,9 @@ func (c *peerTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serv
 }
 
 // AppendEntries calls a follower.
-func (c *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (c *peerTransport) AppendEntries(
+	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	shorten(args)
 	err := c.NetworkTransport.AppendEntries(id, at(id, target), args, resp)
 	c.note(id, args, resp, err)
@@ -99,19 +106,32 @@ func (c *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 }
 
 // RequestVote calls a voter.
-func (c *peerTransport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (c *peerTransport) RequestVote(
+	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
 	return c.NetworkTransport.RequestVote(id, at(id, target), args, resp)
 }
 
 // RequestPreVote calls a voter.
-func (c *peerTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (c *peerTransport) RequestPreVote(
+	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	return c.NetworkTransport.RequestPreVote(id, at(id, target), args, resp)
 }
 
-// InstallSnapshot sends a snapshot, unless the follower already has the entry that the snapshot covers: it may have restarted before its answer to an earlier
-// snapshot arrived.
-func (c *peerTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	ask := &raft.AppendEntriesRequest{RPCHeader: args.RPCHeader, Term: args.Term, Leader: args.Leader, PrevLogEntry: args.LastLogIndex, PrevLogTerm: args.LastLogTerm}
+// InstallSnapshot sends a snapshot, unless the follower already has the entry that the snapshot
+// covers: it may have restarted before its answer to an earlier snapshot arrived.
+func (c *peerTransport) InstallSnapshot(
+	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
+	data io.Reader,
+) error {
+	ask := &raft.AppendEntriesRequest{
+		RPCHeader:    args.RPCHeader,
+		Term:         args.Term,
+		Leader:       args.Leader,
+		PrevLogEntry: args.LastLogIndex,
+		PrevLogTerm:  args.LastLogTerm,
+	}
 	var has raft.AppendEntriesResponse
 	if err := c.AppendEntries(id, target, ask, &has); err != nil {
 		return err
@@ -125,11 +145,15 @@ func (c *peerTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddr
 }
 
 // TimeoutNow asks a node to take over the leadership.
-func (c *peerTransport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (c *peerTransport) TimeoutNow(
+	id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
+) error {
 	return c.NetworkTransport.TimeoutNow(id, at(id, target), args, resp)
 }
 
-func (c *peerTransport) note(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, err error) {
+func (c *peerTransport) note(
+	id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, err error,
+) {
 	if err != nil || resp.Term > args.Term {
 		return
 	}
@@ -143,9 +167,11 @@ func (c *peerTransport) note(id raft.ServerID, args *raft.AppendEntriesRequest, 
 	c.seen.note(string(id), matched, resp.Success)
 }
 
-// pipeline passes the answers of a raft pipeline on, and shows each to a callback. It keeps reading answers even when raft does not: raft stops its reader of
-// answers before its sender, and the pipeline below accepts the sender's last calls only while somebody reads. Otherwise raft's goroutine would wait forever:
-// nothing more would be sent to that follower, and the node could not stop.
+// pipeline passes the answers of a raft pipeline on, and shows each to a callback. It keeps reading
+// answers even when raft does not: raft stops its reader of answers before its sender, and the
+// pipeline below accepts the sender's last calls only while somebody reads. Otherwise raft's
+// goroutine would wait forever: nothing more would be sent to that follower, and the node could not
+// stop.
 type pipeline struct {
 	raft.AppendPipeline
 	out  chan raft.AppendFuture
@@ -166,7 +192,8 @@ func (p *pipeline) pass(look func(raft.AppendFuture)) {
 		var out chan raft.AppendFuture
 		var next raft.AppendFuture
 		if len(waiting) > 0 {
-			out, next = p.out, waiting[0]
+			out = p.out
+			next = waiting[0]
 		}
 		select {
 		case f := <-p.AppendPipeline.Consumer():
@@ -181,7 +208,9 @@ func (p *pipeline) pass(look func(raft.AppendFuture)) {
 }
 
 // AppendEntries sends a call.
-func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p *pipeline) AppendEntries(
+	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	shorten(args)
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
@@ -220,7 +249,8 @@ func newFollowers(elapsed func() time.Duration) *followers {
 	return &followers{elapsed: elapsed, by: map[string]follower{}, held: map[string]held{}}
 }
 
-// note records an answer. A follower that refuses entries may have lost its disk, and has no more than it says.
+// note records an answer. A follower that refuses entries may have lost its disk, and has no more
+// than it says.
 func (f *followers) note(id string, matched uint64, success bool) {
 	now := f.elapsed()
 	f.mu.Lock()
@@ -234,7 +264,8 @@ func (f *followers) note(id string, matched uint64, success bool) {
 	f.by[id] = one
 }
 
-// send records that a node is being sent a snapshot. Once it has all of it, the node is silent for a while.
+// send records that a node is being sent a snapshot. Once it has all of it, the node is silent for
+// a while.
 func (f *followers) send(id string, index uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -243,8 +274,9 @@ func (f *followers) send(id string, index uint64) {
 	f.by[id] = one
 }
 
-// hold returns where the log may be cut for this node, when it is to be cut at index: at index, or lower if the node still needs entries. The time limit
-// applies to each node separately, so that one that answers but makes no progress does not cost the others their log.
+// hold returns where the log may be cut for this node, when it is to be cut at index: at index, or
+// lower if the node still needs entries. The time limit applies to each node separately, so that
+// one that answers but makes no progress does not cost the others their log.
 func (f *followers) hold(id string, index uint64) uint64 {
 	now := f.elapsed()
 	f.mu.Lock()
@@ -257,7 +289,7 @@ func (f *followers) hold(id string, index uint64) uint64 {
 	}
 	h, ok := f.held[id]
 	if !ok || has >= h.below { // the entries that were kept until now have arrived
-		h = held{now, index}
+		h = held{since: now, below: index}
 		f.held[id] = h
 	}
 	if now-h.since > holdLimit {

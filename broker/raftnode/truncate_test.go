@@ -12,8 +12,8 @@ import (
 	"queen/broker/command"
 )
 
-// TestTruncate checks that a truncated log opens only for a state that has the removed entries. The members and the term are still known, and new
-// entries follow the remaining ones.
+// TestTruncate checks that a truncated log opens only for a state that has the removed entries. The
+// members and the term are still known, and new entries follow the remaining ones.
 func TestTruncate(t *testing.T) {
 	dir, m := t.TempDir(), &tape{}
 	disk := func(o *Options) {
@@ -22,7 +22,8 @@ func TestTruncate(t *testing.T) {
 	}
 	n := open(t, m, disk)
 	for i := range 40 {
-		if _, err := n.Propose(t.Context(), command.KindPush, append([]byte{byte(i)}, bytes.Repeat([]byte("b"), 8<<10)...)); err != nil {
+		if _, err := n.Propose(t.Context(), command.KindPush,
+			append([]byte{byte(i)}, bytes.Repeat([]byte("b"), 8<<10)...)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -53,11 +54,13 @@ func TestTruncate(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, missing := range []uint64{1, 2, at} {
-		if _, err := tryOpen(&tape{applied: at - missing}, disk); err == nil || !strings.Contains(err.Error(), "what lies between is missing") {
+		if _, err := tryOpen(&tape{applied: at - missing}, disk); err == nil ||
+			!strings.Contains(err.Error(), "what lies between is missing") {
 			t.Errorf("a state that is %d entries behind the first one: %v", missing, err)
 		}
 	}
-	if _, err := tryOpen(m, func(o *Options) { disk(o); o.NodeID = "2" }); err == nil || !strings.Contains(err.Error(), "that of node 1, and this is node 2") {
+	if _, err := tryOpen(m, func(o *Options) { disk(o); o.NodeID = "2" }); err == nil ||
+		!strings.Contains(err.Error(), "that of node 1, and this is node 2") {
 		t.Errorf("another node: %v", err)
 	}
 	again := &tape{applied: m.applied, now: m.now}
@@ -79,7 +82,8 @@ func TestMembersLost(t *testing.T) {
 	if err := s.DeleteRange(1, m.applied-1); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tryOpen(&tape{applied: m.applied, now: m.now}, on(s)); err == nil || !strings.Contains(err.Error(), "does not name the members") {
+	if _, err := tryOpen(&tape{applied: m.applied, now: m.now}, on(s)); err == nil ||
+		!strings.Contains(err.Error(), "does not name the members") {
 		t.Errorf("%v", err)
 	}
 	if err := s.Set([]byte(membersKey), []byte("12345678 what raft cannot read")); err != nil {
@@ -90,7 +94,8 @@ func TestMembersLost(t *testing.T) {
 	}
 }
 
-// TestRaftTakesNoSnapshots checks that raft cannot take a snapshot itself, after which it would truncate the log.
+// TestRaftTakesNoSnapshots checks that raft cannot take a snapshot itself, after which it would
+// truncate the log.
 func TestRaftTakesNoSnapshots(t *testing.T) {
 	s, m := newMemStore(), &tape{}
 	n := open(t, m, on(s))

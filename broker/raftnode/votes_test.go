@@ -25,7 +25,8 @@ func nameless(id string, p *peer.Options, o *Options) {
 	o.Cluster.Self = p.Self
 }
 
-// TestOneVoteATerm checks that a node votes for only one node per term, even if none of them has an address of its own.
+// TestOneVoteATerm checks that a node votes for only one node per term, even if none of them has an
+// address of its own.
 func TestOneVoteATerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterOf(t, 3, nameless)
@@ -36,10 +37,15 @@ func TestOneVoteATerm(t *testing.T) {
 		var granted []string
 		for _, id := range c.others(voter) {
 			by := c.nodes[id].carrier
-			ask := &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(id), Addr: by.EncodePeer(raft.ServerID(id), by.LocalAddr())},
-				Term: 1000, LastLogIndex: 1 << 30, LastLogTerm: 999, LeadershipTransfer: true}
+			ask := &raft.RequestVoteRequest{
+				RPCHeader: raft.RPCHeader{
+					ProtocolVersion: 3, ID: []byte(id), Addr: by.EncodePeer(raft.ServerID(id), by.LocalAddr()),
+				},
+				Term: 1000, LastLogIndex: 1 << 30, LastLogTerm: 999, LeadershipTransfer: true,
+			}
 			var said raft.RequestVoteResponse
-			if err := by.RequestVote(raft.ServerID(voter), raft.ServerAddress(member(voter).Address()), ask, &said); err != nil {
+			if err := by.RequestVote(raft.ServerID(voter), raft.ServerAddress(member(voter).Address()), ask,
+				&said); err != nil {
 				t.Fatal(err)
 			}
 			if said.Term == 1000 && said.Granted {
@@ -125,8 +131,9 @@ func (c *cluster) pushAll(ctx context.Context) map[string]bool {
 	return acked
 }
 
-// TestOneLeaderATerm checks that a term has at most one leader, when two nodes without addresses of their own repeatedly start elections at the same
-// moment, under load and on a slow network. Acknowledged commands are applied on all nodes, in one order.
+// TestOneLeaderATerm checks that a term has at most one leader, when two nodes without addresses of
+// their own repeatedly start elections at the same moment, under load and on a slow network.
+// Acknowledged commands are applied on all nodes, in one order.
 func TestOneLeaderATerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterOf(t, 3, func(id string, p *peer.Options, o *Options) { nameless(id, p, o); lagging(p) })
@@ -145,7 +152,10 @@ func TestOneLeaderATerm(t *testing.T) {
 			leader := c.leader(c.ids()...)
 			for _, id := range c.others(leader) {
 				work.Go(func() {
-					if err := c.nodes[leader].carrier.TimeoutNow(raft.ServerID(id), raft.ServerAddress(member(id).Address()), &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3}}, &raft.TimeoutNowResponse{}); err != nil {
+					if err := c.nodes[leader].carrier.TimeoutNow(raft.ServerID(id),
+						raft.ServerAddress(member(id).Address()),
+						&raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3}},
+						&raft.TimeoutNowResponse{}); err != nil {
 						t.Error(err)
 					}
 				})
@@ -163,7 +173,8 @@ func TestOneLeaderATerm(t *testing.T) {
 	})
 }
 
-// sameEverywhere checks that every node applied the same commands in the same order, including all acknowledged ones.
+// sameEverywhere checks that every node applied the same commands in the same order, including all
+// acknowledged ones.
 func (c *cluster) sameEverywhere(acked map[string]bool) {
 	c.t.Helper()
 	want := c.tapes[c.ids()[0]].seen()
@@ -184,7 +195,8 @@ func (c *cluster) sameEverywhere(acked map[string]bool) {
 	}
 }
 
-// TestAReplacedNodeDoesNotLead checks that a node that waits for a restart, because its state is being replaced, passes the leadership on if it gets it.
+// TestAReplacedNodeDoesNotLead checks that a node that waits for a restart, because its state is
+// being replaced, passes the leadership on if it gets it.
 func TestAReplacedNodeDoesNotLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		restarts := make(chan string, 1)
@@ -199,7 +211,8 @@ func TestAReplacedNodeDoesNotLead(t *testing.T) {
 		n := c.nodes[id]
 		n.arrived(Base{Index: n.machine.to.Applied() + 100, Term: 1})
 		had := c.tapes[id].seen()
-		if err := c.nodes[leader].raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(member(id).Address())).Error(); err != nil {
+		if err := c.nodes[leader].raft.LeadershipTransferToServer(raft.ServerID(id),
+			raft.ServerAddress(member(id).Address())).Error(); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)
@@ -217,18 +230,22 @@ func TestAReplacedNodeDoesNotLead(t *testing.T) {
 	})
 }
 
-// TestPowerLossAtTheBeginning checks that a cluster starts even if some or all founders lost power after they wrote the first term, and before the
-// first entry.
+// TestPowerLossAtTheBeginning checks that a cluster starts even if some or all founders lost power
+// after they wrote the first term, and before the first entry.
 func TestPowerLossAtTheBeginning(t *testing.T) {
 	for half := 1; half <= 3; half++ {
 		t.Run(fmt.Sprint(half), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := &cluster{t: t, stores: map[string]*memStore{}, tapes: map[string]*tape{}, nodes: map[string]*Node{}, first: []peer.Member{member("1"), member("2"), member("3")}}
+				c := &cluster{
+					t: t, stores: map[string]*memStore{}, tapes: map[string]*tape{}, nodes: map[string]*Node{},
+					first: []peer.Member{member("1"), member("2"), member("3")},
+				}
 				defer c.stopAll()
 				for i, m := range c.first {
 					c.stores[m.ID], c.tapes[m.ID] = newMemStore(), &tape{}
 					if i < half {
-						if err := errors.Join(c.stores[m.ID].SetUint64([]byte(freshKey), 1), c.stores[m.ID].SetUint64([]byte(currentTerm), 1)); err != nil {
+						if err := errors.Join(c.stores[m.ID].SetUint64([]byte(freshKey), 1),
+							c.stores[m.ID].SetUint64([]byte(currentTerm), 1)); err != nil {
 							t.Fatal(err)
 						}
 					}
@@ -245,7 +262,8 @@ func TestPowerLossAtTheBeginning(t *testing.T) {
 	}
 }
 
-// TestAnotherNodesFolder checks that a node does not start on the log of another one. It could vote a second time in the same term.
+// TestAnotherNodesFolder checks that a node does not start on the log of another one. It could vote
+// a second time in the same term.
 func TestAnotherNodesFolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -256,13 +274,19 @@ func TestAnotherNodesFolder(t *testing.T) {
 			var port *peer.Mux
 			l, err := c.net.Listen(member("3").Raft + "'")
 			if err == nil {
-				port, err = peer.New(peer.Options{Self: member("3"), Token: "secret", Listener: l, Seed: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop()})
+				port, err = peer.New(peer.Options{
+					Self: member("3"), Token: "secret", Listener: l, Seed: func() [16]byte { return [16]byte{} },
+					Now: time.Now, Log: zerolog.Nop(),
+				})
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			o := Options{Dir: "node-2", NodeID: "3", Now: time.Now, Log: zerolog.Nop(), Fatal: func(err error) { t.Error("fatal:", err) }, Snapshots: noSnapshots{}, Restart: func() {},
-				Cluster: &Cluster{Port: port, Self: member("3"), First: c.first, Join: join}}
+			o := Options{
+				Dir: "node-2", NodeID: "3", Now: time.Now, Log: zerolog.Nop(),
+				Fatal: func(err error) { t.Error("fatal:", err) }, Snapshots: noSnapshots{}, Restart: func() {},
+				Cluster: &Cluster{Port: port, Self: member("3"), First: c.first, Join: join},
+			}
 			on(c.stores["2"])(&o)
 			n, err := Open(t.Context(), o, c.tapes["2"])
 			if err == nil {

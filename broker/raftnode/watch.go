@@ -11,12 +11,15 @@ import (
 	"queen/broker/peer"
 )
 
-// stallLimit is how long a stream between nodes may stall in the middle of a transfer, so that a node that vanished does not block the others. raft does not
-// help: for a snapshot it sets a deadline of days on one end and none on the other, and its main loop neither votes nor stops meanwhile.
+// stallLimit is how long a stream between nodes may stall in the middle of a transfer, so that a
+// node that vanished does not block the others. raft does not help: for a snapshot it sets a
+// deadline of days on one end and none on the other, and its main loop neither votes nor stops
+// meanwhile.
 const stallLimit = 10 * time.Second
 
-// rpcFilter filters the calls that other nodes make to this one. It refuses vote requests while this node may not vote (fresh.go), records how far the leader
-// has committed, and watches a snapshot that is being received.
+// rpcFilter filters the calls that other nodes make to this one. It refuses vote requests while
+// this node may not vote (fresh.go), records how far the leader has committed, and watches a
+// snapshot that is being received.
 type rpcFilter struct {
 	in    <-chan raft.RPC
 	out   chan raft.RPC
@@ -65,7 +68,7 @@ func (a *rpcFilter) look(rpc *raft.RPC) bool {
 		a.fresh.heard(c.LeaderCommitIndex, c.Term)
 	case *raft.InstallSnapshotRequest:
 		a.port.Begin()
-		rpc.Reader = &watched{rpc.Reader, a.port}
+		rpc.Reader = &watched{Reader: rpc.Reader, port: a.port}
 	}
 	return true
 }
@@ -75,8 +78,9 @@ func (a *rpcFilter) close() {
 	a.done.Wait()
 }
 
-// watched is a snapshot stream from another node. If it stalls, all accepted raft streams are closed, which ends the wait; the nodes then open new ones. When
-// this node stops, its port closes the streams.
+// watched is a snapshot stream from another node. If it stalls, all accepted raft streams are
+// closed, which ends the wait; the nodes then open new ones. When this node stops, its port closes
+// the streams.
 type watched struct {
 	io.Reader
 	port *peer.Mux
@@ -89,8 +93,8 @@ func (w *watched) Read(b []byte) (int, error) {
 	return w.Reader.Read(b)
 }
 
-// dialled is an outgoing raft stream. A stalled write closes it, whatever deadline raft has set for the whole call. The carrier closes the open ones when the
-// node stops.
+// dialled is an outgoing raft stream. A stalled write closes it, whatever deadline raft has set for
+// the whole call. The carrier closes the open ones when the node stops.
 type dialled struct {
 	net.Conn
 	of *links

@@ -1,11 +1,14 @@
-// Package retention decides which records of a queue may be removed, and remembers which were. It is pure: it computes spans of stamps from options,
-// positions of sinks and the log clock. broker/state/retain.go applies the result to rows, broker/state/reclaim.go to files, and broker/retain.go decides
-// when to ask.
+// Package retention decides which records of a queue may be removed, and remembers which were. It
+// is pure: it computes spans of stamps from options, positions of sinks and the log clock.
+// broker/state/retain.go applies the result to rows, broker/state/reclaim.go to files, and
+// broker/retain.go decides when to ask.
 //
-// A queue's log is in stamp order and retention goes by age, so the removed records are those below one stamp. There is one exception: a window whose intent
-// is open does not change, whatever retention or a delete demands (design invariant 2). When the stamp moves past such a window, the window is kept as an
-// island until its pointer has moved. Records may have been removed from the window before its intent came. They are listed in its `lost`, and nothing is
-// removed while it is open, so every listing of it is the same.
+// A queue's log is in stamp order and retention goes by age, so the removed records are those below
+// one stamp. There is one exception: a window whose intent is open does not change, whatever
+// retention or a delete demands (design invariant 2). When the stamp moves past such a window, the
+// window is kept as an island until its pointer has moved. Records may have been removed from the
+// window before its intent came. They are listed in its `lost`, and nothing is removed while it is
+// open, so every listing of it is the same.
 //
 // Read this file, then rules.go.
 package retention
@@ -23,11 +26,13 @@ type Span struct{ From, To record.Micros }
 // Empty says whether the span contains no stamp.
 func (s Span) Empty() bool { return s.From >= s.To }
 
-func (s Span) and(o Span) Span { return Span{max(s.From, o.From), min(s.To, o.To)} }
+func (s Span) and(o Span) Span { return Span{From: max(s.From, o.From), To: min(s.To, o.To)} }
 
-// Removed says what was removed from a queue: all stamps below Below, except those in the spans of Kept.
+// Removed says what was removed from a queue: all stamps below Below, except those in the spans of
+// Kept.
 //
-// Invariant: the spans of Kept are not empty, are in order, do not touch, and end at or below Below. Below only rises.
+// Invariant: the spans of Kept are not empty, are in order, do not touch, and end at or below
+// Below. Below only rises.
 type Removed struct {
 	Below record.Micros // 0: nothing was ever removed
 	Kept  []Span
@@ -36,13 +41,13 @@ type Removed struct {
 // Live returns the spans that still exist within from <= ts < before, in order.
 func (r Removed) Live(from, before record.Micros) []Span {
 	var live []Span
-	wanted := Span{from, before}
+	wanted := Span{From: from, To: before}
 	for _, k := range r.Kept {
 		if x := k.and(wanted); !x.Empty() {
 			live = append(live, x)
 		}
 	}
-	if x := (Span{r.Below, before}).and(wanted); !x.Empty() {
+	if x := (Span{From: r.Below, To: before}).and(wanted); !x.Empty() {
 		live = append(live, x)
 	}
 	return live
@@ -57,7 +62,8 @@ func holds(spans []Span, ts record.Micros) bool {
 	return slices.ContainsFunc(spans, func(s Span) bool { return s.From <= ts && ts < s.To })
 }
 
-// Go returns the spans that will be removed, in order, if everything below before is removed except what is frozen.
+// Go returns the spans that will be removed, in order, if everything below before is removed except
+// what is frozen.
 func (r Removed) Go(before record.Micros, frozen []Span) []Span {
 	return without(r.Live(record.Beginning, before), frozen)
 }
@@ -66,7 +72,7 @@ func (r Removed) Go(before record.Micros, frozen []Span) []Span {
 func (r Removed) Remove(before record.Micros, frozen []Span) Removed {
 	var kept []Span
 	for _, k := range r.Kept {
-		kept = append(kept, Span{max(k.From, before), k.To}) // the part of an island above the new cut-off
+		kept = append(kept, Span{From: max(k.From, before), To: k.To}) // the part of an island above the new cut-off
 	}
 	for _, live := range r.Live(record.Beginning, before) {
 		for _, f := range frozen {

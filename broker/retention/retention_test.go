@@ -24,23 +24,25 @@ func TestCutoff(t *testing.T) {
 		end   int64 // end of the pointer that the queue is held for; 0 = not known
 		want  int64
 	}{
-		"nothing is set":              {retention.Rules{}, nil, 0, 0},
-		"by age":                      {retention.Rules{Seconds: 60}, nil, 0, 9940},
-		"always":                      {retention.Rules{MaxWait: 70}, nil, 0, 9930},
-		"the younger of both":         {retention.Rules{Seconds: 60, MaxWait: 70}, nil, 0, 9940},
-		"longer than the clock":       {retention.Rules{Seconds: 20_000}, nil, 0, 0},
-		"longer than any clock":       {retention.Rules{Seconds: 1 << 62}, nil, 0, 0},
-		"a sink keeps up":             {retention.Rules{Seconds: 60}, sink(9950, 665), 0, 9940},
-		"it waits for a sink":         {retention.Rules{Seconds: 60}, sink(9700, 665), 0, 9700},
-		"as long as the sink says":    {retention.Rules{Seconds: 60}, sink(5000, 665), 0, 9275},
-		"maxWaitTimeSeconds waits":    {retention.Rules{MaxWait: 60}, sink(5000, 665), 0, 9275},
-		"held, the sink keeps up":     {retention.Rules{Seconds: 60, Hold: "a", HoldMax: 3600}, nil, 9999, 9939},
-		"held for the sink":           {retention.Rules{Seconds: 60, Hold: "a", HoldMax: 3600}, nil, 8000, 7940},
-		"held up to the cap":          {retention.Rules{Seconds: 60, Hold: "a", HoldMax: 3600}, nil, 5000, 6400},
-		"held without a pointer":      {retention.Rules{Seconds: 60, Hold: "a", HoldMax: 3600}, nil, 0, 6400},
-		"maxWaitTimeSeconds, held":    {retention.Rules{MaxWait: 60, Hold: "a", HoldMax: 3600}, nil, 5000, 9940},
-		"the slowest of several":      {retention.Rules{Seconds: 60}, append(sink(9800, 665), sink(9700, 665)...), 0, 9700},
-		"a wait that is over for one": {retention.Rules{Seconds: 60}, append(sink(0, 100), sink(9900, 665)...), 0, 9840},
+		"nothing is set":           {retention.Rules{}, nil, 0, 0},
+		"by age":                   {retention.Rules{Seconds: 60}, nil, 0, 9940},
+		"always":                   {retention.Rules{MaxWait: 70}, nil, 0, 9930},
+		"the younger of both":      {retention.Rules{Seconds: 60, MaxWait: 70}, nil, 0, 9940},
+		"longer than the clock":    {retention.Rules{Seconds: 20_000}, nil, 0, 0},
+		"longer than any clock":    {retention.Rules{Seconds: 1 << 62}, nil, 0, 0},
+		"a sink keeps up":          {retention.Rules{Seconds: 60}, sink(9950, 665), 0, 9940},
+		"it waits for a sink":      {retention.Rules{Seconds: 60}, sink(9700, 665), 0, 9700},
+		"as long as the sink says": {retention.Rules{Seconds: 60}, sink(5000, 665), 0, 9275},
+		"maxWaitTimeSeconds waits": {retention.Rules{MaxWait: 60}, sink(5000, 665), 0, 9275},
+		"held, the sink keeps up":  {retention.Rules{Seconds: 60, Hold: "a", HoldMax: 3600}, nil, 9999, 9939},
+		"held for the sink":        {retention.Rules{Seconds: 60, Hold: "a", HoldMax: 3600}, nil, 8000, 7940},
+		"held up to the cap":       {retention.Rules{Seconds: 60, Hold: "a", HoldMax: 3600}, nil, 5000, 6400},
+		"held without a pointer":   {retention.Rules{Seconds: 60, Hold: "a", HoldMax: 3600}, nil, 0, 6400},
+		"maxWaitTimeSeconds, held": {retention.Rules{MaxWait: 60, Hold: "a", HoldMax: 3600}, nil, 5000, 9940},
+		"the slowest of several": {retention.Rules{Seconds: 60}, append(sink(9800, 665), sink(9700, 665)...), 0,
+			9700},
+		"a wait that is over for one": {retention.Rules{Seconds: 60}, append(sink(0, 100), sink(9900, 665)...), 0,
+			9840},
 	} {
 		if got := tc.rules.Cutoff(now, tc.sinks, at(tc.end), tc.end != 0); got != at(tc.want) {
 			t.Errorf("%s: %d s, want %d s", name, got/second, tc.want)
@@ -94,7 +96,8 @@ func TestRemoved(t *testing.T) {
 			from := record.Micros(rng.IntN(top))
 			live := r.Live(from, top)
 			for ts := range top {
-				if r.Has(record.Micros(ts)) != there[ts] || in(live, ts) == 1 != (there[ts] && record.Micros(ts) >= from) {
+				if r.Has(record.Micros(ts)) != there[ts] ||
+					in(live, ts) == 1 != (there[ts] && record.Micros(ts) >= from) {
 					t.Fatalf("%+v: at %d there is %v, from %d on live is %v", r, ts, there[ts], from, live)
 				}
 			}
@@ -111,7 +114,8 @@ func TestRemoved(t *testing.T) {
 
 func TestFrozen(t *testing.T) {
 	open := retention.Span{From: 3, To: 9}
-	if diff := cmp.Diff([]retention.Span{open}, retention.Frozen([]retention.Sink{{}, {Position: 3, Open: open}})); diff != "" {
+	if diff := cmp.Diff([]retention.Span{open},
+		retention.Frozen([]retention.Sink{{}, {Position: 3, Open: open}})); diff != "" {
 		t.Error(diff)
 	}
 }

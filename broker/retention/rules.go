@@ -9,8 +9,8 @@ import (
 const (
 	second = record.Micros(1_000_000)
 
-	// holdSlack is the safety margin of a held queue: it keeps its records down to this far below the pointer of the sink that it waits for (reference: the
-	// floor of the hold).
+	// holdSlack is the safety margin of a held queue: it keeps its records down to this far below
+	// the pointer of the sink that it waits for (reference: the floor of the hold).
 	holdSlack = 60 * second
 
 	// Forever is a cut-off above every stamp. It is used for a deleted queue.
@@ -36,8 +36,8 @@ type Sink struct {
 	Wait     record.Micros // how long all kinds of retention wait for this sink (contract S10)
 }
 
-// Cutoff returns the stamp below which records are removed. end is the tEnd of the pointer of the sink for which the queue is held; known says whether there
-// is one.
+// Cutoff returns the stamp below which records are removed. end is the tEnd of the pointer of the
+// sink for which the queue is held; known says whether there is one.
 func (r Rules) Cutoff(now record.Micros, sinks []Sink, end record.Micros, known bool) record.Micros {
 	cutoff := record.Micros(0)
 	if r.Seconds > 0 {
@@ -56,7 +56,8 @@ func (r Rules) Cutoff(now record.Micros, sinks []Sink, end record.Micros, known 
 	return await(cutoff, sinks)
 }
 
-// await lowers a cut-off to the position of the slowest sink, but for each sink by no more than its Wait.
+// await lowers a cut-off to the position of the slowest sink, but for each sink by no more than its
+// Wait.
 func await(cutoff record.Micros, sinks []Sink) record.Micros {
 	least := cutoff
 	for _, s := range sinks {

@@ -15,8 +15,10 @@ import (
 	"queen/internal/record"
 )
 
-// attachment is one queue at boot. Attach verifies everything below the tail and changes nothing on the disk. Settle makes the changes, once the caller knows
-// that the raft log holds what is about to be removed. After a crash between any two steps, the next boot with the same tail reaches the same result:
+// attachment is one queue at boot. Attach verifies everything below the tail and changes nothing on
+// the disk. Settle makes the changes, once the caller knows that the raft log holds what is about
+// to be removed. After a crash between any two steps, the next boot with the same tail reaches the
+// same result:
 //
 //	remove temporary files                           nobody reads them
 //	rebuild missing indexes                          each is written to a temporary name, synced, renamed
@@ -41,13 +43,16 @@ type lost struct {
 	end int64 // end of its frames
 }
 
-// Attach takes over the files of a queue at boot. to and dropped are what the state stores. The files may hold more: Settle removes that for good, and also
-// segments that were dropped. If they hold less, the error is ErrShort. Damage below the tail in anything that is scanned, or a tail that is not the end of a
-// frame, is an error that wraps record.ErrCorrupt and names file and position. Attach changes nothing on the disk. Until Settle, only the queue's last stamp
-// can be read.
+// Attach takes over the files of a queue at boot. to and dropped are what the state stores. The
+// files may hold more: Settle removes that for good, and also segments that were dropped. If they
+// hold less, the error is ErrShort. Damage below the tail in anything that is scanned, or a tail
+// that is not the end of a frame, is an error that wraps record.ErrCorrupt and names file and
+// position. Attach changes nothing on the disk. Until Settle, only the queue's last stamp can be
+// read.
 func (s *Store) Attach(queue record.QueueID, to Tail, dropped Dropped) error {
 	s.mu.Lock()
-	known, err := s.queues[queue], s.usable()
+	known := s.queues[queue]
+	err := s.usable()
 	s.mu.Unlock()
 	if err != nil {
 		return err
@@ -55,7 +60,14 @@ func (s *Store) Attach(queue record.QueueID, to Tail, dropped Dropped) error {
 	if known != nil {
 		return fmt.Errorf("attach queue %d: it is attached already", queue)
 	}
-	a := &attachment{s: s, q: s.newLog(queue), to: to, dropped: dropped, segments: make(map[uint32]int64), indexes: make(map[uint32]bool)}
+	a := &attachment{
+		s:        s,
+		q:        s.newLog(queue),
+		to:       to,
+		dropped:  dropped,
+		segments: make(map[uint32]int64),
+		indexes:  make(map[uint32]bool),
+	}
 	if err := a.list(); err != nil {
 		return fmt.Errorf("attach queue %d: %w", queue, err)
 	}
@@ -70,7 +82,8 @@ func (s *Store) Attach(queue record.QueueID, to Tail, dropped Dropped) error {
 	return nil
 }
 
-// Last returns the stamp of the last frame of an attached queue, or record.Beginning if it has none.
+// Last returns the stamp of the last frame of an attached queue, or record.Beginning if it has
+// none.
 func (s *Store) Last(queue record.QueueID) record.Micros {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,8 +93,10 @@ func (s *Store) Last(queue record.QueueID) record.Micros {
 	return record.Beginning
 }
 
-// Settle makes the disk match what was attached. In each attached queue it removes everything after the tail and writes missing indexes. It removes the
-// folders of all other queues: they were created by entries that the state will apply again. Call it once, after the last Attach and before the first Append.
+// Settle makes the disk match what was attached. In each attached queue it removes everything after
+// the tail and writes missing indexes. It removes the folders of all other queues: they were
+// created by entries that the state will apply again. Call it once, after the last Attach and
+// before the first Append.
 func (s *Store) Settle() error {
 	if err := s.makeDir(s.o.Dir); err != nil {
 		return err
@@ -116,7 +131,8 @@ func (a *attachment) settle() error {
 
 // list reads the folder and notes the files that lie after the tail.
 func (a *attachment) list() error {
-	fsys, dir := a.s.o.FS, a.q.dir
+	fsys := a.s.o.FS
+	dir := a.q.dir
 	names, err := fsys.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -151,7 +167,8 @@ func (a *attachment) list() error {
 
 func (a *attachment) path(name string) string { return a.s.o.FS.PathJoin(a.q.dir, name) }
 
-// verify reads the log up to the tail. It reads segments in parallel, because there may be thousands and the start waits for them.
+// verify reads the log up to the tail. It reads segments in parallel, because there may be
+// thousands and the start waits for them.
 func (a *attachment) verify() error {
 	found := make([]attached, a.to.Seg)
 	var work errgroup.Group
@@ -173,7 +190,8 @@ func (a *attachment) verify() error {
 			continue
 		}
 		if x.first < a.q.last {
-			return damaged(a.path(segmentName(x.seg)), segmentHeaderLen, fmt.Errorf("stamp %d after %d", x.first, a.q.last))
+			return damaged(a.path(segmentName(x.seg)), segmentHeaderLen, fmt.Errorf("stamp %d after %d",
+				x.first, a.q.last))
 		}
 		a.take(x)
 	}
@@ -202,7 +220,7 @@ func (a *attachment) take(x attached) {
 	}
 	a.q.sealed = append(a.q.sealed, x.sealed)
 	if x.lost {
-		a.lost = append(a.lost, lost{x.seg, x.end})
+		a.lost = append(a.lost, lost{seg: x.seg, end: x.end})
 	}
 }
 
@@ -222,7 +240,8 @@ func (a *attachment) look(seg uint32) (attached, error) {
 	return a.lookLast(seg)
 }
 
-// lookSealed reads the index of a sealed segment, or scans the segment if the index is missing or unusable.
+// lookSealed reads the index of a sealed segment, or scans the segment if the index is missing or
+// unusable.
 func (a *attachment) lookSealed(seg uint32, size int64) (attached, error) {
 	end := size
 	if seg == a.to.Seg {
@@ -316,8 +335,8 @@ func (a *attachment) index(seg uint32, entries []byte) []byte {
 	return encodeIndex(a.q.id, seg, entries, sortedPositions(entries))
 }
 
-// rebuild writes the index of a sealed segment again. It scans the segment a second time: keeping all lost indexes of a log since Attach would take too much
-// memory.
+// rebuild writes the index of a sealed segment again. It scans the segment a second time: keeping
+// all lost indexes of a log since Attach would take too much memory.
 func (a *attachment) rebuild(l lost) error {
 	entries, err := a.scan(l.seg, l.end)
 	if err != nil {
@@ -337,12 +356,18 @@ func (a *attachment) lookLast(seg uint32) (attached, error) {
 		}
 		return attached{}, err
 	}
-	return attached{seg: seg, first: entryTS(entries), last: entryTS(entryAt(entries, len(entries)/entryLen-1)), entries: entries}, nil
+	return attached{
+		seg:     seg,
+		first:   entryTS(entries),
+		last:    entryTS(entryAt(entries, len(entries)/entryLen-1)),
+		entries: entries,
+	}, nil
 }
 
 // cut removes everything after the tail, and makes this and the rebuilt indexes durable.
 func (a *attachment) cut() error {
-	slices.SortFunc(a.behind, func(x, y string) int { return compareNames(y, x) }) // indexes first, highest number first
+	// indexes first, highest number first
+	slices.SortFunc(a.behind, func(x, y string) int { return compareNames(y, x) })
 	for i, name := range a.behind {
 		if i > 0 && isIndex(a.behind[i-1]) && !isIndex(name) {
 			if err := a.s.syncDir(a.q.dir); err != nil {

@@ -41,7 +41,8 @@ func putFile(t testing.TB, fsys vfs.FS, path string, b []byte) {
 
 const dir1 = "data/segments/0000000000000001/"
 
-// A torn write may end at any byte of the last frame. Attach cuts the file to the tail before that frame, and reports the missing data for the tail after it.
+// A torn write may end at any byte of the last frame. Attach cuts the file to the tail before that
+// frame, and reports the missing data for the tail after it.
 func TestTornTail(t *testing.T) {
 	fsys := vfs.NewMem()
 	s, m := open(t, fsys, 0), newMaker(1, 3)
@@ -88,7 +89,8 @@ func TestTornTail(t *testing.T) {
 	}
 }
 
-// Attach can go back to every earlier tail, in memory and on disk: it truncates the file and removes higher segments.
+// Attach can go back to every earlier tail, in memory and on disk: it truncates the file and
+// removes higher segments.
 func TestAttachToEveryTail(t *testing.T) {
 	for _, kind := range []string{"memory", "disk"} {
 		t.Run(kind, func(t *testing.T) {
@@ -247,8 +249,9 @@ func TestStaleIndexIsRebuilt(t *testing.T) {
 	mustRead(t, s, 1, want)
 }
 
-// Attach alone changes nothing, because the caller checks between Attach and Settle whether the log has the data after the tails. Settle then removes
-// the temporary file and the unknown queue, rebuilds the lost index, and truncates the file at the tail.
+// Attach alone changes nothing, because the caller checks between Attach and Settle whether the log
+// has the data after the tails. Settle then removes the temporary file and the unknown queue,
+// rebuilds the lost index, and truncates the file at the tail.
 func TestAttachChangesNothing(t *testing.T) {
 	fsys := vfs.NewMem()
 	s, m := open(t, fsys, 600), newMaker(1, 3)

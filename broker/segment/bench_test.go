@@ -29,7 +29,10 @@ func benchAppend(b *testing.B, s *Store, records, n int) (size int64) {
 	next := make([]int64, 1000)
 	for i := range n {
 		p := i * 7919 % len(next)
-		f := Frame{Partition: record.PartitionID(p), TS: record.Micros(i), Base: next[p], Count: int32(records), Weight: 1, Body: block}
+		f := Frame{
+			Partition: record.PartitionID(p), TS: record.Micros(i), Base: next[p], Count: int32(records), Weight: 1,
+			Body: block,
+		}
 		next[p] += int64(records)
 		if _, _, err := s.Append(1, []Frame{f}); err != nil {
 			b.Fatal(err)

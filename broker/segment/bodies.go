@@ -33,21 +33,27 @@ func (p *buffers) put(b []byte) {
 
 // Bodies calls into once for each append, in the given order. The Body is valid until into returns.
 //
-// Each frame is verified first: the header and block checksums, its queue and partition, and that its header is the one that was listed. Whether the body
-// decodes to as many records as the header says is verified while into reads them, or afterwards if into did not read them all. A listing of another
-// generation is record.ErrStaleRef. Any other mismatch wraps record.ErrCorrupt and names file and position. An error of into is returned unchanged. Bodies
-// may run on many goroutines.
+// Each frame is verified first: the header and block checksums, its queue and partition, and that
+// its header is the one that was listed. Whether the body decodes to as many records as the header
+// says is verified while into reads them, or afterwards if into did not read them all. A listing of
+// another generation is record.ErrStaleRef. Any other mismatch wraps record.ErrCorrupt and names
+// file and position. An error of into is returned unchanged. Bodies may run on many goroutines.
 //
-// A window (list.K > 0) is read completely, and in another order than it was written. So its segments are mapped, and the frames of a group are touched
-// before the first one is used: that way their cache misses overlap. Other listings, and segments that can't be mapped, are read from the files, with one
-// read for adjacent frames. The exception is a listing with a frame that is too large for the buffer pool: its segments are mapped too, because a slow client
-// would otherwise hold a buffer of up to 48 MiB. into sees the same bytes in all cases.
-func (s *Store) Bodies(ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, b record.Body) error) error {
+// A window (list.K > 0) is read completely, and in another order than it was written. So its
+// segments are mapped, and the frames of a group are touched before the first one is used: that way
+// their cache misses overlap. Other listings, and segments that can't be mapped, are read from the
+// files, with one read for adjacent frames. The exception is a listing with a frame that is too
+// large for the buffer pool: its segments are mapped too, because a slow client would otherwise
+// hold a buffer of up to 48 MiB. into sees the same bytes in all cases.
+func (s *Store) Bodies(
+	ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, b record.Body) error,
+) error {
 	if len(appends) == 0 {
 		return nil
 	}
 	if list.Gen != s.o.Generation {
-		return fmt.Errorf("queue %d: listing of generation %d, the store has %d: %w", list.Queue, list.Gen, s.o.Generation, record.ErrStaleRef)
+		return fmt.Errorf("queue %d: listing of generation %d, the store has %d: %w",
+			list.Queue, list.Gen, s.o.Generation, record.ErrStaleRef)
 	}
 	r := &reader{s: s, list: list, into: into}
 	r.body.init()
@@ -73,7 +79,8 @@ type reader struct {
 	seen   byte // result of touch, kept so that the compiler does not remove the loads
 }
 
-// source provides the frames of one segment for one call: from a mapping, or from a file that is opened at the first read.
+// source provides the frames of one segment for one call: from a mapping, or from a file that is
+// opened at the first read.
 type source struct {
 	seg  uint32 // 0: not used yet
 	path string
@@ -117,8 +124,8 @@ func (r *reader) closeAll() {
 	}
 }
 
-// read reads all appends. If the disk cannot return a mapped page, or the file was cut, this goroutine gets a fault; read converts it to an error that names
-// the file.
+// read reads all appends. If the disk cannot return a mapped page, or the file was cut, this
+// goroutine gets a fault; read converts it to an error that names the file.
 func (r *reader) read(ctx context.Context, appends []record.Append) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(r.mapped))
 	defer func() {
@@ -199,7 +206,8 @@ func (r *reader) readTogether(x *source, appends []record.Append, first, end int
 // hand verifies the frame of append i and passes its body to into.
 func (r *reader) hand(i int, a record.Append, frame []byte, path string) error {
 	b := &r.body
-	b.path, b.whole = path, false
+	b.path = path
+	b.whole = false
 	if err := b.open(frame, r.list, a); err != nil {
 		return damaged(path, int64(a.Off), err)
 	}
@@ -223,13 +231,22 @@ func (b *body) open(frame []byte, list *record.Listing, a record.Append) error {
 		return err
 	}
 	if want := list.Partitions[a.Partition].ID; h.queue != list.Queue || h.partition != want {
-		return fmt.Errorf("another frame is here: of queue %d, partition %d, wanted %d, %d", h.queue, h.partition, list.Queue, want)
+		return fmt.Errorf("another frame is here: of queue %d, partition %d, wanted %d, %d",
+			h.queue, h.partition, list.Queue, want)
 	}
 	if h.shown != a.Checksum {
-		return fmt.Errorf("another frame is here: partition %d, stamp %d, offset %d, %d records is not what was listed", h.partition, h.ts, h.base, h.count)
+		return fmt.Errorf("another frame is here: partition %d, stamp %d, offset %d, %d records is not what was listed",
+			h.partition, h.ts, h.base, h.count)
 	}
 	b.block = block
-	b.header = record.Header{TS: h.ts, Partition: h.partition, Base: h.base, Count: h.count, Weight: h.weight, Flags: h.flags,
-		Ref: record.Ref{Gen: list.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len}}
+	b.header = record.Header{
+		TS:        h.ts,
+		Partition: h.partition,
+		Base:      h.base,
+		Count:     h.count,
+		Weight:    h.weight,
+		Flags:     h.flags,
+		Ref:       record.Ref{Gen: list.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len},
+	}
 	return nil
 }

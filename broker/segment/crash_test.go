@@ -12,7 +12,8 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// moments calls do before every operation that changes a disk: the machine may stop at each of them.
+// moments calls do before every operation that changes a disk: the machine may stop at each of
+// them.
 type moments struct{ do func(op errorfs.Op) }
 
 func (*moments) String() string { return "moments" }
@@ -54,8 +55,8 @@ type state struct {
 	tail   Tail
 }
 
-// crash is a disk after a stop, with the states it may be attached to: all whose tail had been synced. Pebble would hold the latest one, or an
-// earlier one if its own flush did not finish.
+// crash is a disk after a stop, with the states it may be attached to: all whose tail had been
+// synced. Pebble would hold the latest one, or an earlier one if its own flush did not finish.
 type crash struct {
 	disk   *vfs.MemFS
 	synced []state
@@ -71,7 +72,8 @@ func clones(disk *vfs.MemFS, rng *rand.Rand) []*vfs.MemFS {
 	}
 }
 
-// crashRun appends and syncs on a crashable disk, and returns a crash for every moment between two changes of the disk.
+// crashRun appends and syncs on a crashable disk, and returns a crash for every moment between two
+// changes of the disk.
 func crashRun(t *testing.T, seed uint64, seal int64, payload int) ([]Frame, []crash) {
 	disk := newDisk(t)
 	rng := rand.New(rand.NewPCG(seed, 7))
@@ -81,7 +83,9 @@ func crashRun(t *testing.T, seed uint64, seal int64, payload int) ([]Frame, []cr
 	s := open(t, errorfs.Wrap(disk, watch), seal)
 	watch.do = func(op errorfs.Op) {
 		for _, c := range clones(disk, rng) {
-			crashes = append(crashes, crash{disk: c, synced: slices.Clone(synced), at: fmt.Sprintf("%v %s", op.Kind, op.Path)})
+			crashes = append(crashes, crash{
+				disk: c, synced: slices.Clone(synced), at: fmt.Sprintf("%v %s", op.Kind, op.Path),
+			})
 		}
 	}
 	m := newMaker(seed, 3)
@@ -102,7 +106,8 @@ func crashRun(t *testing.T, seed uint64, seal int64, payload int) ([]Frame, []cr
 	return all, crashes
 }
 
-// After a crash at any moment, every state whose tail was synced finds all its frames, whatever else the disk kept, and the log continues normally.
+// After a crash at any moment, every state whose tail was synced finds all its frames, whatever
+// else the disk kept, and the log continues normally.
 func TestCrashEverywhere(t *testing.T) {
 	for _, c := range []struct {
 		seed    uint64
@@ -120,7 +125,8 @@ func TestCrashEverywhere(t *testing.T) {
 			for i, st := range cr.synced {
 				disk := cr.disk.CrashClone(vfs.CrashCloneCfg{}) // each gets its own copy
 				if err := recoverAt(t, disk, c.seal, st, all); err != nil {
-					t.Fatalf("seed %d, crash before %s, synced state %d of %d (%v): %v", c.seed, cr.at, i, len(cr.synced), st.tail, err)
+					t.Fatalf("seed %d, crash before %s, synced state %d of %d (%v): %v",
+						c.seed, cr.at, i, len(cr.synced), st.tail, err)
 				}
 			}
 		}
@@ -153,7 +159,8 @@ func recoverAt(t *testing.T, disk vfs.FS, seal int64, st state, all []Frame) err
 	return s.Close()
 }
 
-// If the machine stops again during Attach, the next Attach to the same tail finds the same frames. New frames can then replace those that were cut.
+// If the machine stops again during Attach, the next Attach to the same tail finds the same frames.
+// New frames can then replace those that were cut.
 func TestCrashInAttach(t *testing.T) {
 	const seal = 700
 	all, crashes := crashRun(t, 5, seal, 60)

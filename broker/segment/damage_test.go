@@ -22,8 +22,9 @@ func lastOf(frames []Frame) map[record.PartitionID]Frame {
 	return last
 }
 
-// With one flipped bit in any file, before the boot or while the store is open, every read is either correct or fails with an error that names the
-// file. Wrong data is never returned, and nothing is silently left out.
+// With one flipped bit in any file, before the boot or while the store is open, every read is
+// either correct or fails with an error that names the file. Wrong data is never returned, and
+// nothing is silently left out.
 func TestOneFlippedBit(t *testing.T) {
 	fsys := vfs.NewMem()
 	s, m := open(t, fsys, 8_000), newMaker(4, 5)
@@ -59,7 +60,8 @@ func TestOneFlippedBit(t *testing.T) {
 						continue
 					}
 					found++
-					if !errors.Is(err, record.ErrCorrupt) && !errors.Is(err, ErrShort) || !strings.Contains(err.Error(), name) {
+					if !errors.Is(err, record.ErrCorrupt) && !errors.Is(err, ErrShort) ||
+						!strings.Contains(err.Error(), name) {
 						t.Fatalf("bit %d %s: the error does not name the file: %v", bit, when, err)
 					}
 				}
@@ -72,7 +74,9 @@ func TestOneFlippedBit(t *testing.T) {
 	}
 }
 
-func readFlipped(t *testing.T, fsys *vfs.MemFS, name string, whole, bad []byte, late bool, tail Tail, want []Frame) error {
+func readFlipped(
+	t *testing.T, fsys *vfs.MemFS, name string, whole, bad []byte, late bool, tail Tail, want []Frame,
+) error {
 	t.Helper()
 	first := bad
 	if late {
@@ -95,7 +99,8 @@ func readFlipped(t *testing.T, fsys *vfs.MemFS, name string, whole, bad []byte, 
 	return err
 }
 
-// readEachWay checks every way of reading separately, so that an error of one does not hide a wrong result of another.
+// readEachWay checks every way of reading separately, so that an error of one does not hide a wrong
+// result of another.
 func readEachWay(v View, want []Frame) error {
 	var errs []error
 	for i, f := range want {

@@ -13,7 +13,8 @@ import (
 // Run is the range of segments From to To, both inclusive.
 type Run struct{ From, To uint32 }
 
-// Dropped lists the segments of a queue that no longer exist. The runs are in rising order and do not touch.
+// Dropped lists the segments of a queue that no longer exist. The runs are in rising order and do
+// not touch.
 type Dropped []Run
 
 // Has says whether a segment was dropped.
@@ -26,7 +27,7 @@ func (d Dropped) With(segs ...uint32) Dropped {
 	var all Dropped
 	all = append(all, d...)
 	for _, seg := range segs {
-		all = append(all, Run{seg, seg})
+		all = append(all, Run{From: seg, To: seg})
 	}
 	slices.SortFunc(all, func(a, b Run) int { return int(int64(a.From) - int64(b.From)) })
 	out := all[:0]
@@ -46,22 +47,24 @@ type Gone struct {
 	Segments []uint32 // nil: the whole folder
 }
 
-// Dead returns the segments that lie below a position and hold no live append. It calls live with the first and the last stamp of a segment; live says
-// whether anything between them is still needed. The open segment is included only if all of it lies below the position.
+// Dead returns the segments that lie below a position and hold no live append. It calls live with
+// the first and the last stamp of a segment; live says whether anything between them is still
+// needed. The open segment is included only if all of it lies below the position.
 func (v View) Dead(below Tail, live func(first, last record.Micros) bool) (segs []uint32) {
 	for _, x := range v.sealed {
 		if (x.seg < below.Seg || x.seg == below.Seg && x.size <= below.Len) && !live(x.first, x.last) {
 			segs = append(segs, x.seg)
 		}
 	}
-	if n := len(v.entries) / entryLen; n > 0 && below == v.tail && !live(entryTS(v.entries), entryTS(entryAt(v.entries, n-1))) {
+	if n := len(v.entries) / entryLen; n > 0 && below == v.tail &&
+		!live(entryTS(v.entries), entryTS(entryAt(v.entries, n-1))) {
 		segs = append(segs, v.tail.Seg)
 	}
 	return segs
 }
 
-// Drop removes segments from a queue's log: new Views do not show them. Dropping the open segment seals it, without an index. Nobody may append meanwhile.
-// The files stay until Remove.
+// Drop removes segments from a queue's log: new Views do not show them. Dropping the open segment
+// seals it, without an index. Nobody may append meanwhile. The files stay until Remove.
 func (s *Store) Drop(queue record.QueueID, segs []uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,11 +78,15 @@ func (s *Store) Drop(queue record.QueueID, segs []uint32) {
 		if q.file != nil {
 			q.file.done = true
 		}
-		q.open, q.entries, q.sorted, q.file = false, nil, nil, nil
+		q.open = false
+		q.entries = nil
+		q.sorted = nil
+		q.file = nil
 	}
 }
 
-// Forget removes a deleted queue from the store. The caller has made sure that no state on disk refers to the queue, and removes its folder with Remove.
+// Forget removes a deleted queue from the store. The caller has made sure that no state on disk
+// refers to the queue, and removes its folder with Remove.
 func (s *Store) Forget(queue record.QueueID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,8 +96,9 @@ func (s *Store) Forget(queue record.QueueID) {
 	delete(s.queues, queue)
 }
 
-// Remove deletes the files of dropped segments or forgotten queues. No state on disk may refer to them. A reader that has a file open or mapped can finish;
-// one that opens it later gets record.ErrStaleRef. If a crash leaves some files, the next Settle removes them.
+// Remove deletes the files of dropped segments or forgotten queues. No state on disk may refer to
+// them. A reader that has a file open or mapped can finish; one that opens it later gets
+// record.ErrStaleRef. If a crash leaves some files, the next Settle removes them.
 func (s *Store) Remove(gone []Gone) error {
 	for _, g := range gone {
 		dir := s.queueDir(g.Queue)
@@ -113,7 +121,7 @@ func (s *Store) Remove(gone []Gone) error {
 				}
 				s.handles.forget(path) // after this, nobody opens the file again
 			}
-			s.maps.forget(mapKey{g.Queue, seg})
+			s.maps.forget(mapKey{queue: g.Queue, seg: seg})
 		}
 		s.markDir(dir)
 	}
@@ -151,8 +159,8 @@ func (s *Store) Gone(queue record.QueueID, seg uint32) bool {
 	return q == nil || q.dropped.Has(seg)
 }
 
-// stale returns ErrStaleRef if a missing file belongs to a segment that was dropped while a View or a listing still named it. Otherwise a missing file is
-// damage.
+// stale returns ErrStaleRef if a missing file belongs to a segment that was dropped while a View or
+// a listing still named it. Otherwise a missing file is damage.
 func (s *Store) stale(queue record.QueueID, seg uint32, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -163,7 +171,8 @@ func (s *Store) stale(queue record.QueueID, seg uint32, err error) error {
 	return fmt.Errorf("segment %d of queue %d was removed meanwhile: %w", seg, queue, record.ErrStaleRef)
 }
 
-// Oldest returns the stamp of the first append at or after from. It reads at most one chunk of an index file.
+// Oldest returns the stamp of the first append at or after from. It reads at most one chunk of an
+// index file.
 func (v View) Oldest(from record.Micros) (record.Micros, bool, error) {
 	i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].last >= from })
 	if i < len(v.sealed) {

@@ -32,7 +32,8 @@ func (s *Store) queueDir(queue record.QueueID) string {
 	return s.o.FS.PathJoin(s.o.Dir, fmt.Sprintf("%016x", uint64(queue)))
 }
 
-// parseName parses a file name in a queue's folder. ok is false if it is not a name of this package.
+// parseName parses a file name in a queue's folder. ok is false if it is not a name of this
+// package.
 func parseName(name string) (seg uint32, ext string, ok bool) {
 	stem, ext, found := strings.Cut(name, ".")
 	if !found || len(stem) != 8 {
@@ -45,17 +46,18 @@ func parseName(name string) (seg uint32, ext string, ok bool) {
 	return uint32(n), "." + ext, true
 }
 
-// Limits of the number of segments that are open for appending. If all of them were written to since the last sync, the next push to another queue waits
-// until closeAtOnce files are synced, and all pushes behind it wait too. So the limit should exceed the number of queues that are written to within a few
-// seconds.
+// Limits of the number of segments that are open for appending. If all of them were written to
+// since the last sync, the next push to another queue waits until closeAtOnce files are synced, and
+// all pushes behind it wait too. So the limit should exceed the number of queues that are written
+// to within a few seconds.
 const (
 	leastAppendFiles = 512
 	mostAppendFiles  = 16 << 10
 	closeAtOnce      = 64
 )
 
-// appendFiles returns how many segments may be open for appending. Each takes two file descriptors, and all together may take a quarter of this process's
-// limit.
+// appendFiles returns how many segments may be open for appending. Each takes two file descriptors,
+// and all together may take a quarter of this process's limit.
 func appendFiles() int {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
@@ -64,9 +66,10 @@ func appendFiles() int {
 	return int(min(max(uint64(limit.Cur)/8, leastAppendFiles), mostAppendFiles))
 }
 
-// appendFile is a segment file that is open for appending, or a sealed segment or its index that is not durable yet. A segment has two handles, because a
-// vfs.File allows only one Write or Sync at a time, and Sync runs concurrently with Append. The second handle is opened before the first write, so that it
-// receives every write-back error. Store.mu guards the flags.
+// appendFile is a segment file that is open for appending, or a sealed segment or its index that is
+// not durable yet. A segment has two handles, because a vfs.File allows only one Write or Sync at a
+// time, and Sync runs concurrently with Append. The second handle is opened before the first write,
+// so that it receives every write-back error. Store.mu guards the flags.
 type appendFile struct {
 	path  string
 	w     vfs.File // used by the writer; nil: the file is complete
@@ -77,8 +80,9 @@ type appendFile struct {
 	owner *queueLog
 }
 
-// writeOutBytes is after how many bytes of a segment the system is told to begin writing them to disk. A sync comes only every few seconds, and the raft
-// log's own syncs wait for everything that it has to write: without this, the slowest hundredth of pushes took half as long again.
+// writeOutBytes is after how many bytes of a segment the system is told to begin writing them to
+// disk. A sync comes only every few seconds, and the raft log's own syncs wait for everything that
+// it has to write: without this, the slowest hundredth of pushes took half as long again.
 const writeOutBytes = 1 << 20
 
 func (f *appendFile) close() error {
@@ -88,7 +92,8 @@ func (f *appendFile) close() error {
 	return errors.Join(f.w.Close(), f.sync.Close())
 }
 
-// write writes buf at the tail and marks the file as dirty. It creates the folder and the file if they are missing.
+// write writes buf at the tail and marks the file as dirty. It creates the folder and the file if
+// they are missing.
 func (s *Store) write(q *queueLog, tail Tail, buf []byte) error {
 	if q.file == nil {
 		if err := s.openForAppend(q, tail); err != nil {
@@ -124,7 +129,8 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 	}
 	path := s.o.FS.PathJoin(q.dir, segmentName(tail.Seg))
 	if tail.Len == 0 {
-		// An existing file was never cut back to the state's tail: writing over it would mix two histories.
+		// An existing file was never cut back to the state's tail: writing over it would mix two
+		// histories.
 		if _, err := s.o.FS.Stat(path); err == nil {
 			return fmt.Errorf("create %s: it is there already and was not attached", path)
 		} else if !errors.Is(err, fs.ErrNotExist) {
@@ -149,8 +155,9 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 	return nil
 }
 
-// makeRoom limits the number of files open for appending by closing some of the least recently used. It syncs dirty ones first, because a handle that is
-// opened later would miss their write-back errors. A Sync may use the files for seconds; meanwhile twice as many may be open.
+// makeRoom limits the number of files open for appending by closing some of the least recently
+// used. It syncs dirty ones first, because a handle that is opened later would miss their
+// write-back errors. A Sync may use the files for seconds; meanwhile twice as many may be open.
 func (s *Store) makeRoom() error {
 	s.mu.Lock()
 	open := len(s.files)
@@ -194,7 +201,8 @@ func (s *Store) makeRoom() error {
 	return errors.Join(errs...)
 }
 
-// makeDir creates a folder of a queue, or the store's own. Either may be new, so it marks both parent folders for the next Sync.
+// makeDir creates a folder of a queue, or the store's own. Either may be new, so it marks both
+// parent folders for the next Sync.
 func (s *Store) makeDir(dir string) error {
 	if err := s.o.FS.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("make %s: %w", dir, err)
@@ -204,8 +212,9 @@ func (s *Store) makeDir(dir string) error {
 	return nil
 }
 
-// markDir records that names in dir have changed. Call it after the change: if it came first, a concurrent Sync could take the mark and sync the folder
-// without the new name, and no later Sync would repeat that.
+// markDir records that names in dir have changed. Call it after the change: if it came first, a
+// concurrent Sync could take the mark and sync the folder without the new name, and no later Sync
+// would repeat that.
 func (s *Store) markDir(dir string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -214,8 +223,9 @@ func (s *Store) markDir(dir string) {
 	}
 }
 
-// Sync makes everything durable that Append wrote before the call: first the files, then the folders that name them. It may run concurrently with Append;
-// what is appended meanwhile is left to the next Sync. An error is permanent, see Store.failed.
+// Sync makes everything durable that Append wrote before the call: first the files, then the
+// folders that name them. It may run concurrently with Append; what is appended meanwhile is left
+// to the next Sync. An error is permanent, see Store.failed.
 func (s *Store) Sync() error {
 	s.syncing.Lock()
 	defer s.syncing.Unlock()
@@ -265,7 +275,8 @@ func (s *Store) closeDone() error {
 
 func (s *Store) syncDir(dir string) error { return durable.SyncDir(s.o.FS, dir) }
 
-// writeFile writes a file of the queue's folder atomically: after a crash it is complete or does not exist. The next Sync syncs the folder.
+// writeFile writes a file of the queue's folder atomically: after a crash it is complete or does
+// not exist. The next Sync syncs the folder.
 func (s *Store) writeFile(q *queueLog, name string, data []byte) error {
 	if err := durable.Replace(s.o.FS, q.dir, name, data, writeCategory); err != nil {
 		return err
@@ -274,8 +285,9 @@ func (s *Store) writeFile(q *queueLog, name string, data []byte) error {
 	return nil
 }
 
-// writeIndex writes the index of a segment that is being sealed. Every push waits for this, so the next Sync makes it durable. If a crash comes first, the
-// remains of the file fail their checksum, and Attach rebuilds the index.
+// writeIndex writes the index of a segment that is being sealed. Every push waits for this, so the
+// next Sync makes it durable. If a crash comes first, the remains of the file fail their checksum,
+// and Attach rebuilds the index.
 func (s *Store) writeIndex(q *queueLog, seg uint32, index []byte) error {
 	path := s.o.FS.PathJoin(q.dir, indexName(seg))
 	f, err := s.o.FS.Create(path, writeCategory)
@@ -292,7 +304,8 @@ func (s *Store) writeIndex(q *queueLog, seg uint32, index []byte) error {
 	return nil
 }
 
-// Queues returns the ids of all queues that have a folder on disk, attached or not, in rising order.
+// Queues returns the ids of all queues that have a folder on disk, attached or not, in rising
+// order.
 func (s *Store) Queues() ([]record.QueueID, error) {
 	names, err := s.o.FS.List(s.o.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -7,11 +7,13 @@ import (
 	"queen/internal/record"
 )
 
-// First returns the oldest append of partition p that is stamped at or after from and holds a record at offset low or above.
+// First returns the oldest append of partition p that is stamped at or after from and holds a
+// record at offset low or above.
 //
-// In a queue's log, the stamps and the offsets of a partition rise together. So the matching appends are always the last ones of the partition, in each
-// segment and overall, and First does a binary search for their beginning. It starts with the oldest segment that ends at or after from. In a segment that
-// has the partition it reads about ten chunks of the index file, each verified.
+// In a queue's log, the stamps and the offsets of a partition rise together. So the matching
+// appends are always the last ones of the partition, in each segment and overall, and First does a
+// binary search for their beginning. It starts with the oldest segment that ends at or after from.
+// In a segment that has the partition it reads about ten chunks of the index file, each verified.
 func (v View) First(p record.PartitionID, from record.Micros, low int64) (record.Header, bool, error) {
 	wanted := func(e []byte) bool {
 		return entryTS(e) >= from && entryBase(e)+int64(entryCount(e)) > low
@@ -49,15 +51,19 @@ func (v View) firstOpen(p record.PartitionID, wanted func(e []byte) bool) []byte
 	return nil
 }
 
-// beyond is the condition of a binary search over entries sorted by (partition, base): is this entry at or after the first matching one of partition p?
+// beyond is the condition of a binary search over entries sorted by (partition, base): is this
+// entry at or after the first matching one of partition p?
 func beyond(e []byte, p record.PartitionID, wanted func(e []byte) bool) bool {
 	q := entryPartition(e)
 	return q > p || q == p && wanted(e)
 }
 
-// firstSealed searches the sorted positions of a sealed segment, from the run that may hold offset low up to the runs of higher partitions.
+// firstSealed searches the sorted positions of a sealed segment, from the run that may hold offset
+// low up to the runs of higher partitions.
 func (v View) firstSealed(x *sealed, p record.PartitionID, low int64, wanted func(e []byte) bool) ([]byte, error) {
-	first := sort.Search(len(x.runs), func(i int) bool { return compareKey(x.runs[i].partition, x.runs[i].base, p, low) > 0 }) - 1
+	first := sort.Search(len(x.runs), func(i int) bool {
+		return compareKey(x.runs[i].partition, x.runs[i].base, p, low) > 0
+	}) - 1
 	last := sort.Search(len(x.runs), func(i int) bool { return x.runs[i].partition > p })
 	if last == 0 {
 		return nil, nil // all partitions in the segment are higher
@@ -68,7 +74,8 @@ func (v View) firstSealed(x *sealed, p record.PartitionID, low int64, wanted fun
 	}
 	defer v.s.handles.release(f)
 	r := newSortedReader(f, x)
-	begin, end := max(first, 0)*runEntries, min(last*runEntries, x.n)
+	begin := max(first, 0) * runEntries
+	end := min(last*runEntries, x.n)
 	for low, high := begin, end; low < high; {
 		mid := int(uint(low+high) >> 1)
 		e, err := r.entry(mid)
@@ -92,7 +99,8 @@ func (v View) firstSealed(x *sealed, p record.PartitionID, low int64, wanted fun
 	return e, nil
 }
 
-// sortedReader reads the entries of a sealed segment in the order of (partition, base). It caches the last run and the last chunk.
+// sortedReader reads the entries of a sealed segment in the order of (partition, base). It caches
+// the last run and the last chunk.
 type sortedReader struct {
 	f         *handle
 	x         *sealed

@@ -14,20 +14,23 @@ type First struct {
 	Base      int64 // offset of the first record of the append
 }
 
-// searchCost is how many entries can be scanned in the time that First needs to search one segment for one partition.
+// searchCost is how many entries can be scanned in the time that First needs to search one segment
+// for one partition.
 const searchCost = 1000
 
-// Firsts finds, for each of these partitions, the oldest append stamped at or after from. Each of them must have one.
+// Firsts finds, for each of these partitions, the oldest append stamped at or after from. Each of
+// them must have one.
 //
-// Most partitions of a busy queue turn up soon, so Firsts scans the entries in stamp order. It switches to First for the remaining partitions as soon as that
-// is less work than scanning on.
+// Most partitions of a busy queue turn up soon, so Firsts scans the entries in stamp order. It
+// switches to First for the remaining partitions as soon as that is less work than scanning on.
 func (v View) Firsts(parts []First, from record.Micros) error {
 	missing := places{limit: uint64(2*len(parts)) + 1024}
 	for i := range parts {
 		missing.set(parts[i].Partition, uint32(i))
 	}
 	found := make([]bool, len(parts))
-	left, ahead := len(parts), v.count(from, math.MaxInt64)
+	left := len(parts)
+	ahead := v.count(from, math.MaxInt64)
 	worth := func() bool { return left > 0 && ahead < left*(len(v.sealed)+1)*searchCost }
 	if worth() {
 		err := v.between(from, math.MaxInt64, func(_ uint32, entries []byte) (bool, error) {
@@ -54,9 +57,11 @@ func (v View) Firsts(parts []First, from record.Micros) error {
 			return err
 		}
 		if !ok {
-			return fmt.Errorf("queue %d: partition %d has no append at or after %d: %w", v.queue, p.Partition, from, record.ErrCorrupt)
+			return fmt.Errorf("queue %d: partition %d has no append at or after %d: %w",
+				v.queue, p.Partition, from, record.ErrCorrupt)
 		}
-		p.Stamp, p.Base = h.TS, h.Base
+		p.Stamp = h.TS
+		p.Base = h.Base
 	}
 	return nil
 }

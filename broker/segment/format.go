@@ -54,7 +54,8 @@ func appendSegmentHeader(dst []byte, queue record.QueueID, seg uint32) []byte {
 	return binary.BigEndian.AppendUint32(dst, checksum(dst[start:]))
 }
 
-// checkSegmentHeader verifies the header of a segment file. An unknown version has its own error, so that it is not taken for damage.
+// checkSegmentHeader verifies the header of a segment file. An unknown version has its own error,
+// so that it is not taken for damage.
 func checkSegmentHeader(b []byte, queue record.QueueID, seg uint32) error {
 	if checksum(b[:28]) != binary.BigEndian.Uint32(b[28:]) {
 		return errors.New("segment header: checksum differs")
@@ -108,8 +109,8 @@ func appendFrame(dst []byte, queue record.QueueID, f Frame) []byte {
 	return append(dst, f.Body...)
 }
 
-// headLen returns the length of a frame's header with its block checksums. b is the first 64 bytes of the frame. headLen only verifies the magic and that the
-// body length is possible.
+// headLen returns the length of a frame's header with its block checksums. b is the first 64 bytes
+// of the frame. headLen only verifies the magic and that the body length is possible.
 func headLen(b []byte) (int, error) {
 	if string(b[4:8]) != frameMagic {
 		return 0, errors.New("no frame begins here")
@@ -121,11 +122,13 @@ func headLen(b []byte) (int, error) {
 	return frameHeaderLen + 4*blocks(int(body)), nil
 }
 
-// shownEnd is the end of the part of a frame header that index entries repeat. The fingerprint of a frame is the checksum up to here. The header's own
-// checksum begins with the same bytes, so verifying a header yields the fingerprint as well.
+// shownEnd is the end of the part of a frame header that index entries repeat. The fingerprint of a
+// frame is the checksum up to here. The header's own checksum begins with the same bytes, so
+// verifying a header yields the fingerprint as well.
 const shownEnd = 56
 
-// decodeHead verifies and decodes a frame header with its block checksums. b must have exactly the length that headLen returned.
+// decodeHead verifies and decodes a frame header with its block checksums. b must have exactly the
+// length that headLen returned.
 func decodeHead(b []byte) (head, error) {
 	shown := checksum(b[4:shownEnd])
 	if checksumMore(shown, b[shownEnd:]) != binary.BigEndian.Uint32(b) {
@@ -166,7 +169,8 @@ func checkNumbers(base int64, count, weight int32, flags uint32) error {
 	return nil
 }
 
-// decodeFrame verifies a whole frame, the header and every block. It returns the body, which aliases b.
+// decodeFrame verifies a whole frame, the header and every block. It returns the body, which
+// aliases b.
 func decodeFrame(b []byte) (head, []byte, error) {
 	if len(b) < frameHeaderLen {
 		return head{}, nil, errors.New("frame is cut")
@@ -196,7 +200,8 @@ func decodeFrame(b []byte) (head, []byte, error) {
 	return h, body, nil
 }
 
-// appendEntry encodes the entry of a frame as in the index file. The open segment keeps its headers in RAM in the same form.
+// appendEntry encodes the entry of a frame as in the index file. The open segment keeps its headers
+// in RAM in the same form.
 func appendEntry(dst []byte, h head, off, length uint32) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.ts))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.partition))

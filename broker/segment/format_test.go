@@ -10,8 +10,8 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// A segment header and a frame have exactly the bytes of the example in docs/formats.md section 4. Their checksums were computed by another CRC32C
-// (Castagnoli, bit by bit) in the test below.
+// A segment header and a frame have exactly the bytes of the example in docs/formats.md section 4.
+// Their checksums were computed by another CRC32C (Castagnoli, bit by bit) in the test below.
 func TestFrameBytes(t *testing.T) {
 	got := appendSegmentHeader(nil, 7, 3)
 	want := append([]byte("QUEENSEG"), 0, 1, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0)
@@ -20,8 +20,11 @@ func TestFrameBytes(t *testing.T) {
 		t.Errorf("segment header\ngot  %x\nwant %x", got, want)
 	}
 	body := bytes.Repeat([]byte("0123456789abcdef"), blockLen/16+1)
-	got = appendFrame(nil, 7, Frame{Partition: 5, TS: 0x0102030405, Base: 9, Count: 2, Weight: 300, Flags: 3, Body: body})
-	rest, _ := hex.DecodeString("51465231" + "0000000000000007" + "0000000000000005" + "0000000102030405" + "0000000000000009" +
+	got = appendFrame(nil, 7, Frame{
+		Partition: 5, TS: 0x0102030405, Base: 9, Count: 2, Weight: 300, Flags: 3, Body: body,
+	})
+	rest, _ := hex.DecodeString("51465231" + "0000000000000007" + "0000000000000005" + "0000000102030405" +
+		"0000000000000009" +
 		"00000002" + "0000012c" + "00000003" + "00040010" + "0000000000000000")
 	rest = binary.BigEndian.AppendUint32(rest, slowCRC(body[:blockLen]))
 	rest = binary.BigEndian.AppendUint32(rest, slowCRC(body[blockLen:]))
@@ -52,8 +55,10 @@ func TestIndexBytes(t *testing.T) {
 	h.partition, h.ts = 4, 101
 	entries = appendEntry(entries, h, 132, 90)
 	got := hex.EncodeToString(encodeIndex(7, 3, entries, sortedPositions(entries)))
-	body := "0000000000000064" + "0000000000000008" + "0000000000000001" + "00000002" + "0000001e" + "00000001" + "00000020" + "00000064" + "00000000" +
-		"0000000000000065" + "0000000000000004" + "0000000000000001" + "00000002" + "0000001e" + "00000001" + "00000084" + "0000005a" + "00000000" +
+	body := "0000000000000064" + "0000000000000008" + "0000000000000001" + "00000002" + "0000001e" + "00000001" +
+		"00000020" + "00000064" + "00000000" +
+		"0000000000000065" + "0000000000000004" + "0000000000000001" + "00000002" + "0000001e" + "00000001" +
+		"00000084" + "0000005a" + "00000000" +
 		"00000001" + "00000000"
 	raw, _ := hex.DecodeString(body)
 	want := "515545454e494458" + "0001" + "0000" + "00000003" + "0000000000000007" + "00000002" +
@@ -82,12 +87,14 @@ func TestFrameEveryCutAndFlip(t *testing.T) {
 	}
 }
 
-// FuzzFrame checks that arbitrary bytes never cause a panic. With corrected checksums (otherwise hardly any would pass), those that decode encode
-// back to the same bytes, and are refused with one bit changed. Decoding allocates almost nothing.
+// FuzzFrame checks that arbitrary bytes never cause a panic. With corrected checksums (otherwise
+// hardly any would pass), those that decode encode back to the same bytes, and are refused with one
+// bit changed. Decoding allocates almost nothing.
 func FuzzFrame(f *testing.F) {
 	f.Add([]byte(nil), uint32(0))
 	f.Add(appendFrame(nil, 7, newMaker(1, 3).frame(40)), uint32(1000))
-	f.Add(appendFrame(nil, 1<<60, Frame{Partition: 1 << 50, TS: -5, Base: 1 << 40, Count: 1 << 20, Weight: 1, Body: make([]byte, blockLen+1)}), uint32(8*blockLen))
+	f.Add(appendFrame(nil, 1<<60, Frame{Partition: 1 << 50, TS: -5, Base: 1 << 40, Count: 1 << 20, Weight: 1,
+		Body: make([]byte, blockLen+1)}), uint32(8*blockLen))
 	f.Fuzz(func(t *testing.T, b []byte, bit uint32) {
 		decodeFrame(b) // must not panic, with its checksums as they are
 		b = slices.Clone(b)
@@ -119,8 +126,9 @@ func FuzzFrame(f *testing.F) {
 	})
 }
 
-// FuzzIndex checks that arbitrary bytes with a corrected checksum never cause a panic. What is accepted encodes back to the same bytes, and is
-// refused with one bit changed. An index in memory is smaller than its file.
+// FuzzIndex checks that arbitrary bytes with a corrected checksum never cause a panic. What is
+// accepted encodes back to the same bytes, and is refused with one bit changed. An index in memory
+// is smaller than its file.
 func FuzzIndex(f *testing.F) {
 	entries := appendEntry(nil, head{partition: 8, ts: 100, base: 1, count: 2}, 32, 100)
 	entries = appendEntry(entries, head{partition: 4, ts: 101, base: 0, count: 1}, 132, 90)
@@ -172,7 +180,9 @@ func checkSorted(t *testing.T, entries []byte) {
 	for i := range want {
 		want[i] = uint32(i)
 	}
-	slices.SortStableFunc(want, func(a, b uint32) int { return compareEntries(entryAt(entries, int(a)), entryAt(entries, int(b))) })
+	slices.SortStableFunc(want, func(a, b uint32) int {
+		return compareEntries(entryAt(entries, int(a)), entryAt(entries, int(b)))
+	})
 	if !slices.Equal(got, want) {
 		t.Errorf("positions differ from a stable comparing sort")
 	}

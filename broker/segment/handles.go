@@ -11,8 +11,8 @@ import (
 // maxHandles is how many unused files may stay open for reading.
 const maxHandles = 256
 
-// handles caches files that are open for reading, by path. All readers of a file share one handle. An unused handle is closed when more than maxHandles are
-// open.
+// handles caches files that are open for reading, by path. All readers of a file share one handle.
+// An unused handle is closed when more than maxHandles are open.
 type handles struct {
 	fs   vfs.FS
 	mu   sync.Mutex
@@ -45,7 +45,8 @@ func (h *handles) acquire(path string) (*handle, error) {
 		h.open[path] = x
 	}
 	h.uses++
-	x.refs, x.used = x.refs+1, h.uses
+	x.refs = x.refs + 1
+	x.used = h.uses
 	return x, nil
 }
 
@@ -78,7 +79,8 @@ func (h *handles) release(x *handle) {
 	}
 }
 
-// forget drops the handle of a file that is about to be removed. The file is closed once nobody reads it any more.
+// forget drops the handle of a file that is about to be removed. The file is closed once nobody
+// reads it any more.
 func (h *handles) forget(path string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

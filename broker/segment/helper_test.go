@@ -18,7 +18,8 @@ import (
 
 const maxMicros = record.Micros(math.MaxInt64)
 
-// maker makes frames as a state machine would: stamps never fall, and the offsets of a partition rise without a gap.
+// maker makes frames as a state machine would: stamps never fall, and the offsets of a partition
+// rise without a gap.
 type maker struct {
 	rng        *rand.Rand
 	partitions int
@@ -28,7 +29,10 @@ type maker struct {
 }
 
 func newMaker(seed uint64, partitions int) *maker {
-	return &maker{rng: rand.New(rand.NewPCG(seed, 1)), partitions: partitions, now: 1000, next: make(map[record.PartitionID]int64)}
+	return &maker{
+		rng: rand.New(rand.NewPCG(seed, 1)), partitions: partitions, now: 1000,
+		next: make(map[record.PartitionID]int64),
+	}
 }
 
 func (m *maker) frame(payload int) Frame {
@@ -119,9 +123,11 @@ func headersOf(it func(func(record.Header, error) bool)) ([]record.Header, error
 
 var errWrong = errors.New("wrong content, silently")
 
-// differs describes how a header and the records of its body differ from the frame that was appended.
+// differs describes how a header and the records of its body differ from the frame that was
+// appended.
 func differs(h record.Header, f Frame) error {
-	if h.TS != f.TS || h.Partition != f.Partition || h.Base != f.Base || h.Count != f.Count || h.Weight != f.Weight || h.Flags != f.Flags {
+	if h.TS != f.TS || h.Partition != f.Partition || h.Base != f.Base || h.Count != f.Count || h.Weight != f.Weight ||
+		h.Flags != f.Flags {
 		return fmt.Errorf("%w: header %+v for %+v", errWrong, h, f)
 	}
 	return nil
@@ -142,7 +148,8 @@ func sameBody(b record.Body, f Frame) error {
 		if err != nil {
 			return err
 		}
-		if i >= len(want) || r.Offset != offset || !bytes.Equal(r.TxID, TxText(want[i], nil)) || !bytes.Equal(r.Payload, want[i].Payload) {
+		if i >= len(want) || r.Offset != offset || !bytes.Equal(r.TxID, TxText(want[i], nil)) ||
+			!bytes.Equal(r.Payload, want[i].Payload) {
 			return fmt.Errorf("%w: record %d of %+v", errWrong, i, b.Header())
 		}
 		i++
@@ -154,7 +161,8 @@ func sameBody(b record.Body, f Frame) error {
 	return nil
 }
 
-// readAll reads a queue in every way and compares it with what was appended. The error wraps errWrong if wrong data was returned.
+// readAll reads a queue in every way and compares it with what was appended. The error wraps
+// errWrong if wrong data was returned.
 func readAll(v View, q record.QueueID, want []Frame) error {
 	hs, err := headersOf(v.Headers(record.Beginning, maxMicros))
 	if err != nil {
@@ -205,12 +213,14 @@ func sameListing(l record.Listing, hs []record.Header) error {
 	if len(hs) == 0 {
 		picked.Gen = l.Gen
 	}
-	if l.Queue != picked.Queue || l.Gen != picked.Gen || !slices.Equal(l.Appends, picked.Appends) || !slices.Equal(l.Partitions, picked.Partitions) {
+	if l.Queue != picked.Queue || l.Gen != picked.Gen || !slices.Equal(l.Appends, picked.Appends) ||
+		!slices.Equal(l.Partitions, picked.Partitions) {
 		return fmt.Errorf("%w: listing %+v, its headers make %+v", errWrong, l, picked)
 	}
 	for i, a := range l.Appends {
 		h := hs[i]
-		if (record.Ref{Gen: l.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len}) != h.Ref || l.Partitions[a.Partition].ID != h.Partition {
+		if (record.Ref{Gen: l.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len}) != h.Ref ||
+			l.Partitions[a.Partition].ID != h.Partition {
 			return fmt.Errorf("%w: append %d is %+v, its header %+v", errWrong, i, a, h)
 		}
 		l.Records -= int64(h.Count)

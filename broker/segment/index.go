@@ -8,10 +8,12 @@ import (
 	"queen/internal/record"
 )
 
-// RAM holds two small tables for each sealed segment. One has 16 bytes per chunkEntries frames, to find a chunk of the index file by stamp or position. The
-// other has 24 bytes per runEntries sorted positions, to find a run by (partition, offset). Each element includes the CRC of its part of the file. That is
-// 1.25 bytes per frame: 200 KB for a segment of frames of 400 bytes. Larger chunks would make Find slower, because it reads and verifies one chunk for each
-// step of its search in a run.
+// RAM holds two small tables for each sealed segment. One has 16 bytes per chunkEntries frames, to
+// find a chunk of the index file by stamp or position. The other has 24 bytes per runEntries sorted
+// positions, to find a run by (partition, offset). Each element includes the CRC of its part of the
+// file. That is 1.25 bytes per frame: 200 KB for a segment of frames of 400 bytes. Larger chunks
+// would make Find slower, because it reads and verifies one chunk for each step of its search in a
+// run.
 const (
 	chunkEntries = 32
 	runEntries   = 32
@@ -81,8 +83,8 @@ func newSealed(seg uint32, index []byte) *sealed {
 	return x
 }
 
-// decodeIndex verifies a whole index file, and returns an error if it cannot be used. The index is derived data, so whatever is wrong with it, the segment
-// file decides.
+// decodeIndex verifies a whole index file, and returns an error if it cannot be used. The index is
+// derived data, so whatever is wrong with it, the segment file decides.
 func decodeIndex(b []byte, queue record.QueueID, seg uint32) (*sealed, error) {
 	if len(b) < indexHeaderLen || string(b[:8]) != indexMagic {
 		return nil, errors.New("not an index file")
@@ -108,9 +110,11 @@ func decodeIndex(b []byte, queue record.QueueID, seg uint32) (*sealed, error) {
 	return newSealed(seg, b), nil
 }
 
-// checkEntries verifies what the writer guarantees: the frames are contiguous from the header on, and stamps never fall.
+// checkEntries verifies what the writer guarantees: the frames are contiguous from the header on,
+// and stamps never fall.
 func checkEntries(entries []byte) error {
-	end, last := int64(segmentHeaderLen), record.Beginning
+	end := int64(segmentHeaderLen)
+	last := record.Beginning
 	for i := range len(entries) / entryLen {
 		e := entryAt(entries, i)
 		if int64(entryOff(e)) != end || entryTS(e) < last || entryFrame(e) <= frameHeaderLen {
@@ -121,8 +125,9 @@ func checkEntries(entries []byte) error {
 	return nil
 }
 
-// checkPositions verifies that the positions are sorted and that none occurs twice. Strictly rising (partition, base, offset in the file) implies both. The
-// entries lie all over the file, which makes this most of the cost of a start: so the last key is kept instead of being read again.
+// checkPositions verifies that the positions are sorted and that none occurs twice. Strictly rising
+// (partition, base, offset in the file) implies both. The entries lie all over the file, which
+// makes this most of the cost of a start: so the last key is kept instead of being read again.
 func checkPositions(entries, positions []byte) error {
 	n := len(entries) / entryLen
 	var lastPartition record.PartitionID
@@ -134,11 +139,16 @@ func checkPositions(entries, positions []byte) error {
 			return fmt.Errorf("position %d of %d frames", p, n)
 		}
 		e := entryAt(entries, p)
-		partition, base, off := entryPartition(e), entryBase(e), entryOff(e)
-		if i > 0 && (partition < lastPartition || partition == lastPartition && (base < lastBase || base == lastBase && off <= lastOff)) {
+		partition := entryPartition(e)
+		base := entryBase(e)
+		off := entryOff(e)
+		if i > 0 && (partition < lastPartition ||
+			partition == lastPartition && (base < lastBase || base == lastBase && off <= lastOff)) {
 			return fmt.Errorf("positions are not sorted at %d", i)
 		}
-		lastPartition, lastBase, lastOff = partition, base, off
+		lastPartition = partition
+		lastBase = base
+		lastOff = off
 	}
 	return nil
 }

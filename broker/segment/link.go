@@ -18,12 +18,14 @@ type Linked struct {
 	Length int64  // bytes that belong to the log; the file of an open segment may be longer
 }
 
-// Link hard-links the segments of an attached queue, up to a tail that it had, into an existing folder, together with their index files. It leaves out
-// segments that were dropped by then. It copies nothing and may run concurrently with Append: bytes below the tail never change, and bytes after it are cut
-// off when the links are used (Attach, Settle). The caller must have synced everything below the tail, and syncs the folder afterwards.
+// Link hard-links the segments of an attached queue, up to a tail that it had, into an existing
+// folder, together with their index files. It leaves out segments that were dropped by then. It
+// copies nothing and may run concurrently with Append: bytes below the tail never change, and bytes
+// after it are cut off when the links are used (Attach, Settle). The caller must have synced
+// everything below the tail, and syncs the folder afterwards.
 //
-// Index files can be rebuilt, so a missing one is left out. So is the index of a segment that was sealed after the tail: it may not be durable, and covers
-// more frames.
+// Index files can be rebuilt, so a missing one is left out. So is the index of a segment that was
+// sealed after the tail: it may not be durable, and covers more frames.
 func (s *Store) Link(queue record.QueueID, to Tail, dropped Dropped, folder string) ([]Linked, error) {
 	var links []Linked
 	dir := s.queueDir(queue)
@@ -43,7 +45,7 @@ func (s *Store) Link(queue record.QueueID, to Tail, dropped Dropped, folder stri
 		if err := s.link(dir, segmentName(seg), folder, name); err != nil {
 			return nil, err
 		}
-		links = append(links, Linked{name, length})
+		links = append(links, Linked{Name: name, Length: length})
 		if seg == to.Seg && to.Len < s.o.SealBytes {
 			break
 		}
@@ -77,13 +79,14 @@ func (s *Store) link(dir, name, folder, as string) error {
 	return nil
 }
 
-// linkName returns the name of a queue's file in a folder of links. All queues share one folder, because each folder costs a sync.
+// linkName returns the name of a queue's file in a folder of links. All queues share one folder,
+// because each folder costs a sync.
 func linkName(queue record.QueueID, file string) string {
 	return fmt.Sprintf("%016x-%s", uint64(queue), file)
 }
 
-// Unlink arranges the files of a folder of links as a store expects them: as hard links in one folder per queue below dir, which must exist. It syncs all
-// folders.
+// Unlink arranges the files of a folder of links as a store expects them: as hard links in one
+// folder per queue below dir, which must exist. It syncs all folders.
 func Unlink(disk vfs.FS, folder string, names []string, dir string) error {
 	s := &Store{o: Options{FS: disk, Dir: dir}}
 	var last string

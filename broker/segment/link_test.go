@@ -8,7 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestLink checks that hard links made while a log grows can be restored to exactly the log up to the tail for which they were made.
+// TestLink checks that hard links made while a log grows can be restored to exactly the log up to
+// the tail for which they were made.
 func TestLink(t *testing.T) {
 	disk := vfs.NewMem()
 	s, err := Open(Options{FS: disk, Dir: "/live", SealBytes: 2000, Generation: 1})

@@ -16,9 +16,11 @@ func (v View) List(ctx context.Context, from, before record.Micros) (record.List
 	return v.ListOf(ctx, []retention.Span{{From: from, To: before}})
 }
 
-// ListOf lists the appends of some spans, which are in order and do not overlap. The caller fills in K, Start, End, Lost and the names of the partitions.
+// ListOf lists the appends of some spans, which are in order and do not overlap. The caller fills
+// in K, Start, End, Lost and the names of the partitions.
 //
-// This is the inner loop of a window's listing: it takes about 20 ns per append, allocates its memory once, and keeps nothing but the list.
+// This is the inner loop of a window's listing: it takes about 20 ns per append, allocates its
+// memory once, and keeps nothing but the list.
 func (v View) ListOf(ctx context.Context, spans []retention.Span) (record.Listing, error) {
 	room := 0
 	for _, x := range spans {
@@ -40,13 +42,15 @@ func (v View) ListOf(ctx context.Context, spans []retention.Span) (record.Listin
 	return l.done(), nil
 }
 
-// Pick makes a listing of a few appends, so that their bodies can be read. They must belong to one queue and one generation of the store.
+// Pick makes a listing of a few appends, so that their bodies can be read. They must belong to one
+// queue and one generation of the store.
 func Pick(queue record.QueueID, headers []record.Header) record.Listing {
 	l := newLister(queue, 0, len(headers))
 	var e []byte
 	for _, h := range headers {
 		l.list.Gen = h.Ref.Gen
-		e = appendEntry(e[:0], head{partition: h.Partition, ts: h.TS, base: h.Base, count: h.Count, weight: h.Weight, flags: h.Flags}, h.Ref.Off, h.Ref.Len)
+		e = appendEntry(e[:0], head{partition: h.Partition, ts: h.TS, base: h.Base, count: h.Count, weight: h.Weight,
+			flags: h.Flags}, h.Ref.Off, h.Ref.Len)
 		l.add(h.Ref.Seg, e)
 	}
 	return l.done()
@@ -89,7 +93,13 @@ func (l *lister) add(seg uint32, entries []byte) {
 		}
 		list.Records += int64(entryCount(e))
 		list.Weight += int64(entryWeight(e))
-		list.Appends = append(list.Appends, record.Append{Partition: part, Seg: seg, Off: entryOff(e), Len: entryFrame(e), Checksum: l.sum(e)})
+		list.Appends = append(list.Appends, record.Append{
+			Partition: part,
+			Seg:       seg,
+			Off:       entryOff(e),
+			Len:       entryFrame(e),
+			Checksum:  l.sum(e),
+		})
 	}
 }
 
@@ -102,7 +112,8 @@ func (l *lister) done() record.Listing {
 	return l.list
 }
 
-// sum computes the fingerprint of an entry's frame. decodeHead computes the same value from the frame itself.
+// sum computes the fingerprint of an entry's frame. decodeHead computes the same value from the
+// frame itself.
 func (l *lister) sum(e []byte) uint32 {
 	b := &l.shown
 	copy(b[:8], e[8:16])
@@ -118,7 +129,8 @@ func bodyLen(frame uint32) uint32 {
 	return n - 4*((n+blockLen+3)/(blockLen+4))
 }
 
-// count returns the number of appends with from <= TS < before. In each segment that contains from or before it may count up to two chunks too many.
+// count returns the number of appends with from <= TS < before. In each segment that contains from
+// or before it may count up to two chunks too many.
 func (v View) count(from, before record.Micros) (n int) {
 	for _, x := range v.sealed {
 		if first, last := x.chunksOf(from, before); first < last {
@@ -128,12 +140,14 @@ func (v View) count(from, before record.Micros) (n int) {
 	return n + len(v.openBetween(from, before))/entryLen
 }
 
-// chunksOf returns the chunks first to last-1 of a segment: they hold all its appends with from <= TS < before.
+// chunksOf returns the chunks first to last-1 of a segment: they hold all its appends with from <=
+// TS < before.
 func (x *sealed) chunksOf(from, before record.Micros) (first, last int) {
 	if x.last < from || x.first >= before {
 		return 0, 0
 	}
-	// The chunk before the first one that starts at or above from may already hold appends stamped from.
+	// The chunk before the first one that starts at or above from may already hold appends stamped
+	// from.
 	first = sort.Search(len(x.chunks), func(i int) bool { return x.chunks[i].first >= from })
 	last = sort.Search(len(x.chunks), func(i int) bool { return x.chunks[i].first >= before })
 	return max(first-1, 0), last
@@ -149,7 +163,8 @@ func (v View) openBetween(from, before record.Micros) []byte {
 	return v.entries[first*entryLen : max(first, at(before))*entryLen]
 }
 
-// between calls fn with the entries of from <= TS < before in stamp order, in pieces of one segment each, until fn returns false or an error.
+// between calls fn with the entries of from <= TS < before in stamp order, in pieces of one segment
+// each, until fn returns false or an error.
 func (v View) between(from, before record.Micros, fn func(seg uint32, entries []byte) (more bool, err error)) error {
 	for _, x := range v.sealed {
 		first, last := x.chunksOf(from, before)
@@ -173,8 +188,9 @@ func (v View) between(from, before record.Micros, fn func(seg uint32, entries []
 	return err
 }
 
-// places maps partition ids to small numbers. It uses a table while the ids lie close together, as those of one queue mostly do, and a map otherwise. The
-// table takes 4 bytes per id, and has at most limit entries (at least 1).
+// places maps partition ids to small numbers. It uses a table while the ids lie close together, as
+// those of one queue mostly do, and a map otherwise. The table takes 4 bytes per id, and has at
+// most limit entries (at least 1).
 type places struct {
 	limit    uint64
 	min, max record.PartitionID // lowest and highest id that was set
@@ -200,7 +216,8 @@ func (p *places) set(id record.PartitionID, at uint32) {
 	if p.far == nil && !p.reach(id) {
 		far := make(map[record.PartitionID]uint32)
 		p.each(func(id record.PartitionID, at uint32) { far[id] = at })
-		p.far, p.table = far, nil
+		p.far = far
+		p.table = nil
 	}
 	if p.far != nil {
 		p.far[id] = at
@@ -221,7 +238,8 @@ func (p *places) each(fn func(id record.PartitionID, at uint32)) {
 	}
 }
 
-// reach extends the table to id, with room for as many ids again on that side. It returns false if the table would become too large.
+// reach extends the table to id, with room for as many ids again on that side. It returns false if
+// the table would become too large.
 func (p *places) reach(id record.PartitionID) bool {
 	if id > math.MaxInt64 { // no id gets that high, and the sums below would overflow
 		return false
@@ -230,20 +248,24 @@ func (p *places) reach(id record.PartitionID) bool {
 		p.min, p.max, p.low, p.table = id, id, id, make([]uint32, min(64, p.limit))
 		return true
 	}
-	low, high := min(p.min, id), max(p.max, id)
+	low := min(p.min, id)
+	high := max(p.max, id)
 	if uint64(id-p.low) >= uint64(len(p.table)) {
 		span := uint64(high-low) + 1
 		if span > p.limit {
 			return false
 		}
-		room, start := min(2*span, p.limit), low
+		room := min(2*span, p.limit)
+		start := low
 		if id < p.min {
 			start -= min(start, record.PartitionID(room-span))
 		}
 		table := make([]uint32, room)
 		copy(table[p.min-start:], p.table[p.min-p.low:][:p.max-p.min+1])
-		p.low, p.table = start, table
+		p.low = start
+		p.table = table
 	}
-	p.min, p.max = low, high
+	p.min = low
+	p.max = high
 	return true
 }

@@ -20,8 +20,8 @@ func TestAppendBytes(t *testing.T) {
 	}
 }
 
-// Partitions take no more memory than the budget assumes, even if their ids are so far apart that a map is needed. The map and the Parts are what
-// remains when the listing is done.
+// Partitions take no more memory than the budget assumes, even if their ids are so far apart that a
+// map is needed. The map and the Parts are what remains when the listing is done.
 func TestPartBytes(t *testing.T) {
 	if n := unsafe.Sizeof(record.Partition{}); n >= record.PartitionBytes {
 		t.Errorf("a partition takes %d bytes: PartBytes is %d", n, record.PartitionBytes)
@@ -53,7 +53,8 @@ func TestPartBytes(t *testing.T) {
 	}
 }
 
-// Any range gives the same listing as its headers, and memory is allocated once, with little to spare.
+// Any range gives the same listing as its headers, and memory is allocated once, with little to
+// spare.
 func TestListRanges(t *testing.T) {
 	s, m := open(t, vfs.NewMem(), 20_000), newMaker(3, 50)
 	var stamps []record.Micros
@@ -96,21 +97,26 @@ func TestListRanges(t *testing.T) {
 			t.Fatalf("[%d, %d): %v", r[0], r[1], err)
 		}
 		if room := v.count(r[0], r[1]); cap(list.Appends) != room || room > len(hs)+4*chunkEntries {
-			t.Errorf("[%d, %d): %d appends in room for %d, counted were %d", r[0], r[1], len(hs), cap(list.Appends), room)
+			t.Errorf("[%d, %d): %d appends in room for %d, counted were %d",
+				r[0], r[1], len(hs), cap(list.Appends), room)
 		}
 	}
 }
 
 // The length of a body follows from that of its frame.
 func TestBodyLen(t *testing.T) {
-	for _, n := range []int{1, 2, blockLen - 1, blockLen, blockLen + 1, blockLen + 4, 2*blockLen - 1, 2 * blockLen, 2*blockLen + 1, 77*blockLen - 3, maxBody - 1, maxBody} {
+	for _, n := range []int{
+		1, 2, blockLen - 1, blockLen, blockLen + 1, blockLen + 4, 2*blockLen - 1, 2 * blockLen, 2*blockLen + 1,
+		77*blockLen - 3, maxBody - 1, maxBody,
+	} {
 		if got := bodyLen(uint32(frameLen(n))); int(got) != n {
 			t.Errorf("a body of %d bytes: %d", n, got)
 		}
 	}
 }
 
-// Each id maps to the value that was set, whatever the ids are, and a table never exceeds its limit.
+// Each id maps to the value that was set, whatever the ids are, and a table never exceeds its
+// limit.
 func TestPlaces(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 8))
 	for name, next := range map[string]func(i int) record.PartitionID{

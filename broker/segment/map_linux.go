@@ -10,10 +10,12 @@ import (
 // populateRead is MADV_POPULATE_READ (Linux 5.14), which package syscall does not define.
 const populateRead = 22
 
-// populateStep is how many bytes one call populates, so that a cancelled context is noticed between calls.
+// populateStep is how many bytes one call populates, so that a cancelled context is noticed between
+// calls.
 const populateStep = 4 << 20
 
-// mapFile maps the first size bytes of a file for reading. The mapping stays valid after the file is closed.
+// mapFile maps the first size bytes of a file for reading. The mapping stays valid after the file
+// is closed.
 func mapFile(fd uintptr, size int64) ([]byte, error) {
 	if int64(int(size)) != size {
 		return nil, errors.New("the file is larger than the address space")
@@ -25,9 +27,10 @@ func mapFile(fd uintptr, size int64) ([]byte, error) {
 	return data, nil
 }
 
-// tryAhead loads the pages of a mapping into memory. A slow disk then blocks only this system call, which does not occupy a processor of the Go runtime. A
-// page fault during later use would instead stop every goroutine on its processor. This is only advice: pages that the kernel does not load are left to page
-// faults.
+// tryAhead loads the pages of a mapping into memory. A slow disk then blocks only this system call,
+// which does not occupy a processor of the Go runtime. A page fault during later use would instead
+// stop every goroutine on its processor. This is only advice: pages that the kernel does not load
+// are left to page faults.
 func tryAhead(ctx context.Context, data []byte) {
 	for ; len(data) > 0 && ctx.Err() == nil; data = data[min(len(data), populateStep):] {
 		step := data[:min(len(data), populateStep)]

@@ -10,22 +10,26 @@ import (
 	"queen/internal/record"
 )
 
-// touchTogether is how many frames are touched before the first of them is used. touchBytes is how much of each is touched: after that, the processor has
-// detected a sequential read and prefetches the rest.
+// touchTogether is how many frames are touched before the first of them is used. touchBytes is how
+// much of each is touched: after that, the processor has detected a sequential read and prefetches
+// the rest.
 const (
 	touchTogether = 32
 	touchBytes    = 4 << 10
 	cacheLine     = 64
 )
 
-// openAll prepares the segments that hold the appends of a window: their paths, and their mappings where possible. It does nothing if there are too many
-// segments.
+// openAll prepares the segments that hold the appends of a window: their paths, and their mappings
+// where possible. It does nothing if there are too many segments.
 //
-// The open segment is mapped up to the end of the last applied frame: bytes below that never change, and the file only grows.
+// The open segment is mapped up to the end of the last applied frame: bytes below that never
+// change, and the file only grows.
 func (r *reader) openAll(ctx context.Context, appends []record.Append) {
-	low, high := appends[0].Seg, appends[0].Seg
+	low := appends[0].Seg
+	high := appends[0].Seg
 	for i := range appends {
-		low, high = min(low, appends[i].Seg), max(high, appends[i].Seg)
+		low = min(low, appends[i].Seg)
+		high = max(high, appends[i].Seg)
 	}
 	if high-low >= mapsPerCall {
 		return
@@ -45,7 +49,7 @@ func (r *reader) openAll(ctx context.Context, appends []record.Append) {
 		x.seg = low + uint32(i)
 		x.path = r.path(x.seg)
 		if size := view.size(x.seg); end <= size {
-			x.m = r.s.maps.acquire(ctx, mapKey{view.queue, x.seg}, x.path, end, size)
+			x.m = r.s.maps.acquire(ctx, mapKey{queue: view.queue, seg: x.seg}, x.path, end, size)
 		}
 		r.mapped = r.mapped || x.m != nil
 	}
@@ -53,7 +57,9 @@ func (r *reader) openAll(ctx context.Context, appends []record.Append) {
 
 // size returns the length of a segment up to its last frame, or 0 if there is no such segment.
 func (v View) size(seg uint32) int64 {
-	if i, ok := slices.BinarySearchFunc(v.sealed, seg, func(x *sealed, seg uint32) int { return cmp.Compare(x.seg, seg) }); ok {
+	if i, ok := slices.BinarySearchFunc(v.sealed, seg, func(x *sealed, seg uint32) int {
+		return cmp.Compare(x.seg, seg)
+	}); ok {
 		return v.sealed[i].size
 	}
 	if seg == v.tail.Seg && len(v.entries) > 0 {
@@ -84,7 +90,8 @@ func (r *reader) readMapped(appends []record.Append, first int) (end int, err er
 	return first + n, nil
 }
 
-// touch loads one byte of each cache line. The loads do not depend on each other, so the processor runs as many of them in parallel as it can.
+// touch loads one byte of each cache line. The loads do not depend on each other, so the processor
+// runs as many of them in parallel as it can.
 func touch(frame []byte) (seen byte) {
 	for i := 0; i < min(len(frame), touchBytes); i += cacheLine {
 		seen ^= frame[i]

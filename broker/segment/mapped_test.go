@@ -78,7 +78,8 @@ func mapped(s *Store) int {
 	return len(s.maps.open)
 }
 
-// Reading from mapped segments, with plain reads and from memory gives the same results, in any order.
+// Reading from mapped segments, with plain reads and from memory gives the same results, in any
+// order.
 func TestMappedIsRead(t *testing.T) {
 	s, all := onDisk(t, 30_000, 900, 60)
 	mustRead(t, s, 1, all)
@@ -114,16 +115,23 @@ func TestMappedIsRead(t *testing.T) {
 	}
 	window = asWindow(t, memory)
 	slices.SortStableFunc(window.Appends, byPart)
-	if got, err := text(memory, &window, window.Appends); err != nil || got != want || mapped(memory) != 0 || !memory.maps.none {
+	if got, err := text(memory, &window, window.Appends); err != nil || got != want || mapped(memory) != 0 ||
+		!memory.maps.none {
 		t.Errorf("in memory: %v, %d bytes of %d, %d segments mapped", err, len(got), len(want), mapped(memory))
 	}
 }
 
-// While a single picked frame is read that is larger than any buffer that is kept, it is not on the heap.
+// While a single picked frame is read that is larger than any buffer that is kept, it is not on the
+// heap.
 func TestLargeFrameIsMapped(t *testing.T) {
 	s, _ := onDisk(t, 0, 0, 0)
 	const size = keepBuffer + 1<<20
-	mustAppend(t, s, 1, []Frame{{Partition: 1, Count: 1, Weight: 1, Body: AppendMessage(nil, Message{Payload: bytes.Repeat([]byte{'x'}, size)})}})
+	mustAppend(t, s, 1, []Frame{
+		{
+			Partition: 1, Count: 1, Weight: 1,
+			Body: AppendMessage(nil, Message{Payload: bytes.Repeat([]byte{'x'}, size)}),
+		},
+	})
 	list := asWindow(t, s)
 	list.K = 0
 	hostile.Bounded(t, 0, 1, func() {
@@ -141,7 +149,8 @@ func TestLargeFrameIsMapped(t *testing.T) {
 	})
 }
 
-// The open segment is mapped as it is, and again when a reader needs more of it, while another one still uses the shorter mapping.
+// The open segment is mapped as it is, and again when a reader needs more of it, while another one
+// still uses the shorter mapping.
 func TestOpenSegmentGrows(t *testing.T) {
 	s, all := onDisk(t, 0, 50, 60)
 	m := newMaker(3, 5)
@@ -195,7 +204,8 @@ func TestMappedDamage(t *testing.T) {
 		if _, err := f.WriteAt(b, off); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), name) {
+		if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrCorrupt) ||
+			!strings.Contains(err.Error(), name) {
 			t.Fatalf("byte %d: %v", off, err)
 		}
 		b[0] ^= 4
@@ -216,8 +226,8 @@ func large(t *testing.T) (s *Store, window record.Listing, file string) {
 	return s, asWindow(t, s), filepath.Join(s.queueDir(1), segmentName(1))
 }
 
-// A page that can't be read gives an error with the file and the position instead of ending the process, both before the frame is verified and while
-// the receiver copies from it.
+// A page that can't be read gives an error with the file and the position instead of ending the
+// process, both before the frame is verified and while the receiver copies from it.
 func TestMappedFault(t *testing.T) {
 	for name, at := range map[string]int64{"all": 0, "the second frame": 600_000, "the last page": 1_196_000} {
 		t.Run(name, func(t *testing.T) {
@@ -235,7 +245,8 @@ func TestMappedFault(t *testing.T) {
 			// Now the file is known to be short: another store does not map it again.
 			s.maps.close()
 			s.maps.shut, s.maps.open = false, make(map[mapKey]*mapping)
-			if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), "early") || mapped(s) != 0 {
+			if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrCorrupt) ||
+				!strings.Contains(err.Error(), "early") || mapped(s) != 0 {
 				t.Errorf("read: %v", err)
 			}
 		})
@@ -258,7 +269,8 @@ func TestMappedFault(t *testing.T) {
 	}
 }
 
-// A panic of the receiver stays a panic, with the place where it started. So does a memory fault that is not from the mapping.
+// A panic of the receiver stays a panic, with the place where it started. So does a memory fault
+// that is not from the mapping.
 func TestMappedPanics(t *testing.T) {
 	s, window, _ := large(t)
 	var none *record.Header
@@ -311,7 +323,8 @@ func TestCloseBesideMappedReader(t *testing.T) {
 	}
 }
 
-// The number of mapped segments is limited, however many are read. A call that needs very many reads them without mapping.
+// The number of mapped segments is limited, however many are read. A call that needs very many
+// reads them without mapping.
 func TestMapsAreBounded(t *testing.T) {
 	s, all := onDisk(t, 200, 600, 30)
 	window := asWindow(t, s)

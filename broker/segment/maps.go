@@ -11,8 +11,9 @@ import (
 	"queen/internal/record"
 )
 
-// maxMaps is how many unused segments may stay mapped: 16 GiB of address space, at most 32 MiB of page tables. mapsPerCall is how many segments one call of
-// Bodies may map. A call that needs more reads the files instead, so that a large window does not map and unmap all the time.
+// maxMaps is how many unused segments may stay mapped: 16 GiB of address space, at most 32 MiB of
+// page tables. mapsPerCall is how many segments one call of Bodies may map. A call that needs more
+// reads the files instead, so that a large window does not map and unmap all the time.
 const (
 	maxMaps     = 256
 	mapsPerCall = maxMaps / 4
@@ -20,9 +21,10 @@ const (
 
 // maps caches memory mappings of segments for readers.
 //
-// A mapping exists from the first acquire until it was closed or evicted and its last reader has released it, so a reader never loses it. Its pages belong to
-// the kernel, which can reclaim them when it needs memory. A store cuts files only in Settle, before anything is mapped. Files that are removed later
-// (Store.Remove) stay complete as long as they are mapped.
+// A mapping exists from the first acquire until it was closed or evicted and its last reader has
+// released it, so a reader never loses it. Its pages belong to the kernel, which can reclaim them
+// when it needs memory. A store cuts files only in Settle, before anything is mapped. Files that
+// are removed later (Store.Remove) stay complete as long as they are mapped.
 type maps struct {
 	fs   vfs.FS
 	mu   sync.Mutex
@@ -37,7 +39,8 @@ type mapKey struct {
 	seg   uint32
 }
 
-// mapping is one segment, mapped from its first byte. maps.mu guards refs, used and gone. data is set once, before ready is done.
+// mapping is one segment, mapped from its first byte. maps.mu guards refs, used and gone. data is
+// set once, before ready is done.
 type mapping struct {
 	key   mapKey
 	size  int64
@@ -49,9 +52,10 @@ type mapping struct {
 	gone  bool // removed from the table: the last release unmaps it
 }
 
-// acquire returns a mapping of at least the first `least` bytes of a segment, which currently has size bytes, and loads its pages. It returns nil if the
-// segment can't be mapped: the caller then reads the file, and gets the error there. The first caller creates the mapping. Only callers for the same segment
-// wait for it.
+// acquire returns a mapping of at least the first `least` bytes of a segment, which currently has
+// size bytes, and loads its pages. It returns nil if the segment can't be mapped: the caller then
+// reads the file, and gets the error there. The first caller creates the mapping. Only callers for
+// the same segment wait for it.
 func (m *maps) acquire(ctx context.Context, key mapKey, path string, least, size int64) *mapping {
 	m.mu.Lock()
 	if m.shut || m.none {
@@ -68,7 +72,8 @@ func (m *maps) acquire(ctx context.Context, key mapKey, path string, least, size
 		m.open[key] = x
 	}
 	m.uses++
-	x.refs, x.used = x.refs+1, m.uses
+	x.refs = x.refs + 1
+	x.used = m.uses
 	m.mu.Unlock()
 	x.ready.Do(func() {
 		if x.data = m.tryMap(x.path, x.size); x.data != nil {
@@ -149,7 +154,8 @@ func (m *maps) drop(x *mapping) {
 	}
 }
 
-// forget drops the mapping of a segment that is about to be removed. It is unmapped once nobody reads it any more.
+// forget drops the mapping of a segment that is about to be removed. It is unmapped once nobody
+// reads it any more.
 func (m *maps) forget(key mapKey) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -158,7 +164,8 @@ func (m *maps) forget(key mapKey) {
 	}
 }
 
-// tryUnmap ignores errors: nothing is lost if an address range stays mapped, and nobody could do anything about it.
+// tryUnmap ignores errors: nothing is lost if an address range stays mapped, and nobody could do
+// anything about it.
 func (x *mapping) tryUnmap() {
 	if x.data != nil {
 		_ = unmapFile(x.data)

@@ -14,7 +14,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// repeat calls each function in a loop, in a goroutine of its own, until stop is called. stop waits for them.
+// repeat calls each function in a loop, in a goroutine of its own, until stop is called. stop waits
+// for them.
 func repeat(t *testing.T, fs ...func() error) (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -36,7 +37,8 @@ func repeat(t *testing.T, fs ...func() error) (stop func()) {
 	return func() { close(done); wg.Wait() }
 }
 
-// While the writer, readers and Sync run concurrently, a view always shows exactly the frames up to its tail, and all of them can be read.
+// While the writer, readers and Sync run concurrently, a view always shows exactly the frames up to
+// its tail, and all of them can be read.
 func TestReadersBesideTheWriter(t *testing.T) {
 	const calls, queues = 400, 2
 	s := open(t, vfs.NewMem(), 9000)
@@ -80,7 +82,8 @@ func TestReadersBesideTheWriter(t *testing.T) {
 	}
 }
 
-// Frames whose Append returned before Sync was called are durable when Sync returns, even with another Sync and an Append running.
+// Frames whose Append returned before Sync was called are durable when Sync returns, even with
+// another Sync and an Append running.
 func TestSyncBesideAppend(t *testing.T) {
 	disk := newDisk(t)
 	s := open(t, disk, 3000)

@@ -10,7 +10,8 @@ import (
 	"queen/internal/record"
 )
 
-// Message is one record of a record block (docs/formats.md section 3). The slices of a decoded Message alias the block.
+// Message is one record of a record block (docs/formats.md section 3). The slices of a decoded
+// Message alias the block.
 type Message struct {
 	ID       [16]byte
 	TxID     []byte // empty: the producer sent none
@@ -24,7 +25,8 @@ const (
 	hasProducer = 1 << 1
 )
 
-// AppendMessage appends the encoded form of m to dst. It panics if the trace is neither empty nor 16 bytes long.
+// AppendMessage appends the encoded form of m to dst. It panics if the trace is neither empty nor
+// 16 bytes long.
 func AppendMessage(dst []byte, m Message) []byte {
 	var flags byte
 	if len(m.Trace) > 0 {
@@ -51,14 +53,16 @@ func appendString(dst, s []byte) []byte {
 	return append(dst, s...)
 }
 
-// Messages yields the records of a block in offset order. It is strict: every record that it yields would be encoded to the same bytes again. Anything else
-// ends the sequence with an error that wraps record.ErrCorrupt.
+// Messages yields the records of a block in offset order. It is strict: every record that it yields
+// would be encoded to the same bytes again. Anything else ends the sequence with an error that
+// wraps record.ErrCorrupt.
 func Messages(block []byte) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
 		for rest := block; len(rest) > 0; {
 			m, after, err := nextMessage(rest)
 			if err != nil {
-				yield(Message{}, fmt.Errorf("record block at byte %d: %w: %w", len(block)-len(rest), err, record.ErrCorrupt))
+				yield(Message{}, fmt.Errorf("record block at byte %d: %w: %w",
+					len(block)-len(rest), err, record.ErrCorrupt))
 				return
 			}
 			if !yield(m, nil) {
@@ -69,7 +73,8 @@ func Messages(block []byte) iter.Seq2[Message, error] {
 	}
 }
 
-// MessagesOf yields the records of a Body from Bodies, including the fields that a record.Record does not have.
+// MessagesOf yields the records of a Body from Bodies, including the fields that a record.Record
+// does not have.
 func MessagesOf(b record.Body) iter.Seq2[Message, error] { return Messages(b.(*body).block) }
 
 var (
@@ -94,7 +99,8 @@ func nextMessage(b []byte) (m Message, rest []byte, err error) {
 		if len(b) < 16 {
 			return m, nil, errCut
 		}
-		m.Trace, b = b[:16:16], b[16:]
+		m.Trace = b[:16:16]
+		b = b[16:]
 	}
 	if flags&hasProducer != 0 {
 		if m.Producer, b, err = takeString(b); err != nil {
@@ -129,8 +135,9 @@ func takeString(b []byte) (s, rest []byte, err error) {
 	return b[n:end:end], b[end:], nil
 }
 
-// TxText returns the transaction id of m as text: the one that the producer sent, or else the message id in the text form of a UUID. The latter is written to
-// scratch, which is extended to 36 bytes if it is shorter.
+// TxText returns the transaction id of m as text: the one that the producer sent, or else the
+// message id in the text form of a UUID. The latter is written to scratch, which is extended to 36
+// bytes if it is shorter.
 func TxText(m Message, scratch []byte) []byte {
 	if len(m.TxID) > 0 {
 		return m.TxID
@@ -167,7 +174,8 @@ func (b *body) Header() record.Header { return b.header }
 func (b *body) Records() iter.Seq2[record.Record, error] { return b.records }
 
 func (b *body) each(yield func(record.Record, error) bool) {
-	offset, end := b.header.Base, b.header.Base+int64(b.header.Count)
+	offset := b.header.Base
+	end := b.header.Base + int64(b.header.Count)
 	for rest := b.block; len(rest) > 0; offset++ {
 		m, after, err := nextMessage(rest)
 		if err == nil && offset == end {

@@ -61,11 +61,14 @@ func TestRecordBlockRefusals(t *testing.T) {
 	}
 }
 
-// FuzzMessages checks that arbitrary bytes never cause a panic, that what decodes encodes back to the same bytes, and that walking and counting agree.
+// FuzzMessages checks that arbitrary bytes never cause a panic, that what decodes encodes back to
+// the same bytes, and that walking and counting agree.
 func FuzzMessages(f *testing.F) {
 	f.Add([]byte(nil))
 	f.Add(AppendMessage(nil, Message{ID: id1, Payload: []byte(`{"a":1}`)}))
-	f.Add(AppendMessage(nil, Message{ID: id1, TxID: bytes.Repeat([]byte("x"), 200), Trace: id1[:], Producer: []byte("p")}))
+	f.Add(AppendMessage(nil, Message{
+		ID: id1, TxID: bytes.Repeat([]byte("x"), 200), Trace: id1[:], Producer: []byte("p"),
+	}))
 	f.Add([]byte("\x02" + string(id1[:]) + "\x00\x00\x00"))
 	f.Fuzz(func(t *testing.T, block []byte) {
 		var again []byte

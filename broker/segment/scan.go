@@ -32,7 +32,8 @@ func (c *scanner) piece(off int64, n int) ([]byte, error) {
 		if cap(c.buf) < length {
 			c.buf = make([]byte, length)
 		}
-		c.buf, c.start = c.buf[:length], off
+		c.buf = c.buf[:length]
+		c.start = off
 		if err := readFull(c.f, c.path, c.buf, off); err != nil {
 			return nil, err
 		}
@@ -52,8 +53,9 @@ func readFull(f io.ReaderAt, path string, b []byte, off int64) error {
 	return damaged(path, off+int64(n), err)
 }
 
-// scan reads all frame headers below size and returns their entries. size must be the end of a frame: a frame that crosses it is a ShortError. Bodies are not
-// read or verified here; their readers do that.
+// scan reads all frame headers below size and returns their entries. size must be the end of a
+// frame: a frame that crosses it is a ShortError. Bodies are not read or verified here; their
+// readers do that.
 func scan(fs vfs.FS, path string, size int64, queue record.QueueID, seg uint32) ([]byte, error) {
 	f, err := fs.Open(path)
 	if err != nil {
@@ -94,7 +96,8 @@ func scanFrames(c *scanner, queue record.QueueID, seg uint32) ([]byte, error) {
 	return entries, nil
 }
 
-// frame reads the frame header at off, and returns it with the length of the whole frame, which must end below the limit.
+// frame reads the frame header at off, and returns it with the length of the whole frame, which
+// must end below the limit.
 func (c *scanner) frame(off int64) (head, int64, error) {
 	b, err := c.piece(off, frameHeaderLen)
 	if err != nil {

@@ -8,10 +8,12 @@ import (
 	"queen/internal/record"
 )
 
-// sortedBlock is how many entries of the open segment share one sorted list. It limits the linear part of a look-up in RAM.
+// sortedBlock is how many entries of the open segment share one sorted list. It limits the linear
+// part of a look-up in RAM.
 const sortedBlock = 4096
 
-// sortBlocks adds, for each block of entries that has become full, a list of its positions sorted by (partition, base).
+// sortBlocks adds, for each block of entries that has become full, a list of its positions sorted
+// by (partition, base).
 func sortBlocks(sorted [][]uint32, entries []byte) [][]uint32 {
 	n := len(entries) / entryLen
 	for first := len(sorted) * sortedBlock; n-first >= sortedBlock; first += sortedBlock {
@@ -24,8 +26,10 @@ func sortBlocks(sorted [][]uint32, entries []byte) [][]uint32 {
 	return sorted
 }
 
-// sortedPositions returns the positions of the entries, sorted by (partition, base). Within a partition of a queue's log the bases rise already, so a stable
-// sort by partition is enough. It is a radix sort over the bytes in which the partition ids differ, and takes 5 to 20 ns per entry; a comparison sort takes
+// sortedPositions returns the positions of the entries, sorted by (partition, base). Within a
+// partition of a queue's log the bases rise already, so a stable sort by partition is enough. It is
+// a radix sort over the bytes in which the partition ids differ, and takes 5 to 20 ns per entry; a
+// comparison sort takes
 // 100. If the bases do not rise after all, a comparison sort follows.
 func sortedPositions(entries []byte) []uint32 {
 	n := len(entries) / entryLen
@@ -34,7 +38,8 @@ func sortedPositions(entries []byte) []uint32 {
 	for i := range positions {
 		positions[i] = uint32(i)
 		p := uint64(entryPartition(entryAt(entries, i)))
-		same, any = same&p, any|p
+		same = same & p
+		any = any | p
 	}
 	other := make([]uint32, n)
 	for b := range 8 {
@@ -70,9 +75,13 @@ func compareKey(p record.PartitionID, base int64, q record.PartitionID, offset i
 	return cmp.Or(cmp.Compare(p, q), cmp.Compare(base, offset))
 }
 
-// lastAtOrBelow returns how many of n sorted items have a key at or below the given one. key(i) may fail.
-func lastAtOrBelow(n int, p record.PartitionID, offset int64, key func(i int) (record.PartitionID, int64, error)) (int, error) {
-	low, high := 0, n
+// lastAtOrBelow returns how many of n sorted items have a key at or below the given one. key(i) may
+// fail.
+func lastAtOrBelow(
+	n int, p record.PartitionID, offset int64, key func(i int) (record.PartitionID, int64, error),
+) (int, error) {
+	low := 0
+	high := n
 	for low < high {
 		mid := int(uint(low+high) >> 1)
 		kp, kb, err := key(mid)

@@ -14,13 +14,16 @@ import (
 
 // Options of a Store.
 type Options struct {
-	FS         vfs.FS
-	Dir        string // holds one folder per queue; Settle creates it if missing
-	SealBytes  int64  // a segment is sealed when it reaches this length; 0: DefaultSealBytes. It may change from boot to boot
+	FS  vfs.FS
+	Dir string // holds one folder per queue; Settle creates it if missing
+	// a segment is sealed when it reaches this length; 0: DefaultSealBytes. It may change from boot
+	// to boot
+	SealBytes  int64
 	Generation uint32 // part of every Ref; must be new at each boot, restore and rewrite
 }
 
-// Tail is the end of a queue's log: the number of the last segment and the length of its file in bytes. The zero Tail is an empty log.
+// Tail is the end of a queue's log: the number of the last segment and the length of its file in
+// bytes. The zero Tail is an empty log.
 type Tail struct {
 	Seg uint32
 	Len int64
@@ -37,7 +40,8 @@ type Frame struct {
 	Body      []byte
 }
 
-// ErrShort means that the files of a queue hold less than its tail says. ShortError has the numbers.
+// ErrShort means that the files of a queue hold less than its tail says. ShortError has the
+// numbers.
 var ErrShort = errors.New("segment files are shorter than the state says")
 
 // ShortError names a file that is too short or missing (Found is 0). It matches ErrShort.
@@ -53,16 +57,18 @@ func (e *ShortError) Error() string {
 // Unwrap returns ErrShort.
 func (e *ShortError) Unwrap() error { return ErrShort }
 
-// damaged returns an error that names the file and the byte where stored data is not what was written.
+// damaged returns an error that names the file and the byte where stored data is not what was
+// written.
 func damaged(file string, off int64, why error) error {
 	return fmt.Errorf("%s at byte %d: %w: %w", file, off, why, record.ErrCorrupt)
 }
 
 // Store holds the segment logs of all queues of one node.
 //
-// One goroutine, the state machine, calls Attach, Settle and Append. Sync, View, Bodies and all methods of a View may run concurrently on any goroutine. mu
-// guards what they share: the map of queues, and the fields of each log that View copies. The writer reads these fields without mu, because only the writer
-// changes them.
+// One goroutine, the state machine, calls Attach, Settle and Append. Sync, View, Bodies and all
+// methods of a View may run concurrently on any goroutine. mu guards what they share: the map of
+// queues, and the fields of each log that View copies. The writer reads these fields without mu,
+// because only the writer changes them.
 //
 //	Append:  encode all frames -> one WriteAt -> mark the file dirty -> publish entries and tail under mu -> seal when due
 //	Sync:    take the dirty lists under mu -> fsync files -> fsync folders -> close sealed files
@@ -92,7 +98,8 @@ type Store struct {
 	tryBeginWriting func(f vfs.File, from, length int64) // durable.TryBeginWriting, except in tests
 }
 
-// queueLog is the log of one queue. Its slices only grow or are replaced (Drop), because Views hold shorter copies of them.
+// queueLog is the log of one queue. Its slices only grow or are replaced (Drop), because Views hold
+// shorter copies of them.
 type queueLog struct {
 	id      record.QueueID
 	dir     string
@@ -107,7 +114,8 @@ type queueLog struct {
 	file    *appendFile // of the open segment; nil until the first append
 }
 
-// Open reads nothing and changes nothing on the disk: Attach reads a queue, and Settle prepares the disk for appends.
+// Open reads nothing and changes nothing on the disk: Attach reads a queue, and Settle prepares the
+// disk for appends.
 func Open(o Options) (*Store, error) {
 	if o.FS == nil || o.Dir == "" {
 		return nil, errors.New("segment store: file system or folder is not set")
@@ -130,12 +138,14 @@ func Open(o Options) (*Store, error) {
 	return s, nil
 }
 
-// Append writes frames, in order, into one segment of the queue. It returns the position of each frame and the new tail. The bytes are not durable until
-// Sync. Stamps must never fall within a queue. A frame that breaks a rule is refused before anything is written. An error of the file system is permanent:
-// this call and all later ones fail.
+// Append writes frames, in order, into one segment of the queue. It returns the position of each
+// frame and the new tail. The bytes are not durable until Sync. Stamps must never fall within a
+// queue. A frame that breaks a rule is refused before anything is written. An error of the file
+// system is permanent: this call and all later ones fail.
 func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail, error) {
 	s.mu.Lock()
-	q, err := s.queues[queue], s.usable()
+	q := s.queues[queue]
+	err := s.usable()
 	s.mu.Unlock()
 	if err != nil {
 		return nil, Tail{}, err
@@ -149,7 +159,8 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	if err := q.check(frames); err != nil {
 		return nil, Tail{}, fmt.Errorf("append to queue %d: %w", queue, err)
 	}
-	tail, entries := q.tail, q.entries
+	tail := q.tail
+	entries := q.entries
 	buf := s.buf[:0]
 	if !q.open {
 		tail = Tail{Seg: q.tail.Seg + 1}
@@ -178,7 +189,11 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	sorted := sortBlocks(q.sortedFor(tail.Seg), entries)
 	s.mu.Lock()
 	s.queues[queue] = q
-	q.open, q.entries, q.sorted, q.tail, q.last = true, entries, sorted, tail, frames[len(frames)-1].TS
+	q.open = true
+	q.entries = entries
+	q.sorted = sorted
+	q.tail = tail
+	q.last = frames[len(frames)-1].TS
 	s.mu.Unlock()
 	if tail.Len >= s.o.SealBytes {
 		if err := s.seal(q); err != nil {
@@ -242,7 +257,10 @@ func (s *Store) seal(q *queueLog) error {
 		q.file.done = true
 	}
 	q.sealed = append(q.sealed, x)
-	q.open, q.entries, q.sorted, q.file = false, nil, nil, nil
+	q.open = false
+	q.entries = nil
+	q.sorted = nil
+	q.file = nil
 	return nil
 }
 
@@ -266,13 +284,15 @@ func (s *Store) fail(err error) error {
 	return err
 }
 
-// View returns a snapshot of the queue's log. It is a small copy that does not change while the log grows.
+// View returns a snapshot of the queue's log. It is a small copy that does not change while the log
+// grows.
 func (s *Store) View(queue record.QueueID) View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v := View{s: s, queue: queue}
 	if q := s.queues[queue]; q != nil {
-		v.dir, v.tail = q.dir, q.tail
+		v.dir = q.dir
+		v.tail = q.tail
 		v.sealed = slices.Clip(q.sealed)
 		v.entries = slices.Clip(q.entries)
 		v.sorted = slices.Clip(q.sorted)
@@ -280,8 +300,9 @@ func (s *Store) View(queue record.QueueID) View {
 	return v
 }
 
-// Close closes all files; a file that is being read is closed when its reader is done. Close does not sync: a crash may still lose what was not synced, as
-// after any other stop. It is safe to call twice.
+// Close closes all files; a file that is being read is closed when its reader is done. Close does
+// not sync: a crash may still lose what was not synced, as after any other stop. It is safe to call
+// twice.
 func (s *Store) Close() error {
 	s.syncing.Lock()
 	defer s.syncing.Unlock()
@@ -293,7 +314,8 @@ func (s *Store) Close() error {
 		for f := range s.files {
 			errs = append(errs, f.close())
 		}
-		s.files, s.dirtyDirs = nil, nil
+		s.files = nil
+		s.dirtyDirs = nil
 	}
 	s.handles.close()
 	s.maps.close()

@@ -110,7 +110,8 @@ func TestSearch(t *testing.T) {
 	}
 }
 
-// First gives the same results as a plain search, over sealed and open segments, sorted blocks and recent entries.
+// First gives the same results as a plain search, over sealed and open segments, sorted blocks and
+// recent entries.
 func TestFirst(t *testing.T) {
 	for seal, calls := range map[int64]int{60_000: 2500, 1 << 30: 5000, 1: 80} {
 		t.Run(fmt.Sprint(seal), func(t *testing.T) {
@@ -142,7 +143,8 @@ func TestFirst(t *testing.T) {
 	}
 }
 
-// TestFirsts checks that a search for several partitions gives the same as one for each of them, whether they appear soon or late.
+// TestFirsts checks that a search for several partitions gives the same as one for each of them,
+// whether they appear soon or late.
 func TestFirsts(t *testing.T) {
 	for seal, calls := range map[int64]int{60_000: 2500, 600_000: 7000, 1 << 30: 5000} {
 		t.Run(fmt.Sprint(seal), func(t *testing.T) {
@@ -259,23 +261,29 @@ func TestBodiesRefusals(t *testing.T) {
 		t.Errorf("generation: %v", err)
 	}
 	list := Pick(1, hs)
-	list.Partitions[list.Appends[2].Partition].ID++ // a sum that matches by chance does not make another partition's frame this one's
-	if err := s.Bodies(t.Context(), &list, list.Appends[2:3], func(int, record.Body) error { return nil }); !errors.Is(err, record.ErrCorrupt) {
+	// a sum that matches by chance does not make another partition's frame this one's
+	list.Partitions[list.Appends[2].Partition].ID++
+	if err := s.Bodies(t.Context(), &list, list.Appends[2:3],
+		func(int, record.Body) error { return nil }); !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("another partition in the table: %v", err)
 	}
 	list = Pick(1, hs)
 	stop := errors.New("stop")
-	if err := s.Bodies(t.Context(), &list, list.Appends, func(i int, _ record.Body) error { return stop }); err != stop {
+	if err := s.Bodies(t.Context(), &list, list.Appends, func(i int, _ record.Body) error {
+		return stop
+	}); err != stop {
 		t.Errorf("the receiver's error: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := s.Bodies(ctx, &list, list.Appends, func(int, record.Body) error { return nil }); !errors.Is(err, context.Canceled) {
+	if err := s.Bodies(ctx, &list, list.Appends, func(int, record.Body) error { return nil }); !errors.Is(err,
+		context.Canceled) {
 		t.Errorf("cancelled: %v", err)
 	}
 }
 
-// A body whose number of records is not Count is refused although its checksums are correct, whether all, some or none of its records are read.
+// A body whose number of records is not Count is refused although its checksums are correct,
+// whether all, some or none of its records are read.
 func TestBodyCount(t *testing.T) {
 	for _, more := range []int32{1, -1} {
 		s, m := open(t, vfs.NewMem(), 0), newMaker(1, 3)
@@ -301,7 +309,8 @@ func TestBodyCount(t *testing.T) {
 				}
 				return nil
 			})
-			if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), "00000001.seg at byte 32") || n > int(f.Count) {
+			if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), "00000001.seg at byte 32") ||
+				n > int(f.Count) {
 				t.Errorf("%+d, %d records read: %d, %v", more, limit, n, err)
 			}
 		}
@@ -364,7 +373,8 @@ func TestFailureIsForEver(t *testing.T) {
 	}
 }
 
-// An fsync that fails while room is made for another file fails the very next Sync, before the append has returned: Linux reports the error only once.
+// An fsync that fails while room is made for another file fails the very next Sync, before the
+// append has returned: Linux reports the error only once.
 func TestFailureWhileMakingRoom(t *testing.T) {
 	disk := &failing{kind: errorfs.OpFileSync, name: ".seg"}
 	s, m := open(t, errorfs.Wrap(vfs.NewMem(), disk), 1<<20), newMaker(1, 2)
@@ -380,7 +390,8 @@ func TestFailureWhileMakingRoom(t *testing.T) {
 	}
 }
 
-// TestBeginWriting checks that each MiB of a segment is handed to the disk once, by the append that fills it.
+// TestBeginWriting checks that each MiB of a segment is handed to the disk once, by the append that
+// fills it.
 func TestBeginWriting(t *testing.T) {
 	s, m := open(t, vfs.NewMem(), 5*writeOutBytes), newMaker(1, 3)
 	var file vfs.File
@@ -402,7 +413,8 @@ func TestBeginWriting(t *testing.T) {
 	}
 }
 
-// More queues than append files may be open: the oldest files are synced and closed, and opened again for the next append.
+// More queues than append files may be open: the oldest files are synced and closed, and opened
+// again for the next append.
 func TestManyQueues(t *testing.T) {
 	fsys := vfs.NewMem()
 	s, m := open(t, fsys, 0), newMaker(1, 3)
@@ -433,8 +445,8 @@ func TestManyQueues(t *testing.T) {
 	}
 }
 
-// TestAppendsWaitForNoSync checks that neither the end of a segment nor another queue causes a sync, because every push waits for the one that is
-// being applied.
+// TestAppendsWaitForNoSync checks that neither the end of a segment nor another queue causes a
+// sync, because every push waits for the one that is being applied.
 func TestAppendsWaitForNoSync(t *testing.T) {
 	const queues = 2 * leastAppendFiles
 	var syncs []string
@@ -453,7 +465,8 @@ func TestAppendsWaitForNoSync(t *testing.T) {
 		mustAppend(t, s, 2+q, []Frame{m.frame(5)})
 	}
 	if len(syncs) > 0 || len(s.View(1).sealed) < 10 {
-		t.Errorf("%d files were synced, the first %s; %d segments are sealed", len(syncs), syncs[:min(1, len(syncs))], len(s.View(1).sealed))
+		t.Errorf("%d files were synced, the first %s; %d segments are sealed",
+			len(syncs), syncs[:min(1, len(syncs))], len(s.View(1).sealed))
 	}
 	mustSync(t, s)
 	if n := len(syncs); n < queues+2*len(s.View(1).sealed) {
@@ -461,8 +474,8 @@ func TestAppendsWaitForNoSync(t *testing.T) {
 	}
 }
 
-// TestOneQueueTooMany checks appends to more queues than files may be open. A push then waits for the sync of a few files, not of all, and not for a
-// concurrent Sync.
+// TestOneQueueTooMany checks appends to more queues than files may be open. A push then waits for
+// the sync of a few files, not of all, and not for a concurrent Sync.
 func TestOneQueueTooMany(t *testing.T) {
 	var syncs atomic.Int64
 	began, goOn := make(chan struct{}), make(chan struct{})

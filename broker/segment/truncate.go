@@ -8,9 +8,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// truncate cuts a file to size bytes, durably. vfs has no truncation. If the underlying file is one of the operating system, it is truncated directly; after
-// a crash it has its old or its new length. Otherwise the remaining part is copied to a new file, which is renamed over the old one; after a crash one of the
-// two is there, complete.
+// truncate cuts a file to size bytes, durably. vfs has no truncation. If the underlying file is one
+// of the operating system, it is truncated directly; after a crash it has its old or its new
+// length. Otherwise the remaining part is copied to a new file, which is renamed over the old one;
+// after a crash one of the two is there, complete.
 func (s *Store) truncate(dir, path string, size int64) error {
 	f, err := s.o.FS.OpenReadWrite(path, writeCategory)
 	if err != nil {

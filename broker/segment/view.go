@@ -9,11 +9,13 @@ import (
 	"queen/internal/record"
 )
 
-// View is a snapshot of a queue's log. It is a value, and does not change while the log grows. Many goroutines may use it until the store is closed.
+// View is a snapshot of a queue's log. It is a value, and does not change while the log grows. Many
+// goroutines may use it until the store is closed.
 //
-// Headers of the open segment come from RAM. Those of sealed segments come from index files, a few thousand at a time. Each chunk read is verified against
-// the checksum taken at boot or when the segment was sealed. So damage is never a wrong or missing header: it is an error that wraps record.ErrCorrupt and
-// names file and position.
+// Headers of the open segment come from RAM. Those of sealed segments come from index files, a few
+// thousand at a time. Each chunk read is verified against the checksum taken at boot or when the
+// segment was sealed. So damage is never a wrong or missing header: it is an error that wraps
+// record.ErrCorrupt and names file and position.
 type View struct {
 	s       *Store
 	queue   record.QueueID
@@ -27,7 +29,8 @@ type View struct {
 // Tail returns the end of the view.
 func (v View) Tail() Tail { return v.tail }
 
-// Segments returns the number of segments in the view. Dropped ones do not count, so it may be lower than the number of the last segment.
+// Segments returns the number of segments in the view. Dropped ones do not count, so it may be
+// lower than the number of the last segment.
 func (v View) Segments() int {
 	n := len(v.sealed)
 	if len(v.entries) > 0 { // the open segment
@@ -78,7 +81,8 @@ func (v View) After(t Tail) iter.Seq2[record.Header, error] {
 		if v.tail.Seg < t.Seg {
 			return
 		}
-		n, i := len(v.entries)/entryLen, 0
+		n := len(v.entries) / entryLen
+		i := 0
 		if v.tail.Seg == t.Seg {
 			i = sort.Search(n, func(i int) bool { return int64(entryOff(entryAt(v.entries, i))) >= t.Len })
 		}
@@ -93,7 +97,8 @@ func (v View) After(t Tail) iter.Seq2[record.Header, error] {
 // chunksPerRead is how many chunks of an index file are read at once: 96 KiB.
 const chunksPerRead = 64
 
-// each calls fn for the entries of a sealed segment from chunk c on, until fn returns false. more is true if it never did.
+// each calls fn for the entries of a sealed segment from chunk c on, until fn returns false. more
+// is true if it never did.
 func (v View) each(x *sealed, c int, fn func(e []byte) bool) (more bool, err error) {
 	return v.eachPiece(x, c, len(x.chunks), func(part []byte) (bool, error) {
 		for ; len(part) > 0; part = part[entryLen:] {
@@ -105,7 +110,8 @@ func (v View) each(x *sealed, c int, fn func(e []byte) bool) (more bool, err err
 	})
 }
 
-// eachPiece calls fn for the entries of chunks c to end-1 of a sealed segment, several chunks at a time, until fn returns false or an error.
+// eachPiece calls fn for the entries of chunks c to end-1 of a sealed segment, several chunks at a
+// time, until fn returns false or an error.
 func (v View) eachPiece(x *sealed, c, end int, fn func(entries []byte) (more bool, err error)) (more bool, err error) {
 	f, err := v.openIndex(x)
 	if err != nil {
@@ -141,7 +147,8 @@ func (v View) openIndex(x *sealed) (*handle, error) {
 	return f, v.s.stale(v.queue, x.seg, err)
 }
 
-// Find returns the append of partition p that holds this offset. It searches from the newest segment to the oldest.
+// Find returns the append of partition p that holds this offset. It searches from the newest
+// segment to the oldest.
 func (v View) Find(p record.PartitionID, offset int64) (record.Header, bool, error) {
 	if e := v.findOpen(p, offset); e != nil {
 		return entryHeader(e, v.s.o.Generation, v.tail.Seg), true, nil
@@ -177,10 +184,12 @@ func (v View) findOpen(p record.PartitionID, offset int64) []byte {
 	return nil
 }
 
-// findSealed finds the run in RAM, reads it, and does a binary search in it. It reads the chunk of each entry that it looks at: about six reads of 1.5 KiB,
-// each verified.
+// findSealed finds the run in RAM, reads it, and does a binary search in it. It reads the chunk of
+// each entry that it looks at: about six reads of 1.5 KiB, each verified.
 func (v View) findSealed(x *sealed, p record.PartitionID, offset int64) ([]byte, error) {
-	r := sort.Search(len(x.runs), func(i int) bool { return compareKey(x.runs[i].partition, x.runs[i].base, p, offset) > 0 }) - 1
+	r := sort.Search(len(x.runs), func(i int) bool {
+		return compareKey(x.runs[i].partition, x.runs[i].base, p, offset) > 0
+	}) - 1
 	if r < 0 {
 		return nil, nil
 	}
@@ -193,7 +202,8 @@ func (v View) findSealed(x *sealed, p record.PartitionID, offset int64) ([]byte,
 }
 
 func findInRun(f *handle, x *sealed, r int, p record.PartitionID, offset int64) ([]byte, error) {
-	s, first := newSortedReader(f, x), r*runEntries
+	s := newSortedReader(f, x)
+	first := r * runEntries
 	n, err := lastAtOrBelow(min(runEntries, x.n-first), p, offset, func(i int) (record.PartitionID, int64, error) {
 		e, err := s.entry(first + i)
 		if err != nil {

@@ -18,7 +18,8 @@ import (
 // newName is the folder of a snapshot that is being taken.
 const newName = "new"
 
-// TrialName is a folder beside the snapshots, in which one may be laid out to verify it. Clean removes it.
+// TrialName is a folder beside the snapshots, in which one may be laid out to verify it. Clean
+// removes it.
 const TrialName = "trial"
 
 // Found is a snapshot in a folder.
@@ -37,8 +38,10 @@ func parseFolder(name string) (index uint64, ok bool) {
 	return index, err == nil && name == folderName(index)
 }
 
-// Find returns the snapshots in a folder, newest first, and checks each one (docs/formats.md section 6.2). For that it reads only small files, and the
-// lengths of all others. A missing folder has no snapshots. A seed of zeros belongs to a node that does not know its seed yet, and matches any snapshot.
+// Find returns the snapshots in a folder, newest first, and checks each one (docs/formats.md
+// section 6.2). For that it reads only small files, and the lengths of all others. A missing folder
+// has no snapshots. A seed of zeros belongs to a node that does not know its seed yet, and matches
+// any snapshot.
 func Find(disk vfs.FS, root string, seed [16]byte) ([]Found, error) {
 	names, err := list(disk, root)
 	if err != nil {
@@ -132,9 +135,12 @@ func (f File) check(disk vfs.FS, path string) error {
 	return err
 }
 
-// Pinned returns the size of files that only the snapshot keeps: the state has rewritten them since, or their records were removed, which gone reports for a
-// segment. It is called every few seconds, and there may be ten thousand queues, so it reads only the state's folder.
-func (m *Manifest) Pinned(disk vfs.FS, stateDir string, gone func(queue record.QueueID, seg uint32) bool) (n int64, err error) {
+// Pinned returns the size of files that only the snapshot keeps: the state has rewritten them
+// since, or their records were removed, which gone reports for a segment. It is called every few
+// seconds, and there may be ten thousand queues, so it reads only the state's folder.
+func (m *Manifest) Pinned(
+	disk vfs.FS, stateDir string, gone func(queue record.QueueID, seg uint32) bool,
+) (n int64, err error) {
 	names, err := list(disk, stateDir)
 	if err != nil {
 		return 0, err
@@ -168,7 +174,8 @@ func parseSegment(path string) (queue record.QueueID, seg uint32, ok bool) {
 	return record.QueueID(id), uint32(n), err == nil && err2 == nil
 }
 
-// Keep removes unfinished work and all snapshots except the one at this index: the others are older or broken.
+// Keep removes unfinished work and all snapshots except the one at this index: the others are older
+// or broken.
 func Keep(disk vfs.FS, root string, index uint64) error { return Clean(disk, root, folderName(index)) }
 
 // Clean removes unfinished work. If keep names a snapshot, it also removes all others.

@@ -12,8 +12,9 @@ import (
 	"queen/internal/durable"
 )
 
-// Restore converts a snapshot to a state and segments in two empty folders, durably. Files that never change are hard-linked, the others are copied. It does not
-// change the snapshot. If it fails, the caller must remove what it created.
+// Restore converts a snapshot to a state and segments in two empty folders, durably. Files that
+// never change are hard-linked, the others are copied. It does not change the snapshot. If it
+// fails, the caller must remove what it created.
 func Restore(disk vfs.FS, f Found, stateDir, segmentsDir string) error {
 	if f.Fault != nil {
 		return f.Fault
@@ -21,7 +22,8 @@ func Restore(disk vfs.FS, f Found, stateDir, segmentsDir string) error {
 	var links []string
 	for _, file := range f.Manifest.Files {
 		folder, name, _ := strings.Cut(file.Path, "/")
-		from, to := disk.PathJoin(f.Dir, folder, name), disk.PathJoin(stateDir, name)
+		from := disk.PathJoin(f.Dir, folder, name)
+		to := disk.PathJoin(stateDir, name)
 		var err error
 		switch {
 		case folder == segmentsName:

@@ -42,7 +42,8 @@ func sum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Casta
 // encode returns the manifest as text.
 func (m *Manifest) encode() []byte {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "%s\nseed %x\napplied %d\nterm %d\nmembers %d %x\n", firstLine, m.Seed, m.Applied, m.Term, m.MembersAt, m.Members)
+	fmt.Fprintf(&b, "%s\nseed %x\napplied %d\nterm %d\nmembers %d %x\n",
+		firstLine, m.Seed, m.Applied, m.Term, m.MembersAt, m.Members)
 	for _, f := range m.Files {
 		word := "-"
 		if f.Summed {
@@ -58,7 +59,8 @@ func endOf(text []byte) string { return fmt.Sprintf("end %08x\n", sum(text)) }
 
 // decode parses exactly what encode writes, and refuses everything else.
 func decode(text []byte) (*Manifest, error) {
-	if line, _, found := bytes.Cut(text, []byte("\n")); found && string(line) != firstLine && strings.HasPrefix(string(line), "queen snapshot ") {
+	if line, _, found := bytes.Cut(text, []byte("\n")); found && string(line) != firstLine &&
+		strings.HasPrefix(string(line), "queen snapshot ") {
 		return nil, fmt.Errorf("version %q is not known, this binary reads %q", line, firstLine)
 	}
 	body := bytes.TrimSuffix(text, []byte("\n"))

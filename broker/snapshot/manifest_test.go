@@ -43,7 +43,8 @@ func TestManifest(t *testing.T) {
 		t.Errorf("encodes to\n%s\nwant\n%s", got, exampleText)
 	}
 	m, err := decode([]byte(exampleText))
-	if err != nil || m.Applied != 4711 || m.Term != 3 || len(m.Files) != 5 || m.Files[2].Length != 67108990 || m.Files[0].Sum != 0xabc {
+	if err != nil || m.Applied != 4711 || m.Term != 3 || len(m.Files) != 5 || m.Files[2].Length != 67108990 ||
+		m.Files[0].Sum != 0xabc {
 		t.Errorf("%+v, %v", m, err)
 	}
 }
@@ -68,7 +69,8 @@ func TestManifestDamage(t *testing.T) {
 	}
 }
 
-// FuzzManifest checks that an accepted manifest, with its checksum corrected, is exactly what would be written.
+// FuzzManifest checks that an accepted manifest, with its checksum corrected, is exactly what would
+// be written.
 func FuzzManifest(f *testing.F) {
 	f.Add([]byte(exampleText))
 	f.Add([]byte("queen snapshot 1\nseed \napplied -1\nterm 1\nmembers 1 \nfile 1 - ../x\n"))
@@ -91,12 +93,15 @@ func FuzzManifest(f *testing.F) {
 	})
 }
 
-// TestPinned checks the size of the files that only the snapshot still holds, because the state has rewritten or removed them.
+// TestPinned checks the size of the files that only the snapshot still holds, because the state has
+// rewritten or removed them.
 func TestPinned(t *testing.T) {
 	disk := vfs.NewMem()
 	want, gone := int64(12345+136+67108990), true
 	check := func(what string) {
-		n, err := example().Pinned(disk, "/state", func(queue record.QueueID, seg uint32) bool { return gone && queue == 1 && seg == 1 })
+		n, err := example().Pinned(disk, "/state", func(queue record.QueueID, seg uint32) bool {
+			return gone && queue == 1 && seg == 1
+		})
 		if n != want || err != nil {
 			t.Errorf("%s: %d, %v, want %d", what, n, err, want)
 		}

@@ -16,9 +16,11 @@ import (
 // incomingName is the folder of a snapshot that is being received.
 const incomingName = "incoming"
 
-// Incoming receives the stream of Send and builds a snapshot from it. If anything goes wrong, no snapshot was added, and the existing ones are unchanged.
+// Incoming receives the stream of Send and builds a snapshot from it. If anything goes wrong, no
+// snapshot was added, and the existing ones are unchanged.
 //
-// Lists and checksums are collected in head until they are complete; file content is written to disk as it arrives.
+// Lists and checksums are collected in head until they are complete; file content is written to
+// disk as it arrives.
 type Incoming struct {
 	disk vfs.FS
 	root string
@@ -139,16 +141,19 @@ func (in *Incoming) takeList(b []byte) (int, error) {
 	case in.want.Seed != none && m.Seed != in.want.Seed:
 		return n, fmt.Errorf("it is of the cluster with the seed %x, this node is of %x", m.Seed, in.want.Seed)
 	case m.Applied != in.want.Applied || m.Term != in.want.Term:
-		return n, fmt.Errorf("it stands at entry %d of term %d, entry %d of term %d was announced", m.Applied, m.Term, in.want.Applied, in.want.Term)
+		return n, fmt.Errorf("it stands at entry %d of term %d, entry %d of term %d was announced",
+			m.Applied, m.Term, in.want.Applied, in.want.Term)
 	}
-	in.manifest, in.head = m, nil
+	in.manifest = m
+	in.head = nil
 	return n, nil
 }
 
 // open begins the next file. An empty file only lacks its checksum.
 func (in *Incoming) open() (err error) {
 	f := in.manifest.Files[in.next]
-	if folder, name, found := strings.Cut(f.Path, "/"); found && (strings.Contains(name, "/") || folder != stateName && folder != segmentsName) {
+	if folder, name, found := strings.Cut(f.Path, "/"); found && (strings.Contains(name, "/") ||
+		folder != stateName && folder != segmentsName) {
 		return fmt.Errorf("a file %s, which is no part of a snapshot", f.Path)
 	}
 	in.file, err = in.disk.Create(in.path(f.Path), vfs.WriteCategoryUnspecified)
@@ -174,7 +179,8 @@ func (in *Incoming) end() error {
 	return err
 }
 
-// Whole makes the received snapshot complete and durable, and returns it. It is still in its temporary folder.
+// Whole makes the received snapshot complete and durable, and returns it. It is still in its
+// temporary folder.
 func (in *Incoming) Whole() (Found, error) {
 	if in.err == nil && (in.manifest == nil || in.next < len(in.manifest.Files)) {
 		in.err = errors.New("receive a snapshot: it broke off")

@@ -12,8 +12,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The stream that carries a snapshot to another node (docs/formats.md section 9.2): the head, the list of files as in SNAPSHOT, then each file up to its
-// recorded length, followed by a checksum. The checksums protect the transfer; in the list, only some files have one.
+// The stream that carries a snapshot to another node (docs/formats.md section 9.2): the head, the
+// list of files as in SNAPSHOT, then each file up to its recorded length, followed by a checksum.
+// The checksums protect the transfer; in the list, only some files have one.
 const (
 	streamHead = "QSNAP\x01"
 	sumBytes   = 4

@@ -15,11 +15,16 @@ import (
 func written(t *testing.T) (Found, []byte) {
 	t.Helper()
 	disk := vfs.NewMem()
-	m := &Manifest{Seed: [16]byte([]byte("0123456789abcdef")), Applied: 4711, Term: 3, MembersAt: 1, Members: []byte{0x81}}
+	m := &Manifest{
+		Seed: [16]byte([]byte("0123456789abcdef")), Applied: 4711, Term: 3, MembersAt: 1, Members: []byte{0x81},
+	}
 	for _, f := range []struct {
 		path, text string
 		summed     bool
-	}{{"FORMAT", "queen data 3\n", true}, {"segments/a.seg", strings.Repeat("x", 5000), false}, {"state/000001.sst", "", false}, {"state/MANIFEST-1", "m", true}} {
+	}{
+		{"FORMAT", "queen data 3\n", true}, {"segments/a.seg", strings.Repeat("x", 5000), false},
+		{"state/000001.sst", "", false}, {"state/MANIFEST-1", "m", true},
+	} {
 		dir := "/from/" + folderName(4711)
 		if folder, _, in := strings.Cut(f.path, "/"); in {
 			dir += "/" + folder
@@ -32,7 +37,8 @@ func written(t *testing.T) (Found, []byte) {
 			one.Sum = sum([]byte(f.text))
 		}
 		m.Files = append(m.Files, one)
-		if err := durable.WriteFile(disk, dir, f.path[strings.LastIndex(f.path, "/")+1:], []byte(f.text+"and what was appended since")); err != nil {
+		if err := durable.WriteFile(disk, dir, f.path[strings.LastIndex(f.path, "/")+1:],
+			[]byte(f.text+"and what was appended since")); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -71,7 +77,8 @@ func receive(t *testing.T, disk vfs.FS, text []byte, piece int) error {
 	return err
 }
 
-// TestSendAndReceive checks that a received snapshot is the one that was sent, in pieces of any size, and passes its checks.
+// TestSendAndReceive checks that a received snapshot is the one that was sent, in pieces of any
+// size, and passes its checks.
 func TestSendAndReceive(t *testing.T) {
 	_, text := written(t)
 	for _, piece := range []int{1, 3, 100, 1 << 20} {
@@ -94,7 +101,8 @@ func TestSendAndReceive(t *testing.T) {
 	}
 }
 
-// TestReceiveDamage checks that a stream that is truncated or has a flipped bit adds no snapshot, and leaves the existing one.
+// TestReceiveDamage checks that a stream that is truncated or has a flipped bit adds no snapshot,
+// and leaves the existing one.
 func TestReceiveDamage(t *testing.T) {
 	_, text := written(t)
 	disk := vfs.NewMem()

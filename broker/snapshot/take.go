@@ -28,11 +28,14 @@ type Source struct {
 	Point    func(index uint64) (raftnode.Point, error) // describes an entry of the raft log
 }
 
-// ErrNoLinks means that the file system has no hard links: a snapshot would have to copy everything.
-var ErrNoLinks = errors.New("the file system of the data folder makes no hard links, so no snapshot is taken and the raft log is kept whole: put the folder on one that does")
+// ErrNoLinks means that the file system has no hard links: a snapshot would have to copy
+// everything.
+var ErrNoLinks = errors.New("the file system of the data folder makes no hard links, " +
+	"so no snapshot is taken and the raft log is kept whole: put the folder on one that does")
 
-// Take takes a snapshot of everything that is applied when it is called, or a little later, and returns it once it is durable. It returns nil if there is
-// nothing new. It may run concurrently with everything else, and copies no records. If it fails, no snapshot was added.
+// Take takes a snapshot of everything that is applied when it is called, or a little later, and
+// returns it once it is durable. It returns nil if there is nothing new. It may run concurrently
+// with everything else, and copies no records. If it fails, no snapshot was added.
 func Take(s Source) (*Manifest, error) {
 	m, err := s.take()
 	if m == nil || err != nil {
@@ -87,7 +90,8 @@ func (s Source) begin() error {
 	if err := s.FS.MkdirAll(s.FS.PathJoin(dir, segmentsName), 0o755); err != nil {
 		return fmt.Errorf("make %s: %w", dir, err)
 	}
-	if err := s.FS.Link(s.Format, s.FS.PathJoin(dir, formatName)); err != nil { // checked first, because pebble would silently copy what it cannot link
+	// checked first, because pebble would silently copy what it cannot link
+	if err := s.FS.Link(s.Format, s.FS.PathJoin(dir, formatName)); err != nil {
 		return fmt.Errorf("%w (%w)", ErrNoLinks, err)
 	}
 	return nil
@@ -107,7 +111,8 @@ func (s Source) linkSegments(dir string, tails []state.QueueTail, m *Manifest) e
 	return durable.SyncDir(s.FS, folder)
 }
 
-// listState adds pebble's files and FORMAT to the manifest. It syncs the files that are not hard links, whatever pebble did.
+// listState adds pebble's files and FORMAT to the manifest. It syncs the files that are not hard
+// links, whatever pebble did.
 func (s Source) listState(dir string, m *Manifest) error {
 	names, err := s.FS.List(s.FS.PathJoin(dir, stateName))
 	if err != nil {
@@ -133,7 +138,8 @@ func (s Source) listState(dir string, m *Manifest) error {
 	return durable.SyncDir(s.FS, s.FS.PathJoin(dir, stateName))
 }
 
-// linked says whether a file of the state is one that pebble never changes: the snapshot then shares it through a hard link.
+// linked says whether a file of the state is one that pebble never changes: the snapshot then
+// shares it through a hard link.
 func linked(name string) bool {
 	return strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob")
 }
@@ -166,7 +172,8 @@ func (s Source) finish(dir string, m *Manifest) error {
 		return err
 	}
 	to := s.FS.PathJoin(s.Root, folderName(m.Applied))
-	if err := s.FS.RemoveAll(to); err != nil { // a broken snapshot of the same entry: a complete one would not be taken again
+	// a broken snapshot of the same entry: a complete one would not be taken again
+	if err := s.FS.RemoveAll(to); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	if err := s.FS.Rename(dir, to); err != nil {

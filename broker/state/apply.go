@@ -9,8 +9,8 @@ import (
 	"queen/internal/record"
 )
 
-// maxLed is the most that one command adds to the led clock, on which leases and TTLs expire. So a leap of the log clock cannot expire them all at once
-// (contract R4, docs/formats.md section 2).
+// maxLed is the most that one command adds to the led clock, on which leases and TTLs expire. So a
+// leap of the log clock cannot expire them all at once (contract R4, docs/formats.md section 2).
 const maxLed = record.Micros(1_000_000)
 
 // step is one decoded command: its proposed time and its effect.
@@ -19,20 +19,23 @@ type step struct {
 	do   effect
 }
 
-// effect is what a command does to the state. As much as possible is decoded, checked and prepared before the lock is taken. apply runs under the lock, with
-// the command's stamp in tx.now. The proposer receives the result.
+// effect is what a command does to the state. As much as possible is decoded, checked and prepared
+// before the lock is taken. apply runs under the lock, with the command's stamp in tx.now. The
+// proposer receives the result.
 type effect interface {
 	apply(tx *transaction) (result any, err error)
 }
 
-// Apply applies the raft entry with this index and returns one result for each of its commands: *PushResult, *kv.Outcome, *QueueRow, Retained, *Deleted, or
-// nil for kinds without a result. An entry that was applied before a restart is skipped and has no results. Only one goroutine may call Apply, with rising
-// indexes. An error names the index and is final: the node has to stop.
+// Apply applies the raft entry with this index and returns one result for each of its commands:
+// *PushResult, *kv.Outcome, *QueueRow, Retained, *Deleted, or nil for kinds without a result. An
+// entry that was applied before a restart is skipped and has no results. Only one goroutine may
+// call Apply, with rising indexes. An error names the index and is final: the node has to stop.
 func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	if index <= s.Applied() {
 		return nil, nil
 	}
-	steps, err := decode(entry) // before taking the lock, so that readers do not wait; the error is handled under the lock
+	// before taking the lock, so that readers do not wait; the error is handled under the lock
+	steps, err := decode(entry)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failed == nil && s.broken() {
@@ -52,7 +55,8 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	return results, nil
 }
 
-// applySteps applies the commands of an entry and commits the rows that they change. Readers see nothing of it until Apply releases the lock.
+// applySteps applies the commands of an entry and commits the rows that they change. Readers see
+// nothing of it until Apply releases the lock.
 func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	tx := s.begin()
 	defer tx.close()
@@ -109,7 +113,8 @@ func decode(entry []byte) ([]step, error) {
 	return steps, nil
 }
 
-// Check says whether a command can be applied. One that cannot would stop every node when its entry is applied.
+// Check says whether a command can be applied. One that cannot would stop every node when its entry
+// is applied.
 func Check(kind command.Kind, body []byte) error {
 	if kind == command.KindPush {
 		return checkPush(body)
@@ -122,7 +127,7 @@ func decodeEffect(c command.Command) (effect, error) {
 	switch c.Kind {
 	case command.KindFound:
 		seed, err := command.DecodeFound(c.Body)
-		return found{seed}, err
+		return found{seed: seed}, err
 	case command.KindTick:
 		if len(c.Body) > 0 {
 			return nil, fmt.Errorf("tick with a body of %d bytes", len(c.Body))
@@ -132,16 +137,16 @@ func decodeEffect(c command.Command) (effect, error) {
 		return decodePush(c.Body)
 	case command.KindKV:
 		body, err := command.DecodeKV(c.Body)
-		return documents{body}, err
+		return documents{KV: body}, err
 	case command.KindConfigure:
 		body, err := command.DecodeConfigure(c.Body)
-		return configure{body}, err
+		return configure{Configure: body}, err
 	case command.KindRetain:
 		body, err := command.DecodeRetain(c.Body)
-		return retain{body}, err
+		return retain{Retain: body}, err
 	case command.KindDelete:
 		body, err := command.DecodeDelete(c.Body)
-		return deletion{body}, err
+		return deletion{Delete: body}, err
 	}
 	return nil, fmt.Errorf("%v: %w", c.Kind, command.ErrVersion)
 }
@@ -151,7 +156,8 @@ type tick struct{}
 
 func (tick) apply(*transaction) (any, error) { return nil, nil }
 
-// found founds the cluster by giving it its seed. If two leaders have each proposed one, all nodes use the first in the log.
+// found founds the cluster by giving it its seed. If two leaders have each proposed one, all nodes
+// use the first in the log.
 type found struct{ seed [16]byte }
 
 func (f found) apply(tx *transaction) (any, error) {

@@ -18,7 +18,8 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// TestDeterminism checks that the same entries give the same rows, whenever a node flushes and however often it restarts.
+// TestDeterminism checks that the same entries give the same rows, whenever a node flushes and
+// however often it restarts.
 func TestDeterminism(t *testing.T) {
 	entries := workload(11, 200)
 	dump, rows := reference(t, entries, (*state.State).Dump)
@@ -47,8 +48,9 @@ func TestDeterminism(t *testing.T) {
 	}
 }
 
-// TestClockRises checks that stamps strictly rise and are never below the proposed time, whatever times are proposed. The led clock advances by at
-// most a second per command, and never faster than the log clock.
+// TestClockRises checks that stamps strictly rise and are never below the proposed time, whatever
+// times are proposed. The led clock advances by at most a second per command, and never faster than
+// the log clock.
 func TestClockRises(t *testing.T) {
 	n := newNode(t)
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -90,7 +92,8 @@ func TestClockEnds(t *testing.T) {
 	}
 }
 
-// TestCommandsOfOneEntry checks that each command of an entry has its own stamp and sees the effects of those before it.
+// TestCommandsOfOneEntry checks that each command of an entry has its own stamp and sees the
+// effects of those before it.
 func TestCommandsOfOneEntry(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	expect := uint64(1)
@@ -114,7 +117,8 @@ func TestCommandsOfOneEntry(t *testing.T) {
 	})
 }
 
-// TestOldIndex checks that an entry whose index is already applied does nothing and returns no results.
+// TestOldIndex checks that an entry whose index is already applied does nothing and returns no
+// results.
 func TestOldIndex(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	if _, err := n.Apply(7, entry(5, pushOf(&next, 0, item{"q", "p", 0, []string{"=1"}}))); err != nil {
@@ -131,7 +135,8 @@ func TestOldIndex(t *testing.T) {
 	}
 }
 
-// TestErrorsAreFinal checks that an entry that can't be applied gives an error with its index. After it nothing is applied, read or flushed.
+// TestErrorsAreFinal checks that an entry that can't be applied gives an error with its index.
+// After it nothing is applied, read or flushed.
 func TestErrorsAreFinal(t *testing.T) {
 	next := uint32(0)
 	short := command.Push{Queues: []command.PushQueue{{Name: "q"}},
@@ -158,7 +163,8 @@ func TestErrorsAreFinal(t *testing.T) {
 		n.apply(1, found([16]byte{1}))
 		n.apply(2, found([16]byte{1}))
 		_, err := n.Apply(41, bad)
-		if err == nil || !strings.HasPrefix(err.Error(), "state: apply raft entry 41: ") || strings.Count(err.Error(), "41") != 1 {
+		if err == nil || !strings.HasPrefix(err.Error(), "state: apply raft entry 41: ") ||
+			strings.Count(err.Error(), "41") != 1 {
 			t.Errorf("%s: %v", name, err)
 		}
 		if _, again := n.Apply(42, entry(9, tick())); !errors.Is(again, err) {
@@ -206,7 +212,8 @@ func TestChanged(t *testing.T) {
 	}
 }
 
-// TestSweep checks that expired documents are removed from disk, at most 512 per entry, and never early.
+// TestSweep checks that expired documents are removed from disk, at most 512 per entry, and never
+// early.
 func TestSweep(t *testing.T) {
 	n := newNode(t)
 	at := record.Micros(1_000_000)
@@ -240,7 +247,8 @@ func TestSweep(t *testing.T) {
 	}
 }
 
-// TestSweepAtTheEdge checks that a document is removed by the entry at which the led clock reaches its expiry, not by the next one.
+// TestSweepAtTheEdge checks that a document is removed by the entry at which the led clock reaches
+// its expiry, not by the next one.
 func TestSweepAtTheEdge(t *testing.T) {
 	n := newNode(t)
 	n.apply(1_000_000, ops(put("k", "1", 10)))
@@ -253,7 +261,8 @@ func TestSweepAtTheEdge(t *testing.T) {
 	}
 }
 
-// TestSyncFails checks that a failed sync of the segments fails the flush, reports a fatal error, and stops the state.
+// TestSyncFails checks that a failed sync of the segments fails the flush, reports a fatal error,
+// and stops the state.
 func TestSyncFails(t *testing.T) {
 	mem := crashdisk.New()
 	broken := false
@@ -270,7 +279,9 @@ func TestSyncFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	var fatal []error
-	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) { fatal = append(fatal, err) }})
+	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
+		fatal = append(fatal, err)
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -312,15 +323,18 @@ func TestUnflushed(t *testing.T) {
 	}
 }
 
-// TestDuplicatesOpenNoBucket checks that a push of only duplicates leaves no trace that a restart would lose. A node that restarted has the same rows
-// as one that did not, even if the dedup window changed meanwhile.
+// TestDuplicatesOpenNoBucket checks that a push of only duplicates leaves no trace that a restart
+// would lose. A node that restarted has the same rows as one that did not, even if the dedup window
+// changed meanwhile.
 func TestDuplicatesOpenNoBucket(t *testing.T) {
 	const hour = record.Micros(3_600_000_000)
 	run := func(restart bool) string {
 		n, next := openNode(t, crashdisk.New(), 1), uint32(0)
 		window := func(seconds int64) command.Command {
 			return configure(command.Configure{Queue: "q",
-				Options: []command.Option{{Number: command.OptDedupWindowSeconds, Type: command.TypeInt, Int: seconds}}})
+				Options: []command.Option{
+					{Number: command.OptDedupWindowSeconds, Type: command.TypeInt, Int: seconds},
+				}})
 		}
 		n.apply(1, window(100*3600))
 		n.apply(hour, pushOf(&next, 1, item{"q", "p", 0, []string{"a=1"}}))

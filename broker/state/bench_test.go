@@ -15,7 +15,8 @@ import (
 	"queen/internal/record"
 )
 
-// BenchmarkApplyPush applies pushes of 100 records of 256 bytes to 1 or 100 partitions, eight per entry, on a real disk. One operation is one record.
+// BenchmarkApplyPush applies pushes of 100 records of 256 bytes to 1 or 100 partitions, eight per
+// entry, on a real disk. One operation is one record.
 func BenchmarkApplyPush(b *testing.B) {
 	for _, partitions := range []int{1, 100} {
 		for _, sent := range []bool{false, true} {
@@ -35,7 +36,8 @@ func cpuTime(b *testing.B) int64 {
 	return u.Utime.Nano() + u.Stime.Nano()
 }
 
-// BenchmarkApplyRepeated applies pushes again that are among the last million records, as producers do after a failover. One operation is one duplicate.
+// BenchmarkApplyRepeated applies pushes again that are among the last million records, as producers
+// do after a failover. One operation is one duplicate.
 func BenchmarkApplyRepeated(b *testing.B) {
 	s, entries := openOnDisk(b), pushEntries(1_000_000, 1, true)
 	applyAll(b, s, entries)
@@ -76,7 +78,8 @@ func openOnDisk(b *testing.B) *state.State {
 	return s
 }
 
-// pushEntries returns entries with at least this many records. Each push is spread over the partitions; sent says whether it has transaction ids.
+// pushEntries returns entries with at least this many records. Each push is spread over the
+// partitions; sent says whether it has transaction ids.
 func pushEntries(records, partitions int, sent bool) (entries [][]byte) {
 	payload := `{"x":"` + strings.Repeat("a", 248) + `"}`
 	n := uint32(0)
@@ -108,7 +111,8 @@ func applyAll(b *testing.B, s *state.State, entries [][]byte) {
 	}
 }
 
-// timeApply measures applying the entries, which hold b.N records. The CPU time includes pebble's work in the background.
+// timeApply measures applying the entries, which hold b.N records. The CPU time includes pebble's
+// work in the background.
 func timeApply(b *testing.B, s *state.State, entries [][]byte) {
 	b.SetBytes(256)
 	b.ReportAllocs()
@@ -119,7 +123,8 @@ func timeApply(b *testing.B, s *state.State, entries [][]byte) {
 	b.ReportMetric(float64(cpuTime(b)-before)/float64(b.N), "cpu-ns/op")
 }
 
-// BenchmarkDelete deletes a queue of 400,000 appends of which a sink has read nothing. Every push waits meanwhile.
+// BenchmarkDelete deletes a queue of 400,000 appends of which a sink has read nothing. Every push
+// waits meanwhile.
 func BenchmarkDelete(b *testing.B) {
 	const appends, inEntry = 400_000, 2000
 	for _, partitions := range []int{1, 1000, 100_000} {
@@ -131,7 +136,9 @@ func BenchmarkDelete(b *testing.B) {
 				for i := 0; i < appends; {
 					var pushes []command.Command
 					for range inEntry {
-						pushes = append(pushes, pushOf(&next, 1, item{queue: "q", partition: fmt.Sprint(i % partitions), messages: []string{"=x"}}))
+						pushes = append(pushes, pushOf(&next, 1, item{
+							queue: "q", partition: fmt.Sprint(i % partitions), messages: []string{"=x"},
+						}))
 						i++
 					}
 					n.apply(1, pushes...)

@@ -9,7 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// bare returns a state that has only pebble, in memory, and does nothing in the background that reads blocks or holds an older memtable.
+// bare returns a state that has only pebble, in memory, and does nothing in the background that
+// reads blocks or holds an older memtable.
 func bare(t *testing.T) *State {
 	s := &State{cache: pebble.NewCache(cacheBytes)}
 	defer s.cache.Unref()
@@ -27,7 +28,8 @@ func bare(t *testing.T) *State {
 	return s
 }
 
-// fill writes large rows of this many bytes in all, and the row "small", and flushes them. Each memtable that gets full is followed by one of twice the size.
+// fill writes large rows of this many bytes in all, and the row "small", and flushes them. Each
+// memtable that gets full is followed by one of twice the size.
 func fill(t *testing.T, db *pebble.DB, bytes int) {
 	row := make([]byte, 64<<10)
 	for i := range uint32(bytes / len(row)) {

@@ -13,14 +13,17 @@ func pushOfRecords(counts ...int) []byte {
 	for i, n := range counts {
 		var block []byte
 		for range n {
-			block = segment.AppendMessage(block, segment.Message{TxID: []byte("t"), Trace: make([]byte, 16), Payload: []byte("1")})
+			block = segment.AppendMessage(block, segment.Message{
+				TxID: []byte("t"), Trace: make([]byte, 16), Payload: []byte("1"),
+			})
 		}
 		p.Appends = append(p.Appends, command.PushAppend{Partition: string(rune('a' + i)), Count: n, Block: block})
 	}
 	return p.Append(nil)
 }
 
-// TestCheckPush checks that the leader accepts a forwarded push exactly if every node can apply it. The check allocates almost nothing.
+// TestCheckPush checks that the leader accepts a forwarded push exactly if every node can apply it.
+// The check allocates almost nothing.
 func TestCheckPush(t *testing.T) {
 	push := pushOfRecords(2, 1)
 	refused := 0

@@ -27,9 +27,10 @@ type QueueTail struct {
 	Dropped segment.Dropped // segments below the tail that the state no longer needs
 }
 
-// Checkpoint makes everything durable that was applied when it was called. Then it copies the rows on disk to a new folder, as hard links and small files.
-// The segments durably hold every frame that those rows name. Checkpoint may run concurrently with Apply, and delays it no longer than a flush does. The rows
-// are those of some applied index; ReadPoint returns it.
+// Checkpoint makes everything durable that was applied when it was called. Then it copies the rows
+// on disk to a new folder, as hard links and small files. The segments durably hold every frame
+// that those rows name. Checkpoint may run concurrently with Apply, and delays it no longer than a
+// flush does. The rows are those of some applied index; ReadPoint returns it.
 func (s *State) Checkpoint(dir string) error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
@@ -45,7 +46,8 @@ func (s *State) Checkpoint(dir string) error {
 	return nil
 }
 
-// ReadPoint says how far the state in a folder is. It changes nothing there except a lock file. A folder without a state counts as empty.
+// ReadPoint says how far the state in a folder is. It changes nothing there except a lock file. A
+// folder without a state counts as empty.
 func ReadPoint(disk vfs.FS, dir string) (p Point, err error) {
 	found, err := pebble.Peek(dir, disk)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !found.Exists {
@@ -54,7 +56,7 @@ func ReadPoint(disk vfs.FS, dir string) (p Point, err error) {
 	if err != nil {
 		return p, fmt.Errorf("read state %s: %w", dir, damage(err))
 	}
-	db, err := pebble.Open(dir, &pebble.Options{FS: disk, ReadOnly: true, Logger: quiet{func(error) {}},
+	db, err := pebble.Open(dir, &pebble.Options{FS: disk, ReadOnly: true, Logger: quiet{fatal: func(error) {}},
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}}})
 	if err != nil {
 		return p, fmt.Errorf("read state %s: %w", dir, damage(err))
@@ -74,7 +76,8 @@ func readPoint(db *pebble.DB, p *Point) error {
 	if err != nil {
 		return fmt.Errorf("meta row: %w", err)
 	}
-	p.Applied, p.Seed = m.applied, m.seed
+	p.Applied = m.applied
+	p.Seed = m.seed
 	var fault error
 	err = scan(db, []byte{tableTail}, []byte{tableTail + 1}, func(key, row []byte) bool {
 		if len(key) != 9 {

@@ -9,8 +9,9 @@ import (
 	"queen/broker/state"
 )
 
-// TestCheckpoint checks a checkpoint that is taken while entries are applied. It holds the state at one entry, no older than when it began, and the
-// segments have all that it refers to. With the rest of the log it becomes the same state as that of a node that never stopped.
+// TestCheckpoint checks a checkpoint that is taken while entries are applied. It holds the state at
+// one entry, no older than when it began, and the segments have all that it refers to. With the
+// rest of the log it becomes the same state as that of a node that never stopped.
 func TestCheckpoint(t *testing.T) {
 	entries := workload(3, 200)
 	wantDump, wantRows := reference(t, entries, (*state.State).Dump)
@@ -38,14 +39,17 @@ func TestCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	at, err := state.ReadPoint(n.fs, "copy")
-	if err != nil || at.Applied < least || at.Applied > uint64(len(entries)) || at.Seed != [16]byte{1, 2, 3} || len(at.Tails) == 0 {
+	if err != nil || at.Applied < least || at.Applied > uint64(len(entries)) || at.Seed != [16]byte{1, 2, 3} ||
+		len(at.Tails) == 0 {
 		t.Fatalf("%+v, %v", at, err)
 	}
 	segments, err := segment.Open(segment.Options{FS: n.fs, Dir: "segments", SealBytes: sealBytes, Generation: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{FS: n.fs, Dir: "copy", Segments: segments, Fatal: func(err error) { t.Error(err) }})
+	s, err := state.Open(state.Options{FS: n.fs, Dir: "copy", Segments: segments, Fatal: func(err error) {
+		t.Error(err)
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}

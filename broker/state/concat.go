@@ -7,12 +7,14 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// keepConcat is the size up to which the buffer of a concatenation is reused, in bytes. A full row of transaction ids has about 44 KB.
+// keepConcat is the size up to which the buffer of a concatenation is reused, in bytes. A full row
+// of transaction ids has about 44 KB.
 const keepConcat = 256 << 10
 
-// newMerger returns the merge operator for rows that grow at their end (ids.go). It has the name and the results of pebble's default, so either opens the
-// folders of the other. But the default allocates and copies the whole row again for each part of it, and a row is read for every duplicate that is pushed,
-// while all other pushes wait.
+// newMerger returns the merge operator for rows that grow at their end (ids.go). It has the name
+// and the results of pebble's default, so either opens the folders of the other. But the default
+// allocates and copies the whole row again for each part of it, and a row is read for every
+// duplicate that is pushed, while all other pushes wait.
 func newMerger() *pebble.Merger {
 	pool := new(sync.Pool)
 	return &pebble.Merger{
@@ -27,7 +29,8 @@ func newMerger() *pebble.Merger {
 	}
 }
 
-// concat joins the parts of one row. pebble usually passes the newest first, so the buffer is filled from its end.
+// concat joins the parts of one row. pebble usually passes the newest first, so the buffer is
+// filled from its end.
 type concat struct {
 	buf   []byte
 	start int // the row is buf[start:]

@@ -9,8 +9,11 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// merged joins the parts in one direction. Like pebble, it overwrites each part after it has passed it.
-func merged(t *testing.T, m *pebble.Merger, parts [][]byte, add func(pebble.ValueMerger, []byte) error) ([]byte, io.Closer) {
+// merged joins the parts in one direction. Like pebble, it overwrites each part after it has passed
+// it.
+func merged(
+	t *testing.T, m *pebble.Merger, parts [][]byte, add func(pebble.ValueMerger, []byte) error,
+) ([]byte, io.Closer) {
 	t.Helper()
 	lent := bytes.Clone(parts[0])
 	v, err := m.Merge(nil, lent)
@@ -32,7 +35,8 @@ func merged(t *testing.T, m *pebble.Merger, parts [][]byte, add func(pebble.Valu
 	return row, done
 }
 
-// Rows are those of pebble's default merger, in both directions, with reused buffers, and while other rows are open.
+// Rows are those of pebble's default merger, in both directions, with reused buffers, and while
+// other rows are open.
 func TestMergerAgreesWithTheDefault(t *testing.T) {
 	noise := rand.NewChaCha8([32]byte{})
 	random, ours := rand.New(noise), newMerger()
@@ -54,7 +58,8 @@ func TestMergerAgreesWithTheDefault(t *testing.T) {
 		}
 		for i, r := range rows {
 			if !bytes.Equal(r.got, r.want) {
-				t.Fatalf("round %d, row %d: %d bytes differ from the %d of the default", round, i, len(r.got), len(r.want))
+				t.Fatalf("round %d, row %d: %d bytes differ from the %d of the default",
+					round, i, len(r.got), len(r.want))
 			}
 			if err := r.done.Close(); err != nil {
 				t.Fatal(err)

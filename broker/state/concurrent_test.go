@@ -13,8 +13,9 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// TestReadersSeeWholeEntries checks that readers see whole entries while Apply and Flush run: the document, the two queues and the clock that one
-// entry changes. A view does not change, and it covers a safe time that was read before it.
+// TestReadersSeeWholeEntries checks that readers see whole entries while Apply and Flush run: the
+// document, the two queues and the clock that one entry changes. A view does not change, and it
+// covers a safe time that was read before it.
 func TestReadersSeeWholeEntries(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	const entries = 400

@@ -56,8 +56,9 @@ func (c *crashes) clone() {
 	c.taken = append(c.taken, taken)
 }
 
-// TestCrash checks that no flushed entry is lost, whenever the process dies and whatever part of the unsynced bytes the disk keeps. The state opens
-// at some index, and after the rest of the log it equals that of a node that never died, even after another crash on the way.
+// TestCrash checks that no flushed entry is lost, whenever the process dies and whatever part of
+// the unsynced bytes the disk keeps. The state opens at some index, and after the rest of the log
+// it equals that of a node that never died, even after another crash on the way.
 func TestCrash(t *testing.T) {
 	for seed := range uint64(rounds.Of(4, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -67,7 +68,9 @@ func TestCrash(t *testing.T) {
 }
 
 // crash1 runs one log with crashes. aside runs now and then between entries.
-func crash1(t *testing.T, seed uint64, entries [][]byte, dump func(*state.State) (string, error), least int, aside func(*node)) {
+func crash1(
+	t *testing.T, seed uint64, entries [][]byte, dump func(*state.State) (string, error), least int, aside func(*node),
+) {
 	wantDump, wantRows := reference(t, entries, dump)
 	rng := rand.New(rand.NewPCG(seed, 99))
 	c := &crashes{fs: crashdisk.New(), rng: rand.New(rand.NewPCG(seed, 5)), every: 25}
@@ -82,7 +85,8 @@ func crash1(t *testing.T, seed uint64, entries [][]byte, dump func(*state.State)
 		t.Logf("crash %d of %d: durable %d, applied %d", i, len(c.taken), crashed.durable, crashed.applied)
 		last := recovered(t, crashed, entries, rng, aside)
 		if got := last.dump(); got != wantDump {
-			t.Fatalf("readers see something else:\n%s", cmp.Diff(strings.Split(wantDump, "\n"), strings.Split(got, "\n")))
+			t.Fatalf("readers see something else:\n%s",
+				cmp.Diff(strings.Split(wantDump, "\n"), strings.Split(got, "\n")))
 		}
 		if got, err := dump(last.State); got != wantRows || err != nil {
 			t.Fatalf("%v, other rows:\n%s", err, cmp.Diff(strings.Split(wantRows, "\n"), strings.Split(got, "\n")))
@@ -108,7 +112,8 @@ func reference(t *testing.T, entries [][]byte, dumpRows func(*state.State) (stri
 	return dump, rows
 }
 
-// runWithFlushes applies all entries on a disk that takes clones. Now and then it flushes everything, or only the rows, as pebble does by itself.
+// runWithFlushes applies all entries on a disk that takes clones. Now and then it flushes
+// everything, or only the rows, as pebble does by itself.
 func runWithFlushes(t *testing.T, c *crashes, entries [][]byte, rng *rand.Rand, aside func(*node)) {
 	t.Helper()
 	fs := errorfs.Wrap(c.fs, c)
@@ -116,7 +121,9 @@ func runWithFlushes(t *testing.T, c *crashes, entries [][]byte, rng *rand.Rand, 
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) { t.Error(err) }})
+	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
+		t.Error(err)
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +159,8 @@ func runWithFlushes(t *testing.T, c *crashes, entries [][]byte, rng *rand.Rand, 
 	}
 }
 
-// recovered opens a disk after a crash and applies the rest of the log. Half of the time the node crashes once more on the way.
+// recovered opens a disk after a crash and applies the rest of the log. Half of the time the node
+// crashes once more on the way.
 func recovered(t *testing.T, crashed crash, entries [][]byte, rng *rand.Rand, aside func(*node)) *node {
 	t.Helper()
 	fs, durable, applied := crashed.fs, crashed.durable, crashed.applied

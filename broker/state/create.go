@@ -19,7 +19,9 @@ func (s *State) queue(tenant [16]byte, name string) *queue {
 func (s *State) newQueueRow(tenant [16]byte, name string) *QueueRow {
 	row := &QueueRow{
 		ID: record.QueueID(s.meta.nextQueue), Tenant: tenant, Name: name, Created: s.meta.now,
-		Config: s.meta.nextQueue<<32 | 1, // never used by another queue: a push that was prepared for an earlier queue of this name is stale
+		// never used by another queue: a push that was prepared for an earlier queue of this name
+		// is stale
+		Config: s.meta.nextQueue<<32 | 1,
 	}
 	row.Namespace, row.Task = nameParts(name)
 	return row

@@ -15,8 +15,9 @@ type Deleted struct {
 	Retained
 }
 
-// deletion removes a queue. Its name is free at once. Records that a sink had not read are lost; the next queue of that name reports them. Records in an open
-// window stay readable under the queue's id until the window is committed (design invariant 2).
+// deletion removes a queue. Its name is free at once. Records that a sink had not read are lost;
+// the next queue of that name reports them. Records in an open window stay readable under the
+// queue's id until the window is committed (design invariant 2).
 type deletion struct{ command.Delete }
 
 // holder is a sink that had a window open when a queue was deleted.
@@ -56,7 +57,7 @@ func (d deletion) apply(tx *transaction) (any, error) {
 	}
 	for _, sink := range sinks {
 		if !sink.Open.Empty() {
-			q.holders = append(q.holders, holder{sink.Name, sink.Open})
+			q.holders = append(q.holders, holder{sink: sink.Name, window: sink.Open})
 		}
 	}
 	tx.s.hide(q)
@@ -74,7 +75,8 @@ func (d deletion) apply(tx *transaction) (any, error) {
 	return out, tx.set(queueKey(tableHidden, q.row.ID), appendHidden(tx.now(), q.holders))
 }
 
-// wanted returns the part of a span that some sink has not read: the rest of a deleted queue need not be looked at.
+// wanted returns the part of a span that some sink has not read: the rest of a deleted queue need
+// not be looked at.
 func (r *remover) wanted(span retention.Span) retention.Span {
 	from := span.To
 	for _, s := range r.p.sinks {
@@ -84,11 +86,13 @@ func (r *remover) wanted(span retention.Span) retention.Span {
 	return span
 }
 
-// rest removes everything of a queue that is stamped at or above from. A sink then loses, of each partition, everything from some append on, so only that
-// first append is looked up. There may be a hundred million others, and every push waits for this.
+// rest removes everything of a queue that is stamped at or above from. A sink then loses, of each
+// partition, everything from some append on, so only that first append is looked up. There may be a
+// hundred million others, and every push waits for this.
 func (r *remover) rest(from record.Micros) error {
 	for i := range r.lost {
-		s, l := &r.p.sinks[i], &r.lost[i]
+		s := &r.p.sinks[i]
+		l := &r.lost[i]
 		parts, firsts, err := r.firsts(max(from, s.Position, s.Open.To))
 		if err != nil {
 			return err
@@ -104,7 +108,8 @@ func (r *remover) rest(from record.Micros) error {
 	return nil
 }
 
-// firsts returns the partitions that have an append stamped at or above from, in id order, with the first such append of each.
+// firsts returns the partitions that have an append stamped at or above from, in id order, with the
+// first such append of each.
 func (r *remover) firsts(from record.Micros) (parts []*partition, firsts []segment.First, err error) {
 	var older []int // indexes into parts: partitions that were created before from
 	for _, p := range r.q.partitions {
@@ -115,7 +120,8 @@ func (r *remover) firsts(from record.Micros) (parts []*partition, firsts []segme
 			older = append(older, len(parts))
 		}
 		parts = append(parts, p)
-		firsts = append(firsts, segment.First{Partition: p.ID, Stamp: p.Created}) // the first record of a partition is stamped at its creation
+		// the first record of a partition is stamped at its creation
+		firsts = append(firsts, segment.First{Partition: p.ID, Stamp: p.Created})
 	}
 	wanted := make([]segment.First, len(older))
 	for i, at := range older {
@@ -151,14 +157,18 @@ func (s *State) passAll(q *queue) {
 
 // purge removes everything that is left of a hidden queue except its files.
 func (tx *transaction) purge(q *queue) error {
-	s, id := tx.s, q.row.ID
+	s := tx.s
+	id := q.row.ID
 	s.goneMu.Lock()
 	s.gone[id] = true
 	s.goneMu.Unlock()
-	if err := q.ids.Drop(idTx{tx}); err != nil {
+	if err := q.ids.Drop(idTx{transaction: tx}); err != nil {
 		return err
 	}
-	for _, table := range []byte{tableQueue, tablePartitionByName, tablePartition, tableTail, tableHeads, tableIDs, tableRemoved, tableHidden, tableDropped} {
+	for _, table := range []byte{
+		tableQueue, tablePartitionByName, tablePartition, tableTail, tableHeads, tableIDs, tableRemoved, tableHidden,
+		tableDropped,
+	} {
 		if err := tx.rows.DeleteRange(queueKey(table, id), queueKey(table, id+1), nil); err != nil {
 			return err
 		}
@@ -173,19 +183,20 @@ func (tx *transaction) purge(q *queue) error {
 	return nil
 }
 
-// Hidden returns the deleted queue of this name that holds the sink's open window: the window was open when the queue was deleted, and its records exist
-// nowhere else.
+// Hidden returns the deleted queue of this name that holds the sink's open window: the window was
+// open when the queue was deleted, and its records exist nowhere else.
 func (r *Reader) Hidden(tenant [16]byte, sink, name string) (*QueueRow, bool, error) {
 	t := r.s.tenants[tenant]
 	if t == nil || len(t.hidden) == 0 {
 		return nil, false, nil
 	}
-	s, _, err := (sinkRows{rowReader{r.s}, tenant, r.s.meta.now, r.s.meta.led}).sink(sink, name)
+	s, _, err := (sinkRows{tx: rowReader{s: r.s}, tenant: tenant, now: r.s.meta.now, led: r.s.meta.led}).sink(sink,
+		name)
 	if err != nil {
 		return nil, false, err
 	}
 	for _, q := range t.hidden {
-		if q.row.Name == name && slices.Contains(q.holders, holder{sink, s.Open}) {
+		if q.row.Name == name && slices.Contains(q.holders, holder{sink: sink, window: s.Open}) {
 			return q.row, true, nil
 		}
 	}

@@ -21,7 +21,9 @@ func deleteOf(queue string) command.Command {
 }
 
 func sinkRow(queue, row, value string) command.Command {
-	return ops(kv.Op{Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:s:" + queue + ":" + row, Value: []byte(value), Forever: true})
+	return ops(kv.Op{
+		Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:s:" + queue + ":" + row, Value: []byte(value), Forever: true,
+	})
 }
 
 // counted is a disk that counts the bytes read from index files.
@@ -48,16 +50,21 @@ func (f countedFile) ReadAt(b []byte, at int64) (int, error) {
 	return f.File.ReadAt(b, at)
 }
 
-// TestDeleteUnread checks the deletion of a queue of which a sink has read almost nothing. The lost records are reported exactly, without reading
-// most of the index, because every push waits meanwhile.
+// TestDeleteUnread checks the deletion of a queue of which a sink has read almost nothing. The lost
+// records are reported exactly, without reading most of the index, because every push waits
+// meanwhile.
 func TestDeleteUnread(t *testing.T) {
 	const appends, inEntry = 40_000, 1000
 	var read atomic.Int64
-	segments, err := segment.Open(segment.Options{FS: counted{vfs.NewMem(), &read}, Dir: "segments", SealBytes: 1 << 20, Generation: 1})
+	segments, err := segment.Open(segment.Options{
+		FS: counted{vfs.NewMem(), &read}, Dir: "segments", SealBytes: 1 << 20, Generation: 1,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{FS: vfs.NewMem(), Dir: "state", Segments: segments, Fatal: func(err error) { t.Errorf("fatal: %v", err) }})
+	s, err := state.Open(state.Options{FS: vfs.NewMem(), Dir: "state", Segments: segments, Fatal: func(err error) {
+		t.Errorf("fatal: %v", err)
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,20 +89,26 @@ func TestDeleteUnread(t *testing.T) {
 	if got := read.Load(); got > appends*48/4 {
 		t.Errorf("%d bytes of index files were read for %d appends", got, appends)
 	}
-	want := state.Retained{{Queue: "q", Records: appends + 2, Lost: []state.LostCount{{Sink: "s", Records: appends + 2}}}}
+	want := state.Retained{
+		{Queue: "q", Records: appends + 2, Lost: []state.LostCount{{Sink: "s", Records: appends + 2}}},
+	}
 	if diff := cmp.Diff(want, out.Retained); diff != "" {
 		t.Error(diff)
 	}
 	n.read(func(r *state.Reader) {
 		lost, err := r.Lost(tenantOne, "s", "q", 0, 1<<60)
-		want := []record.Range{{Partition: "busy", From: 1, To: appends}, {Partition: "new", From: 0, To: 0}, {Partition: "seldom", From: 1, To: 1}}
+		want := []record.Range{
+			{Partition: "busy", From: 1, To: appends}, {Partition: "new", From: 0, To: 0},
+			{Partition: "seldom", From: 1, To: 1},
+		}
 		if diff := cmp.Diff(want, lost); err != nil || diff != "" {
 			t.Error(err, diff)
 		}
 	})
 }
 
-// TestDeleteManyPartitions checks that a deletion doesn't read the rows of earlier losses again for each partition.
+// TestDeleteManyPartitions checks that a deletion doesn't read the rows of earlier losses again for
+// each partition.
 func TestDeleteManyPartitions(t *testing.T) {
 	const partitions = 20_000
 	n, next := newNode(t), uint32(0)

@@ -12,7 +12,8 @@ type documents struct{ command.KV }
 
 // apply returns a *kv.Outcome.
 func (d documents) apply(tx *transaction) (any, error) {
-	m, docs := &tx.s.meta, tx.documents()
+	m := &tx.s.meta
+	docs := tx.documents()
 	docs.ordered = true
 	out, err := kv.Apply(docs, d.Tenant, m.now, m.led, d.Ops)
 	if err := errors.Join(err, docs.leave()); err != nil {
@@ -24,14 +25,16 @@ func (d documents) apply(tx *transaction) (any, error) {
 		}
 		for i := range d.Ops {
 			if op := &d.Ops[i]; op.Kind.Expires() && !op.Forever && op.TTL < kv.Never-m.led {
-				tx.s.expiry = min(tx.s.expiry, m.led+op.TTL) // a lower bound: the operation may have failed, or the document may live longer
+				// a lower bound: the operation may have failed, or the document may live longer
+				tx.s.expiry = min(tx.s.expiry, m.led+op.TTL)
 			}
 		}
 	}
 	return &out, nil
 }
 
-// sweep removes expired documents. State.expiry lets entries skip this when nothing can have expired.
+// sweep removes expired documents. State.expiry lets entries skip this when nothing can have
+// expired.
 func (tx *transaction) sweep() error {
 	s := tx.s
 	if s.meta.led < s.expiry {

@@ -11,8 +11,9 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// TestLargeBatchOfDocuments checks that a batch with many keys, which reads them with an iterator, gives the same results as one batch per key. The
-// rows are on disk, in memory, or changed by earlier commands of the same entry.
+// TestLargeBatchOfDocuments checks that a batch with many keys, which reads them with an iterator,
+// gives the same results as one batch per key. The rows are on disk, in memory, or changed by
+// earlier commands of the same entry.
 func TestLargeBatchOfDocuments(t *testing.T) {
 	var first, second, third []kv.Op
 	version := uint64(7)
@@ -28,13 +29,15 @@ func TestLargeBatchOfDocuments(t *testing.T) {
 			second = append(second, kv.Op{Kind: kv.Delete, NS: "n", Key: key})
 		}
 		for _, op := range []kv.Op{
-			{Kind: kv.Get}, {Kind: kv.PutIfAbsent, Value: []byte(`"third"`), Forever: true}, {Kind: kv.Put, Value: []byte("9"), Forever: true, Expect: &version}, {Kind: kv.Get}, {Kind: kv.Delete},
+			{Kind: kv.Get}, {Kind: kv.PutIfAbsent, Value: []byte(`"third"`), Forever: true},
+			{Kind: kv.Put, Value: []byte("9"), Forever: true, Expect: &version}, {Kind: kv.Get}, {Kind: kv.Delete},
 		}[i%2:][:3] {
 			op.NS, op.Key = "n", key
 			third = append(third, op)
 		}
 	}
-	third = append(third, kv.Op{Kind: kv.Get, NS: "m", Key: "k01"}, kv.Op{Kind: kv.Get, NS: "n", Key: "k"}, kv.Op{Kind: kv.Get, NS: "n", Key: "kz"})
+	third = append(third, kv.Op{Kind: kv.Get, NS: "m", Key: "k01"}, kv.Op{Kind: kv.Get, NS: "n", Key: "k"},
+		kv.Op{Kind: kv.Get, NS: "n", Key: "kz"})
 	many, one := newNode(t), newNode(t)
 	many.apply(1, ops(first...))
 	one.apply(1, ops(first...))
@@ -71,7 +74,8 @@ func TestLargeBatchOfDocuments(t *testing.T) {
 	}
 }
 
-// TestReadsBehindALargeBatch checks that a read of many keys at the end of a batch sees the writes of that batch.
+// TestReadsBehindALargeBatch checks that a read of many keys at the end of a batch sees the writes
+// of that batch.
 func TestReadsBehindALargeBatch(t *testing.T) {
 	n := newNode(t)
 	for _, value := range []string{"1", "2"} {
@@ -94,7 +98,8 @@ func TestReadsBehindALargeBatch(t *testing.T) {
 	}
 }
 
-// TestLargeBatchThatLoses checks that a required operation that fails late in a large batch leaves no iterator open. The state could not close otherwise.
+// TestLargeBatchThatLoses checks that a required operation that fails late in a large batch leaves
+// no iterator open. The state could not close otherwise.
 func TestLargeBatchThatLoses(t *testing.T) {
 	n := openNode(t, crashdisk.New(), 1)
 	never := uint64(99)
@@ -102,7 +107,9 @@ func TestLargeBatchThatLoses(t *testing.T) {
 	for i := range 30 {
 		all = append(all, put(fmt.Sprintf("k%02d", i), "1", 0))
 	}
-	all = append(all, kv.Op{Kind: kv.Put, NS: "n", Key: "z", Value: []byte("1"), Forever: true, Expect: &never, Required: true})
+	all = append(all, kv.Op{
+		Kind: kv.Put, NS: "n", Key: "z", Value: []byte("1"), Forever: true, Expect: &never, Required: true,
+	})
 	if out := n.apply(1, ops(all...))[0].(*kv.Outcome); out.Lost == nil || out.Lost.FailedIndex != 30 {
 		t.Errorf("%+v", out)
 	}

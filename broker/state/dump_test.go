@@ -9,7 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Dump writes all rows in key order. It flushes first, because H and R rows depend on the flushes, and all others only on the entries.
+// Dump writes all rows in key order. It flushes first, because H and R rows depend on the flushes,
+// and all others only on the entries.
 func (s *State) Dump() (string, error) {
 	if err := s.Flush(); err != nil {
 		return "", err
@@ -31,7 +32,8 @@ func (s *State) DumpShared() (string, error) {
 	return b.String(), err
 }
 
-// MaxRecent sets when ids become rows: when more than this number are only in RAM, or when their frames have more than this number of bytes.
+// MaxRecent sets when ids become rows: when more than this number are only in RAM, or when their
+// frames have more than this number of bytes.
 func (s *State) MaxRecent(ids int, bytes int64) { s.maxRecent, s.maxRecentBytes = ids, bytes }
 
 // FlushRows flushes only pebble, as it does by itself when its memory is full.
@@ -43,7 +45,8 @@ func (s *State) BlocksRead() int64 {
 	return cache.Hits + cache.Misses
 }
 
-// LoadFilters sets the number of ids that a boot reads. The filters of the others are built in the background. Call it before Begin.
+// LoadFilters sets the number of ids that a boot reads. The filters of the others are built in the
+// background. Call it before Begin.
 func (s *State) LoadFilters(ids int) { s.loadFilters = ids }
 
 // Refilled waits until no more filters are being built, and reports whether a queue lacks one.

@@ -14,8 +14,9 @@ import (
 	"queen/internal/record"
 )
 
-// earlier is a folder written by an earlier build, which kept each transaction id in a row of its own (docs/formats.md section 5, table D). At 7201 s
-// it got a, b and a message without an id in p, and a in o; at 7202 s c in p.
+// earlier is a folder written by an earlier build, which kept each transaction id in a row of its
+// own (docs/formats.md section 5, table D). At 7201 s it got a, b and a message without an id in p,
+// and a in o; at 7202 s c in p.
 const earlier = "../testdata/ids-1"
 
 // openEarlier opens a copy of the folder.
@@ -29,14 +30,17 @@ func openEarlier(t *testing.T) *node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{Dir: filepath.Join(dir, "state"), Segments: segments, Fatal: func(err error) { t.Error(err) }})
+	s, err := state.Open(state.Options{Dir: filepath.Join(dir, "state"), Segments: segments, Fatal: func(err error) {
+		t.Error(err)
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return &node{t: t, segments: segments, State: s}
 }
 
-// TestEarlierIDs checks that ids stored by an earlier build are duplicates within the dedup window and not after it, also once this build has stored ids.
+// TestEarlierIDs checks that ids stored by an earlier build are duplicates within the dedup window
+// and not after it, also once this build has stored ids.
 func TestEarlierIDs(t *testing.T) {
 	const second, hour = record.Micros(1_000_000), record.Micros(3_600_000_000)
 	n, next := openEarlier(t), uint32(100)
@@ -60,13 +64,15 @@ func TestEarlierIDs(t *testing.T) {
 	}
 	at := 2*hour + 10*second
 	want(push(at, "p", "a=x", "new=x", "c=x", "b=x"),
-		"0 base=4 [0 is a duplicate of offset 0, message 1] [2 is a duplicate of offset 3, message 6] [3 is a duplicate of offset 1, message 2]")
+		"0 base=4 [0 is a duplicate of offset 0, message 1] [2 is a duplicate of offset 3, "+
+			"message 6] [3 is a duplicate of offset 1, message 2]")
 	want(push(at, "o", "a=x", "b=x"), "0 base=1 [0 is a duplicate of offset 0, message 4]")
 	for i := range 3 * maxRecent { // the ids of this build become rows of the same bucket
 		n.MaxRecent(maxRecent, maxRecentBytes)
 		push(at, "p", fmt.Sprintf("t%d=x", i))
 	}
-	want(push(at, "p", "a=x", "new=x"), "0 base=-1 [0 is a duplicate of offset 0, message 1] [1 is a duplicate of offset 4, message 102]")
+	want(push(at, "p", "a=x", "new=x"),
+		"0 base=-1 [0 is a duplicate of offset 0, message 1] [1 is a duplicate of offset 4, message 102]")
 	want(push(3*hour+second, "p", "a=x", "c=x"), "0 base=65 [1 is a duplicate of offset 3, message 6]")
 	rows, err := n.Dump()
 	if err != nil || strings.Count("\n"+rows, "\nD ") != 5 || !strings.Contains(rows, "\nU ") {
@@ -78,7 +84,8 @@ func TestEarlierIDs(t *testing.T) {
 	}
 }
 
-// TestIDsBecomeRows checks when ids become rows: with the first record of a bucket, and when too many are only in RAM or a boot would have to read too much.
+// TestIDsBecomeRows checks when ids become rows: with the first record of a bucket, and when too
+// many are only in RAM or a boot would have to read too much.
 func TestIDsBecomeRows(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	n.MaxRecent(10, 2000)

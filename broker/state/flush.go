@@ -11,21 +11,26 @@ import (
 	"queen/internal/record"
 )
 
-// Crash order. pebble runs without its own write-ahead log, so after a crash it has only what was flushed. T rows name positions in segments, so the frames
-// below those positions must be on disk before the rows are:
+// Crash order. pebble runs without its own write-ahead log, so after a crash it has only what was
+// flushed. T rows name positions in segments, so the frames below those positions must be on disk
+// before the rows are:
 //
 //	Flush:                           sync segments -> put R and H rows -> flush pebble
 //	the first file after FlushBegin: sync segments -> create the file
 //
-// pebble calls FlushBegin when the content of a flush is fixed and nothing of it is written, also for flushes that it starts itself. Frames are written
-// before the rows that name them are committed, so a sync after FlushBegin covers every row of the flush. The sync does not run in FlushBegin itself, because
-// pebble holds its lock there: pushes waited tens of ms for it, every 5 s. It runs when pebble creates the next file of rows.
+// pebble calls FlushBegin when the content of a flush is fixed and nothing of it is written, also
+// for flushes that it starts itself. Frames are written before the rows that name them are
+// committed, so a sync after FlushBegin covers every row of the flush. The sync does not run in
+// FlushBegin itself, because pebble holds its lock there: pushes waited tens of ms for it, every 5
+// s. It runs when pebble creates the next file of rows.
 //
-// A failed sync ends the process, but not at once. A flush has to write its rows into a new file, so from that moment on pebble gets none. It waits until the
-// process ends, or until Close. Rows that were not flushed are lost then, and raft replays them.
+// A failed sync ends the process, but not at once. A flush has to write its rows into a new file,
+// so from that moment on pebble gets none. It waits until the process ends, or until Close. Rows
+// that were not flushed are lost then, and raft replays them.
 
-// Flush makes everything durable that was applied when it was called. Entries that are applied meanwhile may be durable or not: after a crash, the state is
-// at some applied index at or above the one at the call. Flush may run concurrently with Apply.
+// Flush makes everything durable that was applied when it was called. Entries that are applied
+// meanwhile may be durable or not: after a crash, the state is at some applied index at or above
+// the one at the call. Flush may run concurrently with Apply.
 func (s *State) Flush() error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
@@ -80,11 +85,17 @@ func (s *State) takeDirty() ([]queueHeads, error) {
 	s.unflushed.Store(0)
 	taken := make([]queueHeads, 0, len(s.dirty))
 	for _, q := range s.dirty {
-		t := queueHeads{queue: q.row.ID, row: heads{q.tail, q.removed.Below}, heads: make([]Partition, len(q.dirty))}
+		t := queueHeads{
+			queue: q.row.ID,
+			row:   heads{below: q.tail, removed: q.removed.Below},
+			heads: make([]Partition, len(q.dirty)),
+		}
 		for i, p := range q.dirty {
 			t.heads[i], p.dirty = p.Partition, false
 		}
-		q.heads, q.dirty, q.listed = t.row, nil, false
+		q.heads = t.row
+		q.dirty = nil
+		q.listed = false
 		taken = append(taken, t)
 	}
 	s.dirty = nil
@@ -94,7 +105,8 @@ func (s *State) takeDirty() ([]queueHeads, error) {
 	return taken, nil
 }
 
-// writeHeads puts the R rows into one batch, together with the H rows that say which frames they count.
+// writeHeads puts the R rows into one batch, together with the H rows that say which frames they
+// count.
 func (s *State) writeHeads(taken []queueHeads) error {
 	if len(taken) == 0 {
 		return nil
@@ -119,7 +131,8 @@ func (s *State) writeHeads(taken []queueHeads) error {
 	return rows.Commit(pebble.NoSync)
 }
 
-// syncBeforeFlush runs before pebble creates a file of rows. Other creations wait for the sync too, because theirs may be the file of the flush.
+// syncBeforeFlush runs before pebble creates a file of rows. Other creations wait for the sync too,
+// because theirs may be the file of the flush.
 func (s *State) syncBeforeFlush() {
 	s.begunMu.Lock()
 	defer s.begunMu.Unlock()
@@ -134,11 +147,11 @@ func (s *State) syncBeforeFlush() {
 		s.cause = fmt.Errorf("sync segments before a flush: %w", err)
 		close(s.unsynced)
 	})
-	s.fatal(failure{s.cause})
+	s.fatal(failure{error: s.cause})
 }
 
-// gate is the file system that pebble sees. It syncs the segments before the first file of a flush is created. Once that sync has failed, it creates no more
-// files.
+// gate is the file system that pebble sees. It syncs the segments before the first file of a flush
+// is created. Once that sync has failed, it creates no more files.
 type gate struct {
 	vfs.FS
 	sync              func()
@@ -147,7 +160,8 @@ type gate struct {
 
 var _ vfs.FS = gate{}
 
-// Create creates a file. After a failed sync it blocks until the state closes, and then fails. pebble holds no lock while it creates the file of a flush.
+// Create creates a file. After a failed sync it blocks until the state closes, and then fails.
+// pebble holds no lock while it creates the file of a flush.
 func (g gate) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if ext := path.Ext(name); ext == ".sst" || ext == ".blob" {
 		g.sync()
@@ -173,10 +187,12 @@ func (s *State) stop(err error) error {
 	return err
 }
 
-// Close flushes and closes the state; a second call does nothing. Nobody may apply or read during the call or afterwards. The segment store stays open.
+// Close flushes and closes the state; a second call does nothing. Nobody may apply or read during
+// the call or afterwards. The segment store stays open.
 func (s *State) Close() error {
 	if s.broken() {
-		s.closeOnce.Do(func() { close(s.closing) }) // first: a flush may be blocked in gate.Create, and an Apply may wait for that flush
+		// first: a flush may be blocked in gate.Create, and an Apply may wait for that flush
+		s.closeOnce.Do(func() { close(s.closing) })
 	}
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()

@@ -29,8 +29,9 @@ func (d *deadSegments) MaybeError(op errorfs.Op) error {
 
 func (d *deadSegments) String() string { return "dead segments" }
 
-// TestFailedSyncStopsPebble checks that after a failed sync of the segments, pebble persists no rows that refer to the lost frames, even if the
-// process does not end at once. After a power cut the state is that of the last good flush (design section 4, crash order).
+// TestFailedSyncStopsPebble checks that after a failed sync of the segments, pebble persists no
+// rows that refer to the lost frames, even if the process does not end at once. After a power cut
+// the state is that of the last good flush (design section 4, crash order).
 func TestFailedSyncStopsPebble(t *testing.T) {
 	for name, flush := range map[string]func(*state.State) error{
 		"pebble's own flush": (*state.State).FlushRows,
@@ -47,13 +48,16 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 				t.Fatal(err)
 			}
 			var told atomic.Int64
-			s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(error) { told.Add(1) }})
+			s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(error) {
+				told.Add(1)
+			}})
 			if err != nil {
 				t.Fatal(err)
 			}
 			next := uint32(0)
 			apply := func(index uint64) error {
-				_, err := s.Apply(index, entry(record.Micros(index)*1000, pushOf(&next, 0, item{"q", "p", 0, []string{"=" + strings.Repeat("x", 3000)}})))
+				_, err := s.Apply(index, entry(record.Micros(index)*1000,
+					pushOf(&next, 0, item{"q", "p", 0, []string{"=" + strings.Repeat("x", 3000)}})))
 				return err
 			}
 			for i := uint64(1); i <= 5; i++ {
@@ -79,7 +83,8 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 			if err := apply(11); err == nil || strings.Count(err.Error(), "state: ") != 1 {
 				t.Errorf("an entry was applied after a failed sync, or the reason repeats itself: %v", err)
 			}
-			if err := s.Read(func(*state.Reader) error { return nil }); err == nil || strings.Count(err.Error(), "state: ") != 1 {
+			if err := s.Read(func(*state.Reader) error { return nil }); err == nil ||
+				strings.Count(err.Error(), "state: ") != 1 {
 				t.Errorf("the state is read after a failed sync, or the reason repeats itself: %v", err)
 			}
 			before := disk.CrashClone(vfs.CrashCloneCfg{})
@@ -89,7 +94,9 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 			if err := segments.Close(); err != nil {
 				t.Error(err)
 			}
-			for when, disk := range map[string]*crashdisk.FS{"before the close": before, "after it": disk.CrashClone(vfs.CrashCloneCfg{})} {
+			for when, disk := range map[string]*crashdisk.FS{
+				"before the close": before, "after it": disk.CrashClone(vfs.CrashCloneCfg{}),
+			} {
 				n, err := tryOpen(t, disk, 2)
 				if err != nil {
 					t.Fatalf("power cut %s: %v", when, err)

@@ -9,17 +9,25 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// FuzzRows checks that a row that can be read gives the same bytes when written again, so none is read with a byte too few or too many. A meta row of
-// an earlier version may differ in its version. Reading a row allocates at most a few times its size.
+// FuzzRows checks that a row that can be read gives the same bytes when written again, so none is
+// read with a byte too few or too many. A meta row of an earlier version may differ in its version.
+// Reading a row allocates at most a few times its size.
 func FuzzRows(f *testing.F) {
-	q := &QueueRow{ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Config: 3, Options: append(PushDefaults(),
-		command.Option{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
-		command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: "lake"})}
+	q := &QueueRow{
+		ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Config: 3,
+		Options: append(PushDefaults(),
+			command.Option{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
+			command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: "lake"}),
+	}
 	p := Partition{ID: 8, Name: "ключ/%", Created: 1, Next: 1 << 40, Start: 7, Last: 3}
 	m := meta{applied: 1, now: 2, led: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, seed: [16]byte{7}}
-	for kind, row := range [][]byte{m.append(nil), q.append(nil), p.append(nil), appendTail(segment.Tail{Seg: 1, Len: 2}, 3), heads{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
-		appendRemoved(exampleRemoved()), appendDropped(segment.Dropped{{From: 1, To: 2}, {From: 5, To: 9}}), appendHidden(7, exampleHolders()), exampleLost().append(),
-		idPlace{segment.Tail{Seg: 1, Len: 2}, 3}.append()} {
+	for kind, row := range [][]byte{
+		m.append(nil), q.append(nil), p.append(nil), appendTail(segment.Tail{Seg: 1, Len: 2}, 3),
+		heads{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
+		appendRemoved(exampleRemoved()), appendDropped(segment.Dropped{{From: 1, To: 2}, {From: 5, To: 9}}),
+		appendHidden(7, exampleHolders()), exampleLost().append(),
+		idPlace{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
+	} {
 		f.Add(byte(kind), row)
 		f.Add(byte(kind), append([]byte{2}, row[1:]...))
 		f.Add(byte(kind), row[:len(row)-1])
@@ -82,12 +90,17 @@ func FuzzRows(f *testing.F) {
 
 const leastRecord = 1 + 16 + 1 + 1 // flags, message id, lengths of an empty transaction id and payload
 
-// FuzzPushRecords checks that reading a push counts and weighs every record, and allocates little. A body with a valid checksum comes from the log,
-// so it must do no harm whatever it contains.
+// FuzzPushRecords checks that reading a push counts and weighs every record, and allocates little.
+// A body with a valid checksum comes from the log, so it must do no harm whatever it contains.
 func FuzzPushRecords(f *testing.F) {
 	block := segment.AppendMessage(nil, segment.Message{ID: [16]byte{1}, TxID: []byte("t"), Payload: []byte("42.00")})
-	block = segment.AppendMessage(block, segment.Message{ID: [16]byte{2}, Trace: make([]byte, 16), Producer: []byte("p")})
-	good := command.Push{Queues: []command.PushQueue{{Name: "q"}}, Appends: []command.PushAppend{{Partition: "p", Count: 2, Block: block}}}
+	block = segment.AppendMessage(block, segment.Message{
+		ID: [16]byte{2}, Trace: make([]byte, 16), Producer: []byte("p"),
+	})
+	good := command.Push{
+		Queues:  []command.PushQueue{{Name: "q"}},
+		Appends: []command.PushAppend{{Partition: "p", Count: 2, Block: block}},
+	}
 	f.Add(good.Append(nil))
 	good.Appends[0].Count = 3 // more than there are
 	f.Add(good.Append(nil))

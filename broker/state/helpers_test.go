@@ -122,7 +122,8 @@ func configure(c command.Configure) command.Command {
 	return command.Command{Kind: command.KindConfigure, Body: c.Append(nil)}
 }
 
-// item is one append of a push. Messages are written "tx=payload"; an empty tx means that none is sent.
+// item is one append of a push. Messages are written "tx=payload"; an empty tx means that none is
+// sent.
 type item struct {
 	queue, partition string
 	flags            uint32
@@ -141,11 +142,15 @@ func pushOf(next *uint32, config uint64, items ...item) command.Command {
 		if it.flags&record.FlagEncrypted != 0 {
 			p.Key = uint64(it.flags >> 8) // the remaining bits of the flags are the key
 		}
-		a := command.PushAppend{Queue: queues[it.queue], Partition: it.partition, Flags: it.flags & 0xff, Count: len(it.messages)}
+		a := command.PushAppend{
+			Queue: queues[it.queue], Partition: it.partition, Flags: it.flags & 0xff, Count: len(it.messages),
+		}
 		for _, m := range it.messages {
 			tx, payload, _ := strings.Cut(m, "=")
 			*next++
-			a.Block = segment.AppendMessage(a.Block, segment.Message{ID: messageID(*next), TxID: []byte(tx), Payload: []byte(payload)})
+			a.Block = segment.AppendMessage(a.Block, segment.Message{
+				ID: messageID(*next), TxID: []byte(tx), Payload: []byte(payload),
+			})
 		}
 		p.Appends = append(p.Appends, a)
 	}
@@ -164,7 +169,8 @@ func (n *node) read(fn func(r *state.Reader)) {
 	}
 }
 
-// log returns all frames of a queue that are not removed, with their records, read through the segments.
+// log returns all frames of a queue that are not removed, with their records, read through the
+// segments.
 func (n *node) log(id record.QueueID) string {
 	n.t.Helper()
 	var b strings.Builder
@@ -190,7 +196,8 @@ func (n *node) log(id record.QueueID) string {
 	list := segment.Pick(id, headers)
 	err := n.segments.Bodies(context.Background(), &list, list.Appends, func(i int, body record.Body) error {
 		h := body.Header()
-		fmt.Fprintf(&b, "  %d %s base=%d count=%d weight=%d flags=%d\n", h.TS, names[h.Partition], h.Base, h.Count, h.Weight, h.Flags)
+		fmt.Fprintf(&b, "  %d %s base=%d count=%d weight=%d flags=%d\n",
+			h.TS, names[h.Partition], h.Base, h.Count, h.Weight, h.Flags)
 		for r, err := range body.Records() {
 			if err != nil {
 				return err
@@ -205,7 +212,8 @@ func (n *node) log(id record.QueueID) string {
 	return b.String()
 }
 
-// dump returns everything that readers can see: clock, queues, partitions, records. For the rows in pebble, see state.Dump.
+// dump returns everything that readers can see: clock, queues, partitions, records. For the rows in
+// pebble, see state.Dump.
 func (n *node) dump() string {
 	n.t.Helper()
 	var b strings.Builder
@@ -231,7 +239,8 @@ func (n *node) dump() string {
 			}
 			page, _ := r.Partitions(q.ID, 0, record.Beginning, 1<<30)
 			for _, p := range page {
-				fmt.Fprintf(&b, "  partition %d %s next=%d start=%d last=%d created=%d\n", p.ID, p.Name, p.Next, p.Start, p.Last, p.Created)
+				fmt.Fprintf(&b, "  partition %d %s next=%d start=%d last=%d created=%d\n",
+					p.ID, p.Name, p.Next, p.Start, p.Last, p.Created)
 			}
 		})
 		b.WriteString(n.log(q.ID))

@@ -13,14 +13,15 @@ import (
 	"queen/internal/record"
 )
 
-// Transaction ids. The newest ids of all queues are only in RAM (package dedup). The U row of a queue says up to which position of its log the ids are in
-// rows. A boot reads the frames after that position, so that the same ids are in RAM again. The entries alone decide when ids are moved to rows, so every
-// node has the same rows at the same index:
+// Transaction ids. The newest ids of all queues are only in RAM (package dedup). The U row of a
+// queue says up to which position of its log the ids are in rows. A boot reads the frames after
+// that position, so that the same ids are in RAM again. The entries alone decide when ids are moved
+// to rows, so every node has the same rows at the same index:
 //
-//   - The ids of one queue are moved at the end of an entry that begins a new bucket for it, or that removes its last record: the frames that hold the ids
-//     may then be deleted (reclaim.go).
-//   - The ids of all queues are moved at the end of an entry that exceeds a limit: more than maxRecent ids in RAM, or more than maxRecentBytes of frames to
-//     read at boot.
+//   - The ids of one queue are moved at the end of an entry that begins a new bucket for it, or
+//     that removes its last record: the frames that hold the ids may then be deleted (reclaim.go).
+//   - The ids of all queues are moved at the end of an entry that exceeds a limit: more than
+//     maxRecent ids in RAM, or more than maxRecentBytes of frames to read at boot.
 
 // Limits for ids that are only in RAM at the end of an entry.
 const (
@@ -78,7 +79,8 @@ func (s *State) noteRecent(q *queue, bytes int64) {
 	}
 }
 
-// storeIDs moves ids from RAM to rows where that is due. The frames of the entry must be in the segments.
+// storeIDs moves ids from RAM to rows where that is due. The frames of the entry must be in the
+// segments.
 func (tx *transaction) storeIDs() error {
 	s := tx.s
 	if s.ids.Recent() > s.maxRecent || s.recentBytes > s.maxRecentBytes {
@@ -113,7 +115,7 @@ func (tx *transaction) storeIDsOf(q *queue) error {
 	if n == 0 {
 		return nil
 	}
-	if err := q.ids.Store(idTx{tx}); err != nil {
+	if err := q.ids.Store(idTx{transaction: tx}); err != nil {
 		return err
 	}
 	if begun { // an hour of ids may have expired and freed memory for missing filters
@@ -142,7 +144,8 @@ func (q *queue) storedIDs() uint64 {
 	return q.idsBelow.stored
 }
 
-// loadIDs loads the remembered ids of a queue. budget is the number of ids that may still be read, shared by all queues.
+// loadIDs loads the remembered ids of a queue. budget is the number of ids that may still be read,
+// shared by all queues.
 func (s *State) loadIDs(q *queue, budget *int) error {
 	id := q.row.ID
 	if q.idsBelow == nil {
@@ -189,8 +192,9 @@ func recall(q *queue, h record.Header, b record.Body) error {
 	return nil
 }
 
-// rows passes rows of ids to fn until it returns false. They are many, and are read once to build filters. So they are kept out of the part of the cache
-// that is meant for the memtables, which are still small after a start.
+// rows passes rows of ids to fn until it returns false. They are many, and are read once to build
+// filters. So they are kept out of the part of the cache that is meant for the memtables, which are
+// still small after a start.
 func (s *State) rows(lower, upper []byte, fn func(key, value []byte) bool) error {
 	release := s.cache.Reserve(cacheBytes - blockBytes)
 	defer release()

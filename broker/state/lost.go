@@ -14,12 +14,14 @@ import (
 	"queen/internal/record"
 )
 
-// Records that were removed before a sink had read them are remembered until the window that reports them is committed (contract B6). Each sink and partition
-// incarnation has one L row for them, or two while a window is open. The rows belong to the queue's name, not its id, because the next queue of that name
-// reports what a delete took. For the same reason they hold partition names.
+// Records that were removed before a sink had read them are remembered until the window that
+// reports them is committed (contract B6). Each sink and partition incarnation has one L row for
+// them, or two while a window is open. The rows belong to the queue's name, not its id, because the
+// next queue of that name reports what a delete took. For the same reason they hold partition
+// names.
 //
-// A row belongs to the window with position <= first < tEnd. The listing of an open window must not change, so a row grows only while it cannot belong to
-// one; after that a new row begins.
+// A row belongs to the window with position <= first < tEnd. The listing of an open window must not
+// change, so a row grows only while it cannot belong to one; after that a new row begins.
 
 // lostRow is one L row.
 type lostRow struct {
@@ -58,8 +60,13 @@ func decodeLost(prefix, key, row []byte) (l lostRow, err error) {
 		return l, fmt.Errorf("row %q: %w", key, err)
 	}
 	rest := key[len(prefix):]
-	l = lostRow{id: record.PartitionID(binary.BigEndian.Uint64(rest)), first: record.Micros(binary.BigEndian.Uint64(rest[8:])),
-		name: r.String(), from: r.I64(), to: r.I64()}
+	l = lostRow{
+		id:    record.PartitionID(binary.BigEndian.Uint64(rest)),
+		first: record.Micros(binary.BigEndian.Uint64(rest[8:])),
+		name:  r.String(),
+		from:  r.I64(),
+		to:    r.I64(),
+	}
 	if err := r.End(); err != nil {
 		return l, fmt.Errorf("row %q: %w", key, err)
 	}
@@ -81,7 +88,8 @@ func scanLost(tx interface {
 	return cmp.Or(err, fault)
 }
 
-// above returns the first key above all keys with this prefix. The prefix needs one byte below 0xff; its table byte is one.
+// above returns the first key above all keys with this prefix. The prefix needs one byte below
+// 0xff; its table byte is one.
 func above(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	for i := len(end) - 1; ; i-- {
@@ -117,7 +125,8 @@ type losses struct {
 	count  int64
 }
 
-// add records the loss of a range of offsets of a partition, from one append or several. at is the stamp of the first record.
+// add records the loss of a range of offsets of a partition, from one append or several. at is the
+// stamp of the first record.
 func (l *losses) add(p *partition, at record.Micros, from, to int64) error {
 	l.count += to - from + 1
 	row, err := l.newest(p.ID)
@@ -137,8 +146,9 @@ func (l *losses) add(p *partition, at record.Micros, from, to int64) error {
 	return nil
 }
 
-// newest returns the last L row of a partition, or nil. A command may look for thousands, and creating a reader takes longer than everything else that is
-// done for an append, so all look-ups share one.
+// newest returns the last L row of a partition, or nil. A command may look for thousands, and
+// creating a reader takes longer than everything else that is done for an append, so all look-ups
+// share one.
 func (l *losses) newest(id record.PartitionID) (*lostRow, error) {
 	if row, known := l.rows[id]; known {
 		return row, nil
@@ -151,8 +161,11 @@ func (l *losses) newest(id record.PartitionID) (*lostRow, error) {
 		}
 	}
 	of := binary.BigEndian.AppendUint64(bytes.Clone(l.prefix), uint64(id))
-	end := above(of) // else each search steps over deleted rows of other partitions; bounds would do too, but read the same blocks anew each time
-	for at := l.reader.SeekGEWithLimit(of, end); at == pebble.IterValid && bytes.HasPrefix(l.reader.Key(), of); at = l.reader.NextWithLimit(end) {
+	// else each search steps over deleted rows of other partitions; bounds would do too, but read
+	// the same blocks anew each time
+	end := above(of)
+	for at := l.reader.SeekGEWithLimit(of, end); at == pebble.IterValid &&
+		bytes.HasPrefix(l.reader.Key(), of); at = l.reader.NextWithLimit(end) {
 		value, err := l.reader.ValueAndErr()
 		if err != nil {
 			return nil, damage(err)
@@ -180,7 +193,8 @@ func (l *losses) put(row *lostRow) error {
 
 // store writes the rows that have changed or may have changed.
 func (l *losses) store() error {
-	for _, id := range slices.Sorted(maps.Keys(l.rows)) { // there may be thousands, and pebble takes sorted rows in half the time
+	// there may be thousands, and pebble takes sorted rows in half the time
+	for _, id := range slices.Sorted(maps.Keys(l.rows)) {
 		if row := l.rows[id]; row != nil {
 			if err := l.put(row); err != nil {
 				return err
@@ -190,11 +204,12 @@ func (l *losses) store() error {
 	return nil
 }
 
-// Lost returns the records of a queue that a sink has lost and reports in the window from <= stamp < before. They are sorted by partition name, then by time.
+// Lost returns the records of a queue that a sink has lost and reports in the window from <= stamp
+// < before. They are sorted by partition name, then by time.
 func (r *Reader) Lost(tenant [16]byte, sink, queue string, from, before record.Micros) ([]record.Range, error) {
 	prefix := lostPrefix(tenant, sink, record.EscapeName(queue))
 	var rows []lostRow
-	err := scanLost(rowReader{r.s}, prefix, prefix, above(prefix), func(l lostRow) error {
+	err := scanLost(rowReader{s: r.s}, prefix, prefix, above(prefix), func(l lostRow) error {
 		if l.first >= from && l.first < before {
 			rows = append(rows, l)
 		}

@@ -11,16 +11,22 @@ import (
 	"queen/internal/record"
 )
 
-// TestLostAgain checks that losses that a sink has reported don't slow down later ones. Every push waits for that command.
+// TestLostAgain checks that losses that a sink has reported don't slow down later ones. Every push
+// waits for that command.
 func TestLostAgain(t *testing.T) {
 	const partitions = 4000
 	n := newNode(t)
 	at, next := record.Micros(1_000_000), uint32(0)
 	row := func(name, value string) command.Command {
-		return ops(kv.Op{Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:s:q:" + name, Value: []byte(value), Forever: true})
+		return ops(kv.Op{
+			Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:s:q:" + name, Value: []byte(value), Forever: true,
+		})
 	}
-	n.apply(at, found([16]byte{1}), row("start", `{"start":"earliest","wait":0}`), configure(command.Configure{Queue: "q", Options: []command.Option{
-		{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true}, {Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: 1}}}))
+	n.apply(at, found([16]byte{1}), row("start", `{"start":"earliest","wait":0}`),
+		configure(command.Configure{Queue: "q", Options: []command.Option{
+			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true}, {
+				Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: 1,
+			}}}))
 	var took []time.Duration
 	for k := range 4 {
 		var items []item
@@ -31,7 +37,11 @@ func TestLostAgain(t *testing.T) {
 		at += 3600_000_000
 		n.apply(at, tick())
 		begun := time.Now()
-		out := n.apply(at, command.Command{Kind: command.KindRetain, Body: command.Retain{Most: state.Unbounded, Queues: []record.QueueID{1}}.Append(nil)})
+		out := n.apply(at, command.Command{
+			Kind: command.KindRetain, Body: command.Retain{
+				Most: state.Unbounded, Queues: []record.QueueID{1},
+			}.Append(nil),
+		})
 		took = append(took, time.Since(begun))
 		if r := out[0].(state.Retained); len(r) != 1 || len(r[0].Lost) != 1 || r[0].Lost[0].Records != partitions {
 			t.Fatalf("lost %+v, want a record of each partition", r)

@@ -18,20 +18,25 @@ import (
 	"queen/internal/record"
 )
 
-// Sizes for pebble. Rows are small. Most look-ups are for transaction ids that do not exist, and filters answer those.
+// Sizes for pebble. Rows are small. Most look-ups are for transaction ids that do not exist, and
+// filters answer those.
 const (
 	memTableBytes = 32 << 20
 	filterBits    = 10 // per key: one look-up in a hundred reads a block in vain
 
-	// pebble counts its memtables against the cache, and keeps two: the one in use and a spare. Only the rest holds blocks. Without any, each look-up reads
-	// the filter and the index of every table again.
+	// pebble counts its memtables against the cache, and keeps two: the one in use and a spare.
+	// Only the rest holds blocks. Without any, each look-up reads the filter and the index of every
+	// table again.
 	blockBytes = 16 << 20
 	cacheBytes = 2*memTableBytes + blockBytes
 
-	// RAM for the filters of transaction ids. They take 2 to 8 bytes for each id that was pushed in the last hour or two, and less if that does not fit.
-	// Without a filter each pushed id is looked up on disk, and a push takes many times as long.
+	// RAM for the filters of transaction ids. They take 2 to 8 bytes for each id that was pushed in
+	// the last hour or two, and less if that does not fit. Without a filter each pushed id is
+	// looked up on disk, and a push takes many times as long.
 	defaultFilters = 512 << 20
-	loadFilters    = 4 << 20 // number of ids read at boot to rebuild filters. More would take seconds; the rest follows while the node serves (refill.go)
+	// number of ids read at boot to rebuild filters. More would take seconds; the rest follows
+	// while the node serves (refill.go)
+	loadFilters = 4 << 20
 )
 
 // Open calls Load and Begin.
@@ -46,8 +51,10 @@ func Open(o Options) (*State, error) {
 	return s, nil
 }
 
-// Load reads the state in a folder and verifies that the segments hold what it names. It changes nothing on the disk. Begin later removes for good what the
-// state does not know, so the caller first checks that the raft log has it (Applied, Seed). A folder without a state is an empty state.
+// Load reads the state in a folder and verifies that the segments hold what it names. It changes
+// nothing on the disk. Begin later removes for good what the state does not know, so the caller
+// first checks that the raft log has it (Applied, Seed). A folder without a state is an empty
+// state.
 func Load(o Options) (*State, error) {
 	if o.Dir == "" || o.Segments == nil || o.Fatal == nil {
 		return nil, errors.New("open state: Dir, Segments and Fatal have to be set")
@@ -61,8 +68,9 @@ func Load(o Options) (*State, error) {
 	s := &State{
 		opts: o, segments: o.Segments,
 		meta: meta{nextQueue: 1, nextPartition: 1, nextVersion: 1},
-		ids:  dedup.Shared{Left: o.Filters}, maxRecent: maxRecent, maxRecentBytes: maxRecentBytes, loadFilters: loadFilters,
-		tenants: make(map[[16]byte]*tenant), queues: make(map[record.QueueID]*queue),
+		ids:  dedup.Shared{Left: o.Filters}, maxRecent: maxRecent, maxRecentBytes: maxRecentBytes,
+		loadFilters: loadFilters,
+		tenants:     make(map[[16]byte]*tenant), queues: make(map[record.QueueID]*queue),
 		gone:     make(map[record.QueueID]bool),
 		unsynced: make(chan struct{}), closing: make(chan struct{}),
 	}
@@ -79,8 +87,9 @@ func Load(o Options) (*State, error) {
 	return s, nil
 }
 
-// Begin cuts the segments back to what the state knows, and updates the heads from the frames that were appended after the heads were last written. Then the
-// state is ready for Apply, from the entry after Applied on.
+// Begin cuts the segments back to what the state knows, and updates the heads from the frames that
+// were appended after the heads were last written. Then the state is ready for Apply, from the
+// entry after Applied on.
 func (s *State) Begin() error {
 	if s.db != nil {
 		err := s.db.Close()
@@ -128,12 +137,14 @@ func (s *State) open(readOnly bool) error {
 
 func (s *State) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
-		FS: gate{s.opts.FS, s.syncBeforeFlush, s.unsynced, s.closing}, DisableWAL: true, FormatMajorVersion: pebble.FormatNewest,
-		MemTableSize: memTableBytes, Merger: newMerger(), Logger: quiet{s.fatal},
+		FS: gate{FS: s.opts.FS, sync: s.syncBeforeFlush, unsynced: s.unsynced, closing: s.closing}, DisableWAL: true,
+		FormatMajorVersion: pebble.FormatNewest,
+		MemTableSize:       memTableBytes, Merger: newMerger(), Logger: quiet{fatal: s.fatal},
 		EventListener: &pebble.EventListener{
 			FlushBegin:      func(pebble.FlushInfo) { s.flushBegun.Store(true) },
 			BackgroundError: func(err error) { s.fatal(fmt.Errorf("state: %w", damage(err))) },
-			DataCorruption:  func(pebble.DataCorruptionInfo) {}, // whoever reads gets the error; by default pebble also calls Fatalf
+			// whoever reads gets the error; by default pebble also calls Fatalf
+			DataCorruption: func(pebble.DataCorruptionInfo) {},
 		},
 	}
 	// Level 0 is soon rewritten to a lower level, and most of it is hashes, which do not compress.
@@ -251,8 +262,8 @@ func (s *State) loadHeads(key, row []byte) error {
 	return err
 }
 
-// attachLogs verifies that the segments hold everything up to the tails. It also compares the last stamp: files of another log differ in it even if they have
-// the right length.
+// attachLogs verifies that the segments hold everything up to the tails. It also compares the last
+// stamp: files of another log differ in it even if they have the right length.
 func (s *State) attachLogs() error {
 	for _, id := range (&Reader{s: s}).QueueIDs() {
 		q := s.queues[id]
@@ -266,8 +277,9 @@ func (s *State) attachLogs() error {
 	return nil
 }
 
-// loadLogs updates the heads from frames that they do not count yet, and reads the remembered transaction ids. Queues with few ids come first, so that one
-// queue with many does not use up the budget of all.
+// loadLogs updates the heads from frames that they do not count yet, and reads the remembered
+// transaction ids. Queues with few ids come first, so that one queue with many does not use up the
+// budget of all.
 func (s *State) loadLogs() error {
 	ids := (&Reader{s: s}).QueueIDs()
 	for _, id := range ids {
@@ -305,16 +317,19 @@ func (s *State) catchUp(q *queue) error {
 		p := q.byID(h.Partition)
 		switch {
 		case p == nil:
-			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w", h.TS, h.Partition, record.ErrCorrupt)
+			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w",
+				h.TS, h.Partition, record.ErrCorrupt)
 		case h.Base != p.Next:
-			return fmt.Errorf("partition %q: a frame begins at offset %d, not %d: %w", p.Name, h.Base, p.Next, record.ErrCorrupt)
+			return fmt.Errorf("partition %q: a frame begins at offset %d, not %d: %w",
+				p.Name, h.Base, p.Next, record.ErrCorrupt)
 		}
 		s.grow(q, p, h.Base+int64(h.Count), h.TS)
 	}
 	return s.catchUpStart(q, view)
 }
 
-// catchUpStart moves the lowest offsets of a queue past what was removed since its H row was written.
+// catchUpStart moves the lowest offsets of a queue past what was removed since its H row was
+// written.
 func (s *State) catchUpStart(q *queue, view segment.View) error {
 	if q.hidden {
 		s.passAll(q)

@@ -8,7 +8,8 @@ import (
 	"queen/broker/command"
 )
 
-// OptionSpec describes one option of a queue. It is the only place that defines its name, type, default and range.
+// OptionSpec describes one option of a queue. It is the only place that defines its name, type,
+// default and range.
 type OptionSpec struct {
 	Number   uint64 // as used in commands and rows
 	Name     string // as users write it
@@ -55,14 +56,18 @@ func allSpecs() []OptionSpec {
 			Default: command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString}},
 		integer(command.OptRetentionSinkHoldMaxSeconds, "retentionSinkHoldMaxSeconds", 604_800, 60, 31_536_000),
 	}
-	for _, number := range []uint64{command.OptRetentionEnabled, command.OptRetentionSeconds, command.OptMaxWaitTimeSeconds, command.OptDedupWindowSeconds,
-		command.OptEncryptionEnabled, command.OptRetentionSinkHold, command.OptRetentionSinkHoldMaxSeconds} {
+	for _, number := range []uint64{
+		command.OptRetentionEnabled, command.OptRetentionSeconds, command.OptMaxWaitTimeSeconds,
+		command.OptDedupWindowSeconds,
+		command.OptEncryptionEnabled, command.OptRetentionSinkHold, command.OptRetentionSinkHoldMaxSeconds,
+	} {
 		all[number-1].Works = true
 	}
 	return all
 }
 
-// PushDefaults returns the options of a queue that a push creates, where they differ from the defaults.
+// PushDefaults returns the options of a queue that a push creates, where they differ from the
+// defaults.
 func PushDefaults() []command.Option {
 	return []command.Option{{Number: command.OptLeaseTime, Type: command.TypeInt, Int: 60}}
 }
@@ -80,7 +85,8 @@ func boolean(number uint64, name string, def bool) OptionSpec {
 // sinkName matches the values that a string option may have. The only one holds the name of a sink.
 var sinkName = regexp.MustCompile(`^[A-Za-z0-9._-]{0,64}$`)
 
-// Check returns the reason why a value is refused for this option, or nil. Values that get clamped are not refused.
+// Check returns the reason why a value is refused for this option, or nil. Values that get clamped
+// are not refused.
 func (s OptionSpec) Check(o command.Option) error {
 	switch {
 	case o.Type == command.TypeDefault:
@@ -114,7 +120,8 @@ func specOf(number uint64) *OptionSpec {
 	return &specs[number-1]
 }
 
-// Option returns the value of an option of the queue: its own or the default. Unknown numbers have no value.
+// Option returns the value of an option of the queue: its own or the default. Unknown numbers have
+// no value.
 func (q *QueueRow) Option(number uint64) command.Option {
 	for i := range q.Options { // few are set
 		if q.Options[i].Number == number {

@@ -15,13 +15,15 @@ import (
 // PushResult is the result of a push.
 type PushResult struct {
 	Stamp record.Micros // of all records that were stored
-	// Stale says that nothing was stored and the push has to be prepared again. Since it was prepared, encryption was switched on for one of its queues, so
-	// its payloads must be sealed; or one of its queues is sealed with another key.
+	// Stale says that nothing was stored and the push has to be prepared again. Since it was
+	// prepared, encryption was switched on for one of its queues, so its payloads must be sealed;
+	// or one of its queues is sealed with another key.
 	Stale   bool
 	Appends []AppendResult // one per append of the push; nil when Stale
 }
 
-// AppendResult is the result of one append of a push. Records that are not duplicates get the offsets Base, Base+1, ... in input order.
+// AppendResult is the result of one append of a push. Records that are not duplicates get the
+// offsets Base, Base+1, ... in input order.
 type AppendResult struct {
 	Base int64 // offset of the first stored record; -1: all are duplicates
 	Dups []Dup
@@ -68,7 +70,8 @@ func decodePush(body []byte) (*push, error) {
 	return p, nil
 }
 
-// checkPush says whether decodePush could decode a push. It does not prepare the records: that happens when the push is applied.
+// checkPush says whether decodePush could decode a push. It does not prepare the records: that
+// happens when the push is applied.
 func checkPush(body []byte) error {
 	p, err := command.DecodePush(body)
 	if err != nil {
@@ -108,7 +111,8 @@ func prepare(a *command.PushAppend) (preparedAppend, error) {
 	return prepared, nil
 }
 
-// payloadLen returns the length of a payload as its producer sent it: that is the length that counts (record.Weight).
+// payloadLen returns the length of a payload as its producer sent it: that is the length that
+// counts (record.Weight).
 func payloadLen(a *command.PushAppend, stored []byte) int {
 	if a.Flags&record.FlagEncrypted != 0 {
 		if n, ok := encryption.PlainLen(stored); ok {
@@ -118,7 +122,8 @@ func payloadLen(a *command.PushAppend, stored []byte) int {
 	return len(stored)
 }
 
-// apply stores a push and returns a *PushResult. It creates queues and partitions that do not exist yet.
+// apply stores a push and returns a *PushResult. It creates queues and partitions that do not exist
+// yet.
 func (p *push) apply(tx *transaction) (any, error) {
 	tx.s.pushes.Add(1)
 	result := &PushResult{Stamp: tx.now()}
@@ -151,9 +156,11 @@ func (p *push) apply(tx *transaction) (any, error) {
 	return result, nil
 }
 
-// stale reports whether the push was prepared for another encryption state of its queues. This is so in three cases: it has plain payloads for a queue that
-// was told to seal since then; it has plain payloads for a queue that seals and has a key (a node without that key must not continue in plain text); or its
-// payloads are sealed with a key other than the queue's. Other changes of the configuration do not matter.
+// stale reports whether the push was prepared for another encryption state of its queues. This is
+// so in three cases: it has plain payloads for a queue that was told to seal since then; it has
+// plain payloads for a queue that seals and has a key (a node without that key must not continue in
+// plain text); or its payloads are sealed with a key other than the queue's. Other changes of the
+// configuration do not matter.
 func (p *push) stale(s *State) bool {
 	for i := range p.appends {
 		named := p.Queues[p.appends[i].Queue]
@@ -211,9 +218,12 @@ func (tx *transaction) push(q *queue, a *preparedAppend) (AppendResult, error) {
 	return AppendResult{Base: base, Dups: dups}, nil
 }
 
-// dedup finds the records of an append that are duplicates. It remembers the others with the offsets that they will get, and adds up their weight.
+// dedup finds the records of an append that are duplicates. It remembers the others with the
+// offsets that they will get, and adds up their weight.
 func (tx *transaction) dedup(q *queue, p *partition, a *preparedAppend) (dups []Dup, weight int64, err error) {
-	ids, now, times := idTx{tx}, tx.now(), q.idTimes()
+	ids := idTx{transaction: tx}
+	now := tx.now()
+	times := q.idTimes()
 	next := p.Next
 	for i, r := range a.records {
 		if r.sent && times.window > 0 {
@@ -259,7 +269,8 @@ func without(block []byte, dups []Dup) ([]byte, error) {
 
 // grow moves the head of a partition. The next flush writes its row.
 func (s *State) grow(q *queue, p *partition, next int64, stamp record.Micros) {
-	p.Next, p.Last = next, stamp
+	p.Next = next
+	p.Last = stamp
 	s.markPartition(q, p)
 }
 
@@ -281,7 +292,8 @@ func (s *State) markQueue(q *queue) {
 	}
 }
 
-// pushQueue returns a queue by name, and creates it with the defaults of a push if it does not exist.
+// pushQueue returns a queue by name, and creates it with the defaults of a push if it does not
+// exist.
 func (tx *transaction) pushQueue(tenant [16]byte, name string) (*queue, error) {
 	if q := tx.s.queue(tenant, name); q != nil {
 		return q, nil
@@ -291,7 +303,8 @@ func (tx *transaction) pushQueue(tenant [16]byte, name string) (*queue, error) {
 	return tx.createQueue(row)
 }
 
-// nameParts returns the namespace and the task in a queue's name: its first two parts, separated by dots.
+// nameParts returns the namespace and the task in a queue's name: its first two parts, separated by
+// dots.
 func nameParts(name string) (namespace, task string) {
 	namespace, rest, _ := strings.Cut(name, ".")
 	task, _, _ = strings.Cut(rest, ".")

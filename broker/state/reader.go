@@ -8,8 +8,9 @@ import (
 	"queen/internal/record"
 )
 
-// Reader is a consistent view of the state: everything that was applied up to Safe, and nothing else. It is valid only inside the function that Read calls;
-// the values that it returns stay valid. An unknown queue has no partitions and empty segments.
+// Reader is a consistent view of the state: everything that was applied up to Safe, and nothing
+// else. It is valid only inside the function that Read calls; the values that it returns stay
+// valid. An unknown queue has no partitions and empty segments.
 type Reader struct{ s *State }
 
 // Safe returns the log clock of the view.
@@ -50,7 +51,8 @@ func (r *Reader) Queues(tenant [16]byte) []*QueueRow {
 	return rows
 }
 
-// Moved returns the queues of a tenant that have an append stamped at or after since, in creation order.
+// Moved returns the queues of a tenant that have an append stamped at or after since, in creation
+// order.
 func (r *Reader) Moved(tenant [16]byte, since record.Micros) []record.QueueID {
 	t := r.s.tenants[tenant]
 	if t == nil {
@@ -65,7 +67,8 @@ func (r *Reader) Moved(tenant [16]byte, since record.Micros) []record.QueueID {
 	return moved
 }
 
-// LastStamp returns the stamp of the newest append of a queue; ok is false if nothing was ever pushed to it.
+// LastStamp returns the stamp of the newest append of a queue; ok is false if nothing was ever
+// pushed to it.
 func (r *Reader) LastStamp(id record.QueueID) (stamp record.Micros, ok bool) {
 	if q := r.s.queues[id]; q != nil {
 		return q.last, q.last != 0
@@ -107,9 +110,12 @@ func (r *Reader) PartitionCount(id record.QueueID) int {
 	return 0
 }
 
-// Partitions returns up to limit partitions of a queue in creation order: those with an id above after and an append stamped at or after since.
-// record.Beginning also includes partitions that were never written. more says that there are others.
-func (r *Reader) Partitions(id record.QueueID, after record.PartitionID, since record.Micros, limit int) (page []Partition, more bool) {
+// Partitions returns up to limit partitions of a queue in creation order: those with an id above
+// after and an append stamped at or after since. record.Beginning also includes partitions that
+// were never written. more says that there are others.
+func (r *Reader) Partitions(
+	id record.QueueID, after record.PartitionID, since record.Micros, limit int,
+) (page []Partition, more bool) {
 	q := r.s.queues[id]
 	if q == nil {
 		return nil, false
@@ -128,16 +134,18 @@ func (r *Reader) Partitions(id record.QueueID, after record.PartitionID, since r
 
 // Document returns a document that has not expired.
 func (r *Reader) Document(tenant [16]byte, ns, key string) (kv.Row, bool, error) {
-	return kv.Find(rowReader{r.s}, tenant, r.s.meta.now, r.s.meta.led, ns, key)
+	return kv.Find(rowReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.led, ns, key)
 }
 
-// Documents returns up to limit (at most kv.MaxLimit) live documents whose keys have this prefix, in byte order of the keys. more says that there are others.
+// Documents returns up to limit (at most kv.MaxLimit) live documents whose keys have this prefix,
+// in byte order of the keys. more says that there are others.
 func (r *Reader) Documents(tenant [16]byte, ns, prefix string, limit int) (rows []kv.Row, more bool, err error) {
-	rows, more, err = kv.List(rowReader{r.s}, tenant, r.s.meta.now, r.s.meta.led, ns, prefix, limit)
+	rows, more, err = kv.List(rowReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.led, ns, prefix, limit)
 	return rows, more, err
 }
 
-// Segments returns the log of a queue as of this view. It may be used after the Reader has become invalid.
+// Segments returns the log of a queue as of this view. It may be used after the Reader has become
+// invalid.
 func (r *Reader) Segments(id record.QueueID) segment.View { return r.s.segments.View(id) }
 
 // QueueIDs returns the ids of all queues of all tenants, in creation order.

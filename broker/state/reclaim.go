@@ -9,15 +9,18 @@ import (
 	"queen/internal/record"
 )
 
-// Removing files. What is removed is decided by rows, the same on every node; each node deletes its files later, when it can. A segment may be deleted when
-// nobody needs anything in it any more and no boot would read it: the heads count its frames, and its transaction ids are in rows.
+// Removing files. What is removed is decided by rows, the same on every node; each node deletes its
+// files later, when it can. A segment may be deleted when nobody needs anything in it any more and
+// no boot would read it: the heads count its frames, and its transaction ids are in rows.
 //
 //	Reclaim:  note its number in the F row -> take it out of the log in RAM -> flush the rows
 //	Remove:   (package segment) delete the files, a while later
 //
-// A crash before the flush leaves the files, and a state that knows them. After a later crash the next boot deletes the files, because the F row names them;
-// rows that were committed before the F row (W, H, U) are on disk with it. Segments are deleted only as a whole. Removed data is a contiguous stretch of the
-// log, so at most one segment at each end of it, and at each end of an open window, is partly dead.
+// A crash before the flush leaves the files, and a state that knows them. After a later crash the
+// next boot deletes the files, because the F row names them; rows that were committed before the F
+// row (W, H, U) are on disk with it. Segments are deleted only as a whole. Removed data is a
+// contiguous stretch of the log, so at most one segment at each end of it, and at each end of an
+// open window, is partly dead.
 
 // reclaimable notes that a queue may have files to delete.
 func (s *State) reclaimable(q *queue) {
@@ -34,8 +37,9 @@ func (s *State) Reclaiming() bool {
 	return len(s.reclaim)+len(s.purged) > 0
 }
 
-// Reclaim returns files that nothing on this node's disk refers to any more. The caller deletes them (segment.Store.Remove). Reclaim may run concurrently
-// with Apply, but excludes Flush and Checkpoint.
+// Reclaim returns files that nothing on this node's disk refers to any more. The caller deletes
+// them (segment.Store.Remove). Reclaim may run concurrently with Apply, but excludes Flush and
+// Checkpoint.
 func (s *State) Reclaim() ([]segment.Gone, error) {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
@@ -93,7 +97,8 @@ func (s *State) drop() (gone []segment.Gone, err error) {
 	return gone, rows.Commit(pebble.NoSync)
 }
 
-// deadSegments returns the segments that can be deleted now. more says that there are other dead ones, which a boot would still read.
+// deadSegments returns the segments that can be deleted now. more says that there are other dead
+// ones, which a boot would still read.
 func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
 	below := q.heads.below
 	if n, _ := q.ids.Pending(); n > 0 {

@@ -7,11 +7,13 @@ import (
 	"queen/internal/record"
 )
 
-// A boot reads only as many transaction ids as it has time for (loadFilters). One goroutine then rebuilds the missing filters. It reads rows without the
-// lock: ids that are pushed meanwhile are looked up on disk, and should not wait for the lock as well. Filters for which there was no memory are rebuilt in
-// the same way, once an hour of ids has expired.
+// A boot reads only as many transaction ids as it has time for (loadFilters). One goroutine then
+// rebuilds the missing filters. It reads rows without the lock: ids that are pushed meanwhile are
+// looked up on disk, and should not wait for the lock as well. Filters for which there was no
+// memory are rebuilt in the same way, once an hour of ids has expired.
 
-// wantedEvery is how many bytes of rows are read between two checks whether the filter is still needed.
+// wantedEvery is how many bytes of rows are read between two checks whether the filter is still
+// needed.
 const wantedEvery = 4 << 20
 
 // startRefill rebuilds the missing filters of ids that may still be looked up, queue by queue.
@@ -55,10 +57,14 @@ func (s *State) refill(id record.QueueID) (more bool, err error) {
 		return false, nil
 	}
 	var fault error
-	wanted, left := true, 0
+	wanted := true
+	left := 0
 	err = s.rows(r.From, r.To, func(key, row []byte) bool {
-		if left -= len(row); left <= 0 { // checked rarely, because it needs the lock, and entries take long to apply while a filter is missing
-			wanted, left = s.wanted(r), wantedEvery
+		// checked rarely, because it needs the lock, and entries take long to apply while a filter
+		// is missing
+		if left -= len(row); left <= 0 {
+			wanted = s.wanted(r)
+			left = wantedEvery
 		}
 		if r.Full() {
 			s.growFilter(r)

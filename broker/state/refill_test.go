@@ -57,7 +57,8 @@ func (n *node) pushID(at record.Micros, next *uint32, i int, wantDup bool) {
 	}
 }
 
-// TestFiltersBehindABoot checks that deduplication is exact while filters are built in the background after a boot, and afterwards.
+// TestFiltersBehindABoot checks that deduplication is exact while filters are built in the
+// background after a boot, and afterwards.
 func TestFiltersBehindABoot(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	fatal := func(err error) { t.Errorf("fatal: %v", err) }
@@ -87,7 +88,8 @@ func TestFiltersBehindABoot(t *testing.T) {
 	}
 }
 
-// TestDamageBehindABoot checks that a damaged row found in the background after a boot stops the node, just as it would have stopped the boot.
+// TestDamageBehindABoot checks that a damaged row found in the background after a boot stops the
+// node, just as it would have stopped the boot.
 func TestDamageBehindABoot(t *testing.T) {
 	disk, next := crashdisk.New(), uint32(0)
 	n := openNode(t, disk, 1)
@@ -110,8 +112,9 @@ func TestDamageBehindABoot(t *testing.T) {
 	}
 }
 
-// TestFiltersAfterAnHour checks that ids that had no memory for their filters get them when an hour of ids expires, without a restart. The number of
-// ids in the push that starts the next hour does not matter.
+// TestFiltersAfterAnHour checks that ids that had no memory for their filters get them when an hour
+// of ids expires, without a restart. The number of ids in the push that starts the next hour does
+// not matter.
 func TestFiltersAfterAnHour(t *testing.T) {
 	const hour, ids = record.Micros(3_600_000_000), 2000
 	for _, turning := range []int{1, maxRecent + 1} {
@@ -120,7 +123,11 @@ func TestFiltersAfterAnHour(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := state.Open(state.Options{FS: disk, Dir: "state", Segments: segments, Filters: 500, Fatal: func(err error) { t.Errorf("fatal: %v", err) }})
+		s, err := state.Open(state.Options{
+			FS: disk, Dir: "state", Segments: segments, Filters: 500, Fatal: func(err error) {
+				t.Errorf("fatal: %v", err)
+			},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

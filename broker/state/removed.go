@@ -65,7 +65,8 @@ func decodeDropped(row []byte) (dropped segment.Dropped, err error) {
 	return dropped, r.End()
 }
 
-// appendHidden encodes the row of a queue that was deleted at this stamp and is kept for open windows.
+// appendHidden encodes the row of a queue that was deleted at this stamp and is kept for open
+// windows.
 func appendHidden(at record.Micros, holders []holder) []byte {
 	b := binary.BigEndian.AppendUint64([]byte{rowVersion}, uint64(at))
 	b = binary.AppendUvarint(b, uint64(len(holders)))
@@ -84,7 +85,10 @@ func decodeHidden(row []byte) (at record.Micros, holders []holder, err error) {
 	}
 	at = record.Micros(r.I64())
 	for range r.Count(17) {
-		holders = append(holders, holder{r.String(), retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())}})
+		holders = append(holders, holder{
+			sink:   r.String(),
+			window: retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())},
+		})
 	}
 	return at, holders, r.End()
 }
@@ -116,7 +120,8 @@ func (s *State) loadHidden(key, row []byte) error {
 	return err
 }
 
-// passed moves the lowest offset of a partition past an append that was removed or that readers may no longer see.
+// passed moves the lowest offset of a partition past an append that was removed or that readers may
+// no longer see.
 func (s *State) passed(q *queue, p *partition, h record.Header) {
 	if next := h.Base + int64(h.Count); next > p.Start {
 		p.Start = next

@@ -13,8 +13,8 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// removals returns n random entries with many removals: pushes, retention options, rows of two sinks, retention in small steps, and queues that are
-// deleted and recreated.
+// removals returns n random entries with many removals: pushes, retention options, rows of two
+// sinks, retention in small steps, and queues that are deleted and recreated.
 func removals(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 8))
 	entries := [][]byte{entry(1_000_000, found([16]byte{1, 2, 3}))}
@@ -47,10 +47,16 @@ func randomRemoval(rng *rand.Rand, next *uint32, at record.Micros, k map[string]
 	case 1, 2:
 		return sinkStep(rng, fmt.Sprintf("s%d", rng.IntN(2)), queue, at, k)
 	case 3, 4, 5:
-		return command.Command{Kind: command.KindRetain, Body: command.Retain{Most: 1 + rng.Uint64N(6), Queues: someQueues(rng)}.Append(nil)}
+		return command.Command{
+			Kind: command.KindRetain, Body: command.Retain{
+				Most: 1 + rng.Uint64N(6), Queues: someQueues(rng),
+			}.Append(nil),
+		}
 	case 6:
 		if rng.IntN(4) == 0 {
-			return command.Command{Kind: command.KindDelete, Body: command.Delete{Tenant: tenantOne, Queue: queue}.Append(nil)}
+			return command.Command{
+				Kind: command.KindDelete, Body: command.Delete{Tenant: tenantOne, Queue: queue}.Append(nil),
+			}
 		}
 	}
 	var items []item
@@ -87,11 +93,13 @@ func sinkStep(rng *rand.Rand, sink, queue string, at record.Micros, k map[string
 	} else if n > 0 {
 		row, value = "committed", fmt.Sprintf(`{"k":%d,"tEnd":%d}`, n, end)
 	}
-	return ops(kv.Op{Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:" + name + ":" + row, Value: []byte(value), Forever: true})
+	return ops(kv.Op{
+		Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:" + name + ":" + row, Value: []byte(value), Forever: true,
+	})
 }
 
-// TestCrashRemoved is TestCrash for removed records, while segment files are deleted. It compares only shared rows, because each node places its
-// frames by itself.
+// TestCrashRemoved is TestCrash for removed records, while segment files are deleted. It compares
+// only shared rows, because each node places its frames by itself.
 func TestCrashRemoved(t *testing.T) {
 	for seed := range uint64(rounds.Of(6, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -30,8 +30,9 @@ type LostCount struct {
 	Records int64
 }
 
-// retain removes records that the retention rules of some queues no longer keep (package retention). It reads only the headers of the removed appends, in the
-// queue's log, which is the same on every node. It does not delete segment files (reclaim.go does).
+// retain removes records that the retention rules of some queues no longer keep (package
+// retention). It reads only the headers of the removed appends, in the queue's log, which is the
+// same on every node. It does not delete segment files (reclaim.go does).
 type retain struct{ command.Retain }
 
 // apply returns Retained.
@@ -71,7 +72,8 @@ func (q *QueueRow) rules() retention.Rules {
 	return r
 }
 
-// plan says what may be removed. It ignores completedRetentionSeconds: nothing consumes yet, so no record was passed by every cursor.
+// plan says what may be removed. It ignores completedRetentionSeconds: nothing consumes yet, so no
+// record was passed by every cursor.
 func (q *queue) plan(rows sinkRows) (p plan, err error) {
 	if q.hidden {
 		return q.planHidden(rows)
@@ -95,13 +97,13 @@ func (q *queue) plan(rows sinkRows) (p plan, err error) {
 	return p, nil
 }
 
-// planHidden says what may be removed from a deleted queue: everything except the windows that were open at the delete and still are. The losses of the other
-// sinks were recorded at the delete.
+// planHidden says what may be removed from a deleted queue: everything except the windows that were
+// open at the delete and still are. The losses of the other sinks were recorded at the delete.
 func (q *queue) planHidden(rows sinkRows) (p plan, err error) {
 	p.before = q.removed.Below
 	sinks, err := rows.of(q.row.Name)
 	for _, s := range sinks {
-		if slices.Contains(q.holders, holder{s.Name, s.Open}) {
+		if slices.Contains(q.holders, holder{sink: s.Name, window: s.Open}) {
 			p.frozen = append(p.frozen, s.Open)
 		}
 	}
@@ -116,7 +118,8 @@ func (tx *transaction) retain(q *queue, left *uint64) (out RetainedQueue, err er
 	}
 	r := tx.remover(q, p, left)
 	defer r.close()
-	for _, span := range q.removed.Go(q.removed.Below, p.frozen) { // kept windows that are committed by now: readers passed them long ago
+	// kept windows that are committed by now: readers passed them long ago
+	for _, span := range q.removed.Go(q.removed.Below, p.frozen) {
 		if !r.unread(span) {
 			continue
 		}
@@ -172,8 +175,9 @@ func (r *remover) unread(span retention.Span) bool {
 	return false
 }
 
-// walk looks at the appends of a span in stamp order. When the limit is used up, it stops between two stamps, and only what lies below that stamp is removed.
-// pass says that the lowest offsets have not moved past these appends yet.
+// walk looks at the appends of a span in stamp order. When the limit is used up, it stops between
+// two stamps, and only what lies below that stamp is removed. pass says that the lowest offsets
+// have not moved past these appends yet.
 func (r *remover) walk(span retention.Span, pass bool) error {
 	if r.stop {
 		return nil
@@ -185,7 +189,8 @@ func (r *remover) walk(span retention.Span, pass bool) error {
 		}
 		if h.TS != r.last {
 			if *r.left == 0 {
-				r.stop, r.p.before = true, h.TS
+				r.stop = true
+				r.p.before = h.TS
 				return nil
 			}
 			r.last = h.TS
@@ -193,7 +198,8 @@ func (r *remover) walk(span retention.Span, pass bool) error {
 		*r.left -= min(*r.left, 1)
 		p := r.q.byID(h.Partition)
 		if p == nil {
-			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w", h.TS, h.Partition, record.ErrCorrupt)
+			return fmt.Errorf("a frame at %d names partition %d, which is not there: %w",
+				h.TS, h.Partition, record.ErrCorrupt)
 		}
 		if pass {
 			r.tx.s.passed(r.q, p, h)
@@ -223,7 +229,8 @@ func (r *remover) take(p *partition, h record.Header) error {
 	return nil
 }
 
-// finish writes the result. If nothing of a deleted queue is kept any more, it removes the rest of it.
+// finish writes the result. If nothing of a deleted queue is kept any more, it removes the rest of
+// it.
 func (r *remover) finish() (RetainedQueue, error) {
 	q, out := r.q, RetainedQueue{Queue: r.q.row.Name, Records: r.record}
 	for i := range r.lost {
@@ -231,7 +238,7 @@ func (r *remover) finish() (RetainedQueue, error) {
 			return out, err
 		}
 		if n := r.lost[i].count; n > 0 {
-			out.Lost = append(out.Lost, LostCount{r.p.sinks[i].Name, n})
+			out.Lost = append(out.Lost, LostCount{Sink: r.p.sinks[i].Name, Records: n})
 		}
 	}
 	q.removed = q.removed.Remove(r.p.before, r.p.frozen)
@@ -244,7 +251,8 @@ func (r *remover) finish() (RetainedQueue, error) {
 	return out, r.tx.set(queueKey(tableRemoved, q.row.ID), appendRemoved(q.removed))
 }
 
-// Removed returns what was removed from a queue. Nobody may see such records, even if the log still holds them.
+// Removed returns what was removed from a queue. Nobody may see such records, even if the log still
+// holds them.
 func (r *Reader) Removed(id record.QueueID) retention.Removed {
 	if q := r.s.queues[id]; q != nil {
 		return q.removed
@@ -252,11 +260,12 @@ func (r *Reader) Removed(id record.QueueID) retention.Removed {
 	return retention.Removed{}
 }
 
-// lookMost is how many queues one call of Due examines closely. That reads the rows of their sinks, and nothing is applied meanwhile.
+// lookMost is how many queues one call of Due examines closely. That reads the rows of their sinks,
+// and nothing is applied meanwhile.
 const lookMost = 64
 
-// Due returns up to limit queues from which a retain command would remove something now, with ids at or above from, in rising order. next is the id to
-// continue with; 0: all queues were examined.
+// Due returns up to limit queues from which a retain command would remove something now, with ids
+// at or above from, in rising order. next is the id to continue with; 0: all queues were examined.
 func (r *Reader) Due(from record.QueueID, limit int) (due []record.QueueID, next record.QueueID, err error) {
 	looked := 0
 	for _, id := range r.QueueIDs() {
@@ -283,7 +292,8 @@ func (r *Reader) Due(from record.QueueID, limit int) (due []record.QueueID, next
 	return due, 0, nil
 }
 
-// mayBeDue decides without the rows of the sinks, which can only lower the cut-off. It is called for every queue, every few seconds.
+// mayBeDue decides without the rows of the sinks, which can only lower the cut-off. It is called
+// for every queue, every few seconds.
 func (r *Reader) mayBeDue(q *queue) (bool, error) {
 	if q.hidden || len(q.removed.Kept) > 0 {
 		return true, nil
@@ -298,7 +308,7 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 }
 
 func (r *Reader) due(q *queue) (bool, error) {
-	p, err := q.plan(sinkRows{rowReader{r.s}, q.row.Tenant, r.s.meta.now, r.s.meta.led})
+	p, err := q.plan(sinkRows{tx: rowReader{s: r.s}, tenant: q.row.Tenant, now: r.s.meta.now, led: r.s.meta.led})
 	if err != nil {
 		return false, err
 	}

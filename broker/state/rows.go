@@ -14,7 +14,8 @@ import (
 	"queen/internal/record"
 )
 
-// Table bytes of the rows that this package owns (docs/formats.md section 5). `K` and `X` belong to broker/kv, `I` and `D` to broker/dedup.
+// Table bytes of the rows that this package owns (docs/formats.md section 5). `K` and `X` belong to
+// broker/kv, `I` and `D` to broker/dedup.
 const (
 	tableMeta            = 'M'
 	tableQueueByName     = 'N'
@@ -34,10 +35,12 @@ const (
 	// sealedVersion is the version of a Q row that names a key.
 	sealedVersion = 2
 
-	// headsVersion is the version of H rows. An H row of version 1 was written before anything was ever removed.
+	// headsVersion is the version of H rows. An H row of version 1 was written before anything was
+	// ever removed.
 	headsVersion = 2
 
-	// metaVersion keeps out builds that do not know all tables: version 2 added table I, version 3 the tables of removed data (W, Z, F, L).
+	// metaVersion keeps out builds that do not know all tables: version 2 added table I, version 3
+	// the tables of removed data (W, Z, F, L).
 	metaVersion = 3
 )
 
@@ -72,16 +75,20 @@ func decodeMeta(row []byte) (m meta, err error) {
 	return m, r.End()
 }
 
-// QueueRow holds the configuration of a queue, and the key of its sealed payloads. It is replaced as a whole, never modified.
+// QueueRow holds the configuration of a queue, and the key of its sealed payloads. It is replaced
+// as a whole, never modified.
 type QueueRow struct {
 	ID              record.QueueID
 	Tenant          [16]byte
 	Name            string
 	Namespace, Task string
 	Created         record.Micros
-	Config          uint64           // version: the queue's id in the upper 32 bits, below it a counter that each configure command raises; builds before 0.1 began at 1
-	Options         []command.Option // only those that were given a value, sorted by number; see Option for the others
-	// Key is the fingerprint of the key with which all sealed payloads of the queue are sealed. The first sealed payload sets it; 0: none yet.
+	// version: the queue's id in the upper 32 bits, below it a counter that each configure command
+	// raises; builds before 0.1 began at 1
+	Config  uint64
+	Options []command.Option // only those that were given a value, sorted by number; see Option for the others
+	// Key is the fingerprint of the key with which all sealed payloads of the queue are sealed. The
+	// first sealed payload sets it; 0: none yet.
 	Key encryption.Fingerprint
 }
 
@@ -178,7 +185,7 @@ func (h heads) append() []byte {
 func decodeHeads(row []byte) (h heads, err error) {
 	if len(row) > 0 && row[0] == headsVersion {
 		r := wire.NewReader(row[1:])
-		h = heads{segment.Tail{Seg: r.U32(), Len: r.I64()}, record.Micros(r.I64())}
+		h = heads{below: segment.Tail{Seg: r.U32(), Len: r.I64()}, removed: record.Micros(r.I64())}
 		return h, r.End()
 	}
 	r, err := versioned(row)

@@ -6,11 +6,13 @@ import (
 	"slices"
 )
 
-// Shared calls fn for each row that depends only on the log, in key order, and returns the raft index of these rows. Two nodes that have applied the same
-// index have the same rows. fn sees only whole entries, and must not keep the slices.
+// Shared calls fn for each row that depends only on the log, in key order, and returns the raft
+// index of these rows. Two nodes that have applied the same index have the same rows. fn sees only
+// whole entries, and must not keep the slices.
 //
-// Shared leaves out what each node decides for itself: which segments it deleted (F), therefore also the positions of frames (T, U), and what the last flush
-// covered (H). R rows are shown as they would be after a flush.
+// Shared leaves out what each node decides for itself: which segments it deleted (F), therefore
+// also the positions of frames (T, U), and what the last flush covered (H). R rows are shown as
+// they would be after a flush.
 func (s *State) Shared(fn func(key, value []byte)) (applied uint64, err error) {
 	err = s.Read(func(r *Reader) error {
 		applied = s.meta.applied
@@ -47,7 +49,7 @@ func (s *State) heads() []keyed {
 	var rows []keyed
 	for _, q := range s.queues {
 		for _, p := range q.partitions {
-			rows = append(rows, keyed{partitionKey(q.row.ID, p.ID), p.append(nil)})
+			rows = append(rows, keyed{key: partitionKey(q.row.ID, p.ID), value: p.append(nil)})
 		}
 	}
 	slices.SortFunc(rows, func(a, b keyed) int { return cmp.Compare(string(a.key), string(b.key)) })

@@ -8,7 +8,8 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// TestShared checks that the shared rows at an index are the same on every node, whenever it flushed, deleted files or restarted.
+// TestShared checks that the shared rows at an index are the same on every node, whenever it
+// flushed, deleted files or restarted.
 func TestShared(t *testing.T) {
 	entries := removals(7, 300)
 	one, other := newNode(t), openNode(t, crashdisk.New(), 1)

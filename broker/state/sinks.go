@@ -9,13 +9,14 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// SinkNamespace is the KV namespace of the rows that sinks write (docs/formats.md section 8). HTTP clients cannot write there.
+// SinkNamespace is the KV namespace of the rows that sinks write (docs/formats.md section 8). HTTP
+// clients cannot write there.
 const SinkNamespace = "queen-s3"
 
 const sinkPrefix = "s3:"
 
-// sinkRows reads the rows of a tenant's sinks, always in their current state. There is no separate list of sinks that would have to be updated when one is
-// renamed or removed.
+// sinkRows reads the rows of a tenant's sinks, always in their current state. There is no separate
+// list of sinks that would have to be updated when one is renamed or removed.
 type sinkRows struct {
 	tx interface {
 		Get(key []byte) ([]byte, error)
@@ -26,7 +27,7 @@ type sinkRows struct {
 }
 
 func (tx *transaction) sinkRows(tenant [16]byte) sinkRows {
-	return sinkRows{tx.documents(), tenant, tx.s.meta.now, tx.s.meta.led}
+	return sinkRows{tx: tx.documents(), tenant: tenant, now: tx.s.meta.now, led: tx.s.meta.led}
 }
 
 func (r sinkRows) get(key string) ([]byte, error) {
@@ -37,8 +38,9 @@ func (r sinkRows) get(key string) ([]byte, error) {
 	return doc.Value, nil
 }
 
-// of returns the sinks that have adopted the queue of this name, which means that they have a start row for it, sorted by name. Names of sinks contain no
-// colon, so the scan takes a step or two per sink, however many queues the sink has.
+// of returns the sinks that have adopted the queue of this name, which means that they have a start
+// row for it, sorted by name. Names of sinks contain no colon, so the scan takes a step or two per
+// sink, however many queues the sink has.
 func (r sinkRows) of(queue string) (sinks []retention.Sink, err error) {
 	for from := sinkPrefix; ; {
 		key, ok, err := kv.NextKey(r.tx, r.tenant, SinkNamespace, from)
@@ -59,8 +61,9 @@ func (r sinkRows) of(queue string) (sinks []retention.Sink, err error) {
 	}
 }
 
-// sink reads how far a sink is. If the sink cannot read its own rows, it stops until somebody restores them. Then everything from its start on counts as not
-// mirrored, and everything up to the end of an intent as frozen.
+// sink reads how far a sink is. If the sink cannot read its own rows, it stops until somebody
+// restores them. Then everything from its start on counts as not mirrored, and everything up to the
+// end of an intent as frozen.
 func (r sinkRows) sink(name, queue string) (s retention.Sink, adopted bool, err error) {
 	base := baseOf(name, queue)
 	row, err := r.get(base + "start")
@@ -71,14 +74,16 @@ func (r sinkRows) sink(name, queue string) (s retention.Sink, adopted bool, err 
 	if s.Position, err = sinkapi.ParseStart(row); err != nil {
 		s.Position = record.Beginning
 	}
-	k, known := uint64(0), true
+	k := uint64(0)
+	known := true
 	if row, err = r.get(base + "committed"); err != nil {
 		return s, false, err
 	}
 	if row != nil {
 		pointer, err := sinkapi.ParsePointer(row)
 		if known = err == nil; known {
-			k, s.Position = pointer.K, pointer.End
+			k = pointer.K
+			s.Position = pointer.End
 		}
 	}
 	if row, err = r.get(base + "intent"); err != nil {
@@ -90,7 +95,8 @@ func (r sinkRows) sink(name, queue string) (s retention.Sink, adopted bool, err 
 	return s, true, nil
 }
 
-// pointer returns the tEnd of a sink's pointer. base is the key prefix of the sink's rows. known is false if the row is missing or cannot be read.
+// pointer returns the tEnd of a sink's pointer. base is the key prefix of the sink's rows. known is
+// false if the row is missing or cannot be read.
 func (r sinkRows) pointer(base string) (end record.Micros, known bool, err error) {
 	row, err := r.get(base + "committed")
 	if row == nil || err != nil {
@@ -105,8 +111,8 @@ func baseOf(sink, queue string) string {
 	return sinkPrefix + sink + ":" + record.EscapeName(queue) + ":"
 }
 
-// pointersMoved runs after documents have changed. If a window was committed, it forgets the losses that the window reported, and removes a deleted queue
-// that was kept only for it.
+// pointersMoved runs after documents have changed. If a window was committed, it forgets the losses
+// that the window reported, and removes a deleted queue that was kept only for it.
 func (tx *transaction) pointersMoved(tenant [16]byte, ops []kv.Op) error {
 	for i := range ops {
 		if ops[i].NS != SinkNamespace {
@@ -132,7 +138,8 @@ func (tx *transaction) pointersMoved(tenant [16]byte, ops []kv.Op) error {
 	return nil
 }
 
-// release removes what is left of deleted queues with this escaped name, unless an open window still needs it.
+// release removes what is left of deleted queues with this escaped name, unless an open window
+// still needs it.
 func (tx *transaction) release(tenant [16]byte, escaped string) error {
 	t := tx.s.tenants[tenant]
 	if t == nil || len(t.hidden) == 0 {

@@ -15,8 +15,9 @@ import (
 	"queen/internal/record"
 )
 
-// mirror reads a node as the sink does: it asks which queues moved since its last look, and reads up to the safe time of the look. It never goes
-// back, so a record that it misses would never be shipped.
+// mirror reads a node as the sink does: it asks which queues moved since its last look, and reads
+// up to the safe time of the look. It never goes back, so a record that it misses would never be
+// shipped.
 type mirror struct {
 	n     *node
 	since record.Micros
@@ -26,7 +27,9 @@ type mirror struct {
 }
 
 func newMirror(n *node) *mirror {
-	return &mirror{n: n, due: map[record.QueueID]record.Micros{}, read: map[record.QueueID]record.Micros{}, seen: map[string]int{}}
+	return &mirror{
+		n: n, due: map[record.QueueID]record.Micros{}, read: map[record.QueueID]record.Micros{}, seen: map[string]int{},
+	}
 }
 
 func (m *mirror) look() error {
@@ -66,7 +69,8 @@ func (m *mirror) readIn(r *state.Reader, q record.QueueID, ceiling record.Micros
 	return nil
 }
 
-// whileApplying starts to apply an entry while a reader is open, which the entry has to wait for, and reads up to the safe time shown by then.
+// whileApplying starts to apply an entry while a reader is open, which the entry has to wait for,
+// and reads up to the safe time shown by then.
 func (m *mirror) whileApplying(apply func() error) error {
 	applied := make(chan error, 1)
 	err := m.n.Read(func(r *state.Reader) error {
@@ -105,8 +109,9 @@ func (m *mirror) audit(t *testing.T, queues int) {
 	}
 }
 
-// TestNothingIsStampedBelowASafeTime checks that no push is stamped below a safe time that a mirror has seen, even if the clocks of proposers stop,
-// jump or go back. The mirror would miss such a record.
+// TestNothingIsStampedBelowASafeTime checks that no push is stamped below a safe time that a mirror
+// has seen, even if the clocks of proposers stop, jump or go back. The mirror would miss such a
+// record.
 func TestNothingIsStampedBelowASafeTime(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	rng := rand.New(rand.NewPCG(5, 5))
@@ -120,7 +125,8 @@ func TestNothingIsStampedBelowASafeTime(t *testing.T) {
 		default:
 			clock += record.Micros(rng.Int64N(1000))
 		}
-		// Each push goes to a queue that is new or was quiet for a while, so only the state can prevent a stamp in the past.
+		// Each push goes to a queue that is new or was quiet for a while, so only the state can
+		// prevent a stamp in the past.
 		n.apply(clock, pushOf(&next, 0, item{fmt.Sprintf("q%d", 1+next%100), "p", 0, []string{"=x"}}))
 		if rng.IntN(2) == 0 {
 			if err := m.look(); err != nil {
@@ -137,7 +143,8 @@ func TestNothingIsStampedBelowASafeTime(t *testing.T) {
 	m.audit(t, 100)
 }
 
-// TestSafeTimeComesLast checks that the safe time never covers an entry whose effects are not visible yet, while a mirror reads during Apply.
+// TestSafeTimeComesLast checks that the safe time never covers an entry whose effects are not
+// visible yet, while a mirror reads during Apply.
 func TestSafeTimeComesLast(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	many := make([]string, 250) // an entry that takes a while to apply

@@ -12,8 +12,9 @@ import (
 	"queen/internal/record"
 )
 
-// transaction collects the effects of one entry: rows for one pebble batch, and frames for the segments. RAM is changed in place, under the write lock. There
-// is no rollback, because any error stops the state.
+// transaction collects the effects of one entry: rows for one pebble batch, and frames for the
+// segments. RAM is changed in place, under the write lock. There is no rollback, because any error
+// stops the state.
 type transaction struct {
 	s      *State
 	rows   *pebble.Batch
@@ -34,7 +35,8 @@ func (tx *transaction) now() record.Micros { return tx.s.meta.now }
 // set puts a row into the batch.
 func (tx *transaction) set(key, value []byte) error { return tx.rows.Set(key, value, nil) }
 
-// expect reserves room in the batch for this many more bytes. A batch that grows by itself takes three times the memory.
+// expect reserves room in the batch for this many more bytes. A batch that grows by itself takes
+// three times the memory.
 func (tx *transaction) expect(bytes int) error {
 	larger := tx.s.db.NewBatchWithSize(tx.rows.Len() + bytes)
 	if err := larger.Apply(tx.rows, nil); err != nil {
@@ -45,7 +47,8 @@ func (tx *transaction) expect(bytes int) error {
 	return nil
 }
 
-// addFrame adds a frame to the log of a queue. The stamps of a queue never fall from frame to frame.
+// addFrame adds a frame to the log of a queue. The stamps of a queue never fall from frame to
+// frame.
 func (tx *transaction) addFrame(q *queue, f segment.Frame) {
 	if tx.frames == nil {
 		tx.frames = make(map[*queue][]segment.Frame)
@@ -56,7 +59,8 @@ func (tx *transaction) addFrame(q *queue, f segment.Frame) {
 	tx.frames[q] = append(tx.frames[q], f)
 }
 
-// appendFrames appends the frames that were added since its last call to the segments, and puts the new tails into the batch.
+// appendFrames appends the frames that were added since its last call to the segments, and puts the
+// new tails into the batch.
 func (tx *transaction) appendFrames() error {
 	for _, q := range tx.order {
 		frames := tx.frames[q]
@@ -64,7 +68,8 @@ func (tx *transaction) appendFrames() error {
 		if err != nil {
 			return fmt.Errorf("append to queue %d: %w", q.row.ID, err)
 		}
-		q.tail, q.last = tail, frames[len(frames)-1].TS
+		q.tail = tail
+		q.last = frames[len(frames)-1].TS
 		for _, r := range refs {
 			tx.s.noteRecent(q, int64(r.Len))
 		}
@@ -73,11 +78,13 @@ func (tx *transaction) appendFrames() error {
 		}
 	}
 	tx.touched = append(tx.touched, tx.order...)
-	tx.frames, tx.order = nil, nil
+	tx.frames = nil
+	tx.order = nil
 	return nil
 }
 
-// commit writes all rows of the entry as one batch, without a sync: raft replays what a crash loses.
+// commit writes all rows of the entry as one batch, without a sync: raft replays what a crash
+// loses.
 func (tx *transaction) commit() error {
 	if tx.docs != nil {
 		if err := tx.rows.Apply(tx.docs, nil); err != nil {
@@ -108,8 +115,9 @@ type documentTx struct {
 
 var _ kv.Tx = (*documentTx)(nil)
 
-// manyGets is how many rows are looked up one by one before an iterator pays off. A batch looks up its keys in order, so each is only a few rows after the
-// one before. Stepping there is cheaper than a search in every level.
+// manyGets is how many rows are looked up one by one before an iterator pays off. A batch looks up
+// its keys in order, so each is only a few rows after the one before. Stepping there is cheaper
+// than a search in every level.
 const manyGets = 8
 
 // documents returns the transaction for changes of documents.
@@ -125,7 +133,8 @@ func (t *documentTx) leave() (err error) {
 	if t.reader != nil {
 		err = damage(t.reader.Close())
 	}
-	t.gets, t.reader = 0, nil
+	t.gets = 0
+	t.reader = nil
 	return err
 }
 

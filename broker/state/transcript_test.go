@@ -37,7 +37,8 @@ type args struct {
 func scanArgs(t *testing.T, d *datadriven.TestData) (a args) {
 	a.limit = 1000
 	for name, v := range map[string]any{
-		"at": &a.at, "config": &a.config, "flags": &a.flags, "sealkey": &a.sealKey, "ttl": &a.ttl, "since": &a.since, "after": &a.after, "limit": &a.limit,
+		"at": &a.at, "config": &a.config, "flags": &a.flags, "sealkey": &a.sealKey, "ttl": &a.ttl, "since": &a.since,
+		"after": &a.after, "limit": &a.limit,
 		"id": &a.queueID, "queue": &a.queue, "mode": &a.mode, "key": &a.key, "value": &a.value,
 	} {
 		d.MaybeScanArgs(t, name, v)

@@ -13,8 +13,8 @@ const (
 	KindPartition byte = 'p'
 )
 
-// UUID returns the UUID that users see for a queue or partition of a cluster (docs/formats.md 5.3): version 8, from the first half of SHA-256 of (seed, kind,
-// id).
+// UUID returns the UUID that users see for a queue or partition of a cluster (docs/formats.md 5.3):
+// version 8, from the first half of SHA-256 of (seed, kind, id).
 func UUID(seed [16]byte, kind byte, id uint64) string {
 	return uuid.UUID(UUIDBytes(seed, kind, id)).String()
 }

@@ -9,8 +9,8 @@ import (
 	"queen/internal/record"
 )
 
-// workload returns n random entries of one to three commands each: pushes with repeated ids, documents that expire, options, ticks, and jumps of the
-// clock past the edges of dedup buckets.
+// workload returns n random entries of one to three commands each: pushes with repeated ids,
+// documents that expire, options, ticks, and jumps of the clock past the edges of dedup buckets.
 func workload(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 7))
 	entries := [][]byte{entry(1_000_000, found([16]byte{1, 2, 3}))}
@@ -40,7 +40,9 @@ func randomCommand(rng *rand.Rand, next *uint32) command.Command {
 	case 1:
 		return configure(command.Configure{
 			Queue: fmt.Sprintf("q%d", rng.IntN(4)), Mode: command.Mode(rng.IntN(2)),
-			Options: []command.Option{{Number: command.OptDedupWindowSeconds, Type: command.TypeInt, Int: int64(rng.IntN(3) * 3600)}},
+			Options: []command.Option{
+				{Number: command.OptDedupWindowSeconds, Type: command.TypeInt, Int: int64(rng.IntN(3) * 3600)},
+			},
 		})
 	case 2, 3, 4:
 		var batch []kv.Op

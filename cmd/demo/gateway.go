@@ -11,7 +11,8 @@ import (
 	"github.com/versity/versitygw/embedgw"
 )
 
-// gateway is an S3 store on a folder. Its metadata is in a second folder, so that the file system need not support extended attributes.
+// gateway is an S3 store on a folder. Its metadata is in a second folder, so that the file system
+// need not support extended attributes.
 type gateway struct {
 	address string
 	cancel  context.CancelFunc
@@ -32,7 +33,8 @@ func startGateway(ctx context.Context, f folders) (*gateway, error) {
 	if err != nil {
 		return nil, fmt.Errorf("s3 store: %w", err)
 	}
-	run, cancel := context.WithCancel(context.WithoutCancel(ctx)) // it has to outlive Queen, which still writes while it stops
+	// it has to outlive Queen, which still writes while it stops
+	run, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	g := &gateway{address: address, cancel: cancel, done: make(chan error, 1)}
 	go func() {
 		g.done <- embedgw.RunVersityGW(run, backend, &embedgw.Config{

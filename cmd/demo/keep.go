@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// keep goes on after the tour: it pushes an order at each tick, and prints a line whenever a window reaches the bucket, until the user ends it.
+// keep goes on after the tour: it pushes an order at each tick, and prints a line whenever a window
+// reaches the bucket, until the user ends it.
 func keep(ctx context.Context, url string, tick <-chan time.Time, out io.Writer) error {
 	fmt.Fprintf(out, "\nOrders go on, two a second, until you press Ctrl-C. Look at %s/status, or at the lake.\n", url)
 	seen, err := status(ctx, url)
@@ -26,7 +27,8 @@ func keep(ctx context.Context, url string, tick <-chan time.Time, out io.Writer)
 		var now row
 		if now, err = status(ctx, url); err == nil && now.K > seen.K {
 			seen = now
-			fmt.Fprintf(out, "    window %d is in the bucket: %d records pushed, %d mirrored\n", now.K, pushed, now.Records)
+			fmt.Fprintf(out, "    window %d is in the bucket: %d records pushed, %d mirrored\n",
+				now.K, pushed, now.Records)
 		}
 	}
 	if ctx.Err() != nil {

@@ -14,8 +14,9 @@ import (
 	"time"
 )
 
-// TestKeep checks that the demo pushes one order per tick, and prints a line for each window with the numbers of pushed and mirrored records. A
-// refused order ends it with that error. A requested end is no error.
+// TestKeep checks that the demo pushes one order per tick, and prints a line for each window with
+// the numbers of pushed and mirrored records. A refused order ends it with that error. A requested
+// end is no error.
 func TestKeep(t *testing.T) {
 	var mu sync.Mutex
 	stored := len(records()) // all of it is mirrored at once, in one window per two records
@@ -42,10 +43,12 @@ func TestKeep(t *testing.T) {
 		tick <- time.Time{}
 	}
 	var out bytes.Buffer
-	if err := keep(t.Context(), broker.URL, tick, &out); err == nil || !strings.Contains(err.Error(), "the disk is full") {
+	if err := keep(t.Context(), broker.URL, tick, &out); err == nil ||
+		!strings.Contains(err.Error(), "the disk is full") {
 		t.Errorf("an order that is refused: %v", err)
 	}
-	const want = "    window 2 is in the bucket: 4 records pushed, 4 mirrored\n    window 3 is in the bucket: 6 records pushed, 6 mirrored\n"
+	const want = "    window 2 is in the bucket: 4 records pushed, 4 mirrored\n    window 3 is in the bucket: " +
+		"6 records pushed, 6 mirrored\n"
 	if _, lines, _ := strings.Cut(out.String(), "the lake.\n"); lines != want {
 		t.Errorf("got\n%swant\n%s", lines, want)
 	}

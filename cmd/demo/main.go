@@ -1,7 +1,9 @@
-// Command demo is Queen and an S3 store in one process: it pushes three records, waits until they are in the bucket, and shows what is there. Once it
-// is built, it needs no installation and no network. Everything it writes is in one folder, whose name it prints.
+// Command demo is Queen and an S3 store in one process: it pushes three records, waits until they
+// are in the bucket, and shows what is there. Once it is built, it needs no installation and no
+// network. Everything it writes is in one folder, whose name it prints.
 //
-// The store is versitygw on a folder, so that each object is a plain file. The demo is a separate module because the broker must not link a store.
+// The store is versitygw on a folder, so that each object is a plain file. The demo is a separate
+// module because the broker must not link a store.
 package main
 
 import (
@@ -23,13 +25,15 @@ import (
 	"queen/internal/node"
 )
 
-// patience is the time limit for the whole tour. The window of the demo is 10 s; the rest is guard, discovery and upload.
+// patience is the time limit for the whole tour. The window of the demo is 10 s; the rest is guard,
+// discovery and upload.
 const patience = 60 * time.Second
 
 const bucket = "lake"
 
 func main() {
-	dir := flag.String("dir", "", "folder for the data and the lake (default: a new one in the system's temporary folder)")
+	dir := flag.String("dir", "",
+		"folder for the data and the lake (default: a new one in the system's temporary folder)")
 	goOn := flag.Bool("keep", false, "go on with a trickle of orders until told to end")
 	verbose := flag.Bool("v", false, "show the log lines of broker and sink")
 	flag.Parse()
@@ -45,7 +49,8 @@ func main() {
 	}
 }
 
-// folders are the folders of the demo, with absolute paths: the store changes the working directory of the process.
+// folders are the folders of the demo, with absolute paths: the store changes the working directory
+// of the process.
 type folders struct{ root, data, buckets, attributes string }
 
 func makeFolders(dir string) (folders, error) {
@@ -55,14 +60,20 @@ func makeFolders(dir string) (folders, error) {
 	} else {
 		dir, err = filepath.Abs(dir)
 	}
-	f := folders{dir, filepath.Join(dir, "queen-data"), filepath.Join(dir, "s3"), filepath.Join(dir, "attributes")}
+	f := folders{
+		root:       dir,
+		data:       filepath.Join(dir, "queen-data"),
+		buckets:    filepath.Join(dir, "s3"),
+		attributes: filepath.Join(dir, "attributes"),
+	}
 	for _, d := range []string{filepath.Join(f.buckets, bucket), f.attributes} {
 		err = errors.Join(err, os.MkdirAll(d, 0o755))
 	}
 	return f, err
 }
 
-// tour shows everything, in the order in which a newcomer would do it. With goOn it ends when its context does.
+// tour shows everything, in the order in which a newcomer would do it. With goOn it ends when its
+// context does.
 func tour(whole context.Context, dir string, verbose, goOn bool, out io.Writer) (err error) {
 	ctx, cancel := context.WithTimeout(whole, patience)
 	defer cancel()
@@ -113,9 +124,12 @@ func tour(whole context.Context, dir string, verbose, goOn bool, out io.Writer) 
 func settings(store string, f folders) []string {
 	return []string{
 		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + f.data,
-		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://" + store, "QUEEN_S3_REGION=us-east-1",
-		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=" + bucket, "QUEEN_S3_ACCESS_KEY=queen", "QUEEN_S3_SECRET_KEY=queen-secret-key",
-		"QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=10000", "QUEEN_S3_SAFE_GUARD_MS=1000", "QUEEN_S3_DISCOVERY_INTERVAL_MS=500",
+		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://" + store,
+		"QUEEN_S3_REGION=us-east-1",
+		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=" + bucket, "QUEEN_S3_ACCESS_KEY=queen",
+		"QUEEN_S3_SECRET_KEY=queen-secret-key",
+		"QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=10000", "QUEEN_S3_SAFE_GUARD_MS=1000",
+		"QUEEN_S3_DISCOVERY_INTERVAL_MS=500",
 	}
 }
 
@@ -124,10 +138,15 @@ func startQueen(ctx context.Context, env []string, logs io.Writer) (*node.Node, 
 	if err != nil {
 		return nil, err
 	}
-	n, err := node.New(node.Options{Config: c, Now: time.Now, Log: logline.New(logs, false, time.Now), Fatal: func(err error) {
-		fmt.Fprintln(os.Stderr, "demo: queen cannot go on:", err)
-		os.Exit(1)
-	}})
+	n, err := node.New(node.Options{
+		Config: c,
+		Now:    time.Now,
+		Log:    logline.New(logs, false, time.Now),
+		Fatal: func(err error) {
+			fmt.Fprintln(os.Stderr, "demo: queen cannot go on:", err)
+			os.Exit(1)
+		},
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +156,9 @@ func startQueen(ctx context.Context, env []string, logs io.Writer) (*node.Node, 
 // audit reads the lake back by rules of its own and compares every record with the broker's log.
 func audit(ctx context.Context, f folders, broker string, out io.Writer) error {
 	o := lake.Options{Prefix: "queen", Log: lake.HTTPLog{URL: broker, Client: client()}}
-	summary, err := lake.Verify(ctx, lake.Folder(filepath.Join(f.buckets, bucket)), o, func(fault lake.Fault) { fmt.Fprintln(out, fault) })
+	summary, err := lake.Verify(ctx, lake.Folder(filepath.Join(f.buckets, bucket)), o, func(fault lake.Fault) {
+		fmt.Fprintln(out, fault)
+	})
 	if err != nil {
 		return err
 	}

@@ -98,7 +98,8 @@ func waitForWindows(ctx context.Context, url string, out io.Writer) error {
 		if err != nil {
 			return err
 		}
-		line := fmt.Sprintf("    %4.1f s  %-9s k=%d windowsCommitted=%d records=%d", time.Since(start).Seconds(), r.State, r.K, r.WindowsCommitted, r.Records)
+		line := fmt.Sprintf("    %4.1f s  %-9s k=%d windowsCommitted=%d records=%d",
+			time.Since(start).Seconds(), r.State, r.K, r.WindowsCommitted, r.Records)
 		if r.LastError != nil {
 			line += "  " + r.LastError.Message
 		}

@@ -11,7 +11,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// show prints the keys of the bucket, then its manifests as they are, then the lines of its data objects.
+// show prints the keys of the bucket, then its manifests as they are, then the lines of its data
+// objects.
 func show(f folders, out io.Writer) error {
 	root := filepath.Join(f.buckets, bucket)
 	var data, manifests []string

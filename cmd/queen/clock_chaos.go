@@ -12,14 +12,16 @@ import (
 	"unsafe"
 )
 
-// clockFile is the variable with the path of a file that has an offset in whole seconds. Writing to the file moves the wall clock of this process
-// within a tenth of a second, but not its monotonic clock, as settimeofday does to a machine.
+// clockFile is the variable with the path of a file that has an offset in whole seconds. Writing to
+// the file moves the wall clock of this process within a tenth of a second, but not its monotonic
+// clock, as settimeofday does to a machine.
 const (
 	clockFile = "CHAOS_CLOCK_FILE"
 	clockLook = 100 * time.Millisecond
 )
 
-// clock returns the clock of a process whose wall clock a test moves. It is in no build but those with the tag chaosclock.
+// clock returns the clock of a process whose wall clock a test moves. It is in no build but those
+// with the tag chaosclock.
 func clock(environ []string) (func() time.Time, error) {
 	path := ""
 	for _, set := range environ {
@@ -58,11 +60,13 @@ func clockOffset(path string) (int64, error) {
 	return n, nil
 }
 
-// wallSecond is one second in the first word of a time.Time that has a monotonic reading: the low 30 bits are nanoseconds.
+// wallSecond is one second in the first word of a time.Time that has a monotonic reading: the low
+// 30 bits are nanoseconds.
 const wallSecond = 1 << 30
 
-// stepped moves the wall clock of t and leaves its monotonic reading: time.Add moves both, and then a step would look like time that has passed. The
-// layout is that of go1.9 to today; TestStepped notices when it changes.
+// stepped moves the wall clock of t and leaves its monotonic reading: time.Add moves both, and then
+// a step would look like time that has passed. The layout is that of go1.9 to today; TestStepped
+// notices when it changes.
 func stepped(t time.Time, seconds int64) time.Time {
 	*(*uint64)(unsafe.Pointer(&t)) += uint64(seconds * wallSecond)
 	return t

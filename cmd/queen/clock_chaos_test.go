@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// TestStepped checks that an offset moves the wall clock and does not affect measurements with the monotonic clock.
+// TestStepped checks that an offset moves the wall clock and does not affect measurements with the
+// monotonic clock.
 func TestStepped(t *testing.T) {
 	for _, seconds := range []int64{3600, -3600, 1, 0} {
 		before := time.Now()
@@ -26,7 +27,8 @@ func TestStepped(t *testing.T) {
 	}
 }
 
-// TestClock checks that the offset file is read at the start, that invalid content is refused, and that without a file the clock is the machine's.
+// TestClock checks that the offset file is read at the start, that invalid content is refused, and
+// that without a file the clock is the machine's.
 func TestClock(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "offset")
 	if err := os.WriteFile(path, []byte("-3600\n"), 0o600); err != nil {

@@ -66,7 +66,8 @@ func parseLake(args []string) (lakeArgs, error) {
 	case s3 && within != "" && a.prefix != "" && strings.Trim(a.prefix, "/") != within:
 		return a, fmt.Errorf("two prefixes: %s in TARGET, %s in --prefix", within, a.prefix)
 	case a.target == "":
-		return a, errors.New("lake " + a.verb + " needs a TARGET: s3://BUCKET, or a folder that holds what the bucket holds")
+		return a, errors.New("lake " + a.verb +
+			" needs a TARGET: s3://BUCKET, or a folder that holds what the bucket holds")
 	case a.verb == "ddl" && !slices.Contains(lake.Engines(), a.engine):
 		return a, errors.New("lake ddl takes --for " + strings.Join(lake.Engines(), ", "))
 	case !slices.Contains([]string{"", "hour", "day", "none"}, a.align):
@@ -114,7 +115,8 @@ func lakeCommand(args, environ []string, out, errs io.Writer) int {
 		fmt.Fprintf(errs, "queen: no queue %q under %s/ in %s\n", options.Queue, options.Prefix, a.target)
 		return exitFailed
 	case summary.Queues == 0:
-		fmt.Fprintf(errs, "queen: no lake under %s/ in %s: --prefix takes another root of the keys\n", options.Prefix, a.target)
+		fmt.Fprintf(errs, "queen: no lake under %s/ in %s: --prefix takes another root of the keys\n",
+			options.Prefix, a.target)
 		return exitFailed
 	case summary.Faults > 0:
 		if a.verb != "verify" {
@@ -127,7 +129,8 @@ func lakeCommand(args, environ []string, out, errs io.Writer) int {
 	return exitOK
 }
 
-// open finds the store that the target names. A folder needs no settings; those of a bucket come from the environment.
+// open finds the store that the target names. A folder needs no settings; those of a bucket come
+// from the environment.
 func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place, error) {
 	o := lake.Options{Prefix: a.prefix, Queue: a.queue, Align: lake.Align(a.align), Moved: a.moved}
 	if a.broker != "" {
@@ -145,7 +148,8 @@ func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place,
 	if remote {
 		env = append(env, "QUEEN_S3_BUCKET="+bucket)
 	} else {
-		env = append(env, "QUEEN_S3_BUCKET=folder", "QUEEN_S3_ENDPOINT=http://localhost", "QUEEN_S3_REGION=none", "QUEEN_S3_ACCESS_KEY=none",
+		env = append(env, "QUEEN_S3_BUCKET=folder", "QUEEN_S3_ENDPOINT=http://localhost", "QUEEN_S3_REGION=none",
+			"QUEEN_S3_ACCESS_KEY=none",
 			"QUEEN_S3_SECRET_KEY=none")
 	}
 	c, err := config.FromEnv(append(env, environ...))
@@ -164,11 +168,22 @@ func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place,
 		}
 		return lake.Folder(a.target), o, lake.Place{Folder: folder}, nil
 	}
-	client, err := upload.New(upload.ClientOptions{Endpoint: c.Sink.Endpoint, Region: c.Sink.Region, Bucket: c.Sink.Bucket,
-		AccessKey: c.Sink.AccessKey, SecretKey: c.Sink.SecretKey,
-		SessionToken: c.Sink.SessionToken, Ambient: c.Sink.Ambient, PathStyle: c.Sink.PathStyle})
+	client, err := upload.New(upload.ClientOptions{
+		Endpoint:     c.Sink.Endpoint,
+		Region:       c.Sink.Region,
+		Bucket:       c.Sink.Bucket,
+		AccessKey:    c.Sink.AccessKey,
+		SecretKey:    c.Sink.SecretKey,
+		SessionToken: c.Sink.SessionToken,
+		Ambient:      c.Sink.Ambient,
+		PathStyle:    c.Sink.PathStyle,
+	})
 	if err != nil {
 		return nil, o, lake.Place{}, fmt.Errorf("%s: %w", a.target, err)
 	}
-	return lake.Bucket{Client: client}, o, lake.Place{Bucket: bucket, Endpoint: c.Sink.Endpoint, Region: c.Sink.Region}, nil
+	return lake.Bucket{Client: client}, o, lake.Place{
+		Bucket:   bucket,
+		Endpoint: c.Sink.Endpoint,
+		Region:   c.Sink.Region,
+	}, nil
 }

@@ -1,7 +1,8 @@
 // Command queen runs the broker and its S3 sink, and has the tools to look at a lake.
 //
-// Without arguments it runs the broker, with settings from the environment. This package only handles arguments, signals and exit codes: package node
-// is what runs, package config reads the settings, and package lake reads lakes.
+// Without arguments it runs the broker, with settings from the environment. This package only
+// handles arguments, signals and exit codes: package node is what runs, package config reads the
+// settings, and package lake reads lakes.
 package main
 
 import (
@@ -74,7 +75,8 @@ func run(args, environ []string, out, errs io.Writer) int {
 	return misused(errs, "no command "+args[0])
 }
 
-// misused says what is wrong with the arguments, and where they are explained. A page of help would hide the error.
+// misused says what is wrong with the arguments, and where they are explained. A page of help would
+// hide the error.
 func misused(errs io.Writer, why string) int {
 	fmt.Fprintf(errs, "queen: %s (queen help lists the commands and their flags)\n", why)
 	return exitUsage

@@ -68,7 +68,8 @@ func TestArguments(t *testing.T) {
 		{"lake verify --align week a", exitUsage, "", "--align takes hour, day or none"},
 		{"lake verify --align hour /nonexistent", exitFailed, "", "no such file"},
 		{"lake verify /nonexistent", exitFailed, "", "no such file"},
-		{"lake ls ../../docs", exitFailed, "", "queen: no lake under queen/ in ../../docs: --prefix takes another root"},
+		{"lake ls ../../docs", exitFailed, "",
+			"queen: no lake under queen/ in ../../docs: --prefix takes another root"},
 		{"lake verify s3://lake", exitConfig, "", "queen: QUEEN_S3_ENDPOINT is not set: it is"},
 		{"lake verify --prefix us s3://lake/eu", exitUsage, "", "two prefixes: eu in TARGET, us in --prefix"},
 		{"lake ls --prefix a/../b /tmp", exitConfig, "", "QUEEN_S3_PREFIX=a/../b has a segment"},
@@ -82,9 +83,13 @@ func TestArguments(t *testing.T) {
 }
 
 func TestTargets(t *testing.T) {
-	env := []string{"QUEEN_S3_ENDPOINT=http://127.0.0.1:1", "QUEEN_S3_REGION=r", "QUEEN_S3_ACCESS_KEY=a", "QUEEN_S3_SECRET_KEY=s",
-		"QUEEN_S3_BUCKET=other", "QUEEN_S3_PREFIX=root", "QUEEN_S3_QUEUES=orders"}
-	for target, want := range map[string]string{"s3://lake": "root", "s3://lake/": "root", "s3://lake/a/b/": "a/b", "folder": "root"} {
+	env := []string{
+		"QUEEN_S3_ENDPOINT=http://127.0.0.1:1", "QUEEN_S3_REGION=r", "QUEEN_S3_ACCESS_KEY=a", "QUEEN_S3_SECRET_KEY=s",
+		"QUEEN_S3_BUCKET=other", "QUEEN_S3_PREFIX=root", "QUEEN_S3_QUEUES=orders",
+	}
+	for target, want := range map[string]string{
+		"s3://lake": "root", "s3://lake/": "root", "s3://lake/a/b/": "a/b", "folder": "root",
+	} {
 		a := lakeArgs{verb: "ls", target: target}
 		_, o, _, err := a.open(env)
 		if err != nil || o.Prefix != want {
@@ -94,26 +99,30 @@ func TestTargets(t *testing.T) {
 }
 
 func TestRefusedBoot(t *testing.T) {
-	c := command(t, "queen", "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://h", "QUEEN_S3_REGION=r",
+	c := command(t, "queen", "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://h",
+		"QUEEN_S3_REGION=r",
 		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=k", "QUEEN_S3_SECRET_KEY=s", "QUEEN_S3_MAX_WINDOW_MS=50")
 	text, err := c.CombinedOutput()
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || exit.ExitCode() != config.ExitCode {
 		t.Errorf("%v", err)
 	}
-	want := " ERROR boot: FATAL: QUEEN_S3_EMBEDDED=true: QUEEN_S3_MAX_WINDOW_MS=50 is outside 100..=86400000. It is how long a window may stay open; " +
+	want := " ERROR boot: FATAL: QUEEN_S3_EMBEDDED=true: QUEEN_S3_MAX_WINDOW_MS=50 is outside 100..=86400000. " +
+		"It is how long a window may stay open; " +
 		"the lag SLO is about this plus the safe lag\n"
 	if !strings.HasSuffix(string(text), want) || strings.Count(string(text), "\n") != 1 {
 		t.Errorf("%s", text)
 	}
 }
 
-// A refusal is logged in the configured format, whatever setting it is about, because log collectors need it most.
+// A refusal is logged in the configured format, whatever setting it is about, because log
+// collectors need it most.
 func TestRefusedBootAsJSON(t *testing.T) {
 	for _, bad := range []string{"PORT=x", "QUEEN_S3_QUEUES=a,*"} {
 		text, _ := command(t, "queen", "QUEEN_LOG_FORMAT=JSON", "QUEEN_S3_EMBEDDED=true", bad).CombinedOutput()
 		var line struct{ Level, Component, Message string }
-		if err := json.Unmarshal(text, &line); err != nil || line.Level != "error" || !strings.HasPrefix(line.Message, "FATAL: ") {
+		if err := json.Unmarshal(text, &line); err != nil || line.Level != "error" ||
+			!strings.HasPrefix(line.Message, "FATAL: ") {
 			t.Errorf("%s: %v\n%s", bad, err, text)
 		}
 	}
@@ -130,7 +139,10 @@ type running struct {
 // start runs queen until it logs its address.
 func start(t *testing.T, env ...string) *running {
 	t.Helper()
-	c := command(t, "queen", append([]string{"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + t.TempDir()}, env...)...) // the last of two values counts
+	// the last of two values counts
+	c := command(t, "queen", append([]string{
+		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + t.TempDir(),
+	}, env...)...)
 	pipe, err := c.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -191,14 +203,17 @@ func TestPortTaken(t *testing.T) {
 	_, port, _ := strings.Cut(strings.TrimPrefix(r.url, "http://"), ":")
 	second := command(t, "queen", "PORT="+port, "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+t.TempDir())
 	text, _ := second.CombinedOutput()
-	if second.ProcessState.ExitCode() != exitFailed || !strings.Contains(string(text), "ERROR boot: FATAL: listen on 127.0.0.1:"+port+": another process has this port: stop that process, or set PORT to another port\n") {
+	if second.ProcessState.ExitCode() != exitFailed ||
+		!strings.Contains(string(text), "ERROR boot: FATAL: listen on 127.0.0.1:"+port+
+			": another process has this port: stop that process, or set PORT to another port\n") {
 		t.Errorf("exit code %d\n%s", second.ProcessState.ExitCode(), text)
 	}
 	r.Process.Kill()
 	r.end(t)
 }
 
-// TestRefusedFolder checks that a start refused because of its folder is reported in one line that names the folder once.
+// TestRefusedFolder checks that a start refused because of its folder is reported in one line that
+// names the folder once.
 func TestRefusedFolder(t *testing.T) {
 	taken, spoiled := t.TempDir(), t.TempDir()
 	r := command(t, "queen", "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+spoiled)
@@ -222,7 +237,8 @@ func TestRefusedFolder(t *testing.T) {
 		t.Helper()
 		c := command(t, "queen", "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+dir)
 		text, _ := c.CombinedOutput()
-		if c.ProcessState.ExitCode() != exitFailed || strings.Count(string(text), "\n") != 1 || strings.Count(string(text), dir) != 1 ||
+		if c.ProcessState.ExitCode() != exitFailed || strings.Count(string(text), "\n") != 1 ||
+			strings.Count(string(text), dir) != 1 ||
 			!strings.Contains(string(text), " ERROR boot: FATAL: data folder "+dir+want) {
 			t.Errorf("exit code %d\n%s", c.ProcessState.ExitCode(), text)
 		}
@@ -237,14 +253,18 @@ func TestRefusedFolder(t *testing.T) {
 	refused(spoiled, ` has the format "queen data 9"`)
 }
 
-// A request that does not end delays the stop, longest if the client does not read its answer. A second signal ends the process at once.
+// A request that does not end delays the stop, longest if the client does not read its answer. A
+// second signal ends the process at once.
 func TestSecondSignal(t *testing.T) {
 	r := start(t)
-	push := `{"items":[{"queue":"q","partition":"p","payload":"` + strings.Repeat("x", 24<<20) + `"}]}` // more than a connection buffers
+	// more than a connection buffers
+	push := `{"items":[{"queue":"q","partition":"p","payload":"` + strings.Repeat("x", 24<<20) + `"}]}`
 	if answer := request(t, r, "POST", "/api/v1/push", push); !strings.HasPrefix(answer, "201 ") {
 		t.Fatal(answer)
 	}
-	resp, err := http.Post(r.url+"/api/v1/fetch", "application/json", strings.NewReader(`{"entries":[{"queue":"q","partition":"p","offset":0}]}`)) // returns when the answer has started
+	// returns when the answer has started
+	resp, err := http.Post(r.url+"/api/v1/fetch", "application/json",
+		strings.NewReader(`{"entries":[{"queue":"q","partition":"p","offset":0}]}`))
 	if err != nil || resp.StatusCode != http.StatusOK {
 		t.Fatal(resp, err)
 	}

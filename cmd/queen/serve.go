@@ -18,7 +18,8 @@ import (
 	"queen/internal/node"
 )
 
-// How long a node may take to close. What is not flushed then is in the raft log, and the next start replays it.
+// How long a node may take to close. What is not flushed then is in the raft log, and the next
+// start replays it.
 const (
 	fatalGrace = 10 * time.Second // after a fatal error: its disk may not answer any more
 	againGrace = 2 * time.Second  // for the sink before a restart inside the process: its leases wait out their TTL
@@ -45,22 +46,40 @@ func serve(environ []string, errs io.Writer) int {
 		grace += c.Sink.ShutdownGrace
 	}
 	for {
-		fatal, restart := make(chan error, 1), make(chan struct{}, 1)
-		n, err := node.New(node.Options{Config: c, Now: now, Log: log, Abort: abort, Memory: node.Memory(), Tune: node.Tune(environ), Fatal: func(err error) {
-			select {
-			case fatal <- err:
-			default: // the first one is what matters
-			}
-		}, Restart: func() {
-			select {
-			case restart <- struct{}{}:
-			default:
-			}
-		}})
+		fatal := make(chan error, 1)
+		restart := make(chan struct{}, 1)
+		n, err := node.New(node.Options{
+			Config: c,
+			Now:    now,
+			Log:    log,
+			Abort:  abort,
+			Memory: node.Memory(),
+			Tune:   node.Tune(environ),
+			Fatal: func(err error) {
+				select {
+				case fatal <- err:
+				default: // the first one is what matters
+				}
+			},
+			Restart: func() {
+				select {
+				case restart <- struct{}{}:
+				default:
+				}
+			},
+		})
 		if err != nil {
 			return refuse(log, err, exitFailed)
 		}
-		code := service{open: n.Open, close: n.Close, log: log, signals: signals, fatal: fatal, restart: restart, grace: grace}.run()
+		code := service{
+			open:    n.Open,
+			close:   n.Close,
+			log:     log,
+			signals: signals,
+			fatal:   fatal,
+			restart: restart,
+			grace:   grace,
+		}.run()
 		if code != startAgain {
 			return code
 		}
@@ -71,8 +90,9 @@ func serve(environ []string, errs io.Writer) int {
 //
 //	opening -> running -> stopping
 //
-// The first signal stops it; one more, or one after a fatal error, ends the process at once. So does a close that takes too long: a disk that does
-// not answer blocks whoever waits for it, and a process that hangs neither works nor gets restarted.
+// The first signal stops it; one more, or one after a fatal error, ends the process at once. So
+// does a close that takes too long: a disk that does not answer blocks whoever waits for it, and a
+// process that hangs neither works nor gets restarted.
 type service struct {
 	open    func(context.Context) error // when it fails, nothing stays open
 	close   func(context.Context) error // once open has returned without an error
@@ -81,7 +101,8 @@ type service struct {
 	fatal   <-chan error    // holds the first error after which only a restart is safe
 	restart <-chan struct{} // has a value when the node has to be closed and opened again; nil: never
 	grace   time.Duration   // of a close after a signal
-	first   func(os.Signal) // handles the first signal during a close that began without one; nil: it counts as the second
+	// handles the first signal during a close that began without one; nil: it counts as the second
+	first func(os.Signal)
 }
 
 // run returns the exit code.
@@ -120,8 +141,8 @@ func (s service) run() int {
 // startAgain is not an exit code: the process goes on with another node on the same folder.
 const startAgain = -1
 
-// again closes a node whose state a snapshot replaces. There is nothing to wait for, unless a signal comes meanwhile: then this is the final stop,
-// and the sink has its whole grace.
+// again closes a node whose state a snapshot replaces. There is nothing to wait for, unless a
+// signal comes meanwhile: then this is the final stop, and the sink has its whole grace.
 func (s service) again() int {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
@@ -172,7 +193,8 @@ func (s service) saySignal(first os.Signal) {
 // fail closes after a fatal error.
 func (s service) fail(err error, closing func(context.Context) error) int {
 	s.sayFatal(err)
-	ctx, cancel := context.WithTimeout(context.Background(), fatalGrace/2) // then the sink is cut off, and the broker closes
+	// then the sink is cut off, and the broker closes
+	ctx, cancel := context.WithTimeout(context.Background(), fatalGrace/2)
 	defer cancel()
 	return s.end(func() error { return closing(ctx) }, fatalGrace, exitFailed)
 }
@@ -195,7 +217,8 @@ func (s service) end(closing func() error, limit time.Duration, code int) int {
 			return max(code, stopped(s.log, err))
 		case err := <-s.fatal:
 			s.sayFatal(err)
-			code, limit = exitFailed, min(limit, fatalGrace)
+			code = exitFailed
+			limit = min(limit, fatalGrace)
 			timer.Reset(limit)
 		case <-timer.C:
 			queen.Error().Str("within", limit.String()).Msg("the node does not stop: ended at once")
@@ -225,7 +248,8 @@ func stopped(log zerolog.Logger, err error) int {
 	return exitOK
 }
 
-// abort ends the process by SIGABRT, as a crash would: nothing is flushed, no deferred call runs (contract S15).
+// abort ends the process by SIGABRT, as a crash would: nothing is flushed, no deferred call runs
+// (contract S15).
 func abort() {
 	debug.SetTraceback("crash") // or the runtime would turn the signal into exit code 2
 	signal.Reset(syscall.SIGABRT)

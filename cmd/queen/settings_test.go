@@ -25,7 +25,8 @@ type flipped struct {
 	see  func(t *testing.T, r *running) string
 }
 
-// brokerRows has every setting of scope Broker, at a usual value and at another one. start gives each process a port, an address and a folder.
+// brokerRows has every setting of scope Broker, at a usual value and at another one. start gives
+// each process a port, an address and a folder.
 func brokerRows(t *testing.T) map[string][]flipped {
 	port := freePort(t)
 	listens := func(_ *testing.T, r *running) string { return fmt.Sprint(strings.HasSuffix(r.url, ":"+port)) }
@@ -46,8 +47,12 @@ func brokerRows(t *testing.T) map[string][]flipped {
 	block := func(t *testing.T, r *running) string {
 		return fmt.Sprint(strings.Contains(request(t, r, "GET", "/status", ""), `"s3":{`))
 	}
-	sink := []string{"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=q", "QUEEN_S3_ENDPOINT=http://127.0.0.1:" + freePort(t), "QUEEN_S3_REGION=r",
-		"QUEEN_S3_BUCKET=b", "QUEEN_S3_ACCESS_KEY=a", "QUEEN_S3_SECRET_KEY=s", "QUEEN_S3_SHUTDOWN_GRACE_MS=100", "HOSTNAME=h-2"}
+	sink := []string{
+		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=q", "QUEEN_S3_ENDPOINT=http://127.0.0.1:" + freePort(t),
+		"QUEEN_S3_REGION=r",
+		"QUEEN_S3_BUCKET=b", "QUEEN_S3_ACCESS_KEY=a", "QUEEN_S3_SECRET_KEY=s", "QUEEN_S3_SHUTDOWN_GRACE_MS=100",
+		"HOSTNAME=h-2",
+	}
 	with := func(more ...string) []string { return append(more, sink...) }
 	raft := freePort(t)
 	one := []string{"QUEEN_RAFT_PEERS=1=127.0.0.1:" + raft + "/127.0.0.1:1", "QUEEN_RAFT_TOKEN=a-token-of-this-cluster"}
@@ -75,21 +80,28 @@ func brokerRows(t *testing.T) map[string][]flipped {
 		return fmt.Sprint(err == nil)
 	}
 	sealedDir := t.TempDir()
-	sealed := func(t *testing.T, r *running) string { // the outcome of a push into a queue with encryption, and whether its payload is on disk
+	// the outcome of a push into a queue with encryption, and whether its payload is on disk
+	sealed := func(t *testing.T, r *running) string {
 		request(t, r, "POST", "/api/v1/configure", `{"queue":"q","options":{"encryptionEnabled":true}}`)
-		text := request(t, r, "POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"p","payload":"plain-to-be-seen"}]}`)
+		text := request(t, r, "POST", "/api/v1/push",
+			`{"items":[{"queue":"q","partition":"p","payload":"plain-to-be-seen"}]}`)
 		return fmt.Sprint(word(" "+text, " ", " "), " ", lies(t, sealedDir, "plain-to-be-seen"))
 	}
 	return map[string][]flipped{
 		"QUEEN_ENCRYPTION_KEY": {{[]string{"QUEEN_RAFT_DIR=" + filepath.Join(sealedDir, "a")}, "201 true", sealed},
-			{[]string{"QUEEN_RAFT_DIR=" + filepath.Join(sealedDir, "b"), "QUEEN_ENCRYPTION_KEY=" + strings.Repeat("0f", 32)}, "201 false", sealed}},
-		"QUEEN_RAFT_PEERS":     {{nil, "alone", clustered}, {one, "one of a cluster", clustered}},
-		"QUEEN_RAFT_JOIN":      {{one, "one of a cluster", clustered}, {append(one[:len(one):len(one)], "QUEEN_RAFT_JOIN=true"), "waits", clustered}},
-		"QUEEN_RAFT_LISTEN":    {{one, "false", reached}, {append(one[:len(one):len(one)], "QUEEN_RAFT_LISTEN=127.0.0.1:"+listenAt), "true", reached}},
-		"PORT":                 {{nil, "false", listens}, {[]string{"PORT=" + port}, "true", listens}},
-		"QUEEN_BIND_ADDR":      {{nil, "127.0.0.1", hostOf}, {[]string{"QUEEN_BIND_ADDR=127.0.0.2"}, "127.0.0.2", hostOf}},
-		"QUEEN_RAFT_DIR":       {{nil, "false", folder}, {[]string{"QUEEN_RAFT_DIR=" + dir}, "true", folder}},
-		"QUEEN_RAFT_NODE_ID":   {{with(), "node-1@h-2", node}, {with("QUEEN_RAFT_NODE_ID=7"), "node-7@h-2", node}, {with("QUEEN_RAFT_NODE_ID=ordinal"), "node-3@h-2", node}},
+			{[]string{"QUEEN_RAFT_DIR=" + filepath.Join(sealedDir, "b"),
+				"QUEEN_ENCRYPTION_KEY=" + strings.Repeat("0f", 32)}, "201 false", sealed}},
+		"QUEEN_RAFT_PEERS": {{nil, "alone", clustered}, {one, "one of a cluster", clustered}},
+		"QUEEN_RAFT_JOIN": {{one, "one of a cluster", clustered},
+			{append(one[:len(one):len(one)], "QUEEN_RAFT_JOIN=true"), "waits", clustered}},
+		"QUEEN_RAFT_LISTEN": {{one, "false", reached},
+			{append(one[:len(one):len(one)], "QUEEN_RAFT_LISTEN=127.0.0.1:"+listenAt), "true", reached}},
+		"PORT": {{nil, "false", listens}, {[]string{"PORT=" + port}, "true", listens}},
+		"QUEEN_BIND_ADDR": {{nil, "127.0.0.1", hostOf},
+			{[]string{"QUEEN_BIND_ADDR=127.0.0.2"}, "127.0.0.2", hostOf}},
+		"QUEEN_RAFT_DIR": {{nil, "false", folder}, {[]string{"QUEEN_RAFT_DIR=" + dir}, "true", folder}},
+		"QUEEN_RAFT_NODE_ID": {{with(), "node-1@h-2", node}, {with("QUEEN_RAFT_NODE_ID=7"), "node-7@h-2", node},
+			{with("QUEEN_RAFT_NODE_ID=ordinal"), "node-3@h-2", node}},
 		"QUEEN_MAX_BODY_BYTES": {{nil, "201", body}, {[]string{"QUEEN_MAX_BODY_BYTES=1000"}, "413", body}},
 		"QUEEN_LOG_FORMAT":     {{nil, "2", lines}, {[]string{"QUEEN_LOG_FORMAT=json"}, "{", lines}},
 		"QUEEN_S3_EMBEDDED":    {{nil, "false", block}, {with(), "true", block}},
@@ -112,7 +124,8 @@ func hostOf(t *testing.T, r *running) string {
 	return host
 }
 
-// lies reports whether a text is in any file below a folder, and removes the files, because the next process has its own.
+// lies reports whether a text is in any file below a folder, and removes the files, because the
+// next process has its own.
 func lies(t *testing.T, dir, text string) (found bool) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
@@ -136,7 +149,8 @@ func word(text, before, after string) string {
 	return found
 }
 
-// freePort returns a free port below the range from which the kernel assigns ports, so that nobody takes it meanwhile.
+// freePort returns a free port below the range from which the kernel assigns ports, so that nobody
+// takes it meanwhile.
 func freePort(t *testing.T) string {
 	t.Helper()
 	for range 100 {
@@ -169,8 +183,9 @@ func request(t *testing.T, r *running, method, path, body string) string {
 	return fmt.Sprintf("%d %s", resp.StatusCode, text)
 }
 
-// TestEverySettingOfTheBroker checks contract S11 for the broker: each setting has a visible effect on a process, at a usual value and at another
-// one. A setting without a row fails. Those of the sink are tested in package sink.
+// TestEverySettingOfTheBroker checks contract S11 for the broker: each setting has a visible effect
+// on a process, at a usual value and at another one. A setting without a row fails. Those of the
+// sink are tested in package sink.
 func TestEverySettingOfTheBroker(t *testing.T) {
 	rows := brokerRows(t)
 	known := []string{}

@@ -55,7 +55,8 @@ func decompress(c Codec, data []byte) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// P19: neither the size of the writes nor the number of processors changes the bytes, also with io.Copy.
+// P19: neither the size of the writes nor the number of processors changes the bytes, also with
+// io.Copy.
 func TestP19WriteSizes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, n := range []int{0, 1, 1000, 128 << 10, 128<<10 + 1, 2 << 20, 5<<20 + 77}[:rounds.Of(7, 6)] {
@@ -79,7 +80,10 @@ func TestP19WriteSizes(t *testing.T) {
 					t.Errorf("%s: %d bytes in writes of %d differ, GOMAXPROCS %d", c.Name(), n, size, procs)
 				}
 			}
-			copied := compress(t, c, data, func(w io.Writer) error { _, err := io.Copy(w, bytes.NewReader(data)); return err })
+			copied := compress(t, c, data, func(w io.Writer) error {
+				_, err := io.Copy(w, bytes.NewReader(data))
+				return err
+			})
 			if !bytes.Equal(copied, want) {
 				t.Errorf("%s: %d bytes by io.Copy differ", c.Name(), n)
 			}
@@ -165,14 +169,15 @@ func TestFind(t *testing.T) {
 	}
 }
 
-// P19: FuzzChunks checks that the bytes do not depend on the pieces in which the data is written, that they are one frame, and that they decompress
-// to the data.
+// P19: FuzzChunks checks that the bytes do not depend on the pieces in which the data is written,
+// that they are one frame, and that they decompress to the data.
 func FuzzChunks(f *testing.F) {
 	f.Add(text(1000), []byte{1, 200, 7})
 	f.Add([]byte{}, []byte{0})
 	f.Add(bytes.Repeat([]byte("a"), 5000), []byte{255})
 	f.Fuzz(func(t *testing.T, piece, sizes []byte) {
-		data := bytes.Repeat(piece, 1+min(len(sizes)*len(sizes), 1<<20/(1+len(piece)))) // up to a few blocks of the encoders
+		// up to a few blocks of the encoders
+		data := bytes.Repeat(piece, 1+min(len(sizes)*len(sizes), 1<<20/(1+len(piece))))
 		for _, c := range List(nil) {
 			want := compress(t, c, data, nil)
 			got := compress(t, c, data, func(w io.Writer) error {
@@ -198,7 +203,8 @@ func FuzzChunks(f *testing.F) {
 	})
 }
 
-// FuzzReaders checks that a reader ends on any input, with data or an error, and accepts only one frame: an extra byte after it is refused.
+// FuzzReaders checks that a reader ends on any input, with data or an error, and accepts only one
+// frame: an extra byte after it is refused.
 func FuzzReaders(f *testing.F) {
 	for i, c := range List(nil) {
 		f.Add(i, compress(f, c, text(1000), nil))
@@ -220,7 +226,8 @@ func FuzzReaders(f *testing.F) {
 	})
 }
 
-// A panic of the writer below becomes an error of the object, also on the compressor's own goroutine.
+// A panic of the writer below becomes an error of the object, also on the compressor's own
+// goroutine.
 func TestPanicOfTheObject(t *testing.T) {
 	data := text(9 << 20)
 	for _, c := range List(nil) {

@@ -8,10 +8,12 @@ import (
 	"io"
 )
 
-// oneFrame passes the bytes of the first zstd frame on and fails with errTrailing when anything follows it. Decoders join
-// frames silently, but several readers of data lakes stop at the end of the first one, so an object must hold just one.
+// oneFrame passes the bytes of the first zstd frame on and fails with errTrailing when anything
+// follows it. Decoders join frames silently, but several readers of data lakes stop at the end of
+// the first one, so an object must hold just one.
 //
-// It walks the frame's structure (RFC 8878: header, blocks with a length each, checksum) and decodes nothing.
+// It walks the frame's structure (RFC 8878: header, blocks with a length each, checksum) and
+// decodes nothing.
 type oneFrame struct {
 	r     *bufio.Reader
 	left  int // bytes of the current piece still to pass on
@@ -93,7 +95,8 @@ func (f *oneFrame) header() error {
 	return nil
 }
 
-// errCut wraps io.ErrUnexpectedEOF: the decoder would take the bare error before a frame for the end of all frames.
+// errCut wraps io.ErrUnexpectedEOF: the decoder would take the bare error before a frame for the
+// end of all frames.
 var errCut = fmt.Errorf("the compressed object is cut: %w", io.ErrUnexpectedEOF)
 
 func noEOF(err error) error {

@@ -35,8 +35,8 @@ func noise(n int) []byte {
 	return out
 }
 
-// An encoder takes as much memory as Memory says, and little more. It takes most when the data does not compress and the upload hangs, so that all
-// buffers are full.
+// An encoder takes as much memory as Memory says, and little more. It takes most when the data does
+// not compress and the upload hangs, so that all buffers are full.
 func TestMemoryIsKnown(t *testing.T) {
 	for _, c := range List(nil) {
 		synctest.Test(t, func(t *testing.T) {
@@ -67,7 +67,8 @@ func TestMemoryIsKnown(t *testing.T) {
 	}
 }
 
-// Encoders are reused: later objects allocate almost nothing, and after a while without objects nothing is kept.
+// Encoders are reused: later objects allocate almost nothing, and after a while without objects
+// nothing is kept.
 func TestEncodersAreUsedAgain(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // only this test runs the garbage collector
 	data := text(3 << 20)
@@ -90,7 +91,8 @@ func TestEncodersAreUsedAgain(t *testing.T) {
 		before := heaptest.Live()
 		first := allocated(one)
 		least := first
-		for i := 0; i < 50 && least > first/10; i++ { // with the race detector, a pool drops a quarter of what is put into it
+		// with the race detector, a pool drops a quarter of what is put into it
+		for i := 0; i < 50 && least > first/10; i++ {
 			least = min(least, allocated(one))
 		}
 		if first < c.Memory()/4 || least > first/10 {
@@ -149,7 +151,8 @@ func fail(t *testing.T, c Codec, data []byte) {
 	}
 }
 
-// An encoder writes the same bytes after its position counter has started again. That happens after some 1.5 GiB, or 3,000 objects, however small.
+// An encoder writes the same bytes after its position counter has started again. That happens after
+// some 1.5 GiB, or 3,000 objects, however small.
 func TestEncodersThatStartAgain(t *testing.T) {
 	data := text(700)
 	for i, c := range List(nil) {

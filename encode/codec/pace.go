@@ -5,12 +5,15 @@ import (
 	"sync"
 )
 
-// CPULimiter keeps compressors from taking every processor while pushes need one. A broker that mirrors a backlog takes pushes too, and a push that waits
-// for a processor at each of its steps takes five times as long. So while there are pushes, compression leaves one processor free; without pushes, it
-// takes what it can get. CPULimiter decides only when a job begins, so it changes no byte of an object.
+// CPULimiter keeps compressors from taking every processor while pushes need one. A broker that
+// mirrors a backlog takes pushes too, and a push that waits for a processor at each of its steps
+// takes five times as long. So while there are pushes, compression leaves one processor free;
+// without pushes, it takes what it can get. CPULimiter decides only when a job begins, so it
+// changes no byte of an object.
 //
 // Invariants:
-//   - A compressor that has no job in flight may always begin one, so none waits for ever, and each is at least as fast as one processor.
+//   - A compressor that has no job in flight may always begin one, so none waits for ever, and each
+//     is at least as fast as one processor.
 //   - Only a job that is being compressed counts: the library has written nothing of it yet.
 //   - A stream that has failed or ended has no job in flight.
 type CPULimiter struct {
@@ -22,8 +25,8 @@ type CPULimiter struct {
 	flying int       // jobs in flight, of all streams
 }
 
-// NewPace returns the pace of a process. pushes returns how many pushes there were so far, and processors how many processors the process may use.
-// Both are called often, from any goroutine.
+// NewPace returns the pace of a process. pushes returns how many pushes there were so far, and
+// processors how many processors the process may use. Both are called often, from any goroutine.
 func NewPace(pushes func() uint64, processors func() int) *CPULimiter {
 	p := &CPULimiter{pushes: pushes, processors: processors}
 	p.moved.L = &p.mu
@@ -33,8 +36,10 @@ func NewPace(pushes func() uint64, processors func() int) *CPULimiter {
 // free returns how many jobs may run at once while there are pushes.
 func (p *CPULimiter) free() int { return max(1, p.processors()-1) }
 
-// Readers returns a function to call before each object, which returns how many readers may read and format its rows at once. That is most, but if
-// there were pushes since the last object, no more than jobs may run at once, since the compressors cannot use more. A nil Pace knows no pushes.
+// Readers returns a function to call before each object, which returns how many readers may read
+// and format its rows at once. That is most, but if there were pushes since the last object, no
+// more than jobs may run at once, since the compressors cannot use more. A nil Pace knows no
+// pushes.
 func (p *CPULimiter) Readers(most int) func() int {
 	if p == nil {
 		return func() int { return most }
@@ -52,8 +57,9 @@ func (p *CPULimiter) Readers(most int) func() int {
 // waryJobs is for how many jobs a stream stays wary after a push: about a tenth of a second.
 const waryJobs = 16
 
-// paced is one object that is being compressed. It needs a compressor that cuts its input into jobs of equal size, and writes once when it begins the
-// object and once for each job, in order. (The library does, at the pinned version: TestJobsAreSeen.)
+// paced is one object that is being compressed. It needs a compressor that cuts its input into jobs
+// of equal size, and writes once when it begins the object and once for each job, in order. (The
+// library does, at the pinned version: TestJobsAreSeen.)
 type paced struct {
 	Writer
 	p   *CPULimiter
@@ -74,15 +80,15 @@ type paced struct {
 func (p *CPULimiter) writer(w io.Writer, job int, fresh func(w io.Writer) (Writer, error)) (Writer, error) {
 	s := &paced{p: p, w: w, job: job, seen: p.pushes()}
 	var err error
-	s.Writer, err = fresh(output{s})
+	s.Writer, err = fresh(output{s: s})
 	if err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
-// Write feeds the compressor, and waits before the byte that fills a job and so begins it. The bytes before that are taken while the last job is
-// compressed.
+// Write feeds the compressor, and waits before the byte that fills a job and so begins it. The
+// bytes before that are taken while the last job is compressed.
 func (s *paced) Write(b []byte) (n int, err error) {
 	for len(b) > 0 && err == nil {
 		part := b[:min(len(b), s.job-s.fed)]
@@ -92,7 +98,8 @@ func (s *paced) Write(b []byte) (n int, err error) {
 		}
 		var m int
 		m, err = s.Writer.Write(part)
-		n, b = n+m, b[len(part):]
+		n = n + m
+		b = b[len(part):]
 		if s.fed += len(part); whole {
 			s.fed = 0
 		}
@@ -114,10 +121,12 @@ func (s *paced) begin() {
 	}
 }
 
-// listen checks for new pushes. Pushes that are waiting for a processor do not show, so a stream stays wary for a while.
+// listen checks for new pushes. Pushes that are waiting for a processor do not show, so a stream
+// stays wary for a while.
 func (s *paced) listen() {
 	if now := s.p.pushes(); now != s.seen {
-		s.seen, s.wary = now, waryJobs
+		s.seen = now
+		s.wary = waryJobs
 	} else if s.wary > 0 {
 		s.wary--
 	}

@@ -52,7 +52,8 @@ func feed(w Writer, data []byte, size int) error {
 	return w.Close()
 }
 
-// TestJobsAreSeen checks what Pace assumes about the library: one write starts the frame, and each job of zstdJob bytes is one write.
+// TestJobsAreSeen checks what Pace assumes about the library: one write starts the frame, and each
+// job of zstdJob bytes is one write.
 func TestJobsAreSeen(t *testing.T) {
 	var out spy
 	w, err := zstdCodec{spare: &encoderPool{}}.Writer(&out)
@@ -74,7 +75,8 @@ func TestJobsAreSeen(t *testing.T) {
 
 func two() int { return 2 } // number of processors
 
-// TestPacedBytes checks that a pace does not change the bytes, for writes of any size, and that no job stays in flight.
+// TestPacedBytes checks that a pace does not change the bytes, for writes of any size, and that no
+// job stays in flight.
 func TestPacedBytes(t *testing.T) {
 	for _, n := range []int{0, 1, zstdJob - 1, zstdJob, zstdJob + 1, 4*zstdJob + 77} {
 		data := long(n)
@@ -99,7 +101,8 @@ func TestPacedBytes(t *testing.T) {
 	}
 }
 
-// TestPaceLeavesAProcessor checks that a compressor uses only one of two processors while there are pushes.
+// TestPaceLeavesAProcessor checks that a compressor uses only one of two processors while there are
+// pushes.
 func TestPaceLeavesAProcessor(t *testing.T) {
 	p := NewPace(always(), two)
 	got := spy{pace: p}
@@ -122,8 +125,8 @@ func (sink) Write(b []byte) (int, error) { return len(b), nil }
 func (sink) Close() error                { return nil }
 func (sink) Abort()                      {}
 
-// TestPaceWithoutPushes checks that a compressor uses all processors when there are no pushes. One without a job in flight may always start one,
-// whatever the others do.
+// TestPaceWithoutPushes checks that a compressor uses all processors when there are no pushes. One
+// without a job in flight may always start one, whatever the others do.
 func TestPaceWithoutPushes(t *testing.T) {
 	data := long(zstdJob)
 	p := NewPace(func() uint64 { return 7 }, two)
@@ -147,7 +150,8 @@ func TestPaceWithoutPushes(t *testing.T) {
 	}
 }
 
-// TestPaceOfAFailedStream checks that a write error ends the object, even while it waits for its turn, and leaves no job in flight.
+// TestPaceOfAFailedStream checks that a write error ends the object, even while it waits for its
+// turn, and leaves no job in flight.
 func TestPaceOfAFailedStream(t *testing.T) {
 	for fail := range 8 {
 		p := NewPace(always(), two)
@@ -164,8 +168,8 @@ func TestPaceOfAFailedStream(t *testing.T) {
 	}
 }
 
-// TestReadersBesidePushes checks that the readers of an object leave a processor free while there are pushes. All of them read when the pushes end,
-// or if nobody counts pushes.
+// TestReadersBesidePushes checks that the readers of an object leave a processor free while there
+// are pushes. All of them read when the pushes end, or if nobody counts pushes.
 func TestReadersBesidePushes(t *testing.T) {
 	pushed, processors := uint64(0), 2
 	readers := NewPace(func() uint64 { return pushed }, func() int { return processors }).Readers(4)
@@ -176,7 +180,8 @@ func TestReadersBesidePushes(t *testing.T) {
 	}{{0, 2, 4}, {3, 2, 1}, {1, 2, 1}, {0, 2, 4}, {1, 2, 1}, {1, 1, 1}, {1, 4, 3}, {1, 64, 4}} {
 		pushed, processors = pushed+c.pushes, c.processors
 		if got := readers(); got != c.want {
-			t.Errorf("object %d behind %d pushes, %d processors: %d readers, want %d", i, c.pushes, c.processors, got, c.want)
+			t.Errorf("object %d behind %d pushes, %d processors: %d readers, want %d",
+				i, c.pushes, c.processors, got, c.want)
 		}
 	}
 	if got := (*CPULimiter)(nil).Readers(4)(); got != 4 {

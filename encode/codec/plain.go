@@ -15,7 +15,7 @@ func (plain) Encoder() string     { return "plain" }
 func (plain) Memory() int64       { return 0 }
 
 func (plain) Writer(w io.Writer) (Writer, error) {
-	return &through{gate{w: w}}, nil
+	return &through{gate: gate{w: w}}, nil
 }
 
 func (plain) Reader(r io.Reader) (io.ReadCloser, error) { return io.NopCloser(r), nil }

@@ -14,13 +14,16 @@ type compressor interface {
 	Reset(w io.Writer)
 }
 
-// encoderPool keeps compressors for the next object: a new one takes up to 24 MB of fresh memory, a reset one none.
+// encoderPool keeps compressors for the next object: a new one takes up to 24 MB of fresh memory, a
+// reset one none.
 //
 // Invariants:
-//   - A compressor serves one object at a time. It is kept only if its last object ended without an error: nobody knows what a failed one still
-//     holds.
-//   - A kept compressor writes the same bytes as a new one (TestReusedEncoders), and holds no reference to its last output.
-//   - As many are kept as worked in parallel. Those not used between two garbage collections are freed.
+//   - A compressor serves one object at a time. It is kept only if its last object ended without an
+//     error: nobody knows what a failed one still holds.
+//   - A kept compressor writes the same bytes as a new one (TestReusedEncoders), and holds no
+//     reference to its last output.
+//   - As many are kept as worked in parallel. Those not used between two garbage collections are
+//     freed.
 type encoderPool struct{ free sync.Pool }
 
 // writer starts an object with a compressor that is kept, or else with a new one.
@@ -37,8 +40,8 @@ func (s *encoderPool) writer(w io.Writer, fresh func(io.Writer) (compressor, err
 	return &stream{z: z, gate: g, spare: s}, nil
 }
 
-// stream is one object that is being compressed. It hides the compressor's other methods: ReadFrom cuts blocks where the reader pauses, and so would
-// write different bytes.
+// stream is one object that is being compressed. It hides the compressor's other methods: ReadFrom
+// cuts blocks where the reader pauses, and so would write different bytes.
 type stream struct {
 	z     compressor // nil once the object has ended
 	gate  *gate
@@ -78,8 +81,9 @@ func (s *stream) Abort() {
 	s.z = nil
 }
 
-// gate is between a compressor and the object, so that Abort can end a compressor that still wants to write. The compressor writes on its own
-// goroutine, where a panic behind the gate would end the process; gate turns it into an error of the object.
+// gate is between a compressor and the object, so that Abort can end a compressor that still wants
+// to write. The compressor writes on its own goroutine, where a panic behind the gate would end the
+// process; gate turns it into an error of the object.
 type gate struct {
 	w    io.Writer
 	shut atomic.Bool

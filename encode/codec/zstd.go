@@ -9,8 +9,9 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Options of the zstd encoder that shape bytes. Jobs of four windows are compressed in parallel inside one frame; the concurrency must be a constant
-// of at least 2, because with 1 the library silently falls back to another stream.
+// Options of the zstd encoder that shape bytes. Jobs of four windows are compressed in parallel
+// inside one frame; the concurrency must be a constant of at least 2, because with 1 the library
+// silently falls back to another stream.
 const (
 	zstdLevel       = zstd.SpeedDefault // level 3
 	zstdConcurrency = 2
@@ -18,11 +19,12 @@ const (
 	zstdID          = "klauspost/compress " + libVersion + " zstd default w512k jobs"
 )
 
-// zstdReadWindow bounds what a decoder may allocate for the window of an object that somebody else wrote.
+// zstdReadWindow bounds what a decoder may allocate for the window of an object that somebody else
+// wrote.
 const zstdReadWindow = 128 << 20
 
-// zstdMemory is what an encoder holds: three of the library's encoders (7 MiB), five jobs' input (10 MiB), and four jobs' output (10 MiB when
-// nothing can be saved).
+// zstdMemory is what an encoder holds: three of the library's encoders (7 MiB), five jobs' input
+// (10 MiB), and four jobs' output (10 MiB when nothing can be saved).
 const zstdMemory = 28 << 20
 
 // zstdJob is the input of a job: four windows, as the library has it.
@@ -68,7 +70,8 @@ func (c zstdCodec) frame(w io.Writer) (Writer, error) {
 }
 
 func (zstdCodec) Reader(r io.Reader) (io.ReadCloser, error) {
-	d, err := zstd.NewReader(&oneFrame{r: bufio.NewReaderSize(r, 64<<10)}, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(zstdReadWindow))
+	d, err := zstd.NewReader(&oneFrame{r: bufio.NewReaderSize(r, 64<<10)}, zstd.WithDecoderConcurrency(1),
+		zstd.WithDecoderMaxWindow(zstdReadWindow))
 	if err != nil {
 		return nil, fmt.Errorf("zstd decoder: %w", err)
 	}

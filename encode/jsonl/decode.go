@@ -15,12 +15,13 @@ import (
 	"queen/internal/record"
 )
 
-// MaxLine is the limit for one line, in bytes. A record is at most a whole push (48 MiB), and escaping the rest of the line adds less than what is
-// left.
+// MaxLine is the limit for one line, in bytes. A record is at most a whole push (48 MiB), and
+// escaping the rest of the line adds less than what is left.
 const MaxLine = 64 << 20
 
-// Decode reads an object back, line by line. It accepts only what Encode can have written: the five fields in order, no
-// other space or escape, a payload that is JSON, a last line that ends. The first error ends the sequence and names the line.
+// Decode reads an object back, line by line. It accepts only what Encode can have written: the five
+// fields in order, no other space or escape, a payload that is JSON, a last line that ends. The
+// first error ends the sequence and names the line.
 func (f Format) Decode(r io.Reader) iter.Seq2[rows.Row, error] {
 	return func(yield func(rows.Row, error) bool) {
 		z, err := f.codec.Reader(r)
@@ -155,7 +156,8 @@ func (p *parser) str() string {
 	return ""
 }
 
-// unescape decodes the escape at the start of s and returns its length, 0 for one that the writer never writes.
+// unescape decodes the escape at the start of s and returns its length, 0 for one that the writer
+// never writes.
 func unescape(s []byte) (byte, int) {
 	if len(s) >= 2 {
 		if i := bytes.IndexByte([]byte(`"\bfnrt`), s[1]); i >= 0 {
@@ -165,7 +167,8 @@ func unescape(s []byte) (byte, int) {
 	if len(s) < 6 || string(s[:4]) != `\u00` {
 		return 0, 0
 	}
-	hi, lo := bytes.IndexByte([]byte("01"), s[4]), bytes.IndexByte([]byte("0123456789abcdef"), s[5])
+	hi := bytes.IndexByte([]byte("01"), s[4])
+	lo := bytes.IndexByte([]byte("0123456789abcdef"), s[5])
 	if hi < 0 || lo < 0 {
 		return 0, 0
 	}

@@ -40,7 +40,8 @@ func decode(f Format, text string) (out []rows.Row, err error) {
 
 func TestDecodeIsStrict(t *testing.T) {
 	f := plain(t)
-	if got, err := decode(f, goodLine+"\n"+goodLine+"\n"); err != nil || len(got) != 2 || string(got[1].Payload) != `{"a":1}` {
+	if got, err := decode(f, goodLine+"\n"+goodLine+"\n"); err != nil || len(got) != 2 ||
+		string(got[1].Payload) != `{"a":1}` {
 		t.Fatalf("%+v %v", got, err)
 	}
 	if got, err := decode(f, ""); err != nil || len(got) != 0 {
@@ -48,13 +49,20 @@ func TestDecodeIsStrict(t *testing.T) {
 	}
 	swap := func(old, new string) string { return strings.Replace(goodLine, old, new, 1) + "\n" }
 	for name, bad := range map[string]string{
-		"no end of line": goodLine, "empty line": "\n", "carriage return": goodLine + "\r\n", "space": swap(`":"p"`, `": "p"`),
-		"order": swap(`"offset":0,"transactionId":"t"`, `"transactionId":"t","offset":0`), "float": swap(":0,", ":0.0,"), "zeros": swap(":0,", ":00,"),
-		"plus": swap(":0,", ":+0,"), "minus zero": swap(":0,", ":-0,"), "too large": swap(":0,", ":9223372036854775808,"), "missing": swap(`"offset":0,`, ""),
-		"more": swap(`}}`, `},"x":1}`), "escaped slash": swap(`"p"`, `"\/"`), "upper-case hex": swap(`"p"`, `"\u001F"`), "long form": swap(`"p"`, `"\u000a"`),
-		"needless escape": swap(`"p"`, `"\u0041"`), "raw control": swap(`"p"`, "\"\x01\""), "not UTF-8": swap(`"p"`, "\"\xff\""), "no closing quote": swap(`"p",`, `"p`),
-		"stamp short": swap(".501942Z", ".50194Z"), "stamp zone": swap("Z", "+"), "30 February": swap("2026-10-03", "2026-02-30"), "hour 24": swap("T06", "T24"),
-		"payload": swap(`{"a":1}`, `{"a":1`), "no payload": swap(`{"a":1}`, ""), "raw in string": swap(`{"a":1}`, "\"\x01\""), "cr in payload": swap(`{"a":1}`, "{\"a\":\r1}"),
+		"no end of line": goodLine, "empty line": "\n", "carriage return": goodLine + "\r\n",
+		"space": swap(`":"p"`, `": "p"`),
+		"order": swap(`"offset":0,"transactionId":"t"`, `"transactionId":"t","offset":0`),
+		"float": swap(":0,", ":0.0,"), "zeros": swap(":0,", ":00,"),
+		"plus": swap(":0,", ":+0,"), "minus zero": swap(":0,", ":-0,"),
+		"too large": swap(":0,", ":9223372036854775808,"), "missing": swap(`"offset":0,`, ""),
+		"more": swap(`}}`, `},"x":1}`), "escaped slash": swap(`"p"`, `"\/"`), "upper-case hex": swap(`"p"`, `"\u001F"`),
+		"long form":       swap(`"p"`, `"\u000a"`),
+		"needless escape": swap(`"p"`, `"\u0041"`), "raw control": swap(`"p"`, "\"\x01\""),
+		"not UTF-8": swap(`"p"`, "\"\xff\""), "no closing quote": swap(`"p",`, `"p`),
+		"stamp short": swap(".501942Z", ".50194Z"), "stamp zone": swap("Z", "+"),
+		"30 February": swap("2026-10-03", "2026-02-30"), "hour 24": swap("T06", "T24"),
+		"payload": swap(`{"a":1}`, `{"a":1`), "no payload": swap(`{"a":1}`, ""),
+		"raw in string": swap(`{"a":1}`, "\"\x01\""), "cr in payload": swap(`{"a":1}`, "{\"a\":\r1}"),
 		"two payloads": swap(`{"a":1}`, `1 2`), "cut": goodLine[:50] + "\n",
 	} {
 		if got, err := decode(f, goodLine+"\n"+bad); err == nil {
@@ -73,7 +81,8 @@ func TestLongLines(t *testing.T) {
 	if err != nil || len(got) != 3 || len(got[1].Payload) != 3<<20+2 {
 		t.Fatalf("%d rows, %v", len(got), err)
 	}
-	if _, err := decode(f, `{"partition":"`+strings.Repeat("x", MaxLine+1<<20)); err == nil || !strings.Contains(err.Error(), "longer than") {
+	if _, err := decode(f, `{"partition":"`+strings.Repeat("x", MaxLine+1<<20)); err == nil ||
+		!strings.Contains(err.Error(), "longer than") {
 		t.Errorf("an endless line: %v", err)
 	}
 }
@@ -90,7 +99,8 @@ func (o one) Records() iter.Seq2[record.Record, error] {
 	return func(yield func(record.Record, error) bool) { yield(o.r, nil) }
 }
 
-// FuzzDecode checks that the writer gives back exactly the line that Decode accepts: each record has only one spelling.
+// FuzzDecode checks that the writer gives back exactly the line that Decode accepts: each record
+// has only one spelling.
 func FuzzDecode(f *testing.F) {
 	f.Add(goodLine)
 	f.Add(strings.Replace(goodLine, `"p"`, `"\"\\\b\f\n\r\t\u0000\u001f/é"`, 1))
@@ -103,35 +113,43 @@ func FuzzDecode(f *testing.F) {
 		}
 		r := got[0]
 		h := record.Header{TS: r.TS, Base: r.Offset, Count: 1}
-		text, err := newLines(exactly).Append(nil, r.Partition, &h, one{h, record.Record{Offset: r.Offset, TxID: []byte(r.TxID), Payload: r.Payload}})
+		text, err := newLines(exactly).Append(nil, r.Partition, &h, one{
+			h, record.Record{Offset: r.Offset, TxID: []byte(r.TxID), Payload: r.Payload},
+		})
 		if err != nil || string(text) != line+"\n" {
 			t.Errorf("%q became %q, %v", line, text, err)
 		}
 	})
 }
 
-// exactly returns a buffer of the requested size, so that a line which needs more makes it grow visibly.
+// exactly returns a buffer of the requested size, so that a line which needs more makes it grow
+// visibly.
 func exactly(_ []byte, n int) ([]byte, error) { return make([]byte, 0, n), nil }
 
 // FuzzLine checks that any record becomes exactly one line, which is read back as that record.
 func FuzzLine(f *testing.F) {
 	f.Add("p", "t", []byte(`{"a":1}`), int64(0), int64(0), uint32(0))
 	f.Add("\x00\"\\", "\n", []byte("\xff\n"), int64(-1), int64(1791009457501942), record.FlagEncrypted)
-	f.Add("p", strings.Repeat("\x01", 300), []byte(strings.Repeat("\xff\x02", 300)), int64(7), int64(0), record.FlagEncrypted)
+	f.Add("p", strings.Repeat("\x01", 300), []byte(strings.Repeat("\xff\x02", 300)), int64(7), int64(0),
+		record.FlagEncrypted)
 	f.Fuzz(func(t *testing.T, name, tx string, payload []byte, base, ts int64, flags uint32) {
 		const lowest, highest = -62167219200000000, 253402300799999999 // the years 0 to 9999
-		if ts < lowest || ts > highest || base == 1<<63-1 || !bytes.Equal([]byte(name), bytes.ToValidUTF8([]byte(name), nil)) || !bytes.Equal([]byte(tx), bytes.ToValidUTF8([]byte(tx), nil)) {
+		if ts < lowest || ts > highest || base == 1<<63-1 || !bytes.Equal([]byte(name),
+			bytes.ToValidUTF8([]byte(name), nil)) || !bytes.Equal([]byte(tx), bytes.ToValidUTF8([]byte(tx), nil)) {
 			return
 		}
 		_, bad := jsontext.Scan(payload)
 		sealed := bad != nil && len(payload) > 0 // no producer sent it
 		h := record.Header{TS: record.Micros(ts), Base: base, Count: 1, Flags: record.FlagEncrypted | flags}
-		text, err := newLines(exactly).Append(nil, name, &h, one{h, record.Record{Offset: base, TxID: []byte(tx), Payload: payload, Encrypted: sealed}})
+		text, err := newLines(exactly).Append(nil, name, &h, one{
+			h, record.Record{Offset: base, TxID: []byte(tx), Payload: payload, Encrypted: sealed},
+		})
 		if err != nil || cap(text)-len(text) > maxInt+len(partNull) {
 			t.Fatalf("%d bytes in a buffer of %d: %v", len(text), cap(text), err)
 		}
 		got, err := decode(plain(t), string(text))
-		if err != nil || len(got) != 1 || got[0].Partition != name || got[0].TxID != tx || got[0].Offset != base || int64(got[0].TS) != ts {
+		if err != nil || len(got) != 1 || got[0].Partition != name || got[0].TxID != tx || got[0].Offset != base ||
+			int64(got[0].TS) != ts {
 			t.Fatalf("%q: %+v, %v", text, got, err)
 		}
 		if !samePayload(got[0].Payload, payload, sealed) {
@@ -140,8 +158,8 @@ func FuzzLine(f *testing.F) {
 	})
 }
 
-// samePayload reports whether a line has the producer's text, with line breaks between tokens as spaces, or a string of the stored bytes if the
-// payload could not be opened.
+// samePayload reports whether a line has the producer's text, with line breaks between tokens as
+// spaces, or a string of the stored bytes if the payload could not be opened.
 func samePayload(got, payload []byte, sealed bool) bool {
 	if sealed {
 		var text string
@@ -154,14 +172,18 @@ func samePayload(got, payload []byte, sealed bool) bool {
 // The cached date is correct for every stamp, in any order of days.
 func TestStamps(t *testing.T) {
 	l := &lines{}
-	for _, ts := range []record.Micros{0, -1, 1, 86_399_999_999, 86_400_000_000, -86_400_000_000, -86_400_000_001, 1791009457501942, -62167219200000000, 253402300799999999, 1709164800000000, 5} {
+	for _, ts := range []record.Micros{
+		0, -1, 1, 86_399_999_999, 86_400_000_000, -86_400_000_000, -86_400_000_001, 1791009457501942,
+		-62167219200000000, 253402300799999999, 1709164800000000, 5,
+	} {
 		if got := string(l.appendTS(nil, ts)); got != ts.ISO() {
 			t.Errorf("%d: %s, want %s", ts, got, ts.ISO())
 		}
 	}
 }
 
-// clean accepts exactly the strings that AppendEscaped leaves unchanged: for every byte, at every position, next to various others.
+// clean accepts exactly the strings that AppendEscaped leaves unchanged: for every byte, at every
+// position, next to various others.
 func TestClean(t *testing.T) {
 	for n := range 20 {
 		for at := range n {
@@ -184,10 +206,13 @@ func TestClean(t *testing.T) {
 func BenchmarkLines(b *testing.B) {
 	for _, n := range []int{1, 10, 100} {
 		b.Run(fmt.Sprintf("%d records an append", n), func(b *testing.B) {
-			payload := []byte(`{"order":123456,"status":"paid","total":42.00,"note":"` + strings.Repeat("n", 240) + `"}`)
+			payload := []byte(`{"order":123456,"status":"paid","total":42.00,"note":"` + strings.Repeat("n",
+				240) + `"}`)
 			body := many{h: record.Header{TS: 1791009457501942, Count: int32(n)}}
 			for i := range n {
-				body.r = append(body.r, record.Record{Offset: int64(i), TxID: []byte("01a1007b-855d-7001-8107-adfdabd3e51c"), Payload: payload})
+				body.r = append(body.r, record.Record{
+					Offset: int64(i), TxID: []byte("01a1007b-855d-7001-8107-adfdabd3e51c"), Payload: payload,
+				})
 			}
 			l := newLines(func(dst []byte, n int) ([]byte, error) { return slices.Grow(dst, n), nil })
 			var dst []byte

@@ -1,7 +1,9 @@
-// Package jsonl is the line format of data objects: one record a line, compressed or not (docs/formats.md 7.2).
+// Package jsonl is the line format of data objects: one record a line, compressed or not
+// (docs/formats.md 7.2).
 //
-// The writer (line.go) appends bytes and never goes through a JSON library, so that a payload stays the producer's own text. The reader (decode.go)
-// is strict: it accepts exactly what the writer writes. Uploads and keys are up to package upload. encode/registry.go lists this format.
+// The writer (line.go) appends bytes and never goes through a JSON library, so that a payload stays
+// the producer's own text. The reader (decode.go) is strict: it accepts exactly what the writer
+// writes. Uploads and keys are up to package upload. encode/registry.go lists this format.
 package jsonl
 
 import (
@@ -16,7 +18,8 @@ import (
 // version is that of the line format in encoder ids: a change of any byte of a line changes it.
 const version = "jsonl/1"
 
-// writerID names the build family in manifests and intents; it does not change with the compression library.
+// writerID names the build family in manifests and intents; it does not change with the compression
+// library.
 const writerID = "queen-s3/2.0.0 jsonl"
 
 // Format is JSONL with one codec.
@@ -37,8 +40,8 @@ func (f Format) Level() int { return f.codec.Level() }
 // Ext is the extension of keys, without its leading dot.
 func (f Format) Ext() string { return "jsonl" + f.codec.Suffix() }
 
-// ContentType is the media type of the stored bytes. Only it and the extension show the compression, never a Content-Encoding: readers would
-// decompress that by themselves.
+// ContentType is the media type of the stored bytes. Only it and the extension show the
+// compression, never a Content-Encoding: readers would decompress that by themselves.
 func (f Format) ContentType() string {
 	if t := f.codec.ContentType(); t != "" {
 		return t
@@ -54,8 +57,8 @@ func (f Format) Writer() string {
 	return writerID + "+" + f.codec.Name()
 }
 
-// Encoder names everything that shapes bytes: two binaries with the same Encoder write the same bytes for the same rows
-// (contract B1).
+// Encoder names everything that shapes bytes: two binaries with the same Encoder write the same
+// bytes for the same rows (contract B1).
 func (f Format) Encoder() string { return version + " " + f.codec.Encoder() }
 
 // Memory is what encoding one object takes at most, in bytes: the compressor.
@@ -64,8 +67,9 @@ func (f Format) Memory() int64 { return f.codec.Memory() }
 // Codec is the compressor.
 func (f Format) Codec() codec.Codec { return f.codec }
 
-// Encode writes the object of these rows to w. It fails before the first byte when the rows are out of order. One goroutine at a time writes to w,
-// and none after Encode has returned. If Encode returns an error, what was written is not an object.
+// Encode writes the object of these rows to w. It fails before the first byte when the rows are out
+// of order. One goroutine at a time writes to w, and none after Encode has returned. If Encode
+// returns an error, what was written is not an object.
 func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.Stats, error) {
 	stats, err := r.Check()
 	if err != nil {

@@ -11,8 +11,9 @@ import (
 	"queen/internal/record"
 )
 
-// lines formats appends. What is the same for all records of a partition (its escaped name) or of an append (the stamp) is built only once: with one
-// record per append, anything more would cost as much as the rest of the line.
+// lines formats appends. What is the same for all records of a partition (its escaped name) or of
+// an append (the stamp) is built only once: with one record per append, anything more would cost as
+// much as the rest of the line.
 type lines struct {
 	partition string
 	prefix    []byte // {"partition":"…","offset":
@@ -47,8 +48,8 @@ const (
 	partNull      = "null" // no payload
 )
 
-// Append writes the lines of one append, byte for byte as docs/formats.md 7.2 says. The payload is copied, never parsed and
-// printed (contract S9).
+// Append writes the lines of one append, byte for byte as docs/formats.md 7.2 says. The payload is
+// copied, never parsed and printed (contract S9).
 func (l *lines) Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error) {
 	if l.prefix == nil || name != l.partition {
 		l.partition = name
@@ -60,24 +61,31 @@ func (l *lines) Append(dst []byte, name string, h *record.Header, body record.Bo
 	l.middle = l.appendTS(l.middle, h.TS)
 	l.middle = append(l.middle, partPayload...)
 
-	l.dst, l.next, l.end, l.flags, l.err = dst, h.Base, h.Base+int64(h.Count), h.Flags, nil
+	l.dst = dst
+	l.next = h.Base
+	l.end = h.Base + int64(h.Count)
+	l.flags = h.Flags
+	l.err = nil
 	body.Records()(l.each)
 	dst, l.dst = l.dst, nil
 	if l.err == nil && l.next != l.end {
-		l.err = fmt.Errorf("partition %q: %d records where %d are due: %w", name, l.next-h.Base, h.Count, record.ErrCorrupt)
+		l.err = fmt.Errorf("partition %q: %d records where %d are due: %w",
+			name, l.next-h.Base, h.Count, record.ErrCorrupt)
 	}
 	return dst, l.err
 }
 
-// record writes one line and reports whether to go on. It is the loop body of Append, kept as one function value with its
-// state in l: a loop would allocate each variable it shares with the iterator, for every append.
+// record writes one line and reports whether to go on. It is the loop body of Append, kept as one
+// function value with its state in l: a loop would allocate each variable it shares with the
+// iterator, for every append.
 func (l *lines) record(rec record.Record, err error) bool {
 	if err != nil {
 		l.err = fmt.Errorf("partition %q, offset %d: %w", l.partition, l.next, err)
 		return false
 	}
 	if rec.Offset != l.next || l.next == l.end {
-		l.err = fmt.Errorf("partition %q: offset %d where %d is due, below %d: %w", l.partition, rec.Offset, l.next, l.end, record.ErrCorrupt)
+		l.err = fmt.Errorf("partition %q: offset %d where %d is due, below %d: %w",
+			l.partition, rec.Offset, l.next, l.end, record.ErrCorrupt)
 		return false
 	}
 	l.next++
@@ -88,7 +96,8 @@ func (l *lines) record(rec record.Record, err error) bool {
 	}
 	payload := max(rows.PayloadLen(&rec), len(partNull))
 	dst := l.dst
-	if need := len(l.prefix) + maxInt + len(partTxID) + len(txID) + len(l.middle) + payload + len(partEnd); cap(dst)-len(dst) < need {
+	if need := len(l.prefix) + maxInt + len(partTxID) + len(txID) + len(l.middle) + payload +
+		len(partEnd); cap(dst)-len(dst) < need {
 		if dst, l.err = l.room(dst, need); l.err != nil {
 			return false
 		}
@@ -127,16 +136,19 @@ func clean(s []byte) bool {
 	return found == 0
 }
 
-// escapes is not 0 when one of the first eight bytes of s has to be escaped: each test is of eight bytes at once, and sets the high bit of a
-// byte that is below a bound, or equal to one (as 0 after an exclusive or).
+// escapes is not 0 when one of the first eight bytes of s has to be escaped: each test is of eight
+// bytes at once, and sets the high bit of a byte that is below a bound, or equal to one (as 0 after
+// an exclusive or).
 func escapes(s []byte) uint64 {
 	const ones, high = 0x0101010101010101, 0x8080808080808080
 	x := binary.LittleEndian.Uint64(s)
-	quote, slash := x^ones*'"', x^ones*'\\'
+	quote := x ^ ones*'"'
+	slash := x ^ ones*'\\'
 	return ((x-ones*0x20)&^x | (quote-ones)&^quote | (slash-ones)&^slash) & high
 }
 
-// appendPayload copies the producer's text. Line breaks between its tokens become spaces, one for one. Only appends that may hold any are searched.
+// appendPayload copies the producer's text. Line breaks between its tokens become spaces, one for
+// one. Only appends that may hold any are searched.
 func appendPayload(dst, payload []byte, flags uint32) []byte {
 	if len(payload) == 0 {
 		return append(dst, partNull...)
@@ -155,11 +167,14 @@ func appendPayload(dst, payload []byte, flags uint32) []byte {
 
 const dayMicros = 24 * 60 * 60 * 1_000_000
 
-// appendTS writes what Micros.AppendISO writes, at a quarter of the cost: it formats the date only once a day.
+// appendTS writes what Micros.AppendISO writes, at a quarter of the cost: it formats the date only
+// once a day.
 func (l *lines) appendTS(dst []byte, ts record.Micros) []byte {
-	day, in := int64(ts)/dayMicros, int64(ts)%dayMicros
+	day := int64(ts) / dayMicros
+	in := int64(ts) % dayMicros
 	if in < 0 {
-		day, in = day-1, in+dayMicros
+		day = day - 1
+		in = in + dayMicros
 	}
 	if l.date == nil || day != l.day {
 		l.day = day
@@ -167,7 +182,8 @@ func (l *lines) appendTS(dst []byte, ts record.Micros) []byte {
 		l.date = l.date[:bytes.IndexByte(l.date, 'T')+1]
 	}
 	dst = append(dst, l.date...)
-	sec, micros := uint32(in/1_000_000), uint32(in%1_000_000)
+	sec := uint32(in / 1_000_000)
+	micros := uint32(in % 1_000_000)
 	dst = appendPair(dst, sec/3600)
 	dst = appendPair(append(dst, ':'), sec/60%60)
 	dst = appendPair(append(dst, ':'), sec%60)

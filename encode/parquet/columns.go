@@ -47,8 +47,8 @@ func (e *encoder) writeGroup() error {
 	return out.Close()
 }
 
-// page counts what is in the page that is being filled. The library never ends one by itself (properties), so that where it ends does not depend
-// on how values are handed over.
+// page counts what is in the page that is being filled. The library never ends one by itself
+// (properties), so that where it ends does not depend on how values are handed over.
 type page struct{ rows, bytes int }
 
 // full reports whether the next value, of so many bytes, belongs to the next page.
@@ -121,7 +121,8 @@ func (t *texts) flush() error {
 		err = fmt.Errorf("the Parquet library took %d of %d values", n, t.n)
 	}
 	clear(t.scratch.texts[:t.n])
-	t.rows, t.n = 0, 0
+	t.rows = 0
+	t.n = 0
 	return err
 }
 
@@ -225,7 +226,8 @@ func (e *encoder) writePayloads(c file.ColumnChunkWriter) error {
 	return t.from(e.payload, e.group.rows)
 }
 
-// from writes the next values of a stream. A batch ends with each piece, since the piece is not valid after that.
+// from writes the next values of a stream. A batch ends with each piece, since the piece is not
+// valid after that.
 func (t *texts) from(s *stream, n int) error {
 	for range n {
 		if len(s.piece) == 0 {

@@ -8,8 +8,9 @@ import (
 	"queen/internal/parquetfile"
 )
 
-// Decode reads an object back, strictly. The footer comes last, so the object is copied to a temporary file first. A Payload is the content of the
-// cell; NULL, which means "no payload", is read as no bytes.
+// Decode reads an object back, strictly. The footer comes last, so the object is copied to a
+// temporary file first. A Payload is the content of the cell; NULL, which means "no payload", is
+// read as no bytes.
 func (f Format) Decode(r io.Reader) iter.Seq2[rows.Row, error] {
 	return func(yield func(rows.Row, error) bool) {
 		object, err := parquetfile.Spool(r)
@@ -24,7 +25,13 @@ func (f Format) Decode(r io.Reader) iter.Seq2[rows.Row, error] {
 			return
 		}
 		for row, err := range opened.Rows() {
-			if !yield(rows.Row{Partition: row.Partition, Offset: row.Offset, TxID: row.TxID, TS: row.TS, Payload: row.Payload}, err) {
+			if !yield(rows.Row{
+				Partition: row.Partition,
+				Offset:    row.Offset,
+				TxID:      row.TxID,
+				TS:        row.TS,
+				Payload:   row.Payload,
+			}, err) {
 				return
 			}
 		}

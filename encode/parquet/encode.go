@@ -19,11 +19,14 @@ import (
 //	payloads -----------------------------------------------------------------> payload ------+---> the next group
 //
 // Invariants:
-//   - Both streams go over the window once and are read ahead while columns are written; the payloads of a group are read after its other columns are
-//     written. So each body is read twice, however the groups are cut.
-//   - Where a group ends depends on its records alone. A record that does not fit stays in the stream.
-//   - Only the spans of a group and at most heldTxIDs bytes of its transaction ids are held. If a group has more, a third stream begins at its first
-//     record, and all transaction ids from there on come from that stream.
+//   - Both streams go over the window once and are read ahead while columns are written; the
+//     payloads of a group are read after its other columns are written. So each body is read twice,
+//     however the groups are cut.
+//   - Where a group ends depends on its records alone. A record that does not fit stays in the
+//     stream.
+//   - Only the spans of a group and at most heldTxIDs bytes of its transaction ids are held. If a
+//     group has more, a third stream begins at its first record, and all transaction ids from there
+//     on come from that stream.
 type encoder struct {
 	rows    rows.Rows
 	w       *file.Writer
@@ -65,7 +68,8 @@ func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) error {
 	if err != nil {
 		return err
 	}
-	out, err := file.NewParquetWriterWithError(w, node, file.WithWriterProps(f.properties(r)), file.WithWriteMetadata(kv))
+	out, err := file.NewParquetWriterWithError(w, node, file.WithWriterProps(f.properties(r)),
+		file.WithWriteMetadata(kv))
 	if err != nil {
 		return err
 	}
@@ -89,7 +93,8 @@ func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) error {
 // read starts to read the window from an append on, with the given number of readers, at least one.
 func (e *encoder) read(ctx context.Context, from, readers int, f func(rows.Room) rows.Formatter) *stream {
 	r := e.rows
-	r.Appends, r.Readers = r.Appends[from:], readers
+	r.Appends = r.Appends[from:]
+	r.Readers = readers
 	return open(ctx, r, f)
 }
 
@@ -121,7 +126,8 @@ func (e *encoder) gather(ctx context.Context) error {
 			return nil
 		}
 		if g.rows == 0 {
-			g.first, g.skip = rec.at, rec.nth
+			g.first = rec.at
+			g.skip = rec.nth
 		}
 		if g.rows == 0 || rec.nth == 0 {
 			e.begin(rec, part, name)
@@ -153,7 +159,8 @@ func (e *encoder) hold(ctx context.Context, txID []byte) error {
 	}
 	if len(g.txIDs)+binary.MaxVarintLen32+len(txID) <= heldTxIDs {
 		if cap(g.txIDs) == 0 {
-			g.txIDs = make([]byte, 0, min(heldTxIDs, max(4<<10, e.rows.List.Weight))) // a growing slice takes its memory twice for a while
+			// a growing slice takes its memory twice for a while
+			g.txIDs = make([]byte, 0, min(heldTxIDs, max(4<<10, e.rows.List.Weight)))
 		}
 		g.txIDs = append(binary.AppendUvarint(g.txIDs, uint64(len(txID))), txID...)
 		return nil
@@ -181,7 +188,8 @@ func (e *encoder) end() error {
 		}
 	}
 	if e.written != e.rows.List.Records {
-		return fmt.Errorf("%d records were read where %d are listed: %w", e.written, e.rows.List.Records, record.ErrCorrupt)
+		return fmt.Errorf("%d records were read where %d are listed: %w",
+			e.written, e.rows.List.Records, record.ErrCorrupt)
 	}
 	if err := e.w.Close(); err != nil {
 		return err

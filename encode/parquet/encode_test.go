@@ -18,7 +18,8 @@ import (
 	"queen/stages"
 )
 
-// A group with more transaction ids than fit in memory is written from a third reading, which starts within an append and continues through the later groups.
+// A group with more transaction ids than fit in memory is written from a third reading, which
+// starts within an append and continues through the later groups.
 func TestLongTransactionIDs(t *testing.T) {
 	w := &window{}
 	base := int64(0)
@@ -56,7 +57,8 @@ func TestLongTransactionIDs(t *testing.T) {
 	}
 }
 
-// All that producers send is read back unchanged, and the bytes are the same for any number of readers.
+// All that producers send is read back unchanged, and the bytes are the same for any number of
+// readers.
 func TestRandomWindows(t *testing.T) {
 	for seed := range uint64(rounds.Of(24, 4)) {
 		r := rand.New(rand.NewPCG(seed, 7))
@@ -71,8 +73,14 @@ func TestRandomWindows(t *testing.T) {
 }
 
 var (
-	oddNames    = []string{"", "\x00", "\x01\n\"\\", " ", "%2F", "-", "0", "A", "a", "a\u0301", "cust-1", "tenant=x", "zz", "é", "ключ", "注文", "🛒"}
-	oddPayloads = []string{"", "null", `""`, "{\r\n \"a\":\r1\n}", `{"a":1,"a":2}`, "42.00", "-0", "1E+400", `"\u0000"`, `"\ud800"`, "\"\u2028\x7f\"", `[[[[]]]]`, "9007199254740993123"}
+	oddNames = []string{
+		"", "\x00", "\x01\n\"\\", " ", "%2F",
+		"-", "0", "A", "a", "a\u0301", "cust-1", "tenant=x", "zz", "é", "ключ", "注文", "🛒",
+	}
+	oddPayloads = []string{
+		"", "null", `""`, "{\r\n \"a\":\r1\n}", `{"a":1,"a":2}`, "42.00", "-0", "1E+400", `"\u0000"`, `"\ud800"`,
+		"\"\u2028\x7f\"", `[[[[]]]]`, "9007199254740993123",
+	}
 )
 
 // random returns a window of odd names, ids and payloads, with appends of one record and of many.
@@ -86,7 +94,10 @@ func random(r *rand.Rand) *window {
 		for range r.IntN(30) {
 			records := make([]record.Record, 1+r.IntN(1+r.IntN(300)))
 			for j := range records {
-				rec := record.Record{TxID: []byte(oddNames[r.IntN(len(oddNames))]), Payload: []byte(oddPayloads[r.IntN(len(oddPayloads))])}
+				rec := record.Record{
+					TxID:    []byte(oddNames[r.IntN(len(oddNames))]),
+					Payload: []byte(oddPayloads[r.IntN(len(oddPayloads))]),
+				}
 				switch r.IntN(200) {
 				case 0:
 					rec.Payload = []byte(text(2 + r.IntN(1<<r.IntN(22))))
@@ -119,7 +130,8 @@ func (f *failing) Write(p []byte) (int, error) {
 	return len(p) + f.left, f.err
 }
 
-// P42: Encode returns every error of the writer, at whatever byte it occurs. The library must not swallow one.
+// P42: Encode returns every error of the writer, at whatever byte it occurs. The library must not
+// swallow one.
 func TestWriterErrors(t *testing.T) {
 	w := &window{}
 	for i := range 21 {
@@ -139,7 +151,8 @@ func TestWriterErrors(t *testing.T) {
 			t.Errorf("short at byte %d of %d: %v", at, size, err)
 		}
 		var p *stages.PanicError
-		if _, err := zstd().Encode(t.Context(), &failing{left: at, panic: true}, w.rows(2)); !errors.As(err, &p) && (err == nil || !strings.Contains(err.Error(), "in the writer")) {
+		if _, err := zstd().Encode(t.Context(), &failing{left: at, panic: true}, w.rows(2)); !errors.As(err, &p) &&
+			(err == nil || !strings.Contains(err.Error(), "in the writer")) {
 			t.Errorf("a panic at byte %d of %d: %v", at, size, err)
 		}
 	}
@@ -148,7 +161,8 @@ func TestWriterErrors(t *testing.T) {
 	}
 }
 
-// Records that were not listed, or that changed since the first reading, fail the window before its footer is written.
+// Records that were not listed, or that changed since the first reading, fail the window before its
+// footer is written.
 func TestRecordsAreCounted(t *testing.T) {
 	fresh := func() *window {
 		w := &window{}

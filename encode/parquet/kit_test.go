@@ -42,10 +42,14 @@ func (w *window) rows(readers int) rows.Rows {
 	for i, b := range w.bodies {
 		list.Records += int64(b.H.Count)
 		list.Weight += int64(b.H.Weight)
-		list.Appends = append(list.Appends, record.Append{Partition: uint32(b.H.Partition - 1), Off: uint32(i), Len: uint32(b.H.Weight)})
+		list.Appends = append(list.Appends, record.Append{
+			Partition: uint32(b.H.Partition - 1), Off: uint32(i), Len: uint32(b.H.Weight),
+		})
 	}
-	return rows.Rows{Appends: list.Appends, List: &list, Readers: readers, Queue: "orders", Tenant: record.DefaultTenant,
-		Read: rowstest.Read(w.bodies)}
+	return rows.Rows{
+		Appends: list.Appends, List: &list, Readers: readers, Queue: "orders", Tenant: record.DefaultTenant,
+		Read: rowstest.Read(w.bodies),
+	}
 }
 
 // same returns n records with the same transaction id and payload.
@@ -100,9 +104,11 @@ func roundTrip(t testing.TB, f Format, w *window, object []byte) {
 			if err != nil || !more {
 				t.Fatalf("offset %d of %q: there is %v, %v", want.Offset, w.parts[b.H.Partition-1].Name, more, err)
 			}
-			if got.Partition != w.parts[b.H.Partition-1].Name || got.Offset != want.Offset || got.TS != b.H.TS || got.TxID != string(want.TxID) ||
+			if got.Partition != w.parts[b.H.Partition-1].Name || got.Offset != want.Offset || got.TS != b.H.TS ||
+				got.TxID != string(want.TxID) ||
 				!bytes.Equal(got.Payload, want.Payload) {
-				t.Fatalf("got %.300s, want %.300s of append %.300s", fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", want), fmt.Sprintf("%+v", b.H))
+				t.Fatalf("got %.300s, want %.300s of append %.300s",
+					fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", want), fmt.Sprintf("%+v", b.H))
 			}
 		}
 	}

@@ -17,7 +17,8 @@ import (
 // The structure of a file is exactly as docs/formats.md 7.4 says.
 func TestLayout(t *testing.T) {
 	w := &window{}
-	w.add("a", 10, 0, record.Record{TxID: []byte("t1"), Payload: []byte("{\r\n\"a\":1}")}, record.Record{TxID: []byte("t2")})
+	w.add("a", 10, 0, record.Record{TxID: []byte("t1"), Payload: []byte("{\r\n\"a\":1}")},
+		record.Record{TxID: []byte("t2")})
 	w.add("é", 11, 7, record.Record{TxID: []byte("t3"), Payload: []byte("null")})
 	for _, f := range List() {
 		object := write(t, f, w.rows(1))
@@ -44,20 +45,22 @@ group 0: 3 rows
 		roundTrip(t, f, w, object)
 	}
 	object := write(t, zstd(), (&window{}).rows(1))
-	if got := opened(t, object); got.NumRows() != 0 || got.NumRowGroups() != 0 || string(object[:4]) != "PAR1" || string(object[len(object)-4:]) != "PAR1" {
+	if got := opened(t, object); got.NumRows() != 0 || got.NumRowGroups() != 0 || string(object[:4]) != "PAR1" ||
+		string(object[len(object)-4:]) != "PAR1" {
 		t.Errorf("no rows: %d rows in %d groups", got.NumRows(), got.NumRowGroups())
 	}
 }
 
-// The footer has both kinds of type annotations, because some readers know only one: without UTF8, a string equals nothing for them. The root has no
-// repetition, which some readers refuse.
+// The footer has both kinds of type annotations, because some readers know only one: without UTF8,
+// a string equals nothing for them. The root has no repetition, which some readers refuse.
 func TestAnnotations(t *testing.T) {
 	w := &window{}
 	w.add("a", 10, 0, same(1, "t", "1")...)
 	for _, f := range List() {
 		var got strings.Builder
 		for _, e := range opened(t, write(t, f, w.rows(1))).MetaData().FileMetaData.Schema {
-			fmt.Fprintf(&got, "%s: repetition %v, converted %v", e.GetName(), e.IsSetRepetitionType(), e.IsSetConvertedType())
+			fmt.Fprintf(&got, "%s: repetition %v, converted %v",
+				e.GetName(), e.IsSetRepetitionType(), e.IsSetConvertedType())
 			if e.IsSetConvertedType() {
 				fmt.Fprintf(&got, " %s", e.GetConvertedType())
 			}
@@ -76,13 +79,15 @@ payload: repetition true, converted true UTF8, logical true
 	}
 }
 
-// describe prints the metadata of a file. A page is type:encoding:values, where type 0 is a dictionary and 1 a data page of version 1.
+// describe prints the metadata of a file. A page is type:encoding:values, where type 0 is a
+// dictionary and 1 a data page of version 1.
 func describe(t *testing.T, object []byte) string {
 	t.Helper()
 	f := opened(t, object)
 	m := f.MetaData()
 	var out bytes.Buffer
-	fmt.Fprintf(&out, "version %d by %s, %v = %v\n%s\n", m.GetVersion(), m.GetCreatedBy(), m.KeyValueMetadata().Keys(), m.KeyValueMetadata().Values(),
+	fmt.Fprintf(&out, "version %d by %s, %v = %v\n%s\n",
+		m.GetVersion(), m.GetCreatedBy(), m.KeyValueMetadata().Keys(), m.KeyValueMetadata().Values(),
 		strings.TrimSpace(strings.ReplaceAll(m.Schema.String(), "root", "queen_record")))
 	for g := range f.NumRowGroups() {
 		fmt.Fprintf(&out, "group %d: %d rows\n", g, f.RowGroup(g).NumRows())
@@ -91,7 +96,8 @@ func describe(t *testing.T, object []byte) string {
 			if err != nil {
 				t.Fatal(err)
 			}
-			fmt.Fprintf(&out, " %s %s %v %s; pages", chunk.PathInSchema(), chunk.Compression(), chunk.Encodings(), statsOf(t, f, g, c))
+			fmt.Fprintf(&out, " %s %s %v %s; pages",
+				chunk.PathInSchema(), chunk.Compression(), chunk.Encodings(), statsOf(t, f, g, c))
 			for _, p := range pagesOf(t, f, g, c) {
 				fmt.Fprintf(&out, " %s", p)
 			}
@@ -189,12 +195,14 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// A page ends before a value that would take it above 1 MiB, or at 20,000 values. Each chunk has one encoding.
+// A page ends before a value that would take it above 1 MiB, or at 20,000 values. Each chunk has
+// one encoding.
 func TestPages(t *testing.T) {
 	w := &window{}
 	for i := range 30 {
 		w.add("p", record.Micros(i+1), int64(3*i), record.Record{Payload: []byte(text(100_000))},
-			record.Record{TxID: []byte(strings.Repeat("x", 60_000)), Payload: []byte(text(300_000 + i))}, record.Record{})
+			record.Record{TxID: []byte(strings.Repeat("x", 60_000)), Payload: []byte(text(300_000 + i))},
+			record.Record{})
 	}
 	w.add("q", 100, 0, record.Record{Payload: []byte(text(3 << 20))}, record.Record{Payload: []byte("1")})
 	w.add("r", 200, 0, same(90_000, "t", "")...)
@@ -210,7 +218,8 @@ func TestPages(t *testing.T) {
 				}
 				rows += p.values
 				most = max(most, p.values)
-				if p.values < 1 || p.values > pageRows || p.bytes > pageBytes+8<<10 && p.values > 1 || p.encoding != pages[0].encoding {
+				if p.values < 1 || p.values > pageRows || p.bytes > pageBytes+8<<10 && p.values > 1 ||
+					p.encoding != pages[0].encoding {
 					t.Errorf("group %d, column %d, page %d: %d bytes, %s among %v", g, c, i, p.bytes, p, pages)
 				}
 				if p.bytes > 3<<20 {
@@ -232,15 +241,18 @@ func TestPages(t *testing.T) {
 func TestStatistics(t *testing.T) {
 	w := &window{}
 	for p := range 3_000 {
-		w.add(fmt.Sprintf("%06d-%s", p, strings.Repeat("n", p%50)), record.Micros(1_000_000-p), int64(10*p), same(100, "t", "1")...)
+		w.add(fmt.Sprintf("%06d-%s", p, strings.Repeat("n", p%50)), record.Micros(1_000_000-p), int64(10*p),
+			same(100, "t", "1")...)
 	}
 	f := opened(t, write(t, zstd(), w.rows(4)))
 	row := 0
 	for g := range f.NumRowGroups() {
 		first, last := row/100, (row+int(f.RowGroup(g).NumRows())-1)/100
 		want := [...]string{partitionColumn: fmt.Sprintf("%+q to %+q, 0 null", w.parts[first].Name, w.parts[last].Name),
-			offsetColumn: fmt.Sprintf("%d to %d, 0 null", 10*first+row%100, max(10*last+(row+int(f.RowGroup(g).NumRows())-1)%100, 10*(last-1)+99)),
-			txIDColumn:   "no statistics", tsColumn: fmt.Sprintf("%d to %d, 0 null", 1_000_000-last, 1_000_000-first), payloadColumn: "no statistics"}
+			offsetColumn: fmt.Sprintf("%d to %d, 0 null",
+				10*first+row%100, max(10*last+(row+int(f.RowGroup(g).NumRows())-1)%100, 10*(last-1)+99)),
+			txIDColumn: "no statistics", tsColumn: fmt.Sprintf("%d to %d, 0 null", 1_000_000-last, 1_000_000-first),
+			payloadColumn: "no statistics"}
 		for c := range want {
 			if got := statsOf(t, f, g, c); got != want[c] {
 				t.Errorf("group %d, column %d: %s, want %s", g, c, got, want[c])
@@ -253,8 +265,8 @@ func TestStatistics(t *testing.T) {
 	}
 }
 
-// A window with an empty or too long partition name has no statistics of names. The library ignores an empty name when it looks for the lowest one,
-// and drops a bound that is too long.
+// A window with an empty or too long partition name has no statistics of names. The library ignores
+// an empty name when it looks for the lowest one, and drops a bound that is too long.
 func TestNamesWithoutStatistics(t *testing.T) {
 	for name, w := range map[string]*window{"empty": {}, "long": {}} {
 		if name == "empty" {
@@ -274,7 +286,8 @@ func TestNamesWithoutStatistics(t *testing.T) {
 	}
 }
 
-// A group whose names exceed the limit of the dictionary is written without one. A chunk with both would list its encodings in random order.
+// A group whose names exceed the limit of the dictionary is written without one. A chunk with both
+// would list its encodings in random order.
 func TestDictionary(t *testing.T) {
 	for _, c := range []struct {
 		partitions int

@@ -49,7 +49,8 @@ func noisy(appends, records, txID, payload int, names bool) *window {
 	return w
 }
 
-// held returns the most memory that encoding a window takes when the upload blocks, after each of these numbers of bytes.
+// held returns the most memory that encoding a window takes when the upload blocks, after each of
+// these numbers of bytes.
 func held(t *testing.T, w *window, readers int, passes ...int) (most int64) {
 	for _, pass := range passes {
 		synctest.Test(t, func(t *testing.T) {
@@ -72,7 +73,8 @@ func held(t *testing.T, w *window, readers int, passes ...int) (most int64) {
 	return most
 }
 
-// Encoding takes no more memory than Memory and rows.Memory say, wherever the upload blocks. The memory of the records themselves belongs to the test.
+// Encoding takes no more memory than Memory and rows.Memory say, wherever the upload blocks. The
+// memory of the records themselves belongs to the test.
 func TestMemoryIsKnown(t *testing.T) {
 	const readers = 4
 	for _, c := range []struct {
@@ -94,7 +96,8 @@ func TestMemoryIsKnown(t *testing.T) {
 	}
 }
 
-// A record of the maximum size of a push takes at most eight times its size in addition (contract section 4).
+// A record of the maximum size of a push takes at most eight times its size in addition (contract
+// section 4).
 func TestMemoryOfALargeRecord(t *testing.T) {
 	const size = 32<<20 + 1<<10
 	w := noisy(3, 1, 36, size, false)

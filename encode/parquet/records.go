@@ -10,13 +10,15 @@ import (
 	"queen/internal/record"
 )
 
-// The workers of a stream pass records on as bytes in one of two shapes, which never leave the process:
+// The workers of a stream pass records on as bytes in one of two shapes, which never leave the
+// process:
 //
 //	ids     for each append: stamp (8), base offset (8), count (4); for each record of it: length of its transaction id (uvarint), length of its
 //	        payload (uvarint), the transaction id
 //	values  for each record: length (uvarint) and bytes of the one value that is needed
 //
-// A record is always whole in one piece of the stream. The fields of its append are in the piece of its first record.
+// A record is always whole in one piece of the stream. The fields of its append are in the piece of
+// its first record.
 const headBytes = 8 + 8 + 4
 
 // walk goes over the records of an append and checks them against its header. Each shape uses it.
@@ -126,7 +128,8 @@ func value(text []byte) (v, rest []byte, err error) {
 	return text[size : size+int(n)], text[size+int(n):], nil
 }
 
-// value takes the next value of a stream of the second shape. It is valid until the next piece is read.
+// value takes the next value of a stream of the second shape. It is valid until the next piece is
+// read.
 func (s *stream) value() (v []byte, err error) {
 	if err := s.more(); err != nil {
 		if errors.Is(err, io.EOF) {

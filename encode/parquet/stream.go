@@ -8,8 +8,9 @@ import (
 	"queen/stages"
 )
 
-// stream reads the bodies of a window once, from front to back. rows.Pump pushes what it has read, and the column writers take it when they need it.
-// So the reading is no further ahead than the pump's buffers.
+// stream reads the bodies of a window once, from front to back. rows.Pump pushes what it has read,
+// and the column writers take it when they need it. So the reading is no further ahead than the
+// pump's buffers.
 type stream struct {
 	pieces chan []byte   // from the pump, in order; closed when it has ended
 	free   chan struct{} // signals that the last piece is read
@@ -47,7 +48,8 @@ type writerFunc func(p []byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// more makes sure that piece holds something, and returns io.EOF when all is read. What piece held before must not be touched any more.
+// more makes sure that piece holds something, and returns io.EOF when all is read. What piece held
+// before must not be touched any more.
 func (s *stream) more() error {
 	for len(s.piece) == 0 {
 		if s.held {
@@ -61,7 +63,8 @@ func (s *stream) more() error {
 			}
 			return io.EOF
 		}
-		s.held, s.piece = true, p
+		s.held = true
+		s.piece = p
 	}
 	return nil
 }

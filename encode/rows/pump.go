@@ -11,38 +11,46 @@ import (
 const (
 	// BufferBytes is the size of a buffer that rows are formatted into.
 	BufferBytes = 5 << 18
-	// runTarget is how many bytes the rows of a run should take when they are formatted: few enough that hardly any run needs a second buffer.
+	// runTarget is how many bytes the rows of a run should take when they are formatted: few enough
+	// that hardly any run needs a second buffer.
 	runTarget = 1 << 20
-	// lineBytes is about what a record takes in a line besides its weight (record.Weight): names of members, stamp and offset. It is an
-	// estimate that decides where runs end, and limits nothing.
+	// lineBytes is about what a record takes in a line besides its weight (record.Weight): names of
+	// members, stamp and offset. It is an estimate that decides where runs end, and limits nothing.
 	lineBytes = 40
 )
 
-// Memory is what Pump holds at most with this many readers, in bytes: a buffer for each, and one that is being written. A record that does not fit a
-// buffer comes on top of it, one at a time.
+// Memory is what Pump holds at most with this many readers, in bytes: a buffer for each, and one
+// that is being written. A record that does not fit a buffer comes on top of it, one at a time.
 func Memory(readers int) int64 { return int64(max(readers, 1)+1) * BufferBytes }
 
-// Room makes room for n more bytes after dst. It returns dst, or an empty buffer if dst is full: then the content of dst has been passed on, which
-// may have taken a wait. Its error ends the window, and a formatter returns it unchanged.
+// Room makes room for n more bytes after dst. It returns dst, or an empty buffer if dst is full:
+// then the content of dst has been passed on, which may have taken a wait. Its error ends the
+// window, and a formatter returns it unchanged.
 type Room func(dst []byte, n int) ([]byte, error)
 
-// Formatter appends the bytes of one append to dst. Each worker has its own, so it may keep scratch space. It must check that the body holds exactly
-// the records that the header names. Before each record it asks Room for what the record takes at most, and appends no more than that. h is valid
+// Formatter appends the bytes of one append to dst. Each worker has its own, so it may keep scratch
+// space. It must check that the body holds exactly the records that the header names. Before each
+// record it asks Room for what the record takes at most, and appends no more than that. h is valid
 // until Append returns.
 type Formatter interface {
 	Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error)
 }
 
-// Pump reads, formats and writes all rows to w, in order. The bytes that w sees do not depend on Readers.
+// Pump reads, formats and writes all rows to w, in order. The bytes that w sees do not depend on
+// Readers.
 //
 // Invariants of the loop:
-//   - Appends are cut into runs that take about 1 MiB when they are formatted, always at the same places.
-//   - Appends are in order within a run, which its worker sees, and from run to run, which the caller's goroutine sees.
-//   - A worker formats its run into its buffer. When that is full, or the run ends, it waits until it is the run's turn, and swaps it for the one
-//     that was written last. So there are Readers+1 buffers, whatever a run turns out to take, and no worker waits for a buffer.
-//   - A record that does not fit a buffer is formatted when it is its run's turn and the last such record is written: there is one at a time.
-//   - Runs reach w in order, on the caller's goroutine; only reading and formatting is done by the workers. They take runs in order too, so the run
-//     whose turn it is always has a worker.
+//   - Appends are cut into runs that take about 1 MiB when they are formatted, always at the same
+//     places.
+//   - Appends are in order within a run, which its worker sees, and from run to run, which the
+//     caller's goroutine sees.
+//   - A worker formats its run into its buffer. When that is full, or the run ends, it waits until
+//     it is the run's turn, and swaps it for the one that was written last. So there are Readers+1
+//     buffers, whatever a run turns out to take, and no worker waits for a buffer.
+//   - A record that does not fit a buffer is formatted when it is its run's turn and the last such
+//     record is written: there is one at a time.
+//   - Runs reach w in order, on the caller's goroutine; only reading and formatting is done by the
+//     workers. They take runs in order too, so the run whose turn it is always has a worker.
 //   - The first error of any worker, of w or of ctx ends the loop at once and is what Pump returns.
 //   - When Pump returns, all its goroutines have ended.
 func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(Room) Formatter) error {
@@ -85,11 +93,14 @@ type pump struct {
 	buffer  int   // size of a buffer, bytes
 	tasks   chan *run
 	written chan []byte // to the worker whose piece was taken: the buffer that was written last, nil = none yet
-	large   []byte      // for a record that fits no buffer; belongs to the worker whose turn it is, until it passes it on
-	fail    context.CancelCauseFunc
+	// for a record that fits no buffer; belongs to the worker whose turn it is, until it passes it
+	// on
+	large []byte
+	fail  context.CancelCauseFunc
 }
 
-// measure decides where runs end and how large buffers are. Frames of small records take several times as much when they are formatted.
+// measure decides where runs end and how large buffers are. Frames of small records take several
+// times as much when they are formatted.
 func (p *pump) measure() {
 	var frames int64
 	for i := range p.rows.Appends {
@@ -114,8 +125,10 @@ func (p *pump) drive(ctx context.Context, w io.Writer, ahead int) error {
 			t := free[len(free)-1]
 			free = free[:len(free)-1]
 			n := p.next(rest)
-			t.appends, rest = rest[:n], rest[n:]
-			t.first, t.last = sequence{}, sequence{}
+			t.appends = rest[:n]
+			rest = rest[n:]
+			t.first = sequence{}
+			t.last = sequence{}
 			flight = append(flight, t)
 			p.tasks <- t // never blocks: there is room for all runs
 		}

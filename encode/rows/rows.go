@@ -1,7 +1,9 @@
-// Package rows has the input and the output of all file formats, and the loop that reads appends ahead of an encoder.
+// Package rows has the input and the output of all file formats, and the loop that reads appends
+// ahead of an encoder.
 //
-// It knows no format: encode/jsonl is the line format, encode/codec has the compressors, and encode/registry.go lists what exists. It is a separate
-// package because both the formats and their registry need it.
+// It knows no format: encode/jsonl is the line format, encode/codec has the compressors, and
+// encode/registry.go lists what exists. It is a separate package because both the formats and their
+// registry need it.
 package rows
 
 import (
@@ -13,12 +15,15 @@ import (
 	"queen/stages"
 )
 
-// Rows is the content of one object: its appends, in the order of the object, and how to get their bodies.
+// Rows is the content of one object: its appends, in the order of the object, and how to get their
+// bodies.
 type Rows struct {
-	// Appends are the listing's, sorted by (partition name bytes, stamp, offset); an encoder refuses anything else.
+	// Appends are the listing's, sorted by (partition name bytes, stamp, offset); an encoder
+	// refuses anything else.
 	Appends []record.Append
 	List    *record.Listing // its Parts are sorted by name
-	// Read calls into once for each append in the order given, as sinkapi.Log.Bodies does. It is called by several goroutines.
+	// Read calls into once for each append in the order given, as sinkapi.Log.Bodies does. It is
+	// called by several goroutines.
 	Read func(ctx context.Context, appends []record.Append, into func(i int, body record.Body) error) error
 	// Readers is how many reads of bodies are in flight, at least 1. It never shapes bytes.
 	Readers int
@@ -26,7 +31,8 @@ type Rows struct {
 	Queue, Tenant string
 }
 
-// Row is one record read back from an object. Its Payload is the raw text in the object (null for "no payload"), valid until the next row is read.
+// Row is one record read back from an object. Its Payload is the raw text in the object (null for
+// "no payload"), valid until the next row is read.
 type Row struct {
 	Partition string
 	Offset    int64
@@ -35,21 +41,25 @@ type Row struct {
 	Payload   []byte
 }
 
-// ErrOrder is wrapped by the errors for appends out of order: a bug in the sorting, not in the data.
+// ErrOrder is wrapped by the errors for appends out of order: a bug in the sorting, not in the
+// data.
 var ErrOrder = errors.New("appends out of order")
 
-// Check verifies that the appends are strictly in the order of an object, as far as can be seen without their headers, and returns what a
-// manifest says of them. It touches no body. Stamps and offsets are compared as the frames are read (see sequence).
+// Check verifies that the appends are strictly in the order of an object, as far as can be seen
+// without their headers, and returns what a manifest says of them. It touches no body. Stamps and
+// offsets are compared as the frames are read (see sequence).
 func (r Rows) Check() (stages.Stats, error) {
 	s := stages.Stats{Records: r.List.Records, MinTS: r.List.MinTS, MaxTS: r.List.MaxTS}
 	var prev record.Append
 	for i, a := range r.Appends {
 		if int64(a.Partition) >= int64(len(r.List.Partitions)) {
-			return stages.Stats{}, fmt.Errorf("append %d is of partition %d of a listing of %d", i, a.Partition, len(r.List.Partitions))
+			return stages.Stats{}, fmt.Errorf("append %d is of partition %d of a listing of %d",
+				i, a.Partition, len(r.List.Partitions))
 		}
 		same := i > 0 && a.Partition == prev.Partition
 		if i > 0 && !same {
-			was, name := r.List.Partitions[prev.Partition].Name, r.List.Partitions[a.Partition].Name
+			was := r.List.Partitions[prev.Partition].Name
+			name := r.List.Partitions[a.Partition].Name
 			if name < was {
 				return stages.Stats{}, fmt.Errorf("append %d: partition %q behind %q: %w", i, name, was, ErrOrder)
 			}
@@ -67,7 +77,8 @@ func (r Rows) Check() (stages.Stats, error) {
 	return s, nil
 }
 
-// sequence is the last header that was checked in an object. It finds appends that are out of order, which their places in the log cannot show.
+// sequence is the last header that was checked in an object. It finds appends that are out of
+// order, which their places in the log cannot show.
 type sequence struct {
 	any       bool
 	name      string
@@ -78,7 +89,14 @@ type sequence struct {
 
 // next checks the header of the next append; name is that of its partition.
 func (s *sequence) next(name string, h *record.Header) error {
-	here := sequence{true, name, h.Partition, h.TS, h.Base, h.Base + int64(h.Count)}
+	here := sequence{
+		any:       true,
+		name:      name,
+		partition: h.Partition,
+		ts:        h.TS,
+		base:      h.Base,
+		end:       h.Base + int64(h.Count),
+	}
 	return s.follow(here, here)
 }
 
@@ -90,7 +108,8 @@ func (s *sequence) follow(first, last sequence) error {
 			fits = first.ts > s.ts || first.ts == s.ts && first.base > s.base
 		}
 		if !fits {
-			return fmt.Errorf("partition %q: the append of stamp %d and offset %d stands behind that of %d and %d: %w: %w",
+			return fmt.Errorf(
+				"partition %q: the append of stamp %d and offset %d stands behind that of %d and %d: %w: %w",
 				first.name, first.ts, first.base, s.ts, s.base, ErrOrder, record.ErrCorrupt)
 		}
 	}

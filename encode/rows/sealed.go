@@ -5,9 +5,11 @@ import (
 	"queen/internal/record"
 )
 
-// A payload that nobody could open is a JSON string of the stored bytes in every format, with U+FFFD for what is not UTF-8 (contract S9).
+// A payload that nobody could open is a JSON string of the stored bytes in every format, with
+// U+FFFD for what is not UTF-8 (contract S9).
 
-// PayloadLen returns how many bytes of text a record's payload takes in an object, before any changes that a format has to make; 0 = there is none.
+// PayloadLen returns how many bytes of text a record's payload takes in an object, before any
+// changes that a format has to make; 0 = there is none.
 func PayloadLen(rec *record.Record) int {
 	if rec.Encrypted {
 		return jsontext.LossyLen(rec.Payload)

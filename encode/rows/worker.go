@@ -29,7 +29,8 @@ func (k *worker) work(ctx context.Context) {
 	}
 }
 
-// touchNames is how many names are loaded together. With many partitions, their names are scattered in memory; this way their cache misses overlap.
+// touchNames is how many names are loaded together. With many partitions, their names are scattered
+// in memory; this way their cache misses overlap.
 const touchNames = 32
 
 // touch loads a byte of the names of the next appends.
@@ -50,7 +51,8 @@ func (k *worker) format(ctx context.Context) error {
 	var at sequence
 	err := k.p.rows.Read(ctx, t.appends, func(i int, body record.Body) error {
 		if i != next || i >= len(t.appends) {
-			return fmt.Errorf("read appends: got append %d of %d, expected %d: %w", i, len(t.appends), next, record.ErrCorrupt)
+			return fmt.Errorf("read appends: got append %d of %d, expected %d: %w",
+				i, len(t.appends), next, record.ErrCorrupt)
 		}
 		if i%touchNames == 0 {
 			t.touch(k.p.rows.List.Partitions, i)
@@ -58,7 +60,8 @@ func (k *worker) format(ctx context.Context) error {
 		part := &k.p.rows.List.Partitions[t.appends[i].Partition]
 		h = body.Header()
 		if h.Partition != part.ID || h.Count < 1 {
-			return fmt.Errorf("read append %d of partition %d (%q): got %d records of partition %d: %w", i, part.ID, part.Name, h.Count, h.Partition, record.ErrCorrupt)
+			return fmt.Errorf("read append %d of partition %d (%q): got %d records of partition %d: %w",
+				i, part.ID, part.Name, h.Count, h.Partition, record.ErrCorrupt)
 		}
 		if err := at.next(part.Name, &h); err != nil {
 			return err
@@ -108,10 +111,11 @@ func (k *worker) room(ctx context.Context, dst []byte, n int) ([]byte, error) {
 	return k.p.large[:0], nil
 }
 
-// hand waits until it is the run's turn and everything before out is written or being written, and passes out on.
+// hand waits until it is the run's turn and everything before out is written or being written, and
+// passes out on.
 func (k *worker) hand(ctx context.Context, out []byte, end bool) error {
 	select {
-	case k.t.pieces <- piece{out, end}:
+	case k.t.pieces <- piece{out: out, end: end}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

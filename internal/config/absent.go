@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// absent lists variables of the product whose wire contract this broker matches, which have no function here. Each one that is set gets a warning
-// (contract R1), because otherwise its owner would believe that it works.
+// absent lists variables of the product whose wire contract this broker matches, which have no
+// function here. Each one that is set gets a warning (contract R1), because otherwise its owner
+// would believe that it works.
 func absent() []string {
 	return []string{
 		"DEFAULT_SUBSCRIPTION_MODE", "JWT_ALGORITHM", "JWT_AUDIENCE", "JWT_CLOCK_SKEW", "JWT_ISSUER", "JWT_JWKS_URL",
@@ -23,7 +24,8 @@ func absent() []string {
 		"QUEEN_QLOG_ZSTD_LEVEL", "QUEEN_RAFT_APPLY_SHARDS", "QUEEN_RAFT_APPLY_SKIP", "QUEEN_RAFT_BATCH_MAX_BYTES",
 		"QUEEN_RAFT_BATCH_MAX_CMDS", "QUEEN_RAFT_CLIENT_OFFLOAD", "QUEEN_RAFT_CLUSTER_VERSION_MS",
 		"QUEEN_RAFT_DISK_HIGH_PCT", "QUEEN_RAFT_DISK_LOW_PCT", "QUEEN_RAFT_DURABLE_EVERY_BYTES",
-		"QUEEN_RAFT_DURABLE_EVERY_MS", "QUEEN_RAFT_ELECTION_MS", "QUEEN_RAFT_ENTRY_MAX_BYTES", "QUEEN_RAFT_FORCE_RECOVER",
+		"QUEEN_RAFT_DURABLE_EVERY_MS", "QUEEN_RAFT_ELECTION_MS", "QUEEN_RAFT_ENTRY_MAX_BYTES",
+		"QUEEN_RAFT_FORCE_RECOVER",
 		"QUEEN_RAFT_FWD_STREAMS", "QUEEN_RAFT_GROUPS", "QUEEN_RAFT_IDLE_UNLOAD_S", "QUEEN_RAFT_LANES",
 		"QUEEN_RAFT_LEADER_LEASE_MS", "QUEEN_RAFT_MAX_CLOCK_SKEW_MS",
 		"QUEEN_RAFT_PIPELINE", "QUEEN_RAFT_PROMOTE_MAX_LAG", "QUEEN_RAFT_PURGE_HOLD_S", "QUEEN_RAFT_READY_LAG_ENTRIES",
@@ -40,16 +42,20 @@ func absentFamilies() []string { return []string{"QUEEN_RAFT_ADMIT_", "QUEEN_RAF
 // leftovers are settings of the standalone sink: named in one warning and ignored (contract S11).
 func leftovers() []string { return []string{"QUEEN_S3_LISTEN", "QUEEN_S3_LOG_FORMAT"} }
 
-// ofService matches the variables that Kubernetes sets in every pod for a Service named queen or queen-<something>, except <service>_PORT.
-var ofService = regexp.MustCompile(`^QUEEN_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)$`)
+// ofService matches the variables that Kubernetes sets in every pod for a Service named queen or
+// queen-<something>, except <service>_PORT.
+var ofService = regexp.MustCompile(
+	`^QUEEN_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)$`)
 
-// isOfService says whether Kubernetes set a variable, so that its owner need not hear of it. QUEEN_PORT is also what a user may take for the setting PORT:
-// Kubernetes gives it a URL, as in tcp://10.0.0.1:6632.
+// isOfService says whether Kubernetes set a variable, so that its owner need not hear of it.
+// QUEEN_PORT is also what a user may take for the setting PORT: Kubernetes gives it a URL, as in
+// tcp://10.0.0.1:6632.
 func isOfService(name, value string) bool {
 	return ofService.MatchString(name) || strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://")
 }
 
-// warnings returns one line for each variable of the environment that has no effect. sink says whether the sink runs.
+// warnings returns one line for each variable of the environment that has no effect. sink says
+// whether the sink runs.
 func warnings(env environment, sink bool) []string {
 	known := map[string]bool{"QUEEN_S3_PARTITIONS": true}
 	for _, s := range Settings() {
@@ -90,14 +96,17 @@ func isAbsent(name string) bool {
 		slices.ContainsFunc(absentFamilies(), func(p string) bool { return strings.HasPrefix(name, p) })
 }
 
-// nearest is the setting whose name is the fewest edits away; the first in the order of the table where several are. It is "" if more than a third of the name
-// would change. The prefix QUEEN_ does not count: nearly all names have it.
+// nearest is the setting whose name is the fewest edits away; the first in the order of the table
+// where several are. It is "" if more than a third of the name would change. The prefix QUEEN_ does
+// not count: nearly all names have it.
 func nearest(name string) string {
 	name = strings.TrimPrefix(name, "QUEEN_")
-	best, least := "", len(name)/3+1
+	best := ""
+	least := len(name)/3 + 1
 	for _, s := range Settings() {
 		if d := distance(name, strings.TrimPrefix(s.Env, "QUEEN_")); d < least {
-			best, least = s.Env, d
+			best = s.Env
+			least = d
 		}
 	}
 	return best
@@ -124,8 +133,8 @@ func distance(a, b string) int {
 	return row[len(b)]
 }
 
-// refuseUnsafe ends the boot if ignoring a variable would be worse than not starting: the owner asked for access control, and everyone would have
-// access.
+// refuseUnsafe ends the boot if ignoring a variable would be worse than not starting: the owner
+// asked for access control, and everyone would have access.
 func refuseUnsafe(env environment) error {
 	if v, ok := env["JWT_ENABLED"]; ok && !isOff(v) {
 		return &Error{Message: "JWT_ENABLED is set, and this build does not check tokens: it would serve everyone"}
@@ -137,8 +146,8 @@ func isOff(v string) bool {
 	return slices.Contains([]string{"false", "0", "no", "off"}, strings.ToLower(v))
 }
 
-// refusePartitions reads a static partition list so that it can say precisely what it refuses: a window closes only against
-// what discovery reports, so no list of partitions can be complete.
+// refusePartitions reads a static partition list so that it can say precisely what it refuses: a
+// window closes only against what discovery reports, so no list of partitions can be complete.
 func refusePartitions(env environment) error {
 	const name = "QUEEN_S3_PARTITIONS"
 	v, ok := env[name]
@@ -149,14 +158,16 @@ func refusePartitions(env environment) error {
 	if err != nil {
 		return fmt.Errorf("%s=%s %w, and a static partition list is refused anyway: unset it", name, oneLine(v), err)
 	}
-	return fmt.Errorf("%s names %d partitions of %s, but a window can only close against what discovery reports: unset it",
+	return fmt.Errorf(
+		"%s names %d partitions of %s, but a window can only close against what discovery reports: unset it",
 		name, partitions, oneLine(strings.Join(queues, ", ")))
 }
 
 // maxRange is the most names that one range of a static partition list may stand for.
 const maxRange = 1_000_000
 
-// countPartitions reads queue:0..1023,queue2:a,b: an item without a colon belongs to the queue before it.
+// countPartitions reads queue:0..1023,queue2:a,b: an item without a colon belongs to the queue
+// before it.
 func countPartitions(v string) (queues []string, partitions int, err error) {
 	for item := range strings.SplitSeq(v, ",") {
 		queue, rest, ok := strings.Cut(item, ":")

@@ -36,7 +36,8 @@ func parsePeers(_ *Setting, c *Config, _ environment, v string) error {
 			case other.ID == p.ID:
 				return fmt.Errorf("QUEEN_RAFT_PEERS names node %d twice", p.ID)
 			case other.Raft == p.Raft:
-				return fmt.Errorf("QUEEN_RAFT_PEERS gives node %d and node %d the raft address %s", other.ID, p.ID, p.Raft)
+				return fmt.Errorf("QUEEN_RAFT_PEERS gives node %d and node %d the raft address %s",
+					other.ID, p.ID, p.Raft)
 			}
 		}
 		cluster.Peers = append(cluster.Peers, p)
@@ -108,7 +109,9 @@ func parseTLS(file func(*TLS) *string) func(*Setting, *Config, environment, stri
 // whole returns an error if some of the three files are set and others are not.
 func (t TLS) whole() error {
 	var without []string
-	for _, f := range []struct{ env, file string }{{"QUEEN_RAFT_TLS_CERT", t.Cert}, {"QUEEN_RAFT_TLS_KEY", t.Key}, {"QUEEN_RAFT_TLS_CA", t.CA}} {
+	for _, f := range []struct{ env, file string }{
+		{"QUEEN_RAFT_TLS_CERT", t.Cert}, {"QUEEN_RAFT_TLS_KEY", t.Key}, {"QUEEN_RAFT_TLS_CA", t.CA},
+	} {
 		if f.file == "" {
 			without = append(without, f.env)
 		}
@@ -116,10 +119,12 @@ func (t TLS) whole() error {
 	if n := len(without); n == 0 || n == 3 {
 		return nil
 	}
-	return fmt.Errorf("QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_KEY and QUEEN_RAFT_TLS_CA belong together: not set: %s", strings.Join(without, ", "))
+	return fmt.Errorf("QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_KEY and QUEEN_RAFT_TLS_CA belong together: not set: %s",
+		strings.Join(without, ", "))
 }
 
-// checkCluster checks the settings of a cluster against each other, and fills in what follows from them.
+// checkCluster checks the settings of a cluster against each other, and fills in what follows from
+// them.
 func (c *Config) checkCluster() error {
 	k := c.Cluster
 	if k == nil {
@@ -136,7 +141,8 @@ func (c *Config) checkCluster() error {
 		return fmt.Errorf("QUEEN_RAFT_PEERS does not name this node, which is node %d (QUEEN_RAFT_NODE_ID)", c.NodeID)
 	}
 	if k.Token == "" {
-		return errors.New("QUEEN_RAFT_TOKEN is not set: it is the secret that every node of a cluster has to know before another one speaks with it")
+		return errors.New("QUEEN_RAFT_TOKEN is not set: it is the secret that every node of a cluster has to know " +
+			"before another one speaks with it")
 	}
 	if k.Listen == "" {
 		port := defaultRaftPort

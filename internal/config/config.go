@@ -1,8 +1,9 @@
-// Package config has the one table of settings (table.go): name, default, range, scope and description of every QUEEN_* variable. Parsing, error
-// messages, docs/settings.md and `queen settings` all come from it. FromEnv reads an environment once, at boot.
+// Package config has the one table of settings (table.go): name, default, range, scope and
+// description of every QUEEN_* variable. Parsing, error messages, docs/settings.md and `queen
+// settings` all come from it. FromEnv reads an environment once, at boot.
 //
-// It imports no other package of Queen, reads no file and takes no flag. It only says which values are allowed; what they do is explained where they
-// are used. Read table.go next.
+// It imports no other package of Queen, reads no file and takes no flag. It only says which values
+// are allowed; what they do is explained where they are used. Read table.go next.
 package config
 
 import (
@@ -77,7 +78,8 @@ type Sink struct {
 	ShutdownGrace      time.Duration
 }
 
-// Codec is the compression of the objects that are written: QUEEN_S3_PARQUET_CODEC for Parquet, else QUEEN_S3_COMPRESSION.
+// Codec is the compression of the objects that are written: QUEEN_S3_PARQUET_CODEC for Parquet,
+// else QUEEN_S3_COMPRESSION.
 func (s Sink) Codec() string {
 	if s.Format == "parquet" {
 		return s.ParquetCodec

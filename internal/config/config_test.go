@@ -19,7 +19,8 @@ import (
 // sinkEnv returns the fewest settings that a sink needs, plus more.
 func sinkEnv(more ...string) []string {
 	return append(more, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://minio:9000",
-		"QUEEN_S3_REGION=us-east-1", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen", "QUEEN_S3_SECRET_KEY=hunter2hunter2",
+		"QUEEN_S3_REGION=us-east-1", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen",
+		"QUEEN_S3_SECRET_KEY=hunter2hunter2",
 		"HOSTNAME=pod-7")
 }
 
@@ -32,7 +33,8 @@ func defaults() Config {
 			Tenant: record.DefaultTenant, Name: "default", Queues: []string{"orders"},
 			Endpoint: "http://minio:9000", Region: "us-east-1", Bucket: "lake", Prefix: "queen",
 			AccessKey: "queen", SecretKey: "hunter2hunter2",
-			Format: "jsonl", Compression: "zstd", ParquetCodec: "zstd", Layout: "merged", Align: "hour", Start: "latest",
+			Format: "jsonl", Compression: "zstd", ParquetCodec: "zstd", Layout: "merged", Align: "hour",
+			Start:       "latest",
 			TargetBytes: 128 << 20, MaxWindow: 5 * time.Minute, MemoryBytes: 512 << 20, FetchConcurrency: 4,
 			DiscoveryInterval: 2 * time.Second, SafeGuard: 5 * time.Second, LeaseTTL: 30 * time.Second,
 			MultipartThreshold: 64 << 20, CheckpointEvery: 20, Instance: "node-1@pod-7", CrashAt: "never",
@@ -59,17 +61,25 @@ func secured(t TLS) func(*Config) {
 	return func(c *Config) { c.Cluster = &Cluster{Listen: "a:1", Token: "raftsecret", TLS: t} }
 }
 
-// TestEverySetting checks that each variable of the table changes exactly its part of the configuration. A setting without a case fails.
+// TestEverySetting checks that each variable of the table changes exactly its part of the
+// configuration. A setting without a case fails.
 func TestEverySetting(t *testing.T) {
 	type change func(*Config)
 	cases := map[string]map[string]change{
 		"PORT": {"7000": func(c *Config) { c.Port = 7000 }, "0": func(c *Config) { c.Port = 0 }},
 		"QUEEN_RAFT_PEERS": {"1=a:7401/a:80, 2=b:7402/b:80": func(c *Config) {
 			a := Peer{1, "a:7401", "a:80"}
-			c.Cluster = &Cluster{Self: a, Peers: []Peer{a, {2, "b:7402", "b:80"}}, Listen: "0.0.0.0:7401", Token: "raftsecret"}
+			c.Cluster = &Cluster{
+				Self: a, Peers: []Peer{a, {2, "b:7402", "b:80"}}, Listen: "0.0.0.0:7401", Token: "raftsecret",
+			}
 		}},
-		"QUEEN_RAFT_JOIN":      {"yes": func(c *Config) { c.Cluster = &Cluster{Join: true, Listen: "0.0.0.0:7400", Token: "raftsecret"} }, "no": func(*Config) {}},
-		"QUEEN_RAFT_LISTEN":    {"127.0.0.1:9": func(c *Config) { c.Cluster = &Cluster{Listen: "127.0.0.1:9", Token: "raftsecret"} }},
+		"QUEEN_RAFT_JOIN": {
+			"yes": func(c *Config) { c.Cluster = &Cluster{Join: true, Listen: "0.0.0.0:7400", Token: "raftsecret"} },
+			"no":  func(*Config) {},
+		},
+		"QUEEN_RAFT_LISTEN": {"127.0.0.1:9": func(c *Config) {
+			c.Cluster = &Cluster{Listen: "127.0.0.1:9", Token: "raftsecret"}
+		}},
 		"QUEEN_RAFT_TOKEN":     {"raftsecret": func(*Config) {}},
 		"QUEEN_RAFT_TLS_CERT":  {"/a/c.pem": secured(TLS{"/a/c.pem", "f", "f"})},
 		"QUEEN_RAFT_TLS_KEY":   {"k": secured(TLS{"f", "k", "f"})},
@@ -78,10 +88,15 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_RAFT_DIR":       {" /data ": func(c *Config) { c.Dir = "/data" }},
 		"QUEEN_RAFT_NODE_ID":   {"3": node(3), "ordinal": node(8), "Ordinal": node(8)},
 		"QUEEN_MAX_BODY_BYTES": {"50331648": func(c *Config) { c.MaxBody = 48 << 20 }},
-		"QUEEN_ENCRYPTION_KEY": {" " + encryptionKey: func(c *Config) { c.EncryptionKey = secret.String(encryptionKey) }},
-		"QUEEN_LOG_FORMAT":     {"JSON": func(c *Config) { c.LogJSON = true }, "text": func(*Config) {}},
-		"QUEEN_S3_EMBEDDED":    {"Yes": func(*Config) {}, "1": func(*Config) {}, "on": func(*Config) {}, "off": noSink, "0": noSink, "NO": noSink},
-		"QUEEN_S3_THREADS":     {"64": func(c *Config) { c.Sink.Threads = 64 }},
+		"QUEEN_ENCRYPTION_KEY": {" " + encryptionKey: func(c *Config) {
+			c.EncryptionKey = secret.String(encryptionKey)
+		}},
+		"QUEEN_LOG_FORMAT": {"JSON": func(c *Config) { c.LogJSON = true }, "text": func(*Config) {}},
+		"QUEEN_S3_EMBEDDED": {
+			"Yes": func(*Config) {}, "1": func(*Config) {}, "on": func(*Config) {}, "off": noSink, "0": noSink,
+			"NO": noSink,
+		},
+		"QUEEN_S3_THREADS": {"64": func(c *Config) { c.Sink.Threads = 64 }},
 		"QUEEN_S3_SHUTDOWN_GRACE_MS": {
 			"100": func(c *Config) { c.Sink.ShutdownGrace = 100 * time.Millisecond }},
 		"QUEEN_S3_QUEUES": {
@@ -97,19 +112,37 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_S3_SESSION_TOKEN": {"t=1": func(c *Config) { c.Sink.SessionToken = "t=1" }},
 		"QUEEN_S3_PREFIX":        {"//a/b/": func(c *Config) { c.Sink.Prefix = "a/b" }},
 		"QUEEN_S3_PATH_STYLE":    {"true": func(c *Config) { c.Sink.PathStyle = true }, "No": func(*Config) {}},
-		"QUEEN_S3_SSE":           {"aes256": func(c *Config) { c.Sink.SSE = "AES256" }, "KMS": func(c *Config) { c.Sink.SSE = "aws:kms" }},
+		"QUEEN_S3_SSE": {"aes256": func(c *Config) { c.Sink.SSE = "AES256" }, "KMS": func(c *Config) {
+			c.Sink.SSE = "aws:kms"
+		}},
 		"QUEEN_S3_SSE_KMS_KEY_ID": {"key-1": func(c *Config) {
 			c.Sink.SSE, c.Sink.SSEKMSKeyID = "aws:kms", "key-1"
 		}},
-		"QUEEN_S3_SINK":   {"a.B_c-9": func(c *Config) { c.Sink.Name = "a.B_c-9" }, strings.Repeat("s", 64): func(c *Config) { c.Sink.Name = strings.Repeat("s", 64) }},
-		"QUEEN_S3_FORMAT": {"NDJSON": func(*Config) {}, "json": func(*Config) {}, "Parquet": func(c *Config) { c.Sink.Format = "parquet" }},
+		"QUEEN_S3_SINK": {
+			"a.B_c-9": func(c *Config) { c.Sink.Name = "a.B_c-9" }, strings.Repeat("s", 64): func(c *Config) {
+				c.Sink.Name = strings.Repeat("s", 64)
+			},
+		},
+		"QUEEN_S3_FORMAT": {"NDJSON": func(*Config) {}, "json": func(*Config) {}, "Parquet": func(c *Config) {
+			c.Sink.Format = "parquet"
+		}},
 		"QUEEN_S3_COMPRESSION": {
-			"gz": func(c *Config) { c.Sink.Compression = "gzip" }, "OFF": func(c *Config) { c.Sink.Compression = "none" },
+			"gz": func(c *Config) { c.Sink.Compression = "gzip" }, "OFF": func(c *Config) {
+				c.Sink.Compression = "none"
+			},
 			"zst": func(*Config) {}, "none": func(c *Config) { c.Sink.Compression = "none" }},
 		"QUEEN_S3_PARQUET_CODEC": {"snap": func(c *Config) { c.Sink.ParquetCodec = "snappy" }, "zst": func(*Config) {}},
-		"QUEEN_S3_LAYOUT":        {"Merged": func(*Config) {}, "per_partition": layout("per-partition"), "PerPartition": layout("per-partition")},
-		"QUEEN_S3_ALIGN":         {"daily": align("day"), "off": align("none"), "hourly": align("hour"), "none": align("none")},
-		"QUEEN_S3_START":         {"beginning": start("earliest"), "now": start("latest"), "END": start("latest"), "Earliest": start("earliest")},
+		"QUEEN_S3_LAYOUT": {
+			"Merged": func(*Config) {}, "per_partition": layout("per-partition"),
+			"PerPartition": layout("per-partition"),
+		},
+		"QUEEN_S3_ALIGN": {
+			"daily": align("day"), "off": align("none"), "hourly": align("hour"), "none": align("none"),
+		},
+		"QUEEN_S3_START": {
+			"beginning": start("earliest"), "now": start("latest"), "END": start("latest"),
+			"Earliest": start("earliest"),
+		},
 		"QUEEN_S3_TARGET_MB":     {"5120": func(c *Config) { c.Sink.TargetBytes = 5120 << 20 }},
 		"QUEEN_S3_MAX_WINDOW_MS": {"10000": func(c *Config) { c.Sink.MaxWindow = 10 * time.Second }},
 		"QUEEN_S3_MEMORY_MB":     {"1": func(c *Config) { c.Sink.MemoryBytes = 1 << 20 }},
@@ -124,8 +157,13 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_S3_CHECKPOINT_EVERY": {"7": func(c *Config) {
 			c.Sink.CheckpointEvery = 7
 		}},
-		"QUEEN_S3_INSTANCE": {"a": func(c *Config) { c.Sink.Instance = "a/node-1" }, "a/node-1": func(c *Config) { c.Sink.Instance = "a/node-1" }},
-		"QUEEN_S3_CRASH_AT": {"Mid_Upload": func(c *Config) { c.Sink.CrashAt = "mid_upload" }, "off": func(*Config) {}, "none": func(*Config) {}},
+		"QUEEN_S3_INSTANCE": {"a": func(c *Config) { c.Sink.Instance = "a/node-1" }, "a/node-1": func(c *Config) {
+			c.Sink.Instance = "a/node-1"
+		}},
+		"QUEEN_S3_CRASH_AT": {
+			"Mid_Upload": func(c *Config) { c.Sink.CrashAt = "mid_upload" }, "off": func(*Config) {},
+			"none": func(*Config) {},
+		},
 	}
 	for _, s := range Settings() {
 		values, ok := cases[s.Env]
@@ -142,7 +180,8 @@ func TestEverySetting(t *testing.T) {
 					env = append(env, "QUEEN_RAFT_TOKEN=raftsecret")
 				}
 				if strings.HasPrefix(s.Env, "QUEEN_RAFT_TLS_") {
-					env = append(env, "QUEEN_RAFT_LISTEN=a:1", "QUEEN_RAFT_TLS_CERT=f", "QUEEN_RAFT_TLS_KEY=f", "QUEEN_RAFT_TLS_CA=f")
+					env = append(env, "QUEEN_RAFT_LISTEN=a:1", "QUEEN_RAFT_TLS_CERT=f", "QUEEN_RAFT_TLS_KEY=f",
+						"QUEEN_RAFT_TLS_CA=f")
 				}
 				got, err := FromEnv(sinkEnv(append(env, "QUEEN_S3_THREADS=1")...))
 				if err != nil {
@@ -171,7 +210,8 @@ func noSink(c *Config) {
 }
 
 func TestSecretShowsNothing(t *testing.T) {
-	c, err := FromEnv(sinkEnv("QUEEN_RAFT_LISTEN=a:1", "QUEEN_RAFT_TOKEN=hunter2", "QUEEN_ENCRYPTION_KEY="+encryptionKey))
+	c, err := FromEnv(sinkEnv("QUEEN_RAFT_LISTEN=a:1", "QUEEN_RAFT_TOKEN=hunter2",
+		"QUEEN_ENCRYPTION_KEY="+encryptionKey))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -180,8 +220,10 @@ func TestSecretShowsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	text, _ := c.Sink.SecretKey.MarshalText()
-	shown := fmt.Sprintf("%v %+v %#v %+v %#v %s %q %x %X %d %v", *c.Sink, *c.Sink, *c.Sink, c, c, c.Sink.SecretKey, c.Sink.SecretKey, c.Sink.SecretKey,
-		c.Sink.SecretKey, c.Sink.SecretKey, []any{c.Sink.SecretKey}) + fmt.Sprintf("%v %+v %#v", *c.Cluster, *c.Cluster, *c.Cluster) + string(j) + string(text) + c.Sink.SecretKey.String() + c.Sink.SecretKey.GoString()
+	shown := fmt.Sprintf("%v %+v %#v %+v %#v %s %q %x %X %d %v",
+		*c.Sink, *c.Sink, *c.Sink, c, c, c.Sink.SecretKey, c.Sink.SecretKey, c.Sink.SecretKey,
+		c.Sink.SecretKey, c.Sink.SecretKey, []any{c.Sink.SecretKey}) + fmt.Sprintf("%v %+v %#v", *c.Cluster, *c.Cluster,
+		*c.Cluster) + string(j) + string(text) + c.Sink.SecretKey.String() + c.Sink.SecretKey.GoString()
 	for _, leak := range []string{"hunter2", "68756e74", "68756E74", encryptionKey[:16]} {
 		if strings.Contains(shown, leak) {
 			t.Errorf("the secret shows as %s in %s", leak, shown)
@@ -192,10 +234,13 @@ func TestSecretShowsNothing(t *testing.T) {
 	}
 }
 
-// Every field of Config and Sink is filled by some setting. A field that no setting changes would be useless.
+// Every field of Config and Sink is filled by some setting. A field that no setting changes would
+// be useless.
 func TestEveryFieldIsFilled(t *testing.T) {
-	c, err := FromEnv(sinkEnv("QUEEN_LOG_FORMAT=json", "QUEEN_S3_PATH_STYLE=1", "QUEEN_S3_SSE=kms", "QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t",
-		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true", "QUEEN_RAFT_TOKEN=hunter2hunter2",
+	c, err := FromEnv(sinkEnv("QUEEN_LOG_FORMAT=json", "QUEEN_S3_PATH_STYLE=1", "QUEEN_S3_SSE=kms",
+		"QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t",
+		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true",
+		"QUEEN_RAFT_TOKEN=hunter2hunter2",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca"))
 	if err != nil {
 		t.Fatal(err)

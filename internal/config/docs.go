@@ -10,7 +10,8 @@ func Markdown() string {
 	var b strings.Builder
 	b.WriteString(`# Settings
 
-Generated from the table in package config by ` + "`make generate`" + `; edit that table, not this page. ` + "`queen settings`" + ` prints the same.
+Generated from the table in package config by ` + "`make generate`" + `; edit that table, not this page. ` +
+		"`queen settings`" + ` prints the same.
 
 Every setting is an environment variable, read once, at boot. Spaces around a value are dropped, a blank value counts as unset, and
 values that are one of a list ignore case. A setting that is missing or wrong ends the boot with one line that names it, and exit
@@ -20,7 +21,8 @@ code 78. A ` + "`QUEEN_*`" + ` variable that is none of these gets one warning w
 	for _, s := range Settings() {
 		if s.Scope != scope {
 			scope = s.Scope
-			fmt.Fprintf(&b, "\n## %s\n\n%s\n\n| variable | default | values | what it is |\n|---|---|---|---|\n", title(scope), about(scope))
+			fmt.Fprintf(&b, "\n## %s\n\n%s\n\n| variable | default | values | what it is |\n|---|---|---|---|\n",
+				title(scope), about(scope))
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", s.Env, s.defaultText("`"), s.valuesText("`"), s.purposeText())
 	}
@@ -36,7 +38,8 @@ func Table() string {
 			scope = s.Scope
 			fmt.Fprintf(&b, "%s\n%s\n\n", strings.ToUpper(title(scope)), about(scope))
 		}
-		fmt.Fprintf(&b, "  %s\n      %s\n      default %s; values %s\n", s.Env, s.Purpose, s.defaultText(""), s.valuesText(""))
+		fmt.Fprintf(&b, "  %s\n      %s\n      default %s; values %s\n",
+			s.Env, s.Purpose, s.defaultText(""), s.valuesText(""))
 		for _, o := range s.Options {
 			fmt.Fprintf(&b, "        %s %s\n", o.Value, o.meansText())
 		}

@@ -17,8 +17,9 @@ import (
 // ExitCode is the exit code of a boot that a bad setting ended.
 const ExitCode = 78
 
-// Error is a setting that ends the boot. Its text is one line that names the variable. For a setting of the sink, the line begins with why it matters
-// (sink settings are read only when the sink runs).
+// Error is a setting that ends the boot. Its text is one line that names the variable. For a
+// setting of the sink, the line begins with why it matters (sink settings are read only when the
+// sink runs).
 type Error struct {
 	Sink    bool   // it is a setting of the sink
 	Message string // without the prefix
@@ -48,8 +49,9 @@ func read(environ []string) environment {
 	return env
 }
 
-// FromEnv reads the settings from an environment in the form of os.Environ. Its error is an *Error: the first setting, in the order of the table,
-// that is missing or wrong. In that case the Config has only the format of log lines.
+// FromEnv reads the settings from an environment in the form of os.Environ. Its error is an *Error:
+// the first setting, in the order of the table, that is missing or wrong. In that case the Config
+// has only the format of log lines.
 func FromEnv(environ []string) (Config, error) {
 	env := read(environ)
 	c, err := fromEnv(env)
@@ -101,14 +103,16 @@ func (c *Config) fillSink(env environment) error {
 	return nil
 }
 
-// needQueues returns an error if settings of the sink are set, but not QUEEN_S3_QUEUES, which turns it on. It names the first of them.
+// needQueues returns an error if settings of the sink are set, but not QUEEN_S3_QUEUES, which turns
+// it on. It names the first of them.
 func needQueues(env environment) error {
 	if _, ok := env["QUEEN_S3_QUEUES"]; ok {
 		return nil
 	}
 	for _, s := range Settings() {
 		if _, set := env[s.Env]; set && s.Scope == PerSink {
-			return fmt.Errorf("%s is set but QUEEN_S3_QUEUES is not. QUEEN_S3_QUEUES is what turns the environment's sink on", s.Env)
+			return fmt.Errorf(
+				"%s is set but QUEEN_S3_QUEUES is not. QUEEN_S3_QUEUES is what turns the environment's sink on", s.Env)
 		}
 	}
 	return nil
@@ -191,7 +195,8 @@ func (s *Setting) number(v string) (int64, error) {
 	case s.Integer && (bad || n < s.Min || n > s.Max):
 		return 0, fmt.Errorf("%s=%s is not an integer in %d..=%d", s.Env, oneLine(v), s.Min, s.Max)
 	case bad:
-		return 0, fmt.Errorf("%s=%s is not a whole number. It is %s, in %d..=%d", s.Env, oneLine(v), s.Purpose, s.Min, s.Max)
+		return 0, fmt.Errorf("%s=%s is not a whole number. It is %s, in %d..=%d",
+			s.Env, oneLine(v), s.Purpose, s.Min, s.Max)
 	case n < s.Min || n > s.Max:
 		return 0, fmt.Errorf("%s=%s is outside %d..=%d. It is %s", s.Env, oneLine(v), s.Min, s.Max, s.Purpose)
 	}
@@ -226,7 +231,8 @@ func (s *Setting) choose(v string) (string, error) {
 		}
 		means = append(means, clause)
 	}
-	return "", fmt.Errorf("%s=%s is not %s %s: %s", s.Env, oneLine(v), article(s.Noun), s.Noun, strings.Join(means, ", "))
+	return "", fmt.Errorf("%s=%s is not %s %s: %s",
+		s.Env, oneLine(v), article(s.Noun), s.Noun, strings.Join(means, ", "))
 }
 
 func (o Option) is(v string) bool {
@@ -253,8 +259,8 @@ func oneLine(v string) string {
 	return v
 }
 
-// instance returns this node's name in lease rows (contract S3). The default names node and host. A given name gets /node-<id>, so that two nodes
-// with the same environment never share it.
+// instance returns this node's name in lease rows (contract S3). The default names node and host. A
+// given name gets /node-<id>, so that two nodes with the same environment never share it.
 func instance(given string, node int, host string) string {
 	if given != "" {
 		suffix := fmt.Sprintf("/node-%d", node)

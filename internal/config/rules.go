@@ -21,13 +21,15 @@ func parseNodeID(s *Setting, c *Config, env environment, v string) error {
 	digits := host[len(strings.TrimRight(host, "0123456789")):]
 	n, err := strconv.ParseInt(digits, 10, 32)
 	if err != nil || n >= s.Max {
-		return fmt.Errorf("%s=ordinal needs a host name that ends in a number, and %s does not. It is %s", s.Env, oneLine(host), s.Purpose)
+		return fmt.Errorf("%s=ordinal needs a host name that ends in a number, and %s does not. It is %s",
+			s.Env, oneLine(host), s.Purpose)
 	}
 	c.NodeID = int(n) + 1
 	return nil
 }
 
-// parseEncryptionKey never repeats the value in an error: a key with one digit too many still gives the key away.
+// parseEncryptionKey never repeats the value in an error: a key with one digit too many still gives
+// the key away.
 func parseEncryptionKey(s *Setting, c *Config, _ environment, v string) error {
 	if raw, err := hex.DecodeString(v); err != nil || len(raw) != 32 {
 		return fmt.Errorf("%s is not 64 hex digits. It is %s", s.Env, s.Purpose)
@@ -111,7 +113,8 @@ func checkEndpoint(v string) (string, error) {
 	return scheme + "://" + host, nil
 }
 
-// hidePassword hides what comes before the host of an address, except for the scheme: it may be a password.
+// hidePassword hides what comes before the host of an address, except for the scheme: it may be a
+// password.
 func hidePassword(v string) string {
 	at := strings.LastIndexByte(v, '@')
 	if at < 0 {
@@ -125,7 +128,8 @@ func hidePassword(v string) string {
 
 func parseBucket(s *Setting, c *Config, _ environment, v string) error {
 	if strings.ContainsFunc(v, func(r rune) bool { return r == '/' || r == '\\' || r <= ' ' || r == 0x7f }) {
-		return fmt.Errorf("%s=%s is not a bucket name: it has no slash or space. A path inside the bucket goes into QUEEN_S3_PREFIX",
+		return fmt.Errorf(
+			"%s=%s is not a bucket name: it has no slash or space. A path inside the bucket goes into QUEEN_S3_PREFIX",
 			s.Env, oneLine(v))
 	}
 	c.Sink.Bucket = v
@@ -142,7 +146,8 @@ func parsePrefix(s *Setting, c *Config, _ environment, v string) error {
 		case "":
 			return fmt.Errorf("%s=%s has an empty segment between two slashes. It is %s", s.Env, oneLine(v), s.Purpose)
 		case ".", "..":
-			return fmt.Errorf("%s=%s has a segment `%s`, which some stores resolve. It is %s", s.Env, oneLine(v), segment, s.Purpose)
+			return fmt.Errorf("%s=%s has a segment `%s`, which some stores resolve. It is %s",
+				s.Env, oneLine(v), segment, s.Purpose)
 		}
 		if strings.ContainsFunc(segment, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 			return fmt.Errorf("%s=%s has a control character in it. It is %s", s.Env, oneLine(v), s.Purpose)
@@ -155,8 +160,9 @@ func parsePrefix(s *Setting, c *Config, _ environment, v string) error {
 func parseSinkName(s *Setting, c *Config, _ environment, v string) error {
 	bad := strings.ContainsFunc(v, func(r rune) bool { return r > 0x7f || !strings.ContainsRune(nameBytes, r) })
 	if bad || len(v) > 64 {
-		return fmt.Errorf("%s=%s is not a sink name: 1..=64 of [A-Za-z0-9._-]. It scopes the KV documents and is in no object key, "+
-			"so two sinks that mirror one queue into one bucket need different QUEEN_S3_PREFIX", s.Env, oneLine(v))
+		return fmt.Errorf(
+			"%s=%s is not a sink name: 1..=64 of [A-Za-z0-9._-]. It scopes the KV documents and is in no object key, "+
+				"so two sinks that mirror one queue into one bucket need different QUEEN_S3_PREFIX", s.Env, oneLine(v))
 	}
 	c.Sink.Name = v
 	return nil

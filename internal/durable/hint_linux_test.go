@@ -9,7 +9,8 @@ import (
 	"queen/internal/durable"
 )
 
-// TestTryBeginWriting checks that any file is accepted, even if the system does not support the call for it, and that it can be written and synced as before.
+// TestTryBeginWriting checks that any file is accepted, even if the system does not support the
+// call for it, and that it can be written and synced as before.
 func TestTryBeginWriting(t *testing.T) {
 	disk, err := vfs.Default.Create(filepath.Join(t.TempDir(), "file"), vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -19,7 +20,10 @@ func TestTryBeginWriting(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, f := range map[string]vfs.File{"of the system": disk, "in memory": memory, "that is not open": descriptor{disk}} { // the last: EBADF
+	// the last: EBADF
+	for name, f := range map[string]vfs.File{
+		"of the system": disk, "in memory": memory, "that is not open": descriptor{disk},
+	} {
 		for range 2 {
 			if _, err := f.Write([]byte("some bytes")); err != nil {
 				t.Errorf("a file %s: %v", name, err)

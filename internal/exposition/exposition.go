@@ -1,8 +1,10 @@
-// Package exposition writes metrics in Prometheus' text format 0.0.4 as contract S12 wants it. The library's own writer leaves out a
-// family that has no samples yet, which looks to a dashboard like a broker without a sink, and writes a bucket of one MiB as 1.048576e+06,
-// which no query for le="1048576" finds.
+// Package exposition writes metrics in Prometheus' text format 0.0.4 as contract S12 wants it. The
+// library's own writer leaves out a family that has no samples yet, which looks to a dashboard like
+// a broker without a sink, and writes a bucket of one MiB as 1.048576e+06, which no query for
+// le="1048576" finds.
 //
-// It collects nothing and knows no metrics. It writes what it is given, and keeps the order of families and labels.
+// It collects nothing and knows no metrics. It writes what it is given, and keeps the order of
+// families and labels.
 package exposition
 
 import (
@@ -22,8 +24,9 @@ import (
 // ContentType is what the text is served as.
 const ContentType = "text/plain; version=0.0.4; charset=utf-8"
 
-// Write gathers and writes. A family that several gatherers have (one for each tenant) is written once, where it came first, and its series are
-// sorted by their labels. Its error is a gatherer's, or the writer's, or names a family that gatherers have with two types.
+// Write gathers and writes. A family that several gatherers have (one for each tenant) is written
+// once, where it came first, and its series are sorted by their labels. Its error is a gatherer's,
+// or the writer's, or names a family that gatherers have with two types.
 func Write(w io.Writer, gatherers []prometheus.Gatherer) error {
 	families, err := join(gatherers)
 	if err != nil {
@@ -74,7 +77,7 @@ func write(b *bytes.Buffer, f *dto.MetricFamily) error {
 	}
 	all := make([]series, 0, len(f.Metric))
 	for _, m := range f.Metric {
-		all = append(all, series{labels(m.GetLabel()), m})
+		all = append(all, series{labels: labels(m.GetLabel()), metric: m})
 	}
 	slices.SortFunc(all, func(a, b series) int { return cmp.Compare(a.labels, b.labels) })
 	for _, s := range all {

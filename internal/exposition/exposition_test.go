@@ -32,14 +32,17 @@ func value(v float64, labels ...string) *dto.Metric {
 
 func TestWrite(t *testing.T) {
 	r := prometheus.NewRegistry()
-	h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: "size", Help: "bytes", Buckets: []float64{0.5, 1 << 20}})
+	h := prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name: "size", Help: "bytes", Buckets: []float64{0.5, 1 << 20},
+	})
 	r.MustRegister(h)
 	h.Observe(0.25)
 	h.Observe(1 << 30)
 	var b bytes.Buffer
 	err := Write(&b, []prometheus.Gatherer{
 		families{gauge("empty", "nothing\nyet \\", dto.MetricType_COUNTER),
-			gauge("lag", "seconds", dto.MetricType_GAUGE, value(2.5, "tenant", "t2", "queue", "b"), value(1e15, "tenant", "t2", "queue", "a\"\\\n"))},
+			gauge("lag", "seconds", dto.MetricType_GAUGE, value(2.5, "tenant", "t2", "queue", "b"),
+				value(1e15, "tenant", "t2", "queue", "a\"\\\n"))},
 		families{gauge("lag", "seconds", dto.MetricType_GAUGE, value(-3, "queue", "z"))},
 		r,
 	})
@@ -80,9 +83,10 @@ size_count 2
 func TestWriteRefuses(t *testing.T) {
 	broken := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return nil, errors.New("torn") })
 	for says, g := range map[string][]prometheus.Gatherer{
-		"torn":                         {broken},
-		"lag is a GAUGE and a COUNTER": {families{gauge("lag", "", dto.MetricType_GAUGE)}, families{gauge("lag", "", dto.MetricType_COUNTER)}},
-		"which nothing here writes":    {families{gauge("lag", "", dto.MetricType_SUMMARY, value(1))}},
+		"torn": {broken},
+		"lag is a GAUGE and a COUNTER": {families{gauge("lag", "", dto.MetricType_GAUGE)},
+			families{gauge("lag", "", dto.MetricType_COUNTER)}},
+		"which nothing here writes": {families{gauge("lag", "", dto.MetricType_SUMMARY, value(1))}},
 	} {
 		var b bytes.Buffer
 		if err := Write(&b, g); err == nil || !strings.Contains(err.Error(), says) || b.Len() > 0 {

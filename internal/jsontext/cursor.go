@@ -15,7 +15,8 @@ const (
 	Object
 )
 
-// Value is one checked value, cut out of the text that holds it. The zero Value stands for an absent one: its Text is nil.
+// Value is one checked value, cut out of the text that holds it. The zero Value stands for an
+// absent one: its Text is nil.
 type Value struct {
 	Text   []byte // the value's own bytes, a slice of the whole text; no white space around it
 	Offset int    // where it starts in the whole text
@@ -60,11 +61,13 @@ func Scan(b []byte) (Value, error) {
 	return v, nil
 }
 
-// Cursor walks a text once, front to back. Value cuts one whole value; Object and Array step into one level and call back for each
-// member or element, which the callback must consume by exactly one call of Value, Object or Array. Everything that the cursor has
-// passed is checked, so a text is valid when the walk and then End succeed. After an error it is of no further use.
+// Cursor walks a text once, front to back. Value cuts one whole value; Object and Array step into
+// one level and call back for each member or element, which the callback must consume by exactly
+// one call of Value, Object or Array. Everything that the cursor has passed is checked, so a text
+// is valid when the walk and then End succeed. After an error it is of no further use.
 //
-// Depth: a Value may be MaxDepth deep from itself; levels entered by Object and Array are the caller's own and are not counted.
+// Depth: a Value may be MaxDepth deep from itself; levels entered by Object and Array are the
+// caller's own and are not counted.
 type Cursor struct {
 	b   []byte
 	pos int
@@ -74,7 +77,8 @@ type Cursor struct {
 // NewCursor starts at the first byte of b. Values are slices of b.
 func NewCursor(b []byte) *Cursor { return &Cursor{b: b} }
 
-// Reset starts at the first byte of another text, as NewCursor does. The zero Cursor may be reset too.
+// Reset starts at the first byte of another text, as NewCursor does. The zero Cursor may be reset
+// too.
 func (c *Cursor) Reset(b []byte) { c.b, c.pos = b, 0 }
 
 // Offset is the position in the text: between calls, right behind what was consumed.
@@ -95,7 +99,8 @@ func (c *Cursor) Value() (Value, error) {
 	return Value{Text: c.b[start:end:end], Offset: start, Breaks: breaks}, nil
 }
 
-// Peek returns the kind of the next value without consuming it, and its offset. Kind 0 means that none can start there.
+// Peek returns the kind of the next value without consuming it, and its offset. Kind 0 means that
+// none can start there.
 func (c *Cursor) Peek() (Kind, int) {
 	c.pos, _ = space(c.b, c.pos)
 	if c.pos >= len(c.b) {
@@ -108,8 +113,8 @@ func (c *Cursor) Peek() (Kind, int) {
 	return 0, c.pos
 }
 
-// Object steps into the object that comes next and calls member for each of its members, with the cursor before the member's
-// value. Name decodes it.
+// Object steps into the object that comes next and calls member for each of its members, with the
+// cursor before the member's value. Name decodes it.
 func (c *Cursor) Object(member func(name Name) error) error {
 	return c.walk('{', func(int) error {
 		start := c.pos
@@ -118,7 +123,7 @@ func (c *Cursor) Object(member func(name Name) error) error {
 			return member(Name{Raw: c.b[start+1 : end-1 : end-1], Offset: start, plain: true})
 		}
 		if start < len(c.b) && c.b[start] != '"' {
-			return &Error{start, "a member name in quotes was expected"}
+			return &Error{Offset: start, Reason: "a member name in quotes was expected"}
 		}
 		next, _, err := name(c.b, start, false)
 		if err != nil {
@@ -133,19 +138,20 @@ func (c *Cursor) Object(member func(name Name) error) error {
 	})
 }
 
-// Array steps into the array that comes next and calls element for each element, with the cursor before it.
+// Array steps into the array that comes next and calls element for each element, with the cursor
+// before it.
 func (c *Cursor) Array(element func(i int) error) error { return c.walk('[', element) }
 
 func (c *Cursor) walk(open byte, item func(i int) error) error {
 	c.pos, _ = space(c.b, c.pos)
 	if c.pos >= len(c.b) {
-		return &Error{c.pos, reasonEnd}
+		return &Error{Offset: c.pos, Reason: reasonEnd}
 	}
 	if start := c.pos; c.b[start] != open {
 		if _, err := c.Value(); err != nil { // a fault of grammar comes before one of shape
 			return err
 		}
-		return &Error{start, "'" + string(open) + "' was expected"}
+		return &Error{Offset: start, Reason: "'" + string(open) + "' was expected"}
 	}
 	c.pos, _ = space(c.b, c.pos+1)
 	shut := open + 2 // '{' '}' and '[' ']' are two apart
@@ -159,7 +165,7 @@ func (c *Cursor) walk(open byte, item func(i int) error) error {
 		}
 		c.pos, _ = space(c.b, c.pos)
 		if c.pos >= len(c.b) {
-			return &Error{c.pos, reasonEnd}
+			return &Error{Offset: c.pos, Reason: reasonEnd}
 		}
 		switch c.b[c.pos] {
 		case shut:
@@ -168,7 +174,7 @@ func (c *Cursor) walk(open byte, item func(i int) error) error {
 		case ',':
 			c.pos, _ = space(c.b, c.pos+1)
 		default:
-			return &Error{c.pos, "',' or '" + string(shut) + "' was expected"}
+			return &Error{Offset: c.pos, Reason: "',' or '" + string(shut) + "' was expected"}
 		}
 	}
 }
@@ -177,7 +183,7 @@ func (c *Cursor) walk(open byte, item func(i int) error) error {
 func (c *Cursor) End() error {
 	c.pos, _ = space(c.b, c.pos)
 	if c.pos < len(c.b) {
-		return &Error{c.pos, "nothing more was expected"}
+		return &Error{Offset: c.pos, Reason: "nothing more was expected"}
 	}
 	return nil
 }
@@ -190,7 +196,8 @@ type Name struct {
 	plain bool // known to hold no escape
 }
 
-// Text returns the decoded name; ok is false when it holds half a surrogate pair and so has no UTF-8 form.
+// Text returns the decoded name; ok is false when it holds half a surrogate pair and so has no
+// UTF-8 form.
 func (n Name) Text() (text []byte, ok bool) {
 	if n.plain || bytes.IndexByte(n.Raw, '\\') < 0 {
 		return n.Raw, true

@@ -7,15 +7,19 @@ import (
 	"unicode/utf8"
 )
 
-// TestStringsOfEveryLength checks strings of every length with one special byte at each position, because strings are scanned in words and blocks of
-// words. They are values, names and parts of values, with little or much text after them.
+// TestStringsOfEveryLength checks strings of every length with one special byte at each position,
+// because strings are scanned in words and blocks of words. They are values, names and parts of
+// values, with little or much text after them.
 func TestStringsOfEveryLength(t *testing.T) {
 	odd := []string{"x", `\n`, `\"`, `\\`, "\x1f", "\n", "é", "🛒", "\xff", `\x`, `\u12g4`, "\x7f"}
 	for n := range 90 {
 		for at := 0; at <= n; at += 1 + n/30 {
 			for _, special := range odd {
 				inner := strings.Repeat("a", at) + special + strings.Repeat("b", n-at)
-				for _, form := range [][2]string{{`"`, `"`}, {`{"`, `":1}`}, {`{"k":"`, `"}`}, {`["`, `",2]`}, {`{"k":[{"`, `":"v"},"w"],"l":"` + strings.Repeat("z", 70) + `"}`}} {
+				for _, form := range [][2]string{
+					{`"`, `"`}, {`{"`, `":1}`}, {`{"k":"`, `"}`}, {`["`, `",2]`},
+					{`{"k":[{"`, `":"v"},"w"],"l":"` + strings.Repeat("z", 70) + `"}`},
+				} {
 					text := []byte(form[0] + inner + form[1])
 					v, err := Scan(text)
 					if want := json.Valid(text) && utf8.Valid(text); (err == nil) != want {

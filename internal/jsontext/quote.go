@@ -6,12 +6,12 @@ import (
 	"unicode/utf8"
 )
 
-// Unquote decodes a string value: the bytes of its text, which are a slice of the value when it holds no escape. It fails when
-// the value is not a string, or holds a surrogate escape without its other half: such a text has no UTF-8 form, and replacing it
-// would make two names one.
+// Unquote decodes a string value: the bytes of its text, which are a slice of the value when it
+// holds no escape. It fails when the value is not a string, or holds a surrogate escape without its
+// other half: such a text has no UTF-8 form, and replacing it would make two names one.
 func (v Value) Unquote() ([]byte, error) {
 	if v.Kind() != String {
-		return nil, &Error{v.Offset, "a string was expected"}
+		return nil, &Error{Offset: v.Offset, Reason: "a string was expected"}
 	}
 	inner := v.Text[1 : len(v.Text)-1]
 	if v.plain || bytes.IndexByte(inner, '\\') < 0 {
@@ -19,12 +19,13 @@ func (v Value) Unquote() ([]byte, error) {
 	}
 	out, ok := appendUnescaped(make([]byte, 0, len(inner)), inner)
 	if !ok {
-		return nil, &Error{v.Offset, "half a surrogate pair in a string"}
+		return nil, &Error{Offset: v.Offset, Reason: "half a surrogate pair in a string"}
 	}
 	return out, nil
 }
 
-// appendUnescaped appends the decoded form of the inside of a checked string; ok is false at half a surrogate pair.
+// appendUnescaped appends the decoded form of the inside of a checked string; ok is false at half a
+// surrogate pair.
 func appendUnescaped(dst, s []byte) (out []byte, ok bool) {
 	for i := 0; i < len(s); {
 		c := s[i]
@@ -75,8 +76,8 @@ func hex4(s []byte) rune {
 	return rune(hex(s[0])<<12 | hex(s[1])<<8 | hex(s[2])<<4 | hex(s[3]))
 }
 
-// AppendQuoted appends s as a JSON string, escaped as AppendEscaped does; bytes of s that are not UTF-8 become U+FFFD, so that the result is
-// JSON whatever s holds.
+// AppendQuoted appends s as a JSON string, escaped as AppendEscaped does; bytes of s that are not
+// UTF-8 become U+FFFD, so that the result is JSON whatever s holds.
 func AppendQuoted[T string | []byte](dst []byte, s T) []byte {
 	dst = append(dst, '"')
 	for len(s) > 0 {
@@ -108,8 +109,9 @@ func validPrefix[T string | []byte](s T) int {
 
 const hexDigits = "0123456789abcdef"
 
-// AppendEscaped appends s as the inside of a JSON string. Escaped are the quote, the backslash, \b \f \n \r \t and other bytes below 0x20 as
-// \u00xx with lower-case digits, and nothing else (docs/formats.md 7.2): not what encoding/json escapes besides, and no byte is replaced.
+// AppendEscaped appends s as the inside of a JSON string. Escaped are the quote, the backslash, \b
+// \f \n \r \t and other bytes below 0x20 as \u00xx with lower-case digits, and nothing else
+// (docs/formats.md 7.2): not what encoding/json escapes besides, and no byte is replaced.
 func AppendEscaped[T string | []byte](dst []byte, s T) []byte {
 	start := 0
 	for i := 0; i < len(s); i++ {

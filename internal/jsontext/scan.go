@@ -7,7 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// MaxDepth is how many arrays and objects may be open at once inside one value; the limit of encoding/json.
+// MaxDepth is how many arrays and objects may be open at once inside one value; the limit of
+// encoding/json.
 const MaxDepth = 10_000
 
 // Error says where and why a text was refused.
@@ -30,7 +31,8 @@ const (
 	reasonBOM     = "byte order mark"
 )
 
-// stack remembers for each open level whether it is an object. Bits above the current depth are garbage.
+// stack remembers for each open level whether it is an object. Bits above the current depth are
+// garbage.
 type stack [(MaxDepth + 63) / 64]uint64
 
 func (s *stack) set(depth int, object bool) {
@@ -59,9 +61,10 @@ func space(b []byte, i int) (next int, breaks bool) {
 	return i, breaks
 }
 
-// scan checks the value that starts at i (no white space before it) and returns where it ends. It loops and keeps its levels in st, so depth costs
-// one bit a level and no Go stack. Most texts are strings without special bytes, and no white space between tokens: the loop itself steps over those.
-// The functions below do the rest, and find all errors.
+// scan checks the value that starts at i (no white space before it) and returns where it ends. It
+// loops and keeps its levels in st, so depth costs one bit a level and no Go stack. Most texts are
+// strings without special bytes, and no white space between tokens: the loop itself steps over
+// those. The functions below do the rest, and find all errors.
 func scan(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 	depth := 0      // levels open; level n is bit n-1
 	object := false // what the innermost one is
@@ -111,7 +114,8 @@ func scan(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 	}
 }
 
-// quick returns the place after the string that starts at i, if there is one without special bytes; else 0.
+// quick returns the place after the string that starts at i, if there is one without special bytes;
+// else 0.
 func quick(b []byte, i int) int {
 	if i >= len(b) || b[i] != '"' {
 		return 0
@@ -129,15 +133,15 @@ func closing(object bool) byte {
 	return ']'
 }
 
-// after steps over what may follow a value: closing brackets, then either the end of the whole value (depth 0) or a comma and the
-// white space behind it.
+// after steps over what may follow a value: closing brackets, then either the end of the whole
+// value (depth 0) or a comma and the white space behind it.
 func after(b []byte, i, depth int, breaks bool, st *stack) (int, int, bool, error) {
 	for depth > 0 {
 		var nl bool
 		i, nl = space(b, i)
 		breaks = breaks || nl
 		if i >= len(b) {
-			return i, depth, breaks, &Error{i, reasonEnd}
+			return i, depth, breaks, &Error{Offset: i, Reason: reasonEnd}
 		}
 		object := st.object(depth - 1)
 		switch b[i] {
@@ -145,12 +149,13 @@ func after(b []byte, i, depth int, breaks bool, st *stack) (int, int, bool, erro
 			i, nl = space(b, i+1)
 			return i, depth, breaks || nl, nil
 		case closing(object):
-			i, depth = i+1, depth-1
+			i = i + 1
+			depth = depth - 1
 		default:
 			if object {
-				return i, depth, breaks, &Error{i, "',' or '}' was expected"}
+				return i, depth, breaks, &Error{Offset: i, Reason: "',' or '}' was expected"}
 			}
-			return i, depth, breaks, &Error{i, "',' or ']' was expected"}
+			return i, depth, breaks, &Error{Offset: i, Reason: "',' or ']' was expected"}
 		}
 	}
 	return i, depth, breaks, nil
@@ -159,10 +164,10 @@ func after(b []byte, i, depth int, breaks bool, st *stack) (int, int, bool, erro
 // name steps over a member's name, its colon and the white space up to the value.
 func name(b []byte, i int, breaks bool) (int, bool, error) {
 	if i >= len(b) {
-		return i, breaks, &Error{i, reasonEnd}
+		return i, breaks, &Error{Offset: i, Reason: reasonEnd}
 	}
 	if b[i] != '"' {
-		return i, breaks, &Error{i, "a member name in quotes was expected"}
+		return i, breaks, &Error{Offset: i, Reason: "a member name in quotes was expected"}
 	}
 	i, err := text(b, i)
 	if err != nil {
@@ -170,26 +175,27 @@ func name(b []byte, i int, breaks bool) (int, bool, error) {
 	}
 	i, nl := space(b, i)
 	if i >= len(b) {
-		return i, breaks, &Error{i, reasonEnd}
+		return i, breaks, &Error{Offset: i, Reason: reasonEnd}
 	}
 	if b[i] != ':' {
-		return i, breaks, &Error{i, "':' was expected"}
+		return i, breaks, &Error{Offset: i, Reason: "':' was expected"}
 	}
 	i, nl2 := space(b, i+1)
 	return i, breaks || nl || nl2, nil
 }
 
-// atom steps over a scalar, or over the bracket that opens an object or array (opened), which it notes as level depth.
+// atom steps over a scalar, or over the bracket that opens an object or array (opened), which it
+// notes as level depth.
 func atom(b []byte, i, depth int, st *stack) (next int, opened bool, err error) {
 	if i >= len(b) {
-		return i, false, &Error{i, reasonEnd}
+		return i, false, &Error{Offset: i, Reason: reasonEnd}
 	}
 	switch c := b[i]; c {
 	case '"':
 		i, err = text(b, i)
 	case '{', '[':
 		if depth == MaxDepth {
-			return i, false, &Error{i, reasonDepth}
+			return i, false, &Error{Offset: i, Reason: reasonDepth}
 		}
 		st.set(depth, c == '{')
 		return i + 1, true, nil
@@ -203,11 +209,11 @@ func atom(b []byte, i, depth int, st *stack) (next int, opened bool, err error) 
 		i, err = number(b, i)
 	case 0xef:
 		if i == 0 && len(b) >= 3 && b[1] == 0xbb && b[2] == 0xbf {
-			return i, false, &Error{i, reasonBOM}
+			return i, false, &Error{Offset: i, Reason: reasonBOM}
 		}
-		return i, false, &Error{i, reasonValue}
+		return i, false, &Error{Offset: i, Reason: reasonValue}
 	default:
-		return i, false, &Error{i, reasonValue}
+		return i, false, &Error{Offset: i, Reason: reasonValue}
 	}
 	return i, false, err
 }
@@ -215,10 +221,10 @@ func atom(b []byte, i, depth int, st *stack) (next int, opened bool, err error) 
 func literal(b []byte, i int, word string) (int, error) {
 	for k := 0; k < len(word); k++ {
 		if i+k >= len(b) {
-			return i + k, &Error{i + k, reasonEnd}
+			return i + k, &Error{Offset: i + k, Reason: reasonEnd}
 		}
 		if b[i+k] != word[k] {
-			return i + k, &Error{i + k, "bad literal, " + word + " was expected"}
+			return i + k, &Error{Offset: i + k, Reason: "bad literal, " + word + " was expected"}
 		}
 	}
 	return i + len(word), nil
@@ -233,7 +239,7 @@ func number(b []byte, i int) (int, error) {
 	if i < len(b) && b[i] == '0' {
 		i++
 		if i < len(b) && b[i]-'0' < 10 {
-			return i, &Error{i, reasonNumber}
+			return i, &Error{Offset: i, Reason: reasonNumber}
 		}
 	} else if i, err = digits(b, i); err != nil {
 		return i, err
@@ -261,9 +267,9 @@ func digits(b []byte, i int) (int, error) {
 	}
 	if i == start {
 		if i == len(b) {
-			return i, &Error{i, reasonEnd}
+			return i, &Error{Offset: i, Reason: reasonEnd}
 		}
-		return i, &Error{i, reasonNumber}
+		return i, &Error{Offset: i, Reason: reasonNumber}
 	}
 	return i, nil
 }
@@ -273,15 +279,17 @@ const (
 	highs = 0x8080808080808080
 )
 
-// special marks, with the high bit of each byte of w, a byte that text must look at: a quote, a backslash, a control character or
-// one outside ASCII. The lowest mark is exact; marks above it may be false, because a borrow runs upwards.
+// special marks, with the high bit of each byte of w, a byte that text must look at: a quote, a
+// backslash, a control character or one outside ASCII. The lowest mark is exact; marks above it may
+// be false, because a borrow runs upwards.
 func special(w uint64) uint64 {
 	quote := w ^ ones*'"'
 	slash := w ^ ones*'\\'
 	return ((w - ones*0x20) | (quote - ones) | (slash - ones) | w) & highs
 }
 
-// skip returns the place of the first byte from i on that text must look at; at the end of b it may be one before that.
+// skip returns the place of the first byte from i on that text must look at; at the end of b it may
+// be one before that.
 func skip(b []byte, i int) int {
 	for range 2 { // most strings are short
 		if i+8 > len(b) {
@@ -315,7 +323,7 @@ func text(b []byte, i int) (int, error) {
 	for {
 		i = skip(b, i)
 		if i >= len(b) {
-			return i, &Error{i, reasonEnd}
+			return i, &Error{Offset: i, Reason: reasonEnd}
 		}
 		switch c := b[i]; {
 		case c == '"':
@@ -326,24 +334,25 @@ func text(b []byte, i int) (int, error) {
 				return i, err
 			}
 		case c < 0x20:
-			return i, &Error{i, reasonControl}
+			return i, &Error{Offset: i, Reason: reasonControl}
 		case c < utf8.RuneSelf:
 			i++
 		default:
 			r, n := utf8.DecodeRune(b[i:])
 			if r == utf8.RuneError && n <= 1 {
-				return i, &Error{i, reasonUTF8}
+				return i, &Error{Offset: i, Reason: reasonUTF8}
 			}
 			i += n
 		}
 	}
 }
 
-// escape steps over the escape that starts with the backslash at i. A lone surrogate is grammar, so it passes.
+// escape steps over the escape that starts with the backslash at i. A lone surrogate is grammar, so
+// it passes.
 func escape(b []byte, i int) (int, error) {
 	i++
 	if i >= len(b) {
-		return i, &Error{i, reasonEnd}
+		return i, &Error{Offset: i, Reason: reasonEnd}
 	}
 	switch b[i] {
 	case '"', '\\', '/', 'b', 'f', 'n', 'r', 't':
@@ -351,15 +360,15 @@ func escape(b []byte, i int) (int, error) {
 	case 'u':
 		for k := 1; k <= 4; k++ {
 			if i+k >= len(b) {
-				return i + k, &Error{i + k, reasonEnd}
+				return i + k, &Error{Offset: i + k, Reason: reasonEnd}
 			}
 			if hex(b[i+k]) < 0 {
-				return i + k, &Error{i + k, reasonEscape}
+				return i + k, &Error{Offset: i + k, Reason: reasonEscape}
 			}
 		}
 		return i + 5, nil
 	}
-	return i, &Error{i, reasonEscape}
+	return i, &Error{Offset: i, Reason: reasonEscape}
 }
 
 // hex returns the value of a hexadecimal digit, or -1.

@@ -33,7 +33,8 @@ func TestScanAccepts(t *testing.T) {
 		{"[1,\r2]", "[1,\r2]", Array, true}, // some readers take a CR for the end of a line
 		{"{\"a\"\n:1}", "{\"a\"\n:1}", Object, true},
 		{`{"":""}`, `{"":""}`, Object, false},
-		{`{"a":{},"b":[],"c":[{},1,{"d":[]},[],"e"],"f":""}`, `{"a":{},"b":[],"c":[{},1,{"d":[]},[],"e"],"f":""}`, Object, false},
+		{`{"a":{},"b":[],"c":[{},1,{"d":[]},[],"e"],"f":""}`, `{"a":{},"b":[],"c":[{},1,{"d":[]},[],"e"],"f":""}`,
+			Object, false},
 	} {
 		v, err := Scan([]byte(c.in))
 		if err != nil || string(v.Text) != c.text || v.Kind() != c.kind || v.Breaks != c.breaks {
@@ -115,7 +116,9 @@ func TestDepth(t *testing.T) {
 			t.Errorf("depth %d refused: %v", MaxDepth, err)
 		}
 	}
-	for _, b := range [][]byte{nest(MaxDepth + 1), objects(MaxDepth + 1), nest(1_000_000), bytes.Repeat([]byte(`[{"a":`), 1_000_000)} {
+	for _, b := range [][]byte{
+		nest(MaxDepth + 1), objects(MaxDepth + 1), nest(1_000_000), bytes.Repeat([]byte(`[{"a":`), 1_000_000),
+	} {
 		_, err := Scan(b)
 		var e *Error
 		if !errors.As(err, &e) || e.Reason != reasonDepth {
@@ -131,7 +134,8 @@ func TestDepth(t *testing.T) {
 	}
 }
 
-// walk descends into objects and arrays down to the scalars, so that the cursor itself passes every byte.
+// walk descends into objects and arrays down to the scalars, so that the cursor itself passes every
+// byte.
 func walk(c *Cursor, depth int) error {
 	kind, _ := c.Peek()
 	switch {
@@ -144,12 +148,15 @@ func walk(c *Cursor, depth int) error {
 	return err
 }
 
-// FuzzAgrees checks that Scan accepts exactly what both encoding/json and unicode/utf8 accept. It returns the text without surrounding white space,
-// Breaks reports whether that has a CR or LF, and the position of an error is in the text. Walking gives the same result as scanning.
+// FuzzAgrees checks that Scan accepts exactly what both encoding/json and unicode/utf8 accept. It
+// returns the text without surrounding white space, Breaks reports whether that has a CR or LF, and
+// the position of an error is in the text. Walking gives the same result as scanning.
 func FuzzAgrees(f *testing.F) {
 	for _, s := range []string{
-		"", "null", " [1,2.5e-3,{\"a\":\"\\u00e9\\ud800\"}]\r\n", `{"a":{"b":[]},"c":"\\\""}`, "\"a\xffb\"", "\"\xed\xa0\x80\"",
-		"\"\xc0\x80\"", "\xef\xbb\xbf{}", "[1,]", "{\"a\":1,}", "01", "-0.0E+1", "\"\t\"", "{\r\"a\"\n:\t1 , \"b\":[ ]}", "[[[[[[", "\"é🛒\u2028\"",
+		"", "null", " [1,2.5e-3,{\"a\":\"\\u00e9\\ud800\"}]\r\n", `{"a":{"b":[]},"c":"\\\""}`, "\"a\xffb\"",
+		"\"\xed\xa0\x80\"",
+		"\"\xc0\x80\"", "\xef\xbb\xbf{}", "[1,]", "{\"a\":1,}", "01", "-0.0E+1", "\"\t\"",
+		"{\r\"a\"\n:\t1 , \"b\":[ ]}", "[[[[[[", "\"é🛒\u2028\"",
 		"\"01234567\\u0000 \"", "tru", "nul", "-", "1e", "{\"\":0}", "\"\x7f\xf4\x8f\xbf\xbf\"",
 	} {
 		f.Add([]byte(s))

@@ -17,8 +17,10 @@ func bucket(t *testing.T, m mem, rules ...fakes3.Rule) Bucket {
 		server.Put(key, data)
 	}
 	server.Script(rules...)
-	client, err := upload.New(upload.ClientOptions{Endpoint: server.Endpoint(), Region: "us-east-1", Bucket: "lake", AccessKey: "k", SecretKey: "s",
-		PathStyle: true, Dial: server.Dial, Attempts: 1})
+	client, err := upload.New(upload.ClientOptions{
+		Endpoint: server.Endpoint(), Region: "us-east-1", Bucket: "lake", AccessKey: "k", SecretKey: "s",
+		PathStyle: true, Dial: server.Dial, Attempts: 1,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +35,8 @@ func TestBucket(t *testing.T) {
 		t.Errorf("%s %q", s, faults)
 	}
 	delete(m, key2)
-	if _, faults := verify(t, bucket(t, m), Options{}); len(faults) != 1 || !strings.Contains(faults[0], "is not there") {
+	if _, faults := verify(t, bucket(t, m), Options{}); len(faults) != 1 ||
+		!strings.Contains(faults[0], "is not there") {
 		t.Errorf("%q", faults)
 	}
 }

@@ -10,9 +10,11 @@ import (
 	"slices"
 )
 
-// Cat writes the records of every committed window as JSON lines, queue by queue and in window order. It does for a whole lake, whatever its
-// compression, what `zstd -dc` and the like do for one object; a row of a Parquet file is printed as the equivalent line. An object that is damaged,
-// or does not match its manifest, is an error: what came before it has been written. A missing manifest between two windows is a fault.
+// Cat writes the records of every committed window as JSON lines, queue by queue and in window
+// order. It does for a whole lake, whatever its compression, what `zstd -dc` and the like do for
+// one object; a row of a Parquet file is printed as the equivalent line. An object that is damaged,
+// or does not match its manifest, is an error: what came before it has been written. A missing
+// manifest between two windows is a fault.
 func Cat(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Fault) {}}
 	queues, err := a.list(ctx)

@@ -14,11 +14,12 @@ import (
 // maxCheckpoint is the limit for the decompressed text of a checkpoint, in bytes.
 const maxCheckpoint = 512 << 20
 
-// maxPosition is the limit for one position, in bytes: an escaped name has less than 3 KB. A parsed position takes 16 times as much memory and more.
+// maxPosition is the limit for one position, in bytes: an escaped name has less than 3 KB. A parsed
+// position takes 16 times as much memory and more.
 const maxPosition = 64 << 10
 
-// checkpoint audits the checkpoint of a window (docs/formats.md 7.5); end is that of its manifest. Nothing in a lake depends on a checkpoint, so a
-// fault in one concerns that object and no record.
+// checkpoint audits the checkpoint of a window (docs/formats.md 7.5); end is that of its manifest.
+// Nothing in a lake depends on a checkpoint, so a fault in one concerns that object and no record.
 func (a *audit) checkpoint(ctx context.Context, key string, k uint64, end record.Micros) error {
 	a.summary.Checkpoints++
 	body, err := a.store.Open(ctx, key)
@@ -71,7 +72,8 @@ func readCheckpoint(stored *meter) (c checkpointHead, err error) {
 	return c, nil
 }
 
-// object reads {"k":...,"tEnd":...,"positions":[...]} member by member: there may be millions of positions.
+// object reads {"k":...,"tEnd":...,"positions":[...]} member by member: there may be millions of
+// positions.
 func (c *checkpointHead) object(d *json.Decoder) error {
 	if err := delim(d, '{'); err != nil {
 		return err

@@ -11,15 +11,17 @@ import (
 	"queen/internal/record"
 )
 
-// The size of pages of the log, bytes of payload. Each window visits each of its partitions once, and what a page holds beyond the window is read
-// in vain: so the first page of a visit is small, and each further one larger.
+// The size of pages of the log, bytes of payload. Each window visits each of its partitions once,
+// and what a page holds beyond the window is read in vain: so the first page of a visit is small,
+// and each further one larger.
 const (
 	firstPage   = 32 << 10
 	pageGrowth  = 4
 	largestPage = 8 << 20
 )
 
-// comparison reads the log in parallel with the lake. Both are in the order of partition and offset, so only one page of the log is held at a time.
+// comparison reads the log in parallel with the lake. Both are in the order of partition and
+// offset, so only one page of the log is held at a time.
 type comparison struct {
 	log       Log
 	queue     string
@@ -33,7 +35,8 @@ type comparison struct {
 	low map[string]int64
 }
 
-// reach makes sure that the broker's log has all that a window can hold. A node that has not caught up would make good records look foreign.
+// reach makes sure that the broker's log has all that a window can hold. A node that has not caught
+// up would make good records look foreign.
 func (c *comparison) reach(ctx context.Context, m *Manifest) (err error) {
 	if c == nil || m.End <= c.safe {
 		return nil
@@ -42,7 +45,8 @@ func (c *comparison) reach(ctx context.Context, m *Manifest) (err error) {
 		return err
 	}
 	if m.End > c.safe {
-		return fmt.Errorf("%w: this node has it up to %s, and window %d of queue %q ends at %s: ask again when the node has caught up, or ask another one",
+		return fmt.Errorf("%w: this node has it up to %s, and window %d of queue %q ends at %s: "+
+			"ask again when the node has caught up, or ask another one",
 			errLog, iso(c.safe), m.K, c.queue, iso(m.End))
 	}
 	c.born, err = c.log.Born(ctx, c.queue)
@@ -67,8 +71,8 @@ func (c *comparison) read(ctx context.Context, row Row) (low int64, err error) {
 	return low, err
 }
 
-// row compares one record of the lake with the log. Records that retention has removed from the log since, or that belong to a deleted queue, cannot
-// be compared.
+// row compares one record of the lake with the log. Records that retention has removed from the log
+// since, or that belong to a deleted queue, cannot be compared.
 func (c *comparison) row(ctx context.Context, r *reader, n int64, row Row) error {
 	if row.TS < c.born {
 		r.audit.summary.Earlier++
@@ -106,8 +110,9 @@ func (c *comparison) row(ctx context.Context, r *reader, n int64, row Row) error
 	return nil
 }
 
-// holds reports whether an object of this format has a payload of the log in the right form. The log's API has one spelling, null, for no payload and
-// for the payload null; a Parquet file tells them apart.
+// holds reports whether an object of this format has a payload of the log in the right form. The
+// log's API has one spelling, null, for no payload and for the payload null; a Parquet file tells
+// them apart.
 func (m *Manifest) holds(want, got []byte) bool {
 	if m.Format == "parquet" {
 		return bytes.Equal(want, got) || got == nil && (len(want) == 0 || string(want) == "null")
@@ -115,7 +120,8 @@ func (m *Manifest) holds(want, got []byte) bool {
 	return bytes.Equal(flat(want), got)
 }
 
-// flat returns a payload as it is in a line: each raw line break is one space, and no payload is null (contract S9).
+// flat returns a payload as it is in a line: each raw line break is one space, and no payload is
+// null (contract S9).
 func flat(payload []byte) []byte {
 	if len(payload) == 0 {
 		return []byte("null")
@@ -128,8 +134,9 @@ func flat(payload []byte) []byte {
 	}, payload)
 }
 
-// rest looks for records of the log that should be in the lake and are not: stamped between the start of the first window and the end of the last
-// one, before the first offset or after the last one that the lake has of their partition.
+// rest looks for records of the log that should be in the lake and are not: stamped between the
+// start of the first window and the end of the last one, before the first offset or after the last
+// one that the lake has of their partition.
 func (a *audit) rest(ctx context.Context, q *queueKeys, h *history) error {
 	c := h.compare
 	if c == nil || h.end == record.Beginning {
@@ -137,14 +144,17 @@ func (a *audit) rest(ctx context.Context, q *queueKeys, h *history) error {
 	}
 	names, known, err := c.log.Partitions(ctx, c.queue)
 	if errors.Is(err, ErrNoPartitions) {
-		names, known, err = slices.Sorted(maps.Keys(h.places)), true, nil
+		names = slices.Sorted(maps.Keys(h.places))
+		known = true
+		err = nil
 		names = slices.DeleteFunc(names, func(name string) bool { return h.places[name].ts < c.born })
 	}
 	if err != nil {
 		return err
 	}
 	if !known {
-		a.fault(q.String(), "is a queue that the broker does not have: it was deleted, or this is not the broker whose lake it is")
+		a.fault(q.String(),
+			"is a queue that the broker does not have: it was deleted, or this is not the broker whose lake it is")
 		return nil
 	}
 	for _, name := range names {
@@ -165,8 +175,8 @@ func (a *audit) rest(ctx context.Context, q *queueKeys, h *history) error {
 	return nil
 }
 
-// missing reads offsets from..to-1 of a partition (to = -1: all there are) and reports the first and the number of those that
-// the lake should hold.
+// missing reads offsets from..to-1 of a partition (to = -1: all there are) and reports the first
+// and the number of those that the lake should hold.
 func (a *audit) missing(ctx context.Context, q *queueKeys, h *history, partition string, from, to int64) error {
 	var first Row
 	n := 0
@@ -195,7 +205,8 @@ func (a *audit) missing(ctx context.Context, q *queueKeys, h *history, partition
 		}
 	}
 	if n > 0 {
-		a.fault(q.String(), "lacks %s of partition %q that the log has, from offset %d, %s", count(n, "record"), partition, first.Offset, iso(first.TS))
+		a.fault(q.String(), "lacks %s of partition %q that the log has, from offset %d, %s",
+			count(n, "record"), partition, first.Offset, iso(first.TS))
 	}
 	return nil
 }

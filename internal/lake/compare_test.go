@@ -22,7 +22,9 @@ const longPayload = 100
 func (l *longLog) Partitions(context.Context, string) ([]string, bool, error) { return nil, true, nil }
 func (l *longLog) Safe(context.Context, string) (record.Micros, error)        { return math.MaxInt64, nil }
 func (l *longLog) Born(context.Context, string) (record.Micros, error)        { return record.Beginning, nil }
-func (l *longLog) Fetch(_ context.Context, _, partition string, offset, most int64) (page []Row, low, high int64, err error) {
+func (l *longLog) Fetch(
+	_ context.Context, _, partition string, offset, most int64,
+) (page []Row, low, high int64, err error) {
 	for size := int64(0); offset >= l.low && offset < l.rows && (size == 0 || size+longPayload <= most); offset++ {
 		page = append(page, longRow(partition, offset))
 		size += longPayload
@@ -36,8 +38,9 @@ func longRow(partition string, offset int64) Row {
 	return Row{Partition: partition, Offset: offset, Payload: []byte(strings.Repeat("1", longPayload))}
 }
 
-// TestCompareReadsInProportion checks that the number of reads and records from the log is in proportion to the lake, for many small windows over
-// long partitions and for few large ones. It must not grow with windows times length.
+// TestCompareReadsInProportion checks that the number of reads and records from the log is in
+// proportion to the lake, for many small windows over long partitions and for few large ones. It
+// must not grow with windows times length.
 func TestCompareReadsInProportion(t *testing.T) {
 	const partitions = 4
 	for _, c := range []struct{ windows, each int64 }{{500, 100}, {2, 25_000}} {
@@ -59,12 +62,14 @@ func TestCompareReadsInProportion(t *testing.T) {
 			t.Errorf("%d of %d records compared, room for %d faults", a.summary.Compared, all, r.limit)
 		}
 		if visits := int(c.windows) * partitions; log.given > 6*all || log.pages > 8*visits {
-			t.Errorf("%d windows of %d: %d records read for %d, %d pages for %d visits", c.windows, c.each, log.given, all, log.pages, visits)
+			t.Errorf("%d windows of %d: %d records read for %d, %d pages for %d visits",
+				c.windows, c.each, log.given, all, log.pages, visits)
 		}
 	}
 }
 
-// TestTakenFromTheLog checks that records that retention has removed are not requested one by one: a lake may have years of them.
+// TestTakenFromTheLog checks that records that retention has removed are not requested one by one:
+// a lake may have years of them.
 func TestTakenFromTheLog(t *testing.T) {
 	const windows, each, partitions = 20, 100, 4
 	log := &longLog{rows: windows * each, low: windows*each - 10}

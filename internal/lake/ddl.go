@@ -24,11 +24,18 @@ func Engines() []string { return slices.Sorted(maps.Keys(dialects())) }
 
 // dialects write the statements for one queue.
 func dialects() map[string]func(t *table) string {
-	return map[string]func(*table) string{"duckdb": duckDB, "clickhouse": clickHouse, "spark": spark, "athena": athena, "trino": trino}
+	return map[string]func(*table) string{
+		"duckdb":     duckDB,
+		"clickhouse": clickHouse,
+		"spark":      spark,
+		"athena":     athena,
+		"trino":      trino,
+	}
 }
 
-// DDL prints the statements that make each queue of a lake a view or a table of the engine. They follow from the manifests, so a queue whose format
-// or alignment was changed is read completely. The columns are those of docs/formats.md section 7, and dt and hour from the path.
+// DDL prints the statements that make each queue of a lake a view or a table of the engine. They
+// follow from the manifests, so a queue whose format or alignment was changed is read completely.
+// The columns are those of docs/formats.md section 7, and dt and hour from the path.
 func DDL(ctx context.Context, store Store, o Options, engine string, at Place, to io.Writer) (Summary, error) {
 	write := dialects()[engine]
 	if write == nil {
@@ -48,8 +55,13 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Place, t
 		if len(s.shapes) == 0 { // no window, or none with an object: there is nothing to read
 			continue
 		}
-		t := &table{place: at, path: o.Prefix + "/" + q.String(), name: identifier(unescapeName(q.queue)), first: dayOf(s.first, false),
-			shapes: s.shapes}
+		t := &table{
+			place:  at,
+			path:   o.Prefix + "/" + q.String(),
+			name:   identifier(unescapeName(q.queue)),
+			first:  dayOf(s.first, false),
+			shapes: s.shapes,
+		}
 		if s.first == record.Beginning {
 			t.first = "2000-01-01"
 		}
@@ -76,8 +88,8 @@ type table struct {
 	shapes map[shape][]string // the extensions of each, sorted
 }
 
-// identifier turns a queue's name into one that every engine takes without quotes, unless it is an SQL keyword. Because of those, statements quote
-// it.
+// identifier turns a queue's name into one that every engine takes without quotes, unless it is an
+// SQL keyword. Because of those, statements quote it.
 func identifier(name string) string {
 	out := strings.Map(func(r rune) rune {
 		switch {
@@ -105,8 +117,8 @@ func (t *table) url(scheme string) string {
 	return scheme + "://" + t.place.Bucket + "/" + t.path
 }
 
-// glob matches the objects of a shape with an extension, and nothing under _queen. It needs the whole extension, since a partition's name in a key
-// may end like one.
+// glob matches the objects of a shape with an extension, and nothing under _queen. It needs the
+// whole extension, since a partition's name in a key may end like one.
 func (s shape) glob(ext string) string {
 	if s.hour {
 		return "/dt=*/hour=*/w-*." + ext
@@ -141,17 +153,20 @@ func (t *table) names() []string {
 
 func (t *table) each(write func(s shape) string) []string {
 	var out []string
-	for _, s := range slices.SortedFunc(maps.Keys(t.shapes), func(x, y shape) int { return strings.Compare(fmt.Sprint(x), fmt.Sprint(y)) }) {
+	for _, s := range slices.SortedFunc(maps.Keys(t.shapes), func(x, y shape) int {
+		return strings.Compare(fmt.Sprint(x), fmt.Sprint(y))
+	}) {
 		out = append(out, write(s))
 	}
 	return out
 }
 
-// one writes a table for an engine that reads every object below a location as part of the table. Such an engine cannot have two tables for one
-// queue.
+// one writes a table for an engine that reads every object below a location as part of the table.
+// Such an engine cannot have two tables for one queue.
 func (t *table) one(engine string, write func(s shape) string) string {
 	if len(t.shapes) > 1 {
-		return "-- no table: its objects differ in format or alignment, and " + engine + " reads all that lie under one location alike\n"
+		return "-- no table: its objects differ in format or alignment, and " + engine +
+			" reads all that lie under one location alike\n"
 	}
 	return strings.Join(t.each(write), "")
 }
@@ -167,14 +182,17 @@ func (s shape) idColumn() string {
 // types are an engine's names for the kinds of columns that there are.
 type types struct{ text, whole, stamp, json, before, between, after string }
 
-// columns lists the columns of an object, each as the engine writes it: before, name, between, type, after.
+// columns lists the columns of an object, each as the engine writes it: before, name, between,
+// type, after.
 func (s shape) columns(y types) string {
 	stamp := y.stamp
 	if s.format == "jsonl" && stamp == "" {
 		stamp = y.text
 	}
 	var out []string
-	for _, c := range [][2]string{{"partition", y.text}, {"offset", y.whole}, {s.idColumn(), y.text}, {"ts", stamp}, {"payload", y.json}} {
+	for _, c := range [][2]string{
+		{"partition", y.text}, {"offset", y.whole}, {s.idColumn(), y.text}, {"ts", stamp}, {"payload", y.json},
+	} {
 		out = append(out, y.before+c[0]+y.between+c[1]+y.after)
 	}
 	return strings.Join(out, ", ")
@@ -194,9 +212,11 @@ func view(t *table, selects []string) string {
 
 func duckDB(t *table) string {
 	return view(t, t.each(func(s shape) string {
-		hour, hive := "NULL::VARCHAR AS hour", "hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE"
+		hour := "NULL::VARCHAR AS hour"
+		hive := "hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE"
 		if s.hour {
-			hour, hive = "hour", hive+", hour: VARCHAR"
+			hour = "hour"
+			hive = hive + ", hour: VARCHAR"
 		}
 		var globs []string
 		for _, ext := range t.shapes[s] {
@@ -204,25 +224,47 @@ func duckDB(t *table) string {
 		}
 		read := "read_parquet([" + strings.Join(globs, ", ") + "]"
 		if s.format == "jsonl" {
-			read = "read_json([" + strings.Join(globs, ", ") + "], format = 'newline_delimited', maximum_object_size = 134217728,\n    columns = {" +
-				s.columns(types{"VARCHAR", "BIGINT", "TIMESTAMPTZ", "JSON", "\"", "\": '", "'"}) + "}"
+			read = "read_json([" + strings.Join(globs,
+				", ") + "], format = 'newline_delimited', maximum_object_size = 134217728,\n    columns = {" +
+				s.columns(types{
+					text:    "VARCHAR",
+					whole:   "BIGINT",
+					stamp:   "TIMESTAMPTZ",
+					json:    "JSON",
+					before:  "\"",
+					between: "\": '",
+					after:   "'",
+				}) + "}"
 		}
-		return fmt.Sprintf("SELECT partition, \"offset\", %s AS transaction_id, ts, payload::JSON AS payload, dt, %s\n  FROM %s,\n    %s})", s.idColumn(), hour, read, hive)
+		return fmt.Sprintf("SELECT partition, \"offset\", %s AS transaction_id, ts, payload::JSON AS payload, dt, "+
+			"%s\n  FROM %s,\n    %s})", s.idColumn(), hour, read, hive)
 	}))
 }
 
 func clickHouse(t *table) string {
 	return view(t, t.each(func(s shape) string {
-		source, format := "file("+quoted(t.url("")+t.any(s)), "JSONEachRow"
+		source := "file(" + quoted(t.url("")+t.any(s))
+		format := "JSONEachRow"
 		if t.place.Bucket != "" {
-			source = "s3(" + quoted(t.place.address()+"/"+strings.ReplaceAll(t.path, "%", "%25")+t.any(s)) // a key is part of a URL there
+			// a key is part of a URL there
+			source = "s3(" + quoted(t.place.address()+"/"+strings.ReplaceAll(t.path, "%", "%25")+t.any(s))
 		}
 		if s.format == "parquet" {
 			format = "Parquet"
 		}
-		columns := s.columns(types{"String", "Int64", "DateTime64(6, 'UTC')", "Nullable(String)", "", " ", ""})
-		return fmt.Sprintf("SELECT partition, offset, %s AS transaction_id, ts, payload, extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour\n"+
-			"  FROM %s, '%s', %s)\n  SETTINGS date_time_input_format = 'best_effort'", s.idColumn(), source, format, quoted(columns))
+		columns := s.columns(types{
+			text:    "String",
+			whole:   "Int64",
+			stamp:   "DateTime64(6, 'UTC')",
+			json:    "Nullable(String)",
+			before:  "",
+			between: " ",
+			after:   "",
+		})
+		return fmt.Sprintf("SELECT partition, offset, %s AS transaction_id, ts, payload, extract(_path, "+
+			"'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour\n"+
+			"  FROM %s, '%s', %s)\n  SETTINGS date_time_input_format = 'best_effort'", s.idColumn(), source, format,
+			quoted(columns))
 	}))
 }
 
@@ -237,7 +279,15 @@ func (p Place) address() string {
 func spark(t *table) string {
 	return strings.Join(t.each(func(s shape) string {
 		using := map[string]string{"jsonl": "json", "parquet": "parquet"}[s.format]
-		columns := s.columns(types{"STRING", "BIGINT", "TIMESTAMP", "STRING", "`", "` ", ""})
+		columns := s.columns(types{
+			text:    "STRING",
+			whole:   "BIGINT",
+			stamp:   "TIMESTAMP",
+			json:    "STRING",
+			before:  "`",
+			between: "` ",
+			after:   "",
+		})
 		return fmt.Sprintf("CREATE OR REPLACE TEMPORARY VIEW `%s` (%s)\nUSING %s\nOPTIONS (path %s,\n  basePath %s);\n",
 			t.name+t.suffix(s), columns, using, quoted(t.url("s3a")+t.any(s)), quoted(t.url("s3a")))
 	}), "")
@@ -245,29 +295,47 @@ func spark(t *table) string {
 
 func athena(t *table) string {
 	return t.one("Athena", func(s shape) string {
-		kind, y := "ROW FORMAT SERDE 'org.openx.data.jsonserde.JsonSerDe'", types{"string", "bigint", "", "string", "`", "` ", ""}
+		kind := "ROW FORMAT SERDE 'org.openx.data.jsonserde.JsonSerDe'"
+		y := types{text: "string", whole: "bigint", stamp: "", json: "string", before: "`", between: "` ", after: ""}
 		if s.format == "parquet" {
-			kind, y.stamp = "STORED AS PARQUET", "timestamp"
+			kind = "STORED AS PARQUET"
+			y.stamp = "timestamp"
 		}
 		template := t.url("s3") + "/dt=${dt}"
-		projected := "\n  'projection.enabled' = 'true', 'projection.dt.type' = 'date', 'projection.dt.format' = 'yyyy-MM-dd', 'projection.dt.range' = '" + t.first + ",NOW',"
+		projected := "\n  'projection.enabled' = 'true', 'projection.dt.type' = 'date', " +
+			"'projection.dt.format' = 'yyyy-MM-dd', 'projection.dt.range' = '" + t.first + ",NOW',"
 		if s.hour {
 			template += "/hour=${hour}"
-			projected += "\n  'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', 'projection.hour.digits' = '2',"
+			projected += "\n  'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', " +
+				"'projection.hour.digits' = '2',"
 		}
-		return fmt.Sprintf("CREATE EXTERNAL TABLE `%s` (%s)\nPARTITIONED BY (%s string)\n%s\nLOCATION %s\nTBLPROPERTIES (%s\n  'storage.location.template' = %s);\n",
-			t.name, s.columns(y), strings.Join(s.partitions(), " string, "), kind, quoted(t.url("s3")+"/"), projected, quoted(template+"/"))
+		return fmt.Sprintf("CREATE EXTERNAL TABLE `%s` (%s)\nPARTITIONED BY (%s string)\n%s\nLOCATION "+
+			"%s\nTBLPROPERTIES (%s\n  'storage.location.template' = %s);\n",
+			t.name, s.columns(y), strings.Join(s.partitions(), " string, "), kind, quoted(t.url("s3")+"/"), projected,
+			quoted(template+"/"))
 	})
 }
 
 func trino(t *table) string {
 	return t.one("Trino", func(s shape) string {
-		format, y := "OPENX_JSON", types{"varchar", "bigint", "", "varchar", "\"", "\" ", ""}
-		if s.format == "parquet" {
-			format, y.stamp = "PARQUET", "timestamp(6)"
+		format := "OPENX_JSON"
+		y := types{
+			text:    "varchar",
+			whole:   "bigint",
+			stamp:   "",
+			json:    "varchar",
+			before:  "\"",
+			between: "\" ",
+			after:   "",
 		}
-		return fmt.Sprintf("CREATE TABLE hive.default.\"%s\" (%s, %s varchar)\nWITH (external_location = %s, format = '%s', partitioned_by = ARRAY['%s']);\n"+
+		if s.format == "parquet" {
+			format = "PARQUET"
+			y.stamp = "timestamp(6)"
+		}
+		return fmt.Sprintf("CREATE TABLE hive.default.\"%s\" (%s, %s varchar)\nWITH (external_location = %s, "+
+			"format = '%s', partitioned_by = ARRAY['%s']);\n"+
 			"CALL hive.system.sync_partition_metadata('default', '%s', 'ADD');\n",
-			t.name, s.columns(y), strings.Join(s.partitions(), " varchar, "), quoted(t.url("s3")), format, strings.Join(s.partitions(), "', '"), t.name)
+			t.name, s.columns(y), strings.Join(s.partitions(), " varchar, "), quoted(t.url("s3")), format,
+			strings.Join(s.partitions(), "', '"), t.name)
 	})
 }

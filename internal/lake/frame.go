@@ -2,8 +2,8 @@ package lake
 
 import "github.com/klauspost/compress/zstd"
 
-// frame follows the first zstd frame of what is written to it, block by block, and counts the bytes after it: a decoder reads frames one after
-// another, but an object of the lake has only one.
+// frame follows the first zstd frame of what is written to it, block by block, and counts the bytes
+// after it: a decoder reads frames one after another, but an object of the lake has only one.
 type frame struct {
 	head     []byte // of the frame, or of a block, as far as it has come
 	inBlocks bool   // the frame's header is read
@@ -41,7 +41,9 @@ func (f *frame) look() {
 	if !f.inBlocks {
 		var h zstd.Header
 		if h.Decode(f.head) == nil {
-			f.inBlocks, f.checksum, f.head = true, h.HasCheckSum, f.head[:0]
+			f.inBlocks = true
+			f.checksum = h.HasCheckSum
+			f.head = f.head[:0]
 		}
 		return
 	}
@@ -51,7 +53,8 @@ func (f *frame) look() {
 	const rle = 1
 	block := int64(f.head[0]) | int64(f.head[1])<<8 | int64(f.head[2])<<16
 	f.head = f.head[:0]
-	f.last, f.skip = block&1 == 1, block>>3
+	f.last = block&1 == 1
+	f.skip = block >> 3
 	if block>>1&3 == rle {
 		f.skip = 1
 	}

@@ -36,14 +36,17 @@ type parsed struct {
 
 // Names are compared encoded; the patterns hold the whole alphabet of keys (docs/formats.md 7.1).
 var (
-	name         = `((?:[A-Za-z0-9._-]|%[0-9A-F]{2})+)`
-	dataPattern  = regexp.MustCompile(`^tenant=` + name + `/queue=` + name + `/dt=(\d{4}-\d\d-\d\d)(?:/hour=(\d\d))?/w-(\d{10,20})-(\d{16})-(\d{16})(?:-p-([A-Za-z0-9._%-]*(?:~[0-9a-f]{16})?-\d{12,19}-\d{12,19}))?\.(jsonl|jsonl\.gz|jsonl\.zst|parquet)$`)
+	name        = `((?:[A-Za-z0-9._-]|%[0-9A-F]{2})+)`
+	dataPattern = regexp.MustCompile(`^tenant=` + name + `/queue=` + name +
+		`/dt=(\d{4}-\d\d-\d\d)(?:/hour=(\d\d))?/w-(\d{10,20})-(\d{16})-(\d{16})(?:-p-([A-Za-z0-9._%-]*(?:~[0-9a-f]{16})?-\d{12,19}-\d{12,19}))?\.(jsonl|jsonl\.gz|jsonl\.zst|parquet)$`)
 	sidePattern  = regexp.MustCompile(`^_queen/tenant=` + name + `/queue=` + name + `/windows/(\d{10,20})\.json$`)
-	pointPattern = regexp.MustCompile(`^_queen/tenant=` + name + `/queue=` + name + `/checkpoint/(\d{10,20})\.json\.zst$`)
+	pointPattern = regexp.MustCompile(`^_queen/tenant=` + name + `/queue=` + name +
+		`/checkpoint/(\d{10,20})\.json\.zst$`)
 )
 
-// parseKey reads a key below prefix (which ends in a slash). A key that the sink does not write is of kind unknownKey. So is one whose names are
-// spelled differently, such as %41 for A: it would be a second queue of one name.
+// parseKey reads a key below prefix (which ends in a slash). A key that the sink does not write is
+// of kind unknownKey. So is one whose names are spelled differently, such as %41 for A: it would be
+// a second queue of one name.
 func parseKey(prefix, key string) parsed {
 	p := split(strings.TrimPrefix(key, prefix))
 	if record.EscapeName(unescapeName(p.tenant)) != p.tenant || record.EscapeName(unescapeName(p.queue)) != p.queue {

@@ -1,8 +1,10 @@
-// Package lake reads a lake: the data objects and manifests that the sink writes, in a bucket or in a folder (docs/formats.md
-// section 7). List says what is there; Verify audits all of it, and can compare each record with the broker's log (contract B12).
+// Package lake reads a lake: the data objects and manifests that the sink writes, in a bucket or in
+// a folder (docs/formats.md section 7). List says what is there; Verify audits all of it, and can
+// compare each record with the broker's log (contract B12).
 //
-// It writes nothing, and on purpose shares no code with the writer but the escaping of names (record.EscapeName): it has its own rules for keys, manifests
-// and lines, so that a mistake of the writer cannot hide itself. Read verify.go for the order of an audit.
+// It writes nothing, and on purpose shares no code with the writer but the escaping of names
+// (record.EscapeName): it has its own rules for keys, manifests and lines, so that a mistake of the
+// writer cannot hide itself. Read verify.go for the order of an audit.
 package lake
 
 import (

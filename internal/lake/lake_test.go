@@ -47,7 +47,8 @@ const (
 	tenant = "00000000-0000-0000-0000-000000000001"
 	orders = "queen/tenant=" + tenant + "/queue=orders/dt=2026-10-03/"
 	sides  = "queen/_queen/tenant=" + tenant + "/queue=orders/windows/"
-	// Window 1 is 06:00:00 to 06:37:38.377855, window 2 continues to 07:00:00, and window 3 starts there.
+	// Window 1 is 06:00:00 to 06:37:38.377855, window 2 continues to 07:00:00, and window 3 starts
+	// there.
 	key1 = orders + "hour=06/w-0000000001-1791007200000000-1791009458377855.jsonl.zst"
 	key2 = orders + "hour=06/w-0000000002-1791009458377855-1791010800000000.jsonl.gz"
 	key3 = orders + "hour=07/w-0000000003-1791010800000000-1791010801000000.jsonl"
@@ -92,12 +93,15 @@ func packGzip(t testing.TB, text, name string) []byte {
 }
 
 // manifest writes the manifest of one object by hand.
-func manifest(k int, start, end string, codec, key string, data []byte, records, partitions int, minTS, maxTS, lost string) string {
+func manifest(
+	k int, start, end string, codec, key string, data []byte, records, partitions int, minTS, maxTS, lost string,
+) string {
 	writer := map[string]string{"zstd": "jsonl+zstd", "gzip": "jsonl+gzip", "none": "jsonl"}[codec]
 	return fmt.Sprintf(`{"sink":"default","tenant":"%s","queue":"orders","k":%d,"tStart":%s,"tEnd":%s,"format":"jsonl","compression":"%s","layout":"merged",`+
 		`"objects":[{"key":"%s","bytes":%d,"records":%d,"sha256":"%x"}],"records":%d,"bytes":%d,"partitions":%d,"minTs":%s,"maxTs":%s,"lost":[%s],`+
 		`"writer":"queen-s3/2.0.0 %s","committedAt":"2026-10-03T06:37:44.741000Z"}`,
-		tenant, k, start, end, codec, key, len(data), records, sha256.Sum256(data), records, len(data), partitions, minTS, maxTS, lost, writer)
+		tenant, k, start, end, codec, key, len(data), records, sha256.Sum256(data), records, len(data), partitions,
+		minTS, maxTS, lost, writer)
 }
 
 // put adds a window whose object has these bytes.
@@ -119,12 +123,15 @@ func (m mem) describe(k int) {
 	side := fmt.Sprintf("%s%010d.json", sides, k)
 	switch k {
 	case 1:
-		m[side] = []byte(manifest(1, "1791007200000000", "1791009458377855", "zstd", key1, m[key1], 3, 2, "1791009457501942", "1791009457501942", ""))
+		m[side] = []byte(manifest(1, "1791007200000000", "1791009458377855", "zstd", key1, m[key1], 3, 2,
+			"1791009457501942", "1791009457501942", ""))
 	case 2:
-		m[side] = []byte(manifest(2, "1791009458377855", "1791010800000000", "gzip", key2, m[key2], 3, 2, "1791009600000000", "1791010799999999",
+		m[side] = []byte(manifest(2, "1791009458377855", "1791010800000000", "gzip", key2, m[key2], 3, 2,
+			"1791009600000000", "1791010799999999",
 			`{"partition":"cust-2","from":1,"to":2},{"partition":"cust-2","from":3,"to":3}`))
 	case 3:
-		m[side] = []byte(manifest(3, "1791010800000000", "1791010801000000", "none", key3, m[key3], 1, 1, "1791010800000000", "1791010800000000", ""))
+		m[side] = []byte(manifest(3, "1791010800000000", "1791010801000000", "none", key3, m[key3], 1, 1,
+			"1791010800000000", "1791010800000000", ""))
 	}
 }
 
@@ -180,13 +187,15 @@ func TestWholeLake(t *testing.T) {
 		if len(faults) > 0 {
 			t.Errorf("%s: %s", name, strings.Join(faults, "\n"))
 		}
-		if want := fmt.Sprintf("1 queue, 3 windows, 3 data objects, 7 records, %d bytes, 3 lost, 1 checkpoint", size); s.String() != want {
+		if want := fmt.Sprintf("1 queue, 3 windows, 3 data objects, 7 records, %d bytes, 3 lost, 1 checkpoint",
+			size); s.String() != want {
 			t.Errorf("%s: %s", name, s)
 		}
 	}
 }
 
-// TestCat checks that cat prints the lines of all windows in order, whatever their compression, and reports a changed object.
+// TestCat checks that cat prints the lines of all windows in order, whatever their compression, and
+// reports a changed object.
 func TestCat(t *testing.T) {
 	m := whole(t)
 	var out strings.Builder
@@ -195,7 +204,8 @@ func TestCat(t *testing.T) {
 		t.Errorf("%+v %v, got\n%s", s, err, out.String())
 	}
 	m[key3] = []byte(strings.Replace(lines3, "7", "8", 1))
-	if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err == nil || !strings.Contains(err.Error(), key3) {
+	if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err == nil ||
+		!strings.Contains(err.Error(), key3) {
 		t.Errorf("an object that changed: %v", err)
 	}
 	delete(m, key3)
@@ -211,52 +221,61 @@ func TestList(t *testing.T) {
 	if err != nil || s.Records != 7 || s.Windows != 3 || s.Lost != 3 {
 		t.Errorf("%+v %v", s, err)
 	}
-	want := fmt.Sprintf("tenant=%s/queue=orders\n           1  2026-10-03T06:00:00.000000Z  2026-10-03T06:37:38.377855Z          3 records  %12d bytes  %s\n",
+	want := fmt.Sprintf("tenant=%s/queue=orders\n           1  2026-10-03T06:00:00.000000Z  "+
+		"2026-10-03T06:37:38.377855Z          3 records  %12d bytes  %s\n",
 		tenant, len(m[key1]), key1)
 	want += fmt.Sprintf("           1  checkpoint  %d bytes  %s\n", len(m[point]), point)
 	if !strings.HasPrefix(out.String(), want) || strings.Count(out.String(), "\n") != 5 || s.Checkpoints != 1 {
 		t.Errorf("got\n%swant\n%s", out.String(), want)
 	}
-	if s, err := List(t.Context(), m, Options{Prefix: "queen", Queue: "other"}, io.Discard); err != nil || s.Queues != 0 {
+	if s, err := List(t.Context(), m, Options{Prefix: "queen", Queue: "other"}, io.Discard); err != nil ||
+		s.Queues != 0 {
 		t.Errorf("another queue: %+v %v", s, err)
 	}
 }
 
-// If the manifest of a window between others is gone, cat and ls lack its records and say so. An incomplete export is no success.
+// If the manifest of a window between others is gone, cat and ls lack its records and say so. An
+// incomplete export is no success.
 func TestGapIsSaid(t *testing.T) {
 	m := whole(t)
 	delete(m, sides+"0000000002.json")
 	var out strings.Builder
-	if s, err := List(t.Context(), m, Options{Prefix: "queen"}, &out); err != nil || s.Faults != 1 || !strings.Contains(out.String(), "\n           2  to 2 have no manifest\n") {
+	if s, err := List(t.Context(), m, Options{Prefix: "queen"}, &out); err != nil || s.Faults != 1 ||
+		!strings.Contains(out.String(), "\n           2  to 2 have no manifest\n") {
 		t.Errorf("ls: %v %+v\n%s", err, s, out.String())
 	}
 	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Faults != 1 {
 		t.Errorf("cat: %v %+v", err, s)
 	}
 	delete(m, sides+"0000000001.json") // the first ones may be under another prefix
-	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Faults != 0 || s.Records != 1 {
+	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Faults != 0 ||
+		s.Records != 1 {
 		t.Errorf("cat of the last window: %v %+v", err, s)
 	}
 }
 
-// After a change of prefix or bucket, the new place starts with a later window, which is no fault. A gap after that one is.
+// After a change of prefix or bucket, the new place starts with a later window, which is no fault.
+// A gap after that one is.
 func TestMoved(t *testing.T) {
 	m := whole(t)
 	for _, key := range []string{key1, point, sides + "0000000001.json"} {
 		delete(m, key)
 	}
-	if _, faults := verify(t, m, Options{}); len(faults) != 1 || !strings.Contains(faults[0], "windows 1 to 1 have no manifest: somebody removed them, or they lie under another prefix") {
+	if _, faults := verify(t, m, Options{}); len(faults) != 1 || !strings.Contains(faults[0],
+		"windows 1 to 1 have no manifest: somebody removed them, or they lie under another prefix") {
 		t.Errorf("%q", faults)
 	}
 	if _, faults := verify(t, m, Options{Moved: true}); len(faults) > 0 {
 		t.Errorf("%q", faults)
 	}
-	if s, err := Stats(t.Context(), m, Options{Prefix: "queen", Moved: true}, time.Now(), io.Discard); err != nil || s.Faults > 0 {
+	if s, err := Stats(t.Context(), m, Options{Prefix: "queen", Moved: true}, time.Now(), io.Discard); err != nil ||
+		s.Faults > 0 {
 		t.Errorf("%v %+v", err, s)
 	}
 	m = whole(t)
 	delete(m, sides+"0000000002.json")
-	if _, faults := verify(t, m, Options{Moved: true}); len(faults) == 0 || !strings.Contains(faults[0], "windows 2 to 2 have no manifest") {
+	if _, faults := verify(t, m, Options{Moved: true}); len(faults) == 0 ||
+		!strings.Contains(faults[0], "windows 2 to 2 have no manifest") {
 		t.Errorf("%q", faults)
 	}
 }
@@ -265,21 +284,25 @@ func TestEmptyAndAbsent(t *testing.T) {
 	if s, faults := verify(t, mem{}, Options{}); len(faults) > 0 || s.Queues != 0 {
 		t.Errorf("empty: %v %v", s, faults)
 	}
-	if _, err := Verify(t.Context(), Folder(filepath.Join(t.TempDir(), "nothing")), Options{Prefix: "queen"}, func(Fault) {}); err == nil {
+	if _, err := Verify(t.Context(), Folder(filepath.Join(t.TempDir(), "nothing")), Options{Prefix: "queen"},
+		func(Fault) {}); err == nil {
 		t.Error("a folder that is not there is not an error")
 	}
-	if s, err := Verify(t.Context(), Folder(t.TempDir()), Options{Prefix: "queen"}, func(Fault) {}); err != nil || s.Queues != 0 {
+	if s, err := Verify(t.Context(), Folder(t.TempDir()), Options{Prefix: "queen"}, func(Fault) {}); err != nil ||
+		s.Queues != 0 {
 		t.Errorf("a folder without the prefix is not an empty lake, as a bucket is: %v %v", s, err)
 	}
 }
 
-// TestLostInAnEarlierWindow checks losses that are listed in the manifest of the window in which the first lost record would have been. That window
-// may have no record of the partition, or none at all. The next record, windows later, continues after the loss.
+// TestLostInAnEarlierWindow checks losses that are listed in the manifest of the window in which
+// the first lost record would have been. That window may have no record of the partition, or none
+// at all. The next record, windows later, continues after the loss.
 func TestLostInAnEarlierWindow(t *testing.T) {
 	move := func(first, second string) mem {
 		m := whole(t)
 		for side, lost := range map[string][2]string{"1": {`"lost":[]`, `"lost":[` + first + `]`},
-			"2": {`"lost":[{"partition":"cust-2","from":1,"to":2},{"partition":"cust-2","from":3,"to":3}]`, `"lost":[` + second + `]`}} {
+			"2": {`"lost":[{"partition":"cust-2","from":1,"to":2},{"partition":"cust-2","from":3,"to":3}]`,
+				`"lost":[` + second + `]`}} {
 			key := sides + "000000000" + side + ".json"
 			changed := bytes.Replace(m[key], []byte(lost[0]), []byte(lost[1]), 1)
 			if bytes.Equal(changed, m[key]) && lost[0] != lost[1] {
@@ -292,14 +315,16 @@ func TestLostInAnEarlierWindow(t *testing.T) {
 	if _, faults := verify(t, move(`{"partition":"cust-2","from":1,"to":3}`, ""), Options{}); len(faults) > 0 {
 		t.Error(faults)
 	}
-	if _, faults := verify(t, move(`{"partition":"cust-2","from":1,"to":1}`, `{"partition":"cust-2","from":2,"to":3}`), Options{}); len(faults) > 0 {
+	if _, faults := verify(t, move(`{"partition":"cust-2","from":1,"to":1}`, `{"partition":"cust-2","from":2,"to":3}`),
+		Options{}); len(faults) > 0 {
 		t.Error(faults)
 	}
 	for name, m := range map[string]mem{
 		"too little": move(`{"partition":"cust-2","from":1,"to":2}`, ""),
 		"another's":  move(`{"partition":"cust-1","from":1,"to":3}`, ""),
 	} {
-		if _, faults := verify(t, m, Options{}); len(faults) != 1 || !strings.Contains(faults[0], `partition "cust-2": 1 to 3 are neither here nor in lost`) {
+		if _, faults := verify(t, m, Options{}); len(faults) != 1 ||
+			!strings.Contains(faults[0], `partition "cust-2": 1 to 3 are neither here nor in lost`) {
 			t.Errorf("%s: %q", name, faults)
 		}
 	}

@@ -10,7 +10,8 @@ import (
 	"queen/internal/record"
 )
 
-// Row is one record of a data object: a line, or a row of a Parquet file, where a NULL payload is nil. Payload is valid until the next one is read.
+// Row is one record of a data object: a line, or a row of a Parquet file, where a NULL payload is
+// nil. Payload is valid until the next one is read.
 type Row struct {
 	Partition string
 	Offset    int64
@@ -19,8 +20,9 @@ type Row struct {
 	Payload   []byte
 }
 
-// parseLine reads one line, without its LF. The envelope must be what the sink would write for these values, byte for byte:
-// no space, no other escape, no other order (docs/formats.md 7.2). The payload must be one JSON value without CR.
+// parseLine reads one line, without its LF. The envelope must be what the sink would write for
+// these values, byte for byte: no space, no other escape, no other order (docs/formats.md 7.2). The
+// payload must be one JSON value without CR.
 func parseLine(line []byte) (Row, error) {
 	if !utf8.Valid(line) {
 		return Row{}, errors.New("is not UTF-8")
@@ -80,7 +82,8 @@ func (c *cursor) integer() int64 {
 	if c.err != nil {
 		return 0
 	}
-	n, i := int64(0), 0
+	n := int64(0)
+	i := 0
 	for i < len(c.rest) && i < 19 && c.rest[i] >= '0' && c.rest[i] <= '9' {
 		n = n*10 + int64(c.rest[i]-'0')
 		i++

@@ -17,22 +17,23 @@ import (
 
 // Log is the broker's log as an audit reads it.
 type Log interface {
-	// Partitions returns the names of all partitions of a queue; known is false when the broker has no such queue. The error
-	// wraps ErrNoPartitions where the broker cannot list them.
+	// Partitions returns the names of all partitions of a queue; known is false when the broker has
+	// no such queue. The error wraps ErrNoPartitions where the broker cannot list them.
 	Partitions(ctx context.Context, queue string) (names []string, known bool, err error)
-	// Safe returns up to when the broker has applied its log: records stamped at or before it can be read. If the broker does not tell, it is the
-	// largest stamp.
+	// Safe returns up to when the broker has applied its log: records stamped at or before it can
+	// be read. If the broker does not tell, it is the largest stamp.
 	Safe(ctx context.Context, queue string) (record.Micros, error)
-	// Born returns when the queue was created, on the clock of the stamps: earlier stamps belong to a deleted queue of that name. It is
-	// record.Beginning when there is no such queue, or the broker does not tell.
+	// Born returns when the queue was created, on the clock of the stamps: earlier stamps belong to
+	// a deleted queue of that name. It is record.Beginning when there is no such queue, or the
+	// broker does not tell.
 	Born(ctx context.Context, queue string) (record.Micros, error)
-	// Fetch returns records from offset on, about `most` bytes of them and at least one, and the bounds of what the log has: low <= offset < high can
-	// be read.
+	// Fetch returns records from offset on, about `most` bytes of them and at least one, and the
+	// bounds of what the log has: low <= offset < high can be read.
 	Fetch(ctx context.Context, queue, partition string, offset, most int64) (rows []Row, low, high int64, err error)
 }
 
-// ErrNoPartitions says that a broker has no route that lists the partitions of a queue. Partitions that the lake has are compared all the same; one
-// that never reached the lake goes unnoticed.
+// ErrNoPartitions says that a broker has no route that lists the partitions of a queue. Partitions
+// that the lake has are compared all the same; one that never reached the lake goes unnoticed.
 var ErrNoPartitions = errors.New("the broker does not list partitions")
 
 // errLog wraps every failure to read the log, so that it is not taken for a fault of the lake.
@@ -63,7 +64,9 @@ func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]string, bool, 
 		if after != "" {
 			entry["after"] = after
 		}
-		if err := l.post(ctx, changedPath, entry, func(d *json.Decoder) error { return d.Decode(&answer) }); err != nil {
+		if err := l.post(ctx, changedPath, entry, func(d *json.Decoder) error {
+			return d.Decode(&answer)
+		}); err != nil {
 			return nil, false, err
 		}
 		if len(answer.Entries) != 1 {
@@ -89,7 +92,9 @@ func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]string, bool, 
 // Safe implements Log.
 func (l HTTPLog) Safe(ctx context.Context, queue string) (record.Micros, error) {
 	var answer struct{ SafeTime string }
-	err := l.post(ctx, changedPath, map[string]any{"queue": queue, "limit": 1}, func(d *json.Decoder) error { return d.Decode(&answer) })
+	err := l.post(ctx, changedPath, map[string]any{"queue": queue, "limit": 1}, func(d *json.Decoder) error {
+		return d.Decode(&answer)
+	})
 	if errors.Is(err, ErrNoPartitions) || err == nil && answer.SafeTime == "" {
 		return math.MaxInt64, nil
 	}
@@ -105,7 +110,8 @@ func (l HTTPLog) Safe(ctx context.Context, queue string) (record.Micros, error) 
 
 // Born implements Log.
 func (l HTTPLog) Born(ctx context.Context, queue string) (record.Micros, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(l.URL, "/")+"/api/v1/resources/queues/"+url.PathEscape(queue), nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet,
+		strings.TrimSuffix(l.URL, "/")+"/api/v1/resources/queues/"+url.PathEscape(queue), nil)
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", errLog, err)
 	}
@@ -127,7 +133,8 @@ func (l HTTPLog) Born(ctx context.Context, queue string) (record.Micros, error) 
 	return at, nil
 }
 
-// born reads the answer up to the time when the queue was created. It does not wait for the partitions, which come after that.
+// born reads the answer up to the time when the queue was created. It does not wait for the
+// partitions, which come after that.
 func born(d *json.Decoder) (record.Micros, error) {
 	if err := delim(d, '{'); err != nil {
 		return 0, err
@@ -186,7 +193,8 @@ func (l HTTPLog) Fetch(ctx context.Context, queue, partition string, offset, mos
 	return e.rows, e.low, e.high, nil
 }
 
-// read reads an answer member by member: a payload may be as deeply nested as encoding/json allows, and would be too deep inside of the answer.
+// read reads an answer member by member: a payload may be as deeply nested as encoding/json allows,
+// and would be too deep inside of the answer.
 func (e *fetched) read(d *json.Decoder) error {
 	entry := func(name string) error {
 		switch name {
@@ -235,7 +243,8 @@ func (e *fetched) record(d *json.Decoder) error {
 	return err
 }
 
-// members calls member for each member of the object that comes next, with the decoder before its value.
+// members calls member for each member of the object that comes next, with the decoder before its
+// value.
 func members(d *json.Decoder, member func(name string) error) error {
 	if err := delim(d, '{'); err != nil {
 		return err
@@ -270,7 +279,8 @@ func (l HTTPLog) post(ctx context.Context, path string, entry any, read func(*js
 	if err != nil {
 		return fmt.Errorf("%w: %w", errLog, err)
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(l.URL, "/")+path, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(l.URL, "/")+path,
+		bytes.NewReader(body))
 	if err != nil {
 		return fmt.Errorf("%w: %w", errLog, err)
 	}

@@ -17,7 +17,8 @@ type broker map[string][]string // partition -> lines, offset i at i
 
 func (b broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet { // of the queue itself, which is older than its records
-		fmt.Fprint(w, `{"id":"x","name":"orders","options":{"a":[1]},"createdAt":"2026-10-03T06:37:37.501942Z","partitions":[`)
+		fmt.Fprint(w,
+			`{"id":"x","name":"orders","options":{"a":[1]},"createdAt":"2026-10-03T06:37:37.501942Z","partitions":[`)
 		return // the answer need not be read to its end
 	}
 	var ask struct {
@@ -66,16 +67,29 @@ func TestLog(t *testing.T) {
 		compared int64
 		want     string
 	}{
-		"same":                   {func(broker) {}, 3, ""},
-		"younger records":        {func(b broker) { b["cust-1"] = append(b["cust-1"], young); b["cust-9"] = []string{young} }, 3, ""},
-		"retention went on":      {func(b broker) { b["cust-1"][0] = "" }, 2, ""},
-		"pretty payload":         {func(b broker) { b["cust-2"][0] = strings.Replace(b["cust-2"][0], `,"status"`, ",\n\"status\"", 1) }, 3, `has payload "{\"order\":2,\"status\"`},
-		"other number":           {func(b broker) { b["cust-1"][1] = strings.Replace(b["cust-1"][1], "42.00", "42.0", 1) }, 3, "line 2 has payload"},
-		"other transaction":      {func(b broker) { b["cust-1"][1] = strings.Replace(b["cust-1"][1], "7003", "7004", 1) }, 3, "line 2 has transactionId"},
-		"other stamp":            {func(b broker) { b["cust-2"][0] = strings.Replace(b["cust-2"][0], "501942", "501943", 1) }, 3, "line 3 has ts"},
-		"not in the log":         {func(b broker) { b["cust-1"] = b["cust-1"][:1] }, 2, "which the log does not have"},
-		"not in the lake, end":   {func(b broker) { b["cust-1"] = append(b["cust-1"], late, young) }, 3, `lacks 1 record of partition "cust-1" that the log has, from offset 2`},
-		"not in the lake, whole": {func(b broker) { b["cust-9"] = []string{late, late} }, 3, `lacks 2 records of partition "cust-9"`},
+		"same": {func(broker) {}, 3, ""},
+		"younger records": {func(b broker) {
+			b["cust-1"] = append(b["cust-1"], young)
+			b["cust-9"] = []string{young}
+		}, 3, ""},
+		"retention went on": {func(b broker) { b["cust-1"][0] = "" }, 2, ""},
+		"pretty payload": {func(b broker) {
+			b["cust-2"][0] = strings.Replace(b["cust-2"][0], `,"status"`, ",\n\"status\"", 1)
+		}, 3, `has payload "{\"order\":2,\"status\"`},
+		"other number": {func(b broker) {
+			b["cust-1"][1] = strings.Replace(b["cust-1"][1], "42.00", "42.0", 1)
+		}, 3, "line 2 has payload"},
+		"other transaction": {func(b broker) {
+			b["cust-1"][1] = strings.Replace(b["cust-1"][1], "7003", "7004", 1)
+		}, 3, "line 2 has transactionId"},
+		"other stamp": {func(b broker) {
+			b["cust-2"][0] = strings.Replace(b["cust-2"][0], "501942", "501943", 1)
+		}, 3, "line 3 has ts"},
+		"not in the log": {func(b broker) { b["cust-1"] = b["cust-1"][:1] }, 2, "which the log does not have"},
+		"not in the lake, end": {func(b broker) { b["cust-1"] = append(b["cust-1"], late, young) }, 3,
+			`lacks 1 record of partition "cust-1" that the log has, from offset 2`},
+		"not in the lake, whole": {func(b broker) { b["cust-9"] = []string{late, late} }, 3,
+			`lacks 2 records of partition "cust-9"`},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -85,21 +99,24 @@ func TestLog(t *testing.T) {
 			server := httptest.NewServer(b)
 			defer server.Close()
 			s, faults := verify(t, m, Options{Log: HTTPLog{URL: server.URL + "/", Client: server.Client()}})
-			if s.Compared != c.compared || strings.Contains(strings.Join(faults, "\n"), c.want) != true || (c.want == "") != (len(faults) == 0) {
+			if s.Compared != c.compared || strings.Contains(strings.Join(faults, "\n"), c.want) != true ||
+				(c.want == "") != (len(faults) == 0) {
 				t.Errorf("compared %d, faults %q", s.Compared, faults)
 			}
 		})
 	}
 }
 
-// If the node is behind, good records would look foreign. The audit reports that it is behind, and stops.
+// If the node is behind, good records would look foreign. The audit reports that it is behind, and
+// stops.
 func TestLogBehind(t *testing.T) {
 	m, b := logOf()
 	m.put(t, 1, lines1)
 	safe := "2026-10-03T06:37:38.000000Z"
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == changedPath {
-			fmt.Fprintf(w, `{"safeTime":%q,"entries":[{"queue":"orders","partitions":[{"name":"cust-1"},{"name":"cust-2"}],"next":null}]}`, safe)
+			fmt.Fprintf(w,
+				`{"safeTime":%q,"entries":[{"queue":"orders","partitions":[{"name":"cust-1"},{"name":"cust-2"}],"next":null}]}`, safe)
 			return
 		}
 		b.ServeHTTP(w, r)
@@ -107,7 +124,8 @@ func TestLogBehind(t *testing.T) {
 	defer server.Close()
 	o := Options{Prefix: "queen", Log: HTTPLog{URL: server.URL, Client: server.Client()}}
 	_, err := Verify(t.Context(), m, o, func(f Fault) { t.Errorf("fault %v", f) })
-	if err == nil || !strings.Contains(err.Error(), "this node has it up to "+safe+", and window 1 of queue \"orders\" ends at") {
+	if err == nil ||
+		!strings.Contains(err.Error(), "this node has it up to "+safe+", and window 1 of queue \"orders\" ends at") {
 		t.Errorf("behind: %v", err)
 	}
 	safe = "2026-10-03T06:40:00.000000Z"
@@ -116,7 +134,8 @@ func TestLogBehind(t *testing.T) {
 	}
 }
 
-// A payload may have the full depth that a push allows, 10,000 levels. The levels of the answer around it do not count.
+// A payload may have the full depth that a push allows, 10,000 levels. The levels of the answer
+// around it do not count.
 func TestDeepPayload(t *testing.T) {
 	deep := strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000)
 	m, b := logOf()
@@ -155,7 +174,8 @@ func TestLogUnreachable(t *testing.T) {
 	m := whole(t)
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
-	_, err := Verify(t.Context(), m, Options{Prefix: "queen", Log: HTTPLog{URL: server.URL, Client: server.Client()}}, func(Fault) {})
+	_, err := Verify(t.Context(), m, Options{Prefix: "queen", Log: HTTPLog{URL: server.URL, Client: server.Client()}},
+		func(Fault) {})
 	if err == nil || !strings.Contains(err.Error(), "answered 404") {
 		t.Errorf("%v", err)
 	}

@@ -8,8 +8,9 @@ import (
 	"slices"
 )
 
-// List prints one line for each object: number and bounds of its window, records, bytes and its key. A window without an object has a line too, and
-// so has a checkpoint. The summary counts them, and counts missing windows between others as faults. Only manifests are read.
+// List prints one line for each object: number and bounds of its window, records, bytes and its
+// key. A window without an object has a line too, and so has a checkpoint. The summary counts them,
+// and counts missing windows between others as faults. Only manifests are read.
 func List(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Fault) {}}
 	queues, err := a.list(ctx)
@@ -60,7 +61,8 @@ func (a *audit) show(ctx context.Context, key string, k uint64, to io.Writer) er
 	}
 	for _, o := range m.Objects {
 		a.summary.Objects++
-		if _, err := fmt.Fprintf(to, "  %10d  %s  %s  %9d records  %12d bytes  %s\n", m.K, iso(m.Start), iso(m.End), o.Records, o.Bytes, o.Key); err != nil {
+		if _, err := fmt.Fprintf(to, "  %10d  %s  %s  %9d records  %12d bytes  %s\n",
+			m.K, iso(m.Start), iso(m.End), o.Records, o.Bytes, o.Key); err != nil {
 			return err
 		}
 	}

@@ -51,7 +51,8 @@ type LostRange struct {
 	To        int64  `json:"to"`
 }
 
-// parseManifest reads a manifest strictly: it must be, byte for byte, what the sink writes for its values.
+// parseManifest reads a manifest strictly: it must be, byte for byte, what the sink writes for its
+// values.
 func parseManifest(text []byte) (Manifest, error) {
 	var m Manifest
 	dec := json.NewDecoder(bytes.NewReader(text))
@@ -73,7 +74,8 @@ func parseManifest(text []byte) (Manifest, error) {
 		for at < min(len(want), len(text)) && want[at] == text[at] {
 			at++
 		}
-		return m, fmt.Errorf("is not written as a manifest is: byte %d begins %.30q, not %.30q", at, text[at:], want[at:])
+		return m, fmt.Errorf("is not written as a manifest is: byte %d begins %.30q, not %.30q",
+			at, text[at:], want[at:])
 	}
 	return m, nil
 }
@@ -139,7 +141,8 @@ func (m *Manifest) check(at parsed) []string {
 			bad = append(bad, fmt.Sprintf(format, args...))
 		}
 	}
-	want(record.EscapeName(m.Tenant) == at.tenant && record.EscapeName(m.Queue) == at.queue, "names tenant %q, queue %q", m.Tenant, m.Queue)
+	want(record.EscapeName(m.Tenant) == at.tenant && record.EscapeName(m.Queue) == at.queue,
+		"names tenant %q, queue %q", m.Tenant, m.Queue)
 	want(m.K == at.k, "names window %d", m.K)
 	want(m.Start < m.End, "tStart %d is not before tEnd %d", m.Start, m.End)
 	want(m.Sink != "", "names no sink")
@@ -149,24 +152,30 @@ func (m *Manifest) check(at parsed) []string {
 	want(m.Writer == m.writer(), "writer is %q, not %q", m.Writer, m.writer())
 	_, err := parseISO(m.CommittedAt)
 	want(err == nil, "committedAt %v", err)
-	want(len(m.Objects) == 1 || m.Layout != "merged", "lists %s; a merged window has one", count(len(m.Objects), "object"))
-	want(len(m.Objects) == m.Partitions || m.Layout != "per-partition", "lists %s for %s", count(len(m.Objects), "object"), count(m.Partitions, "partition"))
+	want(len(m.Objects) == 1 || m.Layout != "merged", "lists %s; a merged window has one",
+		count(len(m.Objects), "object"))
+	want(len(m.Objects) == m.Partitions || m.Layout != "per-partition", "lists %s for %s",
+		count(len(m.Objects), "object"), count(m.Partitions, "partition"))
 	var records, bytes int64
 	for i, o := range m.Objects {
-		want((o.Partition == nil) == (m.Layout == "merged"), "object %d does not name its partition and offsets as a %s window does", i, m.Layout)
+		want((o.Partition == nil) == (m.Layout == "merged"),
+			"object %d does not name its partition and offsets as a %s window does", i, m.Layout)
 		if o.Partition != nil {
 			want(0 <= *o.First && *o.First <= *o.Last, "object %d has offsets %d to %d", i, *o.First, *o.Last)
 			want(o.Records > 0, "object %d of partition %q has no record", i, *o.Partition)
 			if i > 0 && m.Objects[i-1].Partition != nil {
-				want(*m.Objects[i-1].Partition < *o.Partition, "object %d of partition %q stands behind that of %q", i, *o.Partition, *m.Objects[i-1].Partition)
+				want(*m.Objects[i-1].Partition < *o.Partition, "object %d of partition %q stands behind that of %q",
+					i, *o.Partition, *m.Objects[i-1].Partition)
 			}
 		}
 		records += o.Records
 		bytes += o.Bytes
 		want(len(o.SHA256) == 64 && strings.Trim(o.SHA256, "0123456789abcdef") == "", "sha256 is %q", o.SHA256)
 	}
-	want(records == m.Records && bytes == m.Bytes, "sums are %d records, %d bytes, its objects have %d, %d", m.Records, m.Bytes, records, bytes)
-	want((m.MinTS == nil) == (m.Records == 0) && (m.MaxTS == nil) == (m.Records == 0), "minTs and maxTs do not fit %d records", m.Records)
+	want(records == m.Records && bytes == m.Bytes, "sums are %d records, %d bytes, its objects have %d, %d",
+		m.Records, m.Bytes, records, bytes)
+	want((m.MinTS == nil) == (m.Records == 0) && (m.MaxTS == nil) == (m.Records == 0),
+		"minTs and maxTs do not fit %d records", m.Records)
 	for _, l := range m.Lost {
 		want(l.From >= 0 && l.From <= l.To, "lost range %d to %d of %q", l.From, l.To, l.Partition)
 	}
@@ -184,7 +193,8 @@ func (m *Manifest) writer() string {
 	return "queen-s3/2.0.0 " + m.Format + "+" + m.Compression
 }
 
-// key is the one key that an object of the window can have under a prefix; hour says that the path has hour=, which depends on the alignment.
+// key is the one key that an object of the window can have under a prefix; hour says that the path
+// has hour=, which depends on the alignment.
 func (m *Manifest) key(prefix string, o DataObject, hour bool) string {
 	at := m.Start
 	if at == record.Beginning {
@@ -196,7 +206,8 @@ func (m *Manifest) key(prefix string, o DataObject, hour bool) string {
 	if o.Partition != nil {
 		part = "-p-" + partOf(*o.Partition, *o.First, *o.Last)
 	}
-	return fmt.Sprintf("%s/tenant=%s/queue=%s/dt=%s/w-%010d-%016d-%016d%s.%s", prefix, record.EscapeName(m.Tenant), record.EscapeName(m.Queue),
+	return fmt.Sprintf("%s/tenant=%s/queue=%s/dt=%s/w-%010d-%016d-%016d%s.%s",
+		prefix, record.EscapeName(m.Tenant), record.EscapeName(m.Queue),
 		strings.Replace(dayOf(at, hour), "/", "/hour=", 1), m.K, max(m.Start, 0), max(m.End, 0), part, m.ext())
 }
 

@@ -15,10 +15,12 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// maxLineFaults is how many faults of the lines of one object are listed before the rest is only counted.
+// maxLineFaults is how many faults of the lines of one object are listed before the rest is only
+// counted.
 const maxLineFaults = 10
 
-// maxLine is the limit for one line, in bytes: a record is at most a push (48 MiB). A few KB in a bucket may decompress to an endless line.
+// maxLine is the limit for one line, in bytes: a record is at most a push (48 MiB). A few KB in a
+// bucket may decompress to an endless line.
 const maxLine = 64 << 20
 
 // errStore wraps an error of the store, which says nothing about the lake.
@@ -32,7 +34,9 @@ type seen struct {
 }
 
 // readObject streams one data object, decompresses it, and passes each line to row, without its LF.
-func readObject(ctx context.Context, store Store, key, compression string, row func(n int64, line []byte) error) (seen, error) {
+func readObject(
+	ctx context.Context, store Store, key, compression string, row func(n int64, line []byte) error,
+) (seen, error) {
 	body, err := store.Open(ctx, key)
 	if err != nil {
 		return seen{}, fmt.Errorf("%w: %w", errStore, err)
@@ -98,8 +102,8 @@ func lines(from io.Reader, row func(n int64, line []byte) error) (int64, error) 
 	}
 }
 
-// decompress unwraps a stored object. It is stricter than the codec, and accepts only what the sink writes: a zstd frame has a checksum, a gzip
-// member has neither name nor time and is the only one.
+// decompress unwraps a stored object. It is stricter than the codec, and accepts only what the sink
+// writes: a zstd frame has a checksum, a gzip member has neither name nor time and is the only one.
 func decompress(stored *meter, compression string) (io.Reader, func() error, error) {
 	nothing := func() error { return nil }
 	switch compression {

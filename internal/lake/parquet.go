@@ -9,9 +9,11 @@ import (
 	"queen/internal/parquetfile"
 )
 
-// readParquet copies one data object to a temporary file, since its footer, which says where everything is, comes last. It passes each row to row,
-// counted from 1.
-func readParquet(ctx context.Context, store Store, key string, m *Manifest, row func(n int64, row Row) error) (seen, error) {
+// readParquet copies one data object to a temporary file, since its footer, which says where
+// everything is, comes last. It passes each row to row, counted from 1.
+func readParquet(
+	ctx context.Context, store Store, key string, m *Manifest, row func(n int64, row Row) error,
+) (seen, error) {
 	body, err := store.Open(ctx, key)
 	if err != nil {
 		return seen{}, fmt.Errorf("%w: %w", errStore, err)
@@ -39,7 +41,13 @@ func readParquet(ctx context.Context, store Store, key string, m *Manifest, row 
 			return s, err
 		}
 		s.records++
-		if err := row(s.records, Row{Partition: r.Partition, Offset: r.Offset, TxID: r.TxID, TS: r.TS, Payload: r.Payload}); err != nil {
+		if err := row(s.records, Row{
+			Partition: r.Partition,
+			Offset:    r.Offset,
+			TxID:      r.TxID,
+			TS:        r.TS,
+			Payload:   r.Payload,
+		}); err != nil {
 			return s, err
 		}
 	}

@@ -27,13 +27,21 @@ func packParquet(t testing.TB, codec, queue string, all []Row) []byte {
 		if i == 0 || row.Partition != all[i-1].Partition || row.Offset <= all[i-1].Offset {
 			list.Partitions = append(list.Partitions, record.Partition{ID: record.PartitionID(i), Name: row.Partition})
 		}
-		bodies[i] = rowstest.Append{H: record.Header{TS: row.TS, Partition: list.Partitions[len(list.Partitions)-1].ID, Base: row.Offset, Count: 1},
-			All: []record.Record{{Offset: row.Offset, TxID: []byte(row.TxID), Payload: row.Payload}}}
-		list.Appends = append(list.Appends, record.Append{Partition: uint32(len(list.Partitions) - 1), Off: uint32(i), Len: 100})
+		bodies[i] = rowstest.Append{
+			H: record.Header{
+				TS: row.TS, Partition: list.Partitions[len(list.Partitions)-1].ID, Base: row.Offset, Count: 1,
+			},
+			All: []record.Record{{Offset: row.Offset, TxID: []byte(row.TxID), Payload: row.Payload}},
+		}
+		list.Appends = append(list.Appends, record.Append{
+			Partition: uint32(len(list.Partitions) - 1), Off: uint32(i), Len: 100,
+		})
 	}
 	var out bytes.Buffer
-	_, err = f.Encode(t.Context(), &out, encode.Rows{Appends: list.Appends, List: &list, Readers: 1, Queue: queue, Tenant: tenant,
-		Read: rowstest.Read(bodies)})
+	_, err = f.Encode(t.Context(), &out, encode.Rows{
+		Appends: list.Appends, List: &list, Readers: 1, Queue: queue, Tenant: tenant,
+		Read: rowstest.Read(bodies),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,10 +54,12 @@ var parquetKey = strings.Replace(key1, "jsonl.zst", "parquet", 1)
 func parquetLake(t testing.TB, codec string, object []byte) mem {
 	t.Helper()
 	m := mem{parquetKey: object}
-	text := manifest(1, "1791007200000000", "1791009458377855", codec, parquetKey, object, 4, 3, "1791009457501942", "1791009457501943", "")
+	text := manifest(1, "1791007200000000", "1791009458377855", codec, parquetKey, object, 4, 3, "1791009457501942",
+		"1791009457501943", "")
 	text = strings.Replace(text, `"format":"jsonl"`, `"format":"parquet"`, 1)
 	i := strings.Index(text, `"writer":"queen-s3/2.0.0 `)
-	text = text[:i] + fmt.Sprintf(`"writer":"queen-s3/2.0.0 parquet/18 %s","committedAt":"2026-10-03T06:37:44.741000Z"}`, codec)
+	text = text[:i] +
+		fmt.Sprintf(`"writer":"queen-s3/2.0.0 parquet/18 %s","committedAt":"2026-10-03T06:37:44.741000Z"}`, codec)
 	m[sides+"0000000001.json"] = []byte(text)
 	return m
 }
@@ -70,7 +80,8 @@ func TestParquetLake(t *testing.T) {
 		m := parquetLake(t, codec, packParquet(t, codec, "orders", parquetRows()))
 		for name, store := range stores(t, m) {
 			s, faults := verify(t, store, Options{})
-			if want := fmt.Sprintf("1 queue, 1 window, 1 data object, 4 records, %d bytes, 0 lost", len(m[parquetKey])); len(faults) > 0 || s.String() != want {
+			if want := fmt.Sprintf("1 queue, 1 window, 1 data object, 4 records, %d bytes, 0 lost",
+				len(m[parquetKey])); len(faults) > 0 || s.String() != want {
 				t.Errorf("%s, %s: %s, %s", codec, name, s, strings.Join(faults, "\n"))
 			}
 		}
@@ -99,23 +110,31 @@ func TestParquetDamage(t *testing.T) {
 		object []byte
 		want   string
 	}{
-		"another queue":   {"zstd", packParquet(t, "zstd", "other", parquetRows()), `its footer names tenant "` + tenant + `", queue "other"`},
-		"another codec":   {"snappy", good, "is compressed with ZSTD"},
-		"cut":             {"zstd", good[:len(good)-1], "cannot be read"},
-		"nothing":         {"zstd", nil, "cannot be read: 0 bytes are no Parquet file"},
-		"lines":           {"zstd", packZstd(t, lines1), "cannot be read"},
-		"more behind it":  {"zstd", append(slices.Clone(good), 0), "cannot be read"},
-		"a hole":          {"zstd", changed(func(r []Row) { r[2].Offset = 9 }), "row 3 has offset 9 of partition \"cust-1\": 6 to 8 are neither here nor in lost"},
-		"a stamp":         {"zstd", changed(func(r []Row) { r[3].TS = 1791009458377855 }), "row 4 is stamped 2026-10-03T06:37:38.377855Z, outside its window"},
-		"a partition":     {"zstd", changed(func(r []Row) { r[0].Partition = "cust-1" }), "has 2 partitions, its manifest says 3"},
-		"no JSON":         {"zstd", changed(func(r []Row) { r[3].Payload = []byte("{") }), "row 4: payload is not one JSON value"},
-		"no UTF-8":        {"zstd", changed(func(r []Row) { r[3].TxID = "\xff" }), "row 4: a name is not UTF-8"},
-		"below offset 0":  {"zstd", changed(func(r []Row) { r[0].Offset = -1 }), "row 1: has offset -1"},
-		"a row too many":  {"zstd", packParquet(t, "zstd", "orders", append(parquetRows(), Row{"ы", 0, "t", 1791009457501942, nil})), "has 5 records, its manifest says 4"},
-		"a row too few":   {"zstd", packParquet(t, "zstd", "orders", parquetRows()[:3]), "has 3 records, its manifest says 4"},
+		"another queue": {"zstd", packParquet(t, "zstd", "other", parquetRows()),
+			`its footer names tenant "` + tenant + `", queue "other"`},
+		"another codec":  {"snappy", good, "is compressed with ZSTD"},
+		"cut":            {"zstd", good[:len(good)-1], "cannot be read"},
+		"nothing":        {"zstd", nil, "cannot be read: 0 bytes are no Parquet file"},
+		"lines":          {"zstd", packZstd(t, lines1), "cannot be read"},
+		"more behind it": {"zstd", append(slices.Clone(good), 0), "cannot be read"},
+		"a hole": {"zstd", changed(func(r []Row) { r[2].Offset = 9 }),
+			"row 3 has offset 9 of partition \"cust-1\": 6 to 8 are neither here nor in lost"},
+		"a stamp": {"zstd", changed(func(r []Row) { r[3].TS = 1791009458377855 }),
+			"row 4 is stamped 2026-10-03T06:37:38.377855Z, outside its window"},
+		"a partition": {"zstd", changed(func(r []Row) { r[0].Partition = "cust-1" }),
+			"has 2 partitions, its manifest says 3"},
+		"no JSON": {"zstd", changed(func(r []Row) { r[3].Payload = []byte("{") }),
+			"row 4: payload is not one JSON value"},
+		"no UTF-8":       {"zstd", changed(func(r []Row) { r[3].TxID = "\xff" }), "row 4: a name is not UTF-8"},
+		"below offset 0": {"zstd", changed(func(r []Row) { r[0].Offset = -1 }), "row 1: has offset -1"},
+		"a row too many": {"zstd", packParquet(t, "zstd", "orders",
+			append(parquetRows(), Row{"ы", 0, "t", 1791009457501942, nil})), "has 5 records, its manifest says 4"},
+		"a row too few": {"zstd", packParquet(t, "zstd", "orders", parquetRows()[:3]),
+			"has 3 records, its manifest says 4"},
 		"a byte of a row": {"zstd", flip(good, len(good)/4), "cannot be read"},
 	} {
-		if _, faults := verify(t, parquetLake(t, c.codec, c.object), Options{}); !strings.Contains(strings.Join(faults, "\n"), c.want) {
+		if _, faults := verify(t, parquetLake(t, c.codec, c.object),
+			Options{}); !strings.Contains(strings.Join(faults, "\n"), c.want) {
 			t.Errorf("%s: %q is not among\n%s", name, c.want, strings.Join(faults, "\n"))
 		}
 	}
@@ -134,8 +153,11 @@ func flip(b []byte, at int) []byte {
 
 // A manifest for Parquet only accepts the codecs and writers of that format.
 func TestParquetManifest(t *testing.T) {
-	for _, change := range [][2]string{{`"compression":"zstd"`, `"compression":"gzip"`}, {`"compression":"zstd"`, `"compression":"none"`},
-		{"parquet/18 zstd", "parquet/59 zstd"}, {"parquet/18 zstd", "parquet+zstd"}, {`"format":"parquet"`, `"format":"jsonl"`}} {
+	for _, change := range [][2]string{
+		{`"compression":"zstd"`, `"compression":"gzip"`}, {`"compression":"zstd"`, `"compression":"none"`},
+		{"parquet/18 zstd", "parquet/59 zstd"}, {"parquet/18 zstd", "parquet+zstd"},
+		{`"format":"parquet"`, `"format":"jsonl"`},
+	} {
 		m := parquetLake(t, "zstd", packParquet(t, "zstd", "orders", parquetRows()))
 		side := sides + "0000000001.json"
 		m[side] = bytes.Replace(m[side], []byte(change[0]), []byte(change[1]), 1)
@@ -145,14 +167,17 @@ func TestParquetManifest(t *testing.T) {
 	}
 }
 
-// Parquet cells are compared with the log byte for byte, line breaks included. A missing payload and the payload null count as equal, because the
-// log's API does not distinguish them.
+// Parquet cells are compared with the log byte for byte, line breaks included. A missing payload
+// and the payload null count as equal, because the log's API does not distinguish them.
 func TestParquetAgainstTheLog(t *testing.T) {
 	const ts = `"ts":"2026-10-03T06:37:37.501942Z"`
-	log := broker{"a\n\"": {`{"partition":"p","offset":0,"transactionId":"t\u0001",` + ts + ",\"payload\":{\r\n \"a\":\r1\n}}"},
+	log := broker{
+		"a\n\"": {`{"partition":"p","offset":0,"transactionId":"t\u0001",` + ts + ",\"payload\":{\r\n \"a\":\r1\n}}"},
 		"cust-1": {"", "", "", "", "", `{"partition":"p","offset":5,"transactionId":"t2",` + ts + `,"payload":null}`,
 			`{"partition":"p","offset":6,"transactionId":"t3","ts":"2026-10-03T06:37:37.501943Z","payload":null}`},
-		"ключ": {`{"partition":"p","offset":0,"transactionId":"😀",` + ts + `,"payload":{"n":9007199254740993123,"t":42.00}}`}}
+		"ключ": {`{"partition":"p","offset":0,"transactionId":"😀",` + ts +
+			`,"payload":{"n":9007199254740993123,"t":42.00}}`},
+	}
 	for name, change := range map[string]struct {
 		do   func(rows []Row)
 		want string
@@ -166,9 +191,12 @@ func TestParquetAgainstTheLog(t *testing.T) {
 		change.do(rows)
 		object := packParquet(t, "zstd", "orders", rows)
 		server := httptest.NewServer(log)
-		s, faults := verify(t, parquetLake(t, "zstd", object), Options{Log: HTTPLog{URL: server.URL, Client: http.DefaultClient}})
+		s, faults := verify(t, parquetLake(t, "zstd", object), Options{
+			Log: HTTPLog{URL: server.URL, Client: http.DefaultClient},
+		})
 		server.Close()
-		if text := strings.Join(faults, "\n"); s.Compared != 4 || (change.want == "") != (text == "") || !strings.Contains(text, change.want) {
+		if text := strings.Join(faults, "\n"); s.Compared != 4 || (change.want == "") != (text == "") ||
+			!strings.Contains(text, change.want) {
 			t.Errorf("%s: %d compared, %s", name, s.Compared, text)
 		}
 	}

@@ -31,9 +31,12 @@ func (r *reader) add(o *reader) {
 		return
 	}
 	if !r.any {
-		r.minTS, r.maxTS = o.minTS, o.maxTS
+		r.minTS = o.minTS
+		r.maxTS = o.maxTS
 	}
-	r.any, r.minTS, r.maxTS = true, min(r.minTS, o.minTS), max(r.maxTS, o.maxTS)
+	r.any = true
+	r.minTS = min(r.minTS, o.minTS)
+	r.maxTS = max(r.maxTS, o.maxTS)
 }
 
 func (r *reader) fault(n int64, format string, args ...any) {
@@ -52,9 +55,13 @@ func (r *reader) fault(n int64, format string, args ...any) {
 // read reads the object and checks each record of it.
 func (r *reader) read(ctx context.Context) (seen, error) {
 	if r.manifest.Format == "parquet" {
-		return readParquet(ctx, r.audit.store, r.key, r.manifest, func(n int64, row Row) error { return r.row(ctx, n, row) })
+		return readParquet(ctx, r.audit.store, r.key, r.manifest, func(n int64, row Row) error {
+			return r.row(ctx, n, row)
+		})
 	}
-	return readObject(ctx, r.audit.store, r.key, r.manifest.Compression, func(n int64, line []byte) error { return r.line(ctx, n, line) })
+	return readObject(ctx, r.audit.store, r.key, r.manifest.Compression, func(n int64, line []byte) error {
+		return r.line(ctx, n, line)
+	})
 }
 
 func (r *reader) line(ctx context.Context, n int64, text []byte) error {
@@ -75,17 +82,23 @@ func (r *reader) row(ctx context.Context, n int64, row Row) error {
 	r.order(n, row)
 	r.offset(n, row)
 	if !r.any {
-		r.minTS, r.maxTS, r.low, r.high = row.TS, row.TS, row.Offset, row.Offset
+		r.minTS = row.TS
+		r.maxTS = row.TS
+		r.low = row.Offset
+		r.high = row.Offset
 	}
-	r.minTS, r.maxTS = min(r.minTS, row.TS), max(r.maxTS, row.TS)
-	r.low, r.high = min(r.low, row.Offset), max(r.high, row.Offset)
+	r.minTS = min(r.minTS, row.TS)
+	r.maxTS = max(r.maxTS, row.TS)
+	r.low = min(r.low, row.Offset)
+	r.high = max(r.high, row.Offset)
 	if p := r.object.Partition; p != nil && *p != row.Partition {
 		r.fault(n, "is of partition %q, its object of %q", row.Partition, *p)
 	}
 	if !r.any || row.Partition != r.last.Partition {
 		r.partitions++
 	}
-	r.any, r.last = true, row
+	r.any = true
+	r.last = row
 	r.last.Payload = nil
 	if c := r.history.compare; c != nil {
 		return c.row(ctx, r, n, row)
@@ -109,7 +122,8 @@ func (r *reader) order(n int64, row Row) {
 	}
 }
 
-// offset: each record is in the lake once, and none is left out. A partition that was deleted and created again begins at 0.
+// offset: each record is in the lake once, and none is left out. A partition that was deleted and
+// created again begins at 0.
 func (r *reader) offset(n int64, row Row) {
 	at := r.history.places[row.Partition]
 	if at == nil {
@@ -125,17 +139,21 @@ func (r *reader) offset(n int64, row Row) {
 		r.fault(n, "has offset %d of partition %q once more: %d comes next", row.Offset, row.Partition, at.next)
 		return
 	case row.Offset > at.next:
-		r.fault(n, "has offset %d of partition %q: %d to %d are neither here nor in lost", row.Offset, row.Partition, at.next, row.Offset-1)
+		r.fault(n, "has offset %d of partition %q: %d to %d are neither here nor in lost",
+			row.Offset, row.Partition, at.next, row.Offset-1)
 	default:
-		r.fault(n, "has offset %d of partition %q with a stamp before that of the offset before it", row.Offset, row.Partition)
+		r.fault(n, "has offset %d of partition %q with a stamp before that of the offset before it",
+			row.Offset, row.Partition)
 	}
 	if len(r.history.lost[row.Partition]) > 0 {
 		r.passed(row, row.Offset < at.next)
 	}
-	at.next, at.ts = row.Offset+1, row.TS
+	at.next = row.Offset + 1
+	at.ts = row.TS
 }
 
-// passed drops the lost ranges before a record. When offsets begin again, it also drops what an earlier partition of that name lost.
+// passed drops the lost ranges before a record. When offsets begin again, it also drops what an
+// earlier partition of that name lost.
 func (r *reader) passed(row Row, again bool) {
 	from := r.history.lost[row.Partition]
 	if again {
@@ -158,7 +176,8 @@ func (r *reader) lost(partition string, from, to int64) bool {
 		moved := false
 		for _, l := range r.history.lost[partition] {
 			if l.From <= from && l.To >= from {
-				from, moved = l.To+1, true
+				from = l.To + 1
+				moved = true
 			}
 		}
 		if !moved {
@@ -170,7 +189,8 @@ func (r *reader) lost(partition string, from, to int64) bool {
 
 // finish compares what was read with what the manifest says of the object.
 func (r *reader) finish(s seen) {
-	a, o := r.audit, r.object
+	a := r.audit
+	o := r.object
 	a.summary.Bytes += s.bytes
 	if r.hidden > 0 {
 		a.fault(r.key, "has %s more of this kind", count(r.hidden, "fault"))

@@ -26,8 +26,9 @@ type shape struct {
 	hour   bool   // the path has hour=
 }
 
-// Stats prints one line for each queue, with a header: windows, windows that are missing, records, stored bytes, lost records, the end of the last
-// window, and how long before now that was. Only manifests are read.
+// Stats prints one line for each queue, with a header: windows, windows that are missing, records,
+// stored bytes, lost records, the end of the last window, and how long before now that was. Only
+// manifests are read.
 func Stats(ctx context.Context, store Store, o Options, now time.Time, to io.Writer) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Fault) {}}
 	queues, err := a.list(ctx)
@@ -41,17 +42,20 @@ func Stats(ctx context.Context, store Store, o Options, now time.Time, to io.Wri
 		if err != nil {
 			return a.summary, err
 		}
-		last, lag := "-", "-"
+		last := "-"
+		lag := "-"
 		if s.windows > 0 {
 			last = iso(s.last)
 			lag = max(0, now.Sub(time.UnixMicro(int64(s.last)))).Round(100 * time.Millisecond).String()
 		}
-		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%d\t%s\t%s\t  %s\n", s.windows, s.gaps, s.records, s.bytes, s.lost, last, lag, q)
+		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%d\t%s\t%s\t  %s\n",
+			s.windows, s.gaps, s.records, s.bytes, s.lost, last, lag, q)
 	}
 	return a.summary, table.Flush()
 }
 
-// stats reads the manifests of a queue and counts them in the summary. A window without a valid manifest is a fault.
+// stats reads the manifests of a queue and counts them in the summary. A window without a valid
+// manifest is a fault.
 func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 	a.summary.Queues++
 	s := queueStats{shapes: map[shape][]string{}}
@@ -93,7 +97,7 @@ func (s *queueStats) add(m *Manifest, prefix string) {
 	}
 	for _, o := range m.Objects {
 		p := parseKey(prefix+"/", o.Key)
-		at := shape{m.Format, p.hour}
+		at := shape{format: m.Format, hour: p.hour}
 		if i, found := slices.BinarySearch(s.shapes[at], p.ext); !found {
 			s.shapes[at] = slices.Insert(s.shapes[at], i, p.ext)
 		}

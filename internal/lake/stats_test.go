@@ -12,7 +12,8 @@ import (
 
 var update = flag.Bool("update", false, "write the statements of testdata/ddl anew")
 
-// TestStats checks the sums over the manifests, also with a missing manifest and with one that cannot be read.
+// TestStats checks the sums over the manifests, also with a missing manifest and with one that
+// cannot be read.
 func TestStats(t *testing.T) {
 	now := time.UnixMicro(1791010801000000).Add(90 * time.Second)
 	m := whole(t)
@@ -22,10 +23,12 @@ func TestStats(t *testing.T) {
 		row   string
 		ok    bool
 	}{
-		{func() {}, fmt.Sprintf("3 0 7 %d 3 2026-10-03T07:00:01.000000Z 1m30s tenant=%s/queue=orders", size, tenant), true},
+		{func() {}, fmt.Sprintf("3 0 7 %d 3 2026-10-03T07:00:01.000000Z 1m30s tenant=%s/queue=orders",
+			size, tenant), true},
 		{func() { m[sides+"0000000003.json"] = []byte("{}") }, "2 1 6 ", false},
 		{func() { delete(m, sides+"0000000001.json") }, "1 2 3 ", false},
-		{func() { delete(m, sides+"0000000002.json"); delete(m, sides+"0000000003.json") }, "0 0 0 0 0 - - tenant=", true},
+		{func() { delete(m, sides+"0000000002.json"); delete(m, sides+"0000000003.json") },
+			"0 0 0 0 0 - - tenant=", true},
 	} {
 		c.spoil()
 		var out strings.Builder
@@ -40,21 +43,26 @@ func TestStats(t *testing.T) {
 	}
 }
 
-// TestDDL checks the statements for every engine, for a lake with several queues, formats and alignments. test/compat runs those for DuckDB and ClickHouse.
+// TestDDL checks the statements for every engine, for a lake with several queues, formats and
+// alignments. test/compat runs those for DuckDB and ClickHouse.
 func TestDDL(t *testing.T) {
 	m := whole(t)
 	for key, data := range whole(t) { // more queues whose names give the same identifier; one has no hours
 		if strings.Contains(key, "queue=orders") {
 			m[asQueue(key, "a%2Fb.c")] = []byte(asQueue(string(data), "a%2Fb.c"))
-			m[asQueue(key, "order")] = []byte(asQueue(string(data), "order"))     // a reserved word of SQL
-			m[asQueue(key, "a_b_c_2")] = []byte(asQueue(string(data), "a_b_c_2")) // the name that the second of them gets
-			m[strings.Replace(asQueue(key, "a_b_c"), "/hour=06", "", 1)] = []byte(strings.Replace(asQueue(string(data), "a_b_c"), "/hour=06", "", 1))
+			m[asQueue(key, "order")] = []byte(asQueue(string(data), "order")) // a reserved word of SQL
+			// the name that the second of them gets
+			m[asQueue(key, "a_b_c_2")] = []byte(asQueue(string(data), "a_b_c_2"))
+			m[strings.Replace(asQueue(key, "a_b_c"), "/hour=06", "",
+				1)] = []byte(strings.Replace(asQueue(string(data), "a_b_c"), "/hour=06", "", 1))
 		}
 	}
-	for key, data := range parquetLake(t, "zstd", packParquet(t, "zstd", "orders", parquetRows())) { // one of Parquet, and one whose format was changed
+	// one of Parquet, and one whose format was changed
+	for key, data := range parquetLake(t, "zstd", packParquet(t, "zstd", "orders", parquetRows())) {
 		m[asQueue(key, "events")] = []byte(asQueue(string(data), "events"))
 		m[asQueue(key, "mixed")] = []byte(asQueue(string(data), "mixed"))
-		m[asQueue(key, "mixed_parquet")] = []byte(asQueue(string(data), "mixed_parquet")) // the name of one half of it for Spark
+		// the name of one half of it for Spark
+		m[asQueue(key, "mixed_parquet")] = []byte(asQueue(string(data), "mixed_parquet"))
 	}
 	for _, key := range []string{key2, sides + "0000000002.json"} {
 		m[asQueue(key, "mixed")] = []byte(asQueue(string(m[key]), "mixed"))
@@ -65,7 +73,8 @@ func TestDDL(t *testing.T) {
 		"folder": {Folder: "/data/it's a lake/"},
 	} {
 		for _, engine := range Engines() {
-			if at.Bucket == "" && engine != "duckdb" && engine != "clickhouse" || place == "minio" && engine != "clickhouse" {
+			if at.Bucket == "" && engine != "duckdb" && engine != "clickhouse" ||
+				place == "minio" && engine != "clickhouse" {
 				continue
 			}
 			var out strings.Builder
@@ -75,16 +84,19 @@ func TestDDL(t *testing.T) {
 			golden(t, engine+"-"+place+".sql", out.String())
 		}
 	}
-	if _, err := DDL(t.Context(), m, Options{}, "oracle", Place{}, &strings.Builder{}); err == nil || !strings.Contains(err.Error(), "athena, clickhouse, duckdb, spark, trino") {
+	if _, err := DDL(t.Context(), m, Options{}, "oracle", Place{}, &strings.Builder{}); err == nil ||
+		!strings.Contains(err.Error(), "athena, clickhouse, duckdb, spark, trino") {
 		t.Errorf("an engine that nobody knows: %v", err)
 	}
 }
 
-// TestHostileManifest checks that whoever can write to a lake cannot inject SQL into the statements for its tables.
+// TestHostileManifest checks that whoever can write to a lake cannot inject SQL into the statements
+// for its tables.
 func TestHostileManifest(t *testing.T) {
 	m := whole(t)
 	side := sides + "0000000002.json"
-	m[side] = []byte(strings.Replace(string(m[side]), `"format":"jsonl"`, `"format":"x (a INT); DROP TABLE orders; --"`, 1))
+	m[side] = []byte(strings.Replace(string(m[side]), `"format":"jsonl"`, `"format":"x (a INT); DROP TABLE orders; --"`,
+		1))
 	for _, engine := range Engines() {
 		var out strings.Builder
 		s, err := DDL(t.Context(), m, Options{Prefix: "queen"}, engine, Place{Bucket: "lake", Region: "r"}, &out)
@@ -94,9 +106,11 @@ func TestHostileManifest(t *testing.T) {
 	}
 }
 
-// asQueue changes a key or a manifest of the queue orders to another queue, whose name is given encoded.
+// asQueue changes a key or a manifest of the queue orders to another queue, whose name is given
+// encoded.
 func asQueue(text, name string) string {
-	return strings.NewReplacer("queue=orders", "queue="+name, `"queue":"orders"`, `"queue":"`+unescapeName(name)+`"`).Replace(text)
+	return strings.NewReplacer("queue=orders", "queue="+name, `"queue":"orders"`, `"queue":"`+unescapeName(name)+`"`).
+		Replace(text)
 }
 
 func golden(t *testing.T, name, got string) {
@@ -121,7 +135,10 @@ func golden(t *testing.T, name, got string) {
 
 // TestIdentifiers checks that every queue gets a name that needs no quotes and cannot contain SQL.
 func TestIdentifiers(t *testing.T) {
-	for name, want := range map[string]string{"orders": "orders", "Orders.EU-1": "orders_eu_1", "1x": "queue_1x", "_": "queue_", "": "queue_", "клиент": "queue_", "a'; DROP TABLE x": "a___drop_table_x"} {
+	for name, want := range map[string]string{
+		"orders": "orders", "Orders.EU-1": "orders_eu_1", "1x": "queue_1x", "_": "queue_", "": "queue_",
+		"клиент": "queue_", "a'; DROP TABLE x": "a___drop_table_x",
+	} {
 		if got := identifier(name); got != want {
 			t.Errorf("%q: %q, want %q", name, got, want)
 		}

@@ -15,8 +15,8 @@ import (
 // Align is the boundary that the lake's windows must not cross.
 type Align string
 
-// By default the path decides: with hour= a window stays inside its hour, without inside its day. A lake that was written with alignment none has
-// hour= too, so that has to be given.
+// By default the path decides: with hour= a window stays inside its hour, without inside its day. A
+// lake that was written with alignment none has hour= too, so that has to be given.
 const (
 	AlignByPath Align = ""
 	AlignNone   Align = "none"
@@ -27,20 +27,26 @@ type Options struct {
 	Prefix string // root of the keys, without outer slashes
 	Queue  string // only this queue; empty = all
 	Align  Align
-	Moved  bool // the first windows of its queues are under another prefix or in another bucket, because the settings were changed
-	Log    Log  // nil: the records are not compared with the log
+	// the first windows of its queues are under another prefix or in another bucket, because the
+	// settings were changed
+	Moved bool
+	Log   Log // nil: the records are not compared with the log
 }
 
 // maxManifest bounds what is read of a manifest: one that is larger is a fault, not an allocation.
 const maxManifest = 512 << 20
 
-// Verify audits a lake and passes every fault to report, each once. The error is about reading the store itself; faults are not errors.
+// Verify audits a lake and passes every fault to report, each once. The error is about reading the
+// store itself; faults are not errors.
 //
-// In order, for each queue (contract S2, S8, B12): every key is one that the sink writes; windows count from 1 without a gap and tile; each manifest
-// parses strictly, fits its key and its sums; its objects are those of its layout, are there, have the sizes and the hashes that it names; every line
-// has the one envelope; lines are in order, inside the window and the path; offsets continue where the window before ended, except over `lost`; there
-// is no object that no manifest names; checkpoints can be read and belong to their windows. With a log, every record equals the log's, and what the
-// log has below the last end is in the lake. Records of a queue that was deleted and created again since are only in the lake, and are counted.
+// In order, for each queue (contract S2, S8, B12): every key is one that the sink writes; windows
+// count from 1 without a gap and tile; each manifest parses strictly, fits its key and its sums;
+// its objects are those of its layout, are there, have the sizes and the hashes that it names;
+// every line has the one envelope; lines are in order, inside the window and the path; offsets
+// continue where the window before ended, except over `lost`; there is no object that no manifest
+// names; checkpoints can be read and belong to their windows. With a log, every record equals the
+// log's, and what the log has below the last end is in the lake. Records of a queue that was
+// deleted and created again since are only in the lake, and are counted.
 func Verify(ctx context.Context, store Store, o Options, report func(Fault)) (Summary, error) {
 	a := &audit{store: store, options: o, report: report}
 	queues, err := a.list(ctx)
@@ -97,7 +103,13 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 		}
 		q := found[p.tenant+"/"+p.queue]
 		if q == nil {
-			q = &queueKeys{tenant: p.tenant, queue: p.queue, manifests: map[uint64]string{}, data: map[string]Object{}, points: map[uint64]Object{}}
+			q = &queueKeys{
+				tenant:    p.tenant,
+				queue:     p.queue,
+				manifests: map[uint64]string{},
+				data:      map[string]Object{},
+				points:    map[uint64]Object{},
+			}
 			found[p.tenant+"/"+p.queue] = q
 		}
 		switch p.kind {
@@ -135,8 +147,8 @@ type place struct {
 type history struct {
 	end, begin record.Micros // end of the last window; start of the first
 	places     map[string]*place
-	// lost has the ranges, by partition, after which no record has come yet. A range is in the manifest of the window of its first record, which may
-	// have no other records.
+	// lost has the ranges, by partition, after which no record has come yet. A range is in the
+	// manifest of the window of its first record, which may have no other records.
 	lost    map[string][]LostRange
 	compare *comparison // nil without a log
 }
@@ -152,9 +164,13 @@ func (a *audit) queue(ctx context.Context, q *queueKeys) error {
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		switch {
 		case k != next && next == 1:
-			a.fault(q.String(), "windows 1 to %d have no manifest: somebody removed them, or they lie under another prefix or in another bucket (then use --moved)", k-1)
+			a.fault(q.String(),
+				"windows 1 to %d have no manifest: somebody removed them, "+
+					"or they lie under another prefix or in another bucket (then use --moved)", k-1)
 		case k != next:
-			a.fault(q.String(), "windows %d to %d have no manifest: somebody removed them, and what they held is not part of the lake", next, k-1)
+			a.fault(q.String(),
+				"windows %d to %d have no manifest: somebody removed them, and what they held is not part of the lake",
+				next, k-1)
 		}
 		next = k + 1
 		if err := a.window(ctx, q, k, h, named); err != nil {
@@ -163,7 +179,8 @@ func (a *audit) queue(ctx context.Context, q *queueKeys) error {
 	}
 	for _, key := range slices.Sorted(maps.Keys(q.data)) {
 		if !named[key] {
-			a.fault(key, "is named by no manifest (while the sink runs, an upload may be under way: look again when it is idle)")
+			a.fault(key,
+				"is named by no manifest (while the sink runs, an upload may be under way: look again when it is idle)")
 		}
 	}
 	for _, k := range slices.Sorted(maps.Keys(q.points)) {
@@ -228,7 +245,8 @@ func (a *audit) window(ctx context.Context, q *queueKeys, k uint64, h *history, 
 
 // objects checks every object of a window, and what they hold together.
 func (a *audit) objects(ctx context.Context, q *queueKeys, key string, m *Manifest, h *history) error {
-	sum, whole := reader{manifest: m}, true
+	sum := reader{manifest: m}
+	whole := true
 	for _, o := range m.Objects {
 		r, err := a.object(ctx, q, m, o, h)
 		if err != nil {
@@ -265,7 +283,8 @@ func (a *audit) read(ctx context.Context, key string) ([]byte, error) {
 	return text, nil
 }
 
-// object checks the key and the size of a data object, and then its content. The reader is nil when it could not be read.
+// object checks the key and the size of a data object, and then its content. The reader is nil when
+// it could not be read.
 func (a *audit) object(ctx context.Context, q *queueKeys, m *Manifest, o DataObject, h *history) (*reader, error) {
 	found, ok := q.data[o.Key]
 	if !ok {
@@ -278,7 +297,8 @@ func (a *audit) object(ctx context.Context, q *queueKeys, m *Manifest, o DataObj
 		a.fault(o.Key, "is not the key of window %d, which is %s", m.K, want)
 	}
 	if limit := dayEnd(m.Start, at.hour); m.End > limit && a.options.Align == AlignByPath {
-		a.fault(o.Key, "ends at %s, outside its path (a lake written with QUEEN_S3_ALIGN=none needs --align none)", iso(m.End))
+		a.fault(o.Key, "ends at %s, outside its path (a lake written with QUEEN_S3_ALIGN=none needs --align none)",
+			iso(m.End))
 	}
 	if found.Size != o.Bytes {
 		a.fault(o.Key, "has %d bytes, its manifest says %d", found.Size, o.Bytes)

@@ -1,7 +1,9 @@
-// Package logline makes the logger of a process and writes its lines: `time LEVEL component: message key=value`, or one JSON
-// object a line. Programs read these lines (contract S12), so their shape is fixed here and nowhere else.
+// Package logline makes the logger of a process and writes its lines: `time LEVEL component:
+// message key=value`, or one JSON object a line. Programs read these lines (contract S12), so their
+// shape is fixed here and nowhere else.
 //
-// It decides nothing about what is logged. Every package gets a zerolog.Logger handed to it, with its component set by Named.
+// It decides nothing about what is logged. Every package gets a zerolog.Logger handed to it, with
+// its component set by Named.
 package logline
 
 import (
@@ -24,12 +26,13 @@ const Component = "component"
 // timeLayout is the stamp of a line: UTC, milliseconds.
 const timeLayout = "2006-01-02T15:04:05.000Z"
 
-// New returns the logger of a process, at level info. Lines go to w, one Write each; asJSON selects JSON lines.
+// New returns the logger of a process, at level info. Lines go to w, one Write each; asJSON selects
+// JSON lines.
 func New(w io.Writer, asJSON bool, now func() time.Time) zerolog.Logger {
 	if !asJSON {
 		w = &writer{to: w}
 	}
-	return zerolog.New(zerolog.SyncWriter(w)).Level(zerolog.InfoLevel).Hook(stamp{now})
+	return zerolog.New(zerolog.SyncWriter(w)).Level(zerolog.InfoLevel).Hook(stamp{now: now})
 }
 
 // Named returns the logger of a component.
@@ -56,7 +59,8 @@ type writer struct {
 
 var _ io.Writer = (*writer)(nil)
 
-// Write implements io.Writer: event is one JSON object. Anything else is written unchanged, rather than lost.
+// Write implements io.Writer: event is one JSON object. Anything else is written unchanged, rather
+// than lost.
 func (w *writer) Write(event []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -134,13 +138,16 @@ func (l *line) add(key string, raw json.RawMessage) {
 
 // value quotes a string that would not be read back as one word.
 func value(text string) string {
-	if text == "" || strings.ContainsFunc(text, func(r rune) bool { return r == ' ' || r == '"' || r == '=' || r == '\uFFFD' || unprinted(r) }) {
+	if text == "" || strings.ContainsFunc(text, func(r rune) bool {
+		return r == ' ' || r == '"' || r == '=' || r == '\uFFFD' || unprinted(r)
+	}) {
 		return strconv.Quote(text)
 	}
 	return text
 }
 
-// list escapes non-printable characters in the JSON of a list, where they can only be inside of strings.
+// list escapes non-printable characters in the JSON of a list, where they can only be inside of
+// strings.
 func list(text string) string {
 	if !strings.ContainsFunc(text, unprinted) {
 		return text
@@ -160,7 +167,8 @@ func list(text string) string {
 
 func unprinted(r rune) bool { return !strconv.IsPrint(r) }
 
-// oneLine escapes non-printable characters of a message: they could begin a second line, or reverse the direction of this one.
+// oneLine escapes non-printable characters of a message: they could begin a second line, or reverse
+// the direction of this one.
 func oneLine(text string) string {
 	if !strings.ContainsFunc(text, unprinted) {
 		return text

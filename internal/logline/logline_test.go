@@ -19,7 +19,8 @@ func TestText(t *testing.T) {
 	var out bytes.Buffer
 	log := New(&out, false, clock)
 	sink := Named(log, "queen-s3")
-	sink.Info().Str("queue", "orders").Int("k", 1).Int64("records", 3).Float64("lag_seconds", 6.25).Bool("redo", false).Msg("window committed")
+	sink.Info().Str("queue", "orders").Int("k", 1).Int64("records", 3).Float64("lag_seconds", 6.25).Bool("redo", false).
+		Msg("window committed")
 	sink.Warn().Str("queue", "a b").Str("why", `say "x"=1`).Str("empty", "").Msg("queue fenced")
 	boot := Named(log, "boot")
 	boot.Error().Msg("FATAL: QUEEN_S3_EMBEDDED=true: no")
@@ -44,7 +45,10 @@ func TestJSON(t *testing.T) {
 	if err := json.Unmarshal(out.Bytes(), &got); err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]any{"level": "info", "component": "queen-s3", "k": 7.0, "message": "window committed", "time": "2026-10-03T06:37:44.741Z"}
+	want := map[string]any{
+		"level": "info", "component": "queen-s3", "k": 7.0, "message": "window committed",
+		"time": "2026-10-03T06:37:44.741Z",
+	}
 	for key, value := range want {
 		if got[key] != value {
 			t.Errorf("%s is %v", key, got[key])
@@ -60,8 +64,8 @@ func TestNotAnEvent(t *testing.T) {
 	}
 }
 
-// FuzzOneLine checks that every log entry is one line of printable characters, and that each value can be read back: none can end the line or pass
-// for another.
+// FuzzOneLine checks that every log entry is one line of printable characters, and that each value
+// can be read back: none can end the line or pass for another.
 func FuzzOneLine(f *testing.F) {
 	f.Add("queue", "orders", "message")
 	f.Add("a\nb", "\xff", "\r\n")
@@ -91,7 +95,8 @@ func FuzzOneLine(f *testing.F) {
 			}
 		}
 		var list []string
-		if err := json.Unmarshal([]byte(strings.TrimPrefix(rest, " l=")), &list); err != nil || !slices.Equal(list, []string{string([]rune(first)), string([]rune(second))}) {
+		if err := json.Unmarshal([]byte(strings.TrimPrefix(rest, " l=")), &list); err != nil ||
+			!slices.Equal(list, []string{string([]rune(first)), string([]rune(second))}) {
 			t.Fatalf("the list %q, %q is read back as %q, %v from %q", first, second, list, err, rest)
 		}
 	})

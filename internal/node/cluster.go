@@ -15,9 +15,20 @@ import (
 	"queen/internal/logline"
 )
 
-// openBroker opens the raft port, if this node is one of several, and then the broker, which closes it.
+// openBroker opens the raft port, if this node is one of several, and then the broker, which closes
+// it.
 func (n *Node) openBroker(ctx context.Context) error {
-	o := broker.Options{Dir: n.o.Config.Dir, NodeID: n.o.Config.NodeID, Now: n.o.Now, Rand: n.o.Rand, Fatal: n.o.Fatal, Restart: n.o.Restart, Filters: filters(n.o.Memory), Key: n.key, Log: logline.Named(n.o.Log, "broker")}
+	o := broker.Options{
+		Dir:     n.o.Config.Dir,
+		NodeID:  n.o.Config.NodeID,
+		Now:     n.o.Now,
+		Rand:    n.o.Rand,
+		Fatal:   n.o.Fatal,
+		Restart: n.o.Restart,
+		Filters: filters(n.o.Memory),
+		Key:     n.key,
+		Log:     logline.Named(n.o.Log, "broker"),
+	}
 	if c := n.o.Config.Cluster; c != nil {
 		l, err := net.Listen("tcp", c.Listen)
 		if err != nil {
@@ -39,7 +50,12 @@ func (n *Node) openBroker(ctx context.Context) error {
 }
 
 func cluster(c config.Config, l net.Listener) (*broker.Cluster, error) {
-	out := &broker.Cluster{Self: member(c.Cluster.Self), Join: c.Cluster.Join, Token: c.Cluster.Token.Reveal(), Listener: l}
+	out := &broker.Cluster{
+		Self:     member(c.Cluster.Self),
+		Join:     c.Cluster.Join,
+		Token:    c.Cluster.Token.Reveal(),
+		Listener: l,
+	}
 	out.Self.ID = strconv.Itoa(c.NodeID)
 	if !c.Cluster.Join {
 		for _, p := range c.Cluster.Peers {
@@ -78,7 +94,8 @@ func (n *Node) announceCluster(log zerolog.Logger) {
 	e.Ints("nodes", ids).Msg("one node of a cluster")
 }
 
-// filters returns how many bytes the filters of transaction ids may take on a machine with this much memory; 0 when that is not known.
+// filters returns how many bytes the filters of transaction ids may take on a machine with this
+// much memory; 0 when that is not known.
 func filters(memory uint64) int64 {
 	if memory == 0 {
 		return 0

@@ -12,7 +12,8 @@ import (
 
 var update = flag.Bool("update", false, "write the table of metrics in docs/operate.md")
 
-// TestDocMetrics: the table in docs/operate.md is what a scrape of a node with a sink says, in the same order.
+// TestDocMetrics: the table in docs/operate.md is what a scrape of a node with a sink says, in the
+// same order.
 func TestDocMetrics(t *testing.T) {
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "queen-secret-key"})
 	defer store.Close()
@@ -20,8 +21,10 @@ func TestDocMetrics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, _ := open(t, t.TempDir(), "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT="+endpoint, "QUEEN_S3_REGION=us-east-1",
-		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen", "QUEEN_S3_SECRET_KEY=queen-secret-key")
+	n, _ := open(t, t.TempDir(), "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT="+endpoint,
+		"QUEEN_S3_REGION=us-east-1",
+		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen",
+		"QUEEN_S3_SECRET_KEY=queen-secret-key")
 	_, scrape := call(t, "GET", n.URL()+"/metrics/prometheus", "")
 
 	const name, begin, end = "../../docs/operate.md", "<!-- metrics -->\n", "<!-- end of metrics -->\n"
@@ -39,7 +42,8 @@ func TestDocMetrics(t *testing.T) {
 		return
 	}
 	if !*update {
-		t.Fatalf("%s: its table of metrics is not what a scrape says: run with -update\n%s", name, metricsTable(t, scrape))
+		t.Fatalf("%s: its table of metrics is not what a scrape says: run with -update\n%s",
+			name, metricsTable(t, scrape))
 	}
 	if err := os.WriteFile(name, []byte(page), 0o644); err != nil {
 		t.Fatal(err)

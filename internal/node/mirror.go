@@ -14,7 +14,8 @@ import (
 	"queen/internal/sink"
 )
 
-// mirror runs the sink next to the broker: it starts the sink, and lets it drain within its grace. Its methods on nil do nothing.
+// mirror runs the sink next to the broker: it starts the sink, and lets it drain within its grace.
+// Its methods on nil do nothing.
 type mirror struct {
 	o      Options
 	sink   *sink.Supervisor
@@ -25,18 +26,36 @@ type mirror struct {
 	err    error         // of Run; readable once done is closed
 }
 
-// newMirror connects the sink to the broker's applied state and documents. The broker must be open; key is the fingerprint of its encryption key.
+// newMirror connects the sink to the broker's applied state and documents. The broker must be open;
+// key is the fingerprint of its encryption key.
 func newMirror(o Options, b *broker.Broker, key string) (*mirror, error) {
 	tenant := o.Config.Sink.Tenant
 	log := b.Log(tenant)
 	var held func(bytes int64)
 	if o.Tune != nil {
 		t := newTuning(o.Tune)
-		log, held = observed{log, t}, t.held
+		log = observed{Log: log, tuning: t}
+		held = t.held
 	}
-	s, err := sink.NewSupervisor(sink.Options{Config: o.Config.Sink, Log: log, KV: b.KV(tenant), Applied: b.Applied(tenant), Queues: b.Queues(tenant, o.Config.Sink.Name), Now: o.Now, Key: key,
-		Logger: logline.Named(o.Log, "queen-s3"), Rand: o.Rand, Abort: o.Abort,
-		Shared: sink.NewShared(sink.SharedOptions{Memory: o.Config.Sink.MemoryBytes, Threads: o.Config.Sink.Threads, Held: held, Pushes: b.State().Pushes, Processors: processors.Count})})
+	s, err := sink.NewSupervisor(sink.Options{
+		Config:  o.Config.Sink,
+		Log:     log,
+		KV:      b.KV(tenant),
+		Applied: b.Applied(tenant),
+		Queues:  b.Queues(tenant, o.Config.Sink.Name),
+		Now:     o.Now,
+		Key:     key,
+		Logger:  logline.Named(o.Log, "queen-s3"),
+		Rand:    o.Rand,
+		Abort:   o.Abort,
+		Shared: sink.NewShared(sink.SharedOptions{
+			Memory:     o.Config.Sink.MemoryBytes,
+			Threads:    o.Config.Sink.Threads,
+			Held:       held,
+			Pushes:     b.State().Pushes,
+			Processors: processors.Count,
+		}),
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +76,8 @@ func (m *mirror) start() {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	m.cancel, m.done = cancel, make(chan struct{})
+	m.cancel = cancel
+	m.done = make(chan struct{})
 	go func() {
 		defer close(m.done)
 		m.err = m.sink.Run(ctx)
@@ -75,8 +95,9 @@ func (m *mirror) end() bool {
 	return m.done != nil
 }
 
-// drain starts the drain and returns at once; the channel gives its outcome. Past the grace, or when ctx ends, the sink is cut
-// off, which loses nothing: the next life redoes the window from its intent (contract S13).
+// drain starts the drain and returns at once; the channel gives its outcome. Past the grace, or
+// when ctx ends, the sink is cut off, which loses nothing: the next life redoes the window from its
+// intent (contract S13).
 func (m *mirror) drain(ctx context.Context) <-chan error {
 	out := make(chan error, 1)
 	if m == nil || !m.end() {
@@ -91,7 +112,8 @@ func (m *mirror) drain(ctx context.Context) <-chan error {
 		<-m.done
 		if grace.Err() != nil {
 			log := logline.Named(m.o.Log, "queen")
-			log.Warn().Msg("the drain of the S3 sink was cut short: its windows are redone from their intents, its leases wait out their TTL")
+			log.Warn().Msg("the drain of the S3 sink was cut short: its windows are redone from their intents, " +
+				"its leases wait out their TTL")
 			err = nil
 		}
 		if errors.Is(err, context.Canceled) {

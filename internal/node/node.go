@@ -1,7 +1,10 @@
-// Package node is one running Queen: it connects the broker, its HTTP API and the sink, all made from one Config. The program, the demo and tests of
-// whole processes start here. The broker and the sink do not know each other: this package connects them through the interfaces of package stages.
+// Package node is one running Queen: it connects the broker, its HTTP API and the sink, all made
+// from one Config. The program, the demo and tests of whole processes start here. The broker and
+// the sink do not know each other: this package connects them through the interfaces of package
+// stages.
 //
-// It has no queues, windows or rules of its own. Read Open for the order of a start, and Close for that of a stop.
+// It has no queues, windows or rules of its own. Read Open for the order of a start, and Close for
+// that of a stop.
 package node
 
 import (
@@ -28,20 +31,25 @@ import (
 	"queen/internal/logline"
 )
 
-// Version is the version of this program, as /health shows it. The sink has one of its own, which is part of the lake's format.
+// Version is the version of this program, as /health shows it. The sink has one of its own, which
+// is part of the lake's format.
 const Version = "0.1.0"
 
 // Options of a Node.
 type Options struct {
-	Config  config.Config
-	Now     func() time.Time // wall clock
-	Log     zerolog.Logger
-	Rand    io.Reader    // nil: crypto/rand
-	Fatal   func(error)  // called once with an error after which only a restart is safe; must not wait for Close
-	Restart func()       // called once when a snapshot replaces this node's state: close it, and open another one with the same options; needed with a cluster
-	Abort   func()       // ends the process at once at a crash point; nil: QUEEN_S3_CRASH_AT is refused
-	Memory  uint64       // bytes that the process may use, an eighth of which filters of transaction ids may take; 0: unknown
-	Tune    func(Tuning) // sets Go's runtime to fit what the sink does; nil: the runtime is left alone
+	Config config.Config
+	Now    func() time.Time // wall clock
+	Log    zerolog.Logger
+	Rand   io.Reader   // nil: crypto/rand
+	Fatal  func(error) // called once with an error after which only a restart is safe; must not wait for Close
+	// called once when a snapshot replaces this node's state: close it, and open another one with
+	// the same options; needed with a cluster
+	Restart func()
+	Abort   func() // ends the process at once at a crash point; nil: QUEEN_S3_CRASH_AT is refused
+	// bytes that the process may use, an eighth of which filters of transaction ids may take; 0:
+	// unknown
+	Memory uint64
+	Tune   func(Tuning) // sets Go's runtime to fit what the sink does; nil: the runtime is left alone
 }
 
 // Validate reports every problem.
@@ -96,8 +104,8 @@ func New(o Options) (*Node, error) {
 	return &Node{o: o, key: key, stopping: make(chan struct{})}, nil
 }
 
-// Open takes the port, opens the broker, starts the sink, and serves. It returns when requests are answered. When it fails,
-// nothing stays open.
+// Open takes the port, opens the broker, starts the sink, and serves. It returns when requests are
+// answered. When it fails, nothing stays open.
 func (n *Node) Open(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
 		return errors.Join(err, n.Close(ctx))
@@ -110,7 +118,8 @@ func (n *Node) Open(ctx context.Context) error {
 // cannotListen names the address once, and the setting that changes it.
 func cannotListen(address, setting string, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("listen on %s: another process has this port: stop that process, or set %s to another port", address, setting)
+		return fmt.Errorf("listen on %s: another process has this port: stop that process, or set %s to another port",
+			address, setting)
 	}
 	if op := (*net.OpError)(nil); errors.As(err, &op) {
 		err = op.Err
@@ -150,7 +159,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// startSink starts the sink once this node has applied what was in its log. A node that is alone has done so when it is open.
+// startSink starts the sink once this node has applied what was in its log. A node that is alone
+// has done so when it is open.
 func (n *Node) startSink() {
 	select {
 	case <-n.broker.Settled():
@@ -160,8 +170,19 @@ func (n *Node) startSink() {
 }
 
 func (n *Node) handler() (http.Handler, error) {
-	o := api.Options{Broker: n.broker, Members: n.broker.Node(), MaxBody: n.o.Config.MaxBody, Memory: n.o.Memory, Now: n.o.Now, Rand: n.o.Rand, Key: n.key, Version: Version,
-		Log: logline.Named(n.o.Log, "api"), Stop: n.stopping, Settled: n.broker.Settled()}
+	o := api.Options{
+		Broker:  n.broker,
+		Members: n.broker.Node(),
+		MaxBody: n.o.Config.MaxBody,
+		Memory:  n.o.Memory,
+		Now:     n.o.Now,
+		Rand:    n.o.Rand,
+		Key:     n.key,
+		Version: Version,
+		Log:     logline.Named(n.o.Log, "api"),
+		Stop:    n.stopping,
+		Settled: n.broker.Settled(),
+	}
 	if n.sink != nil {
 		o.Status, o.Gatherers = n.sink.status, []prometheus.Gatherer{n.sink.metrics()}
 	}
@@ -177,7 +198,9 @@ func (n *Node) announce() {
 	}
 	log.Info().Str("url", n.URL()).Str("listen", n.Addr().String()).Str("version", Version).Msg("listening")
 	if at, ok := n.Addr().(*net.TCPAddr); ok && !at.IP.IsLoopback() {
-		log.Warn().Str("listen", at.String()).Msg("other machines can reach this address, and nobody is asked for a password: set QUEEN_BIND_ADDR=127.0.0.1 to accept local clients only")
+		log.Warn().Str("listen", at.String()).
+			Msg("other machines can reach this address, and nobody is asked for a password: " +
+				"set QUEEN_BIND_ADDR=127.0.0.1 to accept local clients only")
 	}
 	log.Info().Str("dir", dir).Int("node", n.o.Config.NodeID).Msg("data")
 	n.announceCluster(log)
@@ -198,7 +221,8 @@ func (n *Node) announce() {
 	event.Str("to", "s3://"+s.Bucket+"/"+s.Prefix).Str("endpoint", s.Endpoint).Msg("the S3 sink mirrors")
 }
 
-// Addr returns the address that the node listens on, with the port that the system picked if none was set.
+// Addr returns the address that the node listens on, with the port that the system picked if none
+// was set.
 func (n *Node) Addr() net.Addr { return n.listener.Addr() }
 
 // URL returns where a client on this machine reaches the node.

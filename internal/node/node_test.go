@@ -52,7 +52,9 @@ func open(t *testing.T, dir string, settings ...string) (*Node, *output) {
 		t.Fatal(err)
 	}
 	logs := &output{}
-	n, err := New(Options{Config: c, Now: time.Now, Log: logline.New(logs, false, time.Now), Fatal: func(err error) { t.Error("fatal:", err) }})
+	n, err := New(Options{Config: c, Now: time.Now, Log: logline.New(logs, false, time.Now), Fatal: func(err error) {
+		t.Error("fatal:", err)
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,13 +98,17 @@ func TestServesAndKeeps(t *testing.T) {
 	if status, text := call(t, "POST", n.URL()+"/api/v1/push", guide); status/100 != 2 {
 		t.Fatalf("push: %d %s", status, text)
 	}
-	if status, text := call(t, "GET", n.URL()+"/health", ""); status != 200 || !strings.Contains(text, `"version":"`+Version+`"`) {
+	if status, text := call(t, "GET", n.URL()+"/health", ""); status != 200 ||
+		!strings.Contains(text, `"version":"`+Version+`"`) {
 		t.Errorf("health: %d %s", status, text)
 	}
 	if _, text := call(t, "GET", n.URL()+"/status", ""); strings.Contains(text, `"s3"`) {
 		t.Errorf("status shows a sink that is off: %s", text)
 	}
-	for _, want := range []string{" INFO queen: listening url=" + n.URL() + " listen=" + n.Addr().String() + " version=", " INFO queen: data dir=" + dir + " node=1", " INFO queen: the S3 sink is off"} {
+	for _, want := range []string{
+		" INFO queen: listening url=" + n.URL() + " listen=" + n.Addr().String() + " version=",
+		" INFO queen: data dir=" + dir + " node=1", " INFO queen: the S3 sink is off",
+	} {
 		if !strings.Contains(logs.String(), want) {
 			t.Errorf("no line %q in\n%s", want, logs)
 		}
@@ -114,7 +120,8 @@ func TestServesAndKeeps(t *testing.T) {
 		t.Errorf("closed twice: %v", err)
 	}
 	again, _ := open(t, dir)
-	status, text := call(t, "POST", again.URL()+"/api/v1/fetch", `{"entries":[{"queue":"orders","partition":"cust-1","offset":1}]}`)
+	status, text := call(t, "POST", again.URL()+"/api/v1/fetch",
+		`{"entries":[{"queue":"orders","partition":"cust-1","offset":1}]}`)
 	if status != 200 || !strings.Contains(text, `"payload":{"order":1,"status":"paid","total":42.00}`) {
 		t.Errorf("after a restart: %d %s", status, text)
 	}
@@ -122,20 +129,24 @@ func TestServesAndKeeps(t *testing.T) {
 
 func TestWarnsOnce(t *testing.T) {
 	_, logs := open(t, t.TempDir(), "QUEEN_RAFT_DIRR=x")
-	if got := strings.Count(logs.String(), " WARN boot: QUEEN_RAFT_DIRR is not a setting, and is ignored; did you mean QUEEN_RAFT_DIR?\n"); got != 1 {
+	if got := strings.Count(logs.String(),
+		" WARN boot: QUEEN_RAFT_DIRR is not a setting, and is ignored; did you mean QUEEN_RAFT_DIR?\n"); got != 1 {
 		t.Errorf("%d warnings in\n%s", got, logs)
 	}
 }
 
-// TestSaysWhoCanReachIt checks that a node that other machines can reach says so, once, and that one for local clients does not.
+// TestSaysWhoCanReachIt checks that a node that other machines can reach says so, once, and that
+// one for local clients does not.
 func TestSaysWhoCanReachIt(t *testing.T) {
 	for bind, want := range map[string]int{"0.0.0.0": 1, "127.0.0.1": 0, "localhost": 0} {
 		n, logs := open(t, t.TempDir(), "QUEEN_BIND_ADDR="+bind) // the first of two values counts
 		_, port, _ := net.SplitHostPort(n.Addr().String())
-		if got := strings.Count(logs.String(), " WARN "); got != want || strings.Count(logs.String(), "QUEEN_BIND_ADDR") != want {
+		if got := strings.Count(logs.String(), " WARN "); got != want ||
+			strings.Count(logs.String(), "QUEEN_BIND_ADDR") != want {
 			t.Errorf("%s: %d warnings in\n%s", bind, got, logs)
 		}
-		if want > 0 && !strings.Contains(logs.String(), "listening url=http://localhost:"+port+" listen="+n.Addr().String()+" ") {
+		if want > 0 && !strings.Contains(logs.String(), "listening url=http://localhost:"+port+" listen="+n.Addr().
+			String()+" ") {
 			t.Errorf("%s: no line with the address in\n%s", bind, logs)
 		}
 	}
@@ -148,8 +159,12 @@ func TestPortTaken(t *testing.T) {
 	}
 	defer l.Close()
 	dir := filepath.Join(t.TempDir(), "data")
-	n, err := New(Options{Config: config.Config{Bind: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port, Dir: dir, NodeID: 1, MaxBody: 1 << 20},
-		Now: time.Now, Fatal: func(error) {}})
+	n, err := New(Options{
+		Config: config.Config{
+			Bind: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port, Dir: dir, NodeID: 1, MaxBody: 1 << 20,
+		},
+		Now: time.Now, Fatal: func(error) {},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +176,10 @@ func TestPortTaken(t *testing.T) {
 func TestFolderTaken(t *testing.T) {
 	dir := t.TempDir()
 	open(t, dir)
-	n, err := New(Options{Config: config.Config{Bind: "127.0.0.1", Dir: dir, NodeID: 1, MaxBody: 1 << 20}, Now: time.Now, Fatal: func(error) {}})
+	n, err := New(Options{
+		Config: config.Config{Bind: "127.0.0.1", Dir: dir, NodeID: 1, MaxBody: 1 << 20}, Now: time.Now,
+		Fatal: func(error) {},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,10 +213,13 @@ func TestHTTP1Only(t *testing.T) {
 	}
 }
 
-// TestHalfSentRequest checks that a client that stops in the middle of a request does not delay the stop of a node for long, and is not logged as a failure.
+// TestHalfSentRequest checks that a client that stops in the middle of a request does not delay the
+// stop of a node for long, and is not logged as a failure.
 func TestHalfSentRequest(t *testing.T) {
 	n, logs := open(t, t.TempDir())
-	for _, half := range []string{"POST /api/v1/push HTTP/1.1\r\nHost: x\r\nContent-Length: 3000\r\n\r\n{", "POST /api/v1/push HTTP/1.1\r\nHo"} {
+	for _, half := range []string{
+		"POST /api/v1/push HTTP/1.1\r\nHost: x\r\nContent-Length: 3000\r\n\r\n{", "POST /api/v1/push HTTP/1.1\r\nHo",
+	} {
 		c, err := net.Dial("tcp", n.Addr().String())
 		if err != nil {
 			t.Fatal(err)
@@ -224,7 +245,8 @@ func TestHalfSentRequest(t *testing.T) {
 	if took := time.Since(began); took < bodyGrace || took > listenerGrace/2 { // less than an answer may take
 		t.Errorf("the stop took %s", took)
 	}
-	if text := logs.String(); strings.Count(text, " WARN queen: ") != 1 || !strings.Contains(text, " WARN queen: requests that did not come to their end were cut off requests=2\n") ||
+	if text := logs.String(); strings.Count(text, " WARN queen: ") != 1 ||
+		!strings.Contains(text, " WARN queen: requests that did not come to their end were cut off requests=2\n") ||
 		!strings.Contains(text, " INFO queen: stopped\n") {
 		t.Errorf("the log says\n%s", text)
 	}
@@ -254,7 +276,8 @@ func (b bucket) Open(_ context.Context, key string) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-// TestMirrors pushes the guide's records to a whole node, and audits the objects in the store against the log (contract S1, S2, S9).
+// TestMirrors pushes the guide's records to a whole node, and audits the objects in the store
+// against the log (contract S1, S2, S9).
 func TestMirrors(t *testing.T) {
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "queen-secret-key"})
 	defer store.Close()
@@ -262,18 +285,24 @@ func TestMirrors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, logs := open(t, t.TempDir(), "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT="+endpoint, "QUEEN_S3_REGION=us-east-1",
-		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen", "QUEEN_S3_SECRET_KEY=queen-secret-key",
-		"QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100", "QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=20")
+	n, logs := open(t, t.TempDir(), "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT="+endpoint,
+		"QUEEN_S3_REGION=us-east-1",
+		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen",
+		"QUEEN_S3_SECRET_KEY=queen-secret-key",
+		"QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100", "QUEEN_S3_SAFE_GUARD_MS=0",
+		"QUEEN_S3_DISCOVERY_INTERVAL_MS=20")
 	if status, text := call(t, "POST", n.URL()+"/api/v1/push", guide); status/100 != 2 {
 		t.Fatalf("push: %d %s", status, text)
 	}
 	awaitRecords(t, n, 3)
-	if _, text := call(t, "GET", n.URL()+"/metrics/prometheus", ""); !strings.Contains(text, `queen_s3_records_written_total{queue="orders"} 3`) {
+	if _, text := call(t, "GET", n.URL()+"/metrics/prometheus", ""); !strings.Contains(text,
+		`queen_s3_records_written_total{queue="orders"} 3`) {
 		t.Errorf("metrics do not count the records:\n%.2000s", text)
 	}
 	var faults []string
-	summary, err := lake.Verify(t.Context(), bucket{store}, lake.Options{Prefix: "queen", Log: lake.HTTPLog{URL: n.URL(), Client: fresh()}},
+	summary, err := lake.Verify(t.Context(), bucket{store}, lake.Options{
+		Prefix: "queen", Log: lake.HTTPLog{URL: n.URL(), Client: fresh()},
+	},
 		func(f lake.Fault) { faults = append(faults, f.String()) })
 	if err != nil || len(faults) > 0 || summary.Records != 3 || summary.Compared != 3 {
 		t.Errorf("%s, %v %q", summary, err, faults)

@@ -13,8 +13,10 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// TestSealedQueue checks a queue with encryptionEnabled. Its payloads are plain text in every answer and in the lake, and nowhere on disk; nothing
-// that the node writes contains the key. A node without the key leaves the queue alone and says so; with the key it continues (contract R5, B1).
+// TestSealedQueue checks a queue with encryptionEnabled. Its payloads are plain text in every
+// answer and in the lake, and nowhere on disk; nothing that the node writes contains the key. A
+// node without the key leaves the queue alone and says so; with the key it continues (contract R5,
+// B1).
 func TestSealedQueue(t *testing.T) {
 	const key = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "queen-secret-key"})
@@ -26,9 +28,12 @@ func TestSealedQueue(t *testing.T) {
 	dir := t.TempDir()
 	var shown strings.Builder
 	life := func(settings ...string) (*Node, *output) {
-		return open(t, dir, append(settings, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT="+endpoint, "QUEEN_S3_REGION=us-east-1",
-			"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen", "QUEEN_S3_SECRET_KEY=queen-secret-key",
-			"QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100", "QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=20")...)
+		return open(t, dir, append(settings, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*",
+			"QUEEN_S3_ENDPOINT="+endpoint, "QUEEN_S3_REGION=us-east-1",
+			"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen",
+			"QUEEN_S3_SECRET_KEY=queen-secret-key",
+			"QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100", "QUEEN_S3_SAFE_GUARD_MS=0",
+			"QUEEN_S3_DISCOVERY_INTERVAL_MS=20")...)
 	}
 	say := func(n *Node, method, path, body string) string {
 		_, text := call(t, method, n.URL()+path, body)
@@ -36,7 +41,9 @@ func TestSealedQueue(t *testing.T) {
 		return text
 	}
 	end := func(n *Node, logs *output) {
-		for _, path := range []string{"/status", "/metrics", "/metrics/prometheus", "/api/v1/resources/queues", "/health"} {
+		for _, path := range []string{
+			"/status", "/metrics", "/metrics/prometheus", "/api/v1/resources/queues", "/health",
+		} {
 			say(n, "GET", path, "")
 		}
 		if err := n.Close(context.Background()); err != nil {
@@ -54,7 +61,8 @@ func TestSealedQueue(t *testing.T) {
 	end(n, logs)
 
 	n, logs = life()
-	if got := say(n, "POST", "/api/v1/fetch", `{"entries":[{"queue":"orders"}]}`); !strings.Contains(got, `"payload":{"encrypted":"`) {
+	if got := say(n, "POST", "/api/v1/fetch", `{"entries":[{"queue":"orders"}]}`); !strings.Contains(got,
+		`"payload":{"encrypted":"`) {
 		t.Errorf("without the key fetch shows %s", got)
 	}
 	if got := say(n, "POST", "/api/v1/push", push); !strings.Contains(got, "encryption_required") {
@@ -83,7 +91,9 @@ func TestSealedQueue(t *testing.T) {
 func verify(t *testing.T, n *Node, store *fakes3.Server, records int64) {
 	t.Helper()
 	var faults []string
-	summary, err := lake.Verify(t.Context(), bucket{store}, lake.Options{Prefix: "queen", Log: lake.HTTPLog{URL: n.URL(), Client: fresh()}},
+	summary, err := lake.Verify(t.Context(), bucket{store}, lake.Options{
+		Prefix: "queen", Log: lake.HTTPLog{URL: n.URL(), Client: fresh()},
+	},
 		func(f lake.Fault) { faults = append(faults, f.String()) })
 	if err != nil || len(faults) > 0 || summary.Records != records || summary.Compared != records {
 		t.Errorf("%s, %v %q", summary, err, faults)

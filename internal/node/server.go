@@ -12,8 +12,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Limits of one connection. A long poll lasts at most 30 s, and the largest body is 48 MiB: a client that needs longer than
-// this for either is gone.
+// Limits of one connection. A long poll lasts at most 30 s, and the largest body is 48 MiB: a
+// client that needs longer than this for either is gone.
 const (
 	readHeaderTimeout = 10 * time.Second
 	readTimeout       = 2 * time.Minute
@@ -22,8 +22,9 @@ const (
 	maxHeaderBytes    = 64 << 10
 )
 
-// incoming tracks the requests that have not arrived completely. A client that stops sending in the middle of one could delay the stop of the node
-// for as long as it likes. cut ends such reads, and no others: a request that has arrived completely gets its answer.
+// incoming tracks the requests that have not arrived completely. A client that stops sending in the
+// middle of one could delay the stop of the node for as long as it likes. cut ends such reads, and
+// no others: a request that has arrived completely gets its answer.
 type incoming struct {
 	next http.Handler
 
@@ -103,7 +104,8 @@ func (b *incoming) cut() (n int) {
 	return n
 }
 
-// newServer returns a server of HTTP/1.1 only. The handler gets every request unchanged: no mux cleans its path first.
+// newServer returns a server of HTTP/1.1 only. The handler gets every request unchanged: no mux
+// cleans its path first.
 func newServer(handler *incoming, logger zerolog.Logger) *http.Server {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
@@ -117,11 +119,12 @@ func newServer(handler *incoming, logger zerolog.Logger) *http.Server {
 		IdleTimeout:                  idleTimeout,
 		MaxHeaderBytes:               maxHeaderBytes,
 		DisableGeneralOptionsHandler: true, // OPTIONS * too is the handler's
-		ErrorLog:                     log.New(lines{logger}, "", 0),
+		ErrorLog:                     log.New(lines{to: logger}, "", 0),
 	}
 }
 
-// lines writes net/http's own messages (a broken connection, a handler that panicked) to our log, one line each.
+// lines writes net/http's own messages (a broken connection, a handler that panicked) to our log,
+// one line each.
 type lines struct{ to zerolog.Logger }
 
 // Write implements io.Writer.

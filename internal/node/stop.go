@@ -14,9 +14,10 @@ const (
 	listenerGrace = 30 * time.Second // for an answer to be made and read
 )
 
-// Close stops the node in order. First, nothing is accepted any more, /health is 503 and long polls are answered. Meanwhile the sink drains and
-// releases its leases, for at most QUEEN_S3_SHUTDOWN_GRACE_MS. Then the broker flushes and closes. If ctx ends earlier, what is left is cut short,
-// which loses nothing (contract S13). It is safe to call twice.
+// Close stops the node in order. First, nothing is accepted any more, /health is 503 and long polls
+// are answered. Meanwhile the sink drains and releases its leases, for at most
+// QUEEN_S3_SHUTDOWN_GRACE_MS. Then the broker flushes and closes. If ctx ends earlier, what is left
+// is cut short, which loses nothing (contract S13). It is safe to call twice.
 func (n *Node) Close(ctx context.Context) error {
 	n.close.Do(func() {
 		close(n.stopping)

@@ -19,7 +19,8 @@ func TestShare(t *testing.T) {
 	}
 }
 
-// The runtime is told only of changes: at once when the held memory grows, and at the next look when it shrinks.
+// The runtime is told only of changes: at once when the held memory grows, and at the next look
+// when it shrinks.
 func TestTuning(t *testing.T) {
 	var told []Tuning
 	u := newTuning(func(n Tuning) { told = append(told, n) })
@@ -43,14 +44,18 @@ func TestTuning(t *testing.T) {
 	u.looked(1)
 	want("a look while none is", Tuning{100, false})
 
-	// Without pushes, garbage is collected at half the growth. A window that is being written ends that at once, and its end does not bring it back.
+	// Without pushes, garbage is collected at half the growth. A window that is being written ends
+	// that at once, and its end does not bring it back.
 	for _, step := range []func(){
-		func() { u.looked(1) }, func() { u.looked(0) }, func() { u.looked(0) }, func() { u.held(1) }, func() { u.held(0) }, func() { u.looked(0) },
-		func() { u.held(1) }, func() { u.looked(0) }, func() { u.held(0) }, func() { u.looked(2) }, func() { u.looked(0) }, func() { u.looked(2) },
+		func() { u.looked(1) }, func() { u.looked(0) }, func() { u.looked(0) }, func() { u.held(1) },
+		func() { u.held(0) }, func() { u.looked(0) },
+		func() { u.held(1) }, func() { u.looked(0) }, func() { u.held(0) }, func() { u.looked(2) },
+		func() { u.looked(0) }, func() { u.looked(2) },
 	} {
 		step()
 	}
-	want("quiet", Tuning{50, false}, Tuning{100, false}, Tuning{50, false}, Tuning{100, false}, Tuning{50, false}, Tuning{100, false})
+	want("quiet", Tuning{50, false}, Tuning{100, false}, Tuning{50, false}, Tuning{100, false}, Tuning{50, false},
+		Tuning{100, false})
 
 	u.held(1)
 	u.looked(0)

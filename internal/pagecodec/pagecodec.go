@@ -1,9 +1,12 @@
-// Package pagecodec is the zstd codec of Parquet pages. It replaces arrow-go's own, for the whole process.
+// Package pagecodec is the zstd codec of Parquet pages. It replaces arrow-go's own, for the whole
+// process.
 //
-// The encoder of arrow-go has a window of 8 MiB, for pages of 1 MiB, and so holds 18 MB. Its decoder unpacks up to 64 GB, even if a page claims to be
-// small. This codec holds a quarter, and stops where the page ends according to its header. arrow-go can be changed only through a global table,
-// which its documentation wants to be written by an init function. So every package that writes or reads Parquet imports this one. The format itself
-// is in encode/parquet, which writes it, and internal/parquetfile, which reads it.
+// The encoder of arrow-go has a window of 8 MiB, for pages of 1 MiB, and so holds 18 MB. Its
+// decoder unpacks up to 64 GB, even if a page claims to be small. This codec holds a quarter, and
+// stops where the page ends according to its header. arrow-go can be changed only through a global
+// table, which its documentation wants to be written by an init function. So every package that
+// writes or reads Parquet imports this one. The format itself is in encode/parquet, which writes
+// it, and internal/parquetfile, which reads it.
 package pagecodec
 
 import (
@@ -15,30 +18,35 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Options that shape the bytes of a page. ID names them, and the level that WriterProperties must ask for.
+// Options that shape the bytes of a page. ID names them, and the level that WriterProperties must
+// ask for.
 const (
 	Level  = 3
 	window = 1 << 20
 	ID     = "zstd default w1m pages"
 )
 
-// Memory is what a working encoder holds, in bytes: history of two windows, the tables, and a block.
+// Memory is what a working encoder holds, in bytes: history of two windows, the tables, and a
+// block.
 const Memory = 5 << 20
 
 func init() { compress.RegisterCodec(compress.Codecs.Zstd, &codec{}) }
 
-// codec reuses encoders; those not used for a while are freed. A kept encoder owns no channel and no goroutine, so that tests in different synctest
-// bubbles can share it. That holds for a stream encoder with a concurrency of 1, but not for EncodeAll and decoders.
+// codec reuses encoders; those not used for a while are freed. A kept encoder owns no channel and
+// no goroutine, so that tests in different synctest bubbles can share it. That holds for a stream
+// encoder with a concurrency of 1, but not for EncodeAll and decoders.
 type codec struct{ encoders sync.Pool }
 
 var _ compress.ErrorCodec = (*codec)(nil)
 
-// EncodeLevel writes one frame. It ignores the requested level, since there is only one, which ID names.
+// EncodeLevel writes one frame. It ignores the requested level, since there is only one, which ID
+// names.
 func (c *codec) EncodeLevel(dst, src []byte, _ int) []byte {
 	z, ok := c.encoders.Get().(*zstd.Encoder)
 	if !ok {
 		var err error
-		z, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedDefault), zstd.WithWindowSize(window), zstd.WithEncoderConcurrency(1),
+		z, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedDefault), zstd.WithWindowSize(window),
+			zstd.WithEncoderConcurrency(1),
 			zstd.WithEncoderCRC(true), zstd.WithZeroFrames(true))
 		if err != nil {
 			panic(err) // the options are constants; arrow-go recovers, and takes errors in no other way
@@ -58,7 +66,8 @@ func (c *codec) EncodeLevel(dst, src []byte, _ int) []byte {
 // Encode implements compress.Codec.
 func (c *codec) Encode(dst, src []byte) []byte { return c.EncodeLevel(dst, src, Level) }
 
-// CompressBound is more than an encoder ever writes: what cannot be compressed is stored in blocks of 128 KiB.
+// CompressBound is more than an encoder ever writes: what cannot be compressed is stored in blocks
+// of 128 KiB.
 func (c *codec) CompressBound(n int64) int64 { return n + n>>8 + 64 }
 
 // Decode implements compress.Codec; for an invalid frame it panics, as the library expects.
@@ -70,7 +79,8 @@ func (c *codec) Decode(dst, src []byte) []byte {
 	return out
 }
 
-// DecodeWithError unpacks a frame into dst, which has the length that the page header names. A larger frame is an error.
+// DecodeWithError unpacks a frame into dst, which has the length that the page header names. A
+// larger frame is an error.
 func (c *codec) DecodeWithError(dst, src []byte) ([]byte, error) {
 	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true))
 	if err != nil {

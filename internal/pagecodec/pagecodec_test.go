@@ -31,7 +31,9 @@ func ours(t *testing.T) *codec {
 
 func TestRoundTrip(t *testing.T) {
 	z := ours(t)
-	for _, data := range [][]byte{nil, []byte("a"), bytes.Repeat([]byte("queen "), 400_000), noise(300), noise(5 << 20)} {
+	for _, data := range [][]byte{
+		nil, []byte("a"), bytes.Repeat([]byte("queen "), 400_000), noise(300), noise(5 << 20),
+	} {
 		packed := z.Encode(make([]byte, 0, z.CompressBound(int64(len(data)))), data)
 		if int64(len(packed)) > z.CompressBound(int64(len(data))) {
 			t.Errorf("%d bytes became %d, the bound is %d", len(data), len(packed), z.CompressBound(int64(len(data))))

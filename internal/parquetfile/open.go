@@ -1,8 +1,9 @@
-// Package parquetfile reads the Parquet objects of a lake back, strictly: it accepts only what docs/formats.md 7.4 says, even where a general reader
-// accepts more.
+// Package parquetfile reads the Parquet objects of a lake back, strictly: it accepts only what
+// docs/formats.md 7.4 says, even where a general reader accepts more.
 //
-// It uses arrow-go's column readers, and shares no code with encode/parquet but the codec of pages, so that a mistake of the writer cannot hide
-// itself. A damaged or hostile file can make it hold no more than the largest page that the lake may have.
+// It uses arrow-go's column readers, and shares no code with encode/parquet but the codec of pages,
+// so that a mistake of the writer cannot hide itself. A damaged or hostile file can make it hold no
+// more than the largest page that the lake may have.
 package parquetfile
 
 import (
@@ -37,7 +38,8 @@ type File struct {
 	ids, payloads *file.Reader
 }
 
-// Open reads the footer of an object of size bytes, whose pages are compressed as compression says: zstd or snappy.
+// Open reads the footer of an object of size bytes, whose pages are compressed as compression says:
+// zstd or snappy.
 func Open(r io.ReaderAt, size int64, compression string) (f *File, err error) {
 	defer recovered(&err)
 	footer, err := checkEnds(r, size)
@@ -46,8 +48,10 @@ func Open(r io.ReaderAt, size int64, compression string) (f *File, err error) {
 	}
 	open := func(page int64) (*file.Reader, error) {
 		p := parquet.NewReaderProperties(memory.DefaultAllocator)
-		p.BufferedStreamEnabled, p.BufferSize = true, 64<<10
-		p.MaxCompressedPageSize, p.MaxUncompressedPageSize = min(page, size), page
+		p.BufferedStreamEnabled = true
+		p.BufferSize = 64 << 10
+		p.MaxCompressedPageSize = min(page, size)
+		p.MaxUncompressedPageSize = page
 		return file.NewParquetReader(io.NewSectionReader(r, 0, size), file.WithReadProps(p))
 	}
 	f = &File{}
@@ -63,7 +67,10 @@ func Open(r io.ReaderAt, size int64, compression string) (f *File, err error) {
 	if err := checkSpelling(r, f.ids.MetaData(), footer, size); err != nil {
 		return nil, err
 	}
-	codec, known := map[string]compress.Compression{"zstd": compress.Codecs.Zstd, "snappy": compress.Codecs.Snappy}[compression]
+	codec, known := map[string]compress.Compression{
+		"zstd":   compress.Codecs.Zstd,
+		"snappy": compress.Codecs.Snappy,
+	}[compression]
 	if !known {
 		return nil, fmt.Errorf("no Parquet object is compressed with %q", compression)
 	}
@@ -77,7 +84,8 @@ func recovered(err *error) {
 	}
 }
 
-// checkEnds returns where the footer begins. The library would allocate whatever length a file claims.
+// checkEnds returns where the footer begins. The library would allocate whatever length a file
+// claims.
 func checkEnds(r io.ReaderAt, size int64) (int64, error) {
 	const magic = "PAR1"
 	var head [4]byte
@@ -102,7 +110,8 @@ func checkEnds(r io.ReaderAt, size int64) (int64, error) {
 	return at, nil
 }
 
-// checkSpelling checks that the footer is exactly what its values are written as. So it has no unknown member, and none twice.
+// checkSpelling checks that the footer is exactly what its values are written as. So it has no
+// unknown member, and none twice.
 func checkSpelling(r io.ReaderAt, m *metadata.FileMetaData, footer, size int64) error {
 	want, err := m.Serialize(context.Background())
 	if err != nil {
@@ -124,7 +133,8 @@ func (f *File) checkFooter() error {
 		return fmt.Errorf("is of version %d and created by %q", m.GetVersion(), m.GetCreatedBy())
 	}
 	pairs := m.KeyValueMetadata()
-	keys, values := pairs.Keys(), pairs.Values()
+	keys := pairs.Keys()
+	values := pairs.Values()
 	if !slices.Equal(keys, []string{"queen.envelope", "queen.queue", "queen.tenant"}) || values[0] != "1" {
 		return fmt.Errorf("has the pairs %q = %q in its footer", keys, values)
 	}
@@ -144,19 +154,29 @@ var columns = [...]column{
 	{"partition", "BYTE_ARRAY", "required", "String", "UTF8", parquet.Encodings.Plain, true},
 	{"offset", "INT64", "required", "None", "NONE", parquet.Encodings.DeltaBinaryPacked, true},
 	{"transaction_id", "BYTE_ARRAY", "required", "String", "UTF8", parquet.Encodings.Plain, false},
-	{"ts", "INT64", "required", "Timestamp(isAdjustedToUTC=true, timeUnit=microseconds, is_from_converted_type=false, force_set_converted_type=false)",
+	{"ts", "INT64", "required",
+		"Timestamp(isAdjustedToUTC=true, timeUnit=microseconds, is_from_converted_type=false, " +
+			"force_set_converted_type=false)",
 		"TIMESTAMP_MICROS", parquet.Encodings.DeltaBinaryPacked, true},
 	{"payload", "BYTE_ARRAY", "optional", "String", "UTF8", parquet.Encodings.Plain, false},
 }
 
 func checkSchema(m *metadata.FileMetaData) error {
-	if m.Schema.Root().Name() != "queen_record" || m.NumSchemaElements() != len(columns)+1 || m.Schema.NumColumns() != len(columns) {
+	if m.Schema.Root().Name() != "queen_record" || m.NumSchemaElements() != len(columns)+1 ||
+		m.Schema.NumColumns() != len(columns) {
 		return fmt.Errorf("has the schema %s", m.Schema)
 	}
 	for i, want := range columns {
 		c := m.Schema.Column(i)
-		got := column{name: c.Path(), kind: c.PhysicalType().String(), repeated: c.SchemaNode().RepetitionType().String(),
-			logical: c.LogicalType().String(), converted: c.ConvertedType().String(), encoding: want.encoding, stats: want.stats}
+		got := column{
+			name:      c.Path(),
+			kind:      c.PhysicalType().String(),
+			repeated:  c.SchemaNode().RepetitionType().String(),
+			logical:   c.LogicalType().String(),
+			converted: c.ConvertedType().String(),
+			encoding:  want.encoding,
+			stats:     want.stats,
+		}
 		if got != want {
 			return fmt.Errorf("column %d is %+v, not %+v", i, got, want)
 		}
@@ -164,17 +184,20 @@ func checkSchema(m *metadata.FileMetaData) error {
 	return nil
 }
 
-// checkGroups checks that row groups are of the sizes they may have, and that their chunks fill the file from its head to the footer.
+// checkGroups checks that row groups are of the sizes they may have, and that their chunks fill the
+// file from its head to the footer.
 func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 	m := f.ids.MetaData()
-	at, rows := int64(4), int64(0)
+	at := int64(4)
+	rows := int64(0)
 	for g := range m.NumRowGroups() {
 		group := m.RowGroup(g)
 		if n := group.NumRows(); n < 1 || n > maxGroupRows || group.NumColumns() != len(columns) {
 			return fmt.Errorf("row group %d has %d rows and %d columns", g, n, group.NumColumns())
 		}
 		if group.FileOffset() != at || int(group.Ordinal()) != g {
-			return fmt.Errorf("row group %d says that it is number %d at byte %d, not %d", g, group.Ordinal(), group.FileOffset(), at)
+			return fmt.Errorf("row group %d says that it is number %d at byte %d, not %d",
+				g, group.Ordinal(), group.FileOffset(), at)
 		}
 		rows += group.NumRows()
 		for c := range columns {
@@ -199,9 +222,11 @@ func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 
 func checkChunk(chunk *metadata.ColumnChunkMetaData, place int, codec compress.Compression, at, rows int64) error {
 	want := columns[place]
-	begin, encodings := chunk.DataPageOffset(), []parquet.Encoding{want.encoding, parquet.Encodings.RLE}
+	begin := chunk.DataPageOffset()
+	encodings := []parquet.Encoding{want.encoding, parquet.Encodings.RLE}
 	if chunk.HasDictionaryPage() {
-		begin, encodings = chunk.DictionaryPageOffset(), []parquet.Encoding{parquet.Encodings.PlainDict, parquet.Encodings.Plain, parquet.Encodings.RLE}
+		begin = chunk.DictionaryPageOffset()
+		encodings = []parquet.Encoding{parquet.Encodings.PlainDict, parquet.Encodings.Plain, parquet.Encodings.RLE}
 		if place != 0 || chunk.DataPageOffset() <= begin {
 			return errors.New("has a dictionary")
 		}
@@ -219,16 +244,19 @@ func checkChunk(chunk *metadata.ColumnChunkMetaData, place int, codec compress.C
 		return fmt.Errorf("has the encodings %v, expected %v", chunk.Encodings(), encodings)
 	case !pagesAre(chunk, encodings[0]):
 		return fmt.Errorf("has pages %v", chunk.EncodingStats())
-	case chunk.HasIndexPage() || chunk.GetColumnIndexLocation() != nil || chunk.GetOffsetIndexLocation() != nil || chunk.BloomFilterOffset() > 0 ||
+	case chunk.HasIndexPage() || chunk.GetColumnIndexLocation() != nil || chunk.GetOffsetIndexLocation() != nil ||
+		chunk.BloomFilterOffset() > 0 ||
 		chunk.CryptoMetadata() != nil || chunk.FilePath() != "":
 		return errors.New("has an index, a filter, a key or a file of its own")
 	}
 	return nil
 }
 
-// pagesAre reports whether all pages of a chunk have one encoding, and whether there is a dictionary exactly if the chunk says so.
+// pagesAre reports whether all pages of a chunk have one encoding, and whether there is a
+// dictionary exactly if the chunk says so.
 func pagesAre(chunk *metadata.ColumnChunkMetaData, encoding parquet.Encoding) bool {
-	dictionaries, data := 0, 0
+	dictionaries := 0
+	data := 0
 	for _, s := range chunk.EncodingStats() {
 		if s.Encoding != encoding {
 			return false

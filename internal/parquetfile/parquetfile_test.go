@@ -28,17 +28,26 @@ func object(t testing.TB, codec string, names []string, payloads ...string) []by
 	var bodies []rowstest.Append
 	for i, name := range names {
 		list.Partitions = append(list.Partitions, record.Partition{ID: record.PartitionID(i + 1), Name: name})
-		b := rowstest.Append{H: record.Header{TS: record.Micros(1000 + i), Partition: record.PartitionID(i + 1), Base: int64(i), Count: int32(len(payloads))}}
+		b := rowstest.Append{
+			H: record.Header{
+				TS: record.Micros(1000 + i), Partition: record.PartitionID(i + 1), Base: int64(i),
+				Count: int32(len(payloads)),
+			},
+		}
 		for j, p := range payloads {
-			b.All = append(b.All, record.Record{Offset: int64(i + j), TxID: fmt.Appendf(nil, "tx-%d", j), Payload: []byte(p)})
+			b.All = append(b.All, record.Record{
+				Offset: int64(i + j), TxID: fmt.Appendf(nil, "tx-%d", j), Payload: []byte(p),
+			})
 		}
 		bodies = append(bodies, b)
 		list.Appends = append(list.Appends, record.Append{Partition: uint32(i), Off: uint32(i), Len: 100})
 		list.Records += int64(len(payloads))
 	}
 	var out bytes.Buffer
-	_, err = f.Encode(t.Context(), &out, encode.Rows{Appends: list.Appends, List: &list, Readers: 1, Queue: "q", Tenant: "t",
-		Read: rowstest.Read(bodies)})
+	_, err = f.Encode(t.Context(), &out, encode.Rows{
+		Appends: list.Appends, List: &list, Readers: 1, Queue: "q", Tenant: "t",
+		Read: rowstest.Read(bodies),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,13 +84,14 @@ func TestOpen(t *testing.T) {
 	if _, err := read(object(t, "zstd", []string{"a"}, small...), "snappy"); err == nil {
 		t.Error("zstd is read as snappy")
 	}
-	if _, err := read(object(t, "zstd", []string{"a"}, small...), "gzip"); err == nil || !strings.Contains(err.Error(), `"gzip"`) {
+	if _, err := read(object(t, "zstd", []string{"a"}, small...), "gzip"); err == nil ||
+		!strings.Contains(err.Error(), `"gzip"`) {
 		t.Errorf("gzip: %v", err)
 	}
 }
 
-// Every changed, removed or added byte is detected, except in statistics in page headers, which the library writes and no reader needs, and in sizes
-// that it only adds up.
+// Every changed, removed or added byte is detected, except in statistics in page headers, which the
+// library writes and no reader needs, and in sizes that it only adds up.
 func TestEveryByteCounts(t *testing.T) {
 	good := object(t, "zstd", []string{"a", "b"}, small...)
 	unseen := 0
@@ -115,7 +125,8 @@ func TestLargeClaims(t *testing.T) {
 	}
 }
 
-// A spooled object has no file name and disappears with its file. A read error of the store is returned.
+// A spooled object has no file name and disappears with its file. A read error of the store is
+// returned.
 func TestSpool(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	s, err := parquetfile.Spool(strings.NewReader("object"))
@@ -142,7 +153,8 @@ type failing struct{ err error }
 
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
 
-// Files with some bytes changed, moved or duplicated give an error or rows, within the promised memory. This repeats the search of FuzzOpen in every run.
+// Files with some bytes changed, moved or duplicated give an error or rows, within the promised
+// memory. This repeats the search of FuzzOpen in every run.
 func TestHostileFiles(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for i := range 1_500 {
@@ -180,12 +192,13 @@ func bounded(t *testing.T, data []byte, codec string) {
 	}
 }
 
-// mostAllocated limits the total allocations for a file of up to 64 KiB: the pages of four columns and of the payload at their largest, compressed
-// and uncompressed, and what the library makes of them.
+// mostAllocated limits the total allocations for a file of up to 64 KiB: the pages of four columns
+// and of the payload at their largest, compressed and uncompressed, and what the library makes of
+// them.
 const mostAllocated = 256 << 20
 
-// FuzzOpen checks that a damaged or hostile file gives an error or its rows, never a panic, and takes no more memory than the largest pages that a
-// lake may have.
+// FuzzOpen checks that a damaged or hostile file gives an error or its rows, never a panic, and
+// takes no more memory than the largest pages that a lake may have.
 func FuzzOpen(f *testing.F) {
 	for _, codec := range []string{"zstd", "snappy"} {
 		f.Add(object(f, codec, []string{"a", "b"}, small...), codec == "zstd")

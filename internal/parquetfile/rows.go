@@ -15,7 +15,8 @@ import (
 	"queen/internal/record"
 )
 
-// Row is one record. Payload is nil when the cell is NULL: no payload was sent; it is valid until the next row is read.
+// Row is one record. Payload is nil when the cell is NULL: no payload was sent; it is valid until
+// the next row is read.
 type Row struct {
 	Partition string
 	Offset    int64
@@ -60,8 +61,10 @@ type reader struct {
 	low    [len(columns)]int64
 	high   [len(columns)]int64
 	names  [2]string // lowest and highest of the group
-	odd    bool      // a name was seen with which a file has no statistics of its names: the empty one, or one that is too long
-	named  int       // row groups with statistics of their names
+	// a name was seen with which a file has no statistics of its names: the empty one, or one that
+	// is too long
+	odd   bool
+	named int // row groups with statistics of their names
 }
 
 func (r *reader) next() (row Row, err error) {
@@ -94,7 +97,9 @@ func (r *reader) next() (row Row, err error) {
 	if string(name) != r.name { // otherwise the old string is reused
 		r.name = string(name)
 	}
-	row.Partition, row.TxID, row.TS = r.name, string(tx), record.Micros(ts)
+	row.Partition = r.name
+	row.TxID = string(tx)
+	row.TS = record.Micros(ts)
 	if there {
 		row.Payload = payload
 	}
@@ -123,7 +128,8 @@ func check(row Row) error {
 func (r *reader) note(row Row) {
 	if r.begins {
 		r.names = [2]string{row.Partition, row.Partition}
-		r.low, r.high = [len(columns)]int64{1: row.Offset, 3: int64(row.TS)}, [len(columns)]int64{1: row.Offset, 3: int64(row.TS)}
+		r.low = [len(columns)]int64{1: row.Offset, 3: int64(row.TS)}
+		r.high = [len(columns)]int64{1: row.Offset, 3: int64(row.TS)}
 		r.begins = false
 	}
 	r.odd = r.odd || row.Partition == "" || len(row.Partition) > maxStats
@@ -138,9 +144,11 @@ func (r *reader) open() error {
 	if r.group == f.ids.NumRowGroups() {
 		return errors.New("there are no more row groups")
 	}
-	ids, payloads := f.ids.RowGroup(r.group), f.payloads.RowGroup(r.group)
+	ids := f.ids.RowGroup(r.group)
+	payloads := f.payloads.RowGroup(r.group)
 	r.group++
-	r.left, r.begins = ids.NumRows(), true
+	r.left = ids.NumRows()
+	r.begins = true
 	for c := range columns {
 		from := ids
 		if columns[c].name == "payload" {
@@ -167,7 +175,8 @@ func (r *reader) open() error {
 	return nil
 }
 
-// finish ends the row group that is read, if any: nothing may be left in it, and its statistics are those of its rows.
+// finish ends the row group that is read, if any: nothing may be left in it, and its statistics are
+// those of its rows.
 func (r *reader) finish() (err error) {
 	defer recovered(&err)
 	if r.group == 0 {
@@ -185,8 +194,10 @@ func (r *reader) finish() (err error) {
 		if c == 0 && low != nil {
 			r.named++
 		}
-		if there := low != nil; there && (string(low) != wantLow || string(high) != wantHigh || nulls != 0 || !column.stats) || !there && must {
-			return fmt.Errorf("row group %d, column %s: has statistics from %q to %q, its values are from %q to %q", r.group-1, column.name, low, high, wantLow, wantHigh)
+		if there := low != nil; there && (string(low) != wantLow || string(high) != wantHigh || nulls != 0 ||
+			!column.stats) || !there && must {
+			return fmt.Errorf("row group %d, column %s: has statistics from %q to %q, its values are from %q to %q",
+				r.group-1, column.name, low, high, wantLow, wantHigh)
 		}
 	}
 	return nil
@@ -200,7 +211,8 @@ func (r *reader) end() error {
 	return nil
 }
 
-// bounds returns what the statistics of a column must say for the group that was read, and whether it must have any.
+// bounds returns what the statistics of a column must say for the group that was read, and whether
+// it must have any.
 func (r *reader) bounds(c int) (low, high string, must bool) {
 	switch {
 	case c == 0:
@@ -239,7 +251,9 @@ func (t *texts) next() (v []byte, there bool, err error) {
 		if err != nil {
 			return nil, false, fmt.Errorf("column %s: %w", t.name, err)
 		}
-		t.rows, t.at, t.value = int(n), 0, 0
+		t.rows = int(n)
+		t.at = 0
+		t.value = 0
 	}
 	t.at++
 	if t.optional && t.levels[t.at-1] == 0 {
@@ -272,7 +286,8 @@ func (t *ints) next() (int64, error) {
 		if err != nil {
 			return 0, fmt.Errorf("column %s: %w", t.name, err)
 		}
-		t.rows, t.at = int(n), 0
+		t.rows = int(n)
+		t.at = 0
 	}
 	t.at++
 	return t.values[t.at-1], nil

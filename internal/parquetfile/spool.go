@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// Spooled is an object of a store that was copied to a disk: its footer comes last, but is read first. The file has no name any more, and is gone
-// when it is closed.
+// Spooled is an object of a store that was copied to a disk: its footer comes last, but is read
+// first. The file has no name any more, and is gone when it is closed.
 type Spooled struct {
 	*os.File
 	Size int64 // bytes
@@ -24,5 +24,5 @@ func Spool(r io.Reader) (*Spooled, error) {
 	if err = errors.Join(err, os.Remove(f.Name())); err != nil {
 		return nil, errors.Join(fmt.Errorf("copy a Parquet object to a temporary file: %w", err), f.Close())
 	}
-	return &Spooled{f, n}, nil
+	return &Spooled{File: f, Size: n}, nil
 }

@@ -7,7 +7,8 @@ import (
 	"queen/internal/processors"
 )
 
-// TestQuota checks that a process that may use fewer processors than the machine has gets no extra ones.
+// TestQuota checks that a process that may use fewer processors than the machine has gets no extra
+// ones.
 func TestQuota(t *testing.T) {
 	if runtime.NumCPU() == 1 {
 		t.Skip("a machine of one processor has no part of it")
@@ -21,7 +22,8 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// TestExtra checks that the scheduler gets extra processors while they are wanted, and that code that counts processors does not see them.
+// TestExtra checks that the scheduler gets extra processors while they are wanted, and that code
+// that counts processors does not see them.
 func TestExtra(t *testing.T) {
 	runtime.SetDefaultGOMAXPROCS()
 	n, extra := runtime.GOMAXPROCS(0), 4

@@ -1,7 +1,8 @@
 package record
 
-// EscapeName writes a name so that it can stand in an object key and in a KV key of the sink: the bytes A-Z a-z 0-9 . _ - stay, and
-// every other byte becomes % and two upper-case hex digits (docs/formats.md section 7). Distinct names stay distinct.
+// EscapeName writes a name so that it can stand in an object key and in a KV key of the sink: the
+// bytes A-Z a-z 0-9 . _ - stay, and every other byte becomes % and two upper-case hex digits
+// (docs/formats.md section 7). Distinct names stay distinct.
 func EscapeName(name string) string {
 	plain := 0
 	for i := 0; i < len(name); i++ {

@@ -42,8 +42,9 @@ func TestEsc(t *testing.T) {
 	}
 }
 
-// FuzzEsc checks that an escaped name has only allowed bytes and % with two upper-case digits. It decodes to the name, so no two names share it, and
-// escaping the parts of a name gives the same result.
+// FuzzEsc checks that an escaped name has only allowed bytes and % with two upper-case digits. It
+// decodes to the name, so no two names share it, and escaping the parts of a name gives the same
+// result.
 func FuzzEsc(f *testing.F) {
 	f.Add("a b/ключ%2F~\x00")
 	escaped := regexp.MustCompile(`^([A-Za-z0-9._-]|%[0-9A-F]{2})*$`)

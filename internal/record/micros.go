@@ -17,8 +17,8 @@ func MicrosOf(t time.Time) Micros { return Micros(t.UnixMicro()) }
 // Time returns the moment as a time.Time in UTC.
 func (m Micros) Time() time.Time { return time.UnixMicro(int64(m)).UTC() }
 
-// ISO returns the moment as YYYY-MM-DDTHH:MM:SS.ffffffZ: UTC, always six digits. Years outside 0 to 9999 come out with a sign or
-// more digits, which ParseISO refuses.
+// ISO returns the moment as YYYY-MM-DDTHH:MM:SS.ffffffZ: UTC, always six digits. Years outside 0 to
+// 9999 come out with a sign or more digits, which ParseISO refuses.
 func (m Micros) ISO() string { return string(m.AppendISO(make([]byte, 0, isoSize))) }
 
 // AppendISO appends what ISO returns.
@@ -78,7 +78,8 @@ func ParseISO(s string) (Micros, error) {
 	return m, nil
 }
 
-// Add returns m + d, d in whole microseconds (rounded toward zero). Beginning stays Beginning, and no sum leaves the range.
+// Add returns m + d, d in whole microseconds (rounded toward zero). Beginning stays Beginning, and
+// no sum leaves the range.
 func (m Micros) Add(d time.Duration) Micros {
 	if m == Beginning {
 		return Beginning
@@ -108,8 +109,9 @@ func (m Micros) Sub(u Micros) time.Duration {
 	}
 }
 
-// Floor returns the last multiple of unit, counted from the epoch, that is not above m: down also for moments before the epoch. unit
-// is at least a microsecond. What would fall below the range is Beginning.
+// Floor returns the last multiple of unit, counted from the epoch, that is not above m: down also
+// for moments before the epoch. unit is at least a microsecond. What would fall below the range is
+// Beginning.
 func (m Micros) Floor(unit time.Duration) Micros {
 	u := int64(unit / time.Microsecond)
 	n := floorDiv(int64(m), u)

@@ -1,4 +1,5 @@
-// Package record defines the basic types that the broker and the sink share: timestamps, ids, records, and the headers and listings of appends. It imports no other package of Queen.
+// Package record defines the basic types that the broker and the sink share: timestamps, ids,
+// records, and the headers and listings of appends. It imports no other package of Queen.
 package record
 
 import (
@@ -7,25 +8,29 @@ import (
 	"math"
 )
 
-// Micros is a moment on the broker's log clock, in microseconds since the Unix epoch, UTC. No wall clock ever becomes a
-// Micros inside the sink: window bounds come from stamps and safe times only (contract S5).
+// Micros is a moment on the broker's log clock, in microseconds since the Unix epoch, UTC. No wall
+// clock ever becomes a Micros inside the sink: window bounds come from stamps and safe times only
+// (contract S5).
 type Micros int64
 
-// Beginning stands for "before every stamp": where a queue starts under `earliest`. Arithmetic on it saturates.
+// Beginning stands for "before every stamp": where a queue starts under `earliest`. Arithmetic on
+// it saturates.
 const Beginning = Micros(math.MinInt64)
 
 // DefaultTenant is the tenant of a broker without tenancy.
 const DefaultTenant = "00000000-0000-0000-0000-000000000001"
 
-// QueueID and PartitionID are counters of the replicated state and are never reused. A PartitionID names one incarnation: a partition that is deleted
-// and created again under its name has another id.
+// QueueID and PartitionID are counters of the replicated state and are never reused. A PartitionID
+// names one incarnation: a partition that is deleted and created again under its name has another
+// id.
 type (
 	QueueID     uint64
 	PartitionID uint64
 )
 
-// Ref is where this node keeps the frame of one append. It is node-local: Gen is the generation of the store, new at each
-// boot, restore and rewrite, and a read through an old one fails with ErrStaleRef.
+// Ref is where this node keeps the frame of one append. It is node-local: Gen is the generation of
+// the store, new at each boot, restore and rewrite, and a read through an old one fails with
+// ErrStaleRef.
 type Ref struct {
 	Gen uint32 // generation of the segment store
 	Seg uint32 // number of the segment file of the queue
@@ -52,14 +57,17 @@ const (
 
 // Record is one message. Its slices are valid only until the function they were handed to returns.
 type Record struct {
-	Offset    int64
-	TxID      []byte // transaction id as text; the message id where the producer sent none
-	Payload   []byte // the producer's own text, byte for byte; empty means "no payload"
-	Encrypted bool   // this node could not open it: Payload is the stored envelope, not the producer's text (contract S9)
+	Offset  int64
+	TxID    []byte // transaction id as text; the message id where the producer sent none
+	Payload []byte // the producer's own text, byte for byte; empty means "no payload"
+	// this node could not open it: Payload is the stored envelope, not the producer's text
+	// (contract S9)
+	Encrypted bool
 }
 
-// Weight is what one record counts towards TARGET_MB, MEMORY_MB and bufferedBytes: 64 + transaction id + partition
-// name + payload text, in bytes, a missing payload counting as 4 (contract S5; "uncompressed records").
+// Weight is what one record counts towards TARGET_MB, MEMORY_MB and bufferedBytes: 64 + transaction
+// id + partition name + payload text, in bytes, a missing payload counting as 4 (contract S5;
+// "uncompressed records").
 func Weight(txID, partition, payload int) int {
 	if payload == 0 {
 		payload = 4
@@ -70,27 +78,32 @@ func Weight(txID, partition, payload int) int {
 // Body is the body of one append as a reader sees it: its header and its records in offset order.
 type Body interface {
 	Header() Header
-	// Records yields every record of the append. An undecodable body ends the sequence with an error that wraps ErrCorrupt.
+	// Records yields every record of the append. An undecodable body ends the sequence with an
+	// error that wraps ErrCorrupt.
 	Records() iter.Seq2[Record, error]
 }
 
-// Range names records of one partition that are in no object because retention removed them first; both ends are included.
+// Range names records of one partition that are in no object because retention removed them first;
+// both ends are included.
 type Range struct {
 	Partition string
 	From, To  int64
 }
 
-// Append is one append of a Listing: where its frame is, and how to verify it. A window has millions of them, so it holds no header: that is in the
-// frame.
+// Append is one append of a Listing: where its frame is, and how to verify it. A window has
+// millions of them, so it holds no header: that is in the frame.
 type Append struct {
 	Partition uint32 // place of its partition in the listing's Parts
 	Seg       uint32 // number of the segment file of the queue
 	Off       uint32 // bytes from the start of the file to the frame
 	Len       uint32 // bytes of the whole frame
-	Checksum  uint32 // CRC32C of queue, partition, stamp, base, count, weight, flags and length, which the frame's header must repeat
+	// CRC32C of queue, partition, stamp, base, count, weight, flags and length, which the frame's
+	// header must repeat
+	Checksum uint32
 }
 
-// AppendBytes is what one append of a listing costs in memory, bytes: the Append, and 4 more while the listing is made or sorted.
+// AppendBytes is what one append of a listing costs in memory, bytes: the Append, and 4 more while
+// the listing is made or sorted.
 const AppendBytes = 20 + 4
 
 // Partition is a partition of a Listing: one incarnation, and its name.
@@ -99,13 +112,15 @@ type Partition struct {
 	Name string
 }
 
-// PartitionBytes is what one partition of a listing costs at most in memory, bytes: the Part, and 48 more while the listing is made (an index of
-// partitions by id, when the ids are far apart) or sorted. The bytes of its name are not included: Name refers to the broker's.
+// PartitionBytes is what one partition of a listing costs at most in memory, bytes: the Part, and
+// 48 more while the listing is made (an index of partitions by id, when the ids are far apart) or
+// sorted. The bytes of its name are not included: Name refers to the broker's.
 const PartitionBytes = 24 + 48
 
-// Listing is the content of window K as one view of this node's applied state shows it, a view in which the intent of K is
-// the open one (design invariant 2). All stamps obey Start <= TS < End. Within a queue, stamp order is the order of places, (Seg, Off):
-// that of Appends, until they are sorted.
+// Listing is the content of window K as one view of this node's applied state shows it, a view in
+// which the intent of K is the open one (design invariant 2). All stamps obey Start <= TS < End.
+// Within a queue, stamp order is the order of places, (Seg, Off): that of Appends, until they are
+// sorted.
 //
 // K = 0 is no window but a few appends picked out of the log.
 type Listing struct {

@@ -55,7 +55,8 @@ func TestDoRetriesUntilSuccessOrDeadline(t *testing.T) {
 				return nil
 			})
 			if took := time.Since(start); !errors.Is(err, tt.wantErr) || took != tt.wantTime {
-				t.Errorf("%d failures: got %v after %v, want %v after %v", tt.failures, err, took, tt.wantErr, tt.wantTime)
+				t.Errorf("%d failures: got %v after %v, want %v after %v",
+					tt.failures, err, took, tt.wantErr, tt.wantTime)
 			}
 		})
 	}

@@ -6,8 +6,8 @@ import (
 	"io"
 )
 
-// String is a string that is never printed: its String, Go, JSON and text forms are stars, whatever the verb. Only Reveal returns the value, so a
-// search for it finds every use.
+// String is a string that is never printed: its String, Go, JSON and text forms are stars, whatever
+// the verb. Only Reveal returns the value, so a search for it finds every use.
 type String string
 
 // Mask is printed in place of a secret.

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// activity is what a queue's row is doing. A row is in exactly one of these five states. All transitions:
+// activity is what a queue's row is doing. A row is in exactly one of these five states. All
+// transitions:
 //
 //	idle, sleeping -> live       wake (a window is due, or the row is new), its timer, lostLease, or a drain with something to finish
 //	idle, sleeping -> in line    the same, while mostLive rows are live already
@@ -24,18 +25,21 @@ const (
 	forgotten
 )
 
-// mostLive is how many rows may be live at once. More of them would only wait for memory, each with a pipeline of its own. A row with a long backlog
-// goes back in line after each window while others wait there.
+// mostLive is how many rows may be live at once. More of them would only wait for memory, each with
+// a pipeline of its own. A row with a long backlog goes back in line after each window while others
+// wait there.
 const mostLive = 32
 
-// workerPool holds the number of live rows, each of which has a goroutine, and the rows in line for one.
+// workerPool holds the number of live rows, each of which has a goroutine, and the rows in line for
+// one.
 type workerPool struct {
 	live   int
 	line   []*queueRunner
 	closed bool // no new goroutines: the sink waits for those that run
 }
 
-// wake tells the row that there is something to do. Discovery calls it, so it does not block. A sleeping row keeps sleeping until its timer ends.
+// wake tells the row that there is something to do. Discovery calls it, so it does not block. A
+// sleeping row keeps sleeping until its timer ends.
 func (q *queueRunner) wake() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -56,8 +60,8 @@ func (q *queueRunner) start() {
 	}
 }
 
-// unfinished reports whether the row has to finish a window before the sink ends: one whose intent is written, or one that the drain wants closed.
-// The caller holds the lock.
+// unfinished reports whether the row has to finish a window before the sink ends: one whose intent
+// is written, or one that the drain wants closed. The caller holds the lock.
 func (q *queueRunner) unfinished() bool {
 	return q.adopted != nil && (q.adopted.ledger.Open() || !q.adopted.stale && q.adopted.cutter.Wanted())
 }
@@ -83,7 +87,8 @@ func (s *Sink) schedule(q *queueRunner) (activity, bool) {
 	return live, true
 }
 
-// nextInLine removes the first row from the line and returns it. When it returns nil, the calling goroutine has to end.
+// nextInLine removes the first row from the line and returns it. When it returns nil, the calling
+// goroutine has to end.
 func (s *Sink) nextInLine() *queueRunner {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,10 +108,12 @@ func (s *Sink) lined() bool {
 	return len(s.crew.line) > 0
 }
 
-// wanted reports whether somebody waits for memory or for a turn. If so, a request that runs into a time limit ends its pass.
+// wanted reports whether somebody waits for memory or for a turn. If so, a request that runs into a
+// time limit ends its pass.
 func (s *Sink) wanted() bool { return s.lined() || s.shared.budget.Waiting() }
 
-// yieldWorker moves a live row to the end of the line, if others wait there. Its window and its feed stay as they are.
+// yieldWorker moves a live row to the end of the line, if others wait there. Its window and its
+// feed stay as they are.
 func (q *queueRunner) yieldWorker() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -120,12 +127,13 @@ func (q *queueRunner) yieldWorker() bool {
 	return true
 }
 
-// beginIteration begins a round of live: if the row is woken from now on, another round follows. It returns false when the sink stops and the row has nothing
-// to finish.
+// beginIteration begins a round of live: if the row is woken from now on, another round follows. It
+// returns false when the sink stops and the row has nothing to finish.
 func (q *queueRunner) beginIteration() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.activity, q.woken = live, false
+	q.activity = live
+	q.woken = false
 	if q.s.stopping() && !q.unfinished() {
 		q.activity = idle
 		q.drained()
@@ -134,7 +142,8 @@ func (q *queueRunner) beginIteration() bool {
 	return true
 }
 
-// markIdle makes the row idle. It returns false when something has come up meanwhile, and live has to go on.
+// markIdle makes the row idle. It returns false when something has come up meanwhile, and live has
+// to go on.
 func (q *queueRunner) markIdle(a *adopted) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -152,8 +161,8 @@ func (q *queueRunner) markIdle(a *adopted) bool {
 // never is a wait that only a stop or a restart of the sink ends.
 const never = time.Duration(math.MaxInt64)
 
-// sleep ends live until a timer starts the row again. It returns false when the sink is stopping and the attempt has to be repeated: a stopping sink
-// waits for goroutines, not for timers.
+// sleep ends live until a timer starts the row again. It returns false when the sink is stopping
+// and the attempt has to be repeated: a stopping sink waits for goroutines, not for timers.
 func (q *queueRunner) sleep(v retryDecision) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -196,7 +205,8 @@ func (q *queueRunner) stopTimer() {
 	}
 }
 
-// invalidate marks what was adopted as stale, so that the next attempt adopts again. The caller holds the lock.
+// invalidate marks what was adopted as stale, so that the next attempt adopts again. The caller
+// holds the lock.
 func (q *queueRunner) invalidate() {
 	if a := q.adopted; a != nil && !a.stale {
 		a.stale = true
@@ -213,7 +223,8 @@ func (q *queueRunner) current() *adopted {
 	return q.adopted
 }
 
-// drained reports in status and log that the queue has drained, if this process owned it and the drain has reached it. The caller holds the lock.
+// drained reports in status and log that the queue has drained, if this process owned it and the
+// drain has reached it. The caller holds the lock.
 func (q *queueRunner) drained() {
 	if q.owned && q.draining && q.status.now() != stateDrained {
 		q.s.emit(q, drained{})

@@ -19,8 +19,9 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// Each test in this file takes one step of the argument for exactly once (docs/guarantees.md), plays a failure that the step makes harmless, and
-// audits the bucket. test/mutation removes the step and expects the audit to fail.
+// Each test in this file takes one step of the argument for exactly once (docs/guarantees.md),
+// plays a failure that the step makes harmless, and audits the bucket. test/mutation removes the
+// step and expects the audit to fail.
 
 const (
 	intentKey    = "s3:default:orders:intent"
@@ -31,8 +32,8 @@ const (
 // quick makes a sink cut a window at every look.
 func quick(c *config.Sink) { c.MaxWindow = time.Second }
 
-// settled waits until the pointer is past all pushed records and no pass runs, then drains the sink and audits the bucket. After 10 minutes it audits
-// what is there.
+// settled waits until the pointer is past all pushed records and no pass runs, then drains the sink
+// and audits the bucket. After 10 minutes it audits what is there.
 func (w *world) settled(l *life) {
 	w.t.Helper()
 	w.settle(l)
@@ -42,14 +43,16 @@ func (w *world) settled(l *life) {
 func (w *world) settle(l *life) {
 	for end := time.Now().Add(10 * time.Minute); time.Now().Before(end); elapse(time.Second) {
 		synctest.Wait()
-		if p, err := sinkapi.ParsePointer(w.mem.kv.Get(committedKey).Value); err == nil && p.End > w.mem.last("orders") && w.passes(l) == 0 {
+		if p, err := sinkapi.ParsePointer(w.mem.kv.Get(committedKey).Value); err == nil &&
+			p.End > w.mem.last("orders") && w.passes(l) == 0 {
 			break
 		}
 	}
 	l.stop()
 }
 
-// settledAnew is settled for tests in which the encoder changes: there, one key may have had two contents.
+// settledAnew is settled for tests in which the encoder changes: there, one key may have had two
+// contents.
 func (w *world) settledAnew(l *life) {
 	w.t.Helper()
 	w.settle(l)
@@ -63,8 +66,8 @@ func (m *memory) last(queue string) record.Micros {
 	return appends[len(appends)-1].h.TS
 }
 
-// No record is stamped into a window that is already listed, even while several partitions receive records. This holds without the guard too, which
-// is only a margin.
+// No record is stamped into a window that is already listed, even while several partitions receive
+// records. This holds without the guard too, which is only a margin.
 func TestNothingJoinsAListedWindow(t *testing.T) {
 	for _, guard := range []time.Duration{2 * time.Second, 0} {
 		inWorld(t, func(w *world) {
@@ -81,7 +84,8 @@ func TestNothingJoinsAListedWindow(t *testing.T) {
 	}
 }
 
-// A redo keeps the bounds, settings and keys of its intent, although settings have changed and more records have come since the first upload.
+// A redo keeps the bounds, settings and keys of its intent, although settings have changed and more
+// records have come since the first upload.
 func TestRedoKeepsTheIntent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -94,7 +98,8 @@ func TestRedoKeepsTheIntent(t *testing.T) {
 	})
 }
 
-// A redo writes the same bytes under every key, even on a node with other numbers of cores and readers, and at a later time.
+// A redo writes the same bytes under every key, even on a node with other numbers of cores and
+// readers, and at a later time.
 func TestRedoIsTheSameOnAnyNode(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	for _, point := range []string{"mid_upload", "after_upload"} {
@@ -116,7 +121,8 @@ func TestRedoIsTheSameOnAnyNode(t *testing.T) {
 	}
 }
 
-// The start of a queue is decided once: a life with another setting keeps the decision of the one before, which ended before its first window.
+// The start of a queue is decided once: a life with another setting keeps the decision of the one
+// before, which ended before its first window.
 func TestStartIsDecidedOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -138,7 +144,9 @@ type shortLog struct {
 	reads int
 }
 
-func (s *shortLog) Bodies(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+func (s *shortLog) Bodies(
+	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
+) error {
 	if s.reads++; s.reads == 1 {
 		appends = appends[:len(appends)-1]
 	}
@@ -155,8 +163,10 @@ func TestShortReadFailsTheWindow(t *testing.T) {
 		ctx, cancel := context.WithCancel(w.t.Context())
 		defer cancel()
 		l := &life{w: w, cancel: cancel, ended: make(chan struct{})}
-		s, err := New(Options{Config: cfg, Log: &shortLog{memory: w.mem}, KV: w.mem.kv, Applied: w.mem.kv, Queues: w.mem, Now: time.Now,
-			Logger: zerolog.New(&w.logs), Dial: l.dial, Abort: l.kill})
+		s, err := New(Options{
+			Config: cfg, Log: &shortLog{memory: w.mem}, KV: w.mem.kv, Applied: w.mem.kv, Queues: w.mem, Now: time.Now,
+			Logger: zerolog.New(&w.logs), Dial: l.dial, Abort: l.kill,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -169,7 +179,8 @@ func TestShortReadFailsTheWindow(t *testing.T) {
 	})
 }
 
-// After an unclear answer to the batch that moves the pointer, the node reads the row back. Here the batch was not applied, so going on would skip a window.
+// After an unclear answer to the batch that moves the pointer, the node reads the row back. Here
+// the batch was not applied, so going on would skip a window.
 func TestUnclearPointerIsReadBack(t *testing.T) {
 	inWorld(t, func(w *world) {
 		pointers := 0
@@ -194,7 +205,8 @@ func TestUnclearPointerIsReadBack(t *testing.T) {
 	})
 }
 
-// late runs a sink until it sends the batch that writes the given row, and kills it there. The batch arrives later, with Land.
+// late runs a sink until it sends the batch that writes the given row, and kills it there. The
+// batch arrives later, with Land.
 func (w *world) late(row string) {
 	var sent atomic.Bool
 	w.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
@@ -210,8 +222,9 @@ func (w *world) late(row string) {
 	w.mem.kv.Script(nil)
 }
 
-// The delayed pointer batch of an old owner must fail once the next owner has rewritten the intent. That owner has another encoder, and died between
-// its object and its manifest, so the pointer would commit a manifest with the hash of other bytes.
+// The delayed pointer batch of an old owner must fail once the next owner has rewritten the intent.
+// That owner has another encoder, and died between its object and its manifest, so the pointer
+// would commit a manifest with the hash of other bytes.
 func TestLatePointerOfAnOldOwner(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -246,7 +259,8 @@ func (w *world) otherOwner() {
 	}
 }
 
-// The delayed intent batch of an old owner fails too: without the lease, a node writes nothing (contract S4).
+// The delayed intent batch of an old owner fails too: without the lease, a node writes nothing
+// (contract S4).
 func TestLateIntentOfAnOldOwner(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -278,7 +292,8 @@ func TestForeignManifestIsNotTaken(t *testing.T) {
 	})
 }
 
-// A node with another encoder waits before it redoes a window, so a PUT of the old owner that lands half a minute later does no harm.
+// A node with another encoder waits before it redoes a window, so a PUT of the old owner that lands
+// half a minute later does no harm.
 func TestLatePutOfAnotherEncoder(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -309,7 +324,8 @@ func TestPointerWaitsForTheManifest(t *testing.T) {
 	})
 }
 
-// While the pointer of window 1 cannot move, nothing of window 2 is sent, neither to the log nor to the bucket, even with a backlog.
+// While the pointer of window 1 cannot move, nothing of window 2 is sent, neither to the log nor to
+// the bucket, even with a backlog.
 func TestNextWindowWaitsForThePointer(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for range 40 {
@@ -323,7 +339,8 @@ func TestNextWindowWaitsForThePointer(t *testing.T) {
 			}
 			return committest.None
 		})
-		l := w.start(func(c *config.Sink) { c.TargetBytes, c.MemoryBytes = 16<<10, 1<<30 }) // room for many windows, so that they do not wait for memory
+		// room for many windows, so that they do not wait for memory
+		l := w.start(func(c *config.Sink) { c.TargetBytes, c.MemoryBytes = 16<<10, 1<<30 })
 		elapse(time.Minute)
 		if n := w.requests("put"); n != 2 {
 			t.Errorf("%d requests while window 1 waits for its pointer, its object and its manifest were to be expected", n)
@@ -339,7 +356,8 @@ func TestNextWindowWaitsForThePointer(t *testing.T) {
 	})
 }
 
-// The manifest of an object that is uploaded in concurrent parts has the hash of the whole object, even when one part is sent twice.
+// The manifest of an object that is uploaded in concurrent parts has the hash of the whole object,
+// even when one part is sent twice.
 func TestManifestHasTheHashOfTheObject(t *testing.T) {
 	inWorld(t, func(w *world) {
 		change := large(w)

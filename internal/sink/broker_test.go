@@ -15,7 +15,8 @@ import (
 	"queen/internal/testutil/committest"
 )
 
-// memory is an in-memory broker. Its log clock is the clock of the test, and it applies every push at once.
+// memory is an in-memory broker. Its log clock is the clock of the test, and it applies every push
+// at once.
 type memory struct {
 	kv *committest.KV
 
@@ -24,8 +25,9 @@ type memory struct {
 	queues []*memQueue
 	nextID record.QueueID
 	parts  record.PartitionID
-	behind bool                   // this node has not applied the intents yet
-	hidden bool                   // all queues are deleted: their appends are only visible to the listing of an open window
+	behind bool // this node has not applied the intents yet
+	// all queues are deleted: their appends are only visible to the listing of an open window
+	hidden bool
 	broken error                  // error of every read of bodies
 	panics bool                   // reading bodies panics
 	deaf   error                  // error of Moved
@@ -80,7 +82,8 @@ func (m *memory) safe() record.Micros {
 	return m.clock
 }
 
-// leap moves the log clock forward, as a leader does after its wall clock was set. Nothing else in this broker uses that clock.
+// leap moves the log clock forward, as a leader does after its wall clock was set. Nothing else in
+// this broker uses that clock.
 func (m *memory) leap(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -94,8 +97,11 @@ func (m *memory) push(queue, partition string, n int) {
 	q := m.queue(queue)
 	if q == nil {
 		m.nextID++
-		q = &memQueue{info: sinkapi.QueueInfo{ID: m.nextID, Name: queue, CreatedAt: m.safe() + 1}, parts: map[string]record.PartitionID{},
-			names: map[record.PartitionID]string{}, next: map[record.PartitionID]int64{}}
+		q = &memQueue{
+			info:  sinkapi.QueueInfo{ID: m.nextID, Name: queue, CreatedAt: m.safe() + 1},
+			parts: map[string]record.PartitionID{},
+			names: map[record.PartitionID]string{}, next: map[record.PartitionID]int64{},
+		}
 		m.queues = append(m.queues, q)
 	}
 	id, ok := q.parts[partition]
@@ -123,7 +129,11 @@ func (m *memory) trim(queue string) {
 	defer m.mu.Unlock()
 	q := m.queue(queue)
 	for _, a := range q.appends {
-		q.lost = append(q.lost, memLost{record.Range{Partition: q.names[a.h.Partition], From: a.h.Base, To: a.h.Base + int64(a.h.Count) - 1}, a.h.TS})
+		q.lost = append(q.lost, memLost{
+			record.Range{
+				Partition: q.names[a.h.Partition], From: a.h.Base, To: a.h.Base + int64(a.h.Count) - 1,
+			}, a.h.TS,
+		})
 	}
 	q.appends = nil
 }
@@ -178,7 +188,9 @@ func (m *memory) List() (all []sinkapi.QueueInfo) {
 	return all
 }
 
-func (m *memory) ChangedQueues(_ context.Context, since record.Micros) (moved []record.QueueID, safe record.Micros, err error) {
+func (m *memory) ChangedQueues(
+	_ context.Context, since record.Micros,
+) (moved []record.QueueID, safe record.Micros, err error) {
 	m.faults.at("moved")
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -198,13 +210,17 @@ func (m *memory) ChangedQueues(_ context.Context, since record.Micros) (moved []
 func (m *memory) between(id record.QueueID, from, before record.Micros) []memAppend {
 	q := m.byID(id)
 	at := func(t record.Micros) int {
-		i, _ := slices.BinarySearchFunc(q.appends, t, func(a memAppend, t record.Micros) int { return cmp.Compare(a.h.TS, t) })
+		i, _ := slices.BinarySearchFunc(q.appends, t, func(a memAppend, t record.Micros) int {
+			return cmp.Compare(a.h.TS, t)
+		})
 		return i
 	}
 	return slices.Clone(q.appends[at(from):max(at(from), at(before))])
 }
 
-func (m *memory) Headers(_ context.Context, id record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error] {
+func (m *memory) Headers(
+	_ context.Context, id record.QueueID, from, before record.Micros,
+) iter.Seq2[record.Header, error] {
 	m.mu.Lock()
 	appends := m.between(id, from, before)
 	if m.hidden {
@@ -273,7 +289,9 @@ func (m *memory) Listing(_ context.Context, id record.QueueID, sink string, k ui
 		l.Records += int64(a.h.Count)
 		l.Weight += int64(a.h.Weight)
 		// An append is located by its stamp.
-		l.Appends = append(l.Appends, record.Append{Partition: part, Seg: uint32(uint64(a.h.TS) >> 32), Off: uint32(a.h.TS), Len: uint32(a.h.Weight)})
+		l.Appends = append(l.Appends, record.Append{
+			Partition: part, Seg: uint32(uint64(a.h.TS) >> 32), Off: uint32(a.h.TS), Len: uint32(a.h.Weight),
+		})
 	}
 	for _, lost := range q.lost {
 		if start <= lost.first && lost.first < in.End {
@@ -302,7 +320,9 @@ func (m *memory) reading(ctx context.Context, id record.QueueID) error {
 	}
 }
 
-func (m *memory) Bodies(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+func (m *memory) Bodies(
+	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
+) error {
 	if err := m.reading(ctx, list.Queue); err != nil {
 		return err
 	}

@@ -17,12 +17,12 @@ func (s *Sink) probe(ctx context.Context) bool {
 	if err != nil && ctx.Err() != nil {
 		return false
 	}
-	s.emit(nil, probed{err})
+	s.emit(nil, probed{err: err})
 	return err == nil
 }
 
-// waitForBucket probes until the bucket answers, with waits that double from 1 s to 60 s. It returns false when the sink stops first. No queue is claimed
-// before the bucket answers.
+// waitForBucket probes until the bucket answers, with waits that double from 1 s to 60 s. It
+// returns false when the sink stops first. No queue is claimed before the bucket answers.
 func (s *Sink) waitForBucket(ctx context.Context) bool {
 	for n := 0; !s.probe(ctx); n++ {
 		if s.stopping() || s.backoff.Wait(ctx, s.backoff.Delay(n)) != nil || s.stopping() {
@@ -32,7 +32,8 @@ func (s *Sink) waitForBucket(ctx context.Context) bool {
 	return !s.stopping()
 }
 
-// nudge makes the next probe come soon: what failed for one queue may affect all of them, and then status has to say so.
+// nudge makes the next probe come soon: what failed for one queue may affect all of them, and then
+// status has to say so.
 func (s *Sink) nudge() {
 	select {
 	case s.nudged <- struct{}{}:
@@ -40,8 +41,8 @@ func (s *Sink) nudge() {
 	}
 }
 
-// watchBucket probes the bucket periodically: more often while it does not answer, and soon after a queue's request has failed, but at most once a
-// second.
+// watchBucket probes the bucket periodically: more often while it does not answer, and soon after a
+// queue's request has failed, but at most once a second.
 func (s *Sink) watchBucket(ctx context.Context) {
 	for n := 0; ; {
 		wait := bucketPeriod

@@ -12,29 +12,47 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// TestBucketFaults breaks the bucket for two minutes while a queue is written to, with the real client. During the fault the lag grows, status
-// explains the cause, and failed windows release their memory. Afterwards every record arrives once, and no memory is charged. test/e2e does the same
-// with processes.
+// TestBucketFaults breaks the bucket for two minutes while a queue is written to, with the real
+// client. During the fault the lag grows, status explains the cause, and failed windows release
+// their memory. Afterwards every record arrives once, and no memory is charged. test/e2e does the
+// same with processes.
 func TestBucketFaults(t *testing.T) {
 	const data = "queen/tenant=*/*/*/*/*"
-	ahead := time.Date(2000, 1, 1, 2, 0, 0, 0, time.UTC).Format(http.TimeFormat) // two hours ahead: a synctest bubble starts at midnight
+	// two hours ahead: a synctest bubble starts at midnight
+	ahead := time.Date(2000, 1, 1, 2, 0, 0, 0, time.UTC).Format(http.TimeFormat)
 	for _, f := range []struct {
 		name, says string
 		lag        float64 // minimum lag in seconds at the end of the fault
 		rule       fakes3.Rule
 	}{
-		{"down", "the connection was closed: EOF (check that http://fakes3.test can be reached from here)", 110, fakes3.Rule{Cut: fakes3.CutBefore}},
-		{"busy", "503 SlowDown: Please reduce your request rate (the store wants fewer requests; it is asked again, more slowly)", 20,
+		{"down", "the connection was closed: EOF (check that http://fakes3.test can be reached from here)", 110,
+			fakes3.Rule{Cut: fakes3.CutBefore}},
+		{"busy", "503 SlowDown: Please reduce your request rate (the store wants fewer requests; it is asked again, " +
+			"more slowly)", 20,
 			fakes3.Rule{Status: 503, Code: "SlowDown", Body: "Please reduce your request rate.", Pass: 10}},
-		{"hangs", "no answer began within 1m0s (check that http://fakes3.test can be reached from here)", 110, fakes3.Rule{}},
-		{"half-read bodies", "(check that http://fakes3.test can be reached from here)", 110, fakes3.Rule{Op: "put", Cut: fakes3.CutMid}},
-		{"200 with an error", "500 InternalError: We encountered an internal error (the store or a proxy before it is busy or broken; it is asked again)", 110,
-			fakes3.Rule{Op: "put", Key: data, Status: 200, Code: "InternalError", Body: "We encountered an internal error."}},
-		{"wrong clock", "behind the store's; the store takes about 15 minutes: set this machine's clock, with NTP for example)", 110,
+		{"hangs", "no answer began within 1m0s (check that http://fakes3.test can be reached from here)", 110,
+			fakes3.Rule{}},
+		{"half-read bodies", "(check that http://fakes3.test can be reached from here)", 110,
+			fakes3.Rule{Op: "put", Cut: fakes3.CutMid}},
+		{"200 with an error",
+			"500 InternalError: We encountered an internal error (the store or a proxy before it is busy or broken; " +
+				"it is asked again)", 110,
+			fakes3.Rule{
+				Op: "put", Key: data, Status: 200, Code: "InternalError", Body: "We encountered an internal error.",
+			}},
+		{"wrong clock",
+			"behind the store's; the store takes about 15 minutes: set this machine's clock, with NTP for example)",
+			110,
 			fakes3.Rule{Status: 403, Code: "RequestTimeTooSkewed", Header: http.Header{"Date": {ahead}}}},
-		{"wrong region", "(the bucket is in region eu-west-1, requests are signed for us-east-1: set the region and its endpoint)", 110,
-			fakes3.Rule{Status: 301, Code: "PermanentRedirect", Header: http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}}}},
-		{"missing permission", "(the access key needs s3:PutObject on this bucket and prefix; a wrong secret or clock can look the same)", 110,
+		{"wrong region",
+			"(the bucket is in region eu-west-1, requests are signed for us-east-1: set the region and its endpoint)",
+			110,
+			fakes3.Rule{
+				Status: 301, Code: "PermanentRedirect", Header: http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}},
+			}},
+		{"missing permission",
+			"(the access key needs s3:PutObject on this bucket and prefix; a wrong secret or clock can look the same)",
+			110,
 			fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"}},
 	} {
 		t.Run(f.name, func(t *testing.T) {
@@ -54,16 +72,20 @@ func TestBucketFaults(t *testing.T) {
 					lag, _ := l.row("orders")["lagSeconds"].(float64)
 					worst = max(worst, lag)
 					said = said || strings.Contains(wordsOf(l), f.says)
-					// A hanging request keeps its memory for a second attempt, since nobody waits for it here. TestP28OneDeadBucket covers the other case.
+					// A hanging request keeps its memory for a second attempt, since nobody waits
+					// for it here. TestP28OneDeadBucket covers the other case.
 					released = released || said && (w.shared.budget.Used() == 0 || f.name == "hangs")
 				}
 				if worst < f.lag || !said || !released {
-					w.t.Errorf("lag up to %.0f s (want %v), said: %v, memory given back: %v; status: %s", worst, f.lag, said, released, wordsOf(l))
+					w.t.Errorf("lag up to %.0f s (want %v), said: %v, memory given back: %v; status: %s",
+						worst, f.lag, said, released, wordsOf(l))
 				}
 				w.s3.Unscript()
 				close(over)
 				stop()
-				w.until(10*time.Minute, "the backlog", func() bool { return w.complete(l, "orders") && l.report()["ok"] == true })
+				w.until(10*time.Minute, "the backlog", func() bool {
+					return w.complete(l, "orders") && l.report()["ok"] == true
+				})
 				w.exactly("orders")
 				l.stop()
 				if b := w.shared.budget; b.Used() != 0 || b.Waiting() {

@@ -51,8 +51,9 @@ func (w *world) complete(l *life, queues ...string) bool {
 	return true
 }
 
-// A bucket that never answers does not hold up a healthy one, although they share memory for only one window. For ten minutes the healthy bucket's
-// queue stays less than two windows behind, and in the end no memory is charged.
+// A bucket that never answers does not hold up a healthy one, although they share memory for only
+// one window. For ten minutes the healthy bucket's queue stays less than two windows behind, and in
+// the end no memory is charged.
 func TestP28OneDeadBucket(t *testing.T) {
 	for name, hole := range map[string]fakes3.Rule{
 		"everything":           {},
@@ -63,15 +64,23 @@ func TestP28OneDeadBucket(t *testing.T) {
 			inWorld(t, func(well *world) {
 				const span = 90 * time.Second // longer than the time limit of a request
 				t := well.t                   // the t of the bubble
-				dead := &world{t: t, mem: newMemory(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret}), shared: NewShared(SharedOptions{Memory: 64 << 20, Threads: 1})}
+				dead := &world{
+					t: t, mem: newMemory(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret}),
+					shared: NewShared(SharedOptions{Memory: 64 << 20, Threads: 1}),
+				}
 				defer dead.s3.Close()
 				well.shared = dead.shared
 				queues := []string{"q0", "q1", "q2"}
 				windows := func(c *config.Sink) { c.MaxWindow = span }
-				d := dead.start(func(c *config.Sink) { windows(c); c.Queues, c.Bucket, c.Endpoint = queues, "lake", dead.s3.Endpoint() })
+				d := dead.start(func(c *config.Sink) {
+					windows(c)
+					c.Queues, c.Bucket, c.Endpoint = queues, "lake", dead.s3.Endpoint()
+				})
 				h := well.start(windows)
 				stopDead, stopWell := dead.steady(queues...), well.steady("orders")
-				dead.until(5*time.Minute, "window 1 of each", func() bool { return d.k("q0") > 0 && d.k("q1") > 0 && d.k("q2") > 0 && h.k("orders") > 0 })
+				dead.until(5*time.Minute, "window 1 of each", func() bool {
+					return d.k("q0") > 0 && d.k("q1") > 0 && d.k("q2") > 0 && h.k("orders") > 0
+				})
 				open := make(chan struct{})
 				hole.Hold = open
 				dead.s3.Script(hole)
@@ -97,7 +106,9 @@ func TestP28OneDeadBucket(t *testing.T) {
 				stopWell()
 				dead.s3.Unscript()
 				close(open)
-				dead.until(10*time.Minute, "the backlog", func() bool { return dead.complete(d, queues...) && well.complete(h, "orders") })
+				dead.until(10*time.Minute, "the backlog", func() bool {
+					return dead.complete(d, queues...) && well.complete(h, "orders")
+				})
 				for _, q := range queues {
 					dead.exactly(q)
 				}
@@ -112,7 +123,8 @@ func TestP28OneDeadBucket(t *testing.T) {
 	}
 }
 
-// Hundreds of queues with work at once need no goroutine while they fill, and only a few are written at a time.
+// Hundreds of queues with work at once need no goroutine while they fill, and only a few are
+// written at a time.
 func TestManyQueuesAtOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const n = 400
@@ -152,7 +164,8 @@ func TestManyQueuesAtOnce(t *testing.T) {
 	})
 }
 
-// Queues with long backlogs go back in line after each turn. Otherwise the queues behind them would never be claimed and written.
+// Queues with long backlogs go back in line after each turn. Otherwise the queues behind them would
+// never be claimed and written.
 func TestBacklogsTakeTurns(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const n = mostLive + 10
@@ -164,7 +177,8 @@ func TestBacklogsTakeTurns(t *testing.T) {
 			}
 		}
 		hold := make(chan struct{})
-		w.s3.Script(fakes3.Rule{Op: "put", Hold: hold}) // until every queue is live or in line: a queue that is alone need not make way
+		// until every queue is live or in line: a queue that is alone need not make way
+		w.s3.Script(fakes3.Rule{Op: "put", Hold: hold})
 		l := w.start(func(c *config.Sink) { c.Queues, c.TargetBytes = names, 4<<10 })
 		w.until(30*time.Second, "a line", func() bool {
 			l.s.mu.Lock()
@@ -174,8 +188,8 @@ func TestBacklogsTakeTurns(t *testing.T) {
 		w.s3.Unscript()
 		close(hold)
 		w.until(5*time.Minute, "all", func() bool { return w.complete(l, names...) })
-		// A turn is two windows at most: the committed one, and the next one if it was cut already. A row that has just adopted gives up one turn, so
-		// the others have two before its first.
+		// A turn is two windows at most: the committed one, and the next one if it was cut already.
+		// A row that has just adopted gives up one turn, so the others have two before its first.
 		const ahead = 2 * 2
 		firsts, most := 0, map[string]int{}
 		for line := range strings.Lines(w.logs.String()) {
@@ -231,7 +245,8 @@ func TestDrainOutlastsAMuteBucket(t *testing.T) {
 	})
 }
 
-// A row that loses its lease between two passes does not rest as if it still held it, and a sink that has ended starts no row.
+// A row that loses its lease between two passes does not rest as if it still held it, and a sink
+// that has ended starts no row.
 func TestLeaseLostBetweenPasses(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -262,7 +277,8 @@ func TestLeaseLostBetweenPasses(t *testing.T) {
 	})
 }
 
-// A queue whose window keeps failing has no goroutine and no memory while it waits for the next attempt.
+// A queue whose window keeps failing has no goroutine and no memory while it waits for the next
+// attempt.
 func TestFailingQueueIsARow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)

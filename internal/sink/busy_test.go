@@ -36,8 +36,8 @@ func (w *world) breakReads(err error) (mend func()) {
 	return func() { set(nil) }
 }
 
-// A committed window resets the count of failures. Otherwise rare faults would lengthen the wait more and more in a queue so busy that its pass never
-// ends by itself.
+// A committed window resets the count of failures. Otherwise rare faults would lengthen the wait
+// more and more in a queue so busy that its pass never ends by itself.
 func TestCommittedWindowEndsTheFailures(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -84,10 +84,12 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 	}
 }
 
-// A window is counted, shown and logged once, even when its pass ends before the answer to the pointer batch. If the answer is lost, the next
-// adoption finds the row.
+// A window is counted, shown and logged once, even when its pass ends before the answer to the
+// pointer batch. If the answer is lost, the next adoption finds the row.
 func TestCommittedIsTold(t *testing.T) {
-	for name, fault := range map[string]committest.Fault{"answered": committest.None, "answer lost": committest.UnclearApplied} {
+	for name, fault := range map[string]committest.Fault{
+		"answered": committest.None, "answer lost": committest.UnclearApplied,
+	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(w *world) {
 				w.mem.push("orders", "p", 5)
@@ -114,7 +116,8 @@ func TestCommittedIsTold(t *testing.T) {
 				if n := w.logged(`"message":"window committed"`); n != 1 {
 					t.Errorf("%d lines: %s", n, w.logs.String())
 				}
-				if text := metricsText(t, l.s); !strings.Contains(text, `queen_s3_windows_committed_total{queue="orders"} 1`) {
+				if text := metricsText(t, l.s); !strings.Contains(text,
+					`queen_s3_windows_committed_total{queue="orders"} 1`) {
 					t.Error(text)
 				}
 				w.exactly("orders")
@@ -124,7 +127,8 @@ func TestCommittedIsTold(t *testing.T) {
 	}
 }
 
-// A pointer that is refused because another process holds the queue counts as one lost precondition. Later looks at the lease do not count.
+// A pointer that is refused because another process holds the queue counts as one lost
+// precondition. Later looks at the lease do not count.
 func TestRefusedPointerIsCounted(t *testing.T) {
 	inWorld(t, func(w *world) {
 		hold := make(chan struct{})
@@ -145,7 +149,8 @@ func TestRefusedPointerIsCounted(t *testing.T) {
 	})
 }
 
-// Each wait after a failure has its full length. The timer of an earlier wait, which something else has ended, does not cut it short.
+// Each wait after a failure has its full length. The timer of an earlier wait, which something else
+// has ended, does not cut it short.
 func TestOldTimerDoesNotCutTheWait(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -153,7 +158,8 @@ func TestOldTimerDoesNotCutTheWait(t *testing.T) {
 		l := w.start(nil)
 		w.until(time.Minute, "the first refusal", func() bool { return w.requests("put") == 1 })
 		elapse(5 * time.Second)
-		w.mem.kv.Put(leaseKey, `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 20*time.Second) // ends the wait of a minute
+		// ends the wait of a minute
+		w.mem.kv.Put(leaseKey, `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 20*time.Second)
 		w.until(50*time.Second, "the second refusal", func() bool { return w.requests("put") == 2 })
 		elapse(55 * time.Second)
 		if n := w.requests("put"); n != 2 {
@@ -164,17 +170,21 @@ func TestOldTimerDoesNotCutTheWait(t *testing.T) {
 	})
 }
 
-// A drain reports only the queues that this process owned. A queue of another node and a missing one keep their states.
+// A drain reports only the queues that this process owned. A queue of another node and a missing
+// one keep their states.
 func TestDrainedIsWhatWasOwned(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
 		w.mem.push("mine", "p", 5)
 		l := w.start(nil)
 		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		second := w.start(func(c *config.Sink) { c.Instance, c.Queues = "node-2@h", []string{"orders", "mine", "none"} })
+		second := w.start(func(c *config.Sink) {
+			c.Instance, c.Queues = "node-2@h", []string{"orders", "mine", "none"}
+		})
 		w.until(time.Minute, "window 1", func() bool { return second.k("mine") == 1 })
 		w.until(time.Minute, "held", hasState(second, "orders", "held"))
-		w.mem.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader }) // a claim that fails while the sink stops
+		// a claim that fails while the sink stops
+		w.mem.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		elapse(11 * time.Second)
 		w.mem.kv.Script(nil)
 		second.stop()
@@ -183,7 +193,8 @@ func TestDrainedIsWhatWasOwned(t *testing.T) {
 				t.Errorf("%s is %v, want %s", queue, got, state)
 			}
 		}
-		if n := w.logged(`"queue":"orders","message":"queue drained"`) + w.logged(`"queue":"none","message":"queue drained"`); n != 0 {
+		if n := w.logged(`"queue":"orders","message":"queue drained"`) +
+			w.logged(`"queue":"none","message":"queue drained"`); n != 0 {
 			t.Error(w.logs.String())
 		}
 		l.stop()
@@ -193,7 +204,8 @@ func TestDrainedIsWhatWasOwned(t *testing.T) {
 	})
 }
 
-// A panic in the pipeline stops only its queue, for a minute. Its gauges disappear, status still shows its lag, and the log has the stack.
+// A panic in the pipeline stops only its queue, for a minute. Its gauges disappear, status still
+// shows its lag, and the log has the stack.
 func TestCrashedQueue(t *testing.T) {
 	inWorld(t, func(w *world) {
 		l := w.start(nil)
@@ -211,7 +223,8 @@ func TestCrashedQueue(t *testing.T) {
 		if row := l.row("orders"); row["lagSeconds"] == nil || row["ownedHere"] != true {
 			t.Errorf("row %v", row)
 		}
-		if text := metricsText(t, l.s); strings.Contains(text, "queen_s3_lag_seconds{") || strings.Contains(text, "queen_s3_discovery_partitions{") {
+		if text := metricsText(t, l.s); strings.Contains(text, "queen_s3_lag_seconds{") ||
+			strings.Contains(text, "queen_s3_discovery_partitions{") {
 			t.Error(text)
 		}
 		if w.logged("in the log") == 0 || w.logged("Bodies") == 0 {

@@ -10,10 +10,12 @@ import (
 	"queen/upload"
 )
 
-// A checkpoint is an object beside the manifests that says where each partition continues after a window. Queen never reads one: a queue's position
-// is its pointer's tEnd. Checkpoints are for moving to another mirror, and for programs that continue in the log where the lake ends.
+// A checkpoint is an object beside the manifests that says where each partition continues after a
+// window. Queen never reads one: a queue's position is its pointer's tEnd. Checkpoints are for
+// moving to another mirror, and for programs that continue in the log where the lake ends.
 
-// A checkpoint that cannot be written is retried, with waits that double from the first one, and then skipped.
+// A checkpoint that cannot be written is retried, with waits that double from the first one, and
+// then skipped.
 const (
 	checkpointAttempts = 3
 	checkpointWait     = time.Second
@@ -22,8 +24,9 @@ const (
 // checkpointDue reports whether a window has a checkpoint.
 func (s *Sink) checkpointDue(k uint64) bool { return k%uint64(max(1, s.cfg.CheckpointEvery)) == 0 }
 
-// checkpointing returns what runs after the commit of a window: it writes the checkpoint if one is due. It uses the memory of that window, before the
-// next one begins, and gives it back while it waits. If it fails, the window stays committed.
+// checkpointing returns what runs after the commit of a window: it writes the checkpoint if one is
+// due. It uses the memory of that window, before the next one begins, and gives it back while it
+// waits. If it fails, the window stays committed.
 func (q *queueRunner) checkpointing(slot *reservation) func(ctx context.Context, c commit.Committed) {
 	return func(ctx context.Context, c commit.Committed) {
 		if !q.s.checkpointDue(c.Pointer.K) {
@@ -40,9 +43,9 @@ func (q *queueRunner) checkpointing(slot *reservation) func(ctx context.Context,
 		}
 		switch {
 		case err == nil:
-			q.s.emit(q, checkpointWritten{c.Pointer.K, positions})
+			q.s.emit(q, checkpointWritten{k: c.Pointer.K, positions: positions})
 		case ctx.Err() == nil:
-			q.s.emit(q, checkpointFailed{c.Pointer.K, err})
+			q.s.emit(q, checkpointFailed{k: c.Pointer.K, err: err})
 		}
 	}
 }

@@ -59,8 +59,9 @@ func (w *world) age(l *life) string {
 	return ""
 }
 
-// With CheckpointEvery at 2, windows 2 and 4 have checkpoints. Each gives the end of its window and the positions of all partitions. After a restart
-// the log says that this process has written none yet.
+// With CheckpointEvery at 2, windows 2 and 4 have checkpoints. Each gives the end of its window and
+// the positions of all partitions. After a restart the log says that this process has written none
+// yet.
 func TestCheckpoints(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "q", 3)
@@ -94,7 +95,8 @@ func TestCheckpoints(t *testing.T) {
 			if err := json.Unmarshal([]byte(text), &doc); err != nil {
 				t.Fatalf("%v: %s", err, text)
 			}
-			if doc.K != int64(k) || doc.TEnd != int64(m.End) || len(doc.Positions) != 2 || fmt.Sprint(doc.Positions[1][:2]) != "[q 3]" || len(doc.Positions[0]) != 3 {
+			if doc.K != int64(k) || doc.TEnd != int64(m.End) || len(doc.Positions) != 2 ||
+				fmt.Sprint(doc.Positions[1][:2]) != "[q 3]" || len(doc.Positions[0]) != 3 {
 				t.Errorf("window %d: %s", k, text)
 			}
 		}
@@ -102,13 +104,15 @@ func TestCheckpoints(t *testing.T) {
 			t.Errorf("%d records", n)
 		}
 		for _, r := range w.s3.Requests() {
-			if strings.Contains(r.Key, "/checkpoint/") && (r.Op != "put" || r.Header.Get("Content-Type") != "application/zstd") {
+			if strings.Contains(r.Key, "/checkpoint/") &&
+				(r.Op != "put" || r.Header.Get("Content-Type") != "application/zstd") {
 				t.Errorf("%s %s as %s", r.Op, r.Key, r.Header.Get("Content-Type"))
 			}
 		}
 		l = w.start(every(2))
 		w.until(time.Minute, "restored", func() bool {
-			return w.logged(`"committed_k":5,"redo":false,"checkpoint_k":"none","positions":0,"message":"queue restored"`) == 1
+			return w.logged(
+				`"committed_k":5,"redo":false,"checkpoint_k":"none","positions":0,"message":"queue restored"`) == 1
 		})
 		if w.age(l) != "1" {
 			t.Errorf("age after a restart %s", w.age(l))
@@ -117,7 +121,8 @@ func TestCheckpoints(t *testing.T) {
 	})
 }
 
-// A checkpoint that the store refuses is tried three times and logged as one warning. Its window stays committed, and the age metric shows the gap.
+// A checkpoint that the store refuses is tried three times and logged as one warning. Its window
+// stays committed, and the age metric shows the gap.
 func TestCheckpointNotWritten(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 1)
@@ -131,7 +136,8 @@ func TestCheckpointNotWritten(t *testing.T) {
 			}
 		}
 		if puts != checkpointAttempts || w.logged(`"message":"checkpoint not written; `) != 1 || w.age(l) != "3" {
-			t.Errorf("%d requests, %d warnings, age %s\n%s", puts, w.logged("checkpoint not written; "), w.age(l), w.logs.String())
+			t.Errorf("%d requests, %d warnings, age %s\n%s",
+				puts, w.logged("checkpoint not written; "), w.age(l), w.logs.String())
 		}
 		if row := l.row("orders"); row["state"] == stateFailed || row["lastError"] != nil {
 			t.Errorf("the queue failed for it: %v", row)
@@ -148,7 +154,8 @@ func TestCheckpointNotWritten(t *testing.T) {
 	})
 }
 
-// A foreign object under the key of a checkpoint does no harm: the sink never reads it, and overwrites it.
+// A foreign object under the key of a checkpoint does no harm: the sink never reads it, and
+// overwrites it.
 func TestForeignCheckpoint(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for k := range uint64(3) {
@@ -170,7 +177,8 @@ func TestForeignCheckpoint(t *testing.T) {
 	})
 }
 
-// A redo writes the checkpoint of its window with the same bytes. After a crash between the commit and the checkpoint, there is none.
+// A redo writes the checkpoint of its window with the same bytes. After a crash between the commit
+// and the checkpoint, there is none.
 func TestCheckpointOfARedo(t *testing.T) {
 	content := map[string]bool{}
 	for _, crash := range []string{"never", "before_commit", "after_commit"} {

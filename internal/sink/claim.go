@@ -22,8 +22,13 @@ const maxKVKey = 512
 
 // newQueue makes the row of a queue.
 func (s *Sink) newQueue(name string) (*queueRunner, error) {
-	q := &queueRunner{s: s, name: name, woken: true, status: status{state: stateClaiming, end: record.Beginning, through: record.Beginning,
-		done: s.o.former.done[name], fault: s.o.former.faults[name]}}
+	q := &queueRunner{
+		s:     s,
+		name:  name,
+		woken: true,
+		status: status{state: stateClaiming, end: record.Beginning, through: record.Beginning,
+			done: s.o.former.done[name], fault: s.o.former.faults[name]},
+	}
 	incarnation := make([]byte, 8)
 	if _, err := io.ReadFull(s.o.Rand, incarnation); err != nil {
 		return nil, fmt.Errorf("incarnation of queue %q: %w", name, err)
@@ -40,8 +45,9 @@ func (q *queueRunner) keys() commit.Keys {
 // client is the bucket as this queue uses it: permitted by its lease.
 func (q *queueRunner) client() *upload.Client { return q.s.client.Permitted(q.lease.Check) }
 
-// prepare makes the queue ready for a pass: it checks that the queue exists and that its keys fit, acquires the lease and reads the rows. fresh
-// reports whether it has read the rows now. If everything is in place already, it does nothing.
+// prepare makes the queue ready for a pass: it checks that the queue exists and that its keys fit,
+// acquires the lease and reads the rows. fresh reports whether it has read the rows now. If
+// everything is in place already, it does nothing.
 func (q *queueRunner) prepare(ctx context.Context) (a *adopted, fresh bool, err error) {
 	q.mu.Lock()
 	last := q.adopted
@@ -72,12 +78,12 @@ func (q *queueRunner) prepare(ctx context.Context) (a *adopted, fresh bool, err 
 
 // adopt reads the rows of a queue whose lease is held.
 func (q *queueRunner) adopt(ctx context.Context, info sinkapi.QueueInfo, last *adopted) (*adopted, error) {
-	q.s.emit(q, entered{stateRestoring})
+	q.s.emit(q, entered{state: stateRestoring})
 	a := &adopted{q: q, info: info}
 	if last != nil && last.info.ID == info.ID {
 		a.ledger = last.ledger // this adoption may be the one that finds out what became of the last pointer
 	} else {
-		a.ledger = commit.NewLedger(q.lease, info, listener{q})
+		a.ledger = commit.NewLedger(q.lease, info, listener{q: q})
 	}
 	at, err := a.ledger.Recover(ctx, q.s.latest(info))
 	if err != nil {
@@ -88,23 +94,26 @@ func (q *queueRunner) adopt(ctx context.Context, info sinkapi.QueueInfo, last *a
 	if a.cutter, err = window.New(q.s.rules(info.Partitions), a.at.At, a.at.K+1, a.at.Redo); err != nil {
 		return nil, &commit.Error{Kind: commit.Fatal, Err: err}
 	}
-	q.s.emit(q, restored{at, at.K - at.K%uint64(max(1, q.s.cfg.CheckpointEvery))})
+	q.s.emit(q, restored{at: at, due: at.K - at.K%uint64(max(1, q.s.cfg.CheckpointEvery))})
 	q.noteName()
 	a.feed = q.s.discovery.Watch(info.ID, a, q.wake)
 	q.mu.Lock()
-	q.adopted, q.partitions = a, info.Partitions
+	q.adopted = a
+	q.partitions = info.Partitions
 	q.mu.Unlock()
 	return a, nil
 }
 
-// latest reports whether a queue that no sink has adopted yet starts at the present time. One that was created while the sink runs does not: it has
-// no backlog, only the records of the few seconds until it was found, and those belong in the lake.
+// latest reports whether a queue that no sink has adopted yet starts at the present time. One that
+// was created while the sink runs does not: it has no backlog, only the records of the few seconds
+// until it was found, and those belong in the lake.
 func (s *Sink) latest(info sinkapi.QueueInfo) bool {
 	s.mu.Lock()
 	since := s.since
 	s.mu.Unlock()
-	// A node that was away starts its sink before it has applied what it missed, so that safe time may be old. By now this node has caught up: the
-	// claim of the queue went through the log. So count back from the present safe time.
+	// A node that was away starts its sink before it has applied what it missed, so that safe time
+	// may be old. By now this node has caught up: the claim of the queue went through the log. So
+	// count back from the present safe time.
 	began := max(since.safe, s.o.Log.SafeTime().Add(-s.o.Now().Sub(since.at)))
 	s.place.mu.Lock()
 	defer s.place.mu.Unlock()
@@ -124,16 +133,17 @@ func (a *adopted) Fill(b stages.Batch) (due bool, err error) {
 	return a.cutter.Fill(b)
 }
 
-// reading notes the first record of a queue that starts at its beginning: the lake is complete up to there. Only the goroutine that fills the window,
-// of discovery or of the pass, calls it.
+// reading notes the first record of a queue that starts at its beginning: the lake is complete up
+// to there. Only the goroutine that fills the window, of discovery or of the pass, calls it.
 func (a *adopted) reading(b stages.Batch) {
 	if a.unread && len(b.Appends) > 0 {
-		a.q.s.emit(a.q, firstSeen{b.Appends[0].TS})
+		a.q.s.emit(a.q, firstSeen{ts: b.Appends[0].TS})
 		a.unread = false
 	}
 }
 
-// moveTo notes where the last committed window ends. Of the manifest's key it keeps only whether it is under the present prefix (entering).
+// moveTo notes where the last committed window ends. Of the manifest's key it keeps only whether it
+// is under the present prefix (entering).
 func (a *adopted) moveTo(at commit.Position) {
 	cfg := a.q.s.cfg
 	a.entering = at.K == 0 || at.Manifest != upload.ManifestKey(cfg.Prefix, cfg.Tenant, a.q.name, at.K)
@@ -141,12 +151,13 @@ func (a *adopted) moveTo(at commit.Position) {
 	a.at = at
 }
 
-// releaseMissing releases the lease of a queue that does not exist. The queue's rows stay, so that k continues if it comes back.
+// releaseMissing releases the lease of a queue that does not exist. The queue's rows stay, so that
+// k continues if it comes back.
 func (q *queueRunner) releaseMissing(ctx context.Context) error {
 	if q.lease.Held() {
 		q.s.tryRelease(ctx, []*queueRunner{q})
 	}
-	return &blockedError{queueMissing{}, missingWait, errors.New("the queue does not exist")}
+	return &blockedError{event: queueMissing{}, wait: missingWait, err: errors.New("the queue does not exist")}
 }
 
 // checkKeys refuses names that no store would take (contract B9).
@@ -160,14 +171,17 @@ func (q *queueRunner) checkKeys() error {
 	return nil
 }
 
-// checkSeal refuses a queue whose payloads this node cannot open (contract B1): it would write the sealed envelopes where a node with the key writes
-// their content. The lease is released.
+// checkSeal refuses a queue whose payloads this node cannot open (contract B1): it would write the
+// sealed envelopes where a node with the key writes their content. The lease is released.
 func (q *queueRunner) checkSeal(info sinkapi.QueueInfo) error {
 	if info.Key == "" || info.Key == q.s.o.Key {
 		return nil
 	}
-	return &commit.Error{Kind: commit.Fatal, Err: fmt.Errorf("the payloads of queue %q are sealed with the encryption key %s and %s: "+
-		"start this node with that QUEEN_ENCRYPTION_KEY", q.name, info.Key, q.s.ownKey())}
+	return &commit.Error{
+		Kind: commit.Fatal,
+		Err: fmt.Errorf("the payloads of queue %q are sealed with the encryption key %s and %s: "+
+			"start this node with that QUEEN_ENCRYPTION_KEY", q.name, info.Key, q.s.ownKey()),
+	}
 }
 
 // ownKey says in words which key this node has.
@@ -178,12 +192,14 @@ func (s *Sink) ownKey() string {
 	return "this node has another, " + s.o.Key
 }
 
-// checkFresh refuses a queue when the bucket already has a window with its next number, from an earlier life of the queue. That window would be
-// overwritten, and its records would be in the lake twice or in no manifest. The check runs at the start of a pass, so that a refusal shows early. It
+// checkFresh refuses a queue when the bucket already has a window with its next number, from an
+// earlier life of the queue. That window would be overwritten, and its records would be in the lake
+// twice or in no manifest. The check runs at the start of a pass, so that a refusal shows early. It
 // also runs before a redo, whose intent may have been written while the bucket did not answer.
 func (q *queueRunner) checkFresh(ctx context.Context, a *adopted) error {
 	q.mu.Lock()
-	at, entering := a.at, a.entering
+	at := a.at
+	entering := a.entering
 	q.mu.Unlock()
 	if !entering {
 		return nil
@@ -191,11 +207,15 @@ func (q *queueRunner) checkFresh(ctx context.Context, a *adopted) error {
 	return q.checkPlace(ctx, at.K, at.Redo)
 }
 
-// checkBegin repeats the check right before the intent is written, since the pass may have waited long for its records or for memory. It returns the
-// queue as it is now, with the key of its sealed payloads: everything in the window has been applied here, and the first sealed payload sets the key.
+// checkBegin repeats the check right before the intent is written, since the pass may have waited
+// long for its records or for memory. It returns the queue as it is now, with the key of its sealed
+// payloads: everything in the window has been applied here, and the first sealed payload sets the
+// key.
 func (q *queueRunner) checkBegin(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error) {
 	q.mu.Lock()
-	at, entering, info := q.adopted.at, q.adopted.entering, q.adopted.info
+	at := q.adopted.at
+	entering := q.adopted.entering
+	info := q.adopted.info
 	q.mu.Unlock()
 	if now, ok := q.s.o.Queues.Find(q.name); ok && now.ID == info.ID { // otherwise the listing reports it
 		info = now
@@ -209,7 +229,8 @@ func (q *queueRunner) checkBegin(ctx context.Context, w stages.Window) (sinkapi.
 	return info, q.checkPlace(ctx, at.K, nil)
 }
 
-// checkPlace looks for a manifest of window k+1 from another life of the queue; redo is the intent of that window if it is open.
+// checkPlace looks for a manifest of window k+1 from another life of the queue; redo is the intent
+// of that window if it is open.
 func (q *queueRunner) checkPlace(ctx context.Context, k uint64, redo *sinkapi.Intent) error {
 	cfg := q.s.cfg
 	prefix := cfg.Prefix
@@ -229,8 +250,9 @@ func (q *queueRunner) checkPlace(ctx context.Context, k uint64, redo *sinkapi.In
 		"use another QUEEN_S3_PREFIX, or move the old objects away", q.name, key, how))
 }
 
-// claim acquires the lease unless it is held. A queue that this process held, and that no other node is known to have taken, is claimed at once; any
-// other when placement says so. A lease row of an earlier incarnation of this node is taken over only at the first claim, soon after the start.
+// claim acquires the lease unless it is held. A queue that this process held, and that no other
+// node is known to have taken, is claimed at once; any other when placement says so. A lease row of
+// an earlier incarnation of this node is taken over only at the first claim, soon after the start.
 func (q *queueRunner) claim(ctx context.Context) error {
 	if q.lease.Held() && q.lease.Check() == nil {
 		return nil
@@ -238,40 +260,58 @@ func (q *queueRunner) claim(ctx context.Context) error {
 	if err := q.turn(); err != nil {
 		return err
 	}
-	q.s.emit(q, entered{stateClaiming})
+	q.s.emit(q, entered{state: stateClaiming})
 	if err := q.s.claims.take(ctx); err != nil {
 		return err
 	}
 	defer q.s.claims.give()
 	q.mu.Lock()
-	owned, atStart := q.owned, !q.looked && q.s.age() <= commit.WholeTTL(q.s.cfg.LeaseTTL)
+	owned := q.owned
+	atStart := !q.looked && q.s.age() <= commit.WholeTTL(q.s.cfg.LeaseTTL)
 	q.mu.Unlock()
 	c, err := q.lease.Acquire(ctx, atStart)
 	if err != nil {
 		return fmt.Errorf("claim queue %q: %w", q.name, err)
 	}
 	q.mu.Lock()
-	q.looked, q.owned, q.called = true, c.Held, false
+	q.looked = true
+	q.owned = c.Held
+	q.called = false
 	q.mu.Unlock()
 	switch {
 	case !c.Held && c.Twin:
-		return &commit.Error{Kind: commit.Fenced, Holder: c.Holder, Twin: true, Err: fmt.Errorf("lease of queue %q: held by %s", q.name, c.Holder)}
+		return &commit.Error{
+			Kind:   commit.Fenced,
+			Holder: c.Holder,
+			Twin:   true,
+			Err:    fmt.Errorf("lease of queue %q: held by %s", q.name, c.Holder),
+		}
 	case !c.Held && owned:
-		return &commit.Error{Kind: commit.Fenced, Holder: c.Holder, Err: fmt.Errorf("lease of queue %q: held by %s", q.name, c.Holder)}
+		return &commit.Error{
+			Kind:   commit.Fenced,
+			Holder: c.Holder,
+			Err:    fmt.Errorf("lease of queue %q: held by %s", q.name, c.Holder),
+		}
 	case !c.Held:
 		q.s.claimLost(q.name, c.Holder)
-		return &blockedError{heldElsewhere{c.Holder}, never, fmt.Errorf("held by %s", c.Holder)}
+		return &blockedError{
+			event: heldElsewhere{holder: c.Holder},
+			wait:  never,
+			err:   fmt.Errorf("held by %s", c.Holder),
+		}
 	}
 	q.s.unwant(q.name)
 	q.s.emit(q, claimed{})
 	return nil
 }
 
-// turn returns nil when this node may claim the queue now. Otherwise it returns the reason: another node has taken the queue from this one, which has
-// to be shown first; or placement has not called for it yet, and will.
+// turn returns nil when this node may claim the queue now. Otherwise it returns the reason: another
+// node has taken the queue from this one, which has to be shown first; or placement has not called
+// for it yet, and will.
 func (q *queueRunner) turn() error {
 	q.mu.Lock()
-	owned, called := q.owned, q.called
+	owned := q.owned
+	called := q.called
 	q.mu.Unlock()
 	if owned {
 		if err := q.lease.Lost(); commit.KindOf(err) == commit.Fenced {
@@ -283,7 +323,7 @@ func (q *queueRunner) turn() error {
 		return nil
 	}
 	q.s.want(q.name)
-	return &blockedError{parked{}, never, errors.New("not claimed here yet")}
+	return &blockedError{event: parked{}, wait: never, err: errors.New("not claimed here yet")}
 }
 
 // call starts the claim of a queue: placement says that it is this node's turn.
@@ -294,8 +334,8 @@ func (q *queueRunner) call() {
 	q.start()
 }
 
-// show puts the holder of a queue that waits to be claimed here into status and log; "" = nobody holds it. It returns false when the row is busy
-// with something else, and shows nothing then.
+// show puts the holder of a queue that waits to be claimed here into status and log; "" = nobody
+// holds it. It returns false when the row is busy with something else, and shows nothing then.
 func (q *queueRunner) show(holder string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -303,15 +343,16 @@ func (q *queueRunner) show(holder string) bool {
 		return false
 	}
 	if holder != "" {
-		q.s.emit(q, heldElsewhere{holder})
+		q.s.emit(q, heldElsewhere{holder: holder})
 	} else if q.status.now() != stateReleased { // stays until another node has it, or this one claims it
-		q.s.emit(q, entered{stateClaiming})
+		q.s.emit(q, entered{state: stateClaiming})
 	}
 	return true
 }
 
-// list keeps the rows in step with the queues of the log. Under `*`, new queues get a row and deleted ones lose theirs. The pass of a queue that was
-// deleted, or deleted and recreated, ends in any case.
+// list keeps the rows in step with the queues of the log. Under `*`, new queues get a row and
+// deleted ones lose theirs. The pass of a queue that was deleted, or deleted and recreated, ends in
+// any case.
 func (s *Sink) list(ctx context.Context) {
 	tick := time.NewTicker(s.listPeriod())
 	defer tick.Stop()
@@ -333,7 +374,7 @@ func (s *Sink) listOnce(ctx context.Context) {
 		for _, info := range s.o.Queues.List() {
 			q, err := s.add(info.Name)
 			if err != nil {
-				s.emit(nil, waiting{"list", err})
+				s.emit(nil, waiting{step: "list", err: err})
 			}
 			if q != nil {
 				fresh = append(fresh, q)
@@ -352,7 +393,8 @@ func (s *Sink) listOnce(ctx context.Context) {
 	}
 }
 
-// compare notes how many partitions the queue has now. If it was deleted, or recreated under the same name, its pass ends and the row looks again.
+// compare notes how many partitions the queue has now. If it was deleted, or recreated under the
+// same name, its pass ends and the row looks again.
 func (q *queueRunner) compare(info sinkapi.QueueInfo, exists bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -375,7 +417,8 @@ func (q *queueRunner) compare(info sinkapi.QueueInfo, exists bool) {
 	q.start()
 }
 
-// forget ends the row of a queue. It returns false when something of the queue is still held or running here.
+// forget ends the row of a queue. It returns false when something of the queue is still held or
+// running here.
 func (q *queueRunner) forget() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -34,11 +34,13 @@ func newSeason(w *world, seed uint64) *season {
 	rng := rand.New(rand.NewPCG(seed, 5))
 	pick := func(of ...time.Duration) time.Duration { return of[rng.IntN(len(of))] }
 	target, memory := int64(1)<<(10+rng.IntN(9)), []int64{64 << 10, 64 << 20}[rng.IntN(2)]
-	window, guard := pick(200*time.Millisecond, 2*time.Second, time.Minute, 20*time.Minute), pick(0, 300*time.Millisecond, 5*time.Second)
+	window, guard := pick(200*time.Millisecond, 2*time.Second, time.Minute, 20*time.Minute),
+		pick(0, 300*time.Millisecond, 5*time.Second)
 	align := []string{"hour", "day", "none"}[rng.IntN(3)]
 	s := &season{world: w, rng: rng, wrote: map[uint64]record.Micros{}}
 	s.change = func(c *config.Sink) {
-		c.TargetBytes, c.MaxWindow, c.SafeGuard, c.Align, c.MemoryBytes, c.DiscoveryInterval = target, window, guard, align, memory, 2*time.Second
+		c.TargetBytes, c.MaxWindow, c.SafeGuard, c.Align, c.MemoryBytes, c.DiscoveryInterval = target, window, guard,
+			align, memory, 2*time.Second
 	}
 	s.cfg = settings("")
 	s.change(s.cfg)
@@ -51,13 +53,16 @@ func newSeason(w *world, seed uint64) *season {
 	return s
 }
 
-// intent checks an intent when it is written. A burst of pushes puts the log clock ahead of the test's by a few microseconds per push.
+// intent checks an intent when it is written. A burst of pushes puts the log clock ahead of the
+// test's by a few microseconds per push.
 func (s *season) intent(value []byte) {
 	in, err := sinkapi.ParseIntent(value)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if limit := record.MicrosOf(time.Now()).Add(burst*4*time.Microsecond - s.cfg.SafeGuard); err != nil || in.End > limit {
-		s.late = append(s.late, fmt.Sprintf("intent %d ends at %d, safe time less the guard is %d (%v)", in.K, in.End, limit, err))
+	if limit := record.MicrosOf(time.Now()).Add(burst*4*time.Microsecond - s.cfg.SafeGuard); err != nil ||
+		in.End > limit {
+		s.late = append(s.late, fmt.Sprintf("intent %d ends at %d, safe time less the guard is %d (%v)",
+			in.K, in.End, limit, err))
 	}
 	if end, ok := s.wrote[in.K]; ok && end != in.End {
 		s.late = append(s.late, fmt.Sprintf("window %d ended at %d, and was begun again with %d", in.K, end, in.End))
@@ -80,7 +85,8 @@ func (s *season) pause() {
 	elapse(time.Millisecond + time.Duration(s.rng.Int64N(int64(most))))
 }
 
-// live runs sinks one after another, some of which drain and some of which die, and returns when all records are in the bucket.
+// live runs sinks one after another, some of which drain and some of which die, and returns when
+// all records are in the bucket.
 func (s *season) live() {
 	for range s.rng.IntN(12) {
 		s.push()
@@ -114,7 +120,8 @@ func (s *season) live() {
 	l.stop()
 }
 
-// checkWindows reads all manifests and reports what violates contract S5 or B7. It returns the number of windows.
+// checkWindows reads all manifests and reports what violates contract S5 or B7. It returns the
+// number of windows.
 func (s *season) checkWindows() (n int) {
 	t := s.t
 	end := record.Beginning
@@ -148,7 +155,8 @@ func (s *season) checkWindows() (n int) {
 		boundary := unitOf(s.cfg.Align, m.End) == m.End && s.cfg.Align != "none"
 		full := weight >= s.cfg.TargetBytes || appends+1 > s.most
 		if m.End < s.caught && !boundary && !full {
-			t.Errorf("window %d of a backlog ends at %d, below %d, with %d appends of weight %d (B7)", k, m.End, s.caught, appends, weight)
+			t.Errorf("window %d of a backlog ends at %d, below %d, with %d appends of weight %d (B7)",
+				k, m.End, s.caught, appends, weight)
 		}
 		end = m.End
 	}
@@ -169,8 +177,9 @@ func unitOf(align string, ts record.Micros) record.Micros {
 	return 0
 }
 
-// The rules for closing windows hold in random histories (contract S5, B7): no window ends above safeTime - guard or crosses an hour or a day,
-// windows tile over whole stamps, none is empty, each record is in one, and age never cuts a backlog.
+// The rules for closing windows hold in random histories (contract S5, B7): no window ends above
+// safeTime - guard or crosses an hour or a day, windows tile over whole stamps, none is empty, each
+// record is in one, and age never cuts a backlog.
 func TestClosingAnyhow(t *testing.T) {
 	windows, seasons := 0, rounds.Of(16, 3)
 	for seed := range uint64(seasons) {
@@ -192,7 +201,8 @@ func TestClosingAnyhow(t *testing.T) {
 	}
 }
 
-// B7: an old backlog becomes one window up to the ceiling, even when it is longer than one read. Otherwise each read would make a tiny window.
+// B7: an old backlog becomes one window up to the ceiling, even when it is longer than one read.
+// Otherwise each read would make a tiny window.
 func TestBacklogIsOneWindow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for range 130 {
@@ -210,11 +220,13 @@ func TestBacklogIsOneWindow(t *testing.T) {
 	})
 }
 
-// Memory pressure closes only the window whose list would take half of the memory, at a whole stamp. Closing another queue's window would free nothing.
+// Memory pressure closes only the window whose list would take half of the memory, at a whole
+// stamp. Closing another queue's window would free nothing.
 func TestPressureClosesOneQueue(t *testing.T) {
 	inWorld(t, func(w *world) {
 		small := func(c *config.Sink) {
-			c.Queues, c.MemoryBytes, c.TargetBytes, c.MaxWindow = []string{"large", "orders", "other"}, 64<<10, 1<<30, time.Hour
+			c.Queues, c.MemoryBytes, c.TargetBytes, c.MaxWindow = []string{"large", "orders", "other"}, 64<<10,
+				1<<30, time.Hour
 		}
 		for range 900 {
 			w.mem.push("orders", "p", 1)
@@ -230,7 +242,8 @@ func TestPressureClosesOneQueue(t *testing.T) {
 				t.Errorf("row %v", row)
 			}
 		}
-		if n := w.logged("memory budget reached: closing this queue's window early"); n != 2 || w.logged(`"queue":"large","k":2,`) != 2 {
+		if n := w.logged("memory budget reached: closing this queue's window early"); n != 2 ||
+			w.logged(`"queue":"large","k":2,`) != 2 {
 			t.Errorf("%d lines: %s", n, w.logs.String())
 		}
 		l.stop()

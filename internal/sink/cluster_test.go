@@ -14,7 +14,8 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// The tests in this file run several nodes: whole sinks over one store and one bucket. Package placement tests its rules separately.
+// The tests in this file run several nodes: whole sinks over one store and one bucket. Package
+// placement tests its rules separately.
 
 // ttl is the TTL of leases in a cluster.
 const ttl = 6 * time.Second
@@ -23,7 +24,8 @@ const ttl = 6 * time.Second
 func (w *world) node(n int, queues []string, change func(*config.Sink)) *life {
 	w.t.Helper()
 	return w.start(func(c *config.Sink) {
-		c.Instance, c.Queues, c.LeaseTTL, c.MemoryBytes = fmt.Sprintf("node-%d@h", n), queues, ttl, 512<<20 // a window that hangs holds up no other
+		// a window that hangs holds up no other
+		c.Instance, c.Queues, c.LeaseTTL, c.MemoryBytes = fmt.Sprintf("node-%d@h", n), queues, ttl, 512<<20
 		if change != nil {
 			change(c)
 		}
@@ -96,13 +98,14 @@ func (w *world) finished(queues []string, lives ...*life) {
 	for _, q := range queues {
 		w.exactly(q)
 	}
-	if keys := strings.Join(w.mem.kv.Keys(), " "); strings.Contains(keys, ":lease") || strings.Contains(keys, ":node=") {
+	if keys := strings.Join(w.mem.kv.Keys(), " "); strings.Contains(keys, ":lease") ||
+		strings.Contains(keys, ":node=") {
 		w.t.Errorf("left behind: %s", keys)
 	}
 }
 
-// Three nodes share six queues under traffic. When one is killed, restarted or stopped, the queues move to their new owners in time, and every record
-// is in the lake once.
+// Three nodes share six queues under traffic. When one is killed, restarted or stopped, the queues
+// move to their new owners in time, and every record is in the lake once.
 func TestCluster(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(6)
@@ -115,7 +118,8 @@ func TestCluster(t *testing.T) {
 			for i, l := range []*life{a, b, c} {
 				if row := l.row(q); row["ownedHere"] == true {
 					owners++
-				} else if row["state"] == "held" && row["heldBy"] != nil && row["heldBy"] != fmt.Sprintf("node-%d@h", i+1) {
+				} else if row["state"] == "held" && row["heldBy"] != nil && row["heldBy"] != fmt.Sprintf("node-%d@h",
+					i+1) {
 					others++
 				}
 			}
@@ -168,7 +172,8 @@ func (w *world) unmoved(d time.Duration, lives ...*life) {
 	}
 }
 
-// A node that holds more than its share drains one queue, releases its lease and logs it. Afterwards its status shows the queue as held by the other node.
+// A node that holds more than its share drains one queue, releases its lease and logs it.
+// Afterwards its status shows the queue as held by the other node.
 func TestGiveBack(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(2)
@@ -183,7 +188,9 @@ func TestGiveBack(t *testing.T) {
 		w.until(5*time.Second, "both", holds(2)(a))
 		elapse(5 * time.Second)
 		b := w.node(2, queues, change)
-		w.until(ttl+time.Second, "released", func() bool { return a.row("q1")["state"] == "released" || a.row("q1")["state"] == "held" })
+		w.until(ttl+time.Second, "released", func() bool {
+			return a.row("q1")["state"] == "released" || a.row("q1")["state"] == "held"
+		})
 		w.until(2*time.Second, "one each", holds(1, 1)(a, b))
 		w.until(time.Second, "known", hasState(a, "q1", "held"))
 		if row := a.row("q1"); row["heldBy"] != "node-2@h" || row["k"] != uint64(1) || a.k("q2") != 0 {
@@ -208,12 +215,15 @@ func TestGiveBack(t *testing.T) {
 	})
 }
 
-// A queue whose uploads fail is given back after the grace all the same, and the next owner redoes its window.
+// A queue whose uploads fail is given back after the grace all the same, and the next owner redoes
+// its window.
 func TestGiveBackOfWhatCannotFinish(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(2)
 		grace := func(c *config.Sink) { c.ShutdownGrace = 20 * time.Second }
-		for i, rule := range []fakes3.Rule{{Status: 403, Code: "AccessDenied"}, {Hold: make(chan struct{})}, {Status: 503}} {
+		for i, rule := range []fakes3.Rule{
+			{Status: 403, Code: "AccessDenied"}, {Hold: make(chan struct{})}, {Status: 503},
+		} {
 			name := []string{"refused", "hanging", "failing"}[i]
 			rule.Op, rule.Key = "put", "queen/tenant=*/queue=q1/*/*/*"
 			w.s3.Script(rule)
@@ -229,7 +239,9 @@ func TestGiveBackOfWhatCannotFinish(t *testing.T) {
 			}
 			elapse(time.Second)
 			b := w.node(2, queues, grace)
-			w.until(ttl+23*time.Second, name+": released", func() bool { return held(a) == 1 && b.row("q1")["ownedHere"] == true })
+			w.until(ttl+23*time.Second, name+": released", func() bool {
+				return held(a) == 1 && b.row("q1")["ownedHere"] == true
+			})
 			w.until(time.Second, "to be redone", func() bool { return b.row("q1")["redo"] == true })
 			w.unmoved(3*ttl, a, b)
 			w.s3.Unscript()
@@ -242,8 +254,9 @@ func TestGiveBackOfWhatCannotFinish(t *testing.T) {
 	})
 }
 
-// An owner that is paused during an upload, together with its clock, cannot know that its lease has expired. Another node takes the queue and writes
-// this window and the next. When the first goes on, its late PUT has the same bytes, and its pointer is refused.
+// An owner that is paused during an upload, together with its clock, cannot know that its lease has
+// expired. Another node takes the queue and writes this window and the next. When the first goes
+// on, its late PUT has the same bytes, and its pointer is refused.
 func TestPausedOwnerIsRefused(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := []string{"orders"}
@@ -281,7 +294,8 @@ func TestPausedOwnerIsRefused(t *testing.T) {
 	})
 }
 
-// A paused owner whose clock goes on, as after SIGSTOP, sends nothing more once its lease has expired.
+// A paused owner whose clock goes on, as after SIGSTOP, sends nothing more once its lease has
+// expired.
 func TestPausedOwnerSendsNothing(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := []string{"orders"}
@@ -296,7 +310,9 @@ func TestPausedOwnerSendsNothing(t *testing.T) {
 		w.muteRefresh(1)
 		w.until(ttl+2*time.Second, "taken", holds(1)(b))
 		w.until(time.Minute, "the window", func() bool { return b.k("orders") == 1 })
-		sends := func() int { return w.requests("put") + w.requests("multipart_part") + w.requests("multipart_complete") }
+		sends := func() int {
+			return w.requests("put") + w.requests("multipart_part") + w.requests("multipart_complete")
+		}
 		before := sends()
 		a.stall.end()
 		close(hold)
@@ -313,11 +329,13 @@ func TestPausedOwnerSendsNothing(t *testing.T) {
 	})
 }
 
-// muteRefresh makes the lease refreshes of a node fail. Otherwise a refresh could come first when the node goes on, and report the lost lease.
+// muteRefresh makes the lease refreshes of a node fail. Otherwise a refresh could come first when
+// the node goes on, and report the lost lease.
 func (w *world) muteRefresh(node int) {
 	name := fmt.Sprintf("node-%d@h", node)
 	w.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
-		if op := ops[0]; op.Kind == sinkapi.OpPut && !op.Required && strings.HasSuffix(op.Key, ":lease") && strings.Contains(string(op.Value), name) {
+		if op := ops[0]; op.Kind == sinkapi.OpPut && !op.Required && strings.HasSuffix(op.Key, ":lease") &&
+			strings.Contains(string(op.Value), name) {
 			return committest.NotLeader
 		}
 		return committest.None
@@ -344,7 +362,8 @@ func TestFirstBatchesFail(t *testing.T) {
 	})
 }
 
-// Nodes are killed, stopped, paused and restarted at random while records come. No record is lost or doubled, and no key has two contents.
+// Nodes are killed, stopped, paused and restarted at random while records come. No record is lost
+// or doubled, and no key has two contents.
 func TestClusterOfMisfortunes(t *testing.T) {
 	for seed := range uint64(rounds.Of(4, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

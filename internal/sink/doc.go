@@ -1,4 +1,5 @@
-// Package sink mirrors queues to a bucket. Start with queue.go: it has the pipeline of one queue, top to bottom, and what happens when a pass ends.
+// Package sink mirrors queues to a bucket. Start with queue.go: it has the pipeline of one queue,
+// top to bottom, and what happens when a pass ends.
 //
 //	queue.go    the pipeline of a queue, its goroutine, its retries
 //	activity.go what its row is doing: idle, live, sleeping, forgotten
@@ -13,6 +14,7 @@
 //	bucket.go   the probe of the bucket
 //	events.go   the events; log.go, metrics.go and status.go listen to them
 //
-// The sink is not the broker: it sees the broker through the four interfaces of package stages, and never imports it. How windows are cut, encoded,
-// uploaded and committed is up to packages window, encode, upload and commit. Read queue.go, then package commit.
+// The sink is not the broker: it sees the broker through the four interfaces of package stages, and
+// never imports it. How windows are cut, encoded, uploaded and committed is up to packages window,
+// encode, upload and commit. Read queue.go, then package commit.
 package sink

@@ -35,8 +35,9 @@ func (s *Sink) finish() {
 	s.running.Wait()
 }
 
-// ending returns what a drain has left undone: a queue that is owned here and has not drained was cut off, or has failed in an open window. Call it
-// when no queue runs any more, and before the leases are released.
+// ending returns what a drain has left undone: a queue that is owned here and has not drained was
+// cut off, or has failed in an open window. Call it when no queue runs any more, and before the
+// leases are released.
 func (s *Sink) ending() stopped {
 	var e stopped
 	for _, q := range s.all() {
@@ -71,8 +72,9 @@ func (s *Sink) release(ctx context.Context) {
 	}
 }
 
-// cleanup is the time limit for aborting a failed upload. In a drain, two of these aborts (of an object and of its manifest) fit into half of the
-// time that is left after the windows are cut off; the other half is for the leases.
+// cleanup is the time limit for aborting a failed upload. In a drain, two of these aborts (of an
+// object and of its manifest) fit into half of the time that is left after the windows are cut off;
+// the other half is for the leases.
 func (s *Sink) cleanup() time.Duration {
 	if s.stopping() {
 		return min(upload.LongestAbort, s.cfg.ShutdownGrace/40)
@@ -83,9 +85,11 @@ func (s *Sink) cleanup() time.Duration {
 // errGrace is the cancellation cause of passes that a drain could not wait for.
 var errGrace = errors.New("the grace of the shutdown is over")
 
-// Drain stops reading, finishes the windows that are begun or worth it (windDown), releases the leases and waits for Run to return. The windows have
-// nine tenths of the configured grace. Those that are not finished by then are cut off, and the next life redoes them. The end of ctx ends the drain
-// at once. Drain does not wait for a sink that failed and cannot end: the broker has to close all the same.
+// Drain stops reading, finishes the windows that are begun or worth it (windDown), releases the
+// leases and waits for Run to return. The windows have nine tenths of the configured grace. Those
+// that are not finished by then are cut off, and the next life redoes them. The end of ctx ends the
+// drain at once. Drain does not wait for a sink that failed and cannot end: the broker has to close
+// all the same.
 func (s *Sink) Drain(ctx context.Context) error {
 	s.drain.Do(func() { close(s.draining) })
 	s.mu.Lock()
@@ -134,8 +138,9 @@ func (q *queueRunner) beginDrain() {
 	}
 }
 
-// windDown stops reading a queue. An open window is closed and finished if it has a MiB or more, or if the queue is 10 s behind. So is any window
-// that has an intent. A smaller window is left to the next life. The caller holds the lock.
+// windDown stops reading a queue. An open window is closed and finished if it has a MiB or more, or
+// if the queue is 10 s behind. So is any window that has an intent. A smaller window is left to the
+// next life. The caller holds the lock.
 func (q *queueRunner) windDown() {
 	if a := q.current(); a != nil && (q.pass != nil || a.cutter.Open()) {
 		buffered := a.cutter.Status().Weight

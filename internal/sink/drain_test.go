@@ -13,7 +13,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// A drain finishes a window of a MiB and leaves a small young one to the next life. Nothing is lost either way.
+// A drain finishes a window of a MiB and leaves a small young one to the next life. Nothing is lost
+// either way.
 func TestDrain(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -49,7 +50,8 @@ func TestDrain(t *testing.T) {
 	}
 }
 
-// A drain finishes a window whose upload has begun, even when the PUT hangs for 2 s and the log then has no leader for a moment.
+// A drain finishes a window whose upload has begun, even when the PUT hangs for 2 s and the log
+// then has no leader for a moment.
 func TestDrainFinishesTheOpenWindow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		hold := make(chan struct{})
@@ -79,7 +81,8 @@ func TestDrainFinishesTheOpenWindow(t *testing.T) {
 	})
 }
 
-// A hanging PUT cannot hold the drain longer than the grace. The lease is still released, and the next life redoes the window.
+// A hanging PUT cannot hold the drain longer than the grace. The lease is still released, and the
+// next life redoes the window.
 func TestDrainIsCutAtTheGrace(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: make(chan struct{})})
@@ -107,7 +110,8 @@ func TestDrainIsCutAtTheGrace(t *testing.T) {
 	})
 }
 
-// A queue that failed in an open window does not count as drained. The warning names this queue only, not those that did drain.
+// A queue that failed in an open window does not count as drained. The warning names this queue
+// only, not those that did drain.
 func TestFailedQueueIsNotDrained(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -161,7 +165,8 @@ func TestDrainBeforeTheBucketAnswers(t *testing.T) {
 	})
 }
 
-// With `*` every queue is mirrored, also one created later. A deleted queue disappears from status, and its k continues if it comes back.
+// With `*` every queue is mirrored, also one created later. A deleted queue disappears from status,
+// and its k continues if it comes back.
 func TestAllQueues(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("a", "p", 1)
@@ -182,7 +187,8 @@ func TestAllQueues(t *testing.T) {
 	})
 }
 
-// An idle queue has no pipeline, stays healthy and keeps a small lag. It costs the log only refreshes and presence rows.
+// An idle queue has no pipeline, stays healthy and keeps a small lag. It costs the log only
+// refreshes and presence rows.
 func TestIdle(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 1)
@@ -220,7 +226,10 @@ func TestStatusAndMetrics(t *testing.T) {
 		golden(t, "metrics.txt", metricsText(t, l.s))
 		l.stop()
 		text := metricsText(t, l.s)
-		for _, gauge := range []string{"queen_s3_lag_seconds{", "queen_s3_discovery_partitions{", "queen_s3_checkpoint_age_windows{", "\nqueen_s3_safe_lag_seconds "} {
+		for _, gauge := range []string{
+			"queen_s3_lag_seconds{", "queen_s3_discovery_partitions{", "queen_s3_checkpoint_age_windows{",
+			"\nqueen_s3_safe_lag_seconds ",
+		} {
 			if strings.Contains(text, gauge) {
 				t.Errorf("gauges of a queue that does not run here:\n%s", text)
 			}
@@ -228,13 +237,16 @@ func TestStatusAndMetrics(t *testing.T) {
 	})
 }
 
-// The grace also limits a drain during an upload in parts, even when the store does not answer the abort either.
+// The grace also limits a drain during an upload in parts, even when the store does not answer the
+// abort either.
 func TestDrainOfPartsIsCutAtTheGrace(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.pad = 500_000
 		w.mem.push("orders", "p", 50)
 		l := w.start(func(c *config.Sink) { c.Compression, c.TargetBytes = "none", 64<<20 })
-		w.s3.Script(fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})}, fakes3.Rule{Op: "multipart_abort", Hold: make(chan struct{})})
+		w.s3.Script(fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})}, fakes3.Rule{
+			Op: "multipart_abort", Hold: make(chan struct{}),
+		})
 		w.until(time.Minute, "the upload", func() bool { return w.requests("multipart_part") > 0 })
 		begun := time.Now()
 		ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second) // as the node does

@@ -15,7 +15,8 @@ import (
 	"queen/upload"
 )
 
-// earlierLife leaves two windows in the bucket, replaces the broker by one that does not know them, and returns the objects in the bucket.
+// earlierLife leaves two windows in the bucket, replaces the broker by one that does not know them,
+// and returns the objects in the bucket.
 func (w *world) earlierLife() map[string]string {
 	w.t.Helper()
 	l := w.start(nil)
@@ -31,7 +32,8 @@ func (w *world) earlierLife() map[string]string {
 	return w.objects()
 }
 
-// refusedAsEarlier waits until the queue is refused because of an earlier life, and checks for ten more minutes that nothing is written.
+// refusedAsEarlier waits until the queue is refused because of an earlier life, and checks for ten
+// more minutes that nothing is written.
 func (w *world) refusedAsEarlier(l *life, before map[string]string) {
 	w.t.Helper()
 	w.until(10*time.Minute, "the refusal", func() bool {
@@ -52,10 +54,13 @@ func (w *world) refusedAsEarlier(l *life, before map[string]string) {
 	}
 }
 
-// A failed request for the manifest of an earlier life does not count as "there is none", whatever the error. Otherwise the sink would overwrite that life.
+// A failed request for the manifest of an earlier life does not count as "there is none", whatever
+// the error. Otherwise the sink would overwrite that life.
 func TestEarlierLifeIsSeenThroughFaults(t *testing.T) {
 	for name, rule := range map[string]fakes3.Rule{
-		"403 signature":  {Op: "get", Key: "queen/_queen/*/*/*/*", Times: 3, Status: 403, Code: "SignatureDoesNotMatch"},
+		"403 signature": {
+			Op: "get", Key: "queen/_queen/*/*/*/*", Times: 3, Status: 403, Code: "SignatureDoesNotMatch",
+		},
 		"403 access key": {Op: "get", Key: "0000000001.json", Times: 3, Status: 403, Code: "InvalidAccessKeyId"},
 		"403 clock":      {Op: "get", Key: "0000000001.json", Times: 3, Status: 403, Code: "RequestTimeTooSkewed"},
 		"403 no code":    {Op: "get", Key: "0000000001.json", Times: 3, Status: 403},
@@ -79,20 +84,26 @@ func TestEarlierLifeIsSeenThroughFaults(t *testing.T) {
 	}
 }
 
-// A redo checks for an earlier life too. Here the store refused every request, which hid the earlier manifest until the intent of window 1 was written.
+// A redo checks for an earlier life too. Here the store refused every request, which hid the
+// earlier manifest until the intent of window 1 was written.
 func TestEarlierLifeIsSeenAtTheRedo(t *testing.T) {
 	for name, change := range map[string]func(in *sinkapi.Intent, m *upload.Manifest){
 		"other bounds": func(*sinkapi.Intent, *upload.Manifest) {},
 		"other start":  func(in *sinkapi.Intent, m *upload.Manifest) { m.Start, m.End = in.Start-1, in.End },
 		"other end":    func(in *sinkapi.Intent, m *upload.Manifest) { m.Start, m.End = in.Start, in.End+1 },
-		"other sink":   func(in *sinkapi.Intent, m *upload.Manifest) { m.Start, m.End, m.Sink = in.Start, in.End, "other" },
-		"other queue":  func(in *sinkapi.Intent, m *upload.Manifest) { m.Start, m.End, m.Queue = in.Start, in.End, "other" },
+		"other sink": func(in *sinkapi.Intent, m *upload.Manifest) {
+			m.Start, m.End, m.Sink = in.Start, in.End, "other"
+		},
+		"other queue": func(in *sinkapi.Intent, m *upload.Manifest) {
+			m.Start, m.End, m.Queue = in.Start, in.End, "other"
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, restart := range []bool{false, true} {
 				inWorld(t, func(w *world) {
 					w.earlierLife()
-					w.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"}, fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"})
+					w.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"},
+						fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"})
 					l := w.start(nil)
 					w.until(time.Minute, "the refused upload", hasState(l, "orders", "failed"))
 					in, err := sinkapi.ParseIntent(w.mem.kv.Get(intentKey).Value)
@@ -122,7 +133,8 @@ func TestEarlierLifeIsSeenAtTheRedo(t *testing.T) {
 	}
 }
 
-// Objects that this queue's own first attempt at window 1 has left are not taken for an earlier life, even if the store at first refuses to show them.
+// Objects that this queue's own first attempt at window 1 has left are not taken for an earlier
+// life, even if the store at first refuses to show them.
 func TestOwnFirstAttemptGoesOn(t *testing.T) {
 	for _, point := range []string{"after_intent", "mid_upload", "after_upload", "before_commit"} {
 		t.Run(point, func(t *testing.T) {
@@ -140,7 +152,8 @@ func TestOwnFirstAttemptGoesOn(t *testing.T) {
 	}
 }
 
-// The check for an earlier life is repeated right before the intent: another broker may write to the prefix while the pass waits for records.
+// The check for an earlier life is repeated right before the intent: another broker may write to
+// the prefix while the pass waits for records.
 func TestEarlierLifeIsSeenRightBeforeTheIntent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -157,7 +170,8 @@ func TestEarlierLifeIsSeenRightBeforeTheIntent(t *testing.T) {
 	})
 }
 
-// After a change of prefix, a queue does not overwrite the earlier life that it finds there, although it has windows of its own elsewhere.
+// After a change of prefix, a queue does not overwrite the earlier life that it finds there,
+// although it has windows of its own elsewhere.
 func TestEarlierLifeUnderAChangedPrefix(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.earlierLife()
@@ -170,7 +184,8 @@ func TestEarlierLifeUnderAChangedPrefix(t *testing.T) {
 		w.mem.push("orders", "p", 5)
 		l = w.start(nil)
 		w.until(time.Minute, "the refusal", hasState(l, "orders", "failed"))
-		if said := fmt.Sprint(l.row("orders")["lastError"]); !strings.Contains(said, "earlier life") || !strings.Contains(said, "another prefix") {
+		if said := fmt.Sprint(l.row("orders")["lastError"]); !strings.Contains(said, "earlier life") ||
+			!strings.Contains(said, "another prefix") {
 			t.Error(said)
 		}
 		elapse(5 * time.Minute)
@@ -190,13 +205,15 @@ func TestEarlierLifeUnderAChangedPrefix(t *testing.T) {
 	})
 }
 
-// A row with a time in the future, written by hand, stops the queue with an error that names the row. The queue continues when the row is gone.
+// A row with a time in the future, written by hand, stops the queue with an error that names the
+// row. The queue continues when the row is gone.
 func TestRowsInTheFuture(t *testing.T) {
 	const far = "4102444800000000" // 2100
 	for key, value := range map[string]string{
 		committedKey:              `{"k":1,"tEnd":"2100-01-01T00:00:00.000000Z","manifest":"m","records":1,"bytes":1,"committedAtMs":1}`,
 		"s3:default:orders:start": `{"start":"latest","t":` + far + `}`,
-		intentKey: `{"k":1,"tStart":0,"tEnd":` + far + `,"at":"x","format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"none",` +
+		intentKey: `{"k":1,"tStart":0,"tEnd":` + far +
+			`,"at":"x","format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"none",` +
 			`"prefix":"queen","bucket":"lake","endpoint":"e","writer":"w","encoder":"e"}`,
 	} {
 		t.Run(key, func(t *testing.T) {
@@ -205,7 +222,8 @@ func TestRowsInTheFuture(t *testing.T) {
 				w.mem.kv.Put(key, value, 0)
 				l := w.start(nil)
 				w.until(time.Minute, "failed", hasState(l, "orders", "failed"))
-				if said := fmt.Sprint(l.row("orders")["lastError"]); !strings.Contains(said, key) || !strings.Contains(said, "safe time") {
+				if said := fmt.Sprint(l.row("orders")["lastError"]); !strings.Contains(said, key) ||
+					!strings.Contains(said, "safe time") {
 					t.Error(said)
 				}
 				w.until(3*time.Minute, "red", func() bool { return l.report()["ok"] == false })

@@ -11,8 +11,9 @@ import (
 	"queen/upload"
 )
 
-// Events of a sink. They only inform: status, metrics and log lines listen, and nothing else depends on them. A nil queue stands for the sink as a
-// whole. Listeners take no lock but their own, so an event may be raised while any lock is held.
+// Events of a sink. They only inform: status, metrics and log lines listen, and nothing else
+// depends on them. A nil queue stands for the sink as a whole. Listeners take no lock but their
+// own, so an event may be raised while any lock is held.
 type (
 	starting struct{}
 	fell     struct { // the sink as a whole
@@ -110,15 +111,15 @@ type listener struct{ q *queueRunner }
 var _ commit.Listener = listener{}
 
 func (l listener) PreconditionLost(string)           { l.q.s.emit(l.q, preconditionLost{}) }
-func (l listener) Waiting(_, step string, err error) { l.q.s.emit(l.q, waiting{step, err}) }
-func (l listener) Ignored(_, key string)             { l.q.s.emit(l.q, rowIgnored{key}) }
+func (l listener) Waiting(_, step string, err error) { l.q.s.emit(l.q, waiting{step: step, err: err}) }
+func (l listener) Ignored(_, key string)             { l.q.s.emit(l.q, rowIgnored{key: key}) }
 func (l listener) Committed(c commit.Committed)      { l.q.committed(c) }
-func (q *queueRunner) cut(w stages.Window)           { q.s.emit(q, windowCut{w}) }
-func (q *queueRunner) uploading(*stages.Job)         { q.s.emit(q, entered{stateUpload}) }
+func (q *queueRunner) cut(w stages.Window)           { q.s.emit(q, windowCut{w: w}) }
+func (q *queueRunner) uploading(*stages.Job)         { q.s.emit(q, entered{state: stateUpload}) }
 
 // noting calls before for each input of a stage.
 func noting[I, O any](stage stages.Stage[I, O], before func(I)) stages.Stage[I, O] {
-	return noted[I, O]{stage, before}
+	return noted[I, O]{Stage: stage, before: before}
 }
 
 type noted[I, O any] struct {

@@ -11,8 +11,9 @@ import (
 	"queen/internal/config"
 )
 
-// created returns the events that a bucket would send for data objects: one for each successful upload, as "<key> <sha256 of the body>". For an
-// upload in parts, the hash is not that of the object.
+// created returns the events that a bucket would send for data objects: one for each successful
+// upload, as "<key> <sha256 of the body>". For an upload in parts, the hash is not that of the
+// object.
 func (w *world) created() (events []string) {
 	for _, r := range w.s3.Requests() {
 		if (r.Op == "put" || r.Op == "multipart_complete") && r.Status == 200 && strings.Contains(r.Key, "/dt=") {
@@ -22,15 +23,17 @@ func (w *world) created() (events []string) {
 	return events
 }
 
-// A loader that follows the bucket's events gets at most two for an object of a redone window, with the same key and bytes, so it can deduplicate by
-// key. An object that was uploaded completely before the crash is not sent again.
+// A loader that follows the bucket's events gets at most two for an object of a redone window, with
+// the same key and bytes, so it can deduplicate by key. An object that was uploaded completely
+// before the crash is not sent again.
 func TestP50EventsOfARedo(t *testing.T) {
 	for _, c := range []struct {
 		point string
 		most  int // maximum number of events for an object
 		large bool
 	}{
-		{"after_intent", 1, false}, {"mid_upload", 2, false}, {"after_upload", 1, false}, {"before_commit", 1, false}, {"after_commit", 1, false},
+		{"after_intent", 1, false}, {"mid_upload", 2, false}, {"after_upload", 1, false}, {"before_commit", 1, false},
+		{"after_commit", 1, false},
 		{"mid_upload", 1, true}, {"before_commit", 1, true},
 	} {
 		t.Run(fmt.Sprintf("%s large %v", c.point, c.large), func(t *testing.T) {
@@ -56,11 +59,13 @@ func TestP50EventsOfARedo(t *testing.T) {
 				}
 				for key, sums := range heard {
 					if len(sums) > c.most || len(slices.Compact(sums)) > 1 {
-						t.Errorf("%d events of %s, want %d at most, all of the same bytes: %v", len(sums), key, c.most, sums)
+						t.Errorf("%d events of %s, want %d at most, all of the same bytes: %v",
+							len(sums), key, c.most, sums)
 					}
 				}
 				if want := map[bool]int{true: 1, false: 2}[c.large]; len(heard) != want || records == 0 {
-					t.Errorf("events name the objects %v of a window of %d records; want %d", slices.Sorted(maps.Keys(heard)), records, want)
+					t.Errorf("events name the objects %v of a window of %d records; want %d",
+						slices.Sorted(maps.Keys(heard)), records, want)
 				}
 			})
 		})

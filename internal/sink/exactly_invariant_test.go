@@ -15,10 +15,12 @@ import (
 	"queen/upload"
 )
 
-// exactly is the audit at the end of the invariant tests. It reads the bucket by its keys, as any reader of the lake does, and checks:
+// exactly is the audit at the end of the invariant tests. It reads the bucket by its keys, as any
+// reader of the lake does, and checks:
 //
 //   - every pushed record is in one object, once, byte for byte, and nothing else is there;
-//   - every manifest gives the hashes of the objects under its keys, and every object is in a manifest;
+//   - every manifest gives the hashes of the objects under its keys, and every object is in a
+//     manifest;
 //   - the pointer names a manifest that exists, and every window below it has one too;
 //   - no data object and no manifest was ever sent twice with different bytes.
 //
@@ -62,7 +64,8 @@ func (w *world) pointerFaults(queue string) []string {
 	}
 	var faults []string
 	if _, ok := w.s3.Object(p.Manifest); !ok {
-		faults = append(faults, fmt.Sprintf("window %d is committed and its manifest %s is not in the bucket", p.K, p.Manifest))
+		faults = append(faults, fmt.Sprintf("window %d is committed and its manifest %s is not in the bucket",
+			p.K, p.Manifest))
 	}
 	have := strings.Join(w.s3.Keys(), "\n")
 	for k := uint64(1); k < p.K; k++ {
@@ -73,13 +76,15 @@ func (w *world) pointerFaults(queue string) []string {
 	return few(faults, "windows")
 }
 
-// manifestFaults returns manifests whose hashes do not match their objects, and objects that are in no manifest.
+// manifestFaults returns manifests whose hashes do not match their objects, and objects that are in
+// no manifest.
 func (w *world) manifestFaults(queue string, keys []string) []string {
 	var faults []string
 	named := map[string]bool{}
 	objects := w.objects()
 	for _, key := range keys {
-		if !strings.Contains(key, "/_queen/") || !strings.Contains(key, "/queue="+record.EscapeName(queue)+"/windows/") {
+		if !strings.Contains(key, "/_queen/") ||
+			!strings.Contains(key, "/queue="+record.EscapeName(queue)+"/windows/") {
 			continue
 		}
 		text, _ := w.s3.Object(key)
@@ -91,7 +96,8 @@ func (w *world) manifestFaults(queue string, keys []string) []string {
 		for _, o := range m.Objects {
 			named[o.Key] = true
 			if objects[o.Key] != o.SHA256 {
-				faults = append(faults, fmt.Sprintf("window %d: its manifest says sha256 %.8s, the object has %.8s", m.K, o.SHA256, objects[o.Key]))
+				faults = append(faults, fmt.Sprintf("window %d: its manifest says sha256 %.8s, the object has %.8s",
+					m.K, o.SHA256, objects[o.Key]))
 			}
 		}
 	}
@@ -116,7 +122,8 @@ func (w *world) recordFaults(queue string, keys []string) []string {
 			continue
 		}
 		data, _ := w.s3.Object(key)
-		kind := map[string][2]string{"zst": {"jsonl", "zstd"}, "gz": {"jsonl", "gzip"}, "jsonl": {"jsonl", "none"}, "parquet": {"parquet", "zstd"}}[key[strings.LastIndexByte(key, '.')+1:]]
+		kind := map[string][2]string{"zst": {"jsonl", "zstd"}, "gz": {"jsonl", "gzip"}, "jsonl": {"jsonl", "none"},
+			"parquet": {"parquet", "zstd"}}[key[strings.LastIndexByte(key, '.')+1:]]
 		format, err := encode.Lookup(kind[0], kind[1])
 		if err != nil {
 			return []string{err.Error()}
@@ -142,7 +149,8 @@ func (w *world) recordFaults(queue string, keys []string) []string {
 			case len(got) == 0:
 				faults = append(faults, fmt.Sprintf("lost: record %s, stamped %s, is in no object", id, a.h.TS.ISO()))
 			case len(got) > 1:
-				faults = append(faults, fmt.Sprintf("doubled: record %s, stamped %s, is in the bucket %d times", id, a.h.TS.ISO(), len(got)))
+				faults = append(faults, fmt.Sprintf("doubled: record %s, stamped %s, is in the bucket %d times",
+					id, a.h.TS.ISO(), len(got)))
 			case got[0] != fmt.Sprintf("%s %s %s", r.TxID, a.h.TS.ISO(), r.Payload):
 				faults = append(faults, fmt.Sprintf("changed: record %s is %s", id, got[0]))
 			}
@@ -155,7 +163,8 @@ func (w *world) recordFaults(queue string, keys []string) []string {
 	return few(faults, fmt.Sprintf("of %d records", pushed))
 }
 
-// sentFaults returns keys that were put with more than one content. The client signs the hash of every body.
+// sentFaults returns keys that were put with more than one content. The client signs the hash of
+// every body.
 func (w *world) sentFaults() []string {
 	sent := map[string]map[string]bool{}
 	for _, r := range w.s3.Requests() {
@@ -170,7 +179,8 @@ func (w *world) sentFaults() []string {
 	var faults []string
 	for key, sums := range sent {
 		if len(sums) > 1 {
-			faults = append(faults, fmt.Sprintf("%s was put with %d contents: %.8s", key, len(sums), slices.SortedFunc(maps.Keys(sums), cmp.Compare[string])))
+			faults = append(faults, fmt.Sprintf("%s was put with %d contents: %.8s",
+				key, len(sums), slices.SortedFunc(maps.Keys(sums), cmp.Compare[string])))
 		}
 	}
 	return few(faults, "keys")

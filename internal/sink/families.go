@@ -16,7 +16,8 @@ type family struct {
 	help    string
 }
 
-// tenantLabel is the first label of every series, except for the two of the node. The default tenant has no such label.
+// tenantLabel is the first label of every series, except for the two of the node. The default
+// tenant has no such label.
 const tenantLabel = "tenant"
 
 // families are the 15 metrics of contract S12, in the order in which a scrape has them.
@@ -33,8 +34,11 @@ func families() []family {
 		{"queen_s3_records_written_total", counter, queue, nil, "records written in objects"},
 		{"queen_s3_bytes_written_total", counter, []string{"queue", "format"}, nil, "object bytes after compression"},
 		{"queen_s3_records_lost_total", counter, queue, nil, "records gone before being read"},
-		{"queen_s3_window_records", histogram, nil, []float64{1, 10, 100, 1e3, 1e4, 1e5, 1e6, 1e7}, "records of a window"},
-		{"queen_s3_window_bytes", histogram, nil, []float64{mib, 4 * mib, 16 * mib, 64 * mib, 128 * mib, 256 * mib, 512 * mib, 1024 * mib},
+		{"queen_s3_window_records", histogram, nil, []float64{1, 10, 100, 1e3, 1e4, 1e5, 1e6, 1e7},
+			"records of a window"},
+		{"queen_s3_window_bytes", histogram, nil, []float64{
+			mib, 4 * mib, 16 * mib, 64 * mib, 128 * mib, 256 * mib, 512 * mib, 1024 * mib,
+		},
 			"object bytes of a window"},
 		{"queen_s3_buffer_bytes", gauge, nil, nil, "buffered weight over all queues"},
 		{"queen_s3_fetch_calls_total", counter, []string{"queue", "result"}, nil, "fetch calls"},
@@ -46,7 +50,8 @@ func families() []family {
 	}
 }
 
-// named returns a row of the table. It panics on an unknown name, since all callers are in this package.
+// named returns a row of the table. It panics on an unknown name, since all callers are in this
+// package.
 func named(name string) family {
 	for _, f := range families() {
 		if f.name == name {
@@ -71,8 +76,8 @@ func histogram(name string) prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: f.name, Help: f.help, Buckets: f.buckets})
 }
 
-// complete gathers a registry in the order of the table: every family, and the labels of each series. The library alone would sort both by name and
-// leave out families without series.
+// complete gathers a registry in the order of the table: every family, and the labels of each
+// series. The library alone would sort both by name and leave out families without series.
 type complete struct{ registry *prometheus.Registry }
 
 var _ prometheus.Gatherer = complete{}

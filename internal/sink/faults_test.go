@@ -19,7 +19,8 @@ func TestUnreachableBucket(t *testing.T) {
 		w.s3.Script(fakes3.Rule{Op: "head", Status: 503, Times: 5})
 		l := w.start(nil)
 		elapse(500 * time.Millisecond)
-		if r := l.report(); r["ok"] != false || r["bucket"].(map[string]any)["reachable"] != false || r["bucket"].(map[string]any)["error"] == nil {
+		if r := l.report(); r["ok"] != false || r["bucket"].(map[string]any)["reachable"] != false ||
+			r["bucket"].(map[string]any)["error"] == nil {
 			t.Errorf("bucket %v", r["bucket"])
 		}
 		if keys := w.mem.kv.Keys(); len(keys) != 0 {
@@ -49,8 +50,11 @@ func TestBucketIsProbedAgain(t *testing.T) {
 func TestP17FiftyFailedPuts(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 500)
-		w.s3.Script(fakes3.Rule{Op: "put", Status: 500, Times: 15}, fakes3.Rule{Op: "put", Status: 503, Code: "SlowDown", Times: 15},
-			fakes3.Rule{Op: "put", Cut: fakes3.CutMid, Times: 10}, fakes3.Rule{Op: "put", Cut: fakes3.CutBefore, Times: 10})
+		w.s3.Script(fakes3.Rule{Op: "put", Status: 500, Times: 15}, fakes3.Rule{
+			Op: "put", Status: 503, Code: "SlowDown", Times: 15,
+		},
+			fakes3.Rule{Op: "put", Cut: fakes3.CutMid, Times: 10},
+			fakes3.Rule{Op: "put", Cut: fakes3.CutBefore, Times: 10})
 		l := w.start(nil)
 		w.until(time.Hour, "a red health", func() bool { return l.report()["ok"] == false })
 		w.until(2*time.Hour, "window 1", func() bool { return l.k("orders") == 1 })
@@ -73,10 +77,13 @@ func TestRefusedPut(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
 		w.mem.push("other", "p", 5)
-		w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/tenant=*/queue=orders/*/*/*", Status: 403, Code: "AccessDenied", Times: 2})
+		w.s3.Script(fakes3.Rule{
+			Op: "put", Key: "queen/tenant=*/queue=orders/*/*/*", Status: 403, Code: "AccessDenied", Times: 2,
+		})
 		l := w.start(func(c *config.Sink) { c.Queues = []string{"orders", "other"} })
 		w.until(time.Minute, "failed", hasState(l, "orders", "failed"))
-		if row := l.row("orders"); row["ownedHere"] != true || !strings.Contains(fmt.Sprint(row["lastError"]), "s3:PutObject") {
+		if row := l.row("orders"); row["ownedHere"] != true ||
+			!strings.Contains(fmt.Sprint(row["lastError"]), "s3:PutObject") {
 			t.Errorf("row %v", row)
 		}
 		w.until(time.Minute, "the other", func() bool { return l.k("other") == 1 })
@@ -86,8 +93,8 @@ func TestRefusedPut(t *testing.T) {
 	})
 }
 
-// A second process leaves a queue alone until the lease of the first has expired. The first is fenced when it reaches the log again, and every record
-// is in the lake once.
+// A second process leaves a queue alone until the lease of the first has expired. The first is
+// fenced when it reaches the log again, and every record is in the lake once.
 func TestFencedByAnotherInstance(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -95,7 +102,8 @@ func TestFencedByAnotherInstance(t *testing.T) {
 		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		second := w.start(func(c *config.Sink) { c.Instance = "node-2@h" })
 		w.until(time.Minute, "held", hasState(second, "orders", "held"))
-		if row := second.row("orders"); row["heldBy"] != "node-1@h" || row["completeThrough"] != nil || row["lagSeconds"] != nil {
+		if row := second.row("orders"); row["heldBy"] != "node-1@h" || row["completeThrough"] != nil ||
+			row["lagSeconds"] != nil {
 			t.Errorf("row %v", row)
 		}
 		// The first process cannot reach the log for a while.
@@ -123,7 +131,8 @@ func TestFencedByAnotherInstance(t *testing.T) {
 	})
 }
 
-// Unclear answers to batches that write an intent or a pointer, applied or not, neither skip a window nor fence the queue.
+// Unclear answers to batches that write an intent or a pointer, applied or not, neither skip a
+// window nor fence the queue.
 func TestUnclearAnswers(t *testing.T) {
 	inWorld(t, func(w *world) {
 		n := 0
@@ -155,7 +164,8 @@ func TestUnclearAnswers(t *testing.T) {
 	})
 }
 
-// A node that has not applied its own intent yet puts nothing: it could not list the window completely.
+// A node that has not applied its own intent yet puts nothing: it could not list the window
+// completely.
 func TestWaitsForItsOwnIntent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.behind = true
@@ -182,7 +192,8 @@ func TestDamagedData(t *testing.T) {
 		w.mem.push("orders", "p", 5)
 		l := w.start(nil)
 		w.until(time.Minute, "failed", hasState(l, "orders", "failed"))
-		if row := l.row("orders"); row["ownedHere"] != false || !strings.Contains(fmt.Sprint(row["lastError"]), "segment 3") {
+		if row := l.row("orders"); row["ownedHere"] != false ||
+			!strings.Contains(fmt.Sprint(row["lastError"]), "segment 3") {
 			t.Errorf("row %v", row)
 		}
 		w.mem.mu.Lock()
@@ -202,14 +213,16 @@ func TestRefusedName(t *testing.T) {
 		w.mem.push("orders", "p", 1)
 		l := w.start(func(c *config.Sink) { c.Queues = []string{long, "orders"} })
 		w.until(time.Minute, "window 1 of the other", func() bool { return l.k("orders") == 1 })
-		if row := l.row(long); row["state"] != "failed" || row["ownedHere"] != false || !strings.Contains(fmt.Sprint(row["lastError"]), "too long") {
+		if row := l.row(long); row["state"] != "failed" || row["ownedHere"] != false ||
+			!strings.Contains(fmt.Sprint(row["lastError"]), "too long") {
 			t.Errorf("row %v", row)
 		}
 		l.stop()
 	})
 }
 
-// An intent of a newer binary is left to a node that understands it. This node releases the lease, says why, and sends nothing.
+// An intent of a newer binary is left to a node that understands it. This node releases the lease,
+// says why, and sends nothing.
 func TestUnknownIntent(t *testing.T) {
 	const start = `{"k":1,"tStart":0,"tEnd":946684900000000,"at":"x",`
 	for _, c := range []struct{ intent, says string }{
@@ -225,7 +238,8 @@ func TestUnknownIntent(t *testing.T) {
 			w.mem.kv.Put("s3:default:orders:intent", c.intent, 0)
 			l := w.start(nil)
 			w.until(time.Minute, "failed", hasState(l, "orders", "failed"))
-			if row := l.row("orders"); row["ownedHere"] != false || !strings.Contains(fmt.Sprint(row["lastError"].(map[string]any)["message"]), c.says) {
+			if row := l.row("orders"); row["ownedHere"] != false ||
+				!strings.Contains(fmt.Sprint(row["lastError"].(map[string]any)["message"]), c.says) {
 				t.Errorf("row %v", row)
 			}
 			elapse(5 * time.Minute)
@@ -237,7 +251,8 @@ func TestUnknownIntent(t *testing.T) {
 	}
 }
 
-// A redo uses the settings of its intent, even if they have changed since. The next window uses the new ones.
+// A redo uses the settings of its intent, even if they have changed since. The next window uses the
+// new ones.
 func TestChangedSettings(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -258,7 +273,8 @@ func TestChangedSettings(t *testing.T) {
 	})
 }
 
-// Records that retention removed before they were read are counted and logged, never dropped silently.
+// Records that retention removed before they were read are counted and logged, never dropped
+// silently.
 func TestLostIsNeverSilent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		l := w.start(func(c *config.Sink) { c.MaxWindow = time.Minute })
@@ -279,7 +295,8 @@ func TestLostIsNeverSilent(t *testing.T) {
 		w.mem.trim("orders")
 		w.mem.push("orders", "p", 1)
 		w.until(5*time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
-		if named := w.logged("records went away before the sink read them"); named != 1+10 || w.logged(`"more":15`) != 1 {
+		if named := w.logged("records went away before the sink read them"); named != 1+10 ||
+			w.logged(`"more":15`) != 1 {
 			t.Error(w.logs.String())
 		}
 		if row := l.row("orders"); row["recordsLost"] != int64(5+25) {

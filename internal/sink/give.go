@@ -31,17 +31,19 @@ func (s *Sink) giveOne(now placement.Moment, e excess) {
 	q.giveBack()
 }
 
-// giveBack starts to hand a queue over to another node: it drains as in a shutdown, then its lease is released.
+// giveBack starts to hand a queue over to another node: it drains as in a shutdown, then its lease
+// is released.
 func (q *queueRunner) giveBack() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.leaving, q.woken = true, true
+	q.leaving = true
+	q.woken = true
 	q.windDown()
 	q.start()
 }
 
-// cutOff ends the drain of a queue that is being given back but cannot finish, for example because the bucket is down. The next owner redoes its
-// window.
+// cutOff ends the drain of a queue that is being given back but cannot finish, for example because
+// the bucket is down. The next owner redoes its window.
 func (q *queueRunner) cutOff() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -73,21 +75,22 @@ func (q *queueRunner) handoffReady() bool {
 	return q.cutShort || !q.unfinished()
 }
 
-// stays reports whether the lease of a queue is no longer held. Then there is nothing to give back, and the giving back ends. The caller holds the
-// lock.
+// stays reports whether the lease of a queue is no longer held. Then there is nothing to give back,
+// and the giving back ends. The caller holds the lock.
 func (q *queueRunner) stays() bool {
 	if q.lease.Held() {
 		return false
 	}
-	q.leaving, q.cutShort = false, false
+	q.leaving = false
+	q.cutShort = false
 	q.s.place.mu.Lock()
 	defer q.s.place.mu.Unlock()
 	q.s.place.book.Kept(q.name)
 	return true
 }
 
-// capHandoffDelay shortens the wait after a failed attempt of a queue that is being given back. If the queue would rest, it leaves without finishing its
-// window.
+// capHandoffDelay shortens the wait after a failed attempt of a queue that is being given back. If
+// the queue would rest, it leaves without finishing its window.
 func (q *queueRunner) capHandoffDelay(v retryDecision) retryDecision {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -98,7 +101,8 @@ func (q *queueRunner) capHandoffDelay(v retryDecision) retryDecision {
 	return retryDecision{wait: min(v.wait, hurried)}
 }
 
-// handOver releases the lease of a queue that has nothing left to finish. This node claims it again only when no other node does for a long time.
+// handOver releases the lease of a queue that has nothing left to finish. This node claims it again
+// only when no other node does for a long time.
 func (q *queueRunner) handOver(ctx context.Context) {
 	q.mu.Lock()
 	q.invalidate()
@@ -107,7 +111,9 @@ func (q *queueRunner) handOver(ctx context.Context) {
 	now := q.s.moment()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.leaving, q.cutShort, q.called = false, false, false
+	q.leaving = false
+	q.cutShort = false
+	q.called = false
 	q.activity = sleeping
 	q.s.place.mu.Lock()
 	q.s.place.book.Given(now, q.name)

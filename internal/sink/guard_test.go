@@ -13,7 +13,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// A node that cannot refresh its lease stops sending when the lease may have expired by its own clock.
+// A node that cannot refresh its lease stops sending when the lease may have expired by its own
+// clock.
 func TestNothingIsSentAfterTheDeadline(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -35,7 +36,8 @@ func TestNothingIsSentAfterTheDeadline(t *testing.T) {
 	})
 }
 
-// A node that is cut off from the log stops reporting queues as its own when their leases may have expired. It does so again when the log answers.
+// A node that is cut off from the log stops reporting queues as its own when their leases may have
+// expired. It does so again when the log answers.
 func TestCutOffOwnsNothing(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -57,7 +59,8 @@ func TestCutOffOwnsNothing(t *testing.T) {
 	})
 }
 
-// While a window is being written, completeThrough stays at the last pointer, not at the end of the cut window.
+// While a window is being written, completeThrough stays at the last pointer, not at the end of the
+// cut window.
 func TestCompleteThroughWaitsForThePointer(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -125,7 +128,8 @@ func TestLostLeaseAbortsTheUpload(t *testing.T) {
 	})
 }
 
-// A redo by a binary with another encoder first records that in the intent, and waits one request deadline before it uploads anything.
+// A redo by a binary with another encoder first records that in the intent, and waits one request
+// deadline before it uploads anything.
 func TestAnotherEncoder(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -161,8 +165,8 @@ func TestAnotherEncoder(t *testing.T) {
 	})
 }
 
-// An owner that stalled between two tries of a PUT, for longer than the TTL, sends nothing more. It checks its own clock before each try, since no
-// timer may have fired yet.
+// An owner that stalled between two tries of a PUT, for longer than the TTL, sends nothing more. It
+// checks its own clock before each try, since no timer may have fired yet.
 func TestP31StalledOwnerSendsNothing(t *testing.T) {
 	inWorld(t, func(w *world) {
 		var stood atomic.Int64
@@ -187,8 +191,8 @@ func TestP31StalledOwnerSendsNothing(t *testing.T) {
 	})
 }
 
-// rewritten is a world in which a node with another encoder has just rewritten the intent of a window. It sends nothing until the old owner's
-// requests must have ended.
+// rewritten is a world in which a node with another encoder has just rewritten the intent of a
+// window. It sends nothing until the old owner's requests must have ended.
 type rewritten struct {
 	*world
 	begun time.Time
@@ -203,11 +207,14 @@ func (w *world) rewritten() (rewritten, *life) {
 	w.otherOwner()
 	puts := w.requests("put")
 	l = w.start(nil)
-	w.until(10*time.Second, "the intent is rewritten", func() bool { return strings.Contains(string(w.mem.kv.Get(intentKey).Value), "notBefore") })
+	w.until(10*time.Second, "the intent is rewritten", func() bool {
+		return strings.Contains(string(w.mem.kv.Get(intentKey).Value), "notBefore")
+	})
 	return rewritten{w, time.Now(), puts}, l
 }
 
-// waits checks that nothing is sent before the wait is over, and that the window is written afterwards.
+// waits checks that nothing is sent before the wait is over, and that the window is written
+// afterwards.
 func (r rewritten) waits(l *life) {
 	r.t.Helper()
 	for time.Since(r.begun) < requestDeadline-time.Second {
@@ -220,7 +227,8 @@ func (r rewritten) waits(l *life) {
 	r.settledAnew(l)
 }
 
-// Neither a drain nor a restart shortens the wait for the requests of an owner with another encoder.
+// Neither a drain nor a restart shortens the wait for the requests of an owner with another
+// encoder.
 func TestStopDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r, l := w.rewritten()
@@ -230,8 +238,8 @@ func TestStopDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
 	})
 }
 
-// A leap of the log clock does not shorten the wait for the requests of an owner with another encoder, since those take real time. This holds even if
-// the pass that began the wait has failed.
+// A leap of the log clock does not shorten the wait for the requests of an owner with another
+// encoder, since those take real time. This holds even if the pass that began the wait has failed.
 func TestLeapDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
 	for _, failing := range []bool{false, true} {
 		inWorld(t, func(w *world) {

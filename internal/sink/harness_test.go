@@ -75,11 +75,17 @@ type life struct {
 var errDead = errors.New("the process is dead")
 
 func settings(endpoint string) *config.Sink {
-	return &config.Sink{Tenant: record.DefaultTenant, Name: "default", Queues: []string{"orders"}, Endpoint: endpoint, Region: "us-east-1",
-		Bucket: "lake", Prefix: "queen", AccessKey: "key", SecretKey: secret, PathStyle: true, Format: "jsonl", Compression: "zstd",
-		Layout: "merged", Align: "none", Start: "earliest", TargetBytes: 1 << 20, MaxWindow: 10 * time.Second, MemoryBytes: 64 << 20,
+	return &config.Sink{
+		Tenant: record.DefaultTenant, Name: "default", Queues: []string{"orders"}, Endpoint: endpoint,
+		Region: "us-east-1",
+		Bucket: "lake", Prefix: "queen", AccessKey: "key", SecretKey: secret, PathStyle: true, Format: "jsonl",
+		Compression: "zstd",
+		Layout:      "merged", Align: "none", Start: "earliest", TargetBytes: 1 << 20, MaxWindow: 10 * time.Second,
+		MemoryBytes:      64 << 20,
 		FetchConcurrency: 2, DiscoveryInterval: time.Second, SafeGuard: 2 * time.Second, LeaseTTL: 30 * time.Second,
-		MultipartThreshold: 64 << 20, CheckpointEvery: 20, Instance: "node-1@h", CrashAt: "never", Threads: 2, ShutdownGrace: 30 * time.Second}
+		MultipartThreshold: 64 << 20, CheckpointEvery: 20, Instance: "node-1@h", CrashAt: "never", Threads: 2,
+		ShutdownGrace: 30 * time.Second,
+	}
 }
 
 // start begins a life; change adapts its settings.
@@ -109,8 +115,11 @@ func (w *world) options(l *life, cfg *config.Sink) Options {
 	if now == nil {
 		now = l.stall.now
 	}
-	return Options{Config: cfg, Log: w.mem, KV: gate{w.mem.kv, l}, Applied: view{w.mem.kv, l}, Queues: w.mem, Now: now, Rand: w.rand, Logger: zerolog.New(&w.logs),
-		Dial: l.dial, Abort: l.kill, Shared: w.shared, Key: w.key}
+	return Options{
+		Config: cfg, Log: w.mem, KV: gate{w.mem.kv, l}, Applied: view{w.mem.kv, l}, Queues: w.mem, Now: now,
+		Rand: w.rand, Logger: zerolog.New(&w.logs),
+		Dial: l.dial, Abort: l.kill, Shared: w.shared, Key: w.key,
+	}
 }
 
 // kill ends the process: nothing it sends reaches the broker or the bucket any more.
@@ -253,8 +262,8 @@ func (w *world) objects() map[string]string {
 	return all
 }
 
-// audit decodes all objects. It checks that no record is there twice or unknown, and that every object is in a manifest with its hash. It returns the
-// number of records.
+// audit decodes all objects. It checks that no record is there twice or unknown, and that every
+// object is in a manifest with its hash. It returns the number of records.
 func (w *world) audit(queue string) int {
 	w.t.Helper()
 	seen := map[string]int{}
@@ -283,14 +292,16 @@ func (w *world) audit(queue string) int {
 	}
 	records := 0
 	for key := range objects {
-		if !strings.Contains(key, "/tenant=") || strings.Contains(key, "/_queen/") || !strings.Contains(key, "/queue="+record.EscapeName(queue)+"/") {
+		if !strings.Contains(key, "/tenant=") || strings.Contains(key, "/_queen/") ||
+			!strings.Contains(key, "/queue="+record.EscapeName(queue)+"/") {
 			continue
 		}
 		if !named[key] {
 			w.t.Errorf("%s is in no manifest", key)
 		}
 		data, _ := w.s3.Object(key)
-		codec := map[string]string{"zst": "zstd", "gz": "gzip", "jsonl": "none"}[key[strings.LastIndexByte(key, '.')+1:]]
+		codec := map[string]string{"zst": "zstd", "gz": "gzip", "jsonl": "none"}[key[strings.LastIndexByte(key,
+			'.')+1:]]
 		format, err := encode.Lookup("jsonl", codec)
 		if err != nil {
 			w.t.Fatal(err)

@@ -13,8 +13,9 @@ import (
 // leastLimit is the lag up to which a queue is always healthy, however short its windows are.
 const leastLimit = 30 * time.Second
 
-// health is the verdict of contract S12: not ok when a queue that runs here lags by more than three times the longest window, or by more than 30 s if
-// that is longer. Time in which discovery could not look counts as lag, and so does the time before anything is known of a queue.
+// health is the verdict of contract S12: not ok when a queue that runs here lags by more than three
+// times the longest window, or by more than 30 s if that is longer. Time in which discovery could
+// not look counts as lag, and so does the time before anything is known of a queue.
 func (s *Sink) health() (verdict map[string]any, ok bool) {
 	limit := max(3*s.cfg.MaxWindow, leastLimit)
 	watched := 0
@@ -25,14 +26,19 @@ func (s *Sink) health() (verdict map[string]any, ok bool) {
 		}
 		watched++
 		if stale > limit {
-			return map[string]any{"ok": false, "queue": q.name, "staleMs": stale.Milliseconds(), "limitMs": limit.Milliseconds()}, false
+			return map[string]any{
+				"ok":      false,
+				"queue":   q.name,
+				"staleMs": stale.Milliseconds(),
+				"limitMs": limit.Milliseconds(),
+			}, false
 		}
 	}
 	return map[string]any{"ok": true, "queues": watched}, true
 }
 
-// stale returns how far the lake is behind a queue, including the time in which discovery could not look. counts is false when the queue does not run
-// here.
+// stale returns how far the lake is behind a queue, including the time in which discovery could not
+// look. counts is false when the queue does not run here.
 func (q *queueRunner) stale() (stale time.Duration, counts bool) {
 	q.mu.Lock()
 	lag, known := q.lag()
@@ -48,8 +54,9 @@ func (q *queueRunner) stale() (stale time.Duration, counts bool) {
 	return lag + max(0, now.Sub(q.s.bucket.lookedAt(since))-2*q.s.cfg.DiscoveryInterval), counts
 }
 
-// lag updates the time through which the lake is complete for the queue, and returns how far that is behind this node's safe time; ok is false while
-// nothing is known. The caller holds the queue's lock.
+// lag updates the time through which the lake is complete for the queue, and returns how far that
+// is behind this node's safe time; ok is false while nothing is known. The caller holds the queue's
+// lock.
 func (q *queueRunner) lag() (lag time.Duration, ok bool) {
 	through, known := q.through()
 	safe := q.s.o.Log.SafeTime()
@@ -64,14 +71,15 @@ func (q *queueRunner) lag() (lag time.Duration, ok bool) {
 	return max(0, safe.Sub(q.status.through)), true
 }
 
-// through returns the time up to which the lake has all records of the queue; ok is false while some are known that it lacks. The caller holds the
-// queue's lock.
+// through returns the time up to which the lake has all records of the queue; ok is false while
+// some are known that it lacks. The caller holds the queue's lock.
 func (q *queueRunner) through() (through record.Micros, ok bool) {
 	a := q.current()
 	if a == nil || a.at.Redo != nil {
 		return 0, false
 	}
-	// Discovery fills the window concurrently, so the feed is asked first: what it hands over after that shows in the cutter.
+	// Discovery fills the window concurrently, so the feed is asked first: what it hands over after
+	// that shows in the cutter.
 	through, quiet := a.feed.Through()
 	st := a.cutter.Status()
 	if st.Appends != 0 || st.K != a.at.K+1 { // between cut and commit, the cutter is ahead of the committed windows
@@ -80,7 +88,8 @@ func (q *queueRunner) through() (through record.Micros, ok bool) {
 	if !quiet {
 		through = st.Ceiling
 	}
-	// This is checked last: if the queue is recreated after the check, its new records have later timestamps, and none is read before it is adopted.
+	// This is checked last: if the queue is recreated after the check, its new records have later
+	// timestamps, and none is read before it is adopted.
 	now, there := q.s.o.Queues.Find(q.name)
 	return through, there && now.ID == a.info.ID && through != record.Beginning
 }
@@ -99,14 +108,16 @@ func (b *bucketStatus) hear(event any, now time.Time) {
 	defer b.mu.Unlock()
 	switch e := event.(type) {
 	case probed:
-		b.checked, b.err = now, e.err
+		b.checked = now
+		b.err = e.err
 		b.setMute(silent(e.err))
 	case seen:
 		b.looked = now
 	}
 }
 
-// silent reports whether the store gave no answer at all. After any answer, even an error, a window may still get through.
+// silent reports whether the store gave no answer at all. After any answer, even an error, a window
+// may still get through.
 func silent(err error) bool {
 	e, ok := errors.AsType[*upload.Error](err)
 	return ok && e.Status == 0
@@ -123,7 +134,8 @@ func (b *bucketStatus) setMute(mute bool) {
 	}
 }
 
-// answering waits while the bucket does not answer: a window that held memory while it waited for such a store would slow down all other buckets.
+// answering waits while the bucket does not answer: a window that held memory while it waited for
+// such a store would slow down all other buckets.
 func (b *bucketStatus) answering(ctx context.Context) error {
 	b.mu.Lock()
 	mute := b.mute

@@ -15,9 +15,10 @@ import (
 
 // Waits before the next attempt.
 const (
-	missingWait     = 5 * time.Second
-	failedWait      = 60 * time.Second
-	requestDeadline = 120 * time.Second // of one request to the store: a former owner's may still be in flight for so long
+	missingWait = 5 * time.Second
+	failedWait  = 60 * time.Second
+	// of one request to the store: a former owner's may still be in flight for so long
+	requestDeadline = 120 * time.Second
 )
 
 // retryDecision is what follows an error: when to try again, and how.
@@ -26,7 +27,8 @@ type retryDecision struct {
 	rest bool // the next attempt starts afresh, and earlier failures do not count; otherwise this one is repeated
 }
 
-// blockedError is the sink's own reason why a queue cannot go on here: what people are shown, and when to look again.
+// blockedError is the sink's own reason why a queue cannot go on here: what people are shown, and
+// when to look again.
 type blockedError struct {
 	event any // queueMissing, heldElsewhere, failed: it sets the state
 	wait  time.Duration
@@ -37,36 +39,43 @@ func (e *blockedError) Error() string { return e.err.Error() }
 
 func (e *blockedError) Unwrap() error { return e.err }
 
-// refuse is the standstill of a queue that must not be mirrored as it is: its names fit no store, or it would write over an earlier life.
-func refuse(err error) error { return &blockedError{failed{err}, failedWait, err} }
+// refuse is the standstill of a queue that must not be mirrored as it is: its names fit no store,
+// or it would write over an earlier life.
+func refuse(err error) error {
+	return &blockedError{event: failed{err: err}, wait: failedWait, err: err}
+}
 
-// handleError decides what follows a failed attempt. The next attempt always starts by reading the rows.
+// handleError decides what follows a failed attempt. The next attempt always starts by reading the
+// rows.
 func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision {
 	open, n := q.fault()
 	if ctx.Err() != nil {
-		return retryDecision{never, true}
+		return retryDecision{wait: never, rest: true}
 	}
 	if q.s.stopping() && !open {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		q.drained()
-		return retryDecision{never, true}
+		return retryDecision{wait: never, rest: true}
 	}
 	if e, ok := errors.AsType[*blockedError](err); ok {
 		q.s.emit(q, e.event)
-		return retryDecision{e.wait, true}
+		return retryDecision{wait: e.wait, rest: true}
 	}
 	if e, ok := errors.AsType[*stages.PanicError](err); ok {
-		err = fmt.Errorf("%w: a fault of queen, please report it with its stack, which is in the log; the queue is tried again in %v", err, failedWait)
-		q.s.emit(q, crashed{err, e.Stack})
-		return retryDecision{failedWait, true}
+		err = fmt.Errorf("%w: a fault of queen, please report it with its stack, which is in the log; "+
+			"the queue is tried again in %v", err, failedWait)
+		q.s.emit(q, crashed{err: err, stack: e.Stack})
+		return retryDecision{wait: failedWait, rest: true}
 	}
 	if _, ok := errors.AsType[*encode.UnknownError](err); ok {
 		return q.abandon(ctx, err, failedWait)
 	}
 	if errors.Is(err, record.ErrCorrupt) {
 		wait := q.faultWait()
-		return q.abandon(ctx, fmt.Errorf("%w: nothing of it was sent; the lease is given back to a node that can read it, and this one looks again in %v", err, wait), wait)
+		return q.abandon(ctx,
+			fmt.Errorf("%w: nothing of it was sent; the lease is given back to a node that can read it, "+
+				"and this one looks again in %v", err, wait), wait)
 	}
 	if e, ok := errors.AsType[*commit.Error](err); ok {
 		return q.judgeCommit(ctx, err, e, n)
@@ -89,8 +98,8 @@ func (q *queueRunner) judgeCommit(ctx context.Context, err error, ce *commit.Err
 	case commit.Fenced:
 		q.disown()
 		q.s.place.moved.Store(true)
-		q.s.emit(q, fenced{err, ce.Holder, ce.Twin})
-		return retryDecision{commit.WholeTTL(q.s.cfg.LeaseTTL), true}
+		q.s.emit(q, fenced{err: err, holder: ce.Holder, twin: ce.Twin})
+		return retryDecision{wait: commit.WholeTTL(q.s.cfg.LeaseTTL), rest: true}
 	case commit.Fatal:
 		return q.abandon(ctx, err, failedWait)
 	case commit.Data:
@@ -106,8 +115,8 @@ func (q *queueRunner) judgeCommit(ctx context.Context, err error, ce *commit.Err
 	return q.again(err, wait)
 }
 
-// fault counts a failure and makes the next attempt read the rows again. It reports whether a window was open, and how many failures there were
-// before.
+// fault counts a failure and makes the next attempt read the rows again. It reports whether a
+// window was open, and how many failures there were before.
 func (q *queueRunner) fault() (open bool, before int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -131,24 +140,26 @@ func stepOf(err error) string {
 
 // again repeats the attempt after a wait.
 func (q *queueRunner) again(err error, wait time.Duration) retryDecision {
-	q.s.emit(q, waiting{stepOf(err), err})
+	q.s.emit(q, waiting{step: stepOf(err), err: err})
 	return retryDecision{wait: wait}
 }
 
 // fail stops the queue for a while and keeps its lease.
 func (q *queueRunner) fail(err error, wait time.Duration) retryDecision {
-	q.s.emit(q, failed{err})
-	return retryDecision{wait, true}
+	q.s.emit(q, failed{err: err})
+	return retryDecision{wait: wait, rest: true}
 }
 
-// abandon stops the queue for a while and releases its lease: another node may be able to do what this one cannot.
+// abandon stops the queue for a while and releases its lease: another node may be able to do what
+// this one cannot.
 func (q *queueRunner) abandon(ctx context.Context, err error, wait time.Duration) retryDecision {
-	q.s.emit(q, failed{err})
+	q.s.emit(q, failed{err: err})
 	q.s.tryRelease(ctx, []*queueRunner{q})
-	return retryDecision{wait, true}
+	return retryDecision{wait: wait, rest: true}
 }
 
-// faultWait is how long this node stays away from a queue whose data it cannot read: two TTLs, doubling up to an hour.
+// faultWait is how long this node stays away from a queue whose data it cannot read: two TTLs,
+// doubling up to an hour.
 func (q *queueRunner) faultWait() time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()

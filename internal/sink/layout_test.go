@@ -25,7 +25,8 @@ func (w *world) pushed(partitions, records int) {
 	}
 }
 
-// A window of 16 partitions becomes 16 objects, each with its offsets in the key, and one manifest that names them.
+// A window of 16 partitions becomes 16 objects, each with its offsets in the key, and one manifest
+// that names them.
 func TestPerPartition(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.pushed(16, 4)
@@ -34,11 +35,13 @@ func TestPerPartition(t *testing.T) {
 		w.exactly("orders")
 		text, _ := w.s3.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", 1))
 		m, err := upload.ParseManifest(text)
-		if err != nil || len(m.Objects) != 16 || len(w.s3.Keys()) != 17 || m.Layout != "per-partition" || m.Partitions != 16 {
+		if err != nil || len(m.Objects) != 16 || len(w.s3.Keys()) != 17 || m.Layout != "per-partition" ||
+			m.Partitions != 16 {
 			t.Fatalf("%v, %d objects", err, len(w.s3.Keys()))
 		}
 		for i, o := range m.Objects {
-			if !strings.HasSuffix(o.Key, fmt.Sprintf("-p-p%05d-000000000000-000000000003.jsonl", i)) || o.Of.Partition != fmt.Sprintf("p%05d", i) || o.Of.Last != 3 || o.Records != 4 {
+			if !strings.HasSuffix(o.Key, fmt.Sprintf("-p-p%05d-000000000000-000000000003.jsonl", i)) ||
+				o.Of.Partition != fmt.Sprintf("p%05d", i) || o.Of.Last != 3 || o.Records != 4 {
 				t.Errorf("object %d is %+v of %+v", i, o, o.Of)
 			}
 		}
@@ -52,8 +55,9 @@ func TestPerPartition(t *testing.T) {
 	})
 }
 
-// A redo keeps the settings of its intent, whatever changed in between (twelve combinations), so each record is in the bucket once, under one key
-// with one content. The windows after it use the new settings.
+// A redo keeps the settings of its intent, whatever changed in between (twelve combinations), so
+// each record is in the bucket once, under one key with one content. The windows after it use the
+// new settings.
 func TestRedoAcrossSettings(t *testing.T) {
 	set := func(format, compression, layout, align, prefix string) func(*config.Sink) {
 		return func(c *config.Sink) {
@@ -67,18 +71,30 @@ func TestRedoAcrossSettings(t *testing.T) {
 		point    string
 		from, to func(*config.Sink)
 	}{
-		{"mid_upload", set("jsonl", "zstd", "merged", "hour", "queen"), set("jsonl", "zstd", "per-partition", "hour", "queen")},
-		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour", "queen"), set("jsonl", "zstd", "merged", "hour", "queen")},
-		{"mid_upload", set("jsonl", "none", "per-partition", "day", "queen"), set("jsonl", "gzip", "per-partition", "day", "queen")},
-		{"mid_upload", set("jsonl", "gzip", "per-partition", "none", "queen"), set("jsonl", "gzip", "per-partition", "day", "queen")},
-		{"mid_upload", set("jsonl", "none", "per-partition", "hour", "queen"), set("jsonl", "none", "per-partition", "hour", "new/place")},
-		{"mid_upload", set("jsonl", "none", "merged", "day", "queen"), set("jsonl", "zstd", "per-partition", "none", "new")},
-		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour", "old/place"), set("jsonl", "gzip", "merged", "day", "queen")},
-		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour", "queen"), set("parquet", "zstd", "per-partition", "hour", "queen")},
-		{"mid_upload", set("parquet", "zstd", "per-partition", "day", "queen"), set("jsonl", "none", "merged", "hour", "queen")},
-		{"after_intent", set("jsonl", "gzip", "per-partition", "day", "queen"), set("jsonl", "none", "merged", "hour", "new")},
-		{"after_upload", set("jsonl", "zstd", "per-partition", "hour", "queen"), set("jsonl", "none", "merged", "day", "new")},
-		{"before_commit", set("jsonl", "none", "merged", "none", "queen"), set("jsonl", "gzip", "per-partition", "hour", "new")},
+		{"mid_upload", set("jsonl", "zstd", "merged", "hour", "queen"),
+			set("jsonl", "zstd", "per-partition", "hour", "queen")},
+		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour", "queen"),
+			set("jsonl", "zstd", "merged", "hour", "queen")},
+		{"mid_upload", set("jsonl", "none", "per-partition", "day", "queen"),
+			set("jsonl", "gzip", "per-partition", "day", "queen")},
+		{"mid_upload", set("jsonl", "gzip", "per-partition", "none", "queen"),
+			set("jsonl", "gzip", "per-partition", "day", "queen")},
+		{"mid_upload", set("jsonl", "none", "per-partition", "hour", "queen"),
+			set("jsonl", "none", "per-partition", "hour", "new/place")},
+		{"mid_upload", set("jsonl", "none", "merged", "day", "queen"),
+			set("jsonl", "zstd", "per-partition", "none", "new")},
+		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour", "old/place"),
+			set("jsonl", "gzip", "merged", "day", "queen")},
+		{"mid_upload", set("jsonl", "zstd", "per-partition", "hour", "queen"),
+			set("parquet", "zstd", "per-partition", "hour", "queen")},
+		{"mid_upload", set("parquet", "zstd", "per-partition", "day", "queen"),
+			set("jsonl", "none", "merged", "hour", "queen")},
+		{"after_intent", set("jsonl", "gzip", "per-partition", "day", "queen"),
+			set("jsonl", "none", "merged", "hour", "new")},
+		{"after_upload", set("jsonl", "zstd", "per-partition", "hour", "queen"),
+			set("jsonl", "none", "merged", "day", "new")},
+		{"before_commit", set("jsonl", "none", "merged", "none", "queen"),
+			set("jsonl", "gzip", "per-partition", "hour", "new")},
 	} {
 		t.Run(fmt.Sprint(i, " ", c.point), func(t *testing.T) {
 			inWorld(t, func(w *world) {
@@ -102,10 +118,13 @@ func TestRedoAcrossSettings(t *testing.T) {
 					}
 					if strings.Contains(key, "/w-0000000001-") {
 						old++
-						if pattern, err := upload.DataPattern(first, record.DefaultTenant, "orders"); err != nil || !strings.HasPrefix(key, strings.TrimRight(pattern, "*.")) {
+						if pattern, err := upload.DataPattern(first, record.DefaultTenant, "orders"); err != nil ||
+							!strings.HasPrefix(key, strings.TrimRight(pattern, "*.")) {
 							t.Errorf("%v: %s is not as the intent says: %s", err, key, pattern)
 						}
-					} else if fresh++; !strings.HasPrefix(key, now.Prefix+"/") || strings.Contains(key, "-p-") != (now.Layout == "per-partition") || strings.Contains(key, "/hour=") == (now.Align == "day") {
+					} else if fresh++; !strings.HasPrefix(key, now.Prefix+"/") ||
+						strings.Contains(key, "-p-") != (now.Layout == "per-partition") ||
+						strings.Contains(key, "/hour=") == (now.Align == "day") {
 						t.Errorf("%s is not as the settings say", key)
 					}
 				}
@@ -118,8 +137,8 @@ func TestRedoAcrossSettings(t *testing.T) {
 	}
 }
 
-// After a crash during the upload of any object of a window, the next process puts the same bytes under the same keys, even with other numbers of
-// cores and readers and other memory.
+// After a crash during the upload of any object of a window, the next process puts the same bytes
+// under the same keys, even with other numbers of cores and readers and other memory.
 func TestCrashBetweenObjects(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, n := range []int{0, 1, 17, 38, 39, 40} {
@@ -133,13 +152,17 @@ func TestCrashBetweenObjects(t *testing.T) {
 			w.s3.Unscript()
 			elapse(time.Minute)
 			runtime.GOMAXPROCS(1)
-			l = w.start(func(c *config.Sink) { spreading(c); c.FetchConcurrency, c.Threads, c.MemoryBytes = 1, 1, 512<<20 })
+			l = w.start(func(c *config.Sink) {
+				spreading(c)
+				c.FetchConcurrency, c.Threads, c.MemoryBytes = 1, 1, 512<<20
+			})
 			w.settled(l)
 		})
 	}
 }
 
-// The objects depend only on the log and the settings in the intent, not on the node's cores, memory or readers.
+// The objects depend only on the log and the settings in the intent, not on the node's cores,
+// memory or readers.
 func TestObjectsDoNotDependOnTheNode(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, layout := range []string{"merged", "per-partition"} {
@@ -172,7 +195,8 @@ func TestObjectsDoNotDependOnTheNode(t *testing.T) {
 	}
 }
 
-// A window with very many partitions is written within the memory limit, and its chunks stay within what is charged for them.
+// A window with very many partitions is written within the memory limit, and its chunks stay within
+// what is charged for them.
 func TestManyPartitionsInAWindow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const partitions = 3000
@@ -186,8 +210,10 @@ func TestManyPartitionsInAWindow(t *testing.T) {
 		})
 		w.exactly("orders")
 		l.stop()
-		if used > 64<<20 || out > l.s.need.beside("per-partition") || w.shared.budget.Used() != 0 || w.shared.chunks.InUse() != 0 {
-			t.Errorf("%d bytes charged, %d bytes of chunks; at the end %d and %d", used, out, w.shared.budget.Used(), w.shared.chunks.InUse())
+		if used > 64<<20 || out > l.s.need.beside("per-partition") || w.shared.budget.Used() != 0 ||
+			w.shared.chunks.InUse() != 0 {
+			t.Errorf("%d bytes charged, %d bytes of chunks; at the end %d and %d",
+				used, out, w.shared.budget.Used(), w.shared.chunks.InUse())
 		}
 		if n := len(w.s3.Keys()); n != partitions+1 {
 			t.Errorf("%d objects", n)
@@ -195,10 +221,13 @@ func TestManyPartitionsInAWindow(t *testing.T) {
 	})
 }
 
-// Partition names that are too long or unsafe for a key do not stop their queue: the keys stay within the limits of stores.
+// Partition names that are too long or unsafe for a key do not stop their queue: the keys stay
+// within the limits of stores.
 func TestLongPartitionNames(t *testing.T) {
 	inWorld(t, func(w *world) {
-		for _, name := range []string{strings.Repeat("ж", 200), strings.Repeat("ж", 199) + "я", strings.Repeat("x", 411), "a/b", ".."} {
+		for _, name := range []string{
+			strings.Repeat("ж", 200), strings.Repeat("ж", 199) + "я", strings.Repeat("x", 411), "a/b", "..",
+		} {
 			w.mem.push("orders", name, 2)
 		}
 		l := w.start(spreading)
@@ -213,21 +242,25 @@ func TestLongPartitionNames(t *testing.T) {
 	})
 }
 
-// A window whose records were all removed by retention, between its intent and its redo, is still committed, and its manifest names the lost ranges.
-// It has one empty object when merged, and none per partition.
+// A window whose records were all removed by retention, between its intent and its redo, is still
+// committed, and its manifest names the lost ranges. It has one empty object when merged, and none
+// per partition.
 func TestWindowOfNothing(t *testing.T) {
 	for _, layout := range []string{"merged", "per-partition"} {
 		for _, codec := range []string{"zstd", "gzip", "none"} {
 			inWorld(t, func(w *world) {
 				w.pushed(3, 4)
-				l := w.start(func(c *config.Sink) { c.Layout, c.Compression, c.CrashAt = layout, codec, "after_intent" })
+				l := w.start(func(c *config.Sink) {
+					c.Layout, c.Compression, c.CrashAt = layout, codec, "after_intent"
+				})
 				<-l.ended
 				w.mem.trim("orders")
 				l = w.start(nil)
 				w.until(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				text, _ := w.s3.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", 1))
 				m, err := upload.ParseManifest(text)
-				if err != nil || len(m.Lost) != 3 || m.Records != 0 || m.Partitions != 0 || m.MinTS != nil || len(m.Objects) != map[string]int{"merged": 1}[layout] {
+				if err != nil || len(m.Lost) != 3 || m.Records != 0 || m.Partitions != 0 || m.MinTS != nil ||
+					len(m.Objects) != map[string]int{"merged": 1}[layout] {
 					t.Errorf("%s, %s: %v\n%s", layout, codec, err, text)
 				}
 				if n := w.audit("orders"); n != 0 || len(w.s3.Keys()) != 1+len(m.Objects) {

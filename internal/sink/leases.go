@@ -8,7 +8,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// refresh rewrites the lease rows of all queues that this node owns, every third of their TTL, until ctx ends. It goes on during a drain.
+// refresh rewrites the lease rows of all queues that this node owns, every third of their TTL,
+// until ctx ends. It goes on during a drain.
 func (s *Sink) refresh(ctx context.Context) {
 	tick := time.NewTicker(max(100*time.Millisecond, s.cfg.LeaseTTL/3))
 	defer tick.Stop()
@@ -35,7 +36,7 @@ func (s *Sink) refreshOnce(ctx context.Context) {
 	defer cancel()
 	lost, err := commit.Refresh(try, s.o.KV, leases)
 	if err != nil && ctx.Err() == nil {
-		s.emit(nil, waiting{"refresh", err})
+		s.emit(nil, waiting{step: "refresh", err: err})
 	}
 	gone := map[*commit.Lease]bool{}
 	for _, l := range lost {
@@ -57,12 +58,15 @@ func (q *queueRunner) lostLease(cause error) {
 		q.pass.cancel(cause)
 		return
 	}
-	q.invalidate() // a live row without a pass looks again before it rests; any other is started. It then finds the lease lost
+	// a live row without a pass looks again before it rests; any other is started. It then finds
+	// the lease lost
+	q.invalidate()
 	q.start()
 }
 
-// guardLease cancels a pass as soon as its lease has expired by this node's own clock, so that no request to the store is sent after that. The fence
-// protects the rows; this keeps a stalled node from sending at all. The returned function ends the guard.
+// guardLease cancels a pass as soon as its lease has expired by this node's own clock, so that no
+// request to the store is sent after that. The fence protects the rows; this keeps a stalled node
+// from sending at all. The returned function ends the guard.
 func (q *queueRunner) guardLease(ctx context.Context, cancel context.CancelCauseFunc) func() {
 	done := make(chan struct{})
 	stop := make(chan struct{})
@@ -93,10 +97,12 @@ func (q *queueRunner) guardLease(ctx context.Context, cancel context.CancelCause
 	}
 }
 
-// kvBudget is the time limit of one batch. The outcome of a batch that takes longer is unknown, so the rows are read again.
+// kvBudget is the time limit of one batch. The outcome of a batch that takes longer is unknown, so
+// the rows are read again.
 const kvBudget = 10 * time.Second
 
-// timed is the store with a time limit for each batch, so that one that hangs does not block a lease for ever.
+// timed is the store with a time limit for each batch, so that one that hangs does not block a
+// lease for ever.
 type timed struct{ sinkapi.KV }
 
 var _ sinkapi.KV = timed{}
@@ -118,6 +124,6 @@ func (s *Sink) tryRelease(ctx context.Context, queues []*queueRunner) {
 	left, err := commit.Release(ctx, s.o.KV, leases)
 	s.place.moved.Store(true)
 	if err != nil {
-		s.emit(nil, notReleased{left, err})
+		s.emit(nil, notReleased{left: left, err: err})
 	}
 }

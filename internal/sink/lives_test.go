@@ -15,8 +15,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// Two processes with the same name do not keep taking the queue from each other: the one that started last keeps it, and the other asks for its own
-// QUEEN_S3_INSTANCE.
+// Two processes with the same name do not keep taking the queue from each other: the one that
+// started last keeps it, and the other asks for its own QUEEN_S3_INSTANCE.
 func TestTwins(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -41,7 +41,8 @@ func TestTwins(t *testing.T) {
 	})
 }
 
-// A node that restarts under its name gets its queue back at once, without waiting for its old lease to expire.
+// A node that restarts under its name gets its queue back at once, without waiting for its old
+// lease to expire.
 func TestOwnRowIsTakenBackAtOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -97,7 +98,8 @@ func TestDrainRetriesTheOpenWindow(t *testing.T) {
 	})
 }
 
-// When a queue is deleted and recreated under its name, k continues and the new records are shipped.
+// When a queue is deleted and recreated under its name, k continues and the new records are
+// shipped.
 func TestQueueMadeAnew(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -120,7 +122,8 @@ func TestQueueMadeAnew(t *testing.T) {
 	})
 }
 
-// A queue without KV rows does not write to a prefix that already has windows: it would count from 1 again and overwrite them.
+// A queue without KV rows does not write to a prefix that already has windows: it would count from
+// 1 again and overwrite them.
 func TestFreshRowsOnAnOldPrefix(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -151,8 +154,10 @@ func TestBucketChanged(t *testing.T) {
 		other.Script(fakes3.Rule{Op: "put", Status: 500, Times: 20}) // several passes redo the window
 		l = w.start(func(c *config.Sink) { c.Bucket = "pond" })
 		w.until(time.Hour, "window 1", func() bool { return l.k("orders") == 1 })
-		if said, where := w.logged("was begun in another bucket"), w.logged(`"left_in":"http://fakes3.test/lake"`); said != 1 || where != 1 {
-			t.Errorf("that objects are left in the old bucket is said %d times, where %d times:\n%s", said, where, w.logs.String())
+		if said, where := w.logged("was begun in another bucket"),
+			w.logged(`"left_in":"http://fakes3.test/lake"`); said != 1 || where != 1 {
+			t.Errorf("that objects are left in the old bucket is said %d times, where %d times:\n%s",
+				said, where, w.logs.String())
 		}
 		w.audit("orders")
 		l.stop()
@@ -160,7 +165,8 @@ func TestBucketChanged(t *testing.T) {
 	})
 }
 
-// The backlog of 30 queues is written within the memory limit, and all memory is given back at the end.
+// The backlog of 30 queues is written within the memory limit, and all memory is given back at the
+// end.
 func TestSlots(t *testing.T) {
 	inWorld(t, func(w *world) {
 		var names []string
@@ -196,7 +202,10 @@ func TestStartLine(t *testing.T) {
 	var b bytes.Buffer
 	cfg := settings("http://s3.example")
 	cfg.SSE, cfg.SSEKMSKeyID = "aws:kms", "arn:key/1234abcd"
-	s, err := New(Options{Config: cfg, Log: newMemory(), KV: newMemory().kv, Applied: newMemory().kv, Queues: newMemory(), Now: time.Now, Logger: zerolog.New(&b)})
+	s, err := New(Options{
+		Config: cfg, Log: newMemory(), KV: newMemory().kv, Applied: newMemory().kv, Queues: newMemory(), Now: time.Now,
+		Logger: zerolog.New(&b),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +216,8 @@ func TestStartLine(t *testing.T) {
 	}
 }
 
-// A repeated line is logged about once in five seconds, however many queues fail, with the number of lines left out.
+// A repeated line is logged about once in five seconds, however many queues fail, with the number
+// of lines left out.
 func TestThrottledLines(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 1)

@@ -21,14 +21,15 @@ const (
 	keyWhy    = "why"
 )
 
-// Minimum intervals between repeated lines, over all queues of a sink: what fails for one mostly fails for all, and each row of status has its own
-// error.
+// Minimum intervals between repeated lines, over all queues of a sink: what fails for one mostly
+// fails for all, and each row of status has its own error.
 const (
 	everyFault = 5 * time.Second
 	everyProbe = 30 * time.Second
 )
 
-// manyKinds is how many kinds of throttled lines are remembered. Beyond that, kinds that may be written again anyway are forgotten.
+// manyKinds is how many kinds of throttled lines are remembered. Beyond that, kinds that may be
+// written again anyway are forgotten.
 const manyKinds = 1024
 
 // logs writes lines for events. Texts and fields are read by people's scripts (contract S12).
@@ -51,7 +52,8 @@ func newLogs(s *Sink) *logs {
 	return &logs{s: s, l: with.Logger(), last: map[string]time.Time{}, left: map[string]int{}}
 }
 
-// due reports whether a line of a kind may be written again, and how many were left out since the last one.
+// due reports whether a line of a kind may be written again, and how many were left out since the
+// last one.
 func (g *logs) due(kind string, distance time.Duration) (left int, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -62,7 +64,8 @@ func (g *logs) due(kind string, distance time.Duration) (left int, ok bool) {
 	}
 	left = g.left[kind]
 	delete(g.left, kind)
-	if len(g.last) >= manyKinds && now.Sub(g.swept) >= everyProbe { // queues come and go; nothing is old enough to be forgotten sooner
+	// queues come and go; nothing is old enough to be forgotten sooner
+	if len(g.last) >= manyKinds && now.Sub(g.swept) >= everyProbe {
 		g.swept = now
 		maps.DeleteFunc(g.last, func(_ string, last time.Time) bool { return now.Sub(last) >= everyProbe })
 		maps.DeleteFunc(g.left, func(kind string, _ int) bool { _, ok := g.last[kind]; return !ok })
@@ -121,7 +124,8 @@ func (g *logs) hear(q *queueRunner, event any) {
 	case crashed:
 		at(g.l.Error(), q).Str(keyWhy, e.err.Error()).Bytes("stack", e.stack).Msg("queue stopped")
 	case draining:
-		at(g.l.Info(), q).Int64("buffered", e.buffered).Bool("aged", e.aged).Bool("closing", e.closing).Str("state", e.state).
+		at(g.l.Info(), q).Int64("buffered", e.buffered).Bool("aged", e.aged).Bool("closing", e.closing).
+			Str("state", e.state).
 			Msg(stopping(e.leaving))
 	case drained:
 		at(g.l.Info(), q).Msg("queue drained")
@@ -162,29 +166,38 @@ func (g *logs) hearWindow(q *queueRunner, event any) {
 	switch e := event.(type) {
 	case windowCut:
 		if e.w.Reason == stages.Pressure {
-			at(g.l.Info(), q).Uint64("k", e.w.K).Int64("buffered", e.w.Weight).Int64("appends", e.w.Appends).Int64("total", g.s.shared.budget.Used()).
-				Int64("limit", g.s.shared.budget.Limit()).Msg("memory budget reached: closing this queue's window early")
+			at(g.l.Info(), q).Uint64("k", e.w.K).Int64("buffered", e.w.Weight).Int64("appends", e.w.Appends).
+				Int64("total", g.s.shared.budget.Used()).
+				Int64("limit", g.s.shared.budget.Limit()).
+				Msg("memory budget reached: closing this queue's window early")
 		}
 	case windowCommitted:
 		g.committed(q, e.c)
 	case checkpointFailed:
-		at(g.l.Warn(), q).Uint64("k", e.k).Err(e.err).Msg("checkpoint not written; nothing depends on it, and the next is written in its turn")
+		at(g.l.Warn(), q).Uint64("k", e.k).Err(e.err).
+			Msg("checkpoint not written; nothing depends on it, and the next is written in its turn")
 	case bucketChanged:
 		data, _ := upload.DataPattern(e.in, g.s.cfg.Tenant, q.name)
 		at(g.l.Warn(), q).Uint64("k", e.in.K).Str("left_in", e.in.Endpoint+"/"+e.in.Bucket).Str("key", data).
 			Msg("the window being redone was begun in another bucket: what it left there is in no manifest")
 	case foundFinished:
-		at(g.l.Info(), q).Uint64("k", e.k).Msg("the window being redone was uploaded whole before the restart; committing it from its manifest")
+		at(g.l.Info(), q).Uint64("k", e.k).
+			Msg("the window being redone was uploaded whole before the restart; committing it from its manifest")
 	case nameTaken:
-		at(g.l.Warn(), q).Str("taken_for", e.as).Msg("readers that guess the types of path values may take this queue's name for something else: name the types to them, as the statements of queen lake ddl do, or give the queue another name")
+		at(g.l.Warn(), q).Str("taken_for", e.as).
+			Msg("readers that guess the types of path values may take this queue's name for something else: " +
+				"name the types to them, as the statements of queen lake ddl do, or give the queue another name")
 	case nameLike:
-		at(g.l.Warn(), q).Str("other", e.other).Msg("the names of two queues differ in case alone: stores and catalogs that do not tell case apart put both together; mirror one of them, or rename one")
+		at(g.l.Warn(), q).Str("other", e.other).
+			Msg("the names of two queues differ in case alone: stores and catalogs that do not tell case apart put " +
+				"both together; mirror one of them, or rename one")
 	case rowIgnored:
 		at(g.l.Warn(), q).Str("key", e.key).Msg("a row cannot be read and is ignored; its version is kept")
 	}
 }
 
-// mostLost is how many ranges of lost records a window may name in the log: retention may overtake a million partitions at once.
+// mostLost is how many ranges of lost records a window may name in the log: retention may overtake
+// a million partitions at once.
 const mostLost = 10
 
 func (g *logs) committed(q *queueRunner, c commit.Committed) {
@@ -194,7 +207,8 @@ func (g *logs) committed(q *queueRunner, c commit.Committed) {
 		Float64("lag_seconds", seconds(lag)).Int64("lost", lostRecords(c.Lost)).Msg("window committed")
 	for i, r := range c.Lost {
 		if i == mostLost {
-			at(g.l.Warn(), q).Uint64("k", p.K).Int("more", len(c.Lost)-i).Msg("and so did records of more partitions: the window's manifest names all")
+			at(g.l.Warn(), q).Uint64("k", p.K).Int("more", len(c.Lost)-i).
+				Msg("and so did records of more partitions: the window's manifest names all")
 			break
 		}
 		at(g.l.Warn(), q).Uint64("k", p.K).Str("partition", r.Partition).Int64("from", r.From).Int64("to", r.To).
@@ -245,15 +259,22 @@ func (g *logs) start() {
 	if c.PathStyle {
 		addressing = "path-style"
 	}
-	g.l.Info().Str("version", Version).Str(keyTenant, c.Tenant).Str("sink", c.Name).Str("instance", c.Instance).Strs("queues", queues).
-		Str("partitions", "discovery").Str("s3", c.Endpoint).Str("bucket", c.Bucket).Str("prefix", c.Prefix).Str("region", c.Region).
-		Str("addressing", addressing).Str("credentials", credentials(c.Ambient)).Str("sse", sse(c.SSE, c.SSEKMSKeyID)).Str("format", g.s.pins.Format).
-		Str("compression", g.s.pins.Compression).Str("layout", c.Layout).Str("align", c.Align).Int64("target_mb", c.TargetBytes>>20).
-		Int64("max_window_ms", c.MaxWindow.Milliseconds()).Str("start", c.Start).Int("checkpoint_every", c.CheckpointEvery).
+	g.l.Info().Str("version", Version).Str(keyTenant, c.Tenant).Str("sink", c.Name).Str("instance", c.Instance).
+		Strs("queues", queues).
+		Str("partitions", "discovery").Str("s3", c.Endpoint).Str("bucket", c.Bucket).Str("prefix", c.Prefix).
+		Str("region", c.Region).
+		Str("addressing", addressing).Str("credentials", credentials(c.Ambient)).Str("sse", sse(c.SSE, c.SSEKMSKeyID)).
+		Str("format", g.s.pins.Format).
+		Str("compression", g.s.pins.Compression).Str("layout", c.Layout).Str("align", c.Align).
+		Int64("target_mb", c.TargetBytes>>20).
+		Int64("max_window_ms", c.MaxWindow.Milliseconds()).Str("start", c.Start).
+		Int("checkpoint_every", c.CheckpointEvery).
 		Int64("memory_mb", c.MemoryBytes>>20).Int("fetch_concurrency", c.FetchConcurrency).
-		Int64("discovery_interval_ms", c.DiscoveryInterval.Milliseconds()).Int64("safe_guard_ms", c.SafeGuard.Milliseconds()).
+		Int64("discovery_interval_ms", c.DiscoveryInterval.Milliseconds()).
+		Int64("safe_guard_ms", c.SafeGuard.Milliseconds()).
 		Int64("lease_ttl_ms", c.LeaseTTL.Milliseconds()).Int64("multipart_threshold_mb", c.MultipartThreshold>>20).
-		Int("threads", c.Threads).Bool("env_sink", true).Int64("shutdown_grace_ms", c.ShutdownGrace.Milliseconds()).Str("crash_at", c.CrashAt).
+		Int("threads", c.Threads).Bool("env_sink", true).Int64("shutdown_grace_ms", c.ShutdownGrace.Milliseconds()).
+		Str("crash_at", c.CrashAt).
 		Msg("starting the S3 sink in-process")
 }
 

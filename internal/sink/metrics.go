@@ -8,14 +8,16 @@ import (
 	"queen/internal/record"
 )
 
-// metrics are the families of contract S12 (families.go). Series with a queue label are computed from the rows of the queues at each scrape, so none
-// outlives its queue or needs memory beside its row. The others are counted as events arrive.
+// metrics are the families of contract S12 (families.go). Series with a queue label are computed
+// from the rows of the queues at each scrape, so none outlives its queue or needs memory beside its
+// row. The others are counted as events arrive.
 type metrics struct {
 	*counters
 	registry *prometheus.Registry
 }
 
-// counters are the families without a queue label. The sink that replaces a failed one continues them.
+// counters are the families without a queue label. The sink that replaces a failed one continues
+// them.
 type counters struct {
 	requests                   *prometheus.CounterVec
 	precondition, givenBack    prometheus.Counter
@@ -25,8 +27,9 @@ type counters struct {
 func newCounters() *counters {
 	f := named("queen_s3_s3_requests_total")
 	return &counters{
-		requests:     prometheus.NewCounterVec(prometheus.CounterOpts{Name: f.name, Help: f.help}, f.labels),
-		precondition: counter("queen_s3_commit_precondition_lost_total"), givenBack: counter("queen_s3_queues_given_back_total"),
+		requests:      prometheus.NewCounterVec(prometheus.CounterOpts{Name: f.name, Help: f.help}, f.labels),
+		precondition:  counter("queen_s3_commit_precondition_lost_total"),
+		givenBack:     counter("queen_s3_queues_given_back_total"),
 		windowRecords: histogram("queen_s3_window_records"), windowBytes: histogram("queen_s3_window_bytes"),
 	}
 }
@@ -38,7 +41,11 @@ func newMetrics(s *Sink, counted *counters) *metrics {
 		tenant = prometheus.WrapRegistererWith(prometheus.Labels{tenantLabel: s.cfg.Tenant}, m.registry)
 	}
 	tenant.MustRegister(m.windowRecords, m.windowBytes, m.requests, m.precondition, m.givenBack, newQueueMetrics(s))
-	m.registry.MustRegister(&nodeGauges{s: s, safe: desc("queen_s3_safe_lag_seconds"), buffer: desc("queen_s3_buffer_bytes")})
+	m.registry.MustRegister(&nodeGauges{
+		s:      s,
+		safe:   desc("queen_s3_safe_lag_seconds"),
+		buffer: desc("queen_s3_buffer_bytes"),
+	})
 	return m
 }
 
@@ -82,7 +89,9 @@ func newQueueMetrics(s *Sink) *queueMetrics {
 
 // Describe implements prometheus.Collector.
 func (g *queueMetrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint} {
+	for _, d := range []*prometheus.Desc{
+		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint,
+	} {
 		ch <- d
 	}
 }
@@ -112,7 +121,8 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 // counters sends what this process has done for a queue. What has not happened yet has no sample.
 func (g *queueMetrics) counters(ch chan<- prometheus.Metric, queue string, done queueStats) {
 	count := func(d *prometheus.Desc, n int64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), append([]string{queue}, labels...)...)
+		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n),
+			append([]string{queue}, labels...)...)
 	}
 	if done.windows > 0 {
 		count(g.windows, done.windows)

@@ -15,7 +15,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// The counters of a queue come from its row: bytes are counted by format and calls by result. A counter that never counted has no sample.
+// The counters of a queue come from its row: bytes are counted by format and calls by result. A
+// counter that never counted has no sample.
 func TestCountersOfARow(t *testing.T) {
 	var row status
 	window := func(format string, records, bytes int64, lost ...record.Range) {
@@ -31,9 +32,13 @@ func TestCountersOfARow(t *testing.T) {
 	window("jsonl", 1, 10)
 	row.hear(bodiesRead{}, time.Time{})
 	row.hear(bodiesRead{}, time.Time{})
-	want := []string{`queen_s3_bytes_written_total{format="jsonl",queue="q"} 110`, `queen_s3_bytes_written_total{format="other",queue="q"} 1000`,
+	want := []string{
+		`queen_s3_bytes_written_total{format="jsonl",queue="q"} 110`,
+		`queen_s3_bytes_written_total{format="other",queue="q"} 1000`,
 		`queen_s3_fetch_calls_total{queue="q",result="error"} 1`, `queen_s3_fetch_calls_total{queue="q",result="ok"} 2`,
-		`queen_s3_records_lost_total{queue="q"} 2`, `queen_s3_records_written_total{queue="q"} 8`, `queen_s3_windows_committed_total{queue="q"} 3`}
+		`queen_s3_records_lost_total{queue="q"} 2`, `queen_s3_records_written_total{queue="q"} 8`,
+		`queen_s3_windows_committed_total{queue="q"} 3`,
+	}
 	if d := cmp.Diff(want, samples(t, &row)); d != "" {
 		t.Error("-want +got:\n", d)
 	}
@@ -63,7 +68,8 @@ func samples(t *testing.T, row *status) (lines []string) {
 	return lines
 }
 
-// A scrape has all 15 metric families from the start. With a tenant, each series has the tenant as its first label, except for the series of the node.
+// A scrape has all 15 metric families from the start. With a tenant, each series has the tenant as
+// its first label, except for the series of the node.
 func TestMetricsOfATenant(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 7)
@@ -74,24 +80,34 @@ func TestMetricsOfATenant(t *testing.T) {
 				names = append(names, strings.TrimSpace(name))
 			}
 		}
-		want := []string{"queen_s3_lag_seconds gauge", "queen_s3_safe_lag_seconds gauge", "queen_s3_windows_committed_total counter",
-			"queen_s3_records_written_total counter", "queen_s3_bytes_written_total counter", "queen_s3_records_lost_total counter",
-			"queen_s3_window_records histogram", "queen_s3_window_bytes histogram", "queen_s3_buffer_bytes gauge", "queen_s3_fetch_calls_total counter",
-			"queen_s3_discovery_partitions gauge", "queen_s3_s3_requests_total counter", "queen_s3_commit_precondition_lost_total counter",
-			"queen_s3_checkpoint_age_windows gauge", "queen_s3_queues_given_back_total counter"}
+		want := []string{
+			"queen_s3_lag_seconds gauge", "queen_s3_safe_lag_seconds gauge", "queen_s3_windows_committed_total counter",
+			"queen_s3_records_written_total counter", "queen_s3_bytes_written_total counter",
+			"queen_s3_records_lost_total counter",
+			"queen_s3_window_records histogram", "queen_s3_window_bytes histogram", "queen_s3_buffer_bytes gauge",
+			"queen_s3_fetch_calls_total counter",
+			"queen_s3_discovery_partitions gauge", "queen_s3_s3_requests_total counter",
+			"queen_s3_commit_precondition_lost_total counter",
+			"queen_s3_checkpoint_age_windows gauge", "queen_s3_queues_given_back_total counter",
+		}
 		if d := cmp.Diff(want, names); d != "" {
 			t.Errorf("-want +got:\n%s", d)
 		}
 		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		text := metricsText(t, l.s)
-		for _, line := range []string{`queen_s3_bytes_written_total{tenant="t-1",queue="orders",format="jsonl"} `, `queen_s3_queues_given_back_total{tenant="t-1"} 0`,
-			`queen_s3_s3_requests_total{tenant="t-1",op="put",code="200"} 2`, `queen_s3_window_bytes_bucket{tenant="t-1",le="1048576"} 1`} {
+		for _, line := range []string{
+			`queen_s3_bytes_written_total{tenant="t-1",queue="orders",format="jsonl"} `,
+			`queen_s3_queues_given_back_total{tenant="t-1"} 0`,
+			`queen_s3_s3_requests_total{tenant="t-1",op="put",code="200"} 2`,
+			`queen_s3_window_bytes_bucket{tenant="t-1",le="1048576"} 1`,
+		} {
 			if !strings.Contains(text, "\n"+line) {
 				t.Errorf("no %s in\n%s", line, text)
 			}
 		}
 		for line := range strings.Lines(text) {
-			node := strings.HasPrefix(line, "queen_s3_safe_lag_seconds ") || strings.HasPrefix(line, "queen_s3_buffer_bytes ")
+			node := strings.HasPrefix(line, "queen_s3_safe_lag_seconds ") ||
+				strings.HasPrefix(line, "queen_s3_buffer_bytes ")
 			if !node && !strings.HasPrefix(line, "#") && !strings.Contains(line, `{tenant="t-1"`) {
 				t.Errorf("whose is %s", line)
 			}

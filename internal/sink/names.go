@@ -33,7 +33,8 @@ func (n *caseIndex) remove(name string) {
 	}
 }
 
-// like returns the queue whose name differs from this one only in case, the first in order; "" = there is none.
+// like returns the queue whose name differs from this one only in case, the first in order; "" =
+// there is none.
 func (n *caseIndex) like(name string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -51,8 +52,8 @@ var (
 	dates   = regexp.MustCompile(`^[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}([T ][0-9:.]+([zZ]|[+-][0-9:]+)?)?$`)
 )
 
-// takenFor says what readers take a name in a path for when they infer its type; "" = text, which is correct. Each case applies to at least one of
-// DuckDB, Polars, Spark and pandas.
+// takenFor says what readers take a name in a path for when they infer its type; "" = text, which
+// is correct. Each case applies to at least one of DuckDB, Polars, Spark and pandas.
 func takenFor(name string) string {
 	switch {
 	case strings.EqualFold(name, "null"), name == "__HIVE_DEFAULT_PARTITION__":
@@ -67,7 +68,8 @@ func takenFor(name string) string {
 	return ""
 }
 
-// noteName warns once, when the queue is first adopted, if readers may misinterpret its name. The name itself is valid.
+// noteName warns once, when the queue is first adopted, if readers may misinterpret its name. The
+// name itself is valid.
 func (q *queueRunner) noteName() {
 	q.mu.Lock()
 	noted := q.nameNoted
@@ -77,9 +79,9 @@ func (q *queueRunner) noteName() {
 		return
 	}
 	if as := takenFor(q.name); as != "" {
-		q.s.emit(q, nameTaken{as})
+		q.s.emit(q, nameTaken{as: as})
 	}
 	if other := q.s.names.like(q.name); other != "" {
-		q.s.emit(q, nameLike{other})
+		q.s.emit(q, nameLike{other: other})
 	}
 }

@@ -8,14 +8,16 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// TestTakenFor checks which names some readers convert to another type when they are part of a path, and that similar names are not reported.
+// TestTakenFor checks which names some readers convert to another type when they are part of a
+// path, and that similar names are not reported.
 func TestTakenFor(t *testing.T) {
 	for as, list := range map[string][]string{
 		"NULL":      {"null", "NULL", "__HIVE_DEFAULT_PARTITION__"},
 		"a boolean": {"true", "False"},
 		"a number":  {"007", "0", "-5", "1e5", "1E-5", "3.14", ".5", "NaN", "-inf", "Infinity", "20240101"},
 		"a date":    {"2024-01-01", "2024-1-1", "2024-01-01T10:00:00Z", "2024-01-01 10:00:00.5+02:00"},
-		"":          {"orders", "t10", "1e", "e5", "v1.2.3", "1_000", "0x10", "nullable", "truely", "infinite", "2024-01", "2024-01-01-orders", "orders-2024-01-01", "10.0.0.1", "٣", "-", "."},
+		"": {"orders", "t10", "1e", "e5", "v1.2.3", "1_000", "0x10", "nullable", "truely", "infinite",
+			"2024-01", "2024-01-01-orders", "orders-2024-01-01", "10.0.0.1", "٣", "-", "."},
 	} {
 		for _, name := range list {
 			if got := takenFor(name); got != as {
@@ -25,8 +27,8 @@ func TestTakenFor(t *testing.T) {
 	}
 }
 
-// TestOddNames checks that a name is logged as one warning if readers take it for another type, or if it equals another queue's except for case. A
-// deleted queue does not count.
+// TestOddNames checks that a name is logged as one warning if readers take it for another type, or
+// if it equals another queue's except for case. A deleted queue does not count.
 func TestOddNames(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for _, name := range []string{"2024-01-01", "Orders", "orders", "plain", "ÄRGER"} {
@@ -42,16 +44,21 @@ func TestOddNames(t *testing.T) {
 			}
 		}
 		w.until(time.Minute, "all", func() bool {
-			return l.k("orders") == 1 && l.k("Orders") == 1 && l.k("2024-01-01") == 1 && l.k("plain") == 1 && l.k("ÄRGER") == 1
+			return l.k("orders") == 1 && l.k("Orders") == 1 && l.k("2024-01-01") == 1 && l.k("plain") == 1 &&
+				l.k("ÄRGER") == 1
 		})
-		warned(map[string]int{`"level":"warn"`: 3, `"queue":"2024-01-01","taken_for":"a date"`: 1, `"queue":"orders","other":"Orders"`: 1, `"queue":"Orders","other":"orders"`: 1})
+		warned(map[string]int{
+			`"level":"warn"`: 3, `"queue":"2024-01-01","taken_for":"a date"`: 1, `"queue":"orders","other":"Orders"`: 1,
+			`"queue":"Orders","other":"orders"`: 1,
+		})
 		w.mem.drop("ÄRGER")
 		w.until(time.Minute, "forgotten", func() bool { return len(l.report()["queues"].([]any)) == 4 })
 		w.mem.push("ärger", "p", 1)
 		w.mem.push("PLAIN", "p", 1)
 		w.until(time.Minute, "new ones", func() bool { return l.k("ärger") == 1 && l.k("PLAIN") == 1 })
 		warned(map[string]int{`"level":"warn"`: 4, `"queue":"PLAIN","other":"plain"`: 1})
-		w.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied", Times: 1}) // a queue that fails is adopted again
+		// a queue that fails is adopted again
+		w.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied", Times: 1})
 		w.mem.push("2024-01-01", "p", 1)
 		w.until(5*time.Minute, "window 2", func() bool { return l.k("2024-01-01") == 2 })
 		if n := w.logged(`"queue":"2024-01-01","committed_k"`); n < 2 {

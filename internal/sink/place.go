@@ -18,14 +18,16 @@ import (
 // watchPeriod is how often placement looks at what this node has applied.
 const watchPeriod = 250 * time.Millisecond
 
-// place is what the sink knows about the other nodes. Do not wait while holding its lock, and take no other lock under it but the sink's (for
-// jitter).
+// place is what the sink knows about the other nodes. Do not wait while holding its lock, and take
+// no other lock under it but the sink's (for jitter).
 type place struct {
 	presence *commit.Presence // used only by the goroutine of beat
 	nudged   chan struct{}
-	moved    atomic.Bool    // the number of queues, or of those held, has changed: size has to be counted again. Set it after the change
-	size     placement.Size // the last count; like counted, used only by the goroutine of watch
-	counted  int            // queues held, as counted into the process's load
+	// the number of queues, or of those held, has changed: size has to be counted again. Set it
+	// after the change
+	moved   atomic.Bool
+	size    placement.Size // the last count; like counted, used only by the goroutine of watch
+	counted int            // queues held, as counted into the process's load
 
 	mu   sync.Mutex
 	book *placement.Planner
@@ -38,7 +40,11 @@ func (s *Sink) newPlace() error {
 	}
 	s.place.presence = commit.NewPresence(s.store, hex.EncodeToString(incarnation))
 	s.place.nudged = make(chan struct{}, 1)
-	s.place.book = placement.New(placement.Options{Instance: s.cfg.Instance, TTL: commit.WholeTTL(s.cfg.LeaseTTL), Jitter: s.random})
+	s.place.book = placement.New(placement.Options{
+		Instance: s.cfg.Instance,
+		TTL:      commit.WholeTTL(s.cfg.LeaseTTL),
+		Jitter:   s.random,
+	})
 	return nil
 }
 
@@ -77,8 +83,9 @@ func (p *place) nudge() {
 	}
 }
 
-// beat writes this node's presence row every third of its TTL and reads those of the others, until ctx ends. After a failure it retries after 1 s,
-// doubling up to that period. Until then, the nodes that were read last count.
+// beat writes this node's presence row every third of its TTL and reads those of the others, until
+// ctx ends. After a failure it retries after 1 s, doubling up to that period. Until then, the nodes
+// that were read last count.
 func (s *Sink) beat(ctx context.Context) {
 	period := max(100*time.Millisecond, s.cfg.LeaseTTL/3)
 	for n := 0; ; {
@@ -86,7 +93,7 @@ func (s *Sink) beat(ctx context.Context) {
 		if err := s.beatOnce(ctx); err == nil {
 			n = 0
 		} else if ctx.Err() == nil {
-			s.emit(nil, waiting{"presence", err})
+			s.emit(nil, waiting{step: "presence", err: err})
 			wait = min(period, time.Second<<min(n, 12))
 			n++
 		}
@@ -131,7 +138,7 @@ func (s *Sink) tryLeave(ctx context.Context) {
 		return
 	}
 	if err := s.place.presence.Leave(ctx); err != nil {
-		s.emit(nil, waiting{"presence", err})
+		s.emit(nil, waiting{step: "presence", err: err})
 	}
 }
 
@@ -144,7 +151,7 @@ func (s *Sink) watch(ctx context.Context) {
 		if err := s.look(ctx, now); err != nil {
 			soonest = watchPeriod // the rows stay due, so the book would ask for them again at once
 			if ctx.Err() == nil {
-				s.emit(nil, waiting{"placement", err})
+				s.emit(nil, waiting{step: "placement", err: err})
 			}
 		}
 		timer := time.NewTimer(max(soonest, s.decide(now)))
@@ -198,9 +205,11 @@ func (s *Sink) look(ctx context.Context, now placement.Moment) error {
 
 // decide acts on what the book says, and returns how long to wait before the next call.
 func (s *Sink) decide(now placement.Moment) time.Duration {
-	p, size := &s.place, s.size()
+	p := &s.place
+	size := s.size()
 	p.mu.Lock()
-	calls, give := p.book.Claims(now, size), p.book.Excess(now, size)
+	calls := p.book.Claims(now, size)
+	give := p.book.Excess(now, size)
 	changes := p.book.Changes()
 	gave, taker, done := p.book.Settled(now)
 	leaving, since := p.book.Giving(now)
@@ -219,7 +228,7 @@ func (s *Sink) decide(now placement.Moment) time.Duration {
 		}
 	}
 	if q := s.row(gave); done && q != nil {
-		s.emit(q, settled{taker})
+		s.emit(q, settled{holder: taker})
 	}
 	if q := s.row(leaving); q != nil && since >= s.cfg.ShutdownGrace {
 		q.cutOff()
@@ -257,7 +266,8 @@ func (s *Sink) row(name string) *queueRunner {
 	return s.queues[name]
 }
 
-// load adds the queues that this sink holds to the count of all sinks of the process, and returns that count.
+// load adds the queues that this sink holds to the count of all sinks of the process, and returns
+// that count.
 func (s *Sink) load(held int) int {
 	all := s.shared.load.Add(int64(held - s.place.counted))
 	s.place.counted = held
@@ -270,6 +280,11 @@ func (s *Sink) placement(queues, held int) map[string]any {
 	s.place.mu.Lock()
 	defer s.place.mu.Unlock()
 	giving, _ := s.place.book.Giving(now)
-	return map[string]any{"nodes": s.place.book.NodeCount(), "queues": queues, "share": s.place.book.Share(queues), "held": held,
-		"givingBack": text(giving)}
+	return map[string]any{
+		"nodes":      s.place.book.NodeCount(),
+		"queues":     queues,
+		"share":      s.place.book.Share(queues),
+		"held":       held,
+		"givingBack": text(giving),
+	}
 }

@@ -15,8 +15,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// A presence row that cannot be written is retried after 1 s, with waits that double up to a third of the TTL. Meanwhile the node keeps the nodes
-// that it read last.
+// A presence row that cannot be written is retried after 1 s, with waits that double up to a third
+// of the TTL. Meanwhile the node keeps the nodes that it read last.
 func TestBeatBacksOff(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(4)
@@ -37,7 +37,8 @@ func TestBeatBacksOff(t *testing.T) {
 			return committest.None
 		})
 		fewest := 2
-		for begun := time.Now(); time.Since(begun) < 70*time.Second; elapse(50 * time.Millisecond) { // a look at the applied rows follows soon
+		// a look at the applied rows follows soon
+		for begun := time.Now(); time.Since(begun) < 70*time.Second; elapse(50 * time.Millisecond) {
 			fewest = min(fewest, placed(a)["nodes"].(int))
 		}
 		var waits []string
@@ -55,7 +56,8 @@ func TestBeatBacksOff(t *testing.T) {
 	})
 }
 
-// Nodes watch each other's leases in the rows that they have applied: nothing is read through the log.
+// Nodes watch each other's leases in the rows that they have applied: nothing is read through the
+// log.
 func TestWatchingReadsNoLog(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(4)
@@ -75,7 +77,8 @@ func TestWatchingReadsNoLog(t *testing.T) {
 	})
 }
 
-// A single node only writes its own rows to the log: every 10 s, 300 idle queues cost two batches, since one holds 256 leases, and one presence row.
+// A single node only writes its own rows to the log: every 10 s, 300 idle queues cost two batches,
+// since one holds 256 leases, and one presence row.
 func TestAloneAndIdle(t *testing.T) {
 	inWorld(t, func(w *world) {
 		queues := names(300)
@@ -104,7 +107,9 @@ func TestLoadOfAProcess(t *testing.T) {
 		w.mem.push("orders", "p", 1)
 		w.mem.push("other", "p", 1)
 		w.shared = NewShared(SharedOptions{Memory: 64 << 20, Threads: 1})
-		l, other := w.start(nil), w.start(func(c *config.Sink) { c.Name, c.Queues, c.Prefix = "second", []string{"other"}, "second" })
+		l, other := w.start(nil), w.start(func(c *config.Sink) {
+			c.Name, c.Queues, c.Prefix = "second", []string{"other"}, "second"
+		})
 		w.until(5*time.Second, "both", func() bool { return held(l) == 1 && held(other) == 1 })
 		w.until(time.Minute, "counted", func() bool { return w.shared.load.Load() == 2 })
 		other.stop()
@@ -115,7 +120,8 @@ func TestLoadOfAProcess(t *testing.T) {
 	})
 }
 
-// A sink that stops keeps its presence row until it has finished and released its queues, and deletes it last.
+// A sink that stops keeps its presence row until it has finished and released its queues, and
+// deletes it last.
 func TestPresenceGoesLast(t *testing.T) {
 	inWorld(t, func(w *world) {
 		hold := make(chan struct{})
@@ -185,7 +191,8 @@ func (u *unreadable) Prefix(context.Context, string) ([]sinkapi.LiveEntry, error
 	return nil, errors.New("the state cannot be read")
 }
 
-// A node that cannot read its applied state retries at its usual pace, not a thousand times a second, although all rows are overdue.
+// A node that cannot read its applied state retries at its usual pace, not a thousand times a
+// second, although all rows are overdue.
 func TestFailedLookIsNotHurried(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 1)

@@ -17,9 +17,11 @@ import (
 
 // queueRunner is one queue of a sink.
 //
-// Most queues have nothing to do most of the time, so a queue is a row (this struct) and has no goroutine: discovery reads the headers of new appends
-// into the row's open window. When there is work (a lease to claim, a window that is due or has to be redone) the row gets a goroutine, which runs
-// live until nothing is left to do. One run of the pipeline is a pass. The number of live rows is limited; the others wait in line (activity.go).
+// Most queues have nothing to do most of the time, so a queue is a row (this struct) and has no
+// goroutine: discovery reads the headers of new appends into the row's open window. When there is
+// work (a lease to claim, a window that is due or has to be redone) the row gets a goroutine, which
+// runs live until nothing is left to do. One run of the pipeline is a pass. The number of live rows
+// is limited; the others wait in line (activity.go).
 //
 //	look ---- missing, held by another node, name refused ----> timer, look again
 //	  | lease acquired
@@ -31,10 +33,11 @@ import (
 //	  | lease lost    -> wait a TTL, look again
 //	  | failed        -> wait 60 s, look again
 //
-// Locking: the fields above mu never change, or have a lock of their own. live shares those below it with discovery (wake), the refresh of leases
-// (lostLease), the list of queues (compare, forget), a drain, and status and metrics. Do not wait for a request or a goroutine while holding mu. The
-// locks of feeds, the cutter, the sink, the listeners and the broker's applied state may be taken under mu, never the other way round. So discovery
-// holds no lock when it calls wake.
+// Locking: the fields above mu never change, or have a lock of their own. live shares those below
+// it with discovery (wake), the refresh of leases (lostLease), the list of queues (compare,
+// forget), a drain, and status and metrics. Do not wait for a request or a goroutine while holding
+// mu. The locks of feeds, the cutter, the sink, the listeners and the broker's applied state may be
+// taken under mu, never the other way round. So discovery holds no lock when it calls wake.
 type queueRunner struct {
 	s      *Sink
 	name   string
@@ -60,8 +63,9 @@ type queueRunner struct {
 	bucketTold uint64      // last window for which a changed bucket was logged
 }
 
-// adopted is what the rows said when this process last read them, and the open window that goes on from there. prepare makes it, and run uses it.
-// The fields at, entering and stale change, under the queue's lock.
+// adopted is what the rows said when this process last read them, and the open window that goes on
+// from there. prepare makes it, and run uses it. The fields at, entering and stale change, under
+// the queue's lock.
 type adopted struct {
 	q      *queueRunner
 	info   sinkapi.QueueInfo
@@ -70,7 +74,9 @@ type adopted struct {
 	feed   *source.Feed
 	at     commit.Position // where the last committed window ends; its Manifest is not kept
 
-	entering bool // no window is committed under the present prefix yet: another life of the queue may have left some there (checkFresh)
+	// no window is committed under the present prefix yet: another life of the queue may have left
+	// some there (checkFresh)
+	entering bool
 	stale    bool // the rows may have changed, or the queue is another one now: adopt again
 	unread   bool // the queue starts at its beginning, and none of its records has been read yet (reading)
 }
@@ -85,8 +91,8 @@ type pass struct {
 // drain ends the reading. What is in the pipeline already is finished.
 func (p *pass) drain() { p.once.Do(func() { close(p.stop) }) }
 
-// run is one pass. It reads on from where the open window has been filled, up to the ceiling, and writes every window that is due. It returns nil
-// when all of these are committed.
+// run is one pass. It reads on from where the open window has been filled, up to the ceiling, and
+// writes every window that is due. It returns nil when all of these are committed.
 func (q *queueRunner) run(ctx context.Context, a *adopted) error {
 	if err := q.checkFresh(ctx, a); err != nil {
 		return err
@@ -100,7 +106,13 @@ func (q *queueRunner) run(ctx context.Context, a *adopted) error {
 	slot := &reservation{q: q}
 	defer slot.Give()
 	options := q.commitOptions(a.ledger, slot)
-	headers := source.Headers{Log: q.s.o.Log, Queue: a.info.ID, From: a.cutter.From(), Guard: q.s.cfg.SafeGuard, Drain: p.stop}
+	headers := source.Headers{
+		Log:   q.s.o.Log,
+		Queue: a.info.ID,
+		From:  a.cutter.From(),
+		Guard: q.s.cfg.SafeGuard,
+		Drain: p.stop,
+	}
 	up := upload.NewStage(q.s.uploadOptions(q.client()))
 	defer up.Close(ctx)
 	finish := commit.NewFinish(options)
@@ -115,7 +127,8 @@ func (q *queueRunner) run(ctx context.Context, a *adopted) error {
 	return r.Wait()
 }
 
-// runLoop is what the queue's goroutine runs. It returns when there is nothing to do, or nothing before a timer ends, or when others in line go first.
+// runLoop is what the queue's goroutine runs. It returns when there is nothing to do, or nothing
+// before a timer ends, or when others in line go first.
 func (q *queueRunner) runLoop(ctx context.Context) {
 	for q.beginIteration() {
 		if q.handoffReady() {
@@ -135,14 +148,15 @@ func (q *queueRunner) runLoop(ctx context.Context) {
 		}
 		// The sink stops and a window is open: it is tried again until the grace is over.
 		if q.s.backoff.Wait(ctx, v.wait) != nil {
-			q.sleep(retryDecision{never, true})
+			q.sleep(retryDecision{wait: never, rest: true})
 			return
 		}
 	}
 }
 
-// attempt prepares the queue and runs a pass if one is due. ended says that the goroutine is not needed any more: the row rests, or is back in line.
-// A panic comes back as an error, so that it stops this queue and neither the others nor the broker.
+// attempt prepares the queue and runs a pass if one is due. ended says that the goroutine is not
+// needed any more: the row rests, or is back in line. A panic comes back as an error, so that it
+// stops this queue and neither the others nor the broker.
 func (q *queueRunner) attempt(ctx context.Context) (ended bool, err error) {
 	var a *adopted
 	var fresh, due bool
@@ -157,7 +171,8 @@ func (q *queueRunner) attempt(ctx context.Context) (ended bool, err error) {
 		return false, err
 	case !due:
 		return q.markIdle(a), nil
-	case fresh && q.yieldWorker(): // queues in line may only have to be claimed, which is quick; writing this window is not
+	case fresh && q.yieldWorker():
+		// queues in line may only have to be claimed, which is quick; writing this window is not
 		return true, nil
 	}
 	if err := stages.CatchPanic(func() error { return q.run(ctx, a) }); err != nil {
@@ -167,8 +182,8 @@ func (q *queueRunner) attempt(ctx context.Context) (ended bool, err error) {
 	return q.yieldWorker(), nil
 }
 
-// due reports whether a pass has to run. When the sink stops or the queue leaves, only a window that has to be redone or was forced to close is worth
-// one.
+// due reports whether a pass has to run. When the sink stops or the queue leaves, only a window
+// that has to be redone or was forced to close is worth one.
 func (q *queueRunner) due(ctx context.Context, a *adopted) (bool, error) {
 	if q.s.stopping() || q.handingOff() {
 		return a.cutter.Wanted(), nil
@@ -176,7 +191,8 @@ func (q *queueRunner) due(ctx context.Context, a *adopted) (bool, error) {
 	return a.feed.Fill(ctx)
 }
 
-// enter notes that a pass begins. If reading has to end anyway, it does not start, and the pass only finishes what is open.
+// enter notes that a pass begins. If reading has to end anyway, it does not start, and the pass
+// only finishes what is open.
 func (q *queueRunner) enter(a *adopted, cancel context.CancelCauseFunc) *pass {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -200,47 +216,63 @@ func (q *queueRunner) leave() {
 func (q *queueRunner) settle() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.failures, q.faults = 0, 0
+	q.failures = 0
+	q.faults = 0
 }
 
 // read reads bodies of appends from the log.
-func (q *queueRunner) read(ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error) error {
+func (q *queueRunner) read(
+	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
+) error {
 	err := q.s.o.Log.Bodies(ctx, list, appends, into)
 	if ctx.Err() == nil {
-		q.s.emit(q, bodiesRead{err})
+		q.s.emit(q, bodiesRead{err: err})
 	}
 	return err
 }
 
 func (q *queueRunner) encoder() *encode.Stage {
-	return encode.New(q.s.shared.formats.Lookup, q.read, q.s.shared.pace.Readers(q.s.need.readers), &q.s.shared.chunks, q.s.cfg.Tenant)
+	return encode.New(q.s.shared.formats.Lookup, q.read, q.s.shared.pace.Readers(q.s.need.readers), &q.s.shared.chunks,
+		q.s.cfg.Tenant)
 }
 
 // committing is the last step of the pipeline: it commits an uploaded window.
 func (q *queueRunner) committing(finish *commit.CommitStage) func(context.Context, *stages.Uploaded) error {
 	return func(ctx context.Context, up *stages.Uploaded) error {
-		q.s.emit(q, entered{stateCommit})
+		q.s.emit(q, entered{state: stateCommit})
 		return finish.Do(ctx, up)
 	}
 }
 
-// committed is called when a window is committed. It resets the count of failures. The end of a pass alone would not do: the pass of a busy queue may
-// never end.
+// committed is called when a window is committed. It resets the count of failures. The end of a
+// pass alone would not do: the pass of a busy queue may never end.
 func (q *queueRunner) committed(c commit.Committed) {
 	q.mu.Lock()
 	q.adopted.moveTo(commit.Position{K: c.Pointer.K, At: c.Pointer.End, Manifest: c.Pointer.Manifest})
-	q.failures, q.faults = 0, 0
+	q.failures = 0
+	q.faults = 0
 	if q.pass != nil && q.s.lined() {
 		q.pass.drain() // others are in line: the rest of this backlog waits for its next turn
 		q.adopted.cutter.Pause(true)
 	}
 	q.mu.Unlock()
-	q.s.emit(q, windowCommitted{c})
+	q.s.emit(q, windowCommitted{c: c})
 }
 
 func (q *queueRunner) commitOptions(ledger *commit.Ledger, slot *reservation) commit.Options {
-	return commit.Options{Ledger: ledger, Turns: commit.NewTurns(), Pins: q.s.pins, Latency: requestDeadline, Finisher: finisher{q},
-		Sort: window.Sort, Known: q.s.known, Crash: q.s.crash, Slot: slot, Check: q.checkBegin, After: q.checkpointing(slot)}
+	return commit.Options{
+		Ledger:   ledger,
+		Turns:    commit.NewTurns(),
+		Pins:     q.s.pins,
+		Latency:  requestDeadline,
+		Finisher: finisher{q: q},
+		Sort:     window.Sort,
+		Known:    q.s.known,
+		Crash:    q.s.crash,
+		Slot:     slot,
+		Check:    q.checkBegin,
+		After:    q.checkpointing(slot),
+	}
 }
 
 // finisher looks in the bucket for windows that an earlier life has uploaded completely.
@@ -251,17 +283,21 @@ var _ commit.UploadFinder = finisher{}
 func (f finisher) Finished(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
 	s := f.q.s
 	if in := job.Intent; (in.Bucket != s.pins.Bucket || in.Endpoint != s.pins.Endpoint) && f.q.tellBucket(in.K) {
-		s.emit(f.q, bucketChanged{in})
+		s.emit(f.q, bucketChanged{in: in})
 	}
-	up, ok, err := f.q.client().Finished(ctx, upload.Identity{Sink: s.cfg.Name, Tenant: s.cfg.Tenant, Queue: f.q.name}, job.Intent)
+	up, ok, err := f.q.client().Finished(ctx, upload.Identity{
+		Sink:   s.cfg.Name,
+		Tenant: s.cfg.Tenant,
+		Queue:  f.q.name,
+	}, job.Intent)
 	if ok {
-		s.emit(f.q, foundFinished{job.Intent.K})
+		s.emit(f.q, foundFinished{k: job.Intent.K})
 	}
 	return up, ok, err
 }
 
-// tellBucket reports whether the log still has to say that the bucket has changed since window k was begun. That is so once, however often the window
-// is redone.
+// tellBucket reports whether the log still has to say that the bucket has changed since window k
+// was begun. That is so once, however often the window is redone.
 func (q *queueRunner) tellBucket(k uint64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

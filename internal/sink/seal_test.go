@@ -19,14 +19,18 @@ const (
 func failedFor(l *life, queue, says string) func() bool {
 	return func() bool {
 		row := l.row(queue)
-		return row["state"] == stateFailed && row["ownedHere"] == false && strings.Contains(fmt.Sprint(row["lastError"]), says)
+		return row["state"] == stateFailed && row["ownedHere"] == false &&
+			strings.Contains(fmt.Sprint(row["lastError"]), says)
 	}
 }
 
-// C8a, contract B1: only a node with the key mirrors a queue with sealed payloads, and its intent names the key. Another node leaves such a queue
-// alone, even when a window has to be redone, and mirrors the others.
+// C8a, contract B1: only a node with the key mirrors a queue with sealed payloads, and its intent
+// names the key. Another node leaves such a queue alone, even when a window has to be redone, and
+// mirrors the others.
 func TestC8KeyOfAQueue(t *testing.T) {
-	for _, c := range []struct{ key, says string }{{"", "this node has none"}, {otherKey, "this node has another, " + otherKey}} {
+	for _, c := range []struct{ key, says string }{
+		{"", "this node has none"}, {otherKey, "this node has another, " + otherKey},
+	} {
 		inWorld(t, func(w *world) {
 			w.mem.push("orders", "p", 3)
 			w.mem.seal("orders", rightKey)
@@ -34,10 +38,12 @@ func TestC8KeyOfAQueue(t *testing.T) {
 			queues := func(cfg *config.Sink) { cfg.Queues = []string{"orders", "open"} }
 			w.key = c.key
 			l := w.start(queues)
-			w.until(time.Minute, "left alone", failedFor(l, "orders", "sealed with the encryption key "+rightKey+" and "+c.says))
+			w.until(time.Minute, "left alone",
+				failedFor(l, "orders", "sealed with the encryption key "+rightKey+" and "+c.says))
 			w.until(time.Minute, "the other queue", func() bool { return l.k("open") == 1 })
 			elapse(10 * time.Minute)
-			if w.mem.kv.Get("s3:default:orders:intent").Version != 0 || w.mem.kv.Get("s3:default:orders:lease").Version != 0 {
+			if w.mem.kv.Get("s3:default:orders:intent").Version != 0 ||
+				w.mem.kv.Get("s3:default:orders:lease").Version != 0 {
 				t.Error("a row was written")
 			}
 			l.stop()
@@ -74,7 +80,8 @@ func TestC8KeyOfAQueue(t *testing.T) {
 	}
 }
 
-// A node without the key gives a queue back when the first sealed payload arrives, and does not begin its window.
+// A node without the key gives a queue back when the first sealed payload arrives, and does not
+// begin its window.
 func TestC8KeyComesWhileOwned(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 1)

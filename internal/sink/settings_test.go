@@ -37,11 +37,14 @@ type rig struct {
 	cfg *config.Sink
 }
 
-// environment returns the fewest settings that a sink needs, plus more. All others are at their defaults.
+// environment returns the fewest settings that a sink needs, plus more. All others are at their
+// defaults.
 func (w *world) environment(more ...string) *config.Sink {
 	w.t.Helper()
-	got, err := config.FromEnv(append(more, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT="+w.s3.Endpoint(), "QUEEN_S3_REGION=us-east-1",
-		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=key", "QUEEN_S3_SECRET_KEY="+secret, "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_START=earliest",
+	got, err := config.FromEnv(append(more, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders",
+		"QUEEN_S3_ENDPOINT="+w.s3.Endpoint(), "QUEEN_S3_REGION=us-east-1",
+		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=key", "QUEEN_S3_SECRET_KEY="+secret, "QUEEN_S3_PATH_STYLE=true",
+		"QUEEN_S3_START=earliest",
 		"QUEEN_S3_THREADS=2", "HOSTNAME=h"))
 	if err != nil {
 		w.t.Fatal(err)
@@ -58,8 +61,9 @@ func (r *rig) first() *life {
 	return l
 }
 
-// TestEverySetting checks contract S11: each setting has a visible effect on a running sink, at its default and at another value. A setting of the
-// sink without a row fails. Those of the broker are tested in cmd/queen.
+// TestEverySetting checks contract S11: each setting has a visible effect on a running sink, at its
+// default and at another value. A setting of the sink without a row fails. Those of the broker are
+// tested in cmd/queen.
 func TestEverySetting(t *testing.T) {
 	rows := map[string][]flipped{}
 	for _, group := range []map[string][]flipped{wireRows(), objectRows(), windowRows(), nodeRows()} {
@@ -107,7 +111,9 @@ func TestEverySetting(t *testing.T) {
 // sent shows the request that carries the first data object.
 func sent(records int, saw func(data fakes3.Request, all []fakes3.Request) string) sight {
 	return func(r *rig) string {
-		r.s3.Accept(fakes3.Credentials{Access: r.cfg.AccessKey, Secret: r.cfg.SecretKey.Reveal(), Token: r.cfg.SessionToken.Reveal()})
+		r.s3.Accept(fakes3.Credentials{
+			Access: r.cfg.AccessKey, Secret: r.cfg.SecretKey.Reveal(), Token: r.cfg.SessionToken.Reveal(),
+		})
 		for range records {
 			r.mem.push("orders", "p", 1000)
 		}
@@ -154,22 +160,31 @@ func wireRows() map[string][]flipped {
 	big := []string{"QUEEN_S3_COMPRESSION=none"}
 	small := append(big, "QUEEN_S3_MULTIPART_THRESHOLD_MB=5")
 	return map[string][]flipped{
-		"QUEEN_S3_ENDPOINT":   {{nil, "", "fakes3.test/lake/queen", sent(1, where)}, {nil, "http://other.test:9000", "other.test:9000/lake/queen", sent(1, where)}},
-		"QUEEN_S3_REGION":     {{nil, "", "key us-east-1 200", sent(1, signed)}, {nil, "auto", "key auto 200", sent(1, signed)}},
-		"QUEEN_S3_BUCKET":     {{nil, "", "fakes3.test/lake/queen", sent(1, where)}, {nil, "Other.b-1", "fakes3.test/Other.b-1/queen", sent(1, where)}},
-		"QUEEN_S3_ACCESS_KEY": {{nil, "", "key us-east-1 200", sent(1, signed)}, {nil, "key2", "key2 us-east-1 200", sent(1, signed)}},
-		"QUEEN_S3_SECRET_KEY": {{nil, "s=2", "key us-east-1 200", sent(1, signed)}, {nil, "s=2", "403", func(r *rig) string {
-			r.mem.push("orders", "p", 1)
-			l := r.run() // the store expects another secret
-			defer l.gone()
-			r.until(10*time.Minute, "refused", func() bool { return failingBucket(r.world, l) })
-			return fmt.Sprint(r.s3.Requests()[0].Status)
-		}}},
-		"QUEEN_S3_SESSION_TOKEN":          {{nil, "", "", header(token)}, {nil, "t=1", "t=1", header(token)}},
-		"QUEEN_S3_PREFIX":                 {{nil, "", "fakes3.test/lake/queen", sent(1, where)}, {nil, "/a b/%2F+é/", "fakes3.test/lake/a%20b/%252F%2B%C3%A9", sent(1, where)}},
-		"QUEEN_S3_PATH_STYLE":             {{nil, "true", "fakes3.test/lake/queen", sent(1, where)}, {nil, "false", "lake.fakes3.test/queen", sent(1, where)}},
-		"QUEEN_S3_SSE":                    {{nil, "", "", header(sse)}, {nil, "aes256", "AES256", header(sse)}, {nil, "kms", "aws:kms", header(sse)}},
-		"QUEEN_S3_SSE_KMS_KEY_ID":         {{[]string{"QUEEN_S3_SSE=kms"}, "", "", header(kms)}, {[]string{"QUEEN_S3_SSE=kms"}, "k1", "k1", header(kms)}},
+		"QUEEN_S3_ENDPOINT": {{nil, "", "fakes3.test/lake/queen", sent(1, where)},
+			{nil, "http://other.test:9000", "other.test:9000/lake/queen", sent(1, where)}},
+		"QUEEN_S3_REGION": {{nil, "", "key us-east-1 200", sent(1, signed)},
+			{nil, "auto", "key auto 200", sent(1, signed)}},
+		"QUEEN_S3_BUCKET": {{nil, "", "fakes3.test/lake/queen", sent(1, where)},
+			{nil, "Other.b-1", "fakes3.test/Other.b-1/queen", sent(1, where)}},
+		"QUEEN_S3_ACCESS_KEY": {{nil, "", "key us-east-1 200", sent(1, signed)},
+			{nil, "key2", "key2 us-east-1 200", sent(1, signed)}},
+		"QUEEN_S3_SECRET_KEY": {{nil, "s=2", "key us-east-1 200", sent(1, signed)},
+			{nil, "s=2", "403", func(r *rig) string {
+				r.mem.push("orders", "p", 1)
+				l := r.run() // the store expects another secret
+				defer l.gone()
+				r.until(10*time.Minute, "refused", func() bool { return failingBucket(r.world, l) })
+				return fmt.Sprint(r.s3.Requests()[0].Status)
+			}}},
+		"QUEEN_S3_SESSION_TOKEN": {{nil, "", "", header(token)}, {nil, "t=1", "t=1", header(token)}},
+		"QUEEN_S3_PREFIX": {{nil, "", "fakes3.test/lake/queen", sent(1, where)}, {nil, "/a b/%2F+é/",
+			"fakes3.test/lake/a%20b/%252F%2B%C3%A9", sent(1, where)}},
+		"QUEEN_S3_PATH_STYLE": {{nil, "true", "fakes3.test/lake/queen", sent(1, where)},
+			{nil, "false", "lake.fakes3.test/queen", sent(1, where)}},
+		"QUEEN_S3_SSE": {{nil, "", "", header(sse)}, {nil, "aes256", "AES256", header(sse)},
+			{nil, "kms", "aws:kms", header(sse)}},
+		"QUEEN_S3_SSE_KMS_KEY_ID": {{[]string{"QUEEN_S3_SSE=kms"}, "", "", header(kms)},
+			{[]string{"QUEEN_S3_SSE=kms"}, "k1", "k1", header(kms)}},
 		"QUEEN_S3_MULTIPART_THRESHOLD_MB": {{big, "", "0", sent(70, parts)}, {big, "5", "1", sent(70, parts)}},
 		"QUEEN_S3_MEMORY_MB":              {{small, "", "1", sent(70, parts)}, {small, "64", "3", sent(70, parts)}},
 	}
@@ -214,13 +229,17 @@ func objectRows() map[string][]flipped {
 		return m.Compression + ", no zstd"
 	})
 	return map[string][]flipped{
-		"QUEEN_S3_FORMAT": {{nil, "", `"(\xb5/\xfd" zst`, stored(begins)}, {nil, "parquet", `"PAR1" parquet`, stored(begins)}},
-		"QUEEN_S3_COMPRESSION": {{nil, "", `"(\xb5/\xfd" zst`, stored(begins)}, {nil, "gzip", `"\x1f\x8b\b\x00" gz`, stored(begins)},
+		"QUEEN_S3_FORMAT": {{nil, "", `"(\xb5/\xfd" zst`, stored(begins)},
+			{nil, "parquet", `"PAR1" parquet`, stored(begins)}},
+		"QUEEN_S3_COMPRESSION": {{nil, "", `"(\xb5/\xfd" zst`, stored(begins)},
+			{nil, "gzip", `"\x1f\x8b\b\x00" gz`, stored(begins)},
 			{nil, "none", `"{\"pa" jsonl`, stored(begins)}},
 		"QUEEN_S3_PARQUET_CODEC": {{parquet, "", "zstd, zstd", codec}, {parquet, "snappy", "snappy, no zstd", codec}},
 		"QUEEN_S3_LAYOUT":        {{nil, "", "1", objects}, {nil, "per-partition", "2", objects}},
-		"QUEEN_S3_ALIGN":         {{nil, "", "2000-01-01/hour=00", stored(folder)}, {nil, "day", "2000-01-01", stored(folder)}},
-		"QUEEN_S3_SINK":          {{nil, "", "default default", stored(sinkName)}, {nil, "archive", "archive archive", stored(sinkName)}},
+		"QUEEN_S3_ALIGN": {{nil, "", "2000-01-01/hour=00", stored(folder)},
+			{nil, "day", "2000-01-01", stored(folder)}},
+		"QUEEN_S3_SINK": {{nil, "", "default default", stored(sinkName)},
+			{nil, "archive", "archive archive", stored(sinkName)}},
 	}
 }
 
@@ -270,7 +289,8 @@ func windowRows() map[string][]flipped {
 		return fmt.Sprint(int(lag) / 5 * 5)
 	}
 	return map[string][]flipped{
-		"QUEEN_S3_START":         {{[]string{"QUEEN_S3_START="}, "earliest", "7", records}, {nil, "latest", "2", records}},
+		"QUEEN_S3_START": {{[]string{"QUEEN_S3_START="}, "earliest", "7", records},
+			{nil, "latest", "2", records}},
 		"QUEEN_S3_TARGET_MB":     {{nil, "", "1", windows}, {nil, "1", "3", windows}},
 		"QUEEN_S3_MAX_WINDOW_MS": {{nil, "", "5m0s", age}, {nil, "20000", "20s", age}},
 		"QUEEN_S3_SAFE_GUARD_MS": {{nil, "", "5", behind}, {nil, "30000", "30", behind}},
@@ -312,15 +332,20 @@ func nodeRows() map[string][]flipped {
 		return fmt.Sprint(count() - before)
 	}
 	return map[string][]flipped{
-		"QUEEN_S3_QUEUES":                {{nil, "", "orders", names}, {nil, "b,a", "a b", names}, {nil, "*", "a b orders", names}},
+		"QUEEN_S3_QUEUES": {{nil, "", "orders", names}, {nil, "b,a", "a b", names},
+			{nil, "*", "a b orders", names}},
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {{nil, "", "30", looks}, {nil, "10000", "6", looks}},
-		"QUEEN_S3_LEASE_TTL_MS":          {{nil, "", "30s every 10s", leaseTTL}, {nil, "60000", "1m0s every 20s", leaseTTL}},
-		"QUEEN_S3_INSTANCE":              {{nil, "", "node-1@h", owner}, {nil, "blue", "blue/node-1", owner}},
-		"QUEEN_S3_CRASH_AT":              {{nil, "", "1", dies}, {nil, "after_intent", "dead with an intent and 0 objects", dies}, {nil, "after_upload", "dead with an intent and 2 objects", dies}},
-		"QUEEN_S3_SHUTDOWN_GRACE_MS":     {{nil, "", "27s", drainTime}, {nil, "10000", "9s", drainTime}},
-		"QUEEN_S3_THREADS":               {{nil, "1", "1 queues", atOnce}, {nil, "3", "3 queues", atOnce}},
-		"QUEEN_S3_FETCH_CONCURRENCY":     {{nil, "", "4 reads", readsAtOnce}, {nil, "7", "7 reads", readsAtOnce}},
-		"QUEEN_S3_CHECKPOINT_EVERY":      {{nil, "", "0 checkpoints", checkpoints}, {nil, "3", "2 checkpoints", checkpoints}},
+		"QUEEN_S3_LEASE_TTL_MS": {{nil, "", "30s every 10s", leaseTTL},
+			{nil, "60000", "1m0s every 20s", leaseTTL}},
+		"QUEEN_S3_INSTANCE": {{nil, "", "node-1@h", owner}, {nil, "blue", "blue/node-1", owner}},
+		"QUEEN_S3_CRASH_AT": {{nil, "", "1", dies},
+			{nil, "after_intent", "dead with an intent and 0 objects", dies},
+			{nil, "after_upload", "dead with an intent and 2 objects", dies}},
+		"QUEEN_S3_SHUTDOWN_GRACE_MS": {{nil, "", "27s", drainTime}, {nil, "10000", "9s", drainTime}},
+		"QUEEN_S3_THREADS":           {{nil, "1", "1 queues", atOnce}, {nil, "3", "3 queues", atOnce}},
+		"QUEEN_S3_FETCH_CONCURRENCY": {{nil, "", "4 reads", readsAtOnce}, {nil, "7", "7 reads", readsAtOnce}},
+		"QUEEN_S3_CHECKPOINT_EVERY": {{nil, "", "0 checkpoints", checkpoints},
+			{nil, "3", "2 checkpoints", checkpoints}},
 	}
 }
 
@@ -384,7 +409,8 @@ func drainTime(r *rig) string {
 	return time.Since(begun).Truncate(time.Second).String()
 }
 
-// stick makes reads of bodies wait. count returns the number of waiting reads by queue, and release ends the wait.
+// stick makes reads of bodies wait. count returns the number of waiting reads by queue, and release
+// ends the wait.
 func (r *rig) stick() (count func() map[record.QueueID]int, release func()) {
 	stuck := make(chan struct{})
 	r.mem.mu.Lock()

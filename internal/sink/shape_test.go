@@ -12,7 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// shape gives the type of each field of an object in the `s3` block, by name. A type that ends with "|null" may be null.
+// shape gives the type of each field of an object in the `s3` block, by name. A type that ends with
+// "|null" may be null.
 type shape map[string]string
 
 var stamp = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z$`)
@@ -53,22 +54,37 @@ func isKind(kind string, v any) bool {
 
 // shapes returns the shapes of contract S12.
 func shapes() (block, sink, bucket, placement, memory, row shape) {
-	block = shape{"mode": "in-process", "phase": "starting/running/stopped", "threads": "int", "controlPlane": "object", "sinks": "list"}
-	sink = shape{"tenant": "text", "source": "env/cp", "cluster": "text|null", "phase": "starting/running/backoff/stopped/error", "error": "short|null",
-		"restarts": "int", "lastExit": "short|null", "uptimeMs": "int", "backoffMs": "int", "ok": "bool", "sink": "text", "instance": "text",
-		"version": "2.0.0", "running": "bool", "bucket": "object", "format": "jsonl/parquet", "compression": "zstd/gzip/none/snappy",
-		"layout": "merged/per-partition", "align": "hour/day/none", "health": "object", "placement": "object", "memory": "object", "queues": "list"}
-	bucket = shape{"reachable": "bool|null", "error": "text|null", "checkedAt": "stamp|null", "name": "text", "endpoint": "text", "region": "text", "prefix": "text"}
+	block = shape{
+		"mode": "in-process", "phase": "starting/running/stopped", "threads": "int", "controlPlane": "object",
+		"sinks": "list",
+	}
+	sink = shape{
+		"tenant": "text", "source": "env/cp", "cluster": "text|null", "phase": "starting/running/backoff/stopped/error",
+		"error":    "short|null",
+		"restarts": "int", "lastExit": "short|null", "uptimeMs": "int", "backoffMs": "int", "ok": "bool",
+		"sink": "text", "instance": "text",
+		"version": "2.0.0", "running": "bool", "bucket": "object", "format": "jsonl/parquet",
+		"compression": "zstd/gzip/none/snappy",
+		"layout":      "merged/per-partition", "align": "hour/day/none", "health": "object", "placement": "object",
+		"memory": "object", "queues": "list",
+	}
+	bucket = shape{
+		"reachable": "bool|null", "error": "text|null", "checkedAt": "stamp|null", "name": "text", "endpoint": "text",
+		"region": "text", "prefix": "text",
+	}
 	placement = shape{"nodes": "int", "queues": "int", "share": "int", "held": "int", "givingBack": "text|null"}
 	memory = shape{"bufferedBytes": "int", "limitBytes": "int"}
 	row = shape{"name": "text", "ownedHere": "bool", "heldBy": "text|null",
-		"state": "claiming/held/restoring/filling/intent/upload/commit/drained/fenced/failed/missing/crashed/released", "k": "int", "tEnd": "stamp|null",
-		"completeThrough": "stamp|null", "safeTime": "stamp|null", "lagSeconds": "float|null", "redo": "bool", "bufferedBytes": "int", "partitions": "int",
+		"state": "claiming/held/restoring/filling/intent/upload/commit/drained/fenced/failed/missing/crashed/released",
+		"k":     "int", "tEnd": "stamp|null",
+		"completeThrough": "stamp|null", "safeTime": "stamp|null", "lagSeconds": "float|null", "redo": "bool",
+		"bufferedBytes": "int", "partitions": "int",
 		"windowsCommitted": "int", "records": "int", "bytes": "int", "recordsLost": "int", "lastError": "object|null"}
 	return block, sink, bucket, placement, memory, row
 }
 
-// checkReport checks a whole block: the names and types of its fields, and which values go together.
+// checkReport checks a whole block: the names and types of its fields, and which values go
+// together.
 func checkReport(t *testing.T, status any) {
 	t.Helper()
 	text, err := json.Marshal(status)
@@ -146,14 +162,17 @@ func checkRow(t *testing.T, want shape, row map[string]any) {
 	says((fmt.Sprint(row["k"]) == "0") != (row["tEnd"] == nil) && row["tEnd"] == nil, "a window and no end of it")
 	says((row["lagSeconds"] == nil) != (row["completeThrough"] == nil), "lag without what it is counted from")
 	says(state == stateHeld && row["heldBy"] == nil, "held by nobody")
-	says(slices.Contains([]string{stateFilling, stateIntent, stateUpload, stateCommit, stateRestoring}, state) && (row["ownedHere"] != true || row["heldBy"] != nil), "runs and is not owned")
+	says(slices.Contains([]string{stateFilling, stateIntent, stateUpload, stateCommit, stateRestoring}, state) &&
+		(row["ownedHere"] != true || row["heldBy"] != nil), "runs and is not owned")
 	if slices.Contains([]string{stateHeld, stateMissing, stateFenced, stateDrained, stateReleased}, state) {
-		gone := row["completeThrough"] == nil && row["safeTime"] == nil && row["lagSeconds"] == nil && row["redo"] == false
+		gone := row["completeThrough"] == nil && row["safeTime"] == nil && row["lagSeconds"] == nil &&
+			row["redo"] == false
 		says(!gone || !zero("bufferedBytes", "partitions"), "does not run here, and has figures of a queue that does")
 		says(row["ownedHere"] != false, "does not run here and is owned")
 	}
 	if e := row["lastError"]; e != nil {
 		checkShape(t, "lastError", shape{"at": "stamp", "message": "text"}, e)
 	}
-	says(slices.Contains([]string{stateFailed, stateCrashed, stateFenced}, state) && row["lastError"] == nil, "stopped without a reason")
+	says(slices.Contains([]string{stateFailed, stateCrashed, stateFenced}, state) && row["lastError"] == nil,
+		"stopped without a reason")
 }

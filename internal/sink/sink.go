@@ -30,7 +30,8 @@ import (
 	"queen/window"
 )
 
-// Version is what status and the start line show; the writer strings of manifests carry the same number.
+// Version is what status and the start line show; the writer strings of manifests carry the same
+// number.
 const Version = "2.0.0"
 
 // Options is what a sink is made of.
@@ -39,15 +40,20 @@ type Options struct {
 	Log    sinkapi.Log
 	KV     sinkapi.KV
 	Queues sinkapi.Queues
-	// Applied shows the KV rows that this node has applied, so that it costs nothing to watch what other nodes hold.
+	// Applied shows the KV rows that this node has applied, so that it costs nothing to watch what
+	// other nodes hold.
 	Applied sinkapi.LocalKV
 	Now     stages.Now
-	Key     string                                                            // fingerprint of the encryption key that Log opens payloads with; "" = it has none
-	Logger  zerolog.Logger                                                    // with its component set
-	Rand    io.Reader                                                         // incarnations and jitter; nil = crypto/rand
-	Dial    func(ctx context.Context, network, addr string) (net.Conn, error) // to the bucket; nil = the system's
-	Abort   func()                                                            // ends the process at QUEEN_S3_CRASH_AT; nil = nothing
-	Shared  *Shared                                                           // with the other sinks of the process; nil = there are none
+	// fingerprint of the encryption key that Log opens payloads with; "" = it has none
+	Key    string
+	Logger zerolog.Logger // with its component set
+	// incarnations and jitter; nil = crypto/rand
+	Rand io.Reader
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error) // to the bucket; nil = the system's
+	// ends the process at QUEEN_S3_CRASH_AT; nil = nothing
+	Abort func()
+	// with the other sinks of the process; nil = there are none
+	Shared *Shared
 
 	former *carryOver // from the sink that this one replaces; nil = it is the first
 }
@@ -108,25 +114,45 @@ func New(o Options) (*Sink, error) {
 	if o.Abort == nil {
 		o.Abort = func() {}
 	}
-	o.KV = timed{o.KV}
+	o.KV = timed{KV: o.KV}
 	var seed [16]byte
 	if _, err := io.ReadFull(o.Rand, seed[:]); err != nil {
 		return nil, fmt.Errorf("sink: seed of the jitter: %w", err)
 	}
-	s := &Sink{o: o, cfg: o.Config, phase: phaseStarting, queues: map[string]*queueRunner{}, claims: newSemaphore(claimsAtOnce),
-		nudged: make(chan struct{}, 1), draining: make(chan struct{}), ended: make(chan struct{}), fell: make(chan struct{}), stuck: make(chan struct{}),
-		jitters: mathrand.New(mathrand.NewPCG(binary.LittleEndian.Uint64(seed[:8]), binary.LittleEndian.Uint64(seed[8:])))}
+	s := &Sink{
+		o:        o,
+		cfg:      o.Config,
+		phase:    phaseStarting,
+		queues:   map[string]*queueRunner{},
+		claims:   newSemaphore(claimsAtOnce),
+		nudged:   make(chan struct{}, 1),
+		draining: make(chan struct{}),
+		ended:    make(chan struct{}),
+		fell:     make(chan struct{}),
+		stuck:    make(chan struct{}),
+		jitters: mathrand.New(mathrand.NewPCG(binary.LittleEndian.Uint64(seed[:8]),
+			binary.LittleEndian.Uint64(seed[8:]))),
+	}
 	s.backoff = commit.Backoff{First: time.Second, Max: time.Minute, Jitter: s.random, Hurry: s.draining}
-	s.store = &commit.Store{KV: o.KV, Log: o.Log, Now: o.Now, Sink: s.cfg.Name, Instance: s.cfg.Instance, TTL: s.cfg.LeaseTTL, Backoff: s.backoff,
+	s.store = &commit.Store{
+		KV:       o.KV,
+		Log:      o.Log,
+		Now:      o.Now,
+		Sink:     s.cfg.Name,
+		Instance: s.cfg.Instance,
+		TTL:      s.cfg.LeaseTTL,
+		Backoff:  s.backoff,
 		// as long as a sink that keeps up can take
-		Wait: record.Micros(0).Add(2*s.cfg.MaxWindow + s.cfg.SafeGuard + time.Minute)}
+		Wait: record.Micros(0).Add(2*s.cfg.MaxWindow + s.cfg.SafeGuard + time.Minute),
+	}
 	if s.shared = o.Shared; s.shared == nil {
 		s.shared = NewShared(SharedOptions{Memory: s.cfg.MemoryBytes, Threads: s.cfg.Threads})
 	}
 	if err := s.newPlace(); err != nil {
 		return nil, err
 	}
-	s.need = needOf(s.shared.budget.Limit(), s.cfg.MultipartThreshold, s.cfg.FetchConcurrency, s.shared.formats.Memory())
+	s.need = needOf(s.shared.budget.Limit(), s.cfg.MultipartThreshold, s.cfg.FetchConcurrency,
+		s.shared.formats.Memory())
 	if o.former == nil {
 		o.former = &carryOver{counters: newCounters()}
 		s.o.former = o.former
@@ -138,12 +164,27 @@ func New(o Options) (*Sink, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sink: %w", err)
 	}
-	s.pins = commit.OutputSpec{Format: format.Name(), Compression: format.Compression(), Level: format.Level(), Layout: s.cfg.Layout,
-		Align: s.cfg.Align, Prefix: s.cfg.Prefix, Bucket: s.cfg.Bucket, Endpoint: s.cfg.Endpoint, Writer: format.Writer(), Encoder: format.Encoder()}
+	s.pins = commit.OutputSpec{
+		Format:      format.Name(),
+		Compression: format.Compression(),
+		Level:       format.Level(),
+		Layout:      s.cfg.Layout,
+		Align:       s.cfg.Align,
+		Prefix:      s.cfg.Prefix,
+		Bucket:      s.cfg.Bucket,
+		Endpoint:    s.cfg.Endpoint,
+		Writer:      format.Writer(),
+		Encoder:     format.Encoder(),
+	}
 	if s.client, err = upload.New(s.clientOptions()); err != nil {
 		return nil, fmt.Errorf("sink: %w", err)
 	}
-	s.discovery, err = source.NewDiscovery(source.Options{Log: o.Log, Guard: s.cfg.SafeGuard, Interval: s.cfg.DiscoveryInterval, Looked: s.looked})
+	s.discovery, err = source.NewDiscovery(source.Options{
+		Log:      o.Log,
+		Guard:    s.cfg.SafeGuard,
+		Interval: s.cfg.DiscoveryInterval,
+		Looked:   s.looked,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("sink: %w", err)
 	}
@@ -156,30 +197,58 @@ func New(o Options) (*Sink, error) {
 }
 
 func (s *Sink) clientOptions() upload.ClientOptions {
-	return upload.ClientOptions{Endpoint: s.cfg.Endpoint, Region: s.cfg.Region, Bucket: s.cfg.Bucket, AccessKey: s.cfg.AccessKey,
-		SecretKey: s.cfg.SecretKey, SessionToken: s.cfg.SessionToken, Ambient: s.cfg.Ambient, PathStyle: s.cfg.PathStyle, SSE: s.cfg.SSE, KMSKeyID: s.cfg.SSEKMSKeyID,
-		Dial: s.o.Dial, Random: s.random, Wanted: s.wanted, AbortTimeout: s.cleanup, Observe: func(op upload.Op, code int) { s.emit(nil, requested{op, code}) }}
+	return upload.ClientOptions{
+		Endpoint:     s.cfg.Endpoint,
+		Region:       s.cfg.Region,
+		Bucket:       s.cfg.Bucket,
+		AccessKey:    s.cfg.AccessKey,
+		SecretKey:    s.cfg.SecretKey,
+		SessionToken: s.cfg.SessionToken,
+		Ambient:      s.cfg.Ambient,
+		PathStyle:    s.cfg.PathStyle,
+		SSE:          s.cfg.SSE,
+		KMSKeyID:     s.cfg.SSEKMSKeyID,
+		Dial:         s.o.Dial,
+		Random:       s.random,
+		Wanted:       s.wanted,
+		AbortTimeout: s.cleanup,
+		Observe:      func(op upload.Op, code int) { s.emit(nil, requested{op: op, code: code}) },
+	}
 }
 
 func (s *Sink) uploadOptions(client *upload.Client) upload.StageOptions {
-	return upload.StageOptions{Client: client, Chunks: &s.shared.chunks, Sink: s.cfg.Name, Tenant: s.cfg.Tenant, Part: s.need.part, Threshold: s.need.threshold, Hook: s.crash,
+	return upload.StageOptions{
+		Client:    client,
+		Chunks:    &s.shared.chunks,
+		Sink:      s.cfg.Name,
+		Tenant:    s.cfg.Tenant,
+		Part:      s.need.part,
+		Threshold: s.need.threshold,
+		Hook:      s.crash,
 		Describe: func(format, compression string) (ext, contentType string, err error) {
 			f, err := encode.Lookup(format, compression)
 			if err != nil {
 				return "", "", err
 			}
 			return f.Ext(), f.ContentType(), nil
-		}}
+		},
+	}
 }
 
 func (s *Sink) rules(partitions int) window.Rules {
-	// The cutter's clock is the ceiling, which is the guard behind the log clock. A window's age counts on the log clock (contract S5).
+	// The cutter's clock is the ceiling, which is the guard behind the log clock. A window's age
+	// counts on the log clock (contract S5).
 	age := s.cfg.MaxWindow - s.cfg.SafeGuard
-	return window.Rules{Target: max(1, s.cfg.TargetBytes), MaxAge: age, Align: window.Align(s.cfg.Align), MaxAppends: s.need.appends(int64(partitions), s.cfg.Layout)}
+	return window.Rules{
+		Target:     max(1, s.cfg.TargetBytes),
+		MaxAge:     age,
+		Align:      window.Align(s.cfg.Align),
+		MaxAppends: s.need.appends(int64(partitions), s.cfg.Layout),
+	}
 }
 
-// known checks that this binary can write the window of an intent (contract B1). It returns the intent, with this binary's encoder if another one
-// began the window.
+// known checks that this binary can write the window of an intent (contract B1). It returns the
+// intent, with this binary's encoder if another one began the window.
 func (s *Sink) known(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if in.Key != "" && in.Key != s.o.Key {
 		return in, fmt.Errorf("its payloads are sealed with the encryption key %s and %s", in.Key, s.ownKey())
@@ -195,7 +264,8 @@ func (s *Sink) known(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if err != nil {
 		return in, err
 	}
-	// `at` changes too: the owner of the first encoder may still send its manifest, which must not stand for our object.
+	// `at` changes too: the owner of the first encoder may still send its manifest, which must not
+	// stand for our object.
 	in.Writer, in.Encoder, in.Level, in.At = f.Writer(), f.Encoder(), f.Level(), record.MicrosOf(s.o.Now()).ISO()
 	return in, nil
 }
@@ -206,8 +276,8 @@ func (s *Sink) crash(point string) {
 	}
 }
 
-// Run mirrors until Drain has finished, or until ctx ends, which aborts: open windows are redone by the next life. It returns nil after a
-// drain and ctx's cause after an abort.
+// Run mirrors until Drain has finished, or until ctx ends, which aborts: open windows are redone by
+// the next life. It returns nil after a drain and ctx's cause after an abort.
 func (s *Sink) Run(ctx context.Context) error {
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
@@ -216,7 +286,8 @@ func (s *Sink) Run(ctx context.Context) error {
 	defer close(s.ended)
 	defer s.client.Close()
 	s.mu.Lock()
-	s.work, s.abort, s.cut, s.started, s.since = work, abort, cut, s.o.Now(), cmp.Or(s.o.former.since, birth{s.o.Now(), s.o.Log.SafeTime()})
+	s.work, s.abort, s.cut, s.started, s.since = work, abort, cut, s.o.Now(),
+		cmp.Or(s.o.former.since, birth{at: s.o.Now(), safe: s.o.Log.SafeTime()})
 	s.mu.Unlock()
 	s.emit(nil, starting{})
 	defer s.setPhase(phaseStopped)
@@ -237,10 +308,15 @@ func (s *Sink) Run(ctx context.Context) error {
 	return nil
 }
 
-// serve runs the queues until serving ends, then drains them and says how that went. Lease rows are refreshed until nothing runs any more.
+// serve runs the queues until serving ends, then drains them and says how that went. Lease rows are
+// refreshed until nothing runs any more.
 func (s *Sink) serve(ctx, serving context.Context) stopped {
 	var loops, refreshing sync.WaitGroup
-	for part, loop := range map[string]func(context.Context){"discovery": s.discovery.Run, "list": s.list, "placement": s.watch} {
+	for part, loop := range map[string]func(context.Context){
+		"discovery": s.discovery.Run,
+		"list":      s.list,
+		"placement": s.watch,
+	} {
 		loops.Go(func() { s.guarded(part, func() { loop(serving) }) })
 	}
 	refresh, stop := context.WithCancel(ctx)
@@ -297,7 +373,9 @@ func (s *Sink) all() []*queueRunner {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sorted == nil {
-		s.sorted = slices.SortedFunc(maps.Values(s.queues), func(a, b *queueRunner) int { return cmp.Compare(a.name, b.name) })
+		s.sorted = slices.SortedFunc(maps.Values(s.queues), func(a, b *queueRunner) int {
+			return cmp.Compare(a.name, b.name)
+		})
 	}
 	return slices.Clone(s.sorted)
 }
@@ -333,14 +411,15 @@ func (s *Sink) remove(q *queueRunner) {
 // looked is called after each look of discovery.
 func (s *Sink) looked(err error) {
 	if err != nil {
-		s.emit(nil, waiting{"discovery", err})
+		s.emit(nil, waiting{step: "discovery", err: err})
 		for _, q := range s.all() {
-			s.emit(q, lookFailed{err})
+			s.emit(q, lookFailed{err: err})
 		}
 		return
 	}
 	s.emit(nil, seen{})
 }
 
-// Registry returns the metrics of this sink: all families of contract S12 in its order, including those without samples.
-func (s *Sink) Registry() prometheus.Gatherer { return complete{s.metrics.registry} }
+// Registry returns the metrics of this sink: all families of contract S12 in its order, including
+// those without samples.
+func (s *Sink) Registry() prometheus.Gatherer { return complete{registry: s.metrics.registry} }

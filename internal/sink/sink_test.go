@@ -23,8 +23,10 @@ func TestShipsFromTheBeginning(t *testing.T) {
 		}
 		w.until(time.Minute, "idle", func() bool { return w.passes(l) == 0 })
 		row := l.row("orders")
-		for key, want := range map[string]any{"state": "filling", "ownedHere": true, "heldBy": nil, "redo": false, "records": int64(7),
-			"windowsCommitted": int64(1), "lastError": nil, "bufferedBytes": int64(0)} {
+		for key, want := range map[string]any{
+			"state": "filling", "ownedHere": true, "heldBy": nil, "redo": false, "records": int64(7),
+			"windowsCommitted": int64(1), "lastError": nil, "bufferedBytes": int64(0),
+		} {
 			if row[key] != want {
 				t.Errorf("%s = %v, want %v", key, row[key], want)
 			}
@@ -36,7 +38,8 @@ func TestShipsFromTheBeginning(t *testing.T) {
 		if row := w.mem.kv.Get("s3:default:orders:lease"); row.Version != 0 {
 			t.Errorf("the lease is not given back: %s", row.Value)
 		}
-		if w.logged("every queue drained; the sink has stopped") != 1 || w.logged("window committed") != 1 || w.logged("starting the S3 sink in-process") != 1 {
+		if w.logged("every queue drained; the sink has stopped") != 1 || w.logged("window committed") != 1 ||
+			w.logged("starting the S3 sink in-process") != 1 {
 			t.Error(w.logs.String())
 		}
 	})
@@ -73,8 +76,8 @@ func TestLatestSkipsTheBacklog(t *testing.T) {
 	})
 }
 
-// With QUEEN_S3_START=latest, a queue that is created while the sink runs is mirrored from its first record, which always comes before the sink finds
-// the queue.
+// With QUEEN_S3_START=latest, a queue that is created while the sink runs is mirrored from its
+// first record, which always comes before the sink finds the queue.
 func TestLatestTakesAYoungQueueWhole(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for _, all := range []bool{false, true} {
@@ -91,7 +94,8 @@ func TestLatestTakesAYoungQueueWhole(t *testing.T) {
 	})
 }
 
-// awayLog is the log of a node that was away for long: it shows what it missed once the first claim is applied.
+// awayLog is the log of a node that was away for long: it shows what it missed once the first claim
+// is applied.
 type awayLog struct {
 	sinkapi.Log
 	kv *committest.KV
@@ -104,7 +108,8 @@ func (a awayLog) SafeTime() record.Micros {
 	return a.Log.SafeTime()
 }
 
-// A node that starts its sink before it has caught up with the log leaves out a backlog all the same.
+// A node that starts its sink before it has caught up with the log leaves out a backlog all the
+// same.
 func TestLatestOnANodeThatWasAway(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p1", 12)
@@ -131,7 +136,8 @@ func TestLatestOnANodeThatWasAway(t *testing.T) {
 	})
 }
 
-// A queue is created while the sink runs on one node. Another node that starts right after that, as in a rolling restart, finds it first.
+// A queue is created while the sink runs on one node. Another node that starts right after that, as
+// in a rolling restart, finds it first.
 func TestLatestOnANodeThatBegins(t *testing.T) {
 	inWorld(t, func(w *world) {
 		latest := func(c *config.Sink) { c.Start, c.All = "latest", true }
@@ -149,8 +155,8 @@ func TestLatestOnANodeThatBegins(t *testing.T) {
 	})
 }
 
-// An access key that may put and get, but not list, gets 403 for every object that is not there. The sink needs no more than that, also after a crash
-// with an open window.
+// An access key that may put and get, but not list, gets 403 for every object that is not there.
+// The sink needs no more than that, also after a crash with an open window.
 func TestWithoutTheRightToList(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.s3.Close()
@@ -198,7 +204,8 @@ func TestClosingRules(t *testing.T) {
 	})
 }
 
-// After a crash at any of the five points, the next life ends with the same keys and bytes as a run without a crash.
+// After a crash at any of the five points, the next life ends with the same keys and bytes as a run
+// without a crash.
 func TestCrashPoints(t *testing.T) {
 	run := func(t *testing.T, point string) (objects map[string]string) {
 		inWorld(t, func(w *world) {
@@ -218,7 +225,8 @@ func TestCrashPoints(t *testing.T) {
 			if n := w.logged(`"window committed"`); n != int(l.k("orders")) && point != "after_commit" {
 				t.Errorf("%d windows committed in the log, k is %d", n, l.k("orders"))
 			}
-			if n := w.logged("committing it from its manifest"); (point == "after_upload" || point == "before_commit") != (n == 1) {
+			if n := w.logged("committing it from its manifest"); (point == "after_upload" ||
+				point == "before_commit") != (n == 1) {
 				t.Errorf("%s: taken from a manifest %d times", point, n)
 			}
 		})
@@ -230,7 +238,8 @@ func TestCrashPoints(t *testing.T) {
 			got := run(t, point)
 			same := 0
 			for key, sum := range clean {
-				if strings.Contains(key, "/w-0000000004-") || strings.Contains(key, "windows/") && !strings.HasSuffix(key, "0001.json") {
+				if strings.Contains(key, "/w-0000000004-") || strings.Contains(key, "windows/") &&
+					!strings.HasSuffix(key, "0001.json") {
 					continue // the last window closes by age, and `at` is the time of its intent
 				}
 				if got[key] != sum {

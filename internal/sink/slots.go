@@ -16,7 +16,8 @@ import (
 	"queen/upload"
 )
 
-// Shared is what the sinks of one process share, such as the memory budget and the number of windows encoded at once.
+// Shared is what the sinks of one process share, such as the memory budget and the number of
+// windows encoded at once.
 type Shared struct {
 	budget   *stages.Budget
 	encoders permits
@@ -28,10 +29,13 @@ type Shared struct {
 
 // SharedOptions are what a process gives its sinks.
 type SharedOptions struct {
-	Memory  int64             // bytes (QUEEN_S3_MEMORY_MB)
-	Threads int               // windows encoded at once (QUEEN_S3_THREADS)
-	Held    func(bytes int64) // called with the bytes held each time they change, in order; must return at once. May be nil
-	Pushes  func() uint64     // how many pushes the broker has applied: compressors leave a processor to them. nil = they use all processors
+	Memory  int64 // bytes (QUEEN_S3_MEMORY_MB)
+	Threads int   // windows encoded at once (QUEEN_S3_THREADS)
+	// called with the bytes held each time they change, in order; must return at once. May be nil
+	Held func(bytes int64)
+	// how many pushes the broker has applied: compressors leave a processor to them. nil = they use
+	// all processors
+	Pushes func() uint64
 
 	Processors func() int // how many the process may use; needed with Pushes
 }
@@ -42,13 +46,20 @@ func NewShared(o SharedOptions) *Shared {
 	if o.Pushes != nil {
 		pace = codec.NewPace(o.Pushes, o.Processors)
 	}
-	return &Shared{pace: pace, budget: stages.NewBudget(o.Memory, o.Held), encoders: permits{newSemaphore(max(1, o.Threads))}, formats: encode.NewRegistry(pace)}
+	return &Shared{
+		pace:     pace,
+		budget:   stages.NewBudget(o.Memory, o.Held),
+		encoders: permits{free: newSemaphore(max(1, o.Threads))},
+		formats:  encode.NewRegistry(pace),
+	}
 }
 
-// chunksBetween is how many chunks are between encoder and upload: the one being filled, and the one after it.
+// chunksBetween is how many chunks are between encoder and upload: the one being filled, and the
+// one after it.
 const chunksBetween = 2
 
-// memoryPlan is the memory that a window takes while it is written. While it fills, it is only a few counters.
+// memoryPlan is the memory that a window takes while it is written. While it fills, it is only a
+// few counters.
 type memoryPlan struct {
 	part      int64 // bytes of a part of an upload
 	threshold int64 // bytes up to which an object goes in one request
@@ -57,22 +68,27 @@ type memoryPlan struct {
 	memory    int64
 }
 
-// promisedBytes is the most memory that an append in a window's list may take, without its partition. The length of its list never closes a window
-// while the list, at this size per append, fits into half of the memory (contract B3).
+// promisedBytes is the most memory that an append in a window's list may take, without its
+// partition. The length of its list never closes a window while the list, at this size per append,
+// fits into half of the memory (contract B3).
 const promisedBytes = 40
 
-// needOf divides a memory limit. A part of an upload is a twelfth of it, which leaves room for lists at 64 MiB, and at most an eighth is read ahead.
-// With less than some 52 MiB (58 in a layout of many objects) a window needs more than there is; then one is still written at a time.
+// needOf divides a memory limit. A part of an upload is a twelfth of it, which leaves room for
+// lists at 64 MiB, and at most an eighth is read ahead. With less than some 52 MiB (58 in a layout
+// of many objects) a window needs more than there is; then one is still written at a time.
 func needOf(memory, threshold int64, readers int, encoder int64) memoryPlan {
-	n := memoryPlan{memory: memory, part: min(max(memory/12, upload.MinPart), upload.MaxPart) &^ (stages.ChunkBytes - 1)}
+	n := memoryPlan{
+		memory: memory,
+		part:   min(max(memory/12, upload.MinPart), upload.MaxPart) &^ (stages.ChunkBytes - 1),
+	}
 	n.threshold = min(threshold, 3*n.part)
 	n.readers = int(max(1, min(int64(readers), memory/8/rows.BufferBytes-1)))
 	n.slot = upload.Memory(n.part, n.threshold) + chunksBetween*stages.ChunkBytes + encoder + rows.Memory(n.readers)
 	return n
 }
 
-// beside is what writing a window takes besides its list. In the merged layout the manifest is made when the object has been sent; in any other both
-// are in memory at the same time.
+// beside is what writing a window takes besides its list. In the merged layout the manifest is made
+// when the object has been sent; in any other both are in memory at the same time.
 func (n memoryPlan) beside(layout string) int64 {
 	if layout == "merged" {
 		return n.slot
@@ -80,8 +96,9 @@ func (n memoryPlan) beside(layout string) int64 {
 	return n.slot + upload.ManifestMemory
 }
 
-// appends returns how many appends a window may hold when its queue has this many partitions. Its list takes at most half of the memory, and at most
-// what the rest of the writing leaves free, but never less than what is promised (promisedBytes).
+// appends returns how many appends a window may hold when its queue has this many partitions. Its
+// list takes at most half of the memory, and at most what the rest of the writing leaves free, but
+// never less than what is promised (promisedBytes).
 func (n memoryPlan) appends(partitions int64, layout string) int64 {
 	room := max(min(n.memory/2, n.memory-n.beside(layout)), n.memory/2/promisedBytes*record.AppendBytes)
 	most := (room - partitions*record.PartitionBytes) / record.AppendBytes
@@ -96,10 +113,12 @@ func (n memoryPlan) window(appends, partitions int64, layout string) int64 {
 	return n.beside(layout) + appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
 }
 
-// reservation is one pass's hold on memory; it implements commit.Slot. Each window takes all that it needs in one request, from before its intent until its
-// pointer has moved, and asks for no more meanwhile, so no two windows can wait for each other. A pass that fails gives its memory back before it
-// waits. While somebody waits for memory, a request that runs into a time limit ends its pass (upload.ClientOptions.Wanted); and no window takes
-// memory while its bucket does not answer at all (bucketStatus.answering).
+// reservation is one pass's hold on memory; it implements commit.Slot. Each window takes all that
+// it needs in one request, from before its intent until its pointer has moved, and asks for no more
+// meanwhile, so no two windows can wait for each other. A pass that fails gives its memory back
+// before it waits. While somebody waits for memory, a request that runs into a time limit ends its
+// pass (upload.ClientOptions.Wanted); and no window takes memory while its bucket does not answer
+// at all (bucketStatus.answering).
 type reservation struct {
 	q *queueRunner
 
@@ -110,10 +129,11 @@ type reservation struct {
 
 var _ commit.Slot = (*reservation)(nil)
 
-// Take waits for the memory of a window. Status shows that the queue waits: its window is cut but not begun.
+// Take waits for the memory of a window. Status shows that the queue waits: its window is cut but
+// not begun.
 func (s *reservation) Take(ctx context.Context, w stages.Window) error {
 	sink := s.q.s
-	sink.emit(s.q, entered{stateIntent})
+	sink.emit(s.q, entered{state: stateIntent})
 	appends := w.Appends
 	if w.Reason == stages.Redo { // cut by an earlier life, maybe with other settings
 		var err error
@@ -125,7 +145,8 @@ func (s *reservation) Take(ctx context.Context, w stages.Window) error {
 		return err
 	}
 	s.q.mu.Lock()
-	partitions, layout := s.q.partitions, sink.pins.Layout
+	partitions := s.q.partitions
+	layout := sink.pins.Layout
 	if in := s.q.adopted.at.Redo; w.Reason == stages.Redo && in != nil {
 		layout = in.Layout
 	}
@@ -180,14 +201,16 @@ func (s *reservation) Give() {
 	s.held = 0
 }
 
-// permits bound how many windows all sinks of a process encode at once. An encoder holds a permit while it reads bodies and makes bytes, and not while a
-// chunk of them waits for the upload. This cannot deadlock: whoever holds a permit waits for the log alone, and gives it back without needing a slot. The
-// bytes do not depend on it either: an encoder without a permit stands still, and then goes on.
+// permits bound how many windows all sinks of a process encode at once. An encoder holds a permit
+// while it reads bodies and makes bytes, and not while a chunk of them waits for the upload. This
+// cannot deadlock: whoever holds a permit waits for the log alone, and gives it back without
+// needing a slot. The bytes do not depend on it either: an encoder without a permit stands still,
+// and then goes on.
 type permits struct{ free semaphore }
 
 // around bounds a stage that encodes.
 func (p permits) around(stage stages.Stage[*stages.Job, stages.Chunk]) stages.Stage[*stages.Job, stages.Chunk] {
-	return encoding{stage, p.free}
+	return encoding{Stage: stage, free: p.free}
 }
 
 type encoding struct {
@@ -195,7 +218,8 @@ type encoding struct {
 	free semaphore
 }
 
-// Do implements stages.Stage. Emit is called by one goroutine at a time, and Do of the stage returns after it.
+// Do implements stages.Stage. Emit is called by one goroutine at a time, and Do of the stage
+// returns after it.
 func (e encoding) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk) error) error {
 	if err := e.free.take(ctx); err != nil {
 		return err

@@ -15,29 +15,36 @@ import (
 	"queen/stages"
 )
 
-// Memory is divided so that a window whose list takes half of it fits, whatever the other settings are.
+// Memory is divided so that a window whose list takes half of it fits, whatever the other settings
+// are.
 func TestNeedOfMemory(t *testing.T) {
 	for _, c := range []struct{ memory, threshold, part, limit int64 }{ // MiB
-		{1, 64, 5, 15}, {64, 64, 5, 15}, {64, 5, 5, 5}, {128, 64, 10, 30}, {256, 64, 16, 48}, {512, 64, 16, 48}, {512, 5, 16, 5}, {65536, 5120, 16, 48},
+		{1, 64, 5, 15}, {64, 64, 5, 15}, {64, 5, 5, 5}, {128, 64, 10, 30}, {256, 64, 16, 48}, {512, 64, 16, 48},
+		{512, 5, 16, 5}, {65536, 5120, 16, 48},
 	} {
 		for _, readers := range []int{1, 4, 64, 256} {
 			n := needOf(c.memory<<20, c.threshold<<20, readers, encode.NewRegistry(nil).Memory())
-			if n.part != c.part<<20 || n.threshold != c.limit<<20 || n.readers > readers || n.readers < min(readers, 4) && c.memory >= 64 {
-				t.Errorf("%d MiB, threshold %d, %d readers: parts of %d MiB above %d, %d readers", c.memory, c.threshold, readers, n.part>>20, n.threshold>>20, n.readers)
+			if n.part != c.part<<20 || n.threshold != c.limit<<20 || n.readers > readers ||
+				n.readers < min(readers, 4) && c.memory >= 64 {
+				t.Errorf("%d MiB, threshold %d, %d readers: parts of %d MiB above %d, %d readers",
+					c.memory, c.threshold, readers, n.part>>20, n.threshold>>20, n.readers)
 			}
 			for _, partitions := range []int64{1, 1000, 100_000, 10_000_000} {
 				for _, l := range encode.Layouts() {
 					appends := n.appends(partitions, l.Name)
 					if partitions == 1 && appends < c.memory<<20/2/40-4 {
-						t.Errorf("%d MiB, %d readers, %d partitions, %s: a window may have %d appends only", c.memory, readers, partitions, l.Name, appends)
+						t.Errorf("%d MiB, %d readers, %d partitions, %s: a window may have %d appends only",
+							c.memory, readers, partitions, l.Name, appends)
 					}
-					// With 64 MiB, the largest window can need a little more than the limit, if the encoder is at its worst while a manifest is sent.
+					// With 64 MiB, the largest window can need a little more than the limit, if the
+					// encoder is at its worst while a manifest is sent.
 					over, little := n.window(appends, partitions, l.Name)-c.memory<<20, int64(9<<20)
 					if l.Name != "merged" {
 						little += 6 << 20
 					}
 					if c.memory >= 64 && over > little || c.memory >= 128 && over > 0 {
-						t.Errorf("%d MiB, %d readers, %d partitions, %s: a window of %d appends takes %d MiB more", c.memory, readers, partitions, l.Name, appends, over>>20)
+						t.Errorf("%d MiB, %d readers, %d partitions, %s: a window of %d appends takes %d MiB more",
+							c.memory, readers, partitions, l.Name, appends, over>>20)
 					}
 				}
 			}
@@ -45,7 +52,8 @@ func TestNeedOfMemory(t *testing.T) {
 	}
 }
 
-// An object larger than the threshold is uploaded in parts of 16 MiB, of which the last or only one may be smaller.
+// An object larger than the threshold is uploaded in parts of 16 MiB, of which the last or only one
+// may be smaller.
 func TestThresholdBelowAPart(t *testing.T) {
 	for _, c := range []struct {
 		threshold int64 // MiB
@@ -56,10 +64,12 @@ func TestThresholdBelowAPart(t *testing.T) {
 				w.mem.pad = 500_000
 				w.mem.push("orders", "p", 18)
 				l := w.start(func(s *config.Sink) {
-					s.Compression, s.TargetBytes, s.MultipartThreshold, s.MemoryBytes = "none", 64<<20, c.threshold<<20, 512<<20
+					s.Compression, s.TargetBytes, s.MultipartThreshold, s.MemoryBytes = "none", 64<<20,
+						c.threshold<<20, 512<<20
 				})
 				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-				if n := w.requests("multipart_part"); n != c.parts || w.requests("multipart_complete") != c.parts || w.requests("put") != 2-c.parts {
+				if n := w.requests("multipart_part"); n != c.parts || w.requests("multipart_complete") != c.parts ||
+					w.requests("put") != 2-c.parts {
 					t.Errorf("%d parts, %d puts", n, w.requests("put"))
 				}
 				w.exactly("orders")
@@ -71,7 +81,8 @@ func TestThresholdBelowAPart(t *testing.T) {
 
 const three = 3
 
-// hungQueue starts three queues. The store never answers uploads of q0; once q0 hangs, records are pushed to the others.
+// hungQueue starts three queues. The store never answers uploads of q0; once q0 hangs, records are
+// pushed to the others.
 func (w *world) hungQueue(memory int64) *life {
 	w.mem.push("q0", "p", 5)
 	w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/tenant=*/queue=q0/*/*/*", Hold: make(chan struct{})})
@@ -93,13 +104,16 @@ func TestHungQueueHoldsUpNobody(t *testing.T) {
 				w.mem.push("q2", "p", 5)
 			}
 		}
-		w.until(5*time.Minute, "red by the one that hangs", func() bool { return l.report()["health"].(map[string]any)["queue"] == "q0" })
+		w.until(5*time.Minute, "red by the one that hangs", func() bool {
+			return l.report()["health"].(map[string]any)["queue"] == "q0"
+		})
 		w.exactly("q1")
 		l.gone()
 	})
 }
 
-// With memory for only one window, the others proceed between the attempts of the hanging queue, and status shows that they wait.
+// With memory for only one window, the others proceed between the attempts of the hanging queue,
+// and status shows that they wait.
 func TestHungQueueSharesTheOnlySlot(t *testing.T) {
 	inWorld(t, func(w *world) {
 		l := w.hungQueue(64 << 20)
@@ -107,7 +121,8 @@ func TestHungQueueSharesTheOnlySlot(t *testing.T) {
 		elapse(30 * time.Second)
 		for _, n := range []string{"q1", "q2"} {
 			row := l.row(n)
-			if lag, ok := row["lagSeconds"].(float64); row["state"] != "intent" || !ok || lag < 29 || lag > time.Since(begun).Seconds()+1 {
+			if lag, ok := row["lagSeconds"].(float64); row["state"] != "intent" || !ok || lag < 29 ||
+				lag > time.Since(begun).Seconds()+1 {
 				t.Errorf("row %v", row)
 			}
 		}
@@ -156,7 +171,8 @@ func (c chunky) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk)
 
 func (chunky) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
-// One permit is enough for any number of windows, even when one waits for its upload forever, fails halfway or is cancelled.
+// One permit is enough for any number of windows, even when one waits for its upload forever, fails
+// halfway or is cancelled.
 func TestPermits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := permits{newSemaphore(1)}
@@ -173,7 +189,8 @@ func TestPermits(t *testing.T) {
 		}()
 		for i, err := range []error{nil, errors.New("boom"), nil} {
 			go func() {
-				results <- p.around(chunky{n: 2 + i, now: &now, most: &most, err: err}).Do(t.Context(), &stages.Job{}, func(stages.Chunk) error { return nil })
+				results <- p.around(chunky{n: 2 + i, now: &now, most: &most, err: err}).
+					Do(t.Context(), &stages.Job{}, func(stages.Chunk) error { return nil })
 			}()
 		}
 		failed := 0
@@ -192,7 +209,8 @@ func TestPermits(t *testing.T) {
 	})
 }
 
-// When a queue meets a fault of the whole bucket, status reports it for the bucket within seconds, not at the next regular probe.
+// When a queue meets a fault of the whole bucket, status reports it for the bucket within seconds,
+// not at the next regular probe.
 func TestBucketFaultIsSaidSoon(t *testing.T) {
 	for _, c := range []struct {
 		code   string
@@ -205,7 +223,9 @@ func TestBucketFaultIsSaidSoon(t *testing.T) {
 				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				w.s3.Script(fakes3.Rule{Status: c.status, Code: c.code})
 				w.mem.push("orders", "p", 5)
-				w.until(time.Minute, "the queue's error", func() bool { return strings.Contains(fmt.Sprint(l.row("orders")["lastError"]), c.code) })
+				w.until(time.Minute, "the queue's error", func() bool {
+					return strings.Contains(fmt.Sprint(l.row("orders")["lastError"]), c.code)
+				})
 				elapse(2 * time.Second)
 				r := l.report()
 				b := r["bucket"].(map[string]any)
@@ -218,14 +238,17 @@ func TestBucketFaultIsSaidSoon(t *testing.T) {
 					t.Errorf("%d probes in five minutes", n)
 				}
 				w.s3.Unscript()
-				w.until(5*time.Minute, "well again", func() bool { return l.k("orders") == 2 && l.report()["ok"] == true })
+				w.until(5*time.Minute, "well again", func() bool {
+					return l.k("orders") == 2 && l.report()["ok"] == true
+				})
 				l.stop()
 			})
 		})
 	}
 }
 
-// A queue that waits for the requests of an owner with another encoder does not hold up other queues.
+// A queue that waits for the requests of an owner with another encoder does not hold up other
+// queues.
 func TestWaitForAnotherEncoderGivesTheSlot(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -235,7 +258,9 @@ func TestWaitForAnotherEncoderGivesTheSlot(t *testing.T) {
 		w.otherOwner()
 		w.mem.push("q1", "p", 5)
 		l = w.start(func(c *config.Sink) { c.Queues = []string{"orders", "q1"} })
-		w.until(10*time.Second, "the intent is rewritten", func() bool { return strings.Contains(string(w.mem.kv.Get(intentKey).Value), "notBefore") })
+		w.until(10*time.Second, "the intent is rewritten", func() bool {
+			return strings.Contains(string(w.mem.kv.Get(intentKey).Value), "notBefore")
+		})
 		w.until(30*time.Second, "the other queue", func() bool { return l.k("q1") == 1 })
 		w.until(3*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.exactly("q1")
@@ -246,7 +271,8 @@ func TestWaitForAnotherEncoderGivesTheSlot(t *testing.T) {
 	})
 }
 
-// The redo of a deleted queue's window is charged enough memory for its list, although its records can no longer be counted beforehand.
+// The redo of a deleted queue's window is charged enough memory for its list, although its records
+// can no longer be counted beforehand.
 func TestMemoryOfADeletedQueue(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const appends = 50_000

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// stall is a process that can be paused: meanwhile nothing that it sends leaves, and nothing that is sent to it arrives.
+// stall is a process that can be paused: meanwhile nothing that it sends leaves, and nothing that
+// is sent to it arrives.
 type stall struct {
 	mu     sync.Mutex
 	over   chan struct{} // closed when the process goes on; nil = not paused

@@ -76,7 +76,9 @@ func healthyPictures() []picture {
 	return []picture{
 		{name: "a window fills", state: "filling", ok: true, change: large,
 			until: func(_ *world, l *life) bool { return l.row("orders")["bufferedBytes"] != int64(0) }},
-		{name: "nothing is left to do", state: "filling", ok: true, until: func(w *world, l *life) bool { return l.k("orders") == 1 && w.passes(l) == 0 }},
+		{name: "nothing is left to do", state: "filling", ok: true, until: func(w *world, l *life) bool {
+			return l.k("orders") == 1 && w.passes(l) == 0
+		}},
 		{name: "a window waits until its intent is applied here", state: "intent", ok: true,
 			prepare: func(w *world) { w.mem.push("orders", "p", 5); w.mem.behind = true }},
 		{name: "a window is uploaded", state: "upload", ok: true, prepare: hold("put")},
@@ -89,19 +91,25 @@ func healthyPictures() []picture {
 			w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 			l.stop()
 		}},
-		{name: "memory closed the window", state: "filling", ok: true, change: func(c *config.Sink) { large(c); c.MemoryBytes = 1 << 20 }, prepare: func(w *world) {
-			for range 15_000 {
-				w.mem.push("orders", "p", 1)
-			}
-		}, until: func(w *world, l *life) bool { return l.k("orders") == 1 && w.passes(l) == 0 }},
-		{name: "records went away", state: "filling", ok: true, change: func(c *config.Sink) { c.MaxWindow = time.Minute }, prepare: func(*world) {},
+		{
+			name: "memory closed the window", state: "filling", ok: true,
+			change: func(c *config.Sink) { large(c); c.MemoryBytes = 1 << 20 }, prepare: func(w *world) {
+				for range 15_000 {
+					w.mem.push("orders", "p", 1)
+				}
+			}, until: func(w *world, l *life) bool { return l.k("orders") == 1 && w.passes(l) == 0 },
+		},
+		{
+			name: "records went away", state: "filling", ok: true,
+			change: func(c *config.Sink) { c.MaxWindow = time.Minute }, prepare: func(*world) {},
 			then: func(w *world, l *life) {
 				w.until(time.Minute, "missing", hasState(l, "orders", "missing"))
 				w.mem.push("orders", "p", 5)
 				w.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
 				w.mem.trim("orders")
 				w.mem.push("orders", "p", 2)
-			}, until: func(w *world, l *life) bool { return l.k("orders") == 1 && w.passes(l) == 0 }},
+			}, until: func(w *world, l *life) bool { return l.k("orders") == 1 && w.passes(l) == 0 },
+		},
 		{name: "a window is redone", state: "filling", ok: true, prepare: func(w *world) {
 			w.mem.push("orders", "p", 5)
 			l := w.start(func(c *config.Sink) { c.CrashAt = "after_upload" })
@@ -113,10 +121,16 @@ func healthyPictures() []picture {
 // kvPictures returns the pictures for rows and leases.
 func kvPictures() []picture {
 	return []picture{
-		{name: "no leader when it is claimed", state: "claiming", ok: true, says: "no leader", prepare: leaderless(func(ops []sinkapi.Op) bool { return ops[0].Key == leaseKey }), until: failing},
+		{
+			name: "no leader when it is claimed", state: "claiming", ok: true, says: "no leader",
+			prepare: leaderless(func(ops []sinkapi.Op) bool { return ops[0].Key == leaseKey }), until: failing,
+		},
 		{name: "no leader when its rows are read", state: "restoring", ok: true, says: "no leader",
 			prepare: leaderless(writes("s3:default:orders:start")), until: failing},
-		{name: "no leader when the pointer moves", state: "commit", ok: true, says: "no leader", prepare: leaderless(writes(committedKey)), until: failing},
+		{
+			name: "no leader when the pointer moves", state: "commit", ok: true, says: "no leader",
+			prepare: leaderless(writes(committedKey)), until: failing,
+		},
 		{name: "fenced", state: "fenced", ok: true, says: "held by node-2@h", prepare: func(w *world) {
 			w.mem.push("orders", "p", 5)
 			w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: make(chan struct{})})
@@ -124,41 +138,62 @@ func kvPictures() []picture {
 			w.until(time.Minute, "the upload", hasState(l, "orders", "upload"))
 			w.mem.kv.Put(leaseKey, otherLease, time.Hour)
 		}},
-		{name: "taken by another node while nothing was to do", state: "held", ok: true, says: "held by node-2@h", then: func(w *world, l *life) {
-			w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 && w.passes(l) == 0 })
-			w.mem.kv.Put(leaseKey, otherLease, time.Hour)
-		}},
-		{name: "a twin", state: "fenced", ok: true, says: "give each its own QUEEN_S3_INSTANCE", then: func(w *world, l *life) {
-			w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-			w.mem.kv.Put(leaseKey, strings.Replace(otherLease, "node-2@h", "node-1@h", 1), time.Hour)
-		}},
+		{
+			name: "taken by another node while nothing was to do", state: "held", ok: true, says: "held by node-2@h",
+			then: func(w *world, l *life) {
+				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 && w.passes(l) == 0 })
+				w.mem.kv.Put(leaseKey, otherLease, time.Hour)
+			},
+		},
+		{
+			name: "a twin", state: "fenced", ok: true, says: "give each its own QUEEN_S3_INSTANCE",
+			then: func(w *world, l *life) {
+				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.mem.kv.Put(leaseKey, strings.Replace(otherLease, "node-2@h", "node-1@h", 1), time.Hour)
+			},
+		},
 		{name: "an intent of a newer build", state: "failed", ok: true, says: "orc", prepare: func(w *world) {
 			w.mem.push("orders", "p", 5)
 			w.mem.kv.Put("s3:default:orders:start", `{"start":"earliest"}`, 0)
-			w.mem.kv.Put("s3:default:orders:intent", `{"k":1,"tStart":0,"tEnd":946684900000000,"at":"x","format":"orc","compression":"zstd","layout":"merged","align":"hour"}`, 0)
+			w.mem.kv.Put("s3:default:orders:intent",
+				`{"k":1,"tStart":0,"tEnd":946684900000000,"at":"x","format":"orc","compression":"zstd","layout":"merged","align":"hour"}`, 0)
 		}},
-		{name: "an earlier life is in the bucket", state: "failed", ok: true, says: "use another QUEEN_S3_PREFIX", prepare: func(w *world) {
-			w.mem.push("orders", "p", 5)
-			l := w.start(nil)
-			w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-			l.stop()
-			w.mem.kv = committest.New(time.Now)
-		}},
-		{name: "a name that is too long", state: "failed", ok: true, says: "too long", change: func(c *config.Sink) { c.Queues = []string{longName} },
+		{
+			name: "an earlier life is in the bucket", state: "failed", ok: true, says: "use another QUEEN_S3_PREFIX",
+			prepare: func(w *world) {
+				w.mem.push("orders", "p", 5)
+				l := w.start(nil)
+				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				l.stop()
+				w.mem.kv = committest.New(time.Now)
+			},
+		},
+		{name: "a name that is too long", state: "failed", ok: true, says: "too long", change: func(c *config.Sink) {
+			c.Queues = []string{longName}
+		},
 			prepare: func(w *world) { w.mem.push(longName, "p", 1) }},
 		{name: "data that cannot be read", state: "failed", ok: true, says: "segment 3", prepare: func(w *world) {
 			w.mem.push("orders", "p", 5)
 			w.mem.broken = fmt.Errorf("segment 3: %w", record.ErrCorrupt)
 		}},
-		{name: "a fault of the program", state: "crashed", ok: true, says: "in the log", prepare: func(w *world) { w.mem.push("orders", "p", 5); w.mem.panics = true }},
-		{name: "a fault of the program, for long", state: "crashed", says: "in the log", prepare: func(w *world) { w.mem.push("orders", "p", 5); w.mem.panics = true },
+		{name: "a fault of the program", state: "crashed", ok: true, says: "in the log", prepare: func(w *world) {
+			w.mem.push("orders", "p", 5)
+			w.mem.panics = true
+		}},
+		{name: "a fault of the program, for long", state: "crashed", says: "in the log", prepare: func(w *world) {
+			w.mem.push("orders", "p", 5)
+			w.mem.panics = true
+		},
 			until: func(w *world, l *life) bool { return red(w, l) && hasState(l, "orders", "crashed")() }},
-		{name: "the log cannot be asked what moved", state: "filling", says: "the log is closed", then: func(w *world, l *life) {
-			w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-			w.mem.mu.Lock()
-			w.mem.deaf = errors.New("the log is closed")
-			w.mem.mu.Unlock()
-		}, until: red},
+		{
+			name: "the log cannot be asked what moved", state: "filling", says: "the log is closed",
+			then: func(w *world, l *life) {
+				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.mem.mu.Lock()
+				w.mem.deaf = errors.New("the log is closed")
+				w.mem.mu.Unlock()
+			}, until: red,
+		},
 	}
 }
 
@@ -167,26 +202,52 @@ var longName = strings.Repeat("é", 60)
 // bucketPictures returns the pictures for the store.
 func bucketPictures() []picture {
 	return []picture{
-		{name: "the store is busy", state: "filling", ok: true, says: "it is asked again", change: func(c *config.Sink) { c.MaxWindow = time.Minute },
-			prepare: refusing("put", 503, "SlowDown"), until: failing},
-		{name: "the store is busy, for long", state: "upload", says: "it is asked again", prepare: refusing("put", 503, "SlowDown"),
-			until: func(w *world, l *life) bool { return red(w, l) && failing(w, l) }},
-		{name: "no right to write", state: "failed", ok: true, says: "the access key needs s3:PutObject", prepare: refusing("put", 403, "AccessDenied")},
-		{name: "no bucket at boot", state: "claiming", says: "create it or correct its name", prepare: refusing("", 404, "NoSuchBucket"), until: failingBucket},
-		{name: "another region", state: "claiming", says: "the bucket is in region eu-west-1, requests are signed for us-east-1", until: failingBucket,
-			prepare: refusing("head", 200, "", fakes3.Rule{Op: "head", Status: 301, Header: map[string][]string{"X-Amz-Bucket-Region": {"eu-west-1"}}})},
-		{name: "no answer at boot", state: "claiming", says: "check that http://fakes3.test can be reached", prepare: func(w *world) { w.mem.push("orders", "p", 5); w.s3.Deaf(true) }, until: failingBucket},
-		{name: "the right is taken away", state: "filling", says: "the access key needs s3:GetObject", then: func(w *world, l *life) {
-			w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-			w.s3.Script(fakes3.Rule{Op: "head", Status: 403})
-		}, until: failingBucket},
-		{name: "the store takes requests and answers none", state: "intent", says: "http://fakes3.test", then: func(w *world, l *life) {
-			w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-			w.s3.Script(fakes3.Rule{Hold: make(chan struct{})})
-			w.mem.push("orders", "p", 5)
-		}, until: func(w *world, l *life) bool {
-			return red(w, l) && failingBucket(w, l) && hasState(l, "orders", "intent")()
-		}},
+		{
+			name: "the store is busy", state: "filling", ok: true, says: "it is asked again",
+			change:  func(c *config.Sink) { c.MaxWindow = time.Minute },
+			prepare: refusing("put", 503, "SlowDown"), until: failing,
+		},
+		{
+			name: "the store is busy, for long", state: "upload", says: "it is asked again",
+			prepare: refusing("put", 503, "SlowDown"),
+			until:   func(w *world, l *life) bool { return red(w, l) && failing(w, l) },
+		},
+		{
+			name: "no right to write", state: "failed", ok: true, says: "the access key needs s3:PutObject",
+			prepare: refusing("put", 403, "AccessDenied"),
+		},
+		{
+			name: "no bucket at boot", state: "claiming", says: "create it or correct its name",
+			prepare: refusing("", 404, "NoSuchBucket"), until: failingBucket,
+		},
+		{
+			name: "another region", state: "claiming",
+			says: "the bucket is in region eu-west-1, requests are signed for us-east-1", until: failingBucket,
+			prepare: refusing("head", 200, "", fakes3.Rule{
+				Op: "head", Status: 301, Header: map[string][]string{"X-Amz-Bucket-Region": {"eu-west-1"}},
+			}),
+		},
+		{
+			name: "no answer at boot", state: "claiming", says: "check that http://fakes3.test can be reached",
+			prepare: func(w *world) { w.mem.push("orders", "p", 5); w.s3.Deaf(true) }, until: failingBucket,
+		},
+		{
+			name: "the right is taken away", state: "filling", says: "the access key needs s3:GetObject",
+			then: func(w *world, l *life) {
+				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.s3.Script(fakes3.Rule{Op: "head", Status: 403})
+			}, until: failingBucket,
+		},
+		{
+			name: "the store takes requests and answers none", state: "intent", says: "http://fakes3.test",
+			then: func(w *world, l *life) {
+				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.s3.Script(fakes3.Rule{Hold: make(chan struct{})})
+				w.mem.push("orders", "p", 5)
+			}, until: func(w *world, l *life) bool {
+				return red(w, l) && failingBucket(w, l) && hasState(l, "orders", "intent")()
+			},
+		},
 	}
 }
 
@@ -194,8 +255,9 @@ func failingBucket(_ *world, l *life) bool {
 	return l.report()["bucket"].(map[string]any)["reachable"] == false
 }
 
-// TestPictures writes each state as status and the log show it into one file, which is easy to review. Values that differ from run to run are
-// replaced. For each state it also checks the types of all fields, and which may be null.
+// TestPictures writes each state as status and the log show it into one file, which is easy to
+// review. Values that differ from run to run are replaced. For each state it also checks the types
+// of all fields, and which may be null.
 func TestPictures(t *testing.T) {
 	var all strings.Builder
 	for _, p := range append(append(healthyPictures(), kvPictures()...), bucketPictures()...) {
@@ -231,8 +293,11 @@ func (w *world) picture(p picture) string {
 	for _, part := range []struct {
 		name string
 		of   any
-	}{{"ok", report["ok"]}, {"health", report["health"]}, {"bucket", map[string]any{"reachable": report["bucket"].(map[string]any)["reachable"],
-		"error": report["bucket"].(map[string]any)["error"]}}, {"queue", row}} {
+	}{
+		{"ok", report["ok"]}, {"health", report["health"]},
+		{"bucket", map[string]any{"reachable": report["bucket"].(map[string]any)["reachable"],
+			"error": report["bucket"].(map[string]any)["error"]}}, {"queue", row},
+	} {
 		text += fmt.Sprintf("%-7s%s\n", part.name, asJSON(w.t, part.of))
 	}
 	text += w.telling(before)
@@ -242,7 +307,8 @@ func (w *world) picture(p picture) string {
 	return text + "\n"
 }
 
-// telling returns each warning or error in the log once, and the lines about memory and redone uploads.
+// telling returns each warning or error in the log once, and the lines about memory and redone
+// uploads.
 func (w *world) telling(from int) (text string) {
 	for line := range strings.Lines(w.logs.String()[from:]) {
 		var fields map[string]any

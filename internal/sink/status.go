@@ -90,7 +90,8 @@ func (f *queueStats) window(c commit.Committed) {
 	f.lost += lostRecords(c.Lost)
 	i := slices.IndexFunc(f.bytes, func(b formatBytes) bool { return b.format == c.Intent.Format })
 	if i < 0 {
-		i, f.bytes = len(f.bytes), append(f.bytes, formatBytes{format: c.Intent.Format})
+		i = len(f.bytes)
+		f.bytes = append(f.bytes, formatBytes{format: c.Intent.Format})
 	}
 	f.bytes[i].n += c.Pointer.Bytes
 }
@@ -118,12 +119,17 @@ func (t *status) hear(event any, now time.Time) {
 	case entered:
 		t.state = e.state
 	case claimed:
-		t.heldBy, t.watched, t.since = "", true, now
+		t.heldBy = ""
+		t.watched = true
+		t.since = now
 	case restored:
 		if !t.watched { // the lease was kept while a crashed queue waited
-			t.watched, t.since = true, now
+			t.watched = true
+			t.since = now
 		}
-		t.state, t.k, t.redo = stateFilling, e.at.K, e.at.Redo != nil
+		t.state = stateFilling
+		t.k = e.at.K
+		t.redo = e.at.Redo != nil
 		t.end = record.Beginning
 		if e.at.K > 0 {
 			t.end = e.at.At
@@ -132,18 +138,23 @@ func (t *status) hear(event any, now time.Time) {
 	case firstSeen:
 		t.raiseThrough(e.ts)
 	case windowCommitted:
-		t.state, t.redo = stateFilling, false
-		t.k, t.end = e.c.Pointer.K, e.c.Pointer.End
+		t.state = stateFilling
+		t.redo = false
+		t.k = e.c.Pointer.K
+		t.end = e.c.Pointer.End
 		t.doing().window(e.c)
 		t.raiseThrough(e.c.Pointer.End)
 	case heldElsewhere:
-		t.state, t.heldBy = stateHeld, e.holder
+		t.state = stateHeld
+		t.heldBy = e.holder
 		t.forget()
 	case queueMissing:
-		t.state, t.heldBy = stateMissing, ""
+		t.state = stateMissing
+		t.heldBy = ""
 		t.forget()
 	case fenced:
-		t.state, t.heldBy = stateFenced, e.holder
+		t.state = stateFenced
+		t.heldBy = e.holder
 		t.forget()
 		if e.twin {
 			t.fail(fmt.Errorf("%w: %s", e.err, twinHint), now)
@@ -154,7 +165,8 @@ func (t *status) hear(event any, now time.Time) {
 		t.state = stateDrained
 		t.forget()
 	case released:
-		t.state, t.heldBy = stateReleased, ""
+		t.state = stateReleased
+		t.heldBy = ""
 		t.forget()
 	default:
 		t.hearFault(event, now)
@@ -186,7 +198,7 @@ func (t *status) hearFault(event any, now time.Time) {
 	}
 }
 
-func (t *status) fail(err error, now time.Time) { t.fault = &fault{err.Error(), now} }
+func (t *status) fail(err error, now time.Time) { t.fault = &fault{message: err.Error(), at: now} }
 
 // forget clears what is known only of a queue that runs here.
 func (t *status) forget() { t.watched, t.through, t.redo = false, record.Beginning, false }
@@ -248,7 +260,9 @@ func lostRecords(lost []record.Range) (n int64) {
 // Status returns the block `s3` of GET /status. Its keys come out in alphabetical order.
 func (s *Sink) Status() any {
 	s.mu.Lock()
-	phase, started, u := s.phase, s.started, s.unit
+	phase := s.phase
+	started := s.started
+	u := s.unit
 	s.mu.Unlock()
 	var uptime int64
 	if phase == phaseRunning {
@@ -274,7 +288,8 @@ func (s *Sink) Status() any {
 // report is what the sink says of itself.
 func (s *Sink) report() map[string]any {
 	bucket, reachable := s.bucket.report()
-	bucket["name"], bucket["endpoint"], bucket["region"], bucket["prefix"] = s.cfg.Bucket, s.cfg.Endpoint, s.cfg.Region, s.cfg.Prefix
+	bucket["name"], bucket["endpoint"], bucket["region"], bucket["prefix"] = s.cfg.Bucket, s.cfg.Endpoint, s.cfg.Region,
+		s.cfg.Prefix
 	health, healthy := s.health()
 	rows := []any{}
 	held := 0
@@ -290,8 +305,10 @@ func (s *Sink) report() map[string]any {
 	running := s.phase == phaseRunning
 	s.mu.Unlock()
 	return map[string]any{
-		"ok": healthy && reachable, "sink": s.cfg.Name, "instance": s.cfg.Instance, "version": Version, "running": running,
-		"bucket": bucket, "format": s.pins.Format, "compression": s.pins.Compression, "layout": s.pins.Layout, "align": s.pins.Align,
+		"ok": healthy && reachable, "sink": s.cfg.Name, "instance": s.cfg.Instance, "version": Version,
+		"running": running,
+		"bucket":  bucket, "format": s.pins.Format, "compression": s.pins.Compression, "layout": s.pins.Layout,
+		"align":     s.pins.Align,
 		"health":    health,
 		"placement": s.placement(len(all), held),
 		"memory":    map[string]any{"bufferedBytes": s.shared.budget.Used(), "limitBytes": s.cfg.MemoryBytes},
@@ -304,7 +321,8 @@ func (q *queueRunner) report() (row map[string]any, owned bool) {
 	owned = q.lease.Check() == nil // a node that is cut off is told nothing, but its lease expires all the same
 	q.mu.Lock()
 	lag, lagKnown := q.lag()
-	buffered, partitions := q.buffered(), q.partitions
+	buffered := q.buffered()
+	partitions := q.partitions
 	q.mu.Unlock()
 	t := &q.status
 	done, _ := t.figures()
@@ -317,8 +335,10 @@ func (q *queueRunner) report() (row map[string]any, owned bool) {
 	}
 	row = map[string]any{
 		"name": q.name, "ownedHere": owned, "heldBy": text(t.heldBy), "state": state, "k": t.k, "tEnd": moment(t.end),
-		"completeThrough": moment(t.through), "safeTime": nil, "lagSeconds": nil, "redo": t.redo, "bufferedBytes": buffered,
-		"partitions": 0, "windowsCommitted": done.windows, "records": done.records, "bytes": done.allBytes(), "recordsLost": done.lost, "lastError": nil,
+		"completeThrough": moment(t.through), "safeTime": nil, "lagSeconds": nil, "redo": t.redo,
+		"bufferedBytes": buffered,
+		"partitions":    0, "windowsCommitted": done.windows, "records": done.records, "bytes": done.allBytes(),
+		"recordsLost": done.lost, "lastError": nil,
 	}
 	if t.watched {
 		row["safeTime"], row["partitions"] = moment(safe), partitions
@@ -332,7 +352,8 @@ func (q *queueRunner) report() (row map[string]any, owned bool) {
 	return row, owned
 }
 
-// seconds is a duration of whole microseconds as people write it: 2.595, where Duration.Seconds says 2.5949999999999998.
+// seconds is a duration of whole microseconds as people write it: 2.595, where Duration.Seconds
+// says 2.5949999999999998.
 func seconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1e6 }
 
 // buffered is the weight of the open window in bytes. The caller holds the lock.

@@ -14,8 +14,9 @@ import (
 	"queen/stages"
 )
 
-// A fault in the code of one queue stops that queue for a minute. A fault in what serves all queues (discovery, leases, placement, the probe) would
-// stop all of them, or end the broker's process. So it ends only the sink, as an abort does, and a new sink replaces it. A sink always starts from
+// A fault in the code of one queue stops that queue for a minute. A fault in what serves all queues
+// (discovery, leases, placement, the probe) would stop all of them, or end the broker's process. So
+// it ends only the sink, as an abort does, and a new sink replaces it. A sink always starts from
 // the rows, so a new one in the same process is as good as a restart.
 
 // Waits before a failed sink is replaced (reference 10.1).
@@ -41,7 +42,7 @@ func (s *Sink) guarded(part string, fn func()) {
 	if err == nil {
 		return
 	}
-	fault := &crashError{part, err}
+	fault := &crashError{part: part, err: err}
 	s.fall.Do(func() { s.fault = fault; close(s.fell) })
 	s.abort(fault) // the first one is the reason
 }
@@ -53,7 +54,8 @@ type restartStats struct {
 	backoff  time.Duration // the present wait before a restart; 0 = there is none
 }
 
-// carryOver is what a sink takes over from the one before it in its process: what was counted, and the last errors.
+// carryOver is what a sink takes over from the one before it in its process: what was counted, and
+// the last errors.
 type carryOver struct {
 	counters *counters
 	unit     restartStats
@@ -72,7 +74,8 @@ type birth struct {
 func (s *Sink) leaveBehind() *carryOver {
 	f := &carryOver{counters: s.metrics.counters, done: map[string]*queueStats{}, faults: map[string]*fault{}}
 	s.mu.Lock()
-	f.unit, f.since = s.unit, s.since
+	f.unit = s.unit
+	f.since = s.since
 	s.mu.Unlock()
 	for _, q := range s.all() {
 		q.status.mu.Lock()
@@ -109,8 +112,8 @@ func NewSupervisor(o Options) (*Supervisor, error) {
 	return &Supervisor{o: o, sink: s, drained: make(chan struct{})}, nil
 }
 
-// Run runs sinks until Drain has finished, or until ctx ends; see Sink.Run. Any error other than that of ctx means that no sink can go on in this
-// process.
+// Run runs sinks until Drain has finished, or until ctx ends; see Sink.Run. Any error other than
+// that of ctx means that no sink can go on in this process.
 func (v *Supervisor) Run(ctx context.Context) error {
 	wait := firstRestart
 	for {
@@ -131,8 +134,8 @@ func (v *Supervisor) Run(ctx context.Context) error {
 	}
 }
 
-// runGuarded runs a sink to its end. A part that panicked may still hold a lock that the others wait for. Then the sink cannot end, and the error
-// says so.
+// runGuarded runs a sink to its end. A part that panicked may still hold a lock that the others
+// wait for. Then the sink cannot end, and the error says so.
 func (s *Sink) runGuarded(ctx context.Context) error {
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx) }()
@@ -148,16 +151,18 @@ func (s *Sink) runGuarded(ctx context.Context) error {
 		return err
 	case <-limit.C:
 		close(s.stuck)
-		return fmt.Errorf("it fell (%w) and has not ended %v later, please report it: nothing is lost, the next start of this node goes on", s.fault, fallLimit)
+		return fmt.Errorf("it fell (%w) and has not ended %v later, please report it: nothing is lost, "+
+			"the next start of this node goes on", s.fault, fallLimit)
 	}
 }
 
-// another waits and returns the sink that replaces a failed one, or nil when a drain or the end of ctx comes first.
+// another waits and returns the sink that replaces a failed one, or nil when a drain or the end of
+// ctx comes first.
 func (v *Supervisor) another(ctx context.Context, s *Sink, fault *crashError, wait time.Duration) (*Sink, error) {
 	s.mu.Lock()
 	s.phase, s.unit.lastExit, s.unit.backoff = phaseBackoff, fault.Error(), wait
 	s.mu.Unlock()
-	s.emit(nil, fell{fault, wait})
+	s.emit(nil, fell{err: fault, wait: wait})
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	select {
@@ -166,7 +171,8 @@ func (v *Supervisor) another(ctx context.Context, s *Sink, fault *crashError, wa
 	case <-ctx.Done():
 	}
 	s.mu.Lock()
-	s.phase, s.unit.backoff = phaseStopped, 0
+	s.phase = phaseStopped
+	s.unit.backoff = 0
 	s.mu.Unlock()
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -206,7 +212,7 @@ func (v *Supervisor) current() *Sink {
 func (v *Supervisor) Status() any { return v.current().Status() }
 
 // Registry returns the metrics of the present sink, including the counts of those before it.
-func (v *Supervisor) Registry() prometheus.Gatherer { return gathererOf{v} }
+func (v *Supervisor) Registry() prometheus.Gatherer { return gathererOf{v: v} }
 
 type gathererOf struct{ v *Supervisor }
 

@@ -76,7 +76,8 @@ func (f *faults) at(place string) {
 
 func lookPanics() { panic("in a look") }
 
-// A queue that is created while the sink waits to begin anew is mirrored from its first record, too.
+// A queue that is created while the sink waits to begin anew is mirrored from its first record,
+// too.
 func TestFallenSinkTakesAYoungQueueWhole(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.faults.set("moved", lookPanics)
@@ -93,8 +94,8 @@ func TestFallenSinkTakesAYoungQueueWhole(t *testing.T) {
 	})
 }
 
-// A panic in a part that serves all queues ends the sink, not the process. After a second a new sink continues from the rows and keeps the counters,
-// and every record is in the lake once.
+// A panic in a part that serves all queues ends the sink, not the process. After a second a new
+// sink continues from the rows and keeps the counters, and every record is in the lake once.
 func TestFallenSinkBeginsAnew(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -106,14 +107,16 @@ func TestFallenSinkBeginsAnew(t *testing.T) {
 		w.until(time.Minute, "backoff", func() bool { return l.unit()["phase"] == "backoff" })
 		w.mem.faults.set("moved", nil)
 		u := l.unit()
-		if u["lastExit"] != "discovery: panic: in a look" || u["backoffMs"] != int64(1000) || u["restarts"] != 0 || u["uptimeMs"] != int64(0) || u["running"] != false || u["error"] != nil {
+		if u["lastExit"] != "discovery: panic: in a look" || u["backoffMs"] != int64(1000) || u["restarts"] != 0 ||
+			u["uptimeMs"] != int64(0) || u["running"] != false || u["error"] != nil {
 			t.Errorf("status shows %v", u)
 		}
 		if block := l.v.Status().(map[string]any); block["phase"] != "running" {
 			t.Errorf("the block's phase is %v", block["phase"])
 		}
 		w.until(2*time.Second, "running again", func() bool { return l.unit()["phase"] == "running" })
-		if u := l.unit(); u["restarts"] != 1 || u["backoffMs"] != int64(0) || u["lastExit"] != "discovery: panic: in a look" {
+		if u := l.unit(); u["restarts"] != 1 || u["backoffMs"] != int64(0) ||
+			u["lastExit"] != "discovery: panic: in a look" {
 			t.Errorf("after it began anew: %v", u)
 		}
 		w.until(time.Minute, "window 2", func() bool { return l.committed() == 2 })
@@ -156,7 +159,8 @@ func (s supervised) drained() {
 	s.cancel()
 }
 
-// The wait before a restart doubles from 1 s to 30 s, and is 1 s again after an hour without a fault. A drain does not wait for it.
+// The wait before a restart doubles from 1 s to 30 s, and is 1 s again after an hour without a
+// fault. A drain does not wait for it.
 func TestFallenSinkWaitsLonger(t *testing.T) {
 	inWorld(t, func(w *world) {
 		l := w.supervise(nil)
@@ -202,8 +206,11 @@ func TestFallenSinkWaitsLonger(t *testing.T) {
 
 // A panic in any part that serves all queues ends only the sink, and status names the part.
 func TestEachPartIsGuarded(t *testing.T) {
-	for part, place := range map[string]string{"discovery": "moved", "list": "list", "placement": "applied", "bucket": "the bucket cannot be reached", "refresh": leaseKey,
-		"presence": commit.PresencePrefix("default") + record.EscapeName("node-1@h")} {
+	for part, place := range map[string]string{
+		"discovery": "moved", "list": "list", "placement": "applied", "bucket": "the bucket cannot be reached",
+		"refresh":  leaseKey,
+		"presence": commit.PresencePrefix("default") + record.EscapeName("node-1@h"),
+	} {
 		t.Run(part, func(t *testing.T) {
 			inWorld(t, func(w *world) {
 				w.mem.push("orders", "p", 5)
@@ -233,7 +240,8 @@ func TestEachPartIsGuarded(t *testing.T) {
 	}
 }
 
-// If a sink does not end after a panic, the process has to end: nothing else can release the sink's locks.
+// If a sink does not end after a panic, the process has to end: nothing else can release the sink's
+// locks.
 func TestFallThatDoesNotEnd(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)

@@ -11,7 +11,8 @@ import (
 	"queen/window"
 )
 
-// Status never shows a queue as complete beyond a record that only the open window holds, even while discovery fills that window.
+// Status never shows a queue as complete beyond a record that only the open window holds, even
+// while discovery fills that window.
 func TestCompleteThroughBesideDiscovery(t *testing.T) {
 	w := &world{t: t, mem: newMemory()}
 	cfg := settings("http://fakes3.test")
@@ -55,12 +56,14 @@ func TestCompleteThroughBesideDiscovery(t *testing.T) {
 			q.mu.Unlock()
 		}
 		if q.status.through > w.mem.last("orders") {
-			t.Fatalf("look %d: complete through %s, and the record of %s is in no window", i, q.status.through.ISO(), w.mem.last("orders").ISO())
+			t.Fatalf("look %d: complete through %s, and the record of %s is in no window",
+				i, q.status.through.ISO(), w.mem.last("orders").ISO())
 		}
 	}
 }
 
-// A recreated queue does not inherit completeThrough from the deleted one: its records are not in the lake yet.
+// A recreated queue does not inherit completeThrough from the deleted one: its records are not in
+// the lake yet.
 func TestCompleteThroughOfAQueueMadeAnew(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)
@@ -94,7 +97,8 @@ func (h *lateLog) SafeTime() record.Micros {
 	return safe
 }
 
-// Status never shows a queue as complete beyond the safe time next to it, however long the goroutine that asks for it is delayed.
+// Status never shows a queue as complete beyond the safe time next to it, however long the
+// goroutine that asks for it is delayed.
 func TestCompleteThroughIsBelowTheSafeTime(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.mem.push("orders", "p", 5)

@@ -11,8 +11,9 @@ import (
 	"queen/internal/record"
 )
 
-// This is the one reader of the sink's rows (docs/formats.md section 8), for everyone who decides by them. Package commit goes on from what they say,
-// and the broker lists a window by them. If the two could read a row differently, that would break design invariant 2. It accepts only what is
+// This is the one reader of the sink's rows (docs/formats.md section 8), for everyone who decides
+// by them. Package commit goes on from what they say, and the broker lists a window by them. If the
+// two could read a row differently, that would break design invariant 2. It accepts only what is
 // specified there.
 
 // Pointer is the row that commits a window.
@@ -40,11 +41,19 @@ func (p Pointer) Encode() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return MarshalEntry(pointerRow{K: p.K, TEnd: tEnd, Manifest: p.Manifest, Records: p.Records, Bytes: p.Bytes, CommittedAtMs: p.CommittedAtMs})
+	return MarshalEntry(pointerRow{
+		K:             p.K,
+		TEnd:          tEnd,
+		Manifest:      p.Manifest,
+		Records:       p.Records,
+		Bytes:         p.Bytes,
+		CommittedAtMs: p.CommittedAtMs,
+	})
 }
 
-// ParsePointer reads a committed row. tEnd is what ISO writes, or an integer of microseconds as an earlier product wrote it. Unknown members are
-// ignored: bounds and manifest are all that a pointer decides.
+// ParsePointer reads a committed row. tEnd is what ISO writes, or an integer of microseconds as an
+// earlier product wrote it. Unknown members are ignored: bounds and manifest are all that a pointer
+// decides.
 func ParsePointer(value []byte) (Pointer, error) {
 	members, err := object(value)
 	if err != nil {
@@ -79,21 +88,39 @@ func ParsePointer(value []byte) (Pointer, error) {
 	return p, nil
 }
 
-// ParseIntent reads an intent row. It fails if the row is not an object with k, tStart and tEnd: nothing can have been uploaded under such a row, so
-// it counts as absent. It does not fail for a row of a newer binary, with members or types that are not known here: its bounds are read, and Unknown
-// says what is not known (contract B1).
+// ParseIntent reads an intent row. It fails if the row is not an object with k, tStart and tEnd:
+// nothing can have been uploaded under such a row, so it counts as absent. It does not fail for a
+// row of a newer binary, with members or types that are not known here: its bounds are read, and
+// Unknown says what is not known (contract B1).
 func ParseIntent(value []byte) (Intent, error) {
 	members, err := object(value)
 	if err != nil {
 		return Intent{}, err
 	}
 	var in Intent
-	if err := errors.Join(need(members, "k", &in.K), need(members, "tStart", &in.Start), need(members, "tEnd", &in.End)); err != nil {
+	if err := errors.Join(need(members, "k", &in.K), need(members, "tStart", &in.Start),
+		need(members, "tEnd", &in.End)); err != nil {
 		return Intent{}, err
 	}
-	fields := map[string]any{"k": &in.K, "tStart": &in.Start, "tEnd": &in.End, "from": &in.From, "at": &in.At, "format": &in.Format,
-		"compression": &in.Compression, "level": &in.Level, "layout": &in.Layout, "align": &in.Align, "prefix": &in.Prefix, "bucket": &in.Bucket,
-		"endpoint": &in.Endpoint, "writer": &in.Writer, "encoder": &in.Encoder, "key": &in.Key, "notBefore": &in.NotBefore}
+	fields := map[string]any{
+		"k":           &in.K,
+		"tStart":      &in.Start,
+		"tEnd":        &in.End,
+		"from":        &in.From,
+		"at":          &in.At,
+		"format":      &in.Format,
+		"compression": &in.Compression,
+		"level":       &in.Level,
+		"layout":      &in.Layout,
+		"align":       &in.Align,
+		"prefix":      &in.Prefix,
+		"bucket":      &in.Bucket,
+		"endpoint":    &in.Endpoint,
+		"writer":      &in.Writer,
+		"encoder":     &in.Encoder,
+		"key":         &in.Key,
+		"notBefore":   &in.NotBefore,
+	}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		into, known := fields[name]
 		switch {
@@ -110,12 +137,13 @@ func ParseIntent(value []byte) (Intent, error) {
 type Start struct {
 	Start string         `json:"start"` // earliest or latest
 	T     *record.Micros `json:"t,omitempty"`
-	// Wait is how long retention of every kind waits for this sink past a record's deadline (contract S10), microseconds. It follows the settings of
-	// the queue's owner.
+	// Wait is how long retention of every kind waits for this sink past a record's deadline
+	// (contract S10), microseconds. It follows the settings of the queue's owner.
 	Wait record.Micros `json:"wait"`
 }
 
-// DefaultWait is used for a row without a wait, as an earlier build wrote it: two windows, the guard and a minute under default settings.
+// DefaultWait is used for a row without a wait, as an earlier build wrote it: two windows, the
+// guard and a minute under default settings.
 const DefaultWait = record.Micros((2*300 + 5 + 60) * 1_000_000)
 
 // StartAt returns the row of a queue that is read from t on; Beginning = from its first record.
@@ -136,7 +164,8 @@ func ParseWait(value []byte) record.Micros {
 	return wait
 }
 
-// ParseStart reads a start row and returns where the queue starts: Beginning under earliest, the row's stamp under latest.
+// ParseStart reads a start row and returns where the queue starts: Beginning under earliest, the
+// row's stamp under latest.
 func ParseStart(value []byte) (record.Micros, error) {
 	members, err := object(value)
 	if err != nil {
@@ -169,7 +198,8 @@ func MarshalEntry(v any) ([]byte, error) {
 	return bytes.TrimRight(b.Bytes(), "\n"), nil
 }
 
-// object reads the members of a JSON object by their exact names, which encoding/json does not compare exactly in a struct.
+// object reads the members of a JSON object by their exact names, which encoding/json does not
+// compare exactly in a struct.
 func object(value []byte) (map[string]json.RawMessage, error) {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(value, &members); err != nil {

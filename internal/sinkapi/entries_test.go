@@ -33,7 +33,8 @@ func TestRows(t *testing.T) {
 		want string // for a row that is accepted
 		err  string // for one that is refused
 	}{
-		{pointer, `{"k":7,"tEnd":` + iso + `,"manifest":"m","records":1,"bytes":2,"committedAtMs":3}`, "k=7 end=1795946400000005", ""},
+		{pointer, `{"k":7,"tEnd":` + iso + `,"manifest":"m","records":1,"bytes":2,"committedAtMs":3}`,
+			"k=7 end=1795946400000005", ""},
 		{pointer, `{"k":7,"tEnd":-900,"newer":[1]}`, "k=7 end=-900", ""},
 		{pointer, `{"k":7,"tEnd":null}`, "", "tEnd is missing"},
 		{pointer, `{"k":7}`, "", "tEnd is missing"},
@@ -59,7 +60,8 @@ func TestRows(t *testing.T) {
 		{start, `[]`, "", "no JSON object"},
 
 		{intent, `{"k":1,"tStart":2,"tEnd":3,"from":2,"at":"x","format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"hour",` +
-			`"prefix":"p","bucket":"b","endpoint":"e","writer":"w","encoder":"c","key":"f","notBefore":4}`, "k=1 [2, 3)", ""},
+			`"prefix":"p","bucket":"b","endpoint":"e","writer":"w","encoder":"c","key":"f","notBefore":4}`,
+			"k=1 [2, 3)", ""},
 		{intent, `{"k":1,"tStart":2,"tEnd":3}`, "k=1 [2, 3)", ""},
 		{intent, `{"k":1,"tStart":2,"tEnd":3,"dictionary":"d"}`, `k=1 [2, 3) its member "dictionary"`, ""},
 		{intent, `{"k":1,"tStart":2,"tEnd":3,"Format":"jsonl"}`, `k=1 [2, 3) its member "Format"`, ""},
@@ -95,8 +97,10 @@ func TestRowsRoundTrip(t *testing.T) {
 	if got, err := sinkapi.ParsePointer(text); err != nil || got != p {
 		t.Errorf("%+v, %v", got, err)
 	}
-	in := sinkapi.Intent{K: 9, Start: 5, End: 7, From: &from, At: "at", Format: "f", Compression: "c", Level: 3, Layout: "l", Align: "a",
-		Prefix: "p", Bucket: "b", Endpoint: "e", Writer: "w", Encoder: "n", NotBefore: 8}
+	in := sinkapi.Intent{
+		K: 9, Start: 5, End: 7, From: &from, At: "at", Format: "f", Compression: "c", Level: 3, Layout: "l", Align: "a",
+		Prefix: "p", Bucket: "b", Endpoint: "e", Writer: "w", Encoder: "n", NotBefore: 8,
+	}
 	if text, err = sinkapi.MarshalEntry(in); err != nil {
 		t.Fatal(err)
 	}
@@ -117,8 +121,8 @@ func TestRowsRoundTrip(t *testing.T) {
 	}
 }
 
-// FuzzRows checks that reading a row gives a value or an error, never a panic. A pointer or an intent keeps its meaning when its bounds are written
-// as numbers.
+// FuzzRows checks that reading a row gives a value or an error, never a panic. A pointer or an
+// intent keeps its meaning when its bounds are written as numbers.
 func FuzzRows(f *testing.F) {
 	f.Add([]byte(`{"k":7,"tEnd":"2026-10-03T06:37:37.501942Z","manifest":"m","records":3,"bytes":9,"committedAtMs":1}`))
 	f.Add([]byte(`{"k":7,"tEnd":1791009458377855}`))
@@ -133,7 +137,8 @@ func FuzzRows(f *testing.F) {
 			}
 		}
 		if in, err := sinkapi.ParseIntent(text); err == nil {
-			again, err := sinkapi.ParseIntent(fmt.Appendf(nil, `{"k":%d,"tStart":%d,"tEnd":%d}`, in.K, in.Start, in.End))
+			again, err := sinkapi.ParseIntent(fmt.Appendf(nil, `{"k":%d,"tStart":%d,"tEnd":%d}`,
+				in.K, in.Start, in.End))
 			if err != nil || again.K != in.K || again.Start != in.Start || again.End != in.End || again.Unknown != "" {
 				t.Errorf("%+v and %+v: %v", in, again, err)
 			}

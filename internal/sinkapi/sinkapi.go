@@ -1,4 +1,6 @@
-// Package sinkapi is the contract between the broker and the sink: the interfaces that the broker implements for the sink (Log, Queues, KV, Applied) and the KV entries that both read (Intent, Pointer, Start). The two never import each other, so each is tested without the other.
+// Package sinkapi is the contract between the broker and the sink: the interfaces that the broker
+// implements for the sink (Log, Queues, KV, Applied) and the KV entries that both read (Intent,
+// Pointer, Start). The two never import each other, so each is tested without the other.
 package sinkapi
 
 import (
@@ -10,30 +12,34 @@ import (
 	"queen/internal/record"
 )
 
-// Intent is the row that fixes window k before anything is uploaded: bounds, and every value that shapes bytes or keys
-// (contract B1). Its JSON form is the row itself (docs/formats.md section 8).
+// Intent is the row that fixes window k before anything is uploaded: bounds, and every value that
+// shapes bytes or keys (contract B1). Its JSON form is the row itself (docs/formats.md section 8).
 type Intent struct {
-	K           uint64         `json:"k"`
-	Start       record.Micros  `json:"tStart"` // as shown in keys and manifest (Window.KeyStart)
-	End         record.Micros  `json:"tEnd"`
-	From        *record.Micros `json:"from,omitempty"` // position the window was cut from; nil = the beginning
-	At          string         `json:"at"`             // wall clock of the intent, ISO with six digits: the manifest's committedAt
-	Format      string         `json:"format"`         // jsonl
-	Compression string         `json:"compression"`    // effective codec: zstd, gzip, none
-	Level       int            `json:"level"`
-	Layout      string         `json:"layout"` // merged, per-partition
-	Align       string         `json:"align"`  // hour, day, none
-	Prefix      string         `json:"prefix"`
-	Bucket      string         `json:"bucket"`   // recorded only: a redo goes where the settings now point
-	Endpoint    string         `json:"endpoint"` // recorded only
-	Writer      string         `json:"writer"`   // as in the manifest
-	Encoder     string         `json:"encoder"`  // library, version and options: the same encoder writes the same bytes
-	// Key is the fingerprint of the encryption key that the queue's payloads are sealed with (QueueInfo.Key); "" = none is.
+	K     uint64         `json:"k"`
+	Start record.Micros  `json:"tStart"` // as shown in keys and manifest (Window.KeyStart)
+	End   record.Micros  `json:"tEnd"`
+	From  *record.Micros `json:"from,omitempty"` // position the window was cut from; nil = the beginning
+	// wall clock of the intent, ISO with six digits: the manifest's committedAt
+	At          string `json:"at"`
+	Format      string `json:"format"`      // jsonl
+	Compression string `json:"compression"` // effective codec: zstd, gzip, none
+	Level       int    `json:"level"`
+	Layout      string `json:"layout"` // merged, per-partition
+	Align       string `json:"align"`  // hour, day, none
+	Prefix      string `json:"prefix"`
+	Bucket      string `json:"bucket"`   // recorded only: a redo goes where the settings now point
+	Endpoint    string `json:"endpoint"` // recorded only
+	Writer      string `json:"writer"`   // as in the manifest
+	Encoder     string `json:"encoder"`  // library, version and options: the same encoder writes the same bytes
+	// Key is the fingerprint of the encryption key that the queue's payloads are sealed with
+	// (QueueInfo.Key); "" = none is.
 	Key string `json:"key,omitempty"`
-	// NotBefore is set when an intent is rewritten for another encoder: nothing is sent under it until the safe time has reached it, so that requests
-	// of the first encoder's owner that are still in flight land first. 0 = never rewritten.
+	// NotBefore is set when an intent is rewritten for another encoder: nothing is sent under it
+	// until the safe time has reached it, so that requests of the first encoder's owner that are
+	// still in flight land first. 0 = never rewritten.
 	NotBefore record.Micros `json:"notBefore,omitempty"`
-	// Unknown says what in the row this binary does not know, as part of a sentence; "" = nothing. Such a window is left to a node that knows it.
+	// Unknown says what in the row this binary does not know, as part of a sentence; "" = nothing.
+	// Such a window is left to a node that knows it.
 	Unknown string `json:"-"`
 }
 
@@ -44,7 +50,8 @@ type Position struct {
 	ID     [16]byte // of the incarnation, as users see it: a UUID
 }
 
-// PositionBytes is what a Position costs in memory, bytes. The bytes of its name are not included: they are the broker's.
+// PositionBytes is what a Position costs in memory, bytes. The bytes of its name are not included:
+// they are the broker's.
 const PositionBytes = 16 + 8 + 16
 
 // QueueInfo is what the sink needs to know about a queue.
@@ -53,29 +60,38 @@ type QueueInfo struct {
 	Name       string
 	CreatedAt  record.Micros // when it was created: earlier stamps are of another queue of that name
 	Partitions int           // how many there were at the time of the call
-	// Key is the fingerprint of the encryption key that its sealed payloads are sealed with; "" = it holds none. Once set it stays.
+	// Key is the fingerprint of the encryption key that its sealed payloads are sealed with; "" =
+	// it holds none. Once set it stays.
 	Key string
 }
 
-// Log is this node's applied state as a reader sees it. It takes no lease and moves no cursor. It is bound to one tenant.
+// Log is this node's applied state as a reader sees it. It takes no lease and moves no cursor. It
+// is bound to one tenant.
 type Log interface {
-	// SafeTime returns this node's safe time: whatever it has not applied yet will be stamped above it. It never goes back.
+	// SafeTime returns this node's safe time: whatever it has not applied yet will be stamped above
+	// it. It never goes back.
 	SafeTime() record.Micros
-	// ChangedQueues returns the queues with an append stamped at or after since, and the safe time that was taken before looking.
+	// ChangedQueues returns the queues with an append stamped at or after since, and the safe time
+	// that was taken before looking.
 	ChangedQueues(ctx context.Context, since record.Micros) (queues []record.QueueID, safe record.Micros, err error)
 	// Headers yields the appends with from <= TS < before in stamp order. Bodies are not touched.
 	Headers(ctx context.Context, queue record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error]
-	// Listing lists window k of a queue from one view in which the intent of (sink, queue, k) is the open one; it fails with
-	// ErrNoIntent when this node has not applied that intent, or has applied its pointer.
+	// Listing lists window k of a queue from one view in which the intent of (sink, queue, k) is
+	// the open one; it fails with ErrNoIntent when this node has not applied that intent, or has
+	// applied its pointer.
 	Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error)
-	// Positions returns the partitions of a queue that had a record stamped below at, sorted by name (as bytes), each with the offset of its first
-	// record stamped at or above it, whether that exists already or comes next. The answer is the same on every node and at any time, if the safe
-	// time has reached `at` and retention has removed nothing stamped at or above it.
+	// Positions returns the partitions of a queue that had a record stamped below at, sorted by
+	// name (as bytes), each with the offset of its first record stamped at or above it, whether
+	// that exists already or comes next. The answer is the same on every node and at any time, if
+	// the safe time has reached `at` and retention has removed nothing stamped at or above it.
 	Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]Position, error)
-	// Bodies calls into once for each append, in the order given; list is the listing that they belong to. It never skips one: a listing of another
-	// generation is an error (ErrStaleRef), and so is a frame that is damaged, or is not the one that was listed, or holds other records than its
-	// header says (ErrCorrupt). A Body is valid until into returns.
-	Bodies(ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error) error
+	// Bodies calls into once for each append, in the order given; list is the listing that they
+	// belong to. It never skips one: a listing of another generation is an error (ErrStaleRef), and
+	// so is a frame that is damaged, or is not the one that was listed, or holds other records than
+	// its header says (ErrCorrupt). A Body is valid until into returns.
+	Bodies(
+		ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error,
+	) error
 }
 
 // Queues finds queues of one tenant by name, in this node's applied state.
@@ -129,8 +145,8 @@ type Result struct {
 	More    bool    // getPrefix: truncated
 }
 
-// Conflict says that a required operation lost and the batch wrote nothing. Where several lost, Index is one of them: read all
-// rows and decide from what they say.
+// Conflict says that a required operation lost and the batch wrote nothing. Where several lost,
+// Index is one of them: read all rows and decide from what they say.
 type Conflict struct {
 	Index   int
 	Reason  string
@@ -138,11 +154,12 @@ type Conflict struct {
 	Value   []byte
 }
 
-// KV is the replicated document store, in the namespace queen-s3 of one tenant. Batches are atomic and reads in them are
-// linearizable.
+// KV is the replicated document store, in the namespace queen-s3 of one tenant. Batches are atomic
+// and reads in them are linearizable.
 type KV interface {
-	// Batch runs ops as one log entry. Exactly one of results, lost and err is set. An err that wraps ErrUnclear means that the
-	// batch may or may not have happened; any other err means that it has not.
+	// Batch runs ops as one log entry. Exactly one of results, lost and err is set. An err that
+	// wraps ErrUnclear means that the batch may or may not have happened; any other err means that
+	// it has not.
 	Batch(ctx context.Context, ops []Op) (results []Result, lost *Conflict, err error)
 }
 
@@ -152,8 +169,9 @@ type LiveEntry struct {
 	TTL time.Duration // time until it expires, on the led clock; negative = not known, or never
 }
 
-// LocalKV reads KV rows, of the same namespace and tenant as a KV, in this node's applied state. It costs no log entry and never waits. The node may
-// be behind, so what it shows only decides when to ask the log (contract S7). Expired rows are left out. The caller owns the result.
+// LocalKV reads KV rows, of the same namespace and tenant as a KV, in this node's applied state. It
+// costs no log entry and never waits. The node may be behind, so what it shows only decides when to
+// ask the log (contract S7). Expired rows are left out. The caller owns the result.
 type LocalKV interface {
 	// Entries returns the live rows under keys, in any order; keys without one are left out.
 	Entries(ctx context.Context, keys []string) ([]LiveEntry, error)
@@ -163,6 +181,7 @@ type LocalKV interface {
 
 // Errors that callers branch on.
 var (
-	ErrOutcomeUnknown = errors.New("outcome unknown")              // a write may or may not have happened: read the rows back
+	// a write may or may not have happened: read the rows back
+	ErrOutcomeUnknown = errors.New("outcome unknown")
 	ErrNoIntent       = errors.New("intent not open on this node") // not applied here yet, or already committed
 )

@@ -44,7 +44,8 @@ func (c *cluster) readLog(t testing.TB, n *node) map[place][]fetched {
 
 func (c *cluster) readPartition(n *node, at place) (all []fetched, err error) {
 	for next := int64(0); ; {
-		body := fmt.Sprintf(`{"entries":[{"queue":%q,"partition":%q,"offset":%d,"maxBytes":%d}]}`, at.queue, at.partition, next, 8<<20)
+		body := fmt.Sprintf(`{"entries":[{"queue":%q,"partition":%q,"offset":%d,"maxBytes":%d}]}`,
+			at.queue, at.partition, next, 8<<20)
 		status, out, err := post(c.ask.slow, n.url+"/api/v1/fetch", []byte(body))
 		if err != nil || status != http.StatusOK {
 			return nil, fmt.Errorf("fetch %v: %d %s %v", at, status, out, err)
@@ -56,7 +57,8 @@ func (c *cluster) readPartition(n *node, at place) (all []fetched, err error) {
 				Error         string
 			}
 		}
-		if err := json.Unmarshal(out, &answer); err != nil || len(answer.Entries) != 1 || answer.Entries[0].Error != "" {
+		if err := json.Unmarshal(out, &answer); err != nil || len(answer.Entries) != 1 ||
+			answer.Entries[0].Error != "" {
 			return nil, fmt.Errorf("fetch %v at %d: %v: %.300s", at, next, err, out)
 		}
 		for _, r := range answer.Entries[0].Records {
@@ -82,12 +84,14 @@ func auditLog(clients []*pusher, log map[place][]fetched) (faults faults) {
 		last := make([]int, len(clients)) // highest acknowledged seq so far in this partition, plus 1
 		for _, r := range records {
 			var id, seq int
-			if _, err := fmt.Sscanf(r.TransactionID, "c%d-%d", &id, &seq); err != nil || id >= len(clients) || seq >= len(clients[id].sent) {
+			if _, err := fmt.Sscanf(r.TransactionID, "c%d-%d", &id, &seq); err != nil || id >= len(clients) ||
+				seq >= len(clients[id].sent) {
 				faults.add("%v offset %d: %q was sent by nobody", at, r.Offset, r.TransactionID)
 				continue
 			}
 			sent := clients[id].sent[seq]
-			if want := payload(id, seq); string(r.Payload) != want || sent.queue != at.queue || sent.partition != at.partition {
+			if want := payload(id, seq); string(r.Payload) != want || sent.queue != at.queue ||
+				sent.partition != at.partition {
 				faults.add("%s is in %v with %s; sent was %v with %s", r.TransactionID, at, r.Payload, sent, want)
 			}
 			if found[id][seq]++; found[id][seq] == 2 {
@@ -108,7 +112,8 @@ func auditLog(clients []*pusher, log map[place][]fetched) (faults faults) {
 	for i, p := range clients {
 		for seq, sent := range p.sent {
 			if sent.acked && found[i][seq] == 0 {
-				faults.add("%s was acknowledged in %s/%s at offset %d and is not in the log", txID(i, seq), sent.queue, sent.partition, sent.offset)
+				faults.add("%s was acknowledged in %s/%s at offset %d and is not in the log",
+					txID(i, seq), sent.queue, sent.partition, sent.offset)
 			}
 		}
 	}
@@ -140,10 +145,12 @@ func (c *cluster) auditNodes(t testing.TB) (log map[place][]fetched) {
 	for _, n := range c.nodes[1:] {
 		for at, records := range c.readLog(t, n) {
 			same := slices.EqualFunc(records, log[at], func(a, b fetched) bool {
-				return a.Offset == b.Offset && a.TransactionID == b.TransactionID && a.TS == b.TS && bytes.Equal(a.Payload, b.Payload)
+				return a.Offset == b.Offset && a.TransactionID == b.TransactionID && a.TS == b.TS &&
+					bytes.Equal(a.Payload, b.Payload)
 			})
 			if !same {
-				t.Errorf("%v on node %d (%d records) is not what it is on node 1 (%d records)", at, n.id, len(records), len(log[at]))
+				t.Errorf("%v on node %d (%d records) is not what it is on node 1 (%d records)",
+					at, n.id, len(records), len(log[at]))
 			}
 		}
 		for path, got := range c.answers(t, n) {
@@ -155,7 +162,8 @@ func (c *cluster) auditNodes(t testing.TB) (log map[place][]fetched) {
 	return log
 }
 
-// answers returns a node's answers about its state. It leaves out the sink's documents, because its lease rows change by themselves.
+// answers returns a node's answers about its state. It leaves out the sink's documents, because its
+// lease rows change by themselves.
 func (c *cluster) answers(t testing.TB, n *node) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -188,7 +196,8 @@ func (c *cluster) answers(t testing.TB, n *node) map[string]string {
 	}
 }
 
-// drained waits until the pointer of every queue is beyond its last record, and returns the number of windows.
+// drained waits until the pointer of every queue is beyond its last record, and returns the number
+// of windows.
 func (c *cluster) drained(t testing.TB, log map[place][]fetched, limit time.Duration) (windows int64) {
 	t.Helper()
 	for _, q := range queues() {
@@ -218,7 +227,8 @@ func (c *cluster) drained(t testing.TB, log map[place][]fetched, limit time.Dura
 			}
 			p := answer.Results[0].Value
 			k = p.K
-			return p.TEnd > last, fmt.Sprintf("the last record of %s is of %s, its lake ends at %s\n%s", q, last, p.TEnd, c.sinks())
+			return p.TEnd > last, fmt.Sprintf("the last record of %s is of %s, its lake ends at %s\n%s",
+				q, last, p.TEnd, c.sinks())
 		})
 		windows += k
 	}
@@ -242,7 +252,8 @@ func (c *cluster) sinks() string {
 	return b.String()
 }
 
-// audit checks that no key was ever sent with two bodies, and that there was no request that the suite can't judge.
+// audit checks that no key was ever sent with two bodies, and that there was no request that the
+// suite can't judge.
 func (b *bucket) audit() (faults faults, objects int) {
 	keys, objects := b.rewritten()
 	for _, key := range keys {
@@ -271,10 +282,12 @@ func auditKV(t testing.TB, h *kvHistory) {
 			t.Errorf("the history of document %s fits no order:", part[0].Input.(kvIn).key)
 			slices.SortFunc(part, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })
 			for _, op := range part {
-				t.Logf("  %8.3f to %8.3f s, client %d: %+v -> %+v", float64(op.Call)/1e9, float64(op.Return)/1e9, op.ClientId, op.Input, op.Output)
+				t.Logf("  %8.3f to %8.3f s, client %d: %+v -> %+v",
+					float64(op.Call)/1e9, float64(op.Return)/1e9, op.ClientId, op.Input, op.Output)
 			}
 		case porcupine.Unknown:
-			t.Errorf("the history of document %s (%d operations) could not be decided within three minutes", part[0].Input.(kvIn).key, len(part))
+			t.Errorf("the history of document %s (%d operations) could not be decided within three minutes",
+				part[0].Input.(kvIn).key, len(part))
 		}
 	}
 }

@@ -27,7 +27,8 @@ const (
 	bucketLost             // the store executes the request, and the answer is lost
 )
 
-// bucket is the proxy between the sinks and their store. It plays faults, and records every complete body that was sent for a key.
+// bucket is the proxy between the sinks and their store. It plays faults, and records every
+// complete body that was sent for a key.
 type bucket struct {
 	server  *http.Server
 	forward *httputil.ReverseProxy
@@ -79,10 +80,12 @@ func (b *bucket) take(r *http.Request, body []byte) bucketFault {
 		b.hit++
 	}
 	switch {
-	case r.Method == http.MethodPut && r.URL.RawQuery == "" || r.Method == http.MethodPut && r.URL.Query().Get("x-id") == "PutObject" && len(r.URL.Query()) == 1:
+	case r.Method == http.MethodPut && r.URL.RawQuery == "" || r.Method == http.MethodPut && r.URL.Query().
+		Get("x-id") == "PutObject" && len(r.URL.Query()) == 1:
 		sum := sha256.Sum256(body)
 		if want := r.Header.Get("X-Amz-Content-Sha256"); want != hex.EncodeToString(sum[:]) {
-			b.odd = append(b.odd, fmt.Sprintf("PUT %s: the body's sha256 is not the signed one (%s): it can't be compared", r.URL, want))
+			b.odd = append(b.odd,
+				fmt.Sprintf("PUT %s: the body's sha256 is not the signed one (%s): it can't be compared", r.URL, want))
 			break
 		}
 		if b.bodies[r.URL.Path] == nil {
@@ -108,7 +111,8 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case bucketBusy:
 		w.Header().Set("Content-Type", "application/xml")
 		w.WriteHeader(http.StatusServiceUnavailable)
-		io.WriteString(w, `<?xml version="1.0" encoding="UTF-8"?><Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>`)
+		io.WriteString(w,
+			`<?xml version="1.0" encoding="UTF-8"?><Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>`)
 		return
 	case bucketSlow:
 		select {
@@ -151,7 +155,8 @@ func (d *deaf) Header() http.Header         { return d.header }
 func (d *deaf) WriteHeader(status int)      { d.status = status }
 func (d *deaf) Write(p []byte) (int, error) { return d.body.Write(p) }
 
-// rewritten returns the keys that were sent with more than one body, except for checkpoints, which may change.
+// rewritten returns the keys that were sent with more than one body, except for checkpoints, which
+// may change.
 func (b *bucket) rewritten() (keys []string, objects int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -19,9 +19,11 @@ import (
 
 // These variables configure a run.
 const (
-	lengthVar = "CHAOS"      // how long faults are played, as a Go duration; default 5m
-	seedVar   = "CHAOS_SEED" // decides which faults are played, when and on which node, and what clients send; default: a new one
-	keepVar   = "CHAOS_KEEP" // a folder for the output of every process
+	lengthVar = "CHAOS" // how long faults are played, as a Go duration; default 5m
+	// decides which faults are played, when and on which node, and what clients send; default: a
+	// new one
+	seedVar = "CHAOS_SEED"
+	keepVar = "CHAOS_KEEP" // a folder for the output of every process
 )
 
 const (
@@ -29,10 +31,13 @@ const (
 	moreLength    = 5 * time.Minute // additional time at most, until a slow machine has played each kind of fault
 	aroundLength  = 8 * time.Minute // additional time for start, drain and audits
 	drainLimit    = 2 * time.Minute
-	noLeaderLimit = 20 * time.Second // a single fault never leaves the cluster without a leader for so long; longer means that it hangs
+	// a single fault never leaves the cluster without a leader for so long; longer means that it
+	// hangs
+	noLeaderLimit = 20 * time.Second
 )
 
-// TestChaos plays faults for a while, and then checks that no promise of the broker or the sink was broken.
+// TestChaos plays faults for a while, and then checks that no promise of the broker or the sink was
+// broken.
 func TestChaos(t *testing.T) {
 	length := defaultLength
 	if text := os.Getenv(lengthVar); text != "" {
@@ -84,8 +89,9 @@ func seedOf(t *testing.T) uint64 {
 	return seed
 }
 
-// rage plays the three lanes of faults concurrently, each with its own random numbers from the seed, for the requested time and until each kind was
-// played. If the lane of nodes ends early, all end.
+// rage plays the three lanes of faults concurrently, each with its own random numbers from the
+// seed, for the requested time and until each kind was played. If the lane of nodes ends early, all
+// end.
 func (c *cluster) rage(length time.Duration, seed uint64) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -135,12 +141,17 @@ func startLoad(c *cluster, seed uint64) *load {
 	ctx, cancel := context.WithCancel(context.Background())
 	var group sync.WaitGroup
 	for id := range pushers {
-		p := &pusher{id: id, nodes: c.nodes, http: client(askLimit), r: rand.New(rand.NewPCG(seed, 100+uint64(id))), sum: l.sum}
+		p := &pusher{
+			id: id, nodes: c.nodes, http: client(askLimit), r: rand.New(rand.NewPCG(seed, 100+uint64(id))), sum: l.sum,
+		}
 		l.pushers = append(l.pushers, p)
 		group.Go(func() { p.run(ctx) })
 	}
 	for id := range kvClients {
-		k := &kvClient{id: id, nodes: c.nodes, http: client(askLimit), r: rand.New(rand.NewPCG(seed, 200+uint64(id))), h: l.kv, sum: l.sum, seen: map[string]int64{}}
+		k := &kvClient{
+			id: id, nodes: c.nodes, http: client(askLimit), r: rand.New(rand.NewPCG(seed, 200+uint64(id))), h: l.kv,
+			sum: l.sum, seen: map[string]int64{},
+		}
 		group.Go(func() { k.run(ctx) })
 	}
 	l.stop = func() { cancel(); group.Wait() }
@@ -167,8 +178,10 @@ func (c *cluster) audit(t testing.TB, l *load) {
 		t.Errorf("%q were never played: the run was too short, or they can't be played here", never)
 	}
 	s := l.sum
-	t.Logf("%d takeovers of queues, %d changes of the leader, %.1f s the longest time without one", c.takeovers(), w.leaders, w.longest.Seconds())
-	t.Logf("%d pushes acknowledged with %d records, %d given up, %d unclear answers, %d refused; %d windows", s.pushes.Load(), s.records.Load(), s.gaveUp.Load(),
+	t.Logf("%d takeovers of queues, %d changes of the leader, %.1f s the longest time without one",
+		c.takeovers(), w.leaders, w.longest.Seconds())
+	t.Logf("%d pushes acknowledged with %d records, %d given up, %d unclear answers, %d refused; %d windows",
+		s.pushes.Load(), s.records.Load(), s.gaveUp.Load(),
 		s.unclear.Load(), s.refused.Load(), windows)
 	for _, text := range slices.Sorted(maps.Keys(s.texts)) {
 		t.Logf("%4d  %s", s.texts[text], text)
@@ -177,15 +190,19 @@ func (c *cluster) audit(t testing.TB, l *load) {
 	if w.longest > noLeaderLimit {
 		t.Errorf("there was no leader for %s", w.longest)
 	}
-	for what, n := range map[string]int64{"takeovers": int64(c.takeovers()), "changes of the leader": int64(w.leaders), "unclear answers": s.unclear.Load(), "windows": windows,
-		"pushes": s.pushes.Load()} {
+	for what, n := range map[string]int64{
+		"takeovers": int64(c.takeovers()), "changes of the leader": int64(w.leaders),
+		"unclear answers": s.unclear.Load(), "windows": windows,
+		"pushes": s.pushes.Load(),
+	} {
 		if n == 0 {
 			t.Errorf("no %s: nothing was shown", what)
 		}
 	}
 }
 
-// ahead returns how far the newest stamp is in the future, after a jump of a clock that was trusted.
+// ahead returns how far the newest stamp is in the future, after a jump of a clock that was
+// trusted.
 func ahead(log map[place][]fetched) time.Duration {
 	newest := time.Time{}
 	for _, records := range log {
@@ -215,7 +232,8 @@ func (c *cluster) keep(t testing.TB) {
 			all = append(all, fmt.Sprintf("---- process %d", i+1))
 			all = append(all, p.Lines()...)
 		}
-		if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("node-%d.log", n.id)), []byte(strings.Join(all, "\n")+"\n"), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("node-%d.log", n.id)),
+			[]byte(strings.Join(all, "\n")+"\n"), 0o644); err != nil {
 			t.Error(err)
 		}
 	}

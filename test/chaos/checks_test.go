@@ -21,22 +21,32 @@ func TestAuditLog(t *testing.T) {
 		log  []fetched
 		want string // part of the only fault; "" = none
 	}{
-		"as told":             {[]fetched{rec(0, 0), rec(1, 1)}, ""},
-		"unclear, stored":     {[]fetched{rec(0, 0), rec(1, 1), rec(2, 2)}, ""},
-		"missing":             {[]fetched{rec(0, 0)}, "was acknowledged"},
-		"twice":               {[]fetched{rec(0, 0), rec(1, 1), rec(2, 2), rec(3, 2)}, "is in the log twice"},
-		"another offset":      {[]fetched{rec(0, 0), rec(2, 1)}, "the answer said 1"},
-		"another payload":     {[]fetched{rec(0, 0), {Offset: 1, TransactionID: txID(0, 1), Payload: []byte(payload(0, 2))}}, "sent was"},
-		"sent by nobody":      {[]fetched{rec(0, 0), rec(1, 1), {Offset: 2, TransactionID: txID(0, 9)}}, "sent by nobody"},
+		"as told":         {[]fetched{rec(0, 0), rec(1, 1)}, ""},
+		"unclear, stored": {[]fetched{rec(0, 0), rec(1, 1), rec(2, 2)}, ""},
+		"missing":         {[]fetched{rec(0, 0)}, "was acknowledged"},
+		"twice":           {[]fetched{rec(0, 0), rec(1, 1), rec(2, 2), rec(3, 2)}, "is in the log twice"},
+		"another offset":  {[]fetched{rec(0, 0), rec(2, 1)}, "the answer said 1"},
+		"another payload": {[]fetched{
+			rec(0, 0), {Offset: 1, TransactionID: txID(0, 1), Payload: []byte(payload(0, 2))},
+		}, "sent was"},
+		"sent by nobody": {[]fetched{rec(0, 0), rec(1, 1), {Offset: 2, TransactionID: txID(0, 9)}},
+			"sent by nobody"},
 		"not a client's name": {[]fetched{rec(0, 0), rec(1, 1), {Offset: 2, TransactionID: "x"}}, "sent by nobody"},
 	} {
-		p := &pusher{sent: []record{{at.queue, at.partition, true, 0}, {at.queue, at.partition, true, 1}, {at.queue, at.partition, false, -1}}}
+		p := &pusher{
+			sent: []record{
+				{at.queue, at.partition, true, 0}, {at.queue, at.partition, true, 1},
+				{at.queue, at.partition, false, -1},
+			},
+		}
 		check(t, name, auditLog([]*pusher{p}, map[place][]fetched{at: c.log}), c.want)
 	}
 	swapped := &pusher{sent: []record{{at.queue, at.partition, true, 1}, {at.queue, at.partition, true, 0}}}
-	check(t, "out of order", auditLog([]*pusher{swapped}, map[place][]fetched{at: {rec(0, 1), rec(1, 0)}}), "comes after")
+	check(t, "out of order", auditLog([]*pusher{swapped}, map[place][]fetched{at: {rec(0, 1), rec(1, 0)}}),
+		"comes after")
 	elsewhere := map[place][]fetched{{"orders", "p2"}: {rec(0, 0)}}
-	check(t, "elsewhere", auditLog([]*pusher{{sent: []record{{at.queue, at.partition, true, 0}}}}, elsewhere), "sent was")
+	check(t, "elsewhere", auditLog([]*pusher{{sent: []record{{at.queue, at.partition, true, 0}}}}, elsewhere),
+		"sent was")
 }
 
 func check(t *testing.T, name string, got faults, want string) {
@@ -46,7 +56,8 @@ func check(t *testing.T, name string, got faults, want string) {
 	}
 }
 
-// TestBucket checks that the proxy plays each fault, and detects a key that is sent with another body.
+// TestBucket checks that the proxy plays each fault, and detects a key that is sent with another
+// body.
 func TestBucket(t *testing.T) {
 	stored := map[string]string{}
 	store := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -82,8 +93,10 @@ func TestBucket(t *testing.T) {
 		reaches      bool
 		key, content string
 	}{
-		{bucketWell, "PUT", 200, true, "/lake/a", "whole"}, {bucketDown, "PUT", 0, false, "/lake/b", "never"}, {bucketBusy, "PUT", 503, false, "/lake/c", "never"},
-		{bucketCut, "PUT", 0, false, "/lake/d", "half"}, {bucketLost, "PUT", 0, true, "/lake/e", "whole"}, {bucketCut, "GET", 0, true, "/lake/a", "whole"},
+		{bucketWell, "PUT", 200, true, "/lake/a", "whole"}, {bucketDown, "PUT", 0, false, "/lake/b", "never"},
+		{bucketBusy, "PUT", 503, false, "/lake/c", "never"},
+		{bucketCut, "PUT", 0, false, "/lake/d", "half"}, {bucketLost, "PUT", 0, true, "/lake/e", "whole"},
+		{bucketCut, "GET", 0, true, "/lake/a", "whole"},
 	} {
 		b.set(c.fault)
 		body := c.content
@@ -105,7 +118,9 @@ func TestBucket(t *testing.T) {
 	if got, keys := b.audit(); len(got) != 0 || keys != 5 {
 		t.Errorf("%d keys, faults %q before any was sent twice", keys, got)
 	}
-	for _, again := range []struct{ key, body string }{{"/lake/a", "whole"}, {"/lake/checkpoint/a", "1"}, {"/lake/checkpoint/a", "2"}, {"/lake/b", "another"}} {
+	for _, again := range []struct{ key, body string }{
+		{"/lake/a", "whole"}, {"/lake/checkpoint/a", "1"}, {"/lake/checkpoint/a", "2"}, {"/lake/b", "another"},
+	} {
 		if _, _, err := send("PUT", again.key, again.body); err != nil {
 			t.Fatal(err)
 		}

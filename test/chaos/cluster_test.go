@@ -45,7 +45,11 @@ type askers struct{ quick, slow *http.Client }
 
 func newCluster(t testing.TB, work string) *cluster {
 	t.Helper()
-	c := &cluster{t: t, net: newNetwork(t, nodes), played: map[string]int{}, ask: &askers{client(500 * time.Millisecond), client(20 * time.Second)}}
+	c := &cluster{
+		t: t, net: newNetwork(t, nodes), played: map[string]int{}, ask: &askers{
+			client(500 * time.Millisecond), client(20 * time.Second),
+		},
+	}
 	gate := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
 	c.lake = gate.Lake("lake")
 	c.bucket = newBucket(t, gate.URL)
@@ -55,8 +59,10 @@ func newCluster(t testing.TB, work string) *cluster {
 	}
 	go c.bucket.server.Serve(l)
 	t.Cleanup(func() { c.bucket.server.Close() })
-	env := harness.SinkEnv("http://"+l.Addr().String(), "lake").With("QUEEN_S3_QUEUES", strings.Join(queues(), ","), "QUEEN_S3_MAX_WINDOW_MS", "1000",
-		"QUEEN_S3_SAFE_GUARD_MS", "200", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "200", "QUEEN_S3_LEASE_TTL_MS", fmt.Sprint(leaseTTL.Milliseconds()),
+	env := harness.SinkEnv("http://"+l.Addr().String(), "lake").With("QUEEN_S3_QUEUES", strings.Join(queues(), ","),
+		"QUEEN_S3_MAX_WINDOW_MS", "1000",
+		"QUEEN_S3_SAFE_GUARD_MS", "200", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "200", "QUEEN_S3_LEASE_TTL_MS",
+		fmt.Sprint(leaseTTL.Milliseconds()),
 		"QUEEN_S3_TARGET_MB", "1", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_SHUTDOWN_GRACE_MS", "5000")
 	for id := 1; id <= nodes; id++ {
 		n := newNode(t, id, nodes, work, env)
@@ -73,7 +79,8 @@ func newCluster(t testing.TB, work string) *cluster {
 	return c
 }
 
-// configure creates the queues. Their dedup window is a week: a clock that jumps by an hour must not end it before a client repeats a push.
+// configure creates the queues. Their dedup window is a week: a clock that jumps by an hour must
+// not end it before a client repeats a push.
 func (c *cluster) configure() error {
 	for _, q := range queues() {
 		body := fmt.Sprintf(`{"queue":%q,"options":{"dedupWindowSeconds":604800}}`, q)
@@ -99,7 +106,8 @@ func (c *cluster) unplayed() []string {
 	return slices.DeleteFunc(kinds(), func(kind string) bool { return c.played[kind] > 0 })
 }
 
-// pause waits, and restarts nodes that are allowed to end meanwhile. If another one ends, that is an error.
+// pause waits, and restarts nodes that are allowed to end meanwhile. If another one ends, that is
+// an error.
 func (c *cluster) pause(ctx context.Context, d time.Duration) error {
 	until := time.NewTimer(d)
 	defer until.Stop()
@@ -128,7 +136,9 @@ func (c *cluster) revive() error {
 		}
 		if n.doomed == "" {
 			code, err := n.process().Wait(time.Second)
-			errs = append(errs, fmt.Errorf("node %d ended by itself (exit code %d, %v), and nothing was done to it:\n%s", n.id, code, err, n.lastLines(25)))
+			errs = append(errs,
+				fmt.Errorf("node %d ended by itself (exit code %d, %v), and nothing was done to it:\n%s",
+					n.id, code, err, n.lastLines(25)))
 		}
 		<-time.After(time.Second)
 		n.start()
@@ -136,7 +146,8 @@ func (c *cluster) revive() error {
 	return errors.Join(errs...)
 }
 
-// settled waits until every node is healthy, and has applied all that was committed when they all answered.
+// settled waits until every node is healthy, and has applied all that was committed when they all
+// answered.
 func (c *cluster) settled() error {
 	deadline := time.Now().Add(settleLimit)
 	for need := uint64(0); ; {
@@ -230,8 +241,10 @@ func (c *cluster) others(of *node) (out []*node) {
 type tracer struct{ p *harness.Process }
 
 func (c *cluster) trace(n *node, inject string) *tracer {
-	return &tracer{harness.Attach(c.t, n.process(), "strace", "-f", "-qq", "-e", "trace=fsync,fdatasync", "-o", "/dev/null",
-		"-e", "inject=fsync,fdatasync:"+inject, "-p", fmt.Sprint(n.process().Pid()))}
+	return &tracer{
+		harness.Attach(c.t, n.process(), "strace", "-f", "-qq", "-e", "trace=fsync,fdatasync", "-o", "/dev/null",
+			"-e", "inject=fsync,fdatasync:"+inject, "-p", fmt.Sprint(n.process().Pid())),
+	}
 }
 
 // detach ends strace, and the process continues.

@@ -1,5 +1,5 @@
-// Package chaos plays faults to a cluster of real processes while clients write to it, and then asks whether every promise was kept. Its
-// tests are `make chaos`; there is no program here.
+// Package chaos plays faults to a cluster of real processes while clients write to it, and then
+// asks whether every promise was kept. Its tests are `make chaos`; there is no program here.
 //
 //	isolate_test.go   a network, a mount table and process ids of the suite's own: what it makes is gone with its process
 //	net_test.go       three nodes and a router between them, which can be told to drop what one sends to another

@@ -9,24 +9,30 @@ import (
 	"time"
 )
 
-// fault is a kind of fault. play plays it once and heals it, at once if ctx ends with the run. It leaves a node doomed if that may still end because
-// of the fault. An error means that the cluster did something forbidden, or that the fault could not be played.
+// fault is a kind of fault. play plays it once and heals it, at once if ctx ends with the run. It
+// leaves a node doomed if that may still end because of the fault. An error means that the cluster
+// did something forbidden, or that the fault could not be played.
 type fault struct {
 	kind string
 	play func(ctx context.Context, c *cluster, r *rand.Rand) error
 }
 
-// nodeFaults returns the faults of nodes, their disks and their network. They are played one at a time, because writes need two of three nodes.
+// nodeFaults returns the faults of nodes, their disks and their network. They are played one at a
+// time, because writes need two of three nodes.
 func nodeFaults() []fault {
 	return []fault{
 		{"kill -9 of the leader", killed(func(c *cluster, _ *rand.Rand) (*node, error) { return c.leader() })},
 		{"kill -9 of a follower", killed((*cluster).follower)},
 		{"kill -9 of an owner", killed((*cluster).owner)},
 		{"SIGTERM and start", terminated},
-		{"SIGSTOP of the leader past the lease", stopped(func(c *cluster, _ *rand.Rand) (*node, error) { return c.leader() })},
+		{"SIGSTOP of the leader past the lease", stopped(func(c *cluster, _ *rand.Rand) (*node, error) {
+			return c.leader()
+		})},
 		{"SIGSTOP of an owner past the lease", stopped((*cluster).owner)},
 		{"partition of a node, both ways", isolatedNode((*cluster).follower)},
-		{"partition of the leader while it serves", isolatedNode(func(c *cluster, _ *rand.Rand) (*node, error) { return c.leader() })},
+		{"partition of the leader while it serves", isolatedNode(func(c *cluster, _ *rand.Rand) (*node, error) {
+			return c.leader()
+		})},
 		{"partition one way", oneWay},
 		{"partition between leader and follower", linkCut},
 		{"slow fsync", slowSync},
@@ -152,7 +158,8 @@ func slowSync(ctx context.Context, c *cluster, r *rand.Rand) error {
 	return errors.Join(err, t.detach())
 }
 
-// failingSync makes a sync fail. The process must end, because a second attempt would falsely succeed, and it is restarted.
+// failingSync makes a sync fail. The process must end, because a second attempt would falsely
+// succeed, and it is restarted.
 func failingSync(_ context.Context, c *cluster, r *rand.Rand) error {
 	n := c.nodes[r.IntN(nodes)]
 	n.doomed = "fsync fails"
@@ -163,15 +170,17 @@ func failingSync(_ context.Context, c *cluster, r *rand.Rand) error {
 		err = fmt.Errorf("node %d goes on while every fsync fails: %w", n.id, err)
 		n.kill()
 	case code != 1:
-		err = fmt.Errorf("node %d ended with exit code %d after a failed fsync, want 1\n%s", n.id, code, n.lastLines(15))
+		err = fmt.Errorf("node %d ended with exit code %d after a failed fsync, want 1\n%s",
+			n.id, code, n.lastLines(15))
 	}
 	t.p.Kill()
 	n.start()
 	return err
 }
 
-// fullDisk fills the small disk. Either nothing fits any more, and the node ends and cannot start before there is room. Or less than its reserve is
-// left, and the node refuses pushes and continues.
+// fullDisk fills the small disk. Either nothing fits any more, and the node ends and cannot start
+// before there is room. Or less than its reserve is left, and the node refuses pushes and
+// continues.
 func fullDisk(ctx context.Context, c *cluster, r *rand.Rand) error {
 	n := c.nodes[small-1]
 	left := r.Int64N(256 << 10)
@@ -185,7 +194,8 @@ func fullDisk(ctx context.Context, c *cluster, r *rand.Rand) error {
 	}
 	felt, least := false, time.Now().Add(between(r, 4*time.Second, 8*time.Second))
 	var err error
-	for limit := time.Now().Add(30 * time.Second); err == nil && ctx.Err() == nil && time.Now().Before(limit) && (!felt || time.Now().Before(least)); {
+	for limit := time.Now().Add(30 * time.Second); err == nil && ctx.Err() == nil && time.Now().Before(limit) &&
+		(!felt || time.Now().Before(least)); {
 		h, asked := n.health(c.ask.quick)
 		felt = felt || n.ended() || asked == nil && !h.Raft.StorageReady
 		err = c.pause(ctx, 100*time.Millisecond)

@@ -18,8 +18,9 @@ import (
 // workVar tells the inner process which folder it owns. It is not set outside.
 const workVar = "CHAOS_WORK"
 
-// isolated runs this test again in its own namespaces for network, mounts and process ids. The inner test is process 1 there: however it ends, the
-// kernel kills all that it has started and removes interfaces and mounts. The folder belongs to this test.
+// isolated runs this test again in its own namespaces for network, mounts and process ids. The
+// inner test is process 1 there: however it ends, the kernel kills all that it has started and
+// removes interfaces and mounts. The folder belongs to this test.
 func isolated(t *testing.T, limit time.Duration) {
 	if os.Geteuid() != 0 {
 		t.Fatal("the suite makes network namespaces and mounts: run it as root")
@@ -42,7 +43,9 @@ func isolated(t *testing.T, limit time.Duration) {
 		}
 	}
 	cmd.Env = append(cmd.Env, workVar+"="+work, harness.BuiltVar+"="+work)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID}
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID,
+	}
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	defer signal.Stop(signals)
@@ -87,7 +90,8 @@ func settle(t *testing.T) (work string) {
 // disk is a small file system for one node, with an adjustable size.
 type disk struct{ dir string }
 
-// diskRoom is the space of a node, more than half an hour of the load fills. Only what is written takes memory.
+// diskRoom is the space of a node, more than half an hour of the load fills. Only what is written
+// takes memory.
 const diskRoom = 6 << 30
 
 func newDisk(t testing.TB, dir string) *disk {

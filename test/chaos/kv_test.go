@@ -14,8 +14,8 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// The load on the KV documents. A key is used for a while and then replaced: histories are checked per key, and the time for that grows fast with the
-// number of unclear answers.
+// The load on the KV documents. A key is used for a while and then replaced: histories are checked
+// per key, and the time for that grows fast with the number of unclear answers.
 const (
 	kvClients  = 4
 	kvKeys     = 3
@@ -25,7 +25,8 @@ const (
 	kvNoExpect = -1
 )
 
-// kvIn is one operation on a document: a read, or a write that replaces version expect (kvNoExpect = any; 0 = no document).
+// kvIn is one operation on a document: a read, or a write that replaces version expect (kvNoExpect
+// = any; 0 = no document).
 type kvIn struct {
 	key    string
 	write  bool
@@ -50,8 +51,8 @@ type kvState struct {
 
 const kvUnknown = -1
 
-// kvModel is the promise of the store: each operation happens at one moment between its call and its answer. An unclear one happens at some moment
-// after its call, or never.
+// kvModel is the promise of the store: each operation happens at one moment between its call and
+// its answer. An unclear one happens at some moment after its call, or never.
 func kvModel() porcupine.Model {
 	return porcupine.Model{
 		Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
@@ -152,7 +153,8 @@ func (c *kvClient) run(ctx context.Context) {
 	}
 }
 
-// once runs one operation and records the outcome. A refused or unsent operation did not happen, and a read without an answer says nothing.
+// once runs one operation and records the outcome. A refused or unsent operation did not happen,
+// and a read without an answer says nothing.
 func (c *kvClient) once(in kvIn) {
 	op := map[string]any{"op": "get", "ns": kvSpace, "key": in.key}
 	if in.write {

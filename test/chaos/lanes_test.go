@@ -9,8 +9,11 @@ import (
 
 // bucketFaults returns the faults of the store, by name.
 func bucketFaults() map[string]bucketFault {
-	return map[string]bucketFault{"bucket down": bucketDown, "bucket answers 503": bucketBusy, "bucket slow": bucketSlow, "bucket cuts bodies": bucketCut,
-		"bucket's answers lost": bucketLost}
+	return map[string]bucketFault{
+		"bucket down": bucketDown, "bucket answers 503": bucketBusy, "bucket slow": bucketSlow,
+		"bucket cuts bodies":    bucketCut,
+		"bucket's answers lost": bucketLost,
+	}
 }
 
 // Kinds of faults in the lane of clocks.
@@ -31,7 +34,8 @@ func kinds() []string {
 	return out
 }
 
-// rounds returns the numbers below n in random order, again and again, so that each kind comes once before any repeats.
+// rounds returns the numbers below n in random order, again and again, so that each kind comes once
+// before any repeats.
 func rounds(r *rand.Rand, n int) func() int {
 	var left []int
 	return func() int {
@@ -44,7 +48,8 @@ func rounds(r *rand.Rand, n int) func() int {
 	}
 }
 
-// nodeLane plays faults of nodes one after another until ctx ends. It ends early if the cluster does not recover.
+// nodeLane plays faults of nodes one after another until ctx ends. It ends early if the cluster
+// does not recover.
 func (c *cluster) nodeLane(ctx context.Context, r *rand.Rand) {
 	faults := nodeFaults()
 	for next := rounds(r, len(faults)); ctx.Err() == nil; {
@@ -73,7 +78,8 @@ func (c *cluster) nodeLane(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// bucketLane plays faults of the bucket concurrently with those of nodes. A fault counts if a request has met it.
+// bucketLane plays faults of the bucket concurrently with those of nodes. A fault counts if a
+// request has met it.
 func (c *cluster) bucketLane(ctx context.Context, r *rand.Rand) {
 	var names []string
 	for _, kind := range kinds() { // not the map: its order does not depend on the seed
@@ -94,7 +100,8 @@ func (c *cluster) bucketLane(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// clockLane moves the wall clocks of one to three nodes by an hour, and back. A fault counts if it has lasted its full time.
+// clockLane moves the wall clocks of one to three nodes by an hour, and back. A fault counts if it
+// has lasted its full time.
 func (c *cluster) clockLane(ctx context.Context, r *rand.Rand) {
 	for next := rounds(r, 2); ctx.Err() == nil; {
 		kind, offset := clockAhead, 3600

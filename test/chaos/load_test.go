@@ -39,7 +39,8 @@ type record struct {
 	offset           int64 // as in the answer, if acked
 }
 
-// pusher is a client that sends one push after another to any node, each until it gets a clear answer or gives up.
+// pusher is a client that sends one push after another to any node, each until it gets a clear
+// answer or gives up.
 type pusher struct {
 	id    int
 	sent  []record // by seq; only this client's goroutine writes it, until that ends
@@ -70,7 +71,8 @@ func txID(client, seq int) string { return fmt.Sprintf("c%d-%07d", client, seq) 
 
 // payload returns the content of a client's record seq: a unique text of varying length.
 func payload(client, seq int) string {
-	return fmt.Sprintf(`{"c":%d, "n":%d,"total":%d.00,"pad":"%s"}`, client, seq, seq%977, strings.Repeat("x", (seq*37+client)%300))
+	return fmt.Sprintf(`{"c":%d, "n":%d,"total":%d.00,"pad":"%s"}`,
+		client, seq, seq%977, strings.Repeat("x", (seq*37+client)%300))
 }
 
 // run sends pushes until ctx ends.
@@ -100,7 +102,9 @@ func (p *pusher) push(ctx context.Context) {
 		for range count {
 			seq := len(p.sent)
 			p.sent = append(p.sent, record{queue: queue, partition: partition, offset: -1})
-			items = append(items, harness.Item{Queue: queue, Partition: partition, TxID: txID(p.id, seq), Payload: payload(p.id, seq)})
+			items = append(items, harness.Item{
+				Queue: queue, Partition: partition, TxID: txID(p.id, seq), Payload: payload(p.id, seq),
+			})
 		}
 	}
 	body, until := harness.PushBody(items), time.Now().Add(time.Duration(p.r.Int64N(int64(giveUp))))
@@ -125,7 +129,8 @@ func (p *pusher) push(ctx context.Context) {
 	}
 }
 
-// ask sends a push to one node. An error means that the outcome is unclear after this answer; the totals count the reason.
+// ask sends a push to one node. An error means that the outcome is unclear after this answer; the
+// totals count the reason.
 func (p *pusher) ask(n *node, body []byte, items int) ([]int64, error) {
 	status, out, err := post(p.http, n.url+"/api/v1/push", body)
 	if err != nil {
@@ -174,9 +179,11 @@ func (p *pusher) ask(n *node, body []byte, items int) ([]int64, error) {
 // errNotSent marks an error of a request that cannot have reached the node.
 var errNotSent = errors.New("not sent")
 
-// post sends a request only once: if the connection breaks, the first attempt may have been received.
+// post sends a request only once: if the connection breaks, the first attempt may have been
+// received.
 func post(c *http.Client, url string, body []byte) (int, []byte, error) {
-	req, err := http.NewRequest(http.MethodPost, url, io.NopCloser(bytes.NewReader(body))) // no GetBody: no silent second attempt
+	// no GetBody: no silent second attempt
+	req, err := http.NewRequest(http.MethodPost, url, io.NopCloser(bytes.NewReader(body)))
 	if err != nil {
 		return 0, nil, err
 	}

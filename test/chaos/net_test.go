@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// Addresses in the inner network: node i is nodeAddr(i) on a link of its own. The store and the clients are in this process, at hub.
+// Addresses in the inner network: node i is nodeAddr(i) on a link of its own. The store and the
+// clients are in this process, at hub.
 const (
 	hub      = "10.77.0.254"
 	httpPort = 6632
@@ -17,8 +18,9 @@ const (
 
 func nodeAddr(i int) string { return fmt.Sprintf("10.77.%d.1", i) }
 
-// network connects the nodes through a router, which is the namespace of this process. A cut is a rule of the router: packets from one node to
-// another vanish without an answer, as on a broken cable. Traffic with clients and the store is not affected.
+// network connects the nodes through a router, which is the namespace of this process. A cut is a
+// rule of the router: packets from one node to another vanish without an answer, as on a broken
+// cable. Traffic with clients and the store is not affected.
 type network struct {
 	cuts map[[2]int]bool // from, to
 }
@@ -30,7 +32,8 @@ func newNetwork(t testing.TB, nodes int) *network {
 		n := fmt.Sprintf("n%d", i)
 		gate := fmt.Sprintf("10.77.%d.254", i)
 		lines = append(lines, "netns add "+n, fmt.Sprintf("link add v%d type veth peer name eth0 netns %s", i, n),
-			fmt.Sprintf("addr add %s/24 dev v%d", gate, i), fmt.Sprintf("link set v%d up", i), "-n "+n+" addr add "+nodeAddr(i)+"/24 dev eth0",
+			fmt.Sprintf("addr add %s/24 dev v%d", gate, i), fmt.Sprintf("link set v%d up",
+				i), "-n "+n+" addr add "+nodeAddr(i)+"/24 dev eth0",
 			"-n "+n+" link set lo up", "-n "+n+" link set eth0 up", "-n "+n+" route add default via "+gate)
 	}
 	for _, l := range lines {
@@ -61,7 +64,8 @@ func (n *network) rule(verb string, from, to int) error {
 	if n.cuts[[2]int{from, to}] == (verb == "add") {
 		return nil
 	}
-	if err := ip(fmt.Sprintf("rule %s priority %d from %s to %s blackhole", verb, 100+10*from+to, nodeAddr(from), nodeAddr(to))); err != nil {
+	if err := ip(fmt.Sprintf("rule %s priority %d from %s to %s blackhole",
+		verb, 100+10*from+to, nodeAddr(from), nodeAddr(to))); err != nil {
 		return err
 	}
 	n.cuts[[2]int{from, to}] = verb == "add"

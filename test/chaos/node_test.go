@@ -19,7 +19,8 @@ import (
 	"queen/test/harness"
 )
 
-// node is a node of the cluster: a queen process in its own network and folder. Only one goroutine plays its faults, and starts and ends its process.
+// node is a node of the cluster: a queen process in its own network and folder. Only one goroutine
+// plays its faults, and starts and ends its process.
 type node struct {
 	t      testing.TB
 	id     int
@@ -37,7 +38,10 @@ type node struct {
 
 func newNode(t testing.TB, id, nodes int, work string, env harness.Env) *node {
 	t.Helper()
-	n := &node{t: t, id: id, url: fmt.Sprintf("http://%s:%d", nodeAddr(id), httpPort), dir: filepath.Join(work, fmt.Sprintf("node-%d", id))}
+	n := &node{
+		t: t, id: id, url: fmt.Sprintf("http://%s:%d", nodeAddr(id), httpPort),
+		dir: filepath.Join(work, fmt.Sprintf("node-%d", id)),
+	}
 	n.clock = filepath.Join(work, fmt.Sprintf("clock-%d", id))
 	if err := n.setClock(0); err != nil {
 		t.Fatal(err)
@@ -51,7 +55,8 @@ func newNode(t testing.TB, id, nodes int, work string, env harness.Env) *node {
 			n.env = append(n.env, kv)
 		}
 	}
-	own := env.With("QUEEN_RAFT_NODE_ID", fmt.Sprint(id), "QUEEN_RAFT_PEERS", strings.Join(peers, ","), "QUEEN_RAFT_TOKEN", "chaos",
+	own := env.With("QUEEN_RAFT_NODE_ID", fmt.Sprint(id), "QUEEN_RAFT_PEERS", strings.Join(peers, ","),
+		"QUEEN_RAFT_TOKEN", "chaos",
 		"QUEEN_RAFT_DIR", n.dir, "PORT", fmt.Sprint(httpPort), "CHAOS_CLOCK_FILE", n.clock)
 	n.env = append(n.env, own.List()...)
 	return n
@@ -71,7 +76,8 @@ func (n *node) start() {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	cmd := exec.Command("ip", "netns", "exec", fmt.Sprintf("n%d", n.id), bins.Queen) // ip executes the program in its place, so there is only one process
+	// ip executes the program in its place, so there is only one process
+	cmd := exec.Command("ip", "netns", "exec", fmt.Sprintf("n%d", n.id), bins.Queen)
 	cmd.Env = n.env
 	p := harness.Start(n.t, cmd)
 	n.mu.Lock()
@@ -121,7 +127,8 @@ func (n *node) stop() error {
 	return nil
 }
 
-// stopLimit is longer than a stop may take: the sink's grace of 5 s, 3 s for the transfer of the leadership, and a flush.
+// stopLimit is longer than a stop may take: the sink's grace of 5 s, 3 s for the transfer of the
+// leadership, and a flush.
 const stopLimit = 40 * time.Second
 
 func (n *node) lastLines(count int) string {
@@ -145,8 +152,12 @@ func (h health) leads() bool { return h.ok && h.Raft.Role == "leader" }
 
 // client returns a client for requests that a healthy node answers at once.
 func client(limit time.Duration) *http.Client {
-	return &http.Client{Timeout: limit, Transport: &http.Transport{DialContext: (&net.Dialer{Timeout: limit / 2}).DialContext, MaxIdleConnsPerHost: 4,
-		IdleConnTimeout: 5 * time.Second}}
+	return &http.Client{
+		Timeout: limit, Transport: &http.Transport{
+			DialContext: (&net.Dialer{Timeout: limit / 2}).DialContext, MaxIdleConnsPerHost: 4,
+			IdleConnTimeout: 5 * time.Second,
+		},
+	}
 }
 
 func (n *node) health(c *http.Client) (health, error) {

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// told is a test that repeats its failures at the very end, after the output of all processes, because people read the end of a long output first.
+// told is a test that repeats its failures at the very end, after the output of all processes,
+// because people read the end of a long output first.
 type told struct {
 	testing.TB
 
@@ -15,7 +16,8 @@ type told struct {
 	failures []string
 }
 
-// tellAgain must be called before anything that logs during the cleanup of the test. what identifies the run.
+// tellAgain must be called before anything that logs during the cleanup of the test. what
+// identifies the run.
 func tellAgain(t testing.TB, what string) *told {
 	t.Log(what)
 	d := &told{TB: t}

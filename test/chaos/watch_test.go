@@ -72,7 +72,8 @@ func (w *watch) holds(id int, rows []row) {
 	}
 }
 
-// takeovers returns how often a node took a queue that another node, or an earlier process, had owned.
+// takeovers returns how often a node took a queue that another node, or an earlier process, had
+// owned.
 func (c *cluster) takeovers() int {
 	count := -len(queues())
 	for _, n := range c.nodes {

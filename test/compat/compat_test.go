@@ -23,19 +23,23 @@ type row struct {
 	Payload   string `json:"payload"`
 }
 
-// typed returns payloads that every reader can take as columns and values. odd returns those that some reader only takes as text (half a surrogate
-// pair, a number that no type holds, a duplicate name): for them, lines are compared.
+// typed returns payloads that every reader can take as columns and values. odd returns those that
+// some reader only takes as text (half a surrogate pair, a number that no type holds, a duplicate
+// name): for them, lines are compared.
 func typed() []string {
 	return []string{
-		`{"total":42.00}`, `{ "a" :  1 }`, "{\n \"a\": 1\n}", "{\r\n \"a\":\r1\r\n}", `5`, `true`, `"hi"`, `[]`, `[1,2.50]`, `null`, `""`,
+		`{"total":42.00}`, `{ "a" :  1 }`, "{\n \"a\": 1\n}", "{\r\n \"a\":\r1\r\n}", `5`, `true`, `"hi"`, `[]`,
+		`[1,2.50]`, `null`, `""`,
 		"\"é 🛒 \u2028 \u2029 \u0085 \x7f\"", `"<a href='x'>&amp;</a>"`, `{"n":[1.50,{"b":"x\ny"}],"t":"2026-10-03"}`,
-		`{"partition":"x","offset":0,"payload":1}`, `"\n\"payload\":1}\n{\"partition\":\"x\""`, `"\u00e9\/\u003c\u00E9"`, `{"":0}`, `9007199254740993`,
+		`{"partition":"x","offset":0,"payload":1}`, `"\n\"payload\":1}\n{\"partition\":\"x\""`,
+		`"\u00e9\/\u003c\u00E9"`, `{"":0}`, `9007199254740993`,
 	}
 }
 
 func odd() []string {
 	texts := []string{
-		`{"n":9007199254740993123}`, `123456789012345678901234567890`, `1e400`, `-0`, `1E+2`, `{"a":1,"a":2}`, `"\ud800"`, `"\u0000"`,
+		`{"n":9007199254740993123}`, `123456789012345678901234567890`, `1e400`, `-0`, `1E+2`, `{"a":1,"a":2}`,
+		`"\ud800"`, `"\u0000"`,
 		strings.Repeat("[", 500) + strings.Repeat("]", 500), `"` + strings.Repeat("x", 1_000_000) + `"`,
 		`{"` + strings.Repeat("k", 64<<10) + `":1}`,
 	}
@@ -53,7 +57,8 @@ func odd() []string {
 
 const oddQueue = "odd"
 
-// TestReaders checks that every reader reads every record of a lake correctly, for each compression.
+// TestReaders checks that every reader reads every record of a lake correctly, for each
+// compression.
 func TestReaders(t *testing.T) {
 	bins, err := harness.Build()
 	if err != nil {
@@ -81,7 +86,8 @@ func TestReaders(t *testing.T) {
 	}
 }
 
-// fill pushes into three queues with many partitions, with restarts between windows, and returns the expected content of the lake, by queue.
+// fill pushes into three queues with many partitions, with restarts between windows, and returns
+// the expected content of the lake, by queue.
 func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[string][]row {
 	t.Helper()
 	env := harness.SinkEnv(g.URL, bucket).With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "300",
@@ -99,7 +105,10 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 		for name, texts := range map[string][]string{"orders": typed(), "a/b 100%": typed(), oddQueue: odd()} {
 			var items []harness.Item
 			for i, text := range texts {
-				it := harness.Item{Queue: name, Partition: partitions[(i+round)%len(partitions)], TxID: fmt.Sprintf("tx %d/%d \"é", round, i), Payload: text}
+				it := harness.Item{
+					Queue: name, Partition: partitions[(i+round)%len(partitions)], TxID: fmt.Sprintf("tx %d/%d \"é",
+						round, i), Payload: text,
+				}
 				items = append(items, it)
 				if !parquet {
 					text = strings.NewReplacer("\r", " ", "\n", " ").Replace(text)
@@ -131,7 +140,8 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 	return out
 }
 
-// read runs every reader on a lake. If well is true, each must find what is wanted, otherwise none may.
+// read runs every reader on a lake. If well is true, each must find what is wanted, otherwise none
+// may.
 func read(t *testing.T, bins harness.Binaries, lake, want string, well bool) {
 	t.Helper()
 	cmd := exec.Command(bins.Python, filepath.Join(bins.Root, "test", "compat", "read.py"), lake, want)
@@ -176,7 +186,8 @@ func damage(t *testing.T, text []byte, want string) {
 	}
 }
 
-// log fetches partition, offset, transaction id and stamp of all records, by queue and in stamp order.
+// log fetches partition, offset, transaction id and stamp of all records, by queue and in stamp
+// order.
 func log(t *testing.T, b *harness.Broker, partitions []string) map[string][]row {
 	t.Helper()
 	out := map[string][]row{}
@@ -209,7 +220,9 @@ func log(t *testing.T, b *harness.Broker, partitions []string) map[string][]row 
 				t.Fatalf("fetch %s/%s: %s", queue, e.Partition, e.Error)
 			}
 			for _, r := range e.Records {
-				out[queue] = append(out[queue], row{Partition: e.Partition, Offset: r.Offset, TxID: r.TransactionID, TS: r.TS})
+				out[queue] = append(out[queue], row{
+					Partition: e.Partition, Offset: r.Offset, TxID: r.TransactionID, TS: r.TS,
+				})
 			}
 		}
 	}

@@ -24,7 +24,8 @@ type goRow struct {
 	Payload   *string   `parquet:"payload,optional"`
 }
 
-// readGo reads every object of a lake of Parquet files with parquet-go, and compares all cells with the expected ones.
+// readGo reads every object of a lake of Parquet files with parquet-go, and compares all cells with
+// the expected ones.
 func readGo(t *testing.T, lake string, want map[string][]row) {
 	t.Helper()
 	for _, queue := range slices.Sorted(maps.Keys(want)) {
@@ -76,7 +77,8 @@ func readGoFile(t *testing.T, name, queue string) (out []row) {
 		t.Fatalf("%s: %v", name, err)
 	}
 	m := opened.Metadata()
-	if m.CreatedBy != "queen-s3" || m.Version != 1 || len(m.KeyValueMetadata) != 3 || m.KeyValueMetadata[0].Key != "queen.envelope" ||
+	if m.CreatedBy != "queen-s3" || m.Version != 1 || len(m.KeyValueMetadata) != 3 ||
+		m.KeyValueMetadata[0].Key != "queen.envelope" ||
 		m.KeyValueMetadata[1].Value != queue || m.KeyValueMetadata[2].Key != "queen.tenant" {
 		t.Errorf("%s: created by %q, version %d, pairs %v", name, m.CreatedBy, m.Version, m.KeyValueMetadata)
 	}
@@ -100,7 +102,9 @@ func readGoFile(t *testing.T, name, queue string) (out []row) {
 				t.Errorf("%s: %q %d is NULL", name, g.Partition, g.Offset)
 				continue
 			}
-			out = append(out, row{g.Partition, g.Offset, g.TxID, g.TS.UTC().Format("2006-01-02T15:04:05.000000Z"), *g.Payload})
+			out = append(out, row{
+				g.Partition, g.Offset, g.TxID, g.TS.UTC().Format("2006-01-02T15:04:05.000000Z"), *g.Payload,
+			})
 		}
 		if errors.Is(err, io.EOF) {
 			return out

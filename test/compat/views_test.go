@@ -11,8 +11,9 @@ import (
 	"queen/test/harness"
 )
 
-// TestViews runs the statements of `queen lake ddl` in the engines of this machine, and checks that their views show every record, from the folder,
-// and for ClickHouse also from the bucket. A view of a lake that lacks a record must fail the check.
+// TestViews runs the statements of `queen lake ddl` in the engines of this machine, and checks that
+// their views show every record, from the folder, and for ClickHouse also from the bucket. A view
+// of a lake that lacks a record must fail the check.
 func TestViews(t *testing.T) {
 	bins, err := harness.Build()
 	if err != nil {
@@ -60,7 +61,8 @@ func show(t *testing.T, bins harness.Binaries, engine string, statements, want [
 			t.Fatal(err)
 		}
 	}
-	cmd := exec.Command(bins.Python, filepath.Join(bins.Root, "test", "compat", "views.py"), engine, filepath.Join(dir, "statements.sql"), filepath.Join(dir, "want.json"))
+	cmd := exec.Command(bins.Python, filepath.Join(bins.Root, "test", "compat", "views.py"), engine,
+		filepath.Join(dir, "statements.sql"), filepath.Join(dir, "want.json"))
 	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1")
 	out, err := cmd.CombinedOutput()
 	if (err == nil) != well || !strings.HasPrefix(string(out), map[bool]string{true: "ok ", false: "FAIL "}[well]) {

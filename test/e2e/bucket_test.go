@@ -24,30 +24,44 @@ type bucketFault struct {
 	lag   float64       // seconds that the queue must be behind meanwhile
 }
 
-// bucketFaults returns faults that last until status reports them. No setting shortens that: a temporary fault is retried for up to 31 s before the
-// window is given up, a permanent one is reported at once. TestBucketFaults of package sink has two minutes of each in simulated time. It also has
-// the store that accepts requests and never answers, which takes one or two minutes to be reported, too long for here.
+// bucketFaults returns faults that last until status reports them. No setting shortens that: a
+// temporary fault is retried for up to 31 s before the window is given up, a permanent one is
+// reported at once. TestBucketFaults of package sink has two minutes of each in simulated time. It
+// also has the store that accepts requests and never answers, which takes one or two minutes to be
+// reported, too long for here.
 func bucketFaults() []bucketFault {
 	const brief, long = 10 * time.Second, 40 * time.Second
 	return []bucketFault{
 		{"down", harness.Down, "(check that http://127.0.0.1:", long, 30},
-		{"busy", harness.NineOfTen(), "503 SlowDown: Please reduce your request rate (the store wants fewer requests; it is asked again, more slowly)", long, 8},
+		{"busy", harness.NineOfTen(),
+			"503 SlowDown: Please reduce your request rate (the store wants fewer requests; it is asked again, " +
+				"more slowly)", long, 8},
 		{"half-read bodies", harness.HalfRead, "(check that http://127.0.0.1:", long, 30},
-		{"200 with an error", harness.Puts(harness.Refuse(200, "InternalError", "We encountered an internal error.", nil)),
-			"500 InternalError: We encountered an internal error (the store or a proxy before it is busy or broken; it is asked again)", long, 30},
-		{"wrong clock", harness.Refuse(403, "RequestTimeTooSkewed", "The difference is too large.", map[string]string{"Date": harness.Ahead(2 * time.Hour)}),
-			"behind the store's; the store takes about 15 minutes: set this machine's clock, with NTP for example)", brief, 6},
-		{"wrong region", harness.Refuse(301, "PermanentRedirect", "Use another endpoint.", map[string]string{"X-Amz-Bucket-Region": "eu-west-1"}),
-			"(the bucket is in region eu-west-1, requests are signed for us-east-1: set the region and its endpoint)", brief, 6},
+		{"200 with an error",
+			harness.Puts(harness.Refuse(200, "InternalError", "We encountered an internal error.", nil)),
+			"500 InternalError: We encountered an internal error (the store or a proxy before it is busy or broken; " +
+				"it is asked again)", long, 30},
+		{"wrong clock", harness.Refuse(403, "RequestTimeTooSkewed", "The difference is too large.",
+			map[string]string{"Date": harness.Ahead(2 * time.Hour)}),
+			"behind the store's; the store takes about 15 minutes: set this machine's clock, with NTP for example)",
+			brief, 6},
+		{"wrong region", harness.Refuse(301, "PermanentRedirect", "Use another endpoint.",
+			map[string]string{"X-Amz-Bucket-Region": "eu-west-1"}),
+			"(the bucket is in region eu-west-1, requests are signed for us-east-1: set the region and its endpoint)",
+			brief, 6},
 		{"missing permission", harness.Puts(harness.Refuse(403, "AccessDenied", "Access Denied", nil)),
-			"403 AccessDenied: Access Denied (the access key needs s3:PutObject on this bucket and prefix; a wrong secret or clock can look the same)", brief, 6},
-		{"manifests alone", harness.Under("/_queen/", harness.Puts(harness.Refuse(403, "AccessDenied", "Access Denied", nil))), // the object is there, and its window is not committed
+			"403 AccessDenied: Access Denied (the access key needs s3:PutObject on this bucket and prefix; " +
+				"a wrong secret or clock can look the same)", brief, 6},
+		// the object is there, and its window is not committed
+		{"manifests alone",
+			harness.Under("/_queen/", harness.Puts(harness.Refuse(403, "AccessDenied", "Access Denied", nil))),
 			"windows/0000000002.json: 403 AccessDenied: Access Denied (the access key needs s3:PutObject", brief, 6},
 	}
 }
 
-// TestBucketFaults breaks the connection to a real store while the broker gets pushes. During the fault the lag grows, `/status` explains the cause,
-// and failed windows release their memory. Afterwards every record arrives once. The faults run concurrently, because they mostly wait.
+// TestBucketFaults breaks the connection to a real store while the broker gets pushes. During the
+// fault the lag grows, `/status` explains the cause, and failed windows release their memory.
+// Afterwards every record arrives once. The faults run concurrently, because they mostly wait.
 func TestBucketFaults(t *testing.T) {
 	t.Parallel() // it mostly waits
 	var wg sync.WaitGroup
@@ -60,13 +74,17 @@ func TestBucketFaults(t *testing.T) {
 func broken(t *testing.T, f bucketFault) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	proxy := harness.StartProxy(t, g.URL)
-	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(proxy.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "500", "QUEEN_S3_SAFE_GUARD_MS", "50",
-		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50", "QUEEN_S3_MEMORY_MB", "64"))
+	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(proxy.URL, "lake").
+		With("QUEEN_S3_MAX_WINDOW_MS", "500", "QUEEN_S3_SAFE_GUARD_MS", "50",
+			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50", "QUEEN_S3_MEMORY_MB", "64"))
 	push := func(n int) {
 		t.Helper()
 		var items []harness.Item // at once: one stamp, one window
 		for i := range 20 {
-			items = append(items, harness.Item{Queue: "orders", Partition: fmt.Sprintf("p-%d", i%3), TxID: fmt.Sprintf("%d-%d", n, i), Payload: fmt.Sprintf(`{"n":%d.00,"pad":%q}`, i, strings.Repeat("x", 3000))})
+			items = append(items, harness.Item{
+				Queue: "orders", Partition: fmt.Sprintf("p-%d", i%3), TxID: fmt.Sprintf("%d-%d",
+					n, i), Payload: fmt.Sprintf(`{"n":%d.00,"pad":%q}`, i, strings.Repeat("x", 3000)),
+			})
 		}
 		if err := b.Push(items...); err != nil {
 			t.Fatal(err)
@@ -78,7 +96,9 @@ func broken(t *testing.T, f bucketFault) {
 	push(1)
 	worst, said, released := 0.0, "", false
 	seen := func() bool { return worst >= f.lag && said != "" && released }
-	for begun := time.Now(); time.Since(begun) < f.lasts || !seen() && time.Since(begun) < 4*f.lasts; <-time.After(50 * time.Millisecond) { // a slow machine reports it later
+	// a slow machine reports it later
+	for begun := time.Now(); time.Since(begun) < f.lasts ||
+		!seen() && time.Since(begun) < 4*f.lasts; <-time.After(50 * time.Millisecond) {
 		look := statusOf(t, b)
 		worst = max(worst, look.lag)
 		if strings.Contains(look.errors, f.says) {
@@ -87,7 +107,8 @@ func broken(t *testing.T, f bucketFault) {
 		released = released || said != "" && look.buffered == 0
 	}
 	if !seen() {
-		t.Errorf("while it lasted: lag up to %.1f s (want %v), memory given back: %v, said: %s", worst, f.lag, released, statusOf(t, b).errors)
+		t.Errorf("while it lasted: lag up to %.1f s (want %v), memory given back: %v, said: %s",
+			worst, f.lag, released, statusOf(t, b).errors)
 	}
 	push(2)
 	proxy.Break(nil)
@@ -133,7 +154,10 @@ func statusOf(t *testing.T, b *harness.Broker) look {
 	}
 	sink := s.S3.Sinks[0]
 	row := sink.Queues[0]
-	l := look{lag: -1, buffered: sink.Memory.BufferedBytes, reachable: sink.Bucket.Reachable, errors: fmt.Sprintf("bucket: %v", sink.Bucket.Error)}
+	l := look{
+		lag: -1, buffered: sink.Memory.BufferedBytes, reachable: sink.Bucket.Reachable,
+		errors: fmt.Sprintf("bucket: %v", sink.Bucket.Error),
+	}
 	if row.LagSeconds != nil {
 		l.lag = *row.LagSeconds
 	}
@@ -143,15 +167,19 @@ func statusOf(t *testing.T, b *harness.Broker) look {
 	return l
 }
 
-// TestAuditReadsOn checks that the audit of a lake in a real store continues where a connection broke, however often that happens.
+// TestAuditReadsOn checks that the audit of a lake in a real store continues where a connection
+// broke, however often that happens.
 func TestAuditReadsOn(t *testing.T) {
 	t.Parallel()
 	const most = 50_000 // a connection breaks after this many bytes of an answer
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	proxy := harness.StartProxy(t, g.URL)
-	env := harness.SinkEnv(proxy.URL, "lake").With("QUEEN_S3_COMPRESSION", "none", "QUEEN_S3_MAX_WINDOW_MS", "500", "QUEEN_S3_SAFE_GUARD_MS", "50", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")
+	env := harness.SinkEnv(proxy.URL, "lake").With("QUEEN_S3_COMPRESSION", "none", "QUEEN_S3_MAX_WINDOW_MS", "500",
+		"QUEEN_S3_SAFE_GUARD_MS", "50", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")
 	b := harness.StartBroker(t, t.TempDir(), env)
-	if err := b.Push(harness.Item{Queue: "orders", TxID: "a", Payload: fmt.Sprintf("%q", strings.Repeat("0123456789", most/2))}); err != nil {
+	if err := b.Push(harness.Item{
+		Queue: "orders", TxID: "a", Payload: fmt.Sprintf("%q", strings.Repeat("0123456789", most/2)),
+	}); err != nil {
 		t.Fatal(err)
 	}
 	b.WaitWindows(t, "orders", 1, 30*time.Second)

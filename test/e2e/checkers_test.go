@@ -11,8 +11,8 @@ import (
 	"queen/test/harness"
 )
 
-// TestCheckersAgree damages a good lake of each layout in every way that test/lakecheck/damage.py knows. Both checkers must accept the good lake and
-// refuse each damaged one.
+// TestCheckersAgree damages a good lake of each layout in every way that test/lakecheck/damage.py
+// knows. Both checkers must accept the good lake and refuse each damaged one.
 func TestCheckersAgree(t *testing.T) {
 	t.Run("merged", func(t *testing.T) { checkersAgree(t, "merged", 12) })
 	t.Run("per-partition", func(t *testing.T) { checkersAgree(t, "per-partition", 8, "per-partition") })
@@ -20,11 +20,14 @@ func TestCheckersAgree(t *testing.T) {
 
 func checkersAgree(t *testing.T, layout string, least int, of ...string) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
-	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "200", "QUEEN_S3_SAFE_GUARD_MS", "20",
-		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50", "QUEEN_S3_LAYOUT", layout))
+	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake").
+		With("QUEEN_S3_MAX_WINDOW_MS", "200", "QUEEN_S3_SAFE_GUARD_MS", "20",
+			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50", "QUEEN_S3_LAYOUT", layout))
 	for k := range 3 {
 		for i := range 4 {
-			if err := b.Push(harness.Item{Queue: "orders", Partition: fmt.Sprintf("p%d", i%2), Payload: fmt.Sprintf(`{"k":%d,"i":%d}`, k, i)}); err != nil {
+			if err := b.Push(harness.Item{
+				Queue: "orders", Partition: fmt.Sprintf("p%d", i%2), Payload: fmt.Sprintf(`{"k":%d,"i":%d}`, k, i),
+			}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -15,8 +15,8 @@ import (
 	"queen/test/harness"
 )
 
-// clusterTTL is long enough for a slow machine to refresh its leases in time. It also tells a queue that was handed over from one whose lease
-// expired, which takes at least two thirds of it.
+// clusterTTL is long enough for a slow machine to refresh its leases in time. It also tells a queue
+// that was handed over from one whose lease expired, which takes at least two thirds of it.
 const clusterTTL = 10 * time.Second
 
 // trio is three brokers with their sinks on one bucket, and clients that push to all of them.
@@ -32,8 +32,10 @@ type trio struct {
 
 func (c *trio) start(i int) {
 	c.t.Helper()
-	env := harness.SinkEnv(c.proxy.URL, "lake").With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "100",
-		"QUEEN_S3_LEASE_TTL_MS", fmt.Sprint(clusterTTL.Milliseconds()), "QUEEN_RAFT_NODE_ID", fmt.Sprint(i+1), "QUEEN_RAFT_PEERS", c.peers, "QUEEN_RAFT_TOKEN", "a-token-of-the-test")
+	env := harness.SinkEnv(c.proxy.URL, "lake").With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000",
+		"QUEEN_S3_SAFE_GUARD_MS", "100", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "100",
+		"QUEEN_S3_LEASE_TTL_MS", fmt.Sprint(clusterTTL.Milliseconds()), "QUEEN_RAFT_NODE_ID", fmt.Sprint(i+1),
+		"QUEEN_RAFT_PEERS", c.peers, "QUEEN_RAFT_TOKEN", "a-token-of-the-test")
 	b := harness.LaunchBroker(c.t, filepath.Join(c.work, fmt.Sprint("node-", i+1)), env)
 	c.mu.Lock()
 	c.node[i] = b
@@ -68,7 +70,10 @@ func (c *trio) load() (stop func()) {
 				case <-time.After(50 * time.Millisecond): // the rate of the load
 				}
 				if b := c.at(n % 3); b != nil {
-					item := harness.Item{Queue: fmt.Sprint("q", q), Partition: "p", TxID: fmt.Sprintf("%d-%d", q, n), Payload: fmt.Sprintf(`{"n":%d}`, n)}
+					item := harness.Item{
+						Queue: fmt.Sprint("q", q), Partition: "p", TxID: fmt.Sprintf("%d-%d",
+							q, n), Payload: fmt.Sprintf(`{"n":%d}`, n),
+					}
 					if b.TryPush(item) == nil { // one node is paused for a while
 						c.pushes.Add(1)
 					}
@@ -125,7 +130,8 @@ func (c *trio) spread() string {
 	return strings.Join(parts, " | ")
 }
 
-// waitShares waits until the nodes run these numbers of queues, in any order, and each queue runs on one node. It returns how long that took.
+// waitShares waits until the nodes run these numbers of queues, in any order, and each queue runs
+// on one node. It returns how long that took.
 func (c *trio) waitShares(limit time.Duration, want ...int) time.Duration {
 	c.t.Helper()
 	began := time.Now()
@@ -146,8 +152,9 @@ func (c *trio) waitShares(limit time.Duration, want ...int) time.Duration {
 	return time.Since(began)
 }
 
-// TestCluster checks three nodes that share six queues. A late one gets its share, and nothing moves without a reason. When a node is killed, stopped
-// or paused, the others take over its queues in time. In the end the lake equals the log.
+// TestCluster checks three nodes that share six queues. A late one gets its share, and nothing
+// moves without a reason. When a node is killed, stopped or paused, the others take over its queues
+// in time. In the end the lake equals the log.
 func TestCluster(t *testing.T) {
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
@@ -215,7 +222,8 @@ func (c *trio) nothingMoves(during time.Duration) {
 	}
 }
 
-// within is waitShares with a time limit. It leaves room for slow machines; package sink checks the exact times in simulated time.
+// within is waitShares with a time limit. It leaves room for slow machines; package sink checks the
+// exact times in simulated time.
 func (c *trio) within(limit time.Duration, want ...int) time.Duration {
 	c.t.Helper()
 	took := c.waitShares(4*limit, want...)
@@ -240,11 +248,13 @@ func (c *trio) windowsGoOn() {
 				}
 			}
 		}
-		return more == 6, fmt.Sprint(more, " queues of 6 go on; at first ", first, ", now ", c.owned(0), c.owned(1), c.owned(2))
+		return more == 6, fmt.Sprint(more, " queues of 6 go on; at first ", first, ", now ", c.owned(0),
+			c.owned(1), c.owned(2))
 	})
 }
 
-// pauseInUpload pauses a node with SIGSTOP while it uploads an object, until others have taken its queues, and then lets it continue.
+// pauseInUpload pauses a node with SIGSTOP while it uploads an object, until others have taken its
+// queues, and then lets it continue.
 func (c *trio) pauseInUpload() {
 	t := c.t
 	t.Helper()
@@ -279,7 +289,8 @@ func (c *trio) pauseInUpload() {
 	c.mu.Lock()
 	c.node[0] = paused
 	c.mu.Unlock()
-	// Its clock ran on during the pause, so it knows that its leases have expired, and does not try to move a pointer.
+	// Its clock ran on during the pause, so it knows that its leases have expired, and does not try
+	// to move a pointer.
 	harness.Eventually(t, 30*time.Second, func() (bool, string) {
 		return paused.Count("queue fenced") >= 2, fmt.Sprint(paused.Count("queue fenced"), " of its queues are fenced")
 	})

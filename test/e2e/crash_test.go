@@ -14,19 +14,24 @@ import (
 	"queen/test/harness"
 )
 
-// crashEnv closes windows only by size and hour, so that two runs over one log cut the same windows.
+// crashEnv closes windows only by size and hour, so that two runs over one log cut the same
+// windows.
 func crashEnv(s3 string) harness.Env {
-	return harness.SinkEnv(s3, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "86400000", "QUEEN_S3_TARGET_MB", "22", "QUEEN_S3_SAFE_GUARD_MS", "100",
+	return harness.SinkEnv(s3, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "86400000", "QUEEN_S3_TARGET_MB", "22",
+		"QUEEN_S3_SAFE_GUARD_MS", "100",
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50", "QUEEN_S3_LEASE_TTL_MS", "2000")
 }
 
-// TestCrashPoints checks that a crash never changes the lake. Copies of one data folder are mirrored for each layout: once without a crash, and once
-// for each crash point, with a restart. Every run must leave the same objects under the same keys.
+// TestCrashPoints checks that a crash never changes the lake. Copies of one data folder are
+// mirrored for each layout: once without a crash, and once for each crash point, with a restart.
+// Every run must leave the same objects under the same keys.
 func TestCrashPoints(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 60, noise)
 	spread := []string{"QUEEN_S3_LAYOUT", "per-partition"}
-	wants := map[string]result{"merged": mirror(t, origin, t.TempDir(), "", nil), "per-partition": mirror(t, origin, t.TempDir(), "", spread)}
+	wants := map[string]result{
+		"merged": mirror(t, origin, t.TempDir(), "", nil), "per-partition": mirror(t, origin, t.TempDir(), "", spread),
+	}
 	for layout, want := range wants {
 		if want.puts == 0 {
 			t.Fatalf("the proxy saw no upload of window 1 in the clean run of %s: the test would see nothing", layout)
@@ -39,9 +44,11 @@ func TestCrashPoints(t *testing.T) {
 		point, layout string
 		multi         bool
 	}{
-		{"after_intent", "merged", false}, {"mid_upload", "merged", false}, {"mid_upload", "merged", true}, {"after_upload", "merged", false},
+		{"after_intent", "merged", false}, {"mid_upload", "merged", false}, {"mid_upload", "merged", true},
+		{"after_upload", "merged", false},
 		{"before_commit", "merged", false}, {"after_commit", "merged", false},
-		{"mid_upload", "per-partition", false}, {"mid_upload", "per-partition", true}, {"after_upload", "per-partition", false},
+		{"mid_upload", "per-partition", false}, {"mid_upload", "per-partition", true},
+		{"after_upload", "per-partition", false},
 	} {
 		name := c.point + "-" + c.layout
 		more := []string{"QUEEN_S3_LAYOUT", c.layout}
@@ -58,7 +65,8 @@ func TestCrashPoints(t *testing.T) {
 				t.Errorf("window 1 was uploaded whole before the crash, and yet %d more requests uploaded it", got.puts)
 			}
 			if !maps.Equal(got.manifests, want.manifests) {
-				t.Errorf("manifests differ from the clean run (committedAt aside):\n got %v\nwant %v", got.manifests, want.manifests)
+				t.Errorf("manifests differ from the clean run (committedAt aside):\n got %v\nwant %v",
+					got.manifests, want.manifests)
 			}
 		})
 	}
@@ -81,8 +89,10 @@ func fill(t *testing.T, dir string, n int, payload func(t *testing.T, kib int) s
 	for i := range n {
 		var items []harness.Item
 		for j := range 16 {
-			items = append(items, harness.Item{Queue: "orders", Partition: fmt.Sprintf("p-%d", (i+j)%3), TxID: fmt.Sprintf("tx-%d-%d", i, j),
-				Payload: payload(t, 64)})
+			items = append(items, harness.Item{
+				Queue: "orders", Partition: fmt.Sprintf("p-%d", (i+j)%3), TxID: fmt.Sprintf("tx-%d-%d", i, j),
+				Payload: payload(t, 64),
+			})
 		}
 		if err := b.Push(items...); err != nil {
 			t.Fatal(err)
@@ -94,8 +104,8 @@ func fill(t *testing.T, dir string, n int, payload func(t *testing.T, kib int) s
 	}
 }
 
-// result is what one run left: sha256 by key, with manifests without their only wall-clock value, and the number of requests that uploaded window 1
-// after the crash.
+// result is what one run left: sha256 by key, with manifests without their only wall-clock value,
+// and the number of requests that uploaded window 1 after the crash.
 type result struct {
 	data, manifests map[string]string
 	puts            int
@@ -109,7 +119,8 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 	proxy := harness.StartProxy(t, g.URL)
 	env := crashEnv(proxy.URL).With(more...)
 	if point == "" {
-		env = env.With("QUEEN_S3_LEASE_TTL_MS", "") // no lease is waited for here, and a sink that loses one would upload again
+		// no lease is waited for here, and a sink that loses one would upload again
+		env = env.With("QUEEN_S3_LEASE_TTL_MS", "")
 	} else {
 		b := harness.LaunchBroker(t, dir, env.With("QUEEN_S3_CRASH_AT", point))
 		if code, err := b.Wait(60 * time.Second); err != nil || code != 128+6 {

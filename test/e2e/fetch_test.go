@@ -21,7 +21,11 @@ func fetchAll(t *testing.T, b *harness.Broker, queue, partition string) []fetche
 	t.Helper()
 	var all []fetched
 	for next := int64(0); ; {
-		body, err := json.Marshal(map[string]any{"entries": []any{map[string]any{"queue": queue, "partition": partition, "offset": next, "maxBytes": 8 << 20}}})
+		body, err := json.Marshal(map[string]any{
+			"entries": []any{
+				map[string]any{"queue": queue, "partition": partition, "offset": next, "maxBytes": 8 << 20},
+			},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,11 +11,13 @@ import (
 	"queen/test/harness"
 )
 
-// TestFsyncBeforeAnswer checks with strace that the raft log is synced before each push is answered. Pushes sent one after another need at least one
-// sync each. Syncs of other files do not count, nor do as many as ticks may have caused.
+// TestFsyncBeforeAnswer checks with strace that the raft log is synced before each push is
+// answered. Pushes sent one after another need at least one sync each. Syncs of other files do not
+// count, nor do as many as ticks may have caused.
 func TestFsyncBeforeAnswer(t *testing.T) {
 	trace := filepath.Join(t.TempDir(), "trace")
-	b := harness.StartBroker(t, t.TempDir(), nil, "strace", "-f", "-qq", "-y", "-e", "trace=fsync,fdatasync", "-o", trace)
+	b := harness.StartBroker(t, t.TempDir(), nil, "strace", "-f", "-qq", "-y", "-e", "trace=fsync,fdatasync",
+		"-o", trace)
 	before, start := syncs(t, trace), time.Now()
 	const pushes = 200
 	for i := range pushes {
@@ -31,7 +33,8 @@ func TestFsyncBeforeAnswer(t *testing.T) {
 	}
 }
 
-// syncCall matches the start of a sync of a raft log file; strace -y shows the path of the descriptor.
+// syncCall matches the start of a sync of a raft log file; strace -y shows the path of the
+// descriptor.
 var syncCall = regexp.MustCompile(`(?m)\b(fsync|fdatasync)\(\d+<[^>]*/raft/[^>]*\.wal>`)
 
 func syncs(t *testing.T, trace string) int {

@@ -17,8 +17,9 @@ import (
 
 const tenantPath = "tenant=00000000-0000-0000-0000-000000000001/queue=orders"
 
-// TestGuide checks the example of the user guide, down to keys and lines: three messages to two partitions of a new queue, one window, two objects,
-// payloads as the producer wrote them, and a reader that does not know Queen.
+// TestGuide checks the example of the user guide, down to keys and lines: three messages to two
+// partitions of a new queue, one window, two objects, payloads as the producer wrote them, and a
+// reader that does not know Queen.
 func TestGuide(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake"))
@@ -55,7 +56,8 @@ func push(t *testing.T, b *harness.Broker) {
 func checkLake(t *testing.T, lake string) {
 	t.Helper()
 	keys := harness.Keys(t, lake)
-	data := regexp.MustCompile(`^queen/` + tenantPath + `/dt=\d{4}-\d\d-\d\d/hour=\d\d/w-0000000001-(\d{16})-\d{16}\.jsonl\.zst$`)
+	data := regexp.MustCompile(`^queen/` + tenantPath +
+		`/dt=\d{4}-\d\d-\d\d/hour=\d\d/w-0000000001-(\d{16})-\d{16}\.jsonl\.zst$`)
 	var object string
 	for key := range keys {
 		if m := data.FindStringSubmatch(key); m != nil {
@@ -109,8 +111,8 @@ func decode(t *testing.T, path string) []string {
 	return strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n")
 }
 
-// duckdb reads the lake as users do: a glob with Hive partitioning. The rows must have the producer's numbers. DuckDB also reads each line as one
-// string, to compare the text.
+// duckdb reads the lake as users do: a glob with Hive partitioning. The rows must have the
+// producer's numbers. DuckDB also reads each line as one string, to compare the text.
 func duckdb(t *testing.T, lake string) {
 	t.Helper()
 	bins, err := harness.Build()

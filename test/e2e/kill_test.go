@@ -18,13 +18,15 @@ const (
 	wantPushes = 20_000
 )
 
-// TestKillLoop kills the broker twenty times with SIGKILL during constant pushes: while it uploads an object, between an intent and its pointer, and
-// at random. Afterwards every acknowledged record is in the log once, and the lake equals the log.
+// TestKillLoop kills the broker twenty times with SIGKILL during constant pushes: while it uploads
+// an object, between an intent and its pointer, and at random. Afterwards every acknowledged record
+// is in the log once, and the lake equals the log.
 func TestKillLoop(t *testing.T) {
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
 	proxy := harness.StartProxy(t, g.URL)
-	env := harness.SinkEnv(proxy.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "300", "QUEEN_S3_SAFE_GUARD_MS", "50", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "50",
+	env := harness.SinkEnv(proxy.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "300", "QUEEN_S3_SAFE_GUARD_MS", "50",
+		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50",
 		"QUEEN_S3_LEASE_TTL_MS", "2000")
 	load := &load{acked: map[string]string{}}
 	var count struct{ open, upload int }
@@ -58,8 +60,9 @@ func TestKillLoop(t *testing.T) {
 	}
 }
 
-// killAt kills the broker at random, or while the proxy holds a request of a commit. It reports whether an object was being uploaded, and whether an
-// intent was open: an unanswered data object or manifest is between intent and pointer.
+// killAt kills the broker at random, or while the proxy holds a request of a commit. It reports
+// whether an object was being uploaded, and whether an intent was open: an unanswered data object
+// or manifest is between intent and pointer.
 func killAt(t *testing.T, b *harness.Broker, proxy *harness.Proxy, round int) (upload, open bool) {
 	t.Helper()
 	want := func(r harness.Request) bool { return round%3 == 0 && r.Data || round%3 == 1 && r.Manifest }
@@ -96,7 +99,8 @@ func drained(t *testing.T, b *harness.Broker) {
 	t.Helper()
 	harness.Eventually(t, 60*time.Second, func() (bool, string) {
 		row, err := b.Row("orders")
-		return err == nil && row.BufferedBytes == 0 && row.State == "filling" && row.LagSeconds != nil && *row.LagSeconds < 2, fmt.Sprintf("%+v %v", row, err)
+		return err == nil && row.BufferedBytes == 0 && row.State == "filling" && row.LagSeconds != nil &&
+			*row.LagSeconds < 2, fmt.Sprintf("%+v %v", row, err)
 	})
 }
 
@@ -107,7 +111,8 @@ type load struct {
 	pushes atomic.Int64
 }
 
-// run starts eight producers, which repeat a push without a clear answer, as real clients do. stop ends them.
+// run starts eight producers, which repeat a push without a clear answer, as real clients do. stop
+// ends them.
 func (l *load) run(b *harness.Broker, round int) (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -125,8 +130,10 @@ func (l *load) produce(b *harness.Broker, name string, done <-chan struct{}) {
 	for n := 0; ; n++ {
 		items := make([]harness.Item, 1+n%4)
 		for i := range items {
-			items[i] = harness.Item{Queue: "orders", Partition: fmt.Sprintf("cust-%d", (n+i)%40), TxID: fmt.Sprintf("%s-%d-%d", name, n, i),
-				Payload: fmt.Sprintf(`{"n":%d, "total":%d.00,"pad":"%s"}`, n, i, strings.Repeat("x", n%200))}
+			items[i] = harness.Item{
+				Queue: "orders", Partition: fmt.Sprintf("cust-%d", (n+i)%40), TxID: fmt.Sprintf("%s-%d-%d", name, n, i),
+				Payload: fmt.Sprintf(`{"n":%d, "total":%d.00,"pad":"%s"}`, n, i, strings.Repeat("x", n%200)),
+			}
 		}
 		if b.Push(items...) == nil {
 			l.pushes.Add(1)
@@ -146,7 +153,8 @@ func (l *load) produce(b *harness.Broker, name string, done <-chan struct{}) {
 	}
 }
 
-// compare reads the whole log and checks that every acknowledged record is there once, as it was sent.
+// compare reads the whole log and checks that every acknowledged record is there once, as it was
+// sent.
 func (l *load) compare(t *testing.T, b *harness.Broker) {
 	t.Helper()
 	found := map[string]int{}
@@ -171,6 +179,7 @@ func (l *load) compare(t *testing.T, b *harness.Broker) {
 		}
 	}
 	if missing > 0 || doubled > 0 {
-		t.Errorf("of %d acknowledged records %d are missing from the log, %d are there more than once", len(l.acked), missing, doubled)
+		t.Errorf("of %d acknowledged records %d are missing from the log, %d are there more than once",
+			len(l.acked), missing, doubled)
 	}
 }

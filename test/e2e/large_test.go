@@ -9,9 +9,11 @@ import (
 	"queen/test/harness"
 )
 
-// TestMemoryOfLargeRecords checks the contract's memory limit for very large records. For one window of them, RssAnon may exceed that of the same
-// broker with the sink off by at most QUEEN_S3_MEMORY_MB + 64 MB + 8 times the largest record for Parquet, 3 times for JSONL. The windows are larger
-// than the memory, and a record of 32 MiB less 1 KiB is about the largest that a push accepts with any setting.
+// TestMemoryOfLargeRecords checks the contract's memory limit for very large records. For one
+// window of them, RssAnon may exceed that of the same broker with the sink off by at most
+// QUEEN_S3_MEMORY_MB + 64 MB + 8 times the largest record for Parquet, 3 times for JSONL. The
+// windows are larger than the memory, and a record of 32 MiB less 1 KiB is about the largest that a
+// push accepts with any setting.
 func TestMemoryOfLargeRecords(t *testing.T) {
 	for _, c := range []struct{ records, mib, memory int }{{64, 4, 64}, {20, 32, 512}} {
 		t.Run(fmt.Sprintf("%d of %d MB in %d", c.records, c.mib, c.memory), func(t *testing.T) {
@@ -25,7 +27,9 @@ func TestMemoryOfLargeRecords(t *testing.T) {
 			}
 			b := harness.StartBroker(t, dir, nil)
 			for i := range c.records {
-				if err := b.Push(harness.Item{Queue: "orders", Partition: fmt.Sprint(i % 3), TxID: fmt.Sprint(i), Payload: noise(t, c.mib<<10-1)}); err != nil {
+				if err := b.Push(harness.Item{
+					Queue: "orders", Partition: fmt.Sprint(i % 3), TxID: fmt.Sprint(i), Payload: noise(t, c.mib<<10-1),
+				}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -35,7 +39,8 @@ func TestMemoryOfLargeRecords(t *testing.T) {
 			stop(b)
 			for format, times := range map[string]int64{"parquet": 8, "jsonl": 3} {
 				g := harness.StartGateway(t, t.TempDir(), "lake")
-				env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_SINK", format, "QUEEN_S3_FORMAT", format, "QUEEN_S3_MEMORY_MB", fmt.Sprint(c.memory), "QUEEN_S3_TARGET_MB", "5120",
+				env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_SINK", format, "QUEEN_S3_FORMAT", format,
+					"QUEEN_S3_MEMORY_MB", fmt.Sprint(c.memory), "QUEEN_S3_TARGET_MB", "5120",
 					"QUEEN_S3_ALIGN", "none", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100")
 				b := harness.StartBroker(t, dir, env)
 				var most int64
@@ -49,7 +54,8 @@ func TestMemoryOfLargeRecords(t *testing.T) {
 					t.Errorf("%s: %+v %v: not one window", format, row, err)
 				}
 				bound := int64(c.memory+64)<<20 + times*int64(c.mib)<<20
-				t.Logf("%s: RssAnon %d MiB, with the sink off %d MiB: the sink %d MiB of %d", format, most>>20, off>>20, (most-off)>>20, bound>>20)
+				t.Logf("%s: RssAnon %d MiB, with the sink off %d MiB: the sink %d MiB of %d",
+					format, most>>20, off>>20, (most-off)>>20, bound>>20)
 				if most-off > bound {
 					t.Errorf("%s: the sink took %d MiB, its bound is %d", format, (most-off)>>20, bound>>20)
 				}

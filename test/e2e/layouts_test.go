@@ -33,7 +33,8 @@ func (s shape) env() []string {
 	return []string{"QUEEN_S3_FORMAT", s.format, codec, s.codec, "QUEEN_S3_LAYOUT", s.layout, "QUEEN_S3_ALIGN", s.align}
 }
 
-// shapes asks the binary for all formats that it can write, so that new ones are tested automatically.
+// shapes asks the binary for all formats that it can write, so that new ones are tested
+// automatically.
 func shapes(t *testing.T) (all []shape) {
 	t.Helper()
 	bins, err := harness.Build()
@@ -69,8 +70,8 @@ func shapes(t *testing.T) (all []shape) {
 	return all
 }
 
-// TestEveryShape writes a small lake in every possible way into a real store. Both audits must find no fault, and DuckDB must read back exactly what
-// the log has.
+// TestEveryShape writes a small lake in every possible way into a real store. Both audits must find
+// no fault, and DuckDB must read back exactly what the log has.
 func TestEveryShape(t *testing.T) {
 	all := shapes(t)
 	if len(all) < 18 {
@@ -84,13 +85,17 @@ func TestEveryShape(t *testing.T) {
 	for _, s := range all {
 		t.Run(s.String(), func(t *testing.T) {
 			t.Parallel()
-			b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, s.String()).With("QUEEN_S3_MAX_WINDOW_MS", "200", "QUEEN_S3_SAFE_GUARD_MS", "20",
-				"QUEEN_S3_DISCOVERY_INTERVAL_MS", "20").With(s.env()...))
+			b := harness.StartBroker(t, t.TempDir(),
+				harness.SinkEnv(g.URL, s.String()).With("QUEEN_S3_MAX_WINDOW_MS", "200", "QUEEN_S3_SAFE_GUARD_MS", "20",
+					"QUEEN_S3_DISCOVERY_INTERVAL_MS", "20").With(s.env()...))
 			partitions := []string{"Default", "клиент/1", "a \"q\"\t~", strings.Repeat("ж", 60)}
 			for k := range 2 {
 				var items []harness.Item
 				for i, text := range shapePayloads {
-					items = append(items, harness.Item{Queue: "orders", Partition: partitions[(i+k)%len(partitions)], TxID: fmt.Sprintf("tx %d/%d \"é", k, i), Payload: text})
+					items = append(items, harness.Item{
+						Queue: "orders", Partition: partitions[(i+k)%len(partitions)], TxID: fmt.Sprintf("tx %d/%d \"é",
+							k, i), Payload: text,
+					})
 				}
 				if err := b.Push(items...); err != nil {
 					t.Fatal(err)
@@ -110,13 +115,18 @@ func TestEveryShape(t *testing.T) {
 }
 
 // shapePayloads are texts that careless readers and writers change.
-var shapePayloads = []string{`{"total":42.00}`, `{ "a" :  1 }`, "{\n \"a\": 1\n}", "{\r\n \"a\":\r1\r\n}", `5`, `"hi"`, `[1,2.50]`, `null`, `""`, `{"a":1,"a":2}`, `1e400`, `-0`,
-	"\"é 🛒 \u2028 \u0085 \x7f\"", `"<a href='x'>&amp;</a>"`, `"\u00e9\/\u003c\u00E9"`, `"\ud800"`, `{"n":9007199254740993123}`, `"\n\"payload\":1}\n{\"partition\":\"x\""`}
+var shapePayloads = []string{
+	`{"total":42.00}`, `{ "a" :  1 }`, "{\n \"a\": 1\n}", "{\r\n \"a\":\r1\r\n}", `5`, `"hi"`, `[1,2.50]`, `null`, `""`,
+	`{"a":1,"a":2}`, `1e400`, `-0`,
+	"\"é 🛒 \u2028 \u0085 \x7f\"", `"<a href='x'>&amp;</a>"`, `"\u00e9\/\u003c\u00E9"`, `"\ud800"`,
+	`{"n":9007199254740993123}`, `"\n\"payload\":1}\n{\"partition\":\"x\""`,
+}
 
 // objectsOf checks that the object names of two windows match the shape.
 func objectsOf(t *testing.T, lake string, s shape, partitions int) {
 	t.Helper()
-	ext := map[string]string{"jsonl zstd": "jsonl.zst", "jsonl gzip": "jsonl.gz", "jsonl none": "jsonl"}[s.format+" "+s.codec]
+	ext := map[string]string{"jsonl zstd": "jsonl.zst", "jsonl gzip": "jsonl.gz", "jsonl none": "jsonl"}[s.format+
+		" "+s.codec]
 	if ext == "" {
 		ext = s.format
 	}
@@ -127,7 +137,8 @@ func objectsOf(t *testing.T, lake string, s shape, partitions int) {
 	if s.layout == "per-partition" {
 		part, want = `-p-[A-Za-z0-9._%-]+(~[0-9a-f]{16})?-\d{12}-\d{12}`, 2*partitions
 	}
-	data := regexp.MustCompile(`^queen/` + tenantPath + `/` + path + `w-000000000[12]-\d{16}-\d{16}` + part + `\.` + regexp.QuoteMeta(ext) + `$`)
+	data := regexp.MustCompile(`^queen/` + tenantPath + `/` + path + `w-000000000[12]-\d{16}-\d{16}` + part + `\.` +
+		regexp.QuoteMeta(ext) + `$`)
 	n := 0
 	for key := range harness.Keys(t, lake) {
 		if strings.HasPrefix(key, "queen/_queen/") {
@@ -152,7 +163,10 @@ func readBack(t *testing.T, lake string, s shape, b *harness.Broker, partitions 
 	var rows []map[string]any
 	for _, p := range partitions {
 		for _, r := range fetchAll(t, b, "orders", p) {
-			rows = append(rows, map[string]any{"partition": p, "offset": r.Offset, "transactionId": r.TransactionID, "ts": r.TS, "payload": string(r.Payload)})
+			rows = append(rows, map[string]any{
+				"partition": p, "offset": r.Offset, "transactionId": r.TransactionID, "ts": r.TS,
+				"payload": string(r.Payload),
+			})
 		}
 	}
 	text, err := json.Marshal(rows)
@@ -165,18 +179,24 @@ func readBack(t *testing.T, lake string, s shape, b *harness.Broker, partitions 
 	}
 	cmd := exec.Command(bins.Python, filepath.Join(bins.Root, "test", "e2e", "readback.py"), lake, s.format, want)
 	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1")
-	if out, err := cmd.CombinedOutput(); err != nil || strings.TrimSpace(string(out)) != fmt.Sprintf("%d rows", len(rows)) {
+	if out, err := cmd.CombinedOutput(); err != nil || strings.TrimSpace(string(out)) != fmt.Sprintf("%d rows",
+		len(rows)) {
 		t.Errorf("%v: %s, want %d rows", err, out, len(rows))
 	}
 }
 
-// TestPartitionNames mirrors one partition of each difficult name into a real store. Each gets an object of its own.
+// TestPartitionNames mirrors one partition of each difficult name into a real store. Each gets an
+// object of its own.
 func TestPartitionNames(t *testing.T) {
 	s := shape{"jsonl", "zstd", "per-partition", "hour"}
 	g := harness.StartGateway(t, t.TempDir(), "lake")
-	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
-		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50").With(s.env()...))
-	partitions := []string{strings.Repeat("ж", 20), strings.Repeat("ж", 21), strings.Repeat("ж", 199) + "a", strings.Repeat("ж", 199) + "b", strings.Repeat("x", 405), "a-000000000000-000000000000"}
+	b := harness.StartBroker(t, t.TempDir(),
+		harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
+			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50").With(s.env()...))
+	partitions := []string{
+		strings.Repeat("ж", 20), strings.Repeat("ж", 21), strings.Repeat("ж", 199) + "a",
+		strings.Repeat("ж", 199) + "b", strings.Repeat("x", 405), "a-000000000000-000000000000",
+	}
 	for _, n := range names() {
 		if !n.refused {
 			partitions = append(partitions, n.text)
@@ -189,7 +209,8 @@ func TestPartitionNames(t *testing.T) {
 	if err := b.Push(items...); err != nil { // one push: one stamp, one window
 		t.Fatal(err)
 	}
-	if row := b.WaitWindows(t, "orders", 1, 60*time.Second); row.Records != int64(len(partitions)) || row.LastError != nil {
+	if row := b.WaitWindows(t, "orders", 1, 60*time.Second); row.Records != int64(len(partitions)) ||
+		row.LastError != nil {
 		t.Errorf("%+v", row)
 	}
 	keys := harness.Keys(t, g.Lake("lake"))
@@ -201,7 +222,8 @@ func TestPartitionNames(t *testing.T) {
 		}
 		n := 0
 		for key := range keys {
-			if strings.HasSuffix(key, "-p-"+esc+"-000000000000-000000000000.jsonl.zst") && strings.Count(key, "/") == 5 && strings.Contains(key, "/w-0000000001-") {
+			if strings.HasSuffix(key, "-p-"+esc+"-000000000000-000000000000.jsonl.zst") &&
+				strings.Count(key, "/") == 5 && strings.Contains(key, "/w-0000000001-") {
 				n++
 			}
 		}
@@ -220,7 +242,8 @@ func TestPartitionNames(t *testing.T) {
 func escaped(name string) string {
 	var out strings.Builder
 	for i := range len(name) {
-		if c := name[i]; slices.Contains([]byte("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"), c) {
+		if c := name[i]; slices.Contains([]byte("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"),
+			c) {
 			out.WriteByte(c)
 		} else {
 			fmt.Fprintf(&out, "%%%02X", c)

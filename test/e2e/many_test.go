@@ -12,8 +12,8 @@ import (
 	"queen/test/harness"
 )
 
-// TestManyPartitions writes a window of very many partitions with the smallest recommended memory. All records have the same stamp, so that no rule
-// can split the window.
+// TestManyPartitions writes a window of very many partitions with the smallest recommended memory.
+// All records have the same stamp, so that no rule can split the window.
 func TestManyPartitions(t *testing.T) {
 	const partitions = 20_000 // the manifest is uploaded in parts; 100,000 take the same memory, and five times as long
 	g := harness.StartGateway(t, t.TempDir(), "lake")
@@ -21,7 +21,9 @@ func TestManyPartitions(t *testing.T) {
 	b := harness.StartBroker(t, dir, nil)
 	items := make([]harness.Item, partitions)
 	for i := range items {
-		items[i] = harness.Item{Queue: "orders", Partition: fmt.Sprintf("customer-%06d", i), TxID: fmt.Sprint(i), Payload: `{"n":1}`}
+		items[i] = harness.Item{
+			Queue: "orders", Partition: fmt.Sprintf("customer-%06d", i), TxID: fmt.Sprint(i), Payload: `{"n":1}`,
+		}
 	}
 	if err := b.Push(items...); err != nil {
 		t.Fatal(err)
@@ -37,14 +39,16 @@ func TestManyPartitions(t *testing.T) {
 		t.Fatal(err)
 	}
 	start := time.Now()
-	b = harness.StartBroker(t, dir, harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_LAYOUT", "per-partition", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_MAX_WINDOW_MS", "1000"))
+	b = harness.StartBroker(t, dir, harness.SinkEnv(g.URL, "lake").
+		With("QUEEN_S3_LAYOUT", "per-partition", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_MAX_WINDOW_MS", "1000"))
 	var most int64
 	harness.Eventually(t, 8*time.Minute, func() (bool, string) {
 		most = max(most, rssAnon(t, b))
 		row, err := b.Row("orders")
 		return err == nil && row.K >= 1, fmt.Sprintf("%+v %v", row, err)
 	})
-	t.Logf("%d objects in %v, RssAnon %d MiB, with the sink off %d MiB", partitions, time.Since(start), most>>20, idle>>20)
+	t.Logf("%d objects in %v, RssAnon %d MiB, with the sink off %d MiB",
+		partitions, time.Since(start), most>>20, idle>>20)
 	row, err := b.Row("orders")
 	if err != nil || row.K != 1 || row.Records != partitions {
 		t.Errorf("%+v %v", row, err)
@@ -55,12 +59,13 @@ func TestManyPartitions(t *testing.T) {
 	harness.MustBeClean(t, g.Lake("lake"), "") // comparing with the log would take one request per partition
 }
 
-// distinctPartitions is the number of partitions in the window of TestDistinctPartitions. QUEEN_PARTITIONS=1000000 takes seven minutes on two busy
-// cores (go test -timeout 20m).
+// distinctPartitions is the number of partitions in the window of TestDistinctPartitions.
+// QUEEN_PARTITIONS=1000000 takes seven minutes on two busy cores (go test -timeout 20m).
 const distinctPartitions = 20_000
 
-// TestDistinctPartitions writes one object of very many partitions, all new to the broker, which are pushed ten thousand at a time. The sink gets the
-// memory that the list of such a window needs (contract B3: it may take half), and must not exceed it.
+// TestDistinctPartitions writes one object of very many partitions, all new to the broker, which
+// are pushed ten thousand at a time. The sink gets the memory that the list of such a window needs
+// (contract B3: it may take half), and must not exceed it.
 func TestDistinctPartitions(t *testing.T) {
 	partitions := distinctPartitions
 	if text := os.Getenv("QUEEN_PARTITIONS"); text != "" {
@@ -78,7 +83,10 @@ func TestDistinctPartitions(t *testing.T) {
 	for first := 0; first < partitions; first += 10_000 {
 		items := make([]harness.Item, min(10_000, partitions-first))
 		for i := range items {
-			items[i] = harness.Item{Queue: "orders", Partition: fmt.Sprintf("customer-%09d", (first+i)*7919%partitions), TxID: fmt.Sprint(first + i), Payload: `{"n":1}`}
+			items[i] = harness.Item{
+				Queue: "orders", Partition: fmt.Sprintf("customer-%09d", (first+i)*7919%partitions),
+				TxID: fmt.Sprint(first + i), Payload: `{"n":1}`,
+			}
 		}
 		if err := b.Push(items...); err != nil {
 			t.Fatal(err)
@@ -102,7 +110,8 @@ func TestDistinctPartitions(t *testing.T) {
 	boot, idle := time.Since(booting), rssAnon(t, b)
 	stop(b)
 	start := time.Now()
-	b = harness.StartBroker(t, dir, harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_ALIGN", "hour", "QUEEN_S3_MEMORY_MB", fmt.Sprint(memory), "QUEEN_S3_TARGET_MB", "1024", "QUEEN_S3_MAX_WINDOW_MS", "1000"))
+	b = harness.StartBroker(t, dir, harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_ALIGN", "hour", "QUEEN_S3_MEMORY_MB",
+		fmt.Sprint(memory), "QUEEN_S3_TARGET_MB", "1024", "QUEEN_S3_MAX_WINDOW_MS", "1000"))
 	var most int64
 	var row harness.QueueRow
 	harness.Eventually(t, 8*time.Minute, func() (ok bool, what string) {
@@ -111,7 +120,8 @@ func TestDistinctPartitions(t *testing.T) {
 		row, err = b.Row("orders")
 		return err == nil && row.Records >= int64(partitions), fmt.Sprintf("%+v %v", row, err)
 	})
-	t.Logf("%d partitions pushed in %v, boot in %v, in the lake after %v: %d windows, RssAnon %d MiB with %d MiB for the sink, with the sink off %d MiB", partitions, pushed, boot,
+	t.Logf("%d partitions pushed in %v, boot in %v, in the lake after %v: %d windows, "+
+		"RssAnon %d MiB with %d MiB for the sink, with the sink off %d MiB", partitions, pushed, boot,
 		time.Since(start), row.K, most>>20, memory, idle>>20)
 	if row.K != windows || row.Records != int64(partitions) {
 		t.Errorf("%d records in %d windows, want %d in %d", row.Records, row.K, partitions, windows)

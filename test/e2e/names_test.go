@@ -28,17 +28,26 @@ func names() []name {
 		}
 		return out
 	}
-	all := same("orders", "Orders", "a.b_c-1", ".", "..", "007", "1e5", "true", "NaN", "2024-01-01", "null", "NULL", "__HIVE_DEFAULT_PARTITION__",
+	all := same("orders", "Orders", "a.b_c-1", ".", "..", "007", "1e5", "true", "NaN", "2024-01-01", "null", "NULL",
+		"__HIVE_DEFAULT_PARTITION__",
 		"_queen", "t1", "t10", "cust-1", "01a1007b-855d-7001-8107-adfdabd3e51c", strings.Repeat("n", 249))
 	return append(all,
-		name{text: "a b", path: "a%20b"}, name{text: "a/b", path: "a%2Fb"}, name{text: "a=b", path: "a%3Db"}, name{text: "a:b", path: "a%3Ab"},
-		name{text: "a+b", path: "a%2Bb"}, name{text: "a~b", path: "a%7Eb"}, name{text: "a%20b", path: "a%2520b"}, name{text: "50%", path: "50%25"},
-		name{text: "../../etc", path: "..%2F..%2Fetc"}, name{text: "a/../b", path: "a%2F..%2Fb"}, name{text: "tenant=x", path: "tenant%3Dx"},
-		name{text: "ключ", path: "%D0%BA%D0%BB%D1%8E%D1%87"}, name{text: "注文", path: "%E6%B3%A8%E6%96%87"}, name{text: "🛒", path: "%F0%9F%9B%92"},
+		name{text: "a b", path: "a%20b"}, name{text: "a/b", path: "a%2Fb"}, name{text: "a=b", path: "a%3Db"},
+		name{text: "a:b", path: "a%3Ab"},
+		name{text: "a+b", path: "a%2Bb"}, name{text: "a~b", path: "a%7Eb"}, name{text: "a%20b", path: "a%2520b"},
+		name{text: "50%", path: "50%25"},
+		name{text: "../../etc", path: "..%2F..%2Fetc"}, name{text: "a/../b", path: "a%2F..%2Fb"},
+		name{text: "tenant=x", path: "tenant%3Dx"},
+		name{text: "ключ", path: "%D0%BA%D0%BB%D1%8E%D1%87"}, name{text: "注文", path: "%E6%B3%A8%E6%96%87"},
+		name{text: "🛒", path: "%F0%9F%9B%92"},
 		name{text: "\u00e9", path: "%C3%A9"}, name{text: "e\u0301", path: "e%CC%81"}, name{text: "  ", path: "%20%20"},
-		name{text: "a\nb", path: "a%0Ab"}, name{text: "a\x00b", path: "a%00b"}, name{text: "a\x1b[31mb", path: "a%1B%5B31mb"},
-		name{text: "'", path: "%27"}, name{text: "{}", path: "%7B%7D"}, name{text: `"`, path: "%22"}, name{text: "<script>", path: "%3Cscript%3E"},
-		name{text: "a+b@c.d", path: "a%2Bb%40c.d"}, name{text: "https://x/y?z=1#f", path: "https%3A%2F%2Fx%2Fy%3Fz%3D1%23f"},
+		name{text: "a\nb", path: "a%0Ab"}, name{text: "a\x00b", path: "a%00b"},
+		name{text: "a\x1b[31mb", path: "a%1B%5B31mb"},
+		name{text: "'", path: "%27"}, name{text: "{}", path: "%7B%7D"}, name{text: `"`, path: "%22"},
+		name{text: "<script>", path: "%3Cscript%3E"},
+		name{text: "a+b@c.d", path: "a%2Bb%40c.d"}, name{
+			text: "https://x/y?z=1#f", path: "https%3A%2F%2Fx%2Fy%3Fz%3D1%23f",
+		},
 		name{text: `{"a":1}`, path: "%7B%22a%22%3A1%7D"},
 		name{text: strings.Repeat("n", 250), why: "the segment queue= of its object keys would have 256 bytes"},
 		name{text: strings.Repeat("ж", 42), why: "after percent-encoding, stores take 255"},
@@ -50,19 +59,22 @@ func names() []name {
 // oneWindow matches the metric of a queue with one window, whatever its name.
 var oneWindow = regexp.MustCompile(`^queen_s3_windows_committed_total\{queue="([^"\\\n]|\\["\\n])*"\} 1\n$`)
 
-// TestNames mirrors a queue of each name, with a partition of that name, into a real store. Each has a place of its own with its name. If no store
-// would accept a name, only the row of that queue reports it.
+// TestNames mirrors a queue of each name, with a partition of that name, into a real store. Each
+// has a place of its own with its name. If no store would accept a name, only the row of that queue
+// reports it.
 func TestNames(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
-	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
-		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50"))
+	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake").
+		With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
+			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50"))
 	taken := 0
 	for _, n := range names() {
 		partition := n.text
 		if len(partition) > 200 { // queue and partition may have 411 bytes together
 			partition = "p"
 		}
-		status, out, err := b.Do("POST", "/api/v1/push", harness.PushBody([]harness.Item{{Queue: n.text, Partition: partition, TxID: "tx", Payload: "1"}}))
+		status, out, err := b.Do("POST", "/api/v1/push",
+			harness.PushBody([]harness.Item{{Queue: n.text, Partition: partition, TxID: "tx", Payload: "1"}}))
 		switch {
 		case err != nil:
 			t.Fatalf("%.60q: %v", n.text, err)
@@ -84,7 +96,8 @@ func TestNames(t *testing.T) {
 		case n.why != "":
 			harness.Eventually(t, 60*time.Second, func() (bool, string) {
 				row, err := b.Row(n.text)
-				return err == nil && row.State == "failed" && row.LastError != nil && strings.Contains(row.LastError.Message, n.why), fmt.Sprintf("%.80q: %+v %v", n.text, row, err)
+				return err == nil && row.State == "failed" && row.LastError != nil &&
+					strings.Contains(row.LastError.Message, n.why), fmt.Sprintf("%.80q: %+v %v", n.text, row, err)
 			})
 		}
 	}
@@ -143,10 +156,14 @@ func TestClient(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, args := range [][]string{{"vet", "-tags", "store", "./upload"}, {"test", "-tags", "store", "-count=1", "-v", "-run", "RealStore", "./upload"}} {
+	for _, args := range [][]string{
+		{"vet", "-tags", "store", "./upload"}, {"test", "-tags", "store", "-count=1", "-v", "-run", "RealStore",
+			"./upload"},
+	} {
 		cmd := exec.Command("go", args...)
 		cmd.Dir = bins.Root
-		cmd.Env = append(os.Environ(), "STORE_ENDPOINT="+g.URL, "STORE_BUCKET=lake", "STORE_ACCESS_KEY="+harness.AccessKey, "STORE_SECRET_KEY="+harness.SecretKey)
+		cmd.Env = append(os.Environ(), "STORE_ENDPOINT="+g.URL, "STORE_BUCKET=lake",
+			"STORE_ACCESS_KEY="+harness.AccessKey, "STORE_SECRET_KEY="+harness.SecretKey)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, out)

@@ -19,7 +19,8 @@ type payload struct {
 	refused    bool
 }
 
-// payloads returns typical payloads, and ones that break careless systems. Texts are Go strings: escapes in back quotes are the producer's.
+// payloads returns typical payloads, and ones that break careless systems. Texts are Go strings:
+// escapes in back quotes are the producer's.
 func payloads() []payload {
 	nested := func(n int) string { return strings.Repeat("[", n) + strings.Repeat("]", n) }
 	keys := make([]string, 50_000)
@@ -48,10 +49,12 @@ func payloads() []payload {
 		{"spaces", `{ "a" :  1 }`, false},
 		{"LF", "{\n \"a\": 1\n}", false},
 		{"CRLF", "{\r\n \"a\":\r1\r\n}", false},
-		{"number", `5`, false}, {"true", `true`, false}, {"string", `"hi"`, false}, {"empty array", `[]`, false}, {"array", `[1,2]`, false},
+		{"number", `5`, false}, {"true", `true`, false}, {"string", `"hi"`, false}, {"empty array", `[]`, false},
+		{"array", `[1,2]`, false},
 		{"null", `null`, false},
 		{"empty string", `""`, false},
-		{"nothing", ``, true}, {"space", `  `, true}, {"NaN", `NaN`, true}, {"leading zero", `01`, true}, {"bare key", `{a:1}`, true},
+		{"nothing", ``, true}, {"space", `  `, true}, {"NaN", `NaN`, true}, {"leading zero", `01`, true},
+		{"bare key", `{a:1}`, true},
 		{"trailing comma", `[1,]`, true}, {"two values", `1 2`, true},
 		{"500 deep", nested(500), false}, {"2,000 deep", nested(2_000), false}, {"10,000 deep", nested(10_000), false},
 		{"10,001 deep", nested(10_001), true}, {"1,000,000 deep", nested(1_000_000), true},
@@ -63,15 +66,19 @@ func payloads() []payload {
 		{"64 KB key", `{"` + strings.Repeat("k", 64<<10) + `":1}`, false}, {"empty key", `{"":0}`, false},
 		{"our envelope", `{"partition":"x","offset":0,"payload":1}`, false},
 		{"envelope in a string", `"\n\"payload\":1}\n{\"partition\":\"x\""`, false},
-		{"dates and formulas", `["2026-10-03","0001-01-01","1791009457","=1+1","'; DROP TABLE x","127.0.0.1","<script>alert(1)</script>"]`, false},
+		{"dates and formulas",
+			`["2026-10-03","0001-01-01","1791009457","=1+1","'; DROP TABLE x","127.0.0.1","<script>alert(1)</script>"]`,
+			false},
 	}
 }
 
-// TestPayloads sends every payload through push, restart, object and fetch. A refused one stores nothing. An accepted one is returned byte for byte,
-// and in the object each raw line break is one space.
+// TestPayloads sends every payload through push, restart, object and fetch. A refused one stores
+// nothing. An accepted one is returned byte for byte, and in the object each raw line break is one
+// space.
 func TestPayloads(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
-	env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")
+	env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
+		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")
 	dir := t.TempDir()
 	b := harness.StartBroker(t, dir, env.With("QUEEN_S3_EMBEDDED", ""))
 	want := map[string]string{} // partition -> payload
@@ -80,7 +87,8 @@ func TestPayloads(t *testing.T) {
 		body := harness.PushBody([]harness.Item{{Queue: "orders", Partition: partition, TxID: "tx", Payload: p.text}})
 		status, out, err := b.Do("POST", "/api/v1/push", body)
 		switch {
-		case err != nil && !(p.refused && len(body) > 32<<20): // a server may close the connection before it has read all of a body that is too large
+		case err != nil && !(p.refused && len(body) > 32<<20):
+			// a server may close the connection before it has read all of a body that is too large
 			t.Errorf("%s: %v", p.name, err)
 		case p.refused && err == nil && status != 400 && status != 413:
 			t.Errorf("%s: %d %.200s, want a refusal", p.name, status, out)
@@ -133,14 +141,16 @@ func compare(t *testing.T, b *harness.Broker, want map[string]string, when strin
 	}
 }
 
-// only returns the payload of a partition's only record. It cuts it from the text of the answer, because some payloads are too deep for a parser.
+// only returns the payload of a partition's only record. It cuts it from the text of the answer,
+// because some payloads are too deep for a parser.
 func only(t *testing.T, b *harness.Broker, partition string) string {
 	t.Helper()
 	name, err := json.Marshal(partition)
 	if err != nil {
 		t.Fatal(err)
 	}
-	status, out, err := b.Do("POST", "/api/v1/fetch", fmt.Appendf(nil, `{"entries":[{"queue":"orders","partition":%s,"offset":0}]}`, name))
+	status, out, err := b.Do("POST", "/api/v1/fetch",
+		fmt.Appendf(nil, `{"entries":[{"queue":"orders","partition":%s,"offset":0}]}`, name))
 	if err != nil || status != 200 || !strings.HasSuffix(string(out), `"highWatermark":1,"logStartOffset":0}]}`) {
 		t.Errorf("fetch %s: %d %v %.100s...%s", partition, status, err, out, out[max(0, len(out)-100):])
 		return ""
@@ -152,7 +162,8 @@ func only(t *testing.T, b *harness.Broker, partition string) string {
 // lines reads the objects and compares the text after "payload": with what was sent.
 func lines(t *testing.T, lake string, want map[string]string) {
 	t.Helper()
-	objects, err := filepath.Glob(filepath.Join(lake, "queen", "tenant=*", "queue=orders", "dt=*", "hour=*", "*.jsonl.zst"))
+	objects, err := filepath.Glob(filepath.Join(lake, "queen", "tenant=*", "queue=orders", "dt=*", "hour=*",
+		"*.jsonl.zst"))
 	if err != nil || len(objects) == 0 {
 		t.Fatalf("no objects: %v", err)
 	}

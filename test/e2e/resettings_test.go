@@ -21,8 +21,9 @@ type way struct {
 
 func (w way) env() []string { return append(w.shape.env(), "QUEEN_S3_PREFIX", w.prefix) }
 
-// TestRedoAcrossSettings checks contract B1 with processes. A broker aborts during a window, and restarts with other settings. The redo keeps the
-// settings of the intent, so that one object has the records, and the next window uses the new ones. It tries ten changes and every crash point.
+// TestRedoAcrossSettings checks contract B1 with processes. A broker aborts during a window, and
+// restarts with other settings. The redo keeps the settings of the intent, so that one object has
+// the records, and the next window uses the new ones. It tries ten changes and every crash point.
 func TestRedoAcrossSettings(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 1, noise)
@@ -44,7 +45,8 @@ func TestRedoAcrossSettings(t *testing.T) {
 		{"format and layout", "mid_upload", way{p, "queen"}, way{spread, "queen"}},
 		{"compression and align", "after_intent", way{gzip, "queen"}, way{day, "queen"}},
 		{"layout and prefix", "before_commit", way{j, "queen"}, way{spread, "other"}},
-		{"codec and prefix", "after_commit", way{with(p, func(s *shape) { s.codec = "snappy" }), "a/b"}, way{p, "queen"}},
+		{"codec and prefix", "after_commit", way{with(p, func(s *shape) { s.codec = "snappy" }), "a/b"},
+			way{p, "queen"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -53,12 +55,14 @@ func TestRedoAcrossSettings(t *testing.T) {
 	}
 }
 
-// redone aborts a window of origin at a crash point, redoes it with other settings, writes one more, and checks the content of the bucket.
+// redone aborts a window of origin at a crash point, redoes it with other settings, writes one
+// more, and checks the content of the bucket.
 func redone(t *testing.T, origin, point string, from, to way) {
 	dir := filepath.Join(t.TempDir(), "data")
 	harness.CopyDir(t, origin, dir)
 	g := harness.StartGateway(t, t.TempDir(), "lake")
-	base := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "200", "QUEEN_S3_SAFE_GUARD_MS", "20", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "20", "QUEEN_S3_LEASE_TTL_MS", "2000")
+	base := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "200", "QUEEN_S3_SAFE_GUARD_MS", "20",
+		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "20", "QUEEN_S3_LEASE_TTL_MS", "2000")
 	b := harness.LaunchBroker(t, dir, base.With(from.env()...).With("QUEEN_S3_CRASH_AT", point))
 	if code, err := b.Wait(60 * time.Second); err != nil || code != 128+6 {
 		t.Fatalf("crash at %s: exit %d (want SIGABRT), %v", point, code, err)
@@ -96,7 +100,8 @@ func objectsAre(t *testing.T, lake string, k, partitions int, w way) {
 			continue
 		}
 		n++
-		if !strings.HasPrefix(key, w.prefix+"/tenant=") || !strings.HasSuffix(key, ext) || strings.Contains(key, "-p-") != (w.layout == "per-partition") ||
+		if !strings.HasPrefix(key, w.prefix+"/tenant=") || !strings.HasSuffix(key, ext) ||
+			strings.Contains(key, "-p-") != (w.layout == "per-partition") ||
 			strings.Contains(key, "/hour=") != (w.align == "hour") {
 			t.Errorf("window %d: %s is not as %v says", k, key, w)
 		}
@@ -139,7 +144,8 @@ func onceEach(t *testing.T, lake string, b *harness.Broker, prefixes ...string) 
 	for _, p := range []string{"p-0", "p-1", "p-2"} {
 		for _, r := range fetchAll(t, b, "orders", p) {
 			if records++; seen[fmt.Sprintf("%s %d %s", p, r.Offset, r.Payload)] != 1 {
-				t.Errorf("%s %d is in the objects %d times", p, r.Offset, seen[fmt.Sprintf("%s %d %s", p, r.Offset, r.Payload)])
+				t.Errorf("%s %d is in the objects %d times",
+					p, r.Offset, seen[fmt.Sprintf("%s %d %s", p, r.Offset, r.Payload)])
 			}
 		}
 	}

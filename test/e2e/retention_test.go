@@ -31,8 +31,12 @@ type overrun struct {
 
 func newOverrun(t *testing.T, start string) *overrun {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
-	return &overrun{t: t, dir: filepath.Join(t.TempDir(), "data"), g: g, env: harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_START", start, "QUEEN_S3_MAX_WINDOW_MS", "200",
-		"QUEEN_S3_SAFE_GUARD_MS", "20", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "20", "QUEEN_S3_LEASE_TTL_MS", "2000")}
+	return &overrun{
+		t: t, dir: filepath.Join(t.TempDir(), "data"), g: g, env: harness.SinkEnv(g.URL, "lake").
+			With("QUEEN_S3_START", start, "QUEEN_S3_MAX_WINDOW_MS", "200",
+				"QUEEN_S3_SAFE_GUARD_MS", "20", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "20",
+				"QUEEN_S3_LEASE_TTL_MS", "2000"),
+	}
 }
 
 // push pushes n records into each of two partitions, with one stamp.
@@ -41,7 +45,10 @@ func (o *overrun) push(b *harness.Broker, n int) {
 	var items []harness.Item
 	for i := range n {
 		for _, p := range []string{"p-0", "p-1"} {
-			items = append(items, harness.Item{Queue: "orders", Partition: p, TxID: fmt.Sprintf("%d-%d", o.n, i), Payload: fmt.Sprintf(`{"push":%d,"n":%d.0}`, o.n, i)})
+			items = append(items, harness.Item{
+				Queue: "orders", Partition: p, TxID: fmt.Sprintf("%d-%d",
+					o.n, i), Payload: fmt.Sprintf(`{"push":%d,"n":%d.0}`, o.n, i),
+			})
 		}
 	}
 	o.n++
@@ -53,14 +60,16 @@ func (o *overrun) push(b *harness.Broker, n int) {
 // retain sets retentionSeconds of the queue; 0 = nothing is removed.
 func (o *overrun) retain(b *harness.Broker, seconds int) {
 	o.t.Helper()
-	body := fmt.Sprintf(`{"queue":"orders","options":{"retentionEnabled":%v,"retentionSeconds":%d}}`, seconds > 0, seconds)
+	body := fmt.Sprintf(`{"queue":"orders","options":{"retentionEnabled":%v,"retentionSeconds":%d}}`,
+		seconds > 0, seconds)
 	if status, out, err := b.Do("POST", "/api/v1/configure", []byte(body)); err != nil || status >= 300 {
 		o.t.Fatalf("configure: %d %s %v", status, out, err)
 	}
 }
 
-// removal runs the broker without a sink until retention has removed records that the sink has not read, and kills it. Whatever the settings,
-// retention first waits for a sink that may keep up: two windows, the guard and a minute.
+// removal runs the broker without a sink until retention has removed records that the sink has not
+// read, and kills it. Whatever the settings, retention first waits for a sink that may keep up: two
+// windows, the guard and a minute.
 func (o *overrun) removal(pushes ...int) {
 	o.t.Helper()
 	b := harness.StartBroker(o.t, o.dir, nil)
@@ -70,7 +79,8 @@ func (o *overrun) removal(pushes ...int) {
 		all += 2 * n
 	}
 	o.retain(b, 1)
-	harness.Eventually(o.t, 3*time.Minute, func() (bool, string) { // a round may come between the deadlines of two pushes
+	// a round may come between the deadlines of two pushes
+	harness.Eventually(o.t, 3*time.Minute, func() (bool, string) {
 		removed := 0
 		for _, line := range b.Lines() {
 			if m := removedRecords.FindStringSubmatch(line); m != nil {
@@ -118,7 +128,8 @@ func (o *overrun) filled(do func(b *harness.Broker)) {
 	b.Kill()
 }
 
-// lost returns the lost ranges in the manifest of window k, as "partition from-to", and its number of records.
+// lost returns the lost ranges in the manifest of window k, as "partition from-to", and its number
+// of records.
 func (o *overrun) lost(k int) (ranges []string, records int) {
 	o.t.Helper()
 	for key := range harness.Keys(o.t, o.g.Lake("lake")) {
@@ -163,9 +174,11 @@ func (o *overrun) audited() {
 	harness.MustBeClean(o.t, o.g.Lake("lake"), b.URL)
 }
 
-// TestRetentionOverrun checks contract S10 and B6 with processes. Records that retention removed before the sink read them are in `lost` of one
-// manifest, with exact offsets, and all others are in an object. This holds after kill -9 between removal and commit, at the edges of a window, twice
-// in a row, with `latest`, and in a redo. The cases run concurrently, because each waits a minute or two for retention.
+// TestRetentionOverrun checks contract S10 and B6 with processes. Records that retention removed
+// before the sink read them are in `lost` of one manifest, with exact offsets, and all others are
+// in an object. This holds after kill -9 between removal and commit, at the edges of a window,
+// twice in a row, with `latest`, and in a redo. The cases run concurrently, because each waits a
+// minute or two for retention.
 func TestRetentionOverrun(t *testing.T) {
 	t.Parallel() // it mostly waits
 	stories := map[string]func(o *overrun){
@@ -187,7 +200,8 @@ func TestRetentionOverrun(t *testing.T) {
 		"at the edges of an open window": func(o *overrun) {
 			o.filled(func(b *harness.Broker) { o.push(b, 10) })
 			o.until(1)
-			o.filled(func(b *harness.Broker) { o.push(b, 4) }) // 10 to 13: the open window is protected, later records are not
+			// 10 to 13: the open window is protected, later records are not
+			o.filled(func(b *harness.Broker) { o.push(b, 4) })
 			o.crash("after_intent")
 			o.removal(3) // 14 to 16
 			o.filled(func(b *harness.Broker) { o.push(b, 1) })
@@ -224,9 +238,10 @@ func TestRetentionOverrun(t *testing.T) {
 	wg.Wait()
 }
 
-// TestRetentionBelowTheWindow sets retention to a fifth of a window, like 60 s for five minutes. Each record is past its deadline long before its
-// window closes, but none is lost while the sink keeps up, even after kill -9. TestRetentionWaitsForASinkThatKeepsUp of package broker uses the full
-// sizes.
+// TestRetentionBelowTheWindow sets retention to a fifth of a window, like 60 s for five minutes.
+// Each record is past its deadline long before its window closes, but none is lost while the sink
+// keeps up, even after kill -9. TestRetentionWaitsForASinkThatKeepsUp of package broker uses the
+// full sizes.
 func TestRetentionBelowTheWindow(t *testing.T) {
 	t.Parallel() // it mostly waits
 	o := newOverrun(t, "earliest")
@@ -234,7 +249,9 @@ func TestRetentionBelowTheWindow(t *testing.T) {
 	b := harness.StartBroker(t, o.dir, o.env)
 	for i := range 70 {
 		o.push(b, 2)
-		if i == 0 { // retention waits for a sink that has adopted the queue, and this one may have looked before the queue existed
+		// retention waits for a sink that has adopted the queue, and this one may have looked
+		// before the queue existed
+		if i == 0 {
 			o.adopted(b)
 			o.retain(b, 1)
 		}
@@ -270,8 +287,9 @@ func TestRetentionBelowTheWindow(t *testing.T) {
 	harness.MustBeClean(t, o.g.Lake("lake"), b.URL)
 }
 
-// TestDeletedAndMadeAgain deletes a queue with unread records and recreates it under the same name, with kill -9 at each step. Unread records are
-// listed as lost, the open window is complete, and the offsets of the new queue start at 0.
+// TestDeletedAndMadeAgain deletes a queue with unread records and recreates it under the same name,
+// with kill -9 at each step. Unread records are listed as lost, the open window is complete, and
+// the offsets of the new queue start at 0.
 func TestDeletedAndMadeAgain(t *testing.T) {
 	o := newOverrun(t, "earliest")
 	o.filled(func(b *harness.Broker) { o.push(b, 10) })

@@ -15,18 +15,22 @@ import (
 
 const encryptionKey = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0"
 
-// TestSealed checks a queue with encryptionEnabled, before and after a kill -9. Its records are plain text in the lake, which both audits find
-// complete, and in no file of the broker. The key is in no file and in no output. Without the key, the broker returns envelopes and does not mirror
+// TestSealed checks a queue with encryptionEnabled, before and after a kill -9. Its records are
+// plain text in the lake, which both audits find complete, and in no file of the broker. The key is
+// in no file and in no output. Without the key, the broker returns envelopes and does not mirror
 // the queue.
 func TestSealed(t *testing.T) {
 	for _, format := range []string{"jsonl", "parquet"} {
 		t.Run(format, func(t *testing.T) {
 			g := harness.StartGateway(t, t.TempDir(), "lake")
-			env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "50",
-				"QUEEN_S3_FORMAT", format, "QUEEN_S3_COMPRESSION", "none", "QUEEN_ENCRYPTION_KEY", encryptionKey, "QUEEN_S3_CHECKPOINT_EVERY", "1")
+			env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS",
+				"100", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "50",
+				"QUEEN_S3_FORMAT", format, "QUEEN_S3_COMPRESSION", "none", "QUEEN_ENCRYPTION_KEY", encryptionKey,
+				"QUEEN_S3_CHECKPOINT_EVERY", "1")
 			dir := t.TempDir()
 			b := harness.StartBroker(t, dir, env)
-			if status, out, err := b.Do("POST", "/api/v1/configure", []byte(`{"queue":"orders","options":{"encryptionEnabled":true}}`)); err != nil || status != 200 {
+			if status, out, err := b.Do("POST", "/api/v1/configure",
+				[]byte(`{"queue":"orders","options":{"encryptionEnabled":true}}`)); err != nil || status != 200 {
 				t.Fatalf("configure: %d %s %v", status, out, err)
 			}
 			push := func(payload string) {
@@ -41,12 +45,14 @@ func TestSealed(t *testing.T) {
 			printed := strings.Join(b.Lines(), "\n")
 
 			b = harness.StartBroker(t, dir, env.With("QUEEN_ENCRYPTION_KEY", ""))
-			if got := fetchAll(t, b, "orders", "p"); len(got) != 1 || !bytes.HasPrefix(got[0].Payload, []byte(`{"encrypted":"`)) {
+			if got := fetchAll(t, b, "orders", "p"); len(got) != 1 ||
+				!bytes.HasPrefix(got[0].Payload, []byte(`{"encrypted":"`)) {
 				t.Errorf("without the key: %+v", got)
 			}
 			harness.Eventually(t, 30*time.Second, func() (bool, string) {
 				_, status, _ := b.Do("GET", "/status", nil)
-				return strings.Contains(string(status), "start this node with that QUEEN_ENCRYPTION_KEY"), string(status)
+				return strings.Contains(string(status),
+					"start this node with that QUEEN_ENCRYPTION_KEY"), string(status)
 			})
 			b.Kill()
 			printed += strings.Join(b.Lines(), "\n")
@@ -64,10 +70,12 @@ func TestSealed(t *testing.T) {
 			if n := filesWith(t, dir, "hunter2"); n != 0 {
 				t.Errorf("%d files of the broker hold plain text", n)
 			}
-			if n := filesWith(t, g.Lake("lake"), "hunter2-before") + filesWith(t, g.Lake("lake"), "hunter2-after"); n != 2 && format == "jsonl" {
+			if n := filesWith(t, g.Lake("lake"), "hunter2-before") + filesWith(t, g.Lake("lake"),
+				"hunter2-after"); n != 2 && format == "jsonl" {
 				t.Errorf("%d objects of the lake hold the records, want 2", n)
 			}
-			if n := filesWith(t, dir, encryptionKey) + filesWith(t, g.Lake("lake"), encryptionKey); n != 0 || strings.Contains(printed, encryptionKey) {
+			if n := filesWith(t, dir, encryptionKey) + filesWith(t, g.Lake("lake"), encryptionKey); n != 0 ||
+				strings.Contains(printed, encryptionKey) {
 				t.Errorf("the key is in %d files, or in what the process printed:\n%s", n, printed)
 			}
 		})

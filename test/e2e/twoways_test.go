@@ -9,14 +9,22 @@ import (
 	"testing"
 )
 
-// TestTwoProcessesOneObject checks contract B1 and S2 for different machines. One process mirrors a log with one core, little memory, one reader and
-// small parts, another with eight cores, much memory, many readers and single PUTs. In every format, codec and layout, both put the same bytes under
-// the same keys. The audit in Python refuses an object of more than one zstd frame or gzip member.
+// TestTwoProcessesOneObject checks contract B1 and S2 for different machines. One process mirrors a
+// log with one core, little memory, one reader and small parts, another with eight cores, much
+// memory, many readers and single PUTs. In every format, codec and layout, both put the same bytes
+// under the same keys. The audit in Python refuses an object of more than one zstd frame or gzip
+// member.
 func TestTwoProcessesOneObject(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 24, mixed)
-	small := []string{"GOMAXPROCS", "1", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_MULTIPART_THRESHOLD_MB", "5", "QUEEN_S3_FETCH_CONCURRENCY", "1", "QUEEN_S3_THREADS", "1"}
-	large := []string{"GOMAXPROCS", "8", "QUEEN_S3_MEMORY_MB", "512", "QUEEN_S3_MULTIPART_THRESHOLD_MB", "64", "QUEEN_S3_FETCH_CONCURRENCY", "16", "QUEEN_S3_THREADS", "4"}
+	small := []string{
+		"GOMAXPROCS", "1", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_MULTIPART_THRESHOLD_MB", "5",
+		"QUEEN_S3_FETCH_CONCURRENCY", "1", "QUEEN_S3_THREADS", "1",
+	}
+	large := []string{
+		"GOMAXPROCS", "8", "QUEEN_S3_MEMORY_MB", "512", "QUEEN_S3_MULTIPART_THRESHOLD_MB", "64",
+		"QUEEN_S3_FETCH_CONCURRENCY", "16", "QUEEN_S3_THREADS", "4",
+	}
 	seen := map[string]bool{}
 	for _, s := range shapes(t) {
 		if s.align != "hour" { // it decides where a window ends, not its content
@@ -28,14 +36,16 @@ func TestTwoProcessesOneObject(t *testing.T) {
 			env := append(s.env(), "QUEEN_S3_TARGET_MB", "10")
 			one := mirror(t, origin, t.TempDir(), "", slices.Concat(env, small))
 			two := mirror(t, origin, t.TempDir(), "", slices.Concat(env, large))
-			if len(one.data) < map[string]int{"merged": 2, "per-partition": 6}[s.layout] || !maps.Equal(one.data, two.data) {
+			if len(one.data) < map[string]int{"merged": 2, "per-partition": 6}[s.layout] ||
+				!maps.Equal(one.data, two.data) {
 				t.Errorf("the two made different objects:\n%v\n%v", one.data, two.data)
 			}
 			if !maps.Equal(one.manifests, two.manifests) {
 				t.Errorf("the two made different manifests (committedAt aside):\n%v\n%v", one.manifests, two.manifests)
 			}
 			if s.layout == "merged" && (one.puts < 2 || two.puts != 1) {
-				t.Errorf("window 1 went up in %d and %d requests; the test wants parts here and one PUT there", one.puts, two.puts)
+				t.Errorf("window 1 went up in %d and %d requests; the test wants parts here and one PUT there",
+					one.puts, two.puts)
 			}
 		})
 	}
@@ -44,8 +54,9 @@ func TestTwoProcessesOneObject(t *testing.T) {
 	}
 }
 
-// mixed returns a payload of which a part does not compress, so that an object is long enough for parts. The rest repeats itself at short and long
-// distances, so that a codec can choose between matches: otherwise a change of its concurrency would go unnoticed.
+// mixed returns a payload of which a part does not compress, so that an object is long enough for
+// parts. The rest repeats itself at short and long distances, so that a codec can choose between
+// matches: otherwise a change of its concurrency would go unnoticed.
 func mixed(t *testing.T, kib int) string {
 	t.Helper()
 	random := noise(t, kib*3/4)

@@ -1,10 +1,11 @@
-// Command gateway is a real S3 server (versitygw on a folder) for the suites in this module. It is a process of its own because the
-// gateway changes the working directory of its process and allows one instance in it.
+// Command gateway is a real S3 server (versitygw on a folder) for the suites in this module. It is
+// a process of its own because the gateway changes the working directory of its process and allows
+// one instance in it.
 //
 //	gateway ROOT ADDR ACCESS SECRET BUCKET...
 //
-// Objects are plain files under ROOT/<bucket>/<key>, so any reader opens them directly. It prints "ready" and then serves until it is
-// told to end.
+// Objects are plain files under ROOT/<bucket>/<key>, so any reader opens them directly. It prints
+// "ready" and then serves until it is told to end.
 package main
 
 import (
@@ -37,7 +38,8 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	data, sidecar := filepath.Join(root, "buckets"), filepath.Join(root, "attributes")
+	data := filepath.Join(root, "buckets")
+	sidecar := filepath.Join(root, "attributes")
 	for _, dir := range append([]string{sidecar}, buckets(data, args[4:])...) {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err

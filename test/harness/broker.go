@@ -44,16 +44,19 @@ func (e Env) List() []string {
 	return out
 }
 
-// SinkEnv are the variables of the user guide's example against a gateway: queue orders, ten-second windows, from the first record.
+// SinkEnv are the variables of the user guide's example against a gateway: queue orders, ten-second
+// windows, from the first record.
 func SinkEnv(s3, bucket string) Env {
 	return Env{
-		"QUEEN_S3_EMBEDDED": "true", "QUEEN_S3_QUEUES": "orders", "QUEEN_S3_ENDPOINT": s3, "QUEEN_S3_REGION": "us-east-1",
+		"QUEEN_S3_EMBEDDED": "true", "QUEEN_S3_QUEUES": "orders", "QUEEN_S3_ENDPOINT": s3,
+		"QUEEN_S3_REGION":     "us-east-1",
 		"QUEEN_S3_PATH_STYLE": "true", "QUEEN_S3_BUCKET": bucket, "QUEEN_S3_ACCESS_KEY": AccessKey,
 		"QUEEN_S3_SECRET_KEY": SecretKey, "QUEEN_S3_START": "earliest", "QUEEN_S3_MAX_WINDOW_MS": "10000",
 	}
 }
 
-// StartBroker starts a broker on dir and waits until it is healthy. wrap, when given, is a command line that runs it (strace).
+// StartBroker starts a broker on dir and waits until it is healthy. wrap, when given, is a command
+// line that runs it (strace).
 func StartBroker(t testing.TB, dir string, env Env, wrap ...string) *Broker {
 	t.Helper()
 	b := LaunchBroker(t, dir, env, wrap...)
@@ -103,8 +106,8 @@ func (b *Broker) WaitHealthy(t testing.TB) {
 	})
 }
 
-// client waits longer than any answer takes, but not for ever: a stopped process gives none. hasty waits neither for such a process nor for one that
-// depends on it.
+// client waits longer than any answer takes, but not for ever: a stopped process gives none. hasty
+// waits neither for such a process nor for one that depends on it.
 var (
 	client = &http.Client{Timeout: time.Minute}
 	hasty  = &http.Client{Timeout: 2 * time.Second}
@@ -161,7 +164,8 @@ func PushBody(items []Item) []byte {
 // Push sends items. It returns an error unless each is queued or a duplicate.
 func (b *Broker) Push(items ...Item) error { return b.push(client, items) }
 
-// TryPush is like Push, but waits for at most two seconds. After a timeout, the items may be stored or not.
+// TryPush is like Push, but waits for at most two seconds. After a timeout, the items may be stored
+// or not.
 func (b *Broker) TryPush(items ...Item) error { return b.push(hasty, items) }
 
 func (b *Broker) push(client *http.Client, items []Item) error {

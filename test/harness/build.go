@@ -27,7 +27,8 @@ var built = sync.OnceValues(func() (Binaries, error) {
 	return BuildInto(dir)
 })
 
-// BuiltVar names a variable with the folder in which a parent process has put the programs by BuildInto.
+// BuiltVar names a variable with the folder in which a parent process has put the programs by
+// BuildInto.
 const BuiltVar = "HARNESS_BUILT"
 
 // Build compiles the broker and the gateway, or returns what an earlier call compiled.
@@ -36,7 +37,12 @@ func Build() (Binaries, error) { return built() }
 func binaries(dir string) Binaries {
 	_, file, _, _ := runtime.Caller(0)
 	root := filepath.Dir(filepath.Dir(filepath.Dir(file)))
-	return Binaries{Queen: filepath.Join(dir, "queen"), Gateway: filepath.Join(dir, "gateway"), Root: root, Python: python(root)}
+	return Binaries{
+		Queen:   filepath.Join(dir, "queen"),
+		Gateway: filepath.Join(dir, "gateway"),
+		Root:    root,
+		Python:  python(root),
+	}
 }
 
 // BuildInto compiles the broker, with these flags of go build, and the gateway into a folder.
@@ -56,7 +62,8 @@ func BuildInto(dir string, flags ...string) (Binaries, error) {
 	return b, nil
 }
 
-// python prefers the interpreter that `make e2e` prepared, then what the environment names, then the system's.
+// python prefers the interpreter that `make e2e` prepared, then what the environment names, then
+// the system's.
 func python(root string) string {
 	if p := os.Getenv("QUEEN_TEST_PYTHON"); p != "" {
 		return p

@@ -21,7 +21,8 @@ type Verdict struct {
 	Output string
 }
 
-// Check runs both checkers on a lake: `queen lake verify` and the one in Python. broker may be empty.
+// Check runs both checkers on a lake: `queen lake verify` and the one in Python. broker may be
+// empty.
 func Check(t testing.TB, lake, broker string, args ...string) []Verdict {
 	t.Helper()
 	b, err := Build()
@@ -49,19 +50,21 @@ func verdict(t testing.TB, name, program string, args []string) Verdict {
 	return Verdict{Name: name, Clean: code == 0, Output: string(out)}
 }
 
-// underWay reports whether everything that a checker found may be an upload in progress: a new hour may have begun, which ends a window.
+// underWay reports whether everything that a checker found may be an upload in progress: a new hour
+// may have begun, which ends a window.
 func (v Verdict) underWay() bool {
 	lines := strings.Split(strings.TrimSpace(v.Output), "\n")
 	for _, fault := range lines[:len(lines)-1] { // the last line is the count
-		if !strings.Contains(fault, "is named by no manifest") && !strings.Contains(fault, "no manifest names this object") {
+		if !strings.Contains(fault, "is named by no manifest") &&
+			!strings.Contains(fault, "no manifest names this object") {
 			return false
 		}
 	}
 	return !v.Clean
 }
 
-// MustBeClean fails unless both checkers find no fault. With a broker, whose sink may run, it checks again if the faults may be an upload in
-// progress.
+// MustBeClean fails unless both checkers find no fault. With a broker, whose sink may run, it
+// checks again if the faults may be an upload in progress.
 func MustBeClean(t testing.TB, lake, broker string, args ...string) {
 	t.Helper()
 	verdicts := Check(t, lake, broker, args...)

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Fault is what a broken connection to the bucket does with one request; pass forwards it to the bucket.
+// Fault is what a broken connection to the bucket does with one request; pass forwards it to the
+// bucket.
 type Fault func(w http.ResponseWriter, r *http.Request, pass http.Handler)
 
 // Break applies a fault to every request from now on; nil ends that.

@@ -32,7 +32,8 @@ func Start(t testing.TB, cmd *exec.Cmd) *Process {
 	t.Helper()
 	p := &Process{cmd: cmd, done: make(chan struct{}), grew: make(chan struct{})}
 	r, w := io.Pipe()
-	cmd.Stdout, cmd.Stderr = w, w
+	cmd.Stdout = w
+	cmd.Stderr = w
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that Kill ends what a tracer traces, too
 	if err := cmd.Start(); err != nil {
 		t.Fatalf("start %s: %v", cmd.Path, err)
@@ -117,7 +118,8 @@ func (p *Process) WaitLine(text string, limit time.Duration) (string, error) {
 // Signal sends sig to the process.
 func (p *Process) Signal(sig syscall.Signal) { _ = p.cmd.Process.Signal(sig) }
 
-// Kill ends the process and its children at once (SIGKILL) and waits until they are gone. It is safe to call twice.
+// Kill ends the process and its children at once (SIGKILL) and waits until they are gone. It is
+// safe to call twice.
 func (p *Process) Kill() {
 	select {
 	case <-p.done:
@@ -127,7 +129,8 @@ func (p *Process) Kill() {
 	}
 }
 
-// Wait waits for the end of the process and returns its exit code; a process ended by signal s returns 128 + s.
+// Wait waits for the end of the process and returns its exit code; a process ended by signal s
+// returns 128 + s.
 func (p *Process) Wait(limit time.Duration) (int, error) {
 	select {
 	case <-p.done:
@@ -147,8 +150,8 @@ func (p *Process) Done() <-chan struct{} { return p.done }
 // Pid returns the process id.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
-// Attach starts a tracer on a running process and waits until the kernel says that every thread of it is traced: a tracer attaches to them one after
-// another.
+// Attach starts a tracer on a running process and waits until the kernel says that every thread of
+// it is traced: a tracer attaches to them one after another.
 func Attach(t testing.TB, traced *Process, line ...string) *Process {
 	t.Helper()
 	p := Start(t, exec.Command(line[0], line[1:]...))
@@ -165,7 +168,8 @@ func Attach(t testing.TB, traced *Process, line ...string) *Process {
 	return p
 }
 
-// The ports of FreePort are below those that the kernel gives to connections and to listeners that ask for any port.
+// The ports of FreePort are below those that the kernel gives to connections and to listeners that
+// ask for any port.
 const (
 	lowestPort = 12_000
 	manyPorts  = 20_000
@@ -173,11 +177,13 @@ const (
 
 var portsAsked atomic.Int64
 
-// FreePort returns a loopback port that nobody listens on, and never the same one twice: it may take a while until the caller listens on it.
+// FreePort returns a loopback port that nobody listens on, and never the same one twice: it may
+// take a while until the caller listens on it.
 func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 100 {
-		port := lowestPort + (os.Getpid()*101+int(portsAsked.Add(1)))%manyPorts // another process of the suite begins elsewhere
+		// another process of the suite begins elsewhere
+		port := lowestPort + (os.Getpid()*101+int(portsAsked.Add(1)))%manyPorts
 		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
 			l.Close()
 			return port
@@ -187,7 +193,8 @@ func FreePort(t testing.TB) int {
 	return 0
 }
 
-// Eventually calls ok until it returns true. After limit, the test fails with the text of the last call.
+// Eventually calls ok until it returns true. After limit, the test fails with the text of the last
+// call.
 func Eventually(t testing.TB, limit time.Duration, ok func() (bool, string)) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)

@@ -97,14 +97,16 @@ func (p *Proxy) leave(id int) {
 	delete(p.open, id)
 }
 
-// Hold sets a function that is called for each new request. If it returns a channel, the request is held until that is closed; nil lets it pass.
+// Hold sets a function that is called for each new request. If it returns a channel, the request is
+// held until that is closed; nil lets it pass.
 func (p *Proxy) Hold(f func(Request) <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.hold = f
 }
 
-// Uploads returns how many requests so far uploaded a data object, or a part of one, whose key holds text.
+// Uploads returns how many requests so far uploaded a data object, or a part of one, whose key
+// holds text.
 func (p *Proxy) Uploads(text string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

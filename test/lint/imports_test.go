@@ -1,5 +1,6 @@
-// Package queen_test checks the rules of this repository: which package may import which, that time is injected, that every package has a comment,
-// and that files and functions stay short. Each rule has a reason, which a failure prints.
+// Package queen_test checks the rules of this repository: which package may import which, that time
+// is injected, that every package has a comment, and that files and functions stay short. Each rule
+// has a reason, which a failure prints.
 package queen_test
 
 import (
@@ -72,7 +73,9 @@ func sources(t *testing.T) []source {
 			return err
 		}
 		slash := filepath.ToSlash(path)
-		out = append(out, source{filepath.ToSlash(filepath.Dir(path)), slash, strings.HasSuffix(path, "_test.go"), file, set})
+		out = append(out, source{
+			filepath.ToSlash(filepath.Dir(path)), slash, strings.HasSuffix(path, "_test.go"), file, set,
+		})
 		return nil
 	})
 	if err != nil {
@@ -134,27 +137,47 @@ func library(prefix string, except ...string) func(string) bool {
 func rules() []rule {
 	pipeline := []string{"source", "window", "encode", "upload", "commit"}
 	return []rule{
-		{"stages and config are the vocabulary: whoever reads them first needs nothing else", in("stages", "config"), ours(), false},
-		{"a step of the pipeline knows the vocabulary and itself; steps meet in sink", in("source"), ours("source", "stages"), false},
-		{"a step of the pipeline knows the vocabulary and itself; steps meet in sink", in("window"), ours("window", "stages"), false},
-		{"a step of the pipeline knows the vocabulary and itself; steps meet in sink", in("encode"), ours("encode", "stages", "internal/jsontext", "internal/pagecodec", "internal/parquetfile"), false},
-		{"a step of the pipeline knows the vocabulary and itself; steps meet in sink", in("upload"), ours("upload", "stages", "internal/jsontext"), false},
-		{"commit knows what upload hands to it, and no other step", in("commit"), ours("commit", "stages", "upload"), false},
-		{"the broker is tested without a sink; they meet in node", in("broker"), only(append(pipeline, "sink", "node", "lake", "config", "cmd")...), false},
-		{"the sink is tested without a broker; they meet in node", in(append(pipeline, "sink")...), only("broker", "node", "lake", "cmd"), false},
-		{"an audit that shared the writer's code would excuse the writer's mistakes", in("lake"), ours("lake", "stages", "upload", "internal/parquetfile"), false},
-		{"node joins everything, so only programs may start it", not(in("cmd", "node", "bench")), only("node", "cmd"), true},
-		{"small tools know none of the packages that use them", in("internal"), only(append(pipeline, "sink", "node", "lake", "cmd")...), false},
-		{"the AWS SDK changes often and is wide: one folder knows it", not(in("upload", "internal/testutil/fakes3")), library("github.com/aws"), true},
-		{"the state machine is Apply(index, bytes): nothing but raftnode (and the log under test) knows raft", not(in("broker/raftnode", "internal/testutil/crashwal")), library("github.com/hashicorp/raft"), true},
-		{"the raft log's file format is raftnode's business", not(in("broker/raftnode", "internal/testutil/crashwal")), library("github.com/hashicorp/raft-wal"), true},
-		{"pebble is the state's; others take its file system interface only, so that crashes can be tested", not(in("broker/state")),
-			library("github.com/cockroachdb/pebble", "github.com/cockroachdb/pebble/v2/vfs", "github.com/cockroachdb/pebble/v2/vfs/errorfs"), true},
-		{"go-streams carries `any`: stages wraps it once, sink draws with it", not(in("stages", "sink")), library("github.com/reugn/go-streams"), true},
-		{"which codec library writes an object shapes its bytes: encode alone decides (lake only reads)", not(in("encode", "lake", "internal/pagecodec")), library("github.com/klauspost/compress"), false},
-		{"arrow is as large as all the rest: one folder writes Parquet, one reads it, and both use one codec", not(in("encode/parquet", "internal/parquetfile", "internal/pagecodec")),
+		{"stages and config are the vocabulary: whoever reads them first needs nothing else", in("stages", "config"),
+			ours(), false},
+		{"a step of the pipeline knows the vocabulary and itself; steps meet in sink", in("source"),
+			ours("source", "stages"), false},
+		{"a step of the pipeline knows the vocabulary and itself; steps meet in sink", in("window"),
+			ours("window", "stages"), false},
+		{"a step of the pipeline knows the vocabulary and itself; steps meet in sink", in("encode"),
+			ours("encode", "stages", "internal/jsontext", "internal/pagecodec", "internal/parquetfile"), false},
+		{"a step of the pipeline knows the vocabulary and itself; steps meet in sink", in("upload"),
+			ours("upload", "stages", "internal/jsontext"), false},
+		{"commit knows what upload hands to it, and no other step", in("commit"), ours("commit", "stages", "upload"),
+			false},
+		{"the broker is tested without a sink; they meet in node", in("broker"),
+			only(append(pipeline, "sink", "node", "lake", "config", "cmd")...), false},
+		{"the sink is tested without a broker; they meet in node", in(append(pipeline, "sink")...),
+			only("broker", "node", "lake", "cmd"), false},
+		{"an audit that shared the writer's code would excuse the writer's mistakes", in("lake"),
+			ours("lake", "stages", "upload", "internal/parquetfile"), false},
+		{"node joins everything, so only programs may start it", not(in("cmd", "node", "bench")),
+			only("node", "cmd"), true},
+		{"small tools know none of the packages that use them", in("internal"),
+			only(append(pipeline, "sink", "node", "lake", "cmd")...), false},
+		{"the AWS SDK changes often and is wide: one folder knows it", not(in("upload", "internal/testutil/fakes3")),
+			library("github.com/aws"), true},
+		{"the state machine is Apply(index, bytes): nothing but raftnode (and the log under test) knows raft",
+			not(in("broker/raftnode", "internal/testutil/crashwal")), library("github.com/hashicorp/raft"), true},
+		{"the raft log's file format is raftnode's business", not(in("broker/raftnode", "internal/testutil/crashwal")),
+			library("github.com/hashicorp/raft-wal"), true},
+		{"pebble is the state's; others take its file system interface only, so that crashes can be tested",
+			not(in("broker/state")),
+			library("github.com/cockroachdb/pebble", "github.com/cockroachdb/pebble/v2/vfs",
+				"github.com/cockroachdb/pebble/v2/vfs/errorfs"), true},
+		{"go-streams carries `any`: stages wraps it once, sink draws with it", not(in("stages", "sink")),
+			library("github.com/reugn/go-streams"), true},
+		{"which codec library writes an object shapes its bytes: encode alone decides (lake only reads)",
+			not(in("encode", "lake", "internal/pagecodec")), library("github.com/klauspost/compress"), false},
+		{"arrow is as large as all the rest: one folder writes Parquet, one reads it, and both use one codec",
+			not(in("encode/parquet", "internal/parquetfile", "internal/pagecodec")),
 			library("github.com/apache/arrow-go"), true},
-		{"what reads Parquet back must not know how it was written", in("internal/parquetfile"), ours("internal/parquetfile", "internal/pagecodec", "stages"), false},
+		{"what reads Parquet back must not know how it was written", in("internal/parquetfile"),
+			ours("internal/parquetfile", "internal/pagecodec", "stages"), false},
 	}
 }
 
@@ -174,7 +197,8 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// Every folder named in a rule exists. After a rename, a rule could otherwise forbid nothing and always pass.
+// Every folder named in a rule exists. After a rename, a rule could otherwise forbid nothing and
+// always pass.
 func TestRulesName(t *testing.T) {
 	var dirs, named []string
 	for _, s := range sources(t) {
@@ -193,7 +217,8 @@ func TestRulesName(t *testing.T) {
 	}
 }
 
-// foldersOf returns the texts in func rules that are folders: neither a reason, which has spaces, nor about a library.
+// foldersOf returns the texts in func rules that are folders: neither a reason, which has spaces,
+// nor about a library.
 func foldersOf(file *ast.File) (named []string) {
 	ast.Inspect(file, func(n ast.Node) bool {
 		switch n := n.(type) {
@@ -222,15 +247,22 @@ func TestRulesBite(t *testing.T) {
 		bad       bool
 	}{
 		{"stages", "queen/internal/config", true}, {"window", "queen/upload", true}, {"window", "queen/stages", false},
-		{"encode/jsonl", "queen/encode/rows", false}, {"upload", "queen/encode", true}, {"commit", "queen/upload", false},
-		{"broker/api", "queen/internal/sink", true}, {"broker/api", "queen/broker/kv", false}, {"sink", "queen/broker/kv", true},
-		{"lake", "queen/encode", true}, {"lake", "queen/stages", false}, {"sink", "queen/internal/node", true}, {"cmd/queen", "queen/internal/node", false},
+		{"encode/jsonl", "queen/encode/rows", false}, {"upload", "queen/encode", true},
+		{"commit", "queen/upload", false},
+		{"broker/api", "queen/internal/sink", true}, {"broker/api", "queen/broker/kv", false},
+		{"sink", "queen/broker/kv", true},
+		{"lake", "queen/encode", true}, {"lake", "queen/stages", false}, {"sink", "queen/internal/node", true},
+		{"cmd/queen", "queen/internal/node", false},
 		{"sink", "github.com/aws/aws-sdk-go-v2/service/s3", true}, {"upload", "github.com/aws/smithy-go", false},
 		{"broker", "github.com/hashicorp/raft", true}, {"broker/raftnode", "github.com/hashicorp/raft-wal", false},
-		{"internal/testutil/crashwal", "github.com/hashicorp/raft-wal/types", false}, {"broker", "github.com/hashicorp/raft-wal", true},
-		{"broker/segment", "github.com/cockroachdb/pebble/v2", true}, {"broker/segment", "github.com/cockroachdb/pebble/v2/vfs", false},
-		{"encode", "github.com/apache/arrow-go/v18/parquet", true}, {"encode/parquet", "github.com/apache/arrow-go/v18/parquet/file", false},
-		{"lake", "queen/internal/parquetfile", false}, {"internal/parquetfile", "queen/encode/parquet", true}, {"lake", "queen/internal/pagecodec", true},
+		{"internal/testutil/crashwal", "github.com/hashicorp/raft-wal/types", false},
+		{"broker", "github.com/hashicorp/raft-wal", true},
+		{"broker/segment", "github.com/cockroachdb/pebble/v2", true},
+		{"broker/segment", "github.com/cockroachdb/pebble/v2/vfs", false},
+		{"encode", "github.com/apache/arrow-go/v18/parquet", true},
+		{"encode/parquet", "github.com/apache/arrow-go/v18/parquet/file", false},
+		{"lake", "queen/internal/parquetfile", false}, {"internal/parquetfile", "queen/encode/parquet", true},
+		{"lake", "queen/internal/pagecodec", true},
 		{"window", "github.com/reugn/go-streams", true}, {"upload", "github.com/klauspost/compress/zstd", true},
 	} {
 		broken := slices.ContainsFunc(rules(), func(r rule) bool { return r.of(c.dir) && r.never(c.path) })
@@ -240,11 +272,14 @@ func TestRulesBite(t *testing.T) {
 	}
 }
 
-// Only programs may read the clock, print or exit: elsewhere time is injected (contract R4), and output goes through the logger.
+// Only programs may read the clock, print or exit: elsewhere time is injected (contract R4), and
+// output goes through the logger.
 func TestCallsOfPrograms(t *testing.T) {
 	banned := map[string]string{
-		"time.Now": "the clock is injected", "time.Since": "the clock is injected", "fmt.Print": "log instead", "fmt.Println": "log instead",
-		"fmt.Printf": "log instead", "os.Exit": "return an error", "log.Fatal": "return an error", "log.Print": "log instead", "log.Printf": "log instead",
+		"time.Now": "the clock is injected", "time.Since": "the clock is injected", "fmt.Print": "log instead",
+		"fmt.Println": "log instead",
+		"fmt.Printf":  "log instead", "os.Exit": "return an error", "log.Fatal": "return an error",
+		"log.Print": "log instead", "log.Printf": "log instead",
 	}
 	for _, s := range sources(t) {
 		if s.test || in("cmd", "bench")(s.dir) {
@@ -254,7 +289,8 @@ func TestCallsOfPrograms(t *testing.T) {
 			if sel, ok := n.(*ast.SelectorExpr); ok {
 				if pkg, ok := sel.X.(*ast.Ident); ok && pkg.Obj == nil {
 					if why := banned[pkg.Name+"."+sel.Sel.Name]; why != "" {
-						t.Errorf("%s uses %s.%s: only cmd may; %s", s.set.Position(sel.Pos()), pkg.Name, sel.Sel.Name, why)
+						t.Errorf("%s uses %s.%s: only cmd may; %s",
+							s.set.Position(sel.Pos()), pkg.Name, sel.Sel.Name, why)
 					}
 				}
 			}
@@ -301,7 +337,8 @@ func TestPackageComments(t *testing.T) {
 	}
 }
 
-// Every fuzz target says which rule it checks, and has a corpus. Otherwise each machine would have to find known inputs again.
+// Every fuzz target says which rule it checks, and has a corpus. Otherwise each machine would have
+// to find known inputs again.
 func TestFuzzTargets(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, d := range s.file.Decls {
@@ -312,7 +349,8 @@ func TestFuzzTargets(t *testing.T) {
 			if len(f.Doc.Text()) <= 40 {
 				t.Errorf("%s: %s does not say what holds", s.path, f.Name.Name)
 			}
-			if corpus, err := filepath.Glob(filepath.Join(s.dir, "testdata", "fuzz", f.Name.Name, "*")); err != nil || len(corpus) == 0 {
+			if corpus, err := filepath.Glob(filepath.Join(s.dir, "testdata", "fuzz", f.Name.Name, "*")); err != nil ||
+				len(corpus) == 0 {
 				t.Errorf("%s: %s has no corpus in testdata/fuzz: %v", s.path, f.Name.Name, err)
 			}
 		}
@@ -345,7 +383,9 @@ func TestSizes(t *testing.T) {
 
 func judge(t *testing.T, what string, sizes []size, limit int) {
 	t.Helper()
-	slices.SortFunc(sizes, func(a, b size) int { return cmp.Or(cmp.Compare(b.lines, a.lines), cmp.Compare(a.what, b.what)) })
+	slices.SortFunc(sizes, func(a, b size) int {
+		return cmp.Or(cmp.Compare(b.lines, a.lines), cmp.Compare(a.what, b.what))
+	})
 	for i, s := range sizes {
 		if i < 10 {
 			t.Logf("%s: %4d lines  %s", what, s.lines, s.what)

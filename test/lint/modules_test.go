@@ -30,12 +30,14 @@ func required(t *testing.T, path string) (versions map[string]string, direct []s
 	return versions, direct
 }
 
-// TestVersionsAgree checks that other modules use the same versions of libraries that affect bytes, bucket requests or the log. Otherwise the demo
-// and the suites would show and test another program.
+// TestVersionsAgree checks that other modules use the same versions of libraries that affect bytes,
+// bucket requests or the log. Otherwise the demo and the suites would show and test another
+// program.
 func TestVersionsAgree(t *testing.T) {
 	broker, _ := required(t, "go.mod")
 	for other, prefixes := range map[string][]string{
-		"demo/go.mod": {"github.com/klauspost/compress", "github.com/hashicorp/raft", "github.com/aws/", "github.com/cockroachdb/pebble"},
+		"demo/go.mod": {"github.com/klauspost/compress", "github.com/hashicorp/raft", "github.com/aws/",
+			"github.com/cockroachdb/pebble"},
 		"test/go.mod": {"github.com/klauspost/compress"}, // it links no broker: its gateway has an AWS SDK of its own
 	} {
 		versions, _ := required(t, other)
@@ -48,7 +50,8 @@ func TestVersionsAgree(t *testing.T) {
 	}
 }
 
-// TestDependenciesAreExplained checks that docs/dependencies.md gives a reason for each direct dependency in go.mod.
+// TestDependenciesAreExplained checks that docs/dependencies.md gives a reason for each direct
+// dependency in go.mod.
 func TestDependenciesAreExplained(t *testing.T) {
 	_, direct := required(t, "go.mod")
 	text, err := os.ReadFile("docs/dependencies.md")

@@ -7,12 +7,13 @@ import (
 	"testing"
 )
 
-// TestNamedResultsStayHome checks that no goroutine or timer uses a named result. A return writes it, so that would be a data race, and could turn a
-// connection into nil.
+// TestNamedResultsStayHome checks that no goroutine or timer uses a named result. A return writes
+// it, so that would be a data race, and could turn a connection into nil.
 func TestNamedResultsStayHome(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, id := range sharedResults(s.file) {
-			t.Errorf("%s: the result %s is used by a function that may run beside the return: give it a variable of its own", s.set.Position(id.Pos()), id.Name)
+			t.Errorf("%s: the result %s is used by a function that may run beside the return: "+
+				"give it a variable of its own", s.set.Position(id.Pos()), id.Name)
 		}
 	}
 	bad, err := parser.ParseFile(token.NewFileSet(), "bad.go", `package bad
@@ -31,7 +32,8 @@ func dial() (c net.Conn, err error) {
 	}
 }
 
-// sharedResults returns the uses of a function's named results in function literals that run in a goroutine, a group's Go or an AfterFunc.
+// sharedResults returns the uses of a function's named results in function literals that run in a
+// goroutine, a group's Go or an AfterFunc.
 func sharedResults(file *ast.File) []*ast.Ident {
 	var out []*ast.Ident
 	ast.Inspect(file, func(n ast.Node) bool {

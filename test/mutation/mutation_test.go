@@ -1,9 +1,11 @@
-// Package mutation breaks the exactly-once argument on purpose. Each entry of the table changes one line of the real source through
-// `go test -overlay` (the tree is not touched, the product has no hook) and names a test that is green without the change and must go red
-// with it, for the reason that the entry gives.
+// Package mutation breaks the exactly-once argument on purpose. Each entry of the table changes one
+// line of the real source through `go test -overlay` (the tree is not touched, the product has no
+// hook) and names a test that is green without the change and must go red with it, for the reason
+// that the entry gives.
 //
-// docs/guarantees.md explains the five invariants; this is the proof that their tests can fail. The first table of docs/mutations.md is that of table_test.go:
-// `go test ./mutation -run Doc -update` writes it. Run everything with -v to see each line before and after, and what the test said.
+// docs/guarantees.md explains the five invariants; this is the proof that their tests can fail. The
+// first table of docs/mutations.md is that of table_test.go: `go test ./mutation -run Doc -update`
+// writes it. Run everything with -v to see each line before and after, and what the test said.
 package mutation
 
 import (
@@ -57,7 +59,9 @@ func TestEachInvariantCanBeBroken(t *testing.T) {
 func breakEach(t *testing.T, table []mutation) {
 	t.Run("green", func(t *testing.T) { green(t, table) })
 	for i, m := range table {
-		t.Run(fmt.Sprintf("%02d %s: %s", i+1, m.invariant, strings.ReplaceAll(m.why, "/", " ")), func(t *testing.T) { red(t, m) })
+		t.Run(fmt.Sprintf("%02d %s: %s", i+1, m.invariant, strings.ReplaceAll(m.why, "/", " ")), func(t *testing.T) {
+			red(t, m)
+		})
 	}
 }
 
@@ -97,11 +101,13 @@ func red(t *testing.T, m mutation) {
 	if said == "" {
 		t.Fatalf("%s %s went red, and not with %q:\n%s", m.pkg, m.test, m.says, head(out))
 	}
-	t.Logf("\n  %s:%d\n  - %s\n  + %s\n  %s %s went red in %.1f s:\n  %s", m.file, line, strings.TrimSpace(m.old), strings.TrimSpace(m.new),
+	t.Logf("\n  %s:%d\n  - %s\n  + %s\n  %s %s went red in %.1f s:\n  %s",
+		m.file, line, strings.TrimSpace(m.old), strings.TrimSpace(m.new),
 		m.pkg, m.test, time.Since(begun).Seconds(), said)
 }
 
-// overlay writes the changed file and the map that replaces the real one with it. line is where the change is.
+// overlay writes the changed file and the map that replaces the real one with it. line is where the
+// change is.
 func overlay(t *testing.T, m mutation) (name string, line int) {
 	t.Helper()
 	path := filepath.Join(root(), filepath.FromSlash(m.file))
@@ -111,12 +117,14 @@ func overlay(t *testing.T, m mutation) (name string, line int) {
 	}
 	before, after, ok := strings.Cut(string(source), m.old)
 	if !ok || strings.Contains(after, m.old) {
-		t.Fatalf("%s holds %q %d times, want once: bring the table up to date", m.file, m.old, strings.Count(string(source), m.old))
+		t.Fatalf("%s holds %q %d times, want once: bring the table up to date",
+			m.file, m.old, strings.Count(string(source), m.old))
 	}
 	text := before + m.new + after
 	for _, also := range m.also {
 		if strings.Count(text, also[0]) != 1 {
-			t.Fatalf("%s holds %q %d times, want once: bring the table up to date", m.file, also[0], strings.Count(text, also[0]))
+			t.Fatalf("%s holds %q %d times, want once: bring the table up to date",
+				m.file, also[0], strings.Count(text, also[0]))
 		}
 		text = strings.Replace(text, also[0], also[1], 1)
 	}

@@ -10,26 +10,31 @@ import (
 	"time"
 )
 
-// simulationTable tests the argument again, on whole clusters: no test targets the line that is taken out, there are only three nodes with many
-// faults. faults lists kinds of test/sim/faults.go, those that need the line, so that a few worlds are enough.
+// simulationTable tests the argument again, on whole clusters: no test targets the line that is
+// taken out, there are only three nodes with many faults. faults lists kinds of test/sim/faults.go,
+// those that need the line, so that a few worlds are enough.
 var simulationTable = []mutation{
 	{invariant: stamps, why: "the stamp is what was proposed, not what the applied log allows",
 		file: "broker/state/apply.go", old: "m.now = max(proposed, before+1)", new: "m.now = proposed",
 		pkg: "test/sim", test: "TestSim", says: "have one stamp", faults: "clock,crash,partition"},
 	{invariant: set, why: "retention takes records out of an open window",
 		file: "broker/state/retain.go", old: "p.frozen = retention.Frozen(p.sinks)", new: "p.frozen = nil",
-		pkg: "test/sim", test: "TestSim", says: "was sent with two different bodies", faults: "manifests,manifests,crash"},
+		pkg: "test/sim", test: "TestSim", says: "was sent with two different bodies",
+		faults: "manifests,manifests,crash"},
 	{invariant: set, why: "which appends a window holds is what its queue had before its intent",
 		file: "broker/log.go",
 		old:  "view, live = r.Segments(queue), r.Removed(queue).Live(from, before)",
-		new:  "view, live = r.Segments(queue), r.Removed(queue).Live(from, before); early.Store([2]any{l, queue}, r.Removed(queue))",
+		new: "view, live = r.Segments(queue), r.Removed(queue).Live(from, before); early.Store([2]any{l, queue}, " +
+			"r.Removed(queue))",
 		also: [][2]string{
 			{"view, live = r.Segments(queue), r.Removed(queue).Live(start, end)",
-				"view, live = r.Segments(queue), r.Removed(queue).Live(start, end); if was, ok := early.Load([2]any{l, queue}); ok { live = was.(retention.Removed).Live(start, end) }"},
+				"view, live = r.Segments(queue), r.Removed(queue).Live(start, end); if was, " +
+					"ok := early.Load([2]any{l, queue}); ok { live = was.(retention.Removed).Live(start, end) }"},
 			{"var errNoQueue = ", "var early sync.Map; var errNoQueue = "},
 			{"\t\"iter\"\n", "\t\"iter\"; \"sync\"\n"},
 		},
-		pkg: "test/sim", test: "TestSim", says: "the lake of q3: ", orSays: "was sent with two different bodies", faults: "outage,outage,manifests"},
+		pkg: "test/sim", test: "TestSim", says: "the lake of q3: ", orSays: "was sent with two different bodies",
+		faults: "outage,outage,manifests"},
 	{invariant: bytes, why: "an open intent is not redone; its window is cut again, with another end",
 		file: "commit/adopt.go", old: "if in.K == g.k+1 {", new: "if in.K == g.k+2 {",
 		pkg: "test/sim", test: "TestSim", says: "was sent with two different bodies", faults: "crash,bucket,stop"},
@@ -37,18 +42,21 @@ var simulationTable = []mutation{
 		file: "window/sort.go", old: "\tpermute(l.Appends, place)\n", new: "\t_ = place\n",
 		pkg: "test/sim", test: "TestSim", says: "appends out of order", faults: "crash,stop"},
 	{invariant: fence, why: "the fence does not ask for the version that this node wrote",
-		file: "commit/lease.go", old: "TTL: l.ttl(), Expect: &version, Required: true}, err", new: "TTL: l.ttl(), Required: version > 0}, err",
+		file: "commit/lease.go", old: "TTL: l.ttl(), Expect: &version, Required: true}, err",
+		new: "TTL: l.ttl(), Required: version > 0}, err",
 		pkg: "test/sim", test: "TestSim", says: ", and the queue was node-", faults: "stall,stall,bucket,partition"},
 }
 
 // Limits for a line that is taken out: some world has to fail without it within this time.
 const (
-	worldsFor = 10 * time.Minute // rarely needed: mostly the first to third world misses it, and they are slow where much else runs. The last may go on for another
+	// rarely needed: mostly the first to third world misses it, and they are slow where much else
+	// runs. The last may go on for another
+	worldsFor = 10 * time.Minute
 	worldMost = 5 * time.Minute
 )
 
-// TestSimulation takes out lines of the product, one at a time, until the simulation fails for the reason that the table gives. The faults alone make
-// nothing fail.
+// TestSimulation takes out lines of the product, one at a time, until the simulation fails for the
+// reason that the table gives. The faults alone make nothing fail.
 func TestSimulation(t *testing.T) {
 	t.Run("green", func(t *testing.T) {
 		sim := simulation(t, "")
@@ -68,8 +76,9 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// missed runs worlds without one line until one fails for the reason in the table. A world that fails for another reason, such as an object that no
-// manifest names any more, has noticed the missing line too, but does not say what the table promises: then the next world runs.
+// missed runs worlds without one line until one fails for the reason in the table. A world that
+// fails for another reason, such as an object that no manifest names any more, has noticed the
+// missing line too, but does not say what the table promises: then the next world runs.
 func missed(t *testing.T, m mutation) {
 	begun := time.Now()
 	overlay, line := overlay(t, m)
@@ -90,13 +99,15 @@ func missed(t *testing.T, m mutation) {
 			said = message(out, m.orSays)
 		}
 		if said != "" {
-			t.Logf("\n  %s:%d\n  - %s\n  + %s\n  red in world %d, %.0f s after %.0f s of building:\n  %s", m.file, line, strings.TrimSpace(m.old), strings.TrimSpace(m.new),
+			t.Logf("\n  %s:%d\n  - %s\n  + %s\n  red in world %d, %.0f s after %.0f s of building:\n  %s",
+				m.file, line, strings.TrimSpace(m.old), strings.TrimSpace(m.new),
 				n, time.Since(built).Seconds(), built.Sub(begun).Seconds(), said[:min(len(said), 600)])
 			return
 		}
 		other = "the last that went red said:\n" + head(out)
 	}
-	t.Fatalf("%d worlds, and none says %q with this:\n  %s:%d\n  - %s\n  + %s\n%s", n, m.says, m.file, line, m.old, m.new, other)
+	t.Fatalf("%d worlds, and none says %q with this:\n  %s:%d\n  - %s\n  + %s\n%s",
+		n, m.says, m.file, line, m.old, m.new, other)
 }
 
 // simulation builds the simulation's test, with an overlay or without one.

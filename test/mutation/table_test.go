@@ -28,7 +28,8 @@ var table = []mutation{
 	{
 		invariant: stamps, why: "the safe time is shown when an entry arrives, before its effects can be read",
 		file: "broker/state/apply.go", old: "steps, err := decode(entry)",
-		new: "early, _ := command.Decode(entry); s.now.Store(int64(early[len(early)-1].Time)); steps, err := decode(entry)",
+		new: "early, _ := command.Decode(entry); s.now.Store(int64(early[len(early)-1].Time)); steps, " +
+			"err := decode(entry)",
 		pkg: "broker/state", test: "TestSafeTimeComesLast", says: "appends lost",
 	},
 	{
@@ -37,8 +38,10 @@ var table = []mutation{
 		pkg: "sink", test: "TestNothingJoinsAListedWindow", says: "lost: record",
 	},
 	{
-		invariant: set, why: "a window is filled up to above the safe time by the row that its queue is between two passes",
-		file: "source/discovery.go", old: "f.fill(ctx, f.d.ceiling(), true)", new: "f.fill(ctx, f.d.o.Log.Safe().Add(f.d.o.Guard), true)",
+		invariant: set,
+		why:       "a window is filled up to above the safe time by the row that its queue is between two passes",
+		file:      "source/discovery.go", old: "f.fill(ctx, f.d.ceiling(), true)",
+		new: "f.fill(ctx, f.d.o.Log.Safe().Add(f.d.o.Guard), true)",
 		pkg: "sink", test: "TestNothingJoinsAListedWindow", says: "lost: record",
 	},
 	{
@@ -83,7 +86,8 @@ var table = []mutation{
 	},
 	{
 		invariant: set, why: "a queue that is made again takes the place of one whose window is open",
-		file: "broker/queues.go", old: "if !is {", new: "if row2, is2 := r.Queue(q.tenant, name); is2 { row, is = row2, is2 } else if !is {",
+		file: "broker/queues.go", old: "if !is {",
+		new: "if row2, is2 := r.Queue(q.tenant, name); is2 { row, is = row2, is2 } else if !is {",
 		pkg: "broker", test: "TestEachRecordOnce", says: "is listed otherwise than before",
 	},
 	{
@@ -108,17 +112,20 @@ var table = []mutation{
 	},
 	{
 		invariant: set, why: "the position is read back from the pointer in milliseconds",
-		file: "stages/rows.go", old: "p.End, err = ParseISO(iso)", new: "p.End, err = ParseISO(iso); p.End = p.End / 1000 * 1000",
+		file: "stages/rows.go", old: "p.End, err = ParseISO(iso)",
+		new: "p.End, err = ParseISO(iso); p.End = p.End / 1000 * 1000",
 		pkg: "broker", test: "TestWindowsTile", says: "doubled: append",
 	},
 	{
-		invariant: set, why: "a window can be listed although it is committed: a late owner lists nothing and puts that",
-		file: "broker/window.go", old: "case pointer.K+1 != k:", new: "case pointer.K > k:",
+		invariant: set,
+		why:       "a window can be listed although it is committed: a late owner lists nothing and puts that",
+		file:      "broker/window.go", old: "case pointer.K+1 != k:", new: "case pointer.K > k:",
 		pkg: "broker", test: "TestWindowsTile", says: "a late owner would put them over",
 	},
 	{
 		invariant: set, why: "where a queue starts is decided again by the next life",
-		file: "commit/adopt.go", old: "if r.targets[start].Version == 0 {", new: "if r.targets[committed].Version == 0 {",
+		file: "commit/adopt.go", old: "if r.targets[start].Version == 0 {",
+		new: "if r.targets[committed].Version == 0 {",
 		pkg: "sink", test: "TestStartIsDecidedOnce", says: "lost: record",
 	},
 	{
@@ -165,43 +172,52 @@ var table = []mutation{
 	},
 	{
 		invariant: fence, why: "the pointer's batch is not fenced",
-		file: "commit/ledger.go", old: "fence, err := g.lease.fence()", new: "fence, err := g.lease.fence(); fence.Required = row != committed",
+		file: "commit/ledger.go", old: "fence, err := g.lease.fence()",
+		new: "fence, err := g.lease.fence(); fence.Required = row != committed",
 		pkg: "sink", test: "TestLatePointerOfAnOldOwner", says: "its manifest says sha256",
 	},
 	{
 		invariant: fence, why: "the intent's batch is not fenced",
-		file: "commit/ledger.go", old: "fence, err := g.lease.fence()", new: "fence, err := g.lease.fence(); fence.Required = row != intent",
+		file: "commit/ledger.go", old: "fence, err := g.lease.fence()",
+		new: "fence, err := g.lease.fence(); fence.Required = row != intent",
 		pkg: "sink", test: "TestLateIntentOfAnOldOwner", says: "node-1 moved the intent",
 	},
 	{
 		invariant: fence, why: "the fence does not ask for the version that this node wrote",
-		file: "commit/lease.go", old: "TTL: l.ttl(), Expect: &version, Required: true}, err", new: "TTL: l.ttl(), Required: version > 0}, err",
+		file: "commit/lease.go", old: "TTL: l.ttl(), Expect: &version, Required: true}, err",
+		new: "TTL: l.ttl(), Required: version > 0}, err",
 		pkg: "sink", test: "TestLatePointerOfAnOldOwner", says: "its manifest says sha256",
 	},
 	{
 		invariant: fence, why: "the target row is written whatever it holds",
-		file: "commit/ledger.go", old: "Forever: true, Expect: &known, Required: true}", new: "Forever: true, Required: known < 1<<63}",
+		file: "commit/ledger.go", old: "Forever: true, Expect: &known, Required: true}",
+		new: "Forever: true, Required: known < 1<<63}",
 		pkg: "commit", test: "TestLandedIntentIsNotWrittenOver", says: "written over unread",
 	},
 	{
 		invariant: fence, why: "no answer is taken for a yes",
-		file: "commit/ledger.go", old: "landed, derr := g.decide(ctx, row, value)", new: "landed, derr := true, error(nil)",
+		file: "commit/ledger.go", old: "landed, derr := g.decide(ctx, row, value)",
+		new: "landed, derr := true, error(nil)",
 		pkg: "sink", test: "TestUnclearPointerIsReadBack", says: "doubled: record",
 	},
 	{
 		invariant: fence, why: "a node that cannot refresh its lease goes on sending for an hour",
-		file: "commit/lease.go", old: "if d := sent.Add(l.ttl()); d.After(l.deadline) {", new: "if d := sent.Add(l.ttl() + time.Hour); d.After(l.deadline) {",
+		file: "commit/lease.go", old: "if d := sent.Add(l.ttl()); d.After(l.deadline) {",
+		new: "if d := sent.Add(l.ttl() + time.Hour); d.After(l.deadline) {",
 		pkg: "sink", test: "TestNothingIsSentAfterTheDeadline", says: "requests before the deadline",
 	},
 	{
 		invariant: pointer, why: "the pointer moves although the manifest is not there",
-		file: "upload/window.go", old: "if err := w.sheet.finish(ctx, w.m); err != nil {", new: "if err := w.sheet.finish(ctx, w.m); err != nil && false {",
+		file: "upload/window.go", old: "if err := w.sheet.finish(ctx, w.m); err != nil {",
+		new: "if err := w.sheet.finish(ctx, w.m); err != nil && false {",
 		pkg: "sink", test: "TestPointerWaitsForTheManifest", says: "is committed and its manifest",
 	},
 	{
 		invariant: pointer, why: "an object that fails while its window looks counts as sent",
-		file: "upload/puts.go", old: "p.mu.Lock()\n\t\tok := p.held == 0 || free(p.held)\n\t\tp.mu.Unlock()\n\t\tif p.ctx.Err() != nil {",
-		new: "failed := p.ctx.Err() != nil; p.mu.Lock(); ok := p.held == 0 || free(p.held); p.mu.Unlock(); if failed {",
+		file: "upload/puts.go",
+		old:  "p.mu.Lock()\n\t\tok := p.held == 0 || free(p.held)\n\t\tp.mu.Unlock()\n\t\tif p.ctx.Err() != nil {",
+		new: "failed := p.ctx.Err() != nil; p.mu.Lock(); ok := p.held == 0 || free(p.held); p.mu.Unlock(); " +
+			"if failed {",
 		pkg: "upload", test: "TestFailureBetweenTwoLooks", says: "<nil>",
 	},
 	{
@@ -212,7 +228,8 @@ var table = []mutation{
 	{
 		invariant: pointer, why: "only the hash of what is sent in one PUT is in the manifest",
 		file: "upload/object.go", old: "func (o *object) whole() sent {",
-		new: "func (o *object) whole() sent { if o.upload != nil { return sent{o.size, hex.EncodeToString(sha256.New().Sum(nil))} };",
+		new: "func (o *object) whole() sent { if o.upload != nil { return sent{o.size, " +
+			"hex.EncodeToString(sha256.New().Sum(nil))} };",
 		pkg: "sink", test: "TestManifestHasTheHashOfTheObject", says: "its manifest says sha256",
 	},
 }

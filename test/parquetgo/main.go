@@ -1,6 +1,8 @@
-// Command parquetgo is the writer that `make bench` puts beside ours: parquet-go, which shares no code with the library that queen writes Parquet
-// with. It is in this module because the broker must not depend on it. It writes the records of a file as one object to nowhere, several times, and
-// prints what the best of them cost as one line of JSON. The other side, and the file, are made by alone.go of queen/bench/roofline.
+// Command parquetgo is the writer that `make bench` puts beside ours: parquet-go, which shares no
+// code with the library that queen writes Parquet with. It is in this module because the broker
+// must not depend on it. It writes the records of a file as one object to nowhere, several times,
+// and prints what the best of them cost as one line of JSON. The other side, and the file, are made
+// by alone.go of queen/bench/roofline.
 package main
 
 import (
@@ -17,7 +19,8 @@ import (
 	"github.com/parquet-go/parquet-go/compress/zstd"
 )
 
-// row has the columns of our objects, with our encodings. Strings and integers take the library's quickest way; a time.Time would not.
+// row has the columns of our objects, with our encodings. Strings and integers take the library's
+// quickest way; a time.Time would not.
 type row struct {
 	Partition string `parquet:"partition,dict"`
 	Offset    int64  `parquet:"offset,delta"`
@@ -56,22 +59,25 @@ func run(file string, rounds int) error {
 	}
 	var best cost // what else runs on a machine only adds to it
 	for round := range rounds {
-		wall, cpu := time.Now(), used()
+		wall := time.Now()
+		cpu := used()
 		if _, err := write(rows); err != nil {
 			return err
 		}
-		if c := (cost{time.Since(wall), used() - cpu}); round == 0 || c.CPU < best.CPU {
+		if c := (cost{Wall: time.Since(wall), CPU: used() - cpu}); round == 0 || c.CPU < best.CPU {
 			best = c
 		}
 	}
 	return json.NewEncoder(os.Stdout).Encode(map[string]any{"records": len(rows), "bytes": size, "cost": best})
 }
 
-// write writes one object and returns its length. The typed writer is the way that the library calls optimized: it copies columns out of the slice
-// of rows. Its zstd is klauspost's at the same level as ours, as the library brings it. Pages, statistics and row groups are as ours, or less.
+// write writes one object and returns its length. The typed writer is the way that the library
+// calls optimized: it copies columns out of the slice of rows. Its zstd is klauspost's at the same
+// level as ours, as the library brings it. Pages, statistics and row groups are as ours, or less.
 func write(rows []row) (int64, error) {
 	var out counter
-	w := parquet.NewGenericWriter[row](&out, parquet.Compression(&zstd.Codec{Level: zstd.SpeedDefault}), parquet.DataPageVersion(1),
+	w := parquet.NewGenericWriter[row](&out, parquet.Compression(&zstd.Codec{Level: zstd.SpeedDefault}),
+		parquet.DataPageVersion(1),
 		parquet.PageBufferSize(1<<20), parquet.MaxRowsPerRowGroup(groupRows), parquet.DataPageStatistics(false),
 		parquet.SkipPageBounds("transaction_id"), parquet.SkipPageBounds("payload"))
 	if n, err := w.Write(rows); err != nil {
@@ -89,8 +95,9 @@ func (c *counter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// read maps the file and makes rows that point into it. Both lie outside of the collector's heap, as the records of our side do: neither encoder is
-// spared a collection by the size of what it is given.
+// read maps the file and makes rows that point into it. Both lie outside of the collector's heap,
+// as the records of our side do: neither encoder is spared a collection by the size of what it is
+// given.
 func read(file string) ([]row, error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -101,12 +108,14 @@ func read(file string) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, err := syscall.Mmap(int(f.Fd()), 0, int(info.Size()), syscall.PROT_READ, syscall.MAP_PRIVATE|syscall.MAP_POPULATE)
+	data, err := syscall.Mmap(int(f.Fd()), 0, int(info.Size()), syscall.PROT_READ,
+		syscall.MAP_PRIVATE|syscall.MAP_POPULATE)
 	if err != nil {
 		return nil, fmt.Errorf("map %s: %w", file, err)
 	}
 	n := binary.LittleEndian.Uint64(data)
-	room, err := syscall.Mmap(-1, 0, int(n)*int(unsafe.Sizeof(row{})), syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_ANON|syscall.MAP_PRIVATE)
+	room, err := syscall.Mmap(-1, 0, int(n)*int(unsafe.Sizeof(row{})), syscall.PROT_READ|syscall.PROT_WRITE,
+		syscall.MAP_ANON|syscall.MAP_PRIVATE)
 	if err != nil {
 		return nil, fmt.Errorf("%d rows: %w", n, err)
 	}

@@ -61,24 +61,34 @@ func (w *world) check() {
 	w.checkStamps()
 	w.checkPuts()
 	w.owners.check(w)
-	windows, records, lost := 0, int64(0), int64(0)
+	windows := 0
+	records := int64(0)
+	lost := int64(0)
 	for _, queue := range queueNames() {
-		o := lake.Options{Prefix: "queen", Queue: queue, Log: lake.HTTPLog{URL: "http://node", Client: &http.Client{Transport: w.node[w.pick(nodes)].runs()}}}
-		sum, err := lake.Verify(w.t.Context(), bucketLake{w}, o, func(f lake.Fault) { w.fail("%s", f) })
+		o := lake.Options{
+			Prefix: "queen",
+			Queue:  queue,
+			Log:    lake.HTTPLog{URL: "http://node", Client: &http.Client{Transport: w.node[w.pick(nodes)].runs()}},
+		}
+		sum, err := lake.Verify(w.t.Context(), bucketLake{w: w}, o, func(f lake.Fault) { w.fail("%s", f) })
 		if err != nil {
 			w.fail("audit: %v", err)
 		}
-		if all := int(sum.Records + sum.Lost); all != w.hist.total[queue] || queue != short && (sum.Lost != 0 || sum.Compared != sum.Records) {
+		if all := int(sum.Records + sum.Lost); all != w.hist.total[queue] ||
+			queue != short && (sum.Lost != 0 || sum.Compared != sum.Records) {
 			w.fail("the lake of %s: %s; %d records were acknowledged", queue, sum, w.hist.total[queue])
 		}
-		windows, records, lost = windows+sum.Windows, records+sum.Records, lost+sum.Lost
+		windows = windows + sum.Windows
+		records = records + sum.Records
+		lost = lost + sum.Lost
 	}
 	w.countMu.Lock()
 	defer w.countMu.Unlock()
 	w.counts["windows"], w.counts["records"], w.counts["lost to retention"] = windows, int(records), int(lost)
 }
 
-// settle waits until every node has applied the log, and every acknowledged record is in the lake or lost to retention.
+// settle waits until every node has applied the log, and every acknowledged record is in the lake
+// or lost to retention.
 func (w *world) settle() {
 	var last uint64 // what some node has applied by now, with the clients gone
 	for _, m := range w.node {
@@ -124,7 +134,8 @@ func (w *world) done(last uint64) bool {
 		}
 	}
 	for _, queue := range queueNames() {
-		sum, err := lake.Verify(w.t.Context(), bucketLake{w}, lake.Options{Prefix: "queen", Queue: queue}, func(lake.Fault) {})
+		sum, err := lake.Verify(w.t.Context(), bucketLake{w: w}, lake.Options{Prefix: "queen", Queue: queue},
+			func(lake.Fault) {})
 		if err != nil || int(sum.Records+sum.Lost) < w.hist.total[queue] {
 			return false
 		}
@@ -188,26 +199,30 @@ func (w *world) checkHistory() {
 				want = want[len(want)-len(got):] // retention has removed the others
 			}
 			if !slices.Equal(got, want) {
-				w.fail("%s: the log has %d records, %d were acknowledged:\n%s", at, len(got), len(want), firstDifference(strings.Join(want, "\n"), strings.Join(got, "\n")))
+				w.fail("%s: the log has %d records, %d were acknowledged:\n%s",
+					at, len(got), len(want), firstDifference(strings.Join(want, "\n"), strings.Join(got, "\n")))
 			}
 		}
 	}
 }
 
-// checkStamps: pushes follow each other on one clock, so no two have the same stamp, and in a partition stamps rise with offsets.
+// checkStamps: pushes follow each other on one clock, so no two have the same stamp, and in a
+// partition stamps rise with offsets.
 func (w *world) checkStamps() {
 	l := w.node[0].runs()
 	pushes := map[record.Micros]string{}
 	for _, queue := range queueNames() {
 		for c := range clients {
-			last, of := record.Beginning, ""
+			last := record.Beginning
+			of := ""
 			for _, row := range l.read(w, queue, fmt.Sprintf("c%d", c)) {
 				push := row.TxID[:strings.LastIndex(row.TxID, "-")] // client and number
 				if was, ok := pushes[row.TS]; ok && was != push {
 					w.fail("the pushes %s and %s have one stamp, %d", was, push, row.TS)
 				}
 				if row.TS < last || push != of && row.TS == last {
-					w.fail("%s/c%d: offset %d of push %s is stamped %d, after %d of push %s", queue, c, row.Offset, push, row.TS, last, of)
+					w.fail("%s/c%d: offset %d of push %s is stamped %d, after %d of push %s",
+						queue, c, row.Offset, push, row.TS, last, of)
 				}
 				pushes[row.TS], last, of = push, row.TS, push
 			}
@@ -219,7 +234,8 @@ func (w *world) checkStamps() {
 func (w *world) checkPuts() {
 	sums := map[string]string{}
 	for _, r := range w.s3.Requests() {
-		if r.Op != "put" || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") || r.Header.Get("Content-Length") != fmt.Sprint(r.Bytes) {
+		if r.Op != "put" || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
+			r.Header.Get("Content-Length") != fmt.Sprint(r.Bytes) {
 			continue
 		}
 		if was, ok := sums[r.Key]; ok && was != r.SHA256 {
@@ -230,7 +246,8 @@ func (w *world) checkPuts() {
 }
 
 func firstDifference(a, b string) string {
-	x, y := strings.Split(a, "\n"), strings.Split(b, "\n")
+	x := strings.Split(a, "\n")
+	y := strings.Split(b, "\n")
 	for i := range max(len(x), len(y)) {
 		var p, q string
 		if i < len(x) {

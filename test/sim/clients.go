@@ -45,7 +45,8 @@ type pushedRecord struct {
 	Payload       json.RawMessage `json:"payload"`
 }
 
-// client pushes batches one after the other until ctx ends: each goes to any node, and is repeated with the same transaction ids until it succeeds.
+// client pushes batches one after the other until ctx ends: each goes to any node, and is repeated
+// with the same transaction ids until it succeeds.
 func (h *history) client(ctx context.Context, id int) {
 	for n := 0; ctx.Err() == nil; n++ {
 		batch := h.batch(id, n)
@@ -60,8 +61,8 @@ func (h *history) client(ctx context.Context, id int) {
 	}
 }
 
-// configure gives the queues a dedup window that is longer than any step of a clock: it runs on the log's clock, which follows a leader that is an
-// hour ahead.
+// configure gives the queues a dedup window that is longer than any step of a clock: it runs on the
+// log's clock, which follows a leader that is an hour ahead.
 func (h *history) configure() {
 	for _, queue := range queueNames() {
 		keep := ""
@@ -79,8 +80,9 @@ func (h *history) configure() {
 	}
 }
 
-// goodbye pushes a last batch of each client to the queue with a short retention. What retention removed before the sink had read it is in the
-// manifest of the next window, and without new records there is none.
+// goodbye pushes a last batch of each client to the queue with a short retention. What retention
+// removed before the sink had read it is in the manifest of the next window, and without new
+// records there is none.
 func (h *history) goodbye() {
 	time.Sleep(2 * time.Minute) // until retention waits for no sink any more
 	for id := range clients {
@@ -89,7 +91,8 @@ func (h *history) goodbye() {
 	}
 }
 
-// finish repeats the last batch after all faults have ended, because it must be known whether it was stored.
+// finish repeats the last batch after all faults have ended, because it must be known whether it
+// was stored.
 func (h *history) finish(batch []pushedRecord) {
 	for range 600 {
 		if h.push(batch) {
@@ -105,7 +108,12 @@ func (h *history) batch(id, n int) []pushedRecord {
 	var out []pushedRecord
 	for i := range size {
 		text := fmt.Sprintf(`{"client":%d,"n":%d,"i":%d,"pad":"%0*d"}`, id, n, i, 20+h.w.pick(200), n)
-		out = append(out, pushedRecord{Queue: fmt.Sprint("q", n%queues), Partition: fmt.Sprintf("c%d", id), TransactionID: fmt.Sprintf("c%d-%d-%d", id, n, i), Payload: json.RawMessage(text)})
+		out = append(out, pushedRecord{
+			Queue:         fmt.Sprint("q", n%queues),
+			Partition:     fmt.Sprintf("c%d", id),
+			TransactionID: fmt.Sprintf("c%d-%d-%d", id, n, i),
+			Payload:       json.RawMessage(text),
+		})
 	}
 	return out
 }

@@ -37,7 +37,8 @@ var faults = []fault{
 	{"clock", func(w *world, _ context.Context, m *machine) {
 		m.step([]time.Duration{time.Hour, -time.Hour, 9 * time.Second, -9 * time.Second, 0}[w.pick(5)])
 	}},
-	{"stall", func(w *world, _ context.Context, m *machine) { // longer than a lease lives, so that its queues go to others
+	// longer than a lease lives, so that its queues go to others
+	{"stall", func(w *world, _ context.Context, m *machine) {
 		if l := m.runs(); l != nil {
 			l.stall(w.between(2*time.Second, 9*time.Second))
 		}
@@ -56,7 +57,8 @@ var faults = []fault{
 		w.count("power loss everywhere")
 	}},
 	{"outage", func(w *world, _ context.Context, _ *machine) { w.outage(fakes3.Rule{Status: 503, Code: "SlowDown"}) }},
-	{"manifests", func(w *world, _ context.Context, _ *machine) { // the data object of a window lands at each attempt, its manifest does not
+	// the data object of a window lands at each attempt, its manifest does not
+	{"manifests", func(w *world, _ context.Context, _ *machine) {
 		w.outage(fakes3.Rule{Op: "put", Key: "*.json", Status: 503, Code: "SlowDown"})
 	}},
 	{"voters", func(w *world, ctx context.Context, m *machine) {
@@ -104,7 +106,8 @@ func (m *machine) restart(drain bool, least, most time.Duration) {
 	})
 }
 
-// outage breaks the bucket for longer than retention waits for a sink: a minute and two windows, on top of the retention time.
+// outage breaks the bucket for longer than retention waits for a sink: a minute and two windows, on
+// top of the retention time.
 func (w *world) outage(rule fakes3.Rule) {
 	w.s3.Script(rule)
 	time.Sleep(w.between(60*time.Second, 110*time.Second))
@@ -124,7 +127,8 @@ func (w *world) blackout() {
 	}
 }
 
-// voters asks some node for a change of the voters; the others become learners. It may be refused, or its outcome may be unclear.
+// voters asks some node for a change of the voters; the others become learners. It may be refused,
+// or its outcome may be unclear.
 func (w *world) voters(ctx context.Context, ids []int) {
 	l := w.node[w.pick(nodes)].runs()
 	if l == nil || !l.ready.Load() {
@@ -132,7 +136,8 @@ func (w *world) voters(ctx context.Context, ids []int) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	if _, err := l.broker.Node().Change(ctx, raftnode.Change{Op: raftnode.OpVoters, IDs: ids, Force: true}); err == nil {
+	if _, err := l.broker.Node().
+		Change(ctx, raftnode.Change{Op: raftnode.OpVoters, IDs: ids, Force: true}); err == nil {
 		w.count(fmt.Sprintf("voters are %d of the nodes", len(ids)))
 	} else {
 		w.count("change of voters refused or unclear")
@@ -175,8 +180,11 @@ func (m *machine) step(offset time.Duration) {
 // bucket makes some requests fail for a while.
 func (w *world) bucket(during time.Duration) {
 	rules := []fakes3.Rule{
-		{Op: "put", Cut: fakes3.CutMid}, {Op: "put", Cut: fakes3.CutAfter}, {Op: "put", Status: 503, Code: "SlowDown", Pass: 4},
-		{Op: "put", Status: 500, Code: "InternalError", Apply: true, Pass: 2}, {Op: "put", Delay: 4 * time.Second}, {Op: "put", Cut: fakes3.CutAfter, Pass: 2},
+		{Op: "put", Cut: fakes3.CutMid}, {Op: "put", Cut: fakes3.CutAfter}, {
+			Op: "put", Status: 503, Code: "SlowDown", Pass: 4,
+		},
+		{Op: "put", Status: 500, Code: "InternalError", Apply: true, Pass: 2}, {Op: "put", Delay: 4 * time.Second},
+		{Op: "put", Cut: fakes3.CutAfter, Pass: 2},
 	}
 	w.s3.Script(rules[w.pick(len(rules))])
 	time.Sleep(during)

@@ -67,7 +67,15 @@ func (m *machine) start() {
 		return
 	}
 	l.broker = b
-	l.handler, err = api.New(api.Options{Broker: b, Members: b.Node(), MaxBody: 1 << 20, Now: m.now, Rand: randomness{}, Log: zerolog.Nop(), Settled: b.Settled()})
+	l.handler, err = api.New(api.Options{
+		Broker:  b,
+		Members: b.Node(),
+		MaxBody: 1 << 20,
+		Now:     m.now,
+		Rand:    randomness{},
+		Log:     zerolog.Nop(),
+		Settled: b.Settled(),
+	})
 	if err != nil {
 		m.w.fail("node %d: %v", m.id, err)
 	}
@@ -90,8 +98,15 @@ func (l *life) options() broker.Options {
 		first = append(first, memberOf(i+1))
 	}
 	return broker.Options{
-		Dir: "/data", NodeID: m.id, Now: m.now, Elapsed: since(), Log: zerolog.Nop(), FS: errorfs.Wrap(m.disk, l), SealBytes: 32 << 10, SnapshotBytes: 128 << 10,
-		Cluster: &broker.Cluster{Self: memberOf(m.id), First: first, Token: "secret", Listener: listener, Dial: l.dialPeer},
+		Dir: "/data", NodeID: m.id, Now: m.now, Elapsed: since(), Log: zerolog.Nop(), FS: errorfs.Wrap(m.disk, l),
+		SealBytes: 32 << 10, SnapshotBytes: 128 << 10,
+		Cluster: &broker.Cluster{
+			Self:     memberOf(m.id),
+			First:    first,
+			Token:    "secret",
+			Listener: listener,
+			Dial:     l.dialPeer,
+		},
 		OpenStore: func(string) (raftnode.Store, error) {
 			return raftnode.OpenWAL(crashwal.Dir, l.wal, l.wal.Meta(), walFile, zerolog.Nop())
 		},
@@ -115,7 +130,8 @@ func since() func() time.Duration {
 
 // MaybeError sees each operation on the disk.
 func (l *life) MaybeError(op errorfs.Op) error {
-	if op.Kind.ReadOrWrite() == errorfs.OpIsWrite || op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData {
+	if op.Kind.ReadOrWrite() == errorfs.OpIsWrite || op.Kind == errorfs.OpFileSync ||
+		op.Kind == errorfs.OpFileSyncData {
 		l.event()
 	}
 	return nil
@@ -130,8 +146,8 @@ func (l *life) event() {
 	}
 }
 
-// cut cuts the power. First nothing leaves the machine any more, then the disks are copied as they are. So what the node said before that was durable
-// before that.
+// cut cuts the power. First nothing leaves the machine any more, then the disks are copied as they
+// are. So what the node said before that was durable before that.
 func (l *life) cut() {
 	l.once.Do(func() {
 		m := l.m
@@ -145,7 +161,9 @@ func (l *life) cut() {
 		disk := m.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: l.percent, RNG: m.w.dice()})
 		hook := &holder{}
 		wal := m.wal.CrashClone(l.percent, m.w.dice(), hook.event)
-		m.disk, m.wal, m.hook = disk, wal, hook
+		m.disk = disk
+		m.wal = wal
+		m.hook = hook
 		close(l.hit)
 	})
 }
@@ -157,9 +175,16 @@ func (l *life) mirror(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	s, err := sink.New(sink.Options{Config: settings(l.m.id), Log: l.broker.Log(record.DefaultTenant), KV: rows{l.broker.KV(record.DefaultTenant), l},
-		Applied: l.broker.Applied(record.DefaultTenant), Queues: l.broker.Queues(record.DefaultTenant, "default"), Now: stages.Now(time.Now), Logger: zerolog.Nop(),
-		Dial: l.dial})
+	s, err := sink.New(sink.Options{
+		Config:  settings(l.m.id),
+		Log:     l.broker.Log(record.DefaultTenant),
+		KV:      rows{KV: l.broker.KV(record.DefaultTenant), l: l},
+		Applied: l.broker.Applied(record.DefaultTenant),
+		Queues:  l.broker.Queues(record.DefaultTenant, "default"),
+		Now:     stages.Now(time.Now),
+		Logger:  zerolog.Nop(),
+		Dial:    l.dial,
+	})
 	if err != nil {
 		l.m.w.fail("node %d: sink: %v", l.m.id, err)
 		return
@@ -168,17 +193,44 @@ func (l *life) mirror(ctx context.Context) {
 	l.sink = s
 	l.mu.Unlock()
 	l.ready.Store(true)
-	if err := s.Run(ctx); err != nil && ctx.Err() == nil && !l.dark.Load() && l.ready.Load() { // one that is stopped may be cut short
+	// one that is stopped may be cut short
+	if err := s.Run(ctx); err != nil && ctx.Err() == nil && !l.dark.Load() && l.ready.Load() {
 		l.m.w.fail("node %d: the sink ended: %v", l.m.id, err)
 	}
 }
 
 func settings(id int) *config.Sink {
-	return &config.Sink{Tenant: record.DefaultTenant, Name: "default", All: true, Endpoint: "http://fakes3.test", Region: "us-east-1",
-		Bucket: "lake", Prefix: "queen", AccessKey: "key", SecretKey: secret, PathStyle: true, Format: "jsonl", Compression: "zstd",
-		Layout: "merged", Align: "hour", Start: "earliest", TargetBytes: 64 << 10, MaxWindow: 5 * time.Second, MemoryBytes: 32 << 20,
-		FetchConcurrency: 2, DiscoveryInterval: 200 * time.Millisecond, SafeGuard: 200 * time.Millisecond, LeaseTTL: 3 * time.Second,
-		MultipartThreshold: 64 << 20, CheckpointEvery: 20, Instance: fmt.Sprintf("node-%d@sim/node-%d", id, id), CrashAt: "never", Threads: 1, ShutdownGrace: 10 * time.Second}
+	return &config.Sink{
+		Tenant:             record.DefaultTenant,
+		Name:               "default",
+		All:                true,
+		Endpoint:           "http://fakes3.test",
+		Region:             "us-east-1",
+		Bucket:             "lake",
+		Prefix:             "queen",
+		AccessKey:          "key",
+		SecretKey:          secret,
+		PathStyle:          true,
+		Format:             "jsonl",
+		Compression:        "zstd",
+		Layout:             "merged",
+		Align:              "hour",
+		Start:              "earliest",
+		TargetBytes:        64 << 10,
+		MaxWindow:          5 * time.Second,
+		MemoryBytes:        32 << 20,
+		FetchConcurrency:   2,
+		DiscoveryInterval:  200 * time.Millisecond,
+		SafeGuard:          200 * time.Millisecond,
+		LeaseTTL:           3 * time.Second,
+		MultipartThreshold: 64 << 20,
+		CheckpointEvery:    20,
+		Instance: fmt.Sprintf("node-%d@sim/node-%d",
+			id, id),
+		CrashAt:       "never",
+		Threads:       1,
+		ShutdownGrace: 10 * time.Second,
+	}
 }
 
 // dialPeer opens a connection to another node, unless the power is gone.
@@ -208,7 +260,8 @@ func (l *life) dial(ctx context.Context, network, address string) (net.Conn, err
 	return c, nil
 }
 
-// crash cuts the node's power in the middle of its work, and leaves the disks as a machine would find them.
+// crash cuts the node's power in the middle of its work, and leaves the disks as a machine would
+// find them.
 func (m *machine) crash(percent int) {
 	l := m.runs()
 	if l == nil {

@@ -13,8 +13,9 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// rows is the KV of one node's sink. Now and then a batch is delayed before it is sent, for longer than the TTL of a lease, as if its process stood
-// still. Or the batch is lost, or its answer. All writes are recorded.
+// rows is the KV of one node's sink. Now and then a batch is delayed before it is sent, for longer
+// than the TTL of a lease, as if its process stood still. Or the batch is lost, or its answer. All
+// writes are recorded.
 type rows struct {
 	sinkapi.KV
 	l *life
@@ -56,7 +57,8 @@ func wait[T any](ctx context.Context, over <-chan T) error {
 	}
 }
 
-// stall delays the sink's batches for a while. After that they are sent, whatever has become of their leases.
+// stall delays the sink's batches for a while. After that they are sent, whatever has become of
+// their leases.
 func (l *life) stall(during time.Duration) {
 	over := make(chan struct{})
 	l.mu.Lock()
@@ -78,12 +80,13 @@ func (l *life) stalled() <-chan struct{} {
 	return l.still
 }
 
-// owners records who wrote the lease row of each queue, and what was written with it. Versions come from the log, so they give the order of the
-// writes, no matter when the answers came.
+// owners records who wrote the lease row of each queue, and what was written with it. Versions come
+// from the log, so they give the order of the writes, no matter when the answers came.
 //
-// A batch that moves a row of a queue also rewrites the lease row; a refresh rewrites only lease rows. If the write of the lease row right before was
-// another owner's, the queue belonged to that owner by then, and nobody else may move it (contract S4). Writes whose answers never came are missing
-// here. That excuses nothing, since an owner has had an answer to its claim.
+// A batch that moves a row of a queue also rewrites the lease row; a refresh rewrites only lease
+// rows. If the write of the lease row right before was another owner's, the queue belonged to that
+// owner by then, and nobody else may move it (contract S4). Writes whose answers never came are
+// missing here. That excuses nothing, since an owner has had an answer to its claim.
 type owners struct {
 	mu     sync.Mutex
 	writes map[string][]leaseWrite // by lease key
@@ -93,7 +96,9 @@ type owners struct {
 type leaseWrite struct {
 	version uint64
 	owner   string // node and incarnation
-	moved   string // key of the row that the same batch wrote, or of the lease that it refreshed; "" = it may be a claim
+	// key of the row that the same batch wrote, or of the lease that it refreshed; "" = it may be a
+	// claim
+	moved string
 }
 
 // note records what a batch wrote.
@@ -104,7 +109,8 @@ func (o *owners) note(w *world, id int, ops []sinkapi.Op, results []sinkapi.Resu
 		if op.Kind != sinkapi.OpPut && op.Kind != sinkapi.OpPutIfAbsent || !results[i].Applied {
 			continue
 		}
-		base, name := op.Key[:strings.LastIndex(op.Key, ":")+1], op.Key[strings.LastIndex(op.Key, ":")+1:]
+		base := op.Key[:strings.LastIndex(op.Key, ":")+1]
+		name := op.Key[strings.LastIndex(op.Key, ":")+1:]
 		switch name {
 		case "lease":
 			var doc struct{ Instance, Incarnation string }

@@ -12,8 +12,9 @@ import (
 	"time"
 )
 
-// TestSim runs one world for each seed, for as long as SIM says (a duration; a few worlds if it is not set), or only the world of SEED. SIM_FAULTS
-// says what goes wrong: a list of the kinds in faults.go, where a kind that is listed twice comes twice as often.
+// TestSim runs one world for each seed, for as long as SIM says (a duration; a few worlds if it is
+// not set), or only the world of SEED. SIM_FAULTS says what goes wrong: a list of the kinds in
+// faults.go, where a kind that is listed twice comes twice as often.
 func TestSim(t *testing.T) {
 	chosen, err := mix(cmp.Or(os.Getenv("SIM_FAULTS"), often))
 	if err != nil {

@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// states has the replicated rows of the nodes, as a hash for each index of the log. The same index has the same rows, on every node and in every
-// life, whether they were applied or came as a snapshot.
+// states has the replicated rows of the nodes, as a hash for each index of the log. The same index
+// has the same rows, on every node and in every life, whether they were applied or came as a
+// snapshot.
 type states struct {
 	mu  sync.Mutex
 	sum map[uint64]seen
@@ -22,7 +23,8 @@ type seen struct {
 	node int
 }
 
-// watch looks at all nodes until ctx ends. They apply an entry within the same simulated moment, so most of what it sees can be compared.
+// watch looks at all nodes until ctx ends. They apply an entry within the same simulated moment, so
+// most of what it sees can be compared.
 func (s *states) watch(ctx context.Context, w *world) {
 	for ctx.Err() == nil {
 		for _, m := range w.node {
@@ -41,7 +43,7 @@ func (s *states) look(w *world, l *life) {
 	if err != nil {
 		return
 	}
-	now := seen{[sha256.Size]byte(hash.Sum(nil)), l.m.id}
+	now := seen{sum: [sha256.Size]byte(hash.Sum(nil)), node: l.m.id}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	was, ok := s.sum[applied]
@@ -80,7 +82,8 @@ func (w *world) atRest() {
 	}
 	for i := 1; i < nodes; i++ {
 		if !slices.Equal(text[0], text[i]) {
-			w.fail("the states of nodes 1 and %d differ at entry %d:\n%s", i+1, applied[0], firstDifference(strings.Join(text[0], "\n"), strings.Join(text[i], "\n")))
+			w.fail("the states of nodes 1 and %d differ at entry %d:\n%s",
+				i+1, applied[0], firstDifference(strings.Join(text[0], "\n"), strings.Join(text[i], "\n")))
 		}
 	}
 	w.count("states compared at rest")

@@ -44,7 +44,9 @@ type machine struct {
 	wal  *crashwal.FS
 	hook *holder // of wal
 
-	turn chan struct{} // has a value while nobody starts or stops it; not a mutex, since simulated time must go on for those that wait
+	// has a value while nobody starts or stops it; not a mutex, since simulated time must go on for
+	// those that wait
+	turn chan struct{}
 
 	mu     sync.Mutex
 	offset time.Duration // of its wall clock
@@ -58,7 +60,14 @@ func newWorld(t *testing.T, seed uint64) *world {
 	w.hist = newHistory(w)
 	for i := range w.node {
 		hook := &holder{}
-		w.node[i] = &machine{w: w, id: i + 1, disk: crashdisk.New(), wal: crashwal.New(hook.event), hook: hook, turn: make(chan struct{}, 1)}
+		w.node[i] = &machine{
+			w:    w,
+			id:   i + 1,
+			disk: crashdisk.New(),
+			wal:  crashwal.New(hook.event),
+			hook: hook,
+			turn: make(chan struct{}, 1),
+		}
 		w.node[i].turn <- struct{}{}
 	}
 	return w

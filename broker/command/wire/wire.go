@@ -1,8 +1,10 @@
-// Package wire encodes and decodes the few field types in commands and state rows: fixed-width big-endian integers, minimal unsigned LEB128 (uvarint), and
-// strings with a uvarint length in front (str).
+// Package wire encodes and decodes the few field types in commands and state rows: fixed-width
+// big-endian integers, minimal unsigned LEB128 (uvarint), and strings with a uvarint length in
+// front (str).
 //
-// The package knows no format: broker/command and broker/state combine the fields, as docs/formats.md defines. The reader is strict, because what it accepts
-// is replicated: a uvarint that is longer than necessary is an error, and so are bytes left over.
+// The package knows no format: broker/command and broker/state combine the fields, as
+// docs/formats.md defines. The reader is strict, because what it accepts is replicated: a uvarint
+// that is longer than necessary is an error, and so are bytes left over.
 package wire
 
 import (
@@ -26,8 +28,8 @@ func AppendBytes(dst, b []byte) []byte {
 	return append(dst, b...)
 }
 
-// Reader reads fields from the front of a byte slice. After the first error, every read returns a zero value, and Err and End return that error. The zero
-// Reader reads an empty slice.
+// Reader reads fields from the front of a byte slice. After the first error, every read returns a
+// zero value, and Err and End return that error. The zero Reader reads an empty slice.
 type Reader struct {
 	rest []byte
 	size int
@@ -51,7 +53,8 @@ func (r *Reader) End() error {
 	return r.err
 }
 
-// Failf records an error that the caller found at the current position. Only the first error is kept.
+// Failf records an error that the caller found at the current position. Only the first error is
+// kept.
 func (r *Reader) Failf(format string, args ...any) {
 	if r.err == nil {
 		r.err = fmt.Errorf("byte %d: %s: %w", r.size-len(r.rest), fmt.Sprintf(format, args...), ErrMalformed)
@@ -118,8 +121,8 @@ func (r *Reader) Uvarint() uint64 {
 	return v
 }
 
-// Count reads a uvarint as a number of items of at least size bytes each (size >= 1). It is an error if the remaining bytes cannot hold that many, so the
-// caller can safely allocate that much.
+// Count reads a uvarint as a number of items of at least size bytes each (size >= 1). It is an
+// error if the remaining bytes cannot hold that many, so the caller can safely allocate that much.
 func (r *Reader) Count(size int) int {
 	n := r.Uvarint()
 	if n > uint64(len(r.rest)/size) {

@@ -28,7 +28,8 @@ func TestUvarintIsMinimal(t *testing.T) {
 	}
 }
 
-// TestFaultsStick checks that after the first error all reads return zero, and that this error is reported.
+// TestFaultsStick checks that after the first error all reads return zero, and that this error is
+// reported.
 func TestFaultsStick(t *testing.T) {
 	r := wire.NewReader([]byte{5, 'a', 'b'})
 	if s := r.String(); s != "" {
@@ -55,7 +56,8 @@ func TestEnd(t *testing.T) {
 	}
 }
 
-// TestCount checks that an impossible number of items is refused before anything is allocated for it.
+// TestCount checks that an impossible number of items is refused before anything is allocated for
+// it.
 func TestCount(t *testing.T) {
 	for n, ok := range map[uint64]bool{0: true, 2: true, 3: false, math.MaxUint64: false} {
 		r := wire.NewReader(append(binary.AppendUvarint(nil, n), 1, 2, 3, 4, 5))

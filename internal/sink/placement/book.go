@@ -1,19 +1,25 @@
-// Package placement decides which node of a sink claims which queue, and when one is given back (contract S7).
+// Package placement decides which node of a sink claims which queue, and when one is given back
+// (contract S7).
 //
-// It is pure: it has no I/O, clock, goroutine or random source of its own. Package sink tells a Book what it sees (presence rows, lease rows of
-// queues that it does not hold, how its own claims went) and asks it what to do at a moment. Correctness does not depend on a Book: a claim is
+// It is pure: it has no I/O, clock, goroutine or random source of its own. Package sink tells a
+// Book what it sees (presence rows, lease rows of queues that it does not hold, how its own claims
+// went) and asks it what to do at a moment. Correctness does not depend on a Book: a claim is
 // decided by the log, and the fence (package commit) keeps a node that is wrong from writing.
 //
 //	book.go     what is known: nodes, lease rows, who was counted out
 //	decide.go   what follows: look, claim, give back
 //
-// The rules, where N is the number of live nodes (this one included), Q the number of queues of the sink, and a share is Q/N rounded up:
+// The rules, where N is the number of live nodes (this one included), Q the number of queues of the
+// sink, and a share is Q/N rounded up:
 //
-//   - A node claims a free queue after a delay: a jitter plus 50 ms for each queue that it runs, 1.5 s at most. A node that has its share waits a
-//     whole TTL longer. No node claims a queue during a cool-down. So the node that runs the fewest queues claims first.
-//   - When a lease expires without having been released, its holder no longer counts as a node until it writes its presence row again.
-//   - A node that has held more than its share for a whole TTL gives one queue back, the one with the least to finish, and does not claim it for two
-//     TTLs. The next one follows when another node holds the last one, or when none has taken it within a TTL.
+//   - A node claims a free queue after a delay: a jitter plus 50 ms for each queue that it runs,
+//     1.5 s at most. A node that has its share waits a whole TTL longer. No node claims a queue
+//     during a cool-down. So the node that runs the fewest queues claims first.
+//   - When a lease expires without having been released, its holder no longer counts as a node
+//     until it writes its presence row again.
+//   - A node that has held more than its share for a whole TTL gives one queue back, the one with
+//     the least to finish, and does not claim it for two TTLs. The next one follows when another
+//     node holds the last one, or when none has taken it within a TTL.
 package placement
 
 import "time"
@@ -28,12 +34,13 @@ const never = Moment(-1)
 type Options struct {
 	Instance string        // name of this node
 	TTL      time.Duration // time to live of lease and presence rows
-	// Jitter is drawn in [0, 1) each time a queue is seen free. The delay made from it is below the 50 ms for one queue, so it never puts a node
-	// before one that runs fewer queues.
+	// Jitter is drawn in [0, 1) each time a queue is seen free. The delay made from it is below the
+	// 50 ms for one queue, so it never puts a node before one that runs fewer queues.
 	Jitter func() float64
 }
 
-// Planner is what one node knows about the nodes and queues of a sink. It is not safe for concurrent use.
+// Planner is what one node knows about the nodes and queues of a sink. It is not safe for
+// concurrent use.
 type Planner struct {
 	o     Options
 	nodes map[string]*node   // by name; without this one
@@ -102,7 +109,8 @@ func (b *Planner) Nodes(now Moment, rows []Row) {
 		fresh := n.version != r.Version
 		n.expires = b.expiry(now, r, fresh, n.expires)
 		if fresh {
-			n.version, n.out = r.Version, false
+			n.version = r.Version
+			n.out = false
 		}
 	}
 	for name := range b.nodes {
@@ -114,8 +122,9 @@ func (b *Planner) Nodes(now Moment, rows []Row) {
 	}
 }
 
-// Here notes that this node's presence row is written. Before that, nothing is claimed or given back: the other nodes do not count this one yet, and
-// it may not know those that start at the same time.
+// Here notes that this node's presence row is written. Before that, nothing is claimed or given
+// back: the other nodes do not count this one yet, and it may not know those that start at the same
+// time.
 func (b *Planner) Here(now Moment) {
 	if b.here == never {
 		b.here = now
@@ -151,12 +160,16 @@ func (b *Planner) Want(queue string) {
 // Drop forgets a queue: this node holds it now, or it does not exist any more.
 func (b *Planner) Drop(queue string) { delete(b.rows, queue) }
 
-// Lost notes that a claim found another holder. The applied state of this node is behind the log, so it may still show the queue as free.
+// Lost notes that a claim found another holder. The applied state of this node is behind the log,
+// so it may still show the queue as free.
 func (b *Planner) Lost(now Moment, queue, holder string) {
 	b.Want(queue)
 	w := b.rows[queue]
 	w.take(holder)
-	w.claimed, w.looked, w.expires, w.rest = false, now, now+b.o.TTL, max(w.rest, now+b.o.TTL/3)
+	w.claimed = false
+	w.looked = now
+	w.expires = now + b.o.TTL
+	w.rest = max(w.rest, now+b.o.TTL/3)
 }
 
 // take notes who holds the queue.
@@ -187,13 +200,14 @@ func (b *Planner) ObserveLease(now Moment, queue string, r Row) {
 		}
 	} else {
 		w.take(r.Node)
-		w.expires, w.version = b.expiry(now, r, w.version != r.Version, w.expires), r.Version
+		w.expires = b.expiry(now, r, w.version != r.Version, w.expires)
+		w.version = r.Version
 	}
 	w.looked = now
 }
 
-// countOut treats a node as gone because it let a lease expire. Its presence row may exist for a while longer, but counts only after it is written
-// again.
+// countOut treats a node as gone because it let a lease expire. Its presence row may exist for a
+// while longer, but counts only after it is written again.
 func (b *Planner) countOut(name string) {
 	if n := b.nodes[name]; n != nil {
 		n.out = true

@@ -26,7 +26,8 @@ func (w *world) still(d time.Duration) {
 
 func (w *world) is(spread string) func() bool { return func() bool { return w.spread() == spread } }
 
-// When three nodes start one after another, the first claims all six queues. It gives back four, one at a time, and the others give back none.
+// When three nodes start one after another, the first claims all six queues. It gives back four,
+// one at a time, and the others give back none.
 func TestStaggeredStart(t *testing.T) {
 	w := newWorld(t, 30*time.Second, 6)
 	w.three(2 * time.Second)
@@ -68,7 +69,8 @@ func TestStartTogether(t *testing.T) {
 	}
 }
 
-// Nodes whose first batches fail also share from the beginning: none claims a queue before they have counted each other.
+// Nodes whose first batches fail also share from the beginning: none claims a queue before they
+// have counted each other.
 func TestStartIntoAFailingStore(t *testing.T) {
 	w := newWorld(t, 30*time.Second, 6)
 	for i, name := range []string{"a", "b", "c"} {
@@ -98,8 +100,9 @@ func TestLateJoiner(t *testing.T) {
 	w.still(9 * time.Second)
 }
 
-// The queues of a killed node are claimed within 2 s after their leases expire, whenever it died, even by nodes that already have their share. When
-// it returns, it gets its share back within two TTLs.
+// The queues of a killed node are claimed within 2 s after their leases expire, whenever it died,
+// even by nodes that already have their share. When it returns, it gets its share back within two
+// TTLs.
 func TestKilledOwner(t *testing.T) {
 	for died := range 8 {
 		w := newWorld(t, 30*time.Second, 6)
@@ -129,7 +132,8 @@ func TestKilledOwner(t *testing.T) {
 	}
 }
 
-// A node that no longer counted, because it could not reach the log for longer than the TTL, counts again with its next presence row.
+// A node that no longer counted, because it could not reach the log for longer than the TTL, counts
+// again with its next presence row.
 func TestReturn(t *testing.T) {
 	w := newWorld(t, 30*time.Second, 6)
 	w.three(0)
@@ -138,7 +142,9 @@ func TestReturn(t *testing.T) {
 	c.beats = w.now + 32*time.Second // it cannot refresh its leases, and writes its presence row once
 	w.run(12 * time.Second)
 	c.beat()
-	w.until(25*time.Second, "three each", func() bool { return len(w.nodes["a"].holds()) == 3 && len(w.nodes["b"].holds()) == 3 })
+	w.until(25*time.Second, "three each", func() bool {
+		return len(w.nodes["a"].holds()) == 3 && len(w.nodes["b"].holds()) == 3
+	})
 	w.until(75*time.Second, "its share", w.is("a=2 b=2 c=2"))
 }
 
@@ -152,7 +158,8 @@ func TestLongestWait(t *testing.T) {
 	w.until(32*time.Second, "those of the dead one", w.is("a=200"))
 }
 
-// When a node stops, the others take over its queues at their next look. With many queues, that look does not wait until all rows are due.
+// When a node stops, the others take over its queues at their next look. With many queues, that
+// look does not wait until all rows are due.
 func TestStop(t *testing.T) {
 	for _, queues := range []int{6, 900} {
 		w := newWorld(t, 30*time.Second, queues)
@@ -201,7 +208,8 @@ func TestBriefNode(t *testing.T) {
 	}
 }
 
-// A node does not claim a queue again for two TTLs after it gave it back, unless another node took it and died.
+// A node does not claim a queue again for two TTLs after it gave it back, unless another node took
+// it and died.
 func TestCoolDown(t *testing.T) {
 	w := newWorld(t, 30*time.Second, 2)
 	a := w.start("a", 0.7)

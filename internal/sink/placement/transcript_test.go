@@ -8,7 +8,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestTranscripts steps three nodes by hand and compares every batch to the store. Regenerate the transcripts with -rewrite and review them.
+// TestTranscripts steps three nodes by hand and compares every batch to the store. Regenerate the
+// transcripts with -rewrite and review them.
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		w := newWorld(t, 30*time.Second, 0)
@@ -44,7 +45,8 @@ func (w *world) command(t *testing.T, d *datadriven.TestData) {
 	case "step":
 		m.step()
 		next := m.book.Next(w.now, m.size(), time.Minute)
-		w.printf("holds [%s] of %d nodes, share %d; next in %v", strings.Join(m.holds(), " "), m.book.NodeCount(), m.book.Share(len(w.names)), next)
+		w.printf("holds [%s] of %d nodes, share %d; next in %v",
+			strings.Join(m.holds(), " "), m.book.NodeCount(), m.book.Share(len(w.names)), next)
 	case "buffered":
 		for _, a := range d.CmdArgs[1:] {
 			var n int64

@@ -7,8 +7,9 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// TestNodeThatTakesNothing checks a live node that never takes a queue, because it lacks the encryption key or is far behind. The others offer it
-// queues less and less often and take them back, so few queues move and hardly any lacks an owner.
+// TestNodeThatTakesNothing checks a live node that never takes a queue, because it lacks the
+// encryption key or is far behind. The others offer it queues less and less often and take them
+// back, so few queues move and hardly any lacks an owner.
 func TestNodeThatTakesNothing(t *testing.T) {
 	for _, names := range [][]string{{"a", "b", "c"}, {"a", "b"}}[:rounds.Of(2, 1)] {
 		w := newWorld(t, 30*time.Second, 6)

@@ -62,9 +62,16 @@ func (w *world) start(name string, jitter float64) *member {
 		m = &member{name: name, buffered: map[string]int64{}}
 	}
 	life := *m
-	life.w, life.jitter, life.lives, life.leases, life.beats, life.looked = w, jitter, m.lives+1, map[string]*commit.Lease{}, w.now, false
-	life.book = placement.New(placement.Options{Instance: name, TTL: w.ttl, Jitter: func() float64 { return life.jitter }})
-	store := &commit.Store{KV: w.kv, Now: w.kv.Now, Sink: "s", Instance: name, TTL: w.ttl, Backoff: commit.Backoff{Jitter: func() float64 { return 0 }}}
+	life.w, life.jitter, life.lives, life.leases, life.beats, life.looked = w, jitter, m.lives+1,
+		map[string]*commit.Lease{}, w.now, false
+	life.book = placement.New(placement.Options{Instance: name, TTL: w.ttl, Jitter: func() float64 {
+		return life.jitter
+	}})
+	store := &commit.Store{
+		KV: w.kv, Now: w.kv.Now, Sink: "s", Instance: name, TTL: w.ttl, Backoff: commit.Backoff{Jitter: func() float64 {
+			return 0
+		}},
+	}
 	life.presence = commit.NewPresence(store, fmt.Sprintf("%s%d", name, life.lives))
 	for _, q := range w.names {
 		life.leases[q] = commit.NewLease(store, commit.NewKeys("s", q), fmt.Sprintf("%s%d", name, life.lives))
@@ -208,7 +215,8 @@ func (w *world) stop(name string) {
 // kill ends a life without releasing anything.
 func (m *member) kill() { m.book = nil }
 
-// run lets all nodes run as sink does: beats and refreshes every third of a TTL, looks and decisions every 50 ms.
+// run lets all nodes run as sink does: beats and refreshes every third of a TTL, looks and
+// decisions every 50 ms.
 func (w *world) run(d time.Duration) {
 	for end := w.now + d; w.now < end; w.now += 50 * time.Millisecond {
 		for _, name := range slices.Sorted(maps.Keys(w.nodes)) {

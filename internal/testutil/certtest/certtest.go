@@ -1,4 +1,5 @@
-// Package certtest makes certificates for tests: of an authority, and of the nodes that it signs, as PEM files.
+// Package certtest makes certificates for tests: of an authority, and of the nodes that it signs,
+// as PEM files.
 package certtest
 
 import (
@@ -28,7 +29,8 @@ type Authority struct {
 func New(t *testing.T) *Authority {
 	t.Helper()
 	a := &Authority{dir: t.TempDir(), key: newKey(t)}
-	text := a.sign(t, &x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}, &a.key.PublicKey)
+	text := a.sign(t, &x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign},
+		&a.key.PublicKey)
 	a.CA = a.write(t, "ca.pem", "CERTIFICATE", text)
 	var err error
 	if a.cert, err = x509.ParseCertificate(text); err != nil {
@@ -37,7 +39,8 @@ func New(t *testing.T) *Authority {
 	return a
 }
 
-// Node returns the files with the certificate and the key of a node at a host, which is a name or an IP address.
+// Node returns the files with the certificate and the key of a node at a host, which is a name or
+// an IP address.
 func (a *Authority) Node(t *testing.T, host string) (cert, key string) {
 	t.Helper()
 	k := newKey(t)
@@ -66,7 +69,8 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 
 func (a *Authority) sign(t *testing.T, c *x509.Certificate, key *ecdsa.PublicKey) []byte {
 	t.Helper()
-	c.SerialNumber, c.Subject = big.NewInt(1), pkix.Name{CommonName: "queen"}
+	c.SerialNumber = big.NewInt(1)
+	c.Subject = pkix.Name{CommonName: "queen"}
 	c.NotBefore, c.NotAfter = time.Unix(0, 0), time.Unix(1<<32, 0) // the clock of a synctest bubble starts in 2000
 	parent := a.cert
 	if parent == nil {

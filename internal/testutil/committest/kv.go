@@ -1,6 +1,7 @@
-// Package committest is an in-memory key-value store that answers batches as the broker does: a batch is atomic, versions are unique over the store
-// and rise, a required operation that fails rolls everything back, and rows expire on a clock that the test sets. Faults are scripted per batch. It
-// is not a broker: it has no log and no tenants. Package commit is tested with it.
+// Package committest is an in-memory key-value store that answers batches as the broker does: a
+// batch is atomic, versions are unique over the store and rise, a required operation that fails
+// rolls everything back, and rows expire on a clock that the test sets. Faults are scripted per
+// batch. It is not a broker: it has no log and no tenants. Package commit is tested with it.
 package committest
 
 import (
@@ -210,7 +211,8 @@ func (k *KV) put(op sinkapi.Op) sinkapi.Entry {
 	return k.get(op.Key)
 }
 
-// apply runs a batch: single-key operations in the order of their keys, then the multi-key reads, which see the writes.
+// apply runs a batch: single-key operations in the order of their keys, then the multi-key reads,
+// which see the writes.
 func (k *KV) apply(ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict) {
 	check(ops)
 	order := make([]int, len(ops))
@@ -218,7 +220,8 @@ func (k *KV) apply(ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict) {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return strings.Compare(ops[a].Key, ops[b].Key) })
-	undo, beforeVersion := map[string]row{}, k.version
+	undo := map[string]row{}
+	beforeVersion := k.version
 	for _, op := range ops {
 		undo[op.Key] = k.rows[op.Key]
 	}
@@ -299,7 +302,8 @@ func (k *KV) multi(op sinkapi.Op, r *sinkapi.Result) {
 	}
 }
 
-// check panics on what the broker would refuse as a bad request: such a batch is a fault of the code under test.
+// check panics on what the broker would refuse as a bad request: such a batch is a fault of the
+// code under test.
 func check(ops []sinkapi.Op) {
 	written := map[string]bool{}
 	for _, op := range ops {
@@ -311,7 +315,8 @@ func check(ops []sinkapi.Op) {
 			written[op.Key] = true
 		}
 		if put && op.Forever == (op.TTL != 0) || put && op.TTL%time.Second != 0 {
-			panic(fmt.Sprintf("put %s: exactly one of whole seconds and for ever, have %v and %v", op.Key, op.TTL, op.Forever))
+			panic(fmt.Sprintf("put %s: exactly one of whole seconds and for ever, have %v and %v",
+				op.Key, op.TTL, op.Forever))
 		}
 	}
 	if len(ops) > 256 {

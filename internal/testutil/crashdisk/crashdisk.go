@@ -1,8 +1,9 @@
-// Package crashdisk is pebble's in-memory disk that can be copied as a crash would leave it, for tests that copy it while it is in use. The disk of
-// the raft log, which is not a vfs, is package crashwal.
+// Package crashdisk is pebble's in-memory disk that can be copied as a crash would leave it, for
+// tests that copy it while it is in use. The disk of the raft log, which is not a vfs, is package
+// crashwal.
 //
-// In pebble's own (v2.1), Link and Lock take the read lock twice, and CrashClone takes the write lock. When that comes in between, all of them wait
-// for ever. This package prevents that.
+// In pebble's own (v2.1), Link and Lock take the read lock twice, and CrashClone takes the write
+// lock. When that comes in between, all of them wait for ever. This package prevents that.
 package crashdisk
 
 import (
@@ -35,7 +36,8 @@ func (f *FS) Lock(name string) (io.Closer, error) {
 	return f.MemFS.Lock(name)
 }
 
-// CrashClone returns the disk that a crash at this moment would leave. No other operation runs meanwhile.
+// CrashClone returns the disk that a crash at this moment would leave. No other operation runs
+// meanwhile.
 func (f *FS) CrashClone(cfg vfs.CrashCloneCfg) *FS {
 	f.twice.Lock()
 	defer f.twice.Unlock()

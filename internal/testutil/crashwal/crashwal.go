@@ -1,9 +1,11 @@
-// Package crashwal is an in-memory disk for github.com/hashicorp/raft-wal that can crash. It tracks for every byte and every directory entry whether
-// it was synced, and CrashClone returns the disk that a machine would find after a power cut.
+// Package crashwal is an in-memory disk for github.com/hashicorp/raft-wal that can crash. It tracks
+// for every byte and every directory entry whether it was synced, and CrashClone returns the disk
+// that a machine would find after a power cut.
 //
-// It is for tests of the raft log within one process (the broker's simulation): there are no files and no fsync, and a crash can come at any moment.
-// Production opens raft-wal on its own fs package and on the meta file of broker/raftnode (raft/meta); this disk keeps what a sync makes durable with
-// those. It does not simulate read errors or a full disk.
+// It is for tests of the raft log within one process (the broker's simulation): there are no files
+// and no fsync, and a crash can come at any moment. Production opens raft-wal on its own fs package
+// and on the meta file of broker/raftnode (raft/meta); this disk keeps what a sync makes durable
+// with those. It does not simulate read errors or a full disk.
 //
 // Read FS, then CrashClone. Package broker/raftnode uses it.
 package crashwal
@@ -23,8 +25,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Dir is the one folder of the disk, and SegmentSize the length in bytes at which Open's log starts a new segment: small, so
-// that tests meet rotation, and because every byte of it is RAM.
+// Dir is the one folder of the disk, and SegmentSize the length in bytes at which Open's log starts
+// a new segment: small, so that tests meet rotation, and because every byte of it is RAM.
 const (
 	Dir         = "raft"
 	SegmentSize = 256 << 10
@@ -43,7 +45,8 @@ const (
 	SetStable Op = "set stable"   // raft's term and vote
 )
 
-// Event is a moment at which a machine may stop: just before (Done false) and just after an operation.
+// Event is a moment at which a machine may stop: just before (Done false) and just after an
+// operation.
 type Event struct {
 	Op   Op
 	Name string // file, or stable key
@@ -75,8 +78,8 @@ var (
 	_ types.ReadableFile = (*reader)(nil)
 )
 
-// New returns an empty disk. hook, if not nil, is called at every moment at which a machine may stop, by the goroutine that changes the disk. No lock
-// is held, so it may call CrashClone.
+// New returns an empty disk. hook, if not nil, is called at every moment at which a machine may
+// stop, by the goroutine that changes the disk. No lock is held, so it may call CrashClone.
 func New(hook func(Event)) *FS {
 	return &FS{hook: hook, live: make(map[string]*file), saved: make(map[string]*file), meta: newMeta()}
 }
@@ -258,12 +261,13 @@ func (w *writer) WriteAt(b []byte, off int64) (int, error) {
 		return 0, errors.New("negative offset")
 	}
 	return len(b), w.d.step(Write, w.name, func() error {
-		f, end := w.f, int(off)+len(b)
+		f := w.f
+		end := int(off) + len(b)
 		if grow := end - len(f.data); grow > 0 {
 			f.data = append(f.data, make([]byte, grow)...)
 		}
 		copy(f.data[off:], b)
-		f.unsaved = append(f.unsaved, extent{int(off), end})
+		f.unsaved = append(f.unsaved, extent{off: int(off), end: end})
 		return nil
 	})
 }
@@ -282,9 +286,10 @@ func (w *writer) Sync() error {
 // sector is the number of bytes that a disk writes completely or not at all.
 const sector = 512
 
-// CrashClone returns the disk that a machine finds when it stops now: all that is durable, and of the rest each name, each sector and a state just
-// being committed with a chance of percent in 100 (rng may be nil when that is 0). The old disk is not changed and can still be used. hook is that of
-// the new disk.
+// CrashClone returns the disk that a machine finds when it stops now: all that is durable, and of
+// the rest each name, each sector and a state just being committed with a chance of percent in 100
+// (rng may be nil when that is 0). The old disk is not changed and can still be used. hook is that
+// of the new disk.
 func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 	keep := func() bool { return percent > 0 && rng.IntN(100) < percent }
 	d.mu.Lock()

@@ -37,7 +37,9 @@ func entry(i uint64, life int) *raft.Log {
 	if i%50 == 0 {
 		size = SegmentSize + 1000 // larger than a segment
 	}
-	return &raft.Log{Index: i, Term: uint64(life), Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i), byte(life)}, size/2)}
+	return &raft.Log{
+		Index: i, Term: uint64(life), Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i), byte(life)}, size/2),
+	}
 }
 
 // checkLog opens a disk and looks for every acknowledged entry.
@@ -84,7 +86,8 @@ func checkOpen(w *wal.WAL, want log, life int) error {
 	return nil
 }
 
-// runLog stores, votes and truncates, and calls stop at every moment at which a machine may stop, with all that was acknowledged so far.
+// runLog stores, votes and truncates, and calls stop at every moment at which a machine may stop,
+// with all that was acknowledged so far.
 func runLog(t *testing.T, stop func(disk *FS, want log, at Event)) {
 	t.Helper()
 	var mu sync.Mutex // the log creates its next segment in a goroutine of its own
@@ -138,9 +141,10 @@ func runLog(t *testing.T, stop func(disk *FS, want log, at Event)) {
 	}
 }
 
-// Entries acknowledged by StoreLogs survive a crash at any moment, whatever unsynced data the disk kept, and the log accepts new entries. There is
-// one exception, caused by raft-wal (v0.4.2) and not by the disk: after a stop between the sync that fills a file and the commit of the next one, the
-// log refuses every append. broker/raftnode repairs that when it opens the log.
+// Entries acknowledged by StoreLogs survive a crash at any moment, whatever unsynced data the disk
+// kept, and the log accepts new entries. There is one exception, caused by raft-wal (v0.4.2) and
+// not by the disk: after a stop between the sync that fills a file and the commit of the next one,
+// the log refuses every append. broker/raftnode repairs that when it opens the log.
 func TestAcknowledgedEntriesSurvive(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	ops := make(map[Op]int)
@@ -207,7 +211,8 @@ func goOn(disk *FS) error {
 	return w.Close()
 }
 
-// The simulated disk loses exactly what was not made durable. On a disk that never loses anything, the test above would always pass.
+// The simulated disk loses exactly what was not made durable. On a disk that never loses anything,
+// the test above would always pass.
 func TestWhatIsDurable(t *testing.T) {
 	disk := New(nil)
 	lost := func(name string) bool {

@@ -6,7 +6,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// meta is the content of the meta store: a state and a few keys, each replaced whole. It is guarded by FS.mu.
+// meta is the content of the meta store: a state and a few keys, each replaced whole. It is guarded
+// by FS.mu.
 type meta struct {
 	state   types.PersistentState
 	stable  map[string][]byte
@@ -31,8 +32,9 @@ func cloneState(s types.PersistentState) types.PersistentState {
 	return s
 }
 
-// Meta returns the meta store of the disk. It stays with the disk: closing it keeps what was committed.
-func (d *FS) Meta() types.MetaStore { return &store{d} }
+// Meta returns the meta store of the disk. It stays with the disk: closing it keeps what was
+// committed.
+func (d *FS) Meta() types.MetaStore { return &store{d: d} }
 
 type store struct{ d *FS }
 
@@ -75,7 +77,8 @@ func (s *store) GetStable(key []byte) ([]byte, error) {
 
 // SetStable implements types.MetaStore; a nil value deletes the key.
 func (s *store) SetStable(key, value []byte) error {
-	k, v := string(key), slices.Clone(value)
+	k := string(key)
+	v := slices.Clone(value)
 	return s.commit(SetStable, k, func(m *meta) {
 		if v == nil {
 			delete(m.stable, k)

@@ -59,7 +59,8 @@ func TestObjectsOverTCPAndPipe(t *testing.T) {
 	if keys := s.Keys(); len(keys) != 1 || keys[0] != "a%20b/x=y" {
 		t.Fatalf("keys %q: the path must be unescaped once", keys)
 	}
-	if code, text := do(t, pipe, "GET", s.Endpoint()+"/b/none", nil); code != 404 || !strings.Contains(text, "<Code>NoSuchKey</Code>") {
+	if code, text := do(t, pipe, "GET", s.Endpoint()+"/b/none", nil); code != 404 ||
+		!strings.Contains(text, "<Code>NoSuchKey</Code>") {
 		t.Fatalf("GET of nothing: %d %q", code, text)
 	}
 	if code, _ := do(t, pipe, "DELETE", s.Endpoint()+"/b/a", nil); code != 405 {
@@ -85,7 +86,8 @@ func TestListPages(t *testing.T) {
 	if !strings.Contains(one, "<IsTruncated>true</IsTruncated>") || strings.Count(one, "<Key>") != 3 {
 		t.Errorf("page 1: %s", one)
 	}
-	if !strings.Contains(two, "<IsTruncated>false</IsTruncated>") || strings.Count(two, "<Key>") != 2 || strings.Contains(two, "q/1") {
+	if !strings.Contains(two, "<IsTruncated>false</IsTruncated>") || strings.Count(two, "<Key>") != 2 ||
+		strings.Contains(two, "q/1") {
 		t.Errorf("page 2: %s", two)
 	}
 }
@@ -111,13 +113,15 @@ func TestMultipart(t *testing.T) {
 		}
 		return []byte(b.String() + "</CompleteMultipartUpload>")
 	}
-	if code, text := do(t, c, "POST", url+"?uploadId=upload-1", list("tag-1", "tag-3")); code != 400 || !strings.Contains(text, "InvalidPart") {
+	if code, text := do(t, c, "POST", url+"?uploadId=upload-1", list("tag-1", "tag-3")); code != 400 ||
+		!strings.Contains(text, "InvalidPart") {
 		t.Fatalf("complete with a wrong tag: %d %s", code, text)
 	}
 	if s.OpenUploads() != 1 {
 		t.Fatalf("open uploads: %d", s.OpenUploads())
 	}
-	if code, text := do(t, c, "POST", url+"?uploadId=upload-1", list(fmt.Sprintf("tag-%d", minPart), "tag-3")); code != 200 {
+	if code, text := do(t, c, "POST", url+"?uploadId=upload-1",
+		list(fmt.Sprintf("tag-%d", minPart), "tag-3")); code != 200 {
 		t.Fatalf("complete: %d %s", code, text)
 	}
 	if code, _ := do(t, c, "POST", url+"?uploadId=upload-1", list("tag-3")); code != 404 {
@@ -138,7 +142,10 @@ func TestRules(t *testing.T) {
 		url := s.Endpoint() + "/b/dir/k"
 		never := make(chan struct{})
 		s.Script(
-			Rule{Op: "put", Key: "k", Skip: 1, Times: 1, Status: 503, Code: "SlowDown", Body: "busy", Header: http.Header{"Retry-After": {"7"}}},
+			Rule{
+				Op: "put", Key: "k", Skip: 1, Times: 1, Status: 503, Code: "SlowDown", Body: "busy",
+				Header: http.Header{"Retry-After": {"7"}},
+			},
 			Rule{Op: "put", Key: "dir/*", Skip: 1, Times: 1, Delay: time.Hour},
 			Rule{Op: "put", Skip: 1, Times: 1, Cut: CutAfter},
 			Rule{Op: "head", Times: 1, Hold: never},
@@ -147,7 +154,8 @@ func TestRules(t *testing.T) {
 		if code, _ := do(t, c, "PUT", url, []byte("1")); code != 200 {
 			t.Errorf("first put: %d", code)
 		}
-		if code, text := do(t, c, "PUT", url, []byte("2")); code != 503 || !strings.Contains(text, "<Message>busy</Message>") {
+		if code, text := do(t, c, "PUT", url, []byte("2")); code != 503 ||
+			!strings.Contains(text, "<Message>busy</Message>") {
 			t.Errorf("second put: %d %s", code, text)
 		}
 		start := time.Now()

@@ -162,7 +162,8 @@ func (s *Server) reply(w http.ResponseWriter, r *http.Request, rec *Request, a a
 }
 
 func (s *Server) trickle(w http.ResponseWriter, r *http.Request, body []byte, distance time.Duration) {
-	// Wait a moment, so that the client finishes sending its request: if the answer begins before that, it may lose the connection.
+	// Wait a moment, so that the client finishes sending its request: if the answer begins before
+	// that, it may lose the connection.
 	if !s.pause(r, time.Millisecond) {
 		cut()
 	}
@@ -233,7 +234,8 @@ func (s *Server) get(rec *Request) answer {
 		if from >= len(o.data) {
 			return failure(416, "InvalidRange", "The requested range is not satisfiable")
 		}
-		a.status, a.body = 206, o.data[from:]
+		a.status = 206
+		a.body = o.data[from:]
 		a.header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", from, len(o.data)-1, len(o.data)))
 	}
 	return a
@@ -268,7 +270,11 @@ func (s *Server) list(rec *Request) answer {
 			out.IsTruncated = true
 			break
 		}
-		out.Contents = append(out.Contents, listEntry{Key: key, Size: len(s.objects[key].data), ETag: s.objects[key].etag})
+		out.Contents = append(out.Contents, listEntry{
+			Key:  key,
+			Size: len(s.objects[key].data),
+			ETag: s.objects[key].etag,
+		})
 	}
 	out.KeyCount = len(out.Contents)
 	return document(out)
@@ -279,11 +285,19 @@ func document(v any) answer {
 	if err != nil {
 		return failure(500, "InternalError", err.Error())
 	}
-	return answer{status: 200, body: append([]byte(xml.Header), body...), header: http.Header{"Content-Type": {"application/xml"}}}
+	return answer{
+		status: 200,
+		body:   append([]byte(xml.Header), body...),
+		header: http.Header{"Content-Type": {"application/xml"}},
+	}
 }
 
 func failure(status int, code, message string) answer {
-	return answer{status: status, body: errorDocument(code, message), header: http.Header{"Content-Type": {"application/xml"}}}
+	return answer{
+		status: status,
+		body:   errorDocument(code, message),
+		header: http.Header{"Content-Type": {"application/xml"}},
+	}
 }
 
 func errorDocument(code, message string) []byte {

@@ -41,7 +41,8 @@ const (
 	CutAnswer     // after half of the answer's body
 )
 
-// Rule changes the answers to some requests. The first rule that matches a request and is not used up acts on it.
+// Rule changes the answers to some requests. The first rule that matches a request and is not used
+// up acts on it.
 type Rule struct {
 	Op    string // "" = any
 	Key   string // path.Match pattern over the whole key or its last segment; "" = any
@@ -56,7 +57,8 @@ type Rule struct {
 	Cut   Cut
 	// Trickle sends the answer's body byte by byte, with so much time before each.
 	Trickle time.Duration
-	// Status other than 0 answers with it, Body and Header instead of the operation; with Apply the operation takes effect before.
+	// Status other than 0 answers with it, Body and Header instead of the operation; with Apply the
+	// operation takes effect before.
 	Status int
 	Code   string // makes Body an S3 error document
 	Body   string
@@ -84,7 +86,8 @@ func (s *Server) Unscript() {
 	s.rules = nil
 }
 
-// rule finds the rule for a request; a copy, so that the handler needs no lock. The caller holds the lock.
+// rule finds the rule for a request; a copy, so that the handler needs no lock. The caller holds
+// the lock.
 func (s *Server) rule(rec *Request) Rule {
 	for _, r := range s.rules {
 		if r.Op != "" && r.Op != rec.Op || r.Key != "" && !matches(r.Key, rec.Key) ||
@@ -110,7 +113,8 @@ func matches(pattern, key string) bool {
 	return whole || last
 }
 
-// wait blocks until the channel, the request's connection or the server ends. It reports whether to go on.
+// wait blocks until the channel, the request's connection or the server ends. It reports whether to
+// go on.
 func (s *Server) wait(r *http.Request, c <-chan struct{}) bool {
 	select {
 	case <-c:

@@ -1,10 +1,11 @@
-// Package fakes3 is a scripted S3 server for tests: objects in memory, every request recorded, and rules that delay, hold, cut or
-// change any answer.
+// Package fakes3 is a scripted S3 server for tests: objects in memory, every request recorded, and
+// rules that delay, hold, cut or change any answer.
 //
-// It listens on TCP and on net.Pipe (Dial fits http.Transport.DialContext), so the real AWS SDK runs against it inside testing/synctest, where ten
-// minutes of back-off take no time. It speaks PUT, GET, HEAD, LIST v2 and multipart, of one bucket in path style, and checks signatures when it is
-// given a secret (sigv4.go). It is not a real store: it keeps nothing on disk and has no versions or permissions. script.go has the rules, handle.go
-// the operations.
+// It listens on TCP and on net.Pipe (Dial fits http.Transport.DialContext), so the real AWS SDK
+// runs against it inside testing/synctest, where ten minutes of back-off take no time. It speaks
+// PUT, GET, HEAD, LIST v2 and multipart, of one bucket in path style, and checks signatures when it
+// is given a secret (sigv4.go). It is not a real store: it keeps nothing on disk and has no
+// versions or permissions. script.go has the rules, handle.go the operations.
 package fakes3
 
 import (
@@ -20,11 +21,13 @@ import (
 type Options struct {
 	Bucket string
 	Secret string // not empty: requests must be signed with it; Accept names others
-	// Now is the server's clock: it dates answers, and it refuses a request whose date is more than 15 minutes off. nil: any date is accepted.
+	// Now is the server's clock: it dates answers, and it refuses a request whose date is more than
+	// 15 minutes off. nil: any date is accepted.
 	Now func() time.Time
 	// Proxy changes a request before its signature is checked, as a front end in between would.
 	Proxy func(r *http.Request)
-	// Hide answers 403 for a key that is not there, as AWS does when the access key lacks s3:ListBucket.
+	// Hide answers 403 for a key that is not there, as AWS does when the access key lacks
+	// s3:ListBucket.
 	Hide bool
 	// ETag makes the tag of an object or part; nil: its quoted MD5.
 	ETag func(data []byte) string
@@ -32,8 +35,9 @@ type Options struct {
 
 // Server is one bucket. Its zero value is not usable; New makes one.
 //
-// Invariants: every request is recorded once, in the order in which it arrived, before any rule acts on it. A connection handed out
-// by Dial is served until either side closes it. When Close has returned, no goroutine of the server is left.
+// Invariants: every request is recorded once, in the order in which it arrived, before any rule
+// acts on it. A connection handed out by Dial is served until either side closes it. When Close has
+// returned, no goroutine of the server is left.
 type Server struct {
 	o      Options
 	pipes  *pipeListener

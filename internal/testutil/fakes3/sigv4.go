@@ -26,12 +26,14 @@ func (s *Server) Accept(c Credentials) {
 // maxSkew is how far the date of a request may be from the server's clock.
 const maxSkew = 15 * time.Minute
 
-// admit checks the date, the keys and the signature of a request, as far as the server was given any. ok = the request is accepted.
+// admit checks the date, the keys and the signature of a request, as far as the server was given
+// any. ok = the request is accepted.
 func (s *Server) admit(r *http.Request, body []byte) (a answer, ok bool) {
 	if s.o.Now != nil {
 		date, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
 		if err != nil || date.Sub(s.o.Now()).Abs() > maxSkew {
-			return failure(http.StatusForbidden, "RequestTimeTooSkewed", "The difference between the request time and the current time is too large."), false
+			return failure(http.StatusForbidden, "RequestTimeTooSkewed",
+				"The difference between the request time and the current time is too large."), false
 		}
 	}
 	s.mu.Lock()
@@ -42,7 +44,8 @@ func (s *Server) admit(r *http.Request, body []byte) (a answer, ok bool) {
 		secret = want.Secret
 		switch {
 		case !strings.Contains(r.Header.Get("Authorization"), "Credential="+want.Access+"/"):
-			return failure(http.StatusForbidden, "InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records."), false
+			return failure(http.StatusForbidden, "InvalidAccessKeyId",
+				"The AWS Access Key Id you provided does not exist in our records."), false
 		case r.Header.Get("X-Amz-Security-Token") != want.Token:
 			return failure(http.StatusBadRequest, "ExpiredToken", "The provided token has expired."), false
 		}
@@ -56,7 +59,8 @@ func (s *Server) admit(r *http.Request, body []byte) (a answer, ok bool) {
 	return a, true
 }
 
-// checkSignature computes the AWS Signature Version 4 of a request from what arrived and compares it with the one it carries.
+// checkSignature computes the AWS Signature Version 4 of a request from what arrived and compares
+// it with the one it carries.
 func checkSignature(r *http.Request, secret string, body []byte) error {
 	fields, ok := strings.CutPrefix(r.Header.Get("Authorization"), "AWS4-HMAC-SHA256 ")
 	if !ok {
@@ -77,16 +81,20 @@ func checkSignature(r *http.Request, secret string, body []byte) error {
 		return fmt.Errorf("x-amz-content-sha256 is %q and not the hash of the body", hash)
 	}
 	canonical := strings.Join([]string{
-		r.Method, r.URL.EscapedPath(), canonicalQuery(r.URL.Query()), canonicalHeaders(r, auth["SignedHeaders"]), auth["SignedHeaders"], hash,
+		r.Method, r.URL.EscapedPath(), canonicalQuery(r.URL.Query()), canonicalHeaders(r, auth["SignedHeaders"]),
+		auth["SignedHeaders"], hash,
 	}, "\n")
 	canonicalSum := sha256.Sum256([]byte(canonical))
-	text := strings.Join([]string{"AWS4-HMAC-SHA256", r.Header.Get("X-Amz-Date"), scope[1], hex.EncodeToString(canonicalSum[:])}, "\n")
+	text := strings.Join([]string{
+		"AWS4-HMAC-SHA256", r.Header.Get("X-Amz-Date"), scope[1], hex.EncodeToString(canonicalSum[:]),
+	}, "\n")
 	key := []byte("AWS4" + secret)
 	for part := range strings.SplitSeq(scope[1], "/") {
 		key = sign(key, part)
 	}
 	if want := hex.EncodeToString(sign(key, text)); want != auth["Signature"] {
-		return fmt.Errorf("the signature we calculated does not match the one you sent; canonical request:\n%s", canonical)
+		return fmt.Errorf("the signature we calculated does not match the one you sent; canonical request:\n%s",
+			canonical)
 	}
 	return nil
 }

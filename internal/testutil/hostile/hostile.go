@@ -1,5 +1,5 @@
-// Package hostile has what fuzz tests of decoders share: flipping one bit, and a limit for what decoding may allocate. It is for tests only and knows
-// no format.
+// Package hostile has what fuzz tests of decoders share: flipping one bit, and a limit for what
+// decoding may allocate. It is for tests only and knows no format.
 package hostile
 
 import (
@@ -8,10 +8,12 @@ import (
 	"testing"
 )
 
-// slack is what a decoder may allocate for any input, bytes: errors, maps, and what the runtime itself allocates.
+// slack is what a decoder may allocate for any input, bytes: errors, maps, and what the runtime
+// itself allocates.
 const slack = 128 << 10
 
-// Flip returns a copy of b with one bit changed; every number is a bit of b. An empty b is returned as it is.
+// Flip returns a copy of b with one bit changed; every number is a bit of b. An empty b is returned
+// as it is.
 func Flip(b []byte, bit uint32) []byte {
 	out := slices.Clone(b)
 	if len(out) > 0 {
@@ -21,8 +23,9 @@ func Flip(b []byte, bit uint32) []byte {
 	return out
 }
 
-// Bounded runs a decoder, and fails the test if it allocates more than `times` bytes for each byte of input, plus a constant. Allocations of other
-// goroutines count too, so the least of three runs decides.
+// Bounded runs a decoder, and fails the test if it allocates more than `times` bytes for each byte
+// of input, plus a constant. Allocations of other goroutines count too, so the least of three runs
+// decides.
 func Bounded(t testing.TB, input, times int, decode func()) {
 	t.Helper()
 	limit := uint64(times)*uint64(input) + slack

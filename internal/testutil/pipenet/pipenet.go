@@ -1,9 +1,11 @@
-// Package pipenet is an in-memory network whose links can be cut. It is for clusters of nodes in one process, also inside of a testing/synctest
-// bubble, where sockets do not work.
+// Package pipenet is an in-memory network whose links can be cut. It is for clusters of nodes in
+// one process, also inside of a testing/synctest bubble, where sockets do not work.
 //
-// A cut link loses nothing and reports nothing. A write waits until the link heals, its deadline passes or the stream is closed; a dial waits until
-// its context ends. The end of a stream does not cross a cut link either: the other side learns of a Close when the link heals. That is what a
-// partition looks like to a program. There is no delay, loss or reordering, since streams have none.
+// A cut link loses nothing and reports nothing. A write waits until the link heals, its deadline
+// passes or the stream is closed; a dial waits until its context ends. The end of a stream does not
+// cross a cut link either: the other side learns of a Close when the link heals. That is what a
+// partition looks like to a program. There is no delay, loss or reordering, since streams have
+// none.
 package pipenet
 
 import (
@@ -45,7 +47,9 @@ func (n *Net) Dialer(from string) func(ctx context.Context, to string) (net.Conn
 	return func(ctx context.Context, to string) (net.Conn, error) {
 		for {
 			n.mu.Lock()
-			l, blocked, changed := n.listens[to], n.blocked(from, to), n.change()
+			l := n.listens[to]
+			blocked := n.blocked(from, to)
+			changed := n.change()
 			n.mu.Unlock()
 			if !blocked && l == nil {
 				return nil, fmt.Errorf("dial %s: connection refused", to)
@@ -64,7 +68,8 @@ func (n *Net) Dialer(from string) func(ctx context.Context, to string) (net.Conn
 
 func (n *Net) join(ctx context.Context, from string, l *listener) (net.Conn, error) {
 	a, b := net.Pipe()
-	here, there := n.note(&conn{Conn: a, net: n, from: from, to: l.address, done: make(chan struct{})}), n.note(&conn{Conn: b, net: n, from: l.address, to: from, done: make(chan struct{})})
+	here := n.note(&conn{Conn: a, net: n, from: from, to: l.address, done: make(chan struct{})})
+	there := n.note(&conn{Conn: b, net: n, from: l.address, to: from, done: make(chan struct{})})
 	select {
 	case l.conns <- there:
 		return here, nil
@@ -85,8 +90,9 @@ func (n *Net) note(c *conn) *conn {
 	return c
 }
 
-// Kill ends everything at an address, like a power cut: its listener, and every stream from it or to it. After it has returned, nothing more comes
-// from there. The address can be listened on again.
+// Kill ends everything at an address, like a power cut: its listener, and every stream from it or
+// to it. After it has returned, nothing more comes from there. The address can be listened on
+// again.
 func (n *Net) Kill(address string) {
 	n.mu.Lock()
 	l := n.listens[address]
@@ -105,7 +111,8 @@ func (n *Net) Kill(address string) {
 	}
 }
 
-// Cut cuts or heals the link that carries data from `from` to `to`. The other direction is a separate link.
+// Cut cuts or heals the link that carries data from `from` to `to`. The other direction is a
+// separate link.
 func (n *Net) Cut(from, to string, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -123,7 +130,8 @@ func (n *Net) Cut(from, to string, cut bool) {
 	n.changed = nil
 }
 
-// blocked reports whether one of the two directions is cut: a new stream needs both. The caller holds mu.
+// blocked reports whether one of the two directions is cut: a new stream needs both. The caller
+// holds mu.
 func (n *Net) blocked(from, to string) bool {
 	return n.cut[[2]string{from, to}] || n.cut[[2]string{to, from}]
 }
@@ -187,7 +195,8 @@ type conn struct {
 func (c *conn) Write(b []byte) (int, error) {
 	for {
 		c.net.mu.Lock()
-		cut, changed := c.net.cut[[2]string{c.from, c.to}], c.net.change()
+		cut := c.net.cut[[2]string{c.from, c.to}]
+		changed := c.net.change()
 		c.net.mu.Unlock()
 		if !cut {
 			return c.Conn.Write(b)

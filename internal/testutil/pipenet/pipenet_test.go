@@ -14,7 +14,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestACutLinkSaysNothing checks that data written on a cut link, and the end of a stream, arrive when the link is restored. Close returns at once.
+// TestACutLinkSaysNothing checks that data written on a cut link, and the end of a stream, arrive
+// when the link is restored. Close returns at once.
 func TestACutLinkSaysNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n Net
