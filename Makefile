@@ -1,68 +1,119 @@
-# `make` alone prints this help. Each target says in its comment what it is for; a target that is here does something.
+# Run `make` to list the targets. CONTRIBUTING.md says which suite to run after which change.
 
-GO      ?= go
-PYTHON  ?= python3
-FUZZ    ?= 60s
-# Packages whose tests need neither a process nor a disk: what `make check` runs beside the house rules.
-FAST    := . ./config ./stages ./source ./window ./encode/... ./upload ./commit/... ./lake ./internal/... ./broker/command/... ./broker/kv
+GO     ?= go
+PYTHON ?= python3
 
-.PHONY: help build demo check test race e2e chaos compat fuzz sim catch bench generate
+# Time spent on random search: per fuzz target, on new simulation seeds, and on chaos.
+FUZZ  ?= 20s
+SIM   ?= 3m
+CHAOS ?= 5m
 
-help: ## this list
-	@awk -F':.*## ' '/^[a-z0-9]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+GOLANGCI_VERSION    := v2.15.0
+GOVULNCHECK_VERSION := v1.10.0
+GOLANGCI    := bin/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
+GOVULNCHECK := bin/govulncheck-$(GOVULNCHECK_VERSION)/govulncheck
 
-build: ## bin/queen
+MODULES    := . cmd/demo test test/sim
+CONCURRENT := ./stages ./source ./upload/... ./commit ./internal/sink/... ./internal/node \
+	./broker ./broker/raftnode ./broker/raftlog
+CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
+
+.PHONY: help build demo generate bench deps vulncheck lint test race-core e2e-core demo-test sim-fixed \
+	ci-full cross race e2e corruption compat mutation chaos sim fuzz
+
+help:
+	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
+
+##@ Build and run
+
+build: ## build bin/queen
 	$(GO) build -trimpath -o bin/queen ./cmd/queen
 
-demo: ## broker, sink and an S3 store in one process: three records from push to bucket, 15 seconds (KEEP=1: then orders go on)
+demo: ## push three records and show them in a local S3 bucket (KEEP=1 keeps it running)
 	cd cmd/demo && $(GO) run . $(if $(filter-out 0,$(KEEP)),--keep)
 
-check: ## what to run before a commit: format, vet, the house rules, the tests of the fast packages, the tables of docs/mutations.md
-	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "gofmt: $$unformatted"; exit 1; fi
-	$(GO) vet ./...
-	$(GO) test -timeout 5m $(FAST)
-	cd test && $(GO) test -count=1 -run TestDoc ./mutation
-
-test: ## every test of the broker and the sink
-	$(GO) test -timeout 20m ./...
-
-race: ## the same under the race detector, with fewer rounds of what repeats itself
-	$(GO) test -race -short -timeout 40m ./...
-
-e2e: .venv/ready ## real processes against a real S3 store: the guide, crash points, kill -9; two audits of each lake
-	cd test && $(GO) vet ./... && $(GO) test -timeout 60m -count=1 -skip TestSimulation -v ./e2e/... ./mutation/...
-	QUEEN_DAMAGE_PLACES=40 $(GO) test -timeout 20m -count=1 -run 'TestDamage$$' -v ./broker
-
-chaos: .venv/ready ## three processes in network namespaces, faults of every kind for CHAOS (default 5m) while clients write, then the audits; as root, on Linux (CHAOS_SEED=n repeats the choices)
-	$(GO) vet -tags chaosclock ./cmd/queen && $(GO) test -tags chaosclock -count=1 -run 'TestStepped|TestClock' ./cmd/queen
-	cd test && $(GO) vet ./chaos && $(GO) test -timeout 24h -count=1 -v ./chaos
-
-compat: .venv/compat ## lakes of every format and compression through DuckDB, ClickHouse (chdb), Polars, pandas, pyarrow, parquet-go, zstd and gzip, compared to the byte
-	cd test && $(GO) vet ./compat && $(GO) test -timeout 20m -count=1 -v ./compat
-
-fuzz: ## every fuzz target for FUZZ (default 60s) each, two at a time: 20 minutes
-	test/fuzz.sh $(FUZZ)
-
-sim: ## three brokers and their sinks on simulated time, network, disks and bucket, broken by seed; SIM (default 10m) of them, or SEED
-	cd test/sim && $(GO) vet ./... && SIM=$(or $(SIM),10m) $(GO) test -count=1 -timeout 60m -run TestSim -v .
-
-catch: ## lines that exactly once rests on are taken out, one at a time, until a simulated world goes red: about 6 minutes
-	cd test && $(GO) test -count=1 -timeout 75m -run 'TestSimulation|TestDocTable' -v ./mutation
-
-bench: ## the numbers of the contract against their targets, 15 to 25 minutes (bench/README.md); FULL=1: at full size, about two hours; BENCH="-only push": its flags
-	$(GO) run ./bench $(if $(FULL),-full) $(BENCH)
-
-generate: ## docs/settings.md, from the table of settings
+generate: ## regenerate docs/settings.md
 	$(GO) run ./cmd/queen settings --markdown > docs/settings.md.new
 	mv docs/settings.md.new docs/settings.md
 
-# The second audit of a lake, and the readers that the suite asks, are Python.
+bench: ## run the benchmarks, about 25 minutes (FULL=1 for full size, BENCH="-only push" for flags)
+	$(GO) run ./bench $(if $(FULL),-full) $(BENCH)
+
+deps: $(GOLANGCI) .venv/ready ## download the Go modules, the linter and the Python packages that CI needs
+	for module in $(MODULES); do $(GO) -C $$module mod download || exit; done
+
+vulncheck: $(GOVULNCHECK) ## check dependencies for known vulnerabilities (needs the network)
+	$(GOVULNCHECK) $(if $(VULNDB),-db $(VULNDB)) ./...
+
+##@ Required for every change (.ci/run runs them all)
+
+lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutations still apply
+	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done
+	cd test && $(GO) test -count=1 -short ./lint ./mutation
+
+test: ## run the unit and integration tests; needs only Go
+	$(GO) test ./...
+
+race-core: ## run the concurrent packages under the race detector
+	$(GO) test -race -short -timeout 20m $(CONCURRENT)
+
+e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
+	cd test && $(GO) test -count=1 -short -timeout 20m -run '^($(CORE_E2E))' ./e2e
+
+demo-test: ## test the demo and run it to the end
+	cd cmd/demo && $(GO) test ./...
+	dir=$$(mktemp -d) && $(GO) -C cmd/demo run . --dir "$$dir" && rm -r "$$dir"
+
+sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
+	cd test/sim && $(GO) test -count=1 -timeout 20m .
+
+##@ Slow or randomized
+
+ci-full: ## run all of the following and print the time of each (needs root on Linux)
+	@test/steps.sh "make cross" "make race" "make e2e" "make corruption" "make compat" "make mutation" \
+		"make chaos" "make sim" "make fuzz"
+
+cross: ## compile for linux/arm64 and darwin/arm64
+	for os in linux darwin; do CGO_ENABLED=0 GOOS=$$os GOARCH=arm64 $(GO) build -o /dev/null ./cmd/queen || exit; done
+
+race: ## run all packages under the race detector
+	$(GO) test -race -short -timeout 40m ./...
+
+e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
+	cd test && $(GO) test -count=1 -timeout 60m -v ./e2e
+
+corruption: ## corrupt a data directory in many places and check that the broker detects it
+	QUEEN_TEST_CORRUPTIONS=40 $(GO) test -count=1 -timeout 20m -run '^TestCorruptionIsDetected$$' ./broker
+
+compat: .venv/compat ## read every format with DuckDB, ClickHouse, Polars, pandas, pyarrow and parquet-go
+	cd test && $(GO) test -count=1 -timeout 20m -v ./compat
+
+mutation: ## break each exactly-once invariant in the source and check that a test fails
+	cd test && $(GO) test -count=1 -timeout 90m -v ./mutation
+
+chaos: .venv/ready ## inject faults into three real nodes for CHAOS=5m (needs root; CHAOS_SEED=n repeats a run)
+	$(GO) test -tags chaosclock -count=1 -run 'Clock' ./cmd/queen
+	cd test && CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 24h -v ./chaos
+
+sim: ## run the simulation with new seeds for SIM=3m (SEED=n repeats one)
+	cd test/sim && SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v .
+
+fuzz: ## run each fuzz target for FUZZ=20s
+	test/fuzz.sh $(FUZZ)
+
+$(GOLANGCI):
+	GOBIN="$(CURDIR)/$(@D)" $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
+
+$(GOVULNCHECK):
+	GOBIN="$(CURDIR)/$(@D)" $(GO) install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
+
+# The independent lake audit (test/lakecheck) is written in Python.
 .venv/ready:
 	$(PYTHON) -m venv .venv
 	.venv/bin/pip install --quiet --retries 10 duckdb zstandard pyarrow
 	touch $@
 
-# The readers of `make compat` are over a gigabyte, so only that target installs them.
+# The readers take over a gigabyte, so only `make compat` installs them.
 .venv/compat: .venv/ready test/compat/requirements.txt
 	.venv/bin/pip install --quiet --retries 10 -r test/compat/requirements.txt
 	touch $@

@@ -1,4 +1,4 @@
-package queen_test
+package lint
 
 import (
 	"go/ast"
@@ -7,13 +7,13 @@ import (
 	"testing"
 )
 
-// TestNamedResultsStayHome checks that no goroutine or timer uses a named result. A return writes
-// it, so that would be a data race, and could turn a connection into nil.
-func TestNamedResultsStayHome(t *testing.T) {
+// TestGoroutinesDoNotUseNamedResults checks that no goroutine or timer uses a named result. A
+// return writes it, so that would be a data race, and could turn a connection into nil.
+func TestGoroutinesDoNotUseNamedResults(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, id := range sharedResults(s.file) {
-			t.Errorf("%s: the result %s is used by a function that may run beside the return: "+
-				"give it a variable of its own", s.set.Position(id.Pos()), id.Name)
+			t.Errorf("%s: the result %s is used by a function that may run concurrently with the return: "+
+				"give it a variable of its own", s.fset.Position(id.Pos()), id.Name)
 		}
 	}
 	bad, err := parser.ParseFile(token.NewFileSet(), "bad.go", `package bad
@@ -22,13 +22,13 @@ func dial() (c net.Conn, err error) {
 	stop := context.AfterFunc(ctx, func() { c.Close() })
 	defer stop()
 	go func() { log(err) }()
-	return nil, greet(c)
+	return nil, handshake(c)
 }`, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := len(sharedResults(bad)); got != 2 {
-		t.Errorf("%d of 2 shared results are found", got)
+		t.Errorf("found %d shared results, want 2", got)
 	}
 }
 
@@ -52,7 +52,7 @@ func sharedBy(f *ast.FuncType, body *ast.BlockStmt) []*ast.Ident {
 	if f.Results == nil || body == nil {
 		return nil
 	}
-	results := map[*ast.Object]bool{}
+	results := map[any]bool{} // keyed by the declaration that the parser resolved
 	for _, field := range f.Results.List {
 		for _, name := range field.Names {
 			results[name.Obj] = true

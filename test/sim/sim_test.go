@@ -12,15 +12,18 @@ import (
 	"time"
 )
 
-// TestSim runs one world for each seed, for as long as SIM says (a duration; a few worlds if it is
-// not set), or only the world of SEED. SIM_FAULTS says what goes wrong: a list of the kinds in
-// faults.go, where a kind that is listed twice comes twice as often.
+// fixedSeeds are run by CI. Add every seed that has ever failed. A seed fixes the faults but not
+// the order of goroutines, so also turn each failure into a deterministic test.
+var fixedSeeds = []uint64{1, 2, 3, 4, 5, 1796047441712697917}
+
+// TestSim simulates one cluster per seed. By default it runs fixedSeeds. SEED selects a single
+// seed, and SIM, a duration, tries new seeds for that long. SIM_FAULTS lists the kinds of faults to
+// inject (see faults.go); a kind that is listed twice is twice as likely.
 func TestSim(t *testing.T) {
 	chosen, err := mix(cmp.Or(os.Getenv("SIM_FAULTS"), often))
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := uint64(time.Now().UnixNano())
 	if text := os.Getenv("SEED"); text != "" {
 		n, err := strconv.ParseUint(text, 10, 64)
 		if err != nil {
@@ -29,13 +32,20 @@ func TestSim(t *testing.T) {
 		run(t, n, chosen)
 		return
 	}
-	during, err := time.ParseDuration(os.Getenv("SIM"))
-	if err != nil {
-		during = 0
+	if os.Getenv("SIM") == "" {
+		for _, seed := range fixedSeeds {
+			run(t, seed, chosen)
+		}
+		return
 	}
-	began, seeds := time.Now(), 0
+	duration, err := time.ParseDuration(os.Getenv("SIM"))
+	if err != nil {
+		t.Fatalf("SIM: %v", err)
+	}
+	first := uint64(time.Now().UnixNano())
+	start, seeds := time.Now(), 0
 	total := map[string]int{}
-	for time.Since(began) < during || seeds < 3 {
+	for time.Since(start) < duration || seeds < 3 {
 		for kind, n := range run(t, first+uint64(seeds), chosen) {
 			total[kind] += n
 		}
@@ -44,7 +54,7 @@ func TestSim(t *testing.T) {
 			break
 		}
 	}
-	t.Logf("%d seeds from %d in %s: %v", seeds, first, time.Since(began).Round(time.Second), total)
+	t.Logf("%d seeds from %d in %s: %v", seeds, first, time.Since(start).Round(time.Second), total)
 }
 
 func run(t *testing.T, seed uint64, chosen []fault) (counts map[string]int) {
