@@ -15,124 +15,125 @@ import (
 	"queen/internal/record"
 )
 
-// attachment is one queue at boot. Attach verifies everything below the tail and changes nothing on
-// the disk. Settle makes the changes, once the caller knows that the raft log holds what is about
-// to be removed. After a crash between any two steps, the next boot with the same tail reaches the
-// same result:
+// queueRecovery recovers one queue at startup. Attach verifies everything up to the tail without
+// modifying the disk. Reconcile makes the changes below, once the caller knows that the raft log
+// contains the data to be removed. After a crash between any two steps, a restart with the same
+// tail reaches the same result.
 //
-//	remove temporary files                           nobody reads them
-//	rebuild missing indexes                          each is written to a temporary name, synced, renamed
-//	remove indexes after the tail, sync the folder   before the cut, so that no index outlives its frames
-//	remove higher segments, cut the last one, sync the folder
-type attachment struct {
-	s        *Store
-	q        *queueLog
-	to       Tail
-	dropped  Dropped
-	segments map[uint32]int64 // number -> length of the .seg file
-	indexes  map[uint32]bool
-	temps    []string  // names of temporary files
-	lost     []lost    // indexes that must be rebuilt
-	behind   []string  // names of files that will be removed
-	free     sync.Pool // buffers for reading index files
+//  1. Remove temporary files.
+//  2. Rebuild missing indexes: write to a temporary name, sync, rename.
+//  3. Remove indexes after the tail and sync the directory, so that no index outlives its frames.
+//  4. Remove later segments, sync the directory and truncate the last segment.
+type queueRecovery struct {
+	store          *Store
+	log            *queueLog
+	tail           Tail
+	dropped        Dropped
+	segments       map[uint32]int64 // number -> length of the .seg file
+	indexes        map[uint32]bool
+	tempFiles      []string       // names of temporary files
+	missingIndexes []missingIndex // indexes that must be rebuilt
+	obsolete       []string       // names of files that will be removed
+	buffers        sync.Pool      // buffers for reading index files
 }
 
-// lost is a sealed segment without a usable index.
-type lost struct {
+// missingIndex identifies a sealed segment without a usable index.
+type missingIndex struct {
 	seg uint32
 	end int64 // end of its frames
 }
 
-// Attach takes over the files of a queue at boot. to and dropped are what the state stores. The
-// files may hold more: Settle removes that for good, and also segments that were dropped. If they
-// hold less, the error is ErrShort. Damage below the tail in anything that is scanned, or a tail
-// that is not the end of a frame, is an error that wraps record.ErrCorrupt and names file and
-// position. Attach changes nothing on the disk. Until Settle, only the queue's last stamp can be
-// read.
-func (s *Store) Attach(queue record.QueueID, to Tail, dropped Dropped) error {
+// Attach loads and verifies the files of a queue at startup, without modifying them. tail and
+// dropped come from the state. The files may contain more data, which Reconcile removes along with
+// dropped segments. If they contain less, the error is ErrShort. Corruption in the scanned data
+// before the tail, or a tail that is not at a frame boundary, gives an error that wraps
+// record.ErrCorrupt and names the file and offset. Until Reconcile, only the queue's last timestamp
+// can be read.
+func (s *Store) Attach(queue record.QueueID, tail Tail, dropped Dropped) error {
 	s.mu.Lock()
 	known := s.queues[queue]
-	err := s.usable()
+	err := s.checkUsable()
 	s.mu.Unlock()
 	if err != nil {
 		return err
 	}
 	if known != nil {
-		return fmt.Errorf("attach queue %d: it is attached already", queue)
+		return fmt.Errorf("attach queue %d: already attached", queue)
 	}
-	a := &attachment{
-		s:        s,
-		q:        s.newLog(queue),
-		to:       to,
+	r := &queueRecovery{
+		store:    s,
+		log:      s.newLog(queue),
+		tail:     tail,
 		dropped:  dropped,
 		segments: make(map[uint32]int64),
 		indexes:  make(map[uint32]bool),
 	}
-	if err := a.list(); err != nil {
+	if err := r.listFiles(); err != nil {
 		return fmt.Errorf("attach queue %d: %w", queue, err)
 	}
-	if err := a.verify(); err != nil {
+	if err := r.verify(); err != nil {
 		return fmt.Errorf("attach queue %d: %w", queue, err)
 	}
-	a.q.tail, a.q.dropped = to, dropped
+	r.log.tail = tail
+	r.log.dropped = dropped
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.queues[queue] = a.q
-	s.unsettled = append(s.unsettled, a)
+	s.queues[queue] = r.log
+	s.recovering = append(s.recovering, r)
 	return nil
 }
 
-// Last returns the stamp of the last frame of an attached queue, or record.Beginning if it has
+// Last returns the timestamp of the last frame of an attached queue, or record.Beginning if it has
 // none.
 func (s *Store) Last(queue record.QueueID) record.Micros {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if q := s.queues[queue]; q != nil {
-		return q.last
+		return q.lastTS
 	}
 	return record.Beginning
 }
 
-// Settle makes the disk match what was attached. In each attached queue it removes everything after
-// the tail and writes missing indexes. It removes the folders of all other queues: they were
-// created by entries that the state will apply again. Call it once, after the last Attach and
+// Reconcile makes the disk match what was attached. In each attached queue it removes everything
+// after the tail and writes missing indexes. It removes the directories of all other queues: they
+// were created by entries that the state will apply again. Call it once, after the last Attach and
 // before the first Append.
 func (s *Store) Settle() error {
-	if err := s.makeDir(s.o.Dir); err != nil {
+	if err := s.makeDir(s.opts.Dir); err != nil {
 		return err
 	}
-	for _, a := range s.unsettled {
-		if err := a.settle(); err != nil {
-			return fmt.Errorf("settle queue %d: %w", a.q.id, err)
+	for _, r := range s.recovering {
+		if err := r.reconcile(); err != nil {
+			return fmt.Errorf("recover queue %d: %w", r.log.id, err)
 		}
 	}
-	s.unsettled = nil
-	return s.forget()
+	s.recovering = nil
+	return s.removeUnattached()
 }
 
-func (a *attachment) settle() error {
-	if !a.q.made {
+func (r *queueRecovery) reconcile() error {
+	if !r.log.dirExists {
 		return nil
 	}
-	a.s.markDir(a.s.o.Dir)
-	for _, name := range a.temps {
-		if err := a.s.o.FS.Remove(a.path(name)); err != nil {
+	r.store.markDirDirty(r.store.opts.Dir)
+	for _, name := range r.tempFiles {
+		if err := r.store.opts.FS.Remove(r.path(name)); err != nil {
 			return fmt.Errorf("remove %s: %w", name, err)
 		}
-		a.s.markDir(a.q.dir)
+		r.store.markDirDirty(r.log.dir)
 	}
-	for _, l := range a.lost {
-		if err := a.rebuild(l); err != nil {
+	for _, missing := range r.missingIndexes {
+		if err := r.rebuildIndex(missing); err != nil {
 			return err
 		}
 	}
-	return a.cut()
+	return r.truncateToTail()
 }
 
-// list reads the folder and notes the files that lie after the tail.
-func (a *attachment) list() error {
-	fsys := a.s.o.FS
-	dir := a.q.dir
+// listFiles classifies the files in the queue's directory.
+func (r *queueRecovery) listFiles() error {
+	fsys := r.store.opts.FS
+	dir := r.log.dir
 	names, err := fsys.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -140,166 +141,169 @@ func (a *attachment) list() error {
 	if err != nil {
 		return fmt.Errorf("list %s: %w", dir, err)
 	}
-	a.q.made = true
+	r.log.dirExists = true
 	slices.Sort(names)
 	for _, name := range names {
 		seg, ext, ok := parseName(name)
 		switch {
 		case !ok:
-		case a.dropped.Has(seg) && (ext == segmentExt || ext == indexExt):
-			a.behind = append(a.behind, name)
-		case ext == segmentExt && seg <= a.to.Seg:
+		case r.dropped.Has(seg) && (ext == segmentExt || ext == indexExt):
+			r.obsolete = append(r.obsolete, name)
+		case ext == segmentExt && seg <= r.tail.Seg:
 			info, err := fsys.Stat(fsys.PathJoin(dir, name))
 			if err != nil {
 				return fmt.Errorf("stat %s: %w", name, err)
 			}
-			a.segments[seg] = info.Size()
-		case ext == indexExt && seg <= a.to.Seg:
-			a.indexes[seg] = true
+			r.segments[seg] = info.Size()
+		case ext == indexExt && seg <= r.tail.Seg:
+			r.indexes[seg] = true
 		case ext == segmentExt || ext == indexExt:
-			a.behind = append(a.behind, name)
+			r.obsolete = append(r.obsolete, name)
 		case ext == segmentExt+tempExt || ext == indexExt+tempExt:
-			a.temps = append(a.temps, name)
+			r.tempFiles = append(r.tempFiles, name)
 		}
 	}
 	return nil
 }
 
-func (a *attachment) path(name string) string { return a.s.o.FS.PathJoin(a.q.dir, name) }
+func (r *queueRecovery) path(name string) string { return r.store.opts.FS.PathJoin(r.log.dir, name) }
 
 // verify reads the log up to the tail. It reads segments in parallel, because there may be
-// thousands and the start waits for them.
-func (a *attachment) verify() error {
-	found := make([]attached, a.to.Seg)
-	var work errgroup.Group
-	work.SetLimit(runtime.GOMAXPROCS(0))
-	for seg := uint32(1); seg <= a.to.Seg; seg++ {
-		if a.dropped.Has(seg) {
+// thousands and startup waits for them.
+func (r *queueRecovery) verify() error {
+	found := make([]loadedSegment, r.tail.Seg)
+	var group errgroup.Group
+	group.SetLimit(runtime.GOMAXPROCS(0))
+	for seg := uint32(1); seg <= r.tail.Seg; seg++ {
+		if r.dropped.Has(seg) {
 			continue
 		}
-		work.Go(func() (err error) {
-			found[seg-1], err = a.look(seg)
+		group.Go(func() (err error) {
+			found[seg-1], err = r.loadSegment(seg)
 			return err
 		})
 	}
-	if err := work.Wait(); err != nil {
+	if err := group.Wait(); err != nil {
 		return err
 	}
-	for _, x := range found {
-		if x.seg == 0 { // the segment was dropped
+	for _, loaded := range found {
+		if loaded.seg == 0 { // the segment was dropped
 			continue
 		}
-		if x.first < a.q.last {
-			return damaged(a.path(segmentName(x.seg)), segmentHeaderLen, fmt.Errorf("stamp %d after %d",
-				x.first, a.q.last))
+		if loaded.firstTS < r.log.lastTS {
+			return corruptionError(r.path(segmentName(loaded.seg)), segmentHeaderLen,
+				fmt.Errorf("timestamp %d is before the previous timestamp %d", loaded.firstTS, r.log.lastTS))
 		}
-		a.take(x)
+		r.addSegment(loaded)
 	}
 	return nil
 }
 
-// attached is the result of look for one segment.
-type attached struct {
-	seg         uint32
-	first, last record.Micros
-	sealed      *sealed // nil: the segment is open
-	lost        bool    // its index must be rebuilt
-	end         int64   // end of its frames
-	entries     []byte  // only of the open segment
+// loadedSegment is the result of loadSegment.
+type loadedSegment struct {
+	seg             uint32
+	firstTS, lastTS record.Micros
+	sealed          *sealedSegment // nil: the segment is open
+	needsIndex      bool           // its index must be rebuilt
+	end             int64          // end of its frames
+	entries         []byte         // only of the open segment
 }
 
-// take adds a segment to the log. Segments must be added in rising order.
-func (a *attachment) take(x attached) {
-	a.q.last = x.last
-	if x.sealed == nil {
-		a.q.open, a.q.entries, a.q.sorted = true, x.entries, sortBlocks(nil, x.entries)
-		if a.indexes[x.seg] {
-			a.behind = append(a.behind, indexName(x.seg))
+// addSegment adds a segment to the log. Segments must be added in ascending order.
+func (r *queueRecovery) addSegment(loaded loadedSegment) {
+	r.log.lastTS = loaded.lastTS
+	if loaded.sealed == nil {
+		r.log.open = true
+		r.log.entries = loaded.entries
+		r.log.sorted = sortBlocks(nil, loaded.entries)
+		if r.indexes[loaded.seg] {
+			r.obsolete = append(r.obsolete, indexName(loaded.seg))
 		}
 		return
 	}
-	a.q.sealed = append(a.q.sealed, x.sealed)
-	if x.lost {
-		a.lost = append(a.lost, lost{seg: x.seg, end: x.end})
+	r.log.sealed = append(r.log.sealed, loaded.sealed)
+	if loaded.needsIndex {
+		r.missingIndexes = append(r.missingIndexes, missingIndex{seg: loaded.seg, end: loaded.end})
 	}
 }
 
-// look reads one segment. It changes nothing, because it runs in parallel with others.
-func (a *attachment) look(seg uint32) (attached, error) {
-	size, ok := a.segments[seg]
+// loadSegment reads one segment. Calls run concurrently, so it must not modify r.
+func (r *queueRecovery) loadSegment(seg uint32) (loadedSegment, error) {
+	size, ok := r.segments[seg]
 	wanted := int64(segmentHeaderLen + frameHeaderLen)
-	if seg == a.to.Seg {
-		wanted = max(wanted, a.to.Len)
+	if seg == r.tail.Seg {
+		wanted = max(wanted, r.tail.Len)
 	}
 	if !ok || size < wanted {
-		return attached{}, &ShortError{File: a.path(segmentName(seg)), Wanted: wanted, Found: size}
+		return loadedSegment{}, &ShortError{File: r.path(segmentName(seg)), Wanted: wanted, Found: size}
 	}
-	if seg < a.to.Seg || a.to.Len >= a.s.o.SealBytes {
-		return a.lookSealed(seg, size)
+	if seg < r.tail.Seg || r.tail.Len >= r.store.opts.SealBytes {
+		return r.loadSealed(seg, size)
 	}
-	return a.lookLast(seg)
+	return r.loadOpen(seg)
 }
 
-// lookSealed reads the index of a sealed segment, or scans the segment if the index is missing or
+// loadSealed reads the index of a sealed segment, or scans the segment if the index is missing or
 // unusable.
-func (a *attachment) lookSealed(seg uint32, size int64) (attached, error) {
+func (r *queueRecovery) loadSealed(seg uint32, size int64) (loadedSegment, error) {
 	end := size
-	if seg == a.to.Seg {
-		end = a.to.Len
+	if seg == r.tail.Seg {
+		end = r.tail.Len
 	}
-	x, err := a.readIndex(seg)
+	x, err := r.readIndex(seg)
 	if err != nil {
-		return attached{}, err
+		return loadedSegment{}, err
 	}
 	if x != nil && x.size > size {
-		return attached{}, &ShortError{File: a.path(segmentName(seg)), Wanted: x.size, Found: size}
+		return loadedSegment{}, &ShortError{File: r.path(segmentName(seg)), Wanted: x.size, Found: size}
 	}
 	missing := x == nil || x.size != end || end != size
 	if missing {
-		entries, err := a.scan(seg, end)
+		entries, err := r.scan(seg, end)
 		if err != nil {
-			return attached{}, err
+			return loadedSegment{}, err
 		}
-		x = newSealed(seg, a.index(seg, entries))
-	} else if err := a.checkHeader(seg); err != nil {
-		return attached{}, err
+		x = newSealedSegment(seg, r.buildIndex(seg, entries))
+	} else if err := r.checkHeader(seg); err != nil {
+		return loadedSegment{}, err
 	}
-	return attached{seg: seg, first: x.first, last: x.last, sealed: x, lost: missing, end: end}, nil
+	return loadedSegment{seg: seg, firstTS: x.firstTS, lastTS: x.lastTS, sealed: x, needsIndex: missing, end: end}, nil
 }
 
 // readIndex returns nil if there is no usable index.
-func (a *attachment) readIndex(seg uint32) (*sealed, error) {
-	if !a.indexes[seg] {
+func (r *queueRecovery) readIndex(seg uint32) (*sealedSegment, error) {
+	if !r.indexes[seg] {
 		return nil, nil
 	}
-	path := a.path(indexName(seg))
-	f, err := a.s.o.FS.Open(path)
+	path := r.path(indexName(seg))
+	f, err := r.store.opts.FS.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
-	b, readErr := a.read(f)
-	defer a.free.Put(&b)
+	b, readErr := r.readFile(f)
+	defer r.buffers.Put(&b)
 	if err := f.Close(); err != nil {
 		return nil, fmt.Errorf("close %s: %w", path, err)
 	}
 	if readErr != nil {
 		return nil, nil // an unreadable index counts as missing
 	}
-	x, err := decodeIndex(b, a.q.id, seg)
+	x, err := decodeIndex(b, r.log.id, seg)
 	if err != nil {
 		return nil, nil
 	}
 	return x, nil
 }
 
-// read reads a whole file into a reused buffer: there are thousands of files, of megabytes each.
-func (a *attachment) read(f vfs.File) ([]byte, error) {
+// readFile reads a whole file into a reused buffer: there are thousands of files, of megabytes
+// each.
+func (r *queueRecovery) readFile(f vfs.File) ([]byte, error) {
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
 	}
 	var b []byte
-	if old, ok := a.free.Get().(*[]byte); ok {
+	if old, ok := r.buffers.Get().(*[]byte); ok {
 		b = *old
 	}
 	if n := int(info.Size()); cap(b) < n {
@@ -311,9 +315,9 @@ func (a *attachment) read(f vfs.File) ([]byte, error) {
 	return b, err
 }
 
-func (a *attachment) checkHeader(seg uint32) error {
-	path := a.path(segmentName(seg))
-	f, err := a.s.o.FS.Open(path)
+func (r *queueRecovery) checkHeader(seg uint32) error {
+	path := r.path(segmentName(seg))
+	f, err := r.store.opts.FS.Open(path)
 	if err != nil {
 		return fmt.Errorf("open %s: %w", path, err)
 	}
@@ -321,68 +325,69 @@ func (a *attachment) checkHeader(seg uint32) error {
 	if err := errors.Join(readFull(f, path, b, 0), f.Close()); err != nil {
 		return err
 	}
-	if err := checkSegmentHeader(b, a.q.id, seg); err != nil {
-		return damaged(path, 0, err)
+	if err := checkSegmentHeader(b, r.log.id, seg); err != nil {
+		return corruptionError(path, 0, err)
 	}
 	return nil
 }
 
-func (a *attachment) scan(seg uint32, end int64) ([]byte, error) {
-	return scan(a.s.o.FS, a.path(segmentName(seg)), end, a.q.id, seg)
+func (r *queueRecovery) scan(seg uint32, end int64) ([]byte, error) {
+	return scanSegment(r.store.opts.FS, r.path(segmentName(seg)), end, r.log.id, seg)
 }
 
-func (a *attachment) index(seg uint32, entries []byte) []byte {
-	return encodeIndex(a.q.id, seg, entries, sortedPositions(entries))
+func (r *queueRecovery) buildIndex(seg uint32, entries []byte) []byte {
+	return encodeIndex(r.log.id, seg, entries, sortedPositions(entries))
 }
 
-// rebuild writes the index of a sealed segment again. It scans the segment a second time: keeping
-// all lost indexes of a log since Attach would take too much memory.
-func (a *attachment) rebuild(l lost) error {
-	entries, err := a.scan(l.seg, l.end)
+// rebuildIndex rewrites the index of a sealed segment. It scans the segment a second time, because
+// keeping all rebuilt indexes since Attach would take too much memory.
+func (r *queueRecovery) rebuildIndex(missing missingIndex) error {
+	entries, err := r.scan(missing.seg, missing.end)
 	if err != nil {
 		return err
 	}
-	return a.s.writeFile(a.q, indexName(l.seg), a.index(l.seg, entries))
+	return r.store.writeFile(r.log, indexName(missing.seg), r.buildIndex(missing.seg, entries))
 }
 
-// lookLast scans the open segment up to the tail.
-func (a *attachment) lookLast(seg uint32) (attached, error) {
-	path := a.path(segmentName(seg))
-	entries, err := a.scan(seg, a.to.Len)
+// loadOpen scans the open segment up to the tail.
+func (r *queueRecovery) loadOpen(seg uint32) (loadedSegment, error) {
+	path := r.path(segmentName(seg))
+	entries, err := r.scan(seg, r.tail.Len)
 	if err != nil {
 		var short *ShortError
 		if errors.As(err, &short) { // the file is long enough, so the tail is not the end of a frame
-			return attached{}, damaged(path, a.to.Len, errors.New("the tail that the state stores lies inside a frame"))
+			return loadedSegment{}, corruptionError(path, r.tail.Len,
+				errors.New("the tail recorded in the state is inside a frame"))
 		}
-		return attached{}, err
+		return loadedSegment{}, err
 	}
-	return attached{
+	return loadedSegment{
 		seg:     seg,
-		first:   entryTS(entries),
-		last:    entryTS(entryAt(entries, len(entries)/entryLen-1)),
+		firstTS: entryTS(entries),
+		lastTS:  entryTS(entryAt(entries, len(entries)/entryLen-1)),
 		entries: entries,
 	}, nil
 }
 
-// cut removes everything after the tail, and makes this and the rebuilt indexes durable.
-func (a *attachment) cut() error {
-	// indexes first, highest number first
-	slices.SortFunc(a.behind, func(x, y string) int { return compareNames(y, x) })
-	for i, name := range a.behind {
-		if i > 0 && isIndex(a.behind[i-1]) && !isIndex(name) {
-			if err := a.s.syncDir(a.q.dir); err != nil {
+// truncateToTail removes everything after the tail, and makes this and the rebuilt indexes durable.
+func (r *queueRecovery) truncateToTail() error {
+	// Indexes first, then segments, each from the highest number down.
+	slices.SortFunc(r.obsolete, func(x, y string) int { return compareNames(y, x) })
+	for i, name := range r.obsolete {
+		if i > 0 && isIndex(r.obsolete[i-1]) && !isIndex(name) {
+			if err := r.store.syncDir(r.log.dir); err != nil {
 				return err
 			}
 		}
-		if err := a.s.o.FS.Remove(a.path(name)); err != nil {
-			return fmt.Errorf("remove %s: %w", a.path(name), err)
+		if err := r.store.opts.FS.Remove(r.path(name)); err != nil {
+			return fmt.Errorf("remove %s: %w", r.path(name), err)
 		}
 	}
-	if err := a.s.syncDir(a.q.dir); err != nil {
+	if err := r.store.syncDir(r.log.dir); err != nil {
 		return err
 	}
-	if size := a.segments[a.to.Seg]; size > a.to.Len && !a.dropped.Has(a.to.Seg) {
-		return a.s.truncate(a.q.dir, a.path(segmentName(a.to.Seg)), a.to.Len)
+	if size := r.segments[r.tail.Seg]; size > r.tail.Len && !r.dropped.Has(r.tail.Seg) {
+		return r.store.truncate(r.log.dir, r.path(segmentName(r.tail.Seg)), r.tail.Len)
 	}
 	return nil
 }

@@ -39,52 +39,53 @@ func putFile(t testing.TB, fsys vfs.FS, path string, b []byte) {
 	}
 }
 
-const dir1 = "data/segments/0000000000000001/"
+const queue1Dir = "data/segments/0000000000000001/"
 
-// A torn write may end at any byte of the last frame. Attach cuts the file to the tail before that
-// frame, and reports the missing data for the tail after it.
-func TestTornTail(t *testing.T) {
+// A torn write may end at any byte of the last frame. Recovery to the tail before that frame
+// truncates the file; recovery to the tail after it reports the missing data.
+func TestTornTailIsTruncatedOrReported(t *testing.T) {
 	fsys := vfs.NewMem()
-	s, m := open(t, fsys, 0), newMaker(1, 3)
+	s := openStore(t, fsys, 0)
+	gen := newFrameGenerator(1, 3)
 	var want []Frame
 	var tail Tail
 	for range 5 {
-		fs := m.call(10)
+		fs := gen.batch(10)
 		want = append(want, fs...)
 		tail = mustAppend(t, s, 1, fs)
 	}
-	next := []Frame{m.frame(30)}
+	next := []Frame{gen.frame(30)}
 	full := mustAppend(t, s, 1, next)
-	whole := readFile(t, fsys, dir1+"00000001.seg")
-	if int64(len(whole)) != full.Len {
-		t.Fatalf("%d bytes, tail %v", len(whole), full)
+	original := readFile(t, fsys, queue1Dir+"00000001.seg")
+	if int64(len(original)) != full.Len {
+		t.Fatalf("%d bytes, tail %v", len(original), full)
 	}
 	for n := tail.Len; n < full.Len; n++ {
 		fsys := vfs.NewMem()
-		s := open(t, fsys, 0)
-		if err := fsys.MkdirAll(dir1, 0o755); err != nil {
+		s := openStore(t, fsys, 0)
+		if err := fsys.MkdirAll(queue1Dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		putFile(t, fsys, dir1+"00000001.seg", whole[:n])
-		err := s.attach(1, full)
+		putFile(t, fsys, queue1Dir+"00000001.seg", original[:n])
+		err := s.recoverQueue(1, full)
 		var short *ShortError
 		if !errors.As(err, &short) || !errors.Is(err, ErrShort) || short.Wanted != full.Len || short.Found != n ||
 			!strings.Contains(short.File, "00000001.seg") {
-			t.Fatalf("cut at %d: %v", n, err)
+			t.Fatalf("truncated at %d: %v", n, err)
 		}
-		if err := s.attach(1, tail); err != nil {
-			t.Fatalf("cut at %d: %v", n, err)
+		if err := s.recoverQueue(1, tail); err != nil {
+			t.Fatalf("truncated at %d: %v", n, err)
 		}
-		if got := readFile(t, fsys, dir1+"00000001.seg"); int64(len(got)) != tail.Len {
-			t.Fatalf("cut at %d: the file has %d bytes, want %d", n, len(got), tail.Len)
+		if got := readFile(t, fsys, queue1Dir+"00000001.seg"); int64(len(got)) != tail.Len {
+			t.Fatalf("truncated at %d: the file has %d bytes, want %d", n, len(got), tail.Len)
 		}
-		mustRead(t, s, 1, want)
+		requireFrames(t, s, 1, want)
 		if got := mustAppend(t, s, 1, next); got != full {
 			t.Fatalf("tail %v, want %v", got, full)
 		}
-		mustRead(t, s, 1, append(slices.Clone(want), next...))
-		if got := readFile(t, fsys, dir1+"00000001.seg"); !slices.Equal(got, whole) {
-			t.Fatalf("cut at %d: the file differs after the append was applied again", n)
+		requireFrames(t, s, 1, append(slices.Clone(want), next...))
+		if got := readFile(t, fsys, queue1Dir+"00000001.seg"); !slices.Equal(got, original) {
+			t.Fatalf("truncated at %d: the file differs after the append was applied again", n)
 		}
 	}
 }
@@ -106,7 +107,7 @@ func TestAttachToEveryTail(t *testing.T) {
 			}
 			steps := []step{{}}
 			build := func(fsys vfs.FS, dir string) {
-				m := newMaker(1, 3)
+				gen := newFrameGenerator(1, 3)
 				s, err := Open(Options{FS: fsys, Dir: dir, SealBytes: 900})
 				if err != nil {
 					t.Fatal(err)
@@ -114,10 +115,10 @@ func TestAttachToEveryTail(t *testing.T) {
 				steps = steps[:1]
 				var all []Frame
 				for range 14 {
-					all = append(all, m.call(40)...)
+					all = append(all, gen.batch(40)...)
 					last := steps[len(steps)-1]
 					tail := mustAppend(t, s, 1, all[len(last.frames):])
-					steps = append(steps, step{slices.Clip(all), tail})
+					steps = append(steps, step{frames: slices.Clip(all), tail: tail})
 				}
 				mustSync(t, s)
 				if err := s.Close(); err != nil {
@@ -144,10 +145,10 @@ func checkAttach(t *testing.T, fsys vfs.FS, dir string, tail Tail, want, all []F
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.attach(1, tail); err != nil {
+	if err := s.recoverQueue(1, tail); err != nil {
 		t.Fatalf("%v: %v", tail, err)
 	}
-	mustRead(t, s, 1, want)
+	requireFrames(t, s, 1, want)
 	names, err := fsys.List(fsys.PathJoin(dir, "0000000000000001"))
 	if err != nil {
 		t.Fatal(err)
@@ -156,125 +157,131 @@ func checkAttach(t *testing.T, fsys vfs.FS, dir string, tail Tail, want, all []F
 		seg, ext, ok := parseName(name)
 		sealedHere := seg < tail.Seg || seg == tail.Seg && tail.Len >= 900
 		if !ok || seg > tail.Seg || ext == indexExt && !sealedHere || ext != indexExt && ext != segmentExt {
-			t.Errorf("%v: %s is left", tail, name)
+			t.Errorf("%v: %s was not removed", tail, name)
 		}
 	}
 	if rest := all[len(want):]; len(rest) > 0 {
 		mustAppend(t, s, 1, rest)
 	}
-	mustRead(t, s, 1, all)
+	requireFrames(t, s, 1, all)
 	mustSync(t, s)
-	if err := s.attach(1, tail); err == nil {
-		t.Error("attached twice")
+	if err := s.recoverQueue(1, tail); err == nil {
+		t.Error("second Attach succeeded")
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestAttachNamesWhatIsMissing(t *testing.T) {
+func TestAttachReportsMissingData(t *testing.T) {
 	fsys := vfs.NewMem()
-	s, m := open(t, fsys, 600), newMaker(1, 3)
+	s := openStore(t, fsys, 600)
+	gen := newFrameGenerator(1, 3)
 	var tail Tail
 	for range 12 {
-		tail = mustAppend(t, s, 1, m.call(40))
+		tail = mustAppend(t, s, 1, gen.batch(40))
 	}
 	if tail.Seg < 3 {
 		t.Fatal(tail)
 	}
-	attach := func() error { return open(t, fsys, 600).attach(1, tail) }
-	whole := readFile(t, fsys, dir1+"00000001.seg")
-	putFile(t, fsys, dir1+"00000001.seg", whole[:len(whole)-1])
+	attach := func() error { return openStore(t, fsys, 600).recoverQueue(1, tail) }
+	original := readFile(t, fsys, queue1Dir+"00000001.seg")
+	putFile(t, fsys, queue1Dir+"00000001.seg", original[:len(original)-1])
 	var short *ShortError
-	if err := attach(); !errors.As(err, &short) || short.Wanted != int64(len(whole)) || short.Found != short.Wanted-1 ||
+	if err := attach(); !errors.As(err, &short) || short.Wanted != int64(len(original)) ||
+		short.Found != short.Wanted-1 ||
 		!strings.HasSuffix(short.File, "00000001.seg") {
 		t.Errorf("a sealed segment is shorter than its index says: %v", err)
 	}
-	if err := fsys.Remove(dir1 + "00000001.idx"); err != nil {
+	if err := fsys.Remove(queue1Dir + "00000001.idx"); err != nil {
 		t.Fatal(err)
 	}
 	if err := attach(); !errors.Is(err, ErrShort) {
 		t.Errorf("a sealed segment ends in a frame, no index: %v", err)
 	}
-	putFile(t, fsys, dir1+"00000001.seg", append(slices.Clone(whole), 1))
+	putFile(t, fsys, queue1Dir+"00000001.seg", append(slices.Clone(original), 1))
 	if err := attach(); !errors.Is(err, ErrShort) && !errors.Is(err, record.ErrCorrupt) {
-		t.Errorf("a sealed segment has bytes behind its last frame: %v", err)
+		t.Errorf("a sealed segment has bytes after its last frame: %v", err)
 	}
-	if err := fsys.Remove(dir1 + "00000001.seg"); err != nil {
+	if err := fsys.Remove(queue1Dir + "00000001.seg"); err != nil {
 		t.Fatal(err)
 	}
 	if err := attach(); !errors.As(err, &short) || short.Found != 0 || !strings.HasSuffix(short.File, "00000001.seg") {
 		t.Errorf("a sealed segment is missing: %v", err)
 	}
-	putFile(t, fsys, dir1+"00000001.seg", whole)
+	putFile(t, fsys, queue1Dir+"00000001.seg", original)
 	if err := attach(); err != nil {
-		t.Errorf("all is there again, the index is rebuilt: %v", err)
+		t.Errorf("Attach failed after the segment was restored without its index: %v", err)
 	}
-	if err := open(t, fsys, 600).attach(7, Tail{Seg: 1, Len: 200}); !errors.Is(err, ErrShort) {
-		t.Errorf("no folder: %v", err)
+	if err := openStore(t, fsys, 600).recoverQueue(7, Tail{Seg: 1, Len: 200}); !errors.Is(err, ErrShort) {
+		t.Errorf("missing directory: %v", err)
 	}
 	if tail.Len < 600 {
 		bad := tail
 		bad.Len--
-		err := open(t, fsys, 600).attach(1, bad)
+		err := openStore(t, fsys, 600).recoverQueue(1, bad)
 		if !errors.Is(err, record.ErrCorrupt) {
 			t.Errorf("a tail inside a frame: %v", err)
 		}
-		if got := readFile(t, fsys, dir1+segmentName(tail.Seg)); int64(len(got)) != tail.Len {
-			t.Errorf("a refused Attach cut the file to %d", len(got))
+		if got := readFile(t, fsys, queue1Dir+segmentName(tail.Seg)); int64(len(got)) != tail.Len {
+			t.Errorf("failed Attach truncated the file to %d bytes", len(got))
 		}
 	}
 }
 
-// An index from another life of the segment (same name, other frames) is detected and rebuilt.
+// An index from an earlier incarnation of the segment (same name, other frames) is detected and
+// rebuilt.
 func TestStaleIndexIsRebuilt(t *testing.T) {
 	a, b := vfs.NewMem(), vfs.NewMem()
-	sa, ma := open(t, a, 600), newMaker(1, 3)
-	sb, mb := open(t, b, 600), newMaker(2, 3)
+	sa := openStore(t, a, 600)
+	ma := newFrameGenerator(1, 3)
+	sb := openStore(t, b, 600)
+	mb := newFrameGenerator(2, 3)
 	var want []Frame
 	for {
-		fs := ma.call(40)
+		fs := ma.batch(40)
 		want = append(want, fs...)
 		if mustAppend(t, sa, 1, fs).Len >= 600 {
 			break
 		}
 	}
-	for mustAppend(t, sb, 1, mb.call(40)).Len < 600 {
+	for mustAppend(t, sb, 1, mb.batch(40)).Len < 600 {
 	}
-	putFile(t, a, dir1+"00000001.idx", readFile(t, b, dir1+"00000001.idx"))
-	s := open(t, a, 600)
-	if err := s.attach(1, sa.View(1).Tail()); err != nil {
+	putFile(t, a, queue1Dir+"00000001.idx", readFile(t, b, queue1Dir+"00000001.idx"))
+	s := openStore(t, a, 600)
+	if err := s.recoverQueue(1, sa.View(1).Tail()); err != nil {
 		t.Fatal(err)
 	}
-	mustRead(t, s, 1, want)
+	requireFrames(t, s, 1, want)
 }
 
-// Attach alone changes nothing, because the caller checks between Attach and Settle whether the log
-// has the data after the tails. Settle then removes the temporary file and the unknown queue,
-// rebuilds the lost index, and truncates the file at the tail.
+// Attach alone changes nothing, because the caller checks between Attach and Reconcile whether the
+// log has the data after the tails. Reconcile then removes the temporary file and the unknown
+// queue, rebuilds the lost index, and truncates the file at the tail.
 func TestAttachChangesNothing(t *testing.T) {
 	fsys := vfs.NewMem()
-	s, m := open(t, fsys, 600), newMaker(1, 3)
+	s := openStore(t, fsys, 600)
+	gen := newFrameGenerator(1, 3)
 	var want []Frame
 	var tail Tail
 	for tail.Seg < 3 || tail.Len >= 600 {
-		fs := m.call(40)
+		fs := gen.batch(40)
 		tail = mustAppend(t, s, 1, fs)
 		want = append(want, fs...)
 	}
-	mustAppend(t, s, 1, m.call(40))
-	mustAppend(t, s, 7, m.call(40))
-	if err := fsys.Remove(dir1 + "00000002.idx"); err != nil {
+	mustAppend(t, s, 1, gen.batch(40))
+	mustAppend(t, s, 7, gen.batch(40))
+	if err := fsys.Remove(queue1Dir + "00000002.idx"); err != nil {
 		t.Fatal(err)
 	}
-	putFile(t, fsys, dir1+"00000001.idx.tmp", []byte("rest"))
+	putFile(t, fsys, queue1Dir+"00000001.idx.tmp", []byte("rest"))
 	before := fsys.String()
-	s = open(t, fsys, 600)
+	s = openStore(t, fsys, 600)
 	if err := s.Attach(1, tail, nil); err != nil {
 		t.Fatal(err)
 	}
 	if got := s.Last(1); got != want[len(want)-1].TS {
-		t.Errorf("last stamp %d", got)
+		t.Errorf("unexpected last timestamp %d", got)
 	}
 	if after := fsys.String(); after != before {
 		t.Errorf("Attach changed the disk from\n%s\nto\n%s", before, after)
@@ -282,15 +289,15 @@ func TestAttachChangesNothing(t *testing.T) {
 	if err := s.Settle(); err != nil {
 		t.Fatal(err)
 	}
-	mustRead(t, s, 1, want)
-	names, err := fsys.List(dir1)
+	requireFrames(t, s, 1, want)
+	names, err := fsys.List(queue1Dir)
 	slices.Sort(names)
 	var wanted []string
 	for seg := uint32(1); seg < tail.Seg; seg++ {
 		wanted = append(wanted, indexName(seg), segmentName(seg))
 	}
 	if wanted = append(wanted, segmentName(tail.Seg)); err != nil || !slices.Equal(names, wanted) {
-		t.Errorf("left %v %v", names, err)
+		t.Errorf("remaining files: %v, %v", names, err)
 	}
 	if ids, err := s.Queues(); err != nil || len(ids) != 1 {
 		t.Errorf("queues %v %v", ids, err)

@@ -9,7 +9,8 @@ import (
 	"queen/internal/record"
 )
 
-// benchStore appends n frames with this number of records, of about 300 bytes, on disk.
+// benchStore returns an on-disk store with n frames, each with the given number of 300-byte
+// records.
 func benchStore(b *testing.B, records, n int) (*Store, int64) {
 	b.Helper()
 	s, err := Open(Options{FS: vfs.Default, Dir: b.TempDir()})
@@ -24,7 +25,7 @@ func benchAppend(b *testing.B, s *Store, records, n int) (size int64) {
 	b.Helper()
 	var block []byte
 	for range records {
-		block = AppendMessage(block, Message{ID: id1, Payload: make([]byte, 280)})
+		block = AppendMessage(block, Message{ID: testID, Payload: make([]byte, 280)})
 	}
 	next := make([]int64, 1000)
 	for i := range n {
@@ -128,11 +129,11 @@ func BenchmarkAttach(b *testing.B) {
 	b.SetBytes(size)
 	b.ResetTimer()
 	for range b.N {
-		again, err := Open(Options{FS: vfs.Default, Dir: s.o.Dir})
+		again, err := Open(Options{FS: vfs.Default, Dir: s.opts.Dir})
 		if err != nil {
 			b.Fatal(err)
 		}
-		if err := again.attach(1, tail); err != nil {
+		if err := again.recoverQueue(1, tail); err != nil {
 			b.Fatal(err)
 		}
 		if err := again.Close(); err != nil {

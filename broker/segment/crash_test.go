@@ -12,15 +12,15 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// moments calls do before every operation that changes a disk: the machine may stop at each of
-// them.
-type moments struct{ do func(op errorfs.Op) }
+// writeHook calls before ahead of every operation that modifies the disk. Each is a possible crash
+// point.
+type writeHook struct{ before func(op errorfs.Op) }
 
-func (*moments) String() string { return "moments" }
+func (*writeHook) String() string { return "writeHook" }
 
-func (m *moments) MaybeError(op errorfs.Op) error {
-	if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && m.do != nil {
-		m.do(op)
+func (m *writeHook) MaybeError(op errorfs.Op) error {
+	if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && m.before != nil {
+		m.before(op)
 	}
 	return nil
 }
@@ -49,22 +49,25 @@ func syncRoot(t *testing.T, disk *vfs.MemFS) {
 	}
 }
 
-// state is what a state machine had at the stop: the number of frames, and the tail at their end.
-type state struct {
+// checkpoint is the state machine's position at a crash: the number of frames and the tail after
+// them.
+type checkpoint struct {
 	frames int
 	tail   Tail
 }
 
-// crash is a disk after a stop, with the states it may be attached to: all whose tail had been
-// synced. Pebble would hold the latest one, or an earlier one if its own flush did not finish.
-type crash struct {
+// crashImage is a disk after a crash, with the checkpoints it may be recovered to: all whose tail
+// had been synced. Pebble would hold the latest one, or an earlier one if its own flush did not
+// finish.
+type crashImage struct {
 	disk   *vfs.MemFS
-	synced []state
+	synced []checkpoint
 	at     string
 }
 
-// clones returns the disk with exactly the synced data, and twice with some of the rest.
-func clones(disk *vfs.MemFS, rng *rand.Rand) []*vfs.MemFS {
+// crashClones returns three post-crash copies of disk, which keep 0%, 50% and 90% of the unsynced
+// data.
+func crashClones(disk *vfs.MemFS, rng *rand.Rand) []*vfs.MemFS {
 	return []*vfs.MemFS{
 		disk.CrashClone(vfs.CrashCloneCfg{}),
 		disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rng}),
@@ -72,49 +75,53 @@ func clones(disk *vfs.MemFS, rng *rand.Rand) []*vfs.MemFS {
 	}
 }
 
-// crashRun appends and syncs on a crashable disk, and returns a crash for every moment between two
-// changes of the disk.
-func crashRun(t *testing.T, seed uint64, seal int64, payload int) ([]Frame, []crash) {
+// collectCrashImages appends and syncs on a crashable disk, and returns crash images taken before
+// every write operation.
+func collectCrashImages(t *testing.T, seed uint64, seal int64, payload int) ([]Frame, []crashImage) {
 	disk := newDisk(t)
 	rng := rand.New(rand.NewPCG(seed, 7))
-	var crashes []crash
-	synced := []state{{}}
-	watch := &moments{}
-	s := open(t, errorfs.Wrap(disk, watch), seal)
-	watch.do = func(op errorfs.Op) {
-		for _, c := range clones(disk, rng) {
-			crashes = append(crashes, crash{
+	var crashes []crashImage
+	synced := []checkpoint{{}}
+	hook := &writeHook{}
+	s := openStore(t, errorfs.Wrap(disk, hook), seal)
+	hook.before = func(op errorfs.Op) {
+		for _, c := range crashClones(disk, rng) {
+			crashes = append(crashes, crashImage{
 				disk: c, synced: slices.Clone(synced), at: fmt.Sprintf("%v %s", op.Kind, op.Path),
 			})
 		}
 	}
-	m := newMaker(seed, 3)
+	gen := newFrameGenerator(seed, 3)
 	var all []Frame
-	var pending []state
+	var pending []checkpoint
 	for i := range 14 {
-		fs := m.call(payload)
+		fs := gen.batch(payload)
 		all = append(all, fs...)
-		pending = append(pending, state{len(all), mustAppend(t, s, 1, fs)})
+		pending = append(pending, checkpoint{frames: len(all), tail: mustAppend(t, s, 1, fs)})
 		if i%3 == 2 {
 			mustSync(t, s)
 			synced = append(synced, pending...)
 			pending = nil
 		}
 	}
-	watch.do(errorfs.Op{Path: "the end"})
-	watch.do = nil
+	hook.before(errorfs.Op{Path: "the end"})
+	hook.before = nil
 	return all, crashes
 }
 
 // After a crash at any moment, every state whose tail was synced finds all its frames, whatever
 // else the disk kept, and the log continues normally.
-func TestCrashEverywhere(t *testing.T) {
+func TestSyncedFramesSurviveAnyCrash(t *testing.T) {
 	for _, c := range []struct {
 		seed    uint64
 		seal    int64
 		payload int
-	}{{1, 700, 60}, {2, 1, 30}, {3, 30_000, 6000}} {
-		all, crashes := crashRun(t, c.seed, c.seal, c.payload)
+	}{
+		{seed: 1, seal: 700, payload: 60},
+		{seed: 2, seal: 1, payload: 30},
+		{seed: 3, seal: 30_000, payload: 6000},
+	} {
+		all, crashes := collectCrashImages(t, c.seed, c.seal, c.payload)
 		if len(crashes) < 100 {
 			t.Fatalf("only %d crashes", len(crashes))
 		}
@@ -134,15 +141,15 @@ func TestCrashEverywhere(t *testing.T) {
 	}
 }
 
-func recoverAt(t *testing.T, disk vfs.FS, seal int64, st state, all []Frame) error {
+func recoverAt(t *testing.T, disk vfs.FS, seal int64, st checkpoint, all []Frame) error {
 	s, err := Open(Options{FS: disk, Dir: "data/segments", SealBytes: seal})
 	if err != nil {
 		return err
 	}
-	if err := s.attach(1, st.tail); err != nil {
+	if err := s.recoverQueue(1, st.tail); err != nil {
 		return err
 	}
-	if err := readAll(s.View(1), 1, all[:st.frames]); err != nil {
+	if err := verifyView(s.View(1), 1, all[:st.frames]); err != nil {
 		return err
 	}
 	if rest := all[st.frames:]; len(rest) > 0 {
@@ -150,7 +157,7 @@ func recoverAt(t *testing.T, disk vfs.FS, seal int64, st state, all []Frame) err
 			return err
 		}
 	}
-	if err := readAll(s.View(1), 1, all); err != nil {
+	if err := verifyView(s.View(1), 1, all); err != nil {
 		return err
 	}
 	if err := s.Sync(); err != nil {
@@ -159,30 +166,30 @@ func recoverAt(t *testing.T, disk vfs.FS, seal int64, st state, all []Frame) err
 	return s.Close()
 }
 
-// If the machine stops again during Attach, the next Attach to the same tail finds the same frames.
-// New frames can then replace those that were cut.
-func TestCrashInAttach(t *testing.T) {
+// After a second crash during recovery, the next recovery to the same tail finds the same frames.
+// New frames can then replace the truncated ones.
+func TestRecoverySurvivesSecondCrash(t *testing.T) {
 	const seal = 700
-	all, crashes := crashRun(t, 5, seal, 60)
+	all, crashes := collectCrashImages(t, 5, seal, 60)
 	rng := rand.New(rand.NewPCG(5, 8))
 	attaches := 0
 	for i := 0; i < len(crashes); i += 5 {
 		cr := crashes[i]
 		st := cr.synced[rng.IntN(len(cr.synced))]
 		var again []*vfs.MemFS
-		watch := &moments{do: func(errorfs.Op) { again = append(again, clones(cr.disk, rng)...) }}
-		s := open(t, errorfs.Wrap(cr.disk, watch), seal)
-		if err := s.attach(1, st.tail); err != nil {
+		hook := &writeHook{before: func(errorfs.Op) { again = append(again, crashClones(cr.disk, rng)...) }}
+		s := openStore(t, errorfs.Wrap(cr.disk, hook), seal)
+		if err := s.recoverQueue(1, st.tail); err != nil {
 			t.Fatalf("crash before %s: %v", cr.at, err)
 		}
-		watch.do = nil
-		again = append(again, clones(cr.disk, rng)...)
+		hook.before = nil
+		again = append(again, crashClones(cr.disk, rng)...)
 		for _, disk := range again {
 			attaches++
 			if err := recoverAt(t, disk.CrashClone(vfs.CrashCloneCfg{}), seal, st, all); err != nil {
 				t.Fatalf("crash before %s, then in Attach to %v: %v", cr.at, st.tail, err)
 			}
-			if err := otherHistory(t, disk, seal, st, all); err != nil {
+			if err := verifyDivergentAppends(t, disk, seal, st, all); err != nil {
 				t.Fatalf("crash before %s, then in Attach to %v, then other frames: %v", cr.at, st.tail, err)
 			}
 		}
@@ -190,24 +197,25 @@ func TestCrashInAttach(t *testing.T) {
 	t.Logf("%d attaches after a second crash", attaches)
 }
 
-// otherHistory appends other frames than before after st, and crashes once more after Sync.
-func otherHistory(t *testing.T, disk *vfs.MemFS, seal int64, st state, all []Frame) error {
+// verifyDivergentAppends recovers to st, appends different frames than before, syncs, crashes again
+// and verifies the result.
+func verifyDivergentAppends(t *testing.T, disk *vfs.MemFS, seal int64, st checkpoint, all []Frame) error {
 	s, err := Open(Options{FS: disk, Dir: "data/segments", SealBytes: seal})
 	if err != nil {
 		return err
 	}
-	if err := s.attach(1, st.tail); err != nil {
+	if err := s.recoverQueue(1, st.tail); err != nil {
 		return err
 	}
 	want := slices.Clone(all[:st.frames])
-	m := newMaker(99, 2)
-	m.now = all[len(all)-1].TS + 1
-	for p, f := range lastOf(want) {
-		m.next[p] = f.Base + int64(f.Count)
+	gen := newFrameGenerator(99, 2)
+	gen.now = all[len(all)-1].TS + 1
+	for p, f := range lastFrameByPartition(want) {
+		gen.next[p] = f.Base + int64(f.Count)
 	}
 	tail := st.tail
 	for range 5 {
-		fs := m.call(80)
+		fs := gen.batch(80)
 		want = append(want, fs...)
 		if _, tail, err = s.Append(1, fs); err != nil {
 			return err
@@ -223,8 +231,8 @@ func otherHistory(t *testing.T, disk *vfs.MemFS, seal int64, st state, all []Fra
 	if s, err = Open(Options{FS: after, Dir: "data/segments", SealBytes: seal}); err != nil {
 		return err
 	}
-	if err := s.attach(1, tail); err != nil {
+	if err := s.recoverQueue(1, tail); err != nil {
 		return err
 	}
-	return readAll(s.View(1), 1, want)
+	return verifyView(s.View(1), 1, want)
 }

@@ -14,7 +14,7 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-func lastOf(frames []Frame) map[record.PartitionID]Frame {
+func lastFrameByPartition(frames []Frame) map[record.PartitionID]Frame {
 	last := make(map[record.PartitionID]Frame)
 	for _, f := range frames {
 		last[f.Partition] = f
@@ -22,16 +22,17 @@ func lastOf(frames []Frame) map[record.PartitionID]Frame {
 	return last
 }
 
-// With one flipped bit in any file, before the boot or while the store is open, every read is
+// With one flipped bit in any file, before startup or while the store is open, every read is
 // either correct or fails with an error that names the file. Wrong data is never returned, and
 // nothing is silently left out.
-func TestOneFlippedBit(t *testing.T) {
+func TestBitFlipNeverReturnsWrongData(t *testing.T) {
 	fsys := vfs.NewMem()
-	s, m := open(t, fsys, 8_000), newMaker(4, 5)
+	s := openStore(t, fsys, 8_000)
+	gen := newFrameGenerator(4, 5)
 	var want []Frame
 	var tail Tail
 	for range 120 {
-		fs := m.call(30)
+		fs := gen.batch(30)
 		want = append(want, fs...)
 		tail = mustAppend(t, s, 1, fs)
 	}
@@ -44,16 +45,16 @@ func TestOneFlippedBit(t *testing.T) {
 	for _, name := range files {
 		t.Run(name, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(11, 12))
-			whole := readFile(t, fsys, dir1+name)
-			defer putFile(t, fsys, dir1+name, whole)
+			original := readFile(t, fsys, queue1Dir+name)
+			defer putFile(t, fsys, queue1Dir+name, original)
 			found := 0
 			for range flips {
-				bit := rng.IntN(8 * len(whole))
-				bad := slices.Clone(whole)
+				bit := rng.IntN(8 * len(original))
+				bad := slices.Clone(original)
 				bad[bit/8] ^= 1 << (bit % 8)
-				for _, when := range []string{"before the boot", "while open"} {
-					err := readFlipped(t, fsys, name, whole, bad, when == "while open", tail, want)
-					if errors.Is(err, errWrong) {
+				for _, when := range []string{"before startup", "while open"} {
+					err := readFlipped(t, fsys, name, original, bad, when == "while open", tail, want)
+					if errors.Is(err, errWrongData) {
 						t.Fatalf("bit %d %s: %v", bit, when, err)
 					}
 					if err == nil {
@@ -66,35 +67,35 @@ func TestOneFlippedBit(t *testing.T) {
 					}
 				}
 			}
-			t.Logf("%d of %d flips were an error, the others did not matter", found, 2*flips)
+			t.Logf("%d of %d flips caused an error, the others were harmless", found, 2*flips)
 			if strings.HasSuffix(name, segmentExt) && found < flips {
-				t.Errorf("only %d of %d flips in a segment were found", found, 2*flips)
+				t.Errorf("only %d of %d flips in a segment were detected", found, 2*flips)
 			}
 		})
 	}
 }
 
 func readFlipped(
-	t *testing.T, fsys *vfs.MemFS, name string, whole, bad []byte, late bool, tail Tail, want []Frame,
+	t *testing.T, fsys *vfs.MemFS, name string, original, bad []byte, whileOpen bool, tail Tail, want []Frame,
 ) error {
 	t.Helper()
 	first := bad
-	if late {
-		first = whole
+	if whileOpen {
+		first = original
 	}
-	idx := readFile(t, fsys, dir1+"00000001.idx")
-	putFile(t, fsys, dir1+name, first)
-	s := open(t, fsys, 8_000)
-	err := s.attach(1, tail)
-	if late {
-		putFile(t, fsys, dir1+name, bad)
+	idx := readFile(t, fsys, queue1Dir+"00000001.idx")
+	putFile(t, fsys, queue1Dir+name, first)
+	s := openStore(t, fsys, 8_000)
+	err := s.recoverQueue(1, tail)
+	if whileOpen {
+		putFile(t, fsys, queue1Dir+name, bad)
 	}
 	if err == nil {
 		err = readEachWay(s.View(1), want)
 	}
-	putFile(t, fsys, dir1+name, whole)
+	putFile(t, fsys, queue1Dir+name, original)
 	if name != "00000001.idx" {
-		putFile(t, fsys, dir1+"00000001.idx", idx)
+		putFile(t, fsys, queue1Dir+"00000001.idx", idx)
 	}
 	return err
 }
@@ -109,9 +110,9 @@ func readEachWay(v View, want []Frame) error {
 		case err != nil:
 			errs = append(errs, err)
 		case !ok:
-			errs = append(errs, fmt.Errorf("%w: %d/%d not found", errWrong, f.Partition, f.Base))
+			errs = append(errs, fmt.Errorf("%w: %d/%d not found", errWrongData, f.Partition, f.Base))
 		default:
-			errs = append(errs, differs(h, f))
+			errs = append(errs, compareHeader(h, f))
 		}
 		if i%3 > 0 {
 			continue // it reads the same as Find
@@ -121,9 +122,9 @@ func readEachWay(v View, want []Frame) error {
 		case err != nil:
 			errs = append(errs, err)
 		case !ok:
-			errs = append(errs, fmt.Errorf("%w: no first append of %d at %d", errWrong, f.Partition, f.Base))
+			errs = append(errs, fmt.Errorf("%w: no first append of %d at %d", errWrongData, f.Partition, f.Base))
 		default:
-			errs = append(errs, differs(h, f))
+			errs = append(errs, compareHeader(h, f))
 		}
 	}
 	half := want[len(want)/2].TS
@@ -134,11 +135,11 @@ func readEachWay(v View, want []Frame) error {
 			i = len(want)
 			break
 		}
-		errs = append(errs, differs(h, want[i]))
+		errs = append(errs, compareHeader(h, want[i]))
 		i++
 	}
 	if i != len(want) {
-		errs = append(errs, fmt.Errorf("%w: headers end early", errWrong))
+		errs = append(errs, fmt.Errorf("%w: headers end early", errWrongData))
 	}
-	return errors.Join(append(errs, readAll(v, 1, want))...)
+	return errors.Join(append(errs, verifyView(v, 1, want))...)
 }

@@ -10,14 +10,14 @@ import (
 	"queen/internal/record"
 )
 
-// Run is the range of segments From to To, both inclusive.
+// Run covers the segments From to To, both inclusive.
 type Run struct{ From, To uint32 }
 
-// Dropped lists the segments of a queue that no longer exist. The runs are in rising order and do
-// not touch.
+// Dropped lists the segments of a queue that no longer exist. The ranges are in ascending order and
+// neither overlap nor adjoin.
 type Dropped []Run
 
-// Has says whether a segment was dropped.
+// Has reports whether a segment was dropped.
 func (d Dropped) Has(seg uint32) bool {
 	return slices.ContainsFunc(d, func(r Run) bool { return r.From <= seg && seg <= r.To })
 }
@@ -44,16 +44,17 @@ func (d Dropped) With(segs ...uint32) Dropped {
 // Gone names files for Remove: segments of a queue, or the whole queue.
 type Gone struct {
 	Queue    record.QueueID
-	Segments []uint32 // nil: the whole folder
+	Segments []uint32 // nil: the whole directory
 }
 
 // Dead returns the segments that lie below a position and hold no live append. It calls live with
-// the first and the last stamp of a segment; live says whether anything between them is still
-// needed. The open segment is included only if all of it lies below the position.
+// the first and the last timestamp of a segment; live reports whether anything between them is
+// still needed. The open segment is included only if all of it lies below the position.
 func (v View) Dead(below Tail, live func(first, last record.Micros) bool) (segs []uint32) {
-	for _, x := range v.sealed {
-		if (x.seg < below.Seg || x.seg == below.Seg && x.size <= below.Len) && !live(x.first, x.last) {
-			segs = append(segs, x.seg)
+	for _, sealed := range v.sealed {
+		if (sealed.seg < below.Seg || sealed.seg == below.Seg && sealed.size <= below.Len) &&
+			!live(sealed.firstTS, sealed.lastTS) {
+			segs = append(segs, sealed.seg)
 		}
 	}
 	if n := len(v.entries) / entryLen; n > 0 && below == v.tail &&
@@ -64,7 +65,8 @@ func (v View) Dead(below Tail, live func(first, last record.Micros) bool) (segs 
 }
 
 // Drop removes segments from a queue's log: new Views do not show them. Dropping the open segment
-// seals it, without an index. Nobody may append meanwhile. The files stay until Remove.
+// seals it, without an index. It must not run concurrently with Append. The files stay until
+// Remove.
 func (s *Store) Drop(queue record.QueueID, segs []uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,10 +75,12 @@ func (s *Store) Drop(queue record.QueueID, segs []uint32) {
 		return
 	}
 	q.dropped = q.dropped.With(segs...)
-	q.sealed = slices.DeleteFunc(slices.Clone(q.sealed), func(x *sealed) bool { return slices.Contains(segs, x.seg) })
+	q.sealed = slices.DeleteFunc(slices.Clone(q.sealed), func(x *sealedSegment) bool {
+		return slices.Contains(segs, x.seg)
+	})
 	if q.open && slices.Contains(segs, q.tail.Seg) {
 		if q.file != nil {
-			q.file.done = true
+			q.file.sealed = true
 		}
 		q.open = false
 		q.entries = nil
@@ -86,72 +90,72 @@ func (s *Store) Drop(queue record.QueueID, segs []uint32) {
 }
 
 // Forget removes a deleted queue from the store. The caller has made sure that no state on disk
-// refers to the queue, and removes its folder with Remove.
+// refers to the queue, and removes its directory with Remove.
 func (s *Store) Forget(queue record.QueueID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if q := s.queues[queue]; q != nil && q.file != nil {
-		q.file.done = true
+		q.file.sealed = true
 	}
 	delete(s.queues, queue)
 }
 
-// Remove deletes the files of dropped segments or forgotten queues. No state on disk may refer to
+// Remove deletes the files of dropped segments or detached queues. No state on disk may refer to
 // them. A reader that has a file open or mapped can finish; one that opens it later gets
-// record.ErrStaleRef. If a crash leaves some files, the next Settle removes them.
-func (s *Store) Remove(gone []Gone) error {
-	for _, g := range gone {
-		dir := s.queueDir(g.Queue)
-		if g.Segments == nil {
-			if err := s.o.FS.RemoveAll(dir); err != nil {
-				return fmt.Errorf("remove the folder of queue %d: %w", g.Queue, err)
+// record.ErrStaleRef. If a crash leaves some files, the next Reconcile removes them.
+func (s *Store) Remove(removals []Gone) error {
+	for _, r := range removals {
+		dir := s.queueDir(r.Queue)
+		if r.Segments == nil {
+			if err := s.opts.FS.RemoveAll(dir); err != nil {
+				return fmt.Errorf("remove directory of queue %d: %w", r.Queue, err)
 			}
-			s.forgetFiles(g.Queue)
+			s.evictQueue(r.Queue)
 			s.mu.Lock()
 			s.dirtyDirs = slices.DeleteFunc(s.dirtyDirs, func(d string) bool { return d == dir })
 			s.mu.Unlock()
-			s.markDir(s.o.Dir)
+			s.markDirDirty(s.opts.Dir)
 			continue
 		}
-		for _, seg := range g.Segments {
+		for _, seg := range r.Segments {
 			for _, name := range []string{indexName(seg), segmentName(seg)} {
-				path := s.o.FS.PathJoin(dir, name)
-				if err := s.o.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				path := s.opts.FS.PathJoin(dir, name)
+				if err := s.opts.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 					return fmt.Errorf("remove %s: %w", path, err)
 				}
-				s.handles.forget(path) // after this, nobody opens the file again
+				s.handles.evict(path) // evict after the removal, so that the file cannot be reopened
 			}
-			s.maps.forget(mapKey{queue: g.Queue, seg: seg})
+			s.mmaps.evict(mapKey{queue: r.Queue, seg: seg})
 		}
-		s.markDir(dir)
+		s.markDirDirty(dir)
 	}
 	return nil
 }
 
-// forgetFiles drops the cached handles and mappings of a queue.
-func (s *Store) forgetFiles(queue record.QueueID) {
-	s.maps.mu.Lock()
-	for key, x := range s.maps.open {
+// evictQueue drops the cached handles and mappings of a queue.
+func (s *Store) evictQueue(queue record.QueueID) {
+	s.mmaps.mu.Lock()
+	for key, x := range s.mmaps.open {
 		if key.queue == queue {
-			s.maps.drop(x)
+			s.mmaps.evictLocked(x)
 		}
 	}
-	s.maps.mu.Unlock()
+	s.mmaps.mu.Unlock()
 	dir := s.queueDir(queue)
 	s.handles.mu.Lock()
 	var paths []string
 	for path := range s.handles.open {
-		if s.o.FS.PathDir(path) == dir {
+		if s.opts.FS.PathDir(path) == dir {
 			paths = append(paths, path)
 		}
 	}
 	s.handles.mu.Unlock()
 	for _, path := range paths {
-		s.handles.forget(path)
+		s.handles.evict(path)
 	}
 }
 
-// Gone says whether a segment was dropped or its queue was forgotten.
+// Gone reports whether a segment was dropped or its queue was detached.
 func (s *Store) Gone(queue record.QueueID, seg uint32) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -159,33 +163,33 @@ func (s *Store) Gone(queue record.QueueID, seg uint32) bool {
 	return q == nil || q.dropped.Has(seg)
 }
 
-// stale returns ErrStaleRef if a missing file belongs to a segment that was dropped while a View or
-// a listing still named it. Otherwise a missing file is damage.
-func (s *Store) stale(queue record.QueueID, seg uint32, err error) error {
+// wrapIfDropped turns a missing-file error into ErrStaleRef if the segment was dropped while a View
+// or a listing still referred to it. Other errors are returned unchanged.
+func (s *Store) wrapIfDropped(queue record.QueueID, seg uint32, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if !s.Gone(queue, seg) {
 		return err
 	}
-	return fmt.Errorf("segment %d of queue %d was removed meanwhile: %w", seg, queue, record.ErrStaleRef)
+	return fmt.Errorf("segment %d of queue %d has been removed: %w", seg, queue, record.ErrStaleRef)
 }
 
-// Oldest returns the stamp of the first append at or after from. It reads at most one chunk of an
-// index file.
+// Oldest returns the timestamp of the first append at or after from. It reads at most one chunk of
+// an index file.
 func (v View) Oldest(from record.Micros) (record.Micros, bool, error) {
-	i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].last >= from })
+	i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].lastTS >= from })
 	if i < len(v.sealed) {
-		x := v.sealed[i]
-		if x.first >= from {
-			return x.first, true, nil
+		sealed := v.sealed[i]
+		if sealed.firstTS >= from {
+			return sealed.firstTS, true, nil
 		}
-		c := sort.Search(len(x.chunks), func(c int) bool { return x.chunks[c].first >= from })
-		oldest := x.last
-		if c < len(x.chunks) {
-			oldest = x.chunks[c].first
+		c := sort.Search(len(sealed.chunks), func(c int) bool { return sealed.chunks[c].firstTS >= from })
+		oldest := sealed.lastTS
+		if c < len(sealed.chunks) {
+			oldest = sealed.chunks[c].firstTS
 		}
-		_, err := v.eachPiece(x, c-1, c, func(part []byte) (bool, error) {
+		_, err := v.readChunks(sealed, c-1, c, func(part []byte) (bool, error) {
 			for ; len(part) > 0; part = part[entryLen:] {
 				if ts := entryTS(part); ts >= from {
 					oldest = min(oldest, ts)
@@ -196,11 +200,11 @@ func (v View) Oldest(from record.Micros) (record.Micros, bool, error) {
 		})
 		return oldest, err == nil, err
 	}
-	if e := v.openBetween(from, maxStamp); len(e) > 0 {
+	if e := v.openEntriesInRange(from, maxTimestamp); len(e) > 0 {
 		return entryTS(e), true, nil
 	}
 	return 0, false, nil
 }
 
-// maxStamp is above every stamp.
-const maxStamp = record.Micros(1<<63 - 1)
+// maxTimestamp is later than every timestamp.
+const maxTimestamp = record.Micros(1<<63 - 1)

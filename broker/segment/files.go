@@ -29,11 +29,10 @@ func segmentName(seg uint32) string { return fmt.Sprintf("%08x%s", seg, segmentE
 func indexName(seg uint32) string   { return fmt.Sprintf("%08x%s", seg, indexExt) }
 
 func (s *Store) queueDir(queue record.QueueID) string {
-	return s.o.FS.PathJoin(s.o.Dir, fmt.Sprintf("%016x", uint64(queue)))
+	return s.opts.FS.PathJoin(s.opts.Dir, fmt.Sprintf("%016x", uint64(queue)))
 }
 
-// parseName parses a file name in a queue's folder. ok is false if it is not a name of this
-// package.
+// parseName parses a file name in a queue's directory. ok is false for unrelated files.
 func parseName(name string) (seg uint32, ext string, ok bool) {
 	stem, ext, found := strings.Cut(name, ".")
 	if !found || len(stem) != 8 {
@@ -46,24 +45,24 @@ func parseName(name string) (seg uint32, ext string, ok bool) {
 	return uint32(n), "." + ext, true
 }
 
-// Limits of the number of segments that are open for appending. If all of them were written to
-// since the last sync, the next push to another queue waits until closeAtOnce files are synced, and
-// all pushes behind it wait too. So the limit should exceed the number of queues that are written
-// to within a few seconds.
+// Bounds on the number of segments open for appending. If all of them were written since the last
+// sync, the next push to another queue waits until evictBatch files are synced, and so do the
+// pushes after it. The limit should therefore exceed the number of queues written within a few
+// seconds.
 const (
-	leastAppendFiles = 512
-	mostAppendFiles  = 16 << 10
-	closeAtOnce      = 64
+	minAppendFiles = 512
+	maxAppendFiles = 16 << 10
+	evictBatch     = 64
 )
 
-// appendFiles returns how many segments may be open for appending. Each takes two file descriptors,
-// and all together may take a quarter of this process's limit.
-func appendFiles() int {
+// appendFileLimit returns how many segments may be open for appending. Each takes two file
+// descriptors, and all together may take a quarter of this process's limit.
+func appendFileLimit() int {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-		return leastAppendFiles
+		return minAppendFiles
 	}
-	return int(min(max(uint64(limit.Cur)/8, leastAppendFiles), mostAppendFiles))
+	return int(min(max(uint64(limit.Cur)/8, minAppendFiles), maxAppendFiles))
 }
 
 // appendFile is a segment file that is open for appending, or a sealed segment or its index that is
@@ -71,45 +70,46 @@ func appendFiles() int {
 // time, and Sync runs concurrently with Append. The second handle is opened before the first write,
 // so that it receives every write-back error. Store.mu guards the flags.
 type appendFile struct {
-	path  string
-	w     vfs.File // used by the writer; nil: the file is complete
-	sync  vfs.File // only used while holding Store.syncing
-	dirty bool     // written to since the last fsync began
-	done  bool     // sealed: to be closed when durable
-	used  uint64
-	owner *queueLog
+	path     string
+	writer   vfs.File // used by the writer; nil: the file is complete
+	syncer   vfs.File // only used while holding Store.syncMu
+	dirty    bool     // written to since the last fsync began
+	sealed   bool     // sealed: to be closed when durable
+	lastUsed uint64
+	owner    *queueLog
 }
 
-// writeOutBytes is after how many bytes of a segment the system is told to begin writing them to
-// disk. A sync comes only every few seconds, and the raft log's own syncs wait for everything that
-// it has to write: without this, the slowest hundredth of pushes took half as long again.
-const writeOutBytes = 1 << 20
+// writebackBytes is the interval at which the kernel is asked to start writing a segment back to
+// disk. Sync runs only every few seconds, and fsyncs of the raft log wait for everything that it
+// has to write. Without early write-back, p99 push latency was 50% higher.
+const writebackBytes = 1 << 20
 
 func (f *appendFile) close() error {
-	if f.w == nil {
-		return f.sync.Close()
+	if f.writer == nil {
+		return f.syncer.Close()
 	}
-	return errors.Join(f.w.Close(), f.sync.Close())
+	return errors.Join(f.writer.Close(), f.syncer.Close())
 }
 
-// write writes buf at the tail and marks the file as dirty. It creates the folder and the file if
-// they are missing.
+// write writes buf at the tail and marks the file as dirty. It creates the directory and the file
+// if they are missing.
 func (s *Store) write(q *queueLog, tail Tail, buf []byte) error {
 	if q.file == nil {
 		if err := s.openForAppend(q, tail); err != nil {
 			return err
 		}
 	}
-	n, err := q.file.w.WriteAt(buf, tail.Len)
+	n, err := q.file.writer.WriteAt(buf, tail.Len)
 	if err == nil && n < len(buf) {
 		err = fmt.Errorf("%d of %d bytes written", n, len(buf))
 	}
-	if from, end := tail.Len&^(writeOutBytes-1), (tail.Len+int64(n))&^(writeOutBytes-1); err == nil && from < end {
-		s.tryBeginWriting(q.file.w, from, end-from)
+	if from, end := tail.Len&^(writebackBytes-1), (tail.Len+int64(n))&^(writebackBytes-1); err == nil && from < end {
+		s.startWriteback(q.file.writer, from, end-from)
 	}
 	s.mu.Lock()
-	s.uses++
-	q.file.dirty, q.file.used = true, s.uses
+	s.useClock++
+	q.file.dirty = true
+	q.file.lastUsed = s.useClock
 	s.mu.Unlock()
 	if err != nil {
 		return fmt.Errorf("write %s at byte %d: %w", q.file.path, tail.Len, err)
@@ -118,35 +118,35 @@ func (s *Store) write(q *queueLog, tail Tail, buf []byte) error {
 }
 
 func (s *Store) openForAppend(q *queueLog, tail Tail) error {
-	if err := s.makeRoom(); err != nil {
+	if err := s.evictAppendFiles(); err != nil {
 		return err
 	}
-	if !q.made {
+	if !q.dirExists {
 		if err := s.makeDir(q.dir); err != nil {
 			return err
 		}
-		q.made = true
+		q.dirExists = true
 	}
-	path := s.o.FS.PathJoin(q.dir, segmentName(tail.Seg))
+	path := s.opts.FS.PathJoin(q.dir, segmentName(tail.Seg))
 	if tail.Len == 0 {
-		// An existing file was never cut back to the state's tail: writing over it would mix two
+		// An existing file was never truncated to the state's tail; overwriting it would mix two
 		// histories.
-		if _, err := s.o.FS.Stat(path); err == nil {
-			return fmt.Errorf("create %s: it is there already and was not attached", path)
+		if _, err := s.opts.FS.Stat(path); err == nil {
+			return fmt.Errorf("create %s: file already exists and was not attached", path)
 		} else if !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("create %s: %w", path, err)
 		}
 	}
 	f := &appendFile{path: path, owner: q}
 	var err error
-	if f.w, err = s.o.FS.OpenReadWrite(path, writeCategory); err != nil {
+	if f.writer, err = s.opts.FS.OpenReadWrite(path, writeCategory); err != nil {
 		return fmt.Errorf("open %s: %w", path, err)
 	}
-	if f.sync, err = s.o.FS.Open(path); err != nil {
-		return errors.Join(fmt.Errorf("open %s: %w", path, err), f.w.Close())
+	if f.syncer, err = s.opts.FS.Open(path); err != nil {
+		return errors.Join(fmt.Errorf("open %s: %w", path, err), f.writer.Close())
 	}
 	if tail.Len == 0 {
-		s.markDir(q.dir)
+		s.markDirDirty(q.dir)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -155,37 +155,38 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 	return nil
 }
 
-// makeRoom limits the number of files open for appending by closing some of the least recently
-// used. It syncs dirty ones first, because a handle that is opened later would miss their
+// evictAppendFiles limits the number of files open for appending by closing some of the least
+// recently used. It syncs dirty ones first, because a handle that is opened later would miss their
 // write-back errors. A Sync may use the files for seconds; meanwhile twice as many may be open.
-func (s *Store) makeRoom() error {
+func (s *Store) evictAppendFiles() error {
 	s.mu.Lock()
 	open := len(s.files)
 	s.mu.Unlock()
-	if open < s.appendFiles {
+	if open < s.maxOpenFiles {
 		return nil
 	}
-	if !s.syncing.TryLock() {
-		if open < 2*s.appendFiles {
+	if !s.syncMu.TryLock() {
+		if open < 2*s.maxOpenFiles {
 			return nil
 		}
-		s.syncing.Lock()
+		s.syncMu.Lock()
 	}
-	defer s.syncing.Unlock()
+	defer s.syncMu.Unlock()
 	s.mu.Lock()
 	oldest := make([]*appendFile, 0, len(s.files))
 	for f := range s.files {
 		oldest = append(oldest, f)
 	}
 	s.mu.Unlock()
-	slices.SortFunc(oldest, func(a, b *appendFile) int { return cmp.Compare(a.used, b.used) })
-	oldest = oldest[:min(len(oldest), closeAtOnce)]
+	slices.SortFunc(oldest, func(a, b *appendFile) int { return cmp.Compare(a.lastUsed, b.lastUsed) })
+	oldest = oldest[:min(len(oldest), evictBatch)]
 	for _, f := range oldest {
 		if !f.dirty { // only this goroutine and Sync change this flag
 			continue
 		}
-		if err := f.sync.Sync(); err != nil {
-			return s.fail(fmt.Errorf("sync %s: %w", f.path, err)) // before a Sync may run: its fsync would succeed
+		if err := f.syncer.Sync(); err != nil {
+			// Record the failure before a Sync can run: a second fsync would report success.
+			return s.fail(fmt.Errorf("sync %s: %w", f.path, err))
 		}
 	}
 	s.mu.Lock()
@@ -201,21 +202,21 @@ func (s *Store) makeRoom() error {
 	return errors.Join(errs...)
 }
 
-// makeDir creates a folder of a queue, or the store's own. Either may be new, so it marks both
-// parent folders for the next Sync.
+// makeDir creates a queue's directory or the store's root. Either may be new, so it marks both
+// parents for the next Sync.
 func (s *Store) makeDir(dir string) error {
-	if err := s.o.FS.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("make %s: %w", dir, err)
+	if err := s.opts.FS.MkdirAll(dir, 0o755); err != nil {
+		return fmt.Errorf("create directory %s: %w", dir, err)
 	}
-	s.markDir(s.o.FS.PathDir(s.o.Dir))
-	s.markDir(s.o.Dir)
+	s.markDirDirty(s.opts.FS.PathDir(s.opts.Dir))
+	s.markDirDirty(s.opts.Dir)
 	return nil
 }
 
-// markDir records that names in dir have changed. Call it after the change: if it came first, a
-// concurrent Sync could take the mark and sync the folder without the new name, and no later Sync
-// would repeat that.
-func (s *Store) markDir(dir string) {
+// markDirDirty records that names in dir have changed. Call it after the change: if it came first,
+// a concurrent Sync could take the mark and sync the directory without the new name, and no later
+// Sync would repeat that.
+func (s *Store) markDirDirty(dir string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !slices.Contains(s.dirtyDirs, dir) {
@@ -223,14 +224,14 @@ func (s *Store) markDir(dir string) {
 	}
 }
 
-// Sync makes everything durable that Append wrote before the call: first the files, then the
-// folders that name them. It may run concurrently with Append; what is appended meanwhile is left
-// to the next Sync. An error is permanent, see Store.failed.
+// Sync makes all earlier appends durable: first the files, then their directories. It may run
+// concurrently with Append; concurrent appends are left to the next Sync. An error is permanent:
+// all later appends and syncs fail.
 func (s *Store) Sync() error {
-	s.syncing.Lock()
-	defer s.syncing.Unlock()
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
 	s.mu.Lock()
-	if err := s.usable(); err != nil {
+	if err := s.checkUsable(); err != nil {
 		s.mu.Unlock()
 		return err
 	}
@@ -247,7 +248,7 @@ func (s *Store) Sync() error {
 
 	slices.SortFunc(files, func(a, b *appendFile) int { return strings.Compare(a.path, b.path) })
 	for _, f := range files {
-		if err := f.sync.Sync(); err != nil {
+		if err := f.syncer.Sync(); err != nil {
 			return s.fail(fmt.Errorf("sync %s: %w", f.path, err))
 		}
 	}
@@ -256,16 +257,16 @@ func (s *Store) Sync() error {
 			return s.fail(err)
 		}
 	}
-	return s.closeDone()
+	return s.closeSealed()
 }
 
-// closeDone closes sealed segments that are durable. The caller holds syncing.
-func (s *Store) closeDone() error {
+// closeSealed closes sealed segments that are durable. The caller holds syncMu.
+func (s *Store) closeSealed() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var errs []error
 	for f := range s.files {
-		if f.done && !f.dirty {
+		if f.sealed && !f.dirty {
 			delete(s.files, f)
 			errs = append(errs, f.close())
 		}
@@ -273,57 +274,57 @@ func (s *Store) closeDone() error {
 	return errors.Join(errs...)
 }
 
-func (s *Store) syncDir(dir string) error { return durable.SyncDir(s.o.FS, dir) }
+func (s *Store) syncDir(dir string) error { return durable.SyncDir(s.opts.FS, dir) }
 
-// writeFile writes a file of the queue's folder atomically: after a crash it is complete or does
-// not exist. The next Sync syncs the folder.
+// writeFile writes a file of the queue's directory atomically: after a crash it is complete or does
+// not exist. The next Sync syncs the directory.
 func (s *Store) writeFile(q *queueLog, name string, data []byte) error {
-	if err := durable.Replace(s.o.FS, q.dir, name, data, writeCategory); err != nil {
+	if err := durable.Replace(s.opts.FS, q.dir, name, data, writeCategory); err != nil {
 		return err
 	}
-	s.markDir(q.dir)
+	s.markDirDirty(q.dir)
 	return nil
 }
 
 // writeIndex writes the index of a segment that is being sealed. Every push waits for this, so the
-// next Sync makes it durable. If a crash comes first, the remains of the file fail their checksum,
-// and Attach rebuilds the index.
+// fsync is left to the next Sync. If a crash comes first, the partial file fails its checksum and
+// recovery rebuilds it.
 func (s *Store) writeIndex(q *queueLog, seg uint32, index []byte) error {
-	path := s.o.FS.PathJoin(q.dir, indexName(seg))
-	f, err := s.o.FS.Create(path, writeCategory)
+	path := s.opts.FS.PathJoin(q.dir, indexName(seg))
+	f, err := s.opts.FS.Create(path, writeCategory)
 	if err != nil {
 		return fmt.Errorf("create %s: %w", path, err)
 	}
 	if _, err := f.Write(index); err != nil {
 		return errors.Join(fmt.Errorf("write %s: %w", path, err), f.Close())
 	}
-	s.markDir(q.dir)
+	s.markDirDirty(q.dir)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.files[&appendFile{path: path, sync: f, dirty: true, done: true, owner: q}] = struct{}{}
+	s.files[&appendFile{path: path, syncer: f, dirty: true, sealed: true, owner: q}] = struct{}{}
 	return nil
 }
 
-// Queues returns the ids of all queues that have a folder on disk, attached or not, in rising
+// Queues returns the IDs of all queues that have a directory on disk, attached or not, in ascending
 // order.
 func (s *Store) Queues() ([]record.QueueID, error) {
-	names, err := s.o.FS.List(s.o.Dir)
+	names, err := s.opts.FS.List(s.opts.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("list %s: %w", s.o.Dir, err)
+		return nil, fmt.Errorf("list %s: %w", s.opts.Dir, err)
 	}
 	slices.Sort(names)
 	var ids []record.QueueID
 	for _, name := range names {
 		id, err := strconv.ParseUint(name, 16, 64)
-		if err == nil && name == s.o.FS.PathBase(s.queueDir(record.QueueID(id))) {
+		if err == nil && name == s.opts.FS.PathBase(s.queueDir(record.QueueID(id))) {
 			ids = append(ids, record.QueueID(id))
 		}
 	}
 	return ids, nil
 }
 
-// forget removes the folders of queues that are not attached.
-func (s *Store) forget() error {
+// removeUnattached removes the directories of queues that are not attached.
+func (s *Store) removeUnattached() error {
 	ids, err := s.Queues()
 	if err != nil {
 		return err
@@ -332,9 +333,9 @@ func (s *Store) forget() error {
 		if s.queues[id] != nil {
 			continue
 		}
-		if err := s.o.FS.RemoveAll(s.queueDir(id)); err != nil {
-			return fmt.Errorf("remove the folder of queue %d: %w", id, err)
+		if err := s.opts.FS.RemoveAll(s.queueDir(id)); err != nil {
+			return fmt.Errorf("remove directory of queue %d: %w", id, err)
 		}
 	}
-	return s.syncDir(s.o.Dir)
+	return s.syncDir(s.opts.Dir)
 }

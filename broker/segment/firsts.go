@@ -7,7 +7,7 @@ import (
 	"queen/internal/record"
 )
 
-// First is the first append of a partition at or after some stamp.
+// First is the first append of a partition at or after some timestamp.
 type First struct {
 	Partition record.PartitionID
 	Stamp     record.Micros
@@ -18,30 +18,32 @@ type First struct {
 // for one partition.
 const searchCost = 1000
 
-// Firsts finds, for each of these partitions, the oldest append stamped at or after from. Each of
-// them must have one.
+// Firsts finds, for each of these partitions, the oldest append timestamped at or after from. Each
+// of them must have one.
 //
-// Most partitions of a busy queue turn up soon, so Firsts scans the entries in stamp order. It
-// switches to First for the remaining partitions as soon as that is less work than scanning on.
+// Most partitions of a busy queue appear early, so FirstAppends scans the entries in timestamp
+// order. It switches to First for the remaining partitions as soon as that is cheaper.
 func (v View) Firsts(parts []First, from record.Micros) error {
-	missing := places{limit: uint64(2*len(parts)) + 1024}
+	missing := partitionMap{limit: uint64(2*len(parts)) + 1024}
 	for i := range parts {
 		missing.set(parts[i].Partition, uint32(i))
 	}
 	found := make([]bool, len(parts))
-	left := len(parts)
-	ahead := v.count(from, math.MaxInt64)
-	worth := func() bool { return left > 0 && ahead < left*(len(v.sealed)+1)*searchCost }
-	if worth() {
-		err := v.between(from, math.MaxInt64, func(_ uint32, entries []byte) (bool, error) {
-			ahead -= len(entries) / entryLen
-			for ; len(entries) > 0 && left > 0; entries = entries[entryLen:] {
+	remaining := len(parts)
+	unscanned := v.estimateCount(from, math.MaxInt64)
+	scanIsCheaper := func() bool { return remaining > 0 && unscanned < remaining*(len(v.sealed)+1)*searchCost }
+	if scanIsCheaper() {
+		err := v.scanRange(from, math.MaxInt64, func(_ uint32, entries []byte) (bool, error) {
+			unscanned -= len(entries) / entryLen
+			for ; len(entries) > 0 && remaining > 0; entries = entries[entryLen:] {
 				if i, ok := missing.get(entryPartition(entries)); ok && !found[i] {
-					parts[i].Stamp, parts[i].Base, found[i] = entryTS(entries), entryBase(entries), true
-					left--
+					parts[i].Stamp = entryTS(entries)
+					parts[i].Base = entryBase(entries)
+					found[i] = true
+					remaining--
 				}
 			}
-			return worth(), nil
+			return scanIsCheaper(), nil
 		})
 		if err != nil {
 			return err

@@ -11,9 +11,9 @@ import (
 	"queen/internal/record"
 )
 
-// Sizes of docs/formats.md section 4, in bytes.
+// Format version and sizes in bytes; see docs/formats.md section 4.
 const (
-	version = 1
+	formatVersion = 1
 
 	segmentHeaderLen = 32
 	frameHeaderLen   = 64
@@ -24,9 +24,9 @@ const (
 	// DefaultSealBytes is the length at which a segment is sealed.
 	DefaultSealBytes = 64 << 20
 
-	maxBody    = 1 << 30        // a greater length is damage, not a frame
-	maxSegment = math.MaxUint32 // offsets in a segment are 32 bits
-	knownFlags = record.FlagLineBreaks | record.FlagEncrypted
+	maxBodyLen    = 1 << 30        // a greater length indicates corruption
+	maxSegmentLen = math.MaxUint32 // offsets in a segment are 32 bits
+	knownFlags    = record.FlagLineBreaks | record.FlagEncrypted
 )
 
 const (
@@ -36,17 +36,17 @@ const (
 )
 
 // checksum returns the CRC32C of b. MakeTable returns the same shared table each time.
-func checksum(b []byte) uint32 { return checksumMore(0, b) }
+func checksum(b []byte) uint32 { return extendChecksum(0, b) }
 
-// checksumMore continues a checksum with b.
-func checksumMore(sum uint32, b []byte) uint32 {
+// extendChecksum continues a checksum with b.
+func extendChecksum(sum uint32, b []byte) uint32 {
 	return crc32.Update(sum, crc32.MakeTable(crc32.Castagnoli), b)
 }
 
 func appendSegmentHeader(dst []byte, queue record.QueueID, seg uint32) []byte {
 	start := len(dst)
 	dst = append(dst, segmentMagic...)
-	dst = binary.BigEndian.AppendUint16(dst, version)
+	dst = binary.BigEndian.AppendUint16(dst, formatVersion)
 	dst = binary.BigEndian.AppendUint16(dst, 0)
 	dst = binary.BigEndian.AppendUint32(dst, seg)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(queue))
@@ -54,38 +54,38 @@ func appendSegmentHeader(dst []byte, queue record.QueueID, seg uint32) []byte {
 	return binary.BigEndian.AppendUint32(dst, checksum(dst[start:]))
 }
 
-// checkSegmentHeader verifies the header of a segment file. An unknown version has its own error,
-// so that it is not taken for damage.
+// checkSegmentHeader verifies the header of a segment file. An unknown version has its own message,
+// so that it is not mistaken for corruption.
 func checkSegmentHeader(b []byte, queue record.QueueID, seg uint32) error {
 	if checksum(b[:28]) != binary.BigEndian.Uint32(b[28:]) {
-		return errors.New("segment header: checksum differs")
+		return errors.New("segment header: checksum mismatch")
 	}
-	if v := binary.BigEndian.Uint16(b[8:]); v != version && string(b[:8]) == segmentMagic {
-		return fmt.Errorf("segment header: version %d is not known", v)
+	if v := binary.BigEndian.Uint16(b[8:]); v != formatVersion && string(b[:8]) == segmentMagic {
+		return fmt.Errorf("segment header: unknown version %d", v)
 	}
 	if !bytes.Equal(b, appendSegmentHeader(nil, queue, seg)) {
-		return errors.New("segment header: not of this queue and segment")
+		return errors.New("segment header: wrong queue or segment number")
 	}
 	return nil
 }
 
-// head is a frame's header without its checksums.
-type head struct {
-	queue     record.QueueID
-	partition record.PartitionID
-	ts        record.Micros
-	base      int64
-	count     int32
-	weight    int32
-	flags     uint32
-	body      uint32
-	shown     uint32 // fingerprint, set by decodeHead
+// frameHeader is a frame's header without its checksums.
+type frameHeader struct {
+	queue       record.QueueID
+	partition   record.PartitionID
+	ts          record.Micros
+	base        int64
+	count       int32
+	weight      int32
+	flags       uint32
+	bodyLen     uint32
+	fingerprint uint32 // set by decodeFrameHeader
 }
 
-func blocks(body int) int { return (body + blockLen - 1) / blockLen }
+func blockCount(body int) int { return (body + blockLen - 1) / blockLen }
 
 // frameLen returns the length of a whole frame with a body of this length.
-func frameLen(body int) int64 { return frameHeaderLen + 4*int64(blocks(body)) + int64(body) }
+func frameLen(body int) int64 { return frameHeaderLen + 4*int64(blockCount(body)) + int64(body) }
 
 func appendFrame(dst []byte, queue record.QueueID, f Frame) []byte {
 	start := len(dst)
@@ -109,58 +109,58 @@ func appendFrame(dst []byte, queue record.QueueID, f Frame) []byte {
 	return append(dst, f.Body...)
 }
 
-// headLen returns the length of a frame's header with its block checksums. b is the first 64 bytes
-// of the frame. headLen only verifies the magic and that the body length is possible.
-func headLen(b []byte) (int, error) {
+// fullHeaderLen returns the length of a frame's header with its block checksums. b is the first 64
+// bytes of the frame. fullHeaderLen only verifies the magic and that the body length is possible.
+func fullHeaderLen(b []byte) (int, error) {
 	if string(b[4:8]) != frameMagic {
-		return 0, errors.New("no frame begins here")
+		return 0, errors.New("frame header: bad magic")
 	}
 	body := binary.BigEndian.Uint32(b[52:])
-	if body == 0 || body > maxBody {
-		return 0, fmt.Errorf("frame header: impossible length %d", body)
+	if body == 0 || body > maxBodyLen {
+		return 0, fmt.Errorf("frame header: invalid body length %d", body)
 	}
-	return frameHeaderLen + 4*blocks(int(body)), nil
+	return frameHeaderLen + 4*blockCount(int(body)), nil
 }
 
-// shownEnd is the end of the part of a frame header that index entries repeat. The fingerprint of a
-// frame is the checksum up to here. The header's own checksum begins with the same bytes, so
-// verifying a header yields the fingerprint as well.
-const shownEnd = 56
+// fingerprintEnd is the end of the part of a frame header that index entries repeat. The
+// fingerprint of a frame is the checksum up to here. The header's own checksum begins with the same
+// bytes, so verifying a header yields the fingerprint as well.
+const fingerprintEnd = 56
 
-// decodeHead verifies and decodes a frame header with its block checksums. b must have exactly the
-// length that headLen returned.
-func decodeHead(b []byte) (head, error) {
-	shown := checksum(b[4:shownEnd])
-	if checksumMore(shown, b[shownEnd:]) != binary.BigEndian.Uint32(b) {
-		return head{}, errors.New("frame header: checksum differs")
+// decodeFrameHeader verifies and decodes a frame header with its block checksums. b must have
+// exactly the length that fullHeaderLen returned.
+func decodeFrameHeader(b []byte) (frameHeader, error) {
+	fingerprint := checksum(b[4:fingerprintEnd])
+	if extendChecksum(fingerprint, b[fingerprintEnd:]) != binary.BigEndian.Uint32(b) {
+		return frameHeader{}, errors.New("frame header: checksum mismatch")
 	}
-	h := head{
-		shown:     shown,
-		queue:     record.QueueID(binary.BigEndian.Uint64(b[8:])),
-		partition: record.PartitionID(binary.BigEndian.Uint64(b[16:])),
-		ts:        record.Micros(binary.BigEndian.Uint64(b[24:])),
-		base:      int64(binary.BigEndian.Uint64(b[32:])),
-		count:     int32(binary.BigEndian.Uint32(b[40:])),
-		weight:    int32(binary.BigEndian.Uint32(b[44:])),
-		flags:     binary.BigEndian.Uint32(b[48:]),
-		body:      binary.BigEndian.Uint32(b[52:]),
+	h := frameHeader{
+		fingerprint: fingerprint,
+		queue:       record.QueueID(binary.BigEndian.Uint64(b[8:])),
+		partition:   record.PartitionID(binary.BigEndian.Uint64(b[16:])),
+		ts:          record.Micros(binary.BigEndian.Uint64(b[24:])),
+		base:        int64(binary.BigEndian.Uint64(b[32:])),
+		count:       int32(binary.BigEndian.Uint32(b[40:])),
+		weight:      int32(binary.BigEndian.Uint32(b[44:])),
+		flags:       binary.BigEndian.Uint32(b[48:]),
+		bodyLen:     binary.BigEndian.Uint32(b[52:]),
 	}
-	if err := checkNumbers(h.base, h.count, h.weight, h.flags); err != nil {
-		return head{}, fmt.Errorf("frame header: %w", err)
+	if err := validateFrameFields(h.base, h.count, h.weight, h.flags); err != nil {
+		return frameHeader{}, fmt.Errorf("frame header: %w", err)
 	}
 	if binary.BigEndian.Uint64(b[56:]) != 0 {
-		return head{}, errors.New("frame header: reserved bytes are set")
+		return frameHeader{}, errors.New("frame header: reserved bytes are set")
 	}
 	return h, nil
 }
 
-// checkNumbers verifies the rules that hold for every frame, written or read.
-func checkNumbers(base int64, count, weight int32, flags uint32) error {
+// validateFrameFields checks the constraints that apply to every frame, written or read.
+func validateFrameFields(base int64, count, weight int32, flags uint32) error {
 	switch {
 	case count < 1:
-		return fmt.Errorf("%d records", count)
+		return fmt.Errorf("invalid record count %d", count)
 	case base < 0 || base > math.MaxInt64-int64(count):
-		return fmt.Errorf("impossible base offset %d", base)
+		return fmt.Errorf("invalid base offset %d", base)
 	case weight < 0:
 		return fmt.Errorf("negative weight %d", weight)
 	case flags&^knownFlags != 0:
@@ -171,29 +171,29 @@ func checkNumbers(base int64, count, weight int32, flags uint32) error {
 
 // decodeFrame verifies a whole frame, the header and every block. It returns the body, which
 // aliases b.
-func decodeFrame(b []byte) (head, []byte, error) {
+func decodeFrame(b []byte) (frameHeader, []byte, error) {
 	if len(b) < frameHeaderLen {
-		return head{}, nil, errors.New("frame is cut")
+		return frameHeader{}, nil, errors.New("truncated frame")
 	}
-	n, err := headLen(b)
+	n, err := fullHeaderLen(b)
 	if err != nil {
-		return head{}, nil, err
+		return frameHeader{}, nil, err
 	}
 	if len(b) < n {
-		return head{}, nil, errors.New("frame is cut")
+		return frameHeader{}, nil, errors.New("truncated frame")
 	}
-	h, err := decodeHead(b[:n])
+	h, err := decodeFrameHeader(b[:n])
 	if err != nil {
-		return head{}, nil, err
+		return frameHeader{}, nil, err
 	}
 	body := b[n:]
-	if len(body) != int(h.body) {
-		return head{}, nil, fmt.Errorf("frame holds %d bytes of body, its header says %d", len(body), h.body)
+	if len(body) != int(h.bodyLen) {
+		return frameHeader{}, nil, fmt.Errorf("frame body: length is %d, header declares %d", len(body), h.bodyLen)
 	}
 	for i, rest := 0, body; len(rest) > 0; i++ {
 		k := min(len(rest), blockLen)
 		if checksum(rest[:k]) != binary.BigEndian.Uint32(b[frameHeaderLen+4*i:]) {
-			return head{}, nil, fmt.Errorf("frame body: checksum of block %d differs", i)
+			return frameHeader{}, nil, fmt.Errorf("frame body: checksum mismatch in block %d", i)
 		}
 		rest = rest[k:]
 	}
@@ -201,8 +201,8 @@ func decodeFrame(b []byte) (head, []byte, error) {
 }
 
 // appendEntry encodes the entry of a frame as in the index file. The open segment keeps its headers
-// in RAM in the same form.
-func appendEntry(dst []byte, h head, off, length uint32) []byte {
+// in memory in the same form.
+func appendEntry(dst []byte, h frameHeader, off, length uint32) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.ts))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.partition))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.base))
@@ -221,8 +221,8 @@ func entryBase(e []byte) int64       { return int64(binary.BigEndian.Uint64(e[16
 func entryCount(e []byte) int32      { return int32(binary.BigEndian.Uint32(e[24:])) }
 func entryWeight(e []byte) int32     { return int32(binary.BigEndian.Uint32(e[28:])) }
 func entryOff(e []byte) uint32       { return binary.BigEndian.Uint32(e[36:]) }
-func entryFrame(e []byte) uint32     { return binary.BigEndian.Uint32(e[40:]) }
-func entryEnd(e []byte) int64        { return int64(entryOff(e)) + int64(entryFrame(e)) }
+func entryFrameLen(e []byte) uint32  { return binary.BigEndian.Uint32(e[40:]) }
+func entryEnd(e []byte) int64        { return int64(entryOff(e)) + int64(entryFrameLen(e)) }
 func entryPartition(e []byte) record.PartitionID {
 	return record.PartitionID(binary.BigEndian.Uint64(e[8:]))
 }
@@ -235,6 +235,6 @@ func entryHeader(e []byte, gen, seg uint32) record.Header {
 		Count:     entryCount(e),
 		Weight:    entryWeight(e),
 		Flags:     binary.BigEndian.Uint32(e[32:]),
-		Ref:       record.Ref{Gen: gen, Seg: seg, Off: entryOff(e), Len: entryFrame(e)},
+		Ref:       record.Ref{Gen: gen, Seg: seg, Off: entryOff(e), Len: entryFrameLen(e)},
 	}
 }

@@ -11,98 +11,99 @@ import (
 // maxHandles is how many unused files may stay open for reading.
 const maxHandles = 256
 
-// handles caches files that are open for reading, by path. All readers of a file share one handle.
-// An unused handle is closed when more than maxHandles are open.
-type handles struct {
-	fs   vfs.FS
-	mu   sync.Mutex
-	open map[string]*handle
-	uses uint64
-	shut bool
+// handleCache caches files that are open for reading, by path. All readers of a file share one
+// handle. An unused handle is closed when more than maxHandles are open.
+type handleCache struct {
+	fs       vfs.FS
+	mu       sync.Mutex
+	open     map[string]*handle
+	useClock uint64
+	closed   bool
 }
 
 type handle struct {
 	vfs.File
-	path string
-	refs int
-	used uint64
-	gone bool // the file was removed: the last release closes it
+	path     string
+	refs     int
+	lastUsed uint64
+	evicted  bool // the file was removed: the last release closes it
 }
 
-func (h *handles) acquire(path string) (*handle, error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.shut {
+func (c *handleCache) acquire(path string) (*handle, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
 		return nil, errors.New("segment store is closed")
 	}
-	x := h.open[path]
-	if x == nil {
-		f, err := h.fs.Open(path)
+	h := c.open[path]
+	if h == nil {
+		f, err := c.fs.Open(path)
 		if err != nil {
 			return nil, fmt.Errorf("open %s: %w", path, err)
 		}
-		x = &handle{File: f, path: path}
-		h.open[path] = x
+		h = &handle{File: f, path: path}
+		c.open[path] = h
 	}
-	h.uses++
-	x.refs = x.refs + 1
-	x.used = h.uses
-	return x, nil
+	c.useClock++
+	h.refs++
+	h.lastUsed = c.useClock
+	return h, nil
 }
 
 // tryClose closes a file that was only read. Nothing can be lost, so the error does not matter.
-func (x *handle) tryClose() { _ = x.Close() }
+func (h *handle) tryClose() { _ = h.Close() }
 
-// release returns a handle.
-func (h *handles) release(x *handle) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	x.refs--
-	if h.shut || x.gone {
-		if x.refs == 0 {
-			x.tryClose()
+// release drops a reference obtained from acquire.
+func (c *handleCache) release(h *handle) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	h.refs--
+	if c.closed || h.evicted {
+		if h.refs == 0 {
+			h.tryClose()
 		}
 		return
 	}
-	if len(h.open) <= maxHandles {
+	if len(c.open) <= maxHandles {
 		return
 	}
 	var oldest *handle
-	for _, y := range h.open {
-		if y.refs == 0 && (oldest == nil || y.used < oldest.used) {
-			oldest = y
+	for _, candidate := range c.open {
+		if candidate.refs == 0 && (oldest == nil || candidate.lastUsed < oldest.lastUsed) {
+			oldest = candidate
 		}
 	}
 	if oldest != nil {
-		delete(h.open, oldest.path)
+		delete(c.open, oldest.path)
 		oldest.tryClose()
 	}
 }
 
-// forget drops the handle of a file that is about to be removed. The file is closed once nobody
-// reads it any more.
-func (h *handles) forget(path string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	x := h.open[path]
-	if x == nil {
+// evict evicts the handle of a file that is being removed. The file is closed when its last reader
+// is done.
+func (c *handleCache) evict(path string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	h := c.open[path]
+	if h == nil {
 		return
 	}
-	delete(h.open, path)
-	if x.gone = true; x.refs == 0 {
-		x.tryClose()
+	delete(c.open, path)
+	h.evicted = true
+	if h.refs == 0 {
+		h.tryClose()
 	}
 }
 
 // close closes all unused files. The others are closed when their readers release them.
-func (h *handles) close() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.shut = true
-	for _, x := range h.open {
-		if x.refs == 0 {
-			x.tryClose()
+func (c *handleCache) close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.closed = true
+	for _, h := range c.open {
+		if h.refs == 0 {
+			h.tryClose()
 		}
 	}
-	clear(h.open)
+	clear(c.open)
 }

@@ -18,9 +18,9 @@ import (
 
 const maxMicros = record.Micros(math.MaxInt64)
 
-// maker makes frames as a state machine would: stamps never fall, and the offsets of a partition
-// rise without a gap.
-type maker struct {
+// frameGenerator generates frames as the state machine would: timestamps never decrease, and the
+// offsets of a partition are contiguous.
+type frameGenerator struct {
 	rng        *rand.Rand
 	partitions int
 	now        record.Micros
@@ -28,48 +28,52 @@ type maker struct {
 	serial     uint64
 }
 
-func newMaker(seed uint64, partitions int) *maker {
-	return &maker{
-		rng: rand.New(rand.NewPCG(seed, 1)), partitions: partitions, now: 1000,
-		next: make(map[record.PartitionID]int64),
+func newFrameGenerator(seed uint64, partitions int) *frameGenerator {
+	return &frameGenerator{
+		rng:        rand.New(rand.NewPCG(seed, 1)),
+		partitions: partitions,
+		now:        1000,
+		next:       make(map[record.PartitionID]int64),
 	}
 }
 
-func (m *maker) frame(payload int) Frame {
-	p := record.PartitionID(m.rng.IntN(m.partitions)*257 + 1)
-	f := Frame{Partition: p, TS: m.now, Base: m.next[p], Count: int32(1 + m.rng.IntN(4)), Flags: uint32(m.rng.IntN(4))}
+func (gen *frameGenerator) frame(payload int) Frame {
+	p := record.PartitionID(gen.rng.IntN(gen.partitions)*257 + 1)
+	f := Frame{
+		Partition: p, TS: gen.now, Base: gen.next[p], Count: int32(1 + gen.rng.IntN(4)), Flags: uint32(gen.rng.IntN(4)),
+	}
 	for range f.Count {
-		m.serial++
-		msg := Message{Payload: bytes.Repeat([]byte{byte('a' + m.serial%26)}, m.rng.IntN(payload+1))}
-		binary.BigEndian.PutUint64(msg.ID[8:], m.serial)
-		if m.rng.IntN(2) == 0 {
-			msg.TxID = fmt.Appendf(nil, "tx-%d", m.serial)
+		gen.serial++
+		msg := Message{Payload: bytes.Repeat([]byte{byte('a' + gen.serial%26)}, gen.rng.IntN(payload+1))}
+		binary.BigEndian.PutUint64(msg.ID[8:], gen.serial)
+		if gen.rng.IntN(2) == 0 {
+			msg.TxID = fmt.Appendf(nil, "tx-%d", gen.serial)
 		}
-		if m.rng.IntN(4) == 0 {
+		if gen.rng.IntN(4) == 0 {
 			msg.Trace = bytes.Repeat([]byte{7}, 16)
 		}
-		if m.rng.IntN(4) == 0 {
+		if gen.rng.IntN(4) == 0 {
 			msg.Producer = []byte("me")
 		}
 		f.Body = AppendMessage(f.Body, msg)
 		f.Weight += int32(record.Weight(len(msg.TxID), 1, len(msg.Payload)))
 	}
-	m.next[p] += int64(f.Count)
+	gen.next[p] += int64(f.Count)
 	return f
 }
 
-// call returns the frames of one Append: one to three, with one or two stamps.
-func (m *maker) call(payload int) []Frame {
+// batch returns the frames of one Append: one to three, with one or two timestamps.
+func (gen *frameGenerator) batch(payload int) []Frame {
 	var fs []Frame
-	for range 1 + m.rng.IntN(3) {
-		fs = append(fs, m.frame(payload))
-		m.now += record.Micros(m.rng.IntN(2))
+	for range 1 + gen.rng.IntN(3) {
+		fs = append(fs, gen.frame(payload))
+		gen.now += record.Micros(gen.rng.IntN(2))
 	}
-	m.now += record.Micros(m.rng.IntN(3))
+	gen.now += record.Micros(gen.rng.IntN(3))
 	return fs
 }
 
-func open(t testing.TB, fsys vfs.FS, seal int64) *Store {
+func openStore(t testing.TB, fsys vfs.FS, seal int64) *Store {
 	t.Helper()
 	s, err := Open(Options{FS: fsys, Dir: "data/segments", SealBytes: seal, Generation: 9})
 	if err != nil {
@@ -83,8 +87,8 @@ func open(t testing.TB, fsys vfs.FS, seal int64) *Store {
 	return s
 }
 
-// attach boots one queue completely.
-func (s *Store) attach(q record.QueueID, to Tail) error {
+// recoverQueue runs the whole startup recovery for one queue.
+func (s *Store) recoverQueue(q record.QueueID, to Tail) error {
 	if err := s.Attach(q, to, nil); err != nil {
 		return err
 	}
@@ -110,7 +114,7 @@ func mustSync(t testing.TB, s *Store) {
 	}
 }
 
-func headersOf(it func(func(record.Header, error) bool)) ([]record.Header, error) {
+func collectHeaders(it func(func(record.Header, error) bool)) ([]record.Header, error) {
 	var hs []record.Header
 	for h, err := range it {
 		if err != nil {
@@ -121,19 +125,18 @@ func headersOf(it func(func(record.Header, error) bool)) ([]record.Header, error
 	return hs, nil
 }
 
-var errWrong = errors.New("wrong content, silently")
+var errWrongData = errors.New("wrong data returned without an error")
 
-// differs describes how a header and the records of its body differ from the frame that was
-// appended.
-func differs(h record.Header, f Frame) error {
+// compareHeader returns an error if a header does not match the frame that was appended.
+func compareHeader(h record.Header, f Frame) error {
 	if h.TS != f.TS || h.Partition != f.Partition || h.Base != f.Base || h.Count != f.Count || h.Weight != f.Weight ||
 		h.Flags != f.Flags {
-		return fmt.Errorf("%w: header %+v for %+v", errWrong, h, f)
+		return fmt.Errorf("%w: header %+v for %+v", errWrongData, h, f)
 	}
 	return nil
 }
 
-func sameBody(b record.Body, f Frame) error {
+func compareBody(b record.Body, f Frame) error {
 	offset := f.Base
 	next := Messages(f.Body)
 	var want []Message
@@ -150,107 +153,107 @@ func sameBody(b record.Body, f Frame) error {
 		}
 		if i >= len(want) || r.Offset != offset || !bytes.Equal(r.TxID, TxText(want[i], nil)) ||
 			!bytes.Equal(r.Payload, want[i].Payload) {
-			return fmt.Errorf("%w: record %d of %+v", errWrong, i, b.Header())
+			return fmt.Errorf("%w: record %d of %+v", errWrongData, i, b.Header())
 		}
 		i++
 		offset++
 	}
 	if i != len(want) {
-		return fmt.Errorf("%w: %d records of %d", errWrong, i, len(want))
+		return fmt.Errorf("%w: %d records of %d", errWrongData, i, len(want))
 	}
 	return nil
 }
 
-// readAll reads a queue in every way and compares it with what was appended. The error wraps
-// errWrong if wrong data was returned.
-func readAll(v View, q record.QueueID, want []Frame) error {
-	hs, err := headersOf(v.Headers(record.Beginning, maxMicros))
+// verifyView reads a queue in every way and compares it with what was appended. The error wraps
+// errWrongData if wrong data was returned.
+func verifyView(v View, q record.QueueID, want []Frame) error {
+	hs, err := collectHeaders(v.Headers(record.Beginning, maxMicros))
 	if err != nil {
 		return err
 	}
 	if len(hs) != len(want) {
-		return fmt.Errorf("%w: %d headers of %d", errWrong, len(hs), len(want))
+		return fmt.Errorf("%w: %d headers of %d", errWrongData, len(hs), len(want))
 	}
 	for i, h := range hs {
-		if err := differs(h, want[i]); err != nil {
+		if err := compareHeader(h, want[i]); err != nil {
 			return err
 		}
 	}
-	after, err := headersOf(v.After(Tail{}))
+	after, err := collectHeaders(v.After(Tail{}))
 	if err != nil {
 		return err
 	}
 	if !slices.Equal(hs, after) {
-		return fmt.Errorf("%w: After differs from Headers", errWrong)
+		return fmt.Errorf("%w: After differs from Headers", errWrongData)
 	}
 	list, err := v.List(context.Background(), record.Beginning, maxMicros)
 	if err != nil {
 		return err
 	}
-	if err := sameListing(list, hs); err != nil {
+	if err := compareListing(list, hs); err != nil {
 		return err
 	}
 	seen := 0
-	err = v.s.Bodies(context.Background(), &list, list.Appends, func(i int, b record.Body) error {
+	err = v.store.Bodies(context.Background(), &list, list.Appends, func(i int, b record.Body) error {
 		seen++
 		if b.Header() != hs[i] {
-			return fmt.Errorf("%w: body %d has header %+v, listed was %+v", errWrong, i, b.Header(), hs[i])
+			return fmt.Errorf("%w: body %d has header %+v, want %+v", errWrongData, i, b.Header(), hs[i])
 		}
-		return sameBody(b, want[i])
+		return compareBody(b, want[i])
 	})
 	if err != nil {
 		return err
 	}
 	if seen != len(want) {
-		return fmt.Errorf("%w: %d bodies of %d", errWrong, seen, len(want))
+		return fmt.Errorf("%w: %d bodies of %d", errWrongData, seen, len(want))
 	}
-	return findAll(v, want)
+	return verifyFind(v, want)
 }
 
-// sameListing describes how a listing differs from its headers.
-func sameListing(l record.Listing, hs []record.Header) error {
-	picked := Pick(l.Queue, hs)
+// compareListing returns an error if a listing does not match its headers.
+func compareListing(l record.Listing, hs []record.Header) error {
+	want := Pick(l.Queue, hs)
 	if len(hs) == 0 {
-		picked.Gen = l.Gen
+		want.Gen = l.Gen
 	}
-	if l.Queue != picked.Queue || l.Gen != picked.Gen || !slices.Equal(l.Appends, picked.Appends) ||
-		!slices.Equal(l.Partitions, picked.Partitions) {
-		return fmt.Errorf("%w: listing %+v, its headers make %+v", errWrong, l, picked)
+	if l.Queue != want.Queue || l.Gen != want.Gen || !slices.Equal(l.Appends, want.Appends) ||
+		!slices.Equal(l.Partitions, want.Partitions) {
+		return fmt.Errorf("%w: listing %+v, want %+v", errWrongData, l, want)
 	}
 	for i, a := range l.Appends {
 		h := hs[i]
 		if (record.Ref{Gen: l.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len}) != h.Ref ||
 			l.Partitions[a.Partition].ID != h.Partition {
-			return fmt.Errorf("%w: append %d is %+v, its header %+v", errWrong, i, a, h)
+			return fmt.Errorf("%w: append %d is %+v, its header %+v", errWrongData, i, a, h)
 		}
 		l.Records -= int64(h.Count)
 		l.Weight -= int64(h.Weight)
 	}
 	if n := len(hs); l.Records != 0 || l.Weight != 0 || n > 0 && (l.MinTS != hs[0].TS || l.MaxTS != hs[n-1].TS) {
-		return fmt.Errorf("%w: a listing counted wrong", errWrong)
+		return fmt.Errorf("%w: wrong totals or time range in the listing", errWrongData)
 	}
 	return nil
 }
 
-func findAll(v View, want []Frame) error {
+func verifyFind(v View, want []Frame) error {
 	for _, f := range want {
 		h, ok, err := v.Find(f.Partition, f.Base+int64(f.Count)-1)
 		if err != nil {
 			return err
 		}
 		if !ok {
-			return fmt.Errorf("%w: %d/%d not found", errWrong, f.Partition, f.Base)
+			return fmt.Errorf("%w: %d/%d not found", errWrongData, f.Partition, f.Base)
 		}
-		if err := differs(h, f); err != nil {
+		if err := compareHeader(h, f); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func mustRead(t testing.TB, s *Store, q record.QueueID, want []Frame) {
+func requireFrames(t testing.TB, s *Store, q record.QueueID, want []Frame) {
 	t.Helper()
-	if err := readAll(s.View(q), q, want); err != nil {
+	if err := verifyView(s.View(q), q, want); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -12,44 +12,44 @@ import (
 	"queen/internal/record"
 )
 
-// Linked is a file of a queue's log that was hard-linked into a folder.
+// Linked is a file of a queue's log that was hard-linked into a directory.
 type Linked struct {
-	Name   string // name in that folder (docs/formats.md section 6.1)
+	Name   string // name in that directory (docs/formats.md section 6.1)
 	Length int64  // bytes that belong to the log; the file of an open segment may be longer
 }
 
-// Link hard-links the segments of an attached queue, up to a tail that it had, into an existing
-// folder, together with their index files. It leaves out segments that were dropped by then. It
-// copies nothing and may run concurrently with Append: bytes below the tail never change, and bytes
-// after it are cut off when the links are used (Attach, Settle). The caller must have synced
-// everything below the tail, and syncs the folder afterwards.
+// Link hard-links the segments and indexes of an attached queue, up to a current or earlier tail,
+// into an existing directory. It skips the dropped segments. It may run concurrently with Append:
+// bytes before the tail never change, and bytes after it are truncated when the links are used
+// (Attach, Reconcile). The caller must have synced everything up to the tail, and must sync the
+// directory afterwards.
 //
 // Index files can be rebuilt, so a missing one is left out. So is the index of a segment that was
 // sealed after the tail: it may not be durable, and covers more frames.
-func (s *Store) Link(queue record.QueueID, to Tail, dropped Dropped, folder string) ([]Linked, error) {
+func (s *Store) Link(queue record.QueueID, tail Tail, dropped Dropped, linkDir string) ([]Linked, error) {
 	var links []Linked
 	dir := s.queueDir(queue)
-	for seg := uint32(1); seg <= to.Seg; seg++ {
+	for seg := uint32(1); seg <= tail.Seg; seg++ {
 		if dropped.Has(seg) {
 			continue
 		}
-		length := to.Len
-		if seg < to.Seg {
-			info, err := s.o.FS.Stat(s.o.FS.PathJoin(dir, segmentName(seg)))
+		length := tail.Len
+		if seg < tail.Seg {
+			info, err := s.opts.FS.Stat(s.opts.FS.PathJoin(dir, segmentName(seg)))
 			if err != nil {
 				return nil, fmt.Errorf("link segment: %w", err)
 			}
 			length = info.Size()
 		}
 		name := linkName(queue, segmentName(seg))
-		if err := s.link(dir, segmentName(seg), folder, name); err != nil {
+		if err := s.link(dir, segmentName(seg), linkDir, name); err != nil {
 			return nil, err
 		}
 		links = append(links, Linked{Name: name, Length: length})
-		if seg == to.Seg && to.Len < s.o.SealBytes {
+		if seg == tail.Seg && tail.Len < s.opts.SealBytes {
 			break
 		}
-		index, err := s.linkIndex(queue, dir, seg, folder)
+		index, err := s.linkIndex(queue, dir, seg, linkDir)
 		if err != nil {
 			return nil, err
 		}
@@ -59,8 +59,8 @@ func (s *Store) Link(queue record.QueueID, to Tail, dropped Dropped, folder stri
 }
 
 // linkIndex links the index of a segment, if there is one.
-func (s *Store) linkIndex(queue record.QueueID, dir string, seg uint32, folder string) ([]Linked, error) {
-	info, err := s.o.FS.Stat(s.o.FS.PathJoin(dir, indexName(seg)))
+func (s *Store) linkIndex(queue record.QueueID, dir string, seg uint32, linkDir string) ([]Linked, error) {
+	info, err := s.opts.FS.Stat(s.opts.FS.PathJoin(dir, indexName(seg)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -68,46 +68,46 @@ func (s *Store) linkIndex(queue record.QueueID, dir string, seg uint32, folder s
 		return nil, fmt.Errorf("link index: %w", err)
 	}
 	name := linkName(queue, indexName(seg))
-	return []Linked{{name, info.Size()}}, s.link(dir, indexName(seg), folder, name)
+	return []Linked{{Name: name, Length: info.Size()}}, s.link(dir, indexName(seg), linkDir, name)
 }
 
-func (s *Store) link(dir, name, folder, as string) error {
-	from := s.o.FS.PathJoin(dir, name)
-	if err := s.o.FS.Link(from, s.o.FS.PathJoin(folder, as)); err != nil {
+func (s *Store) link(dir, name, linkDir, newName string) error {
+	from := s.opts.FS.PathJoin(dir, name)
+	if err := s.opts.FS.Link(from, s.opts.FS.PathJoin(linkDir, newName)); err != nil {
 		return fmt.Errorf("link %s: %w", from, err)
 	}
 	return nil
 }
 
-// linkName returns the name of a queue's file in a folder of links. All queues share one folder,
-// because each folder costs a sync.
+// linkName returns the name of a queue's file in a directory of links. All queues share one
+// directory, because each directory costs a sync.
 func linkName(queue record.QueueID, file string) string {
 	return fmt.Sprintf("%016x-%s", uint64(queue), file)
 }
 
-// Unlink arranges the files of a folder of links as a store expects them: as hard links in one
-// folder per queue below dir, which must exist. It syncs all folders.
-func Unlink(disk vfs.FS, folder string, names []string, dir string) error {
-	s := &Store{o: Options{FS: disk, Dir: dir}}
+// Unlink is the inverse of Store.Link: it hard-links the named files of linkDir into one directory
+// per queue under dir, which must exist. It syncs all directories.
+func Unlink(disk vfs.FS, linkDir string, names []string, dir string) error {
+	s := &Store{opts: Options{FS: disk, Dir: dir}}
 	var last string
 	for _, name := range names {
-		word, file, found := strings.Cut(name, "-")
-		queue, err := strconv.ParseUint(word, 16, 64)
+		hexID, file, found := strings.Cut(name, "-")
+		queue, err := strconv.ParseUint(hexID, 16, 64)
 		if _, _, ok := parseName(file); !found || err != nil || !ok || name != linkName(record.QueueID(queue), file) {
-			return fmt.Errorf("%s is not the name of a queue's file", disk.PathJoin(folder, name))
+			return fmt.Errorf("%s is not a valid segment or index file name", disk.PathJoin(linkDir, name))
 		}
 		to := s.queueDir(record.QueueID(queue))
 		if to != last {
 			if err := disk.MkdirAll(to, 0o755); err != nil {
-				return fmt.Errorf("make %s: %w", to, err)
+				return fmt.Errorf("create directory %s: %w", to, err)
 			}
-			s.markDir(to)
+			s.markDirDirty(to)
 			last = to
 		}
-		if err := s.link(folder, name, to, file); err != nil {
+		if err := s.link(linkDir, name, to, file); err != nil {
 			return err
 		}
 	}
-	s.markDir(dir)
+	s.markDirDirty(dir)
 	return s.Sync()
 }

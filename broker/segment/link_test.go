@@ -8,20 +8,20 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestLink checks that hard links made while a log grows can be restored to exactly the log up to
-// the tail for which they were made.
-func TestLink(t *testing.T) {
+// TestLinksRestoreLogUpToTail checks that hard links made while a log grows can be restored to
+// exactly the log up to the tail for which they were made.
+func TestLinksRestoreLogUpToTail(t *testing.T) {
 	disk := vfs.NewMem()
 	s, err := Open(Options{FS: disk, Dir: "/live", SealBytes: 2000, Generation: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := newMaker(1, 300)
-	stamp := 0
+	gen := newFrameGenerator(1, 300)
+	payloadLen := 0
 	grow := func(n int) {
 		for range n {
-			stamp++
-			if _, _, err := s.Append(7, []Frame{m.frame(stamp)}); err != nil {
+			payloadLen++
+			if _, _, err := s.Append(7, []Frame{gen.frame(payloadLen)}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -30,7 +30,7 @@ func TestLink(t *testing.T) {
 		grow(1)
 	}
 	tail := s.View(7).Tail()
-	want, err := headersOf(s.View(7).Headers(0, maxMicros))
+	want, err := collectHeaders(s.View(7).Headers(0, maxMicros))
 	if err != nil || tail.Seg < 3 || !s.queues[7].open {
 		t.Fatal(tail, err)
 	}
@@ -68,10 +68,10 @@ func TestLink(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := again.attach(7, tail); err != nil {
+	if err := again.recoverQueue(7, tail); err != nil {
 		t.Fatal(err)
 	}
-	got, err := headersOf(again.View(7).Headers(0, maxMicros))
+	got, err := collectHeaders(again.View(7).Headers(0, maxMicros))
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("%v, %d headers, want %d", err, len(got), len(want))
 	}
@@ -79,6 +79,6 @@ func TestLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := Unlink(disk, "/links", []string{"../FORMAT"}, "/again"); err == nil {
-		t.Error("a name that leads out of the folder was taken")
+		t.Error("a name that escapes the directory was accepted")
 	}
 }

@@ -27,11 +27,11 @@ func mapFile(fd uintptr, size int64) ([]byte, error) {
 	return data, nil
 }
 
-// tryAhead loads the pages of a mapping into memory. A slow disk then blocks only this system call,
-// which does not occupy a processor of the Go runtime. A page fault during later use would instead
-// stop every goroutine on its processor. This is only advice: pages that the kernel does not load
-// are left to page faults.
-func tryAhead(ctx context.Context, data []byte) {
+// tryPopulate loads the pages of a mapping into memory. A slow disk then blocks only this system
+// call, which does not occupy a processor of the Go runtime. A page fault during later use would
+// instead stop every goroutine on its processor. This is only advice: pages that the kernel does
+// not load are left to page faults.
+func tryPopulate(ctx context.Context, data []byte) {
 	for ; len(data) > 0 && ctx.Err() == nil; data = data[min(len(data), populateStep):] {
 		step := data[:min(len(data), populateStep)]
 		if err := syscall.Madvise(step, populateRead); errors.Is(err, syscall.EINVAL) {

@@ -10,5 +10,5 @@ import (
 // On systems other than Linux, segments are read, not mapped.
 
 func mapFile(uintptr, int64) ([]byte, error) { return nil, errors.ErrUnsupported }
-func tryAhead(context.Context, []byte)       {}
+func tryPopulate(context.Context, []byte)    {}
 func unmapFile([]byte) error                 { return nil }

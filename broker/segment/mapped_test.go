@@ -20,8 +20,9 @@ import (
 	"queen/stages"
 )
 
-// onDisk returns a store on disk with the frames of some calls.
-func onDisk(t *testing.T, seal int64, calls, payload int) (*Store, []Frame) {
+// newDiskStore returns an on-disk store after the given number of Append calls, and the appended
+// frames.
+func newDiskStore(t *testing.T, seal int64, calls, payload int) (*Store, []Frame) {
 	t.Helper()
 	s, err := Open(Options{FS: vfs.Default, Dir: t.TempDir(), SealBytes: seal, Generation: 9})
 	if err != nil {
@@ -31,22 +32,22 @@ func onDisk(t *testing.T, seal int64, calls, payload int) (*Store, []Frame) {
 		if err := s.Close(); err != nil {
 			t.Error(err)
 		}
-		if n := len(s.maps.open); n != 0 {
-			t.Errorf("%d segments are mapped behind Close", n)
+		if n := len(s.mmaps.open); n != 0 {
+			t.Errorf("%d segments are still mapped after Close", n)
 		}
 	})
-	m := newMaker(2, 20)
+	gen := newFrameGenerator(2, 20)
 	var all []Frame
 	for range calls {
-		fs := m.call(payload)
+		fs := gen.batch(payload)
 		all = append(all, fs...)
 		mustAppend(t, s, 1, fs)
 	}
 	return s, all
 }
 
-// asWindow returns everything in queue 1 as a window.
-func asWindow(t *testing.T, s *Store) record.Listing {
+// listAsWindow returns everything in queue 1 as a window.
+func listAsWindow(t *testing.T, s *Store) record.Listing {
 	t.Helper()
 	list, err := s.View(1).List(t.Context(), record.Beginning, maxMicros)
 	if err != nil {
@@ -56,8 +57,8 @@ func asWindow(t *testing.T, s *Store) record.Listing {
 	return list
 }
 
-// text reads appends and returns all that a reader sees of them.
-func text(s *Store, list *record.Listing, appends []record.Append) (string, error) {
+// dumpBodies reads appends and renders their headers and records as text.
+func dumpBodies(s *Store, list *record.Listing, appends []record.Append) (string, error) {
 	var b strings.Builder
 	err := s.Bodies(context.Background(), list, appends, func(i int, body record.Body) error {
 		fmt.Fprintf(&b, "%d %+v\n", i, body.Header())
@@ -72,67 +73,69 @@ func text(s *Store, list *record.Listing, appends []record.Append) (string, erro
 	return b.String(), err
 }
 
-func mapped(s *Store) int {
-	s.maps.mu.Lock()
-	defer s.maps.mu.Unlock()
-	return len(s.maps.open)
+func mappingCount(s *Store) int {
+	s.mmaps.mu.Lock()
+	defer s.mmaps.mu.Unlock()
+	return len(s.mmaps.open)
 }
 
 // Reading from mapped segments, with plain reads and from memory gives the same results, in any
 // order.
-func TestMappedIsRead(t *testing.T) {
-	s, all := onDisk(t, 30_000, 900, 60)
-	mustRead(t, s, 1, all)
+func TestMappedAndPlainReadsAgree(t *testing.T) {
+	s, all := newDiskStore(t, 30_000, 900, 60)
+	requireFrames(t, s, 1, all)
 	byPart := func(a, b record.Append) int { return int(a.Partition) - int(b.Partition) }
-	window := asWindow(t, s)
+	window := listAsWindow(t, s)
 	slices.SortStableFunc(window.Appends, byPart)
-	picked := window
-	picked.K = 0
-	want, err := text(s, &picked, window.Appends)
-	if err != nil || mapped(s) != 0 {
-		t.Fatalf("picked: %v, %d segments mapped", err, mapped(s))
+	unmapped := window
+	unmapped.K = 0
+	want, err := dumpBodies(s, &unmapped, window.Appends)
+	if err != nil || mappingCount(s) != 0 {
+		t.Fatalf("unmapped read: %v, %d segments mapped", err, mappingCount(s))
 	}
-	got, err := text(s, &window, window.Appends)
+	got, err := dumpBodies(s, &window, window.Appends)
 	if err != nil || got != want {
 		t.Fatalf("mapped differs from read: %v, %d bytes, %d", err, len(got), len(want))
 	}
-	if n, all := mapped(s), int(s.View(1).Tail().Seg); n != all || n < 5 {
+	if n, all := mappingCount(s), int(s.View(1).Tail().Seg); n != all || n < 5 {
 		t.Errorf("%d segments mapped of %d", n, all)
 	}
 	for n := range 70 { // groups of any size
 		part := window.Appends[n : 2*n]
-		want, err := text(s, &picked, part)
+		want, err := dumpBodies(s, &unmapped, part)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := text(s, &window, part); err != nil || got != want {
+		if got, err := dumpBodies(s, &window, part); err != nil || got != want {
 			t.Fatalf("%d appends: %v", n, err)
 		}
 	}
-	memory, m := open(t, vfs.NewMem(), 30_000), newMaker(2, 20)
+	memory := openStore(t, vfs.NewMem(), 30_000)
+	gen := newFrameGenerator(2, 20)
 	for range 900 {
-		mustAppend(t, memory, 1, m.call(60))
+		mustAppend(t, memory, 1, gen.batch(60))
 	}
-	window = asWindow(t, memory)
+	window = listAsWindow(t, memory)
 	slices.SortStableFunc(window.Appends, byPart)
-	if got, err := text(memory, &window, window.Appends); err != nil || got != want || mapped(memory) != 0 ||
-		!memory.maps.none {
-		t.Errorf("in memory: %v, %d bytes of %d, %d segments mapped", err, len(got), len(want), mapped(memory))
+	if got, err := dumpBodies(memory, &window, window.Appends); err != nil || got != want ||
+		mappingCount(memory) != 0 ||
+		!memory.mmaps.unsupported {
+		t.Errorf("in memory: %v, %d bytes of %d, %d segments mapped", err, len(got), len(want), mappingCount(memory))
 	}
 }
 
-// While a single picked frame is read that is larger than any buffer that is kept, it is not on the
-// heap.
+// A frame that is too large for the buffer pool is read without copying it to the heap, even
+// outside a window.
 func TestLargeFrameIsMapped(t *testing.T) {
-	s, _ := onDisk(t, 0, 0, 0)
-	const size = keepBuffer + 1<<20
+	s, _ := newDiskStore(t, 0, 0, 0)
+	const size = maxPooledBuffer + 1<<20
 	mustAppend(t, s, 1, []Frame{
 		{
 			Partition: 1, Count: 1, Weight: 1,
 			Body: AppendMessage(nil, Message{Payload: bytes.Repeat([]byte{'x'}, size)}),
 		},
 	})
-	list := asWindow(t, s)
+	list := listAsWindow(t, s)
 	list.K = 0
 	hostile.Bounded(t, 0, 1, func() {
 		err := s.Bodies(t.Context(), &list, list.Appends, func(_ int, b record.Body) error {
@@ -149,31 +152,31 @@ func TestLargeFrameIsMapped(t *testing.T) {
 	})
 }
 
-// The open segment is mapped as it is, and again when a reader needs more of it, while another one
-// still uses the shorter mapping.
-func TestOpenSegmentGrows(t *testing.T) {
-	s, all := onDisk(t, 0, 50, 60)
-	m := newMaker(3, 5)
-	m.now = all[len(all)-1].TS + 1
-	first := asWindow(t, s)
+// The open segment is mapped at its current size, and remapped when a reader needs more of it while
+// another still uses the shorter mapping.
+func TestGrowingSegmentIsRemapped(t *testing.T) {
+	s, all := newDiskStore(t, 0, 50, 60)
+	gen := newFrameGenerator(3, 5)
+	gen.now = all[len(all)-1].TS + 1
+	first := listAsWindow(t, s)
 	rounds := 0
 	err := s.Bodies(t.Context(), &first, first.Appends, func(int, record.Body) error {
 		if rounds++; rounds > 10 {
 			return nil
 		}
 		for range 100 {
-			fs := m.call(60)
+			fs := gen.batch(60)
 			all = append(all, fs...)
 			mustAppend(t, s, 1, fs)
 		}
-		window := asWindow(t, s)
+		window := listAsWindow(t, s)
 		n := 0
 		err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b record.Body) error {
 			n++
-			return errors.Join(differs(b.Header(), all[i]), sameBody(b, all[i]))
+			return errors.Join(compareHeader(b.Header(), all[i]), compareBody(b, all[i]))
 		})
-		if err != nil || n != len(all) || mapped(s) != 1 {
-			return fmt.Errorf("%d appends of %d, %d mapped: %w", n, len(all), mapped(s), err)
+		if err != nil || n != len(all) || mappingCount(s) != 1 {
+			return fmt.Errorf("%d appends of %d, %d mapped: %w", n, len(all), mappingCount(s), err)
 		}
 		return nil
 	})
@@ -183,10 +186,10 @@ func TestOpenSegmentGrows(t *testing.T) {
 }
 
 // A flipped bit in a mapped file is detected and the file named. The data is never returned.
-func TestMappedDamage(t *testing.T) {
-	s, _ := onDisk(t, 30_000, 100, 60)
-	window := asWindow(t, s)
-	if _, err := text(s, &window, window.Appends); err != nil {
+func TestMappedCorruptionIsDetected(t *testing.T) {
+	s, _ := newDiskStore(t, 30_000, 100, 60)
+	window := listAsWindow(t, s)
+	if _, err := dumpBodies(s, &window, window.Appends); err != nil {
 		t.Fatal(err)
 	}
 	name := filepath.Join(s.queueDir(1), segmentName(1))
@@ -204,7 +207,7 @@ func TestMappedDamage(t *testing.T) {
 		if _, err := f.WriteAt(b, off); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrCorrupt) ||
+		if _, err := dumpBodies(s, &window, window.Appends); !errors.Is(err, record.ErrCorrupt) ||
 			!strings.Contains(err.Error(), name) {
 			t.Fatalf("byte %d: %v", off, err)
 		}
@@ -215,23 +218,24 @@ func TestMappedDamage(t *testing.T) {
 	}
 }
 
-// large returns a store with one sealed segment of three frames of 400 KB, and its window.
-func large(t *testing.T) (s *Store, window record.Listing, file string) {
+// newLargeFrameStore returns a store with one sealed segment of three frames of 400 KB, and its
+// window.
+func newLargeFrameStore(t *testing.T) (s *Store, window record.Listing, file string) {
 	t.Helper()
-	s, _ = onDisk(t, 1_000_000, 0, 0)
+	s, _ = newDiskStore(t, 1_000_000, 0, 0)
 	for i := range int64(3) {
 		body := AppendMessage(nil, Message{Payload: bytes.Repeat([]byte{'x'}, 400_000)})
 		mustAppend(t, s, 1, []Frame{{Partition: 1, TS: record.Micros(i), Base: i, Count: 1, Weight: 1, Body: body}})
 	}
-	return s, asWindow(t, s), filepath.Join(s.queueDir(1), segmentName(1))
+	return s, listAsWindow(t, s), filepath.Join(s.queueDir(1), segmentName(1))
 }
 
-// A page that can't be read gives an error with the file and the position instead of ending the
-// process, both before the frame is verified and while the receiver copies from it.
-func TestMappedFault(t *testing.T) {
+// An unreadable page gives an error with the file and offset instead of crashing the process, both
+// before the frame is verified and while the callback copies from it.
+func TestPageFaultBecomesError(t *testing.T) {
 	for name, at := range map[string]int64{"all": 0, "the second frame": 600_000, "the last page": 1_196_000} {
 		t.Run(name, func(t *testing.T) {
-			s, window, file := large(t)
+			s, window, file := newLargeFrameStore(t)
 			n := 0
 			err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b record.Body) error {
 				if n++; n > 1 {
@@ -243,15 +247,15 @@ func TestMappedFault(t *testing.T) {
 				t.Errorf("%v", err)
 			}
 			// Now the file is known to be short: another store does not map it again.
-			s.maps.close()
-			s.maps.shut, s.maps.open = false, make(map[mapKey]*mapping)
-			if _, err := text(s, &window, window.Appends); !errors.Is(err, record.ErrCorrupt) ||
-				!strings.Contains(err.Error(), "early") || mapped(s) != 0 {
+			s.mmaps.close()
+			s.mmaps.closed, s.mmaps.open = false, make(map[mapKey]*mapping)
+			if _, err := dumpBodies(s, &window, window.Appends); !errors.Is(err, record.ErrCorrupt) ||
+				!strings.Contains(err.Error(), "early") || mappingCount(s) != 0 {
 				t.Errorf("read: %v", err)
 			}
 		})
 	}
-	s, window, file := large(t)
+	s, window, file := newLargeFrameStore(t)
 	err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b record.Body) error {
 		for r, err := range b.Records() {
 			if err != nil {
@@ -265,40 +269,40 @@ func TestMappedFault(t *testing.T) {
 		return nil
 	})
 	if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), file+" at byte ") {
-		t.Errorf("in the receiver: %v", err)
+		t.Errorf("in the callback: %v", err)
 	}
 }
 
-// A panic of the receiver stays a panic, with the place where it started. So does a memory fault
-// that is not from the mapping.
-func TestMappedPanics(t *testing.T) {
-	s, window, _ := large(t)
+// A panic in the callback propagates with its original stack. So does a memory fault outside the
+// mapping.
+func TestCallbackPanicPropagates(t *testing.T) {
+	s, window, _ := newLargeFrameStore(t)
 	var none *record.Header
-	for name, into := range map[string]func(int, record.Body) error{
-		"of its own": func(int, record.Body) error { panic("in the receiver") },
-		"nil":        func(int, record.Body) error { none.Count = 1; return nil },
+	for name, visit := range map[string]func(int, record.Body) error{
+		"explicit": func(int, record.Body) error { panic("in the callback") },
+		"nil":      func(int, record.Body) error { none.Count = 1; return nil },
 	} {
-		err := stages.CatchPanic(func() error { return s.Bodies(t.Context(), &window, window.Appends, into) })
+		err := stages.CatchPanic(func() error { return s.Bodies(t.Context(), &window, window.Appends, visit) })
 		var p *stages.PanicError
-		if !errors.As(err, &p) || !strings.Contains(string(p.Stack), "TestMappedPanics.func") {
+		if !errors.As(err, &p) || !strings.Contains(string(p.Stack), t.Name()+".func") {
 			t.Errorf("%s: %v", name, err)
 		}
-		for _, m := range s.maps.open {
+		for _, m := range s.mmaps.open {
 			if m.refs != 0 {
-				t.Errorf("%s: %d uses of a mapping are left", name, m.refs)
+				t.Errorf("%s: %d references to a mapping leaked", name, m.refs)
 			}
 		}
 	}
 }
 
 // Close does not unmap a segment under a reader: the reader finishes first.
-func TestCloseBesideMappedReader(t *testing.T) {
-	s, window, _ := large(t)
+func TestCloseKeepsMappingForActiveReader(t *testing.T) {
+	s, window, _ := newLargeFrameStore(t)
 	var x *mapping
 	n := 0
 	err := s.Bodies(t.Context(), &window, window.Appends, func(_ int, b record.Body) error {
 		if n == 0 {
-			for _, x = range s.maps.open {
+			for _, x = range s.mmaps.open {
 			}
 			if err := s.Close(); err != nil {
 				return err
@@ -318,63 +322,63 @@ func TestCloseBesideMappedReader(t *testing.T) {
 	if x == nil || x.data != nil || x.refs != 0 {
 		t.Errorf("still mapped: %+v", x)
 	}
-	if _, err := text(s, &window, window.Appends); err == nil {
+	if _, err := dumpBodies(s, &window, window.Appends); err == nil {
 		t.Error("read from a closed store")
 	}
 }
 
 // The number of mapped segments is limited, however many are read. A call that needs very many
 // reads them without mapping.
-func TestMapsAreBounded(t *testing.T) {
-	s, all := onDisk(t, 200, 600, 30)
-	window := asWindow(t, s)
+func TestMappingsAreBounded(t *testing.T) {
+	s, all := newDiskStore(t, 200, 600, 30)
+	window := listAsWindow(t, s)
 	segments := len(s.View(1).sealed)
-	if segments < maxMaps+50 {
+	if segments < maxMappings+50 {
 		t.Fatalf("only %d segments", segments)
 	}
-	want, err := text(s, &window, window.Appends)
-	if err != nil || mapped(s) != 0 || len(all) != len(window.Appends) {
-		t.Errorf("all in one call: %v, %d mapped", err, mapped(s))
+	want, err := dumpBodies(s, &window, window.Appends)
+	if err != nil || mappingCount(s) != 0 || len(all) != len(window.Appends) {
+		t.Errorf("all in one call: %v, %d mapped", err, mappingCount(s))
 	}
 	var got strings.Builder
 	for i := range window.Appends {
-		one, err := text(s, &window, window.Appends[i:i+1])
+		one, err := dumpBodies(s, &window, window.Appends[i:i+1])
 		if err != nil {
 			t.Fatal(err)
 		}
 		got.WriteString(one)
 	}
-	if n := mapped(s); n != maxMaps || len(got.String()) == 0 || len(got.String()) > len(want) {
+	if n := mappingCount(s); n != maxMappings || len(got.String()) == 0 || len(got.String()) > len(want) {
 		t.Errorf("%d mapped", n)
 	}
 }
 
 // Concurrent readers may map, use and evict the same segments while the writer runs.
-func TestMappedReadersBesideTheWriter(t *testing.T) {
-	s, all := onDisk(t, 2_000, 100, 60)
+func TestMappedReadsDuringAppendsAndEvictions(t *testing.T) {
+	s, all := newDiskStore(t, 2_000, 100, 60)
 	read := func() error {
 		list, err := s.View(1).List(context.Background(), record.Beginning, maxMicros)
 		if err != nil {
 			return err
 		}
 		list.K = 1
-		_, err = text(s, &list, list.Appends)
+		_, err = dumpBodies(s, &list, list.Appends)
 		return err
 	}
-	push := func() error {
-		s.maps.mu.Lock()
-		defer s.maps.mu.Unlock()
-		for _, x := range s.maps.open {
-			s.maps.drop(x)
+	evict := func() error {
+		s.mmaps.mu.Lock()
+		defer s.mmaps.mu.Unlock()
+		for _, x := range s.mmaps.open {
+			s.mmaps.evictLocked(x)
 			break
 		}
 		return nil
 	}
-	stop := repeat(t, read, read, read, push)
-	m := newMaker(3, 5)
-	m.now = all[len(all)-1].TS + 1
+	stop := runUntilStopped(t, read, read, read, evict)
+	gen := newFrameGenerator(3, 5)
+	gen.now = all[len(all)-1].TS + 1
 	for range 300 {
-		mustAppend(t, s, 1, m.call(50))
+		mustAppend(t, s, 1, gen.batch(50))
 	}
 	stop()
 }

@@ -11,27 +11,26 @@ import (
 	"queen/internal/record"
 )
 
-// maxMaps is how many unused segments may stay mapped: 16 GiB of address space, at most 32 MiB of
-// page tables. mapsPerCall is how many segments one call of Bodies may map. A call that needs more
-// reads the files instead, so that a large window does not map and unmap all the time.
+// maxMappings is how many unused segments may stay mapped: 16 GiB of address space, at most 32 MiB
+// of page tables. maxMappingsPerCall is how many segments one call of Bodies may map. A call that
+// needs more reads the files instead, so that a large window does not map and unmap all the time.
 const (
-	maxMaps     = 256
-	mapsPerCall = maxMaps / 4
+	maxMappings        = 256
+	maxMappingsPerCall = maxMappings / 4
 )
 
-// maps caches memory mappings of segments for readers.
+// mmapCache caches memory mappings of segments for readers.
 //
-// A mapping exists from the first acquire until it was closed or evicted and its last reader has
-// released it, so a reader never loses it. Its pages belong to the kernel, which can reclaim them
-// when it needs memory. A store cuts files only in Settle, before anything is mapped. Files that
-// are removed later (Store.Remove) stay complete as long as they are mapped.
-type maps struct {
-	fs   vfs.FS
-	mu   sync.Mutex
-	open map[mapKey]*mapping
-	uses uint64
-	none bool // the file system has no files that can be mapped
-	shut bool
+// A mapping stays valid until it has been evicted and its last reader has released it. The kernel
+// can reclaim its pages under memory pressure. The store truncates files only in Reconcile, before
+// anything is mapped, and files removed later (Store.Remove) stay readable while they are mapped.
+type mmapCache struct {
+	fs          vfs.FS
+	mu          sync.Mutex
+	open        map[mapKey]*mapping
+	useClock    uint64
+	unsupported bool // the file system does not support mmap
+	closed      bool
 }
 
 type mapKey struct {
@@ -39,65 +38,65 @@ type mapKey struct {
 	seg   uint32
 }
 
-// mapping is one segment, mapped from its first byte. maps.mu guards refs, used and gone. data is
-// set once, before ready is done.
+// mapping is one segment, mapped from its first byte. mmapCache.mu guards refs, lastUsed and
+// evicted. data is set inside mapOnce.
 type mapping struct {
-	key   mapKey
-	size  int64
-	ready sync.Once
-	data  []byte // size bytes; nil if the file can't be mapped
-	path  string
-	refs  int
-	used  uint64
-	gone  bool // removed from the table: the last release unmaps it
+	key      mapKey
+	size     int64
+	mapOnce  sync.Once
+	data     []byte // size bytes; nil if the file cannot be mapped
+	path     string
+	refs     int
+	lastUsed uint64
+	evicted  bool // no longer cached: the last release unmaps it
 }
 
-// acquire returns a mapping of at least the first `least` bytes of a segment, which currently has
-// size bytes, and loads its pages. It returns nil if the segment can't be mapped: the caller then
+// acquire returns a mapping of at least the first minSize bytes of a segment, which currently has
+// size bytes, and loads its pages. It returns nil if the segment cannot be mapped: the caller then
 // reads the file, and gets the error there. The first caller creates the mapping. Only callers for
 // the same segment wait for it.
-func (m *maps) acquire(ctx context.Context, key mapKey, path string, least, size int64) *mapping {
-	m.mu.Lock()
-	if m.shut || m.none {
-		m.mu.Unlock()
+func (c *mmapCache) acquire(ctx context.Context, key mapKey, path string, minSize, size int64) *mapping {
+	c.mu.Lock()
+	if c.closed || c.unsupported {
+		c.mu.Unlock()
 		return nil
 	}
-	x := m.open[key]
-	if x != nil && x.size < least {
-		m.drop(x)
-		x = nil
+	m := c.open[key]
+	if m != nil && m.size < minSize {
+		c.evictLocked(m)
+		m = nil
 	}
-	if x == nil {
-		x = &mapping{key: key, path: path, size: size}
-		m.open[key] = x
+	if m == nil {
+		m = &mapping{key: key, path: path, size: size}
+		c.open[key] = m
 	}
-	m.uses++
-	x.refs = x.refs + 1
-	x.used = m.uses
-	m.mu.Unlock()
-	x.ready.Do(func() {
-		if x.data = m.tryMap(x.path, x.size); x.data != nil {
-			tryAhead(ctx, x.data)
+	c.useClock++
+	m.refs++
+	m.lastUsed = c.useClock
+	c.mu.Unlock()
+	m.mapOnce.Do(func() {
+		if m.data = c.tryMap(m.path, m.size); m.data != nil {
+			tryPopulate(ctx, m.data)
 		}
 	})
-	if x.data == nil {
-		m.release(x)
+	if m.data == nil {
+		c.release(m)
 		return nil
 	}
-	return x
+	return m
 }
 
 // tryMap maps a file. It returns nil if that fails.
-func (m *maps) tryMap(path string, size int64) []byte {
-	f, err := m.fs.Open(path)
+func (c *mmapCache) tryMap(path string, size int64) []byte {
+	f, err := c.fs.Open(path)
 	if err != nil {
 		return nil
 	}
-	data, err := mapOpen(f, size)
+	data, err := mapOpenFile(f, size)
 	if errors.Is(err, errors.ErrUnsupported) {
-		m.mu.Lock()
-		m.none = true
-		m.mu.Unlock()
+		c.mu.Lock()
+		c.unsupported = true
+		c.mu.Unlock()
 	}
 	if f.Close() != nil || err != nil {
 		return nil
@@ -105,7 +104,7 @@ func (m *maps) tryMap(path string, size int64) []byte {
 	return data
 }
 
-func mapOpen(f vfs.File, size int64) ([]byte, error) {
+func mapOpenFile(f vfs.File, size int64) ([]byte, error) {
 	if f.Fd() == vfs.InvalidFd {
 		return nil, errors.ErrUnsupported
 	}
@@ -114,71 +113,71 @@ func mapOpen(f vfs.File, size int64) ([]byte, error) {
 		return nil, err
 	}
 	if info.Size() < size {
-		return nil, fmt.Errorf("%d bytes of %d", info.Size(), size)
+		return nil, fmt.Errorf("file has %d bytes, expected %d", info.Size(), size)
 	}
 	return mapFile(f.Fd(), size)
 }
 
-// release returns a mapping.
-func (m *maps) release(x *mapping) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	x.refs--
-	if x.data == nil && !x.gone { // mapping failed: the next caller tries again
-		x.gone = true
-		delete(m.open, x.key)
+// release drops a reference obtained from acquire.
+func (c *mmapCache) release(m *mapping) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m.refs--
+	if m.data == nil && !m.evicted { // mapping failed: the next caller tries again
+		m.evicted = true
+		delete(c.open, m.key)
 	}
-	if x.gone && x.refs == 0 {
-		x.tryUnmap()
+	if m.evicted && m.refs == 0 {
+		m.tryUnmap()
 	}
-	if len(m.open) <= maxMaps {
+	if len(c.open) <= maxMappings {
 		return
 	}
 	var oldest *mapping
-	for _, y := range m.open {
-		if y.refs == 0 && (oldest == nil || y.used < oldest.used) {
-			oldest = y
+	for _, candidate := range c.open {
+		if candidate.refs == 0 && (oldest == nil || candidate.lastUsed < oldest.lastUsed) {
+			oldest = candidate
 		}
 	}
 	if oldest != nil {
-		m.drop(oldest)
+		c.evictLocked(oldest)
 	}
 }
 
-// drop removes a mapping from the table, and unmaps it if nobody reads it. The caller holds mu.
-func (m *maps) drop(x *mapping) {
-	x.gone = true
-	delete(m.open, x.key)
-	if x.refs == 0 {
-		x.tryUnmap()
+// evictLocked removes a mapping from the cache and unmaps it if it is unused. The caller holds mu.
+func (c *mmapCache) evictLocked(m *mapping) {
+	m.evicted = true
+	delete(c.open, m.key)
+	if m.refs == 0 {
+		m.tryUnmap()
 	}
 }
 
-// forget drops the mapping of a segment that is about to be removed. It is unmapped once nobody
-// reads it any more.
-func (m *maps) forget(key mapKey) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if x := m.open[key]; x != nil {
-		m.drop(x)
+// evict evicts the mapping of a segment that is being removed. It is unmapped when its last reader
+// is done.
+func (c *mmapCache) evict(key mapKey) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if m := c.open[key]; m != nil {
+		c.evictLocked(m)
 	}
 }
 
-// tryUnmap ignores errors: nothing is lost if an address range stays mapped, and nobody could do
-// anything about it.
-func (x *mapping) tryUnmap() {
-	if x.data != nil {
-		_ = unmapFile(x.data)
-		x.data = nil
+// tryUnmap ignores errors: an address range that stays mapped loses no data, and the caller has no
+// remedy.
+func (m *mapping) tryUnmap() {
+	if m.data != nil {
+		_ = unmapFile(m.data)
+		m.data = nil
 	}
 }
 
 // close unmaps all unused segments. The others are unmapped when their readers release them.
-func (m *maps) close() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.shut = true
-	for _, x := range m.open {
-		m.drop(x)
+func (c *mmapCache) close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.closed = true
+	for _, m := range c.open {
+		c.evictLocked(m)
 	}
 }

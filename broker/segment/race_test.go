@@ -14,9 +14,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// repeat calls each function in a loop, in a goroutine of its own, until stop is called. stop waits
-// for them.
-func repeat(t *testing.T, fs ...func() error) (stop func()) {
+// runUntilStopped calls each function in a loop, in a goroutine of its own, until stop is called.
+// stop waits for them.
+func runUntilStopped(t *testing.T, fs ...func() error) (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	for _, f := range fs {
@@ -39,16 +39,18 @@ func repeat(t *testing.T, fs ...func() error) (stop func()) {
 
 // While the writer, readers and Sync run concurrently, a view always shows exactly the frames up to
 // its tail, and all of them can be read.
-func TestReadersBesideTheWriter(t *testing.T) {
+func TestViewsAreConsistentDuringAppends(t *testing.T) {
 	const calls, queues = 400, 2
-	s := open(t, vfs.NewMem(), 9000)
-	m := newMaker(6, 4)
+	s := openStore(t, vfs.NewMem(), 9000)
+	gen := newFrameGenerator(6, 4)
 	var all [calls][]Frame
 	var flat []Frame
-	count := map[Tail]int{{}: 0} // number of frames below each tail; written before the tail can be seen
-	var mu sync.Mutex            // stands for the state's lock: an append and its entry in count are seen together
+	// mu plays the role of the state's lock: an append and its entry in count become visible
+	// together.
+	var mu sync.Mutex
+	count := map[Tail]int{{}: 0} // number of frames up to each tail
 	for i := range all {
-		all[i] = m.call(20)
+		all[i] = gen.batch(20)
 		flat = append(flat, all[i]...)
 	}
 	read := func() error {
@@ -60,13 +62,13 @@ func TestReadersBesideTheWriter(t *testing.T) {
 			if v.Tail() != views[0].Tail() {
 				return fmt.Errorf("queues differ: %v %v", v.Tail(), views[0].Tail())
 			}
-			if err := readAll(v, record.QueueID(q+1), flat[:n]); err != nil {
+			if err := verifyView(v, record.QueueID(q+1), flat[:n]); err != nil {
 				return fmt.Errorf("view of %d frames: %w", n, err)
 			}
 		}
 		return nil
 	}
-	stop := repeat(t, read, read, s.Sync, s.Sync)
+	stop := runUntilStopped(t, read, read, s.Sync, s.Sync)
 	written := 0
 	for _, fs := range all {
 		mu.Lock()
@@ -84,10 +86,10 @@ func TestReadersBesideTheWriter(t *testing.T) {
 
 // Frames whose Append returned before Sync was called are durable when Sync returns, even with
 // another Sync and an Append running.
-func TestSyncBesideAppend(t *testing.T) {
+func TestConcurrentSyncMakesEarlierAppendsDurable(t *testing.T) {
 	disk := newDisk(t)
-	s := open(t, disk, 3000)
-	m := newMaker(8, 3)
+	s := openStore(t, disk, 3000)
+	gen := newFrameGenerator(8, 3)
 	var mu sync.Mutex
 	var appended []Frame
 	var tail Tail
@@ -113,13 +115,13 @@ func TestSyncBesideAppend(t *testing.T) {
 				case <-done:
 					return
 				case checks <- c:
-				default: // enough of them
+				default: // enough samples
 				}
 			}
 		})
 	}
 	for range 300 {
-		fs := m.call(20)
+		fs := gen.batch(20)
 		tl := mustAppend(t, s, 1, fs)
 		mu.Lock()
 		appended, tail = append(appended, fs...), tl
@@ -133,11 +135,11 @@ func TestSyncBesideAppend(t *testing.T) {
 		if n++; n%10 != 0 {
 			continue
 		}
-		after := open(t, c.disk, 3000)
-		if err := after.attach(1, c.tail); err != nil {
+		after := openStore(t, c.disk, 3000)
+		if err := after.recoverQueue(1, c.tail); err != nil {
 			t.Fatalf("%v: %v", c.tail, err)
 		}
-		mustRead(t, after, 1, appended[:c.frames])
+		requireFrames(t, after, 1, appended[:c.frames])
 	}
 	t.Logf("%d crashes", n)
 }

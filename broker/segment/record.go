@@ -31,7 +31,7 @@ func AppendMessage(dst []byte, m Message) []byte {
 	var flags byte
 	if len(m.Trace) > 0 {
 		if len(m.Trace) != 16 {
-			panic(fmt.Sprintf("segment: trace id of %d bytes", len(m.Trace)))
+			panic(fmt.Sprintf("segment: invalid trace ID length %d", len(m.Trace)))
 		}
 		flags |= hasTrace
 	}
@@ -75,68 +75,68 @@ func Messages(block []byte) iter.Seq2[Message, error] {
 
 // MessagesOf yields the records of a Body from Bodies, including the fields that a record.Record
 // does not have.
-func MessagesOf(b record.Body) iter.Seq2[Message, error] { return Messages(b.(*body).block) }
+func MessagesOf(b record.Body) iter.Seq2[Message, error] { return Messages(b.(*frameBody).block) }
 
 var (
-	errCut       = errors.New("record is cut")
-	errFlags     = errors.New("record has unknown flags")
-	errCanonical = errors.New("record is not in its one canonical form")
+	errTruncatedRecord = errors.New("truncated record")
+	errUnknownFlags    = errors.New("record has unknown flags")
+	errNotCanonical    = errors.New("record is not canonically encoded")
 )
 
 func nextMessage(b []byte) (m Message, rest []byte, err error) {
 	if len(b) < 17 {
-		return m, nil, errCut
+		return m, nil, errTruncatedRecord
 	}
 	flags := b[0]
 	if flags&^(hasTrace|hasProducer) != 0 {
-		return m, nil, errFlags
+		return m, nil, errUnknownFlags
 	}
 	copy(m.ID[:], b[1:17])
-	if m.TxID, b, err = takeString(b[17:]); err != nil {
+	if m.TxID, b, err = readString(b[17:]); err != nil {
 		return m, nil, err
 	}
 	if flags&hasTrace != 0 {
 		if len(b) < 16 {
-			return m, nil, errCut
+			return m, nil, errTruncatedRecord
 		}
 		m.Trace = b[:16:16]
 		b = b[16:]
 	}
 	if flags&hasProducer != 0 {
-		if m.Producer, b, err = takeString(b); err != nil {
+		if m.Producer, b, err = readString(b); err != nil {
 			return m, nil, err
 		}
 		if len(m.Producer) == 0 {
-			return m, nil, errCanonical
+			return m, nil, errNotCanonical
 		}
 	}
-	m.Payload, b, err = takeString(b)
+	m.Payload, b, err = readString(b)
 	return m, b, err
 }
 
-func takeString(b []byte) (s, rest []byte, err error) {
+func readString(b []byte) (s, rest []byte, err error) {
 	if len(b) > 0 && b[0] < 0x80 { // the common case: shorter than 128 bytes
 		n := int(b[0]) + 1
 		if len(b) < n {
-			return nil, nil, errCut
+			return nil, nil, errTruncatedRecord
 		}
 		return b[1:n:n], b[n:], nil
 	}
 	v, n := binary.Uvarint(b)
 	switch {
 	case n == 0 || n > 0 && v > math.MaxInt32:
-		return nil, nil, errCut
+		return nil, nil, errTruncatedRecord
 	case n < 0 || b[n-1] == 0:
-		return nil, nil, errCanonical
+		return nil, nil, errNotCanonical
 	case uint64(len(b)-n) < v:
-		return nil, nil, errCut
+		return nil, nil, errTruncatedRecord
 	}
 	end := n + int(v)
 	return b[n:end:end], b[end:], nil
 }
 
-// TxText returns the transaction id of m as text: the one that the producer sent, or else the
-// message id in the text form of a UUID. The latter is written to scratch, which is extended to 36
+// TxText returns the transaction ID of m as text: the one that the producer sent, or else the
+// message ID in the text form of a UUID. The latter is written to scratch, which is extended to 36
 // bytes if it is shorter.
 func TxText(m Message, scratch []byte) []byte {
 	if len(m.TxID) > 0 {
@@ -144,45 +144,46 @@ func TxText(m Message, scratch []byte) []byte {
 	}
 	s := append(scratch[:0], "00000000-0000-0000-0000-000000000000"...)
 	for i, c := range m.ID {
-		at := s[idText[i]:][:2]
-		at[0], at[1] = hexDigits[c>>4], hexDigits[c&15]
+		at := s[uuidTextOffsets[i]:][:2]
+		at[0] = hexDigits[c>>4]
+		at[1] = hexDigits[c&15]
 	}
 	return s
 }
 
 const hexDigits = "0123456789abcdef"
 
-// idText is the position of each byte of an id in its text form.
-var idText = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
+// uuidTextOffsets is the position of each byte of an ID in its text form.
+var uuidTextOffsets = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
 
-// body implements record.Body. A reader reuses one for all appends of a call.
-type body struct {
-	header  record.Header
-	block   []byte
-	path    string
-	whole   bool // all records were read, and their number matches the header
-	scratch [36]byte
-	records iter.Seq2[record.Record, error] // the method each, bound once
+// frameBody implements record.Body. A reader reuses one for all appends of a call.
+type frameBody struct {
+	header        record.Header
+	block         []byte
+	path          string
+	countVerified bool // all records were read, and their number matches the header
+	scratch       [36]byte
+	records       iter.Seq2[record.Record, error] // b.iterate, bound once to avoid an allocation per append
 }
 
-var _ record.Body = (*body)(nil)
+var _ record.Body = (*frameBody)(nil)
 
-func (b *body) init() { b.records = b.each }
+func (b *frameBody) init() { b.records = b.iterate }
 
-func (b *body) Header() record.Header { return b.header }
+func (b *frameBody) Header() record.Header { return b.header }
 
-func (b *body) Records() iter.Seq2[record.Record, error] { return b.records }
+func (b *frameBody) Records() iter.Seq2[record.Record, error] { return b.records }
 
-func (b *body) each(yield func(record.Record, error) bool) {
+func (b *frameBody) iterate(yield func(record.Record, error) bool) {
 	offset := b.header.Base
 	end := b.header.Base + int64(b.header.Count)
 	for rest := b.block; len(rest) > 0; offset++ {
 		m, after, err := nextMessage(rest)
 		if err == nil && offset == end {
-			err = errMore
+			err = errTooManyRecords
 		}
 		if err != nil {
-			yield(record.Record{}, b.bad(offset, err))
+			yield(record.Record{}, b.recordError(offset, err))
 			return
 		}
 		if !yield(record.Record{Offset: offset, TxID: TxText(m, b.scratch[:]), Payload: m.Payload}, nil) {
@@ -191,18 +192,18 @@ func (b *body) each(yield func(record.Record, error) bool) {
 		rest = after
 	}
 	if offset != end {
-		yield(record.Record{}, b.bad(offset, errLess))
+		yield(record.Record{}, b.recordError(offset, errTooFewRecords))
 		return
 	}
-	b.whole = true
+	b.countVerified = true
 }
 
 var (
-	errMore = errors.New("the body holds more records than its header says")
-	errLess = errors.New("the body ends, and its header says more records")
+	errTooManyRecords = errors.New("body has more records than its header declares")
+	errTooFewRecords  = errors.New("body has fewer records than its header declares")
 )
 
-func (b *body) bad(offset int64, err error) error {
+func (b *frameBody) recordError(offset int64, err error) error {
 	return fmt.Errorf("%s at byte %d: record %d: %w: %w", b.path, b.header.Ref.Off, offset, err, record.ErrCorrupt)
 }
 

@@ -10,46 +10,46 @@ import (
 	"queen/internal/record"
 )
 
-var id1 = [16]byte{0x01, 0x92, 0xab, 0xcd, 0xef, 0x01, 0x70, 0x02, 0x80, 0x03, 0, 0, 0, 0, 0, 0x2a}
+var testID = [16]byte{0x01, 0x92, 0xab, 0xcd, 0xef, 0x01, 0x70, 0x02, 0x80, 0x03, 0, 0, 0, 0, 0, 0x2a}
 
 // Records have exactly the bytes of the example in docs/formats.md section 3.
-func TestRecordBlockBytes(t *testing.T) {
+func TestRecordEncodingMatchesSpec(t *testing.T) {
 	var block []byte
-	block = AppendMessage(block, Message{ID: id1, TxID: []byte("tx"), Payload: []byte("42.00")})
-	block = AppendMessage(block, Message{ID: id1, Trace: bytes.Repeat([]byte{0xee}, 16), Producer: []byte("p")})
-	want := "00" + hex.EncodeToString(id1[:]) + "02" + "7478" + "05" + "34322e3030" +
-		"03" + hex.EncodeToString(id1[:]) + "00" + strings.Repeat("ee", 16) + "01" + "70" + "00"
+	block = AppendMessage(block, Message{ID: testID, TxID: []byte("tx"), Payload: []byte("42.00")})
+	block = AppendMessage(block, Message{ID: testID, Trace: bytes.Repeat([]byte{0xee}, 16), Producer: []byte("p")})
+	want := "00" + hex.EncodeToString(testID[:]) + "02" + "7478" + "05" + "34322e3030" +
+		"03" + hex.EncodeToString(testID[:]) + "00" + strings.Repeat("ee", 16) + "01" + "70" + "00"
 	if got := hex.EncodeToString(block); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
 
 func TestTxText(t *testing.T) {
-	if got := string(TxText(Message{ID: id1, TxID: []byte("x")}, nil)); got != "x" {
+	if got := string(TxText(Message{ID: testID, TxID: []byte("x")}, nil)); got != "x" {
 		t.Errorf("sent id: %s", got)
 	}
 	for _, scratch := range [][]byte{nil, make([]byte, 36), make([]byte, 0, 99)} {
-		if got := string(TxText(Message{ID: id1}, scratch)); got != "0192abcd-ef01-7002-8003-00000000002a" {
+		if got := string(TxText(Message{ID: testID}, scratch)); got != "0192abcd-ef01-7002-8003-00000000002a" {
 			t.Errorf("message id: %s", got)
 		}
 	}
 }
 
-func TestRecordBlockRefusals(t *testing.T) {
-	good := AppendMessage(nil, Message{ID: id1, TxID: []byte("tx"), Payload: []byte("p")})
-	id := string(id1[:])
+func TestMalformedRecordBlockIsRejected(t *testing.T) {
+	good := AppendMessage(nil, Message{ID: testID, TxID: []byte("tx"), Payload: []byte("p")})
+	id := string(testID[:])
 	for name, block := range map[string]string{
-		"cut id":             string(good[:16]),
-		"cut transaction id": string(good[:18]),
-		"cut payload":        string(good[:len(good)-1]),
-		"no payload length":  string(good[:20]),
-		"unknown flag":       "\x04" + string(good[1:]),
-		"cut trace":          "\x01" + id + "\x00" + "short",
-		"empty producer":     "\x02" + id + "\x00" + "\x00" + "\x00",
-		"long uvarint":       "\x00" + id + "\x80\x00" + "\x00",
-		"endless uvarint":    "\x00" + id + strings.Repeat("\xff", 11),
-		"huge length":        "\x00" + id + "\xff\xff\xff\xff\xff\xff\xff\xff\x7f" + "x",
-		"rest":               string(good) + "\x00",
+		"truncated id":             string(good[:16]),
+		"truncated transaction id": string(good[:18]),
+		"truncated payload":        string(good[:len(good)-1]),
+		"no payload length":        string(good[:20]),
+		"unknown flag":             "\x04" + string(good[1:]),
+		"truncated trace":          "\x01" + id + "\x00" + "short",
+		"empty producer":           "\x02" + id + "\x00" + "\x00" + "\x00",
+		"long uvarint":             "\x00" + id + "\x80\x00" + "\x00",
+		"endless uvarint":          "\x00" + id + strings.Repeat("\xff", 11),
+		"huge length":              "\x00" + id + "\xff\xff\xff\xff\xff\xff\xff\xff\x7f" + "x",
+		"trailing byte":            string(good) + "\x00",
 	} {
 		var last error
 		for _, err := range Messages([]byte(block)) {
@@ -65,11 +65,11 @@ func TestRecordBlockRefusals(t *testing.T) {
 // the same bytes, and that walking and counting agree.
 func FuzzMessages(f *testing.F) {
 	f.Add([]byte(nil))
-	f.Add(AppendMessage(nil, Message{ID: id1, Payload: []byte(`{"a":1}`)}))
+	f.Add(AppendMessage(nil, Message{ID: testID, Payload: []byte(`{"a":1}`)}))
 	f.Add(AppendMessage(nil, Message{
-		ID: id1, TxID: bytes.Repeat([]byte("x"), 200), Trace: id1[:], Producer: []byte("p"),
+		ID: testID, TxID: bytes.Repeat([]byte("x"), 200), Trace: testID[:], Producer: []byte("p"),
 	}))
-	f.Add([]byte("\x02" + string(id1[:]) + "\x00\x00\x00"))
+	f.Add([]byte("\x02" + string(testID[:]) + "\x00\x00\x00"))
 	f.Fuzz(func(t *testing.T, block []byte) {
 		var again []byte
 		var last error
@@ -81,10 +81,10 @@ func FuzzMessages(f *testing.F) {
 			}
 		}
 		if last == nil && !bytes.Equal(again, block) {
-			t.Errorf("%x decodes, and encodes to %x", block, again)
+			t.Errorf("round trip changed %x to %x", block, again)
 		}
 		if last != nil && !bytes.HasPrefix(block, again) {
-			t.Errorf("%x: the records before the damage encode to %x", block, again)
+			t.Errorf("%x: the records before the corruption encode to %x", block, again)
 		}
 		if count, err := countMessages(block); count != n || (err == nil) != (last == nil) {
 			t.Errorf("%x: counted %d, %v; decoded %d, %v", block, count, err, n, last)
@@ -92,7 +92,7 @@ func FuzzMessages(f *testing.F) {
 	})
 }
 
-// FuzzMessageRoundTrip: decode(encode(x)) == x.
+// FuzzMessageRoundTrip checks that decode(encode(x)) == x.
 func FuzzMessageRoundTrip(f *testing.F) {
 	f.Add([]byte("id"), []byte("tx"), true, []byte("producer"), []byte("payload"))
 	f.Add([]byte(nil), []byte(nil), false, []byte(nil), []byte(nil))

@@ -8,16 +8,16 @@ import (
 	"queen/internal/record"
 )
 
-// sortedBlock is how many entries of the open segment share one sorted list. It limits the linear
-// part of a look-up in RAM.
-const sortedBlock = 4096
+// sortedBlockLen is how many entries of the open segment share one sorted list. It limits the
+// linear part of a lookup in memory.
+const sortedBlockLen = 4096
 
 // sortBlocks adds, for each block of entries that has become full, a list of its positions sorted
 // by (partition, base).
 func sortBlocks(sorted [][]uint32, entries []byte) [][]uint32 {
 	n := len(entries) / entryLen
-	for first := len(sorted) * sortedBlock; n-first >= sortedBlock; first += sortedBlock {
-		block := sortedPositions(entries[first*entryLen : (first+sortedBlock)*entryLen])
+	for first := len(sorted) * sortedBlockLen; n-first >= sortedBlockLen; first += sortedBlockLen {
+		block := sortedPositions(entries[first*entryLen : (first+sortedBlockLen)*entryLen])
 		for i := range block {
 			block[i] += uint32(first)
 		}
@@ -26,25 +26,25 @@ func sortBlocks(sorted [][]uint32, entries []byte) [][]uint32 {
 	return sorted
 }
 
-// sortedPositions returns the positions of the entries, sorted by (partition, base). Within a
-// partition of a queue's log the bases rise already, so a stable sort by partition is enough. It is
-// a radix sort over the bytes in which the partition ids differ, and takes 5 to 20 ns per entry; a
-// comparison sort takes
-// 100. If the bases do not rise after all, a comparison sort follows.
+// sortedPositions returns the positions of the entries, sorted by (partition, base). Bases already
+// increase within a partition, so a stable sort by partition is enough. A radix sort over the bytes
+// in which the partition IDs differ takes 5 to 20 ns per entry, against 100 ns for a comparison
+// sort, which is the fallback if the bases do not increase.
 func sortedPositions(entries []byte) []uint32 {
 	n := len(entries) / entryLen
 	positions := make([]uint32, n)
-	var same, any uint64 = ^uint64(0), 0
+	inAll := ^uint64(0) // bits set in all IDs
+	inAny := uint64(0)  // bits set in at least one ID
 	for i := range positions {
 		positions[i] = uint32(i)
 		p := uint64(entryPartition(entryAt(entries, i)))
-		same = same & p
-		any = any | p
+		inAll &= p
+		inAny |= p
 	}
 	other := make([]uint32, n)
 	for b := range 8 {
-		if byte((any&^same)>>(8*b)) == 0 {
-			continue // all ids have the same value in this byte
+		if byte((inAny&^inAll)>>(8*b)) == 0 {
+			continue // all IDs have the same value in this byte
 		}
 		var next [257]uint32
 		for i := range n {
@@ -75,9 +75,9 @@ func compareKey(p record.PartitionID, base int64, q record.PartitionID, offset i
 	return cmp.Or(cmp.Compare(p, q), cmp.Compare(base, offset))
 }
 
-// lastAtOrBelow returns how many of n sorted items have a key at or below the given one. key(i) may
-// fail.
-func lastAtOrBelow(
+// countAtOrBelow returns how many of n sorted items have a key at or below the given one. key(i)
+// may fail.
+func countAtOrBelow(
 	n int, p record.PartitionID, offset int64, key func(i int) (record.PartitionID, int64, error),
 ) (int, error) {
 	low := 0
@@ -97,8 +97,8 @@ func lastAtOrBelow(
 	return low, nil
 }
 
-// holds says whether the append of this entry contains the record with this offset.
-func holds(e []byte, p record.PartitionID, offset int64) bool {
+// containsOffset reports whether the append of this entry contains the record with this offset.
+func containsOffset(e []byte, p record.PartitionID, offset int64) bool {
 	base := entryBase(e)
 	return entryPartition(e) == p && base <= offset && offset-base < int64(entryCount(e))
 }

@@ -12,14 +12,14 @@ import (
 	"queen/internal/record"
 )
 
-// Options of a Store.
+// Options configures a Store.
 type Options struct {
 	FS  vfs.FS
-	Dir string // holds one folder per queue; Settle creates it if missing
-	// a segment is sealed when it reaches this length; 0: DefaultSealBytes. It may change from boot
-	// to boot
+	Dir string // holds one directory per queue; Reconcile creates it if missing
+	// SealBytes is the size at which a segment is sealed; 0 means DefaultSealBytes. It may change
+	// between restarts.
 	SealBytes  int64
-	Generation uint32 // part of every Ref; must be new at each boot, restore and rewrite
+	Generation uint32 // part of every Ref; must change with each startup, restore and rewrite
 }
 
 // Tail is the end of a queue's log: the number of the last segment and the length of its file in
@@ -40,9 +40,9 @@ type Frame struct {
 	Body      []byte
 }
 
-// ErrShort means that the files of a queue hold less than its tail says. ShortError has the
-// numbers.
-var ErrShort = errors.New("segment files are shorter than the state says")
+// ErrShort means that the files of a queue end before its recorded tail. See ShortError for
+// details.
+var ErrShort = errors.New("segment files are shorter than the state expects")
 
 // ShortError names a file that is too short or missing (Found is 0). It matches ErrShort.
 type ShortError struct {
@@ -51,101 +51,103 @@ type ShortError struct {
 }
 
 func (e *ShortError) Error() string {
-	return fmt.Sprintf("%s: holds %d bytes, %d are wanted", e.File, e.Found, e.Wanted)
+	return fmt.Sprintf("%s: file has %d bytes, expected %d", e.File, e.Found, e.Wanted)
 }
 
 // Unwrap returns ErrShort.
 func (e *ShortError) Unwrap() error { return ErrShort }
 
-// damaged returns an error that names the file and the byte where stored data is not what was
-// written.
-func damaged(file string, off int64, why error) error {
-	return fmt.Errorf("%s at byte %d: %w: %w", file, off, why, record.ErrCorrupt)
+// corruptionError wraps cause and record.ErrCorrupt, and adds the file and offset of the
+// corruption.
+func corruptionError(file string, off int64, cause error) error {
+	return fmt.Errorf("%s at byte %d: %w: %w", file, off, cause, record.ErrCorrupt)
 }
 
 // Store holds the segment logs of all queues of one node.
 //
-// One goroutine, the state machine, calls Attach, Settle and Append. Sync, View, Bodies and all
+// One goroutine, the state machine, calls Attach, Reconcile and Append. Sync, View, Bodies and all
 // methods of a View may run concurrently on any goroutine. mu guards what they share: the map of
 // queues, and the fields of each log that View copies. The writer reads these fields without mu,
 // because only the writer changes them.
 //
-//	Append:  encode all frames -> one WriteAt -> mark the file dirty -> publish entries and tail under mu -> seal when due
-//	Sync:    take the dirty lists under mu -> fsync files -> fsync folders -> close sealed files
-//	View:    copy slice headers under mu
+//	Append: encode frames -> one WriteAt -> mark dirty -> publish under mu -> seal when full
+//	Sync:   take the dirty lists under mu -> fsync files, then directories -> close sealed files
+//	View:   copy slice headers under mu
 type Store struct {
-	o       Options
-	handles handles
-	maps    maps
-	buffers buffers
+	opts    Options
+	handles handleCache
+	mmaps   mmapCache
+	buffers bufferPool
 
-	syncing sync.Mutex // one Sync at a time: a second one must not return before the files of the first are durable
+	// syncMu serializes Sync: a second call must not return before the files taken by the first are
+	// durable.
+	syncMu sync.Mutex
 
-	unsettled []*attachment // queues attached at boot whose files are not adjusted yet
+	recovering []*queueRecovery // queues that are attached but not yet reconciled
 
 	mu        sync.Mutex
 	queues    map[record.QueueID]*queueLog
 	files     map[*appendFile]struct{} // open for appending, or sealed but not yet durable
 	dirtyDirs []string                 // in the order they became dirty
-	uses      uint64                   // use counter of append files, to close the least recently used
-	failed    error                    // first failed write or fsync: the store accepts nothing more
+	useClock  uint64                   // logical clock for LRU eviction of append files
+	failure   error                    // first write or fsync error; fails all later appends and syncs
 	closed    bool
 
 	buf []byte // only used by the writer
 
-	appendFiles int // approximate limit of files open for appending
+	maxOpenFiles int // approximate limit of files open for appending
 
-	tryBeginWriting func(f vfs.File, from, length int64) // durable.TryBeginWriting, except in tests
+	startWriteback func(f vfs.File, from, length int64) // durable.TryBeginWriting, except in tests
 }
 
 // queueLog is the log of one queue. Its slices only grow or are replaced (Drop), because Views hold
 // shorter copies of them.
 type queueLog struct {
-	id      record.QueueID
-	dir     string
-	made    bool      // dir exists
-	sealed  []*sealed // all sealed segments except the dropped ones
-	dropped Dropped
-	open    bool   // segment tail.Seg accepts appends
-	entries []byte // of the open segment: entryLen bytes per frame, in file order
-	sorted  [][]uint32
-	last    record.Micros // stamp of the last frame, or record.Beginning if there is none
-	tail    Tail
-	file    *appendFile // of the open segment; nil until the first append
+	id        record.QueueID
+	dir       string
+	dirExists bool
+	sealed    []*sealedSegment // all sealed segments except the dropped ones
+	dropped   Dropped
+	open      bool   // segment tail.Seg accepts appends
+	entries   []byte // of the open segment: entryLen bytes per frame, in file order
+	sorted    [][]uint32
+	lastTS    record.Micros // timestamp of the last frame, or record.Beginning if there is none
+	tail      Tail
+	file      *appendFile // of the open segment; nil until the first append
 }
 
-// Open reads nothing and changes nothing on the disk: Attach reads a queue, and Settle prepares the
-// disk for appends.
-func Open(o Options) (*Store, error) {
-	if o.FS == nil || o.Dir == "" {
-		return nil, errors.New("segment store: file system or folder is not set")
+// Open returns a Store without accessing the disk. Call Attach for each queue and then Reconcile
+// before appending.
+func Open(opts Options) (*Store, error) {
+	if opts.FS == nil || opts.Dir == "" {
+		return nil, errors.New("segment store: FS and Dir are required")
 	}
-	if o.SealBytes < 0 {
-		return nil, fmt.Errorf("segment store: seal at %d bytes", o.SealBytes)
+	if opts.SealBytes < 0 {
+		return nil, fmt.Errorf("segment store: invalid SealBytes %d", opts.SealBytes)
 	}
-	if o.SealBytes == 0 {
-		o.SealBytes = DefaultSealBytes
+	if opts.SealBytes == 0 {
+		opts.SealBytes = DefaultSealBytes
 	}
 	s := &Store{
-		o:       o,
-		handles: handles{fs: o.FS, open: make(map[string]*handle)},
-		maps:    maps{fs: o.FS, open: make(map[mapKey]*mapping)},
-		queues:  make(map[record.QueueID]*queueLog),
-		files:   make(map[*appendFile]struct{}),
-
-		appendFiles: appendFiles(), tryBeginWriting: durable.TryBeginWriting,
+		opts:           opts,
+		handles:        handleCache{fs: opts.FS, open: make(map[string]*handle)},
+		mmaps:          mmapCache{fs: opts.FS, open: make(map[mapKey]*mapping)},
+		queues:         make(map[record.QueueID]*queueLog),
+		files:          make(map[*appendFile]struct{}),
+		maxOpenFiles:   appendFileLimit(),
+		startWriteback: durable.TryBeginWriting,
 	}
 	return s, nil
 }
 
 // Append writes frames, in order, into one segment of the queue. It returns the position of each
-// frame and the new tail. The bytes are not durable until Sync. Stamps must never fall within a
-// queue. A frame that breaks a rule is refused before anything is written. An error of the file
-// system is permanent: this call and all later ones fail.
+// frame and the new tail. The bytes are not durable until Sync. Timestamps must not decrease within
+// a queue. An invalid frame is rejected before anything is written. A file system error is
+// permanent: this call and all later ones fail.
 func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail, error) {
 	s.mu.Lock()
 	q := s.queues[queue]
-	err := s.usable()
+	err := s.checkUsable()
 	s.mu.Unlock()
 	if err != nil {
 		return nil, Tail{}, err
@@ -156,7 +158,7 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	if len(frames) == 0 {
 		return nil, q.tail, nil
 	}
-	if err := q.check(frames); err != nil {
+	if err := q.validateFrames(frames); err != nil {
 		return nil, Tail{}, fmt.Errorf("append to queue %d: %w", queue, err)
 	}
 	tail := q.tail
@@ -167,22 +169,31 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 		entries = nil
 		buf = appendSegmentHeader(buf, queue, tail.Seg)
 	}
-	if size := tail.Len + int64(len(buf)) + framesLen(frames); size > maxSegment {
-		return nil, Tail{}, fmt.Errorf("append to queue %d: segment %d would have %d bytes", queue, tail.Seg, size)
+	if size := tail.Len + int64(len(buf)) + framesLen(frames); size > maxSegmentLen {
+		return nil, Tail{}, fmt.Errorf("append to queue %d: segment %d would be too large (%d bytes)",
+			queue, tail.Seg, size)
 	}
 	refs := make([]record.Ref, len(frames))
 	for i, f := range frames {
 		off := tail.Len + int64(len(buf))
 		buf = appendFrame(buf, queue, f)
 		length := tail.Len + int64(len(buf)) - off
-		refs[i] = record.Ref{Gen: s.o.Generation, Seg: tail.Seg, Off: uint32(off), Len: uint32(length)}
-		h := head{partition: f.Partition, ts: f.TS, base: f.Base, count: f.Count, weight: f.Weight, flags: f.Flags}
+		refs[i] = record.Ref{Gen: s.opts.Generation, Seg: tail.Seg, Off: uint32(off), Len: uint32(length)}
+		h := frameHeader{
+			partition: f.Partition,
+			ts:        f.TS,
+			base:      f.Base,
+			count:     f.Count,
+			weight:    f.Weight,
+			flags:     f.Flags,
+		}
 		entries = appendEntry(entries, h, refs[i].Off, refs[i].Len)
 	}
 	if err := s.write(q, tail, buf); err != nil {
 		return nil, Tail{}, s.fail(err)
 	}
-	if s.buf = buf; cap(buf) > keepBuffer {
+	s.buf = buf
+	if cap(buf) > maxPooledBuffer {
 		s.buf = nil
 	}
 	tail.Len += int64(len(buf))
@@ -193,9 +204,9 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	q.entries = entries
 	q.sorted = sorted
 	q.tail = tail
-	q.last = frames[len(frames)-1].TS
+	q.lastTS = frames[len(frames)-1].TS
 	s.mu.Unlock()
-	if tail.Len >= s.o.SealBytes {
+	if tail.Len >= s.opts.SealBytes {
 		if err := s.seal(q); err != nil {
 			return nil, Tail{}, s.fail(err)
 		}
@@ -203,11 +214,11 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	return refs, tail, nil
 }
 
-// keepBuffer is the largest write buffer, or read buffer in the pool, that is kept for reuse.
-const keepBuffer = 4 << 20
+// maxPooledBuffer is the size of the largest read or write buffer that is kept for reuse.
+const maxPooledBuffer = 4 << 20
 
 func (s *Store) newLog(queue record.QueueID) *queueLog {
-	return &queueLog{id: queue, dir: s.queueDir(queue), last: record.Beginning}
+	return &queueLog{id: queue, dir: s.queueDir(queue), lastTS: record.Beginning}
 }
 
 func framesLen(frames []Frame) (n int64) {
@@ -225,19 +236,19 @@ func (q *queueLog) sortedFor(seg uint32) [][]uint32 {
 	return q.sorted
 }
 
-func (q *queueLog) check(frames []Frame) error {
-	last := q.last
+func (q *queueLog) validateFrames(frames []Frame) error {
+	last := q.lastTS
 	for i := range frames {
 		f := &frames[i]
 		if f.TS < last {
-			return fmt.Errorf("stamp %d is below %d", f.TS, last)
+			return fmt.Errorf("timestamp %d is before the previous timestamp %d", f.TS, last)
 		}
 		last = f.TS
-		if err := checkNumbers(f.Base, f.Count, f.Weight, f.Flags); err != nil {
+		if err := validateFrameFields(f.Base, f.Count, f.Weight, f.Flags); err != nil {
 			return err
 		}
-		if len(f.Body) == 0 || len(f.Body) > maxBody {
-			return fmt.Errorf("body of %d bytes", len(f.Body))
+		if len(f.Body) == 0 || len(f.Body) > maxBodyLen {
+			return fmt.Errorf("invalid body length %d", len(f.Body))
 		}
 	}
 	return nil
@@ -247,16 +258,16 @@ func (q *queueLog) check(frames []Frame) error {
 func (s *Store) seal(q *queueLog) error {
 	positions := sortedPositions(q.entries)
 	index := encodeIndex(q.id, q.tail.Seg, q.entries, positions)
-	x := newSealed(q.tail.Seg, index)
+	sealed := newSealedSegment(q.tail.Seg, index)
 	if err := s.writeIndex(q, q.tail.Seg, index); err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if q.file != nil {
-		q.file.done = true
+		q.file.sealed = true
 	}
-	q.sealed = append(q.sealed, x)
+	q.sealed = append(q.sealed, sealed)
 	q.open = false
 	q.entries = nil
 	q.sorted = nil
@@ -264,13 +275,13 @@ func (s *Store) seal(q *queueLog) error {
 	return nil
 }
 
-// usable returns an error if the store is closed or has failed. The caller holds mu.
-func (s *Store) usable() error {
+// checkUsable returns an error if the store is closed or has failed. The caller holds mu.
+func (s *Store) checkUsable() error {
 	if s.closed {
 		return errors.New("segment store is closed")
 	}
-	if s.failed != nil {
-		return fmt.Errorf("segment store has failed before: %w", s.failed)
+	if s.failure != nil {
+		return fmt.Errorf("segment store is unusable after an earlier error: %w", s.failure)
 	}
 	return nil
 }
@@ -278,8 +289,8 @@ func (s *Store) usable() error {
 func (s *Store) fail(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failed == nil {
-		s.failed = err
+	if s.failure == nil {
+		s.failure = err
 	}
 	return err
 }
@@ -289,7 +300,7 @@ func (s *Store) fail(err error) error {
 func (s *Store) View(queue record.QueueID) View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v := View{s: s, queue: queue}
+	v := View{store: s, queue: queue}
 	if q := s.queues[queue]; q != nil {
 		v.dir = q.dir
 		v.tail = q.tail
@@ -301,11 +312,10 @@ func (s *Store) View(queue record.QueueID) View {
 }
 
 // Close closes all files; a file that is being read is closed when its reader is done. Close does
-// not sync: a crash may still lose what was not synced, as after any other stop. It is safe to call
-// twice.
+// not sync, so a crash may still lose unsynced appends. It is safe to call twice.
 func (s *Store) Close() error {
-	s.syncing.Lock()
-	defer s.syncing.Unlock()
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var errs []error
@@ -318,6 +328,6 @@ func (s *Store) Close() error {
 		s.dirtyDirs = nil
 	}
 	s.handles.close()
-	s.maps.close()
+	s.mmaps.close()
 	return errors.Join(errs...)
 }

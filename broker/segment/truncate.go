@@ -8,14 +8,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// truncate cuts a file to size bytes, durably. vfs has no truncation. If the underlying file is one
-// of the operating system, it is truncated directly; after a crash it has its old or its new
-// length. Otherwise the remaining part is copied to a new file, which is renamed over the old one;
-// after a crash one of the two is there, complete.
+// truncate durably shortens a file to size bytes, which vfs does not support. An OS file is
+// truncated directly; after a crash it has either the old or the new length. On other file systems
+// the prefix is copied to a new file that atomically replaces the old one.
 func (s *Store) truncate(dir, path string, size int64) error {
-	f, err := s.o.FS.OpenReadWrite(path, writeCategory)
+	f, err := s.opts.FS.OpenReadWrite(path, writeCategory)
 	if err != nil {
-		return fmt.Errorf("cut %s: %w", path, err)
+		return fmt.Errorf("truncate %s: %w", path, err)
 	}
 	if t, ok := f.(interface{ Truncate(size int64) error }); ok {
 		err = t.Truncate(size)
@@ -23,21 +22,21 @@ func (s *Store) truncate(dir, path string, size int64) error {
 			err = f.Sync()
 		}
 		if err = errors.Join(err, f.Close()); err != nil {
-			return fmt.Errorf("cut %s: %w", path, err)
+			return fmt.Errorf("truncate %s: %w", path, err)
 		}
 		return nil
 	}
 	if err := errors.Join(s.copyPrefix(path+tempExt, f, size), f.Close()); err != nil {
-		return fmt.Errorf("cut %s: %w", path, err)
+		return fmt.Errorf("truncate %s: %w", path, err)
 	}
-	if err := s.o.FS.Rename(path+tempExt, path); err != nil {
-		return fmt.Errorf("cut %s: %w", path, err)
+	if err := s.opts.FS.Rename(path+tempExt, path); err != nil {
+		return fmt.Errorf("truncate %s: %w", path, err)
 	}
 	return s.syncDir(dir)
 }
 
 func (s *Store) copyPrefix(temp string, from vfs.File, size int64) error {
-	to, err := s.o.FS.Create(temp, writeCategory)
+	to, err := s.opts.FS.Create(temp, writeCategory)
 	if err != nil {
 		return err
 	}
