@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"sort"
 
 	"queen/internal/record"
 )
@@ -45,23 +44,6 @@ func (d Dropped) With(segs ...uint32) Dropped {
 type Gone struct {
 	Queue    record.QueueID
 	Segments []uint32 // nil: the whole directory
-}
-
-// Dead returns the segments that lie below a position and hold no live append. It calls live with
-// the first and the last timestamp of a segment; live reports whether anything between them is
-// still needed. The open segment is included only if all of it lies below the position.
-func (v View) Dead(below Tail, live func(first, last record.Micros) bool) (segs []uint32) {
-	for _, sealed := range v.sealed {
-		if (sealed.seg < below.Seg || sealed.seg == below.Seg && sealed.size <= below.Len) &&
-			!live(sealed.firstTS, sealed.lastTS) {
-			segs = append(segs, sealed.seg)
-		}
-	}
-	if n := len(v.entries) / entryLen; n > 0 && below == v.tail &&
-		!live(entryTS(v.entries), entryTS(entryAt(v.entries, n-1))) {
-		segs = append(segs, v.tail.Seg)
-	}
-	return segs
 }
 
 // Drop removes segments from a queue's log: new Views do not show them. Dropping the open segment
@@ -174,37 +156,3 @@ func (s *Store) wrapIfDropped(queue record.QueueID, seg uint32, err error) error
 	}
 	return fmt.Errorf("segment %d of queue %d has been removed: %w", seg, queue, record.ErrStaleRef)
 }
-
-// Oldest returns the timestamp of the first append at or after from. It reads at most one chunk of
-// an index file.
-func (v View) Oldest(from record.Micros) (record.Micros, bool, error) {
-	i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].lastTS >= from })
-	if i < len(v.sealed) {
-		sealed := v.sealed[i]
-		if sealed.firstTS >= from {
-			return sealed.firstTS, true, nil
-		}
-		c := sort.Search(len(sealed.chunks), func(c int) bool { return sealed.chunks[c].firstTS >= from })
-		oldest := sealed.lastTS
-		if c < len(sealed.chunks) {
-			oldest = sealed.chunks[c].firstTS
-		}
-		_, err := v.readChunks(sealed, c-1, c, func(part []byte) (bool, error) {
-			for ; len(part) > 0; part = part[entryLen:] {
-				if ts := entryTS(part); ts >= from {
-					oldest = min(oldest, ts)
-					return false, nil
-				}
-			}
-			return true, nil
-		})
-		return oldest, err == nil, err
-	}
-	if e := v.openEntriesInRange(from, maxTimestamp); len(e) > 0 {
-		return entryTS(e), true, nil
-	}
-	return 0, false, nil
-}
-
-// maxTimestamp is later than every timestamp.
-const maxTimestamp = record.Micros(1<<63 - 1)

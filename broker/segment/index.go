@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"sort"
 
 	"queen/internal/record"
 )
@@ -165,4 +166,65 @@ func (s *sealedSegment) chunkExtent(c int) (off int64, length int) {
 func (s *sealedSegment) runExtent(r int) (off int64, length int) {
 	n := min(runEntries, s.frames-r*runEntries)
 	return indexHeaderLen + int64(s.frames)*entryLen + int64(r)*runEntries*4, n * 4
+}
+
+// chunkRange returns the range of chunks [first, last) that contains all appends with from <= TS <
+// before.
+func (s *sealedSegment) chunkRange(from, before record.Micros) (first, last int) {
+	if s.lastTS < from || s.firstTS >= before {
+		return 0, 0
+	}
+	// The chunk before the first one that starts at or after from may also contain matching
+	// appends.
+	first = sort.Search(len(s.chunks), func(i int) bool { return s.chunks[i].firstTS >= from })
+	last = sort.Search(len(s.chunks), func(i int) bool { return s.chunks[i].firstTS >= before })
+	return max(first-1, 0), last
+}
+
+// sortedReader reads the entries of a sealed segment in the order of (partition, base). It caches
+// the last run and the last chunk.
+type sortedReader struct {
+	file      *handle
+	sealed    *sealedSegment
+	run       int // the run in positions; -1: none
+	positions [runEntries * 4]byte
+	chunk     int // the chunk in entries; -1: none
+	entries   [chunkEntries * entryLen]byte
+}
+
+func newSortedReader(f *handle, sealed *sealedSegment) *sortedReader {
+	return &sortedReader{file: f, sealed: sealed, run: -1, chunk: -1}
+}
+
+// entry returns entry i of the sorted order. The result is valid until the next call.
+func (r *sortedReader) entry(i int) ([]byte, error) {
+	if run := i / runEntries; run != r.run {
+		off, n := r.sealed.runExtent(run)
+		r.run = -1
+		if err := r.read(r.positions[:n], off, r.sealed.runs[run].crc); err != nil {
+			return nil, err
+		}
+		r.run = run
+	}
+	pos := int(binary.BigEndian.Uint32(r.positions[i%runEntries*4:]))
+	if chunk := pos / chunkEntries; chunk != r.chunk {
+		off, n := r.sealed.chunkExtent(chunk)
+		r.chunk = -1
+		if err := r.read(r.entries[:n], off, r.sealed.chunks[chunk].crc); err != nil {
+			return nil, err
+		}
+		r.chunk = chunk
+	}
+	return entryAt(r.entries[:], pos%chunkEntries), nil
+}
+
+// read fills b from the index file and verifies it against the checksum in memory.
+func (r *sortedReader) read(b []byte, off int64, sum uint32) error {
+	if err := readFull(r.file, r.file.path, b, off); err != nil {
+		return err
+	}
+	if checksum(b) != sum {
+		return corruptionError(r.file.path, off, errIndexChanged)
+	}
+	return nil
 }

@@ -220,3 +220,30 @@ func countMessages(block []byte) (int, error) {
 	}
 	return n, nil
 }
+
+// load verifies that frame matches the listed append and points b at its records.
+func (b *frameBody) load(frame []byte, list *record.Listing, a record.Append) error {
+	h, block, err := decodeFrame(frame)
+	if err != nil {
+		return err
+	}
+	if want := list.Partitions[a.Partition].ID; h.queue != list.Queue || h.partition != want {
+		return fmt.Errorf("frame does not match the listing: queue %d, partition %d, expected %d, %d",
+			h.queue, h.partition, list.Queue, want)
+	}
+	if h.fingerprint != a.Checksum {
+		return fmt.Errorf("frame does not match the listing: partition %d, timestamp %d, offset %d, %d records",
+			h.partition, h.ts, h.base, h.count)
+	}
+	b.block = block
+	b.header = record.Header{
+		TS:        h.ts,
+		Partition: h.partition,
+		Base:      h.base,
+		Count:     h.count,
+		Weight:    h.weight,
+		Flags:     h.flags,
+		Ref:       record.Ref{Gen: list.Gen, Seg: a.Seg, Off: a.Off, Len: a.Len},
+	}
+	return nil
+}

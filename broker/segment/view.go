@@ -1,11 +1,16 @@
 package segment
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"fmt"
 	"iter"
+	"math"
 	"slices"
 	"sort"
 
+	"queen/broker/retention"
 	"queen/internal/record"
 )
 
@@ -223,4 +228,302 @@ func findInRun(f *handle, sealed *sealedSegment, r int, p record.PartitionID, of
 		return nil, err
 	}
 	return e, nil
+}
+
+// First returns the oldest append of partition p that is timestamped at or after from and holds a
+// record at offset low or above.
+//
+// In a queue's log, the timestamps and the offsets of a partition increase together. So the
+// matching appends are always the last ones of the partition, in each segment and overall, and
+// First does a binary search for their beginning. It starts with the oldest segment that ends at or
+// after from. In a segment that has the partition it reads about ten chunks of the index file, each
+// verified.
+func (v View) First(p record.PartitionID, from record.Micros, low int64) (record.Header, bool, error) {
+	matches := func(e []byte) bool {
+		return entryTS(e) >= from && entryBase(e)+int64(entryCount(e)) > low
+	}
+	i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].lastTS >= from })
+	for _, sealed := range v.sealed[i:] {
+		e, err := v.firstSealed(sealed, p, low, matches)
+		if err != nil {
+			return record.Header{}, false, err
+		}
+		if e != nil {
+			return entryHeader(e, v.store.opts.Generation, sealed.seg), true, nil
+		}
+	}
+	if e := v.firstOpen(p, matches); e != nil {
+		return entryHeader(e, v.store.opts.Generation, v.tail.Seg), true, nil
+	}
+	return record.Header{}, false, nil
+}
+
+// firstOpen searches each sorted block, oldest first, then scans the newest entries.
+func (v View) firstOpen(p record.PartitionID, matches func(e []byte) bool) []byte {
+	for _, block := range v.sorted {
+		entry := func(i int) []byte { return entryAt(v.entries, int(block[i])) }
+		i := sort.Search(len(block), func(i int) bool { return atOrAfterMatch(entry(i), p, matches) })
+		if i < len(block) && entryPartition(entry(i)) == p {
+			return entry(i)
+		}
+	}
+	for i := len(v.sorted) * sortedBlockLen; i < len(v.entries)/entryLen; i++ {
+		if e := entryAt(v.entries, i); entryPartition(e) == p && matches(e) {
+			return e
+		}
+	}
+	return nil
+}
+
+// atOrAfterMatch is the predicate for a binary search over entries sorted by (partition, base). It
+// reports whether e is at or after the first matching entry of partition p.
+func atOrAfterMatch(e []byte, p record.PartitionID, matches func(e []byte) bool) bool {
+	q := entryPartition(e)
+	return q > p || q == p && matches(e)
+}
+
+// firstSealed searches the sorted positions of a sealed segment, from the run that may hold offset
+// low up to the runs of higher partitions.
+func (v View) firstSealed(
+	sealed *sealedSegment, p record.PartitionID, low int64, matches func(e []byte) bool,
+) ([]byte, error) {
+	first := sort.Search(len(sealed.runs), func(i int) bool {
+		return compareKey(sealed.runs[i].partition, sealed.runs[i].base, p, low) > 0
+	}) - 1
+	last := sort.Search(len(sealed.runs), func(i int) bool { return sealed.runs[i].partition > p })
+	if last == 0 {
+		return nil, nil // all partitions in the segment are higher
+	}
+	f, err := v.openIndex(sealed)
+	if err != nil {
+		return nil, err
+	}
+	defer v.store.handles.release(f)
+	r := newSortedReader(f, sealed)
+	begin := max(first, 0) * runEntries
+	end := min(last*runEntries, sealed.frames)
+	for low, high := begin, end; low < high; {
+		mid := int(uint(low+high) >> 1)
+		e, err := r.entry(mid)
+		if err != nil {
+			return nil, err
+		}
+		if atOrAfterMatch(e, p, matches) {
+			high = mid
+		} else {
+			low = mid + 1
+		}
+		begin = low
+	}
+	if begin == end {
+		return nil, nil
+	}
+	e, err := r.entry(begin)
+	if err != nil || entryPartition(e) != p {
+		return nil, err
+	}
+	return e, nil
+}
+
+// First is the first append of a partition at or after some timestamp.
+type First struct {
+	Partition record.PartitionID
+	Stamp     record.Micros
+	Base      int64 // offset of the first record of the append
+}
+
+// searchCost is how many entries can be scanned in the time that First needs to search one segment
+// for one partition.
+const searchCost = 1000
+
+// Firsts finds, for each of these partitions, the oldest append timestamped at or after from. Each
+// of them must have one.
+//
+// Most partitions of a busy queue appear early, so FirstAppends scans the entries in timestamp
+// order. It switches to First for the remaining partitions as soon as that is cheaper.
+func (v View) Firsts(parts []First, from record.Micros) error {
+	missing := partitionMap{limit: uint64(2*len(parts)) + 1024}
+	for i := range parts {
+		missing.set(parts[i].Partition, uint32(i))
+	}
+	found := make([]bool, len(parts))
+	remaining := len(parts)
+	unscanned := v.estimateCount(from, math.MaxInt64)
+	scanIsCheaper := func() bool { return remaining > 0 && unscanned < remaining*(len(v.sealed)+1)*searchCost }
+	if scanIsCheaper() {
+		err := v.scanRange(from, math.MaxInt64, func(_ uint32, entries []byte) (bool, error) {
+			unscanned -= len(entries) / entryLen
+			for ; len(entries) > 0 && remaining > 0; entries = entries[entryLen:] {
+				if i, ok := missing.get(entryPartition(entries)); ok && !found[i] {
+					parts[i].Stamp = entryTS(entries)
+					parts[i].Base = entryBase(entries)
+					found[i] = true
+					remaining--
+				}
+			}
+			return scanIsCheaper(), nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	for i := range parts {
+		if found[i] {
+			continue
+		}
+		p := &parts[i]
+		h, ok, err := v.First(p.Partition, from, 0)
+		if err != nil {
+			return err
+		}
+		if !ok {
+			return fmt.Errorf("queue %d: partition %d has no append at or after %d: %w",
+				v.queue, p.Partition, from, record.ErrCorrupt)
+		}
+		p.Stamp = h.TS
+		p.Base = h.Base
+	}
+	return nil
+}
+
+// List calls ListSpans with one span: from <= TS < before.
+func (v View) List(ctx context.Context, from, before record.Micros) (record.Listing, error) {
+	return v.ListOf(ctx, []retention.Span{{From: from, To: before}})
+}
+
+// ListOf lists the appends of some spans, which are in order and do not overlap. The caller fills
+// in K, Start, End, Lost and the names of the partitions.
+//
+// This is the inner loop of a window's listing: it takes about 20 ns per append, allocates its
+// memory once, and keeps nothing but the list.
+func (v View) ListOf(ctx context.Context, spans []retention.Span) (record.Listing, error) {
+	capacity := 0
+	for _, span := range spans {
+		capacity += v.estimateCount(span.From, span.To)
+	}
+	if int64(capacity) > math.MaxUint32 {
+		return record.Listing{}, fmt.Errorf("queue %d: %d appends are too many for one listing", v.queue, capacity)
+	}
+	l := newListingBuilder(v.queue, v.store.opts.Generation, capacity)
+	for _, span := range spans {
+		err := v.scanRange(span.From, span.To, func(seg uint32, entries []byte) (bool, error) {
+			l.add(seg, entries)
+			return true, ctx.Err()
+		})
+		if err != nil {
+			return record.Listing{}, err
+		}
+	}
+	return l.finish(), nil
+}
+
+// estimateCount returns the number of appends with from <= TS < before. In each segment that
+// contains from or before it may count up to two chunks too many.
+func (v View) estimateCount(from, before record.Micros) (n int) {
+	for _, sealed := range v.sealed {
+		if first, last := sealed.chunkRange(from, before); first < last {
+			n += min(last*chunkEntries, sealed.frames) - first*chunkEntries
+		}
+	}
+	return n + len(v.openEntriesInRange(from, before))/entryLen
+}
+
+// openEntriesInRange returns the entries of the open segment with from <= TS < before.
+func (v View) openEntriesInRange(from, before record.Micros) []byte {
+	n := len(v.entries) / entryLen
+	index := func(ts record.Micros) int {
+		return sort.Search(n, func(i int) bool { return entryTS(entryAt(v.entries, i)) >= ts })
+	}
+	first := index(from)
+	return v.entries[first*entryLen : max(first, index(before))*entryLen]
+}
+
+// scanRange calls fn with the entries of from <= TS < before in timestamp order, in pieces of one
+// segment each, until fn returns false or an error.
+func (v View) scanRange(from, before record.Micros, fn func(seg uint32, entries []byte) (more bool, err error)) error {
+	for _, sealed := range v.sealed {
+		first, last := sealed.chunkRange(from, before)
+		if first >= last {
+			continue
+		}
+		more, err := v.readChunks(sealed, first, last, func(part []byte) (bool, error) {
+			for len(part) > 0 && entryTS(part) < from {
+				part = part[entryLen:]
+			}
+			for len(part) > 0 && entryTS(part[len(part)-entryLen:]) >= before {
+				part = part[:len(part)-entryLen]
+			}
+			return fn(sealed.seg, part)
+		})
+		if !more || err != nil {
+			return err
+		}
+	}
+	_, err := fn(v.tail.Seg, v.openEntriesInRange(from, before))
+	return err
+}
+
+// Dead returns the segments that lie below a position and hold no live append. It calls live with
+// the first and the last timestamp of a segment; live reports whether anything between them is
+// still needed. The open segment is included only if all of it lies below the position.
+func (v View) Dead(below Tail, live func(first, last record.Micros) bool) (segs []uint32) {
+	for _, sealed := range v.sealed {
+		if (sealed.seg < below.Seg || sealed.seg == below.Seg && sealed.size <= below.Len) &&
+			!live(sealed.firstTS, sealed.lastTS) {
+			segs = append(segs, sealed.seg)
+		}
+	}
+	if n := len(v.entries) / entryLen; n > 0 && below == v.tail &&
+		!live(entryTS(v.entries), entryTS(entryAt(v.entries, n-1))) {
+		segs = append(segs, v.tail.Seg)
+	}
+	return segs
+}
+
+// Oldest returns the timestamp of the first append at or after from. It reads at most one chunk of
+// an index file.
+func (v View) Oldest(from record.Micros) (record.Micros, bool, error) {
+	i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].lastTS >= from })
+	if i < len(v.sealed) {
+		sealed := v.sealed[i]
+		if sealed.firstTS >= from {
+			return sealed.firstTS, true, nil
+		}
+		c := sort.Search(len(sealed.chunks), func(c int) bool { return sealed.chunks[c].firstTS >= from })
+		oldest := sealed.lastTS
+		if c < len(sealed.chunks) {
+			oldest = sealed.chunks[c].firstTS
+		}
+		_, err := v.readChunks(sealed, c-1, c, func(part []byte) (bool, error) {
+			for ; len(part) > 0; part = part[entryLen:] {
+				if ts := entryTS(part); ts >= from {
+					oldest = min(oldest, ts)
+					return false, nil
+				}
+			}
+			return true, nil
+		})
+		return oldest, err == nil, err
+	}
+	if e := v.openEntriesInRange(from, maxTimestamp); len(e) > 0 {
+		return entryTS(e), true, nil
+	}
+	return 0, false, nil
+}
+
+// maxTimestamp is later than every timestamp.
+const maxTimestamp = record.Micros(1<<63 - 1)
+
+// segmentSize returns the length of a segment up to its last frame, or 0 if there is no such
+// segment.
+func (v View) segmentSize(seg uint32) int64 {
+	if i, ok := slices.BinarySearchFunc(v.sealed, seg, func(x *sealedSegment, seg uint32) int {
+		return cmp.Compare(x.seg, seg)
+	}); ok {
+		return v.sealed[i].size
+	}
+	if seg == v.tail.Seg && len(v.entries) > 0 {
+		return v.tail.Len
+	}
+	return 0
 }
