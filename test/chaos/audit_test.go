@@ -15,23 +15,23 @@ import (
 	"queen/test/harness"
 )
 
-// fetched is a record in a node's log.
-type fetched struct {
+// fetchedRecord is a record in a node's log.
+type fetchedRecord struct {
 	Offset        int64
 	TransactionID string `json:"transactionId"`
 	TS            string
 	Payload       json.RawMessage
 }
 
-type place struct{ queue, partition string }
+type partitionKey struct{ queue, partition string }
 
 // readLog reads every partition from its beginning.
-func (c *cluster) readLog(t testing.TB, n *node) map[place][]fetched {
+func (c *cluster) readLog(t testing.TB, n *node) map[partitionKey][]fetchedRecord {
 	t.Helper()
-	out := map[place][]fetched{}
+	out := map[partitionKey][]fetchedRecord{}
 	for _, q := range queues() {
 		for p := range partitions {
-			at := place{q, fmt.Sprintf("p%d", p)}
+			at := partitionKey{q, fmt.Sprintf("p%d", p)}
 			all, err := c.readPartition(n, at)
 			if err != nil {
 				t.Fatalf("node %d: %v", n.id, err)
@@ -42,40 +42,43 @@ func (c *cluster) readLog(t testing.TB, n *node) map[place][]fetched {
 	return out
 }
 
-func (c *cluster) readPartition(n *node, at place) (all []fetched, err error) {
+func (c *cluster) readPartition(n *node, at partitionKey) (all []fetchedRecord, err error) {
 	for next := int64(0); ; {
 		body := fmt.Sprintf(`{"entries":[{"queue":%q,"partition":%q,"offset":%d,"maxBytes":%d}]}`,
 			at.queue, at.partition, next, 8<<20)
-		status, out, err := post(c.ask.slow, n.url+"/api/v1/fetch", []byte(body))
-		if err != nil || status != http.StatusOK {
-			return nil, fmt.Errorf("fetch %v: %d %s %v", at, status, out, err)
+		status, out, err := post(c.clients.slow, n.url+"/api/v1/fetch", []byte(body))
+		if err != nil {
+			return nil, fmt.Errorf("fetch %v: %w", at, err)
 		}
-		var answer struct {
+		if status != http.StatusOK {
+			return nil, fmt.Errorf("fetch %v: %d %s", at, status, out)
+		}
+		var response struct {
 			Entries []struct {
-				Records       []fetched
+				Records       []fetchedRecord
 				HighWatermark int64
 				Error         string
 			}
 		}
-		if err := json.Unmarshal(out, &answer); err != nil || len(answer.Entries) != 1 ||
-			answer.Entries[0].Error != "" {
-			return nil, fmt.Errorf("fetch %v at %d: %v: %.300s", at, next, err, out)
+		if err := json.Unmarshal(out, &response); err != nil || len(response.Entries) != 1 ||
+			response.Entries[0].Error != "" {
+			return nil, fmt.Errorf("fetch %v at %d: unexpected response %.300s", at, next, out)
 		}
-		for _, r := range answer.Entries[0].Records {
+		for _, r := range response.Entries[0].Records {
 			if r.Offset != next {
-				return nil, fmt.Errorf("fetch %v: offset %d where %d was due", at, r.Offset, next)
+				return nil, fmt.Errorf("fetch %v: got offset %d, want %d", at, r.Offset, next)
 			}
 			next++
 		}
-		all = append(all, answer.Entries[0].Records...)
-		if next >= answer.Entries[0].HighWatermark {
+		all = append(all, response.Entries[0].Records...)
+		if next >= response.Entries[0].HighWatermark {
 			return all, nil
 		}
 	}
 }
 
-// auditLog compares the answers that clients got with the log, and returns every fault.
-func auditLog(clients []*pusher, log map[place][]fetched) (faults faults) {
+// auditLog compares the responses that clients got with the log, and returns every violation.
+func auditLog(clients []*pusher, log map[partitionKey][]fetchedRecord) (problems violations) {
 	found := make([][]int8, len(clients))
 	for i, p := range clients {
 		found[i] = make([]int8, len(p.sent))
@@ -86,25 +89,27 @@ func auditLog(clients []*pusher, log map[place][]fetched) (faults faults) {
 			var id, seq int
 			if _, err := fmt.Sscanf(r.TransactionID, "c%d-%d", &id, &seq); err != nil || id >= len(clients) ||
 				seq >= len(clients[id].sent) {
-				faults.add("%v offset %d: %q was sent by nobody", at, r.Offset, r.TransactionID)
+				problems.add("%v offset %d: %q was never sent", at, r.Offset, r.TransactionID)
 				continue
 			}
 			sent := clients[id].sent[seq]
 			if want := payload(id, seq); string(r.Payload) != want || sent.queue != at.queue ||
 				sent.partition != at.partition {
-				faults.add("%s is in %v with %s; sent was %v with %s", r.TransactionID, at, r.Payload, sent, want)
+				problems.add("%s is in %v with %s; the client sent %v with %s",
+					r.TransactionID, at, r.Payload, sent, want)
 			}
 			if found[id][seq]++; found[id][seq] == 2 {
-				faults.add("%s is in the log twice, the second time at %v offset %d", r.TransactionID, at, r.Offset)
+				problems.add("%s is in the log twice, the second time at %v offset %d", r.TransactionID, at, r.Offset)
 			}
 			if !sent.acked {
 				continue // it may have arrived at any time
 			}
 			if sent.offset != r.Offset {
-				faults.add("%s is at offset %d of %v, the answer said %d", r.TransactionID, r.Offset, at, sent.offset)
+				problems.add("%s is at offset %d of %v, the response said %d",
+					r.TransactionID, r.Offset, at, sent.offset)
 			}
 			if seq < last[id]-1 {
-				faults.add("%v offset %d: %s comes after %s", at, r.Offset, r.TransactionID, txID(id, last[id]-1))
+				problems.add("%v offset %d: %s comes after %s", at, r.Offset, r.TransactionID, txID(id, last[id]-1))
 			}
 			last[id] = max(last[id], seq+1)
 		}
@@ -112,21 +117,21 @@ func auditLog(clients []*pusher, log map[place][]fetched) (faults faults) {
 	for i, p := range clients {
 		for seq, sent := range p.sent {
 			if sent.acked && found[i][seq] == 0 {
-				faults.add("%s was acknowledged in %s/%s at offset %d and is not in the log",
+				problems.add("%s was acknowledged in %s/%s at offset %d and is not in the log",
 					txID(i, seq), sent.queue, sent.partition, sent.offset)
 			}
 		}
 	}
-	return faults
+	return problems
 }
 
-// faults are sentences that describe what is wrong.
-type faults []string
+// violations describe what an audit found.
+type violations []string
 
-func (f *faults) add(format string, args ...any) { *f = append(*f, fmt.Sprintf(format, args...)) }
+func (f *violations) add(format string, args ...any) { *f = append(*f, fmt.Sprintf(format, args...)) }
 
-// report fails the test with the first of many faults.
-func (f faults) report(t testing.TB) {
+// report fails the test with the first 20 violations.
+func (f violations) report(t testing.TB) {
 	t.Helper()
 	slices.Sort(f)
 	for _, text := range f[:min(len(f), 20)] {
@@ -138,13 +143,13 @@ func (f faults) report(t testing.TB) {
 }
 
 // auditNodes checks that all nodes have the same records, queues with their options, and documents.
-func (c *cluster) auditNodes(t testing.TB) (log map[place][]fetched) {
+func (c *cluster) auditNodes(t testing.TB) (log map[partitionKey][]fetchedRecord) {
 	t.Helper()
 	log = c.readLog(t, c.nodes[0])
-	want := c.answers(t, c.nodes[0])
+	want := c.stateResponses(t, c.nodes[0])
 	for _, n := range c.nodes[1:] {
 		for at, records := range c.readLog(t, n) {
-			same := slices.EqualFunc(records, log[at], func(a, b fetched) bool {
+			same := slices.EqualFunc(records, log[at], func(a, b fetchedRecord) bool {
 				return a.Offset == b.Offset && a.TransactionID == b.TransactionID && a.TS == b.TS &&
 					bytes.Equal(a.Payload, b.Payload)
 			})
@@ -153,68 +158,71 @@ func (c *cluster) auditNodes(t testing.TB) (log map[place][]fetched) {
 					at, n.id, len(records), len(log[at]))
 			}
 		}
-		for path, got := range c.answers(t, n) {
+		for path, got := range c.stateResponses(t, n) {
 			if got != want[path] {
-				t.Errorf("node %d answers %s with\n%s\nand node 1 with\n%s", n.id, path, got, want[path])
+				t.Errorf("node %d responds to %s with\n%s\nand node 1 with\n%s", n.id, path, got, want[path])
 			}
 		}
 	}
 	return log
 }
 
-// answers returns a node's answers about its state. It leaves out the sink's documents, because its
-// lease rows change by themselves.
-func (c *cluster) answers(t testing.TB, n *node) map[string]string {
+// stateResponses returns a node's responses about its state. It leaves out the sink's documents,
+// because its leases change by themselves.
+func (c *cluster) stateResponses(t testing.TB, n *node) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	for _, q := range queues() {
 		path := "/api/v1/resources/queues/" + q
 		var body json.RawMessage
-		if status, err := n.get(c.ask.slow, path, &body); err != nil || status != http.StatusOK {
+		if status, err := n.get(c.clients.slow, path, &body); err != nil || status != http.StatusOK {
 			t.Fatalf("node %d: GET %s: %d %v", n.id, path, status, err)
 		}
 		out[path] = string(body)
 	}
 	for after, page := "", 0; ; page++ {
-		body := fmt.Sprintf(`[{"op":"getPrefix","ns":%q,"prefix":"k","limit":1000,"after":%q}]`, kvSpace, after)
+		body := fmt.Sprintf(`[{"op":"getPrefix","ns":%q,"prefix":"k","limit":1000,"after":%q}]`, kvNamespace, after)
 		if after == "" {
-			body = fmt.Sprintf(`[{"op":"getPrefix","ns":%q,"prefix":"k","limit":1000}]`, kvSpace)
+			body = fmt.Sprintf(`[{"op":"getPrefix","ns":%q,"prefix":"k","limit":1000}]`, kvNamespace)
 		}
-		status, text, err := post(c.ask.slow, n.url+"/api/v1/kv", []byte(body))
+		status, text, err := post(c.clients.slow, n.url+"/api/v1/kv", []byte(body))
 		if err != nil || status != http.StatusOK {
 			t.Fatalf("node %d: kv: %d %s %v", n.id, status, text, err)
 		}
 		out[fmt.Sprintf("kv page %d", page)] = string(text)
-		var answer struct{ Results []struct{ NextAfter *string } }
-		if err := json.Unmarshal(text, &answer); err != nil || len(answer.Results) != 1 {
+		var response struct{ Results []struct{ NextAfter *string } }
+		if err := json.Unmarshal(text, &response); err != nil || len(response.Results) != 1 {
 			t.Fatalf("node %d: kv: %v: %s", n.id, err, text)
 		}
-		if answer.Results[0].NextAfter == nil {
+		if response.Results[0].NextAfter == nil {
 			return out
 		}
-		after = *answer.Results[0].NextAfter
+		after = *response.Results[0].NextAfter
 	}
 }
 
-// drained waits until the pointer of every queue is beyond its last record, and returns the number
-// of windows.
-func (c *cluster) drained(t testing.TB, log map[place][]fetched, limit time.Duration) (windows int64) {
+// waitMirrored waits until the pointer of every queue is beyond its last record, and returns the
+// number of windows.
+func (c *cluster) waitMirrored(
+	t testing.TB, log map[partitionKey][]fetchedRecord, limit time.Duration,
+) (windows int64) {
 	t.Helper()
 	for _, q := range queues() {
 		last := ""
 		for at, records := range log {
 			if at.queue == q && len(records) > 0 {
-				last = max(last, records[len(records)-1].TS) // stamps have a fixed width, so their text sorts as time
+				// timestamps have a fixed width, so their text sorts as time
+				last = max(last, records[len(records)-1].TS)
 			}
 		}
 		var k int64
 		harness.Eventually(t, limit, func() (bool, string) {
 			body := fmt.Sprintf(`[{"op":"get","ns":"queen-s3","key":"s3:default:%s:committed"}]`, q)
-			status, text, err := post(c.ask.slow, c.nodes[0].url+"/api/v1/kv", []byte(body))
+			status, text, err := post(c.clients.slow, c.nodes[0].url+"/api/v1/kv", []byte(body))
 			if err != nil || status != http.StatusOK {
 				return false, fmt.Sprintf("%d %s %v", status, text, err)
 			}
-			var answer struct {
+			var response struct {
 				Results []struct {
 					Value struct {
 						K    int64
@@ -222,26 +230,26 @@ func (c *cluster) drained(t testing.TB, log map[place][]fetched, limit time.Dura
 					}
 				}
 			}
-			if err := json.Unmarshal(text, &answer); err != nil || len(answer.Results) != 1 {
+			if err := json.Unmarshal(text, &response); err != nil || len(response.Results) != 1 {
 				return false, fmt.Sprintf("%v: %s", err, text)
 			}
-			p := answer.Results[0].Value
+			p := response.Results[0].Value
 			k = p.K
 			return p.TEnd > last, fmt.Sprintf("the last record of %s is of %s, its lake ends at %s\n%s",
-				q, last, p.TEnd, c.sinks())
+				q, last, p.TEnd, c.describeSinks())
 		})
 		windows += k
 	}
 	return windows
 }
 
-// sinks returns what each node's sink reports about itself.
-func (c *cluster) sinks() string {
+// describeSinks returns what each node's sink reports about itself.
+func (c *cluster) describeSinks() string {
 	var b strings.Builder
 	for _, n := range c.nodes {
-		rows, err := n.rows(c.ask.slow)
+		statuses, err := n.queueStatuses(c.clients.slow)
 		fmt.Fprintf(&b, "node %d: %v", n.id, err)
-		for _, r := range rows {
+		for _, r := range statuses {
 			fmt.Fprintf(&b, " %s:%s own=%v k=%d", r.Name, r.State, r.OwnedHere, r.K)
 			if r.LastError != nil {
 				fmt.Fprintf(&b, " (%s)", r.LastError.Message)
@@ -253,33 +261,33 @@ func (c *cluster) sinks() string {
 }
 
 // audit checks that no key was ever sent with two bodies, and that there was no request that the
-// suite can't judge.
-func (b *bucket) audit() (faults faults, objects int) {
+// suite cannot check.
+func (b *bucket) audit() (problems violations, objects int) {
 	keys, objects := b.rewritten()
 	for _, key := range keys {
-		faults.add("%s was sent with different bodies", key)
+		problems.add("%s was sent with different bodies", key)
 	}
-	for _, odd := range b.oddities() {
-		faults.add("a request to the store that this suite does not record: %s", odd)
+	for _, request := range b.unsupportedRequests() {
+		problems.add("a request to the store that this suite does not record: %s", request)
 	}
-	return faults, objects
+	return problems, objects
 }
 
 // auditKV checks that the model allows the history.
 func auditKV(t testing.TB, h *kvHistory) {
 	t.Helper()
-	unclear := 0
+	unknown := 0
 	for _, op := range h.ops {
-		if op.Output.(kvOut).unclear {
-			unclear++
+		if op.Output.(kvOut).unknown {
+			unknown++
 		}
 	}
-	t.Logf("%d operations on documents, %d unclear writes", len(h.ops), unclear)
+	t.Logf("%d operations on documents, %d writes with unknown outcome", len(h.ops), unknown)
 	model := kvModel()
 	for _, part := range model.Partition(h.ops) {
 		switch porcupine.CheckOperationsTimeout(kvModel(), part, 3*time.Minute) {
 		case porcupine.Illegal:
-			t.Errorf("the history of document %s fits no order:", part[0].Input.(kvIn).key)
+			t.Errorf("the history of document %s is not linearizable:", part[0].Input.(kvIn).key)
 			slices.SortFunc(part, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })
 			for _, op := range part {
 				t.Logf("  %8.3f to %8.3f s, client %d: %+v -> %+v",

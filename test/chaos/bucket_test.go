@@ -19,26 +19,26 @@ import (
 type bucketFault int
 
 const (
-	bucketWell bucketFault = iota
-	bucketDown             // the connection is closed without an answer
-	bucketBusy             // 503 SlowDown
-	bucketSlow             // each answer takes 1.5 s
-	bucketCut              // half of the request reaches the store, or half of the answer the sink
-	bucketLost             // the store executes the request, and the answer is lost
+	bucketHealthy       bucketFault = iota
+	bucketDown                      // the connection is closed without a response
+	bucketBusy                      // 503 SlowDown
+	bucketSlow                      // each response takes 1.5 s
+	bucketTruncates                 // half of the request reaches the store, or half of the response the sink
+	bucketDropsResponse             // the store executes the request, and the response is lost
 )
 
-// bucket is the proxy between the sinks and their store. It plays faults, and records every
+// bucket is the proxy between the sinks and their store. It injects faults, and records every
 // complete body that was sent for a key.
 type bucket struct {
 	server  *http.Server
 	forward *httputil.ReverseProxy
 
-	mu       sync.Mutex
-	fault    bucketFault
-	hit      int                        // requests that met the fault
-	bodies   map[string]map[string]bool // key -> sha256 of bodies, hex
-	requests int
-	odd      []string // requests that the suite cannot judge
+	mu          sync.Mutex
+	fault       bucketFault
+	hit         int                        // requests that met the fault
+	bodies      map[string]map[string]bool // key -> sha256 of bodies, hex
+	requests    int
+	unsupported []string // requests that the suite cannot check
 }
 
 func newBucket(t testing.TB, target string) *bucket {
@@ -71,20 +71,19 @@ func (b *bucket) hits() int {
 	return b.hit
 }
 
-// take records a request and returns the fault for it.
-func (b *bucket) take(r *http.Request, body []byte) bucketFault {
+// recordRequest records a request and returns the fault for it.
+func (b *bucket) recordRequest(r *http.Request, body []byte) bucketFault {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.requests++
-	if b.fault != bucketWell {
+	if b.fault != bucketHealthy {
 		b.hit++
 	}
 	switch {
-	case r.Method == http.MethodPut && r.URL.RawQuery == "" || r.Method == http.MethodPut && r.URL.Query().
-		Get("x-id") == "PutObject" && len(r.URL.Query()) == 1:
+	case r.Method == http.MethodPut && (r.URL.RawQuery == "" || r.URL.RawQuery == "x-id=PutObject"):
 		sum := sha256.Sum256(body)
 		if want := r.Header.Get("X-Amz-Content-Sha256"); want != hex.EncodeToString(sum[:]) {
-			b.odd = append(b.odd,
+			b.unsupported = append(b.unsupported,
 				fmt.Sprintf("PUT %s: the body's sha256 is not the signed one (%s): it can't be compared", r.URL, want))
 			break
 		}
@@ -94,7 +93,7 @@ func (b *bucket) take(r *http.Request, body []byte) bucketFault {
 		b.bodies[r.URL.Path][hex.EncodeToString(sum[:])] = true
 	case r.Method == http.MethodGet, r.Method == http.MethodHead:
 	default:
-		b.odd = append(b.odd, r.Method+" "+r.URL.String())
+		b.unsupported = append(b.unsupported, r.Method+" "+r.URL.String())
 	}
 	return b.fault
 }
@@ -105,13 +104,13 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return // it was cut on the way here, so there is no whole body
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	switch b.take(r, body) {
+	switch b.recordRequest(r, body) {
 	case bucketDown:
 		panic(http.ErrAbortHandler)
 	case bucketBusy:
 		w.Header().Set("Content-Type", "application/xml")
 		w.WriteHeader(http.StatusServiceUnavailable)
-		io.WriteString(w,
+		_, _ = io.WriteString(w,
 			`<?xml version="1.0" encoding="UTF-8"?><Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>`)
 		return
 	case bucketSlow:
@@ -120,40 +119,40 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 			return
 		}
-	case bucketCut:
+	case bucketTruncates:
 		if r.Method == http.MethodPut && len(body) > 1 {
-			r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body[:len(body)/2]), broken{}))
-			b.forward.ServeHTTP(&deaf{header: http.Header{}}, r)
+			r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body[:len(body)/2]), failingReader{}))
+			b.forward.ServeHTTP(&responseBuffer{header: http.Header{}}, r)
 			panic(http.ErrAbortHandler)
 		}
-		half := &deaf{header: http.Header{}}
+		half := &responseBuffer{header: http.Header{}}
 		b.forward.ServeHTTP(half, r)
 		w.Header().Set("Content-Length", fmt.Sprint(half.body.Len()+1)) // and then send less
 		w.WriteHeader(half.status)
 		w.Write(half.body.Bytes()[:half.body.Len()/2])
 		panic(http.ErrAbortHandler)
-	case bucketLost:
-		b.forward.ServeHTTP(&deaf{header: http.Header{}}, r)
+	case bucketDropsResponse:
+		b.forward.ServeHTTP(&responseBuffer{header: http.Header{}}, r)
 		panic(http.ErrAbortHandler)
 	}
 	b.forward.ServeHTTP(w, r)
 }
 
-// broken is a body whose sender went away.
-type broken struct{}
+// failingReader is a body whose sender went away.
+type failingReader struct{}
 
-func (broken) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
+func (failingReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
-// deaf receives an answer that nobody reads.
-type deaf struct {
+// responseBuffer receives a response that nobody reads.
+type responseBuffer struct {
 	header http.Header
 	status int
 	body   bytes.Buffer
 }
 
-func (d *deaf) Header() http.Header         { return d.header }
-func (d *deaf) WriteHeader(status int)      { d.status = status }
-func (d *deaf) Write(p []byte) (int, error) { return d.body.Write(p) }
+func (d *responseBuffer) Header() http.Header         { return d.header }
+func (d *responseBuffer) WriteHeader(status int)      { d.status = status }
+func (d *responseBuffer) Write(p []byte) (int, error) { return d.body.Write(p) }
 
 // rewritten returns the keys that were sent with more than one body, except for checkpoints, which
 // may change.
@@ -169,8 +168,8 @@ func (b *bucket) rewritten() (keys []string, objects int) {
 	return keys, objects
 }
 
-func (b *bucket) oddities() []string {
+func (b *bucket) unsupportedRequests() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return append([]string(nil), b.odd...)
+	return append([]string(nil), b.unsupported...)
 }

@@ -19,58 +19,59 @@ import (
 
 // These variables configure a run.
 const (
-	lengthVar = "CHAOS" // how long faults are played, as a Go duration; default 5m
-	// decides which faults are played, when and on which node, and what clients send; default: a
+	durationVar = "CHAOS" // how long faults are injected, as a Go duration; default 5m
+	// decides which faults are injected, when and on which node, and what clients send; default: a
 	// new one
 	seedVar = "CHAOS_SEED"
-	keepVar = "CHAOS_KEEP" // a folder for the output of every process
+	keepVar = "CHAOS_KEEP" // a directory for the output of every process
 )
 
 const (
-	defaultLength = 5 * time.Minute
-	moreLength    = 5 * time.Minute // additional time at most, until a slow machine has played each kind of fault
-	aroundLength  = 8 * time.Minute // additional time for start, drain and audits
-	drainLimit    = 2 * time.Minute
+	defaultDuration   = 5 * time.Minute
+	maxExtension      = 5 * time.Minute // additional time at most, until a slow machine has injected each kind of fault
+	setupAndAuditTime = 8 * time.Minute // additional time for start, drain and audits
+	drainLimit        = 2 * time.Minute
 	// a single fault never leaves the cluster without a leader for so long; longer means that it
 	// hangs
 	noLeaderLimit = 20 * time.Second
 )
 
-// TestChaos plays faults for a while, and then checks that no promise of the broker or the sink was
-// broken.
+// TestChaos injects faults for a while, and then checks that the guarantees of the broker and the
+// sink held.
 func TestChaos(t *testing.T) {
-	length := defaultLength
-	if text := os.Getenv(lengthVar); text != "" {
+	duration := defaultDuration
+	if text := os.Getenv(durationVar); text != "" {
 		var err error
-		if length, err = time.ParseDuration(text); err != nil {
-			t.Fatalf("%s: %v", lengthVar, err)
+		if duration, err = time.ParseDuration(text); err != nil {
+			t.Fatalf("%s: %v", durationVar, err)
 		}
 	}
 	if os.Getenv(workVar) == "" {
 		if missing := missingTools(); len(missing) > 0 {
 			t.Fatalf("not installed: %s", strings.Join(missing, ", "))
 		}
-		isolated(t, length+moreLength+aroundLength)
+		runInNamespaces(t, duration+maxExtension+setupAndAuditTime)
 		return
 	}
 	seed := seedOf(t)
-	run := tellAgain(t, fmt.Sprintf("%s=%d %s=%s", seedVar, seed, lengthVar, length))
-	c := newCluster(run, settle(t))
-	defer c.keep(run)
+	run := withFailureSummary(t, fmt.Sprintf("%s=%d %s=%s", seedVar, seed, durationVar, duration))
+	c := newCluster(run, setUpMounts(t))
+	defer c.saveLogs(run)
 	if err := c.configure(); err != nil {
 		run.Fatal(err)
 	}
 	load := startLoad(c, seed)
-	looking, stopLooking := context.WithCancel(context.Background())
+	watchCtx, stopWatching := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
-	watching.Go(func() { c.watch.run(looking) })
+	watching.Go(func() { c.monitor.run(watchCtx) })
 
-	c.rage(length, seed)
+	c.injectFaults(duration, seed)
 	c.heal()
 	load.stop()
-	stopLooking()
+	stopWatching()
 	watching.Wait()
-	if err := c.settled(); err != nil { // once more: a follower learns of the last entries a moment after the clients
+	// once more: a follower learns of the last entries a moment after the clients
+	if err := c.waitHealthy(); err != nil {
 		run.Fatal(err)
 	}
 	c.audit(run, load)
@@ -89,23 +90,24 @@ func seedOf(t *testing.T) uint64 {
 	return seed
 }
 
-// rage plays the three lanes of faults concurrently, each with its own random numbers from the
-// seed, for the requested time and until each kind was played. If the lane of nodes ends early, all
-// end.
-func (c *cluster) rage(length time.Duration, seed uint64) {
+// injectFaults injects node, bucket and clock faults concurrently, each with its own random numbers
+// from the seed, for the requested time and until each kind was injected. If the node faults end
+// early, all end.
+func (c *cluster) injectFaults(duration time.Duration, seed uint64) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	var group sync.WaitGroup
 	group.Go(func() {
-		wait(ctx, length)
-		for end := time.Now().Add(moreLength); ctx.Err() == nil && len(c.unplayed()) > 0 && time.Now().Before(end); {
+		wait(ctx, duration)
+		for end := time.Now().Add(maxExtension); ctx.Err() == nil && len(c.pendingKinds()) > 0 && time.Now().
+			Before(end); {
 			wait(ctx, time.Second)
 		}
 		cancel()
 	})
-	group.Go(func() { c.bucketLane(ctx, rand.New(rand.NewPCG(seed, 2))) })
-	group.Go(func() { c.clockLane(ctx, rand.New(rand.NewPCG(seed, 3))) })
-	c.nodeLane(ctx, rand.New(rand.NewPCG(seed, 1)))
+	group.Go(func() { c.runBucketFaults(ctx, rand.New(rand.NewPCG(seed, 2))) })
+	group.Go(func() { c.runClockFaults(ctx, rand.New(rand.NewPCG(seed, 3))) })
+	c.runNodeFaults(ctx, rand.New(rand.NewPCG(seed, 1)))
 	cancel()
 	group.Wait()
 }
@@ -113,7 +115,7 @@ func (c *cluster) rage(length time.Duration, seed uint64) {
 // heal ends the remaining faults, and waits until the cluster has caught up.
 func (c *cluster) heal() {
 	c.t.Helper()
-	c.bucket.set(bucketWell)
+	c.bucket.set(bucketHealthy)
 	err := c.net.heal()
 	for _, n := range c.nodes {
 		if err == nil {
@@ -121,7 +123,7 @@ func (c *cluster) heal() {
 		}
 	}
 	if err == nil {
-		err = c.settled()
+		err = c.waitHealthy()
 	}
 	if err != nil {
 		c.t.Errorf("the cluster after all faults: %v", err)
@@ -132,25 +134,27 @@ func (c *cluster) heal() {
 type load struct {
 	pushers []*pusher
 	kv      *kvHistory
-	sum     *sums
+	stats   *loadStats
 	stop    func()
 }
 
 func startLoad(c *cluster, seed uint64) *load {
-	l := &load{sum: &sums{}, kv: &kvHistory{start: time.Now()}}
+	l := &load{stats: &loadStats{}, kv: &kvHistory{start: time.Now()}}
 	ctx, cancel := context.WithCancel(context.Background())
 	var group sync.WaitGroup
 	for id := range pushers {
 		p := &pusher{
-			id: id, nodes: c.nodes, http: client(askLimit), r: rand.New(rand.NewPCG(seed, 100+uint64(id))), sum: l.sum,
+			id: id, nodes: c.nodes, http: client(requestTimeout), r: rand.New(rand.NewPCG(seed, 100+uint64(id))),
+			stats: l.stats,
 		}
 		l.pushers = append(l.pushers, p)
 		group.Go(func() { p.run(ctx) })
 	}
 	for id := range kvClients {
 		k := &kvClient{
-			id: id, nodes: c.nodes, http: client(askLimit), r: rand.New(rand.NewPCG(seed, 200+uint64(id))), h: l.kv,
-			sum: l.sum, seen: map[string]int64{},
+			id: id, nodes: c.nodes, http: client(requestTimeout), r: rand.New(rand.NewPCG(seed, 200+uint64(id))),
+			h:     l.kv,
+			stats: l.stats, seen: map[string]int64{},
 		}
 		group.Go(func() { k.run(ctx) })
 	}
@@ -158,52 +162,52 @@ func startLoad(c *cluster, seed uint64) *load {
 	return l
 }
 
-// audit checks whether every promise was kept, and prints which faults were played.
+// audit checks every guarantee, and prints which faults were injected.
 func (c *cluster) audit(t testing.TB, l *load) {
 	t.Helper()
 	log := c.auditNodes(t)
 	auditLog(l.pushers, log).report(t)
 	auditKV(t, l.kv)
-	windows := c.drained(t, log, drainLimit)
+	windows := c.waitMirrored(t, log, drainLimit)
 	harness.MustBeClean(t, c.lake, c.nodes[0].url) // the logs are equal
-	faults, objects := c.bucket.audit()
-	faults.report(t)
+	problems, objects := c.bucket.audit()
+	problems.report(t)
 	t.Logf("the store was sent %d keys", objects)
 	c.auditLogs(t)
-	w := c.watch
+	w := c.monitor
 	for _, kind := range slices.Sorted(slices.Values(kinds())) {
-		t.Logf("%4d  %s", c.played[kind], kind)
+		t.Logf("%4d  %s", c.injected[kind], kind)
 	}
-	if never := slices.Sorted(slices.Values(c.unplayed())); len(never) > 0 {
-		t.Errorf("%q were never played: the run was too short, or they can't be played here", never)
+	if never := slices.Sorted(slices.Values(c.pendingKinds())); len(never) > 0 {
+		t.Errorf("%q were never injected: the run was too short, or they can't be injected here", never)
 	}
-	s := l.sum
+	s := l.stats
 	t.Logf("%d takeovers of queues, %d changes of the leader, %.1f s the longest time without one",
 		c.takeovers(), w.leaders, w.longest.Seconds())
-	t.Logf("%d pushes acknowledged with %d records, %d given up, %d unclear answers, %d refused; %d windows",
+	t.Logf("%d pushes acknowledged with %d records, %d given up, %d unknown outcomes, %d rejected; %d windows",
 		s.pushes.Load(), s.records.Load(), s.gaveUp.Load(),
-		s.unclear.Load(), s.refused.Load(), windows)
+		s.unknown.Load(), s.rejected.Load(), windows)
 	for _, text := range slices.Sorted(maps.Keys(s.texts)) {
 		t.Logf("%4d  %s", s.texts[text], text)
 	}
-	t.Logf("the log clock is %.0f s ahead of the machine's", ahead(log).Seconds())
+	t.Logf("the log clock is %.0f s ahead of the machine's", clockSkew(log).Seconds())
 	if w.longest > noLeaderLimit {
 		t.Errorf("there was no leader for %s", w.longest)
 	}
 	for what, n := range map[string]int64{
 		"takeovers": int64(c.takeovers()), "changes of the leader": int64(w.leaders),
-		"unclear answers": s.unclear.Load(), "windows": windows,
+		"unknown outcomes": s.unknown.Load(), "windows": windows,
 		"pushes": s.pushes.Load(),
 	} {
 		if n == 0 {
-			t.Errorf("no %s: nothing was shown", what)
+			t.Errorf("no %s: the run proves nothing", what)
 		}
 	}
 }
 
-// ahead returns how far the newest stamp is in the future, after a jump of a clock that was
+// clockSkew returns how far the newest timestamp is in the future, after a jump of a clock that was
 // trusted.
-func ahead(log map[place][]fetched) time.Duration {
+func clockSkew(log map[partitionKey][]fetchedRecord) time.Duration {
 	newest := time.Time{}
 	for _, records := range log {
 		if len(records) == 0 {
@@ -216,8 +220,8 @@ func ahead(log map[place][]fetched) time.Duration {
 	return time.Until(newest)
 }
 
-// keep writes the output of all processes into the requested folder.
-func (c *cluster) keep(t testing.TB) {
+// saveLogs writes the output of all processes into the requested directory.
+func (c *cluster) saveLogs(t testing.TB) {
 	dir := os.Getenv(keepVar)
 	if dir == "" {
 		return

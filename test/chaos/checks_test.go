@@ -11,27 +11,28 @@ import (
 	"testing"
 )
 
-// TestAuditLog checks that the audit finds each kind of fault in a log, and none in a good one.
-func TestAuditLog(t *testing.T) {
-	at := place{"orders", "p1"}
-	rec := func(offset int64, seq int) fetched {
-		return fetched{Offset: offset, TransactionID: txID(0, seq), Payload: []byte(payload(0, seq))}
+// TestLogAuditFindsEachViolation checks that the audit finds each kind of violation in a log, and
+// none in a good one.
+func TestLogAuditFindsEachViolation(t *testing.T) {
+	at := partitionKey{"orders", "p1"}
+	rec := func(offset int64, seq int) fetchedRecord {
+		return fetchedRecord{Offset: offset, TransactionID: txID(0, seq), Payload: []byte(payload(0, seq))}
 	}
 	for name, c := range map[string]struct {
-		log  []fetched
-		want string // part of the only fault; "" = none
+		log  []fetchedRecord
+		want string // part of the only violation; "" = none
 	}{
-		"as told":         {[]fetched{rec(0, 0), rec(1, 1)}, ""},
-		"unclear, stored": {[]fetched{rec(0, 0), rec(1, 1), rec(2, 2)}, ""},
-		"missing":         {[]fetched{rec(0, 0)}, "was acknowledged"},
-		"twice":           {[]fetched{rec(0, 0), rec(1, 1), rec(2, 2), rec(3, 2)}, "is in the log twice"},
-		"another offset":  {[]fetched{rec(0, 0), rec(2, 1)}, "the answer said 1"},
-		"another payload": {[]fetched{
+		"as acknowledged": {[]fetchedRecord{rec(0, 0), rec(1, 1)}, ""},
+		"unknown, stored": {[]fetchedRecord{rec(0, 0), rec(1, 1), rec(2, 2)}, ""},
+		"missing":         {[]fetchedRecord{rec(0, 0)}, "was acknowledged"},
+		"twice":           {[]fetchedRecord{rec(0, 0), rec(1, 1), rec(2, 2), rec(3, 2)}, "is in the log twice"},
+		"another offset":  {[]fetchedRecord{rec(0, 0), rec(2, 1)}, "the response said 1"},
+		"another payload": {[]fetchedRecord{
 			rec(0, 0), {Offset: 1, TransactionID: txID(0, 1), Payload: []byte(payload(0, 2))},
-		}, "sent was"},
-		"sent by nobody": {[]fetched{rec(0, 0), rec(1, 1), {Offset: 2, TransactionID: txID(0, 9)}},
-			"sent by nobody"},
-		"not a client's name": {[]fetched{rec(0, 0), rec(1, 1), {Offset: 2, TransactionID: "x"}}, "sent by nobody"},
+		}, "the client sent"},
+		"never sent": {[]fetchedRecord{rec(0, 0), rec(1, 1), {Offset: 2, TransactionID: txID(0, 9)}},
+			"never sent"},
+		"not a client's name": {[]fetchedRecord{rec(0, 0), rec(1, 1), {Offset: 2, TransactionID: "x"}}, "never sent"},
 	} {
 		p := &pusher{
 			sent: []record{
@@ -39,33 +40,33 @@ func TestAuditLog(t *testing.T) {
 				{at.queue, at.partition, false, -1},
 			},
 		}
-		check(t, name, auditLog([]*pusher{p}, map[place][]fetched{at: c.log}), c.want)
+		check(t, name, auditLog([]*pusher{p}, map[partitionKey][]fetchedRecord{at: c.log}), c.want)
 	}
 	swapped := &pusher{sent: []record{{at.queue, at.partition, true, 1}, {at.queue, at.partition, true, 0}}}
-	check(t, "out of order", auditLog([]*pusher{swapped}, map[place][]fetched{at: {rec(0, 1), rec(1, 0)}}),
+	check(t, "out of order", auditLog([]*pusher{swapped}, map[partitionKey][]fetchedRecord{at: {rec(0, 1), rec(1, 0)}}),
 		"comes after")
-	elsewhere := map[place][]fetched{{"orders", "p2"}: {rec(0, 0)}}
+	elsewhere := map[partitionKey][]fetchedRecord{{"orders", "p2"}: {rec(0, 0)}}
 	check(t, "elsewhere", auditLog([]*pusher{{sent: []record{{at.queue, at.partition, true, 0}}}}, elsewhere),
-		"sent was")
+		"the client sent")
 }
 
-func check(t *testing.T, name string, got faults, want string) {
+func check(t *testing.T, name string, got violations, want string) {
 	t.Helper()
 	if want == "" && len(got) > 0 || want != "" && (len(got) != 1 || !strings.Contains(got[0], want)) {
-		t.Errorf("%s: faults %q, want one with %q", name, got, want)
+		t.Errorf("%s: violations %q, want one with %q", name, got, want)
 	}
 }
 
-// TestBucket checks that the proxy plays each fault, and detects a key that is sent with another
-// body.
-func TestBucket(t *testing.T) {
+// TestBucketProxyInjectsFaults checks that the proxy injects each fault, and detects a key that is
+// sent with another body.
+func TestBucketProxyInjectsFaults(t *testing.T) {
 	stored := map[string]string{}
 	store := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		if r.Method == http.MethodPut && err == nil {
 			stored[r.URL.Path] = string(body)
 		}
-		io.WriteString(w, stored[r.URL.Path])
+		_, _ = io.WriteString(w, stored[r.URL.Path])
 	}))
 	defer store.Close()
 	b := newBucket(t, store.URL)
@@ -89,14 +90,15 @@ func TestBucket(t *testing.T) {
 	for _, c := range []struct {
 		fault        bucketFault
 		method       string
-		status       int // 0 = no complete answer
+		status       int // 0 = no complete response
 		reaches      bool
 		key, content string
 	}{
-		{bucketWell, "PUT", 200, true, "/lake/a", "whole"}, {bucketDown, "PUT", 0, false, "/lake/b", "never"},
+		{bucketHealthy, "PUT", 200, true, "/lake/a", "whole"}, {bucketDown, "PUT", 0, false, "/lake/b", "never"},
 		{bucketBusy, "PUT", 503, false, "/lake/c", "never"},
-		{bucketCut, "PUT", 0, false, "/lake/d", "half"}, {bucketLost, "PUT", 0, true, "/lake/e", "whole"},
-		{bucketCut, "GET", 0, true, "/lake/a", "whole"},
+		{bucketTruncates, "PUT", 0, false, "/lake/d", "half"},
+		{bucketDropsResponse, "PUT", 0, true, "/lake/e", "whole"},
+		{bucketTruncates, "GET", 0, true, "/lake/a", "whole"},
 	} {
 		b.set(c.fault)
 		body := c.content
@@ -110,13 +112,13 @@ func TestBucket(t *testing.T) {
 		if got := stored[c.key]; (got == c.content) != c.reaches || !c.reaches && got != "" {
 			t.Errorf("fault %d, %s: the store has %q", c.fault, c.method, got)
 		}
-		if hit := b.hits() > 0; hit != (c.fault != bucketWell) {
+		if hit := b.hits() > 0; hit != (c.fault != bucketHealthy) {
 			t.Errorf("fault %d: hit is %v", c.fault, hit)
 		}
 	}
-	b.set(bucketWell)
+	b.set(bucketHealthy)
 	if got, keys := b.audit(); len(got) != 0 || keys != 5 {
-		t.Errorf("%d keys, faults %q before any was sent twice", keys, got)
+		t.Errorf("%d keys, violations %q before any was sent twice", keys, got)
 	}
 	for _, again := range []struct{ key, body string }{
 		{"/lake/a", "whole"}, {"/lake/checkpoint/a", "1"}, {"/lake/checkpoint/a", "2"}, {"/lake/b", "another"},
@@ -131,6 +133,6 @@ func TestBucket(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, _ = b.audit(); len(got) != 2 {
-		t.Errorf("faults %q after a DELETE", got)
+		t.Errorf("violations %q after a DELETE", got)
 	}
 }

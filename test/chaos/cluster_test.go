@@ -20,33 +20,33 @@ import (
 )
 
 const (
-	nodes       = 3
-	small       = 3 // the node with the small disk
-	leaseTTL    = 3 * time.Second
-	settleLimit = 60 * time.Second // time for all nodes to answer again after a fault
+	nodes         = 3
+	smallDiskNode = 3 // the node with the small disk
+	leaseTTL      = 3 * time.Second
+	settleLimit   = 60 * time.Second // time for all nodes to respond again after a fault
 )
 
 // cluster is everything that runs: the nodes, their network, and the store behind its proxy.
 type cluster struct {
-	t      testing.TB
-	nodes  []*node
-	net    *network
-	bucket *bucket
-	lake   string // the bucket's folder
-	ask    *askers
-	watch  *watch
+	t       testing.TB
+	nodes   []*node
+	net     *network
+	bucket  *bucket
+	lake    string // the bucket's directory
+	clients *httpClients
+	monitor *monitor
 
-	mu     sync.Mutex
-	played map[string]int // how often each kind of fault was played to its end
+	mu       sync.Mutex
+	injected map[string]int // how often each kind of fault was injected and healed
 }
 
-// askers are HTTP clients with different timeouts.
-type askers struct{ quick, slow *http.Client }
+// httpClients are HTTP clients with different timeouts.
+type httpClients struct{ quick, slow *http.Client }
 
 func newCluster(t testing.TB, work string) *cluster {
 	t.Helper()
 	c := &cluster{
-		t: t, net: newNetwork(t, nodes), played: map[string]int{}, ask: &askers{
+		t: t, net: newNetwork(t, nodes), injected: map[string]int{}, clients: &httpClients{
 			client(500 * time.Millisecond), client(20 * time.Second),
 		},
 	}
@@ -57,7 +57,7 @@ func newCluster(t testing.TB, work string) *cluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	go c.bucket.server.Serve(l)
+	go func() { _ = c.bucket.server.Serve(l) }() // returns when the server is closed
 	t.Cleanup(func() { c.bucket.server.Close() })
 	env := harness.SinkEnv("http://"+l.Addr().String(), "lake").With("QUEEN_S3_QUEUES", strings.Join(queues(), ","),
 		"QUEEN_S3_MAX_WINDOW_MS", "1000",
@@ -66,16 +66,16 @@ func newCluster(t testing.TB, work string) *cluster {
 		"QUEEN_S3_TARGET_MB", "1", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_SHUTDOWN_GRACE_MS", "5000")
 	for id := 1; id <= nodes; id++ {
 		n := newNode(t, id, nodes, work, env)
-		if id == small {
+		if id == smallDiskNode {
 			n.disk = newDisk(t, n.dir)
 		}
 		c.nodes = append(c.nodes, n)
 		n.start()
 	}
-	if err := c.settled(); err != nil {
+	if err := c.waitHealthy(); err != nil {
 		t.Fatal(err)
 	}
-	c.watch = newWatch(c)
+	c.monitor = newMonitor(c)
 	return c
 }
 
@@ -84,26 +84,29 @@ func newCluster(t testing.TB, work string) *cluster {
 func (c *cluster) configure() error {
 	for _, q := range queues() {
 		body := fmt.Sprintf(`{"queue":%q,"options":{"dedupWindowSeconds":604800}}`, q)
-		status, out, err := post(c.ask.slow, c.nodes[0].url+"/api/v1/configure", []byte(body))
-		if err != nil || status/100 != 2 {
-			return fmt.Errorf("configure %s: %d %s %v", q, status, out, err)
+		status, out, err := post(c.clients.slow, c.nodes[0].url+"/api/v1/configure", []byte(body))
+		if err != nil {
+			return fmt.Errorf("configure %s: %w", q, err)
+		}
+		if status/100 != 2 {
+			return fmt.Errorf("configure %s: %d %s", q, status, out)
 		}
 	}
 	return nil
 }
 
-// count records a fault that was played to its end.
+// count records a fault that was injected and healed.
 func (c *cluster) count(kind string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.played[kind]++
+	c.injected[kind]++
 }
 
-// unplayed returns the kinds of faults that were not played to their end yet.
-func (c *cluster) unplayed() []string {
+// pendingKinds returns the kinds of faults that were not injected and healed yet.
+func (c *cluster) pendingKinds() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.DeleteFunc(kinds(), func(kind string) bool { return c.played[kind] > 0 })
+	return slices.DeleteFunc(kinds(), func(kind string) bool { return c.injected[kind] > 0 })
 }
 
 // pause waits, and restarts nodes that are allowed to end meanwhile. If another one ends, that is
@@ -111,34 +114,33 @@ func (c *cluster) unplayed() []string {
 func (c *cluster) pause(ctx context.Context, d time.Duration) error {
 	until := time.NewTimer(d)
 	defer until.Stop()
-	look := time.NewTicker(50 * time.Millisecond)
-	defer look.Stop()
+	poll := time.NewTicker(50 * time.Millisecond)
+	defer poll.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil // the run is over: the fault is healed and counts
 		case <-until.C:
 			return nil
-		case <-look.C:
-			if err := c.revive(); err != nil {
+		case <-poll.C:
+			if err := c.restartExited(); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// revive restarts nodes that have ended, after a second, as a supervisor would.
-func (c *cluster) revive() error {
+// restartExited restarts nodes that have ended, after a second, as a supervisor would.
+func (c *cluster) restartExited() error {
 	var errs []error
 	for _, n := range c.nodes {
-		if !n.ended() {
+		if !n.exited() {
 			continue
 		}
-		if n.doomed == "" {
-			code, err := n.process().Wait(time.Second)
+		if n.expectedExit == "" {
+			code, _ := n.process().Wait(time.Second) // it has exited already
 			errs = append(errs,
-				fmt.Errorf("node %d ended by itself (exit code %d, %v), and nothing was done to it:\n%s",
-					n.id, code, err, n.lastLines(25)))
+				fmt.Errorf("node %d exited unexpectedly with code %d:\n%s", n.id, code, n.lastLines(25)))
 		}
 		<-time.After(time.Second)
 		n.start()
@@ -146,38 +148,38 @@ func (c *cluster) revive() error {
 	return errors.Join(errs...)
 }
 
-// settled waits until every node is healthy, and has applied all that was committed when they all
-// answered.
-func (c *cluster) settled() error {
+// waitHealthy waits until every node is healthy, and has applied all that was committed when they
+// all responded.
+func (c *cluster) waitHealthy() error {
 	deadline := time.Now().Add(settleLimit)
 	for need := uint64(0); ; {
-		why := ""
+		reason := ""
 		var commit uint64
 		for _, n := range c.nodes {
-			h, err := n.health(c.ask.quick)
+			h, err := n.health(c.clients.quick)
 			switch {
 			case err != nil:
-				why = fmt.Sprintf("node %d: %v", n.id, err)
+				reason = fmt.Sprintf("node %d: %v", n.id, err)
 			case !h.ok || !h.Raft.StorageReady:
-				why = fmt.Sprintf("node %d is not healthy: %+v", n.id, h)
+				reason = fmt.Sprintf("node %d is not healthy: %+v", n.id, h)
 			case h.Raft.Applied < need:
-				why = fmt.Sprintf("node %d has applied %d of %d", n.id, h.Raft.Applied, need)
+				reason = fmt.Sprintf("node %d has applied %d of %d", n.id, h.Raft.Applied, need)
 			}
 			commit = max(commit, h.Raft.Commit)
 		}
-		if why == "" && need > 0 {
+		if reason == "" && need > 0 {
 			return nil
 		}
-		if why == "" {
+		if reason == "" {
 			need = commit
 		}
 		if time.Now().After(deadline) {
 			for _, n := range c.nodes {
-				why += fmt.Sprintf("\nnode %d:\n%s", n.id, n.lastLines(12))
+				reason += fmt.Sprintf("\nnode %d:\n%s", n.id, n.lastLines(12))
 			}
-			return fmt.Errorf("not well again %s after the fault: %s", settleLimit, why)
+			return fmt.Errorf("not healthy %s after the fault: %s", settleLimit, reason)
 		}
-		if err := c.revive(); err != nil {
+		if err := c.restartExited(); err != nil {
 			return err
 		}
 		<-time.After(100 * time.Millisecond)
@@ -190,7 +192,7 @@ func (c *cluster) leader() (*node, error) {
 		var best *node
 		var term uint64
 		for _, n := range c.nodes {
-			if h, err := n.health(c.ask.quick); err == nil && h.leads() && h.Raft.Term >= term {
+			if h, err := n.health(c.clients.quick); err == nil && h.isLeader() && h.Raft.Term >= term {
 				best, term = n, h.Raft.Term
 			}
 		}
@@ -216,7 +218,7 @@ func (c *cluster) owner(r *rand.Rand) (*node, error) {
 	for range 200 {
 		var own []*node
 		for _, n := range c.nodes {
-			if c.watch.owns(n.id) > 0 {
+			if c.monitor.owns(n.id) > 0 {
 				own = append(own, n)
 			}
 		}
@@ -228,9 +230,9 @@ func (c *cluster) owner(r *rand.Rand) (*node, error) {
 	return nil, errors.New("no node owns a queue within 20 s")
 }
 
-func (c *cluster) others(of *node) (out []*node) {
+func (c *cluster) others(except *node) (out []*node) {
 	for _, n := range c.nodes {
-		if n != of {
+		if n != except {
 			out = append(out, n)
 		}
 	}

@@ -1,16 +1,16 @@
-// Package chaos plays faults to a cluster of real processes while clients write to it, and then
-// asks whether every promise was kept. Its tests are `make chaos`; there is no program here.
+// Package chaos injects faults into a cluster of real processes while clients write to it, and then
+// audits the logs, the KV history and the lake. Run it with `make chaos`.
 //
-//	isolate_test.go   a network, a mount table and process ids of the suite's own: what it makes is gone with its process
-//	net_test.go       three nodes and a router between them, which can be told to drop what one sends to another
-//	node_test.go      a queen process, started again and again
-//	bucket_test.go    the proxy in front of the S3 store: faults, and every body that was sent to a key
-//	load_test.go      clients that push, and what they were told
-//	kv_test.go        clients of the KV documents, and the model that their history must fit
-//	faults_test.go    the kinds of faults that nodes, network and disks can have
-//	lanes_test.go     which fault is played when: a seed decides
-//	watch_test.go     who leads, who owns which queue
-//	audit_test.go     what must hold at the end
+//	isolate_test.go   private network, mount and PID namespaces, removed when the test exits
+//	net_test.go       a router between the three nodes that can drop packets
+//	node_test.go      a restartable queen process
+//	bucket_test.go    an S3 proxy that injects faults and records every body sent to a key
+//	load_test.go      clients that push and record the responses
+//	kv_test.go        KV clients and the linearizability model
+//	faults_test.go    node, network and disk faults
+//	schedule_test.go  the seeded order of faults
+//	monitor_test.go   tracks the leader and the queue owners
+//	audit_test.go     the final checks
 //
-// It speaks to nothing outside of its own network and signals only processes that it started.
+// It uses only its own network and signals only processes that it started.
 package chaos

@@ -9,51 +9,51 @@ import (
 	"time"
 )
 
-// fault is a kind of fault. play plays it once and heals it, at once if ctx ends with the run. It
-// leaves a node doomed if that may still end because of the fault. An error means that the cluster
-// did something forbidden, or that the fault could not be played.
+// fault is a kind of fault. inject applies it once and heals it, at once if ctx ends with the run.
+// It sets expectedExit on a node that may still exit because of the fault. An error means that the
+// cluster did something forbidden, or that the fault could not be injected.
 type fault struct {
-	kind string
-	play func(ctx context.Context, c *cluster, r *rand.Rand) error
+	kind   string
+	inject func(ctx context.Context, c *cluster, r *rand.Rand) error
 }
 
-// nodeFaults returns the faults of nodes, their disks and their network. They are played one at a
+// nodeFaults returns the faults of nodes, their disks and their network. They are injected one at a
 // time, because writes need two of three nodes.
 func nodeFaults() []fault {
 	return []fault{
-		{"kill -9 of the leader", killed(func(c *cluster, _ *rand.Rand) (*node, error) { return c.leader() })},
-		{"kill -9 of a follower", killed((*cluster).follower)},
-		{"kill -9 of an owner", killed((*cluster).owner)},
-		{"SIGTERM and start", terminated},
-		{"SIGSTOP of the leader past the lease", stopped(func(c *cluster, _ *rand.Rand) (*node, error) {
+		{"kill -9 of the leader", killNode(func(c *cluster, _ *rand.Rand) (*node, error) { return c.leader() })},
+		{"kill -9 of a follower", killNode((*cluster).follower)},
+		{"kill -9 of an owner", killNode((*cluster).owner)},
+		{"SIGTERM and start", terminateNode},
+		{"SIGSTOP of the leader past the lease", pauseNode(func(c *cluster, _ *rand.Rand) (*node, error) {
 			return c.leader()
 		})},
-		{"SIGSTOP of an owner past the lease", stopped((*cluster).owner)},
-		{"partition of a node, both ways", isolatedNode((*cluster).follower)},
-		{"partition of the leader while it serves", isolatedNode(func(c *cluster, _ *rand.Rand) (*node, error) {
+		{"SIGSTOP of an owner past the lease", pauseNode((*cluster).owner)},
+		{"partition of a node, both ways", isolateNode((*cluster).follower)},
+		{"partition of the leader while it serves", isolateNode(func(c *cluster, _ *rand.Rand) (*node, error) {
 			return c.leader()
 		})},
 		{"partition one way", oneWay},
-		{"partition between leader and follower", linkCut},
+		{"partition between leader and follower", partitionLeaderFromFollower},
 		{"slow fsync", slowSync},
 		{"failing fsync", failingSync},
 		{"full disk", fullDisk},
 	}
 }
 
-type chooser func(*cluster, *rand.Rand) (*node, error)
+type nodePicker func(*cluster, *rand.Rand) (*node, error)
 
 func between(r *rand.Rand, low, high time.Duration) time.Duration {
 	return low + time.Duration(r.Int64N(int64(high-low)))
 }
 
-func killed(of chooser) func(context.Context, *cluster, *rand.Rand) error {
+func killNode(pick nodePicker) func(context.Context, *cluster, *rand.Rand) error {
 	return func(ctx context.Context, c *cluster, r *rand.Rand) error {
-		n, err := of(c, r)
+		n, err := pick(c, r)
 		if err != nil {
 			return err
 		}
-		n.doomed = "kill -9"
+		n.expectedExit = "kill -9"
 		n.kill()
 		down := time.Duration(0)
 		if r.IntN(2) == 0 { // half of them are away long enough for a lease to expire
@@ -68,9 +68,9 @@ func killed(of chooser) func(context.Context, *cluster, *rand.Rand) error {
 	}
 }
 
-func terminated(ctx context.Context, c *cluster, r *rand.Rand) error {
+func terminateNode(ctx context.Context, c *cluster, r *rand.Rand) error {
 	n := c.nodes[r.IntN(nodes)]
-	n.doomed = "SIGTERM"
+	n.expectedExit = "SIGTERM"
 	err := n.stop()
 	if err != nil {
 		n.kill()
@@ -83,9 +83,9 @@ func terminated(ctx context.Context, c *cluster, r *rand.Rand) error {
 	return err
 }
 
-func stopped(of chooser) func(context.Context, *cluster, *rand.Rand) error {
+func pauseNode(pick nodePicker) func(context.Context, *cluster, *rand.Rand) error {
 	return func(ctx context.Context, c *cluster, r *rand.Rand) error {
-		n, err := of(c, r)
+		n, err := pick(c, r)
 		if err != nil {
 			return err
 		}
@@ -96,19 +96,19 @@ func stopped(of chooser) func(context.Context, *cluster, *rand.Rand) error {
 	}
 }
 
-// cutFor cuts the connections between pairs of nodes for a while.
-func cutFor(ctx context.Context, c *cluster, r *rand.Rand, pairs [][2]*node) error {
+// partitionPairs cuts the connections between pairs of nodes for a while.
+func partitionPairs(ctx context.Context, c *cluster, r *rand.Rand, pairs [][2]*node) error {
 	var errs []error
 	for _, p := range pairs {
-		errs = append(errs, c.net.cut(p[0].id, p[1].id))
+		errs = append(errs, c.net.block(p[0].id, p[1].id))
 	}
 	errs = append(errs, c.pause(ctx, between(r, 3*time.Second, 8*time.Second)), c.net.heal())
 	return errors.Join(errs...)
 }
 
-func isolatedNode(of chooser) func(context.Context, *cluster, *rand.Rand) error {
+func isolateNode(pick nodePicker) func(context.Context, *cluster, *rand.Rand) error {
 	return func(ctx context.Context, c *cluster, r *rand.Rand) error {
-		n, err := of(c, r)
+		n, err := pick(c, r)
 		if err != nil {
 			return err
 		}
@@ -116,7 +116,7 @@ func isolatedNode(of chooser) func(context.Context, *cluster, *rand.Rand) error 
 		for _, o := range c.others(n) {
 			pairs = append(pairs, [2]*node{n, o}, [2]*node{o, n})
 		}
-		return cutFor(ctx, c, r, pairs)
+		return partitionPairs(ctx, c, r, pairs)
 	}
 }
 
@@ -129,26 +129,27 @@ func oneWay(ctx context.Context, c *cluster, r *rand.Rand) error {
 	if err != nil {
 		return err
 	}
-	heard := r.IntN(2) == 0
+	dropInbound := r.IntN(2) == 0
 	var pairs [][2]*node
 	for _, o := range c.others(n) {
-		if heard {
+		if dropInbound {
 			pairs = append(pairs, [2]*node{o, n})
 		} else {
 			pairs = append(pairs, [2]*node{n, o})
 		}
 	}
-	return cutFor(ctx, c, r, pairs)
+	return partitionPairs(ctx, c, r, pairs)
 }
 
-// linkCut cuts the connection between the leader and one follower. The third node reaches both.
-func linkCut(ctx context.Context, c *cluster, r *rand.Rand) error {
+// partitionLeaderFromFollower cuts the connection between the leader and one follower. The third
+// node reaches both.
+func partitionLeaderFromFollower(ctx context.Context, c *cluster, r *rand.Rand) error {
 	l, err := c.leader()
 	if err != nil {
 		return err
 	}
 	f := c.others(l)[r.IntN(nodes-1)]
-	return cutFor(ctx, c, r, [][2]*node{{l, f}, {f, l}})
+	return partitionPairs(ctx, c, r, [][2]*node{{l, f}, {f, l}})
 }
 
 func slowSync(ctx context.Context, c *cluster, r *rand.Rand) error {
@@ -162,12 +163,12 @@ func slowSync(ctx context.Context, c *cluster, r *rand.Rand) error {
 // succeed, and it is restarted.
 func failingSync(_ context.Context, c *cluster, r *rand.Rand) error {
 	n := c.nodes[r.IntN(nodes)]
-	n.doomed = "fsync fails"
+	n.expectedExit = "fsync fails"
 	t := c.trace(n, "error=EIO")
 	code, err := n.process().Wait(30 * time.Second)
 	switch {
 	case err != nil:
-		err = fmt.Errorf("node %d goes on while every fsync fails: %w", n.id, err)
+		err = fmt.Errorf("node %d keeps running while every fsync fails: %w", n.id, err)
 		n.kill()
 	case code != 1:
 		err = fmt.Errorf("node %d ended with exit code %d after a failed fsync, want 1\n%s",
@@ -179,28 +180,28 @@ func failingSync(_ context.Context, c *cluster, r *rand.Rand) error {
 }
 
 // fullDisk fills the small disk. Either nothing fits any more, and the node ends and cannot start
-// before there is room. Or less than its reserve is left, and the node refuses pushes and
+// until space is freed. Or less than its reserve is left, and the node rejects pushes and
 // continues.
 func fullDisk(ctx context.Context, c *cluster, r *rand.Rand) error {
-	n := c.nodes[small-1]
+	n := c.nodes[smallDiskNode-1]
 	left := r.Int64N(256 << 10)
 	if r.IntN(2) == 0 {
 		left = 64<<20 + r.Int64N(128<<20)
 	} else {
-		n.doomed = "disk full"
+		n.expectedExit = "disk full"
 	}
 	if err := n.disk.fill(left); err != nil {
 		return err
 	}
-	felt, least := false, time.Now().Add(between(r, 4*time.Second, 8*time.Second))
+	noticed, earliestEnd := false, time.Now().Add(between(r, 4*time.Second, 8*time.Second))
 	var err error
 	for limit := time.Now().Add(30 * time.Second); err == nil && ctx.Err() == nil && time.Now().Before(limit) &&
-		(!felt || time.Now().Before(least)); {
-		h, asked := n.health(c.ask.quick)
-		felt = felt || n.ended() || asked == nil && !h.Raft.StorageReady
+		(!noticed || time.Now().Before(earliestEnd)); {
+		h, healthErr := n.health(c.clients.quick)
+		noticed = noticed || n.exited() || healthErr == nil && !h.Raft.StorageReady
 		err = c.pause(ctx, 100*time.Millisecond)
 	}
-	if err = errors.Join(err, n.disk.free()); err == nil && !felt && ctx.Err() == nil {
+	if err = errors.Join(err, n.disk.free()); err == nil && !noticed && ctx.Err() == nil {
 		err = fmt.Errorf("node %d did not notice for 30 s that its disk has %d bytes left", n.id, left)
 	}
 	return err

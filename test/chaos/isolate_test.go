@@ -15,13 +15,13 @@ import (
 	"queen/test/harness"
 )
 
-// workVar tells the inner process which folder it owns. It is not set outside.
+// workVar tells the inner process which directory it owns. It is not set outside.
 const workVar = "CHAOS_WORK"
 
-// isolated runs this test again in its own namespaces for network, mounts and process ids. The
-// inner test is process 1 there: however it ends, the kernel kills all that it has started and
-// removes interfaces and mounts. The folder belongs to this test.
-func isolated(t *testing.T, limit time.Duration) {
+// runInNamespaces runs this test again in its own namespaces for network, mounts and process ids.
+// The inner test is process 1 there: however it ends, the kernel kills all that it has started and
+// removes interfaces and mounts. The directory belongs to this test.
+func runInNamespaces(t *testing.T, limit time.Duration) {
 	if os.Geteuid() != 0 {
 		t.Fatal("the suite makes network namespaces and mounts: run it as root")
 	}
@@ -42,7 +42,7 @@ func isolated(t *testing.T, limit time.Duration) {
 			cmd.Env = append(cmd.Env, kv)
 		}
 	}
-	cmd.Env = append(cmd.Env, workVar+"="+work, harness.BuiltVar+"="+work)
+	cmd.Env = append(cmd.Env, workVar+"="+work, harness.BinDirVar+"="+work)
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID,
 	}
@@ -63,13 +63,13 @@ func isolated(t *testing.T, limit time.Duration) {
 		if err := cmd.Process.Kill(); err != nil {
 			t.Error(err)
 		}
-		<-done
+		<-done //nolint:errcheck // the process was killed
 		t.Errorf("ended by signal: %v", sig)
 	}
 }
 
-// settle makes the mounts of the inner process, which are invisible outside.
-func settle(t *testing.T) (work string) {
+// setUpMounts makes the mounts of the inner process, which are invisible outside.
+func setUpMounts(t *testing.T) (work string) {
 	t.Helper()
 	work = os.Getenv(workVar)
 	for _, m := range []struct {
@@ -90,16 +90,16 @@ func settle(t *testing.T) (work string) {
 // disk is a small file system for one node, with an adjustable size.
 type disk struct{ dir string }
 
-// diskRoom is the space of a node, more than half an hour of the load fills. Only what is written
-// takes memory.
-const diskRoom = 6 << 30
+// diskCapacity is the space of a node, more than half an hour of the load fills. Only what is
+// written takes memory.
+const diskCapacity = 6 << 30
 
 func newDisk(t testing.TB, dir string) *disk {
 	t.Helper()
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := syscall.Mount("disk", dir, "tmpfs", 0, fmt.Sprintf("size=%d", diskRoom)); err != nil {
+	if err := syscall.Mount("disk", dir, "tmpfs", 0, fmt.Sprintf("size=%d", diskCapacity)); err != nil {
 		t.Fatalf("mount %s: %v", dir, err)
 	}
 	return &disk{dir}
@@ -114,7 +114,7 @@ func (d *disk) fill(left int64) error {
 	return d.resize(int64(st.Blocks-st.Bfree)*st.Bsize + left)
 }
 
-func (d *disk) free() error { return d.resize(diskRoom) }
+func (d *disk) free() error { return d.resize(diskCapacity) }
 
 func (d *disk) resize(size int64) error {
 	if err := syscall.Mount("disk", d.dir, "tmpfs", syscall.MS_REMOUNT, fmt.Sprintf("size=%d", size)); err != nil {

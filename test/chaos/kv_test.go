@@ -15,14 +15,14 @@ import (
 )
 
 // The load on the KV documents. A key is used for a while and then replaced: histories are checked
-// per key, and the time for that grows fast with the number of unclear answers.
+// per key, and the time for that grows fast with the number of unknown outcomes.
 const (
-	kvClients  = 4
-	kvKeys     = 3
-	kvKeyLife  = 8 * time.Second
-	kvEvery    = 60 * time.Millisecond
-	kvSpace    = "chaos"
-	kvNoExpect = -1
+	kvClients     = 4
+	kvKeys        = 3
+	kvKeyLifetime = 8 * time.Second
+	kvEvery       = 60 * time.Millisecond
+	kvNamespace   = "chaos"
+	kvNoExpect    = -1
 )
 
 // kvIn is one operation on a document: a read, or a write that replaces version expect (kvNoExpect
@@ -34,25 +34,26 @@ type kvIn struct {
 	value  string // each write has a different one
 }
 
-// kvOut is the answer to it. The outcome of an unclear write is not known.
+// kvOut is the response to it. If unknown is set, the write may or may not have happened.
 type kvOut struct {
-	unclear bool
+	unknown bool
 	applied bool   // for a write
 	value   string // what was found, or what the write lost to; "" = no document
 	version int64
 }
 
-// kvState is a document. After an unclear write its version is kvUnknown until somebody reads it.
+// kvState is a document. After a write with unknown outcome its version is kvUnknown until somebody
+// reads it.
 type kvState struct {
-	value   string
-	version int64
-	least   int64 // new versions of this key are above it
+	value        string
+	version      int64
+	versionFloor int64 // new versions of this key are above it
 }
 
 const kvUnknown = -1
 
-// kvModel is the promise of the store: each operation happens at one moment between its call and
-// its answer. An unclear one happens at some moment after its call, or never.
+// kvModel specifies linearizability: each operation happens at one moment between its call and
+// its response. One with unknown outcome happens at some moment after its call, or never.
 func kvModel() porcupine.Model {
 	return porcupine.Model{
 		Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
@@ -78,14 +79,14 @@ func kvModel() porcupine.Model {
 
 func kvStep(s kvState, in kvIn, out kvOut) (kvState, bool) {
 	switch {
-	case in.write && out.unclear:
+	case in.write && out.unknown:
 		if in.expect == kvNoExpect || in.expect == s.version {
-			s.least = max(s.least, s.version)
+			s.versionFloor = max(s.versionFloor, s.version)
 			s.value, s.version = in.value, kvUnknown
 		}
 		return s, true
 	case in.write && out.applied:
-		if in.expect != kvNoExpect && in.expect != s.version || out.version <= max(s.least, s.version) {
+		if in.expect != kvNoExpect && in.expect != s.version || out.version <= max(s.versionFloor, s.version) {
 			return s, false
 		}
 		return kvState{in.value, out.version, 0}, true
@@ -94,16 +95,16 @@ func kvStep(s kvState, in kvIn, out kvOut) (kvState, bool) {
 		return s, false
 	}
 	if s.version == kvUnknown {
-		if out.version <= s.least {
+		if out.version <= s.versionFloor {
 			return s, false
 		}
-		s.version, s.least = out.version, 0 // now it is known
+		s.version, s.versionFloor = out.version, 0 // now it is known
 	}
 	lost := !in.write || in.expect != kvNoExpect && in.expect != s.version // why a write was not applied
 	return s, lost && out.version == s.version
 }
 
-// kvHistory records all operations of the clients and their answers.
+// kvHistory records all operations of the clients and their responses.
 type kvHistory struct {
 	start time.Time
 	mu    sync.Mutex
@@ -111,13 +112,13 @@ type kvHistory struct {
 }
 
 func (h *kvHistory) add(client int, in kvIn, call int64, out kvOut) {
-	back := time.Since(h.start).Nanoseconds()
-	if out.unclear {
-		back = math.MaxInt64
+	returned := time.Since(h.start).Nanoseconds()
+	if out.unknown {
+		returned = math.MaxInt64
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.ops = append(h.ops, porcupine.Operation{ClientId: client, Input: in, Call: call, Output: out, Return: back})
+	h.ops = append(h.ops, porcupine.Operation{ClientId: client, Input: in, Call: call, Output: out, Return: returned})
 }
 
 // kvClient reads and writes documents on any node, one operation after another.
@@ -127,7 +128,7 @@ type kvClient struct {
 	http  *http.Client
 	r     *rand.Rand
 	h     *kvHistory
-	sum   *sums
+	stats *loadStats
 	seen  map[string]int64 // the version that this client saw last
 	n     int
 }
@@ -142,21 +143,21 @@ func (c *kvClient) run(ctx context.Context) {
 		case <-tick.C:
 		}
 		c.n++
-		in := kvIn{key: fmt.Sprintf("k%d-%d", c.r.IntN(kvKeys), int(time.Since(c.h.start)/kvKeyLife))}
+		in := kvIn{key: fmt.Sprintf("k%d-%d", c.r.IntN(kvKeys), int(time.Since(c.h.start)/kvKeyLifetime))}
 		if version, known := c.seen[in.key]; known && c.r.IntN(10) < 6 {
 			in.write, in.expect, in.value = true, version, fmt.Sprintf("%d-%d", c.id, c.n)
 			if c.r.IntN(6) == 0 {
 				in.expect = kvNoExpect
 			}
 		}
-		c.once(in)
+		c.execute(in)
 	}
 }
 
-// once runs one operation and records the outcome. A refused or unsent operation did not happen,
-// and a read without an answer says nothing.
-func (c *kvClient) once(in kvIn) {
-	op := map[string]any{"op": "get", "ns": kvSpace, "key": in.key}
+// execute runs one operation and records the outcome. A rejected or unsent operation did not
+// happen, and a read without a response says nothing.
+func (c *kvClient) execute(in kvIn) {
+	op := map[string]any{"op": "get", "ns": kvNamespace, "key": in.key}
 	if in.write {
 		op["op"], op["value"], op["forever"] = "put", in.value, true
 		if in.expect != kvNoExpect {
@@ -168,22 +169,22 @@ func (c *kvClient) once(in kvIn) {
 		panic(err)
 	}
 	call := time.Since(c.h.start).Nanoseconds()
-	out, err := c.ask(body)
+	out, err := c.send(body)
 	switch {
 	case err == nil:
 		c.seen[in.key] = out.version
 		c.h.add(c.id, in, call, out)
 	case errors.Is(err, errNotSent):
-		c.sum.refused.Add(1)
+		c.stats.rejected.Add(1)
 	default:
-		c.sum.unclear.Add(1)
+		c.stats.unknown.Add(1)
 		if in.write {
-			c.h.add(c.id, in, call, kvOut{unclear: true})
+			c.h.add(c.id, in, call, kvOut{unknown: true})
 		}
 	}
 }
 
-func (c *kvClient) ask(body []byte) (kvOut, error) {
+func (c *kvClient) send(body []byte) (kvOut, error) {
 	status, text, err := post(c.http, c.nodes[c.r.IntN(len(c.nodes))].url+"/api/v1/kv", body)
 	if err != nil {
 		return kvOut{}, err
@@ -193,25 +194,25 @@ func (c *kvClient) ask(body []byte) (kvOut, error) {
 		if json.Unmarshal(text, &e) != nil {
 			e.Error = string(text)
 		}
-		c.sum.note(fmt.Sprintf("kv %d %s %s", status, e.Error, e.Reason))
+		c.stats.note(fmt.Sprintf("kv %d %s %s", status, e.Error, e.Reason))
 		err := fmt.Errorf("kv: %d %s", status, text)
 		if e.Reason == "kv_no_leader" {
 			return kvOut{}, fmt.Errorf("%w: %w", errNotSent, err)
 		}
 		return kvOut{}, err
 	}
-	var answer struct {
+	var response struct {
 		Results []struct {
 			Applied, Found bool
 			Value          *string
 			Version        int64
 		}
 	}
-	if err := json.Unmarshal(text, &answer); err != nil || len(answer.Results) != 1 {
-		c.sum.note("kv 200 that can't be read")
-		return kvOut{}, fmt.Errorf("kv answer: %v: %s", err, text)
+	if err := json.Unmarshal(text, &response); err != nil || len(response.Results) != 1 {
+		c.stats.note("kv 200 that can't be read")
+		return kvOut{}, fmt.Errorf("unexpected kv response: %s", text)
 	}
-	r := answer.Results[0]
+	r := response.Results[0]
 	out := kvOut{applied: r.Applied, version: r.Version}
 	if r.Value != nil {
 		out.value = *r.Value

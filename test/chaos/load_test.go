@@ -21,11 +21,11 @@ import (
 
 // Load of the clients.
 const (
-	pushers    = 5
-	partitions = 4 // of each queue
-	pushEvery  = 25 * time.Millisecond
-	askLimit   = 4 * time.Second  // for one request: a node that does not answer by then was stopped or cut off
-	giveUp     = 12 * time.Second // limit for one push with all its attempts; a client may give up earlier
+	pushers        = 5
+	partitions     = 4 // of each queue
+	pushEvery      = 25 * time.Millisecond
+	requestTimeout = 4 * time.Second  // for one request: a node that does not respond by then was stopped or cut off
+	pushTimeout    = 12 * time.Second // limit for one push with all its attempts; a client may give up earlier
 )
 
 func queues() []string {
@@ -36,29 +36,29 @@ func queues() []string {
 type record struct {
 	queue, partition string
 	acked            bool
-	offset           int64 // as in the answer, if acked
+	offset           int64 // as in the response, if acked
 }
 
 // pusher is a client that sends one push after another to any node, each until it gets a clear
-// answer or gives up.
+// response or gives up.
 type pusher struct {
 	id    int
 	sent  []record // by seq; only this client's goroutine writes it, until that ends
 	nodes []*node
 	http  *http.Client
 	r     *rand.Rand
-	sum   *sums
+	stats *loadStats
 }
 
-// sums are totals over all clients.
-type sums struct {
-	pushes, records, unclear, refused, gaveUp atomic.Int64
+// loadStats are totals over all clients.
+type loadStats struct {
+	pushes, records, unknown, rejected, gaveUp atomic.Int64
 
 	mu    sync.Mutex
-	texts map[string]int // number of other answers, by text
+	texts map[string]int // number of other responses, by text
 }
 
-func (s *sums) note(text string) {
+func (s *loadStats) note(text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.texts == nil {
@@ -107,19 +107,19 @@ func (p *pusher) push(ctx context.Context) {
 			})
 		}
 	}
-	body, until := harness.PushBody(items), time.Now().Add(time.Duration(p.r.Int64N(int64(giveUp))))
+	body, until := harness.PushBody(items), time.Now().Add(time.Duration(p.r.Int64N(int64(pushTimeout))))
 	for node := p.r.IntN(len(p.nodes)); ; node = p.r.IntN(len(p.nodes)) {
-		offsets, err := p.ask(p.nodes[node], body, len(items))
+		offsets, err := p.send(p.nodes[node], body, len(items))
 		if err == nil {
 			for i, offset := range offsets {
 				p.sent[first+i].acked, p.sent[first+i].offset = true, offset
 			}
-			p.sum.pushes.Add(1)
-			p.sum.records.Add(int64(len(items)))
+			p.stats.pushes.Add(1)
+			p.stats.records.Add(int64(len(items)))
 			return
 		}
 		if ctx.Err() != nil || time.Now().After(until) {
-			p.sum.gaveUp.Add(1)
+			p.stats.gaveUp.Add(1)
 			return
 		}
 		select {
@@ -129,15 +129,15 @@ func (p *pusher) push(ctx context.Context) {
 	}
 }
 
-// ask sends a push to one node. An error means that the outcome is unclear after this answer; the
-// totals count the reason.
-func (p *pusher) ask(n *node, body []byte, items int) ([]int64, error) {
+// send sends a push to one node. An error means that the outcome is unknown after this response;
+// the totals count the reason.
+func (p *pusher) send(n *node, body []byte, items int) ([]int64, error) {
 	status, out, err := post(p.http, n.url+"/api/v1/push", body)
 	if err != nil {
 		if errors.Is(err, errNotSent) {
-			p.sum.refused.Add(1)
+			p.stats.rejected.Add(1)
 		} else {
-			p.sum.unclear.Add(1)
+			p.stats.unknown.Add(1)
 		}
 		return nil, err
 	}
@@ -148,13 +148,14 @@ func (p *pusher) ask(n *node, body []byte, items int) ([]int64, error) {
 		}
 		switch e.Code {
 		case "no_leader", "storage_full":
-			p.sum.refused.Add(1)
+			p.stats.rejected.Add(1)
 		default:
-			p.sum.unclear.Add(1)
+			p.stats.unknown.Add(1)
 		}
-		p.sum.note(fmt.Sprintf("push %d %s", status, e.Code))
+		p.stats.note(fmt.Sprintf("push %d %s", status, e.Code))
 		if status >= 500 && e.Code == "internal" {
-			p.sum.note(fmt.Sprintf("push 500 of node %d at %s: %s", n.id, time.Now().UTC().Format("15:04:05.000"), out))
+			p.stats.note(fmt.Sprintf("push 500 of node %d at %s: %s",
+				n.id, time.Now().UTC().Format("15:04:05.000"), out))
 		}
 		return nil, fmt.Errorf("push: %d %s", status, out)
 	}
@@ -163,13 +164,13 @@ func (p *pusher) ask(n *node, body []byte, items int) ([]int64, error) {
 		Offset int64
 	}
 	if err := json.Unmarshal(out, &results); err != nil || len(results) != items {
-		p.sum.note("push 201 that can't be read")
-		return nil, fmt.Errorf("push answer: %v: %s", err, out)
+		p.stats.note("push 201 that can't be read")
+		return nil, fmt.Errorf("unexpected push response: %s", out)
 	}
 	offsets := make([]int64, items)
 	for i, r := range results {
 		if offsets[i] = r.Offset; r.Status != "queued" && r.Status != "duplicate" {
-			p.sum.note("push item " + r.Status)
+			p.stats.note("push item " + r.Status)
 			return nil, fmt.Errorf("push item %d: %s", i, r.Status)
 		}
 	}

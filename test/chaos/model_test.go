@@ -7,14 +7,14 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// TestModel checks that the model accepts the histories that the store may produce, and refuses
-// those that it must not.
-func TestModel(t *testing.T) {
+// TestKVModelAcceptsOnlyLinearizableHistories checks that the model accepts the histories that the
+// store may produce, and rejects those that it must not.
+func TestKVModelAcceptsOnlyLinearizableHistories(t *testing.T) {
 	put := func(expect int64, value string) kvIn {
 		return kvIn{key: "k", write: true, expect: expect, value: value}
 	}
 	get := kvIn{key: "k"}
-	unclear := kvOut{unclear: true}
+	unknown := kvOut{unknown: true}
 	type op struct {
 		in        kvIn
 		call, end int64
@@ -44,23 +44,23 @@ func TestModel(t *testing.T) {
 			{put(-1, "b"), 3, 4, kvOut{applied: true, value: "b", version: 5}},
 		}},
 		"lost without reason": {false, []op{{put(0, "a"), 1, 2, kvOut{value: "", version: 0}}}},
-		"unclear, seen late": {true, []op{
-			{put(0, "a"), 1, 0, unclear}, {get, 2, 3, kvOut{}}, {get, 4, 5, kvOut{value: "a", version: 7}},
+		"unknown, seen late": {true, []op{
+			{put(0, "a"), 1, 0, unknown}, {get, 2, 3, kvOut{}}, {get, 4, 5, kvOut{value: "a", version: 7}},
 		}},
-		"unclear, never": {true, []op{{put(0, "a"), 1, 0, unclear}, {get, 2, 3, kvOut{}}}},
-		"unclear, then gone": {false, []op{
-			{put(0, "a"), 1, 0, unclear}, {get, 2, 3, kvOut{value: "a", version: 7}}, {get, 4, 5, kvOut{}},
+		"unknown, never": {true, []op{{put(0, "a"), 1, 0, unknown}, {get, 2, 3, kvOut{}}}},
+		"unknown, then gone": {false, []op{
+			{put(0, "a"), 1, 0, unknown}, {get, 2, 3, kvOut{value: "a", version: 7}}, {get, 4, 5, kvOut{}},
 		}},
-		"unclear, twice": {false, []op{
-			{put(0, "a"), 1, 0, unclear}, {get, 2, 3, kvOut{value: "a", version: 7}},
+		"unknown, twice": {false, []op{
+			{put(0, "a"), 1, 0, unknown}, {get, 2, 3, kvOut{value: "a", version: 7}},
 			{put(7, "b"), 4, 5, kvOut{applied: true, value: "b", version: 8}},
 			{get, 6, 7, kvOut{value: "a", version: 9}},
 		}},
-		"before its call": {false, []op{{get, 1, 2, kvOut{value: "a", version: 7}}, {put(0, "a"), 3, 0, unclear}}},
+		"before its call": {false, []op{{get, 1, 2, kvOut{value: "a", version: 7}}, {put(0, "a"), 3, 0, unknown}}},
 	} {
 		var history []porcupine.Operation
 		for i, o := range c.ops {
-			if o.out.unclear {
+			if o.out.unknown {
 				o.end = math.MaxInt64
 			}
 			history = append(history, porcupine.Operation{

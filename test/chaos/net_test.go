@@ -18,11 +18,11 @@ const (
 
 func nodeAddr(i int) string { return fmt.Sprintf("10.77.%d.1", i) }
 
-// network connects the nodes through a router, which is the namespace of this process. A cut is a
-// rule of the router: packets from one node to another vanish without an answer, as on a broken
-// cable. Traffic with clients and the store is not affected.
+// network connects the nodes through a router, which is the namespace of this process. A partition
+// is a rule of the router: packets from one node to another are dropped silently. Traffic with
+// clients and the store is not affected.
 type network struct {
-	cuts map[[2]int]bool // from, to
+	blocked map[[2]int]bool // from, to
 }
 
 func newNetwork(t testing.TB, nodes int) *network {
@@ -44,7 +44,7 @@ func newNetwork(t testing.TB, nodes int) *network {
 	if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	return &network{cuts: map[[2]int]bool{}}
+	return &network{blocked: map[[2]int]bool{}}
 }
 
 func ip(line string) error {
@@ -54,29 +54,29 @@ func ip(line string) error {
 	return nil
 }
 
-// cut drops packets from node from to node to.
-func (n *network) cut(from, to int) error { return n.rule("add", from, to) }
+// block drops packets from node from to node to.
+func (n *network) block(from, to int) error { return n.rule("add", from, to) }
 
-// mend ends a cut.
-func (n *network) mend(from, to int) error { return n.rule("del", from, to) }
+// unblock removes a block.
+func (n *network) unblock(from, to int) error { return n.rule("del", from, to) }
 
 func (n *network) rule(verb string, from, to int) error {
-	if n.cuts[[2]int{from, to}] == (verb == "add") {
+	if n.blocked[[2]int{from, to}] == (verb == "add") {
 		return nil
 	}
 	if err := ip(fmt.Sprintf("rule %s priority %d from %s to %s blackhole",
 		verb, 100+10*from+to, nodeAddr(from), nodeAddr(to))); err != nil {
 		return err
 	}
-	n.cuts[[2]int{from, to}] = verb == "add"
+	n.blocked[[2]int{from, to}] = verb == "add"
 	return nil
 }
 
-// heal ends all cuts.
+// heal removes all blocks.
 func (n *network) heal() error {
-	for pair, cut := range n.cuts {
+	for pair, cut := range n.blocked {
 		if cut {
-			if err := n.mend(pair[0], pair[1]); err != nil {
+			if err := n.unblock(pair[0], pair[1]); err != nil {
 				return err
 			}
 		}

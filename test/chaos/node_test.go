@@ -19,17 +19,17 @@ import (
 	"queen/test/harness"
 )
 
-// node is a node of the cluster: a queen process in its own network and folder. Only one goroutine
-// plays its faults, and starts and ends its process.
+// node is a node of the cluster: a queen process in its own network and directory. Only one
+// goroutine injects its faults, and starts and ends its process.
 type node struct {
-	t      testing.TB
-	id     int
-	url    string
-	dir    string
-	clock  string // the file with the offset of its wall clock, in seconds
-	disk   *disk  // nil = the disk of the machine
-	env    []string
-	doomed string // why its process may end by itself; "" = it may not
+	t            testing.TB
+	id           int
+	url          string
+	dir          string
+	clock        string // the file with the offset of its wall clock, in seconds
+	disk         *disk  // nil = the disk of the machine
+	env          []string
+	expectedExit string // why its process may end by itself; "" = it may not
 
 	mu  sync.Mutex
 	p   *harness.Process
@@ -101,7 +101,7 @@ func (n *node) processes() []*harness.Process {
 
 func (n *node) kill() { n.process().Kill() }
 
-func (n *node) ended() bool {
+func (n *node) exited() bool {
 	select {
 	case <-n.process().Done():
 		return true
@@ -136,7 +136,7 @@ func (n *node) lastLines(count int) string {
 	return strings.Join(lines[max(0, len(lines)-count):], "\n")
 }
 
-// health is the answer of /health; ok means status 200.
+// health is the response of /health; ok means status 200.
 type health struct {
 	ok   bool
 	Raft struct {
@@ -148,9 +148,9 @@ type health struct {
 	}
 }
 
-func (h health) leads() bool { return h.ok && h.Raft.Role == "leader" }
+func (h health) isLeader() bool { return h.ok && h.Raft.Role == "leader" }
 
-// client returns a client for requests that a healthy node answers at once.
+// client returns a client for requests that a healthy node responds to at once.
 func client(limit time.Duration) *http.Client {
 	return &http.Client{
 		Timeout: limit, Transport: &http.Transport{
@@ -180,8 +180,8 @@ func (n *node) get(c *http.Client, path string, into any) (int, error) {
 	return resp.StatusCode, json.Unmarshal(body, into)
 }
 
-// row is a queue in the status of a node's sink.
-type row struct {
+// queueStatus is a queue in the status of a node's sink.
+type queueStatus struct {
 	Name          string
 	OwnedHere     bool
 	State         string
@@ -190,14 +190,16 @@ type row struct {
 	LastError     *struct{ Message string }
 }
 
-func (n *node) rows(c *http.Client) ([]row, error) {
+func (n *node) queueStatuses(c *http.Client) ([]queueStatus, error) {
 	var s struct {
-		S3 struct{ Sinks []struct{ Queues []row } }
+		S3 struct {
+			Sinks []struct{ Queues []queueStatus }
+		}
 	}
 	if _, err := n.get(c, "/status", &s); err != nil {
 		return nil, err
 	}
-	var out []row
+	var out []queueStatus
 	for _, sink := range s.S3.Sinks {
 		out = append(out, sink.Queues...)
 	}

@@ -23,10 +23,10 @@ type row struct {
 	Payload   string `json:"payload"`
 }
 
-// typed returns payloads that every reader can take as columns and values. odd returns those that
-// some reader only takes as text (half a surrogate pair, a number that no type holds, a duplicate
-// name): for them, lines are compared.
-func typed() []string {
+// typedPayloads returns payloads that every reader can take as columns and values. textOnlyPayloads
+// returns those that some reader only takes as text (half a surrogate pair, a number that no type
+// holds, a duplicate name): for them, lines are compared.
+func typedPayloads() []string {
 	return []string{
 		`{"total":42.00}`, `{ "a" :  1 }`, "{\n \"a\": 1\n}", "{\r\n \"a\":\r1\r\n}", `5`, `true`, `"hi"`, `[]`,
 		`[1,2.50]`, `null`, `""`,
@@ -36,7 +36,7 @@ func typed() []string {
 	}
 }
 
-func odd() []string {
+func textOnlyPayloads() []string {
 	texts := []string{
 		`{"n":9007199254740993123}`, `123456789012345678901234567890`, `1e400`, `-0`, `1E+2`, `{"a":1,"a":2}`,
 		`"\ud800"`, `"\u0000"`,
@@ -57,9 +57,9 @@ func odd() []string {
 
 const oddQueue = "odd"
 
-// TestReaders checks that every reader reads every record of a lake correctly, for each
-// compression.
-func TestReaders(t *testing.T) {
+// TestEveryReaderReadsEveryRecord checks that every reader reads every record of a lake correctly,
+// for each compression.
+func TestEveryReaderReadsEveryRecord(t *testing.T) {
 	bins, err := harness.Build()
 	if err != nil {
 		t.Fatal(err)
@@ -76,12 +76,12 @@ func TestReaders(t *testing.T) {
 			if err := os.WriteFile(want, text, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			read(t, bins, g.Lake(compression), want, true)
+			runReaders(t, bins, g.Lake(compression), want, true)
 			if strings.HasPrefix(compression, "parquet") {
 				readGo(t, g.Lake(compression), rows)
 			}
-			damage(t, text, want)
-			read(t, bins, g.Lake(compression), want, false)
+			corruptExpected(t, text, want)
+			runReaders(t, bins, g.Lake(compression), want, false)
 		})
 	}
 }
@@ -102,7 +102,9 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 	partitions := []string{"Default", "клиент/1", "a \"quoted\\ name\t", "a+b@c.d", "007"}
 	payloads, counts := map[string]string{}, map[string]int64{}
 	for round := range 3 {
-		for name, texts := range map[string][]string{"orders": typed(), "a/b 100%": typed(), oddQueue: odd()} {
+		for name, texts := range map[string][]string{
+			"orders": typedPayloads(), "a/b 100%": typedPayloads(), oddQueue: textOnlyPayloads(),
+		} {
 			var items []harness.Item
 			for i, text := range texts {
 				it := harness.Item{
@@ -122,13 +124,13 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 		}
 		for name, n := range counts { // so that each round has its own objects
 			harness.Eventually(t, 60*time.Second, func() (bool, string) {
-				row, err := b.Row(name)
+				row, err := b.QueueStatus(name)
 				return err == nil && row.Records == n, fmt.Sprintf("%s: %+v %v, want %d records", name, row, err, n)
 			})
 		}
 	}
 	harness.MustBeClean(t, g.Lake(bucket), b.URL)
-	out := log(t, b, partitions)
+	out := fetchLog(t, b, partitions)
 	for name, rows := range out {
 		if int64(len(rows)) != counts[name] {
 			t.Fatalf("the log of %s has %d records, %d were pushed", name, len(rows), counts[name])
@@ -140,9 +142,9 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 	return out
 }
 
-// read runs every reader on a lake. If well is true, each must find what is wanted, otherwise none
-// may.
-func read(t *testing.T, bins harness.Binaries, lake, want string, well bool) {
+// runReaders runs every reader on a lake. If wantMatch is true, each must find what is wanted,
+// otherwise none may.
+func runReaders(t *testing.T, bins harness.Binaries, lake, want string, wantMatch bool) {
 	t.Helper()
 	cmd := exec.Command(bins.Python, filepath.Join(bins.Root, "test", "compat", "read.py"), lake, want)
 	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1")
@@ -158,24 +160,24 @@ func read(t *testing.T, bins harness.Binaries, lake, want string, well bool) {
 		case strings.HasPrefix(line, "FAIL "):
 			bad++
 		default:
-			t.Fatalf("read.py says\n%s", out)
+			t.Fatalf("unexpected output of read.py:\n%s", out)
 		}
 	}
 	if strings.Contains(lake, "parquet") != strings.Contains(string(out), "pyarrow") {
-		t.Errorf("read.py took the lake for another:\n%s", out)
+		t.Errorf("read.py detected the wrong format:\n%s", out)
 	}
-	if well && (bad > 0 || good < readers) || !well && (good > 0 || bad < readers) {
-		t.Errorf("%d of %d readers agree, at a lake that is as wanted: %v\n%s", good, good+bad, well, out)
+	if wantMatch && (bad > 0 || good < minReaders) || !wantMatch && (good > 0 || bad < minReaders) {
+		t.Errorf("%d of %d readers match; want a match: %v\n%s", good, good+bad, wantMatch, out)
 	}
-	if well {
+	if wantMatch {
 		t.Logf("\n%s", out)
 	}
 }
 
-const readers = 5 // at least
+const minReaders = 5 // at least
 
-// damage changes one digit of the expected content.
-func damage(t *testing.T, text []byte, want string) {
+// corruptExpected changes one digit of the expected content.
+func corruptExpected(t *testing.T, text []byte, want string) {
 	t.Helper()
 	changed := strings.Replace(string(text), "42.00", "42.01", 1)
 	if changed == string(text) {
@@ -186,9 +188,9 @@ func damage(t *testing.T, text []byte, want string) {
 	}
 }
 
-// log fetches partition, offset, transaction id and stamp of all records, by queue and in stamp
-// order.
-func log(t *testing.T, b *harness.Broker, partitions []string) map[string][]row {
+// fetchLog fetches partition, offset, transaction id and timestamp of all records, by queue and in
+// timestamp order.
+func fetchLog(t *testing.T, b *harness.Broker, partitions []string) map[string][]row {
 	t.Helper()
 	out := map[string][]row{}
 	for _, queue := range []string{"orders", "a/b 100%", oddQueue} {
@@ -201,7 +203,7 @@ func log(t *testing.T, b *harness.Broker, partitions []string) map[string][]row 
 			t.Fatal(err)
 		}
 		status, text, err := b.Do("POST", "/api/v1/fetch", body)
-		var answer struct {
+		var response struct {
 			Entries []struct {
 				Partition string
 				Records   []struct {
@@ -212,10 +214,10 @@ func log(t *testing.T, b *harness.Broker, partitions []string) map[string][]row 
 				Error string
 			}
 		}
-		if err != nil || status != 200 || json.Unmarshal(text, &answer) != nil {
+		if err != nil || status != 200 || json.Unmarshal(text, &response) != nil {
 			t.Fatalf("fetch: %d %v %.300s", status, err, text)
 		}
-		for _, e := range answer.Entries {
+		for _, e := range response.Entries {
 			if e.Error != "" {
 				t.Fatalf("fetch %s/%s: %s", queue, e.Partition, e.Error)
 			}

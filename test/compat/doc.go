@@ -1,4 +1,4 @@
-// Package compat asks the programs that people open a lake with whether they read what we wrote:
+// Package compat checks that common readers can read a lake:
 // DuckDB, ClickHouse (chdb), Polars, pandas, the zstd command, and zstandard and gzip of Python. It
 // is a suite of its own because they are heavy: `make compat` installs them.
 //

@@ -11,10 +11,10 @@ import (
 	"queen/test/harness"
 )
 
-// TestViews runs the statements of `queen lake ddl` in the engines of this machine, and checks that
-// their views show every record, from the folder, and for ClickHouse also from the bucket. A view
-// of a lake that lacks a record must fail the check.
-func TestViews(t *testing.T) {
+// TestGeneratedViewsShowEveryRecord runs the statements of `queen lake ddl` in the engines of this
+// machine, and checks that their views show every record, from the directory, and for ClickHouse
+// also from the bucket. A view of a lake that lacks a record must fail the check.
+func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 	bins, err := harness.Build()
 	if err != nil {
 		t.Fatal(err)
@@ -37,8 +37,9 @@ func TestViews(t *testing.T) {
 		if strings.HasPrefix(c.target, "s3:") {
 			statements = withKeys(t, statements)
 		}
-		show(t, bins, c.engine, statements, text, true)
-		show(t, bins, c.engine, statements, []byte(strings.Replace(string(text), `"offset":0`, `"offset":9`, 1)), false)
+		checkView(t, bins, c.engine, statements, text, true)
+		checkView(t, bins, c.engine, statements, []byte(strings.Replace(string(text), `"offset":0`, `"offset":9`, 1)),
+			false)
 	}
 }
 
@@ -53,7 +54,7 @@ func withKeys(t *testing.T, statements []byte) []byte {
 	return []byte(keyed)
 }
 
-func show(t *testing.T, bins harness.Binaries, engine string, statements, want []byte, well bool) {
+func checkView(t *testing.T, bins harness.Binaries, engine string, statements, want []byte, wantMatch bool) {
 	t.Helper()
 	dir := t.TempDir()
 	for name, data := range map[string][]byte{"statements.sql": statements, "want.json": want} {
@@ -65,7 +66,8 @@ func show(t *testing.T, bins harness.Binaries, engine string, statements, want [
 		filepath.Join(dir, "statements.sql"), filepath.Join(dir, "want.json"))
 	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1")
 	out, err := cmd.CombinedOutput()
-	if (err == nil) != well || !strings.HasPrefix(string(out), map[bool]string{true: "ok ", false: "FAIL "}[well]) {
+	if (err == nil) != wantMatch ||
+		!strings.HasPrefix(string(out), map[bool]string{true: "ok ", false: "FAIL "}[wantMatch]) {
 		t.Errorf("%v\n%s\n%.2000s", err, out, statements)
 	}
 }

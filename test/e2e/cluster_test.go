@@ -19,18 +19,19 @@ import (
 // that was handed over from one whose lease expired, which takes at least two thirds of it.
 const clusterTTL = 10 * time.Second
 
-// trio is three brokers with their sinks on one bucket, and clients that push to all of them.
-type trio struct {
+// testCluster is three brokers with their sinks on one bucket, and clients that push to all of
+// them.
+type testCluster struct {
 	t      *testing.T
 	proxy  *harness.Proxy
 	peers  string
 	work   string
 	mu     sync.Mutex
-	node   [3]*harness.Broker // nil = not running
+	nodes  [3]*harness.Broker // nil = not running
 	pushes atomic.Int64
 }
 
-func (c *trio) start(i int) {
+func (c *testCluster) start(i int) {
 	c.t.Helper()
 	env := harness.SinkEnv(c.proxy.URL, "lake").With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000",
 		"QUEEN_S3_SAFE_GUARD_MS", "100", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "100",
@@ -38,27 +39,27 @@ func (c *trio) start(i int) {
 		"QUEEN_RAFT_PEERS", c.peers, "QUEEN_RAFT_TOKEN", "a-token-of-the-test")
 	b := harness.LaunchBroker(c.t, filepath.Join(c.work, fmt.Sprint("node-", i+1)), env)
 	c.mu.Lock()
-	c.node[i] = b
+	c.nodes[i] = b
 	c.mu.Unlock()
 }
 
-func (c *trio) at(i int) *harness.Broker {
+func (c *testCluster) broker(i int) *harness.Broker {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.node[i]
+	return c.nodes[i]
 }
 
-// off removes a node from those that clients push to.
-func (c *trio) off(i int) *harness.Broker {
+// detach removes a node from those that clients push to.
+func (c *testCluster) detach(i int) *harness.Broker {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b := c.node[i]
-	c.node[i] = nil
+	b := c.nodes[i]
+	c.nodes[i] = nil
 	return b
 }
 
 // load pushes to six queues through any running node, until stop is called.
-func (c *trio) load() (stop func()) {
+func (c *testCluster) load() (stop func()) {
 	done := make(chan struct{})
 	var work sync.WaitGroup
 	for q := range 6 {
@@ -69,10 +70,10 @@ func (c *trio) load() (stop func()) {
 					return
 				case <-time.After(50 * time.Millisecond): // the rate of the load
 				}
-				if b := c.at(n % 3); b != nil {
+				if b := c.broker(n % 3); b != nil {
 					item := harness.Item{
-						Queue: fmt.Sprint("q", q), Partition: "p", TxID: fmt.Sprintf("%d-%d",
-							q, n), Payload: fmt.Sprintf(`{"n":%d}`, n),
+						Queue: fmt.Sprint("q", q), Partition: "p",
+						TxID: fmt.Sprintf("%d-%d", q, n), Payload: fmt.Sprintf(`{"n":%d}`, n),
 					}
 					if b.TryPush(item) == nil { // one node is paused for a while
 						c.pushes.Add(1)
@@ -85,8 +86,8 @@ func (c *trio) load() (stop func()) {
 }
 
 // owned returns the queues that a node runs, with the number of windows of each.
-func (c *trio) owned(i int) map[string]int64 {
-	b := c.at(i)
+func (c *testCluster) owned(i int) map[string]int64 {
+	b := c.broker(i)
 	out := map[string]int64{}
 	if b == nil {
 		return out
@@ -117,9 +118,9 @@ func (c *trio) owned(i int) map[string]int64 {
 	return out
 }
 
-func (c *trio) spread() string {
+func (c *testCluster) assignment() string {
 	var parts []string
-	for i := range c.node {
+	for i := range c.nodes {
 		names := []string{}
 		for name := range c.owned(i) {
 			names = append(names, name)
@@ -132,14 +133,14 @@ func (c *trio) spread() string {
 
 // waitShares waits until the nodes run these numbers of queues, in any order, and each queue runs
 // on one node. It returns how long that took.
-func (c *trio) waitShares(limit time.Duration, want ...int) time.Duration {
+func (c *testCluster) waitShares(limit time.Duration, want ...int) time.Duration {
 	c.t.Helper()
-	began := time.Now()
+	start := time.Now()
 	slices.Sort(want)
 	harness.Eventually(c.t, limit, func() (bool, string) {
 		var have []int
 		all := map[string]int{}
-		for i := range c.node {
+		for i := range c.nodes {
 			mine := c.owned(i)
 			have = append(have, len(mine))
 			for name := range mine {
@@ -147,9 +148,9 @@ func (c *trio) waitShares(limit time.Duration, want ...int) time.Duration {
 			}
 		}
 		slices.Sort(have)
-		return slices.Equal(have, want) && len(all) == 6, c.spread()
+		return slices.Equal(have, want) && len(all) == 6, c.assignment()
 	})
-	return time.Since(began)
+	return time.Since(start)
 }
 
 // TestCluster checks three nodes that share six queues. A late one gets its share, and nothing
@@ -158,7 +159,7 @@ func (c *trio) waitShares(limit time.Duration, want ...int) time.Duration {
 func TestCluster(t *testing.T) {
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
-	c := &trio{t: t, proxy: harness.StartProxy(t, g.URL), work: work}
+	c := &testCluster{t: t, proxy: harness.StartProxy(t, g.URL), work: work}
 	var peers []string
 	for i := range 3 {
 		peers = append(peers, fmt.Sprintf("%d=127.0.0.1:%d/127.0.0.1:%d", i+1, harness.FreePort(t), 6632+i))
@@ -166,65 +167,65 @@ func TestCluster(t *testing.T) {
 	c.peers = strings.Join(peers, ",")
 	c.start(0)
 	c.start(1)
-	c.at(0).WaitHealthy(t)
-	c.at(1).WaitHealthy(t)
+	c.broker(0).WaitHealthy(t)
+	c.broker(1).WaitHealthy(t)
 	stop := sync.OnceFunc(c.load())
 	defer stop()
 	c.waitShares(60*time.Second, 0, 3, 3)
 	c.start(2)
-	c.at(2).WaitHealthy(t)
-	t.Logf("a late node has its share after %s", c.within(3*clusterTTL, 2, 2, 2))
+	c.broker(2).WaitHealthy(t)
+	t.Logf("a late node has its share after %s", c.waitSharesWithin(3*clusterTTL, 2, 2, 2))
 
-	c.nothingMoves(3 * clusterTTL)
+	c.checkStable(3 * clusterTTL)
 
-	victim := c.off(1)
+	victim := c.detach(1)
 	victim.Kill()
-	t.Logf("a killed node's queues are run by others after %s", c.within(2*clusterTTL, 0, 3, 3))
-	c.windowsGoOn()
+	t.Logf("a killed node's queues are run by others after %s", c.waitSharesWithin(2*clusterTTL, 0, 3, 3))
+	c.waitForNewWindows()
 	c.start(1)
-	c.at(1).WaitHealthy(t)
+	c.broker(1).WaitHealthy(t)
 	c.waitShares(60*time.Second, 2, 2, 2)
 
-	leaving := c.off(2)
+	leaving := c.detach(2)
 	leaving.Signal(syscall.SIGTERM)
-	t.Logf("a stopped node's queues are run by others after %s", c.within(clusterTTL*6/10, 0, 3, 3))
+	t.Logf("a stopped node's queues are run by others after %s", c.waitSharesWithin(clusterTTL*6/10, 0, 3, 3))
 	if code, err := leaving.Wait(30 * time.Second); code != 0 || err != nil {
 		t.Errorf("a stop ended with %d, %v", code, err)
 	}
 	c.start(2)
-	c.at(2).WaitHealthy(t)
+	c.broker(2).WaitHealthy(t)
 	c.waitShares(60*time.Second, 2, 2, 2)
 
 	c.pauseInUpload()
 	c.waitShares(60*time.Second, 2, 2, 2)
 	stop()
 	c.drainAll()
-	harness.MustBeClean(t, g.Lake("lake"), c.at(0).URL)
+	harness.MustBeClean(t, g.Lake("lake"), c.broker(0).URL)
 	t.Logf("%d pushes were acknowledged", c.pushes.Load())
 }
 
-// nothingMoves checks that each node keeps its queues for some time.
-func (c *trio) nothingMoves(during time.Duration) {
+// checkStable checks that each node keeps its queues for some time.
+func (c *testCluster) checkStable(duration time.Duration) {
 	c.t.Helper()
-	before := c.spread()
+	before := c.assignment()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	over := time.After(during)
+	over := time.After(duration)
 	for {
 		select {
 		case <-tick.C:
 		case <-over:
 			return
 		}
-		if now := c.spread(); now != before {
+		if now := c.assignment(); now != before {
 			c.t.Fatalf("queues moved without a reason: %s, then %s", before, now)
 		}
 	}
 }
 
-// within is waitShares with a time limit. It leaves room for slow machines; package sink checks the
-// exact times in simulated time.
-func (c *trio) within(limit time.Duration, want ...int) time.Duration {
+// waitSharesWithin is waitShares with a time limit. It allows for slow machines; package sink
+// checks the exact times in simulated time.
+func (c *testCluster) waitSharesWithin(limit time.Duration, want ...int) time.Duration {
 	c.t.Helper()
 	took := c.waitShares(4*limit, want...)
 	if took > limit {
@@ -233,13 +234,13 @@ func (c *trio) within(limit time.Duration, want ...int) time.Duration {
 	return took
 }
 
-// windowsGoOn waits until each queue has committed new windows.
-func (c *trio) windowsGoOn() {
+// waitForNewWindows waits until each queue has committed new windows.
+func (c *testCluster) waitForNewWindows() {
 	c.t.Helper()
 	first := map[string]int64{}
 	harness.Eventually(c.t, 30*time.Second, func() (bool, string) {
 		more := 0
-		for i := range c.node {
+		for i := range c.nodes {
 			for name, k := range c.owned(i) {
 				if was, ok := first[name]; !ok {
 					first[name] = k
@@ -248,14 +249,14 @@ func (c *trio) windowsGoOn() {
 				}
 			}
 		}
-		return more == 6, fmt.Sprint(more, " queues of 6 go on; at first ", first, ", now ", c.owned(0),
+		return more == 6, fmt.Sprint(more, " of 6 queues committed new windows; at first ", first, ", now ", c.owned(0),
 			c.owned(1), c.owned(2))
 	})
 }
 
 // pauseInUpload pauses a node with SIGSTOP while it uploads an object, until others have taken its
 // queues, and then lets it continue.
-func (c *trio) pauseInUpload() {
+func (c *testCluster) pauseInUpload() {
 	t := c.t
 	t.Helper()
 	mine := c.owned(0)
@@ -278,16 +279,16 @@ func (c *trio) pauseInUpload() {
 	case <-time.After(30 * time.Second):
 		t.Fatal("no object within 30 s")
 	}
-	paused := c.off(0)
+	paused := c.detach(0)
 	paused.Signal(syscall.SIGSTOP)
-	defer paused.Signal(syscall.SIGCONT) // in any case: clients wait for its answers
+	defer paused.Signal(syscall.SIGCONT) // in any case: clients wait for its responses
 	c.waitShares(60*time.Second, 0, 3, 3)
-	c.windowsGoOn()
+	c.waitForNewWindows()
 	close(release)
 	c.proxy.Hold(nil)
 	paused.Signal(syscall.SIGCONT)
 	c.mu.Lock()
-	c.node[0] = paused
+	c.nodes[0] = paused
 	c.mu.Unlock()
 	// Its clock ran on during the pause, so it knows that its leases have expired, and does not try
 	// to move a pointer.
@@ -297,13 +298,13 @@ func (c *trio) pauseInUpload() {
 }
 
 // drainAll waits until the pointers have caught up: windows close by age.
-func (c *trio) drainAll() {
+func (c *testCluster) drainAll() {
 	c.t.Helper()
 	last := map[string]int64{}
 	same := 0
 	harness.Eventually(c.t, 60*time.Second, func() (bool, string) {
 		now := map[string]int64{}
-		for i := range c.node {
+		for i := range c.nodes {
 			for name, k := range c.owned(i) {
 				now[name] = k
 			}

@@ -1,13 +1,14 @@
 package e2e
 
 import (
-	"crypto/rand"
 	"encoding/base64"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"regexp"
+	"syscall"
 	"testing"
 	"time"
 
@@ -22,15 +23,16 @@ func crashEnv(s3 string) harness.Env {
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50", "QUEEN_S3_LEASE_TTL_MS", "2000")
 }
 
-// TestCrashPoints checks that a crash never changes the lake. Copies of one data folder are
+// TestCrashPoints checks that a crash never changes the lake. Copies of one data directory are
 // mirrored for each layout: once without a crash, and once for each crash point, with a restart.
 // Every run must leave the same objects under the same keys.
 func TestCrashPoints(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
-	fill(t, origin, 60, noise)
-	spread := []string{"QUEEN_S3_LAYOUT", "per-partition"}
+	fill(t, origin, 60, randomPayload)
+	perPartition := []string{"QUEEN_S3_LAYOUT", "per-partition"}
 	wants := map[string]result{
-		"merged": mirror(t, origin, t.TempDir(), "", nil), "per-partition": mirror(t, origin, t.TempDir(), "", spread),
+		"merged":        mirror(t, origin, t.TempDir(), "", nil),
+		"per-partition": mirror(t, origin, t.TempDir(), "", perPartition),
 	}
 	for layout, want := range wants {
 		if want.puts == 0 {
@@ -72,33 +74,31 @@ func TestCrashPoints(t *testing.T) {
 	}
 }
 
-// noise returns a payload of about this many KiB that does not compress.
-func noise(t *testing.T, kib int) string {
-	t.Helper()
+// randomPayload returns a payload of about this many KiB that does not compress.
+func randomPayload(random *rand.ChaCha8, kib int) string {
 	raw := make([]byte, kib<<10*3/4)
-	if _, err := rand.Read(raw); err != nil {
-		t.Fatal(err)
-	}
+	_, _ = random.Read(raw) // never fails
 	return `"` + base64.StdEncoding.EncodeToString(raw) + `"`
 }
 
 // fill pushes about n MiB of payloads to three partitions, with the sink off.
-func fill(t *testing.T, dir string, n int, payload func(t *testing.T, kib int) string) {
+func fill(t *testing.T, dir string, n int, payload func(random *rand.ChaCha8, kib int) string) {
 	t.Helper()
 	b := harness.StartBroker(t, dir, nil)
+	random := rand.NewChaCha8([32]byte{})
 	for i := range n {
 		var items []harness.Item
 		for j := range 16 {
 			items = append(items, harness.Item{
 				Queue: "orders", Partition: fmt.Sprintf("p-%d", (i+j)%3), TxID: fmt.Sprintf("tx-%d-%d", i, j),
-				Payload: payload(t, 64),
+				Payload: payload(random, 64),
 			})
 		}
 		if err := b.Push(items...); err != nil {
 			t.Fatal(err)
 		}
 	}
-	b.Signal(15)
+	b.Signal(syscall.SIGTERM)
 	if code, err := b.Wait(20 * time.Second); err != nil || code != 0 {
 		t.Fatalf("stop: exit %d, %v", code, err)
 	}
@@ -131,9 +131,9 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 	b := harness.StartBroker(t, dir, env)
 	b.WaitWindows(t, "orders", 2, 60*time.Second)
 	harness.MustBeClean(t, g.Lake("lake"), b.URL)
-	r := read(t, g.Lake("lake")) // before the stop, which closes the open window at the present time
+	r := readLake(t, g.Lake("lake")) // before the stop, which closes the open window at the present time
 	r.puts = proxy.Uploads("/w-0000000001-") - before
-	b.Signal(15)
+	b.Signal(syscall.SIGTERM)
 	if code, err := b.Wait(20 * time.Second); err != nil || code != 0 {
 		t.Errorf("stop: exit %d, %v", code, err)
 	}
@@ -146,7 +146,7 @@ var committedAt = regexp.MustCompile(`,"committedAt":"[^"]*"`)
 // openWindow matches the keys of window 3, which is open unless an hour has ended meanwhile.
 var openWindow = regexp.MustCompile(`/w-0000000003-|/windows/0*3\.json$`)
 
-func read(t *testing.T, lake string) result {
+func readLake(t *testing.T, lake string) result {
 	t.Helper()
 	r := result{data: map[string]string{}, manifests: map[string]string{}}
 	for key, sum := range harness.Keys(t, lake) {

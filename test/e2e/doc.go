@@ -2,5 +2,5 @@
 // gateway, kill -9, strace, real readers.
 //
 // Start with guide_test.go, which is the user guide's example; then crash_test.go and kill_test.go,
-// which are the exactly-once argument as an experiment. What runs them is package harness.
+// which test exactly-once delivery. Package harness starts the processes.
 package e2e

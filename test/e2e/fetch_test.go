@@ -8,8 +8,8 @@ import (
 	"queen/test/harness"
 )
 
-// fetched is one record of a fetch answer, with its payload as text.
-type fetched struct {
+// fetchedRecord is one record of a fetch response, with its payload as text.
+type fetchedRecord struct {
 	Offset        int64
 	TransactionID string `json:"transactionId"`
 	TS            string
@@ -17,9 +17,9 @@ type fetched struct {
 }
 
 // fetchAll reads a partition from offset 0 to its end.
-func fetchAll(t *testing.T, b *harness.Broker, queue, partition string) []fetched {
+func fetchAll(t *testing.T, b *harness.Broker, queue, partition string) []fetchedRecord {
 	t.Helper()
-	var all []fetched
+	var all []fetchedRecord
 	for next := int64(0); ; {
 		body, err := json.Marshal(map[string]any{
 			"entries": []any{
@@ -33,23 +33,23 @@ func fetchAll(t *testing.T, b *harness.Broker, queue, partition string) []fetche
 		if err != nil || status != 200 {
 			t.Fatalf("fetch: %d %s %v", status, out, err)
 		}
-		var answer struct {
+		var response struct {
 			Entries []struct {
-				Records       []fetched
+				Records       []fetchedRecord
 				HighWatermark int64
 				Error         string
 			}
 		}
-		if err := json.Unmarshal(out, &answer); err != nil || len(answer.Entries) != 1 {
-			t.Fatalf("fetch answer: %v: %s", err, out)
+		if err := json.Unmarshal(out, &response); err != nil || len(response.Entries) != 1 {
+			t.Fatalf("fetch response: %v: %s", err, out)
 		}
-		e := answer.Entries[0]
+		e := response.Entries[0]
 		if e.Error != "" {
 			t.Fatalf("fetch %s/%s at %d: %s", queue, partition, next, e.Error)
 		}
 		for _, r := range e.Records {
 			if r.Offset != next {
-				t.Fatal(fmt.Errorf("fetch %s/%s: offset %d where %d was due", queue, partition, r.Offset, next))
+				t.Fatal(fmt.Errorf("fetch %s/%s: got offset %d, want %d", queue, partition, r.Offset, next))
 			}
 			next++
 		}

@@ -11,14 +11,14 @@ import (
 	"queen/test/harness"
 )
 
-// TestFsyncBeforeAnswer checks with strace that the raft log is synced before each push is
-// answered. Pushes sent one after another need at least one sync each. Syncs of other files do not
-// count, nor do as many as ticks may have caused.
-func TestFsyncBeforeAnswer(t *testing.T) {
+// TestFsyncBeforeResponse checks with strace that the raft log is synced before each push is
+// acknowledged. Pushes sent one after another need at least one sync each. Syncs of other files do
+// not count, nor do as many as ticks may have caused.
+func TestFsyncBeforeResponse(t *testing.T) {
 	trace := filepath.Join(t.TempDir(), "trace")
 	b := harness.StartBroker(t, t.TempDir(), nil, "strace", "-f", "-qq", "-y", "-e", "trace=fsync,fdatasync",
 		"-o", trace)
-	before, start := syncs(t, trace), time.Now()
+	before, start := countSyncs(t, trace), time.Now()
 	const pushes = 200
 	for i := range pushes {
 		if err := b.Push(harness.Item{Queue: "q", Partition: "p", TxID: fmt.Sprint(i), Payload: "1"}); err != nil {
@@ -26,10 +26,10 @@ func TestFsyncBeforeAnswer(t *testing.T) {
 		}
 	}
 	ticks := int(time.Since(start)/(500*time.Millisecond)) + 1 // an idle broker proposes one each half second
-	n := syncs(t, trace) - before
-	t.Logf("%d groups answered, %d fsyncs of the raft log, at most %d of them for ticks", pushes, n, ticks)
+	n := countSyncs(t, trace) - before
+	t.Logf("%d pushes acknowledged, %d fsyncs of the raft log, at most %d of them for ticks", pushes, n, ticks)
 	if n < pushes {
-		t.Errorf("%d fsyncs for %d answered groups", n, pushes)
+		t.Errorf("%d fsyncs for %d acknowledged pushes", n, pushes)
 	}
 }
 
@@ -37,7 +37,7 @@ func TestFsyncBeforeAnswer(t *testing.T) {
 // descriptor.
 var syncCall = regexp.MustCompile(`(?m)\b(fsync|fdatasync)\(\d+<[^>]*/raft/[^>]*\.wal>`)
 
-func syncs(t *testing.T, trace string) int {
+func countSyncs(t *testing.T, trace string) int {
 	t.Helper()
 	text, err := os.ReadFile(trace)
 	if err != nil {
@@ -46,24 +46,24 @@ func syncs(t *testing.T, trace string) int {
 	return len(syncCall.FindAll(text, -1))
 }
 
-// TestHeldFsyncHoldsTheAnswer delays every fsync by a second: no push may be answered earlier.
-func TestHeldFsyncHoldsTheAnswer(t *testing.T) {
-	const held = time.Second
+// TestSlowFsyncDelaysResponse delays every fsync by a second: no push may be acknowledged earlier.
+func TestSlowFsyncDelaysResponse(t *testing.T) {
+	const delay = time.Second
 	b := harness.StartBroker(t, t.TempDir(), nil)
 	if err := b.Push(harness.Item{Queue: "q", Partition: "p", TxID: "before", Payload: "1"}); err != nil {
 		t.Fatal(err)
 	}
 	harness.Attach(t, b.Process, "strace", "-f", "-qq", "-e", "trace=fsync,fdatasync", "-o", os.DevNull,
-		"-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%d", held.Microseconds()), "-p", fmt.Sprint(b.Pid()))
+		"-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%d", delay.Microseconds()), "-p", fmt.Sprint(b.Pid()))
 	for i := range 3 {
 		start := time.Now()
 		if err := b.Push(harness.Item{Queue: "q", Partition: "p", TxID: fmt.Sprint(i), Payload: "1"}); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(start); took < held {
-			t.Errorf("push %d was answered after %s while each fsync takes %s", i, took, held)
+		if took := time.Since(start); took < delay {
+			t.Errorf("push %d was acknowledged after %s while each fsync takes %s", i, took, delay)
 		} else {
-			t.Logf("push %d was answered after %s; each fsync takes %s", i, took, held)
+			t.Logf("push %d was acknowledged after %s; each fsync takes %s", i, took, delay)
 		}
 	}
 }

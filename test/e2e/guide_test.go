@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -24,18 +25,18 @@ func TestGuide(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake"))
 	harness.Eventually(t, 30*time.Second, func() (bool, string) {
-		row, err := b.Row("orders")
-		return err == nil && row.State == "missing", fmt.Sprintf("%+v %v", row, err)
+		queue, err := b.QueueStatus("orders")
+		return err == nil && queue.State == "missing", fmt.Sprintf("%+v %v", queue, err)
 	})
 	push(t, b)
-	row := b.WaitWindows(t, "orders", 1, 30*time.Second)
-	if row.State != "filling" || row.K != 1 || row.WindowsCommitted != 1 || row.Records != 3 {
-		t.Errorf("row is %+v, want filling, k 1, 1 window, 3 records", row)
+	queue := b.WaitWindows(t, "orders", 1, 30*time.Second)
+	if queue.State != "filling" || queue.K != 1 || queue.WindowsCommitted != 1 || queue.Records != 3 {
+		t.Errorf("status is %+v, want filling, k 1, 1 window, 3 records", queue)
 	}
 	checkLake(t, g.Lake("lake"))
 	harness.MustBeClean(t, g.Lake("lake"), b.URL)
 	duckdb(t, g.Lake("lake"))
-	b.Signal(15)
+	b.Signal(syscall.SIGTERM)
 	if code, err := b.Wait(30 * time.Second); err != nil || code != 0 {
 		t.Errorf("after SIGTERM: exit %d, %v", code, err)
 	}
@@ -63,8 +64,7 @@ func checkLake(t *testing.T, lake string) {
 		if m := data.FindStringSubmatch(key); m != nil {
 			object = key
 			var start int64
-			fmt.Sscan(m[1], &start)
-			if start%3_600_000_000 != 0 {
+			if _, err := fmt.Sscan(m[1], &start); err != nil || start%3_600_000_000 != 0 {
 				t.Errorf("first window starts at %d, not at the hour of its first record", start)
 			}
 			continue
@@ -121,13 +121,16 @@ func duckdb(t *testing.T, lake string) {
 	}
 	query := fmt.Sprintf(`import duckdb
 lake = '%s/queen/tenant=*/queue=*/dt=*/hour=*/*.jsonl.zst'
-for row in duckdb.sql(f"""SELECT queue, partition, "offset", payload->>'order', payload->>'status', (payload->>'total')::DECIMAL(9,2) FROM read_json('{lake}',
+for row in duckdb.sql(f"""SELECT queue, partition, "offset", payload->>'order', payload->>'status',
+    (payload->>'total')::DECIMAL(9,2) FROM read_json('{lake}',
     format = 'newline_delimited', hive_partitioning = true,
     hive_types = {{'tenant': VARCHAR, 'queue': VARCHAR, 'dt': DATE, 'hour': VARCHAR}},
-    columns = {{partition: 'VARCHAR', "offset": 'BIGINT', transactionId: 'VARCHAR', ts: 'TIMESTAMPTZ', payload: 'JSON'}})
+    columns = {{partition: 'VARCHAR', "offset": 'BIGINT', transactionId: 'VARCHAR',
+        ts: 'TIMESTAMPTZ', payload: 'JSON'}})
     ORDER BY partition, "offset" """).fetchall():
     print(*row)
-for row in duckdb.sql(f"SELECT line FROM read_csv('{lake}', columns = {{line: 'VARCHAR'}}, delim = '\x01', quote = '', escape = '', header = false) ORDER BY line").fetchall():
+for row in duckdb.sql(f"""SELECT line FROM read_csv('{lake}', columns = {{line: 'VARCHAR'}},
+    delim = '\x01', quote = '', escape = '', header = false) ORDER BY line""").fetchall():
     print(row[0][row[0].index('"payload"'):])
 `, lake)
 	out, err := exec.Command(bins.Python, "-c", query).CombinedOutput()

@@ -13,15 +13,16 @@ import (
 	"queen/test/harness"
 )
 
-const (
-	rounds     = 20
-	wantPushes = 20_000
-)
-
 // TestKillLoop kills the broker twenty times with SIGKILL during constant pushes: while it uploads
 // an object, between an intent and its pointer, and at random. Afterwards every acknowledged record
 // is in the log once, and the lake equals the log.
+//
+// With -short it kills six times, only while the proxy holds a request, and requires no throughput.
 func TestKillLoop(t *testing.T) {
+	rounds, wantPushes, points := 20, int64(20_000), []killPoint{duringObject, duringManifest, atRandom}
+	if testing.Short() {
+		rounds, wantPushes, points = 6, 0, points[:2]
+	}
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
 	proxy := harness.StartProxy(t, g.URL)
@@ -36,9 +37,9 @@ func TestKillLoop(t *testing.T) {
 		round := kills
 		b := harness.StartBroker(t, dir, env)
 		stop := load.run(b, round)
-		row := b.WaitWindows(t, "orders", 1, 30*time.Second)
-		b.WaitWindows(t, "orders", row.K+2, 30*time.Second)
-		upload, open := killAt(t, b, proxy, round)
+		queue := b.WaitWindows(t, "orders", 1, 30*time.Second)
+		b.WaitWindows(t, "orders", queue.K+2, 30*time.Second)
+		upload, open := killAt(t, b, proxy, points[round%len(points)])
 		stop()
 		if upload {
 			count.upload++
@@ -48,27 +49,40 @@ func TestKillLoop(t *testing.T) {
 		}
 	}
 	b := harness.StartBroker(t, dir, env)
-	last := b.WaitWindows(t, "orders", 1, 30*time.Second)
-	drained(t, b)
+	b.WaitWindows(t, "orders", 1, 30*time.Second)
+	waitCaughtUp(t, b)
 	harness.MustBeClean(t, g.Lake("lake"), b.URL)
 	load.compare(t, b)
-	last, _ = b.Row("orders")
+	last, _ := b.QueueStatus("orders")
 	t.Logf("pushes acknowledged %d, records %d, windows %d, kills %d, with an open intent %d, during an upload %d",
 		load.pushes.Load(), len(load.acked), last.K, kills, count.open, count.upload)
-	if load.pushes.Load() <= wantPushes || last.K <= 40 || count.open <= 5 || count.upload <= 3 {
-		t.Errorf("want pushes > %d, windows > 40, kills with an open intent > 5, during an upload > 3", wantPushes)
+	if load.pushes.Load() <= wantPushes || last.K <= int64(2*rounds) || count.open <= rounds/4 ||
+		count.upload <= rounds/6 {
+		t.Errorf("want pushes > %d, windows > %d, kills with an open intent > %d, during an upload > %d",
+			wantPushes, 2*rounds, rounds/4, rounds/6)
 	}
 }
 
+// killPoint is the moment at which the broker is killed.
+type killPoint int
+
+const (
+	duringObject killPoint = iota
+	duringManifest
+	atRandom
+)
+
 // killAt kills the broker at random, or while the proxy holds a request of a commit. It reports
-// whether an object was being uploaded, and whether an intent was open: an unanswered data object
+// whether an object was being uploaded, and whether an intent was open: an in-flight data object
 // or manifest is between intent and pointer.
-func killAt(t *testing.T, b *harness.Broker, proxy *harness.Proxy, round int) (upload, open bool) {
+func killAt(t *testing.T, b *harness.Broker, proxy *harness.Proxy, point killPoint) (upload, open bool) {
 	t.Helper()
-	want := func(r harness.Request) bool { return round%3 == 0 && r.Data || round%3 == 1 && r.Manifest }
+	want := func(r harness.Request) bool {
+		return point == duringObject && r.Data || point == duringManifest && r.Manifest
+	}
 	hit, release := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	if round%3 != 2 {
+	if point != atRandom {
 		proxy.Hold(func(r harness.Request) <-chan struct{} {
 			if !want(r) {
 				return nil
@@ -84,7 +98,7 @@ func killAt(t *testing.T, b *harness.Broker, proxy *harness.Proxy, round int) (u
 	} else {
 		<-time.After(time.Duration(rand.IntN(400)) * time.Millisecond) // at a random moment
 	}
-	for _, r := range proxy.Open() {
+	for _, r := range proxy.InFlight() {
 		upload = upload || r.Data
 		open = open || r.Data || r.Manifest
 	}
@@ -94,13 +108,13 @@ func killAt(t *testing.T, b *harness.Broker, proxy *harness.Proxy, round int) (u
 	return upload, open
 }
 
-// drained waits until the sink has mirrored all pushed records.
-func drained(t *testing.T, b *harness.Broker) {
+// waitCaughtUp waits until the sink has mirrored all pushed records.
+func waitCaughtUp(t *testing.T, b *harness.Broker) {
 	t.Helper()
 	harness.Eventually(t, 60*time.Second, func() (bool, string) {
-		row, err := b.Row("orders")
-		return err == nil && row.BufferedBytes == 0 && row.State == "filling" && row.LagSeconds != nil &&
-			*row.LagSeconds < 2, fmt.Sprintf("%+v %v", row, err)
+		queue, err := b.QueueStatus("orders")
+		return err == nil && queue.BufferedBytes == 0 && queue.State == "filling" && queue.LagSeconds != nil &&
+			*queue.LagSeconds < 2, fmt.Sprintf("%+v %v", queue, err)
 	})
 }
 
@@ -111,7 +125,7 @@ type load struct {
 	pushes atomic.Int64
 }
 
-// run starts eight producers, which repeat a push without a clear answer, as real clients do. stop
+// run starts eight producers. stop
 // ends them.
 func (l *load) run(b *harness.Broker, round int) (stop func()) {
 	done := make(chan struct{})
@@ -167,7 +181,7 @@ func (l *load) compare(t *testing.T, b *harness.Broker) {
 			}
 		}
 	}
-	missing, doubled := 0, 0
+	missing, duplicated := 0, 0
 	for tx := range l.acked {
 		if found[tx] == 0 {
 			missing++
@@ -175,11 +189,11 @@ func (l *load) compare(t *testing.T, b *harness.Broker) {
 	}
 	for _, n := range found {
 		if n > 1 {
-			doubled++
+			duplicated++
 		}
 	}
-	if missing > 0 || doubled > 0 {
+	if missing > 0 || duplicated > 0 {
 		t.Errorf("of %d acknowledged records %d are missing from the log, %d are there more than once",
-			len(l.acked), missing, doubled)
+			len(l.acked), missing, duplicated)
 	}
 }

@@ -2,7 +2,9 @@ package e2e
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -20,15 +22,17 @@ func TestMemoryOfLargeRecords(t *testing.T) {
 			dir := t.TempDir()
 			stop := func(b *harness.Broker) {
 				t.Helper()
-				b.Signal(15)
+				b.Signal(syscall.SIGTERM)
 				if code, err := b.Wait(30 * time.Second); err != nil || code != 0 {
 					t.Fatalf("stop: exit %d, %v", code, err)
 				}
 			}
 			b := harness.StartBroker(t, dir, nil)
+			random := rand.NewChaCha8([32]byte{})
 			for i := range c.records {
 				if err := b.Push(harness.Item{
-					Queue: "orders", Partition: fmt.Sprint(i % 3), TxID: fmt.Sprint(i), Payload: noise(t, c.mib<<10-1),
+					Queue: "orders", Partition: fmt.Sprint(i % 3), TxID: fmt.Sprint(i),
+					Payload: randomPayload(random, c.mib<<10-1),
 				}); err != nil {
 					t.Fatal(err)
 				}
@@ -43,21 +47,21 @@ func TestMemoryOfLargeRecords(t *testing.T) {
 					"QUEEN_S3_MEMORY_MB", fmt.Sprint(c.memory), "QUEEN_S3_TARGET_MB", "5120",
 					"QUEEN_S3_ALIGN", "none", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100")
 				b := harness.StartBroker(t, dir, env)
-				var most int64
+				var peak int64
 				harness.Eventually(t, 8*time.Minute, func() (bool, string) {
-					most = max(most, rssAnon(t, b))
-					row, err := b.Row("orders")
-					return err == nil && row.K == 1, strings.TrimSpace(fmt.Sprintf("%+v %v", row, err))
+					peak = max(peak, rssAnon(t, b))
+					queue, err := b.QueueStatus("orders")
+					return err == nil && queue.K == 1, strings.TrimSpace(fmt.Sprintf("%+v %v", queue, err))
 				})
-				row, err := b.Row("orders")
-				if err != nil || row.Records != int64(c.records) {
-					t.Errorf("%s: %+v %v: not one window", format, row, err)
+				queue, err := b.QueueStatus("orders")
+				if err != nil || queue.Records != int64(c.records) {
+					t.Errorf("%s: %+v %v: not one window", format, queue, err)
 				}
 				bound := int64(c.memory+64)<<20 + times*int64(c.mib)<<20
 				t.Logf("%s: RssAnon %d MiB, with the sink off %d MiB: the sink %d MiB of %d",
-					format, most>>20, off>>20, (most-off)>>20, bound>>20)
-				if most-off > bound {
-					t.Errorf("%s: the sink took %d MiB, its bound is %d", format, (most-off)>>20, bound>>20)
+					format, peak>>20, off>>20, (peak-off)>>20, bound>>20)
+				if peak-off > bound {
+					t.Errorf("%s: the sink took %d MiB, its bound is %d", format, (peak-off)>>20, bound>>20)
 				}
 				stop(b)
 				harness.MustBeClean(t, g.Lake("lake"), "", "--align", "none")

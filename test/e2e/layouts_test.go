@@ -17,15 +17,15 @@ import (
 	"queen/test/harness"
 )
 
-// shape is one way to write a lake.
-type shape struct{ format, codec, layout, align string }
+// outputFormat is one way to write a lake.
+type outputFormat struct{ format, codec, layout, align string }
 
-func (s shape) String() string {
+func (s outputFormat) String() string {
 	return strings.Join([]string{s.format, s.codec, s.layout, s.align}, "-")
 }
 
 // env returns the settings for a sink that writes in this way.
-func (s shape) env() []string {
+func (s outputFormat) env() []string {
 	codec := "QUEEN_S3_COMPRESSION"
 	if s.format == "parquet" {
 		codec = "QUEEN_S3_PARQUET_CODEC"
@@ -33,9 +33,9 @@ func (s shape) env() []string {
 	return []string{"QUEEN_S3_FORMAT", s.format, codec, s.codec, "QUEEN_S3_LAYOUT", s.layout, "QUEEN_S3_ALIGN", s.align}
 }
 
-// shapes asks the binary for all formats that it can write, so that new ones are tested
+// outputFormats asks the binary for all formats that it can write, so that new ones are tested
 // automatically.
-func shapes(t *testing.T) (all []shape) {
+func outputFormats(t *testing.T) (all []outputFormat) {
 	t.Helper()
 	bins, err := harness.Build()
 	if err != nil {
@@ -46,12 +46,12 @@ func shapes(t *testing.T) (all []shape) {
 		t.Fatal(err)
 	}
 	values := func(name string) (vs []string) {
-		row := regexp.MustCompile("(?m)^\\| `" + name + "` \\|[^|]*\\|([^|]*)\\|(.*)$").FindStringSubmatch(string(out))
-		if row == nil {
-			t.Fatalf("queen settings says nothing of %s", name)
+		line := regexp.MustCompile("(?m)^\\| `" + name + "` \\|[^|]*\\|([^|]*)\\|(.*)$").FindStringSubmatch(string(out))
+		if line == nil {
+			t.Fatalf("queen settings does not list %s", name)
 		}
-		for _, v := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(row[1], -1) {
-			if !regexp.MustCompile("`" + v[1] + "`[^`]*\\(not available").MatchString(row[2]) {
+		for _, v := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(line[1], -1) {
+			if !regexp.MustCompile("`" + v[1] + "`[^`]*\\(not available").MatchString(line[2]) {
 				vs = append(vs, v[1])
 			}
 		}
@@ -62,7 +62,7 @@ func shapes(t *testing.T) (all []shape) {
 		for _, codec := range values(codecs[format]) {
 			for _, layout := range values("QUEEN_S3_LAYOUT") {
 				for _, align := range values("QUEEN_S3_ALIGN") {
-					all = append(all, shape{format, codec, layout, align})
+					all = append(all, outputFormat{format, codec, layout, align})
 				}
 			}
 		}
@@ -70,10 +70,10 @@ func shapes(t *testing.T) (all []shape) {
 	return all
 }
 
-// TestEveryShape writes a small lake in every possible way into a real store. Both audits must find
-// no fault, and DuckDB must read back exactly what the log has.
-func TestEveryShape(t *testing.T) {
-	all := shapes(t)
+// TestEveryOutputFormatReadsBack writes a small lake in every possible way into a real store. Both
+// audits must pass, and DuckDB must read back exactly what the log has.
+func TestEveryOutputFormatReadsBack(t *testing.T) {
+	all := outputFormats(t)
 	if len(all) < 18 {
 		t.Fatalf("only %d ways to write a lake: %v", len(all), all)
 	}
@@ -91,10 +91,10 @@ func TestEveryShape(t *testing.T) {
 			partitions := []string{"Default", "клиент/1", "a \"q\"\t~", strings.Repeat("ж", 60)}
 			for k := range 2 {
 				var items []harness.Item
-				for i, text := range shapePayloads {
+				for i, text := range trickyPayloads {
 					items = append(items, harness.Item{
-						Queue: "orders", Partition: partitions[(i+k)%len(partitions)], TxID: fmt.Sprintf("tx %d/%d \"é",
-							k, i), Payload: text,
+						Queue: "orders", Partition: partitions[(i+k)%len(partitions)],
+						TxID: fmt.Sprintf("tx %d/%d \"é", k, i), Payload: text,
 					})
 				}
 				if err := b.Push(items...); err != nil {
@@ -103,7 +103,7 @@ func TestEveryShape(t *testing.T) {
 				b.WaitWindows(t, "orders", int64(k+1), 30*time.Second)
 			}
 			lake := g.Lake(s.String())
-			objectsOf(t, lake, s, len(partitions))
+			checkObjectKeys(t, lake, s, len(partitions))
 			var args []string
 			if s.align == "none" {
 				args = []string{"--align", "none"}
@@ -114,16 +114,16 @@ func TestEveryShape(t *testing.T) {
 	}
 }
 
-// shapePayloads are texts that careless readers and writers change.
-var shapePayloads = []string{
+// trickyPayloads are texts that careless readers and writers change.
+var trickyPayloads = []string{
 	`{"total":42.00}`, `{ "a" :  1 }`, "{\n \"a\": 1\n}", "{\r\n \"a\":\r1\r\n}", `5`, `"hi"`, `[1,2.50]`, `null`, `""`,
 	`{"a":1,"a":2}`, `1e400`, `-0`,
 	"\"é 🛒 \u2028 \u0085 \x7f\"", `"<a href='x'>&amp;</a>"`, `"\u00e9\/\u003c\u00E9"`, `"\ud800"`,
 	`{"n":9007199254740993123}`, `"\n\"payload\":1}\n{\"partition\":\"x\""`,
 }
 
-// objectsOf checks that the object names of two windows match the shape.
-func objectsOf(t *testing.T, lake string, s shape, partitions int) {
+// checkObjectKeys checks that the object names of two windows match the format.
+func checkObjectKeys(t *testing.T, lake string, s outputFormat, partitions int) {
 	t.Helper()
 	ext := map[string]string{"jsonl zstd": "jsonl.zst", "jsonl gzip": "jsonl.gz", "jsonl none": "jsonl"}[s.format+
 		" "+s.codec]
@@ -145,7 +145,7 @@ func objectsOf(t *testing.T, lake string, s shape, partitions int) {
 			continue
 		}
 		if n++; !data.MatchString(key) {
-			t.Errorf("%s is not as %s says: %s", key, s, data)
+			t.Errorf("%s does not match %s: %s", key, s, data)
 		}
 	}
 	if n != want {
@@ -154,7 +154,7 @@ func objectsOf(t *testing.T, lake string, s shape, partitions int) {
 }
 
 // readBack reads a lake with DuckDB and compares it with the log.
-func readBack(t *testing.T, lake string, s shape, b *harness.Broker, partitions []string) {
+func readBack(t *testing.T, lake string, s outputFormat, b *harness.Broker, partitions []string) {
 	t.Helper()
 	bins, err := harness.Build()
 	if err != nil {
@@ -185,10 +185,10 @@ func readBack(t *testing.T, lake string, s shape, b *harness.Broker, partitions 
 	}
 }
 
-// TestPartitionNames mirrors one partition of each difficult name into a real store. Each gets an
-// object of its own.
-func TestPartitionNames(t *testing.T) {
-	s := shape{"jsonl", "zstd", "per-partition", "hour"}
+// TestUnusualPartitionNamesAreMirrored mirrors one partition of each difficult name into a real
+// store. Each gets an object of its own.
+func TestUnusualPartitionNamesAreMirrored(t *testing.T) {
+	s := outputFormat{"jsonl", "zstd", "per-partition", "hour"}
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(),
 		harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
@@ -197,8 +197,8 @@ func TestPartitionNames(t *testing.T) {
 		strings.Repeat("ж", 20), strings.Repeat("ж", 21), strings.Repeat("ж", 199) + "a",
 		strings.Repeat("ж", 199) + "b", strings.Repeat("x", 405), "a-000000000000-000000000000",
 	}
-	for _, n := range names() {
-		if !n.refused {
+	for _, n := range nameCases() {
+		if !n.rejected {
 			partitions = append(partitions, n.text)
 		}
 	}
@@ -206,12 +206,12 @@ func TestPartitionNames(t *testing.T) {
 	for _, p := range partitions {
 		items = append(items, harness.Item{Queue: "orders", Partition: p, TxID: "tx", Payload: "1"})
 	}
-	if err := b.Push(items...); err != nil { // one push: one stamp, one window
+	if err := b.Push(items...); err != nil { // one push: one timestamp, one window
 		t.Fatal(err)
 	}
-	if row := b.WaitWindows(t, "orders", 1, 60*time.Second); row.Records != int64(len(partitions)) ||
-		row.LastError != nil {
-		t.Errorf("%+v", row)
+	if queue := b.WaitWindows(t, "orders", 1, 60*time.Second); queue.Records != int64(len(partitions)) ||
+		queue.LastError != nil {
+		t.Errorf("%+v", queue)
 	}
 	keys := harness.Keys(t, g.Lake("lake"))
 	for _, p := range partitions {

@@ -12,19 +12,19 @@ import (
 	"queen/test/harness"
 )
 
-// name is a name for a queue and a partition, with the text after "queue=" in its keys.
-type name struct {
-	text    string
-	path    string // "" = not mirrored
-	refused bool   // by the push
-	why     string // in lastError, if it is accepted and not mirrored
+// nameCase is a name for a queue and a partition, with the text after "queue=" in its keys.
+type nameCase struct {
+	text      string
+	path      string // "" = not mirrored
+	rejected  bool   // by the push
+	wantError string // in lastError, if it is accepted and not mirrored
 }
 
-// names returns the names that a lake must support.
-func names() []name {
-	same := func(texts ...string) (out []name) {
+// nameCases returns the names that a lake must support.
+func nameCases() []nameCase {
+	same := func(texts ...string) (out []nameCase) {
 		for _, text := range texts {
-			out = append(out, name{text: text, path: text})
+			out = append(out, nameCase{text: text, path: text})
 		}
 		return out
 	}
@@ -32,43 +32,48 @@ func names() []name {
 		"__HIVE_DEFAULT_PARTITION__",
 		"_queen", "t1", "t10", "cust-1", "01a1007b-855d-7001-8107-adfdabd3e51c", strings.Repeat("n", 249))
 	return append(all,
-		name{text: "a b", path: "a%20b"}, name{text: "a/b", path: "a%2Fb"}, name{text: "a=b", path: "a%3Db"},
-		name{text: "a:b", path: "a%3Ab"},
-		name{text: "a+b", path: "a%2Bb"}, name{text: "a~b", path: "a%7Eb"}, name{text: "a%20b", path: "a%2520b"},
-		name{text: "50%", path: "50%25"},
-		name{text: "../../etc", path: "..%2F..%2Fetc"}, name{text: "a/../b", path: "a%2F..%2Fb"},
-		name{text: "tenant=x", path: "tenant%3Dx"},
-		name{text: "ключ", path: "%D0%BA%D0%BB%D1%8E%D1%87"}, name{text: "注文", path: "%E6%B3%A8%E6%96%87"},
-		name{text: "🛒", path: "%F0%9F%9B%92"},
-		name{text: "\u00e9", path: "%C3%A9"}, name{text: "e\u0301", path: "e%CC%81"}, name{text: "  ", path: "%20%20"},
-		name{text: "a\nb", path: "a%0Ab"}, name{text: "a\x00b", path: "a%00b"},
-		name{text: "a\x1b[31mb", path: "a%1B%5B31mb"},
-		name{text: "'", path: "%27"}, name{text: "{}", path: "%7B%7D"}, name{text: `"`, path: "%22"},
-		name{text: "<script>", path: "%3Cscript%3E"},
-		name{text: "a+b@c.d", path: "a%2Bb%40c.d"}, name{
+		nameCase{text: "a b", path: "a%20b"}, nameCase{text: "a/b", path: "a%2Fb"},
+		nameCase{text: "a=b", path: "a%3Db"},
+		nameCase{text: "a:b", path: "a%3Ab"},
+		nameCase{text: "a+b", path: "a%2Bb"}, nameCase{text: "a~b", path: "a%7Eb"},
+		nameCase{text: "a%20b", path: "a%2520b"},
+		nameCase{text: "50%", path: "50%25"},
+		nameCase{text: "../../etc", path: "..%2F..%2Fetc"}, nameCase{text: "a/../b", path: "a%2F..%2Fb"},
+		nameCase{text: "tenant=x", path: "tenant%3Dx"},
+		nameCase{text: "ключ", path: "%D0%BA%D0%BB%D1%8E%D1%87"}, nameCase{text: "注文", path: "%E6%B3%A8%E6%96%87"},
+		nameCase{text: "🛒", path: "%F0%9F%9B%92"},
+		nameCase{text: "\u00e9", path: "%C3%A9"}, nameCase{text: "e\u0301", path: "e%CC%81"},
+		nameCase{text: "  ", path: "%20%20"},
+		nameCase{text: "a\nb", path: "a%0Ab"}, nameCase{text: "a\x00b", path: "a%00b"},
+		nameCase{text: "a\x1b[31mb", path: "a%1B%5B31mb"},
+		nameCase{text: "'", path: "%27"}, nameCase{text: "{}", path: "%7B%7D"}, nameCase{text: `"`, path: "%22"},
+		nameCase{text: "<script>", path: "%3Cscript%3E"},
+		nameCase{text: "a+b@c.d", path: "a%2Bb%40c.d"}, nameCase{
 			text: "https://x/y?z=1#f", path: "https%3A%2F%2Fx%2Fy%3Fz%3D1%23f",
 		},
-		name{text: `{"a":1}`, path: "%7B%22a%22%3A1%7D"},
-		name{text: strings.Repeat("n", 250), why: "the segment queue= of its object keys would have 256 bytes"},
-		name{text: strings.Repeat("ж", 42), why: "after percent-encoding, stores take 255"},
-		name{text: strings.Repeat("n", 1<<20), refused: true},
-		name{text: "", refused: true},
+		nameCase{text: `{"a":1}`, path: "%7B%22a%22%3A1%7D"},
+		nameCase{
+			text: strings.Repeat("n", 250), wantError: "the segment queue= of its object keys would have 256 bytes",
+		},
+		nameCase{text: strings.Repeat("ж", 42), wantError: "after percent-encoding, stores take 255"},
+		nameCase{text: strings.Repeat("n", 1<<20), rejected: true},
+		nameCase{text: "", rejected: true},
 	)
 }
 
 // oneWindow matches the metric of a queue with one window, whatever its name.
 var oneWindow = regexp.MustCompile(`^queen_s3_windows_committed_total\{queue="([^"\\\n]|\\["\\n])*"\} 1\n$`)
 
-// TestNames mirrors a queue of each name, with a partition of that name, into a real store. Each
-// has a place of its own with its name. If no store would accept a name, only the row of that queue
-// reports it.
-func TestNames(t *testing.T) {
+// TestUnusualQueueNamesAreMirrored mirrors a queue of each name, with a partition of that name,
+// into a real store. Each gets its own key prefix. If no store would accept a name, only the status
+// of that queue reports it.
+func TestUnusualQueueNamesAreMirrored(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake").
 		With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
 			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50"))
-	taken := 0
-	for _, n := range names() {
+	mirrored := 0
+	for _, n := range nameCases() {
 		partition := n.text
 		if len(partition) > 200 { // queue and partition may have 411 bytes together
 			partition = "p"
@@ -78,30 +83,31 @@ func TestNames(t *testing.T) {
 		switch {
 		case err != nil:
 			t.Fatalf("%.60q: %v", n.text, err)
-		case n.refused && (status < 400 || status >= 500):
-			t.Errorf("%.60q: %d %.200s, want a refusal", n.text, status, out)
-		case !n.refused && status != 201:
+		case n.rejected && (status < 400 || status >= 500):
+			t.Errorf("%.60q: %d %.200s, want a rejection", n.text, status, out)
+		case !n.rejected && status != 201:
 			t.Errorf("%.60q: %d %.200s, want 201", n.text, status, out)
 		}
 		if n.path != "" {
-			taken++
+			mirrored++
 		}
 	}
-	for _, n := range names() {
+	for _, n := range nameCases() {
 		switch {
 		case n.path != "":
-			if row := b.WaitWindows(t, n.text, 1, 60*time.Second); row.Records != 1 || row.LastError != nil {
-				t.Errorf("%.60q: %+v", n.text, row)
+			if queue := b.WaitWindows(t, n.text, 1, 60*time.Second); queue.Records != 1 || queue.LastError != nil {
+				t.Errorf("%.60q: %+v", n.text, queue)
 			}
-		case n.why != "":
+		case n.wantError != "":
 			harness.Eventually(t, 60*time.Second, func() (bool, string) {
-				row, err := b.Row(n.text)
-				return err == nil && row.State == "failed" && row.LastError != nil &&
-					strings.Contains(row.LastError.Message, n.why), fmt.Sprintf("%.80q: %+v %v", n.text, row, err)
+				queue, err := b.QueueStatus(n.text)
+				return err == nil && queue.State == "failed" && queue.LastError != nil &&
+						strings.Contains(queue.LastError.Message, n.wantError), fmt.Sprintf("%.80q: %+v %v",
+						n.text, queue, err)
 			})
 		}
 	}
-	places(t, g.Lake("lake"))
+	checkQueueKeys(t, g.Lake("lake"))
 	_, metrics, err := b.Do("GET", "/metrics/prometheus", nil)
 	if err != nil {
 		t.Fatal(err)
@@ -112,19 +118,19 @@ func TestNames(t *testing.T) {
 			series[line] = true
 		}
 	}
-	if len(series) != taken {
-		t.Errorf("%d series of windows for %d queues, each on a line of its own: %s", len(series), taken, metrics)
+	if len(series) != mirrored {
+		t.Errorf("%d series of windows for %d queues, each on a line of its own: %s", len(series), mirrored, metrics)
 	}
 	harness.MustBeClean(t, g.Lake("lake"), "")
 }
 
-// places looks for the two keys of each name, and for unexpected keys.
-func places(t *testing.T, lake string) {
+// checkQueueKeys looks for the two keys of each name, and for unexpected keys.
+func checkQueueKeys(t *testing.T, lake string) {
 	t.Helper()
 	keys := harness.Keys(t, lake)
 	const tenant = "tenant=00000000-0000-0000-0000-000000000001/queue="
 	seen := map[string]int{}
-	for _, n := range names() {
+	for _, n := range nameCases() {
 		if n.path == "" {
 			continue
 		}
@@ -149,8 +155,8 @@ func places(t *testing.T, lake string) {
 	}
 }
 
-// TestClient runs the tests of package upload that need a running store.
-func TestClient(t *testing.T) {
+// TestS3ClientAgainstRealServer runs the tests of package upload that need a running store.
+func TestS3ClientAgainstRealServer(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	bins, err := harness.Build()
 	if err != nil {
@@ -169,7 +175,7 @@ func TestClient(t *testing.T) {
 			t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, out)
 		}
 		if args[0] == "test" && strings.Count(string(out), "--- PASS: Test") != 4 {
-			t.Errorf("not the four tests ran:\n%s", out)
+			t.Errorf("want four passing tests:\n%s", out)
 		}
 	}
 }

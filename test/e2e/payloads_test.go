@@ -16,7 +16,7 @@ import (
 // payload is one text that a producer may send, and whether a push accepts it.
 type payload struct {
 	name, text string
-	refused    bool
+	rejected   bool
 }
 
 // payloads returns typical payloads, and ones that break careless systems. Texts are Go strings:
@@ -34,7 +34,7 @@ func payloads() []payload {
 		{"exponent", `1e400`, false},
 		{"minus zero", `-0`, false},
 		{"capital exponent", `1E+2`, false},
-		{"doubled key", `{"a":1,"a":2}`, false},
+		{"duplicate key", `{"a":1,"a":2}`, false},
 		{"lone surrogate escape", `"\ud800"`, false},
 		{"escaped NUL", `"\u0000"`, false},
 		{"raw NUL", "\"a\x00b\"", true},
@@ -72,10 +72,10 @@ func payloads() []payload {
 	}
 }
 
-// TestPayloads sends every payload through push, restart, object and fetch. A refused one stores
-// nothing. An accepted one is returned byte for byte, and in the object each raw line break is one
-// space.
-func TestPayloads(t *testing.T) {
+// TestPayloadsSurviveByteForByte sends every payload through push, restart, object and fetch. A
+// rejected one stores nothing. An accepted one is returned byte for byte, and in the object each
+// raw line break is one space.
+func TestPayloadsSurviveByteForByte(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")
@@ -87,30 +87,30 @@ func TestPayloads(t *testing.T) {
 		body := harness.PushBody([]harness.Item{{Queue: "orders", Partition: partition, TxID: "tx", Payload: p.text}})
 		status, out, err := b.Do("POST", "/api/v1/push", body)
 		switch {
-		case err != nil && !(p.refused && len(body) > 32<<20):
+		case err != nil && (!p.rejected || len(body) <= 32<<20):
 			// a server may close the connection before it has read all of a body that is too large
 			t.Errorf("%s: %v", p.name, err)
-		case p.refused && err == nil && status != 400 && status != 413:
-			t.Errorf("%s: %d %.200s, want a refusal", p.name, status, out)
-		case !p.refused && status != 201:
+		case p.rejected && err == nil && status != 400 && status != 413:
+			t.Errorf("%s: %d %.200s, want a rejection", p.name, status, out)
+		case !p.rejected && status != 201:
 			t.Errorf("%s: %d %.200s, want 201", p.name, status, out)
-		case !p.refused:
+		case !p.rejected:
 			want[partition] = p.text
 		}
 	}
-	thousand(t, b, want)
-	compare(t, b, want, "before the restart")
+	pushThousandTwice(t, b, want)
+	checkFetched(t, b, want, "before the restart")
 	b.Kill()
 	b = harness.StartBroker(t, dir, env)
-	compare(t, b, want, "after the restart")
+	checkFetched(t, b, want, "after the restart")
 	b.WaitWindows(t, "orders", 1, 60*time.Second)
-	drained(t, b)
-	lines(t, g.Lake("lake"), want)
+	waitCaughtUp(t, b)
+	checkObjectLines(t, g.Lake("lake"), want)
 	harness.MustBeClean(t, g.Lake("lake"), "")
 }
 
-// thousand pushes 1,000 records with one stamp, and one transaction id twice.
-func thousand(t *testing.T, b *harness.Broker, want map[string]string) {
+// pushThousandTwice pushes 1,000 records with one timestamp, and one transaction id twice.
+func pushThousandTwice(t *testing.T, b *harness.Broker, want map[string]string) {
 	t.Helper()
 	items := make([]harness.Item, 1000)
 	for i := range items {
@@ -125,25 +125,25 @@ func thousand(t *testing.T, b *harness.Broker, want map[string]string) {
 	}
 }
 
-func compare(t *testing.T, b *harness.Broker, want map[string]string, when string) {
+func checkFetched(t *testing.T, b *harness.Broker, want map[string]string, when string) {
 	t.Helper()
 	for partition, text := range want {
-		if got := only(t, b, partition); got != text {
+		if got := fetchOnlyPayload(t, b, partition); got != text {
 			t.Errorf("%s, %s: fetch gives %.100q, not %.100q", when, partition, got, text)
 		}
 	}
 	for i, p := range payloads() {
-		if p.refused {
+		if p.rejected {
 			if n := len(fetchAll(t, b, "orders", fmt.Sprintf("%02d %s", i, p.name))); n != 0 {
-				t.Errorf("%s, %s: refused, and yet %d records are stored", when, p.name, n)
+				t.Errorf("%s, %s: rejected, and yet %d records are stored", when, p.name, n)
 			}
 		}
 	}
 }
 
-// only returns the payload of a partition's only record. It cuts it from the text of the answer,
-// because some payloads are too deep for a parser.
-func only(t *testing.T, b *harness.Broker, partition string) string {
+// fetchOnlyPayload returns the payload of a partition's only record. It cuts it from the text of
+// the response, because some payloads are too deep for a parser.
+func fetchOnlyPayload(t *testing.T, b *harness.Broker, partition string) string {
 	t.Helper()
 	name, err := json.Marshal(partition)
 	if err != nil {
@@ -159,8 +159,8 @@ func only(t *testing.T, b *harness.Broker, partition string) string {
 	return text[:strings.LastIndex(text, `,"ts":"`)]
 }
 
-// lines reads the objects and compares the text after "payload": with what was sent.
-func lines(t *testing.T, lake string, want map[string]string) {
+// checkObjectLines reads the objects and compares the text after "payload": with what was sent.
+func checkObjectLines(t *testing.T, lake string, want map[string]string) {
 	t.Helper()
 	objects, err := filepath.Glob(filepath.Join(lake, "queen", "tenant=*", "queue=orders", "dt=*", "hour=*",
 		"*.jsonl.zst"))

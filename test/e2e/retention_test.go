@@ -20,8 +20,8 @@ import (
 // removedRecords matches the number of records that retention removed before a sink read them.
 var removedRecords = regexp.MustCompile(`records were removed before the sink read them.* records=(\d+)`)
 
-// overrun is a log from which retention removes records while no sink reads it.
-type overrun struct {
+// retentionFixture is a log from which retention removes records while no sink reads it.
+type retentionFixture struct {
 	t   *testing.T
 	dir string
 	env harness.Env
@@ -29,9 +29,9 @@ type overrun struct {
 	n   int // pushes so far
 }
 
-func newOverrun(t *testing.T, start string) *overrun {
+func newRetentionFixture(t *testing.T, start string) *retentionFixture {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
-	return &overrun{
+	return &retentionFixture{
 		t: t, dir: filepath.Join(t.TempDir(), "data"), g: g, env: harness.SinkEnv(g.URL, "lake").
 			With("QUEEN_S3_START", start, "QUEEN_S3_MAX_WINDOW_MS", "200",
 				"QUEEN_S3_SAFE_GUARD_MS", "20", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "20",
@@ -39,15 +39,15 @@ func newOverrun(t *testing.T, start string) *overrun {
 	}
 }
 
-// push pushes n records into each of two partitions, with one stamp.
-func (o *overrun) push(b *harness.Broker, n int) {
+// push pushes n records into each of two partitions, with one timestamp.
+func (o *retentionFixture) push(b *harness.Broker, n int) {
 	o.t.Helper()
 	var items []harness.Item
 	for i := range n {
 		for _, p := range []string{"p-0", "p-1"} {
 			items = append(items, harness.Item{
-				Queue: "orders", Partition: p, TxID: fmt.Sprintf("%d-%d",
-					o.n, i), Payload: fmt.Sprintf(`{"push":%d,"n":%d.0}`, o.n, i),
+				Queue: "orders", Partition: p,
+				TxID: fmt.Sprintf("%d-%d", o.n, i), Payload: fmt.Sprintf(`{"push":%d,"n":%d.0}`, o.n, i),
 			})
 		}
 	}
@@ -57,8 +57,8 @@ func (o *overrun) push(b *harness.Broker, n int) {
 	}
 }
 
-// retain sets retentionSeconds of the queue; 0 = nothing is removed.
-func (o *overrun) retain(b *harness.Broker, seconds int) {
+// setRetention sets retentionSeconds of the queue; 0 = nothing is removed.
+func (o *retentionFixture) setRetention(b *harness.Broker, seconds int) {
 	o.t.Helper()
 	body := fmt.Sprintf(`{"queue":"orders","options":{"retentionEnabled":%v,"retentionSeconds":%d}}`,
 		seconds > 0, seconds)
@@ -67,10 +67,10 @@ func (o *overrun) retain(b *harness.Broker, seconds int) {
 	}
 }
 
-// removal runs the broker without a sink until retention has removed records that the sink has not
-// read, and kills it. Whatever the settings, retention first waits for a sink that may keep up: two
-// windows, the guard and a minute.
-func (o *overrun) removal(pushes ...int) {
+// pushAndExpire runs the broker without a sink until retention has removed records that the sink
+// has not read, and kills it. Whatever the settings, retention first waits for a sink that may keep
+// up: two windows, the guard and a minute.
+func (o *retentionFixture) pushAndExpire(pushes ...int) {
 	o.t.Helper()
 	b := harness.StartBroker(o.t, o.dir, nil)
 	all := 0
@@ -78,7 +78,7 @@ func (o *overrun) removal(pushes ...int) {
 		o.push(b, n)
 		all += 2 * n
 	}
-	o.retain(b, 1)
+	o.setRetention(b, 1)
 	// a round may come between the deadlines of two pushes
 	harness.Eventually(o.t, 3*time.Minute, func() (bool, string) {
 		removed := 0
@@ -90,12 +90,12 @@ func (o *overrun) removal(pushes ...int) {
 		}
 		return removed == all, fmt.Sprintf("%d records of %d were removed", removed, all)
 	})
-	o.retain(b, 0)
+	o.setRetention(b, 0)
 	b.Kill()
 }
 
 // crash runs a sink until it aborts itself at a crash point.
-func (o *overrun) crash(point string) {
+func (o *retentionFixture) crash(point string) {
 	o.t.Helper()
 	b := harness.LaunchBroker(o.t, o.dir, o.env.With("QUEEN_S3_CRASH_AT", point))
 	if code, err := b.Wait(60 * time.Second); err != nil || code != 128+6 {
@@ -103,25 +103,25 @@ func (o *overrun) crash(point string) {
 	}
 }
 
-// until runs a sink until window k is committed, and kills it without a drain.
-func (o *overrun) until(k int64) {
+// runUntilWindow runs a sink until window k is committed, and kills it without a drain.
+func (o *retentionFixture) runUntilWindow(k int64) {
 	o.t.Helper()
 	b := harness.StartBroker(o.t, o.dir, o.env)
 	b.WaitWindows(o.t, "orders", k, 60*time.Second)
 	b.Kill()
 }
 
-// adopted waits until the sink has written where it starts.
-func (o *overrun) adopted(b *harness.Broker) {
+// waitStarted waits until the sink has written where it starts.
+func (o *retentionFixture) waitStarted(b *harness.Broker) {
 	o.t.Helper()
 	harness.Eventually(o.t, 30*time.Second, func() (bool, string) {
-		row, err := b.Row("orders")
-		return err == nil && row.State == "filling" && row.LagSeconds != nil, fmt.Sprintf("%+v %v", row, err)
+		queue, err := b.QueueStatus("orders")
+		return err == nil && queue.State == "filling" && queue.LagSeconds != nil, fmt.Sprintf("%+v %v", queue, err)
 	})
 }
 
-// filled starts a broker without a sink, runs do with it, and kills it.
-func (o *overrun) filled(do func(b *harness.Broker)) {
+// withBroker starts a broker without a sink, runs do with it, and kills it.
+func (o *retentionFixture) withBroker(do func(b *harness.Broker)) {
 	o.t.Helper()
 	b := harness.StartBroker(o.t, o.dir, nil)
 	do(b)
@@ -130,7 +130,7 @@ func (o *overrun) filled(do func(b *harness.Broker)) {
 
 // lost returns the lost ranges in the manifest of window k, as "partition from-to", and its number
 // of records.
-func (o *overrun) lost(k int) (ranges []string, records int) {
+func (o *retentionFixture) lost(k int) (ranges []string, records int) {
 	o.t.Helper()
 	for key := range harness.Keys(o.t, o.g.Lake("lake")) {
 		if !strings.HasSuffix(key, fmt.Sprintf("/windows/%010d.json", k)) {
@@ -159,16 +159,16 @@ func (o *overrun) lost(k int) (ranges []string, records int) {
 	return nil, 0
 }
 
-// want compares the number of records in window k and its lost ranges.
-func (o *overrun) want(k, records int, lost ...string) {
+// checkWindow compares the number of records in window k and its lost ranges.
+func (o *retentionFixture) checkWindow(k, records int, lost ...string) {
 	o.t.Helper()
 	if got, n := o.lost(k); n != records || !slices.Equal(got, lost) {
 		o.t.Errorf("window %d: %d records, lost %q; want %d, %q", k, n, got, records, lost)
 	}
 }
 
-// audited starts the broker once more for the two audits.
-func (o *overrun) audited() {
+// audit starts the broker once more for the two audits.
+func (o *retentionFixture) audit() {
 	o.t.Helper()
 	b := harness.StartBroker(o.t, o.dir, nil)
 	harness.MustBeClean(o.t, o.g.Lake("lake"), b.URL)
@@ -181,79 +181,79 @@ func (o *overrun) audited() {
 // minute or two for retention.
 func TestRetentionOverrun(t *testing.T) {
 	t.Parallel() // it mostly waits
-	stories := map[string]func(o *overrun){
-		"twice in a row": func(o *overrun) {
-			o.filled(func(b *harness.Broker) { o.push(b, 10) })
-			o.until(1)
-			o.removal(3, 27) // offsets 10 to 39
-			o.filled(func(b *harness.Broker) { o.push(b, 5) })
+	scenarios := map[string]func(o *retentionFixture){
+		"twice in a row": func(o *retentionFixture) {
+			o.withBroker(func(b *harness.Broker) { o.push(b, 10) })
+			o.runUntilWindow(1)
+			o.pushAndExpire(3, 27) // offsets 10 to 39
+			o.withBroker(func(b *harness.Broker) { o.push(b, 5) })
 			o.crash("after_intent") // the manifest is written by a redo
 			o.crash("before_commit")
-			o.until(2)
-			o.removal(6) // 45 to 50
-			o.filled(func(b *harness.Broker) { o.push(b, 2) })
-			o.until(3)
-			o.want(1, 20)
-			o.want(2, 10, "p-0 10-39", "p-1 10-39")
-			o.want(3, 4, "p-0 45-50", "p-1 45-50")
+			o.runUntilWindow(2)
+			o.pushAndExpire(6) // 45 to 50
+			o.withBroker(func(b *harness.Broker) { o.push(b, 2) })
+			o.runUntilWindow(3)
+			o.checkWindow(1, 20)
+			o.checkWindow(2, 10, "p-0 10-39", "p-1 10-39")
+			o.checkWindow(3, 4, "p-0 45-50", "p-1 45-50")
 		},
-		"at the edges of an open window": func(o *overrun) {
-			o.filled(func(b *harness.Broker) { o.push(b, 10) })
-			o.until(1)
+		"at the edges of an open window": func(o *retentionFixture) {
+			o.withBroker(func(b *harness.Broker) { o.push(b, 10) })
+			o.runUntilWindow(1)
 			// 10 to 13: the open window is protected, later records are not
-			o.filled(func(b *harness.Broker) { o.push(b, 4) })
+			o.withBroker(func(b *harness.Broker) { o.push(b, 4) })
 			o.crash("after_intent")
-			o.removal(3) // 14 to 16
-			o.filled(func(b *harness.Broker) { o.push(b, 1) })
+			o.pushAndExpire(3) // 14 to 16
+			o.withBroker(func(b *harness.Broker) { o.push(b, 1) })
 			o.crash("mid_upload")
-			o.until(3)
-			o.want(2, 8)
-			o.want(3, 2, "p-0 14-16", "p-1 14-16")
+			o.runUntilWindow(3)
+			o.checkWindow(2, 8)
+			o.checkWindow(3, 2, "p-0 14-16", "p-1 14-16")
 		},
-		"latest": func(o *overrun) {
-			o.filled(func(b *harness.Broker) { o.push(b, 7) }) // before the sink: neither in the lake nor lost
+		"latest": func(o *retentionFixture) {
+			o.withBroker(func(b *harness.Broker) { o.push(b, 7) }) // before the sink: neither in the lake nor lost
 			b := harness.StartBroker(o.t, o.dir, o.env)
-			o.adopted(b)
+			o.waitStarted(b)
 			b.Kill()
-			o.removal(5) // 7 to 11
-			o.filled(func(b *harness.Broker) { o.push(b, 1) })
-			o.until(1)
-			o.want(1, 2, "p-0 7-11", "p-1 7-11")
+			o.pushAndExpire(5) // 7 to 11
+			o.withBroker(func(b *harness.Broker) { o.push(b, 1) })
+			o.runUntilWindow(1)
+			o.checkWindow(1, 2, "p-0 7-11", "p-1 7-11")
 		},
 	}
 	var wg sync.WaitGroup
-	for name, story := range stories {
+	for name, scenario := range scenarios {
 		wg.Go(func() {
 			t.Run(name, func(t *testing.T) {
 				start := "earliest"
 				if name == "latest" {
 					start = name
 				}
-				o := newOverrun(t, start)
-				story(o)
-				o.audited()
+				o := newRetentionFixture(t, start)
+				scenario(o)
+				o.audit()
 			})
 		})
 	}
 	wg.Wait()
 }
 
-// TestRetentionBelowTheWindow sets retention to a fifth of a window, like 60 s for five minutes.
-// Each record is past its deadline long before its window closes, but none is lost while the sink
-// keeps up, even after kill -9. TestRetentionWaitsForASinkThatKeepsUp of package broker uses the
-// full sizes.
-func TestRetentionBelowTheWindow(t *testing.T) {
+// TestRetentionShorterThanWindowLosesNothing sets retention to a fifth of a window, like 60 s for
+// five minutes. Each record is past its deadline long before its window closes, but none is lost
+// while the sink keeps up, even after kill -9. TestRetentionWaitsForASinkThatKeepsUp of package
+// broker uses the full sizes.
+func TestRetentionShorterThanWindowLosesNothing(t *testing.T) {
 	t.Parallel() // it mostly waits
-	o := newOverrun(t, "earliest")
+	o := newRetentionFixture(t, "earliest")
 	o.env = o.env.With("QUEEN_S3_MAX_WINDOW_MS", "5000")
 	b := harness.StartBroker(t, o.dir, o.env)
 	for i := range 70 {
 		o.push(b, 2)
-		// retention waits for a sink that has adopted the queue, and this one may have looked
+		// retention waits for a sink that has claimed the queue, and this one may have polled
 		// before the queue existed
 		if i == 0 {
-			o.adopted(b)
-			o.retain(b, 1)
+			o.waitStarted(b)
+			o.setRetention(b, 1)
 		}
 		if i == 35 {
 			b.Kill()
@@ -287,22 +287,22 @@ func TestRetentionBelowTheWindow(t *testing.T) {
 	harness.MustBeClean(t, o.g.Lake("lake"), b.URL)
 }
 
-// TestDeletedAndMadeAgain deletes a queue with unread records and recreates it under the same name,
-// with kill -9 at each step. Unread records are listed as lost, the open window is complete, and
-// the offsets of the new queue start at 0.
-func TestDeletedAndMadeAgain(t *testing.T) {
-	o := newOverrun(t, "earliest")
-	o.filled(func(b *harness.Broker) { o.push(b, 10) })
-	o.until(1)
-	o.filled(func(b *harness.Broker) { o.push(b, 4) }) // offsets 10 to 13
+// TestRecreatedQueueReportsUnreadRecordsAsLost deletes a queue with unread records and recreates it
+// under the same name, with kill -9 at each step. Unread records are listed as lost, the open
+// window is complete, and the offsets of the new queue start at 0.
+func TestRecreatedQueueReportsUnreadRecordsAsLost(t *testing.T) {
+	o := newRetentionFixture(t, "earliest")
+	o.withBroker(func(b *harness.Broker) { o.push(b, 10) })
+	o.runUntilWindow(1)
+	o.withBroker(func(b *harness.Broker) { o.push(b, 4) }) // offsets 10 to 13
 	o.crash("after_intent")
-	o.filled(func(b *harness.Broker) {
+	o.withBroker(func(b *harness.Broker) {
 		o.push(b, 3) // 14 to 16: after the open window
 		if status, out, err := b.Do("DELETE", "/api/v1/resources/queues/orders", nil); err != nil || status != 200 {
 			t.Fatalf("delete: %d %s %v", status, out, err)
 		}
 	})
-	o.filled(func(b *harness.Broker) { o.push(b, 5) }) // another queue of that name: 0 to 4
+	o.withBroker(func(b *harness.Broker) { o.push(b, 5) }) // another queue of that name: 0 to 4
 	o.crash("mid_upload")
 	o.crash("before_commit") // of window 2, or 3
 	b := harness.StartBroker(t, o.dir, o.env)
@@ -311,8 +311,8 @@ func TestDeletedAndMadeAgain(t *testing.T) {
 	if code, err := b.Wait(20 * time.Second); err != nil || code != 0 {
 		t.Errorf("stop: exit %d, %v", code, err)
 	}
-	o.want(2, 8)
-	o.want(3, 10, "p-0 14-16", "p-1 14-16")
+	o.checkWindow(2, 8)
+	o.checkWindow(3, 10, "p-0 14-16", "p-1 14-16")
 	b = harness.StartBroker(t, o.dir, nil)
 	harness.MustBeClean(t, o.g.Lake("lake"), b.URL)
 }

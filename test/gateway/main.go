@@ -1,11 +1,11 @@
-// Command gateway is a real S3 server (versitygw on a folder) for the suites in this module. It is
-// a process of its own because the gateway changes the working directory of its process and allows
-// one instance in it.
+// Command gateway is a real S3 server (versitygw on a directory) for the suites in this module. It
+// is a process of its own because the gateway changes the working directory of its process and
+// allows one instance in it.
 //
 //	gateway ROOT ADDR ACCESS SECRET BUCKET...
 //
 // Objects are plain files under ROOT/<bucket>/<key>, so any reader opens them directly. It prints
-// "ready" and then serves until it is told to end.
+// "ready" and then serves until SIGTERM.
 package main
 
 import (
@@ -32,7 +32,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) < 5 {
-		return fmt.Errorf("usage: gateway ROOT ADDR ACCESS SECRET BUCKET...")
+		return fmt.Errorf("usage: gateway ROOT ADDR ACCESS SECRET BUCKET [BUCKET...]")
 	}
 	root, err := filepath.Abs(args[0]) // before posix.New changes the working directory
 	if err != nil {
@@ -70,7 +70,7 @@ func buckets(data string, names []string) []string {
 	return dirs
 }
 
-// announce says "ready" once the port takes a connection.
+// announce prints "ready" once the port accepts a connection.
 func announce(ctx context.Context, addr string) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()

@@ -88,13 +88,13 @@ func LaunchBroker(t testing.TB, dir string, env Env, wrap ...string) *Broker {
 	return &Broker{Process: Start(t, cmd), URL: fmt.Sprintf("http://127.0.0.1:%d", port), Dir: dir}
 }
 
-// WaitHealthy waits until /health answers 200.
+// WaitHealthy waits until /health returns 200.
 func (b *Broker) WaitHealthy(t testing.TB) {
 	t.Helper()
 	Eventually(t, 30*time.Second, func() (bool, string) {
 		select {
 		case <-b.Done():
-			t.Fatalf("broker ended: %v", b.tail(20))
+			t.Fatalf("broker exited: %v", b.tail(20))
 		default:
 		}
 		resp, err := http.Get(b.URL + "/health")
@@ -106,11 +106,11 @@ func (b *Broker) WaitHealthy(t testing.TB) {
 	})
 }
 
-// client waits longer than any answer takes, but not for ever: a stopped process gives none. hasty
-// waits neither for such a process nor for one that depends on it.
+// Both clients time out, because a paused process never responds. shortTimeoutClient is for callers
+// that must not wait for such a process.
 var (
-	client = &http.Client{Timeout: time.Minute}
-	hasty  = &http.Client{Timeout: 2 * time.Second}
+	client             = &http.Client{Timeout: time.Minute}
+	shortTimeoutClient = &http.Client{Timeout: 2 * time.Second}
 )
 
 // Do sends one request and returns status and body.
@@ -166,7 +166,7 @@ func (b *Broker) Push(items ...Item) error { return b.push(client, items) }
 
 // TryPush is like Push, but waits for at most two seconds. After a timeout, the items may be stored
 // or not.
-func (b *Broker) TryPush(items ...Item) error { return b.push(hasty, items) }
+func (b *Broker) TryPush(items ...Item) error { return b.push(shortTimeoutClient, items) }
 
 func (b *Broker) push(client *http.Client, items []Item) error {
 	status, out, err := b.do(client, "POST", "/api/v1/push", PushBody(items))
@@ -178,7 +178,7 @@ func (b *Broker) push(client *http.Client, items []Item) error {
 	}
 	var results []struct{ Status string }
 	if err := json.Unmarshal(out, &results); err != nil || len(results) != len(items) {
-		return fmt.Errorf("push answer: %v: %s", err, out)
+		return fmt.Errorf("unexpected push response: %s", out)
 	}
 	for i, r := range results {
 		if r.Status != "queued" && r.Status != "duplicate" {
@@ -188,8 +188,8 @@ func (b *Broker) push(client *http.Client, items []Item) error {
 	return nil
 }
 
-// QueueRow is a row of the sink's status.
-type QueueRow struct {
+// QueueStatus is one queue in the sink's status.
+type QueueStatus struct {
 	Name             string
 	State            string
 	K                int64
@@ -202,19 +202,19 @@ type QueueRow struct {
 	LastError        *struct{ Message string }
 }
 
-// Row returns the status row of a queue of the environment's sink.
-func (b *Broker) Row(queue string) (QueueRow, error) {
+// QueueStatus returns the status of a queue of the environment's sink.
+func (b *Broker) QueueStatus(queue string) (QueueStatus, error) {
 	_, out, err := b.Do("GET", "/status", nil)
 	if err != nil {
-		return QueueRow{}, err
+		return QueueStatus{}, err
 	}
 	var s struct {
 		S3 struct {
-			Sinks []struct{ Queues []QueueRow }
+			Sinks []struct{ Queues []QueueStatus }
 		}
 	}
 	if err := json.Unmarshal(out, &s); err != nil {
-		return QueueRow{}, fmt.Errorf("status: %w: %s", err, out)
+		return QueueStatus{}, fmt.Errorf("status: %w: %s", err, out)
 	}
 	for _, sink := range s.S3.Sinks {
 		for _, q := range sink.Queues {
@@ -223,20 +223,20 @@ func (b *Broker) Row(queue string) (QueueRow, error) {
 			}
 		}
 	}
-	return QueueRow{}, fmt.Errorf("no row for %s in %s", queue, out)
+	return QueueStatus{}, fmt.Errorf("no status for %s in %s", queue, out)
 }
 
 // WaitWindows waits until the sink's pointer of a queue is at k or beyond.
-func (b *Broker) WaitWindows(t testing.TB, queue string, k int64, limit time.Duration) QueueRow {
+func (b *Broker) WaitWindows(t testing.TB, queue string, k int64, limit time.Duration) QueueStatus {
 	t.Helper()
-	var last QueueRow
+	var last QueueStatus
 	Eventually(t, limit, func() (bool, string) {
-		row, err := b.Row(queue)
+		status, err := b.QueueStatus(queue)
 		if err != nil {
 			return false, err.Error()
 		}
-		last = row
-		return row.K >= k, fmt.Sprintf("%+v", row)
+		last = status
+		return status.K >= k, fmt.Sprintf("%+v", status)
 	})
 	return last
 }

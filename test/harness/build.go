@@ -17,7 +17,7 @@ type Binaries struct {
 }
 
 var built = sync.OnceValues(func() (Binaries, error) {
-	if dir := os.Getenv(BuiltVar); dir != "" {
+	if dir := os.Getenv(BinDirVar); dir != "" {
 		return binaries(dir), nil
 	}
 	dir, err := os.MkdirTemp("", "queen-e2e-")
@@ -27,9 +27,9 @@ var built = sync.OnceValues(func() (Binaries, error) {
 	return BuildInto(dir)
 })
 
-// BuiltVar names a variable with the folder in which a parent process has put the programs by
+// BinDirVar names a variable with the directory in which a parent process has put the programs by
 // BuildInto.
-const BuiltVar = "HARNESS_BUILT"
+const BinDirVar = "HARNESS_BUILT"
 
 // Build compiles the broker and the gateway, or returns what an earlier call compiled.
 func Build() (Binaries, error) { return built() }
@@ -45,7 +45,7 @@ func binaries(dir string) Binaries {
 	}
 }
 
-// BuildInto compiles the broker, with these flags of go build, and the gateway into a folder.
+// BuildInto compiles the broker, with these flags of go build, and the gateway into a directory.
 func BuildInto(dir string, flags ...string) (Binaries, error) {
 	b := binaries(dir)
 	queen := append(append([]string{"build"}, flags...), "-o", b.Queen, "./cmd/queen")

@@ -14,7 +14,7 @@ const (
 	SecretKey = "queen-secret-key"
 )
 
-// Gateway is a running S3 server on a folder.
+// Gateway is a running S3 server on a directory.
 type Gateway struct {
 	*Process
 	Root string
@@ -37,5 +37,5 @@ func StartGateway(t testing.TB, root string, buckets ...string) *Gateway {
 	return g
 }
 
-// Lake returns the folder of a bucket: its objects are plain files there, by key.
+// Lake returns the directory of a bucket: its objects are plain files there, by key.
 func (g *Gateway) Lake(bucket string) string { return filepath.Join(g.Root, "buckets", bucket) }

@@ -20,17 +20,16 @@ import (
 type Process struct {
 	cmd  *exec.Cmd
 	done chan struct{} // closed when the process has been reaped
-	err  error         // after done
 
-	mu    sync.Mutex
-	lines []string
-	grew  chan struct{} // closed and replaced when a line arrives
+	mu      sync.Mutex
+	lines   []string
+	newLine chan struct{} // closed and replaced when a line arrives
 }
 
 // Start starts a process, which ends with the test at the latest.
 func Start(t testing.TB, cmd *exec.Cmd) *Process {
 	t.Helper()
-	p := &Process{cmd: cmd, done: make(chan struct{}), grew: make(chan struct{})}
+	p := &Process{cmd: cmd, done: make(chan struct{}), newLine: make(chan struct{})}
 	r, w := io.Pipe()
 	cmd.Stdout = w
 	cmd.Stderr = w
@@ -48,7 +47,7 @@ func Start(t testing.TB, cmd *exec.Cmd) *Process {
 		}
 	}()
 	go func() {
-		p.err = cmd.Wait()
+		_ = cmd.Wait() // the result is read from cmd.ProcessState
 		w.Close()
 		<-read
 		close(p.done)
@@ -66,8 +65,8 @@ func (p *Process) add(line string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.lines = append(p.lines, line)
-	close(p.grew)
-	p.grew = make(chan struct{})
+	close(p.newLine)
+	p.newLine = make(chan struct{})
 }
 
 func (p *Process) tail(n int) []string {
@@ -95,7 +94,7 @@ func (p *Process) WaitLine(text string, limit time.Duration) (string, error) {
 	timeout := time.After(limit)
 	for at := 0; ; {
 		p.mu.Lock()
-		grew := p.grew
+		newLine := p.newLine
 		for ; at < len(p.lines); at++ {
 			if strings.Contains(p.lines[at], text) {
 				defer p.mu.Unlock()
@@ -104,10 +103,10 @@ func (p *Process) WaitLine(text string, limit time.Duration) (string, error) {
 		}
 		p.mu.Unlock()
 		select {
-		case <-grew:
+		case <-newLine:
 		case <-p.done:
 			if p.Count(text) == 0 {
-				return "", fmt.Errorf("process ended (%v) before it printed %q", p.err, text)
+				return "", fmt.Errorf("process exited (%v) before it printed %q", p.cmd.ProcessState, text)
 			}
 		case <-timeout:
 			return "", fmt.Errorf("no line with %q within %s", text, limit)
@@ -172,10 +171,10 @@ func Attach(t testing.TB, traced *Process, line ...string) *Process {
 // ask for any port.
 const (
 	lowestPort = 12_000
-	manyPorts  = 20_000
+	portCount  = 20_000
 )
 
-var portsAsked atomic.Int64
+var portsUsed atomic.Int64
 
 // FreePort returns a loopback port that nobody listens on, and never the same one twice: it may
 // take a while until the caller listens on it.
@@ -183,13 +182,13 @@ func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 100 {
 		// another process of the suite begins elsewhere
-		port := lowestPort + (os.Getpid()*101+int(portsAsked.Add(1)))%manyPorts
+		port := lowestPort + (os.Getpid()*101+int(portsUsed.Add(1)))%portCount
 		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
 			l.Close()
 			return port
 		}
 	}
-	t.Fatal("a hundred ports are taken")
+	t.Fatal("no free port after 100 attempts")
 	return 0
 }
 
@@ -208,7 +207,7 @@ func Eventually(t testing.TB, limit time.Duration, ok func() (bool, string)) {
 		select {
 		case <-tick.C:
 		case <-timeout:
-			t.Fatalf("not within %s: %s", limit, state)
+			t.Fatalf("timed out after %s: %s", limit, state)
 		}
 	}
 }

@@ -21,11 +21,11 @@ type Request struct {
 type Proxy struct {
 	URL string
 
-	mu   sync.Mutex
-	seen []Request
-	hold func(Request) <-chan struct{} // nil: pass
-	open map[int]Request               // requests that have arrived and were not answered
-	next int
+	mu       sync.Mutex
+	seen     []Request
+	hold     func(Request) <-chan struct{} // nil: pass
+	inFlight map[int]Request               // requests that have arrived and have no response yet
+	next     int
 
 	fault Fault // nil: pass
 }
@@ -37,7 +37,7 @@ func StartProxy(t testing.TB, target string) *Proxy {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Proxy{open: map[int]Request{}}
+	p := &Proxy{inFlight: map[int]Request{}}
 	ended := make(chan struct{})
 	forward := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
@@ -47,8 +47,8 @@ func StartProxy(t testing.TB, target string) *Proxy {
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 	}
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		id, held := p.arrive(r)
-		defer p.leave(id)
+		id, held := p.beginRequest(r)
+		defer p.endRequest(id)
 		if held != nil {
 			select {
 			case <-held:
@@ -75,7 +75,7 @@ func StartProxy(t testing.TB, target string) *Proxy {
 	return p
 }
 
-func (p *Proxy) arrive(r *http.Request) (int, <-chan struct{}) {
+func (p *Proxy) beginRequest(r *http.Request) (int, <-chan struct{}) {
 	req := Request{Method: r.Method, Key: r.URL.Path}
 	put := r.Method == http.MethodPut
 	req.Manifest = put && strings.Contains(req.Key, "/_queen/")
@@ -84,17 +84,17 @@ func (p *Proxy) arrive(r *http.Request) (int, <-chan struct{}) {
 	defer p.mu.Unlock()
 	p.seen = append(p.seen, req)
 	p.next++
-	p.open[p.next] = req
+	p.inFlight[p.next] = req
 	if p.hold == nil {
 		return p.next, nil
 	}
 	return p.next, p.hold(req)
 }
 
-func (p *Proxy) leave(id int) {
+func (p *Proxy) endRequest(id int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.open, id)
+	delete(p.inFlight, id)
 }
 
 // Hold sets a function that is called for each new request. If it returns a channel, the request is
@@ -119,12 +119,12 @@ func (p *Proxy) Uploads(text string) int {
 	return n
 }
 
-// Open returns the requests that have arrived and were not answered yet.
-func (p *Proxy) Open() []Request {
+// InFlight returns the requests that have arrived and have no response yet.
+func (p *Proxy) InFlight() []Request {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var out []Request
-	for _, r := range p.open {
+	for _, r := range p.inFlight {
 		out = append(out, r)
 	}
 	return out

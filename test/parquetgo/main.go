@@ -1,8 +1,8 @@
-// Command parquetgo is the writer that `make bench` puts beside ours: parquet-go, which shares no
-// code with the library that queen writes Parquet with. It is in this module because the broker
-// must not depend on it. It writes the records of a file as one object to nowhere, several times,
-// and prints what the best of them cost as one line of JSON. The other side, and the file, are made
-// by alone.go of queen/bench/roofline.
+// Command parquetgo is the baseline that `make bench` compares our Parquet writer with: parquet-go,
+// which shares no code with the library that queen writes Parquet with. It is in this module
+// because the broker must not depend on it. It writes the records of a file as one discarded
+// object, several times, and prints the cost of the fastest round as one line of JSON. Package
+// bench/roofline creates the file.
 package main
 
 import (
@@ -20,7 +20,7 @@ import (
 )
 
 // row has the columns of our objects, with our encodings. Strings and integers take the library's
-// quickest way; a time.Time would not.
+// fast path; a time.Time would not.
 type row struct {
 	Partition string `parquet:"partition,dict"`
 	Offset    int64  `parquet:"offset,delta"`
@@ -40,7 +40,7 @@ type cost struct {
 
 func main() {
 	file := flag.String("records", "", "file of the records")
-	rounds := flag.Int("rounds", 1, "how often they are written while it is measured; once more before")
+	rounds := flag.Int("rounds", 1, "measured rounds, after one warm-up round")
 	flag.Parse()
 	if err := run(*file, *rounds); err != nil {
 		fmt.Fprintln(os.Stderr, "parquetgo:", err)
@@ -53,27 +53,27 @@ func run(file string, rounds int) error {
 	if err != nil {
 		return err
 	}
-	size, err := write(rows) // pools are filled, memory is there
+	size, err := write(rows) // warm up
 	if err != nil {
 		return err
 	}
-	var best cost // what else runs on a machine only adds to it
+	var best cost // the minimum has the least noise
 	for round := range rounds {
 		wall := time.Now()
-		cpu := used()
+		cpu := cpuTime()
 		if _, err := write(rows); err != nil {
 			return err
 		}
-		if c := (cost{Wall: time.Since(wall), CPU: used() - cpu}); round == 0 || c.CPU < best.CPU {
+		if c := (cost{Wall: time.Since(wall), CPU: cpuTime() - cpu}); round == 0 || c.CPU < best.CPU {
 			best = c
 		}
 	}
 	return json.NewEncoder(os.Stdout).Encode(map[string]any{"records": len(rows), "bytes": size, "cost": best})
 }
 
-// write writes one object and returns its length. The typed writer is the way that the library
-// calls optimized: it copies columns out of the slice of rows. Its zstd is klauspost's at the same
-// level as ours, as the library brings it. Pages, statistics and row groups are as ours, or less.
+// write writes one object and returns its length. The typed writer is the library's optimized path:
+// it copies columns out of the slice of rows. Its zstd is klauspost's at the same level as ours, as
+// the library brings it. Pages, statistics and row groups are as ours, or less.
 func write(rows []row) (int64, error) {
 	var out counter
 	w := parquet.NewGenericWriter[row](&out, parquet.Compression(&zstd.Codec{Level: zstd.SpeedDefault}),
@@ -87,7 +87,7 @@ func write(rows []row) (int64, error) {
 	return int64(out), err
 }
 
-// counter throws away what it is given and knows how much that was.
+// counter discards and counts the bytes written to it.
 type counter int64
 
 func (c *counter) Write(p []byte) (int, error) {
@@ -95,9 +95,8 @@ func (c *counter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// read maps the file and makes rows that point into it. Both lie outside of the collector's heap,
-// as the records of our side do: neither encoder is spared a collection by the size of what it is
-// given.
+// read maps the file and makes rows that point into it. Both are outside the Go heap, like the
+// input of our encoder, so the input size does not affect how often either side collects garbage.
 func read(file string) ([]row, error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -114,12 +113,12 @@ func read(file string) ([]row, error) {
 		return nil, fmt.Errorf("map %s: %w", file, err)
 	}
 	n := binary.LittleEndian.Uint64(data)
-	room, err := syscall.Mmap(-1, 0, int(n)*int(unsafe.Sizeof(row{})), syscall.PROT_READ|syscall.PROT_WRITE,
+	memory, err := syscall.Mmap(-1, 0, int(n)*int(unsafe.Sizeof(row{})), syscall.PROT_READ|syscall.PROT_WRITE,
 		syscall.MAP_ANON|syscall.MAP_PRIVATE)
 	if err != nil {
 		return nil, fmt.Errorf("%d rows: %w", n, err)
 	}
-	rows := unsafe.Slice((*row)(unsafe.Pointer(unsafe.SliceData(room))), n)
+	rows := unsafe.Slice((*row)(unsafe.Pointer(unsafe.SliceData(memory))), n)
 	rest := data[8:]
 	number := func() int64 {
 		v := binary.LittleEndian.Uint64(rest)
@@ -136,13 +135,13 @@ func read(file string) ([]row, error) {
 		rows[i] = row{Offset: number(), TS: number(), Partition: text(), TxID: text(), Payload: text()}
 	}
 	if len(rest) > 0 {
-		return nil, fmt.Errorf("%s: %d bytes behind the last record", file, len(rest))
+		return nil, fmt.Errorf("%s: %d bytes after the last record", file, len(rest))
 	}
 	return rows, nil
 }
 
-// used is the processor time of this process so far, the collector's and all others'.
-func used() time.Duration {
+// cpuTime returns the CPU time of this process, including garbage collection.
+func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
 		return 0

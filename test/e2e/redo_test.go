@@ -13,51 +13,53 @@ import (
 	"queen/test/harness"
 )
 
-// way is everything that affects an object and its key.
-type way struct {
-	shape
+// outputSpec is everything that affects an object and its key.
+type outputSpec struct {
+	outputFormat
 	prefix string
 }
 
-func (w way) env() []string { return append(w.shape.env(), "QUEEN_S3_PREFIX", w.prefix) }
+func (w outputSpec) env() []string { return append(w.outputFormat.env(), "QUEEN_S3_PREFIX", w.prefix) }
 
 // TestRedoAcrossSettings checks contract B1 with processes. A broker aborts during a window, and
 // restarts with other settings. The redo keeps the settings of the intent, so that one object has
 // the records, and the next window uses the new ones. It tries ten changes and every crash point.
 func TestRedoAcrossSettings(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
-	fill(t, origin, 1, noise)
-	j, p := shape{"jsonl", "zstd", "merged", "hour"}, shape{"parquet", "zstd", "merged", "hour"}
-	with := func(s shape, change func(s *shape)) shape { change(&s); return s }
-	gzip := with(j, func(s *shape) { s.codec = "gzip" })
-	spread := with(j, func(s *shape) { s.layout = "per-partition" })
-	day := with(j, func(s *shape) { s.align = "day" })
+	fill(t, origin, 1, randomPayload)
+	j, p := outputFormat{"jsonl", "zstd", "merged", "hour"}, outputFormat{"parquet", "zstd", "merged", "hour"}
+	with := func(s outputFormat, change func(s *outputFormat)) outputFormat { change(&s); return s }
+	gzip := with(j, func(s *outputFormat) { s.codec = "gzip" })
+	perPartition := with(j, func(s *outputFormat) { s.layout = "per-partition" })
+	day := with(j, func(s *outputFormat) { s.align = "day" })
 	for _, c := range []struct {
 		name, point string
-		from, to    way
+		from, to    outputSpec
 	}{
-		{"format", "after_upload", way{j, "queen"}, way{p, "queen"}},
-		{"compression", "mid_upload", way{j, "queen"}, way{gzip, "queen"}},
-		{"codec", "after_upload", way{p, "queen"}, way{with(p, func(s *shape) { s.codec = "snappy" }), "queen"}},
-		{"layout", "mid_upload", way{spread, "queen"}, way{j, "queen"}},
-		{"align", "before_commit", way{day, "queen"}, way{j, "queen"}},
-		{"prefix", "after_upload", way{j, "queen"}, way{j, "other/place"}},
-		{"format and layout", "mid_upload", way{p, "queen"}, way{spread, "queen"}},
-		{"compression and align", "after_intent", way{gzip, "queen"}, way{day, "queen"}},
-		{"layout and prefix", "before_commit", way{j, "queen"}, way{spread, "other"}},
-		{"codec and prefix", "after_commit", way{with(p, func(s *shape) { s.codec = "snappy" }), "a/b"},
-			way{p, "queen"}},
+		{"format", "after_upload", outputSpec{j, "queen"}, outputSpec{p, "queen"}},
+		{"compression", "mid_upload", outputSpec{j, "queen"}, outputSpec{gzip, "queen"}},
+		{"codec", "after_upload", outputSpec{p, "queen"}, outputSpec{
+			with(p, func(s *outputFormat) { s.codec = "snappy" }), "queen",
+		}},
+		{"layout", "mid_upload", outputSpec{perPartition, "queen"}, outputSpec{j, "queen"}},
+		{"align", "before_commit", outputSpec{day, "queen"}, outputSpec{j, "queen"}},
+		{"prefix", "after_upload", outputSpec{j, "queen"}, outputSpec{j, "other/place"}},
+		{"format and layout", "mid_upload", outputSpec{p, "queen"}, outputSpec{perPartition, "queen"}},
+		{"compression and align", "after_intent", outputSpec{gzip, "queen"}, outputSpec{day, "queen"}},
+		{"layout and prefix", "before_commit", outputSpec{j, "queen"}, outputSpec{perPartition, "other"}},
+		{"codec and prefix", "after_commit", outputSpec{with(p, func(s *outputFormat) { s.codec = "snappy" }), "a/b"},
+			outputSpec{p, "queen"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			redone(t, origin, c.point, c.from, c.to)
+			testRedo(t, origin, c.point, c.from, c.to)
 		})
 	}
 }
 
-// redone aborts a window of origin at a crash point, redoes it with other settings, writes one
+// testRedo aborts a window of origin at a crash point, redoes it with other settings, writes one
 // more, and checks the content of the bucket.
-func redone(t *testing.T, origin, point string, from, to way) {
+func testRedo(t *testing.T, origin, point string, from, to outputSpec) {
 	dir := filepath.Join(t.TempDir(), "data")
 	harness.CopyDir(t, origin, dir)
 	g := harness.StartGateway(t, t.TempDir(), "lake")
@@ -74,18 +76,18 @@ func redone(t *testing.T, origin, point string, from, to way) {
 	}
 	b.WaitWindows(t, "orders", 2, 60*time.Second)
 	lake := g.Lake("lake")
-	objectsAre(t, lake, 1, 3, from)
-	objectsAre(t, lake, 2, 1, to)
+	checkWindowObjects(t, lake, 1, 3, from)
+	checkWindowObjects(t, lake, 2, 1, to)
 	if from.prefix == to.prefix {
 		harness.MustBeClean(t, lake, b.URL)
 	} else { // the log is compared with both prefixes together, below
 		harness.MustBeClean(t, lake, "", "--prefix", from.prefix)
 	}
-	onceEach(t, lake, b, from.prefix, to.prefix)
+	checkExactlyOnce(t, lake, b, from.prefix, to.prefix)
 }
 
-// objectsAre compares the data objects of a window, under any prefix, with the expected way.
-func objectsAre(t *testing.T, lake string, k, partitions int, w way) {
+// checkWindowObjects compares the data objects of a window, under any prefix, with the output spec.
+func checkWindowObjects(t *testing.T, lake string, k, partitions int, w outputSpec) {
 	t.Helper()
 	want, ext := 1, map[string]string{"zstd": ".jsonl.zst", "gzip": ".jsonl.gz", "none": ".jsonl"}[w.codec]
 	if w.layout == "per-partition" {
@@ -103,7 +105,7 @@ func objectsAre(t *testing.T, lake string, k, partitions int, w way) {
 		if !strings.HasPrefix(key, w.prefix+"/tenant=") || !strings.HasSuffix(key, ext) ||
 			strings.Contains(key, "-p-") != (w.layout == "per-partition") ||
 			strings.Contains(key, "/hour=") != (w.align == "hour") {
-			t.Errorf("window %d: %s is not as %v says", k, key, w)
+			t.Errorf("window %d: %s does not match %v", k, key, w)
 		}
 	}
 	if n != want {
@@ -111,8 +113,9 @@ func objectsAre(t *testing.T, lake string, k, partitions int, w way) {
 	}
 }
 
-// onceEach checks that every record of the log is once in the objects under all prefixes together.
-func onceEach(t *testing.T, lake string, b *harness.Broker, prefixes ...string) {
+// checkExactlyOnce checks that every record of the log is once in the objects under all prefixes
+// together.
+func checkExactlyOnce(t *testing.T, lake string, b *harness.Broker, prefixes ...string) {
 	t.Helper()
 	bins, err := harness.Build()
 	if err != nil {

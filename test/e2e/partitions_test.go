@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 )
 
 // TestManyPartitions writes a window of very many partitions with the smallest recommended memory.
-// All records have the same stamp, so that no rule can split the window.
+// All records have the same timestamp, so that no rule can split the window.
 func TestManyPartitions(t *testing.T) {
 	const partitions = 20_000 // the manifest is uploaded in parts; 100,000 take the same memory, and five times as long
 	g := harness.StartGateway(t, t.TempDir(), "lake")
@@ -28,33 +29,33 @@ func TestManyPartitions(t *testing.T) {
 	if err := b.Push(items...); err != nil {
 		t.Fatal(err)
 	}
-	b.Signal(15)
+	b.Signal(syscall.SIGTERM)
 	if _, err := b.Wait(20 * time.Second); err != nil {
 		t.Fatal(err)
 	}
 	off := harness.StartBroker(t, dir, nil)
 	idle := rssAnon(t, off)
-	off.Signal(15)
+	off.Signal(syscall.SIGTERM)
 	if _, err := off.Wait(20 * time.Second); err != nil {
 		t.Fatal(err)
 	}
 	start := time.Now()
 	b = harness.StartBroker(t, dir, harness.SinkEnv(g.URL, "lake").
 		With("QUEEN_S3_LAYOUT", "per-partition", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_MAX_WINDOW_MS", "1000"))
-	var most int64
+	var peak int64
 	harness.Eventually(t, 8*time.Minute, func() (bool, string) {
-		most = max(most, rssAnon(t, b))
-		row, err := b.Row("orders")
-		return err == nil && row.K >= 1, fmt.Sprintf("%+v %v", row, err)
+		peak = max(peak, rssAnon(t, b))
+		queue, err := b.QueueStatus("orders")
+		return err == nil && queue.K >= 1, fmt.Sprintf("%+v %v", queue, err)
 	})
 	t.Logf("%d objects in %v, RssAnon %d MiB, with the sink off %d MiB",
-		partitions, time.Since(start), most>>20, idle>>20)
-	row, err := b.Row("orders")
-	if err != nil || row.K != 1 || row.Records != partitions {
-		t.Errorf("%+v %v", row, err)
+		partitions, time.Since(start), peak>>20, idle>>20)
+	queue, err := b.QueueStatus("orders")
+	if err != nil || queue.K != 1 || queue.Records != partitions {
+		t.Errorf("%+v %v", queue, err)
 	}
-	if most > idle+128<<20 {
-		t.Errorf("the sink took %d MiB beside the broker's %d", (most-idle)>>20, idle>>20)
+	if peak > idle+128<<20 {
+		t.Errorf("the sink took %d MiB on top of the broker's %d", (peak-idle)>>20, idle>>20)
 	}
 	harness.MustBeClean(t, g.Lake("lake"), "") // comparing with the log would take one request per partition
 }
@@ -79,7 +80,7 @@ func TestDistinctPartitions(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	dir := t.TempDir()
 	b := harness.StartBroker(t, dir, nil)
-	begun := time.Now()
+	phaseStart := time.Now()
 	for first := 0; first < partitions; first += 10_000 {
 		items := make([]harness.Item, min(10_000, partitions-first))
 		for i := range items {
@@ -92,46 +93,46 @@ func TestDistinctPartitions(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	pushed := time.Since(begun)
+	pushed := time.Since(phaseStart)
 	windows := int64(1)
-	if begun.UTC().Hour() != time.Now().UTC().Hour() {
+	if phaseStart.UTC().Hour() != time.Now().UTC().Hour() {
 		windows = 2 // an object never has records of two hours
 	}
 	stop := func(b *harness.Broker) {
 		t.Helper()
-		b.Signal(15)
+		b.Signal(syscall.SIGTERM)
 		if _, err := b.Wait(time.Minute); err != nil {
 			t.Fatal(err)
 		}
 	}
 	stop(b)
-	booting := time.Now()
+	restartedAt := time.Now()
 	b = harness.StartBroker(t, dir, nil)
-	boot, idle := time.Since(booting), rssAnon(t, b)
+	startup, idle := time.Since(restartedAt), rssAnon(t, b)
 	stop(b)
 	start := time.Now()
 	b = harness.StartBroker(t, dir, harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_ALIGN", "hour", "QUEEN_S3_MEMORY_MB",
 		fmt.Sprint(memory), "QUEEN_S3_TARGET_MB", "1024", "QUEEN_S3_MAX_WINDOW_MS", "1000"))
-	var most int64
-	var row harness.QueueRow
+	var peak int64
+	var queue harness.QueueStatus
 	harness.Eventually(t, 8*time.Minute, func() (ok bool, what string) {
-		most = max(most, rssAnon(t, b))
+		peak = max(peak, rssAnon(t, b))
 		var err error
-		row, err = b.Row("orders")
-		return err == nil && row.Records >= int64(partitions), fmt.Sprintf("%+v %v", row, err)
+		queue, err = b.QueueStatus("orders")
+		return err == nil && queue.Records >= int64(partitions), fmt.Sprintf("%+v %v", queue, err)
 	})
-	t.Logf("%d partitions pushed in %v, boot in %v, in the lake after %v: %d windows, "+
-		"RssAnon %d MiB with %d MiB for the sink, with the sink off %d MiB", partitions, pushed, boot,
-		time.Since(start), row.K, most>>20, memory, idle>>20)
-	if row.K != windows || row.Records != int64(partitions) {
-		t.Errorf("%d records in %d windows, want %d in %d", row.Records, row.K, partitions, windows)
+	t.Logf("%d partitions pushed in %v, startup in %v, in the lake after %v: %d windows, "+
+		"RssAnon %d MiB with %d MiB for the sink, with the sink off %d MiB", partitions, pushed, startup,
+		time.Since(start), queue.K, peak>>20, memory, idle>>20)
+	if queue.K != windows || queue.Records != int64(partitions) {
+		t.Errorf("%d records in %d windows, want %d in %d", queue.Records, queue.K, partitions, windows)
 	}
-	if most > idle+int64(memory+64)<<20 {
-		t.Errorf("the sink took %d MiB beside the broker's %d, it may have %d", (most-idle)>>20, idle>>20, memory)
+	if peak > idle+int64(memory+64)<<20 {
+		t.Errorf("the sink took %d MiB on top of the broker's %d, the limit is %d", (peak-idle)>>20, idle>>20, memory)
 	}
-	begun = time.Now()
+	phaseStart = time.Now()
 	harness.MustBeClean(t, g.Lake("lake"), "")
-	t.Logf("audited in %v", time.Since(begun))
+	t.Logf("audited in %v", time.Since(phaseStart))
 }
 
 var anon = regexp.MustCompile(`RssAnon:\s+(\d+) kB`)

@@ -10,19 +10,19 @@ import (
 // bucketFaults returns the faults of the store, by name.
 func bucketFaults() map[string]bucketFault {
 	return map[string]bucketFault{
-		"bucket down": bucketDown, "bucket answers 503": bucketBusy, "bucket slow": bucketSlow,
-		"bucket cuts bodies":    bucketCut,
-		"bucket's answers lost": bucketLost,
+		"bucket down": bucketDown, "bucket returns 503": bucketBusy, "bucket slow": bucketSlow,
+		"bucket cuts bodies":      bucketTruncates,
+		"bucket's responses lost": bucketDropsResponse,
 	}
 }
 
-// Kinds of faults in the lane of clocks.
+// Kinds of clock faults.
 const (
 	clockAhead  = "clock an hour ahead"
 	clockBehind = "clock an hour behind"
 )
 
-// kinds returns all faults that must be played.
+// kinds returns all faults that must be injected.
 func kinds() []string {
 	out := []string{clockAhead, clockBehind}
 	for _, f := range nodeFaults() {
@@ -34,9 +34,9 @@ func kinds() []string {
 	return out
 }
 
-// rounds returns the numbers below n in random order, again and again, so that each kind comes once
-// before any repeats.
-func rounds(r *rand.Rand, n int) func() int {
+// shuffledCycle returns the numbers below n in random order, again and again, so that each kind
+// comes once before any repeats.
+func shuffledCycle(r *rand.Rand, n int) func() int {
 	var left []int
 	return func() int {
 		if len(left) == 0 {
@@ -48,28 +48,28 @@ func rounds(r *rand.Rand, n int) func() int {
 	}
 }
 
-// nodeLane plays faults of nodes one after another until ctx ends. It ends early if the cluster
-// does not recover.
-func (c *cluster) nodeLane(ctx context.Context, r *rand.Rand) {
-	faults := nodeFaults()
-	for next := rounds(r, len(faults)); ctx.Err() == nil; {
-		f := faults[next()]
+// runNodeFaults injects faults of nodes one after another until ctx ends. It ends early if the
+// cluster does not recover.
+func (c *cluster) runNodeFaults(ctx context.Context, r *rand.Rand) {
+	all := nodeFaults()
+	for next := shuffledCycle(r, len(all)); ctx.Err() == nil; {
+		f := all[next()]
 		start := time.Now()
-		err := f.play(ctx, c, r)
+		err := f.inject(ctx, c, r)
 		if err == nil && ctx.Err() == nil {
 			c.count(f.kind)
 		}
 		if err != nil {
 			c.t.Errorf("%s: %v", f.kind, err)
 		}
-		well := c.settled()
-		c.t.Logf("%s; well again %.1f s after it began", f.kind, time.Since(start).Seconds())
-		if well != nil {
-			c.t.Errorf("%s: %v", f.kind, well)
+		recoveryErr := c.waitHealthy()
+		c.t.Logf("%s; recovered %.1f s after it began", f.kind, time.Since(start).Seconds())
+		if recoveryErr != nil {
+			c.t.Errorf("%s: %v", f.kind, recoveryErr)
 			return
 		}
 		for _, n := range c.nodes {
-			n.doomed = ""
+			n.expectedExit = ""
 		}
 		if err := c.pause(ctx, between(r, 500*time.Millisecond, 3*time.Second)); err != nil {
 			c.t.Error(err)
@@ -78,9 +78,9 @@ func (c *cluster) nodeLane(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// bucketLane plays faults of the bucket concurrently with those of nodes. A fault counts if a
-// request has met it.
-func (c *cluster) bucketLane(ctx context.Context, r *rand.Rand) {
+// runBucketFaults injects faults of the bucket concurrently with those of nodes. A fault counts if
+// a request has met it.
+func (c *cluster) runBucketFaults(ctx context.Context, r *rand.Rand) {
 	var names []string
 	for _, kind := range kinds() { // not the map: its order does not depend on the seed
 		if _, ok := bucketFaults()[kind]; ok {
@@ -88,22 +88,22 @@ func (c *cluster) bucketLane(ctx context.Context, r *rand.Rand) {
 		}
 	}
 	slices.Sort(names)
-	for next := rounds(r, len(names)); ctx.Err() == nil; {
+	for next := shuffledCycle(r, len(names)); ctx.Err() == nil; {
 		kind := names[next()]
 		c.bucket.set(bucketFaults()[kind])
 		wait(ctx, between(r, 3*time.Second, 9*time.Second))
 		if c.bucket.hits() > 0 {
 			c.count(kind)
 		}
-		c.bucket.set(bucketWell)
+		c.bucket.set(bucketHealthy)
 		wait(ctx, between(r, 2*time.Second, 12*time.Second))
 	}
 }
 
-// clockLane moves the wall clocks of one to three nodes by an hour, and back. A fault counts if it
-// has lasted its full time.
-func (c *cluster) clockLane(ctx context.Context, r *rand.Rand) {
-	for next := rounds(r, 2); ctx.Err() == nil; {
+// runClockFaults moves the wall clocks of one to three nodes by an hour, and back. A fault counts
+// if it has lasted its full time.
+func (c *cluster) runClockFaults(ctx context.Context, r *rand.Rand) {
+	for next := shuffledCycle(r, 2); ctx.Err() == nil; {
 		kind, offset := clockAhead, 3600
 		if next() == 1 {
 			kind, offset = clockBehind, -3600

@@ -14,31 +14,32 @@ import (
 	"time"
 )
 
-// Verdict is what one checker says about a lake.
-type Verdict struct {
+// AuditResult is the outcome of one audit of a lake.
+type AuditResult struct {
 	Name   string
 	Clean  bool
 	Output string
 }
 
-// Check runs both checkers on a lake: `queen lake verify` and the one in Python. broker may be
+// Audit runs both audits on a lake: `queen lake verify` and the one in Python. broker may be
 // empty.
-func Check(t testing.TB, lake, broker string, args ...string) []Verdict {
+func Audit(t testing.TB, lake, broker string, args ...string) []AuditResult {
 	t.Helper()
 	b, err := Build()
 	if err != nil {
 		t.Fatal(err)
 	}
-	against := []string{}
+	brokerArgs := []string{}
 	if broker != "" {
-		against = []string{"--broker", broker}
+		brokerArgs = []string{"--broker", broker}
 	}
-	own := append(append([]string{"lake", "verify"}, against...), append(args, lake)...)
-	other := append([]string{filepath.Join(b.Root, "test", "lakecheck", "check.py"), lake}, append(against, args...)...)
-	return []Verdict{verdict(t, "queen lake verify", b.Queen, own), verdict(t, "check.py", b.Python, other)}
+	own := append(append([]string{"lake", "verify"}, brokerArgs...), append(args, lake)...)
+	other := append([]string{filepath.Join(b.Root, "test", "lakecheck", "check.py"), lake},
+		append(brokerArgs, args...)...)
+	return []AuditResult{runAudit(t, "queen lake verify", b.Queen, own), runAudit(t, "check.py", b.Python, other)}
 }
 
-func verdict(t testing.TB, name, program string, args []string) Verdict {
+func runAudit(t testing.TB, name, program string, args []string) AuditResult {
 	t.Helper()
 	cmd := exec.Command(program, args...)
 	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1")
@@ -47,38 +48,38 @@ func verdict(t testing.TB, name, program string, args []string) Verdict {
 	if err != nil && code != 1 {
 		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
 	}
-	return Verdict{Name: name, Clean: code == 0, Output: string(out)}
+	return AuditResult{Name: name, Clean: code == 0, Output: string(out)}
 }
 
-// underWay reports whether everything that a checker found may be an upload in progress: a new hour
-// may have begun, which ends a window.
-func (v Verdict) underWay() bool {
+// uploadInProgress reports whether everything that an audit found may be an upload in progress: a
+// new hour may have begun, which ends a window.
+func (v AuditResult) uploadInProgress() bool {
 	lines := strings.Split(strings.TrimSpace(v.Output), "\n")
-	for _, fault := range lines[:len(lines)-1] { // the last line is the count
-		if !strings.Contains(fault, "is named by no manifest") &&
-			!strings.Contains(fault, "no manifest names this object") {
+	for _, finding := range lines[:len(lines)-1] { // the last line is the count
+		if !strings.Contains(finding, "is named by no manifest") &&
+			!strings.Contains(finding, "no manifest names this object") {
 			return false
 		}
 	}
 	return !v.Clean
 }
 
-// MustBeClean fails unless both checkers find no fault. With a broker, whose sink may run, it
-// checks again if the faults may be an upload in progress.
+// MustBeClean fails unless both audits pass. With a broker, whose sink may run, it
+// checks again if the findings may be an upload in progress.
 func MustBeClean(t testing.TB, lake, broker string, args ...string) {
 	t.Helper()
-	verdicts := Check(t, lake, broker, args...)
+	results := Audit(t, lake, broker, args...)
 	for range 10 {
-		if broker == "" || !slices.ContainsFunc(verdicts, Verdict.underWay) {
+		if broker == "" || !slices.ContainsFunc(results, AuditResult.uploadInProgress) {
 			break
 		}
 		<-time.After(time.Second)
-		verdicts = Check(t, lake, broker, args...)
+		results = Audit(t, lake, broker, args...)
 	}
-	for _, v := range verdicts {
+	for _, v := range results {
 		lines := strings.Split(strings.TrimSpace(v.Output), "\n")
 		if !v.Clean {
-			t.Errorf("%s finds faults:\n%s", v.Name, strings.Join(lines[:min(40, len(lines))], "\n"))
+			t.Errorf("%s failed:\n%s", v.Name, strings.Join(lines[:min(40, len(lines))], "\n"))
 			continue
 		}
 		t.Logf("%s: %s", v.Name, lines[len(lines)-1])
@@ -111,7 +112,7 @@ func Keys(t testing.TB, lake string) map[string]string {
 	return out
 }
 
-// CopyDir copies a folder with its files.
+// CopyDir copies a directory with its files.
 func CopyDir(t testing.TB, from, to string) {
 	t.Helper()
 	if err := os.CopyFS(to, os.DirFS(from)); err != nil {

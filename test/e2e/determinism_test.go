@@ -3,20 +3,21 @@ package e2e
 import (
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// TestTwoProcessesOneObject checks contract B1 and S2 for different machines. One process mirrors a
-// log with one core, little memory, one reader and small parts, another with eight cores, much
-// memory, many readers and single PUTs. In every format, codec and layout, both put the same bytes
-// under the same keys. The audit in Python refuses an object of more than one zstd frame or gzip
-// member.
-func TestTwoProcessesOneObject(t *testing.T) {
+// TestObjectBytesDoNotDependOnResources checks contract B1 and S2 for different machines. One
+// process mirrors a log with one core, little memory, one reader and small parts, another with
+// eight cores, much memory, many readers and single PUTs. In every format, codec and layout, both
+// put the same bytes under the same keys. The audit in Python rejects an object of more than one
+// zstd frame or gzip member.
+func TestObjectBytesDoNotDependOnResources(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
-	fill(t, origin, 24, mixed)
+	fill(t, origin, 24, mixedPayload)
 	small := []string{
 		"GOMAXPROCS", "1", "QUEEN_S3_MEMORY_MB", "64", "QUEEN_S3_MULTIPART_THRESHOLD_MB", "5",
 		"QUEEN_S3_FETCH_CONCURRENCY", "1", "QUEEN_S3_THREADS", "1",
@@ -26,7 +27,7 @@ func TestTwoProcessesOneObject(t *testing.T) {
 		"QUEEN_S3_FETCH_CONCURRENCY", "16", "QUEEN_S3_THREADS", "4",
 	}
 	seen := map[string]bool{}
-	for _, s := range shapes(t) {
+	for _, s := range outputFormats(t) {
 		if s.align != "hour" { // it decides where a window ends, not its content
 			continue
 		}
@@ -44,7 +45,7 @@ func TestTwoProcessesOneObject(t *testing.T) {
 				t.Errorf("the two made different manifests (committedAt aside):\n%v\n%v", one.manifests, two.manifests)
 			}
 			if s.layout == "merged" && (one.puts < 2 || two.puts != 1) {
-				t.Errorf("window 1 went up in %d and %d requests; the test wants parts here and one PUT there",
+				t.Errorf("window 1 was uploaded in %d and %d requests; the test wants parts here and one PUT there",
 					one.puts, two.puts)
 			}
 		})
@@ -54,16 +55,15 @@ func TestTwoProcessesOneObject(t *testing.T) {
 	}
 }
 
-// mixed returns a payload of which a part does not compress, so that an object is long enough for
-// parts. The rest repeats itself at short and long distances, so that a codec can choose between
-// matches: otherwise a change of its concurrency would go unnoticed.
-func mixed(t *testing.T, kib int) string {
-	t.Helper()
-	random := noise(t, kib*3/4)
+// mixedPayload returns a payload of which a part does not compress, so that an object is long
+// enough for parts. The rest repeats itself at short and long distances, so that a codec can choose
+// between matches: otherwise a change of its concurrency would go unnoticed.
+func mixedPayload(random *rand.ChaCha8, kib int) string {
+	blob := randomPayload(random, kib*3/4)
 	var b strings.Builder
-	fmt.Fprintf(&b, `{"blob":%s,"rows":[0`, random)
+	fmt.Fprintf(&b, `{"blob":%s,"rows":[0`, blob)
 	for i := 1; b.Len() < kib<<10; i++ {
-		fmt.Fprintf(&b, `,{"id":%q,"customer":"cust-%d","total":%d.00}`, random[i*7:i*7+8], i%90, i*i)
+		fmt.Fprintf(&b, `,{"id":%q,"customer":"cust-%d","total":%d.00}`, blob[i*7:i*7+8], i%90, i*i)
 	}
 	return b.String() + "]}"
 }

@@ -15,11 +15,11 @@ import (
 
 const encryptionKey = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0"
 
-// TestSealed checks a queue with encryptionEnabled, before and after a kill -9. Its records are
-// plain text in the lake, which both audits find complete, and in no file of the broker. The key is
-// in no file and in no output. Without the key, the broker returns envelopes and does not mirror
-// the queue.
-func TestSealed(t *testing.T) {
+// TestEncryptedQueueIsPlainOnlyInTheLake checks a queue with encryptionEnabled, before and after a
+// kill -9. Its records are plain text in the lake, which both audits find complete, and in no file
+// of the broker. The key is in no file and in no output. Without the key, the broker returns
+// envelopes and does not mirror the queue.
+func TestEncryptedQueueIsPlainOnlyInTheLake(t *testing.T) {
 	for _, format := range []string{"jsonl", "parquet"} {
 		t.Run(format, func(t *testing.T) {
 			g := harness.StartGateway(t, t.TempDir(), "lake")
@@ -82,7 +82,7 @@ func TestSealed(t *testing.T) {
 	}
 }
 
-// filesWith returns the number of files below a folder that contain a text.
+// filesWith returns the number of files below a directory that contain a text.
 func filesWith(t *testing.T, dir, text string) (n int) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
