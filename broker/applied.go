@@ -11,82 +11,82 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// applied shows the sink's rows as this node has applied them.
-type applied struct {
-	state  *state.State
-	tenant [16]byte
-	bad    error
+// localKV reads the sink's KV entries from this node's applied state, without going through raft.
+type localKV struct {
+	state     *state.State
+	tenant    [16]byte
+	tenantErr error // set if the tenant name is not a UUID
 }
 
-var _ sinkapi.LocalKV = (*applied)(nil)
+var _ sinkapi.LocalKV = (*localKV)(nil)
 
-// Applied returns the namespace queen-s3 of one tenant as this node has applied it. The broker must
+// Applied returns a local, possibly stale view of one tenant's queen-s3 namespace. The broker must
 // be open.
 func (b *Broker) Applied(tenant string) sinkapi.LocalKV {
-	id, err := tenantID(tenant)
-	return &applied{state: b.state, tenant: id, bad: err}
+	id, err := parseTenantID(tenant)
+	return &localKV{state: b.state, tenant: id, tenantErr: err}
 }
 
-// rowsAtOnce is how many rows are looked up under one lock.
-const rowsAtOnce = 256
+// entriesPerLock is how many entries are looked up per lock acquisition.
+const entriesPerLock = 256
 
-// Entries returns the live rows with these keys.
-func (a *applied) Entries(ctx context.Context, keys []string) ([]sinkapi.LiveEntry, error) {
-	if a.bad != nil {
-		return nil, a.bad
+// Entries returns the unexpired entries with these keys.
+func (l *localKV) Entries(ctx context.Context, keys []string) ([]sinkapi.LiveEntry, error) {
+	if l.tenantErr != nil {
+		return nil, l.tenantErr
 	}
 	var out []sinkapi.LiveEntry
 	for len(keys) > 0 {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		some := keys[:min(len(keys), rowsAtOnce)]
-		keys = keys[len(some):]
-		err := a.state.Read(func(r *state.Reader) error {
-			for _, key := range some {
-				doc, ok, err := r.Document(a.tenant, sinkNamespace, key)
+		batch := keys[:min(len(keys), entriesPerLock)]
+		keys = keys[len(batch):]
+		err := l.state.Read(func(r *state.Reader) error {
+			for _, key := range batch {
+				entry, ok, err := r.Document(l.tenant, sinkNamespace, key)
 				if err != nil {
 					return err
 				}
 				if ok {
-					out = append(out, live(doc, r.Safe()))
+					out = append(out, toLiveEntry(entry, r.Safe()))
 				}
 			}
 			return nil
 		})
 		if err != nil {
-			return nil, fmt.Errorf("applied rows: %w", err)
+			return nil, fmt.Errorf("read local KV entries: %w", err)
 		}
 	}
 	return out, nil
 }
 
-// Prefix returns all live rows whose keys begin with prefix.
-func (a *applied) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveEntry, error) {
-	if a.bad != nil {
-		return nil, a.bad
+// Prefix returns all unexpired entries whose keys begin with prefix.
+func (l *localKV) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveEntry, error) {
+	if l.tenantErr != nil {
+		return nil, l.tenantErr
 	}
 	var out []sinkapi.LiveEntry
-	err := a.state.Read(func(r *state.Reader) error {
-		docs, more, err := r.Documents(a.tenant, sinkNamespace, prefix, kv.MaxLimit)
+	err := l.state.Read(func(r *state.Reader) error {
+		entries, more, err := r.Documents(l.tenant, sinkNamespace, prefix, kv.MaxLimit)
 		if err == nil && more {
-			err = fmt.Errorf("over %d rows begin with %q", kv.MaxLimit, prefix)
+			err = fmt.Errorf("more than %d entries have prefix %q", kv.MaxLimit, prefix)
 		}
-		for _, doc := range docs {
-			out = append(out, live(doc, r.Safe()))
+		for _, entry := range entries {
+			out = append(out, toLiveEntry(entry, r.Safe()))
 		}
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("applied rows: %w", err)
+		return nil, fmt.Errorf("read local KV entries: %w", err)
 	}
 	return out, nil
 }
 
-func live(doc kv.Row, now record.Micros) sinkapi.LiveEntry {
-	left := time.Duration(-1)
-	if doc.Expires != kv.Never {
-		left = time.Duration(max(0, doc.Expires-now)) * time.Microsecond
+func toLiveEntry(entry kv.Row, now record.Micros) sinkapi.LiveEntry {
+	ttl := time.Duration(-1)
+	if entry.Expires != kv.Never {
+		ttl = time.Duration(max(0, entry.Expires-now)) * time.Microsecond
 	}
-	return sinkapi.LiveEntry{Entry: row(doc), TTL: left}
+	return sinkapi.LiveEntry{Entry: toSinkEntry(entry), TTL: ttl}
 }

@@ -14,41 +14,45 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// life is one process.
-type life struct {
+// processRun holds the storage of one process run, between two crashes.
+type processRun struct {
 	fs   *crashdisk.FS
 	segs *segment.Store
 	*state.State
-	gone []segment.Gone
+	pendingRemovals []segment.Gone
 }
 
-type audit struct {
+// retentionAudit drives a state machine without raft, and tracks whether model sinks account for
+// every record.
+type retentionAudit struct {
 	t             *testing.T
 	rng           *rand.Rand
-	n             *life
+	run           *processRun
 	entries       [][]byte
-	at            record.Micros
+	now           record.Micros
 	next          uint64
-	lakes         []*lake
-	pushed        map[*lake]map[offset]int // the records that each lake has to account for
+	sinks         []*modelSink
+	pushed        map[*modelSink]map[recordKey]int // the records that each sink must account for
 	lost, objects int
 }
 
-func newAudit(t *testing.T, seed uint64) *audit {
-	a := &audit{t: t, rng: rand.New(rand.NewPCG(seed, 77)), at: 1_000_000_000, pushed: make(map[*lake]map[offset]int)}
+func newRetentionAudit(t *testing.T, seed uint64) *retentionAudit {
+	a := &retentionAudit{
+		t: t, rng: rand.New(rand.NewPCG(seed, 77)), now: 1_000_000_000, pushed: make(map[*modelSink]map[recordKey]int),
+	}
 	for _, queue := range []string{"q0", "q1/ü"} {
 		for _, sink := range []string{"default", "other"} {
-			l := &lake{sink: sink, queue: queue, got: make(map[offset]int)}
-			a.lakes, a.pushed[l] = append(a.lakes, l), make(map[offset]int)
+			l := &modelSink{sink: sink, queue: queue, committed: make(map[recordKey]int)}
+			a.sinks, a.pushed[l] = append(a.sinks, l), make(map[recordKey]int)
 		}
 	}
 	a.open(crashdisk.New())
-	seedBytes := [16]byte{1, 2, 3}
-	a.apply(command.KindFound, seedBytes[:])
+	clusterID := [16]byte{1, 2, 3}
+	a.apply(command.KindFound, clusterID[:])
 	return a
 }
 
-func (a *audit) open(fs *crashdisk.FS) {
+func (a *retentionAudit) open(fs *crashdisk.FS) {
 	segs, err := segment.Open(segment.Options{FS: fs, Dir: "segments", SealBytes: 2048, Generation: a.rng.Uint32()})
 	if err != nil {
 		a.t.Fatal(err)
@@ -59,7 +63,7 @@ func (a *audit) open(fs *crashdisk.FS) {
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	a.n = &life{fs: fs, segs: segs, State: s}
+	a.run = &processRun{fs: fs, segs: segs, State: s}
 	for i := s.Applied(); i < uint64(len(a.entries)); i++ {
 		if _, err := s.Apply(i+1, a.entries[i]); err != nil {
 			a.t.Fatal(err)
@@ -67,56 +71,61 @@ func (a *audit) open(fs *crashdisk.FS) {
 	}
 }
 
-func (l *life) close() { _, _ = l.State.Close(), l.segs.Close() }
+func (l *processRun) close() {
+	_ = l.Close()
+	_ = l.segs.Close()
+}
 
 // crash ends the process. The disk keeps some of the unsynced data.
-func (a *audit) crash() {
-	// The store's background work decides how often the disk draws random numbers, so the disk has
-	// its own: a seed takes the same steps each time.
-	own := rand.New(rand.NewPCG(a.rng.Uint64(), 77))
-	fs := a.n.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 50, 100}[a.rng.IntN(3)], RNG: own})
-	a.n.close()
+func (a *retentionAudit) crash() {
+	// Pebble's background work affects how many random numbers the disk draws, so the disk gets its
+	// own generator. This keeps the steps of a seed reproducible.
+	diskRNG := rand.New(rand.NewPCG(a.rng.Uint64(), 77))
+	fs := a.run.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 50, 100}[a.rng.IntN(3)], RNG: diskRNG})
+	a.run.close()
 	a.open(fs)
 }
 
-func (a *audit) apply(kind command.Kind, body []byte) any {
-	e := command.AppendCommand(command.AppendEntry(nil), command.Command{Kind: kind, Time: a.at, Body: body})
+func (a *retentionAudit) apply(kind command.Kind, body []byte) any {
+	e := command.AppendCommand(command.AppendEntry(nil), command.Command{Kind: kind, Time: a.now, Body: body})
 	a.entries = append(a.entries, e)
-	results, err := a.n.Apply(uint64(len(a.entries)), e)
+	results, err := a.run.Apply(uint64(len(a.entries)), e)
 	if err != nil {
 		a.t.Fatal(err)
 	}
 	switch r := results[0].(type) {
 	case state.Retained:
-		a.told(r)
+		a.countReportedLoss(r)
 	case *state.Deleted:
-		a.told(r.Retained)
+		a.countReportedLoss(r.Retained)
 	}
 	return results[0]
 }
 
-func (a *audit) told(went state.Retained) {
-	for _, q := range went {
+func (a *retentionAudit) countReportedLoss(removed state.Retained) {
+	for _, q := range removed {
 		for _, lost := range q.Lost {
-			for _, l := range a.lakes {
+			for _, l := range a.sinks {
 				if l.queue == q.Queue && l.sink == lost.Sink {
-					l.told += lost.Records
+					l.reportedLost += lost.Records
 				}
 			}
 		}
 	}
 }
 
-func (a *audit) tenant() [16]byte {
-	id, err := tenantID(record.DefaultTenant)
+func (a *retentionAudit) tenant() [16]byte {
+	id, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		a.t.Fatal(err)
 	}
 	return id
 }
 
-func (a *audit) log() *log { return &log{state: a.n.State, segs: a.n.segs, tenant: a.tenant()} }
+func (a *retentionAudit) log() *tenantLog {
+	return &tenantLog{state: a.run.State, segments: a.run.segs, tenant: a.tenant()}
+}
 
-func (a *audit) find(sink, name string) (sinkapi.QueueInfo, bool) {
-	return (&queues{state: a.n.State, tenant: a.tenant(), sink: sink}).Find(name)
+func (a *retentionAudit) find(sink, name string) (sinkapi.QueueInfo, bool) {
+	return (&tenantQueues{state: a.run.State, tenant: a.tenant(), sink: sink}).Find(name)
 }

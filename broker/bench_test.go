@@ -9,13 +9,13 @@ import (
 	"queen/internal/record"
 )
 
-// BenchmarkPush pushes 100 records of 256 bytes to one partition, from many callers, on the disk of
-// the temporary folder.
+// BenchmarkPush pushes batches of 100 records of 256 bytes to one on-disk partition, from many
+// goroutines.
 func BenchmarkPush(b *testing.B) {
 	const records = 100
-	o := options(b, b.TempDir())
-	node := start(b, o)
-	tenant, err := tenantID(record.DefaultTenant)
+	o := diskOptions(b, b.TempDir())
+	node := startBroker(b, o)
+	tenant, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func BenchmarkPush(b *testing.B) {
 		for pb.Next() {
 			var block []byte
 			for range records {
-				m := message(id.Add(1), 1)
+				m := testMessage(id.Add(1), 1)
 				m.TxID, m.Payload = nil, payload
 				block = segment.AppendMessage(block, m)
 			}

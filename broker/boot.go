@@ -16,60 +16,60 @@ import (
 	"queen/broker/state"
 )
 
-// look reads the parts of the folder, and refuses them if they do not fit together. Afterwards
-// everything that the state does not know is removed from the segments for good; that is only
-// allowed if the log holds it. look changes nothing on the disk, with two exceptions: it repairs a
-// raft log that a power loss left torn, and it replaces a state or segments that are lost or behind
-// from a snapshot.
-func (b *Broker) look(seed [16]byte) error {
-	if err := b.finishRestore(seed); err != nil {
+// loadAndValidate loads the state, the segments and the raft log, and fails if they are
+// inconsistent. Startup then permanently removes everything from the segments that the state does
+// not cover, which is safe only if the log contains it. loadAndValidate modifies the disk in only
+// two cases: it repairs a raft log torn by a power loss, and it restores missing or outdated state
+// and segments from a snapshot.
+func (b *Broker) loadAndValidate(clusterID [16]byte) error {
+	if err := b.finishRestore(clusterID); err != nil {
 		return err
 	}
-	if err := sameCluster(b.disk, b.o.Dir, seed); err != nil {
+	if err := checkSubdirClusterIDs(b.disk, b.opts.Dir, clusterID); err != nil {
 		return err
 	}
-	whole, broken, err := b.findSnapshots(seed)
+	snap, snapshotErrs, err := b.findSnapshots(clusterID)
 	if err != nil {
 		return err
 	}
-	missing := b.load(seed)
-	if missing != nil && (whole == nil || !errors.Is(missing, segment.ErrShort)) {
-		return withBroken(missing, broken)
+	loadErr := b.load(clusterID)
+	if loadErr != nil && (snap == nil || !errors.Is(loadErr, segment.ErrShort)) {
+		return withSnapshotErrors(loadErr, snapshotErrs)
 	}
-	if err := b.openLogInside(); err != nil {
+	if err := b.openLogIfExists(); err != nil {
 		return err
 	}
-	if whole != nil && (missing != nil || b.state.Applied() < whole.Index) {
-		if err := b.restore(whole, missing, seed); err != nil {
-			return withBroken(err, broken)
+	if snap != nil && (loadErr != nil || b.state.Applied() < snap.Index) {
+		if err := b.restore(snap, loadErr, clusterID); err != nil {
+			return withSnapshotErrors(err, snapshotErrs)
 		}
 	}
-	return withBroken(b.validateLog(), broken)
+	return withSnapshotErrors(b.validateLog(), snapshotErrs)
 }
 
-// load opens the segments and reads the state. It changes nothing.
-func (b *Broker) load(seed [16]byte) error {
-	var generation [4]byte // of references to segments: a new one at each boot
-	_, err := io.ReadFull(b.o.Rand, generation[:])
+// load opens the segments and reads the state, without modifying either.
+func (b *Broker) load(clusterID [16]byte) error {
+	var generation [4]byte // invalidates segment references from before this startup
+	_, err := io.ReadFull(b.opts.Rand, generation[:])
 	if err != nil {
-		return fmt.Errorf("generation of the segments: %w", err)
+		return fmt.Errorf("choose segment generation: %w", err)
 	}
-	b.segs, err = segment.Open(segment.Options{
+	b.segments, err = segment.Open(segment.Options{
 		FS:         b.disk,
-		Dir:        filepath.Join(b.o.Dir, segmentsDir),
-		SealBytes:  b.o.SealBytes,
+		Dir:        filepath.Join(b.opts.Dir, segmentsDir),
+		SealBytes:  b.opts.SealBytes,
 		Generation: binary.BigEndian.Uint32(generation[:]),
 	})
 	if err != nil {
 		return fmt.Errorf("open segments: %w", err)
 	}
-	folder := filepath.Join(b.o.Dir, stateDir)
-	err = ofState(folder, func() error {
+	dir := filepath.Join(b.opts.Dir, stateDir)
+	err = guardStateOpen(dir, func() error {
 		b.state, err = state.Load(state.Options{
 			FS:       b.disk,
-			Dir:      folder,
-			Segments: b.segs,
-			Filters:  b.o.Filters,
+			Dir:      dir,
+			Segments: b.segments,
+			Filters:  b.opts.Filters,
 			Fatal:    b.fatal,
 		})
 		return err
@@ -77,7 +77,7 @@ func (b *Broker) load(seed [16]byte) error {
 	if err != nil {
 		return err
 	}
-	return b.sameSeed(seed) // before raft runs: it would apply the log of another cluster
+	return b.checkStateClusterID(clusterID) // before raft starts, or it would apply another cluster's log
 }
 
 // unload closes what load opened.
@@ -86,79 +86,80 @@ func (b *Broker) unload() error {
 	if b.state != nil {
 		errs = append(errs, b.state.Close())
 	}
-	errs = append(errs, b.segs.Close())
+	errs = append(errs, b.segments.Close())
 	b.state = nil
-	b.segs = nil
+	b.segments = nil
 	return errors.Join(errs...)
 }
 
-// openLogInside opens the raft log if there is one.
-func (b *Broker) openLogInside() error {
-	inside, err := contents(b.disk, filepath.Join(b.o.Dir, raftDir))
+// openLogIfExists opens the raft log if there is one.
+func (b *Broker) openLogIfExists() error {
+	names, err := listDataFiles(b.disk, filepath.Join(b.opts.Dir, raftDir))
 	if err != nil {
 		return err
 	}
-	// opening would create a log, so look first; in tests it is in memory, and has to be opened to
-	// know
-	if len(inside) > 0 || b.o.FS != nil {
+	// Opening would create a log, so check first. The in-memory log of tests has no files here and
+	// is always opened.
+	if len(names) > 0 || b.opts.FS != nil {
 		return b.openLog()
 	}
 	return nil
 }
 
-// validateLog refuses a log that does not match the state and the segments.
+// validateLog rejects a log that does not match the state and the segments.
 func (b *Broker) validateLog() error {
-	last, err := raftnode.Check(filepath.Join(b.o.Dir, raftDir), b.store, b.state.Applied(), b.base)
+	last, err := raftnode.Check(filepath.Join(b.opts.Dir, raftDir), b.logStore, b.state.Applied(), b.base)
 	if err != nil || last > 0 {
 		return err
 	}
-	queues, err := b.segs.Queues()
-	if err != nil || b.state.Applied() > 0 { // without log entries, the state comes from a snapshot that a leader sent
+	queues, err := b.segments.Queues()
+	// A state without log entries comes from a snapshot that a leader sent.
+	if err != nil || b.state.Applied() > 0 {
 		return err
 	}
 	if len(queues) > 0 {
-		return fmt.Errorf("data folder %s: %s holds the records of %d queues but %s and %s hold nothing: "+
-			"they are lost, restore the folder from a copy",
-			b.o.Dir, segmentsDir, len(queues), raftDir, stateDir)
+		return fmt.Errorf("data directory %s: %s contains records of %d queues but %s and %s are empty: "+
+			"restore the directory from a backup",
+			b.opts.Dir, segmentsDir, len(queues), raftDir, stateDir)
 	}
-	b.o.Log.Info().Str("dir", b.o.Dir).Msg("the data folder is empty: a new log begins")
+	b.opts.Log.Info().Str("dir", b.opts.Dir).Msg("data directory is empty, starting a new log")
 	return nil
 }
 
 func (b *Broker) openLog() (err error) {
-	open := b.o.OpenStore
+	open := b.opts.OpenStore
 	if open == nil {
-		open = func(dir string) (raftnode.Store, error) { return raftnode.OpenDisk(dir, 0, b.o.Log) }
+		open = func(dir string) (raftnode.Store, error) { return raftnode.OpenDisk(dir, 0, b.opts.Log) }
 	}
-	b.store, err = open(filepath.Join(b.o.Dir, raftDir))
+	b.logStore, err = open(filepath.Join(b.opts.Dir, raftDir))
 	return err
 }
 
-// begin creates missing parts, cuts the segments back to the state, and starts raft, which replays
-// the rest.
-func (b *Broker) begin(ctx context.Context, seed [16]byte) error {
-	line := formatWhole
-	if b.o.Cluster != nil {
-		line = formatMember
+// startRaft creates missing subdirectories, truncates the segments to match the state, and starts
+// raft, which replays the rest.
+func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
+	format := formatFullLog
+	if b.opts.Cluster != nil {
+		format = formatClustered
 	}
-	if err := makeParts(b.disk, b.o.Dir, line, seed); err != nil {
+	if err := createSubdirs(b.disk, b.opts.Dir, format, clusterID); err != nil {
 		return err
 	}
-	if b.store == nil {
+	if b.logStore == nil {
 		if err := b.openLog(); err != nil {
 			return err
 		}
 	}
-	if err := ofState(filepath.Join(b.o.Dir, stateDir), b.state.Begin); err != nil {
+	if err := guardStateOpen(filepath.Join(b.opts.Dir, stateDir), b.state.Begin); err != nil {
 		return err
 	}
-	if err := snapshot.Clean(b.disk, b.snapshotsAt(), ""); err != nil {
+	if err := snapshot.Clean(b.disk, b.snapshotsPath(), ""); err != nil {
 		return err
 	}
-	if err := snapshot.CleanIncoming(b.disk, b.snapshotsAt()); err != nil {
+	if err := snapshot.CleanIncoming(b.disk, b.snapshotsPath()); err != nil {
 		return err
 	}
-	cluster, err := b.joinCluster(seed)
+	cluster, err := b.openPeerPort(clusterID)
 	if err != nil {
 		return err
 	}
@@ -167,26 +168,34 @@ func (b *Broker) begin(ctx context.Context, seed [16]byte) error {
 		cache = 0
 	}
 	b.node, err = raftnode.Open(ctx, raftnode.Options{
-		Cluster: cluster, Admit: b.admitForwarded, Snapshots: transfers{b: b}, Base: b.base, Restart: b.restart,
-		Dir: filepath.Join(b.o.Dir, raftDir), NodeID: strconv.Itoa(b.o.NodeID), Now: b.o.Now, Elapsed: b.o.Elapsed,
-		Log: b.o.Log,
+		Cluster:   cluster,
+		Admit:     b.admitForwarded,
+		Snapshots: snapshotTransfer{broker: b},
+		Base:      b.base,
+		Restart:   b.requestRestart,
+		Dir:       filepath.Join(b.opts.Dir, raftDir),
+		NodeID:    strconv.Itoa(b.opts.NodeID),
+		Now:       b.opts.Now,
+		Elapsed:   b.opts.Elapsed,
+		Log:       b.opts.Log,
 		OpenStore: func(string) (raftnode.Store, error) {
-			store := b.store
-			b.store = nil // the node closes the store, even if it does not start
+			store := b.logStore
+			b.logStore = nil // the node closes the store, even if it does not start
 			return store, nil
 		},
-		Rand: b.o.Rand, Fatal: b.fatal,
+		Rand:       b.opts.Rand,
+		Fatal:      b.fatal,
 		CacheBytes: cache,
-	}, machine{State: b.state, wake: b.wake})
+	}, stateMachine{State: b.state, wake: b.wakeFlush})
 	return err
 }
 
-// ofState runs a step of opening the state. Some damage makes pebble panic, and some gives an error
-// of many lines; ofState turns both into an error of one line.
-func ofState(dir string, open func() error) (err error) {
+// guardStateOpen runs one step of opening the state. On corrupt files pebble may panic or return a
+// multi-line error; both become a single-line error.
+func guardStateOpen(dir string, open func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("open state %s: the folder is damaged, restore it from a copy: %v", dir, p)
+			err = fmt.Errorf("open state %s: directory is corrupt, restore it from a backup: %v", dir, p)
 		}
 	}()
 	if err = open(); err != nil && strings.Contains(err.Error(), "\n") {

@@ -15,15 +15,15 @@ import (
 	"queen/broker/raftnode"
 )
 
-// Cluster configures a node as one of several.
+// Cluster configures a node as a member of a cluster.
 type Cluster struct {
-	Self     peer.Member   // the node's id, and the addresses at which others reach it
-	First    []peer.Member // the first voters, including this node; used when the log is empty
-	Join     bool          // the log is empty: wait until a leader adds this node
+	Self     peer.Member   // the node's ID, and the addresses at which others reach it
+	First    []peer.Member // the initial voters, including this node; used when the log is empty
+	Join     bool          // if the log is empty, wait until a leader adds this node
 	Token    string        // shared by all nodes of the cluster
-	Listener net.Listener  // of the raft port
+	Listener net.Listener  // accepts connections on the raft port
 	TLS      *tls.Config   // for the streams between nodes; nil: not encrypted
-	// Dial opens a connection to host:port; nil: TCP.
+	// Dial opens a connection to host:port; nil means plain TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
@@ -34,82 +34,84 @@ func (c *Cluster) Validate() error {
 	}
 	var errs []error
 	if c.Token == "" {
-		errs = append(errs, errors.New("broker: a cluster and no token"))
+		errs = append(errs, errors.New("broker: Cluster.Token is required"))
 	}
 	if c.Listener == nil {
-		errs = append(errs, errors.New("broker: a cluster and no raft port"))
+		errs = append(errs, errors.New("broker: Cluster.Listener is required"))
 	}
 	return errors.Join(errs...)
 }
 
-// joinCluster opens the raft port to the other nodes. It returns nil for a node that is alone. had
-// is the seed in the folder; zeros: none. It is used until the state has a seed again, which may
-// need a leader: a founder that lost its disk asks whether there is a cluster.
-func (b *Broker) joinCluster(had [16]byte) (*raftnode.Cluster, error) {
-	c := b.o.Cluster
+// openPeerPort opens the raft port to the other nodes. It returns nil in single-node mode. storedID
+// is the cluster ID from FORMAT, or zero. It is advertised until the state has one again, which may
+// require a leader: an initial voter that lost its disk asks its peers whether a cluster already
+// exists.
+func (b *Broker) openPeerPort(storedID [16]byte) (*raftnode.Cluster, error) {
+	c := b.opts.Cluster
 	if c == nil {
 		return nil, nil
 	}
-	seed := func() [16]byte {
-		if seed, known := b.state.Seed(); known {
-			return seed
+	clusterID := func() [16]byte {
+		if clusterID, known := b.state.Seed(); known {
+			return clusterID
 		}
-		return had
+		return storedID
 	}
-	last, err := b.store.LastIndex()
+	last, err := b.logStore.LastIndex()
 	if err != nil {
 		return nil, fmt.Errorf("raft log: %w", err)
 	}
-	port, err := peer.New(peer.Options{
+	mux, err := peer.New(peer.Options{
 		Self:     c.Self,
 		Token:    c.Token,
 		Listener: c.Listener,
 		Dial:     c.Dial,
 		TLS:      c.TLS,
-		Seed:     seed,
-		Begun:    had == [16]byte{} && last > raftnode.FreshEntries,
-		Now:      b.o.Now,
-		Log:      b.o.Log,
+		Seed:     clusterID,
+		Begun:    storedID == [16]byte{} && last > raftnode.FreshEntries,
+		Now:      b.opts.Now,
+		Log:      b.opts.Log,
 	})
 	if err != nil {
 		return nil, err
 	}
-	b.port = port
-	return &raftnode.Cluster{Port: port, Self: c.Self, First: c.First, Join: c.Join}, nil
+	b.mux = mux
+	return &raftnode.Cluster{Port: mux, Self: c.Self, First: c.First, Join: c.Join}, nil
 }
 
-// leaveCluster closes the raft port. If there is a node, it has closed the port already.
-func (b *Broker) leaveCluster() error {
+// closePeerPort closes the raft port, which the raft node has already done if it was started.
+func (b *Broker) closePeerPort() error {
 	switch {
-	case b.o.Cluster == nil:
+	case b.opts.Cluster == nil:
 		return nil
-	case b.port != nil:
-		return b.port.Close()
+	case b.mux != nil:
+		return b.mux.Close()
 	}
-	return b.o.Cluster.Listener.Close()
+	return b.opts.Cluster.Listener.Close()
 }
 
-// settleEvery is the poll interval of a node that waits for its cluster.
-const settleEvery = 50 * time.Millisecond
+// readyPollInterval is the poll interval of a node that waits for its cluster.
+const readyPollInterval = 50 * time.Millisecond
 
-// settle waits until this node has applied what was in its log at boot, and has the cluster's seed,
-// which a leader proposes. Then it stores the seed in the folder. If that fails, the node stops.
-func (b *Broker) settle(ctx context.Context, seed [16]byte) {
-	tick := time.NewTicker(settleEvery)
+// awaitCluster waits until this node has applied the log it had at startup and knows the cluster
+// ID, which a leader proposes. It then writes the ID to FORMAT and marks the broker ready. A
+// failure is fatal.
+func (b *Broker) awaitCluster(ctx context.Context, clusterID [16]byte) {
+	tick := time.NewTicker(readyPollInterval)
 	defer tick.Stop()
 	for {
-		have, known := b.state.Seed()
+		appliedID, known := b.state.Seed()
 		select {
 		case <-b.node.CaughtUp():
 			if known {
-				if err := b.keepSeed(seed, have); err != nil {
+				if err := b.persistClusterID(clusterID, appliedID); err != nil {
 					b.fatal(err)
 					return
 				}
-				close(b.settled)
+				close(b.ready)
 				return
 			}
-			b.tryFound(ctx)
+			b.tryBootstrap(ctx)
 		default:
 		}
 		select {
@@ -120,29 +122,31 @@ func (b *Broker) settle(ctx context.Context, seed [16]byte) {
 	}
 }
 
-// tryFound proposes a seed if this node leads. The result shows in the state; if nothing came of
-// it, the next round or the next leader tries again.
-func (b *Broker) tryFound(ctx context.Context) {
+// tryBootstrap proposes a cluster ID if this node is the leader. If the proposal is not applied,
+// the next poll or the next leader tries again.
+func (b *Broker) tryBootstrap(ctx context.Context) {
 	if !b.node.Leads() {
 		return
 	}
-	var seed [16]byte
-	if _, err := io.ReadFull(b.o.Rand, seed[:]); err != nil {
-		b.fatal(fmt.Errorf("cluster seed: %w", err))
+	var clusterID [16]byte
+	if _, err := io.ReadFull(b.opts.Rand, clusterID[:]); err != nil {
+		b.fatal(fmt.Errorf("generate cluster ID: %w", err))
 		return
 	}
-	if _, err := b.node.Propose(ctx, command.KindFound, seed[:]); err != nil && !nextRound(err) && ctx.Err() == nil {
-		b.fatal(fmt.Errorf("found the cluster: %w", err))
+	_, err := b.node.Propose(ctx, command.KindFound, clusterID[:])
+	if err != nil && !isRetriable(err) && ctx.Err() == nil {
+		b.fatal(fmt.Errorf("bootstrap cluster: %w", err))
 	}
 }
 
-func (b *Broker) keepSeed(had, have [16]byte) error {
-	if had != have && had != [16]byte{} {
-		return twoClusters(b.o.Dir, "the cluster of node "+strconv.Itoa(b.o.NodeID), have, had)
+func (b *Broker) persistClusterID(storedID, appliedID [16]byte) error {
+	if storedID != appliedID && storedID != [16]byte{} {
+		return clusterMismatchError(b.opts.Dir, "the replicated state of node "+strconv.Itoa(b.opts.NodeID),
+			appliedID, storedID)
 	}
-	return markClustered(b.disk, b.o.Dir, have)
+	return markClustered(b.disk, b.opts.Dir, appliedID)
 }
 
-// Settled returns a channel that is closed once this node has applied what was in its log at the
-// start. From then on it can be read and accepts commands.
-func (b *Broker) Settled() <-chan struct{} { return b.settled }
+// Settled returns a channel that is closed once this node has applied the log it had at startup.
+// From then on it serves reads and accepts commands.
+func (b *Broker) Settled() <-chan struct{} { return b.ready }

@@ -21,64 +21,65 @@ import (
 	"queen/internal/testutil/pipenet"
 )
 
-// trio is some brokers on one in-memory network, in a synctest bubble.
-type trio struct {
-	t     *testing.T
-	net   pipenet.Net
-	disks map[int]*crashdisk.FS
-	wals  map[int]*crashwal.FS
-	nodes map[int]*Broker
-	first []peer.Member
+// testCluster is a set of brokers on an in-memory network, for use in a synctest bubble.
+type testCluster struct {
+	t             *testing.T
+	net           pipenet.Net
+	disks         map[int]*crashdisk.FS
+	wals          map[int]*crashwal.FS
+	nodes         map[int]*Broker
+	initialVoters []peer.Member
 
-	restarts chan int                 // nodes that ask for a restart
-	change   func(id int, o *Options) // changes the options of each node at each start; nil = no change
+	restarts  chan int                 // nodes that ask for a restart
+	configure func(id int, o *Options) // if set, adjusts a node's options at each start
 }
 
-func peerOf(id int) peer.Member {
+func testMember(id int) peer.Member {
 	return peer.Member{ID: fmt.Sprint(id), Raft: fmt.Sprintf("raft-%d:1", id), HTTP: fmt.Sprintf("http-%d:2", id)}
 }
 
-func newTrio(t *testing.T, n int) *trio {
-	c := coldTrio(t, n)
+func startCluster(t *testing.T, n int) *testCluster {
+	c := newCluster(t, n)
 	for i := range n {
 		c.start(i+1, false)
 	}
 	return c
 }
 
-// coldTrio returns a trio whose nodes are not started yet.
-func coldTrio(t *testing.T, n int) *trio {
-	c := &trio{
+// newCluster returns a cluster whose nodes are not started yet.
+func newCluster(t *testing.T, n int) *testCluster {
+	c := &testCluster{
 		t: t, disks: map[int]*crashdisk.FS{}, wals: map[int]*crashwal.FS{}, nodes: map[int]*Broker{},
 		restarts: make(chan int, 10),
 	}
 	for i := range n {
-		c.first = append(c.first, peerOf(i+1))
+		c.initialVoters = append(c.initialVoters, testMember(i+1))
 	}
 	return c
 }
 
-func (c *trio) options(id int, join bool) Options {
-	l, err := c.net.Listen(peerOf(id).Raft)
+func (c *testCluster) options(id int, join bool) Options {
+	l, err := c.net.Listen(testMember(id).Raft)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	o := onMemory(c.disks[id], c.wals[id], func(err error) { c.t.Errorf("node %d: fatal: %v", id, err) })
+	o := memoryOptions(c.disks[id], c.wals[id], func(err error) { c.t.Errorf("node %d: fatal: %v", id, err) })
 	o.Restart = func() { c.restarts <- id }
 	o.NodeID, o.Now, o.Log = id, time.Now, zerolog.Nop()
 	o.Cluster = &Cluster{
-		Self: peerOf(id), First: c.first, Join: join, Token: "secret", Listener: l, Dial: c.net.Dialer(peerOf(id).Raft),
+		Self: testMember(id), First: c.initialVoters, Join: join, Token: "secret", Listener: l,
+		Dial: c.net.Dialer(testMember(id).Raft),
 	}
 	if join {
 		o.Cluster.First = nil
 	}
-	if c.change != nil {
-		c.change(id, &o)
+	if c.configure != nil {
+		c.configure(id, &o)
 	}
 	return o
 }
 
-func (c *trio) start(id int, join bool) {
+func (c *testCluster) start(id int, join bool) {
 	c.t.Helper()
 	if c.disks[id] == nil {
 		c.disks[id], c.wals[id] = crashdisk.New(), crashwal.New(nil)
@@ -93,7 +94,7 @@ func (c *trio) start(id int, join bool) {
 	c.nodes[id] = b
 }
 
-func (c *trio) stop(id int) {
+func (c *testCluster) stop(id int) {
 	c.t.Helper()
 	if err := c.nodes[id].Close(); err != nil {
 		c.t.Errorf("close node %d: %v", id, err)
@@ -101,7 +102,7 @@ func (c *trio) stop(id int) {
 	delete(c.nodes, id)
 }
 
-func (c *trio) stopAll() {
+func (c *testCluster) stopAll() {
 	for id := range 10 {
 		if c.nodes[id] != nil {
 			c.stop(id)
@@ -109,19 +110,19 @@ func (c *trio) stopAll() {
 	}
 }
 
-func (c *trio) settled(ids ...int) {
+func (c *testCluster) waitReady(ids ...int) {
 	c.t.Helper()
 	for _, id := range ids {
 		select {
 		case <-c.nodes[id].Settled():
 		case <-time.After(30 * time.Second):
-			c.t.Fatalf("node %d has not settled in 30 s: %+v", id, c.nodes[id].Status())
+			c.t.Fatalf("node %d is not ready after 30 s: %+v", id, c.nodes[id].Status())
 		}
 	}
 }
 
-// push pushes through one node, and retries for at most 20 s if the push cannot have been stored.
-func (c *trio) push(id int, partition string, first uint64, count, size int) {
+// push pushes through one node, and retries transient errors for at most 20 s.
+func (c *testCluster) push(id int, partition string, first uint64, count, size int) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)
 	defer cancel()
@@ -130,29 +131,29 @@ func (c *trio) push(id int, partition string, first uint64, count, size int) {
 		if err == nil {
 			return
 		}
-		if !nextRound(err) || ctx.Err() != nil {
+		if !isRetriable(err) || ctx.Err() != nil {
 			c.t.Fatalf("node %d: %v", id, err)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
 }
 
-// cut cuts a node off from the others, or reconnects it.
-func (c *trio) cut(id int, on bool) {
+// isolate isolates a node from the others, or reconnects it.
+func (c *testCluster) isolate(id int, on bool) {
 	for other := range c.disks {
 		if other != id {
-			c.net.Cut(peerOf(id).Raft, peerOf(other).Raft, on)
-			c.net.Cut(peerOf(other).Raft, peerOf(id).Raft, on)
+			c.net.Cut(testMember(id).Raft, testMember(other).Raft, on)
+			c.net.Cut(testMember(other).Raft, testMember(id).Raft, on)
 		}
 	}
 }
 
-// records returns all payloads of a queue on one node.
-func (c *trio) records(id int, queue string) (out []string) {
+// appends describes all appends of a queue on one node.
+func (c *testCluster) appends(id int, queue string) (out []string) {
 	c.t.Helper()
 	b := c.nodes[id]
 	var qid record.QueueID
-	tenant, err := tenantID(record.DefaultTenant)
+	tenant, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -176,14 +177,13 @@ func (c *trio) records(id int, queue string) (out []string) {
 	return out
 }
 
-// TestClusterOfBrokers checks that three empty folders become one cluster with one seed. What any
-// node takes is on all of them, also after each has restarted.
-func TestClusterOfBrokers(t *testing.T) { clusterOfBrokers(t, nil) }
+// Three empty nodes form one cluster with one ID. A push to any node reaches all of them, also
+// across restarts.
+func TestClusterReplicatesAcrossRestarts(t *testing.T) { testReplication(t, nil) }
 
-// TestClusterOverTLS is TestClusterOfBrokers with TLS between the nodes.
-func TestClusterOverTLS(t *testing.T) {
+func TestClusterReplicatesOverTLS(t *testing.T) {
 	ca := certtest.New(t)
-	clusterOfBrokers(t, func(id int, o *Options) {
+	testReplication(t, func(id int, o *Options) {
 		cert, key := ca.Node(t, fmt.Sprintf("raft-%d", id))
 		var err error
 		if o.Cluster.TLS, err = (peer.Files{Cert: cert, Key: key, CA: ca.CA}).Load(); err != nil {
@@ -192,71 +192,71 @@ func TestClusterOverTLS(t *testing.T) {
 	})
 }
 
-func clusterOfBrokers(t *testing.T, change func(id int, o *Options)) {
+func testReplication(t *testing.T, configure func(id int, o *Options)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := coldTrio(t, 3)
-		c.change = change
+		c := newCluster(t, 3)
+		c.configure = configure
 		for id := 1; id <= 3; id++ {
 			c.start(id, false)
 		}
 		defer c.stopAll()
-		c.settled(1, 2, 3)
+		c.waitReady(1, 2, 3)
 		push := func(id int, n uint64) { t.Helper(); c.push(id, "p", n, 3, 10) }
 		for i := range 30 {
 			push(1+i%3, uint64(i))
 		}
-		same := func() {
+		checkConverged := func() {
 			t.Helper()
 			time.Sleep(time.Second)
 			synctest.Wait()
-			want := c.records(1, "orders")
+			want := c.appends(1, "orders")
 			for id := 2; id <= 3; id++ {
-				if got := c.records(id, "orders"); !slices.Equal(got, want) {
+				if got := c.appends(id, "orders"); !slices.Equal(got, want) {
 					t.Errorf("node %d has %q, node 1 %q", id, got, want)
 				}
 			}
-			seed, known := c.nodes[1].State().Seed()
+			clusterID, known := c.nodes[1].State().Seed()
 			for id := 1; id <= 3; id++ {
-				text, err := readFile(c.disks[id], "/data/"+formatFile)
+				text, err := readSmallFile(c.disks[id], "/data/"+formatFile)
 				other, _ := c.nodes[id].State().Seed()
-				if got, err2 := parseFormat("/data", text); err != nil || err2 != nil || !known || got != seed ||
-					other != seed {
-					t.Errorf("node %d: %v %v, seed %x of the folder, %x of the state, %x of node 1",
-						id, err, err2, got, other, seed)
+				got, parseErr := parseFormat("/data", text)
+				if err != nil || parseErr != nil || !known || got != clusterID || other != clusterID {
+					t.Errorf("node %d: %v %v, cluster ID %x in FORMAT, %x in the state, %x on node 1",
+						id, err, parseErr, got, other, clusterID)
 				}
 			}
 		}
-		same()
+		checkConverged()
 		for id := 1; id <= 3; id++ {
 			c.stop(id)
 			push(1+id%3, uint64(100+id))
 			c.start(id, false)
-			c.settled(id)
-			same()
+			c.waitReady(id)
+			checkConverged()
 		}
 		c.stopAll()
 		for id := 1; id <= 3; id++ {
 			c.start(id, false)
 		}
-		c.settled(1, 2, 3)
-		same()
-		if n := len(c.records(2, "orders")); n != 33 {
-			t.Errorf("%d appends, 33 were answered", n)
+		c.waitReady(1, 2, 3)
+		checkConverged()
+		if n := len(c.appends(2, "orders")); n != 33 {
+			t.Errorf("%d appends, want 33", n)
 		}
 	})
 }
 
-// TestFollowerGetsSnapshot checks a node that needs log entries which the others have truncated. It
-// gets a snapshot, restarts from it and catches up. So does a new node that joins.
-func TestFollowerGetsSnapshot(t *testing.T) {
+// A node that needs log entries that the others have truncated receives a snapshot, restarts from
+// it and catches up.
+func TestLaggingFollowerCatchesUpFromSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTrio(t, 3)
+		c := startCluster(t, 3)
 		defer c.stopAll()
-		c.settled(1, 2, 3)
+		c.waitReady(1, 2, 3)
 		n := uint64(0)
-		push := func(many int) {
+		push := func(count int) {
 			t.Helper()
-			for range many {
+			for range count {
 				c.push(1, fmt.Sprint("p", n%5), n, 4, 300)
 				n += 4
 			}
@@ -266,7 +266,7 @@ func TestFollowerGetsSnapshot(t *testing.T) {
 		push(60)
 		time.Sleep(20 * time.Second) // the others no longer wait for node 3
 		for _, id := range []int{1, 2} {
-			if err := c.nodes[id].snapshot(); err != nil {
+			if err := c.nodes[id].takeSnapshot(); err != nil {
 				t.Fatal(err)
 			}
 			if first := c.nodes[id].Status().FirstLog; first < 40 {
@@ -275,7 +275,7 @@ func TestFollowerGetsSnapshot(t *testing.T) {
 		}
 		push(10)
 		c.start(3, false)
-		again := func(id int, join bool) {
+		restartOnRequest := func(id int, join bool) {
 			t.Helper()
 			select {
 			case got := <-c.restarts:
@@ -287,44 +287,44 @@ func TestFollowerGetsSnapshot(t *testing.T) {
 			}
 			c.stop(id)
 			c.start(id, join)
-			c.settled(id)
+			c.waitReady(id)
 		}
-		again(3, false)
+		restartOnRequest(3, false)
 		push(5)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		want := c.records(1, "orders")
-		if got := c.records(3, "orders"); !slices.Equal(got, want) || len(want) != 115 {
+		want := c.appends(1, "orders")
+		if got := c.appends(3, "orders"); !slices.Equal(got, want) || len(want) != 115 {
 			t.Errorf("node 3 has %d appends, node 1 %d, 115 were pushed", len(got), len(want))
 		}
-		c.stop(3) // and it starts once more by itself
+		c.stop(3) // an ordinary restart needs no further snapshot
 		c.start(3, false)
-		c.settled(3)
+		c.waitReady(3)
 		push(1)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		if got, want := c.records(3, "orders"), c.records(1, "orders"); !slices.Equal(got, want) || len(want) != 116 {
+		if got, want := c.appends(3, "orders"), c.appends(1, "orders"); !slices.Equal(got, want) || len(want) != 116 {
 			t.Errorf("after another start node 3 has %d appends, node 1 %d", len(got), len(want))
 		}
-		c.alike("after another start", 1, 2, 3)
+		c.requireSameState("after another start", 1, 2, 3)
 		if len(c.restarts) > 0 {
 			t.Errorf("node %d asks for another restart", <-c.restarts)
 		}
 	})
 }
 
-// TestGrow checks that a single node can become a cluster of three. It gets an address; two empty
-// nodes are added, get a snapshot because the log was truncated, and are promoted. Then the first
-// node is removed, and the others have everything and continue.
-func TestGrow(t *testing.T) {
+// The single node gets a raft address. Two empty nodes are added, receive a snapshot because the
+// log was truncated, and are promoted. Then the first node is removed, and the others continue with
+// all data.
+func TestSingleNodeGrowsIntoCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &trio{
+		c := &testCluster{
 			t: t, disks: map[int]*crashdisk.FS{1: crashdisk.New()}, wals: map[int]*crashwal.FS{1: crashwal.New(nil)},
 			nodes: map[int]*Broker{}, restarts: make(chan int, 10),
 		}
 		defer c.stopAll()
-		alone := onMemory(c.disks[1], c.wals[1], func(err error) { t.Error("fatal:", err) })
-		b, err := New(alone)
+		singleNode := memoryOptions(c.disks[1], c.wals[1], func(err error) { t.Error("fatal:", err) })
+		b, err := New(singleNode)
 		if err == nil {
 			err = b.Open(t.Context())
 		}
@@ -334,22 +334,22 @@ func TestGrow(t *testing.T) {
 		for i := range 50 {
 			mustPush(t, b, "orders", "p", uint64(i), 1)
 		}
-		if err := b.snapshot(); err != nil {
+		if err := b.takeSnapshot(); err != nil {
 			t.Fatal(err)
 		}
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
 		}
-		c.first = []peer.Member{peerOf(1)}
+		c.initialVoters = []peer.Member{testMember(1)}
 		c.start(1, false)
-		c.settled(1)
+		c.waitReady(1)
 		change := func(by int, want string, ch raftnode.Change) {
 			t.Helper()
 			m, err := c.nodes[by].Node().Change(t.Context(), ch)
-			var refusal *raftnode.ChangeError
+			var changeErr *raftnode.ChangeError
 			for range 100 { // the leadership may move, also after a change of the voters
-				if !errors.As(err, &refusal) || refusal.Code != "leader_changed" &&
-					refusal.Code != "leader_unreachable" {
+				if !errors.As(err, &changeErr) ||
+					changeErr.Code != "leader_changed" && changeErr.Code != "leader_unreachable" {
 					break
 				}
 				time.Sleep(100 * time.Millisecond)
@@ -357,15 +357,17 @@ func TestGrow(t *testing.T) {
 			}
 			switch {
 			case err == nil && want == "":
-			case errors.As(err, &refusal) && refusal.Code == want:
+			case errors.As(err, &changeErr) && changeErr.Code == want:
 			default:
 				t.Fatalf("%+v: %+v, %v, want %q", ch, m, err, want)
 			}
 		}
-		time.Sleep(time.Second) // it adds its own address to the members
+		time.Sleep(time.Second) // node 1 adds its address to the membership
 		for _, id := range []int{2, 3} {
 			c.start(id, true)
-			add := raftnode.Change{Op: raftnode.OpAdd, IDs: []int{id}, Raft: peerOf(id).Raft, HTTP: peerOf(id).HTTP}
+			add := raftnode.Change{
+				Op: raftnode.OpAdd, IDs: []int{id}, Raft: testMember(id).Raft, HTTP: testMember(id).HTTP,
+			}
 			bad := add
 			bad.Raft = "nowhere"
 			change(1, "bad_request", bad)
@@ -377,11 +379,11 @@ func TestGrow(t *testing.T) {
 				c.stop(got)
 				c.start(got, true)
 			case <-time.After(30 * time.Second):
-				t.Fatalf("node %d gets no snapshot: %+v", id, c.nodes[id].Status())
+				t.Fatalf("node %d received no snapshot: %+v", id, c.nodes[id].Status())
 			}
-			c.settled(id)
+			c.waitReady(id)
 			time.Sleep(2 * time.Second)
-			change(id, "", raftnode.Change{Op: raftnode.OpPromote, IDs: []int{id}}) // asked of the learner itself
+			change(id, "", raftnode.Change{Op: raftnode.OpPromote, IDs: []int{id}}) // sent to the learner itself
 			change(1, "already_voter", add)
 		}
 		mustPush(t, c.nodes[3], "orders", "p", 100, 1)
@@ -392,7 +394,7 @@ func TestGrow(t *testing.T) {
 		mustPush(t, c.nodes[2], "orders", "p", 101, 1)
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if got, want := c.records(2, "orders"), c.records(3, "orders"); !slices.Equal(got, want) || len(got) != 52 {
+		if got, want := c.appends(2, "orders"), c.appends(3, "orders"); !slices.Equal(got, want) || len(got) != 52 {
 			t.Errorf("node 2 has %d appends, node 3 %d, 52 were pushed", len(got), len(want))
 		}
 		change(3, "", raftnode.Change{Op: raftnode.OpVoters, IDs: []int{2}})

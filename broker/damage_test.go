@@ -27,65 +27,66 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// These tests flip one bit in the data folder of a node that was closed or killed. The next start
-// must either give back every record, document and transaction id unchanged, or fail with an error
-// that names the file or the entry. It must never return wrong bytes, or drop records without an
-// error.
+// This test flips one bit in the data directory of a node that was closed or killed. The next
+// startup must either return every record, KV entry and transaction ID unchanged, or fail with an
+// error that names the file or the log entry. It must never return wrong bytes or silently drop
+// records.
 //
-// They try damagePlaces places for each kind of file. `make e2e` tries 40, and
-// QUEEN_DAMAGE_PLACES=200 as many as were once tried by hand.
+// By default it makes defaultFlips flips per kind of file, with a fixed seed.
+// QUEEN_TEST_CORRUPTIONS sets another number and uses a random seed; see `make corruption`.
 
 const (
-	damagePlaces  = 10
-	damageQueues  = 4
-	damagePushes  = 240
-	damageCount   = 12 // records of a push
-	damageDocs    = 60
-	damageWALFile = 64 << 10
-	damageSeal    = 32 << 10
+	defaultFlips      = 10
+	workloadQueues    = 4
+	workloadPushes    = 240
+	recordsPerPush    = 12
+	workloadEntries   = 60
+	smallWALFileBytes = 64 << 10
+	smallSegmentBytes = 32 << 10
 )
 
-// expected is what a folder must give back.
-type expected struct {
-	pushes map[uint64]acked  // by first record
-	docs   map[string]string // key -> value
+// expectedData is the data that a directory must contain.
+type expectedData struct {
+	pushes  map[uint64]ackedPush // by first record
+	entries map[string]string    // key -> value
 }
 
-// folder is a data folder that is not in use.
-type folder struct {
+// dataDir is a data directory that is not in use, with its expected contents.
+type dataDir struct {
 	dir  string
-	want expected
+	want expectedData
 }
 
-func damageOptions(dir string, log zerolog.Logger, fatal func(error)) Options {
+func smallFileOptions(dir string, log zerolog.Logger, fatal func(error)) Options {
 	return Options{
-		Dir: dir, NodeID: 1, Now: time.Now, Log: log, Fatal: fatal, SealBytes: damageSeal,
-		OpenStore: func(dir string) (raftnode.Store, error) { return raftnode.OpenDisk(dir, damageWALFile, log) },
+		Dir: dir, NodeID: 1, Now: time.Now, Log: log, Fatal: fatal, SealBytes: smallSegmentBytes,
+		OpenStore: func(dir string) (raftnode.Store, error) { return raftnode.OpenDisk(dir, smallWALFileBytes, log) },
 	}
 }
 
-// buildFolders makes two folders from one life of a node: as it was when killed, and when closed.
-func buildFolders(t *testing.T) map[string]folder {
+// buildDataDirs runs a workload and returns two data directories: as after a kill, and after a
+// clean close.
+func buildDataDirs(t *testing.T) map[string]dataDir {
 	t.Helper()
 	live, killed := filepath.Join(t.TempDir(), "live"), filepath.Join(t.TempDir(), "killed")
-	b := start(t, damageOptions(live, zerolog.Nop(), func(err error) { t.Error("fatal:", err) }))
-	want := expected{pushes: make(map[uint64]acked), docs: make(map[string]string)}
+	b := startBroker(t, smallFileOptions(live, zerolog.Nop(), func(err error) { t.Error("fatal:", err) }))
+	want := expectedData{pushes: make(map[uint64]ackedPush), entries: make(map[string]string)}
 	var mu sync.Mutex
 	for round := range 4 { // the last one is not flushed
-		var work errgroup.Group
+		var group errgroup.Group
 		for w := range 4 {
-			work.Go(func() error {
-				for i := range damagePushes / 16 {
-					n := (round*4+w)*damagePushes/16 + i
-					a := acked{
-						queue: fmt.Sprint("q", n%damageQueues), partition: fmt.Sprint("p", n/damageQueues%5),
-						first: uint64(n) * 1000, count: damageCount,
+			group.Go(func() error {
+				for i := range workloadPushes / 16 {
+					n := (round*4+w)*workloadPushes/16 + i
+					a := ackedPush{
+						queue: fmt.Sprint("q", n%workloadQueues), partition: fmt.Sprint("p", n/workloadQueues%5),
+						first: uint64(n) * 1000, count: recordsPerPush,
 					}
 					r, err := push(t.Context(), b, a.queue, a.partition, a.first, a.count, 10)
 					if err != nil {
 						return err
 					}
-					a.stamp, a.base = r.Stamp, r.Appends[0].Base
+					a.ts, a.base = r.Stamp, r.Appends[0].Base
 					mu.Lock()
 					want.pushes[a.first] = a
 					mu.Unlock()
@@ -93,37 +94,37 @@ func buildFolders(t *testing.T) map[string]folder {
 				return nil
 			})
 		}
-		if err := work.Wait(); err != nil {
+		if err := group.Wait(); err != nil {
 			t.Fatal(err)
 		}
-		for i := range damageDocs {
+		for i := range workloadEntries {
 			if i%4 > round {
-				continue // some documents are written once, some are overwritten
+				continue // some KV entries are written once, some are overwritten
 			}
 			key, value := fmt.Sprint("doc", i), fmt.Sprintf(`{"doc":%d,"round":%d,"pad":"%0200d"}`, i, round, i)
 			op := sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: []byte(value), Forever: true}
-			if _, lost, err := b.KV(record.DefaultTenant).Batch(t.Context(), []sinkapi.Op{op}); err != nil ||
-				lost != nil {
-				t.Fatal(lost, err)
+			_, conflict, err := b.KV(record.DefaultTenant).Batch(t.Context(), []sinkapi.Op{op})
+			if err != nil || conflict != nil {
+				t.Fatal(conflict, err)
 			}
-			want.docs[key] = value
+			want.entries[key] = value
 		}
-		if round < 3 { // and one of them takes a snapshot, so that the log does not begin with its first entry
-			if err := [3]func() error{b.flush, b.snapshot, b.flush}[round](); err != nil {
+		if round < 3 { // one round takes a snapshot, so that the log is truncated
+			if err := [3]func() error{b.flush, b.takeSnapshot, b.flush}[round](); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	copyQuiet(t, b, live, killed)
+	copyWhenIdle(t, b, live, killed)
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
-	return map[string]folder{"closed": {live, want}, "killed": {killed, want}}
+	return map[string]dataDir{"closed": {dir: live, want: want}, "killed": {dir: killed, want: want}}
 }
 
-// copyQuiet copies a folder in use at a moment without changes: ticks are 500 ms apart. A file that
-// is renamed during the copy counts as a change.
-func copyQuiet(t *testing.T, b *Broker, from, to string) {
+// copyWhenIdle copies the directory of a running node, and retries until nothing changed during the
+// copy (ticks are 500 ms apart). A renamed file counts as a change.
+func copyWhenIdle(t *testing.T, b *Broker, from, to string) {
 	t.Helper()
 	for range 20 {
 		before, flushed := b.Status().LastLog, b.State().Unflushed()
@@ -138,11 +139,11 @@ func copyQuiet(t *testing.T, b *Broker, from, to string) {
 			t.Fatal(err)
 		}
 	}
-	t.Fatal("the node is never quiet")
+	t.Fatal("data directory changed during every copy attempt")
 }
 
-// kindOf returns the kind of a file, given its path in the data folder.
-func kindOf(path string) string {
+// fileKind returns the kind of a file, given its path in the data directory.
+func fileKind(path string) string {
 	dir, name := filepath.Split(path)
 	top, _, _ := strings.Cut(dir, "/")
 	if top == snapshotsDir {
@@ -150,7 +151,7 @@ func kindOf(path string) string {
 		if parts[2] == "SNAPSHOT" || parts[2] == "FORMAT" {
 			return "snapshots/" + parts[2]
 		}
-		return "snapshots/" + kindOf(parts[2])
+		return "snapshots/" + fileKind(parts[2])
 	}
 	switch ext := filepath.Ext(name); {
 	case path == "FORMAT", path == "raft/FORMAT", path == "segments/FORMAT", path == "raft/meta", path == "raft/acked":
@@ -169,17 +170,17 @@ func kindOf(path string) string {
 	return "unknown: " + path
 }
 
-// place is a byte range of a file in which bits are flipped.
-type place struct {
+// byteRange is a byte range of a file in which bits are flipped.
+type byteRange struct {
 	path     string
 	from, to int64
 }
 
-// placesOf lists the ranges of a folder by kind. It leaves out the unwritten zeros at the end of
-// the newest raft log file, and the space between the records of raft/acked.
-func placesOf(t *testing.T, dir string) map[string][]place {
+// rangesByKind lists the ranges of a directory by kind. It leaves out the unwritten zeros at the
+// end of the newest raft log file, and the space between the records of raft/acked.
+func rangesByKind(t *testing.T, dir string) map[string][]byteRange {
 	t.Helper()
-	kinds := make(map[string][]place)
+	kinds := make(map[string][]byteRange)
 	err := fs.WalkDir(os.DirFS(dir), ".", func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
@@ -188,14 +189,14 @@ func placesOf(t *testing.T, dir string) map[string][]place {
 		if err != nil || len(text) == 0 { // locks, and pebble's markers, which consist only of a name
 			return err
 		}
-		kind := kindOf(path)
+		kind := fileKind(path)
 		switch end := int64(len(bytes.TrimRight(text, "\x00"))); kind {
 		case "raft/acked":
-			kinds[kind] = append(kinds[kind], place{path, 0, 20}, place{path, 512, 532})
+			kinds[kind] = append(kinds[kind], byteRange{path: path, to: 20}, byteRange{path: path, from: 512, to: 532})
 		case "raft/*.wal":
-			kinds[kind] = append(kinds[kind], place{path, 0, end})
+			kinds[kind] = append(kinds[kind], byteRange{path: path, to: end})
 		default:
-			kinds[kind] = append(kinds[kind], place{path, 0, int64(len(text))})
+			kinds[kind] = append(kinds[kind], byteRange{path: path, to: int64(len(text))})
 		}
 		return nil
 	})
@@ -205,85 +206,87 @@ func placesOf(t *testing.T, dir string) map[string][]place {
 	// The newest file of the raft log is a kind of its own, since its end may be torn. So are the
 	// last bytes that were written to it.
 	logs := kinds["raft/*.wal"]
-	slices.SortFunc(logs, func(a, b place) int { return strings.Compare(a.path, b.path) })
+	slices.SortFunc(logs, func(a, b byteRange) int { return strings.Compare(a.path, b.path) })
 	newest := len(logs) - 1
 	for newest > 0 && logs[newest].to == 0 {
 		newest--
 	}
 	kinds["raft/*.wal, newest"] = logs[newest:][:1]
-	kinds["raft/*.wal, last bytes"] = []place{{logs[newest].path, max(0, logs[newest].to-120), logs[newest].to}}
+	last := logs[newest]
+	kinds["raft/*.wal, last bytes"] = []byteRange{{path: last.path, from: max(0, last.to-120), to: last.to}}
 	kinds["raft/*.wal"] = logs[:newest]
 	return kinds
 }
 
-// pick returns a random bit of some ranges, as byte and mask.
-func pick(rng *rand.Rand, places []place) (path string, at int64, mask byte) {
+// pickBit returns a random bit within the ranges, as a byte offset and a mask.
+func pickBit(rng *rand.Rand, ranges []byteRange) (path string, at int64, mask byte) {
 	total := int64(0)
-	for _, p := range places {
+	for _, p := range ranges {
 		total += p.to - p.from
 	}
 	n := rng.Int64N(total)
-	for _, p := range places {
-		if size := p.to - p.from; n < size {
+	for _, p := range ranges {
+		size := p.to - p.from
+		if n < size {
 			return p.path, p.from + n, 1 << rng.IntN(8)
-		} else {
-			n -= size
 		}
+		n -= size
 	}
 	panic("unreachable")
 }
 
-// verdict is the outcome of a flip.
-type verdict int
+// flipOutcome is the outcome of a flip.
+type flipOutcome int
 
 const (
-	right verdict = iota
-	refusedBoot
-	refusedRead
-	verdicts
+	dataIntact flipOutcome = iota
+	failedAtStartup
+	failedAtRead
+	numOutcomes
 )
 
-func TestDamage(t *testing.T) {
-	places := damagePlaces
-	if text := os.Getenv("QUEEN_DAMAGE_PLACES"); text != "" {
+func TestCorruptionIsDetected(t *testing.T) {
+	flips := defaultFlips
+	seed := uint64(1)
+	if text := os.Getenv("QUEEN_TEST_CORRUPTIONS"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil {
 			t.Fatal(err)
 		}
-		places = n
+		flips = n
+		seed = uint64(time.Now().UnixNano())
 	}
-	places = min(places, rounds.Of(places, 2))
-	seed := uint64(time.Now().UnixNano())
+	flips = min(flips, rounds.Of(flips, 2))
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 7))
 	var table strings.Builder
 	fmt.Fprintf(&table, "\n%-32s %7s %12s %16s %16s\n",
-		"kind", "places", "right bytes", "refused at boot", "refused at read")
-	folders := buildFolders(t)
-	folders["no state"] = withoutState(t, folders["killed"])
-	for _, end := range []string{"closed", "killed", "no state"} {
-		f := folders[end]
-		if v, err := tryDamaged(t.TempDir(), f, "FORMAT", 0, 0); v != right || err != nil {
-			t.Fatalf("%s, undamaged: %v", end, err)
+		"kind", "flips", "intact", "startup error", "read error")
+	dirs := buildDataDirs(t)
+	dirs["no state"] = withoutState(t, dirs["killed"])
+	for _, variant := range []string{"closed", "killed", "no state"} {
+		f := dirs[variant]
+		if v, err := openWithFlippedBit(t.TempDir(), f, "FORMAT", 0, 0); v != dataIntact || err != nil {
+			t.Fatalf("%s, without corruption: %v", variant, err)
 		}
-		kinds := placesOf(t, f.dir)
+		kinds := rangesByKind(t, f.dir)
 		for _, kind := range slices.Sorted(maps.Keys(kinds)) {
 			if strings.Contains(kind, "unknown") {
-				t.Errorf("a kind of file that the test does not know: %s", kind)
+				t.Errorf("unclassified file: %s", kind)
 			}
-			if end == "no state" && !strings.HasPrefix(kind, snapshotsDir) {
-				continue // as in the folder that it was copied from
+			if variant == "no state" && !strings.HasPrefix(kind, snapshotsDir) {
+				continue // already covered by "killed"
 			}
-			var count [verdicts]int
+			var count [numOutcomes]int
 			var mu sync.Mutex
-			var work errgroup.Group
-			work.SetLimit(8)
-			for range places {
-				path, at, mask := pick(rng, kinds[kind])
-				work.Go(func() error {
-					v, err := tryDamaged(t.TempDir(), f, path, at, mask)
+			var group errgroup.Group
+			group.SetLimit(8)
+			for range flips {
+				path, at, mask := pickBit(rng, kinds[kind])
+				group.Go(func() error {
+					v, err := openWithFlippedBit(t.TempDir(), f, path, at, mask)
 					if err != nil {
-						t.Errorf("%s, %s, byte %d, mask %#x: %v", end, path, at, mask, err)
+						t.Errorf("%s, %s, byte %d, mask %#x: %v", variant, path, at, mask, err)
 					}
 					mu.Lock()
 					defer mu.Unlock()
@@ -291,87 +294,86 @@ func TestDamage(t *testing.T) {
 					return nil
 				})
 			}
-			if err := work.Wait(); err != nil {
+			if err := group.Wait(); err != nil {
 				t.Fatal(err)
 			}
 			fmt.Fprintf(&table, "%-32s %7d %12d %16d %16d\n",
-				end+": "+kind, places, count[right], count[refusedBoot], count[refusedRead])
+				variant+": "+kind, flips, count[dataIntact], count[failedAtStartup], count[failedAtRead])
 		}
 	}
 	t.Log(table.String())
 }
 
-// tryDamaged opens a copy of a folder with one byte changed, and reads everything. It returns nil
-// if all is correct, or if the refusal names the damage.
-func tryDamaged(dir string, f folder, path string, at int64, mask byte) (v verdict, err error) {
+// openWithFlippedBit opens a copy of a directory with one byte changed, and reads everything. It
+// returns a nil error if all data is correct, or if the broker's error locates the corruption.
+func openWithFlippedBit(dir string, f dataDir, path string, at int64, mask byte) (v flipOutcome, err error) {
 	defer os.RemoveAll(dir)
 	if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(f.dir))); err != nil {
-		return right, err
+		return dataIntact, err
 	}
 	name := filepath.Join(dir, path)
 	text, err := os.ReadFile(name)
 	if err != nil {
-		return right, err
+		return dataIntact, err
 	}
 	text[at] ^= mask
 	if err := os.WriteFile(name, text, 0o600); err != nil {
-		return right, err
+		return dataIntact, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	var fatal firstError
 	var lines lockedBuffer
-	b, err := New(damageOptions(dir, zerolog.New(&lines), fatal.set))
+	b, err := New(smallFileOptions(dir, zerolog.New(&lines), fatal.set))
 	if err != nil {
-		return right, err
+		return dataIntact, err
 	}
 	if err := b.Open(ctx); err != nil {
 		if strings.Contains(err.Error(), "\n") {
-			return refusedBoot, fmt.Errorf("a refusal of more than one line: %w", err)
+			return failedAtStartup, fmt.Errorf("multi-line startup error: %w", err)
 		}
-		return refusedBoot, named(err, path)
+		return failedAtStartup, checkErrorNamesFile(err, path)
 	}
-	err = readBack(ctx, b, f.want)
+	err = verifyAll(ctx, b, f.want)
 	err = errors.Join(err, b.Close(), fatal.get())
-	var wrong *wrongError
+	var wrong *wrongDataError
 	switch {
 	case errors.As(err, &wrong):
-		return right, err
+		return dataIntact, err
 	case err != nil:
-		return refusedRead, named(err, path)
+		return failedAtRead, checkErrorNamesFile(err, path)
 	case path == "raft/acked" && mask != 0 && !strings.Contains(lines.String(), path),
-		summedInSnapshot(path) && !strings.Contains(lines.String(), path):
-		return right, errors.New("the damage is not in the log")
+		checksummedInSnapshot(path) && !strings.Contains(lines.String(), path):
+		return dataIntact, errors.New("corruption was not logged")
 	}
-	return right, nil
+	return dataIntact, nil
 }
 
-// summedInSnapshot reports whether a start detects any change of the file, even if the file is not
-// needed.
-func summedInSnapshot(path string) bool {
-	kind := strings.TrimPrefix(kindOf(path), "snapshots/")
+// checksummedInSnapshot reports whether startup detects any change of the file, even if the file is
+// not needed.
+func checksummedInSnapshot(path string) bool {
+	kind := strings.TrimPrefix(fileKind(path), "snapshots/")
 	return strings.HasPrefix(path, snapshotsDir) && (kind == "SNAPSHOT" || kind == "FORMAT" ||
 		strings.HasPrefix(kind, "state/") && kind != "state/*.sst")
 }
 
-// withoutState returns a copy of a folder that only a snapshot can repair.
-func withoutState(t *testing.T, f folder) folder {
+// withoutState returns a copy of a directory that only a snapshot can repair.
+func withoutState(t *testing.T, f dataDir) dataDir {
 	t.Helper()
-	without := folder{filepath.Join(t.TempDir(), "without"), f.want}
-	if err := errors.Join(os.CopyFS(without.dir, os.DirFS(f.dir)),
-		os.RemoveAll(filepath.Join(without.dir, stateDir))); err != nil {
-		t.Fatal(err)
-	}
+	without := dataDir{dir: filepath.Join(t.TempDir(), "without"), want: f.want}
+	must(t, os.CopyFS(without.dir, os.DirFS(f.dir)))
+	must(t, os.RemoveAll(filepath.Join(without.dir, stateDir)))
 	return without
 }
 
-// named checks that a refusal names the damaged file or an entry of the raft log. For a file in
-// which pebble lists other files, their folder is enough, because the error is about a listed file.
-func named(err error, path string) error {
+// checkErrorNamesFile checks that err names the corrupt file or an entry of the raft log. For
+// pebble's MANIFEST and OPTIONS the directory is enough, because the error may be about a file
+// listed in them.
+func checkErrorNamesFile(err error, path string) error {
 	text, base := err.Error(), filepath.Base(path)
 	if _, file, linked := strings.Cut(base, "-"); linked && strings.HasPrefix(path, snapshotsDir) &&
 		strings.HasSuffix(base, ".seg") {
-		base = file // linked under the name of its queue's folder
+		base = file // linked under the name of its queue's directory
 	}
 	listed := strings.HasPrefix(base, "MANIFEST") || strings.HasPrefix(base, "OPTIONS")
 	switch {
@@ -380,42 +382,45 @@ func named(err error, path string) error {
 		listed && strings.Contains(text, filepath.Dir(path)+":"):
 		return nil
 	}
-	return fmt.Errorf("a refusal that does not name the file: %w", err)
+	return fmt.Errorf("error does not name the file: %w", err)
 }
 
-// wrongError is the forbidden outcome: wrong or missing content without an error.
-type wrongError struct{ what string }
+// wrongDataError is the forbidden outcome: wrong or missing content without an error.
+type wrongDataError struct{ detail string }
 
-func (w *wrongError) Error() string { return "WRONG: " + w.what }
+func (w *wrongDataError) Error() string { return "wrong data: " + w.detail }
 
-func wrong(format string, args ...any) error { return &wrongError{fmt.Sprintf(format, args...)} }
-
-// readBack reads everything in every possible way. It joins the errors, so that none hides another.
-func readBack(ctx context.Context, b *Broker, want expected) error {
-	return errors.Join(readRecords(ctx, b, want.pushes), readDocuments(b, want.docs), pushAgain(ctx, b, want.pushes))
+func wrongDataf(format string, args ...any) error {
+	return &wrongDataError{detail: fmt.Sprintf(format, args...)}
 }
 
-func readRecords(ctx context.Context, b *Broker, want map[uint64]acked) error {
-	kept, err := readAll(ctx, b)
+// verifyAll reads everything in every possible way. It joins the errors, so that none hides
+// another.
+func verifyAll(ctx context.Context, b *Broker, want expectedData) error {
+	return errors.Join(verifyRecords(ctx, b, want.pushes), verifyKV(b, want.entries), verifyDedup(ctx, b, want.pushes))
+}
+
+func verifyRecords(ctx context.Context, b *Broker, want map[uint64]ackedPush) error {
+	stored, err := readAll(ctx, b)
 	if err != nil {
 		if errors.Is(err, record.ErrCorrupt) {
 			return err
 		}
-		return wrong("records: %v", err)
+		return wrongDataf("records: %v", err)
 	}
-	if len(kept) != len(want) {
-		return wrong("%d pushes are kept of %d", len(kept), len(want))
+	if len(stored) != len(want) {
+		return wrongDataf("%d pushes are stored, want %d", len(stored), len(want))
 	}
 	for first, a := range want {
-		if kept[first] != a {
-			return wrong("push answered as %+v is kept as %+v", a, kept[first])
+		if stored[first] != a {
+			return wrongDataf("push acknowledged as %+v is stored as %+v", a, stored[first])
 		}
 	}
 	return nil
 }
 
-func readDocuments(b *Broker, want map[string]string) error {
-	tenant, err := tenantID(record.DefaultTenant)
+func verifyKV(b *Broker, want map[string]string) error {
+	tenant, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		return err
 	}
@@ -426,50 +431,50 @@ func readDocuments(b *Broker, want map[string]string) error {
 				return err
 			}
 			if !found || string(doc.Value) != value {
-				return wrong("document %s is %q (%v), want %q", key, doc.Value, found, value)
+				return wrongDataf("document %s is %q (%v), want %q", key, doc.Value, found, value)
 			}
 		}
-		rows, more, err := r.Documents(tenant, sinkNamespace, "", 1000)
-		if err == nil && (more || len(rows) != len(want)) {
-			return wrong("%d documents are listed, more %v, want %d", len(rows), more, len(want))
+		entries, more, err := r.Documents(tenant, sinkNamespace, "", 1000)
+		if err == nil && (more || len(entries) != len(want)) {
+			return wrongDataf("%d documents are listed, more %v, want %d", len(entries), more, len(want))
 		}
 		return err
 	})
 }
 
-// pushAgain pushes all records again: each must be a duplicate, at its old offset. A new record
+// verifyDedup pushes all records again: each must be a duplicate, at its old offset. A new record
 // follows after them.
-func pushAgain(ctx context.Context, b *Broker, want map[uint64]acked) error {
+func verifyDedup(ctx context.Context, b *Broker, want map[uint64]ackedPush) error {
 	next := make(map[string]int64)
 	for _, first := range slices.Sorted(maps.Keys(want)) {
 		a := want[first]
 		next[a.queue+a.partition] = max(next[a.queue+a.partition], a.base+int64(a.count))
 	}
-	var work errgroup.Group
+	var group errgroup.Group
 	for _, a := range want {
-		work.Go(func() error {
+		group.Go(func() error {
 			r, err := push(ctx, b, a.queue, a.partition, a.first, a.count, 10)
 			if err != nil {
 				return err
 			}
 			got := r.Appends[0]
 			if got.Base != -1 || len(got.Dups) != a.count {
-				return wrong("a repeated push of %+v is answered %+v", a, got)
+				return wrongDataf("repeated push of %+v returned %+v", a, got)
 			}
 			for i, d := range got.Dups {
-				if d.Index != i || d.Offset != a.base+int64(i) || d.ID != message(a.first+uint64(i), 10).ID {
-					return wrong("a repeated push of %+v has duplicate %+v at %d", a, d, i)
+				if d.Index != i || d.Offset != a.base+int64(i) || d.ID != testMessage(a.first+uint64(i), 10).ID {
+					return wrongDataf("a repeated push of %+v has duplicate %+v at %d", a, d, i)
 				}
 			}
 			return nil
 		})
 	}
-	if err := work.Wait(); err != nil {
+	if err := group.Wait(); err != nil {
 		return err
 	}
 	r, err := push(ctx, b, "q1", "p1", 77_000_000, 1, 10)
 	if err == nil && r.Appends[0].Base != next["q1p1"] {
-		return wrong("a new record is at offset %d, want %d", r.Appends[0].Base, next["q1p1"])
+		return wrongDataf("a new record is at offset %d, want %d", r.Appends[0].Base, next["q1p1"])
 	}
 	return err
 }
@@ -494,7 +499,7 @@ func (f *firstError) get() error {
 	return f.err
 }
 
-// lockedBuffer is a log buffer for many goroutines.
+// lockedBuffer is a log buffer that is safe for concurrent use.
 type lockedBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer

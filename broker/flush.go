@@ -9,28 +9,28 @@ import (
 )
 
 const (
-	flushEvery  = 5 * time.Second // keeps the replay after a restart short
-	flushSmall  = 16 << 20        // with fewer applied bytes, a flush waits for flushRounds
-	flushRounds = 6               // rounds of flushEvery
-	flushBytes  = 256 << 20       // keeps pebble's memory small
-	checkBytes  = 64 << 20        // the loop checks the disk each time this many bytes were applied
-	// bytes that must stay free: pushes stop before the raft log, the segments and pebble run out
-	// of space
+	flushInterval      = 5 * time.Second // keeps the replay after a restart short
+	smallFlushBytes    = 16 << 20        // with fewer unflushed bytes, wait for maxFlushDelayTicks
+	maxFlushDelayTicks = 6               // in units of flushInterval
+	flushBytes         = 256 << 20       // keeps pebble's memory small
+	diskCheckBytes     = 64 << 20        // the loop checks the disk each time this many bytes were applied
+	// diskReserve is the number of bytes that must stay free, so that pushes stop before the raft
+	// log, the segments and pebble run out of space.
 	diskReserve = 512 << 20
 )
 
-// machine is the state that raft drives. It wakes the flush loop after every checkBytes of applied
-// entries.
-type machine struct {
+// stateMachine is the state that raft drives. It wakes the flush loop after every diskCheckBytes of
+// applied entries.
+type stateMachine struct {
 	*state.State
 	wake chan struct{}
 }
 
 // Apply applies one entry.
-func (m machine) Apply(index uint64, entry []byte) ([]any, error) {
+func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 	before := m.Unflushed()
 	results, err := m.State.Apply(index, entry)
-	if after := m.Unflushed(); after/checkBytes != before/checkBytes {
+	if after := m.Unflushed(); after/diskCheckBytes != before/diskCheckBytes {
 		select {
 		case m.wake <- struct{}{}:
 		default:
@@ -39,29 +39,29 @@ func (m machine) Apply(index uint64, entry []byte) ([]any, error) {
 	return results, err
 }
 
-// flushLoop makes the applied state durable outside of the raft log: every 5 s, and after every 256
-// MiB. If little was applied, it waits up to 30 s: a broker that only refreshes leases writes the
-// same rows again and again, and each flush costs pebble a table and a part of a compaction. The
-// loop also watches the disk, deletes files and takes snapshots.
+// flushLoop makes the applied state durable outside of the raft log, every 5 s and after every 256
+// MiB. If little was applied, it waits up to 30 s: a broker that only renews leases keeps rewriting
+// the same keys, and each flush costs pebble a table and compaction work. The loop also checks disk
+// space, deletes obsolete files and takes snapshots.
 func (b *Broker) flushLoop(ctx context.Context) {
-	tick := time.NewTicker(flushEvery)
+	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
-	for rounds := 0; ; {
+	for ticks := 0; ; {
 		due := false
 		ticked := false
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			rounds++
-			due = flushDue(b.state.Unflushed(), rounds, b.state.Reclaiming())
+			ticks++
+			due = flushDue(b.state.Unflushed(), ticks, b.state.Reclaiming())
 			ticked = true
-		case <-b.wake:
+		case <-b.wakeFlush:
 			due = b.state.Unflushed() >= flushBytes
 		}
-		b.watchDisk()
+		b.checkDiskSpace()
 		if b.failure.Load() == nil && due {
-			rounds = 0
+			ticks = 0
 			if err := b.flush(); err != nil {
 				b.fatal(fmt.Errorf("flush: %w", err))
 			}
@@ -72,30 +72,30 @@ func (b *Broker) flushLoop(ctx context.Context) {
 		}
 		if b.failure.Load() == nil && ticked {
 			if err := b.reclaim(); err != nil {
-				b.fatal(fmt.Errorf("remove files of records that are gone: %w", err))
+				b.fatal(fmt.Errorf("remove obsolete segment files: %w", err))
 			}
 		}
 		b.trySnapshot(ticked)
 	}
 }
 
-// flushDue says whether to flush the state; rounds counts those since the last flush. If files wait
-// for deletion, it does not wait for more entries.
-func flushDue(unflushed int64, rounds int, reclaiming bool) bool {
-	return unflushed >= flushSmall || unflushed > 0 && (rounds >= flushRounds || reclaiming)
+// flushDue reports whether to flush the state, given the ticks since the last flush. Files that
+// await deletion make any unflushed data due.
+func flushDue(unflushed int64, ticks int, reclaiming bool) bool {
+	return unflushed >= smallFlushBytes || unflushed > 0 && (ticks >= maxFlushDelayTicks || reclaiming)
 }
 
-// reclaim deletes files of records that retention or a delete removed. It does so one round after
-// the last reference is gone, so that readers who found the files earlier can finish. It excludes
-// snapshots, which would miss the files.
+// reclaim deletes the files of records removed by retention or a queue deletion. It waits one tick
+// after the last reference is gone, so that readers that found the files earlier can finish. It
+// holds the snapshot lock because a concurrent snapshot would miss the files.
 func (b *Broker) reclaim() error {
-	b.snaps.mu.Lock()
-	defer b.snaps.mu.Unlock()
-	if err := b.segs.Remove(b.gone); err != nil {
+	b.snapshots.mu.Lock()
+	defer b.snapshots.mu.Unlock()
+	if err := b.segments.Remove(b.pendingRemovals); err != nil {
 		return err
 	}
-	gone, err := b.state.Reclaim()
-	b.gone = gone
+	removals, err := b.state.Reclaim()
+	b.pendingRemovals = removals
 	return err
 }
 
@@ -107,19 +107,18 @@ func (b *Broker) flush() error {
 	return b.node.Flush()
 }
 
-// watchDisk checks whether the disk still has its reserve. A file system that does not report its
-// free space (in memory) is never full.
-func (b *Broker) watchDisk() {
-	usage, err := b.disk.GetDiskUsage(b.o.Dir)
+// checkDiskSpace checks whether the disk still has its reserve. A file system that does not report
+// its free space (in memory) is never full.
+func (b *Broker) checkDiskSpace() {
+	usage, err := b.disk.GetDiskUsage(b.opts.Dir)
 	full := err == nil && usage.AvailBytes < diskReserve
-	if was := b.full.Swap(full); was == full {
+	if was := b.diskFull.Swap(full); was == full {
 		return
 	}
 	if full {
-		b.o.Log.Error().Str("dir", b.o.Dir).Uint64("free", usage.AvailBytes).Uint64("wanted", diskReserve).
-			Msg("the disk of the data folder is nearly full: pushes are refused with 507 until so many bytes are " +
-				"free; make room, or let retention take more")
+		b.opts.Log.Error().Str("dir", b.opts.Dir).Uint64("free", usage.AvailBytes).Uint64("wanted", diskReserve).
+			Msg("disk is nearly full, rejecting pushes with 507; free disk space or shorten retention")
 	} else {
-		b.o.Log.Info().Msg("the disk of the data folder has room again")
+		b.opts.Log.Info().Msg("disk space recovered, accepting pushes again")
 	}
 }

@@ -2,23 +2,29 @@ package broker
 
 import "testing"
 
-// TestFlushDue checks when a round flushes: much data at once, little data after six rounds, and
-// any data at once if files wait to be deleted. Without data it never flushes.
+// A tick flushes a large backlog at once, a small one after six ticks, and any backlog if files
+// await deletion. It never flushes without data.
 func TestFlushDue(t *testing.T) {
 	for _, c := range []struct {
 		unflushed  int64
-		rounds     int
+		ticks      int
 		reclaiming bool
 		due        bool
 	}{
-		{0, 1, false, false}, {0, 100, false, false}, {0, 100, true, false},
-		{1, 1, false, false}, {1, flushRounds - 1, false, false}, {1, flushRounds, false, true},
-		{1, flushRounds + 1, false, true},
-		{1, 1, true, true},
-		{flushSmall - 1, 1, false, false}, {flushSmall, 1, false, true}, {flushBytes, 1, false, true},
+		{unflushed: 0, ticks: 1},
+		{unflushed: 0, ticks: 100},
+		{unflushed: 0, ticks: 100, reclaiming: true},
+		{unflushed: 1, ticks: 1},
+		{unflushed: 1, ticks: maxFlushDelayTicks - 1},
+		{unflushed: 1, ticks: maxFlushDelayTicks, due: true},
+		{unflushed: 1, ticks: maxFlushDelayTicks + 1, due: true},
+		{unflushed: 1, ticks: 1, reclaiming: true, due: true},
+		{unflushed: smallFlushBytes - 1, ticks: 1},
+		{unflushed: smallFlushBytes, ticks: 1, due: true},
+		{unflushed: flushBytes, ticks: 1, due: true},
 	} {
-		if got := flushDue(c.unflushed, c.rounds, c.reclaiming); got != c.due {
-			t.Errorf("%d bytes, round %d, files wait %v: due is %v", c.unflushed, c.rounds, c.reclaiming, got)
+		if got := flushDue(c.unflushed, c.ticks, c.reclaiming); got != c.due {
+			t.Errorf("flushDue(%d, %d, %v) = %v", c.unflushed, c.ticks, c.reclaiming, got)
 		}
 	}
 }

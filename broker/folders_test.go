@@ -25,47 +25,44 @@ import (
 	"queen/internal/record"
 )
 
-// Folders of earlier builds, and what each must give back, are in testdata/folders (see README.md
-// there). Every build must open them all.
+// fixturesDir holds data directories of earlier builds and their expected contents; see the
+// README.md there.
+const fixturesDir = "testdata/folders"
 
-const foldersDir = "testdata/folders"
+var newFixtureName = flag.String("write", "", "write a data directory fixture with this name, such as v1-2762678")
 
-var writeFolder = flag.String("write", "",
-	"name of a folder that TestFolders makes with this build, such as v1-2762678")
+// manualClock is a fake wall clock, so that a dump does not depend on when the test runs.
+type manualClock struct{ now time.Time }
 
-// folderClock is a wall clock that only moves when told to, so that the listing of a folder does
-// not depend on the day of the test.
-type folderClock struct{ at time.Time }
-
-func (c *folderClock) options(t testing.TB, dir string) Options {
-	began := c.at
-	o := options(t, dir)
-	o.Now = func() time.Time { return c.at }
-	o.Elapsed = func() time.Duration { return c.at.Sub(began) }
+func (c *manualClock) options(t testing.TB, dir string) Options {
+	startTime := c.now
+	o := diskOptions(t, dir)
+	o.Now = func() time.Time { return c.now }
+	o.Elapsed = func() time.Duration { return c.now.Sub(startTime) }
 	return o
 }
 
-// TestFolders checks that this build opens the folder of every earlier build, as a kill left it,
-// with all its content, and can continue with it.
-func TestFolders(t *testing.T) {
-	if *writeFolder != "" {
-		makeArchive(t, *writeFolder)
+// This build opens the data directory that each earlier build left after a kill, finds all its
+// contents, and can keep writing to it.
+func TestOpensDataDirsOfEarlierBuilds(t *testing.T) {
+	if *newFixtureName != "" {
+		writeFixture(t, *newFixtureName)
 	}
-	archives, err := filepath.Glob(filepath.Join(foldersDir, "*.tar.zst"))
+	archives, err := filepath.Glob(filepath.Join(fixturesDir, "*.tar.zst"))
 	if err != nil || len(archives) == 0 {
-		t.Fatalf("no folders in %s: %v", foldersDir, err)
+		t.Fatalf("no fixtures in %s: %v", fixturesDir, err)
 	}
 	for _, archive := range archives {
 		name := strings.TrimSuffix(filepath.Base(archive), ".tar.zst")
 		t.Run(name, func(t *testing.T) {
-			golden, err := os.ReadFile(filepath.Join(foldersDir, name+".txt"))
+			golden, err := os.ReadFile(filepath.Join(fixturesDir, name+".txt"))
 			if err != nil {
 				t.Fatal(err)
 			}
 			head, want, _ := strings.Cut(string(golden), "\n")
 			var now record.Micros
 			var applied uint64
-			if _, err := fmt.Sscanf(head, listingHead, &now, &applied); err != nil {
+			if _, err := fmt.Sscanf(head, dumpHeader, &now, &applied); err != nil {
 				t.Fatalf("first line %q: %v", head, err)
 			}
 			dir := filepath.Join(t.TempDir(), "data")
@@ -73,66 +70,66 @@ func TestFolders(t *testing.T) {
 			if at := loadedIndex(t, dir); at >= applied {
 				t.Errorf("the state alone is at entry %d of %d: nothing is left to replay", at, applied)
 			}
-			openEarlier(t, dir, now, want)
+			verifyFixture(t, dir, now, want)
 			lost := filepath.Join(t.TempDir(), "lost")
 			unpack(t, archive, lost)
-			// and its snapshot can replace its state
+			// The snapshot must be able to replace the state and the segments.
 			if _, err := os.Stat(filepath.Join(lost, snapshotsDir)); err == nil {
 				must(t, os.RemoveAll(filepath.Join(lost, stateDir)))
 				must(t, os.RemoveAll(filepath.Join(lost, segmentsDir)))
-				openEarlier(t, lost, now, want)
+				verifyFixture(t, lost, now, want)
 			}
 		})
 	}
 }
 
-// openEarlier opens a folder whose log clock is at now, and compares its content.
-func openEarlier(t *testing.T, dir string, now record.Micros, want string) {
-	clock := &folderClock{now.Time()}
-	b := start(t, clock.options(t, dir))
-	first := list(t, b)
-	same(t, "as it was left", first.text, want)
-	duplicates(t, b, first)
-	windowOpen(t, b, first)
-	same(t, "after the duplicates", list(t, b).text, want)
+// verifyFixture opens a directory whose log clock is at now, and compares its content.
+func verifyFixture(t *testing.T, dir string, now record.Micros, want string) {
+	clock := &manualClock{now: now.Time()}
+	b := startBroker(t, clock.options(t, dir))
+	first := dumpBroker(t, b)
+	requireSameDump(t, "after opening", first.text, want)
+	checkAllDuplicates(t, b, first)
+	checkOpenWindow(t, b, first)
+	requireSameDump(t, "after the duplicates", dumpBroker(t, b).text, want)
 
-	grow(t, b, first)
-	grown := list(t, b)
+	checkWritable(t, b, first)
+	grown := dumpBroker(t, b)
 	if n := len(first.records) + len(first.partitions) + 1; len(grown.records) != n {
 		t.Errorf("%d records, want %d: one more in each partition, and a new one", len(grown.records), n)
 	}
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b = start(t, clock.options(t, dir))
-	same(t, "closed and opened again", list(t, b).text, grown.text)
-	duplicates(t, b, grown)
+	b = startBroker(t, clock.options(t, dir))
+	requireSameDump(t, "closed and opened again", dumpBroker(t, b).text, grown.text)
+	checkAllDuplicates(t, b, grown)
 
-	// The led clock advances by at most a second per command. After this many commands, documents
-	// that live as long as a lease have expired.
-	for range shortLife/time.Second + 1 {
-		clock.at = clock.at.Add(time.Second)
+	// The TTL clock advances by at most a second per command. After this many commands, the entries
+	// with shortTTL have expired.
+	for range shortTTL/time.Second + 1 {
+		clock.now = clock.now.Add(time.Second)
 		if _, err := b.Propose(t.Context(), command.KindTick, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
-	left := list(t, b).documents
-	gone := 0
-	for key, d := range first.documents {
-		if _, there := left[key]; there == (d.Expires <= now+record.Micros(shortLife/time.Microsecond)) {
-			t.Errorf("document %s, which expires at %d, is there at %s: %v",
-				key, d.Expires, record.MicrosOf(clock.at).ISO(), there)
-		} else if !there {
-			gone++
+	left := dumpBroker(t, b).entries
+	expired := 0
+	for key, d := range first.entries {
+		if _, exists := left[key]; exists == (d.Expires <= now+record.Micros(shortTTL/time.Microsecond)) {
+			t.Errorf("entry %s expires at %d; exists at %s = %v",
+				key, d.Expires, record.MicrosOf(clock.now).ISO(), exists)
+		} else if !exists {
+			expired++
 		}
 	}
-	if gone == 0 || gone == len(first.documents) {
-		t.Errorf("%d of %d documents have expired: not the case that is meant", gone, len(first.documents))
+	if expired == 0 || expired == len(first.entries) {
+		t.Errorf("setup: %d of %d entries expired, want some but not all", expired, len(first.entries))
 	}
 }
 
-// same compares two listings line by line.
-func same(t *testing.T, when, got, want string) {
+// requireSameDump compares two dumps line by line.
+func requireSameDump(t *testing.T, when, got, want string) {
 	t.Helper()
 	g, w := strings.Split(got, "\n"), strings.Split(want, "\n")
 	for i := range max(len(g), len(w)) {
@@ -140,83 +137,85 @@ func same(t *testing.T, when, got, want string) {
 		case i >= len(g):
 			t.Fatalf("%s: missing from line %d on: %s", when, i+2, w[i])
 		case i >= len(w):
-			t.Fatalf("%s: too much: %s", when, g[i])
+			t.Fatalf("%s: unexpected line: %s", when, g[i])
 		case g[i] != w[i]:
 			t.Fatalf("%s: line %d is\n%s\nwant\n%s", when, i+2, g[i], w[i])
 		}
 	}
 }
 
-// duplicates pushes every transaction id of a listing again, in one append per partition, and
+// checkAllDuplicates pushes every transaction ID of a dump again, in one append per partition, and
 // expects only duplicates.
-func duplicates(t *testing.T, b *Broker, l *everything) {
+func checkAllDuplicates(t *testing.T, b *Broker, dump *brokerDump) {
 	t.Helper()
-	for _, p := range l.partitions {
+	for _, p := range dump.partitions {
 		var messages []segment.Message
 		var want []state.Dup
-		for _, r := range l.records {
+		for _, r := range dump.records {
 			if r.queue == p.queue && r.partition == p.name {
-				want = append(want, state.Dup{Index: len(want), Offset: r.offset, ID: folderID(r.tx)})
+				want = append(want, state.Dup{Index: len(want), Offset: r.offset, ID: fixtureMessageID(r.tx)})
 				messages = append(messages, segment.Message{
 					ID: [16]byte{99}, TxID: []byte(r.tx), Payload: []byte(`"again"`),
 				})
 			}
 		}
-		answer, err := b.Propose(t.Context(), command.KindPush, onePush(t, p.queue, p.name, messages...))
+		response, err := b.Propose(t.Context(), command.KindPush, encodePush(t, p.queue, p.name, messages...))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a := answer.(*state.PushResult).Appends[0]; a.Base != -1 || !slices.Equal(a.Dups, want) {
+		if a := response.(*state.PushResult).Appends[0]; a.Base != -1 || !slices.Equal(a.Dups, want) {
 			t.Errorf("the records of %q/%q again: %+v, want duplicates of %+v", p.queue, p.name, a, want)
 		}
 	}
 }
 
-// windowOpen lists the window whose intent is in the folder.
-func windowOpen(t *testing.T, b *Broker, l *everything) {
+// checkOpenWindow lists the window whose intent is in the directory.
+func checkOpenWindow(t *testing.T, b *Broker, dump *brokerDump) {
 	t.Helper()
-	q, ok := b.Queues(record.DefaultTenant, "lake").Find(folderQueue)
+	q, ok := b.Queues(record.DefaultTenant, "lake").Find(fixtureQueue)
 	if !ok {
-		t.Fatalf("no queue %q", folderQueue)
+		t.Fatalf("no queue %q", fixtureQueue)
 	}
-	w, err := b.Log(record.DefaultTenant).Listing(t.Context(), q.ID, folderSink, 2)
+	w, err := b.Log(record.DefaultTenant).Listing(t.Context(), q.ID, fixtureSink, 2)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if tail := b.segs.View(q.ID).Tail(); tail.Seg < 2 {
-		t.Errorf("the log of %q ends in segment %d: no sealed one was kept", folderQueue, tail.Seg)
+	if tail := b.segments.View(q.ID).Tail(); tail.Seg < 2 {
+		t.Errorf("log of %q ends in segment %d, want at least one sealed segment", fixtureQueue, tail.Seg)
 	}
 	inside := 0
-	for _, r := range l.records {
-		if r.queue == folderQueue && r.ts >= w.Start && r.ts < w.End {
+	for _, r := range dump.records {
+		if r.queue == fixtureQueue && r.ts >= w.Start && r.ts < w.End {
 			inside++
 		}
 	}
 	got := int(w.Records)
 	if inside == 0 || got != inside {
-		t.Errorf("window 2 of %q has %d records, the listing %d between its bounds", folderQueue, got, inside)
+		t.Errorf("window 2 of %q has %d records, the dump has %d between its bounds", fixtureQueue, got, inside)
 	}
 }
 
-// grow pushes one record into every partition of a listing and into a new one, and checks the
-// version of every document.
-func grow(t *testing.T, b *Broker, l *everything) {
+// checkWritable pushes one record into every partition of a dump and into a new one, and checks the
+// version of every KV entry.
+func checkWritable(t *testing.T, b *Broker, dump *brokerDump) {
 	t.Helper()
-	for _, p := range append(slices.Clone(l.partitions), listedPartition{queue: "new queue", name: "new"}) {
+	for _, p := range append(slices.Clone(dump.partitions), listedPartition{queue: "new queue", name: "new"}) {
 		tx := fmt.Sprintf("grown %s/%s", p.queue, p.name)
-		m := segment.Message{ID: folderID(tx), TxID: []byte(tx), Payload: []byte(`{"grown":true}`)}
-		answer, err := b.Propose(t.Context(), command.KindPush, onePush(t, p.queue, p.name, m))
+		m := segment.Message{ID: fixtureMessageID(tx), TxID: []byte(tx), Payload: []byte(`{"grown":true}`)}
+		response, err := b.Propose(t.Context(), command.KindPush, encodePush(t, p.queue, p.name, m))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r := answer.(*state.PushResult); r.Appends[0].Base != p.next || len(r.Appends[0].Dups) != 0 {
+		if r := response.(*state.PushResult); r.Appends[0].Base != p.next || len(r.Appends[0].Dups) != 0 {
 			t.Errorf("a new record of %q/%q: %+v, want offset %d", p.queue, p.name, r.Appends[0], p.next)
 		}
 	}
-	for name, d := range l.documents {
+	for name, d := range dump.entries {
 		ns, key, _ := strings.Cut(name, " ")
 		old := d.Version + 1_000_000
-		out := batch(t, b, kv.Op{Kind: kv.Put, NS: ns, Key: key, Value: []byte(`"stale"`), Forever: true, Expect: &old},
+		out := mustKVBatch(t, b, kv.Op{
+			Kind: kv.Put, NS: ns, Key: key, Value: []byte(`"stale"`), Forever: true, Expect: &old,
+		},
 			kv.Op{Kind: kv.Check, NS: ns, Key: key, Expect: &d.Version})
 		if out[0].Applied || out[0].Reason != kv.ReasonVersion || !out[1].Applied {
 			t.Errorf("document %s at version %d: %+v", name, d.Version, out)
@@ -224,28 +223,28 @@ func grow(t *testing.T, b *Broker, l *everything) {
 	}
 }
 
-// batch runs operations of any namespace.
-func batch(t *testing.T, b *Broker, ops ...kv.Op) []kv.Result {
+// mustKVBatch runs operations of any namespace.
+func mustKVBatch(t *testing.T, b *Broker, ops ...kv.Op) []kv.Result {
 	t.Helper()
 	if err := kv.Validate(ops); err != nil {
 		t.Fatal(err)
 	}
-	tenant, err := tenantID(record.DefaultTenant)
+	tenant, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer, err := b.Propose(t.Context(), command.KindKV, command.KV{Tenant: tenant, Ops: ops}.Append(nil))
+	response, err := b.Propose(t.Context(), command.KindKV, command.KV{Tenant: tenant, Ops: ops}.Append(nil))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer.(*kv.Outcome).Results
+	return response.(*kv.Outcome).Results
 }
 
-// onePush returns a push of some messages as a node would build it, with the flag for line breaks
-// in payloads.
-func onePush(t testing.TB, queue, partition string, messages ...segment.Message) []byte {
+// encodePush returns a push of some messages as a node would build it, with the flag for line
+// breaks in payloads.
+func encodePush(t testing.TB, queue, partition string, messages ...segment.Message) []byte {
 	t.Helper()
-	tenant, err := tenantID(record.DefaultTenant)
+	tenant, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -260,7 +259,7 @@ func onePush(t testing.TB, queue, partition string, messages ...segment.Message)
 	return p.Append(nil)
 }
 
-// loadedIndex returns the raft index of a folder's state before any replay. It changes nothing.
+// loadedIndex returns the raft index of a directory's state before any replay. It changes nothing.
 func loadedIndex(t *testing.T, dir string) uint64 {
 	t.Helper()
 	segs, err := segment.Open(segment.Options{FS: vfs.Default, Dir: filepath.Join(dir, segmentsDir), Generation: 1})
@@ -281,7 +280,7 @@ func loadedIndex(t *testing.T, dir string) uint64 {
 	return s.Applied()
 }
 
-// pack writes a folder as one compressed tar, with the files sorted by name.
+// pack writes a directory as one compressed tar, with the files sorted by name.
 func pack(dir, archive string) error {
 	var out bytes.Buffer
 	z, err := zstd.NewWriter(&out, zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithEncoderConcurrency(1))
@@ -333,9 +332,8 @@ func unpack(t *testing.T, archive, dir string) {
 		}
 		name := filepath.Join(dir, filepath.FromSlash(h.Name))
 		text, err := io.ReadAll(r)
-		if err := errors.Join(err, os.MkdirAll(filepath.Dir(name), 0o755),
-			os.WriteFile(name, text, 0o644)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		must(t, os.MkdirAll(filepath.Dir(name), 0o755))
+		must(t, os.WriteFile(name, text, 0o644))
 	}
 }

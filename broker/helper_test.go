@@ -19,14 +19,18 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// options returns the options of a node on the disk in dir. A fatal error fails the test.
-func options(t testing.TB, dir string) Options {
-	return Options{Dir: dir, NodeID: 1, Now: time.Now, Log: zerolog.Nop(), Fatal: func(err error) {
-		t.Error("fatal:", err)
-	}}
+// diskOptions returns the options of a node on disk in dir. A fatal error fails the test.
+func diskOptions(t testing.TB, dir string) Options {
+	return Options{
+		Dir:    dir,
+		NodeID: 1,
+		Now:    time.Now,
+		Log:    zerolog.Nop(),
+		Fatal:  func(err error) { t.Error("fatal:", err) },
+	}
 }
 
-func start(t testing.TB, o Options) *Broker {
+func startBroker(t testing.TB, o Options) *Broker {
 	t.Helper()
 	b, err := New(o)
 	if err != nil {
@@ -45,8 +49,8 @@ func start(t testing.TB, o Options) *Broker {
 	return b
 }
 
-// message returns record n of a test. Its content follows from n and the size.
-func message(n uint64, size int) segment.Message {
+// testMessage returns record n of a test. Its content follows from n and the size.
+func testMessage(n uint64, size int) segment.Message {
 	var m segment.Message
 	binary.BigEndian.PutUint64(m.ID[8:], n)
 	m.TxID = fmt.Appendf(nil, "tx-%d", n)
@@ -59,13 +63,13 @@ func message(n uint64, size int) segment.Message {
 func pushBody(queue, partition string, first uint64, count, size int) []byte {
 	var block []byte
 	for i := range count {
-		block = segment.AppendMessage(block, message(first+uint64(i), size))
+		block = segment.AppendMessage(block, testMessage(first+uint64(i), size))
 	}
 	p := command.Push{
 		Queues:  []command.PushQueue{{Name: queue}},
 		Appends: []command.PushAppend{{Partition: partition, Count: count, Block: block}},
 	}
-	tenant, err := tenantID(record.DefaultTenant)
+	tenant, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		panic(err)
 	}
@@ -76,13 +80,13 @@ func pushBody(queue, partition string, first uint64, count, size int) []byte {
 func push(
 	ctx context.Context, b *Broker, queue, partition string, first uint64, count, size int,
 ) (*state.PushResult, error) {
-	answer, err := b.Propose(ctx, command.KindPush, pushBody(queue, partition, first, count, size))
+	response, err := b.Propose(ctx, command.KindPush, pushBody(queue, partition, first, count, size))
 	if err != nil {
 		return nil, err
 	}
-	r, ok := answer.(*state.PushResult)
+	r, ok := response.(*state.PushResult)
 	if !ok {
-		return nil, fmt.Errorf("a push was answered with %T", answer)
+		return nil, fmt.Errorf("unexpected push result of type %T", response)
 	}
 	return r, nil
 }

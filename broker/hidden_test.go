@@ -10,68 +10,67 @@ import (
 	"queen/internal/record"
 )
 
-// names returns the queues that a sink sees in the list of all queues.
-func (a *audit) names(sink string) []string {
+// queueNames returns the queues that a sink sees in the list of all queues.
+func (a *retentionAudit) queueNames(sink string) []string {
 	var names []string
-	for _, q := range (&queues{state: a.n.State, tenant: a.tenant(), sink: sink}).List() {
+	for _, q := range (&tenantQueues{state: a.run.State, tenant: a.tenant(), sink: sink}).List() {
 		names = append(names, q.Name)
 	}
 	return names
 }
 
-// TestDeletedQueueIsOfWhoHasItsWindow checks that a queue deleted during an open window stays
-// visible to the sink of that window, also in the list of all queues, where a sink of `*` finds it
-// after a restart. No other sink sees it: that one would have its records both in an object and in
-// `lost`.
-func TestDeletedQueueIsOfWhoHasItsWindow(t *testing.T) {
-	a := newAudit(t, 1)
-	defer func() { a.n.close() }()
-	open, behind := a.lakes[0], a.lakes[1] // of the same queue
-	a.push(open.queue)
-	for _, l := range []*lake{open, behind} {
-		a.put(l, "start", `{"start":"earliest","wait":0}`)
+// A queue deleted during an open window stays visible to the sink of that window, also in List,
+// where a sink of `*` finds it after a restart. No other sink may see it, or it would have the
+// records both in an object and in `lost`.
+func TestDeletedQueueIsVisibleOnlyToSinkWithOpenWindow(t *testing.T) {
+	a := newRetentionAudit(t, 1)
+	defer func() { a.run.close() }()
+	owner, other := a.sinks[0], a.sinks[1] // of the same queue
+	a.push(owner.queue)
+	for _, l := range []*modelSink{owner, other} {
+		a.putSinkEntry(l, "start", `{"start":"earliest","wait":0}`)
 	}
-	a.at += 1_000_000
+	a.now += 1_000_000
 	a.apply(command.KindTick, nil)
-	info, _ := a.find(open.sink, open.queue)
-	a.begin(open, a.n.Now())
-	a.list(open)
-	a.apply(command.KindDelete, command.Delete{Tenant: a.tenant(), Queue: open.queue}.Append(nil))
+	info, _ := a.find(owner.sink, owner.queue)
+	a.openWindow(owner, a.run.Now())
+	a.listWindow(owner)
+	a.apply(command.KindDelete, command.Delete{Tenant: a.tenant(), Queue: owner.queue}.Append(nil))
 	a.crash()
-	a.put(behind, "intent", fmt.Sprintf(`{"k":1,"tStart":0,"tEnd":%d}`, open.end))
-	if _, err := a.log().Listing(t.Context(), info.ID, behind.sink, 1); !errors.Is(err, errNoQueue) {
-		t.Errorf("a window of another sink, listed in the deleted queue: %v", err)
+	a.putSinkEntry(other, "intent", fmt.Sprintf(`{"k":1,"tStart":0,"tEnd":%d}`, owner.end))
+	if _, err := a.log().Listing(t.Context(), info.ID, other.sink, 1); !errors.Is(err, errNoQueue) {
+		t.Errorf("another sink listing the deleted queue: got %v, want errNoQueue", err)
 	}
-	if got := a.names(open.sink); !slices.Equal(got, []string{open.queue}) {
-		t.Errorf("the list of all queues, for who has a window open: %q", got)
+	if got := a.queueNames(owner.sink); !slices.Equal(got, []string{owner.queue}) {
+		t.Errorf("queues of the sink with the open window: %q", got)
 	}
-	if got := a.names(behind.sink); len(got) > 0 {
-		t.Errorf("the list of all queues, for another sink: %q", got)
+	if got := a.queueNames(other.sink); len(got) > 0 {
+		t.Errorf("queues of another sink: %q, want none", got)
 	}
-	a.push(open.queue) // there is a queue of that name again
-	for _, sink := range []string{open.sink, behind.sink} {
-		if got := a.names(sink); !slices.Equal(got, []string{open.queue}) {
-			t.Errorf("the list of all queues with a new one of the name, for %s: %q", sink, got)
+	a.push(owner.queue) // recreates the queue
+	for _, sink := range []string{owner.sink, other.sink} {
+		if got := a.queueNames(sink); !slices.Equal(got, []string{owner.queue}) {
+			t.Errorf("queues of sink %s after recreation: %q", sink, got)
 		}
 	}
-	a.list(open)
-	a.commit(open)
-	if is, _ := a.find(open.sink, open.queue); is.ID == info.ID {
-		t.Error("the deleted queue is still shown when its window is real")
+	a.listWindow(owner)
+	a.commit(owner)
+	if found, _ := a.find(owner.sink, owner.queue); found.ID == info.ID {
+		t.Error("deleted queue is still visible after its window was committed")
 	}
-	if open.lost > 0 || len(open.got) == 0 {
-		t.Errorf("%d records lost, %d in objects", open.lost, len(open.got))
+	if owner.lost > 0 || len(owner.committed) == 0 {
+		t.Errorf("%d records lost, %d in objects", owner.lost, len(owner.committed))
 	}
-	list, err := a.log().Listing(t.Context(), mustFind(a, behind), behind.sink, 1)
+	list, err := a.log().Listing(t.Context(), mustFind(a, other), other.sink, 1)
 	if err != nil || list.Records != 0 || len(list.Lost) == 0 {
-		t.Errorf("what the other sink did not read: %d records, lost %v, %v", list.Records, list.Lost, err)
+		t.Errorf("other sink: %d records, lost %v, %v; want only lost records", list.Records, list.Lost, err)
 	}
 }
 
-func mustFind(a *audit, l *lake) record.QueueID {
+func mustFind(a *retentionAudit, l *modelSink) record.QueueID {
 	info, ok := a.find(l.sink, l.queue)
 	if !ok {
-		a.t.Fatal("no queue of the name")
+		a.t.Fatal("queue not found")
 	}
 	return info.ID
 }

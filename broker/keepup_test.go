@@ -10,7 +10,7 @@ import (
 
 const minute = record.Micros(60_000_000)
 
-// TestRetentionWaitsForASinkThatKeepsUp checks that retention of 60 s loses nothing with windows of
+// Retention of 60 s loses nothing with windows of
 // 5 minutes, although every record is past its deadline long before its window closes (contract
 // S10). The same holds for maxWaitTimeSeconds. A sink that is behind by more than two windows, the
 // guard and a minute loses records, and each offset is reported. A hold prevents that, up to its
@@ -22,36 +22,36 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 		upload  record.Micros // from the end of a window to its pointer
 		loses   bool
 	}{
-		{"at once", seconds(60, 0, 0), 0, false},
-		{"within a window", seconds(60, 0, 0), 5 * minute, false},
-		{"maxWaitTimeSeconds", seconds(0, 60, 0), 5 * minute, false},
-		{"too slow", seconds(60, 0, 0), 25 * minute, true},
-		{"too slow, held", seconds(60, 0, 3600), 25 * minute, false},
-		{"too slow, held for less", seconds(60, 0, 600), 25 * minute, true},
-		{"too slow, held, maxWaitTimeSeconds", seconds(0, 60, 3600), 25 * minute, true},
+		{"at once", retentionOptions(60, 0, 0), 0, false},
+		{"within a window", retentionOptions(60, 0, 0), 5 * minute, false},
+		{"maxWaitTimeSeconds", retentionOptions(0, 60, 0), 5 * minute, false},
+		{"too slow", retentionOptions(60, 0, 0), 25 * minute, true},
+		{"too slow, held", retentionOptions(60, 0, 3600), 25 * minute, false},
+		{"too slow, held for less", retentionOptions(60, 0, 600), 25 * minute, true},
+		{"too slow, held, maxWaitTimeSeconds", retentionOptions(0, 60, 3600), 25 * minute, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			a := newAudit(t, 1)
-			l := a.lakes[0]
+			a := newRetentionAudit(t, 1)
+			l := a.sinks[0]
 			for other := range a.pushed {
-				other.adopted = other == l
+				other.started = other == l
 			}
-			a.put(l, "start", fmt.Sprintf(`{"start":"earliest","wait":%d}`, 2*5*minute+5_000_000+minute))
+			a.putSinkEntry(l, "start", fmt.Sprintf(`{"start":"earliest","wait":%d}`, 2*5*minute+5_000_000+minute))
 			a.apply(command.KindConfigure,
 				command.Configure{Tenant: a.tenant(), Queue: l.queue, Options: tc.options}.Append(nil))
-			l.at = record.Beginning
-			var first, closed record.Micros // stamp of the open window's first record; when its end was decided
+			l.position = record.Beginning
+			var first, closed record.Micros // timestamp of the open window's first record; when its end was decided
 			for range 1440 {                // two hours
 				a.push(l.queue)
-				if a.at += 5_000_000; first == 0 {
-					first = a.at
+				if a.now += 5_000_000; first == 0 {
+					first = a.now
 				}
 				switch {
-				case l.end == 0 && a.at-first >= 5*minute:
-					closed, first = a.at, 0
-					a.begin(l, a.at-5_000_000)
-					a.list(l)
-				case l.end != 0 && a.at-closed >= tc.upload:
+				case l.end == 0 && a.now-first >= 5*minute:
+					closed, first = a.now, 0
+					a.openWindow(l, a.now-5_000_000)
+					a.listWindow(l)
+				case l.end != 0 && a.now-closed >= tc.upload:
 					a.commit(l)
 				}
 				for a.retain() {
@@ -60,25 +60,26 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 			if (a.lost > 0) != tc.loses || a.objects == 0 {
 				t.Errorf("%d records in objects, %d lost", a.objects, a.lost)
 			}
-			for _, other := range a.lakes[1:] {
-				other.adopted = false
+			for _, other := range a.sinks[1:] {
+				other.started = false
 			}
-			a.end()
-			a.n.close()
+			a.finish()
+			a.run.close()
 		})
 	}
 }
 
-// seconds returns the options of a queue: retentionSeconds, maxWaitTimeSeconds, and the cap of a
-// hold; 0 = not set.
-func seconds(retention, most, hold int64) []command.Option {
-	options := []command.Option{{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
+// retentionOptions returns the options of a queue: retentionSeconds, maxWaitTimeSeconds, and the
+// cap of a hold; 0 = not set.
+func retentionOptions(retention, maxWait, hold int64) []command.Option {
+	options := []command.Option{
+		{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
 		{Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: retention},
-		{Number: command.OptMaxWaitTimeSeconds, Type: command.TypeInt, Int: most}}
+		{Number: command.OptMaxWaitTimeSeconds, Type: command.TypeInt, Int: maxWait},
+	}
 	if hold > 0 {
-		options = append(options, command.Option{
-			Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: "default",
-		},
+		options = append(options,
+			command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: "default"},
 			command.Option{Number: command.OptRetentionSinkHoldMaxSeconds, Type: command.TypeInt, Int: hold})
 	}
 	return options

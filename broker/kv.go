@@ -14,48 +14,49 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// sinkNamespace is the KV namespace of the sink's rows.
+// sinkNamespace is the KV namespace of the sink's entries.
 const sinkNamespace = state.SinkNamespace
 
-// documents is the sink's KV. Each batch is one command in the raft log, even if it only reads.
-type documents struct {
-	propose func(context.Context, command.Kind, []byte) (any, error)
-	tenant  [16]byte
-	bad     error
+// replicatedKV implements sinkapi.KV. Each batch is one command in the raft log, even if it only
+// reads.
+type replicatedKV struct {
+	propose   func(context.Context, command.Kind, []byte) (any, error)
+	tenant    [16]byte
+	tenantErr error // set if the tenant name is not a UUID
 }
 
-var _ sinkapi.KV = (*documents)(nil)
+var _ sinkapi.KV = (*replicatedKV)(nil)
 
 // Batch runs ops as one log entry.
-func (d *documents) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
-	if d.bad != nil {
-		return nil, nil, d.bad
+func (s *replicatedKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
+	if s.tenantErr != nil {
+		return nil, nil, s.tenantErr
 	}
-	batch, err := operations(ops)
+	batch, err := toKVOps(ops)
 	if err != nil {
 		return nil, nil, err
 	}
-	answer, err := d.propose(ctx, command.KindKV, command.KV{Tenant: d.tenant, Ops: batch}.Append(nil))
+	response, err := s.propose(ctx, command.KindKV, command.KV{Tenant: s.tenant, Ops: batch}.Append(nil))
 	if err != nil {
 		return nil, nil, fmt.Errorf("kv batch: %w", err)
 	}
-	out, ok := answer.(*kv.Outcome)
+	out, ok := response.(*kv.Outcome)
 	if !ok || out.Lost == nil && len(out.Results) != len(ops) {
-		return nil, nil, fmt.Errorf("kv batch: %w: the state answered %T", sinkapi.ErrOutcomeUnknown, answer)
+		return nil, nil, fmt.Errorf("kv batch: %w: unexpected result of type %T", sinkapi.ErrOutcomeUnknown, response)
 	}
 	if l := out.Lost; l != nil {
 		return nil, &sinkapi.Conflict{Index: l.FailedIndex, Reason: l.Reason, Version: l.Version, Value: l.Value}, nil
 	}
 	results := make([]sinkapi.Result, len(ops))
 	for i, r := range out.Results {
-		results[i] = result(ops[i], r)
+		results[i] = toSinkResult(ops[i], r)
 	}
 	return results, nil, nil
 }
 
-// operations converts the sink's operations to those of package kv, and validates them: every
+// toKVOps converts the sink's operations to those of package kv, and validates them: every
 // command in the log must be applicable.
-func operations(ops []sinkapi.Op) ([]kv.Op, error) {
+func toKVOps(ops []sinkapi.Op) ([]kv.Op, error) {
 	out := make([]kv.Op, len(ops))
 	for i, op := range ops {
 		kind, known := kv.KindOf(string(op.Kind))
@@ -77,7 +78,7 @@ func operations(ops []sinkapi.Op) ([]kv.Op, error) {
 		}
 		if op.TTL != 0 {
 			if op.TTL < 0 || op.TTL%time.Second != 0 {
-				return nil, fmt.Errorf("kv batch: operation %d: a life of %s, must be whole seconds", i, op.TTL)
+				return nil, fmt.Errorf("kv batch: operation %d: TTL %s must be positive whole seconds", i, op.TTL)
 			}
 			o.TTL = record.Micros(op.TTL / time.Microsecond)
 		}
@@ -97,16 +98,16 @@ func operations(ops []sinkapi.Op) ([]kv.Op, error) {
 	return out, nil
 }
 
-func result(op sinkapi.Op, r kv.Result) sinkapi.Result {
+func toSinkResult(op sinkapi.Op, r kv.Result) sinkapi.Result {
 	out := sinkapi.Result{Applied: r.Applied, Reason: r.Reason, Found: r.Found, More: r.Truncated}
 	switch op.Kind {
 	case sinkapi.OpGet:
 		if r.Found {
-			out.Entry = row(r.Row)
+			out.Entry = toSinkEntry(r.Row)
 		}
 	case sinkapi.OpGetMany, sinkapi.OpGetPrefix:
-		for _, one := range r.Rows {
-			out.Entries = append(out.Entries, row(one))
+		for _, entry := range r.Rows {
+			out.Entries = append(out.Entries, toSinkEntry(entry))
 		}
 	case sinkapi.OpDelete:
 		if !r.Applied { // after an applied delete, r holds what was deleted
@@ -118,6 +119,6 @@ func result(op sinkapi.Op, r kv.Result) sinkapi.Result {
 	return out
 }
 
-func row(r kv.Row) sinkapi.Entry {
+func toSinkEntry(r kv.Row) sinkapi.Entry {
 	return sinkapi.Entry{Key: r.Key, Value: r.Value, Version: r.Version}
 }

@@ -15,15 +15,15 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// answered returns a documents whose command is decoded into seen and gets a fixed answer.
-func answered(seen *command.KV, answer any, err error) *documents {
-	d := &documents{propose: func(_ context.Context, kind command.Kind, body []byte) (any, error) {
+// stubKV returns a replicatedKV that decodes each proposal into seen and returns a fixed result.
+func stubKV(seen *command.KV, response any, err error) *replicatedKV {
+	d := &replicatedKV{propose: func(_ context.Context, kind command.Kind, body []byte) (any, error) {
 		got, decodeErr := command.DecodeKV(body)
 		if kind != command.KindKV || decodeErr != nil {
 			return nil, errors.Join(errors.New("not a KV command"), decodeErr)
 		}
 		*seen = got
-		return answer, err
+		return response, err
 	}}
 	binary.BigEndian.PutUint64(d.tenant[8:], 1)
 	return d
@@ -51,14 +51,14 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 		{Kind: kv.GetPrefix, Rows: []kv.Row{{Key: "s3:x", Value: []byte(`5`), Version: 7}}, Truncated: true},
 	}}
 	var seen command.KV
-	got, lost, err := answered(&seen, out, nil).Batch(t.Context(), ops)
-	if err != nil || lost != nil {
-		t.Fatal(lost, err)
+	got, conflict, err := stubKV(&seen, out, nil).Batch(t.Context(), ops)
+	if err != nil || conflict != nil {
+		t.Fatal(conflict, err)
 	}
 	want := []sinkapi.Result{
 		{Applied: true, Entry: sinkapi.Entry{Key: "lease", Value: []byte(`{}`), Version: 9}},
 		{Reason: "exists", Entry: sinkapi.Entry{Key: "start", Value: []byte(`1`), Version: 3}},
-		{Applied: true}, // a deleted document has no row
+		{Applied: true}, // a delete returns no entry
 		{Found: true, Entry: sinkapi.Entry{Key: "one", Value: []byte(`3`), Version: 4}},
 		{Entries: []sinkapi.Entry{{Key: "a", Value: []byte(`4`), Version: 6}}},
 		{Entries: []sinkapi.Entry{{Key: "s3:x", Value: []byte(`5`), Version: 7}}, More: true},
@@ -76,27 +76,27 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 	}
 }
 
-func TestLostBatch(t *testing.T) {
+func TestBatchReportsConflict(t *testing.T) {
 	var seen command.KV
 	out := &kv.Outcome{Lost: &kv.Lost{FailedIndex: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}}
-	got, lost, err := answered(&seen, out, nil).Batch(t.Context(), []sinkapi.Op{
+	got, conflict, err := stubKV(&seen, out, nil).Batch(t.Context(), []sinkapi.Op{
 		{Kind: sinkapi.OpGet, Key: "a"}, {Kind: sinkapi.OpGet, Key: "b"},
 	})
-	if want := (sinkapi.Conflict{Index: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}); got != nil ||
-		err != nil || lost == nil || !reflect.DeepEqual(*lost, want) {
-		t.Errorf("results %v, lost %+v, %v", got, lost, err)
+	want := sinkapi.Conflict{Index: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}
+	if got != nil || err != nil || conflict == nil || !reflect.DeepEqual(*conflict, want) {
+		t.Errorf("results %v, conflict %+v, %v", got, conflict, err)
 	}
 }
 
 func TestBatchErrors(t *testing.T) {
 	var seen command.KV
 	ok := []sinkapi.Op{{Kind: sinkapi.OpGet, Key: "a"}}
-	if _, _, err := answered(&seen, nil, sinkapi.ErrOutcomeUnknown).
-		Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
-		t.Errorf("unclear: %v", err)
+	_, _, err := stubKV(&seen, nil, sinkapi.ErrOutcomeUnknown).Batch(t.Context(), ok)
+	if !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
+		t.Errorf("got %v, want ErrOutcomeUnknown", err)
 	}
-	if _, _, err := answered(&seen, "what", nil).Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
-		t.Errorf("a strange answer: %v", err)
+	if _, _, err := stubKV(&seen, "what", nil).Batch(t.Context(), ok); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
+		t.Errorf("result of the wrong type: got %v, want ErrOutcomeUnknown", err)
 	}
 	bad := map[string]sinkapi.Op{
 		"unknown kind":  {Kind: "append", Key: "a"},
@@ -106,7 +106,7 @@ func TestBatchErrors(t *testing.T) {
 	}
 	for want, op := range bad {
 		seen = command.KV{}
-		_, _, err := answered(&seen, nil, nil).Batch(t.Context(), []sinkapi.Op{op})
+		_, _, err := stubKV(&seen, nil, nil).Batch(t.Context(), []sinkapi.Op{op})
 		if err == nil || errors.Is(err, sinkapi.ErrOutcomeUnknown) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
 		}
@@ -116,31 +116,31 @@ func TestBatchErrors(t *testing.T) {
 	}
 }
 
-// TestApplied checks that rows are shown as this node has applied them, with their remaining led
-// time. Expired rows are not shown.
-func TestApplied(t *testing.T) {
-	b := start(t, options(t, t.TempDir()))
-	store, shown := b.KV(record.DefaultTenant), b.Applied(record.DefaultTenant)
+// The local view returns entries as this node has applied them, with their remaining TTL.
+func TestLocalKVReturnsAppliedEntries(t *testing.T) {
+	b := startBroker(t, diskOptions(t, t.TempDir()))
+	store, local := b.KV(record.DefaultTenant), b.Applied(record.DefaultTenant)
 	put := func(key string, ttl time.Duration) {
 		t.Helper()
-		_, lost, err := store.Batch(t.Context(), []sinkapi.Op{
+		_, conflict, err := store.Batch(t.Context(), []sinkapi.Op{
 			{Kind: sinkapi.OpPut, Key: key, Value: []byte(`{"a":1}`), TTL: ttl, Forever: ttl == 0},
 		})
-		if err != nil || lost != nil {
-			t.Fatal(lost, err)
+		if err != nil || conflict != nil {
+			t.Fatal(conflict, err)
 		}
 	}
 	put("s3:a", 30*time.Second)
 	put("s3:b", 0)
 	put("t", 0)
-	rows, err := shown.Entries(t.Context(), []string{"s3:b", "none", "s3:a"})
-	if err != nil || len(rows) != 2 || rows[0].Key != "s3:b" || rows[0].TTL >= 0 || rows[1].TTL <= 20*time.Second ||
-		rows[1].TTL > 30*time.Second || string(rows[1].Value) != `{"a":1}` || rows[1].Version == 0 {
-		t.Errorf("%+v, %v", rows, err)
+	entries, err := local.Entries(t.Context(), []string{"s3:b", "none", "s3:a"})
+	if err != nil || len(entries) != 2 || entries[0].Key != "s3:b" || entries[0].TTL >= 0 ||
+		entries[1].TTL <= 20*time.Second ||
+		entries[1].TTL > 30*time.Second || string(entries[1].Value) != `{"a":1}` || entries[1].Version == 0 {
+		t.Errorf("%+v, %v", entries, err)
 	}
-	rows, err = shown.Prefix(t.Context(), "s3:")
-	if err != nil || len(rows) != 2 || rows[0].Key != "s3:a" || rows[1].Key != "s3:b" {
-		t.Errorf("%+v, %v", rows, err)
+	entries, err = local.Prefix(t.Context(), "s3:")
+	if err != nil || len(entries) != 2 || entries[0].Key != "s3:a" || entries[1].Key != "s3:b" {
+		t.Errorf("%+v, %v", entries, err)
 	}
 	results, _, err := store.Batch(t.Context(), []sinkapi.Op{
 		{Kind: sinkapi.OpGetPrefix, Key: "s3:", Limit: 10, After: "s3:a"},

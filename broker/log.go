@@ -14,64 +14,64 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// errNoQueue means that the tenant has no queue with this id in the applied state.
-var errNoQueue = errors.New("queue is not known")
+// errNoQueue means that the tenant has no queue with this ID in the applied state.
+var errNoQueue = errors.New("unknown queue")
 
-// log shows the applied state of one tenant to the sink.
+// tenantLog implements sinkapi.Log over the applied state of one tenant.
 //
 // Invariant: everything that a call returns comes from one view. The view of a queue's log is taken
-// under the state's read lock, together with the rows that say what to read. It is read after the
-// lock was released, which is safe because appends never change.
-type log struct {
-	state  *state.State
-	segs   *segment.Store
-	key    *encryption.Key
-	tenant [16]byte
-	bad    error // set if the tenant's name is not a UUID: it has no queues
+// under the state's read lock, together with the metadata that determines what to read. It is read
+// after the lock is released, which is safe because appends are immutable.
+type tenantLog struct {
+	state     *state.State
+	segments  *segment.Store
+	key       *encryption.Key
+	tenant    [16]byte
+	tenantErr error // set if the tenant name is not a UUID
 }
 
-var _ sinkapi.Log = (*log)(nil)
+var _ sinkapi.Log = (*tenantLog)(nil)
 
-// ctxEvery is how many headers are read between two checks of the context. namesAtOnce is how many
-// names are looked up under one lock.
 const (
-	ctxEvery    = 4096
-	namesAtOnce = 4096
+	ctxCheckInterval  = 4096 // headers read between two checks of the context
+	partitionsPerLock = 4096 // partitions looked up per lock acquisition
 )
 
 // SafeTime returns the safe time of this node.
-func (l *log) SafeTime() record.Micros { return l.state.Now() }
+func (l *tenantLog) SafeTime() record.Micros { return l.state.Now() }
 
-// ChangedQueues returns the queues of the tenant that have an append stamped at or after since.
-func (l *log) ChangedQueues(
+// ChangedQueues returns the queues of the tenant that have an append timestamped at or after since.
+func (l *tenantLog) ChangedQueues(
 	ctx context.Context, since record.Micros,
-) (moved []record.QueueID, safe record.Micros, err error) {
-	if l.bad != nil {
-		return nil, 0, l.bad
+) (changed []record.QueueID, safe record.Micros, err error) {
+	if l.tenantErr != nil {
+		return nil, 0, l.tenantErr
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, 0, err
 	}
 	err = l.state.Read(func(r *state.Reader) error {
-		safe, moved = r.Safe(), r.Moved(l.tenant, since)
+		safe = r.Safe()
+		changed = r.Moved(l.tenant, since)
 		return nil
 	})
-	return moved, safe, err
+	return changed, safe, err
 }
 
-// Headers yields the appends with from <= TS < before in stamp order, except removed ones.
-func (l *log) Headers(
+// Headers yields the appends with from <= TS < before in timestamp order, except removed ones.
+func (l *tenantLog) Headers(
 	ctx context.Context, queue record.QueueID, from, before record.Micros,
 ) iter.Seq2[record.Header, error] {
 	return func(yield func(record.Header, error) bool) {
 		var view segment.View
 		var live []retention.Span
 		err := l.state.Read(func(r *state.Reader) error {
-			if _, err := l.queue(r, queue); err != nil {
+			if _, err := l.lookupQueue(r, queue); err != nil {
 				return err
 			}
-			if !r.IsHidden(queue) { // of a deleted queue, only a window that is already open can still be listed
-				view, live = r.Segments(queue), r.Removed(queue).Live(from, before)
+			if !r.IsHidden(queue) { // a deleted queue is readable only through an already open window
+				view = r.Segments(queue)
+				live = r.Removed(queue).Live(from, before)
 			}
 			return nil
 		})
@@ -82,7 +82,7 @@ func (l *log) Headers(
 		n := 0
 		for _, span := range live {
 			for h, err := range view.Headers(span.From, span.To) {
-				if n++; err == nil && n%ctxEvery == 0 {
+				if n++; err == nil && n%ctxCheckInterval == 0 {
 					err = ctx.Err()
 				}
 				if !yield(h, err) || err != nil {
@@ -93,49 +93,52 @@ func (l *log) Headers(
 	}
 }
 
-// queue returns the row of a queue if it belongs to this tenant.
-func (l *log) queue(r *state.Reader, id record.QueueID) (*state.QueueRow, error) {
-	if l.bad != nil {
-		return nil, l.bad
+// lookupQueue returns the metadata of a queue if it belongs to this tenant.
+func (l *tenantLog) lookupQueue(r *state.Reader, id record.QueueID) (*state.QueueRow, error) {
+	if l.tenantErr != nil {
+		return nil, l.tenantErr
 	}
-	row, ok := r.QueueByID(id)
-	if !ok || row.Tenant != l.tenant {
+	meta, ok := r.QueueByID(id)
+	if !ok || meta.Tenant != l.tenant {
 		return nil, fmt.Errorf("queue %d: %w", id, errNoQueue)
 	}
-	return row, nil
+	return meta, nil
 }
 
-// Listing lists window k. It uses one view, in which the intent of k is the open one.
-func (l *log) Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error) {
-	list, err := l.list(ctx, queue, sink, k)
+// Listing lists window k from a single view, in which the intent of k must be open.
+func (l *tenantLog) Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error) {
+	list, err := l.listWindow(ctx, queue, sink, k)
 	if err != nil {
 		return record.Listing{}, fmt.Errorf("list window %d of queue %d: %w", k, queue, err)
 	}
 	return list, nil
 }
 
-func (l *log) list(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error) {
+func (l *tenantLog) listWindow(
+	ctx context.Context, queue record.QueueID, sink string, k uint64,
+) (record.Listing, error) {
 	var view segment.View
 	var start, end record.Micros
 	var live []retention.Span
 	var lost []record.Range
 	err := l.state.Read(func(r *state.Reader) error {
-		row, err := l.queue(r, queue)
+		meta, err := l.lookupQueue(r, queue)
 		if err != nil {
 			return err
 		}
-		start, end, err = openWindow(func(key string) ([]byte, error) {
-			doc, _, err := r.Document(l.tenant, sinkNamespace, key)
-			return doc.Value, err
-		}, "s3:"+sink+":"+record.EscapeName(row.Name)+":", k)
+		start, end, err = openWindowBounds(func(key string) ([]byte, error) {
+			entry, _, err := r.Document(l.tenant, sinkNamespace, key)
+			return entry.Value, err
+		}, "s3:"+sink+":"+record.EscapeName(meta.Name)+":", k)
 		if err == nil {
-			err = l.listable(r, row, sink)
+			err = l.checkListable(r, meta, sink)
 		}
 		if err != nil {
 			return err
 		}
-		view, live = r.Segments(queue), r.Removed(queue).Live(start, end)
-		lost, err = r.Lost(l.tenant, sink, row.Name, start, end)
+		view = r.Segments(queue)
+		live = r.Removed(queue).Live(start, end)
+		lost, err = r.Lost(l.tenant, sink, meta.Name, start, end)
 		return err
 	})
 	if err != nil {
@@ -149,35 +152,35 @@ func (l *log) list(ctx context.Context, queue record.QueueID, sink string, k uin
 	list.Start = start
 	list.End = end
 	list.Lost = lost
-	return list, l.name(queue, list.Partitions)
+	return list, l.fillPartitionNames(queue, list.Partitions)
 }
 
-// listable refuses a deleted queue that is kept only for the windows of other sinks: what this sink
-// had not read of it counts as lost.
-func (l *log) listable(r *state.Reader, row *state.QueueRow, sink string) error {
-	if !r.IsHidden(row.ID) {
+// checkListable rejects a deleted queue that is kept only for the windows of other sinks. The
+// records that this sink had not read count as lost.
+func (l *tenantLog) checkListable(r *state.Reader, meta *state.QueueRow, sink string) error {
+	if !r.IsHidden(meta.ID) {
 		return nil
 	}
-	kept, ok, err := r.Hidden(l.tenant, sink, row.Name)
-	if err == nil && (!ok || kept.ID != row.ID) {
+	kept, ok, err := r.Hidden(l.tenant, sink, meta.Name)
+	if err == nil && (!ok || kept.ID != meta.ID) {
 		err = errNoQueue
 	}
 	return err
 }
 
-// name fills in the names of partitions, a few thousand per lock. Names never change, so several
-// locks are safe.
-func (l *log) name(queue record.QueueID, parts []record.Partition) error {
+// fillPartitionNames fills in the partition names in batches. Names never change, so it is safe to
+// release the lock between batches.
+func (l *tenantLog) fillPartitionNames(queue record.QueueID, parts []record.Partition) error {
 	for len(parts) > 0 {
-		some := parts[:min(len(parts), namesAtOnce)]
-		parts = parts[len(some):]
+		batch := parts[:min(len(parts), partitionsPerLock)]
+		parts = parts[len(batch):]
 		err := l.state.Read(func(r *state.Reader) error {
-			for i := range some {
-				name, ok := r.PartitionName(queue, some[i].ID)
+			for i := range batch {
+				name, ok := r.PartitionName(queue, batch[i].ID)
 				if !ok {
-					return fmt.Errorf("partition %d has appends but no name: %w", some[i].ID, record.ErrCorrupt)
+					return fmt.Errorf("partition %d has appends but no name: %w", batch[i].ID, record.ErrCorrupt)
 				}
-				some[i].Name = name
+				batch[i].Name = name
 			}
 			return nil
 		})
@@ -188,21 +191,21 @@ func (l *log) name(queue record.QueueID, parts []record.Partition) error {
 	return nil
 }
 
-// Bodies reads the bodies of listed appends in the given order, and decrypts sealed payloads.
-func (l *log) Bodies(
-	ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error,
+// Bodies reads the bodies of listed appends in the given order, and decrypts encrypted payloads.
+func (l *tenantLog) Bodies(
+	ctx context.Context, list *record.Listing, appends []record.Append, visit func(i int, body record.Body) error,
 ) error {
-	sealed := false
+	encrypted := false
 	err := l.state.Read(func(r *state.Reader) error {
-		row, err := l.queue(r, list.Queue)
-		sealed = err == nil && row.Key != 0 // without a key, no payload of the queue is sealed
+		meta, err := l.lookupQueue(r, list.Queue)
+		encrypted = err == nil && meta.Key != 0 // a queue without a key has no encrypted payloads
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if sealed {
-		into = encryption.Opening(l.key, into)
+	if encrypted {
+		visit = encryption.Opening(l.key, visit)
 	}
-	return l.segs.Bodies(ctx, list, appends, into)
+	return l.segments.Bodies(ctx, list, appends, visit)
 }

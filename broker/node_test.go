@@ -19,15 +19,15 @@ import (
 
 func TestRestartKeepsEverything(t *testing.T) {
 	dir := t.TempDir()
-	b := start(t, options(t, dir))
+	b := startBroker(t, diskOptions(t, dir))
 	first := mustPush(t, b, "orders", "a", 0, 3)
 	second := mustPush(t, b, "orders", "b", 3, 2)
 	if second.Stamp <= first.Stamp {
-		t.Errorf("stamps %d, %d do not rise", first.Stamp, second.Stamp)
+		t.Errorf("timestamps %d, %d do not increase", first.Stamp, second.Stamp)
 	}
-	seed, known := b.State().Seed()
+	clusterID, known := b.State().Seed()
 	if !known {
-		t.Fatal("the cluster has no seed")
+		t.Fatal("cluster has no ID")
 	}
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
@@ -35,23 +35,23 @@ func TestRestartKeepsEverything(t *testing.T) {
 	if err := b.Close(); err != nil {
 		t.Errorf("second close: %v", err)
 	}
-	b = start(t, options(t, dir))
-	if again, _ := b.State().Seed(); again != seed {
-		t.Errorf("seed %x became %x", seed, again)
+	b = startBroker(t, diskOptions(t, dir))
+	if again, _ := b.State().Seed(); again != clusterID {
+		t.Errorf("cluster ID changed from %x to %x", clusterID, again)
 	}
 	dup := mustPush(t, b, "orders", "a", 0, 3)
 	if dup.Appends[0].Base != -1 || len(dup.Appends[0].Dups) != 3 {
 		t.Errorf("the same records again: %+v", dup.Appends[0])
 	}
 	if third := mustPush(t, b, "orders", "a", 5, 1); third.Appends[0].Base != 3 || third.Stamp <= second.Stamp {
-		t.Errorf("offset %d, stamp %d", third.Appends[0].Base, third.Stamp)
+		t.Errorf("offset %d, timestamp %d", third.Appends[0].Base, third.Stamp)
 	}
 }
 
-func TestSecondProcessIsRefused(t *testing.T) {
+func TestSecondProcessIsRejected(t *testing.T) {
 	dir := t.TempDir()
-	start(t, options(t, dir))
-	b, err := New(options(t, dir))
+	startBroker(t, diskOptions(t, dir))
+	b, err := New(diskOptions(t, dir))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,10 +60,10 @@ func TestSecondProcessIsRefused(t *testing.T) {
 	}
 }
 
-func TestFoldersOfTwoClustersAreRefused(t *testing.T) {
+func TestDataOfTwoClustersIsRejected(t *testing.T) {
 	one, two := t.TempDir(), t.TempDir()
 	for _, dir := range []string{one, two} {
-		b := start(t, options(t, dir))
+		b := startBroker(t, diskOptions(t, dir))
 		mustPush(t, b, "q", "p", 0, 1)
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
@@ -72,15 +72,15 @@ func TestFoldersOfTwoClustersAreRefused(t *testing.T) {
 	if err := os.Rename(filepath.Join(one, "FORMAT"), filepath.Join(two, "FORMAT")); err != nil {
 		t.Fatal(err)
 	}
-	b, err := New(options(t, two))
+	b, err := New(diskOptions(t, two))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Open(t.Context()); err == nil || !strings.Contains(err.Error(), "come from two clusters") {
+	if err := b.Open(t.Context()); err == nil || !strings.Contains(err.Error(), "cluster ID mismatch") {
 		t.Errorf("another FORMAT: %v", err)
 	}
 	// The state is ahead of its raft log: new entries would be skipped as already applied.
-	b, err = New(options(t, one))
+	b, err = New(diskOptions(t, one))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,24 +104,24 @@ func mustRead(t *testing.T, name string) []byte {
 	return text
 }
 
-// fed is a broker with five pushes into one queue, and one into another.
-type fed struct {
+// logFixture is a broker with five pushes into one queue, and one into another.
+type logFixture struct {
 	*Broker
-	log    sinkapi.Log
-	queue  sinkapi.QueueInfo
-	stamps []record.Micros
+	log        sinkapi.Log
+	queue      sinkapi.QueueInfo
+	timestamps []record.Micros
 }
 
-func feed(t *testing.T) fed {
+func newLogFixture(t *testing.T) logFixture {
 	t.Helper()
-	b := start(t, options(t, t.TempDir()))
-	f := fed{Broker: b, log: b.Log(record.DefaultTenant)}
+	b := startBroker(t, diskOptions(t, t.TempDir()))
+	f := logFixture{Broker: b, log: b.Log(record.DefaultTenant)}
 	queues := b.Queues(record.DefaultTenant, "lake")
 	if _, ok := queues.Find("a/b"); ok {
 		t.Error("found a queue that does not exist")
 	}
 	for n := range 5 {
-		f.stamps = append(f.stamps, mustPush(t, b, "a/b", "p"+strconv.Itoa(n%2), uint64(10*n), 2).Stamp)
+		f.timestamps = append(f.timestamps, mustPush(t, b, "a/b", "p"+strconv.Itoa(n%2), uint64(10*n), 2).Stamp)
 	}
 	mustPush(t, b, "other", "p", 1000, 1)
 	q, ok := queues.Find("a/b")
@@ -132,47 +132,49 @@ func feed(t *testing.T) fed {
 	return f
 }
 
-// put writes a row of sink lake for the queue.
-func (f fed) put(t *testing.T, row, value string) {
+// put writes a KV entry of the sink "lake" for the queue.
+func (f logFixture) put(t *testing.T, name, value string) {
 	t.Helper()
-	ops := []sinkapi.Op{{Kind: sinkapi.OpPut, Key: "s3:lake:a%2Fb:" + row, Value: []byte(value), Forever: true}}
-	r, lost, err := f.KV(record.DefaultTenant).Batch(t.Context(), ops)
-	if err != nil || lost != nil || !r[0].Applied || r[0].Entry.Version == 0 {
-		t.Fatalf("put %s: %+v, %+v, %v", row, r, lost, err)
+	ops := []sinkapi.Op{{Kind: sinkapi.OpPut, Key: "s3:lake:a%2Fb:" + name, Value: []byte(value), Forever: true}}
+	r, conflict, err := f.KV(record.DefaultTenant).Batch(t.Context(), ops)
+	if err != nil || conflict != nil || !r[0].Applied || r[0].Entry.Version == 0 {
+		t.Fatalf("put %s: %+v, %+v, %v", name, r, conflict, err)
 	}
 }
 
 func micros(m record.Micros) string { return strconv.FormatInt(int64(m), 10) }
 
-func TestMovedAndHeaders(t *testing.T) {
-	f := feed(t)
-	moved, safe, err := f.log.ChangedQueues(t.Context(), f.stamps[4])
-	if err != nil || len(moved) != 2 || safe < f.stamps[4] || f.log.SafeTime() < safe {
-		t.Errorf("moved %v, safe %d, %v", moved, safe, err)
+func TestChangedQueuesAndHeadersRespectTimeBounds(t *testing.T) {
+	f := newLogFixture(t)
+	changed, safe, err := f.log.ChangedQueues(t.Context(), f.timestamps[4])
+	if err != nil || len(changed) != 2 || safe < f.timestamps[4] || f.log.SafeTime() < safe {
+		t.Errorf("changed %v, safe %d, %v", changed, safe, err)
 	}
-	if moved, _, err := f.log.ChangedQueues(t.Context(), f.stamps[4]+1); err != nil ||
-		slices.Contains(moved, f.queue.ID) {
-		t.Errorf("a queue moved after its last stamp: %v, %v", moved, err)
+	changed, _, err = f.log.ChangedQueues(t.Context(), f.timestamps[4]+1)
+	if err != nil || slices.Contains(changed, f.queue.ID) {
+		t.Errorf("queue reported as changed after its last append: %v, %v", changed, err)
 	}
-	if got := headers(t, f.log, f.queue.ID, f.stamps[1], f.stamps[3]); !slices.Equal(got, f.stamps[1:3]) {
-		t.Errorf("headers [1, 3): %v of %v", got, f.stamps)
+	if got := headerTimestamps(t, f.log, f.queue.ID, f.timestamps[1], f.timestamps[3]); !slices.Equal(got,
+		f.timestamps[1:3]) {
+		t.Errorf("headers [1, 3): %v of %v", got, f.timestamps)
 	}
-	if got := headers(t, f.log, f.queue.ID, record.Beginning, safe+1); !slices.Equal(got, f.stamps) {
-		t.Errorf("all headers: %v of %v", got, f.stamps)
+	if got := headerTimestamps(t, f.log, f.queue.ID, record.Beginning, safe+1); !slices.Equal(got, f.timestamps) {
+		t.Errorf("all headers: %v of %v", got, f.timestamps)
 	}
 }
 
 // A listing has exactly the appends between the bounds of its window, and Bodies returns their
-// records. Window 1 is [stamps[1], stamps[3]), window 2 is [stamps[3], stamps[4]].
-func TestListingAndBodies(t *testing.T) {
-	f, ctx := feed(t), t.Context()
+// records. Window 1 is [timestamps[1], timestamps[3]), window 2 is [timestamps[3], timestamps[4]].
+func TestListingCoversExactlyTheOpenWindow(t *testing.T) {
+	f, ctx := newLogFixture(t), t.Context()
 	if _, err := f.log.Listing(ctx, f.queue.ID, "lake", 1); !errors.Is(err, sinkapi.ErrNoIntent) {
 		t.Errorf("listing without an intent: %v", err)
 	}
-	f.put(t, "start", `{"start":"latest", "t":`+micros(f.stamps[1])+`}`)
-	f.put(t, "intent", `{"k":1,"tStart":0,"tEnd":`+micros(f.stamps[3])+`}`)
+	f.put(t, "start", `{"start":"latest", "t":`+micros(f.timestamps[1])+`}`)
+	f.put(t, "intent", `{"k":1,"tStart":0,"tEnd":`+micros(f.timestamps[3])+`}`)
 	list, err := f.log.Listing(ctx, f.queue.ID, "lake", 1)
-	if err != nil || list.K != 1 || list.Start != f.stamps[1] || list.End != f.stamps[3] || len(list.Appends) != 2 ||
+	if err != nil || list.K != 1 || list.Start != f.timestamps[1] || list.End != f.timestamps[3] ||
+		len(list.Appends) != 2 ||
 		len(list.Lost) != 0 {
 		t.Fatalf("window 1: %+v, %v", list, err)
 	}
@@ -182,21 +184,21 @@ func TestListingAndBodies(t *testing.T) {
 	}
 	var weight int64
 	for _, n := range []uint64{10, 11, 20, 21} {
-		weight += int64(record.Weight(len("tx-10"), len("p1"), len(message(n, 10).Payload)))
+		weight += int64(record.Weight(len("tx-10"), len("p1"), len(testMessage(n, 10).Payload)))
 	}
-	if list.Queue != f.queue.ID || list.Records != 4 || list.Weight != weight || list.MinTS != f.stamps[1] ||
-		list.MaxTS != f.stamps[2] {
-		t.Errorf("counted: %+v", list)
+	if list.Queue != f.queue.ID || list.Records != 4 || list.Weight != weight || list.MinTS != f.timestamps[1] ||
+		list.MaxTS != f.timestamps[2] {
+		t.Errorf("wrong totals: %+v", list)
 	}
 	if _, err := f.log.Listing(ctx, f.queue.ID, "other sink", 1); !errors.Is(err, sinkapi.ErrNoIntent) {
 		t.Errorf("listing for another sink: %v", err)
 	}
-	f.put(t, "committed", `{"k":1,"tEnd":"`+f.stamps[3].ISO()+`"}`)
+	f.put(t, "committed", `{"k":1,"tEnd":"`+f.timestamps[3].ISO()+`"}`)
 	if _, err := f.log.Listing(ctx, f.queue.ID, "lake", 1); !errors.Is(err, sinkapi.ErrNoIntent) {
 		t.Errorf("listing of a committed window: %v", err)
 	}
-	f.put(t, "intent", `{"k":2,"tStart":0,"tEnd":`+micros(f.stamps[4]+1)+`}`)
-	if list, err = f.log.Listing(ctx, f.queue.ID, "lake", 2); err != nil || list.Start != f.stamps[3] ||
+	f.put(t, "intent", `{"k":2,"tStart":0,"tEnd":`+micros(f.timestamps[4]+1)+`}`)
+	if list, err = f.log.Listing(ctx, f.queue.ID, "lake", 2); err != nil || list.Start != f.timestamps[3] ||
 		len(list.Appends) != 2 {
 		t.Fatalf("window 2: %+v, %v", list, err)
 	}
@@ -210,25 +212,27 @@ func TestListingAndBodies(t *testing.T) {
 		}
 		return nil
 	})
-	if err != nil || len(payloads) != 4 || !bytes.Equal(payloads[0], message(30, 10).Payload) ||
-		!bytes.Equal(payloads[3], message(41, 10).Payload) {
+	if err != nil || len(payloads) != 4 || !bytes.Equal(payloads[0], testMessage(30, 10).Payload) ||
+		!bytes.Equal(payloads[3], testMessage(41, 10).Payload) {
 		t.Errorf("bodies %q, %v", payloads, err)
 	}
 }
 
-func headers(t *testing.T, log sinkapi.Log, q record.QueueID, from, before record.Micros) (stamps []record.Micros) {
+func headerTimestamps(
+	t *testing.T, log sinkapi.Log, q record.QueueID, from, before record.Micros,
+) (timestamps []record.Micros) {
 	t.Helper()
 	for h, err := range log.Headers(t.Context(), q, from, before) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		stamps = append(stamps, h.TS)
+		timestamps = append(timestamps, h.TS)
 	}
-	return stamps
+	return timestamps
 }
 
 func TestOtherTenantsSeeNothing(t *testing.T) {
-	b := start(t, options(t, t.TempDir()))
+	b := startBroker(t, diskOptions(t, t.TempDir()))
 	mustPush(t, b, "orders", "p", 0, 1)
 	mine, _ := b.Queues(record.DefaultTenant, "lake").Find("orders")
 	for _, tenant := range []string{"00000000-0000-0000-0000-000000000002", "no uuid"} {
@@ -239,62 +243,63 @@ func TestOtherTenantsSeeNothing(t *testing.T) {
 			t.Errorf("%s: found a queue", tenant)
 		}
 		log := b.Log(tenant)
-		if moved, _, _ := log.ChangedQueues(t.Context(), 0); len(moved) != 0 {
-			t.Errorf("%s: moved %v", tenant, moved)
+		if changed, _, _ := log.ChangedQueues(t.Context(), 0); len(changed) != 0 {
+			t.Errorf("%s: changed queues %v", tenant, changed)
 		}
 		for _, err := range log.Headers(t.Context(), mine.ID, 0, 1<<62) {
 			if err == nil {
 				t.Errorf("%s: read a header", tenant)
 			}
 		}
-		if err := log.Bodies(t.Context(), &record.Listing{Queue: mine.ID}, make([]record.Append, 1),
-			func(int, record.Body) error { return nil }); err == nil {
+		discard := func(int, record.Body) error { return nil }
+		err := log.Bodies(t.Context(), &record.Listing{Queue: mine.ID}, make([]record.Append, 1), discard)
+		if err == nil {
 			t.Errorf("%s: read a body", tenant)
 		}
 	}
 	if _, _, err := b.KV("no uuid").Batch(t.Context(), nil); err == nil {
-		t.Error("a batch of a tenant that is no UUID")
+		t.Error("Batch succeeded for a tenant that is not a UUID")
 	}
 }
 
 func TestFatalStopsProposals(t *testing.T) {
-	o := options(t, t.TempDir())
-	told := 0
-	o.Fatal = func(error) { told++ }
-	b := start(t, o)
+	o := diskOptions(t, t.TempDir())
+	calls := 0
+	o.Fatal = func(error) { calls++ }
+	b := startBroker(t, o)
 	b.fatal(errors.New("disk gone"))
 	b.fatal(errors.New("again"))
 	if _, err := b.Propose(t.Context(), command.KindTick, nil); !errors.Is(err, raftnode.ErrNoLeader) {
 		t.Errorf("propose: %v", err)
 	}
-	if s := b.Status(); told != 1 || s.Failure != "disk gone" || s.Ready {
-		t.Errorf("told %d times, status %+v", told, s)
+	if s := b.Status(); calls != 1 || s.Failure != "disk gone" || s.Ready {
+		t.Errorf("Fatal called %d times, status %+v", calls, s)
 	}
 }
 
-func TestFullDiskRefusesPushes(t *testing.T) {
-	b := start(t, options(t, t.TempDir()))
-	b.full.Store(true)
+func TestFullDiskRejectsPushes(t *testing.T) {
+	b := startBroker(t, diskOptions(t, t.TempDir()))
+	b.diskFull.Store(true)
 	if _, err := push(t.Context(), b, "q", "p", 0, 1, 10); !errors.Is(err, raftnode.ErrDiskFull) {
 		t.Errorf("push: %v", err)
 	}
 	if _, err := b.Propose(t.Context(), command.KindTick, nil); err != nil {
 		t.Errorf("tick: %v", err)
 	}
-	b.watchDisk() // the disk of the tests has room
+	b.checkDiskSpace() // the real disk has free space
 	if _, err := push(t.Context(), b, "q", "p", 0, 1, 10); err != nil {
-		t.Errorf("push with room: %v", err)
+		t.Errorf("push after space was freed: %v", err)
 	}
 }
 
-func TestOpenThatFailsLeavesNothing(t *testing.T) {
-	b, err := New(options(t, t.TempDir()))
+func TestFailedOpenLeaksNothing(t *testing.T) {
+	b, err := New(diskOptions(t, t.TempDir()))
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := b.Open(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("open with an ended context: %v", err)
+		t.Errorf("Open with a cancelled context: %v", err)
 	}
 }

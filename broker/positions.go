@@ -12,9 +12,9 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// Positions returns, for each partition of a queue, the offset at which reading continues from the
-// stamp at. That stamp must be in the past of the log clock.
-func (l *log) Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]sinkapi.Position, error) {
+// Positions returns, for each partition of a queue, the offset at which reading resumes from time
+// at, which must not be ahead of the log clock.
+func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]sinkapi.Position, error) {
 	var out []sinkapi.Position
 	var after record.PartitionID
 	for more := true; more; {
@@ -23,17 +23,18 @@ func (l *log) Positions(ctx context.Context, queue record.QueueID, at record.Mic
 		}
 		var page []state.Partition
 		var view segment.View
-		var seed [16]byte
+		var clusterID [16]byte
 		err := l.state.Read(func(r *state.Reader) error {
-			if _, err := l.queue(r, queue); err != nil {
+			if _, err := l.lookupQueue(r, queue); err != nil {
 				return err
 			}
 			if out == nil {
-				// allocated once: a slice that grows takes twice the memory for a while
+				// Allocate once: a growing slice temporarily takes twice the memory.
 				out = make([]sinkapi.Position, 0, r.PartitionCount(queue))
 			}
-			page, more = r.Partitions(queue, after, record.Beginning, namesAtOnce)
-			view, seed = r.Segments(queue), r.Seed()
+			page, more = r.Partitions(queue, after, record.Beginning, partitionsPerLock)
+			view = r.Segments(queue)
+			clusterID = r.Seed()
 			return nil
 		})
 		if err != nil {
@@ -41,17 +42,17 @@ func (l *log) Positions(ctx context.Context, queue record.QueueID, at record.Mic
 		}
 		for _, p := range page {
 			after = p.ID
-			if p.Created >= at { // the first record of a partition is stamped at its creation
+			if p.Created >= at { // a partition's first record has its creation time
 				continue
 			}
-			offset, err := positionOf(view, p, at)
+			offset, err := offsetAt(view, p, at)
 			if err != nil {
 				return nil, fmt.Errorf("position of queue %d, partition %q: %w", queue, p.Name, err)
 			}
 			out = append(out, sinkapi.Position{
 				Name:   p.Name,
 				Offset: offset,
-				ID:     state.UUIDBytes(seed, state.KindPartition, uint64(p.ID)),
+				ID:     state.UUIDBytes(clusterID, state.KindPartition, uint64(p.ID)),
 			})
 		}
 	}
@@ -59,8 +60,8 @@ func (l *log) Positions(ctx context.Context, queue record.QueueID, at record.Mic
 	return out, nil
 }
 
-// positionOf returns the offset of the first record stamped at or above at.
-func positionOf(view segment.View, p state.Partition, at record.Micros) (int64, error) {
+// offsetAt returns the offset of the first record with a timestamp >= at.
+func offsetAt(view segment.View, p state.Partition, at record.Micros) (int64, error) {
 	if p.Last < at {
 		return p.Next, nil
 	}

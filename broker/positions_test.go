@@ -11,14 +11,14 @@ import (
 	"queen/internal/record"
 )
 
-// The positions of a moment stay the same while the log grows, segments are sealed and the node
+// The positions at a given time stay the same while the log grows, segments are sealed and the node
 // restarts. Partitions that were created later are not among them.
-func TestPositions(t *testing.T) {
+func TestPositionsAreStable(t *testing.T) {
 	dir := t.TempDir()
-	o := options(t, dir)
+	o := diskOptions(t, dir)
 	o.SealBytes = 4 << 10
-	b := start(t, o)
-	moments := map[record.Micros]string{}
+	b := startBroker(t, o)
+	positionsAt := map[record.Micros]string{}
 	read := func(at record.Micros) string {
 		t.Helper()
 		info, ok := b.Queues(record.DefaultTenant, "lake").Find("orders")
@@ -42,31 +42,33 @@ func TestPositions(t *testing.T) {
 		return mustPush(t, b, "orders", partition, next-uint64(n), n)
 	}
 	push("b", 3)
+	var last record.Micros
 	for i := range 40 {
 		r := push([]string{"b", "a", fmt.Sprintf("p%d", i)}[i%3], 1+i%4)
+		last = r.Stamp
 		for _, at := range []record.Micros{r.Stamp, r.Stamp + 1} {
-			moments[at] = read(at)
+			positionsAt[at] = read(at)
 		}
 	}
-	seed, _ := b.State().Seed()
-	first := moments[b.State().Now()+1]
-	if want := fmt.Sprintf("a 32 %x|b 38 %x|p", state.UUIDBytes(seed, state.KindPartition, 2),
-		state.UUIDBytes(seed, state.KindPartition, 1)); !strings.HasPrefix(first, want) {
-		t.Errorf("at the end: %.200s, want %s", first, want)
+	clusterID, _ := b.State().Seed()
+	final := positionsAt[last+1]
+	if want := fmt.Sprintf("a 32 %x|b 38 %x|p", state.UUIDBytes(clusterID, state.KindPartition, 2),
+		state.UUIDBytes(clusterID, state.KindPartition, 1)); !strings.HasPrefix(final, want) {
+		t.Errorf("at the end: %.200s, want %s", final, want)
 	}
 	if got := read(record.Beginning); got != "" {
 		t.Errorf("at the beginning: %s", got)
 	}
 	for range 2 {
-		for at, want := range moments {
+		for at, want := range positionsAt {
 			if got := read(at); got != want {
-				t.Errorf("at %d:\n%s\nat first\n%s", at, got, want)
+				t.Errorf("at %d:\n%s\nwant\n%s", at, got, want)
 			}
 		}
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
 		}
-		b = start(t, o)
+		b = startBroker(t, o)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -24,142 +24,142 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// These tests cut the power before and after every sync of the broker, and before some of its other
-// writes. The disks then hold what was synced, and none, some or all of the rest. A broker that
-// opens on them must have every push that was acknowledged before the cut, byte for byte, with
-// rising stamps.
+// These tests simulate a power loss before and after every sync of the broker, and before some of
+// its other writes. The disks then hold what was synced, and none, some or all of the rest. A
+// broker that opens on them must have every push that was acknowledged before the power loss, byte
+// for byte, with increasing timestamps.
 //
 // There are two disks, one for the raft log and one for everything else. The second one is copied
 // first: the raft log may then be a little ahead, as after any flush, but never behind.
 
 const (
-	lossQueues     = 3
-	lossPartitions = 4
-	lossWALFile    = 32 << 10 // so that files of the raft log fill up
+	crashQueues       = 3
+	crashPartitions   = 4
+	crashWALFileBytes = 32 << 10 // so that files of the raft log fill up
 )
 
-// acked is one acknowledged push: records first .. first+count-1 with one stamp, at an offset.
-type acked struct {
+// ackedPush is one acknowledged push: records first .. first+count-1 with one timestamp, at an
+// offset.
+type ackedPush struct {
 	queue, partition string
 	first            uint64
 	count            int
-	stamp            record.Micros
+	ts               record.Micros
 	base             int64
 }
 
-// cuts copies the disks at chosen moments, with the pushes acknowledged so far.
-type cuts struct {
-	disk *crashdisk.FS
-	wal  *crashwal.FS
-	mu   sync.Mutex
-	on   bool
-	each bool // before every operation that changes something, not only at syncs and some others
-	rng  *rand.Rand
-	acks []acked
-	made []cut
+// crashRecorder records crash images: copies of the disks, with the pushes acknowledged so far.
+type crashRecorder struct {
+	disk       *crashdisk.FS
+	wal        *crashwal.FS
+	mu         sync.Mutex
+	enabled    bool
+	everyWrite bool // capture before every write, not only at syncs and sampled writes
+	rng        *rand.Rand
+	acks       []ackedPush
+	images     []crashImage
 
-	whole func() bool // reports whether all or none of the unsynced data is kept now; nil = never
+	allOrNothing func() bool // if set and true, unsynced data is kept entirely or not at all
 }
 
-type cut struct {
+type crashImage struct {
 	name string
 	disk *crashdisk.FS
 	wal  *crashwal.FS
-	acks []acked
+	acks []ackedPush
 }
 
-func newCuts(seed uint64) *cuts {
-	c := &cuts{disk: crashdisk.New(), on: true, rng: rand.New(rand.NewPCG(seed, 1))}
+func newCrashRecorder(seed uint64) *crashRecorder {
+	c := &crashRecorder{disk: crashdisk.New(), enabled: true, rng: rand.New(rand.NewPCG(seed, 1))}
 	c.wal = crashwal.New(func(e crashwal.Event) {
-		c.cut(fmt.Sprintf("raft log, %s %s, done %v", e.Op, e.Name, e.Done), e.Op != crashwal.Write || c.sometimes())
+		c.capture(fmt.Sprintf("raft log, %s %s, done %v", e.Op, e.Name, e.Done), e.Op != crashwal.Write ||
+			c.sampleWrite())
 	})
 	return c
 }
 
-// MaybeError is called before each operation on the disk without the raft log.
-func (c *cuts) MaybeError(op errorfs.Op) error {
+// MaybeError is called before each operation on the main disk. It never injects an error.
+func (c *crashRecorder) MaybeError(op errorfs.Op) error {
 	sync := op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileSyncTo
-	if sync || op.Kind.ReadOrWrite() == errorfs.OpIsWrite && c.sometimes() {
-		c.cut(fmt.Sprintf("before operation %d on %s", op.Kind, op.Path), true)
+	if sync || op.Kind.ReadOrWrite() == errorfs.OpIsWrite && c.sampleWrite() {
+		c.capture(fmt.Sprintf("before operation %d on %s", op.Kind, op.Path), true)
 	}
 	return nil
 }
 
-func (c *cuts) String() string { return "power cuts" }
+func (c *crashRecorder) String() string { return "crashRecorder" }
 
-func (c *cuts) sometimes() bool {
+func (c *crashRecorder) sampleWrite() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.each || c.rng.IntN(12) == 0
+	return c.everyWrite || c.rng.IntN(12) == 0
 }
 
-func (c *cuts) cut(where string, wanted bool) {
+func (c *crashRecorder) capture(where string, wanted bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.on || !wanted {
+	if !c.enabled || !wanted {
 		return
 	}
-	// While the folder is created or opened, the unsynced data is kept as a whole or not at all:
-	// pebble creates a manifest and the marker that names it before it syncs their folder, and
+	// While the directory is created or opened, the unsynced data is kept as a whole or not at all:
+	// pebble creates a manifest and the marker that names it before it syncs their directory, and
 	// relies on a file system that keeps the order of names.
-	some := min(1, len(c.acks))
-	if c.whole != nil && c.whole() {
-		some = 0
+	partial := min(1, len(c.acks))
+	if c.allOrNothing != nil && c.allOrNothing() {
+		partial = 0
 	}
-	percent := []int{0, 100, 0, 50}[c.rng.IntN(2+2*some)]
-	m := cut{name: fmt.Sprintf("cut %d, %d%% of what is not synced: %s", len(c.made), percent, where)}
-	m.acks = slices.Clone(c.acks) // first: a push that is acknowledged from now on need not be in the copies
-	m.disk = c.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: c.rng})
-	m.wal = c.wal.CrashClone(percent, c.rng, nil)
-	c.made = append(c.made, m)
+	percent := []int{0, 100, 0, 50}[c.rng.IntN(2+2*partial)]
+	image := crashImage{name: fmt.Sprintf("crash %d, keeping %d%% of unsynced data: %s", len(c.images), percent, where)}
+	image.acks = slices.Clone(c.acks) // first: a push that is acknowledged from now on need not be in the copies
+	image.disk = c.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: c.rng})
+	image.wal = c.wal.CrashClone(percent, c.rng, nil)
+	c.images = append(c.images, image)
 }
 
-func (c *cuts) answered(a acked) {
+func (c *crashRecorder) recordAck(a ackedPush) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.acks = append(c.acks, a)
 }
 
-func onMemory(disk vfs.FS, wal *crashwal.FS, fatal func(error)) Options {
+func memoryOptions(disk vfs.FS, wal *crashwal.FS, fatal func(error)) Options {
 	return Options{
 		Dir: "/data", NodeID: 1, Now: time.Now, Log: zerolog.Nop(), FS: disk, Fatal: fatal, SealBytes: 8 << 10,
 		OpenStore: func(string) (raftnode.Store, error) {
-			return raftnode.OpenWAL(crashwal.Dir, wal, wal.Meta(), lossWALFile, zerolog.Nop())
+			return raftnode.OpenWAL(crashwal.Dir, wal, wal.Meta(), crashWALFileBytes, zerolog.Nop())
 		},
 	}
 }
 
-func TestPowerLoss(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
-	c := newCuts(seed)
-	b := start(t, onMemory(errorfs.Wrap(c.disk, c), c.wal, func(err error) { t.Error("fatal:", err) }))
+func TestAcknowledgedPushesSurvivePowerLoss(t *testing.T) {
+	c := newCrashRecorder(1)
+	b := startBroker(t, memoryOptions(errorfs.Wrap(c.disk, c), c.wal, func(err error) { t.Error("fatal:", err) }))
 	const callers, pushes = 4, 25
-	var work errgroup.Group
+	var group errgroup.Group
 	for w := range callers {
-		work.Go(func() error { return lossWorker(t.Context(), b, c, w, pushes) })
+		group.Go(func() error { return pushWorker(t.Context(), b, c, w, pushes) })
 	}
-	if err := work.Wait(); err != nil {
+	if err := group.Wait(); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
 	c.mu.Lock()
-	c.on = false
-	made := c.made
+	c.enabled = false
+	images := c.images
 	c.mu.Unlock()
-	t.Logf("%d pushes answered, %d cuts", len(c.acks), len(made))
-	if len(made) < 100 || len(c.acks) != callers*pushes {
-		t.Errorf("%d cuts, %d answers: the test does not test", len(made), len(c.acks))
+	t.Logf("%d pushes acknowledged, %d crash images", len(c.acks), len(images))
+	if len(images) < 100 || len(c.acks) != callers*pushes {
+		t.Errorf("setup: only %d crash images and %d acknowledged pushes", len(images), len(c.acks))
 	}
-	made = slices.DeleteFunc(made, func(cut) bool { return c.rng.IntN(rounds.Of(1, 10)) != 0 })
+	images = slices.DeleteFunc(images, func(crashImage) bool { return c.rng.IntN(rounds.Of(1, 10)) != 0 })
 	var check errgroup.Group
 	check.SetLimit(4)
-	for _, m := range made {
+	for _, image := range images {
 		check.Go(func() error {
-			if err := checkLoss(m); err != nil {
-				t.Errorf("%s: %v", m.name, err)
+			if err := verifyCrashImage(image); err != nil {
+				t.Errorf("%s: %v", image.name, err)
 			}
 			return nil
 		})
@@ -169,12 +169,12 @@ func TestPowerLoss(t *testing.T) {
 	}
 }
 
-// lossWorker pushes records that no other worker has, and sometimes flushes or takes a snapshot.
-func lossWorker(ctx context.Context, b *Broker, c *cuts, w, pushes int) error {
+// pushWorker pushes records that no other worker has, and sometimes flushes or takes a snapshot.
+func pushWorker(ctx context.Context, b *Broker, c *crashRecorder, w, pushes int) error {
 	for i := range pushes {
-		a := acked{
-			queue:     fmt.Sprintf("q%d", (w+i)%lossQueues),
-			partition: fmt.Sprintf("p%d", i%lossPartitions),
+		a := ackedPush{
+			queue:     fmt.Sprintf("q%d", (w+i)%crashQueues),
+			partition: fmt.Sprintf("p%d", i%crashPartitions),
 			first:     uint64(w*1_000_000 + i*100),
 			count:     1 + i%5,
 		}
@@ -182,10 +182,10 @@ func lossWorker(ctx context.Context, b *Broker, c *cuts, w, pushes int) error {
 		if err != nil {
 			return err
 		}
-		a.stamp, a.base = r.Stamp, r.Appends[0].Base
-		c.answered(a)
+		a.ts, a.base = r.Stamp, r.Appends[0].Base
+		c.recordAck(a)
 		if w == 0 && i%6 == 5 {
-			if err := []func() error{b.flush, b.snapshot}[i/6%2](); err != nil {
+			if err := []func() error{b.flush, b.takeSnapshot}[i/6%2](); err != nil {
 				return err
 			}
 		}
@@ -193,13 +193,12 @@ func lossWorker(ctx context.Context, b *Broker, c *cuts, w, pushes int) error {
 	return nil
 }
 
-// checkLoss opens a broker on the disks after a cut, and checks that nothing acknowledged is
-// missing.
-func checkLoss(m cut) (err error) {
+// verifyCrashImage opens a broker on a crash image and checks that nothing acknowledged is missing.
+func verifyCrashImage(image crashImage) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	fatal := make(chan error, 1)
-	o := onMemory(m.disk, m.wal, func(err error) {
+	o := memoryOptions(image.disk, image.wal, func(err error) {
 		select {
 		case fatal <- err:
 		default:
@@ -214,27 +213,27 @@ func checkLoss(m cut) (err error) {
 	if err := b.Open(ctx); err != nil {
 		return fmt.Errorf("open: %w", err)
 	}
-	if strings.Contains(lines.String(), "a snapshot is broken") {
-		return fmt.Errorf("a snapshot was left that is not whole: %s", lines.String())
+	if strings.Contains(lines.String(), "ignoring corrupt snapshot") {
+		return fmt.Errorf("crash left an incomplete snapshot: %s", lines.String())
 	}
 	defer func() {
 		if closeErr := b.Close(); err == nil {
 			err = closeErr
 		}
 	}()
-	kept, err := readAll(ctx, b)
+	stored, err := readAll(ctx, b)
 	if err != nil {
 		return err
 	}
-	for _, a := range m.acks {
-		if got, ok := kept[a.first]; !ok {
-			return fmt.Errorf("push %d of %d records, answered with stamp %d, is lost", a.first, a.count, a.stamp)
+	for _, a := range image.acks {
+		if got, ok := stored[a.first]; !ok {
+			return fmt.Errorf("push %d of %d records, acknowledged at %d, is lost", a.first, a.count, a.ts)
 		} else if got != a {
-			return fmt.Errorf("push answered as %+v is kept as %+v", a, got)
+			return fmt.Errorf("push acknowledged as %+v is stored as %+v", a, got)
 		}
 	}
 	if _, err := push(ctx, b, "q0", "p0", 99_000_000, 1, 10); err != nil {
-		return fmt.Errorf("push after the cut: %w", err)
+		return fmt.Errorf("push after recovery: %w", err)
 	}
 	select {
 	case err := <-fatal:
@@ -245,11 +244,11 @@ func checkLoss(m cut) (err error) {
 }
 
 // readAll reads every record of every queue as the sink does, and checks what holds for any log:
-// stamps rise within a queue and no two pushes share one, offsets have no gap, and every payload
-// matches its id.
-func readAll(ctx context.Context, b *Broker) (map[uint64]acked, error) {
-	kept := make(map[uint64]acked)
-	stamps := make(map[record.Micros]bool)
+// timestamps increase within a queue and no two pushes share one, offsets have no gap, and every
+// payload matches its ID.
+func readAll(ctx context.Context, b *Broker) (map[uint64]ackedPush, error) {
+	stored := make(map[uint64]ackedPush)
+	timestamps := make(map[record.Micros]bool)
 	log := b.Log(record.DefaultTenant)
 	for _, q := range b.Queues(record.DefaultTenant, "lake").List() {
 		var hs []record.Header
@@ -257,10 +256,10 @@ func readAll(ctx context.Context, b *Broker) (map[uint64]acked, error) {
 			if err != nil {
 				return nil, fmt.Errorf("headers of %s: %w", q.Name, err)
 			}
-			if n := len(hs); stamps[h.TS] || n > 0 && h.TS <= hs[n-1].TS {
-				return nil, fmt.Errorf("headers of %s: stamp %d does not rise, or is there twice", q.Name, h.TS)
+			if n := len(hs); timestamps[h.TS] || n > 0 && h.TS <= hs[n-1].TS {
+				return nil, fmt.Errorf("headers of %s: timestamp %d is out of order or duplicated", q.Name, h.TS)
 			}
-			stamps[h.TS] = true
+			timestamps[h.TS] = true
 			hs = append(hs, h)
 		}
 		next := make(map[record.PartitionID]int64)
@@ -272,22 +271,22 @@ func readAll(ctx context.Context, b *Broker) (map[uint64]acked, error) {
 				err = fmt.Errorf("an append begins at offset %d, expected %d", h.Base, next[h.Partition])
 			}
 			next[body.Header().Partition] = a.base + int64(a.count)
-			kept[a.first] = a
+			stored[a.first] = a
 			return err
 		})
 		if err != nil {
 			return nil, fmt.Errorf("bodies of %s: %w", q.Name, err)
 		}
-		if err := nameAppends(b, q.ID, hs, kept); err != nil {
+		if err := addPartitionNames(b, q.ID, hs, stored); err != nil {
 			return nil, err
 		}
 	}
-	return kept, nil
+	return stored, nil
 }
 
-func readAppend(body record.Body) (acked, error) {
+func readAppend(body record.Body) (ackedPush, error) {
 	h := body.Header()
-	a := acked{stamp: h.TS, base: h.Base, count: int(h.Count)}
+	a := ackedPush{ts: h.TS, base: h.Base, count: int(h.Count)}
 	i := uint64(0)
 	for r, err := range body.Records() {
 		if err != nil {
@@ -300,8 +299,9 @@ func readAppend(body record.Body) (acked, error) {
 		if i == 0 {
 			a.first = n
 		}
-		if n != a.first+i || r.Offset != h.Base+int64(i) || !bytes.Equal(r.Payload, message(n, 300).Payload) &&
-			!bytes.Equal(r.Payload, message(n, 10).Payload) {
+		payloadOK := bytes.Equal(r.Payload, testMessage(n, 300).Payload) ||
+			bytes.Equal(r.Payload, testMessage(n, 10).Payload)
+		if n != a.first+i || r.Offset != h.Base+int64(i) || !payloadOK {
 			return a, fmt.Errorf("record %d of push %d at offset %d is %q %q", i, a.first, r.Offset, r.TxID, r.Payload)
 		}
 		i++
@@ -312,20 +312,20 @@ func readAppend(body record.Body) (acked, error) {
 	return a, nil
 }
 
-// nameAppends adds the partition names, by stamp.
-func nameAppends(b *Broker, q record.QueueID, hs []record.Header, kept map[uint64]acked) error {
-	byStamp := make(map[record.Micros]string)
+// addPartitionNames adds the partition names, by timestamp.
+func addPartitionNames(b *Broker, q record.QueueID, hs []record.Header, stored map[uint64]ackedPush) error {
+	byTimestamp := make(map[record.Micros]string)
 	list := segment.Pick(q, hs)
-	if err := (&log{state: b.State()}).name(q, list.Partitions); err != nil {
+	if err := (&tenantLog{state: b.State()}).fillPartitionNames(q, list.Partitions); err != nil {
 		return err
 	}
 	for i, h := range hs {
-		byStamp[h.TS] = list.Partitions[list.Appends[i].Partition].Name
+		byTimestamp[h.TS] = list.Partitions[list.Appends[i].Partition].Name
 	}
-	for first, a := range kept {
-		if name, ok := byStamp[a.stamp]; ok {
+	for first, a := range stored {
+		if name, ok := byTimestamp[a.ts]; ok {
 			a.partition = name
-			kept[first] = a
+			stored[first] = a
 		}
 	}
 	return nil

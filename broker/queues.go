@@ -5,33 +5,33 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// queues looks up queues of one tenant for one sink.
-type queues struct {
-	state  *state.State
-	tenant [16]byte
-	sink   string
-	bad    error // set if the tenant's name is not a UUID: it has no queues
+// tenantQueues looks up queues of one tenant for one sink.
+type tenantQueues struct {
+	state     *state.State
+	tenant    [16]byte
+	sink      string
+	tenantErr error // set if the tenant name is not a UUID
 }
 
-var _ sinkapi.Queues = (*queues)(nil)
+var _ sinkapi.Queues = (*tenantQueues)(nil)
 
 // Find returns the queue with this name. If a queue of that name was deleted while a window of this
 // sink was open, Find returns the deleted one until the window is committed: the sink has to finish
 // it before it continues with the next queue of that name.
-func (q *queues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
-	if q.bad != nil {
+func (q *tenantQueues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
+	if q.tenantErr != nil {
 		return found, false
 	}
 	err := q.state.Read(func(r *state.Reader) error {
-		row, is, err := r.Hidden(q.tenant, q.sink, name)
+		meta, exists, err := r.Hidden(q.tenant, q.sink, name)
 		if err != nil {
 			return err
 		}
-		if !is {
-			row, is = r.Queue(q.tenant, name)
+		if !exists {
+			meta, exists = r.Queue(q.tenant, name)
 		}
-		if is {
-			found = infoOf(r, row)
+		if exists {
+			found = toQueueInfo(r, meta)
 			ok = true
 		}
 		return nil
@@ -39,33 +39,33 @@ func (q *queues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 	return found, ok && err == nil
 }
 
-func infoOf(r *state.Reader, row *state.QueueRow) sinkapi.QueueInfo {
+func toQueueInfo(r *state.Reader, meta *state.QueueRow) sinkapi.QueueInfo {
 	return sinkapi.QueueInfo{
-		ID:         row.ID,
-		Name:       row.Name,
-		CreatedAt:  row.Created,
-		Partitions: r.PartitionCount(row.ID),
-		Key:        row.Key.String(),
+		ID:         meta.ID,
+		Name:       meta.Name,
+		CreatedAt:  meta.Created,
+		Partitions: r.PartitionCount(meta.ID),
+		Key:        meta.Key.String(),
 	}
 }
 
 // List returns all queues in creation order, or nil if the state has failed. Deleted queues that
 // Find still returns come last: a sink of all queues has to finish their windows, too.
-func (q *queues) List() []sinkapi.QueueInfo {
-	if q.bad != nil {
+func (q *tenantQueues) List() []sinkapi.QueueInfo {
+	if q.tenantErr != nil {
 		return nil
 	}
 	var list []sinkapi.QueueInfo
 	err := q.state.Read(func(r *state.Reader) error {
-		rows := r.Queues(q.tenant)
-		list = make([]sinkapi.QueueInfo, 0, len(rows))
-		for _, row := range rows {
-			list = append(list, infoOf(r, row))
+		queues := r.Queues(q.tenant)
+		list = make([]sinkapi.QueueInfo, 0, len(queues))
+		for _, meta := range queues {
+			list = append(list, toQueueInfo(r, meta))
 		}
-		kept, err := r.HiddenQueues(q.tenant, q.sink)
-		for _, row := range kept {
-			if _, again := r.Queue(q.tenant, row.Name); !again {
-				list = append(list, infoOf(r, row))
+		deleted, err := r.HiddenQueues(q.tenant, q.sink)
+		for _, meta := range deleted {
+			if _, recreated := r.Queue(q.tenant, meta.Name); !recreated {
+				list = append(list, toQueueInfo(r, meta))
 			}
 		}
 		return err

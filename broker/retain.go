@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	retainEvery = 5 * time.Second
-	retainMost  = 20_000 // appends that one command may look at: a few milliseconds
-	retainTimes = 1000   // commands or look-ups per round: the rest waits for the next round
+	retentionInterval   = 5 * time.Second
+	retentionMaxAppends = 20_000 // appends examined per command: a few milliseconds
+	retentionMaxSteps   = 1000   // commands or lookups per round; the rest waits
 )
 
-// retainLoop proposes retain commands every 5 s. The loop only finds queues with something to
-// remove. What is removed is decided when the command is applied, by the log clock and the rows at
-// that moment.
-func (b *Broker) retainLoop(ctx context.Context) {
-	tick := time.NewTicker(retainEvery)
+// retentionLoop proposes retention commands every 5 s. It only finds the queues with expired
+// records. What is removed is decided when the command is applied, from the log clock and the state
+// at that point.
+func (b *Broker) retentionLoop(ctx context.Context) {
+	tick := time.NewTicker(retentionInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -37,18 +37,18 @@ func (b *Broker) retainLoop(ctx context.Context) {
 		if !b.node.Leads() { // only the leader does this, for all nodes
 			continue
 		}
-		if err := b.retain(ctx); err != nil && ctx.Err() == nil {
+		if err := b.enforceRetention(ctx); err != nil && ctx.Err() == nil {
 			b.fatal(fmt.Errorf("retention: %w", err))
 			return
 		}
 	}
 }
 
-// retain removes everything that is due now. If this node does not lead, its disk is full or the
-// outcome of a command is unclear, it stops: the next round tries again.
-func (b *Broker) retain(ctx context.Context) error {
+// enforceRetention removes everything that is due. If this node is not the leader, its disk is full
+// or the outcome of a command is unknown, it leaves the rest to the next round.
+func (b *Broker) enforceRetention(ctx context.Context) error {
 	var from record.QueueID
-	for range retainTimes {
+	for range retentionMaxSteps {
 		var due []record.QueueID
 		var next record.QueueID
 		err := b.state.Read(func(r *state.Reader) (err error) {
@@ -58,12 +58,12 @@ func (b *Broker) retain(ctx context.Context) error {
 		if err != nil || len(due) == 0 && next == 0 {
 			return err
 		}
-		from = next // queues from which the last command left something are tried again after all others
+		from = next // partially processed queues are revisited after all others
 		if len(due) == 0 {
 			continue
 		}
-		_, err = b.Propose(ctx, command.KindRetain, command.Retain{Most: retainMost, Queues: due}.Append(nil))
-		if err != nil && (nextRound(err) || ctx.Err() != nil) {
+		_, err = b.Propose(ctx, command.KindRetain, command.Retain{Most: retentionMaxAppends, Queues: due}.Append(nil))
+		if err != nil && (isRetriable(err) || ctx.Err() != nil) {
 			return nil
 		}
 		if err != nil {
@@ -73,28 +73,28 @@ func (b *Broker) retain(ctx context.Context) error {
 	return nil
 }
 
-// nextRound says whether a command with this error should be tried again in the next round, in five
-// seconds. Any other error ends the node.
-func nextRound(err error) bool {
+// isRetriable reports whether a background proposal that failed with err should be retried later.
+// Any other error is fatal.
+func isRetriable(err error) bool {
 	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, raftnode.ErrDiskFull) ||
 		errors.Is(err, sinkapi.ErrOutcomeUnknown)
 }
 
 // logLostRecords logs, once, the records that a command removed before a sink had read them. The
 // window that reports them may come much later, or never.
-func (b *Broker) logLostRecords(answer any) {
-	var went state.Retained
-	by := "retention"
-	switch a := answer.(type) {
+func (b *Broker) logLostRecords(response any) {
+	var removed state.Retained
+	cause := "retention"
+	switch a := response.(type) {
 	case state.Retained:
-		went = a
+		removed = a
 	case *state.Deleted:
-		went = a.Retained
-		by = "delete"
+		removed = a.Retained
+		cause = "delete"
 	}
-	for _, q := range went {
+	for _, q := range removed {
 		for _, l := range q.Lost {
-			b.o.Log.Warn().Str("queue", q.Queue).Str("sink", l.Sink).Int64("records", l.Records).Str("by", by).
+			b.opts.Log.Warn().Str("queue", q.Queue).Str("sink", l.Sink).Int64("records", l.Records).Str("by", cause).
 				Msg("records were removed before the sink read them")
 		}
 	}

@@ -14,33 +14,33 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// TestRetentionOutlivesAFullDisk checks that a retention command fails without ending the node if
-// the disk is full, there is no leader or the outcome is unclear. The next round tries again.
-func TestRetentionOutlivesAFullDisk(t *testing.T) {
+// A full disk, a missing leader or an unknown outcome is not fatal for a retention command. The
+// next round tries again.
+func TestRetentionRetriesTransientErrors(t *testing.T) {
 	for _, err := range []error{raftnode.ErrDiskFull, raftnode.ErrNoLeader, raftnode.ErrUnclear} {
-		if !nextRound(fmt.Errorf("propose: %w", err)) {
-			t.Errorf("%v ends the node", err)
+		if !isRetriable(fmt.Errorf("propose: %w", err)) {
+			t.Errorf("%v is fatal, want a retry", err)
 		}
 	}
-	if nextRound(raftnode.ErrTooLarge) {
-		t.Error("a command that never fits is tried for ever")
+	if isRetriable(raftnode.ErrTooLarge) {
+		t.Error("an oversized command would be retried forever")
 	}
 }
 
-// TestRetentionReachesTheLastQueue checks that queues whose records wait for a sink don't keep
-// retention from those after them. It looks at a few at a time.
+// Retention scans queues in batches. Queues whose records are held for a sink must not starve the
+// ones after them.
 func TestRetentionReachesTheLastQueue(t *testing.T) {
-	var ahead atomic.Int64
-	o := options(t, t.TempDir())
-	o.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
-	b := start(t, o)
-	tenant, err := tenantID(record.DefaultTenant)
+	var clockOffset atomic.Int64
+	o := diskOptions(t, t.TempDir())
+	o.Now = func() time.Time { return time.Now().Add(time.Duration(clockOffset.Load())) }
+	b := startBroker(t, o)
+	tenant, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		t.Fatal(err)
 	}
-	const most = 150 // more than two looks
+	const numQueues = 150 // more than two batches
 	var starts []sinkapi.Op
-	for i := range most {
+	for i := range numQueues {
 		name := fmt.Sprintf("q%03d", i)
 		c := command.Configure{
 			Tenant: tenant, Queue: name, Options: []command.Option{
@@ -51,7 +51,7 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 		mustPush(t, b, name, "p", uint64(i), 1)
-		if i < most-1 {
+		if i < numQueues-1 {
 			starts = append(starts, sinkapi.Op{
 				Kind: sinkapi.OpPut, Key: "s3:lake:" + name + ":start",
 				Value: []byte(`{"start":"earliest","wait":3600000000}`), Forever: true,
@@ -63,17 +63,17 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ahead.Store(int64(9 * time.Second))
+	clockOffset.Store(int64(9 * time.Second))
 	if _, err := b.Propose(t.Context(), command.KindTick, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.retain(t.Context()); err != nil {
+	if err := b.enforceRetention(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	err = b.State().Read(func(r *state.Reader) error {
 		for i, row := range r.Queues(tenant) {
-			if p, _ := r.Partition(row.ID, "p"); (p.Start == p.Next) != (i == most-1) {
-				t.Errorf("%s: offsets %d to %d are there", row.Name, p.Start, p.Next)
+			if p, _ := r.Partition(row.ID, "p"); (p.Start == p.Next) != (i == numQueues-1) {
+				t.Errorf("%s: unexpected offset range %d to %d", row.Name, p.Start, p.Next)
 			}
 		}
 		return nil

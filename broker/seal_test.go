@@ -16,10 +16,10 @@ import (
 	"queen/internal/testutil/encryptiontest"
 )
 
-// pushSealed pushes payloads into one partition, sealed with a key.
-func pushSealed(t testing.TB, b *Broker, k *encryption.Key, queue string, payloads ...string) *state.PushResult {
+// pushEncrypted pushes payloads into one partition, encrypted with a key.
+func pushEncrypted(t testing.TB, b *Broker, k *encryption.Key, queue string, payloads ...string) *state.PushResult {
 	t.Helper()
-	tenant, err := tenantID(record.DefaultTenant)
+	tenant, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,16 +32,16 @@ func pushSealed(t testing.TB, b *Broker, k *encryption.Key, queue string, payloa
 		Tenant: tenant, Queues: []command.PushQueue{{Name: queue}}, Appends: []command.PushAppend{a},
 		Key: uint64(k.Fingerprint()),
 	}
-	answer, err := b.Propose(t.Context(), command.KindPush, p.Append(nil))
+	response, err := b.Propose(t.Context(), command.KindPush, p.Append(nil))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer.(*state.PushResult)
+	return response.(*state.PushResult)
 }
 
-// payloads reads a queue as the sink does, and puts "!" in front of payloads that could not be
-// opened.
-func payloads(t testing.TB, b *Broker, queue string) (out []string) {
+// readPayloads reads a queue as the sink does, and puts "!" in front of payloads that could not be
+// decrypted.
+func readPayloads(t testing.TB, b *Broker, queue string) (out []string) {
 	t.Helper()
 	info, ok := b.Queues(record.DefaultTenant, "lake").Find(queue)
 	if !ok {
@@ -69,20 +69,20 @@ func payloads(t testing.TB, b *Broker, queue string) (out []string) {
 	return out
 }
 
-// After a restart, sealed payloads are readable only with the key that sealed the queue. The disk
-// holds no plain text.
-func TestSealedRestart(t *testing.T) {
+// After a restart, encrypted payloads are readable only with the queue's key. The disk holds no
+// plaintext.
+func TestEncryptedPayloadsNeedTheKeyAfterRestart(t *testing.T) {
 	dir := t.TempDir()
 	key := encryptiontest.Key(t, encryptiontest.Text)
 	with := func(k *encryption.Key) Options {
-		o := options(t, dir)
+		o := diskOptions(t, dir)
 		o.Key = k
 		return o
 	}
-	b := start(t, with(key))
-	pushSealed(t, b, key, "orders", `{"secret":"hunter2"}`, `"hunter2"`)
-	if r := pushSealed(t, b, encryptiontest.Key(t, encryptiontest.Other), "orders", `"of another"`); !r.Stale {
-		t.Errorf("another key sealed into the queue: %+v", r)
+	b := startBroker(t, with(key))
+	pushEncrypted(t, b, key, "orders", `{"secret":"hunter2"}`, `"hunter2"`)
+	if r := pushEncrypted(t, b, encryptiontest.Key(t, encryptiontest.Other), "orders", `"of another"`); !r.Stale {
+		t.Errorf("push with another key was accepted: %+v", r)
 	}
 	mustPush(t, b, "plain", "p", 0, 1)
 	if err := b.state.Flush(); err != nil {
@@ -92,10 +92,10 @@ func TestSealedRestart(t *testing.T) {
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
 		}
-		b = start(t, with(k))
-		got := strings.Join(payloads(t, b, "orders"), "|")
-		if opened := k == key; opened != (got == `{"secret":"hunter2"}|"hunter2"`) ||
-			!opened && !strings.HasPrefix(got, `!{"encrypted":"`) {
+		b = startBroker(t, with(k))
+		got := strings.Join(readPayloads(t, b, "orders"), "|")
+		if decrypted := k == key; decrypted != (got == `{"secret":"hunter2"}|"hunter2"`) ||
+			!decrypted && !strings.HasPrefix(got, `!{"encrypted":"`) {
 			t.Errorf("with key %v: %s", k, got)
 		}
 		for queue, want := range map[string]string{"orders": key.String(), "plain": ""} {
@@ -108,11 +108,11 @@ func TestSealedRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	secret := []byte("hunter2")
-	grep(t, dir, secret)
+	requireNotOnDisk(t, dir, secret)
 }
 
-// grep fails the test for each file below a folder that contains some bytes.
-func grep(t testing.TB, dir string, secret []byte) {
+// requireNotOnDisk fails the test for each file under dir that contains secret.
+func requireNotOnDisk(t testing.TB, dir string, secret []byte) {
 	t.Helper()
 	files := 0
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {

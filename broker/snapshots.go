@@ -10,47 +10,53 @@ import (
 )
 
 const (
-	snapshotBytes = 512 << 20 // full files of the raft log that trigger a snapshot, in bytes
-	// files that only the old snapshot keeps, in bytes; above this, a new snapshot releases them
-	pinnedBytes   = 1 << 30
-	snapshotPause = 12 // ticks (flushEvery) between a failed snapshot and the next attempt
+	// defaultSnapshotBytes is the default of Options.SnapshotBytes.
+	defaultSnapshotBytes = 512 << 20
+	// maxPinnedBytes is the total size of files kept only by the current snapshot at which a new
+	// snapshot is taken to release them.
+	maxPinnedBytes = 1 << 30
+	// snapshotRetryTicks is the number of flush ticks between a failed snapshot and the next
+	// attempt.
+	snapshotRetryTicks = 12
 )
 
-// snapshots holds the newest snapshot and what decides when the next one is due.
-type snapshots struct {
-	mu     sync.Mutex         // one snapshot at a time
-	newest *snapshot.Manifest // complete and durable; nil: none
-	wanted bool               // the current snapshot is broken or missing
-	pause  int                // ticks until the next attempt
+// snapshotState tracks the newest snapshot and when the next one is due.
+type snapshotState struct {
+	mu         sync.Mutex         // one snapshot at a time
+	newest     *snapshot.Manifest // complete and durable; nil: none
+	forced     bool               // the current snapshot is corrupt or missing
+	delayTicks int                // ticks until the next attempt
 
-	sending atomic.Int64 // streams of the newest snapshot to other nodes; without mu it may only fall
-	// entry of a snapshot that was received: it replaces state and segments at the next start.
-	// Until then no snapshot is taken and no file removed
-	replaced uint64
+	// sending counts the streams of the newest snapshot to other nodes. Incrementing it requires
+	// mu; decrementing does not.
+	sending atomic.Int64
+	// pendingIndex is the index of a received snapshot that will be installed at the next startup,
+	// or 0. Until then, no snapshot is taken or removed.
+	pendingIndex uint64
 }
 
-// snapshotDue says whether to take a snapshot now. The log since the last snapshot is measured by
-// the size of its files, so the decision survives a restart.
+// snapshotDue reports whether to take a snapshot now. The log since the last snapshot is measured
+// by the size of its files, so the decision survives a restart.
 func (b *Broker) snapshotDue(tick bool) (bool, error) {
-	b.snaps.mu.Lock()
-	defer b.snaps.mu.Unlock()
-	if b.snaps.sending.Load() > 0 || b.snaps.replaced > 0 {
+	b.snapshots.mu.Lock()
+	defer b.snapshots.mu.Unlock()
+	if b.snapshots.sending.Load() > 0 || b.snapshots.pendingIndex > 0 {
 		return false, nil
 	}
-	if b.snaps.pause > 0 {
+	if b.snapshots.delayTicks > 0 {
 		if tick {
-			b.snaps.pause--
+			b.snapshots.delayTicks--
 		}
 		return false, nil
 	}
-	if b.snaps.wanted || b.node.LogBytes() >= b.o.SnapshotBytes {
+	if b.snapshots.forced || b.node.LogBytes() >= b.opts.SnapshotBytes {
 		return true, nil
 	}
-	if b.snaps.newest == nil || !tick {
+	if b.snapshots.newest == nil || !tick {
 		return false, nil
 	}
-	pinned, err := b.snaps.newest.Pinned(b.disk, filepath.Join(b.o.Dir, stateDir), b.segs.Gone)
-	return pinned >= pinnedBytes, err
+	pinned, err := b.snapshots.newest.Pinned(b.disk, filepath.Join(b.opts.Dir, stateDir), b.segments.Gone)
+	return pinned >= maxPinnedBytes, err
 }
 
 // trySnapshot takes a snapshot if one is due. The node can go on without one: the log keeps
@@ -58,59 +64,64 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 func (b *Broker) trySnapshot(tick bool) {
 	due, err := b.snapshotDue(tick)
 	if err == nil && due && b.failure.Load() == nil {
-		err = b.snapshot()
+		err = b.takeSnapshot()
 	}
 	if err != nil && b.failure.Load() == nil {
-		b.snaps.mu.Lock()
-		b.snaps.pause = snapshotPause
-		b.snaps.mu.Unlock()
-		b.o.Log.Error().Err(err).Dur("again_in", snapshotPause*flushEvery).Str("dir", b.o.Dir).
-			Msg("no snapshot was taken: it is tried again, and until one is taken the raft log grows; nothing is lost")
+		b.snapshots.mu.Lock()
+		b.snapshots.delayTicks = snapshotRetryTicks
+		b.snapshots.mu.Unlock()
+		b.opts.Log.Error().Err(err).Dur("again_in", snapshotRetryTicks*flushInterval).Str("dir", b.opts.Dir).
+			Msg("snapshot failed, retrying; no data lost, but the raft log grows until a snapshot succeeds")
 	}
 }
 
-// snapshot takes a snapshot and cuts off what it replaces. The order matters: first the snapshot
-// becomes durable, then older snapshots are removed, which need more of the log, and only then is
-// the log cut.
-func (b *Broker) snapshot() error {
-	b.snaps.mu.Lock()
-	defer b.snaps.mu.Unlock()
-	if b.snaps.sending.Load() > 0 || b.snaps.replaced > 0 { // this may have changed since the snapshot was due
+// takeSnapshot takes a snapshot and compacts the log. The order matters: first the snapshot becomes
+// durable, then the older snapshots, which need more of the log, are removed, and only then is the
+// log truncated.
+func (b *Broker) takeSnapshot() error {
+	b.snapshots.mu.Lock()
+	defer b.snapshots.mu.Unlock()
+	if b.snapshots.sending.Load() > 0 || b.snapshots.pendingIndex > 0 { // may have changed since snapshotDue
 		return nil
 	}
 	source := snapshot.Source{
-		FS: b.disk, Format: filepath.Join(b.o.Dir, formatFile), Root: filepath.Join(b.o.Dir, snapshotsDir),
-		State: b.state, Segments: b.segs, Point: b.node.Point,
+		FS:       b.disk,
+		Format:   filepath.Join(b.opts.Dir, formatFile),
+		Root:     filepath.Join(b.opts.Dir, snapshotsDir),
+		State:    b.state,
+		Segments: b.segments,
+		Point:    b.node.Point,
 	}
-	if b.snaps.newest != nil {
-		source.Newest = b.snaps.newest.Applied
+	if b.snapshots.newest != nil {
+		source.Newest = b.snapshots.newest.Applied
 	}
 	m, err := snapshot.Take(source)
 	if err != nil {
 		return fmt.Errorf("take a snapshot: %w", err)
 	}
 	if m != nil {
-		b.snaps.newest, b.snaps.wanted = m, false
-		b.o.Log.Info().Uint64("entry", m.Applied).Int("files", len(m.Files)).Msg("snapshot taken")
+		b.snapshots.newest = m
+		b.snapshots.forced = false
+		b.opts.Log.Info().Uint64("entry", m.Applied).Int("files", len(m.Files)).Msg("snapshot taken")
 	}
-	if b.snaps.newest == nil {
+	if b.snapshots.newest == nil {
 		return nil // the state is empty
 	}
-	return b.cutLog(b.snaps.newest.Applied)
+	return b.compactLog(b.snapshots.newest.Applied)
 }
 
-// cutLog removes the older snapshots and the part of the raft log that the snapshot at this index
-// replaces.
-func (b *Broker) cutLog(index uint64) error {
-	if err := snapshot.Keep(b.disk, filepath.Join(b.o.Dir, snapshotsDir), index); err != nil {
+// compactLog removes the older snapshots and the part of the raft log that the snapshot at this
+// index replaces.
+func (b *Broker) compactLog(index uint64) error {
+	if err := snapshot.Keep(b.disk, filepath.Join(b.opts.Dir, snapshotsDir), index); err != nil {
 		return err
 	}
-	if err := sayLogIsCut(b.disk, b.o.Dir); err != nil {
+	if err := markLogTruncated(b.disk, b.opts.Dir); err != nil {
 		return err
 	}
-	whole, err := b.node.Truncate(index)
-	if err == nil && !whole { // a follower that is behind still reads the rest: try again after a pause
-		b.snaps.pause = snapshotPause
+	complete, err := b.node.Truncate(index)
+	if err == nil && !complete { // a lagging follower still needs the rest: retry later
+		b.snapshots.delayTicks = snapshotRetryTicks
 	}
 	return err
 }

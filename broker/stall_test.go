@@ -10,16 +10,16 @@ import (
 	"time"
 )
 
-// slow is a connection that carries 30 kB/s while it is on.
-type slow struct {
+// throttledConn is a connection that is limited to 30 kB/s while enabled.
+type throttledConn struct {
 	net.Conn
-	on *atomic.Bool
+	enabled *atomic.Bool
 }
 
-func (s slow) Write(b []byte) (done int, err error) {
+func (s throttledConn) Write(b []byte) (done int, err error) {
 	for len(b) > 0 && err == nil {
 		k := len(b)
-		if s.on.Load() {
+		if s.enabled.Load() {
 			k = min(k, 3000)
 			time.Sleep(time.Duration(k) * time.Second / 30_000)
 		}
@@ -30,12 +30,12 @@ func (s slow) Write(b []byte) (done int, err error) {
 	return done, err
 }
 
-// behind returns a trio whose node 3 is away and will need a snapshot, which the others have. wrap
-// wraps each connection between them.
-func behind(t *testing.T, wrap func(net.Conn) net.Conn) *trio {
+// newLaggingCluster returns a cluster whose node 3 is down and will need a snapshot, which the
+// others have. wrap is applied to each peer connection.
+func newLaggingCluster(t *testing.T, wrap func(net.Conn) net.Conn) *testCluster {
 	t.Helper()
-	c := coldTrio(t, 3)
-	c.change = func(_ int, o *Options) {
+	c := newCluster(t, 3)
+	c.configure = func(_ int, o *Options) {
 		dial := o.Cluster.Dial
 		o.Cluster.Dial = func(ctx context.Context, to string) (net.Conn, error) {
 			conn, err := dial(ctx, to)
@@ -48,7 +48,7 @@ func behind(t *testing.T, wrap func(net.Conn) net.Conn) *trio {
 	for id := 1; id <= 3; id++ {
 		c.start(id, false)
 	}
-	c.settled(1, 2, 3)
+	c.waitReady(1, 2, 3)
 	c.push(1, "p", 0, 4, 100)
 	time.Sleep(time.Second)
 	c.stop(3)
@@ -56,21 +56,22 @@ func behind(t *testing.T, wrap func(net.Conn) net.Conn) *trio {
 		c.push(1, "p", uint64(4+n*4), 4, 12_000)
 	}
 	time.Sleep(20 * time.Second)
-	c.snapshots()
+	c.takeSnapshots()
 	return c
 }
 
-// streams returns a trio in which a snapshot is slowly being sent to node 3, and the sender.
-func streams(t *testing.T) (c *trio, from int, on *atomic.Bool) {
+// startSlowTransfer returns a cluster in which a snapshot is slowly being sent to node 3, and the
+// sender.
+func startSlowTransfer(t *testing.T) (c *testCluster, from int, on *atomic.Bool) {
 	t.Helper()
 	on = &atomic.Bool{}
-	c = behind(t, func(conn net.Conn) net.Conn { return slow{conn, on} })
+	c = newLaggingCluster(t, func(conn net.Conn) net.Conn { return throttledConn{Conn: conn, enabled: on} })
 	on.Store(true)
 	c.start(3, false)
 	for range 300 {
 		time.Sleep(100 * time.Millisecond)
 		for _, id := range []int{1, 2} {
-			if c.sends(id) {
+			if c.isSendingSnapshot(id) {
 				time.Sleep(2 * time.Second)
 				return c, id, on
 			}
@@ -80,22 +81,21 @@ func streams(t *testing.T) (c *trio, from int, on *atomic.Bool) {
 	return nil, 0, nil
 }
 
-// sends reports whether a node is sending a snapshot.
-func (c *trio) sends(id int) bool {
-	return c.nodes[id].snaps.sending.Load() > 0
+// isSendingSnapshot reports whether a node is sending a snapshot.
+func (c *testCluster) isSendingSnapshot(id int) bool {
+	return c.nodes[id].snapshots.sending.Load() > 0
 }
 
-// TestTheEndOfASnapshotWaitsForNothing checks that a snapshot can be read to its end while old
-// files are being removed. That may take longer than 10 s, after which the receiver gives up a
-// stalled stream.
-func TestTheEndOfASnapshotWaitsForNothing(t *testing.T) {
-	b := start(t, options(t, t.TempDir()))
+// A snapshot can be read to its end while old files are being removed. Removal may take longer than
+// the 10 s after which the receiver abandons a stalled stream.
+func TestFileRemovalDoesNotBlockSnapshotStream(t *testing.T) {
+	b := startBroker(t, diskOptions(t, t.TempDir()))
 	mustPush(t, b, "q", "p", 0, 1)
-	must(t, b.snapshot())
-	index, _, size, _ := transfers{b}.Newest()
-	r, err := transfers{b}.Send(index)
+	must(t, b.takeSnapshot())
+	index, _, size, _ := snapshotTransfer{broker: b}.Newest()
+	r, err := snapshotTransfer{broker: b}.Send(index)
 	must(t, err)
-	b.snaps.mu.Lock() // as reclaim does
+	b.snapshots.mu.Lock() // as reclaim does
 	read := make(chan int, 1)
 	go func() {
 		all, _ := io.ReadAll(r)
@@ -107,31 +107,31 @@ func TestTheEndOfASnapshotWaitsForNothing(t *testing.T) {
 			t.Errorf("%d of %d bytes", n, size)
 		}
 	case <-time.After(time.Minute):
-		t.Error("the end of the snapshot waits")
+		t.Error("reading the end of the snapshot is blocked")
 	}
-	b.snaps.mu.Unlock()
+	b.snapshots.mu.Unlock()
 	must(t, r.Close())
 }
 
-// closeLimit is the longest time that a node of a cluster may take to stop: a transfer of the
-// leadership that nobody accepts, and the requests in flight.
+// closeLimit is how long a cluster member may take to stop. It covers a failed leadership transfer
+// and the requests in flight.
 const closeLimit = 20 * time.Second
 
-// TestStopWhileASnapshotStreams checks that a snapshot transfer, which takes minutes, delays the
-// stop of neither the sender nor the receiver.
-func TestStopWhileASnapshotStreams(t *testing.T) {
+// A snapshot transfer, which can take minutes, delays the shutdown of neither the sender nor the
+// receiver.
+func TestSnapshotTransferDoesNotDelayShutdown(t *testing.T) {
 	for _, end := range []string{"sender", "receiver"} {
 		t.Run(end, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c, from, _ := streams(t)
+				c, from, _ := startSlowTransfer(t)
 				defer c.stopAll()
 				id := from
 				if end == "receiver" {
 					id = 3
 				}
-				began := time.Now()
+				startTime := time.Now()
 				c.stop(id)
-				if took := time.Since(began); took > closeLimit {
+				if took := time.Since(startTime); took > closeLimit {
 					t.Errorf("node %d stopped after %s", id, took)
 				}
 			})
@@ -139,19 +139,19 @@ func TestStopWhileASnapshotStreams(t *testing.T) {
 	}
 }
 
-// TestALeaderVanishesWhileItSendsASnapshot checks that a node that receives a snapshot waits at
-// most 10 s for a sender that has vanished, and then votes. The other node becomes the leader and
-// sends its own snapshot, and both continue.
-func TestALeaderVanishesWhileItSendsASnapshot(t *testing.T) {
+// A node that is receiving a snapshot waits at most 10 s for an unreachable sender, and then votes.
+// The other node becomes the leader and sends its own snapshot, and both continue.
+func TestReceiverRecoversFromUnreachableSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, from, on := streams(t)
+		c, from, on := startSlowTransfer(t)
 		defer c.stopAll()
 		next := 3 - from
-		c.cut(from, true)
-		for began := time.Now(); c.nodes[next].Status().Role != "leader"; time.Sleep(50 * time.Millisecond) {
-			// the 10 s, and elections: once in a thousand times, votes are split for 5 s
-			if time.Since(began) > 30*time.Second {
-				t.Fatalf("nobody is elected within 30 s: %+v %+v", c.nodes[next].Status(), c.nodes[3].Status())
+		c.isolate(from, true)
+		for startTime := time.Now(); c.nodes[next].Status().Role != "leader"; time.Sleep(50 * time.Millisecond) {
+			// Allow for the 10 s timeout plus elections: once in a thousand runs, votes split for 5
+			// s.
+			if time.Since(startTime) > 30*time.Second {
+				t.Fatalf("no leader elected within 30 s: %+v %+v", c.nodes[next].Status(), c.nodes[3].Status())
 			}
 		}
 		on.Store(false)
@@ -160,81 +160,80 @@ func TestALeaderVanishesWhileItSendsASnapshot(t *testing.T) {
 			c.stop(id)
 			c.start(id, false)
 		case <-time.After(time.Minute):
-			t.Fatal("node 3 gets no snapshot from the new leader")
+			t.Fatal("node 3 received no snapshot from the new leader")
 		}
 		c.push(next, "p", 10_000, 1, 10)
-		c.cut(from, false)
-		c.settled(1, 2, 3)
-		c.same(102, 1, 2, 3)
+		c.isolate(from, false)
+		c.waitReady(1, 2, 3)
+		c.waitSameAppends(102, 1, 2, 3)
 	})
 }
 
-// TestAReceiverVanishesWhileItGetsASnapshot checks that the sender gives up the transfer, which
-// keeps its snapshot and its log from being removed. The receiver gets a whole snapshot when it is
-// back.
-func TestAReceiverVanishesWhileItGetsASnapshot(t *testing.T) {
+// The sender aborts the transfer, which would otherwise pin its snapshot and its log. The receiver
+// gets a complete snapshot once it is reachable again.
+func TestSenderAbortsTransferToUnreachableReceiver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, from, on := streams(t)
+		c, from, on := startSlowTransfer(t)
 		defer c.stopAll()
-		c.cut(3, true)
-		for began := time.Now(); c.sends(from); time.Sleep(50 * time.Millisecond) {
-			if time.Since(began) > 16*time.Second {
-				t.Fatal("the snapshot is still on its way to a node that vanished 16 s ago")
+		c.isolate(3, true)
+		for startTime := time.Now(); c.isSendingSnapshot(from); time.Sleep(50 * time.Millisecond) {
+			if time.Since(startTime) > 16*time.Second {
+				t.Fatal("still sending the snapshot 16 s after the receiver became unreachable")
 			}
 		}
 		c.push(from, "p", 10_000, 1, 10)
 		on.Store(false)
-		c.cut(3, false)
-		c.comeBack("after the cut")
+		c.isolate(3, false)
+		c.catchUpNode3("after the partition")
 	})
 }
 
-// mute is a connection that returns no answers once much was written while it is on: the other end
-// has got everything, and hangs.
-type mute struct {
+// unresponsiveConn is a connection that drops all responses once 1 MiB was written while it is
+// enabled. It simulates a peer that receives everything and then hangs.
+type unresponsiveConn struct {
 	net.Conn
-	on    *atomic.Bool
-	wrote atomic.Int64
+	enabled *atomic.Bool
+	written atomic.Int64
 }
 
-func (m *mute) Write(b []byte) (int, error) {
+func (m *unresponsiveConn) Write(b []byte) (int, error) {
 	n, err := m.Conn.Write(b)
-	if m.on.Load() {
-		m.wrote.Add(int64(n))
+	if m.enabled.Load() {
+		m.written.Add(int64(n))
 	}
 	return n, err
 }
 
-func (m *mute) Read(b []byte) (int, error) {
+func (m *unresponsiveConn) Read(b []byte) (int, error) {
 	for {
-		if n, err := m.Conn.Read(b); err != nil || m.wrote.Load() < 1<<20 {
+		if n, err := m.Conn.Read(b); err != nil || m.written.Load() < 1<<20 {
 			return n, err
 		}
 	}
 }
 
-// TestAReceiverStandsStillWithAWholeSnapshot checks a node that has received a snapshot and never
-// confirms it, for example because its disk hangs. raft may wait for its answer for hours or days.
-// The others take new snapshots meanwhile; otherwise their raft logs would fill the disk.
-func TestAReceiverStandsStillWithAWholeSnapshot(t *testing.T) {
+// A node receives a snapshot and never confirms it, for example because its disk hangs. raft may
+// wait for the response for hours or days. The others must keep taking snapshots, or their raft
+// logs would fill the disk.
+func TestHungReceiverDoesNotBlockNewSnapshots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var on atomic.Bool
-		c := behind(t, func(conn net.Conn) net.Conn { return &mute{Conn: conn, on: &on} })
+		c := newLaggingCluster(t, func(conn net.Conn) net.Conn { return &unresponsiveConn{Conn: conn, enabled: &on} })
 		defer c.stopAll()
 		on.Store(true)
 		c.start(3, false)
 		select {
 		case <-c.restarts: // it has the whole snapshot
 		case <-time.After(time.Minute):
-			t.Fatal("node 3 gets no snapshot")
+			t.Fatal("node 3 received no snapshot")
 		}
 		for _, id := range []int{1, 2} {
-			before, _, _, _ := transfers{c.nodes[id]}.Newest()
+			before, _, _, _ := snapshotTransfer{broker: c.nodes[id]}.Newest()
 			c.push(id, "p", uint64(1000+id), 1, 10)
-			if err := c.nodes[id].snapshot(); err != nil {
+			if err := c.nodes[id].takeSnapshot(); err != nil {
 				t.Fatal(err)
 			}
-			if after, _, _, _ := (transfers{c.nodes[id]}).Newest(); after == before {
+			if after, _, _, _ := (snapshotTransfer{broker: c.nodes[id]}).Newest(); after == before {
 				t.Errorf("node %d takes no snapshot while it waits for node 3", id)
 			}
 		}

@@ -12,122 +12,123 @@ import (
 	"queen/internal/durable"
 )
 
-// transfers sends snapshots to other nodes and receives one from a leader. A received snapshot
-// replaces state and segments at the next start, for which it asks the owner. The file RESTORE
-// names the snapshot, so that a crash at any moment leads to the same result.
-type transfers struct{ b *Broker }
+// snapshotTransfer sends snapshots to other nodes and receives them from a leader. A received
+// snapshot is installed by restarting the broker (Options.Restart). The RESTORE file names the
+// snapshot, so that a crash at any point leads to the same result.
+type snapshotTransfer struct{ broker *Broker }
 
-var _ raftnode.Snapshots = transfers{}
+var _ raftnode.Snapshots = snapshotTransfer{}
 
 // Newest describes the newest snapshot.
-func (t transfers) Newest() (uint64, raftnode.Point, int64, bool) {
-	t.b.snaps.mu.Lock()
-	defer t.b.snaps.mu.Unlock()
-	m := t.b.snaps.newest
+func (t snapshotTransfer) Newest() (uint64, raftnode.Point, int64, bool) {
+	t.broker.snapshots.mu.Lock()
+	defer t.broker.snapshots.mu.Unlock()
+	m := t.broker.snapshots.newest
 	if m == nil {
 		return 0, raftnode.Point{}, 0, false
 	}
-	return m.Applied, raftnode.Point{Term: m.Term, MembersAt: m.MembersAt,
-		Members: m.Members}, snapshot.StreamSize(m), true
+	point := raftnode.Point{Term: m.Term, MembersAt: m.MembersAt, Members: m.Members}
+	return m.Applied, point, snapshot.StreamSize(m), true
 }
 
 // Send opens the newest snapshot as a stream. Until the stream is read to its end or closed, no
 // other snapshot is taken, because that would remove this one.
-func (t transfers) Send(index uint64) (io.ReadCloser, error) {
-	s := &t.b.snaps
+func (t snapshotTransfer) Send(index uint64) (io.ReadCloser, error) {
+	s := &t.broker.snapshots
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.newest == nil || s.newest.Applied != index {
-		return nil, fmt.Errorf("the snapshot of entry %d is not there any more", index)
+		return nil, fmt.Errorf("snapshot at entry %d no longer exists", index)
 	}
-	r, err := snapshot.Send(t.b.disk, snapshot.At(t.b.disk, t.b.snapshotsAt(), s.newest))
+	r, err := snapshot.Send(t.broker.disk, snapshot.At(t.broker.disk, t.broker.snapshotsPath(), s.newest))
 	if err != nil {
 		return nil, err
 	}
 	s.sending.Add(1)
-	t.b.o.Log.Info().Uint64("entry", index).Int64("bytes", snapshot.StreamSize(s.newest)).
-		Msg("a snapshot is sent to a node that is behind the log")
-	return &sending{ReadCloser: r, end: sync.OnceFunc(func() { s.sending.Add(-1) })}, nil
+	t.broker.opts.Log.Info().Uint64("entry", index).Int64("bytes", snapshot.StreamSize(s.newest)).
+		Msg("sending snapshot to lagging node")
+	return &outgoingSnapshot{ReadCloser: r, release: sync.OnceFunc(func() { s.sending.Add(-1) })}, nil
 }
 
-// sending is the stream of a snapshot to another node.
-type sending struct {
+// outgoingSnapshot is the stream of a snapshot to another node.
+type outgoingSnapshot struct {
 	io.ReadCloser
-	end func() // releases the snapshot; must not block, because that would delay the last bytes
+	release func() // releases the snapshot; must not block, because that would delay the last bytes
 }
 
 // Read reads the stream. At its end the snapshot is released. Close may come much later: raft waits
 // hours or days for the other node to confirm.
-func (s *sending) Read(b []byte) (int, error) {
+func (s *outgoingSnapshot) Read(b []byte) (int, error) {
 	n, err := s.ReadCloser.Read(b)
 	if errors.Is(err, io.EOF) {
-		s.end()
+		s.release()
 	}
 	return n, err
 }
 
 // Close closes the stream.
-func (s *sending) Close() error {
-	s.end()
+func (s *outgoingSnapshot) Close() error {
+	s.release()
 	return s.ReadCloser.Close()
 }
 
 // Receive begins to receive a snapshot. Once it is complete, this node takes no snapshots of its
 // own until the restart.
-func (t transfers) Receive(index uint64, p raftnode.Point) (raftnode.Arrival, error) {
-	b := t.b
-	seed, _ := b.state.Seed()
-	b.snaps.mu.Lock()
-	have := max(b.state.Applied(), b.snaps.replaced)
-	b.snaps.mu.Unlock()
+func (t snapshotTransfer) Receive(index uint64, p raftnode.Point) (raftnode.Arrival, error) {
+	b := t.broker
+	clusterID, _ := b.state.Seed()
+	b.snapshots.mu.Lock()
+	have := max(b.state.Applied(), b.snapshots.pendingIndex)
+	b.snapshots.mu.Unlock()
 	if index <= have {
-		return nil, fmt.Errorf("a snapshot of entry %d, and entry %d is here", index, have)
+		return nil, fmt.Errorf("stale snapshot at entry %d: this node already has entry %d", index, have)
 	}
-	in, err := snapshot.Receive(b.disk, b.snapshotsAt(), seed, index, p.Term)
+	in, err := snapshot.Receive(b.disk, b.snapshotsPath(), clusterID, index, p.Term)
 	if err != nil {
 		return nil, err
 	}
-	b.o.Log.Info().Uint64("entry", index).Uint64("applied", b.state.Applied()).
-		Msg("this node is behind the log: a snapshot comes in")
-	return &receiving{Incoming: in, b: b}, nil
+	b.opts.Log.Info().Uint64("entry", index).Uint64("applied", b.state.Applied()).
+		Msg("receiving snapshot from leader")
+	return &incomingSnapshot{Incoming: in, broker: b}, nil
 }
 
-type receiving struct {
+// incomingSnapshot is a snapshot that is being received from the leader.
+type incomingSnapshot struct {
 	*snapshot.Incoming
-	b *Broker
+	broker *Broker
 }
 
-// Keep makes the received snapshot the newest one in the folder, to be installed at the next start.
-// It first checks that the snapshot opens. It writes RESTORE before the snapshot gets its name:
-// without RESTORE, a start would take a snapshot above the state for one of this node's own, and
-// would expect the log to hold what the state had.
-func (r *receiving) Keep() error {
-	s := &r.b.snaps
+// Keep verifies that the received snapshot opens and makes it the newest one, to be installed at
+// the next startup. It writes RESTORE before renaming the snapshot into place: otherwise startup
+// would mistake it for a local snapshot and expect the log to continue from it.
+func (r *incomingSnapshot) Keep() error {
+	s := &r.broker.snapshots
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	whole, err := r.Whole()
+	snap, err := r.Whole()
 	if err != nil {
 		return err
 	}
-	if err := r.b.verifySnapshot(&whole); err != nil { // the old state is better than a new one that does not open
+	if err := r.broker.verifySnapshot(&snap); err != nil { // keep the old state if the new one does not open
 		return errors.Join(err, r.Drop())
 	}
-	if err := durable.WriteFile(r.b.disk, r.b.o.Dir, restoreFile, []byte(whole.Name+"\n"+fromLeader+"\n")); err != nil {
+	marker := []byte(snap.Name + "\n" + fromLeader + "\n")
+	if err := durable.WriteFile(r.broker.disk, r.broker.opts.Dir, restoreFile, marker); err != nil {
 		return errors.Join(err, r.Drop())
 	}
-	if err := r.Incoming.Keep(); err != nil { // RESTORE then names a missing snapshot: the next start ignores it
+	if err := r.Incoming.Keep(); err != nil { // startup ignores a RESTORE whose snapshot is missing
 		return err
 	}
-	s.replaced = whole.Index
-	r.b.o.Log.Warn().Str("snapshot", whole.Name).Msg("a snapshot came in whole: this node starts again from it")
+	s.pendingIndex = snap.Index
+	r.broker.opts.Log.Warn().Str("snapshot", snap.Name).Msg("snapshot received, restarting the broker to install it")
 	return nil
 }
 
-// restart asks the owner to close this broker and to open another one on the same folder.
-func (b *Broker) restart() {
+// requestRestart asks the owner to close this broker and to open another one on the same directory.
+func (b *Broker) requestRestart() {
 	if b.failure.Load() == nil {
-		b.o.Restart()
+		b.opts.Restart()
 	}
 }
 
-func (b *Broker) snapshotsAt() string { return filepath.Join(b.o.Dir, snapshotsDir) }
+func (b *Broker) snapshotsPath() string { return filepath.Join(b.opts.Dir, snapshotsDir) }

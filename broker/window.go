@@ -7,43 +7,45 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// openWindow returns the bounds [position, tEnd) of window k. It reads them from the rows with the
-// key prefix base. It fails with ErrNoIntent unless the intent of k is the open one: intent.k = k,
-// and the pointer is at k-1 (for k = 1 there is no pointer). Both this function and package commit
-// read the rows with package stages, so they always agree (design invariant 2).
-func openWindow(get func(key string) ([]byte, error), base string, k uint64) (start, end record.Micros, err error) {
-	row, err := get(base + "intent")
+// openWindowBounds returns the bounds [position, tEnd) of window k from the KV entries under
+// prefix. It fails with ErrNoIntent unless the intent of k is open: intent.k = k, and the commit
+// pointer is at k-1 (or absent for k = 1). This function and package commit both parse the entries
+// with sinkapi, so they always agree (design invariant 2).
+func openWindowBounds(
+	get func(key string) ([]byte, error), prefix string, k uint64,
+) (start, end record.Micros, err error) {
+	value, err := get(prefix + "intent")
 	if err != nil {
 		return 0, 0, err
 	}
 	// An unreadable intent counts as absent: the sink overwrites it, and this node has not applied
 	// that yet.
-	intent, err := sinkapi.ParseIntent(row)
+	intent, err := sinkapi.ParseIntent(value)
 	if err != nil || intent.K != k {
 		return 0, 0, sinkapi.ErrNoIntent
 	}
-	if row, err = get(base + "committed"); err != nil {
+	if value, err = get(prefix + "committed"); err != nil {
 		return 0, 0, err
 	}
-	if start, err = position(get, base, row, k); err != nil {
+	if start, err = windowStart(get, prefix, value, k); err != nil {
 		return 0, 0, err
 	}
 	if start > intent.End {
-		return 0, 0, fmt.Errorf("the intent of window %d ends at %d, below its position %d", k, intent.End, start)
+		return 0, 0, fmt.Errorf("intent of window %d ends at %d, before its start %d", k, intent.End, start)
 	}
 	return start, intent.End, nil
 }
 
-// position returns where window k starts: at the end of the pointer, or, for the first window, at
-// the start of the queue.
-func position(
-	get func(key string) ([]byte, error), base string, committed []byte, k uint64,
+// windowStart returns where window k starts: at the commit pointer or, for the first window, at the
+// sink's start position.
+func windowStart(
+	get func(key string) ([]byte, error), prefix string, committed []byte, k uint64,
 ) (at record.Micros, err error) {
 	if committed != nil {
 		pointer, err := sinkapi.ParsePointer(committed)
 		switch {
 		case err != nil:
-			return 0, fmt.Errorf("row %scommitted: %w", base, err)
+			return 0, fmt.Errorf("KV entry %scommitted: %w", prefix, err)
 		case pointer.K+1 != k:
 			return 0, sinkapi.ErrNoIntent
 		}
@@ -52,15 +54,15 @@ func position(
 	if k != 1 {
 		return 0, sinkapi.ErrNoIntent
 	}
-	row, err := get(base + "start")
+	value, err := get(prefix + "start")
 	switch {
 	case err != nil:
 		return 0, err
-	case row == nil:
-		return 0, fmt.Errorf("row %sstart is missing", base)
+	case value == nil:
+		return 0, fmt.Errorf("KV entry %sstart is missing", prefix)
 	}
-	if at, err = sinkapi.ParseStart(row); err != nil {
-		return 0, fmt.Errorf("row %sstart: %w", base, err)
+	if at, err = sinkapi.ParseStart(value); err != nil {
+		return 0, fmt.Errorf("KV entry %sstart: %w", prefix, err)
 	}
 	return at, nil
 }

@@ -239,7 +239,7 @@ func TestRefusedFolder(t *testing.T) {
 		text, _ := c.CombinedOutput()
 		if c.ProcessState.ExitCode() != exitFailed || strings.Count(string(text), "\n") != 1 ||
 			strings.Count(string(text), dir) != 1 ||
-			!strings.Contains(string(text), " ERROR boot: FATAL: data folder "+dir+want) {
+			!strings.Contains(string(text), " ERROR boot: FATAL: data directory "+dir+want) {
 			t.Errorf("exit code %d\n%s", c.ProcessState.ExitCode(), text)
 		}
 	}
@@ -250,7 +250,7 @@ func TestRefusedFolder(t *testing.T) {
 	if err := os.WriteFile(spoiled+"/FORMAT", []byte("queen data 9\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	refused(spoiled, ` has the format "queen data 9"`)
+	refused(spoiled, ` has unsupported format "queen data 9"`)
 }
 
 // A request that does not end delays the stop, longest if the client does not read its answer. A
