@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,173 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"queen/broker/peer"
 	"queen/broker/raftnode"
-	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/certtest"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
-	"queen/internal/testutil/pipenet"
 )
-
-// testCluster is a set of brokers on an in-memory network, for use in a synctest bubble.
-type testCluster struct {
-	t             *testing.T
-	net           pipenet.Net
-	disks         map[int]*crashdisk.FS
-	wals          map[int]*crashwal.FS
-	nodes         map[int]*Broker
-	initialVoters []peer.Member
-
-	restarts  chan int                 // nodes that ask for a restart
-	configure func(id int, o *Options) // if set, adjusts a node's options at each start
-}
-
-func testMember(id int) peer.Member {
-	return peer.Member{ID: fmt.Sprint(id), Raft: fmt.Sprintf("raft-%d:1", id), HTTP: fmt.Sprintf("http-%d:2", id)}
-}
-
-func startCluster(t *testing.T, n int) *testCluster {
-	c := newCluster(t, n)
-	for i := range n {
-		c.start(i+1, false)
-	}
-	return c
-}
-
-// newCluster returns a cluster whose nodes are not started yet.
-func newCluster(t *testing.T, n int) *testCluster {
-	c := &testCluster{
-		t: t, disks: map[int]*crashdisk.FS{}, wals: map[int]*crashwal.FS{}, nodes: map[int]*Broker{},
-		restarts: make(chan int, 10),
-	}
-	for i := range n {
-		c.initialVoters = append(c.initialVoters, testMember(i+1))
-	}
-	return c
-}
-
-func (c *testCluster) options(id int, join bool) Options {
-	l, err := c.net.Listen(testMember(id).Raft)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	o := memoryOptions(c.disks[id], c.wals[id], func(err error) { c.t.Errorf("node %d: fatal: %v", id, err) })
-	o.Restart = func() { c.restarts <- id }
-	o.NodeID, o.Now, o.Log = id, time.Now, zerolog.Nop()
-	o.Cluster = &Cluster{
-		Self: testMember(id), First: c.initialVoters, Join: join, Token: "secret", Listener: l,
-		Dial: c.net.Dialer(testMember(id).Raft),
-	}
-	if join {
-		o.Cluster.First = nil
-	}
-	if c.configure != nil {
-		c.configure(id, &o)
-	}
-	return o
-}
-
-func (c *testCluster) start(id int, join bool) {
-	c.t.Helper()
-	if c.disks[id] == nil {
-		c.disks[id], c.wals[id] = crashdisk.New(), crashwal.New(nil)
-	}
-	b, err := New(c.options(id, join))
-	if err == nil {
-		err = b.Open(c.t.Context())
-	}
-	if err != nil {
-		c.t.Fatalf("node %d: %v", id, err)
-	}
-	c.nodes[id] = b
-}
-
-func (c *testCluster) stop(id int) {
-	c.t.Helper()
-	if err := c.nodes[id].Close(); err != nil {
-		c.t.Errorf("close node %d: %v", id, err)
-	}
-	delete(c.nodes, id)
-}
-
-func (c *testCluster) stopAll() {
-	for id := range 10 {
-		if c.nodes[id] != nil {
-			c.stop(id)
-		}
-	}
-}
-
-func (c *testCluster) waitReady(ids ...int) {
-	c.t.Helper()
-	for _, id := range ids {
-		select {
-		case <-c.nodes[id].Settled():
-		case <-time.After(30 * time.Second):
-			c.t.Fatalf("node %d is not ready after 30 s: %+v", id, c.nodes[id].Status())
-		}
-	}
-}
-
-// push pushes through one node, and retries transient errors for at most 20 s.
-func (c *testCluster) push(id int, partition string, first uint64, count, size int) {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)
-	defer cancel()
-	for {
-		_, err := push(ctx, c.nodes[id], "orders", partition, first, count, size)
-		if err == nil {
-			return
-		}
-		if !isRetriable(err) || ctx.Err() != nil {
-			c.t.Fatalf("node %d: %v", id, err)
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
-}
-
-// isolate isolates a node from the others, or reconnects it.
-func (c *testCluster) isolate(id int, on bool) {
-	for other := range c.disks {
-		if other != id {
-			c.net.Cut(testMember(id).Raft, testMember(other).Raft, on)
-			c.net.Cut(testMember(other).Raft, testMember(id).Raft, on)
-		}
-	}
-}
-
-// appends describes all appends of a queue on one node.
-func (c *testCluster) appends(id int, queue string) (out []string) {
-	c.t.Helper()
-	b := c.nodes[id]
-	var qid record.QueueID
-	tenant, err := parseTenantID(record.DefaultTenant)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if err := b.State().Read(func(r *state.Reader) error {
-		if row, ok := r.Queue(tenant, queue); ok {
-			qid = row.ID
-		}
-		return nil
-	}); err != nil {
-		c.t.Fatal(err)
-	}
-	if qid == 0 { // the queue does not exist here yet
-		return nil
-	}
-	for h, err := range b.Log(record.DefaultTenant).Headers(c.t.Context(), qid, 0, 1<<62) {
-		if err != nil {
-			c.t.Fatalf("node %d: %v", id, err)
-		}
-		out = append(out, fmt.Sprintf("%d/%d+%d@%d", h.Partition, h.Base, h.Count, h.TS))
-	}
-	return out
-}
 
 // Three empty nodes form one cluster with one ID. A push to any node reaches all of them, also
 // across restarts.

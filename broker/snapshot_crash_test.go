@@ -9,7 +9,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"golang.org/x/sync/errgroup"
 
 	"queen/internal/durable"
 )
@@ -36,42 +35,6 @@ func pushAndRecord(ctx context.Context, b *Broker, c *crashRecorder, from, to in
 		c.recordAck(a)
 	}
 	return nil
-}
-
-func (c *crashRecorder) captureEveryWrite(each bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.enabled, c.everyWrite = each, each
-}
-
-func (c *crashRecorder) verifyImages(t *testing.T, minimum int) {
-	t.Helper()
-	t.Logf("%d cuts", len(c.images))
-	if len(c.images) < minimum {
-		t.Errorf("setup: only %d crash images", len(c.images))
-	}
-	var check errgroup.Group
-	check.SetLimit(4)
-	for _, image := range c.images {
-		check.Go(func() error {
-			lost := image // also without the state: the snapshot and the log must suffice
-			lost.disk, lost.wal = image.disk.CrashClone(vfs.CrashCloneCfg{}), image.wal.CrashClone(0, nil, nil)
-			if err := verifyCrashImage(image); err != nil {
-				t.Errorf("%s: %v", image.name, err)
-			}
-			err := lost.disk.RemoveAll("/data/" + stateDir)
-			if err == nil {
-				err = verifyCrashImage(lost)
-			}
-			if err != nil {
-				t.Errorf("%s, without the state: %v", image.name, err)
-			}
-			return nil
-		})
-	}
-	if err := check.Wait(); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // The test simulates a power loss before every disk operation while two snapshots are taken, the

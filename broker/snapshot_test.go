@@ -115,13 +115,6 @@ func (f snapshotFixture) reopen(t *testing.T, repush bool) (string, error) {
 	return lines.String(), nil
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // A directory still opens after the log was truncated at a snapshot. Missing or outdated state and
 // segments are restored from the snapshot and the rest of the log.
 func TestMissingDataIsRestoredFromSnapshot(t *testing.T) {

@@ -81,11 +81,6 @@ func startSlowTransfer(t *testing.T) (c *testCluster, from int, on *atomic.Bool)
 	return nil, 0, nil
 }
 
-// isSendingSnapshot reports whether a node is sending a snapshot.
-func (c *testCluster) isSendingSnapshot(id int) bool {
-	return c.nodes[id].snapshots.sending.Load() > 0
-}
-
 // A snapshot can be read to its end while old files are being removed. Removal may take longer than
 // the 10 s after which the receiver abandons a stalled stream.
 func TestFileRemovalDoesNotBlockSnapshotStream(t *testing.T) {

@@ -1,7 +1,9 @@
 package broker
 
 import (
+	"context"
 	"errors"
+	"net"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -14,26 +16,6 @@ import (
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
 )
-
-// waitSameAppends waits until the nodes have the same n appends.
-func (c *testCluster) waitSameAppends(n int, ids ...int) {
-	c.t.Helper()
-	want := c.appends(ids[0], "orders")
-	for range 100 {
-		same := len(want) == n
-		for _, id := range ids {
-			same = same && slices.Equal(c.appends(id, "orders"), want)
-		}
-		if same {
-			return
-		}
-		time.Sleep(100 * time.Millisecond)
-		want = c.appends(ids[0], "orders")
-	}
-	for _, id := range ids {
-		c.t.Errorf("node %d has %d appends, want %d", id, len(c.appends(id, "orders")), n)
-	}
-}
 
 // Node 3 misses pushes that nodes 1 and 2 acknowledge. Then node 2 starts with an empty disk while
 // node 1 is down. Its vote would make node 3 the leader and lose those pushes, so it must not vote
@@ -70,19 +52,6 @@ func TestWipedVoterDoesNotVoteUntilCaughtUp(t *testing.T) {
 // waitForVoters gives an initial voter that started slightly late time to catch up. Until then it
 // does not vote, and with one intact disk out of three no leader could be elected.
 func waitForVoters() { time.Sleep(time.Second) }
-
-// requireNoLeader checks that none of these nodes becomes the leader within 30 s.
-func (c *testCluster) requireNoLeader(ids ...int) {
-	c.t.Helper()
-	for range 600 {
-		time.Sleep(50 * time.Millisecond)
-		for _, id := range ids {
-			if c.nodes[id].Node().Leads() {
-				c.t.Fatalf("node %d became leader without the acknowledged entries", id)
-			}
-		}
-	}
-}
 
 // Node 3 loses power before its state is ever flushed, and node 2 loses its disk. Without a leader,
 // only FORMAT tells node 3 that a cluster exists; it must not bootstrap another one with node 2.
@@ -173,5 +142,126 @@ func TestUndecodableForwardedCommandIsRejected(t *testing.T) {
 		time.Sleep(time.Second)
 		c.push(1, "p", 1, 1, 10)
 		c.waitSameAppends(1, 1, 2, 3)
+	})
+}
+
+// startGrownCluster returns a three-node cluster that grew from one node, so node 1 lists only
+// itself as an initial voter.
+func startGrownCluster(t *testing.T) *testCluster {
+	c := startCluster(t, 1)
+	c.waitReady(1)
+	c.addVoter(2)
+	c.addVoter(3)
+	return c
+}
+
+// Node 1 lists only itself as an initial voter. After losing its disk, it must not bootstrap a new
+// cluster, whose pushes no other node would have. It receives the data of the others, even if it
+// can only accept connections.
+func TestWipedSoleInitialVoterRejoins(t *testing.T) {
+	for _, dialFails := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startGrownCluster(t)
+			defer c.stopAll()
+			for n := range 10 {
+				c.push(1+n%3, "p", uint64(n), 1, 10)
+			}
+			c.waitSameAppends(10, 1, 2, 3)
+			clusterID, _ := c.nodes[2].State().Seed()
+			c.stop(1)
+			delete(c.disks, 1)
+			delete(c.wals, 1)
+			time.Sleep(10 * time.Second)
+			if dialFails {
+				c.configure = func(_ int, o *Options) {
+					o.Cluster.Dial = func(context.Context, string) (net.Conn, error) {
+						return nil, errors.New("connection refused")
+					}
+				}
+			}
+			c.start(1, false)
+			c.waitReady(1)
+			if got, _ := c.nodes[1].State().Seed(); got != clusterID {
+				t.Fatalf("node 1 bootstrapped cluster %x, the others are in %x", got, clusterID)
+			}
+			c.push(2, "p", 100, 1, 10)
+			c.waitSameAppends(11, 1, 2, 3)
+		})
+	}
+}
+
+// A voter stops when it has a leader's first entry but no cluster ID yet, and misses acknowledged
+// pushes. Its log shows that a cluster exists, so it must not bootstrap another one with a node
+// that has lost its disk.
+func TestVoterWithoutClusterIDDoesNotBootstrapAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, stopped := stopNodeDuringBootstrap(t)
+		defer c.stopAll()
+		left := slices.DeleteFunc([]int{1, 2, 3}, func(id int) bool { return id == stopped })
+		kept, wiped := left[0], left[1]
+		c.waitReady(left...)
+		for n := range 10 {
+			c.push(kept, "p", uint64(n), 1, 10)
+		}
+		c.waitSameAppends(10, left...)
+		c.stop(kept)
+		c.stop(wiped)
+		delete(c.disks, wiped)
+		delete(c.wals, wiped)
+		c.start(stopped, false)
+		if _, known := c.nodes[stopped].State().Seed(); known {
+			t.Fatal("setup: the stopped node already knows the cluster ID")
+		}
+		c.start(wiped, false)
+		c.requireNoLeader(stopped, wiped)
+		c.start(kept, false)
+		c.waitReady(1, 2, 3)
+		c.waitSameAppends(10, 1, 2, 3)
+	})
+}
+
+// stopNodeDuringBootstrap returns a new cluster with one stopped node that has an entry from a
+// leader and may vote, but does not know the cluster ID. It retries until the timing produces such
+// a node.
+func stopNodeDuringBootstrap(t *testing.T) (c *testCluster, stopped int) {
+	t.Helper()
+	for range 200 {
+		c := newCluster(t, 3)
+		for id := 1; id <= 3; id++ {
+			c.start(id, false)
+		}
+		if id := c.findFollowerWithoutID(); id > 0 {
+			c.isolate(id, true)
+			c.stop(id)
+			c.isolate(id, false)
+			if c.canVote(id) {
+				return c, id
+			}
+		}
+		c.stopAll()
+	}
+	t.Fatal("setup: no node had a leader's entry without the cluster ID")
+	return nil, 0
+}
+
+// The sole initial voter loses its disk while another node is down, so there is no leader. It
+// learns of the existing cluster from the third node's vote requests.
+func TestWipedSoleInitialVoterDetectsLeaderlessCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startGrownCluster(t)
+		defer c.stopAll()
+		c.push(1, "p", 0, 1, 10)
+		c.waitSameAppends(1, 1, 2, 3)
+		c.stop(1)
+		c.stop(3)
+		delete(c.disks, 1)
+		delete(c.wals, 1)
+		time.Sleep(10 * time.Second)
+		c.start(1, false)
+		c.requireNoLeader(1, 2)
+		c.start(3, true)
+		c.waitReady(1, 2, 3)
+		c.push(1, "p", 1, 1, 10)
+		c.waitSameAppends(2, 1, 2, 3)
 	})
 }

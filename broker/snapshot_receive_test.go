@@ -1,19 +1,20 @@
 package broker
 
 import (
-	"bytes"
+	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"queen/broker/raftnode"
+	"queen/broker/command"
 	"queen/broker/snapshot"
+	"queen/internal/record"
 )
 
 const (
@@ -21,102 +22,6 @@ const (
 	appendsMissed     = 60  // further appends that it misses
 	appendsInSnapshot = 100 // appends in the snapshot of the others
 )
-
-// makeNode3Lag stops node 3 after some appends, and continues without it until the others have
-// truncated their logs past its last entry.
-func (c *testCluster) makeNode3Lag() {
-	c.t.Helper()
-	c.waitReady(1, 2, 3)
-	c.pushRange(0, appendsBeforeStop)
-	time.Sleep(time.Second)
-	c.stop(3)
-	c.pushRange(appendsBeforeStop, appendsMissed)
-	time.Sleep(20 * time.Second) // the others no longer wait for node 3
-	c.takeSnapshots()
-}
-
-// pushRange pushes appends n, n+1, ... through node 1.
-func (c *testCluster) pushRange(n, count int) {
-	c.t.Helper()
-	for i := n; i < n+count; i++ {
-		c.push(1, fmt.Sprint("p", i%5), uint64(i*4), 4, 300)
-	}
-}
-
-// takeSnapshots takes a snapshot on nodes 1 and 2 and truncates their logs.
-func (c *testCluster) takeSnapshots() {
-	c.t.Helper()
-	for _, id := range []int{1, 2} {
-		if err := c.nodes[id].takeSnapshot(); err != nil {
-			c.t.Fatal(err)
-		}
-	}
-}
-
-// readSnapshot returns the manifest and the wire format of a node's newest snapshot.
-func (c *testCluster) readSnapshot(id int) (*snapshot.Manifest, []byte) {
-	c.t.Helper()
-	from := c.nodes[id]
-	m := from.snapshots.newest
-	r, err := snapshot.Send(from.disk, snapshot.At(from.disk, from.snapshotsPath(), m))
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	stream, err := io.ReadAll(r)
-	if err := r.Close(); err != nil {
-		c.t.Error(err)
-	}
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return m, stream
-}
-
-func pointOf(m *snapshot.Manifest) raftnode.Point {
-	return raftnode.Point{Term: m.Term, MembersAt: m.MembersAt, Members: m.Members}
-}
-
-// receiveSnapshot delivers a snapshot to a running node.
-func (c *testCluster) receiveSnapshot(id int, m *snapshot.Manifest, stream []byte) {
-	c.t.Helper()
-	in, err := snapshotTransfer{broker: c.nodes[id]}.Receive(m.Applied, pointOf(m))
-	if err == nil {
-		_, err = io.Copy(in, bytes.NewReader(stream))
-	}
-	if err == nil {
-		err = in.Keep()
-	}
-	if err != nil {
-		c.t.Fatal(err)
-	}
-}
-
-// catchUpNode3 starts node 3, restarts it on request, and waits until it has the same appends as
-// node 1.
-func (c *testCluster) catchUpNode3(stage string) {
-	c.t.Helper()
-	if c.nodes[3] == nil {
-		c.start(3, false)
-	}
-	for startTime := time.Now(); ; {
-		select {
-		case <-c.nodes[3].Settled():
-			if slices.Equal(c.appends(3, "orders"), c.appends(1, "orders")) {
-				return
-			}
-		default:
-		}
-		if time.Since(startTime) > 2*time.Minute {
-			c.t.Fatalf("%s: node 3 did not catch up: %+v", stage, c.nodes[3].Status())
-		}
-		select {
-		case <-c.restarts:
-			c.stop(3)
-			c.start(3, false)
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
-}
 
 // The test simulates a power loss before each disk write, from the start of a snapshot transfer
 // until the node has restarted from it. In isolation, the node must start with either its old state
@@ -249,5 +154,87 @@ func TestStaleSnapshotIsRejectedWhileOneIsPending(t *testing.T) {
 		}
 		c.isolate(3, false)
 		c.catchUpNode3("with the others")
+	})
+}
+
+// clockJumpTrustDelay is the time after which a clock that jumped is trusted.
+const clockJumpTrustDelay = time.Minute
+
+// A node restored from a snapshot has the same state as the others, and stays in sync. The state
+// includes transaction IDs in memory and on disk, an expiring lease, a queue that was deleted with
+// an open window, and its lost records. All nodes list that window identically.
+func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.stopAll()
+		start := time.Now()
+		var clockOffset atomic.Int64
+		c.configure = func(_ int, o *Options) {
+			o.Elapsed = func() time.Duration { return time.Since(start) }
+			o.Now = func() time.Time { return start.Add(time.Since(start) + time.Duration(clockOffset.Load())) }
+		}
+		for id := 1; id <= 3; id++ {
+			c.start(id, false)
+		}
+		c.waitReady(1, 2, 3)
+		tenant, err := parseTenantID(record.DefaultTenant)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.pushRange(0, 10)
+		c.requireSameState("three nodes", 1, 2, 3)
+		c.stop(3)
+		const numIDs = 70_000 // more than fit in memory
+		c.push(1, "many", 1<<20, numIDs, 1)
+		pushHeld := func(first uint64) {
+			t.Helper()
+			if _, err := push(t.Context(), c.nodes[1], "held", "p", first, 5, 10); err != nil {
+				t.Fatal(err)
+			}
+		}
+		pushHeld(0)
+		c.putSinkEntry(1, "held", "lease", `{"instance":"a","incarnation":"b","sinceMs":1}`, 30*time.Second)
+		c.putSinkEntry(2, "held", "start", `{"start":"earliest","wait":0}`, 0)
+		c.putSinkEntry(2, "held", "intent", fmt.Sprintf(`{"k":1,"tStart":0,"tEnd":%d}`, c.nodes[2].State().Now()), 0)
+		pushHeld(5)
+		id := c.queueID(1, "held")
+		c.propose(2, command.KindDelete, command.Delete{Tenant: tenant, Queue: "held"}.Append(nil))
+		pushHeld(10)
+		time.Sleep(20 * time.Second) // the others no longer wait for node 3
+		c.takeSnapshots()
+		c.pushRange(10, 10)
+		c.catchUpNode3("after log truncation")
+		if at := c.nodes[3].Status().FirstLog; at < 5 {
+			t.Fatalf("log of node 3 starts at entry %d: no snapshot was installed", at)
+		}
+		c.requireSameState("with a snapshot", 1, 2, 3)
+		c.requireSameListing(id, 5)
+		again, err := push(t.Context(), c.nodes[3], "orders", "many", 1<<20, 1000, 1)
+		if err != nil || len(again.Appends[0].Dups) != 1000 {
+			t.Errorf("pushed again: %+v, %v", again, err)
+		}
+		c.pushRange(5, 15) // the newest IDs are only in memory
+		c.requireSameState("after duplicate pushes", 1, 2, 3)
+		c.stop(3)
+		c.start(3, false)
+		c.waitReady(3)
+		c.pushRange(5, 15)
+		c.requireSameState("after another restart", 1, 2, 3)
+		clockOffset.Store(int64(2 * time.Hour))       // transaction IDs move to disk,
+		time.Sleep(clockJumpTrustDelay + time.Second) // and the lease expires
+		c.putSinkEntry(3, "held", "committed",
+			fmt.Sprintf(`{"k":1,"tEnd":%q,"manifest":"m","records":5,"bytes":9,"committedAtMs":1}`,
+				c.nodes[3].State().Now().ISO()), 0)
+		for n := range 3 {
+			c.push(1+n, "many", uint64(1<<20+numIDs+n), 1, 1)
+		}
+		c.requireSameState("after the window is committed", 1, 2, 3)
+		if c.queueID(3, "held") == id {
+			t.Error("queue was not recreated")
+		}
+		_, err = c.nodes[3].Log(record.DefaultTenant).Listing(t.Context(), id, "default", 1)
+		if !errors.Is(err, errNoQueue) {
+			t.Errorf("listing the deleted queue: got %v, want errNoQueue", err)
+		}
 	})
 }

@@ -1,0 +1,169 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"queen/broker/command"
+	"queen/internal/record"
+	"queen/internal/testutil/rounds"
+)
+
+// This is the audit of retention (contract S10, B6; design invariant 2). It mixes pushes, retention
+// in small steps, deleted and recreated queues, crashes, file removal, and sinks that lag, redo
+// windows or start late. The listing of an open window never changes, and in the end each offset of
+// each incarnation of a partition is in exactly one object or `lost` range.
+func TestEachRecordIsCommittedOrReportedLostOnce(t *testing.T) {
+	seeds, lost, objects := rounds.Of(24, 4), 0, 0
+	for seed := range uint64(seeds) {
+		a := newRetentionAudit(t, seed)
+		for range 250 {
+			a.step()
+		}
+		a.finish()
+		lost, objects = lost+a.lost, objects+a.objects
+		a.run.close()
+		if t.Failed() {
+			t.Fatalf("seed %d", seed)
+		}
+	}
+	if minRecords := seeds * 50; lost < minRecords || objects < minRecords {
+		t.Errorf("setup: too few records: %d in objects, %d lost", objects, lost)
+	}
+	t.Logf("%d records in objects, %d lost", objects, lost)
+}
+
+const minute = record.Micros(60_000_000)
+
+// Retention of 60 s loses nothing with windows of
+// 5 minutes, although every record is past its deadline long before its window closes (contract
+// S10). The same holds for maxWaitTimeSeconds. A sink that is behind by more than two windows, the
+// guard and a minute loses records, and each offset is reported. A hold prevents that, up to its
+// cap.
+func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
+	for _, tc := range []struct {
+		name    string
+		options []command.Option
+		upload  record.Micros // from the end of a window to its pointer
+		loses   bool
+	}{
+		{"at once", retentionOptions(60, 0, 0), 0, false},
+		{"within a window", retentionOptions(60, 0, 0), 5 * minute, false},
+		{"maxWaitTimeSeconds", retentionOptions(0, 60, 0), 5 * minute, false},
+		{"too slow", retentionOptions(60, 0, 0), 25 * minute, true},
+		{"too slow, held", retentionOptions(60, 0, 3600), 25 * minute, false},
+		{"too slow, held for less", retentionOptions(60, 0, 600), 25 * minute, true},
+		{"too slow, held, maxWaitTimeSeconds", retentionOptions(0, 60, 3600), 25 * minute, true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			a := newRetentionAudit(t, 1)
+			l := a.sinks[0]
+			for other := range a.pushed {
+				other.started = other == l
+			}
+			a.putSinkEntry(l, "start", fmt.Sprintf(`{"start":"earliest","wait":%d}`, 2*5*minute+5_000_000+minute))
+			a.apply(command.KindConfigure,
+				command.Configure{Tenant: a.tenant(), Queue: l.queue, Options: tc.options}.Append(nil))
+			l.position = record.Beginning
+			var first, closed record.Micros // timestamp of the open window's first record; when its end was decided
+			for range 1440 {                // two hours
+				a.push(l.queue)
+				if a.now += 5_000_000; first == 0 {
+					first = a.now
+				}
+				switch {
+				case l.end == 0 && a.now-first >= 5*minute:
+					closed, first = a.now, 0
+					a.openWindow(l, a.now-5_000_000)
+					a.listWindow(l)
+				case l.end != 0 && a.now-closed >= tc.upload:
+					a.commit(l)
+				}
+				for a.retain() {
+				}
+			}
+			if (a.lost > 0) != tc.loses || a.objects == 0 {
+				t.Errorf("%d records in objects, %d lost", a.objects, a.lost)
+			}
+			for _, other := range a.sinks[1:] {
+				other.started = false
+			}
+			a.finish()
+			a.run.close()
+		})
+	}
+}
+
+// retentionOptions returns the options of a queue: retentionSeconds, maxWaitTimeSeconds, and the
+// cap of a hold; 0 = not set.
+func retentionOptions(retention, maxWait, hold int64) []command.Option {
+	options := []command.Option{
+		{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
+		{Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: retention},
+		{Number: command.OptMaxWaitTimeSeconds, Type: command.TypeInt, Int: maxWait},
+	}
+	if hold > 0 {
+		options = append(options,
+			command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: "default"},
+			command.Option{Number: command.OptRetentionSinkHoldMaxSeconds, Type: command.TypeInt, Int: hold})
+	}
+	return options
+}
+
+// A queue deleted during an open window stays visible to the sink of that window, also in List,
+// where a sink of `*` finds it after a restart. No other sink may see it, or it would have the
+// records both in an object and in `lost`.
+func TestDeletedQueueIsVisibleOnlyToSinkWithOpenWindow(t *testing.T) {
+	a := newRetentionAudit(t, 1)
+	defer func() { a.run.close() }()
+	owner, other := a.sinks[0], a.sinks[1] // of the same queue
+	a.push(owner.queue)
+	for _, l := range []*modelSink{owner, other} {
+		a.putSinkEntry(l, "start", `{"start":"earliest","wait":0}`)
+	}
+	a.now += 1_000_000
+	a.apply(command.KindTick, nil)
+	info, _ := a.find(owner.sink, owner.queue)
+	a.openWindow(owner, a.run.Now())
+	a.listWindow(owner)
+	a.apply(command.KindDelete, command.Delete{Tenant: a.tenant(), Queue: owner.queue}.Append(nil))
+	a.crash()
+	a.putSinkEntry(other, "intent", fmt.Sprintf(`{"k":1,"tStart":0,"tEnd":%d}`, owner.end))
+	if _, err := a.log().Listing(t.Context(), info.ID, other.sink, 1); !errors.Is(err, errNoQueue) {
+		t.Errorf("another sink listing the deleted queue: got %v, want errNoQueue", err)
+	}
+	if got := a.queueNames(owner.sink); !slices.Equal(got, []string{owner.queue}) {
+		t.Errorf("queues of the sink with the open window: %q", got)
+	}
+	if got := a.queueNames(other.sink); len(got) > 0 {
+		t.Errorf("queues of another sink: %q, want none", got)
+	}
+	a.push(owner.queue) // recreates the queue
+	for _, sink := range []string{owner.sink, other.sink} {
+		if got := a.queueNames(sink); !slices.Equal(got, []string{owner.queue}) {
+			t.Errorf("queues of sink %s after recreation: %q", sink, got)
+		}
+	}
+	a.listWindow(owner)
+	a.commit(owner)
+	if found, _ := a.find(owner.sink, owner.queue); found.ID == info.ID {
+		t.Error("deleted queue is still visible after its window was committed")
+	}
+	if owner.lost > 0 || len(owner.committed) == 0 {
+		t.Errorf("%d records lost, %d in objects", owner.lost, len(owner.committed))
+	}
+	list, err := a.log().Listing(t.Context(), mustFind(a, other), other.sink, 1)
+	if err != nil || list.Records != 0 || len(list.Lost) == 0 {
+		t.Errorf("other sink: %d records, lost %v, %v; want only lost records", list.Records, list.Lost, err)
+	}
+}
+
+func mustFind(a *retentionAudit, l *modelSink) record.QueueID {
+	info, ok := a.find(l.sink, l.queue)
+	if !ok {
+		a.t.Fatal("queue not found")
+	}
+	return info.ID
+}
