@@ -13,8 +13,8 @@ import (
 // goroutines.
 func BenchmarkPush(b *testing.B) {
 	const records = 100
-	o := diskOptions(b, b.TempDir())
-	node := startBroker(b, o)
+	opts := diskOptions(b, b.TempDir())
+	node := startBroker(b, opts)
 	tenant, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		b.Fatal(err)

@@ -173,8 +173,8 @@ func TestWipedSoleInitialVoterRejoins(t *testing.T) {
 			delete(c.wals, 1)
 			time.Sleep(10 * time.Second)
 			if dialFails {
-				c.configure = func(_ int, o *Options) {
-					o.Cluster.Dial = func(context.Context, string) (net.Conn, error) {
+				c.configure = func(_ int, opts *Options) {
+					opts.Cluster.Dial = func(context.Context, string) (net.Conn, error) {
 						return nil, errors.New("connection refused")
 					}
 				}

@@ -100,7 +100,7 @@ type Broker struct {
 	node            *raftnode.Node
 	mux             *peer.Mux // nil in single-node mode
 	snapshots       snapshotState
-	pendingRemovals []segment.Gone // files that the next reclaim deletes; guarded by snaps.mu
+	pendingRemovals []segment.Gone // files that the next reclaim deletes; guarded by snapshots.mu
 
 	wakeFlush chan struct{}         // signals that diskCheckBytes more were applied
 	ready     chan struct{}         // closed once the log is replayed and the cluster ID is known

@@ -263,10 +263,10 @@ func TestOtherTenantsSeeNothing(t *testing.T) {
 }
 
 func TestFatalStopsProposals(t *testing.T) {
-	o := diskOptions(t, t.TempDir())
+	opts := diskOptions(t, t.TempDir())
 	calls := 0
-	o.Fatal = func(error) { calls++ }
-	b := startBroker(t, o)
+	opts.Fatal = func(error) { calls++ }
+	b := startBroker(t, opts)
 	b.fatal(errors.New("disk gone"))
 	b.fatal(errors.New("again"))
 	if _, err := b.Propose(t.Context(), command.KindTick, nil); !errors.Is(err, raftnode.ErrNoLeader) {

@@ -21,16 +21,16 @@ func TestClusterReplicatesAcrossRestarts(t *testing.T) { testReplication(t, nil)
 
 func TestClusterReplicatesOverTLS(t *testing.T) {
 	ca := certtest.New(t)
-	testReplication(t, func(id int, o *Options) {
+	testReplication(t, func(id int, opts *Options) {
 		cert, key := ca.Node(t, fmt.Sprintf("raft-%d", id))
 		var err error
-		if o.Cluster.TLS, err = (peer.Files{Cert: cert, Key: key, CA: ca.CA}).Load(); err != nil {
+		if opts.Cluster.TLS, err = (peer.Files{Cert: cert, Key: key, CA: ca.CA}).Load(); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-func testReplication(t *testing.T, configure func(id int, o *Options)) {
+func testReplication(t *testing.T, configure func(id int, opts *Options)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.configure = configure

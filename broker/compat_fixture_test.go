@@ -53,15 +53,15 @@ func writeFixture(t *testing.T, name string) {
 	}
 	live, killed := filepath.Join(t.TempDir(), "live"), filepath.Join(t.TempDir(), "killed")
 	clock := &manualClock{now: time.Date(2026, 10, 2, 10, 0, 0, 0, time.UTC)}
-	o := clock.options(t, live)
-	o.SealBytes, o.Rand = fixtureSealBytes, rand.NewChaCha8([32]byte{1})
-	b := startBroker(t, o)
+	opts := clock.options(t, live)
+	opts.SealBytes, opts.Rand = fixtureSealBytes, rand.NewChaCha8([32]byte{1})
+	b := startBroker(t, opts)
 	serial := 0
 	firstRun(t, b, clock, &serial)
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b = startBroker(t, o)
+	b = startBroker(t, opts)
 	secondRun(t, b, clock, &serial)
 	copyWhenIdle(t, b, live, killed)
 	dump := dumpBroker(t, b)
@@ -298,15 +298,15 @@ func dumpBroker(t *testing.T, b *Broker) *brokerDump {
 func (dump *brokerDump) addQueue(
 	ctx context.Context, text *strings.Builder, b *Broker, clusterID [16]byte, id record.QueueID,
 ) error {
-	var row *state.QueueRow
+	var meta *state.QueueRow
 	names := make(map[record.PartitionID]string)
 	err := b.State().Read(func(r *state.Reader) error {
-		row, _ = r.QueueByID(id)
+		meta, _ = r.QueueByID(id)
 		fmt.Fprintf(text, "\nqueue %d %q %s created %s config %d namespace %q task %q\n",
-			id, row.Name, state.UUID(clusterID, state.KindQueue, uint64(id)),
-			row.Created.ISO(), row.Config, row.Namespace, row.Task)
-		for _, o := range row.Options {
-			fmt.Fprintf(text, "option %+v\n", o)
+			id, meta.Name, state.UUID(clusterID, state.KindQueue, uint64(id)),
+			meta.Created.ISO(), meta.Config, meta.Namespace, meta.Task)
+		for _, option := range meta.Options {
+			fmt.Fprintf(text, "option %+v\n", option)
 		}
 		parts, _ := r.Partitions(id, 0, record.Beginning, 1000)
 		for _, p := range parts {
@@ -314,7 +314,7 @@ func (dump *brokerDump) addQueue(
 				p.ID, p.Name, state.UUID(clusterID, state.KindPartition, uint64(p.ID)),
 				p.Created.ISO(), p.Next, p.Start, p.Last.ISO())
 			names[p.ID] = p.Name
-			dump.partitions = append(dump.partitions, listedPartition{queue: row.Name, name: p.Name, next: p.Next})
+			dump.partitions = append(dump.partitions, listedPartition{queue: meta.Name, name: p.Name, next: p.Next})
 		}
 		return nil
 	})
@@ -340,7 +340,7 @@ func (dump *brokerDump) addQueue(
 			}
 			fmt.Fprintf(text, "record %d %q %q\n", r.Offset, r.TxID, r.Payload)
 			dump.records = append(dump.records, listedRecord{
-				queue: row.Name, partition: names[h.Partition], tx: string(r.TxID), offset: r.Offset, ts: h.TS,
+				queue: meta.Name, partition: names[h.Partition], tx: string(r.TxID), offset: r.Offset, ts: h.TS,
 			})
 		}
 		return nil

@@ -36,15 +36,16 @@ type manualClock struct{ now time.Time }
 
 func (c *manualClock) options(t testing.TB, dir string) Options {
 	startTime := c.now
-	o := diskOptions(t, dir)
-	o.Now = func() time.Time { return c.now }
-	o.Elapsed = func() time.Duration { return c.now.Sub(startTime) }
-	return o
+	opts := diskOptions(t, dir)
+	opts.Now = func() time.Time { return c.now }
+	opts.Elapsed = func() time.Duration { return c.now.Sub(startTime) }
+	return opts
 }
 
 // This build opens the data directory that each earlier build left after a kill, finds all its
 // contents, and can keep writing to it.
 func TestOpensDataDirsOfEarlierBuilds(t *testing.T) {
+	t.Parallel()
 	if *newFixtureName != "" {
 		writeFixture(t, *newFixtureName)
 	}
@@ -55,6 +56,7 @@ func TestOpensDataDirsOfEarlierBuilds(t *testing.T) {
 	for _, archive := range archives {
 		name := strings.TrimSuffix(filepath.Base(archive), ".tar.zst")
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			golden, err := os.ReadFile(filepath.Join(fixturesDir, name+".txt"))
 			if err != nil {
 				t.Fatal(err)
@@ -218,7 +220,7 @@ func checkWritable(t *testing.T, b *Broker, dump *brokerDump) {
 		},
 			kv.Op{Kind: kv.Check, NS: ns, Key: key, Expect: &d.Version})
 		if out[0].Applied || out[0].Reason != kv.ReasonVersion || !out[1].Applied {
-			t.Errorf("document %s at version %d: %+v", name, d.Version, out)
+			t.Errorf("KV entry %s at version %d: %+v", name, d.Version, out)
 		}
 	}
 }

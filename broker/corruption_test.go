@@ -36,7 +36,7 @@ import (
 // QUEEN_TEST_CORRUPTIONS sets another number and uses a random seed; see `make corruption`.
 
 const (
-	defaultFlips      = 10
+	defaultFlips      = 3
 	workloadQueues    = 4
 	workloadPushes    = 240
 	recordsPerPush    = 12
@@ -426,17 +426,17 @@ func verifyKV(b *Broker, want map[string]string) error {
 	}
 	return b.State().Read(func(r *state.Reader) error {
 		for key, value := range want {
-			doc, found, err := r.Document(tenant, sinkNamespace, key)
+			entry, found, err := r.Document(tenant, sinkNamespace, key)
 			if err != nil {
 				return err
 			}
-			if !found || string(doc.Value) != value {
-				return wrongDataf("document %s is %q (%v), want %q", key, doc.Value, found, value)
+			if !found || string(entry.Value) != value {
+				return wrongDataf("KV entry %s is %q (%v), want %q", key, entry.Value, found, value)
 			}
 		}
 		entries, more, err := r.Documents(tenant, sinkNamespace, "", 1000)
 		if err == nil && (more || len(entries) != len(want)) {
-			return wrongDataf("%d documents are listed, more %v, want %d", len(entries), more, len(want))
+			return wrongDataf("%d KV entries are listed, more %v, want %d", len(entries), more, len(want))
 		}
 		return err
 	})

@@ -75,9 +75,9 @@ func TestEncryptedPayloadsNeedTheKeyAfterRestart(t *testing.T) {
 	dir := t.TempDir()
 	key := encryptiontest.Key(t, encryptiontest.Text)
 	with := func(k *encryption.Key) Options {
-		o := diskOptions(t, dir)
-		o.Key = k
-		return o
+		opts := diskOptions(t, dir)
+		opts.Key = k
+		return opts
 	}
 	b := startBroker(t, with(key))
 	pushEncrypted(t, b, key, "orders", `{"secret":"hunter2"}`, `"hunter2"`)

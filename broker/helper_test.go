@@ -32,9 +32,9 @@ func diskOptions(t testing.TB, dir string) Options {
 	}
 }
 
-func startBroker(t testing.TB, o Options) *Broker {
+func startBroker(t testing.TB, opts Options) *Broker {
 	t.Helper()
-	b, err := New(o)
+	b, err := New(opts)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -63,7 +63,7 @@ func toKVOps(ops []sinkapi.Op) ([]kv.Op, error) {
 		if !known {
 			return nil, fmt.Errorf("kv batch: operation %d: unknown kind %q", i, op.Kind)
 		}
-		o := kv.Op{
+		kvOp := kv.Op{
 			Kind:     kind,
 			NS:       sinkNamespace,
 			Key:      op.Key,
@@ -74,13 +74,13 @@ func toKVOps(ops []sinkapi.Op) ([]kv.Op, error) {
 			Forever:  op.Forever,
 		}
 		if op.After != "" {
-			o.After = &op.After
+			kvOp.After = &op.After
 		}
 		if op.TTL != 0 {
 			if op.TTL < 0 || op.TTL%time.Second != 0 {
 				return nil, fmt.Errorf("kv batch: operation %d: TTL %s must be positive whole seconds", i, op.TTL)
 			}
-			o.TTL = record.Micros(op.TTL / time.Microsecond)
+			kvOp.TTL = record.Micros(op.TTL / time.Microsecond)
 		}
 		if kind == kv.Put || kind == kv.PutIfAbsent {
 			var text bytes.Buffer
@@ -88,9 +88,9 @@ func toKVOps(ops []sinkapi.Op) ([]kv.Op, error) {
 			if err := json.Compact(&text, op.Value); err != nil {
 				return nil, fmt.Errorf("kv batch: value of operation %d: %w", i, err)
 			}
-			o.Value = text.Bytes()
+			kvOp.Value = text.Bytes()
 		}
-		out[i] = o
+		out[i] = kvOp
 	}
 	if err := kv.Validate(out); err != nil {
 		return nil, fmt.Errorf("kv batch: %w", err)

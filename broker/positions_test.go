@@ -15,9 +15,9 @@ import (
 // restarts. Partitions that were created later are not among them.
 func TestPositionsAreStable(t *testing.T) {
 	dir := t.TempDir()
-	o := diskOptions(t, dir)
-	o.SealBytes = 4 << 10
-	b := startBroker(t, o)
+	opts := diskOptions(t, dir)
+	opts.SealBytes = 4 << 10
+	b := startBroker(t, opts)
 	positionsAt := map[record.Micros]string{}
 	read := func(at record.Micros) string {
 		t.Helper()
@@ -68,7 +68,7 @@ func TestPositionsAreStable(t *testing.T) {
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
 		}
-		b = startBroker(t, o)
+		b = startBroker(t, opts)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

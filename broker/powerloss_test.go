@@ -132,6 +132,7 @@ func memoryOptions(disk vfs.FS, wal *crashwal.FS, fatal func(error)) Options {
 }
 
 func TestAcknowledgedPushesSurvivePowerLoss(t *testing.T) {
+	t.Parallel()
 	c := newCrashRecorder(1)
 	b := startBroker(t, memoryOptions(errorfs.Wrap(c.disk, c), c.wal, func(err error) { t.Error("fatal:", err) }))
 	const callers, pushes = 4, 25
@@ -198,15 +199,15 @@ func verifyCrashImage(image crashImage) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	fatal := make(chan error, 1)
-	o := memoryOptions(image.disk, image.wal, func(err error) {
+	opts := memoryOptions(image.disk, image.wal, func(err error) {
 		select {
 		case fatal <- err:
 		default:
 		}
 	})
 	var lines lockedBuffer
-	o.Log = zerolog.New(&lines)
-	b, err := New(o)
+	opts.Log = zerolog.New(&lines)
+	b, err := New(opts)
 	if err != nil {
 		return err
 	}
@@ -339,7 +340,7 @@ func (c *crashRecorder) captureEveryWrite(each bool) {
 
 func (c *crashRecorder) verifyImages(t *testing.T, minimum int) {
 	t.Helper()
-	t.Logf("%d cuts", len(c.images))
+	t.Logf("%d crash images", len(c.images))
 	if len(c.images) < minimum {
 		t.Errorf("setup: only %d crash images", len(c.images))
 	}

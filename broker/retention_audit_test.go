@@ -357,8 +357,8 @@ func (a *retentionAudit) commit(l *modelSink) {
 		a.t.Fatalf("window %d of %s, %s is committed and was never listed", l.k+1, l.sink, l.queue)
 	}
 	a.putSinkEntry(l, "committed", fmt.Sprintf(`{"k":%d,"tEnd":"%s"}`, l.k+1, l.end.ISO()))
-	for _, o := range l.firstListing.Records {
-		l.committed[o]++
+	for _, key := range l.firstListing.Records {
+		l.committed[key]++
 		a.objects++
 	}
 	for _, r := range l.firstListing.Lost {

@@ -16,6 +16,7 @@ import (
 // windows or start late. The listing of an open window never changes, and in the end each offset of
 // each incarnation of a partition is in exactly one object or `lost` range.
 func TestEachRecordIsCommittedOrReportedLostOnce(t *testing.T) {
+	t.Parallel()
 	seeds, lost, objects := rounds.Of(24, 4), 0, 0
 	for seed := range uint64(seeds) {
 		a := newRetentionAudit(t, seed)
@@ -43,6 +44,7 @@ const minute = record.Micros(60_000_000)
 // guard and a minute loses records, and each offset is reported. A hold prevents that, up to its
 // cap.
 func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name    string
 		options []command.Option

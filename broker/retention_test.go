@@ -31,9 +31,9 @@ func TestRetentionRetriesTransientErrors(t *testing.T) {
 // ones after them.
 func TestRetentionReachesTheLastQueue(t *testing.T) {
 	var clockOffset atomic.Int64
-	o := diskOptions(t, t.TempDir())
-	o.Now = func() time.Time { return time.Now().Add(time.Duration(clockOffset.Load())) }
-	b := startBroker(t, o)
+	opts := diskOptions(t, t.TempDir())
+	opts.Now = func() time.Time { return time.Now().Add(time.Duration(clockOffset.Load())) }
+	b := startBroker(t, opts)
 	tenant, err := parseTenantID(record.DefaultTenant)
 	if err != nil {
 		t.Fatal(err)
@@ -71,9 +71,9 @@ func TestRetentionReachesTheLastQueue(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = b.State().Read(func(r *state.Reader) error {
-		for i, row := range r.Queues(tenant) {
-			if p, _ := r.Partition(row.ID, "p"); (p.Start == p.Next) != (i == numQueues-1) {
-				t.Errorf("%s: unexpected offset range %d to %d", row.Name, p.Start, p.Next)
+		for i, meta := range r.Queues(tenant) {
+			if p, _ := r.Partition(meta.ID, "p"); (p.Start == p.Next) != (i == numQueues-1) {
+				t.Errorf("%s: unexpected offset range %d to %d", meta.Name, p.Start, p.Next)
 			}
 		}
 		return nil

@@ -41,6 +41,7 @@ func pushAndRecord(ctx context.Context, b *Broker, c *crashRecorder, from, to in
 // second replacing the first, and while the log is truncated after each. No acknowledged push may
 // be lost.
 func TestPowerLossDuringSnapshotLosesNothing(t *testing.T) {
+	t.Parallel()
 	c := newCrashRecorder(1)
 	c.captureEveryWrite(false)
 	b := startBroker(t, memoryOptions(errorfs.Wrap(c.disk, c), c.wal, func(err error) { t.Error("fatal:", err) }))
@@ -64,8 +65,10 @@ func TestPowerLossDuringSnapshotLosesNothing(t *testing.T) {
 // The test removes the state, the segments or both, and simulates a power loss before every
 // operation of the startup that restores them. No acknowledged push may be lost.
 func TestPowerLossDuringRestoreLosesNothing(t *testing.T) {
+	t.Parallel()
 	for _, missing := range [][]string{{stateDir}, {segmentsDir}, {stateDir, segmentsDir}} {
 		t.Run(fmt.Sprint(missing), func(t *testing.T) {
+			t.Parallel()
 			c := newCrashRecorder(1)
 			c.captureEveryWrite(false)
 			b := startBroker(t, memoryOptions(errorfs.Wrap(c.disk, c), c.wal, func(err error) {

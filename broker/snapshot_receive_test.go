@@ -27,15 +27,16 @@ const (
 // until the node has restarted from it. In isolation, the node must start with either its old state
 // or the snapshot's; once reconnected, it must catch up.
 func TestPowerLossWhileReceivingSnapshot(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
 		recorder := newCrashRecorder(3)
 		recorder.captureEveryWrite(false)
 		c.disks[3], c.wals[3] = recorder.disk, recorder.wal
-		c.configure = func(id int, o *Options) {
+		c.configure = func(id int, opts *Options) {
 			if c.disks[id] == recorder.disk {
-				o.FS = errorfs.Wrap(recorder.disk, recorder)
+				opts.FS = errorfs.Wrap(recorder.disk, recorder)
 			}
 		}
 		for id := 1; id <= 3; id++ {
@@ -164,14 +165,15 @@ const clockJumpTrustDelay = time.Minute
 // includes transaction IDs in memory and on disk, an expiring lease, a queue that was deleted with
 // an open window, and its lost records. All nodes list that window identically.
 func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
 		start := time.Now()
 		var clockOffset atomic.Int64
-		c.configure = func(_ int, o *Options) {
-			o.Elapsed = func() time.Duration { return time.Since(start) }
-			o.Now = func() time.Time { return start.Add(time.Since(start) + time.Duration(clockOffset.Load())) }
+		c.configure = func(_ int, opts *Options) {
+			opts.Elapsed = func() time.Duration { return time.Since(start) }
+			opts.Now = func() time.Time { return start.Add(time.Since(start) + time.Duration(clockOffset.Load())) }
 		}
 		for id := 1; id <= 3; id++ {
 			c.start(id, false)

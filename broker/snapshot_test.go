@@ -118,6 +118,7 @@ func (f snapshotFixture) reopen(t *testing.T, repush bool) (string, error) {
 // A directory still opens after the log was truncated at a snapshot. Missing or outdated state and
 // segments are restored from the snapshot and the rest of the log.
 func TestMissingDataIsRestoredFromSnapshot(t *testing.T) {
+	t.Parallel()
 	cases := map[string]struct {
 		do       func(t *testing.T, f snapshotFixture)
 		replaced bool
@@ -148,6 +149,7 @@ func TestMissingDataIsRestoredFromSnapshot(t *testing.T) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			f := newSnapshotFixture(t)
 			cases[name].do(t, f)
 			lines, err := f.reopen(t, false)
@@ -194,6 +196,7 @@ func (f snapshotFixture) lengthInSnapshot(t *testing.T) int64 {
 // A corrupt snapshot is reported with the file name. If state and log are intact, the node starts
 // and takes another one. If the snapshot is needed, startup fails and changes nothing.
 func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
+	t.Parallel()
 	cases := map[string]func(t *testing.T, f snapshotFixture) (file string){
 		"truncated manifest": func(t *testing.T, f snapshotFixture) string {
 			info, err := os.Stat(f.snapshotPath("SNAPSHOT"))
@@ -240,6 +243,7 @@ func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			f := newSnapshotFixture(t)
 			file := cases[name](t, f)
 			aside := filepath.Join(t.TempDir(), "state")
@@ -268,6 +272,7 @@ func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 
 // Corruption that the manifest cannot reveal is found before the restore changes anything.
 func TestSnapshotIsVerifiedBeforeRestore(t *testing.T) {
+	t.Parallel()
 	f := newSnapshotFixture(t)
 	names, err := filepath.Glob(f.snapshotPath(stateDir, "*.sst"))
 	must(t, err)
@@ -338,18 +343,18 @@ func TestLogTruncationUpgradesFormat(t *testing.T) {
 // including bytes from before a restart, and that full files are removed after it.
 func TestSnapshotsBoundTheLog(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	o := smallFileOptions(dir, zerolog.Nop(), func(err error) { t.Error("fatal:", err) })
-	o.SnapshotBytes = 4 * smallWALFileBytes
-	b := startBroker(t, o)
+	opts := smallFileOptions(dir, zerolog.Nop(), func(err error) { t.Error("fatal:", err) })
+	opts.SnapshotBytes = 4 * smallWALFileBytes
+	b := startBroker(t, opts)
 	want := expectedData{pushes: make(map[uint64]ackedPush)}
-	for n := 0; b.Node().LogBytes() < o.SnapshotBytes; n++ {
+	for n := 0; b.Node().LogBytes() < opts.SnapshotBytes; n++ {
 		if due, err := b.snapshotDue(true); due || err != nil {
 			t.Fatalf("due %v, %v, with %d bytes", due, err, b.Node().LogBytes())
 		}
 		pushWorkload(t, b, want, n, n+1)
 	}
 	must(t, b.Close())
-	b = startBroker(t, o)
+	b = startBroker(t, opts)
 	if due, err := b.snapshotDue(true); !due || err != nil {
 		t.Fatalf("after a restart: due %v, %v, with %d bytes", due, err, b.Node().LogBytes())
 	}
@@ -362,7 +367,7 @@ func TestSnapshotsBoundTheLog(t *testing.T) {
 	if names, err := filepath.Glob(filepath.Join(dir, raftDir, "*.wal")); err != nil || len(names) > 2 {
 		t.Errorf("files of the log: %v, %v", names, err)
 	}
-	b = startBroker(t, o)
+	b = startBroker(t, opts)
 	must(t, verifyAll(t.Context(), b, want))
 	must(t, b.Close())
 }

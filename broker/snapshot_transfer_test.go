@@ -35,9 +35,9 @@ func (s throttledConn) Write(b []byte) (done int, err error) {
 func newLaggingCluster(t *testing.T, wrap func(net.Conn) net.Conn) *testCluster {
 	t.Helper()
 	c := newCluster(t, 3)
-	c.configure = func(_ int, o *Options) {
-		dial := o.Cluster.Dial
-		o.Cluster.Dial = func(ctx context.Context, to string) (net.Conn, error) {
+	c.configure = func(_ int, opts *Options) {
+		dial := opts.Cluster.Dial
+		opts.Cluster.Dial = func(ctx context.Context, to string) (net.Conn, error) {
 			conn, err := dial(ctx, to)
 			if err != nil {
 				return nil, err

@@ -36,8 +36,8 @@ type testCluster struct {
 	nodes         map[int]*Broker
 	initialVoters []peer.Member
 
-	restarts  chan int                 // nodes that ask for a restart
-	configure func(id int, o *Options) // if set, adjusts a node's options at each start
+	restarts  chan int                    // nodes that ask for a restart
+	configure func(id int, opts *Options) // if set, adjusts a node's options at each start
 }
 
 func testMember(id int) peer.Member {
@@ -69,20 +69,20 @@ func (c *testCluster) options(id int, join bool) Options {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	o := memoryOptions(c.disks[id], c.wals[id], func(err error) { c.t.Errorf("node %d: fatal: %v", id, err) })
-	o.Restart = func() { c.restarts <- id }
-	o.NodeID, o.Now, o.Log = id, time.Now, zerolog.Nop()
-	o.Cluster = &Cluster{
+	opts := memoryOptions(c.disks[id], c.wals[id], func(err error) { c.t.Errorf("node %d: fatal: %v", id, err) })
+	opts.Restart = func() { c.restarts <- id }
+	opts.NodeID, opts.Now, opts.Log = id, time.Now, zerolog.Nop()
+	opts.Cluster = &Cluster{
 		Self: testMember(id), First: c.initialVoters, Join: join, Token: "secret", Listener: l,
 		Dial: c.net.Dialer(testMember(id).Raft),
 	}
 	if join {
-		o.Cluster.First = nil
+		opts.Cluster.First = nil
 	}
 	if c.configure != nil {
-		c.configure(id, &o)
+		c.configure(id, &opts)
 	}
-	return o
+	return opts
 }
 
 func (c *testCluster) start(id int, join bool) {
@@ -164,8 +164,8 @@ func (c *testCluster) appends(id int, queue string) (out []string) {
 		c.t.Fatal(err)
 	}
 	if err := b.State().Read(func(r *state.Reader) error {
-		if row, ok := r.Queue(tenant, queue); ok {
-			qid = row.ID
+		if meta, ok := r.Queue(tenant, queue); ok {
+			qid = meta.ID
 		}
 		return nil
 	}); err != nil {
@@ -371,8 +371,8 @@ func (c *testCluster) queueID(id int, queue string) (found record.QueueID) {
 	tenant, err := parseTenantID(record.DefaultTenant)
 	if err == nil {
 		err = c.nodes[id].State().Read(func(r *state.Reader) error {
-			if row, ok := r.Queue(tenant, queue); ok {
-				found = row.ID
+			if meta, ok := r.Queue(tenant, queue); ok {
+				found = meta.ID
 			}
 			return nil
 		})

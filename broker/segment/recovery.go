@@ -230,12 +230,12 @@ func (r *queueRecovery) addSegment(loaded loadedSegment) {
 // loadSegment reads one segment. Calls run concurrently, so it must not modify r.
 func (r *queueRecovery) loadSegment(seg uint32) (loadedSegment, error) {
 	size, ok := r.segments[seg]
-	wanted := int64(segmentHeaderLen + frameHeaderLen)
+	minSize := int64(segmentHeaderLen + frameHeaderLen)
 	if seg == r.tail.Seg {
-		wanted = max(wanted, r.tail.Len)
+		minSize = max(minSize, r.tail.Len)
 	}
-	if !ok || size < wanted {
-		return loadedSegment{}, &ShortError{File: r.path(segmentName(seg)), Wanted: wanted, Found: size}
+	if !ok || size < minSize {
+		return loadedSegment{}, &ShortError{File: r.path(segmentName(seg)), Wanted: minSize, Found: size}
 	}
 	if seg < r.tail.Seg || r.tail.Len >= r.store.opts.SealBytes {
 		return r.loadSealed(seg, size)
@@ -250,24 +250,31 @@ func (r *queueRecovery) loadSealed(seg uint32, size int64) (loadedSegment, error
 	if seg == r.tail.Seg {
 		end = r.tail.Len
 	}
-	x, err := r.readIndex(seg)
+	sealed, err := r.readIndex(seg)
 	if err != nil {
 		return loadedSegment{}, err
 	}
-	if x != nil && x.size > size {
-		return loadedSegment{}, &ShortError{File: r.path(segmentName(seg)), Wanted: x.size, Found: size}
+	if sealed != nil && sealed.size > size {
+		return loadedSegment{}, &ShortError{File: r.path(segmentName(seg)), Wanted: sealed.size, Found: size}
 	}
-	missing := x == nil || x.size != end || end != size
+	missing := sealed == nil || sealed.size != end || end != size
 	if missing {
 		entries, err := r.scan(seg, end)
 		if err != nil {
 			return loadedSegment{}, err
 		}
-		x = newSealedSegment(seg, r.buildIndex(seg, entries))
+		sealed = newSealedSegment(seg, r.buildIndex(seg, entries))
 	} else if err := r.checkHeader(seg); err != nil {
 		return loadedSegment{}, err
 	}
-	return loadedSegment{seg: seg, firstTS: x.firstTS, lastTS: x.lastTS, sealed: x, needsIndex: missing, end: end}, nil
+	return loadedSegment{
+		seg:        seg,
+		firstTS:    sealed.firstTS,
+		lastTS:     sealed.lastTS,
+		sealed:     sealed,
+		needsIndex: missing,
+		end:        end,
+	}, nil
 }
 
 // readIndex returns nil if there is no usable index.
@@ -288,11 +295,11 @@ func (r *queueRecovery) readIndex(seg uint32) (*sealedSegment, error) {
 	if readErr != nil {
 		return nil, nil // an unreadable index counts as missing
 	}
-	x, err := decodeIndex(b, r.log.id, seg)
+	sealed, err := decodeIndex(b, r.log.id, seg)
 	if err != nil {
 		return nil, nil
 	}
-	return x, nil
+	return sealed, nil
 }
 
 // readFile reads a whole file into a reused buffer: there are thousands of files, of megabytes
