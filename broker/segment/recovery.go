@@ -94,7 +94,7 @@ func (s *Store) Last(queue record.QueueID) record.Micros {
 	return record.Beginning
 }
 
-// Reconcile makes the disk match what was attached. In each attached queue it removes everything
+// Settle makes the disk match what was attached. In each attached queue it removes everything
 // after the tail and writes missing indexes. It removes the directories of all other queues: they
 // were created by entries that the state will apply again. Call it once, after the last Attach and
 // before the first Append.

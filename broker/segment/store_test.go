@@ -538,7 +538,9 @@ func TestEvictionDelaysAppendOnlyBriefly(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Error("Append is blocked by a concurrent Sync")
 		close(resume)
-		<-pushed
+		if err := <-pushed; err != nil {
+			t.Error(err)
+		}
 	}
 	if err := <-synced; err != nil {
 		t.Error(err)
