@@ -44,13 +44,15 @@ func (s *server) configure(w http.ResponseWriter, r *http.Request, _ []string) e
 		s.o.Log.Warn().Str("queue", row.Name).Str("option", name).
 			Msg("no option of a queue has this name, and it is ignored")
 	}
-	b := member([]byte(`{"configured":true,`), "queueId", s.queueUUID(row))
-	b = member(append(b, `,"partitionId":null,`...), "queue", row.Name)
-	b = member(append(b, ','), "namespace", row.Namespace)
-	b = member(append(b, ','), "task", row.Task)
-	b = append(b, `,"storage":"segments","options":`...)
-	writeJSON(w, http.StatusOK, append(appendOptions(b, row), '}'))
-	return nil
+	return writeJSON(w, http.StatusOK, ConfigureResponse{
+		Configured: true,
+		QueueID:    s.queueUUID(row),
+		Queue:      Text(row.Name),
+		Namespace:  Text(row.Namespace),
+		Task:       Text(row.Task),
+		Storage:    "segments",
+		Options:    encodeOptions(row),
+	})
 }
 
 // warnIdle logs which of the options that were set have no effect, in this version or without a
@@ -255,9 +257,9 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 	return nil
 }
 
-// appendOptions appends all options of a queue with their current values.
-func appendOptions(b []byte, row *state.QueueRow) []byte {
-	b = append(b, '{')
+// encodeOptions returns all options of a queue with their current values.
+func encodeOptions(row *state.QueueRow) QueueOptions {
+	b := []byte{'{'}
 	for _, spec := range state.OptionSpecs() {
 		b = append(jsontext.AppendQuoted(b, spec.Name), ':')
 		switch o := row.Option(spec.Number); spec.Type {

@@ -23,12 +23,9 @@ func (s *server) deleteQueue(w http.ResponseWriter, r *http.Request, params []st
 	if !ok {
 		return fmt.Errorf("delete queue: the state answered %T", answer)
 	}
-	b := appendBool([]byte(`{"deleted":`), out.Existed)
-	b = appendBool(append(b, `,"existed":`...), out.Existed)
-	b = member(append(b, ','), "queue", params[0])
+	resp := DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: Text(params[0])}
 	if !out.Existed {
-		b = member(append(b, ','), "message", "Queue not found")
+		resp.Message = "Queue not found"
 	}
-	writeJSON(w, http.StatusOK, append(b, '}'))
-	return nil
+	return writeJSON(w, http.StatusOK, resp)
 }

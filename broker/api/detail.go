@@ -33,30 +33,33 @@ func (s *server) queue(w http.ResponseWriter, r *http.Request, params []string) 
 	if err != nil {
 		return err
 	}
-	out := &stream{w: w, status: http.StatusOK}
-	out.buf = member(append(out.buf, '{'), "id", s.queueUUID(row))
-	out.buf = member(append(out.buf, ','), "name", row.Name)
-	out.buf = member(append(out.buf, ','), "namespace", row.Namespace)
-	out.buf = member(append(out.buf, ','), "task", row.Task)
-	out.buf = appendISO6(append(out.buf, `,"createdAt":`...), row.Created)
-	out.buf = appendOptions(append(out.buf, `,"options":`...), row)
-	out.buf = append(out.buf, `,"partitions":[`...)
-	messages, err := s.appendPartitions(r.Context(), out, row.ID)
-	if err != nil {
-		return s.abort(out, fmt.Errorf("partitions of queue %s: %w", row.Name, err))
+	resp := QueueDetailResponse{
+		ID:        s.queueUUID(row),
+		Name:      Text(row.Name),
+		Namespace: Text(row.Namespace),
+		Task:      Text(row.Task),
+		CreatedAt: row.Created.ISO(),
+		Options:   encodeOptions(row),
 	}
-	out.buf = appendInt(append(out.buf, `],"segments":{"segments":`...), segments)
-	out.buf = appendInt(append(out.buf, `,"messages":`...), messages)
-	out.buf = appendStats(append(out.buf, `},"totals":`...), messages)
-	out.buf = append(out.buf, `,"retainedBytes":null}`...)
-	out.finish()
+	list, err := newListStream(w, &resp, "partitions")
+	if err != nil {
+		return err
+	}
+	messages, err := s.writePartitions(r.Context(), list, row.ID)
+	if err != nil {
+		return s.abort(list.out, fmt.Errorf("partitions of queue %s: %w", row.Name, err))
+	}
+	resp.Segments = SegmentCounts{Segments: segments, Messages: messages}
+	resp.Totals = MessageStats{Total: messages, Pending: messages}
+	if err := list.finish(); err != nil {
+		return s.abort(list.out, err)
+	}
 	return nil
 }
 
-// appendPartitions writes the partitions of a queue and returns how many messages they hold.
-func (s *server) appendPartitions(ctx context.Context, out *stream, id record.QueueID) (messages int64, err error) {
+// writePartitions writes the partitions of a queue and returns how many messages they hold.
+func (s *server) writePartitions(ctx context.Context, list *listStream, id record.QueueID) (messages int64, err error) {
 	seed, _ := s.o.Broker.State().Seed()
-	first := true
 	after := record.PartitionID(0)
 	more := true
 	for more {
@@ -74,61 +77,46 @@ func (s *server) appendPartitions(ctx context.Context, out *stream, id record.Qu
 			return 0, err
 		}
 		for _, p := range page {
-			if !first {
-				out.buf = append(out.buf, ',')
-			}
-			first = false
 			after = p.ID
-			if out.buf, err = appendPartition(out.buf, seed, p, view); err != nil {
+			info, err := newPartitionInfo(seed, p, view)
+			if err != nil {
 				return 0, fmt.Errorf("%s: %w", p.Name, err)
 			}
-			messages += p.Next - p.Start
-			if !out.spill() {
-				return 0, out.err
+			messages += info.Messages
+			if err := list.add(info); err != nil {
+				return 0, err
 			}
 		}
 	}
 	return messages, nil
 }
 
-// appendPartition writes one partition. Its oldest message is looked up in the view, from the
-// creation of the partition on: no append is stamped earlier.
-func appendPartition(b []byte, seed [16]byte, p state.Partition, view segment.View) ([]byte, error) {
-	kept := p.Next - p.Start
-	b = member(append(b, '{'), "id", state.UUID(seed, state.KindPartition, uint64(p.ID)))
-	b = member(append(b, ','), "name", p.Name)
-	b = appendISO6(append(b, `,"createdAt":`...), p.Created)
-	b = appendInt(append(b, `,"messages":`...), kept)
-	b = appendStats(append(b, `,"stats":`...), kept)
-	b = append(b, `,"cursor":{"totalConsumed":0,"batchesConsumed":0},"lastActivity":`...)
-	b = appendStamp(b, p.Last, p.Last != 0)
-	var oldest record.Header
-	if kept > 0 {
+// newPartitionInfo describes one partition. The search for its oldest message starts at the
+// partition's creation time, because no append has an earlier timestamp.
+func newPartitionInfo(seed [16]byte, p state.Partition, view segment.View) (PartitionInfo, error) {
+	messages := p.Next - p.Start
+	info := PartitionInfo{
+		ID:        state.UUID(seed, state.KindPartition, uint64(p.ID)),
+		Name:      Text(p.Name),
+		CreatedAt: p.Created.ISO(),
+		Messages:  messages,
+		Stats:     MessageStats{Total: messages, Pending: messages},
+	}
+	newest := p.Last.ISO()
+	if p.Last != 0 {
+		info.LastActivity = &newest
+	}
+	if messages > 0 {
 		h, ok, err := view.First(p.ID, p.Created, p.Start)
 		if err != nil {
-			return nil, err
+			return PartitionInfo{}, err
 		}
 		if !ok {
-			return nil, fmt.Errorf("offset %d: %w", p.Start, record.ErrCorrupt)
+			return PartitionInfo{}, fmt.Errorf("offset %d: %w", p.Start, record.ErrCorrupt)
 		}
-		oldest = h
+		oldest := h.TS.ISO()
+		info.OldestMessage = &oldest
+		info.NewestMessage = &newest
 	}
-	b = appendStamp(append(b, `,"oldestMessage":`...), oldest.TS, kept > 0)
-	b = appendStamp(append(b, `,"newestMessage":`...), p.Last, kept > 0)
-	return append(b, `,"retainedBytes":null}`...), nil
-}
-
-// appendStats writes the number of messages in each state.
-func appendStats(b []byte, kept int64) []byte {
-	b = appendInt(append(b, `{"total":`...), kept)
-	b = appendInt(append(b, `,"pending":`...), kept)
-	return append(b, `,"processing":0,"completed":0,"failed":null,"deadLetter":0}`...)
-}
-
-// appendStamp writes a stamp, or null.
-func appendStamp(b []byte, at record.Micros, known bool) []byte {
-	if !known {
-		return append(b, "null"...)
-	}
-	return appendISO6(b, at)
+	return info, nil
 }

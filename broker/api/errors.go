@@ -157,30 +157,19 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 		w.Write([]byte(e.Text + "\n"))
 		return
 	}
-	b := make([]byte, 0, 128)
+	var resp any
 	switch f {
 	case kvForm:
 		if e.Code != codeKVBadRequest && e.Code != codeKVError && e.Code != codeReadOnly && e.Code != codeTooLarge {
 			e = kvUnavailable(e)
 		}
-		b = member(append(b, '{'), "error", string(e.Code))
-		b = member(append(b, ','), "reason", e.Reason)
-		b = member(append(b, ','), "detail", e.Text)
+		resp = KVErrorResponse{Error: e.Code, Reason: e.Reason, Detail: Text(e.Text)}
 	case plain:
-		b = member(append(b, '{'), "error", e.Text)
+		resp = ErrorResponse{Error: Text(e.Text)}
 	case noPath:
-		b = member(append(b, '{'), "code", string(e.Code))
-		b = member(append(b, ','), "error", e.Text)
-		b = member(append(b, ','), "path", rawPath(r.URL))
+		resp = NoRouteResponse{Code: e.Code, Error: Text(e.Text), Path: Text(rawPath(r.URL))}
 	default:
-		b = member(append(b, '{'), "error", e.Text)
-		b = member(append(b, ','), "code", string(e.Code))
+		resp = ErrorResponse{Error: Text(e.Text), Code: e.Code}
 	}
-	writeJSON(w, e.Status, append(b, '}'))
-}
-
-// member appends "name":"value".
-func member(b []byte, name, value string) []byte {
-	b = jsontext.AppendQuoted(b, name)
-	return jsontext.AppendQuoted(append(b, ':'), value)
+	_ = writeJSON(w, e.Status, resp) // encoding strings cannot fail
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"strconv"
 	"syscall"
 )
 
@@ -16,27 +15,24 @@ func (s *server) handleMetrics(w http.ResponseWriter, _ *http.Request, _ []strin
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &use); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
-	b := appendFloat([]byte(`{"uptime":`), uptime)
-	b = appendCount(append(b, `,"requests":`...), s.requests.Load(), uptime)
-	b = appendCount(append(b, `,"messages":`...), s.messages.Load(), uptime)
-	b = appendInt(append(b, `,"memory":{"rss":`...), resident())
-	b = appendInt(append(b, `},"cpu":{"user":`...), use.Utime.Nano()/1000) // microseconds
-	b = appendInt(append(b, `,"system":`...), use.Stime.Nano()/1000)
-	b = appendRaft(append(b, `},"engine":"raft","raft":`...), s.o.Broker.Status())
-	writeJSON(w, http.StatusOK, append(b, '}'))
-	return nil
+	return writeJSON(w, http.StatusOK, MetricsResponse{
+		Uptime:   Decimal(uptime),
+		Requests: newCounter(s.requests.Load(), uptime),
+		Messages: newCounter(s.messages.Load(), uptime),
+		Memory:   MemoryUsage{RSS: resident()},
+		CPU:      CPUUsage{User: use.Utime.Nano() / 1000, System: use.Stime.Nano() / 1000},
+		Engine:   "raft",
+		Raft:     newRaftStatus(s.o.Broker.Status()),
+	})
 }
 
-func appendCount(b []byte, total int64, seconds float64) []byte {
-	rate := 0.0
+func newCounter(total int64, seconds float64) Counter {
+	c := Counter{Total: total}
 	if seconds > 0 {
-		rate = float64(total) / seconds
+		c.Rate = Decimal(float64(total) / seconds)
 	}
-	b = appendInt(append(b, `{"total":`...), total)
-	return append(appendFloat(append(b, `,"rate":`...), rate), '}')
+	return c
 }
-
-func appendFloat(b []byte, f float64) []byte { return strconv.AppendFloat(b, f, 'f', 3, 64) }
 
 // resident returns the resident memory of this process in bytes, or 0 if the system does not report
 // it.

@@ -6,7 +6,6 @@ import (
 	"net/http"
 
 	"queen/broker/raftnode"
-	"queen/internal/jsontext"
 )
 
 // root is GET /.
@@ -36,45 +35,42 @@ func (s *server) health(w http.ResponseWriter, _ *http.Request, _ []string) erro
 		word = "settling"
 		status = http.StatusServiceUnavailable
 	}
-	b := member([]byte("{"), "status", word)
-	b = append(b, `,"engine":"raft"`...)
-	b = member(append(b, ','), "version", s.o.Version)
-	b = appendRaft(append(b, `,"raft":`...), st)
-	writeJSON(w, status, append(b, '}'))
-	return nil
+	return writeJSON(w, status, HealthResponse{
+		Status:  word,
+		Engine:  "raft",
+		Version: s.o.Version,
+		Raft:    newRaftStatus(st),
+	})
 }
 
-// appendRaft appends the raft block of /health and /metrics. storageReady means that a push can be
-// stored: there was no fatal error, and the disk has its reserve free.
-func appendRaft(b []byte, st raftnode.Status) []byte {
-	b = member(append(b, '{'), "role", st.Role)
-	b = appendBool(append(b, `,"leader":`...), st.Role == "leader")
-	b = appendInt(append(b, `,"term":`...), int64(st.Term))
-	b = appendInt(append(b, `,"applied":`...), int64(st.Applied))
-	b = appendInt(append(b, `,"commit":`...), int64(st.Commit))
-	b = appendInt(append(b, `,"lag":`...), int64(st.Commit-min(st.Applied, st.Commit)))
-	b = appendBool(append(b, `,"storageReady":`...), st.Failure == "" && !st.Full)
-	b = append(b, `,"apply":{"failure":`...)
-	if st.Failure == "" {
-		b = append(b, "null"...)
-	} else {
-		b = jsontext.AppendQuoted(b, st.Failure)
+func newRaftStatus(st raftnode.Status) RaftStatus {
+	apply := ApplyStatus{Skipped: []uint64{}}
+	if failure := Text(st.Failure); failure != "" {
+		apply.Failure = &failure
 	}
-	return append(b, `,"skipped":[]}}`...)
+	return RaftStatus{
+		Role:         st.Role,
+		Leader:       st.Role == "leader",
+		Term:         st.Term,
+		Applied:      st.Applied,
+		Commit:       st.Commit,
+		Lag:          st.Commit - min(st.Applied, st.Commit),
+		StorageReady: st.Failure == "" && !st.Full,
+		Apply:        apply,
+	}
 }
 
 // status is GET /status. The sink provides its own block, which contains no payloads.
 func (s *server) status(w http.ResponseWriter, _ *http.Request, _ []string) error {
-	b := []byte(`{"status":"ok","engine":"raft"`)
+	resp := StatusResponse{Status: "ok", Engine: "raft"}
 	if s.o.Status != nil {
 		if block := s.o.Status(); block != nil {
 			text, err := json.Marshal(block)
 			if err != nil {
 				return fmt.Errorf("status of the sink: %w", err)
 			}
-			b = append(append(b, `,"s3":`...), text...)
+			resp.S3 = text
 		}
 	}
-	writeJSON(w, http.StatusOK, append(b, '}'))
-	return nil
+	return writeJSON(w, http.StatusOK, resp)
 }

@@ -6,6 +6,8 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"github.com/google/uuid"
 )
 
 // idGenerator creates message ids: UUIDv7, strictly increasing on this node. An id has 48 bits of
@@ -83,33 +85,9 @@ var uuidText = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 
 
 // parseUUID parses the text form with hyphens, in upper or lower case.
 func parseUUID(s []byte) (id [16]byte, ok bool) {
-	if len(s) != 36 {
+	if len(s) != 36 { // uuid.ParseBytes also accepts braces, a URN prefix and no hyphens
 		return id, false
 	}
-	n := 0
-	for i := 0; i < len(s); i++ {
-		if i == 8 || i == 13 || i == 18 || i == 23 {
-			if s[i] != '-' {
-				return id, false
-			}
-			continue
-		}
-		d := digit(s[i])
-		if d < 0 {
-			return id, false
-		}
-		id[n>>1] = id[n>>1]<<4 | byte(d)
-		n++
-	}
-	return id, true
-}
-
-func digit(c byte) int {
-	switch {
-	case c-'0' < 10:
-		return int(c - '0')
-	case c|0x20 >= 'a' && c|0x20 <= 'f':
-		return int(c|0x20-'a') + 10
-	}
-	return -1
+	id, err := uuid.ParseBytes(s)
+	return id, err == nil
 }

@@ -39,7 +39,7 @@ func (s *server) kvBatch(w http.ResponseWriter, r *http.Request, _ []string) err
 			return err
 		}
 		if out.Lost != nil {
-			writeJSON(w, http.StatusOK, appendLost(nil, out.Lost))
+			writeRawJSON(w, http.StatusOK, appendLost(nil, out.Lost))
 			return nil
 		}
 		for i := range out.Results {
@@ -49,7 +49,7 @@ func (s *server) kvBatch(w http.ResponseWriter, r *http.Request, _ []string) err
 			b = appendResult(b, i, &out.Results[i])
 		}
 	}
-	writeJSON(w, http.StatusOK, append(b, "]}"...))
+	writeRawJSON(w, http.StatusOK, append(b, "]}"...))
 	return nil
 }
 
@@ -132,13 +132,13 @@ func (s *server) kvOne(w http.ResponseWriter, r *http.Request, op string, p []st
 		return err
 	}
 	if out.Lost != nil {
-		writeJSON(w, http.StatusOK, appendLost(nil, out.Lost))
+		writeRawJSON(w, http.StatusOK, appendLost(nil, out.Lost))
 		return nil
 	}
 	if res := &out.Results[0]; res.Found {
 		w.Header().Set("ETag", `"`+strconv.FormatUint(res.Row.Version, 10)+`"`)
 	}
-	writeJSON(w, http.StatusOK, appendResult(nil, 0, &out.Results[0]))
+	writeRawJSON(w, http.StatusOK, appendResult(nil, 0, &out.Results[0]))
 	return nil
 }
 

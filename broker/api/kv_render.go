@@ -99,5 +99,3 @@ func appendValue(b, value []byte) []byte {
 	}
 	return append(b, value...)
 }
-
-func appendBool(b []byte, v bool) []byte { return strconv.AppendBool(b, v) }

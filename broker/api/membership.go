@@ -158,16 +158,15 @@ func (s *server) change(w http.ResponseWriter, r *http.Request, ask any, of func
 }
 
 func refuseChange(w http.ResponseWriter, code, text string) {
-	b := member([]byte(`{"ok":false,`), "code", code)
-	b = member(append(b, ','), "error", text)
-	writeJSON(w, changeStatus(code), append(b, '}'))
+	// Encoding strings cannot fail.
+	_ = writeJSON(w, changeStatus(code), MembershipErrorResponse{Code: code, Error: Text(text)})
 }
 
 func writeMembership(w http.ResponseWriter, m raftnode.Membership) error {
-	text, err := json.Marshal(m)
+	body, err := json.Marshal(MembershipResponse{OK: true, Membership: m}) // with HTML escaping, unlike writeJSON
 	if err != nil {
 		return err
 	}
-	writeJSON(w, http.StatusOK, append(append([]byte(`{"ok":true,"membership":`), text...), '}'))
+	writeRawJSON(w, http.StatusOK, body)
 	return nil
 }

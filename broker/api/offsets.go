@@ -52,7 +52,7 @@ func (s *server) offsets(w http.ResponseWriter, r *http.Request, _ []string) err
 			return err
 		}
 	}
-	writeJSON(w, http.StatusOK, append(b, "]}"...))
+	writeRawJSON(w, http.StatusOK, append(b, "]}"...))
 	return nil
 }
 

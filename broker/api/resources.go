@@ -30,30 +30,28 @@ func (s *server) queues(w http.ResponseWriter, r *http.Request, _ []string) erro
 	if err != nil {
 		return err
 	}
-	out := &stream{w: w, status: http.StatusOK, buf: []byte(`{"queues":[`)}
-	for i, row := range rows {
-		if i > 0 {
-			out.buf = append(out.buf, ',')
-		}
-		if lanes {
-			out.buf = s.appendLane(out.buf, row, counts[i])
-		} else {
-			messages, segments, err := s.count(row.ID)
-			if err != nil {
-				return s.abort(out, err)
-			}
-			out.buf = s.appendQueue(out.buf, row, counts[i], messages, segments)
-		}
-		if !out.spill() {
-			return nil
-		}
-	}
+	var resp any = QueueListResponse{}
 	if lanes {
-		out.buf = append(out.buf, `],"stats":"lanes"}`...)
-	} else {
-		out.buf = append(out.buf, `],"kvRows":null,"kvBytes":null,"timerRows":0,"timerBytes":0}`...)
+		resp = QueueSummaryResponse{Stats: "lanes"}
 	}
-	out.finish()
+	list, err := newListStream(w, resp, "queues")
+	if err != nil {
+		return err
+	}
+	for i, row := range rows {
+		var element any
+		if lanes {
+			element = s.queueSummary(row, counts[i])
+		} else if element, err = s.queueInfo(row, counts[i]); err != nil {
+			return s.abort(list.out, err)
+		}
+		if err := list.add(element); err != nil {
+			return s.abort(list.out, err)
+		}
+	}
+	if err := list.finish(); err != nil {
+		return s.abort(list.out, err)
+	}
 	return nil
 }
 
@@ -77,29 +75,32 @@ func (s *server) count(id record.QueueID) (messages, segments int64, err error) 
 	return messages, segments, err
 }
 
-func (s *server) appendLane(b []byte, row *state.QueueRow, partitions int) []byte {
-	b = member(append(b, '{'), "id", s.queueUUID(row))
-	b = member(append(b, ','), "name", row.Name)
-	b = member(append(b, ','), "queue", row.Name)
-	b = appendInt(append(b, `,"partitions":`...), int64(partitions))
-	b = appendISO6(append(b, `,"createdAt":`...), row.Created)
-	return append(b, '}')
+func (s *server) queueSummary(row *state.QueueRow, partitions int) QueueSummary {
+	return QueueSummary{
+		ID:         s.queueUUID(row),
+		Name:       Text(row.Name),
+		Queue:      Text(row.Name),
+		Partitions: partitions,
+		CreatedAt:  row.Created.ISO(),
+	}
 }
 
-func (s *server) appendQueue(b []byte, row *state.QueueRow, partitions int, messages, segments int64) []byte {
-	b = member(append(b, '{'), "id", s.queueUUID(row))
-	b = member(append(b, ','), "name", row.Name)
-	b = member(append(b, ','), "queue", row.Name)
-	b = member(append(b, ','), "namespace", row.Namespace)
-	b = member(append(b, ','), "task", row.Task)
-	b = append(b, `,"storage":"segments"`...)
-	b = appendInt(append(b, `,"partitions":`...), int64(partitions))
-	b = appendInt(append(b, `,"segments":{"segments":`...), segments)
-	b = appendInt(append(b, `,"messages":`...), messages)
-	b = appendInt(append(b, `},"messages":{"total":`...), messages)
-	b = appendInt(append(b, `,"pending":`...), messages)
-	b = append(b, `,"processing":0,"completed":0,"deadLetter":0},"retainedBytes":null,"options":`...)
-	b = appendOptions(b, row)
-	b = appendISO6(append(b, `,"createdAt":`...), row.Created)
-	return append(b, '}')
+func (s *server) queueInfo(row *state.QueueRow, partitions int) (QueueInfo, error) {
+	messages, segments, err := s.count(row.ID)
+	if err != nil {
+		return QueueInfo{}, err
+	}
+	return QueueInfo{
+		ID:         s.queueUUID(row),
+		Name:       Text(row.Name),
+		Queue:      Text(row.Name),
+		Namespace:  Text(row.Namespace),
+		Task:       Text(row.Task),
+		Storage:    "segments",
+		Partitions: partitions,
+		Segments:   SegmentCounts{Segments: segments, Messages: messages},
+		Messages:   MessageCounts{Total: messages, Pending: messages},
+		Options:    encodeOptions(row),
+		CreatedAt:  row.Created.ISO(),
+	}, nil
 }

@@ -1,16 +1,41 @@
 package api
 
 import (
+	"bytes"
+	"encoding/json"
+	"fmt"
 	"net/http"
 	"strconv"
 	"time"
 
+	"queen/internal/jsontext"
 	"queen/internal/record"
 )
 
-// writeJSON writes a complete answer. A disconnected client is not an error of the broker; the HTTP
-// server notices it.
-func writeJSON(w http.ResponseWriter, status int, body []byte) {
+// writeJSON writes resp as a complete response. If it returns an error, it has written nothing.
+func writeJSON(w http.ResponseWriter, status int, resp any) error {
+	body, err := appendJSON(nil, resp)
+	if err != nil {
+		return err
+	}
+	writeRawJSON(w, status, body)
+	return nil
+}
+
+// appendJSON appends the encoding of v, without HTML escaping or a trailing newline.
+func appendJSON(b []byte, v any) ([]byte, error) {
+	buf := bytes.NewBuffer(b)
+	enc := json.NewEncoder(buf)
+	enc.SetEscapeHTML(false)
+	if err := enc.Encode(v); err != nil {
+		return b, fmt.Errorf("encode response: %w", err)
+	}
+	return bytes.TrimSuffix(buf.Bytes(), []byte("\n")), nil
+}
+
+// writeRawJSON writes an encoded body as a complete response. Write errors mean that the client has
+// disconnected, which the HTTP server handles.
+func writeRawJSON(w http.ResponseWriter, status int, body []byte) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
 	h.Set("Content-Length", strconv.Itoa(len(body)))
@@ -32,5 +57,13 @@ func appendISOPG(b []byte, t record.Micros) []byte {
 	b = time.UnixMicro(int64(t)).UTC().AppendFormat(b, "2006-01-02T15:04:05.999999")
 	return append(b, `+00:00"`...)
 }
+
+// member appends "name":"value".
+func member(b []byte, name, value string) []byte {
+	b = jsontext.AppendQuoted(b, name)
+	return jsontext.AppendQuoted(append(b, ':'), value)
+}
+
+func appendBool(b []byte, v bool) []byte { return strconv.AppendBool(b, v) }
 
 func appendInt(b []byte, n int64) []byte { return strconv.AppendInt(b, n, 10) }

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"bytes"
+	"fmt"
 	"net/http"
 	"strconv"
 )
@@ -69,4 +71,63 @@ func (s *server) abort(out *stream, err error) error {
 		s.o.Log.Error().Err(err).Msg("answer cut short")
 	}
 	panic(http.ErrAbortHandler)
+}
+
+// listStream writes a response struct with one list that may be too long to hold in memory. The
+// list stays nil in the struct, and its elements are passed to add instead.
+type listStream struct {
+	out   *stream
+	resp  any
+	key   string // the list's quoted JSON name and a colon
+	count int
+}
+
+// newListStream writes the fields of resp that precede the list with the given JSON name. The
+// remaining fields are read by finish, so they can hold totals.
+func newListStream(w http.ResponseWriter, resp any, name string) (*listStream, error) {
+	l := &listStream{resp: resp, key: `"` + name + `":`}
+	head, _, err := l.encodeEnvelope()
+	if err != nil {
+		return nil, err
+	}
+	l.out = &stream{w: w, status: http.StatusOK, buf: append(head, l.key+"["...)}
+	return l, nil
+}
+
+// encodeEnvelope returns the JSON text before and after the list. The key cannot match inside a
+// string, where its quotes would be escaped.
+func (l *listStream) encodeEnvelope() (head, tail []byte, err error) {
+	body, err := appendJSON(nil, l.resp)
+	if err != nil {
+		return nil, nil, err
+	}
+	head, tail, ok := bytes.Cut(body, []byte(l.key+"null"))
+	if !ok {
+		return nil, nil, fmt.Errorf("encode response: %T does not contain %snull", l.resp, l.key)
+	}
+	return head, tail, nil
+}
+
+// add writes one element. It fails if the client has disconnected.
+func (l *listStream) add(element any) (err error) {
+	if l.count > 0 {
+		l.out.buf = append(l.out.buf, ',')
+	}
+	l.count++
+	if l.out.buf, err = appendJSON(l.out.buf, element); err != nil {
+		return err
+	}
+	l.out.spill()
+	return l.out.err
+}
+
+// finish closes the list and writes the remaining fields.
+func (l *listStream) finish() error {
+	_, tail, err := l.encodeEnvelope()
+	if err != nil {
+		return err
+	}
+	l.out.buf = append(append(l.out.buf, ']'), tail...)
+	l.out.finish()
+	return nil
 }

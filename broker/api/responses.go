@@ -1,0 +1,246 @@
+package api
+
+import (
+	"encoding/json"
+	"strconv"
+
+	"queen/broker/raftnode"
+	"queen/internal/jsontext"
+)
+
+// This file declares the response bodies that are encoded with encoding/json. Field order is part
+// of the wire contract. Timestamps have the form "2026-10-02T10:00:00.123456Z".
+
+// Text is a string with arbitrary content, such as a queue name. It is encoded with the same bytes
+// as in push and fetch responses, whereas encoding/json would escape U+2028 and U+2029.
+type Text string
+
+// MarshalJSON implements json.Marshaler.
+func (t Text) MarshalJSON() ([]byte, error) { return jsontext.AppendQuoted(nil, string(t)), nil }
+
+// Decimal is a number that is encoded with exactly three decimal places.
+type Decimal float64
+
+// MarshalJSON implements json.Marshaler.
+func (d Decimal) MarshalJSON() ([]byte, error) {
+	return strconv.AppendFloat(nil, float64(d), 'f', 3, 64), nil
+}
+
+// HealthResponse is the body of GET /health.
+type HealthResponse struct {
+	Status  string     `json:"status"` // "healthy" or "settling"
+	Engine  string     `json:"engine"`
+	Version string     `json:"version"`
+	Raft    RaftStatus `json:"raft"`
+}
+
+// RaftStatus is the replication status of a node.
+type RaftStatus struct {
+	Role    string `json:"role"`
+	Leader  bool   `json:"leader"`
+	Term    uint64 `json:"term"`
+	Applied uint64 `json:"applied"`
+	Commit  uint64 `json:"commit"`
+	Lag     uint64 `json:"lag"` // entries committed but not yet applied
+	// StorageReady means that a push can be stored: there was no fatal error, and free disk space
+	// is above the reserve.
+	StorageReady bool        `json:"storageReady"`
+	Apply        ApplyStatus `json:"apply"`
+}
+
+// ApplyStatus reports whether the state machine has failed.
+type ApplyStatus struct {
+	Failure *Text    `json:"failure"`
+	Skipped []uint64 `json:"skipped"` // always empty: a node stops rather than skip an entry
+}
+
+// StatusResponse is the body of GET /status.
+type StatusResponse struct {
+	Status string          `json:"status"`
+	Engine string          `json:"engine"`
+	S3     json.RawMessage `json:"s3,omitempty"` // the sink's status, if the node has one
+}
+
+// MetricsResponse is the body of GET /metrics.
+type MetricsResponse struct {
+	Uptime   Decimal     `json:"uptime"` // seconds
+	Requests Counter     `json:"requests"`
+	Messages Counter     `json:"messages"`
+	Memory   MemoryUsage `json:"memory"`
+	CPU      CPUUsage    `json:"cpu"`
+	Engine   string      `json:"engine"`
+	Raft     RaftStatus  `json:"raft"`
+}
+
+// Counter is a total since startup and its average per second.
+type Counter struct {
+	Total int64   `json:"total"`
+	Rate  Decimal `json:"rate"`
+}
+
+// MemoryUsage is the memory of the process, in bytes.
+type MemoryUsage struct {
+	RSS int64 `json:"rss"`
+}
+
+// CPUUsage is the CPU time of the process, in microseconds.
+type CPUUsage struct {
+	User   int64 `json:"user"`
+	System int64 `json:"system"`
+}
+
+// QueueOptions is an object with every option of state.OptionSpecs in order, followed by namespace
+// and task.
+type QueueOptions = json.RawMessage
+
+// ConfigureResponse is the body of POST /api/v1/configure.
+type ConfigureResponse struct {
+	Configured  bool         `json:"configured"`
+	QueueID     string       `json:"queueId"`
+	PartitionID *string      `json:"partitionId"` // always null
+	Queue       Text         `json:"queue"`
+	Namespace   Text         `json:"namespace"`
+	Task        Text         `json:"task"`
+	Storage     string       `json:"storage"`
+	Options     QueueOptions `json:"options"`
+}
+
+// QueueListResponse is the body of GET /api/v1/resources/queues.
+type QueueListResponse struct {
+	Queues     []QueueInfo `json:"queues"`
+	KVRows     *int64      `json:"kvRows"`  // not tracked
+	KVBytes    *int64      `json:"kvBytes"` // not tracked
+	TimerRows  int64       `json:"timerRows"`
+	TimerBytes int64       `json:"timerBytes"`
+}
+
+// QueueInfo is one queue of a QueueListResponse.
+type QueueInfo struct {
+	ID            string        `json:"id"`
+	Name          Text          `json:"name"`
+	Queue         Text          `json:"queue"` // same as Name
+	Namespace     Text          `json:"namespace"`
+	Task          Text          `json:"task"`
+	Storage       string        `json:"storage"`
+	Partitions    int           `json:"partitions"`
+	Segments      SegmentCounts `json:"segments"`
+	Messages      MessageCounts `json:"messages"`
+	RetainedBytes *int64        `json:"retainedBytes"` // not tracked
+	Options       QueueOptions  `json:"options"`
+	CreatedAt     string        `json:"createdAt"`
+}
+
+// SegmentCounts is the number of segments of a queue and of the messages in them.
+type SegmentCounts struct {
+	Segments int64 `json:"segments"`
+	Messages int64 `json:"messages"`
+}
+
+// MessageCounts counts messages by state. There are no consumers yet, so all are pending.
+type MessageCounts struct {
+	Total      int64 `json:"total"`
+	Pending    int64 `json:"pending"`
+	Processing int64 `json:"processing"`
+	Completed  int64 `json:"completed"`
+	DeadLetter int64 `json:"deadLetter"`
+}
+
+// QueueSummaryResponse is the body of GET /api/v1/resources/queues?stats=lanes.
+type QueueSummaryResponse struct {
+	Queues []QueueSummary `json:"queues"`
+	Stats  string         `json:"stats"` // always "lanes"
+}
+
+// QueueSummary is one queue of a QueueSummaryResponse.
+type QueueSummary struct {
+	ID         string `json:"id"`
+	Name       Text   `json:"name"`
+	Queue      Text   `json:"queue"` // same as Name
+	Partitions int    `json:"partitions"`
+	CreatedAt  string `json:"createdAt"`
+}
+
+// QueueDetailResponse is the body of GET /api/v1/resources/queues/:queue.
+type QueueDetailResponse struct {
+	ID            string          `json:"id"`
+	Name          Text            `json:"name"`
+	Namespace     Text            `json:"namespace"`
+	Task          Text            `json:"task"`
+	CreatedAt     string          `json:"createdAt"`
+	Options       QueueOptions    `json:"options"`
+	Partitions    []PartitionInfo `json:"partitions"`
+	Segments      SegmentCounts   `json:"segments"`
+	Totals        MessageStats    `json:"totals"`
+	RetainedBytes *int64          `json:"retainedBytes"` // not tracked
+}
+
+// PartitionInfo is one partition of a QueueDetailResponse.
+type PartitionInfo struct {
+	ID            string       `json:"id"`
+	Name          Text         `json:"name"`
+	CreatedAt     string       `json:"createdAt"`
+	Messages      int64        `json:"messages"`
+	Stats         MessageStats `json:"stats"`
+	Cursor        CursorStats  `json:"cursor"`
+	LastActivity  *string      `json:"lastActivity"`  // null if never written
+	OldestMessage *string      `json:"oldestMessage"` // null if empty
+	NewestMessage *string      `json:"newestMessage"` // null if empty
+	RetainedBytes *int64       `json:"retainedBytes"` // not tracked
+}
+
+// MessageStats is MessageCounts with the additional field that the queue detail has on the wire.
+type MessageStats struct {
+	Total      int64  `json:"total"`
+	Pending    int64  `json:"pending"`
+	Processing int64  `json:"processing"`
+	Completed  int64  `json:"completed"`
+	Failed     *int64 `json:"failed"` // not tracked
+	DeadLetter int64  `json:"deadLetter"`
+}
+
+// CursorStats is the progress of a partition's consumers.
+type CursorStats struct {
+	TotalConsumed   int64 `json:"totalConsumed"`
+	BatchesConsumed int64 `json:"batchesConsumed"`
+}
+
+// DeleteQueueResponse is the body of DELETE /api/v1/resources/queues/:queue.
+type DeleteQueueResponse struct {
+	Deleted bool   `json:"deleted"`
+	Existed bool   `json:"existed"`
+	Queue   Text   `json:"queue"`
+	Message string `json:"message,omitempty"`
+}
+
+// MembershipResponse is the body of a successful membership request.
+type MembershipResponse struct {
+	OK         bool                `json:"ok"`
+	Membership raftnode.Membership `json:"membership"`
+}
+
+// MembershipErrorResponse is the body of a rejected membership request.
+type MembershipErrorResponse struct {
+	OK    bool   `json:"ok"`
+	Code  string `json:"code"`
+	Error Text   `json:"error"`
+}
+
+// ErrorResponse is the error body of most routes. Some omit the code; see Routes.
+type ErrorResponse struct {
+	Error Text `json:"error"`
+	Code  Code `json:"code,omitempty"`
+}
+
+// KVErrorResponse is the error body of the KV routes.
+type KVErrorResponse struct {
+	Error  Code   `json:"error"`
+	Reason string `json:"reason"` // a more specific code
+	Detail Text   `json:"detail"`
+}
+
+// NoRouteResponse is the error body for an unknown path.
+type NoRouteResponse struct {
+	Code  Code `json:"code"`
+	Error Text `json:"error"`
+	Path  Text `json:"path"`
+}
