@@ -23,8 +23,8 @@ import (
 // Broker is what the routes need from a broker.
 type Broker interface {
 	// Propose makes one command durable, applies it, and returns the state's result. An error that
-	// wraps sinkapi.ErrUnclear means that the command may have happened; any other error means that
-	// it did not.
+	// wraps sinkapi.ErrOutcomeUnknown means that the command may have been applied; any other error
+	// means that it was not.
 	Propose(ctx context.Context, kind command.Kind, body []byte) (any, error)
 	// State returns this node's applied state.
 	State() *state.State
@@ -34,26 +34,36 @@ type Broker interface {
 	Status() raftnode.Status
 }
 
-// Options of the HTTP interface. Broker, MaxBody, Now and Rand are required.
+// Options configures the HTTP handler. Broker, MaxBody, Now and Rand are required.
 type Options struct {
 	Broker Broker
-	// manages the members of the cluster; nil: this node is always alone, and has no membership
-	// routes
-	Members   Members
-	MaxBody   int64            // largest request body, in bytes
-	Memory    uint64           // memory limit of the process in bytes, of which large bodies may use a part; 0: unknown
-	Now       func() time.Time // wall clock, only for message ids and uptime
-	Rand      io.Reader        // for message ids and for sealing payloads
-	Key       *encryption.Key  // seals payloads of queues with encryptionEnabled; nil: they are stored in plain text
-	Log       zerolog.Logger
-	Version   string                // of the program, shown by /health
-	Status    func() any            // the block `s3` of /status; if it is nil or returns nil, there is no block
-	Gatherers []prometheus.Gatherer // added to /metrics/prometheus
-	// closed when the node has applied what was in its log at the start; until then /api returns
-	// 503; nil: it has
-	Settled <-chan struct{}
-	// closed when the node stops: pending long polls are answered, and /health returns 503; nil:
-	// never
+	// Members manages cluster membership. It is nil in single-node mode, which disables the
+	// membership routes.
+	Members Members
+	// MaxBody is the size limit of a request body, in bytes.
+	MaxBody int64
+	// Memory is the memory limit of the process in bytes, or 0 if unknown. Large request bodies
+	// share a fraction of it.
+	Memory uint64
+	// Now is the wall clock, used for message ids and metrics.
+	Now func() time.Time
+	// Rand provides the random bytes of message ids and encryption IVs.
+	Rand io.Reader
+	// Key encrypts the payloads of queues with encryptionEnabled. If nil, they are stored as
+	// plaintext.
+	Key *encryption.Key
+	Log zerolog.Logger
+	// Version is the program version that /health reports.
+	Version string
+	// Status returns the `s3` field of /status. If it is nil or returns nil, the field is omitted.
+	Status func() any
+	// Gatherers are added to /metrics/prometheus.
+	Gatherers []prometheus.Gatherer
+	// Ready is closed when the node has replayed its log after startup; until then /api returns
+	// 503. If nil, the node is ready.
+	Ready <-chan struct{}
+	// Stop, if not nil, is closed at shutdown. Pending long polls then complete, and /health
+	// returns 503.
 	Stop <-chan struct{}
 }
 
@@ -64,7 +74,7 @@ func (o Options) Validate() error {
 		errs = append(errs, errors.New("api: no broker"))
 	}
 	if o.MaxBody <= 0 || o.MaxBody > command.MaxEntry {
-		errs = append(errs, errors.New("api: the body limit must lie between 1 byte and 48 MiB"))
+		errs = append(errs, errors.New("api: the body limit must be between 1 byte and 48 MiB"))
 	}
 	if o.Now == nil {
 		errs = append(errs, errors.New("api: no clock"))
@@ -75,15 +85,14 @@ func (o Options) Validate() error {
 	return errors.Join(errs...)
 }
 
-// server answers requests. Its only mutable state is counters, buffers and the room for large
-// bodies.
+// server handles HTTP requests. Its only mutable state is counters, pools and the body limiter.
 type server struct {
-	o       Options
+	opts    Options
 	tenant  [16]byte
-	routes  []compiled
+	routes  []compiledRoute
 	ids     *idGenerator
-	buffers buffers
-	room    *bodyLimiter
+	buffers bufferPool
+	limiter *bodyLimiter
 	pushes  sync.Pool // of *pushRequest, cleared
 	metrics []prometheus.Gatherer
 
@@ -91,22 +100,28 @@ type server struct {
 	requests atomic.Int64 // received requests
 	messages atomic.Int64 // stored messages
 
-	saidPlain atomic.Int64 // time of the last warning of sayPlain, nanoseconds since the epoch; 0: never
+	lastPlaintextWarning atomic.Int64 // Unix time in nanoseconds; 0: never
 }
 
 var _ http.Handler = (*server)(nil)
 
 // New returns the handler of all routes.
-func New(o Options) (http.Handler, error) {
-	if err := o.Validate(); err != nil {
+func New(opts Options) (http.Handler, error) {
+	if err := opts.Validate(); err != nil {
 		return nil, err
 	}
 	tenant, ok := parseUUID([]byte(record.DefaultTenant))
 	if !ok {
-		return nil, errors.New("api: the default tenant is no UUID")
+		return nil, errors.New("api: the default tenant is not a UUID")
 	}
-	s := &server{o: o, tenant: tenant, routes: compile(routesFor(o)), ids: &idGenerator{now: o.Now, rand: o.Rand},
-		started: o.Now(), room: newRoom(o.Memory, o.MaxBody)}
+	s := &server{
+		opts:    opts,
+		tenant:  tenant,
+		routes:  compileRoutes(routesFor(opts)),
+		ids:     &idGenerator{now: opts.Now, rand: opts.Rand},
+		limiter: newBodyLimiter(opts.Memory, opts.MaxBody),
+		started: opts.Now(),
+	}
 	metrics, err := s.gatherers()
 	if err != nil {
 		return nil, err
@@ -115,42 +130,41 @@ func New(o Options) (http.Handler, error) {
 	return s, nil
 }
 
-// settled says whether the node has applied what was in its log at the start.
-func (s *server) settled() bool {
-	if s.o.Settled == nil {
+// ready reports whether the node has replayed its log after startup.
+func (s *server) ready() bool {
+	if s.opts.Ready == nil {
 		return true
 	}
 	select {
-	case <-s.o.Settled:
+	case <-s.opts.Ready:
 		return true
 	default:
 		return false
 	}
 }
 
-// ServeHTTP finds the route and runs its handler. It writes an error in the format of the route's
-// family.
+// ServeHTTP finds the route and runs its handler. Errors are written in the route's format.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.requests.Add(1)
-	route, params, allow := find(s.routes, r.Method, rawPath(r.URL))
+	route, params, allow := findRoute(s.routes, r.Method, rawPath(r.URL))
 	if route == nil {
 		if len(allow) == 0 {
-			noPath.write(w, r, refuse(codeNoRoute, ""))
+			formatNoRoute.write(w, r, newError(codeNoRoute, ""))
 			return
 		}
 		for _, m := range allow {
 			w.Header().Add("Allow", m)
 		}
-		engine.write(w, r, refuse(codeMethod, ""))
+		formatStandard.write(w, r, newError(codeMethod, ""))
 		return
 	}
-	params, err := decode(params)
-	if err == nil && route.needsState() && !s.settled() {
+	params, err := decodeParams(params)
+	if err == nil && route.needsState() && !s.ready() {
 		err = raftnode.ErrNoLeader
 	}
 	if err == nil {
-		if r.ContentLength < 0 || r.ContentLength > prealloc {
-			defer s.room.leave(r)
+		if r.ContentLength < 0 || r.ContentLength > maxPrealloc {
+			defer s.limiter.release(r)
 		}
 		err = route.handle(s, w, r, params)
 	}
@@ -159,7 +173,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	e := asError(err)
 	if e.Code == codeInternal { // other errors are states of the node, which are reported elsewhere
-		s.o.Log.Error().Err(err).Str("route", route.Method+" "+route.Pattern).Msg("request failed")
+		s.opts.Log.Error().Err(err).Str("route", route.Method+" "+route.Pattern).Msg("request failed")
 	}
-	route.family.write(w, r, e)
+	route.errorFormat.write(w, r, e)
 }

@@ -8,86 +8,86 @@ import (
 	"sync"
 )
 
-// prealloc limits how many bytes the broker allocates because of a Content-Length alone.
-const prealloc = 1 << 20
+// maxPrealloc limits how many bytes the broker allocates because of a Content-Length alone.
+const maxPrealloc = 1 << 20
 
-// buffers is a pool of request buffers. A buffer that is not returned is garbage-collected as
+// bufferPool is a pool of request buffers. A buffer that is not returned is garbage-collected as
 // usual.
-type buffers struct{ pool sync.Pool }
+type bufferPool struct{ pool sync.Pool }
 
 // Sizes of buffers, in bytes. Most requests fit the smallest, so that the pool's buffers are
-// interchangeable. Buffers larger than keepBuffer are not kept.
+// interchangeable. Buffers larger than maxPooledBuffer are not kept.
 const (
-	leastBuffer = 64 << 10
-	keepBuffer  = 1 << 20
+	minBufferSize   = 64 << 10
+	maxPooledBuffer = 1 << 20
 )
 
-// get returns an empty buffer with room for n bytes.
-func (p *buffers) get(n int) []byte {
+// get returns an empty buffer with a capacity of at least n bytes.
+func (p *bufferPool) get(n int) []byte {
 	if b, ok := p.pool.Get().(*[]byte); ok && cap(*b) >= n {
 		return (*b)[:0]
 	}
-	return make([]byte, 0, max(n, leastBuffer))
+	return make([]byte, 0, max(n, minBufferSize))
 }
 
 // put returns a buffer that is no longer used.
-func (p *buffers) put(b []byte) {
-	if cap(b) > 0 && cap(b) <= keepBuffer {
+func (p *bufferPool) put(b []byte) {
+	if cap(b) > 0 && cap(b) <= maxPooledBuffer {
 		p.pool.Put(&b)
 	}
 }
 
-// body reads the whole request body. A body over the limit is refused before it is parsed, and if
-// its length is known, before it is read.
-func (s *server) body(w http.ResponseWriter, r *http.Request) ([]byte, error) {
-	return s.bodyInto(w, r, func(n int) []byte { return make([]byte, 0, n) })
+// readBody reads the whole request body. A body over the limit is rejected before it is parsed, and
+// if its length is known, before it is read.
+func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	return s.readBodyInto(w, r, func(n int) []byte { return make([]byte, 0, n) })
 }
 
-// bodyInto is body with a buffer from get, which takes the number of bytes.
-func (s *server) bodyInto(w http.ResponseWriter, r *http.Request, get func(int) []byte) ([]byte, error) {
-	if r.ContentLength > s.o.MaxBody {
+// readBodyInto is readBody with a custom allocator: get(n) returns a buffer of at least n bytes.
+func (s *server) readBodyInto(w http.ResponseWriter, r *http.Request, get func(int) []byte) ([]byte, error) {
+	if r.ContentLength > s.opts.MaxBody {
 		return nil, s.bodyTooLarge()
 	}
-	size := min(max(r.ContentLength, 512), prealloc)
+	size := min(max(r.ContentLength, 512), maxPrealloc)
 	b := get(int(size) + 1) // one spare byte, so that the end is detected without growing
-	in := http.MaxBytesReader(w, r.Body, s.o.MaxBody)
+	in := http.MaxBytesReader(w, r.Body, s.opts.MaxBody)
 	for {
 		if len(b) == cap(b) {
-			more, err := s.enlarge(r, b)
+			grown, err := s.growBody(r, b)
 			if err != nil {
 				return nil, err
 			}
-			b = more
+			b = grown
 		}
 		n, err := in.Read(b[len(b):cap(b)])
 		b = b[:len(b)+n]
 		if err == io.EOF {
 			if r.ContentLength < 0 {
-				s.room.shrink(r, int64(len(b)))
+				s.limiter.shrink(r, int64(len(b)))
 			}
 			return b, nil
 		}
 		if err != nil {
-			var large *http.MaxBytesError
-			if errors.As(err, &large) {
+			var tooLarge *http.MaxBytesError
+			if errors.As(err, &tooLarge) {
 				return nil, s.bodyTooLarge()
 			}
-			return nil, refuse(codeBadBody, "bad body: it ended early")
+			return nil, newError(codeBadBody, "bad body: unexpected end of the request")
 		}
 	}
 }
 
-// enlarge copies the received part of a body to a larger buffer. Once the client has sent as much
-// as is allocated for a Content-Length alone, the new buffer has room for the whole body.
-func (s *server) enlarge(r *http.Request, b []byte) ([]byte, error) {
+// growBody copies the received part of a body to a larger buffer. Once the client has sent
+// maxPrealloc bytes, its Content-Length is trusted and the new buffer fits the whole body.
+func (s *server) growBody(r *http.Request, b []byte) ([]byte, error) {
 	size := r.ContentLength + 1
 	weight := r.ContentLength
 	if r.ContentLength < 0 {
-		size = min(2*int64(cap(b)), s.o.MaxBody+1)
-		weight = s.o.MaxBody
+		size = min(2*int64(cap(b)), s.opts.MaxBody+1)
+		weight = s.opts.MaxBody
 	}
-	if size > prealloc+1 {
-		if err := s.room.enter(r, weight); err != nil {
+	if size > maxPrealloc+1 {
+		if err := s.limiter.acquire(r, weight); err != nil {
 			return nil, err
 		}
 	}
@@ -95,6 +95,6 @@ func (s *server) enlarge(r *http.Request, b []byte) ([]byte, error) {
 }
 
 func (s *server) bodyTooLarge() error {
-	return refuse(codeBodyTooLarge, fmt.Sprintf("request body is larger than %d bytes (QUEEN_MAX_BODY_BYTES)",
-		s.o.MaxBody))
+	return newError(codeBodyTooLarge, fmt.Sprintf("request body is larger than %d bytes (QUEEN_MAX_BODY_BYTES)",
+		s.opts.MaxBody))
 }

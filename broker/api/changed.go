@@ -26,21 +26,22 @@ type changedEntry struct {
 	cursor record.PartitionID // decoded from after
 }
 
-// page is the answer to one entry.
-type page struct {
-	parts []state.Partition
-	full  bool
-	fault string
+// changedPage is the response to one entry.
+type changedPage struct {
+	parts   []state.Partition
+	full    bool
+	errCode string
 }
 
-// changed is POST /api/v1/partitions/changed. It lists the partitions of a queue in creation order,
-// all of them or those written since some time, from this node's applied state. safeTime is read
-// before the first page, so the pages miss nothing that is stamped at or below it.
+// handleChanged serves POST /api/v1/partitions/changed. It lists the partitions of a queue in
+// creation order, all of them or those written since some time, from this node's applied state.
+// safeTime is read before the first page, so the pages miss nothing with a timestamp at or below
+// it.
 //
 // An entry may have to scan a million partitions, and pushes wait while the state is read: so each
 // entry takes the lock separately.
-func (s *server) changed(w http.ResponseWriter, r *http.Request, _ []string) error {
-	body, err := s.body(w, r)
+func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []string) error {
+	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
 	}
@@ -48,28 +49,29 @@ func (s *server) changed(w http.ResponseWriter, r *http.Request, _ []string) err
 	if err != nil {
 		return err
 	}
-	st := s.o.Broker.State()
+	st := s.opts.Broker.State()
 	var safe record.Micros
 	if err := st.Read(func(rd *state.Reader) error { safe = rd.Safe(); return nil }); err != nil {
 		return err
 	}
-	seed, _ := st.Seed()
+	clusterID, _ := st.Seed()
 	out := &stream{w: w, status: http.StatusOK}
-	out.buf = append(appendISO6(append(out.buf, `{"safeTime":`...), safe), `,"safeTimeDegraded":false,"entries":[`...)
+	out.buf = append(appendTimestamp(append(out.buf, `{"safeTime":`...), safe),
+		`,"safeTimeDegraded":false,"entries":[`...)
 	for i := range entries {
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		var p page
+		var p changedPage
 		err := r.Context().Err() // the client may have disconnected
 		if err == nil {
-			err = st.Read(func(rd *state.Reader) error { p = s.page(rd, &entries[i]); return nil })
+			err = st.Read(func(rd *state.Reader) error { p = s.readChangedPage(rd, &entries[i]); return nil })
 		}
 		if err != nil {
 			return s.abort(out, err)
 		}
-		out.buf = p.append(out.buf, entries[i].queue, seed)
-		if !out.spill() {
+		out.buf = p.append(out.buf, entries[i].queue, clusterID)
+		if !out.flushIfFull() {
 			return nil
 		}
 	}
@@ -78,18 +80,19 @@ func (s *server) changed(w http.ResponseWriter, r *http.Request, _ []string) err
 	return nil
 }
 
-// page answers one entry. An unknown queue is reported before a bad cursor.
-func (s *server) page(rd *state.Reader, e *changedEntry) page {
+// readChangedPage reads the page for one entry. An unknown queue takes precedence over a bad
+// cursor.
+func (s *server) readChangedPage(rd *state.Reader, e *changedEntry) changedPage {
 	q, ok := rd.Queue(s.tenant, e.queue)
 	if !ok {
-		return page{fault: unknownPartition}
+		return changedPage{errCode: unknownPartition}
 	}
 	if !e.readCursor() {
-		return page{fault: badCursor}
+		return changedPage{errCode: badCursor}
 	}
 	limit := int(min(max(e.limit, 1), maxChangedPage))
 	parts, _ := rd.Partitions(q.ID, e.cursor, e.since, limit)
-	return page{parts: parts, full: len(parts) == limit}
+	return changedPage{parts: parts, full: len(parts) == limit}
 }
 
 // readCursor parses `p|` and a decimal id. Absent, null and "" mean the beginning.
@@ -113,21 +116,21 @@ func (e *changedEntry) readCursor() bool {
 	return true
 }
 
-func (p *page) append(b []byte, queue string, seed [16]byte) []byte {
-	b = member(append(b, '{'), "queue", queue)
-	if p.fault != "" {
-		return append(member(append(b, ','), "error", p.fault), '}')
+func (p *changedPage) append(b []byte, queue string, clusterID [16]byte) []byte {
+	b = appendMember(append(b, '{'), "queue", queue)
+	if p.errCode != "" {
+		return append(appendMember(append(b, ','), "error", p.errCode), '}')
 	}
 	b = append(b, `,"partitions":[`...)
 	for i, part := range p.parts {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		b = member(append(b, '{'), "name", part.Name)
-		b = member(append(b, ','), "id", state.UUID(seed, state.KindPartition, uint64(part.ID)))
+		b = appendMember(append(b, '{'), "name", part.Name)
+		b = appendMember(append(b, ','), "id", state.UUID(clusterID, state.KindPartition, uint64(part.ID)))
 		b = appendInt(append(b, `,"lastOffset":`...), part.Next-1)
 		b = appendInt(append(b, `,"logStart":`...), part.Start)
-		b = append(appendISO6(append(b, `,"lastWriteAt":`...), part.Last), '}')
+		b = append(appendTimestamp(append(b, `,"lastWriteAt":`...), part.Last), '}')
 	}
 	b = append(b, `],"next":`...)
 	if !p.full {
@@ -153,7 +156,7 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 	e := changedEntry{since: record.Beginning, limit: maxChangedPage}
 	err := c.Object(func(name jsontext.Name) error {
 		if name.Is("limit") {
-			return integer(c, "limit", &e.limit)
+			return parseInteger(c, "limit", &e.limit)
 		}
 		v, err := c.Value()
 		if err != nil {
@@ -167,14 +170,14 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 		case name.Is("since") && v.Kind() != jsontext.Null:
 			t, ok := parseTime(v)
 			if e.since = record.MicrosOf(t); !ok {
-				return refuse(codeBadBody,
+				return newError(codeBadBody,
 					fmt.Sprintf("bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i))
 			}
 		}
 		return nil
 	})
 	if err == nil && e.queue == "" {
-		err = refuse(codeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+		err = newError(codeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 	}
 	return e, err
 }

@@ -17,10 +17,10 @@ import (
 
 const configureTimeout = 30 * time.Second
 
-// configure is POST /api/v1/configure. It creates a queue or changes its options, and returns all
-// of them.
-func (s *server) configure(w http.ResponseWriter, r *http.Request, _ []string) error {
-	body, err := s.body(w, r)
+// handleConfigure serves POST /api/v1/configure. It creates a queue or changes its options, and
+// returns all of them.
+func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []string) error {
+	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
 	}
@@ -31,63 +31,63 @@ func (s *server) configure(w http.ResponseWriter, r *http.Request, _ []string) e
 	cmd.Tenant = s.tenant
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
-	answer, err := s.o.Broker.Propose(ctx, command.KindConfigure, cmd.Append(nil))
+	applied, err := s.opts.Broker.Propose(ctx, command.KindConfigure, cmd.Append(nil))
 	if err != nil {
 		return err
 	}
-	row, ok := answer.(*state.QueueRow)
+	meta, ok := applied.(*state.QueueRow)
 	if !ok {
-		return fmt.Errorf("configure: the state answered %T", answer)
+		return fmt.Errorf("configure: unexpected result type %T", applied)
 	}
-	s.warnIdle(row, cmd.Options)
+	s.warnIneffectiveOptions(meta, cmd.Options)
 	for _, name := range unknown {
-		s.o.Log.Warn().Str("queue", row.Name).Str("option", name).
-			Msg("no option of a queue has this name, and it is ignored")
+		s.opts.Log.Warn().Str("queue", meta.Name).Str("option", name).
+			Msg("ignoring unknown queue option")
 	}
 	return writeJSON(w, http.StatusOK, ConfigureResponse{
 		Configured: true,
-		QueueID:    s.queueUUID(row),
-		Queue:      Text(row.Name),
-		Namespace:  Text(row.Namespace),
-		Task:       Text(row.Task),
+		QueueID:    s.queueUUID(meta),
+		Queue:      Text(meta.Name),
+		Namespace:  Text(meta.Namespace),
+		Task:       Text(meta.Task),
 		Storage:    "segments",
-		Options:    encodeOptions(row),
+		Options:    encodeOptions(meta),
 	})
 }
 
-// warnIdle logs which of the options that were set have no effect, in this version or without a
-// key: the user may rely on them.
-func (s *server) warnIdle(row *state.QueueRow, set []command.Option) {
+// warnIneffectiveOptions warns about options that were set but have no effect, in this version or
+// without an encryption key, because the user may rely on them.
+func (s *server) warnIneffectiveOptions(meta *state.QueueRow, set []command.Option) {
 	specs := state.OptionSpecs()
 	for _, o := range set {
 		spec := specs[o.Number-1]
 		text := "stored; has no effect in this version"
 		switch {
-		case row.Option(o.Number) == spec.Default:
+		case meta.Option(o.Number) == spec.Default:
 			continue
-		case o.Number == command.OptEncryptionEnabled && s.o.Key == nil:
-			text = plainText
+		case o.Number == command.OptEncryptionEnabled && s.opts.Key == nil:
+			text = plaintextWarning
 		case spec.Works:
 			continue
 		}
-		s.o.Log.Warn().Str("queue", row.Name).Str("option", spec.Name).Msg(text)
+		s.opts.Log.Warn().Str("queue", meta.Name).Str("option", spec.Name).Msg(text)
 	}
 }
 
 // queueUUID returns the id of a queue as users see it.
-func (s *server) queueUUID(row *state.QueueRow) string {
-	seed, _ := s.o.Broker.State().Seed() // ok does not matter: a cluster with a queue has a seed
-	return state.UUID(seed, state.KindQueue, uint64(row.ID))
+func (s *server) queueUUID(meta *state.QueueRow) string {
+	clusterID, _ := s.opts.Broker.State().Seed() // set before any queue can exist
+	return state.UUID(clusterID, state.KindQueue, uint64(meta.ID))
 }
 
-// parseConfigure parses the body. It also returns the names among the options that do not exist.
-// Every error is an *Error.
+// parseConfigure parses the body and also returns the unknown option names. Every error is an
+// *Error.
 func parseConfigure(body []byte) (_ *command.Configure, unknown []string, _ error) {
-	top, err := membersOf(jsontext.Value{Text: body})
+	top, err := objectMembers(jsontext.Value{Text: body})
 	if err != nil {
 		return nil, nil, badBody(err)
 	}
-	queue, err := text(top["queue"], "queue")
+	queue, err := parseString(top["queue"], "queue")
 	if err != nil {
 		return nil, nil, badBody(err)
 	}
@@ -98,7 +98,7 @@ func parseConfigure(body []byte) (_ *command.Configure, unknown []string, _ erro
 	if err := checkNames(cmd.Queue, ""); err != nil {
 		return nil, nil, err
 	}
-	mode, err := text(top["mode"], "mode")
+	mode, err := parseString(top["mode"], "mode")
 	if err != nil {
 		return nil, nil, badBody(err)
 	}
@@ -107,9 +107,9 @@ func parseConfigure(body []byte) (_ *command.Configure, unknown []string, _ erro
 	case "replace":
 		cmd.Mode = command.Replace
 	default:
-		return nil, nil, refuse(codeBadRequest, `mode must be "merge" or "replace"`)
+		return nil, nil, newError(codeBadRequest, `mode must be "merge" or "replace"`)
 	}
-	options, err := optionsOf(top)
+	options, err := optionMembers(top)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -127,7 +127,8 @@ func parseConfigure(body []byte) (_ *command.Configure, unknown []string, _ erro
 func unknownOptions(members map[string]jsontext.Value) []string {
 	known := map[string]bool{"namespace": true, "task": true}
 	for _, spec := range state.OptionSpecs() {
-		known[spec.Name], known[spec.Alias] = true, true
+		known[spec.Name] = true
+		known[spec.Alias] = true
 	}
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(members)) {
@@ -138,9 +139,9 @@ func unknownOptions(members map[string]jsontext.Value) []string {
 	return out
 }
 
-// membersOf returns the members of an object by decoded name. If a name occurs several times, the
-// last one counts.
-func membersOf(object jsontext.Value) (map[string]jsontext.Value, error) {
+// objectMembers returns the members of an object by decoded name. If a name occurs several times,
+// the last one counts.
+func objectMembers(object jsontext.Value) (map[string]jsontext.Value, error) {
 	out := make(map[string]jsontext.Value)
 	c := jsontext.NewCursor(object.Text)
 	err := c.Object(func(name jsontext.Name) error {
@@ -160,27 +161,28 @@ func membersOf(object jsontext.Value) (map[string]jsontext.Value, error) {
 	return out, err
 }
 
-// optionsOf returns the members that hold the options: the object `options`, or else the top level.
-func optionsOf(top map[string]jsontext.Value) (map[string]jsontext.Value, error) {
+// optionMembers returns the members that hold the options: the object `options`, or else the top
+// level.
+func optionMembers(top map[string]jsontext.Value) (map[string]jsontext.Value, error) {
 	v := top["options"]
 	switch {
 	case v.Absent():
 		return top, nil
 	case v.Kind() != jsontext.Object:
-		return nil, refuse(codeBadRequest, "options must be an object")
+		return nil, newError(codeBadRequest, "options must be an object")
 	}
-	return membersOf(v)
+	return objectMembers(v)
 }
 
 // parseOptions parses all options that are present.
 func parseOptions(members map[string]jsontext.Value) ([]command.Option, error) {
 	var out []command.Option
 	for _, spec := range state.OptionSpecs() {
-		v, named := members[spec.Name]
-		if !named && spec.Alias != "" {
-			v, named = members[spec.Alias]
+		v, present := members[spec.Name]
+		if !present && spec.Alias != "" {
+			v, present = members[spec.Alias]
 		}
-		if !named {
+		if !present {
 			continue
 		}
 		o := command.Option{Number: spec.Number}
@@ -190,7 +192,7 @@ func parseOptions(members map[string]jsontext.Value) ([]command.Option, error) {
 			}
 		}
 		if err := spec.Check(o); err != nil {
-			return nil, refuse(codeBadRequest, err.Error())
+			return nil, newError(codeBadRequest, err.Error())
 		}
 		out = append(out, o)
 	}
@@ -203,19 +205,19 @@ func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) err
 	switch spec.Type {
 	case command.TypeBool:
 		if v.Kind() != jsontext.Bool {
-			return refuse(codeBadRequest, spec.Name+" must be true or false")
+			return newError(codeBadRequest, spec.Name+" must be true or false")
 		}
 		o.Bool = v.Text[0] == 't'
 	case command.TypeString:
-		b, err := text(v, spec.Name)
+		b, err := parseString(v, spec.Name)
 		if err != nil {
-			return refuse(codeBadRequest, spec.Name+" must be a string")
+			return newError(codeBadRequest, spec.Name+" must be a string")
 		}
 		o.Str = string(b)
 	default:
 		n, err := strconv.ParseInt(string(v.Text), 10, 64)
 		if err != nil {
-			return refuse(codeBadRequest, spec.Name+" must be an integer")
+			return newError(codeBadRequest, spec.Name+" must be an integer")
 		}
 		o.Int = n
 	}
@@ -230,26 +232,29 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 	task, _, _ := strings.Cut(rest, ".")
 	nested := !top["options"].Absent()
 	for _, l := range []struct {
-		name, standard string
+		name, fallback string
 		to             **string
-	}{{"namespace", namespace, &cmd.Namespace}, {"task", task, &cmd.Task}} {
+	}{
+		{name: "namespace", fallback: namespace, to: &cmd.Namespace},
+		{name: "task", fallback: task, to: &cmd.Task},
+	} {
 		v := top[l.name]
 		if v.Absent() && nested {
 			v = options[l.name]
 			if v.Kind() == jsontext.Null {
-				*l.to = &l.standard
+				*l.to = &l.fallback
 			}
 		}
 		if v.Absent() {
 			continue
 		}
-		b, err := text(v, l.name)
+		b, err := parseString(v, l.name)
 		if err != nil {
-			return refuse(codeBadRequest, l.name+" must be a string")
+			return newError(codeBadRequest, l.name+" must be a string")
 		}
-		if len(b) > nameBudget {
-			return refuse(codeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d",
-				l.name, len(b), nameBudget))
+		if len(b) > maxNameBytes {
+			return newError(codeNameTooLong, fmt.Sprintf("%s is too long: %d bytes, at most %d",
+				l.name, len(b), maxNameBytes))
 		}
 		label := string(b)
 		*l.to = &label
@@ -258,11 +263,11 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 }
 
 // encodeOptions returns all options of a queue with their current values.
-func encodeOptions(row *state.QueueRow) QueueOptions {
+func encodeOptions(meta *state.QueueRow) QueueOptions {
 	b := []byte{'{'}
 	for _, spec := range state.OptionSpecs() {
 		b = append(jsontext.AppendQuoted(b, spec.Name), ':')
-		switch o := row.Option(spec.Number); spec.Type {
+		switch o := meta.Option(spec.Number); spec.Type {
 		case command.TypeBool:
 			b = appendBool(b, o.Bool)
 		case command.TypeString:
@@ -272,6 +277,6 @@ func encodeOptions(row *state.QueueRow) QueueOptions {
 		}
 		b = append(b, ',')
 	}
-	b = member(b, "namespace", row.Namespace)
-	return append(member(append(b, ','), "task", row.Task), '}')
+	b = appendMember(b, "namespace", meta.Namespace)
+	return append(appendMember(append(b, ','), "task", meta.Task), '}')
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestIdleOptionsAreSaid checks that an option without effect yet is logged each time it is set to
-// something else than its default. For encryption the line says what that means.
-func TestIdleOptionsAreSaid(t *testing.T) {
+// TestIneffectiveOptionsAreLogged checks that an option without effect is logged each time it is
+// set to a non-default value. For encryption, the warning states the consequence.
+func TestIneffectiveOptionsAreLogged(t *testing.T) {
 	for options, want := range map[string][]string{
 		`{}`: nil,
 		`{"leaseTime":300,"retentionEnabled":false,"encryptionEnabled":false,"retentionSinkHold":""}`: nil, // defaults
@@ -25,12 +25,12 @@ func TestIdleOptionsAreSaid(t *testing.T) {
 			"completedRetentionSeconds: stored; has no effect in this version"},
 		`{"retentionSinkHold":"lake","leaseTime":30}`: {
 			"leaseTime: stored; has no effect in this version"},
-		`{"retentionSecond":60,"maxQueueSize":0,"task":"t"}`: {"retentionSecond: no option of a queue has this name, and it is ignored"},
+		`{"retentionSecond":60,"maxQueueSize":0,"task":"t"}`: {"retentionSecond: ignoring unknown queue option"},
 	} {
 		var lines bytes.Buffer
 		f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&lines) })
 		for range 2 {
-			f.ok(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"orders","options":`+options+`}`)
+			f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"orders","options":`+options+`}`)
 		}
 		var all strings.Builder
 		for range 2 {

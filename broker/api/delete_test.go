@@ -9,13 +9,13 @@ import (
 	"queen/internal/record"
 )
 
-// TestBelowStart checks that removed records are below logStart in every answer, and that a reader
-// that asks for one learns where to continue.
-func TestBelowStart(t *testing.T) {
+// TestRetentionAdvancesLogStart checks that removed records are below logStart in every response,
+// and that a reader that asks for one learns where to continue.
+func TestRetentionAdvancesLogStart(t *testing.T) {
 	f := newFixture(t, nil)
-	f.ok(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":4}}`)
+	f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":4}}`)
 	for range 8 { // a second each
-		f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+		f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 			`{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`)
 	}
 	if _, err := f.Propose(t.Context(), command.KindRetain,
@@ -32,21 +32,21 @@ func TestBelowStart(t *testing.T) {
 		{"GET", "/api/v1/resources/queues/q", "", `"messages":8,`},
 		{"GET", "/api/v1/resources/queues", "", `"messages":8}`},
 	} {
-		if got := f.ok(t, http.StatusOK, c.method, c.target, c.body); !strings.Contains(got, c.want) {
+		if got := f.expect(t, http.StatusOK, c.method, c.target, c.body); !strings.Contains(got, c.want) {
 			t.Errorf("%s %s: %s, want %s", c.method, c.target, got, c.want)
 		}
 	}
 }
 
-// TestSegmentsThatAreThere checks that queues report the number of segments that exist, not of
-// those that ever existed.
-func TestSegmentsThatAreThere(t *testing.T) {
+// TestSegmentCountExcludesRemovedSegments checks that queues report the number of segments that
+// exist, not of those that ever existed.
+func TestSegmentCountExcludesRemovedSegments(t *testing.T) {
 	f := newFixture(t, nil)
-	f.ok(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":1}}`)
+	f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":1}}`)
 	check := func(want string) {
 		t.Helper()
 		for _, target := range []string{"/api/v1/resources/queues", "/api/v1/resources/queues/q"} {
-			if got := f.ok(t, http.StatusOK, "GET", target, ""); !strings.Contains(got,
+			if got := f.expect(t, http.StatusOK, "GET", target, ""); !strings.Contains(got,
 				`"segments":{"segments":`+want+`,`) {
 				t.Errorf("%s: %s, want %s segments", target, got, want)
 			}
@@ -54,7 +54,7 @@ func TestSegmentsThatAreThere(t *testing.T) {
 	}
 	check("0")
 	for range 3 {
-		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
+		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
 		check("1")
 		for range 2 { // a second each; the second one removes all
 			if _, err := f.Propose(t.Context(), command.KindRetain,
@@ -62,45 +62,45 @@ func TestSegmentsThatAreThere(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := f.st.Flush(); err != nil { // a segment that a boot would read stays
+		if err := f.st.Flush(); err != nil { // a segment that recovery would read is not reclaimed
 			t.Fatal(err)
 		}
-		gone, err := f.st.Reclaim()
-		if err != nil || len(gone) != 1 {
-			t.Fatalf("%+v, %v", gone, err)
+		removed, err := f.st.Reclaim()
+		if err != nil || len(removed) != 1 {
+			t.Fatalf("%+v, %v", removed, err)
 		}
-		if err := f.segments.Remove(gone); err != nil {
+		if err := f.segments.Remove(removed); err != nil {
 			t.Fatal(err)
 		}
 		check("0")
 	}
 }
 
-// TestDelete checks that a deleted queue is gone at once. A push creates a new one with another id,
-// whose offsets start at 0.
-func TestDelete(t *testing.T) {
+// TestDeletedQueueIsRecreatedEmpty checks that a deleted queue is gone at once. A push creates a
+// new one with another id, whose offsets start at 0.
+func TestDeletedQueueIsRecreatedEmpty(t *testing.T) {
 	f := newFixture(t, nil)
 	const push = `{"items":[{"queue":"a/b","payload":1,"transactionId":"t"}]}`
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", push)
-	first := f.ok(t, http.StatusOK, "POST", "/api/v1/partitions/changed", `{"entries":[{"queue":"a/b"}]}`)
+	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", push)
+	first := f.expect(t, http.StatusOK, "POST", "/api/v1/partitions/changed", `{"entries":[{"queue":"a/b"}]}`)
 	for _, want := range []string{
 		`{"deleted":true,"existed":true,"queue":"a/b"}`,
 		`{"deleted":false,"existed":false,"queue":"a/b","message":"Queue not found"}`,
 	} {
-		if got := f.ok(t, http.StatusOK, "DELETE", "/api/v1/resources/queues/a%2Fb", ""); got != want {
+		if got := f.expect(t, http.StatusOK, "DELETE", "/api/v1/resources/queues/a%2Fb", ""); got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}
-	if got := f.ok(t, http.StatusOK, "POST", "/api/v1/fetch",
+	if got := f.expect(t, http.StatusOK, "POST", "/api/v1/fetch",
 		`{"entries":[{"queue":"a/b","offset":0}]}`); !strings.Contains(got, unknownPartition) {
 		t.Error(got)
 	}
-	if got := f.ok(t, http.StatusCreated, "POST", "/api/v1/push", push); !strings.Contains(got,
+	if got := f.expect(t, http.StatusCreated, "POST", "/api/v1/push", push); !strings.Contains(got,
 		`"status":"queued","offset":0`) {
-		t.Errorf("an id of the queue before counts: %s", got)
+		t.Errorf("deduplicated against the deleted queue: %s", got)
 	}
-	if again := f.ok(t, http.StatusOK, "POST", "/api/v1/partitions/changed",
+	if again := f.expect(t, http.StatusOK, "POST", "/api/v1/partitions/changed",
 		`{"entries":[{"queue":"a/b"}]}`); again == first {
-		t.Errorf("the same incarnation: %s", again)
+		t.Errorf("the queue still has the same incarnation: %s", again)
 	}
 }

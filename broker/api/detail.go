@@ -10,44 +10,41 @@ import (
 	"queen/internal/record"
 )
 
-// detailPage is how many partitions are read per lock of the state. They are looked up and written
-// after the lock is released.
-const detailPage = 1024
+// detailPageSize is how many partitions are read per lock of the state. They are looked up and
+// written after the lock is released.
+const detailPageSize = 1024
 
-// queue is GET /api/v1/resources/queues/:queue: one queue with all its partitions, in creation
-// order.
-//
-// As in the list of queues, every stored message is pending, and values that the broker does not
-// count are null.
-func (s *server) queue(w http.ResponseWriter, r *http.Request, params []string) error {
-	var row *state.QueueRow
+// handleQueueDetail serves GET /api/v1/resources/queues/:queue: one queue with all its partitions,
+// in creation order.
+func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, params []string) error {
+	var meta *state.QueueRow
 	var segments int64
-	err := s.o.Broker.State().Read(func(rd *state.Reader) error {
+	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		var ok bool
-		if row, ok = rd.Queue(s.tenant, params[0]); !ok {
-			return refuse(codeNotFound, "Queue not found")
+		if meta, ok = rd.Queue(s.tenant, params[0]); !ok {
+			return newError(codeNotFound, "Queue not found")
 		}
-		segments = int64(rd.Segments(row.ID).Segments())
+		segments = int64(rd.Segments(meta.ID).Segments())
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 	resp := QueueDetailResponse{
-		ID:        s.queueUUID(row),
-		Name:      Text(row.Name),
-		Namespace: Text(row.Namespace),
-		Task:      Text(row.Task),
-		CreatedAt: row.Created.ISO(),
-		Options:   encodeOptions(row),
+		ID:        s.queueUUID(meta),
+		Name:      Text(meta.Name),
+		Namespace: Text(meta.Namespace),
+		Task:      Text(meta.Task),
+		CreatedAt: meta.Created.ISO(),
+		Options:   encodeOptions(meta),
 	}
 	list, err := newListStream(w, &resp, "partitions")
 	if err != nil {
 		return err
 	}
-	messages, err := s.writePartitions(r.Context(), list, row.ID)
+	messages, err := s.writePartitions(r.Context(), list, meta.ID)
 	if err != nil {
-		return s.abort(list.out, fmt.Errorf("partitions of queue %s: %w", row.Name, err))
+		return s.abort(list.out, fmt.Errorf("partitions of queue %s: %w", meta.Name, err))
 	}
 	resp.Segments = SegmentCounts{Segments: segments, Messages: messages}
 	resp.Totals = MessageStats{Total: messages, Pending: messages}
@@ -59,7 +56,7 @@ func (s *server) queue(w http.ResponseWriter, r *http.Request, params []string) 
 
 // writePartitions writes the partitions of a queue and returns how many messages they hold.
 func (s *server) writePartitions(ctx context.Context, list *listStream, id record.QueueID) (messages int64, err error) {
-	seed, _ := s.o.Broker.State().Seed()
+	clusterID, _ := s.opts.Broker.State().Seed()
 	after := record.PartitionID(0)
 	more := true
 	for more {
@@ -68,8 +65,8 @@ func (s *server) writePartitions(ctx context.Context, list *listStream, id recor
 		}
 		var page []state.Partition
 		var view segment.View
-		err := s.o.Broker.State().Read(func(rd *state.Reader) error {
-			page, more = rd.Partitions(id, after, record.Beginning, detailPage)
+		err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
+			page, more = rd.Partitions(id, after, record.Beginning, detailPageSize)
 			view = rd.Segments(id)
 			return nil
 		})
@@ -78,7 +75,7 @@ func (s *server) writePartitions(ctx context.Context, list *listStream, id recor
 		}
 		for _, p := range page {
 			after = p.ID
-			info, err := newPartitionInfo(seed, p, view)
+			info, err := newPartitionInfo(clusterID, p, view)
 			if err != nil {
 				return 0, fmt.Errorf("%s: %w", p.Name, err)
 			}
@@ -93,10 +90,10 @@ func (s *server) writePartitions(ctx context.Context, list *listStream, id recor
 
 // newPartitionInfo describes one partition. The search for its oldest message starts at the
 // partition's creation time, because no append has an earlier timestamp.
-func newPartitionInfo(seed [16]byte, p state.Partition, view segment.View) (PartitionInfo, error) {
+func newPartitionInfo(clusterID [16]byte, p state.Partition, view segment.View) (PartitionInfo, error) {
 	messages := p.Next - p.Start
 	info := PartitionInfo{
-		ID:        state.UUID(seed, state.KindPartition, uint64(p.ID)),
+		ID:        state.UUID(clusterID, state.KindPartition, uint64(p.ID)),
 		Name:      Text(p.Name),
 		CreatedAt: p.Created.ISO(),
 		Messages:  messages,

@@ -1,32 +1,32 @@
 // Package api is the broker's HTTP interface. It turns requests into commands or reads of the
-// applied state, and answers in the format that clients of the existing product expect (contract
+// applied state, and responds in the format that clients of the existing product expect (contract
 // R1, R6).
 //
-// There is one route table (routes.go) and one table of errors (errors.go). Each route family has a
-// file, such as push.go, fetch.go, kv.go, configure.go, resources.go and health.go. A handler
-// either returns an error and writes nothing, or writes its whole answer. The family of its route
-// decides the format of an error.
+// There is one route table (routes.go) and one error table (errors.go). Related routes share a
+// file, such as push.go, fetch.go, kv.go or queues.go. A handler either returns an error and writes
+// nothing, or writes its whole response. The route determines the error format. Responses are typed
+// structs (responses.go), except on the data path: push, fetch, partitions/changed and KV.
 //
-// Two rules hold everywhere. A payload is never decoded: internal/jsontext cuts it from the
-// request, and it is copied into answers unchanged. A path is matched as it was sent, still
+// Two rules hold everywhere. A payload is never decoded: internal/jsontext slices it from the
+// request, and it is copied into responses unchanged. A path is matched as it was sent, still
 // escaped, and its segments are percent-decoded exactly once. Nothing is cleaned or redirected, so
 // `a%2Fb`, `..` and an empty name stay what the client wrote.
 //
 // Choices where the wire contract is open:
 //
-//   - A known path with another method is 405 with Allow, in the engine's format. HEAD is answered
+//   - A known path with another method is 405 with Allow, in the standard format. HEAD is served
 //     wherever GET is.
 //   - A body over the limit is 413 in plain text and ends the connection.
-//   - A push is refused if a member is given twice, or if a name or transaction id holds half a
-//     surrogate pair: either would allow two readings of one request.
-//   - A partition that is sent to fetch as a number is the name that the number spells.
+//   - A push is rejected if a member is given twice, or if a name or transaction id has an unpaired
+//     surrogate: either would make the request ambiguous.
+//   - A fetch treats a numeric partition as the name with the same digits.
 //   - A fetch counts payload bytes for maxBytes, and about the weight of the records for minBytes
 //     (at most 8 MiB).
 //   - An offset above 0 in a partition that was never written is out of range 0 to 0.
-//   - Writes to the namespace queen-s3 are refused with 403 read_only_namespace /
+//   - Writes to the namespace queen-s3 are rejected with 403 read_only_namespace /
 //     kv_sink_namespace, even if the sink is off.
 //
-// The package decides nothing about queues, documents or offsets: broker/state does when a command
-// is applied. Of raft it only knows an interface with Propose, and the membership; of the sink only
-// a block of its status.
+// The package makes no decisions about queues, documents or offsets: broker/state does when a
+// command is applied. It uses raft only through Broker and Members, and the sink only through
+// Options.Status.
 package api

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestDocAPI checks docs/api.md against a broker: each exchange on the page must be answered as
-// shown, in that order, and the page must name every route and every code.
+// TestDocAPI checks docs/api.md against a broker: each request on the page must get the response
+// shown, in that order, and the page must list every route and every code.
 func TestDocAPI(t *testing.T) {
 	text, err := os.ReadFile("../../docs/api.md")
 	if err != nil {
@@ -22,15 +22,15 @@ func TestDocAPI(t *testing.T) {
 	f := newFixture(t, nil)
 	exchanges := regexp.MustCompile("(?s)```http\n(.*?)\n\n(\\d+)\n(.*?)```").FindAllStringSubmatch(page, -1)
 	if fences := strings.Count(page, "```http\n"); len(exchanges) != fences || fences == 0 {
-		t.Errorf("%d of %d blocks are an exchange: request line, body, an empty line, status, answer",
+		t.Errorf("%d of %d blocks are an exchange: request line, body, an empty line, status, response",
 			len(exchanges), fences)
 	}
 	for _, e := range exchanges {
 		line, body, _ := strings.Cut(e[1], "\n")
 		method, target, _ := strings.Cut(line, " ")
 		w := f.do(method, target, []byte(body))
-		if got := fmt.Sprint(w.Code); got != e[2] || !same(t, w.Body.Bytes(), []byte(e[3])) {
-			t.Errorf("%s is answered otherwise than the page says:\n%s\n%s", line, got, w.Body)
+		if got := fmt.Sprint(w.Code); got != e[2] || !equalJSON(t, w.Body.Bytes(), []byte(e[3])) {
+			t.Errorf("%s: response differs from the page:\n%s\n%s", line, got, w.Body)
 		}
 	}
 
@@ -45,7 +45,7 @@ func TestDocAPI(t *testing.T) {
 	}
 	for _, r := range regexp.MustCompile("`((?:GET|POST|PUT|PATCH|DELETE) [^`]*)`").FindAllStringSubmatch(page, -1) {
 		if !slices.Contains(routes, r[1]) {
-			t.Errorf("the page names %s, which is no route", r[1])
+			t.Errorf("the page names %s, which is not a route", r[1])
 		}
 	}
 
@@ -58,12 +58,12 @@ func TestDocAPI(t *testing.T) {
 	}
 }
 
-// same compares two JSON texts, except for the space between tokens.
-func same(t *testing.T, a, b []byte) bool {
+// equalJSON compares two JSON texts, except for the space between tokens.
+func equalJSON(t *testing.T, a, b []byte) bool {
 	t.Helper()
 	var x, y bytes.Buffer
 	if err := json.Compact(&x, a); err != nil {
-		t.Errorf("the answer %s: %v", a, err)
+		t.Errorf("response %s: %v", a, err)
 	}
 	if err := json.Compact(&y, b); err != nil {
 		t.Errorf("the page: %s: %v", b, err)

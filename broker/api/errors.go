@@ -15,7 +15,7 @@ import (
 // Code identifies an error; clients branch on it.
 type Code string
 
-// Error codes. Codes that only one family uses are next to its code (kv.go).
+// Error codes. Package kv defines the reasons that accompany the KV codes.
 const (
 	codeBadBody        Code = "bad_body"
 	codeBadRequest     Code = "bad_request"
@@ -37,8 +37,8 @@ const (
 	codeInternal       Code = "internal"
 )
 
-// row is one line of the error table.
-type row struct {
+// errorSpec is one entry of the error table.
+type errorSpec struct {
 	code       Code
 	status     int
 	retryAfter int    // seconds; 0: no header
@@ -46,8 +46,8 @@ type row struct {
 }
 
 // errorTable is the complete list of codes. Docs and tests read it.
-func errorTable() []row {
-	return []row{
+func errorTable() []errorSpec {
+	return []errorSpec{
 		{codeBadBody, http.StatusBadRequest, 0, "bad body"},
 		{codeBadRequest, http.StatusBadRequest, 0, "bad request"},
 		{codeNameTooLong, http.StatusRequestEntityTooLarge, 0, "name too long"},
@@ -61,32 +61,31 @@ func errorTable() []row {
 		{codeKVUnavailable, http.StatusServiceUnavailable, 1, "try again"},
 		{codeKVError, http.StatusInternalServerError, 0, "internal error"},
 		{codeNoLeader, http.StatusServiceUnavailable, 1, "no leader is known: try again"},
-		{codeTimeout, http.StatusServiceUnavailable, 1, "not answered in time: try again"},
+		{codeTimeout, http.StatusServiceUnavailable, 1, "request timed out: try again"},
 		{codeOutcomeUnknown, http.StatusServiceUnavailable, 1,
 			"the outcome is unknown, it may have been stored: try again"},
 		{codeStorageFull, http.StatusInsufficientStorage, 0,
-			"the disk of this node is full and nothing was stored: make room where its data folder is, " +
-				"then send it again"},
+			"disk full, nothing was stored: free up space in this node's data directory, then try again"},
 		{codeEncryption, http.StatusConflict, 0,
-			"this node does not have the encryption key of the queue: give it that key in QUEEN_ENCRYPTION_KEY"},
+			"this node does not have the queue's encryption key: set QUEEN_ENCRYPTION_KEY to that key"},
 		{codeInternal, http.StatusInternalServerError, 0, "internal error"},
 	}
 }
 
-// Error is a refusal that is sent to the client.
+// Error is an error that is sent to the client.
 type Error struct {
 	Code       Code
 	Status     int
-	Text       string // one sentence for a person
+	Text       string // human-readable message
 	RetryAfter int    // seconds; 0: no header
-	Reason     string // the detailed reason of the KV family
+	Reason     string // more specific code, only for KV routes
 }
 
 func (e *Error) Error() string { return string(e.Code) + ": " + e.Text }
 
-// refuse returns an Error with the table's values for code. An empty text is replaced by the one in
-// the table.
-func refuse(code Code, text string) *Error {
+// newError returns an Error with the table's values for code. An empty text is replaced by the one
+// in the table.
+func newError(code Code, text string) *Error {
 	for _, r := range errorTable() {
 		if r.code == code {
 			if text == "" {
@@ -100,15 +99,15 @@ func refuse(code Code, text string) *Error {
 
 // badBody reports an invalid body with the byte offset of the problem.
 func badBody(err error) *Error {
-	var at *jsontext.Error
-	if errors.As(err, &at) {
-		return badBodyAt(at.Offset, at.Reason)
+	var syntaxErr *jsontext.Error
+	if errors.As(err, &syntaxErr) {
+		return badBodyAt(syntaxErr.Offset, syntaxErr.Reason)
 	}
-	return refuse(codeBadBody, "bad body: "+err.Error())
+	return newError(codeBadBody, "bad body: "+err.Error())
 }
 
 func badBodyAt(offset int, reason string) *Error {
-	return refuse(codeBadBody, "bad body: "+reason+" at byte "+strconv.Itoa(offset))
+	return newError(codeBadBody, "bad body: "+reason+" at byte "+strconv.Itoa(offset))
 }
 
 // asError returns the Error in err, or converts an error of the broker. Only a truly unknown
@@ -118,39 +117,39 @@ func asError(err error) *Error {
 	switch {
 	case errors.As(err, &e):
 		return e
-	case errors.Is(err, raftnode.ErrDiskFull): // checked before ErrUnclear, which the same error may also match
-		return refuse(codeStorageFull, "")
+	case errors.Is(err, raftnode.ErrDiskFull): // may also match ErrOutcomeUnknown, so check it first
+		return newError(codeStorageFull, "")
 	case errors.Is(err, sinkapi.ErrOutcomeUnknown), errors.Is(err, state.ErrFailed):
-		// this node is ending; another node, or this one after its restart, can answer
-		return refuse(codeOutcomeUnknown, "")
+		// The client can retry on another node, or on this one after a restart.
+		return newError(codeOutcomeUnknown, "")
 	case errors.Is(err, raftnode.ErrNoLeader):
-		return refuse(codeNoLeader, "")
+		return newError(codeNoLeader, "")
 	case errors.Is(err, raftnode.ErrUnknown):
-		return refuse(codeInternal, err.Error())
+		return newError(codeInternal, err.Error())
 	case errors.Is(err, raftnode.ErrTooLarge):
-		return refuse(codeTooLarge, err.Error())
+		return newError(codeTooLarge, err.Error())
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return refuse(codeTimeout, "")
+		return newError(codeTimeout, "")
 	}
-	return refuse(codeInternal, "")
+	return newError(codeInternal, "")
 }
 
 // errorFormat is the format of a route's errors.
 type errorFormat uint8
 
 const (
-	engine errorFormat = iota // {"error":text,"code":code}
-	kvForm                    // {"error":code,"reason":finer code,"detail":text}
-	plain                     // {"error":text}
-	noPath                    // {"code":code,"error":text,"path":path}: 404 for an unknown path
+	formatStandard errorFormat = iota // {"error":text,"code":code}
+	formatKV                          // {"error":code,"reason":finer code,"detail":text}
+	formatPlain                       // {"error":text}
+	formatNoRoute                     // {"code":code,"error":text,"path":path}: 404 for an unknown path
 )
 
-// write sends e in the family's format.
+// write sends e in this format.
 func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 	if e.RetryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(e.RetryAfter))
 	}
-	if e.Code == codeBodyTooLarge { // refused before the body is parsed; clients expect this one as plain text
+	if e.Code == codeBodyTooLarge { // rejected before the body is parsed; clients expect this one as plain text
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		w.Header().Set("Connection", "close")
 		w.WriteHeader(e.Status)
@@ -159,14 +158,14 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 	}
 	var resp any
 	switch f {
-	case kvForm:
+	case formatKV:
 		if e.Code != codeKVBadRequest && e.Code != codeKVError && e.Code != codeReadOnly && e.Code != codeTooLarge {
-			e = kvUnavailable(e)
+			e = withKVCode(e)
 		}
 		resp = KVErrorResponse{Error: e.Code, Reason: e.Reason, Detail: Text(e.Text)}
-	case plain:
+	case formatPlain:
 		resp = ErrorResponse{Error: Text(e.Text)}
-	case noPath:
+	case formatNoRoute:
 		resp = NoRouteResponse{Code: e.Code, Error: Text(e.Text), Path: Text(rawPath(r.URL))}
 	default:
 		resp = ErrorResponse{Error: Text(e.Text), Code: e.Code}

@@ -20,22 +20,22 @@ const (
 	outOfRange       = "OFFSET_OUT_OF_RANGE"
 )
 
-// found is what exists for one entry of a fetch: its bounds and the first appends, all from one
-// view of the state. Bodies are read later, while the answer is written.
-type found struct {
+// fetchCursor is the read position for one entry of a fetch: the partition's bounds and the next
+// appends, all from one view of the state. Bodies are read later, while the response is written.
+type fetchCursor struct {
 	queue     record.QueueID
 	part      record.PartitionID
 	view      segment.View
 	low, high int64           // lowest readable offset; offset of the next write
 	appends   []record.Header // listed but not read yet
 	next      int64           // offset after them
-	fault     string          // error code of the entry
+	errCode   string          // error code of the entry
 }
 
-// fetch is POST /api/v1/fetch. It reads records by offset from this node's applied state, without a
-// lease or a cursor.
-func (s *server) fetch(w http.ResponseWriter, r *http.Request, _ []string) error {
-	body, err := s.body(w, r)
+// handleFetch serves POST /api/v1/fetch. It reads records by offset from this node's applied state,
+// without a lease or a cursor.
+func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string) error {
+	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
 	}
@@ -43,16 +43,16 @@ func (s *server) fetch(w http.ResponseWriter, r *http.Request, _ []string) error
 	if err != nil {
 		return err
 	}
-	all, err := s.await(r.Context(), f)
+	cursors, err := s.waitForRecords(r.Context(), f)
 	if err != nil {
 		return err
 	}
 	out := &stream{w: w, status: http.StatusOK, buf: append(make([]byte, 0, 4096), `{"entries":[`...)}
-	for i := range all {
+	for i := range cursors {
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		if err := s.appendEntry(r.Context(), out, &f.entries[i], &all[i]); err != nil {
+		if err := s.appendEntry(r.Context(), out, &f.entries[i], &cursors[i]); err != nil {
 			return s.abort(out, err)
 		}
 	}
@@ -61,133 +61,134 @@ func (s *server) fetch(w http.ResponseWriter, r *http.Request, _ []string) error
 	return nil
 }
 
-// await waits until at least minBytes are available, an entry has an error, or the time is up.
-func (s *server) await(ctx context.Context, f *fetchRequest) ([]found, error) {
-	limit := time.NewTimer(time.Duration(f.waitMs) * time.Millisecond)
-	defer limit.Stop()
+// waitForRecords waits until at least minBytes are available, an entry has an error, or the time is
+// up.
+func (s *server) waitForRecords(ctx context.Context, f *fetchRequest) ([]fetchCursor, error) {
+	timeout := time.NewTimer(time.Duration(f.waitMs) * time.Millisecond)
+	defer timeout.Stop()
 	for {
-		changed := s.o.Broker.State().Changed() // before the look-up, so that no change is missed
-		all, size, err := s.look(f)
+		changed := s.opts.Broker.State().Changed() // before the look-up, so that no change is missed
+		cursors, size, err := s.openCursors(f)
 		if err != nil || f.waitMs == 0 || size < 0 || size >= f.minBytes {
-			return all, err
+			return cursors, err
 		}
 		select {
 		case <-changed:
-		case <-limit.C:
-			return all, nil
-		case <-s.o.Stop:
-			return all, nil
+		case <-timeout.C:
+			return cursors, nil
+		case <-s.opts.Stop:
+			return cursors, nil
 		case <-ctx.Done():
-			return all, nil
+			return cursors, nil
 		}
 	}
 }
 
-// keptAppends is how many listed appends of an entry are kept until the entry is written; the rest
-// is listed again.
-const keptAppends = 100
+// maxCachedAppends is how many listed appends of an entry are kept until the entry is written; the
+// rest is listed again.
+const maxCachedAppends = 100
 
-// look finds what exists for each entry. size is the approximate number of record bytes, or
-// negative if an entry has an error.
-func (s *server) look(f *fetchRequest) (all []found, size int64, err error) {
-	all = make([]found, len(f.entries))
-	err = s.o.Broker.State().Read(func(rd *state.Reader) error {
-		for i := range all {
-			s.bounds(rd, &f.entries[i], &all[i])
+// openCursors returns a cursor for each entry. size is the approximate number of record bytes
+// available, or negative if an entry has an error.
+func (s *server) openCursors(f *fetchRequest) (cursors []fetchCursor, size int64, err error) {
+	cursors = make([]fetchCursor, len(f.entries))
+	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		for i := range cursors {
+			s.seekCursor(rd, &f.entries[i], &cursors[i])
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, 0, err
 	}
-	fault := false
-	for i := range all {
+	failed := false
+	for i := range cursors {
 		e := &f.entries[i]
-		at := &all[i]
-		if at.fault != "" {
-			fault = true
+		cur := &cursors[i]
+		if cur.errCode != "" {
+			failed = true
 			continue
 		}
-		// Only list what the decision to wait needs. The rest is listed while the answer is
+		// Only list what the decision to wait needs. The rest is listed while the response is
 		// written, one entry at a time.
-		n, err := at.list(min(max(f.minBytes-size, 1), int64(e.maxBytes)), maxFetchRecords)
+		n, err := cur.listAppends(min(max(f.minBytes-size, 1), int64(e.maxBytes)), maxFetchRecords)
 		if err != nil {
 			return nil, 0, fmt.Errorf("fetch %s/%s: %w", e.queue, e.partition, err)
 		}
 		size += n
-		if len(at.appends) > keptAppends { // a high byte limit and tiny records can list millions
-			at.appends = slices.Clone(at.appends[:keptAppends])
-			last := at.appends[keptAppends-1]
-			at.next = last.Base + int64(last.Count)
+		if len(cur.appends) > maxCachedAppends { // a high byte limit and tiny records can list millions
+			cur.appends = slices.Clone(cur.appends[:maxCachedAppends])
+			last := cur.appends[maxCachedAppends-1]
+			cur.next = last.Base + int64(last.Count)
 		}
 	}
-	if fault {
+	if failed {
 		size = -1
 	}
-	return all, size, nil
+	return cursors, size, nil
 }
 
-// bounds fills in the bounds of the partition, and the view to read from if there is something at
-// the offset.
-func (s *server) bounds(rd *state.Reader, e *fetchEntry, at *found) {
-	if s.extent(rd, e.queue, e.partition, at); at.fault != "" {
+// seekCursor fills in the bounds of the partition, and the view to read from if there is something
+// at the offset.
+func (s *server) seekCursor(rd *state.Reader, e *fetchEntry, cur *fetchCursor) {
+	if s.loadBounds(rd, e.queue, e.partition, cur); cur.errCode != "" {
 		return
 	}
-	if e.offset < at.low || e.offset > at.high {
-		at.fault = outOfRange
+	if e.offset < cur.low || e.offset > cur.high {
+		cur.errCode = outOfRange
 		return
 	}
-	at.next = e.offset
-	if at.next < at.high {
-		at.view = rd.Segments(at.queue)
+	cur.next = e.offset
+	if cur.next < cur.high {
+		cur.view = rd.Segments(cur.queue)
 	}
 }
 
-// extent fills in the bounds of a partition. A partition that was never written is empty, from 0 to
-// 0, and ok is false.
-func (s *server) extent(rd *state.Reader, queue, partition string, at *found) (p state.Partition, ok bool) {
+// loadBounds fills in the bounds of a partition. A partition that was never written is empty, from
+// 0 to 0, and ok is false.
+func (s *server) loadBounds(rd *state.Reader, queue, partition string, cur *fetchCursor) (p state.Partition, ok bool) {
 	q, ok := rd.Queue(s.tenant, queue)
 	if !ok {
-		at.fault = unknownPartition
+		cur.errCode = unknownPartition
 		return p, false
 	}
 	if p, ok = rd.Partition(q.ID, partition); ok {
-		at.queue = q.ID
-		at.part = p.ID
-		at.low = p.Start
-		at.high = p.Next
+		cur.queue = q.ID
+		cur.part = p.ID
+		cur.low = p.Start
+		cur.high = p.Next
 	}
 	return p, ok
 }
 
-// appendExtent writes the end of an entry: its bounds and its error.
-func (at *found) appendExtent(b []byte) []byte {
-	b = appendInt(append(b, `,"highWatermark":`...), at.high)
-	b = appendInt(append(b, `,"logStartOffset":`...), at.low)
-	if at.fault != "" {
-		b = member(append(b, ','), "error", at.fault)
+// appendBounds writes the end of an entry: its bounds and its error.
+func (cur *fetchCursor) appendBounds(b []byte) []byte {
+	b = appendInt(append(b, `,"highWatermark":`...), cur.high)
+	b = appendInt(append(b, `,"logStartOffset":`...), cur.low)
+	if cur.errCode != "" {
+		b = appendMember(append(b, ','), "error", cur.errCode)
 	}
 	return b
 }
 
-// list finds the next appends, enough for this many bytes and records. It returns their approximate
-// size: each record counts its weight without the fixed part.
-func (at *found) list(bytes, records int64) (size int64, err error) {
-	at.appends = at.appends[:0]
-	for at.next < at.high && size < bytes && records > 0 {
-		h, ok, err := at.view.Find(at.part, at.next)
+// listAppends finds the next appends, enough for this many bytes and records. It returns their
+// approximate size: each record counts its weight without the fixed part.
+func (cur *fetchCursor) listAppends(bytes, records int64) (size int64, err error) {
+	cur.appends = cur.appends[:0]
+	for cur.next < cur.high && size < bytes && records > 0 {
+		h, ok, err := cur.view.Find(cur.part, cur.next)
 		if err != nil {
 			return 0, err
 		}
 		if !ok { // offsets have no gaps below the high watermark
-			return 0, fmt.Errorf("offset %d of partition %d: %w", at.next, at.part, record.ErrCorrupt)
+			return 0, fmt.Errorf("offset %d of partition %d: %w", cur.next, cur.part, record.ErrCorrupt)
 		}
-		wanted := h.Base + int64(h.Count) - at.next
-		each := int64(h.Weight)/int64(h.Count) - recordOverhead
-		size += max(each, 1) * wanted
+		wanted := h.Base + int64(h.Count) - cur.next
+		recordBytes := int64(h.Weight)/int64(h.Count) - recordOverhead
+		size += max(recordBytes, 1) * wanted
 		records -= wanted
-		at.next += wanted
-		at.appends = append(at.appends, h)
+		cur.next += wanted
+		cur.appends = append(cur.appends, h)
 	}
 	return size, nil
 }
@@ -195,66 +196,66 @@ func (at *found) list(bytes, records int64) (size int64, err error) {
 // recordOverhead is the fixed part that record.Weight adds to every record.
 const recordOverhead = 64
 
-// errFull stops reading when an entry has reached its limits.
-var errFull = errors.New("entry is full")
+// errEntryFull stops reading when an entry has reached its limits.
+var errEntryFull = errors.New("entry is full")
 
 // appendEntry writes one entry.
-func (s *server) appendEntry(ctx context.Context, out *stream, e *fetchEntry, at *found) error {
-	out.buf = member(append(out.buf, '{'), "queue", e.queue)
-	out.buf = member(append(out.buf, ','), "partition", e.partition)
+func (s *server) appendEntry(ctx context.Context, out *stream, e *fetchEntry, cur *fetchCursor) error {
+	out.buf = appendMember(append(out.buf, '{'), "queue", e.queue)
+	out.buf = appendMember(append(out.buf, ','), "partition", e.partition)
 	out.buf = append(out.buf, `,"records":[`...)
-	rs := records{out: out, e: e}
-	for len(at.appends) > 0 {
-		list := segment.Pick(at.queue, at.appends)
-		err := s.o.Broker.Log(record.DefaultTenant).Bodies(ctx, &list, list.Appends, rs.append)
-		if errors.Is(err, errFull) {
+	rw := recordWriter{out: out, entry: e}
+	for len(cur.appends) > 0 {
+		list := segment.Pick(cur.queue, cur.appends)
+		err := s.opts.Broker.Log(record.DefaultTenant).Bodies(ctx, &list, list.Appends, rw.append)
+		if errors.Is(err, errEntryFull) {
 			break
 		}
 		if err == nil {
-			_, err = at.list(int64(e.maxBytes-rs.size), int64(maxFetchRecords-rs.n))
+			_, err = cur.listAppends(int64(e.maxBytes-rw.size), int64(maxFetchRecords-rw.n))
 		}
 		if err != nil {
 			return fmt.Errorf("fetch %s/%s at %d: %w", e.queue, e.partition, e.offset, err)
 		}
 	}
-	out.buf = append(at.appendExtent(append(out.buf, ']')), '}')
+	out.buf = append(cur.appendBounds(append(out.buf, ']')), '}')
 	return nil
 }
 
-// records writes the records of one entry, up to its limits.
-type records struct {
-	out  *stream
-	e    *fetchEntry
-	n    int // records written
-	size int // payload bytes written
+// recordWriter writes the records of one entry, up to its limits.
+type recordWriter struct {
+	out   *stream
+	entry *fetchEntry
+	n     int // records written
+	size  int // payload bytes written
 }
 
 // append writes the records of one append. Payloads are copied as they are stored.
-func (rs *records) append(_ int, body record.Body) error {
-	ts := appendISO6(make([]byte, 0, 32), body.Header().TS)
+func (rw *recordWriter) append(_ int, body record.Body) error {
+	ts := appendTimestamp(make([]byte, 0, 32), body.Header().TS)
 	for rec, err := range body.Records() {
 		switch {
 		case err != nil:
 			return err
-		case rec.Offset < rs.e.offset:
+		case rec.Offset < rw.entry.offset:
 			continue
-		case rs.n == maxFetchRecords || rs.n > 0 && rs.size+len(rec.Payload) > rs.e.maxBytes:
-			return errFull
+		case rw.n == maxFetchRecords || rw.n > 0 && rw.size+len(rec.Payload) > rw.entry.maxBytes:
+			return errEntryFull
 		}
-		if rs.n > 0 {
-			rs.out.buf = append(rs.out.buf, ',')
+		if rw.n > 0 {
+			rw.out.buf = append(rw.out.buf, ',')
 		}
-		rs.n = rs.n + 1
-		rs.size = rs.size + len(rec.Payload)
-		rs.out.record(rec, ts)
-		if !rs.out.spill() {
-			return rs.out.err
+		rw.n++
+		rw.size += len(rec.Payload)
+		rw.out.writeRecord(rec, ts)
+		if !rw.out.flushIfFull() {
+			return rw.out.err
 		}
 	}
 	return nil
 }
 
-func (s *stream) record(rec record.Record, ts []byte) {
+func (s *stream) writeRecord(rec record.Record, ts []byte) {
 	b := appendInt(append(s.buf, `{"offset":`...), rec.Offset)
 	b = jsontext.AppendQuoted(append(b, `,"transactionId":`...), rec.TxID)
 	s.buf = append(b, `,"payload":`...)
@@ -264,7 +265,7 @@ func (s *stream) record(rec record.Record, ts []byte) {
 	case rec.Encrypted && !wellFormed(rec.Payload): // an envelope is well-formed JSON, and is shown as it is stored
 		s.buf = jsontext.AppendLossy(s.buf, rec.Payload)
 	default:
-		s.splice(rec.Payload)
+		s.writeChunked(rec.Payload)
 	}
 	s.buf = append(append(append(s.buf, `,"ts":`...), ts...), '}')
 }

@@ -13,7 +13,7 @@ const (
 	maxFetchEntries = 1024
 	maxFetchRecords = 10_000  // per entry
 	defaultMaxBytes = 1 << 20 // per entry, in payload bytes
-	maxMaxBytes     = 8 << 20
+	maxFetchBytes   = 8 << 20
 	maxWaitMillis   = 30_000
 )
 
@@ -39,7 +39,7 @@ func parseFetch(body []byte) (*fetchRequest, error) {
 		return nil, err
 	}
 	f.waitMs = min(max(f.waitMs, 0), maxWaitMillis)
-	f.minBytes = min(f.minBytes, maxMaxBytes)
+	f.minBytes = min(f.minBytes, maxFetchBytes)
 	return f, nil
 }
 
@@ -53,7 +53,7 @@ func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.
 			seen = true
 			return c.Array(func(i int) error {
 				if i == maxFetchEntries {
-					return refuse(codeBadRequest, fmt.Sprintf("too many entries: at most %d are allowed",
+					return newError(codeBadRequest, fmt.Sprintf("too many entries: at most %d are allowed",
 						maxFetchEntries))
 				}
 				return entry(c, i)
@@ -61,7 +61,7 @@ func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.
 		}
 		for field, to := range fields {
 			if name.Is(field) {
-				return integer(c, field, to)
+				return parseInteger(c, field, to)
 			}
 		}
 		_, err := c.Value()
@@ -76,7 +76,8 @@ func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.
 	if err == nil {
 		return nil
 	}
-	if e, ok := err.(*Error); ok {
+	var e *Error
+	if errors.As(err, &e) {
 		return e
 	}
 	return badBody(err)
@@ -88,30 +89,30 @@ func (f *fetchRequest) parseEntry(c *jsontext.Cursor, i int) error {
 	err := c.Object(func(name jsontext.Name) error {
 		switch {
 		case name.Is("offset"):
-			return integer(c, "offset", &e.offset)
+			return parseInteger(c, "offset", &e.offset)
 		case name.Is("maxBytes"):
-			return integer(c, "maxBytes", &maxBytes)
+			return parseInteger(c, "maxBytes", &maxBytes)
 		}
 		v, err := c.Value()
-		return readPlace(name, v, err, &e.queue, &e.partition)
+		return parseQueueOrPartition(name, v, err, &e.queue, &e.partition)
 	})
 	if err != nil {
 		return err
 	}
 	if e.queue == "" {
-		return refuse(codeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+		return newError(codeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
 	}
 	if e.offset < 0 {
-		return refuse(codeBadBody, fmt.Sprintf("bad body: entry %d: offset is negative", i))
+		return newError(codeBadBody, fmt.Sprintf("bad body: entry %d: offset is negative", i))
 	}
-	e.maxBytes = int(min(max(maxBytes, 1), maxMaxBytes))
+	e.maxBytes = int(min(max(maxBytes, 1), maxFetchBytes))
 	f.entries = append(f.entries, e)
 	return nil
 }
 
-// readPlace stores the queue or the partition of an entry. err is the error from reading v. Other
-// members are ignored.
-func readPlace(name jsontext.Name, v jsontext.Value, err error, queue, partition *string) error {
+// parseQueueOrPartition stores the queue or the partition of an entry. err is the error from
+// reading v. Other members are ignored.
+func parseQueueOrPartition(name jsontext.Name, v jsontext.Value, err error, queue, partition *string) error {
 	switch {
 	case err != nil:
 		return err
@@ -127,16 +128,16 @@ func readPlace(name jsontext.Name, v jsontext.Value, err error, queue, partition
 
 // setText sets a name. Absent, null and empty values leave it unchanged.
 func setText(to *string, v jsontext.Value, field string) error {
-	b, err := text(v, field)
+	b, err := parseString(v, field)
 	if err == nil && len(b) > 0 {
 		*to = string(b)
 	}
 	return err
 }
 
-// integer reads a whole number. null leaves the value unchanged. A number beyond 64 bits becomes
-// the largest or smallest one.
-func integer(c *jsontext.Cursor, field string, to *int64) error {
+// parseInteger reads a whole number. null leaves the value unchanged. A number beyond 64 bits
+// becomes the largest or smallest one.
+func parseInteger(c *jsontext.Cursor, field string, to *int64) error {
 	v, err := c.Value()
 	if err != nil || v.Kind() == jsontext.Null {
 		return err

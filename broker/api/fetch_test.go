@@ -22,8 +22,8 @@ type testRecord struct {
 	TS            string
 }
 
-// fetched is the answer to a fetch.
-type fetched struct {
+// fetchResponse is the response to a fetch.
+type fetchResponse struct {
 	Entries []struct {
 		Queue, Partition              string
 		Records                       []testRecord
@@ -32,10 +32,10 @@ type fetched struct {
 	}
 }
 
-func fetch(t *testing.T, f *fixture, body string) fetched {
+func fetch(t *testing.T, f *fixture, body string) fetchResponse {
 	t.Helper()
-	var out fetched
-	if err := json.Unmarshal([]byte(f.ok(t, http.StatusOK, "POST", "/api/v1/fetch", body)), &out); err != nil {
+	var out fetchResponse
+	if err := json.Unmarshal([]byte(f.expect(t, http.StatusOK, "POST", "/api/v1/fetch", body)), &out); err != nil {
 		t.Fatal(err)
 	}
 	return out
@@ -53,7 +53,7 @@ func TestFetchPages(t *testing.T) {
 				fmt.Sprintf(`{"queue":"q","payload":%d},{"queue":"q","partition":"other","payload":0}`, want))
 			want++
 		}
-		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
+		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
 	}
 	for _, maxBytes := range []int{1, 100, 8 << 20} {
 		next := int64(0)
@@ -84,11 +84,11 @@ func TestFetchPages(t *testing.T) {
 	}
 }
 
-// A fetch returns at most 10,000 records per entry, whatever their size. The answer is sent in
+// A fetch returns at most 10,000 records per entry, whatever their size. The response is sent in
 // pieces and is still complete.
 func TestFetchRecordLimit(t *testing.T) {
 	f := newFixture(t, nil)
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+	f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 		`{"items":[`+strings.TrimSuffix(strings.Repeat(`{"queue":"q","payload":1},`, 10_050), ",")+`]}`)
 	got := fetch(t, f,
 		`{"entries":[{"queue":"q","offset":7},{"queue":"q","offset":10049},{"queue":"q","offset":10050}]}`)
@@ -100,19 +100,19 @@ func TestFetchRecordLimit(t *testing.T) {
 	}
 }
 
-// poll starts a fetch that waits, and returns a channel for its answer.
-func poll(ctx context.Context, f *fixture, body string) <-chan *httptest.ResponseRecorder {
+// startLongPoll starts a fetch that waits, and returns a channel for its response.
+func startLongPoll(ctx context.Context, f *fixture, body string) <-chan *httptest.ResponseRecorder {
 	out := make(chan *httptest.ResponseRecorder, 1)
 	go func() {
 		r := httptest.NewRequestWithContext(ctx, "POST", "/api/v1/fetch", strings.NewReader(body))
 		w := httptest.NewRecorder()
-		f.h.ServeHTTP(w, r)
+		f.handler.ServeHTTP(w, r)
 		out <- w
 	}()
 	return out
 }
 
-func answerOf(t *testing.T, c <-chan *httptest.ResponseRecorder) string {
+func awaitResponse(t *testing.T, c <-chan *httptest.ResponseRecorder) string {
 	t.Helper()
 	select {
 	case w := <-c:
@@ -126,86 +126,86 @@ func answerOf(t *testing.T, c <-chan *httptest.ResponseRecorder) string {
 func TestFetchWaits(t *testing.T) {
 	stop := make(chan struct{})
 	f := newFixture(t, func(o *Options) { o.Stop = stop })
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":"first"}]}`)
+	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":"first"}]}`)
 
 	// The second push wakes it: the first is to another partition and too small.
-	c := poll(t.Context(), f, `{"entries":[{"queue":"q","offset":1}],"maxWaitMs":30000,"minBytes":40}`)
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"x","payload":1}]}`)
+	c := startLongPoll(t.Context(), f, `{"entries":[{"queue":"q","offset":1}],"maxWaitMs":30000,"minBytes":40}`)
+	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"x","payload":1}]}`)
 	select {
 	case w := <-c:
-		t.Fatalf("answered without a record: %s", w.Body)
+		t.Fatalf("responded without a record: %s", w.Body)
 	default:
 	}
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":"second"}]}`)
-	if got := answerOf(t, c); !strings.Contains(got, `"second"`) {
+	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":"second"}]}`)
+	if got := awaitResponse(t, c); !strings.Contains(got, `"second"`) {
 		t.Errorf("got %s", got)
 	}
 
 	// The wait ends without a record.
-	if got := answerOf(t,
-		poll(t.Context(), f, `{"entries":[{"queue":"q","offset":2}],"maxWaitMs":1}`)); !strings.Contains(got,
+	if got := awaitResponse(t,
+		startLongPoll(t.Context(), f, `{"entries":[{"queue":"q","offset":2}],"maxWaitMs":1}`)); !strings.Contains(got,
 		`"records":[],"highWatermark":2`) {
 		t.Errorf("got %s", got)
 	}
 
-	// The client leaves, and the node stops.
+	// The client disconnects, then the node shuts down.
 	ctx, cancel := context.WithCancel(t.Context())
-	gone := poll(ctx, f, `{"entries":[{"queue":"q","offset":2}],"maxWaitMs":30000}`)
+	canceled := startLongPoll(ctx, f, `{"entries":[{"queue":"q","offset":2}],"maxWaitMs":30000}`)
 	cancel()
-	answerOf(t, gone)
-	stopped := poll(t.Context(), f, `{"entries":[{"queue":"q","offset":2}],"maxWaitMs":30000}`)
+	awaitResponse(t, canceled)
+	stopped := startLongPoll(t.Context(), f, `{"entries":[{"queue":"q","offset":2}],"maxWaitMs":30000}`)
 	close(stop)
-	if got := answerOf(t, stopped); !strings.Contains(got, `"highWatermark":2`) {
+	if got := awaitResponse(t, stopped); !strings.Contains(got, `"highWatermark":2`) {
 		t.Errorf("got %s", got)
 	}
 	if w := f.do("GET", "/health", nil); w.Code != http.StatusServiceUnavailable ||
 		!strings.Contains(w.Body.String(), `"status":"settling"`) {
-		t.Errorf("health of a node that stops: %d %s", w.Code, w.Body)
+		t.Errorf("health during shutdown: %d %s", w.Code, w.Body)
 	}
 }
 
-// If stored bytes cannot be read, the answer is a 500, or a cut connection if part of it is already
-// sent. The client never takes half an answer for a whole one.
-func TestFetchDamaged(t *testing.T) {
+// If stored bytes cannot be read, the response is a 500, or the connection is aborted if part of it
+// was already sent. A partial response never looks complete.
+func TestFetchFailsOnCorruptSegment(t *testing.T) {
 	for _, c := range []struct {
-		size int
-		cut  bool
-	}{{10, false}, {2 * flushAt, true}} {
+		size    int
+		aborted bool
+	}{{10, false}, {2 * flushThreshold, true}} {
 		f := newFixture(t, nil)
 		for range 3 {
-			f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+			f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 				string(pushBody([]byte(`"`+strings.Repeat("x", c.size)+`"`))))
 		}
-		f.damage = fmt.Errorf("segment /secret: %w", record.ErrCorrupt)
+		f.readErr = fmt.Errorf("segment /secret: %w", record.ErrCorrupt)
 		w := httptest.NewRecorder()
-		cut := func() (cut bool) {
-			defer func() { cut = recover() == http.ErrAbortHandler }()
-			f.h.ServeHTTP(w, httptest.NewRequest("POST", "/api/v1/fetch",
+		aborted := func() (aborted bool) {
+			defer func() { aborted = recover() == http.ErrAbortHandler }()
+			f.handler.ServeHTTP(w, httptest.NewRequest("POST", "/api/v1/fetch",
 				strings.NewReader(`{"entries":[{"queue":"q","maxBytes":8388608}]}`)))
 			return false
 		}()
-		if cut != c.cut ||
-			!cut && (w.Code != http.StatusInternalServerError || w.Body.String() != `{"error":"internal error"}`) {
-			t.Errorf("payloads of %d bytes: cut %v, %d %.100s", c.size, cut, w.Code, w.Body)
+		if aborted != c.aborted ||
+			!aborted && (w.Code != http.StatusInternalServerError || w.Body.String() != `{"error":"internal error"}`) {
+			t.Errorf("payloads of %d bytes: aborted %v, %d %.100s", c.size, aborted, w.Code, w.Body)
 		}
 	}
 }
 
-// TestFetchHoldsLittle checks that a fetch lists and reads records while it writes the answer, so
-// its memory does not grow with their number.
-func TestFetchHoldsLittle(t *testing.T) {
-	const pushes = 2*keptAppends + 50
+// TestFetchMemoryIsBounded checks that a fetch lists and reads records while it writes the
+// response, so its memory does not grow with their number.
+func TestFetchMemoryIsBounded(t *testing.T) {
+	const pushes = 2*maxCachedAppends + 50
 	f := newFixture(t, nil)
 	for range pushes {
-		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
+		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
 	}
 	request := `{"minBytes":8388608,"entries":[{"queue":"q"},{"queue":"q","offset":7}]}`
 	parsed, err := parseFetch([]byte(request))
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, _, err := f.h.(*server).look(parsed)
-	if err != nil || len(all[0].appends) > keptAppends || len(all[1].appends) > keptAppends {
+	all, _, err := f.handler.(*server).openCursors(parsed)
+	if err != nil || len(all[0].appends) > maxCachedAppends || len(all[1].appends) > maxCachedAppends {
 		t.Errorf("%d and %d appends are held, %v", len(all[0].appends), len(all[1].appends), err)
 	}
 	got := fetch(t, f, request)
@@ -215,9 +215,9 @@ func TestFetchHoldsLittle(t *testing.T) {
 
 	payload := []byte(`"` + strings.Repeat("x", 8<<20) + `"`)
 	sent := 0
-	hostile.Bounded(t, 3*flushAt, 1, func() {
-		out := &stream{w: discard{&sent}, status: http.StatusOK}
-		out.record(record.Record{Payload: payload}, nil)
+	hostile.Bounded(t, 3*flushThreshold, 1, func() {
+		out := &stream{w: countingWriter{&sent}, status: http.StatusOK}
+		out.writeRecord(record.Record{Payload: payload}, nil)
 		out.finish()
 	})
 	if sent < len(payload) {
@@ -225,9 +225,9 @@ func TestFetchHoldsLittle(t *testing.T) {
 	}
 }
 
-// discard is an answer that only counts its bytes.
-type discard struct{ n *int }
+// countingWriter is a ResponseWriter that only counts bytes.
+type countingWriter struct{ n *int }
 
-func (discard) Header() http.Header           { return http.Header{} }
-func (discard) WriteHeader(int)               {}
-func (d discard) Write(b []byte) (int, error) { *d.n += len(b); return len(b), nil }
+func (countingWriter) Header() http.Header           { return http.Header{} }
+func (countingWriter) WriteHeader(int)               {}
+func (d countingWriter) Write(b []byte) (int, error) { *d.n += len(b); return len(b), nil }

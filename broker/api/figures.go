@@ -7,22 +7,21 @@ import (
 	"syscall"
 )
 
-// handleMetrics is GET /metrics: a few numbers of this process. Rates are averages per second since
-// the start.
+// handleMetrics serves GET /metrics: basic process statistics as JSON.
 func (s *server) handleMetrics(w http.ResponseWriter, _ *http.Request, _ []string) error {
-	uptime := s.o.Now().Sub(s.started).Seconds()
-	var use syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &use); err != nil {
+	uptime := s.opts.Now().Sub(s.started).Seconds()
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
 	return writeJSON(w, http.StatusOK, MetricsResponse{
 		Uptime:   Decimal(uptime),
 		Requests: newCounter(s.requests.Load(), uptime),
 		Messages: newCounter(s.messages.Load(), uptime),
-		Memory:   MemoryUsage{RSS: resident()},
-		CPU:      CPUUsage{User: use.Utime.Nano() / 1000, System: use.Stime.Nano() / 1000},
+		Memory:   MemoryUsage{RSS: residentBytes()},
+		CPU:      CPUUsage{User: usage.Utime.Nano() / 1000, System: usage.Stime.Nano() / 1000},
 		Engine:   "raft",
-		Raft:     newRaftStatus(s.o.Broker.Status()),
+		Raft:     newRaftStatus(s.opts.Broker.Status()),
 	})
 }
 
@@ -34,9 +33,9 @@ func newCounter(total int64, seconds float64) Counter {
 	return c
 }
 
-// resident returns the resident memory of this process in bytes, or 0 if the system does not report
-// it.
-func resident() int64 {
+// residentBytes returns the resident memory of this process in bytes, or 0 if the system does not
+// report it.
+func residentBytes() int64 {
 	text, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
 		return 0

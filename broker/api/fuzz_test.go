@@ -18,9 +18,9 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// refusedWell checks that a refused body gets a 4xx, and that the reported position lies in the
+// checkRejection checks that a rejected body gets a 4xx, and that the reported position lies in the
 // body.
-func refusedWell(t *testing.T, body []byte, err error) {
+func checkRejection(t *testing.T, body []byte, err error) {
 	t.Helper()
 	var e *Error
 	if !errors.As(err, &e) || e.Status < 400 || e.Status > 499 || e.Text == "" || !utf8.ValidString(e.Text) {
@@ -41,9 +41,9 @@ func isJSON(body []byte) bool {
 		(json.Valid(body) || bytes.Count(body, []byte("["))+bytes.Count(body, []byte("{")) > levels)
 }
 
-// plainEntries returns the entries of a read as encoding/json decodes them, where that can be
-// compared: it takes member names that differ only in case, or in escapes, for the same.
-func plainEntries(body []byte) []struct{ Queue string } {
+// stdlibEntries returns the entries of a read as encoding/json decodes them, or nil if they are not
+// comparable: encoding/json treats names that differ only in case or escapes as equal.
+func stdlibEntries(body []byte) []struct{ Queue string } {
 	var ref struct {
 		Entries []struct{ Queue string }
 	}
@@ -57,12 +57,13 @@ func plainEntries(body []byte) []struct{ Queue string } {
 }
 
 // FuzzReads checks the bodies of fetch, fetch/offsets and partitions/changed. An accepted body is
-// JSON and UTF-8, is within the limits, and has the same queues as encoding/json finds. A refused
+// JSON and UTF-8, is within the limits, and has the same queues as encoding/json finds. A rejected
 // one gets a 4xx and a position in the body. Parsing allocates at most a fixed multiple of the
 // body.
 func FuzzReads(f *testing.F) {
 	for kind, bodies := range [][]string{
-		{`{"entries":[{"queue":"q","partition":7,"offset":3,"maxBytes":0}],"maxWaitMs":99999999999999999999,"minBytes":-1}`, `{"entries":[{"queue":"q","offset":-1}]}`},
+		{`{"entries":[{"queue":"q","partition":7,"offset":3,"maxBytes":0}],"maxWaitMs":99999999999999999999,"minBytes":-1}`,
+			`{"entries":[{"queue":"q","offset":-1}]}`},
 		{`{"entries":[{"queue":"q","timestamp":"2026-10-03T06:37:37.5019421+02:00"},{"queue":"q","timestamp":-1}]}`,
 			`{"entries":[{"queue":"q","timestamp":1e3}]}`},
 		{`{"entries":[{"queue":"q","since":"2026-10-03","after":"p|18446744073709551616","limit":0}]}`,
@@ -77,13 +78,13 @@ func FuzzReads(f *testing.F) {
 		var err error
 		hostile.Bounded(t, len(body), 256, func() { queues, err = parseRead(kind, body) })
 		if err != nil {
-			refusedWell(t, body, err)
+			checkRejection(t, body, err)
 			return
 		}
 		if !isJSON(body) || len(queues) > maxFetchEntries {
 			t.Fatalf("accepted %q", body)
 		}
-		for i, e := range plainEntries(body) {
+		for i, e := range stdlibEntries(body) {
 			if len(queues) <= i || queues[i] != e.Queue {
 				t.Fatalf("%q: queues %q, encoding/json says %q", body, queues, e.Queue)
 			}
@@ -99,7 +100,7 @@ func parseRead(kind byte, body []byte) (queues []string, err error) {
 			return nil, err
 		}
 		for _, e := range f.entries {
-			if e.offset < 0 || e.maxBytes < 1 || e.maxBytes > maxMaxBytes || e.partition == "" || f.waitMs < 0 ||
+			if e.offset < 0 || e.maxBytes < 1 || e.maxBytes > maxFetchBytes || e.partition == "" || f.waitMs < 0 ||
 				f.waitMs > maxWaitMillis {
 				return nil, fmt.Errorf("accepted with %+v of %+v", e, f)
 			}
@@ -127,7 +128,7 @@ func parseRead(kind byte, body []byte) (queues []string, err error) {
 }
 
 // FuzzConfigure checks that an accepted body is JSON and UTF-8, names a queue, and passes through
-// the log unchanged, with options that the state accepts. A refused one gets a 4xx and a position
+// the log unchanged, with options that the state accepts. A rejected one gets a 4xx and a position
 // in the body.
 func FuzzConfigure(f *testing.F) {
 	for _, body := range []string{
@@ -144,7 +145,7 @@ func FuzzConfigure(f *testing.F) {
 		var err error
 		hostile.Bounded(t, len(body), 512, func() { cmd, _, err = parseConfigure(body) })
 		if err != nil {
-			refusedWell(t, body, err)
+			checkRejection(t, body, err)
 			return
 		}
 		if !isJSON(body) || cmd.Queue == "" || !utf8.ValidString(cmd.Queue) {
@@ -158,7 +159,7 @@ func FuzzConfigure(f *testing.F) {
 		specs := state.OptionSpecs()
 		for _, o := range back.Options {
 			if err := specs[o.Number-1].Check(o); err != nil {
-				t.Fatalf("%q: the state refuses %+v: %v", body, o, err)
+				t.Fatalf("%q: the state rejects %+v: %v", body, o, err)
 			}
 		}
 	})
@@ -175,29 +176,29 @@ func FuzzPaths(f *testing.F) {
 	} {
 		f.Add(s[0], s[1])
 	}
-	routes := compile(Routes())
+	routes := compileRoutes(Routes())
 	const prefix = "/api/v1/resources/queues/"
 	f.Fuzz(func(t *testing.T, name, path string) {
 		for _, escaped := range []string{record.EscapeName(name), url.PathEscape(name)} {
-			route, params, _ := find(routes, "GET", prefix+escaped)
+			route, params, _ := findRoute(routes, "GET", prefix+escaped)
 			if name == "" {
 				continue
 			}
 			if route == nil || len(params) != 1 {
 				t.Fatalf("%q, escaped %q, leads to no route: %q", name, escaped, params)
 			}
-			got, err := decode(params)
+			got, err := decodeParams(params)
 			if (err == nil) != utf8.ValidString(name) || err == nil && got[0] != name {
 				t.Fatalf("%q, escaped %q, arrives as %q, %v", name, escaped, got, err)
 			}
 		}
 		for _, method := range []string{"GET", "POST", "PUT", "DELETE"} {
-			route, params, allow := find(routes, method, path)
+			route, params, allow := findRoute(routes, method, path)
 			if route != nil && len(allow) > 0 || route == nil && len(params) > 0 {
 				t.Fatalf("%s %q: %v and %v %v", method, path, route, params, allow)
 			}
 			raw := append([]string{}, params...)
-			decoded, err := decode(params)
+			decoded, err := decodeParams(params)
 			for i := range raw {
 				want, werr := url.PathUnescape(raw[i])
 				if err == nil && (werr != nil || decoded[i] != want || !utf8.ValidString(want)) {

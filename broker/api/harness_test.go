@@ -24,35 +24,35 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// direct is a broker without raft. It applies proposals at once to a real in-memory state machine.
-// Its clock starts at 2026-10-02T10:00:00Z and advances one second per command.
-type direct struct {
-	mu       sync.Mutex
-	st       *state.State
-	segments *segment.Store
-	index    uint64
-	clock    record.Micros
-	refusal  error // answers the next proposals if set
-	stale    int   // number of pushes that are answered as stale
-	hushed   bool  // and nothing is applied with such an answer
-	damage   error // ends a read of bodies after the first frame
-	key      *encryption.Key
-	proposed int
-	report   raftnode.Status
+// fakeBroker is a broker without raft. It applies proposals at once to a real in-memory state
+// machine. Its clock starts at 2026-10-02T10:00:00Z and advances one second per command.
+type fakeBroker struct {
+	mu         sync.Mutex
+	st         *state.State
+	segments   *segment.Store
+	index      uint64
+	clock      record.Micros
+	proposeErr error // if set, returned by Propose
+	stale      int   // number of pushes to report as stale
+	skipApply  bool  // apply no entry for a stale push
+	readErr    error // if set, fails a read of bodies after the first frame
+	key        *encryption.Key
+	proposed   int
+	status     raftnode.Status
 }
 
-var _ Broker = (*direct)(nil)
+var _ Broker = (*fakeBroker)(nil)
 
-func (d *direct) Propose(_ context.Context, kind command.Kind, body []byte) (any, error) {
+func (d *fakeBroker) Propose(_ context.Context, kind command.Kind, body []byte) (any, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.proposed++
-	if d.refusal != nil {
-		return nil, d.refusal
+	if d.proposeErr != nil {
+		return nil, d.proposeErr
 	}
 	if d.stale > 0 && kind == command.KindPush {
 		d.stale--
-		if d.hushed { // like a state that answers before it shows anything new
+		if d.skipApply { // the result arrives before any state change is visible
 			return &state.PushResult{Stale: true}, nil
 		}
 		if _, err := d.apply(command.KindTick, nil); err != nil { // the entry of a stale push is applied too
@@ -63,7 +63,7 @@ func (d *direct) Propose(_ context.Context, kind command.Kind, body []byte) (any
 	return d.apply(kind, body)
 }
 
-func (d *direct) apply(kind command.Kind, body []byte) (any, error) {
+func (d *fakeBroker) apply(kind command.Kind, body []byte) (any, error) {
 	d.index++
 	d.clock += 1_000_000
 	entry := command.AppendCommand(command.AppendEntry(nil), command.Command{Kind: kind, Time: d.clock, Body: body})
@@ -77,41 +77,42 @@ func (d *direct) apply(kind command.Kind, body []byte) (any, error) {
 	return results[0], nil
 }
 
-func (d *direct) State() *state.State     { return d.st }
-func (d *direct) Status() raftnode.Status { return d.report }
-func (d *direct) Log(string) sinkapi.Log  { return bodies{d} }
+func (d *fakeBroker) State() *state.State     { return d.st }
+func (d *fakeBroker) Status() raftnode.Status { return d.status }
+func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{d} }
 
-// bodies is a Log of which only Bodies is used.
-type bodies struct{ d *direct }
+// fakeLog is a Log of which only Bodies is used.
+type fakeLog struct{ broker *fakeBroker }
 
-func (bodies) SafeTime() record.Micros { panic("not used") }
-func (bodies) ChangedQueues(context.Context, record.Micros) ([]record.QueueID, record.Micros, error) {
+func (fakeLog) SafeTime() record.Micros { panic("not used") }
+func (fakeLog) ChangedQueues(context.Context, record.Micros) ([]record.QueueID, record.Micros, error) {
 	panic("not used")
 }
-func (bodies) Headers(context.Context, record.QueueID, record.Micros, record.Micros) iter.Seq2[record.Header, error] {
+func (fakeLog) Headers(context.Context, record.QueueID, record.Micros, record.Micros) iter.Seq2[record.Header, error] {
 	panic("not used")
 }
-func (bodies) Listing(context.Context, record.QueueID, string, uint64) (record.Listing, error) {
+func (fakeLog) Listing(context.Context, record.QueueID, string, uint64) (record.Listing, error) {
 	panic("not used")
 }
-func (bodies) Positions(context.Context, record.QueueID, record.Micros) ([]sinkapi.Position, error) {
+func (fakeLog) Positions(context.Context, record.QueueID, record.Micros) ([]sinkapi.Position, error) {
 	panic("not used")
 }
-func (b bodies) Bodies(
+func (b fakeLog) Bodies(
 	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
 ) error {
-	return b.d.segments.Bodies(ctx, list, appends, encryption.Opening(b.d.key, func(i int, body record.Body) error {
-		if i > 0 && b.d.damage != nil {
-			return b.d.damage
-		}
-		return into(i, body)
-	}))
+	return b.broker.segments.Bodies(ctx, list, appends,
+		encryption.Opening(b.broker.key, func(i int, body record.Body) error {
+			if i > 0 && b.broker.readErr != nil {
+				return b.broker.readErr
+			}
+			return into(i, body)
+		}))
 }
 
-// counting is a source of "random" bytes that are the same in each run.
-type counting struct{ n uint64 }
+// counterReader is a source of "random" bytes that are the same in each run.
+type counterReader struct{ n uint64 }
 
-func (c *counting) Read(p []byte) (int, error) {
+func (c *counterReader) Read(p []byte) (int, error) {
 	for i := 0; i < len(p); i += 8 {
 		var b [8]byte
 		c.n++
@@ -123,8 +124,8 @@ func (c *counting) Read(p []byte) (int, error) {
 
 // fixture is a handler with a new state.
 type fixture struct {
-	*direct
-	h http.Handler
+	*fakeBroker
+	handler http.Handler
 }
 
 func newFixture(t testing.TB, change func(*Options)) *fixture {
@@ -149,15 +150,15 @@ func newFixture(t testing.TB, change func(*Options)) *fixture {
 			t.Error(err)
 		}
 	})
-	d := &direct{st: st, segments: segments, clock: record.Micros(start.UnixMicro()) - 1_000_000}
-	d.report = raftnode.Status{
+	d := &fakeBroker{st: st, segments: segments, clock: record.Micros(start.UnixMicro()) - 1_000_000}
+	d.status = raftnode.Status{
 		ID: "1", Role: "leader", Leader: "1", Ready: true, Term: 2, LastLog: 9, Commit: 8, Applied: 7, Waiting: 3,
 	}
 	if _, err := d.apply(command.KindFound, []byte("0123456789abcdef")); err != nil {
 		t.Fatal(err)
 	}
 	o := Options{
-		Broker: d, MaxBody: 32 << 20, Rand: &counting{}, Log: zerolog.Nop(), Version: "2.0.0",
+		Broker: d, MaxBody: 32 << 20, Rand: &counterReader{}, Log: zerolog.Nop(), Version: "2.0.0",
 		Now: func() time.Time { return start },
 	}
 	if change != nil {
@@ -175,12 +176,12 @@ func newFixture(t testing.TB, change func(*Options)) *fixture {
 func (f *fixture) do(method, target string, body []byte) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, target, bytes.NewReader(body))
 	w := httptest.NewRecorder()
-	f.h.ServeHTTP(w, r)
+	f.handler.ServeHTTP(w, r)
 	return w
 }
 
-// ok sends a request and checks the status of the answer.
-func (f *fixture) ok(t testing.TB, status int, method, target, body string) string {
+// expect sends a request and checks the status of the response.
+func (f *fixture) expect(t testing.TB, status int, method, target, body string) string {
 	t.Helper()
 	w := f.do(method, target, []byte(body))
 	if w.Code != status {
@@ -189,8 +190,8 @@ func (f *fixture) ok(t testing.TB, status int, method, target, body string) stri
 	return w.Body.String()
 }
 
-// untouched fails the test if anything was proposed since the fixture was created.
-func (f *fixture) untouched(t testing.TB, what string) {
+// checkNoProposals fails the test if anything was proposed since the fixture was created.
+func (f *fixture) checkNoProposals(t testing.TB, what string) {
 	t.Helper()
 	if f.proposed != 0 {
 		t.Errorf("%s: %d commands were proposed", what, f.proposed)

@@ -8,37 +8,37 @@ import (
 	"queen/broker/raftnode"
 )
 
-// root is GET /.
-func (s *server) root(w http.ResponseWriter, _ *http.Request, _ []string) error {
+// handleRoot serves GET /.
+func (s *server) handleRoot(w http.ResponseWriter, _ *http.Request, _ []string) error {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	w.Write([]byte("Queen " + s.o.Version + "\n"))
+	w.Write([]byte("Queen " + s.opts.Version + "\n"))
 	return nil
 }
 
 // stopping reports whether the node is shutting down.
 func (s *server) stopping() bool {
 	select {
-	case <-s.o.Stop:
+	case <-s.opts.Stop:
 		return true
 	default:
 		return false
 	}
 }
 
-// health is GET /health. It returns 200 if clients may send requests to this node.
-func (s *server) health(w http.ResponseWriter, _ *http.Request, _ []string) error {
-	st := s.o.Broker.Status()
-	word := "healthy"
+// handleHealth serves GET /health. It returns 200 if clients may send requests to this node.
+func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request, _ []string) error {
+	st := s.opts.Broker.Status()
+	health := "healthy"
 	status := http.StatusOK
 	ready := st.Ready || st.Role != "leader" && st.Leader != "" // a leader must also be accepting proposals
-	if !ready || !s.settled() || st.Failure != "" || s.stopping() {
-		word = "settling"
+	if !ready || !s.ready() || st.Failure != "" || s.stopping() {
+		health = "settling"
 		status = http.StatusServiceUnavailable
 	}
 	return writeJSON(w, status, HealthResponse{
-		Status:  word,
+		Status:  health,
 		Engine:  "raft",
-		Version: s.o.Version,
+		Version: s.opts.Version,
 		Raft:    newRaftStatus(st),
 	})
 }
@@ -60,11 +60,11 @@ func newRaftStatus(st raftnode.Status) RaftStatus {
 	}
 }
 
-// status is GET /status. The sink provides its own block, which contains no payloads.
-func (s *server) status(w http.ResponseWriter, _ *http.Request, _ []string) error {
+// handleStatus serves GET /status. The sink provides its own block, which contains no payloads.
+func (s *server) handleStatus(w http.ResponseWriter, _ *http.Request, _ []string) error {
 	resp := StatusResponse{Status: "ok", Engine: "raft"}
-	if s.o.Status != nil {
-		if block := s.o.Status(); block != nil {
+	if s.opts.Status != nil {
+		if block := s.opts.Status(); block != nil {
 			text, err := json.Marshal(block)
 			if err != nil {
 				return fmt.Errorf("status of the sink: %w", err)

@@ -22,31 +22,31 @@ type idGenerator struct {
 	tick uint64 // of the last id: milliseconds << 12 | counter
 }
 
-// minted holds consecutive ids.
-type minted struct {
-	first uint64 // tick of the first id; each later id has the next tick
-	noise []byte // 8 random bytes per id
+// idBatch holds consecutive ids.
+type idBatch struct {
+	first   uint64 // tick of the first id; each later id has the next tick
+	entropy []byte // 8 random bytes per id
 }
 
-// mint returns n ids.
-func (m *idGenerator) mint(n int) (minted, error) {
-	noise := make([]byte, 8*n)
-	first, err := m.take(noise)
-	return minted{first: first, noise: noise}, err
+// generate returns n ids.
+func (m *idGenerator) generate(n int) (idBatch, error) {
+	entropy := make([]byte, 8*n)
+	first, err := m.reserve(entropy)
+	return idBatch{first: first, entropy: entropy}, err
 }
 
 // at returns id i.
-func (m minted) at(i int) (id [16]byte) {
+func (m idBatch) at(i int) (id [16]byte) {
 	tick := m.first + uint64(i)
 	binary.BigEndian.PutUint64(id[:8], tick>>12<<16|0x7000|tick&0xfff)
-	copy(id[8:], m.noise[8*i:8*i+8])
+	copy(id[8:], m.entropy[8*i:8*i+8])
 	id[8] = id[8]&0x3f | 0x80
 	return id
 }
 
-// random fills b from the random source of the ids, under a lock because the source may not allow
-// concurrent reads.
-func (m *idGenerator) random(b []byte) error {
+// readRandom fills b from the random source of the ids, under a lock because the source may not
+// allow concurrent reads.
+func (m *idGenerator) readRandom(b []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, err := io.ReadFull(m.rand, b); err != nil {
@@ -55,15 +55,15 @@ func (m *idGenerator) random(b []byte) error {
 	return nil
 }
 
-// take fills noise and reserves one tick for each 8 bytes of it.
-func (m *idGenerator) take(noise []byte) (first uint64, err error) {
+// reserve fills entropy and reserves one tick for each 8 bytes of it.
+func (m *idGenerator) reserve(entropy []byte) (first uint64, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if _, err := io.ReadFull(m.rand, noise); err != nil {
+	if _, err := io.ReadFull(m.rand, entropy); err != nil {
 		return 0, fmt.Errorf("message ids: %w", err)
 	}
 	first = max(uint64(m.now().UnixMilli())<<12, m.tick+1)
-	m.tick = first + uint64(len(noise)/8) - 1
+	m.tick = first + uint64(len(entropy)/8) - 1
 	return first, nil
 }
 
@@ -74,14 +74,15 @@ func appendUUID(b []byte, id [16]byte) []byte {
 	b = append(b, "00000000-0000-0000-0000-000000000000"...)
 	text := (*[36]byte)(b[n:])
 	for i, c := range id {
-		at := uuidText[i]
-		text[at], text[at+1] = digits[c>>4], digits[c&15]
+		at := uuidTextOffsets[i]
+		text[at] = digits[c>>4]
+		text[at+1] = digits[c&15]
 	}
 	return b
 }
 
-// uuidText is the position of each byte of an id in its text form.
-var uuidText = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
+// uuidTextOffsets is the position of each byte of an id in its text form.
+var uuidTextOffsets = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
 
 // parseUUID parses the text form with hyphens, in upper or lower case.
 func parseUUID(s []byte) (id [16]byte, ok bool) {

@@ -10,14 +10,15 @@ import (
 	"github.com/google/uuid"
 )
 
-// TestMint checks that ids are UUIDv7, always rise, and contain the milliseconds of the clock.
-func TestMint(t *testing.T) {
+// TestIDsAreIncreasingUUIDv7 checks that ids are UUIDv7, always increase, and contain the
+// milliseconds of the clock.
+func TestIDsAreIncreasingUUIDv7(t *testing.T) {
 	at := time.UnixMilli(1_790_000_000_123)
-	m := &idGenerator{now: func() time.Time { return at }, rand: &counting{}}
+	m := &idGenerator{now: func() time.Time { return at }, rand: &counterReader{}}
 	var last [16]byte
 	for round, step := range []time.Duration{0, 0, time.Millisecond, -time.Hour, 2 * time.Second} {
 		at = at.Add(step)
-		ids, err := m.mint(5000) // more than the 4096 that fit one millisecond
+		ids, err := m.generate(5000) // more than the 4096 that fit one millisecond
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -38,10 +39,10 @@ func TestMint(t *testing.T) {
 		}
 	}
 	if sec, nsec := uuid.UUID(last).Time().UnixTime(); sec*1000+nsec/1e6 < at.UnixMilli() {
-		t.Errorf("the last id is of %d.%d", sec, nsec)
+		t.Errorf("the last id has timestamp %d.%d", sec, nsec)
 	}
-	m.rand = iotest.ErrReader(errors.New("dry"))
-	if _, err := m.mint(1); err == nil {
+	m.rand = iotest.ErrReader(errors.New("no entropy"))
+	if _, err := m.generate(1); err == nil {
 		t.Error("no error without random bytes")
 	}
 }
@@ -52,7 +53,7 @@ func TestParseUUID(t *testing.T) {
 		"0190a0b0-0000-7000-8000-0000000000fg", "{190a0b0-0000-7000-8000-0000000000f}",
 	} {
 		if _, ok := parseUUID([]byte(bad)); ok {
-			t.Errorf("parseUUID(%q) took it", bad)
+			t.Errorf("parseUUID(%q) succeeded", bad)
 		}
 	}
 }

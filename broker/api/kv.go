@@ -18,10 +18,10 @@ import (
 // kvTimeout is how long a batch may wait for its command to be applied.
 const kvTimeout = 30 * time.Second
 
-// kvBatch is POST /api/v1/kv. A failed precondition is a 200, because the status describes the call
-// and not its operations.
-func (s *server) kvBatch(w http.ResponseWriter, r *http.Request, _ []string) error {
-	body, err := s.body(w, r)
+// handleKVBatch serves POST /api/v1/kv. A failed precondition is a 200, because the status
+// describes the call and not its operations.
+func (s *server) handleKVBatch(w http.ResponseWriter, r *http.Request, _ []string) error {
+	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
 	}
@@ -30,7 +30,7 @@ func (s *server) kvBatch(w http.ResponseWriter, r *http.Request, _ []string) err
 	}
 	ops, err := kv.ParseBatch(body)
 	if err != nil {
-		return kvRefused(err)
+		return fromKVError(err)
 	}
 	b := []byte(`{"results":[`)
 	if len(ops) > 0 {
@@ -39,7 +39,7 @@ func (s *server) kvBatch(w http.ResponseWriter, r *http.Request, _ []string) err
 			return err
 		}
 		if out.Lost != nil {
-			writeRawJSON(w, http.StatusOK, appendLost(nil, out.Lost))
+			writeRawJSON(w, http.StatusOK, appendConflict(nil, out.Lost))
 			return nil
 		}
 		for i := range out.Results {
@@ -57,56 +57,57 @@ func (s *server) kvBatch(w http.ResponseWriter, r *http.Request, _ []string) err
 // them linearizable.
 //
 // Clients can read the sink's leases, intents and pointers but never write them, even while the
-// sink is off: the next sink trusts these rows, and a moved pointer would leave a hole in the lake.
+// sink is off: the next sink trusts these entries, and a moved pointer would leave a hole in the
+// lake.
 func (s *server) runKV(ctx context.Context, ops []kv.Op) (*kv.Outcome, error) {
 	for i := range ops {
 		if ops[i].NS == state.SinkNamespace && ops[i].Kind.Writes() {
-			e := refuse(codeReadOnly, "")
+			e := newError(codeReadOnly, "")
 			e.Reason = "kv_sink_namespace"
 			return nil, e
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, kvTimeout)
 	defer cancel()
-	answer, err := s.o.Broker.Propose(ctx, command.KindKV, command.KV{Tenant: s.tenant, Ops: ops}.Append(nil))
+	applied, err := s.opts.Broker.Propose(ctx, command.KindKV, command.KV{Tenant: s.tenant, Ops: ops}.Append(nil))
 	if err != nil {
 		return nil, err
 	}
-	out, ok := answer.(*kv.Outcome)
+	out, ok := applied.(*kv.Outcome)
 	if !ok || out.Lost == nil && len(out.Results) != len(ops) {
-		return nil, fmt.Errorf("kv: the state answered %T", answer)
+		return nil, fmt.Errorf("kv: unexpected result type %T", applied)
 	}
 	return out, nil
 }
 
-func (s *server) kvGet(w http.ResponseWriter, r *http.Request, p []string) error {
-	return s.kvOne(w, r, "get", p, nil)
+func (s *server) handleKVGet(w http.ResponseWriter, r *http.Request, params []string) error {
+	return s.serveSingleKV(w, r, "get", params, nil)
 }
 
-func (s *server) kvPut(w http.ResponseWriter, r *http.Request, p []string) error {
-	body, err := s.body(w, r)
+func (s *server) handleKVPut(w http.ResponseWriter, r *http.Request, params []string) error {
+	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
 	}
-	return s.kvOne(w, r, "put", p, body)
+	return s.serveSingleKV(w, r, "put", params, body)
 }
 
-func (s *server) kvDelete(w http.ResponseWriter, r *http.Request, p []string) error {
-	body, err := s.body(w, r)
+func (s *server) handleKVDelete(w http.ResponseWriter, r *http.Request, params []string) error {
+	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
 	}
 	if len(bytes.TrimSpace(body)) == 0 {
 		body = nil
 	}
-	return s.kvOne(w, r, "delete", p, body)
+	return s.serveSingleKV(w, r, "delete", params, body)
 }
 
-// kvOne handles the routes with the key in the path: one operation, whose other members are in the
-// body. The answer is its single result. A read returns the version as ETag.
-func (s *server) kvOne(w http.ResponseWriter, r *http.Request, op string, p []string, body []byte) error {
+// serveSingleKV handles the routes with the key in the path: one operation, whose other members are
+// in the body. The response is its single result. A read returns the version as ETag.
+func (s *server) serveSingleKV(w http.ResponseWriter, r *http.Request, op string, params []string, body []byte) error {
 	if r.URL.RawQuery != "" || r.URL.ForceQuery {
-		return kvRefused(&kv.Error{
+		return fromKVError(&kv.Error{
 			Status: http.StatusBadRequest,
 			Code:   kv.CodeBadRequest,
 			Reason: kv.NoQueryString,
@@ -117,22 +118,22 @@ func (s *server) kvOne(w http.ResponseWriter, r *http.Request, op string, p []st
 	if err != nil {
 		return err
 	}
-	b := member([]byte("[{"), "op", op)
-	b = member(append(b, ','), "ns", p[0])
-	b = member(append(b, ','), "key", p[1])
+	b := appendMember([]byte("[{"), "op", op)
+	b = appendMember(append(b, ','), "ns", params[0])
+	b = appendMember(append(b, ','), "key", params[1])
 	if len(rest) > 0 {
 		b = append(append(b, ','), rest...)
 	}
 	ops, err := kv.ParseBatch(append(b, "}]"...))
 	if err != nil {
-		return kvRefused(err)
+		return fromKVError(err)
 	}
 	out, err := s.runKV(r.Context(), ops)
 	if err != nil {
 		return err
 	}
 	if out.Lost != nil {
-		writeRawJSON(w, http.StatusOK, appendLost(nil, out.Lost))
+		writeRawJSON(w, http.StatusOK, appendConflict(nil, out.Lost))
 		return nil
 	}
 	if res := &out.Results[0]; res.Found {
@@ -142,18 +143,18 @@ func (s *server) kvOne(w http.ResponseWriter, r *http.Request, op string, p []st
 	return nil
 }
 
-// pathMembers returns the text between the braces of the body. It refuses members that the path
+// pathMembers returns the text between the braces of the body. It rejects members that the path
 // sets already.
 func pathMembers(body []byte) ([]byte, error) {
 	if body == nil {
 		return nil, nil
 	}
 	c := jsontext.NewCursor(body)
-	named := ""
+	reserved := ""
 	err := c.Object(func(name jsontext.Name) error {
 		for _, f := range []string{"op", "ns", "namespace", "key"} {
 			if name.Is(f) {
-				named = f
+				reserved = f
 			}
 		}
 		_, err := c.Value()
@@ -165,12 +166,12 @@ func pathMembers(body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, kvBadBody(err.Error())
 	}
-	if named != "" {
-		return nil, kvRefused(&kv.Error{
+	if reserved != "" {
+		return nil, fromKVError(&kv.Error{
 			Status: http.StatusBadRequest,
 			Code:   kv.CodeBadRequest,
 			Reason: kv.FieldInPath,
-			Detail: named + " is in the path and can't be in the body",
+			Detail: reserved + " is in the path and can't be in the body",
 		})
 	}
 	inner := bytes.Trim(body, " \t\r\n")
@@ -178,7 +179,7 @@ func pathMembers(body []byte) ([]byte, error) {
 }
 
 func kvBadBody(detail string) error {
-	return kvRefused(&kv.Error{
+	return fromKVError(&kv.Error{
 		Status: http.StatusBadRequest,
 		Code:   kv.CodeBadRequest,
 		Reason: kv.BadBody,
@@ -186,8 +187,8 @@ func kvBadBody(detail string) error {
 	})
 }
 
-// kvRefused converts a refusal of package kv to an Error of this package.
-func kvRefused(err error) error {
+// fromKVError converts a *kv.Error to an *Error.
+func fromKVError(err error) error {
 	var e *kv.Error
 	if !errors.As(err, &e) {
 		return err
@@ -195,9 +196,9 @@ func kvRefused(err error) error {
 	return &Error{Code: Code(e.Code), Status: e.Status, Text: e.Detail, Reason: e.Reason}
 }
 
-// kvUnavailable converts an engine error to the codes of the KV family. An unknown outcome is
-// reported as a timeout.
-func kvUnavailable(e *Error) *Error {
+// withKVCode maps a general error to the codes of the KV routes. An unknown outcome is reported as
+// a timeout.
+func withKVCode(e *Error) *Error {
 	reason := "kv_retry"
 	switch e.Code {
 	case codeNoLeader:

@@ -7,21 +7,21 @@ import (
 	"queen/internal/jsontext"
 )
 
-// appendResult appends the answer to one operation. Values are copied unchanged.
+// appendResult appends the response to one operation. Values are copied unchanged.
 func appendResult(b []byte, index int, r *kv.Result) []byte {
 	b = appendInt(append(b, `{"index":`...), int64(index))
-	b = member(append(b, ','), "op", r.Kind.String())
+	b = appendMember(append(b, ','), "op", r.Kind.String())
 	switch r.Kind {
 	case kv.Get:
 		b = appendGet(b, r)
 	case kv.GetMany, kv.GetPrefix:
-		b = appendRows(b, r)
+		b = appendKVEntries(b, r)
 	default:
 		b = appendBool(append(b, `,"applied":`...), r.Applied)
 		if !r.Applied {
-			b = member(append(b, ','), "reason", r.Reason)
+			b = appendMember(append(b, ','), "reason", r.Reason)
 		}
-		b = member(append(b, ','), "key", r.Key)
+		b = appendMember(append(b, ','), "key", r.Key)
 		b = appendValue(append(b, `,"value":`...), r.Value)
 		b = strconv.AppendUint(append(b, `,"version":`...), r.Version, 10)
 	}
@@ -32,18 +32,18 @@ func appendGet(b []byte, r *kv.Result) []byte {
 	b = appendBool(append(b, `,"found":`...), r.Found)
 	b = append(b, ',')
 	if !r.Found {
-		return member(b, "key", r.Key)
+		return appendMember(b, "key", r.Key)
 	}
-	return appendRow(b, &r.Row)
+	return appendKVEntry(b, &r.Row)
 }
 
-func appendRows(b []byte, r *kv.Result) []byte {
+func appendKVEntries(b []byte, r *kv.Result) []byte {
 	b = append(b, `,"rows":[`...)
 	for i := range r.Rows {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		b = append(appendRow(append(b, '{'), &r.Rows[i]), '}')
+		b = append(appendKVEntry(append(b, '{'), &r.Rows[i]), '}')
 	}
 	b = append(b, ']')
 	if r.Kind == kv.GetMany {
@@ -68,29 +68,30 @@ func appendRows(b []byte, r *kv.Result) []byte {
 	return b
 }
 
-// appendRow appends the members of a row, without braces. A row that was read without its value has
-// no value member.
-func appendRow(b []byte, row *kv.Row) []byte {
-	b = member(b, "key", row.Key)
-	if row.Value != nil {
-		b = append(append(b, `,"value":`...), row.Value...)
+// appendKVEntry appends the members of a KV entry, without braces. The value is omitted if it was
+// not read.
+func appendKVEntry(b []byte, entry *kv.Row) []byte {
+	b = appendMember(b, "key", entry.Key)
+	if entry.Value != nil {
+		b = append(append(b, `,"value":`...), entry.Value...)
 	}
-	b = strconv.AppendUint(append(b, `,"version":`...), row.Version, 10)
+	b = strconv.AppendUint(append(b, `,"version":`...), entry.Version, 10)
 	b = append(b, `,"expiresAt":`...)
-	if row.Expires == kv.Never {
+	if entry.Expires == kv.Never {
 		b = append(b, "null"...)
 	} else {
-		b = appendISOPG(b, row.Expires)
+		b = appendKVTimestamp(b, entry.Expires)
 	}
-	return appendISOPG(append(b, `,"updatedAt":`...), row.Updated)
+	return appendKVTimestamp(append(b, `,"updatedAt":`...), entry.Updated)
 }
 
-// appendLost appends the answer to a batch that wrote nothing because a required operation failed.
-func appendLost(b []byte, l *kv.Lost) []byte {
-	b = appendInt(append(b, `{"ok":false,"reason":"kv_precondition","failedIndex":`...), int64(l.FailedIndex))
-	b = member(append(b, ','), "kvReason", l.Reason)
-	b = strconv.AppendUint(append(b, `,"version":`...), l.Version, 10)
-	return append(appendValue(append(b, `,"value":`...), l.Value), '}')
+// appendConflict appends the response to a batch that wrote nothing because a required operation
+// failed.
+func appendConflict(b []byte, conflict *kv.Lost) []byte {
+	b = appendInt(append(b, `{"ok":false,"reason":"kv_precondition","failedIndex":`...), int64(conflict.FailedIndex))
+	b = appendMember(append(b, ','), "kvReason", conflict.Reason)
+	b = strconv.AppendUint(append(b, `,"version":`...), conflict.Version, 10)
+	return append(appendValue(append(b, `,"value":`...), conflict.Value), '}')
 }
 
 func appendValue(b, value []byte) []byte {

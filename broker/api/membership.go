@@ -14,18 +14,18 @@ import (
 // Members is what the membership routes need from a node.
 type Members interface {
 	Membership() raftnode.Membership
-	// Change changes the members. A refusal is a *raftnode.ChangeError.
+	// Change changes the membership. A rejected change returns a *raftnode.ChangeError.
 	Change(ctx context.Context, c raftnode.Change) (raftnode.Membership, error)
 }
 
-// How long a change may take (`?timeoutMs=`), in milliseconds.
+// Limits of a membership change. Timeouts (`?timeoutMs=`) are in milliseconds.
 const (
-	changeDefault = 30_000
-	changeMost    = 120_000
-	maxMembers    = 1 << 20 // body limit of a change, in bytes
+	defaultChangeTimeoutMs = 30_000
+	maxChangeTimeoutMs     = 120_000
+	maxChangeBody          = 1 << 20 // body limit of a change, in bytes
 )
 
-// changeStatus returns the HTTP status for the code of a refusal.
+// changeStatus returns the HTTP status for the code of a rejection.
 func changeStatus(code string) int {
 	switch code {
 	case "in_flight", "no_quorum", "last_voter", "learner_behind", "already_voter", "address_mismatch",
@@ -41,115 +41,120 @@ func changeStatus(code string) int {
 	return http.StatusBadRequest
 }
 
-// members is GET /api/v1/system/raft/membership: the members as this node knows them.
-func (s *server) members(w http.ResponseWriter, r *http.Request, _ []string) error {
-	if s.claimsTenant(w, r) {
+// handleMembership serves GET /api/v1/system/raft/membership: the members as this node knows them.
+func (s *server) handleMembership(w http.ResponseWriter, r *http.Request, _ []string) error {
+	if s.rejectTenant(w, r) {
 		return nil
 	}
-	return writeMembership(w, s.o.Members.Membership())
+	return writeMembership(w, s.opts.Members.Membership())
 }
 
-// addLearner is POST …/learners.
-func (s *server) addLearner(w http.ResponseWriter, r *http.Request, _ []string) error {
-	var ask struct {
+// handleAddLearner serves POST …/learners.
+func (s *server) handleAddLearner(w http.ResponseWriter, r *http.Request, _ []string) error {
+	var req struct {
 		ID     json.Number `json:"id"`
 		NodeID json.Number `json:"nodeId"`
 		Raft   string      `json:"raft"`
 		HTTP   string      `json:"http"`
 	}
-	return s.change(w, r, &ask, func() (raftnode.Change, error) {
-		id := ask.ID
+	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
+		id := req.ID
 		if id == "" {
-			id = ask.NodeID
+			id = req.NodeID
 		}
 		n, err := strconv.Atoi(id.String())
 		if err != nil {
-			return raftnode.Change{}, errors.New("id must be a node's number")
+			return raftnode.Change{}, errors.New("id must be a numeric node ID")
 		}
-		return raftnode.Change{Op: raftnode.OpAdd, IDs: []int{n}, Raft: ask.Raft, HTTP: ask.HTTP}, nil
+		return raftnode.Change{Op: raftnode.OpAdd, IDs: []int{n}, Raft: req.Raft, HTTP: req.HTTP}, nil
 	})
 }
 
-// promote is POST …/promote.
-func (s *server) promote(w http.ResponseWriter, r *http.Request, _ []string) error {
-	var ask struct {
+// handlePromote serves POST …/promote.
+func (s *server) handlePromote(w http.ResponseWriter, r *http.Request, _ []string) error {
+	var req struct {
 		IDs   []int `json:"ids"`
 		Force bool  `json:"force"`
 	}
-	return s.change(w, r, &ask, func() (raftnode.Change, error) {
-		if len(ask.IDs) == 0 {
+	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
+		if len(req.IDs) == 0 {
 			return raftnode.Change{}, errors.New("ids must name at least one node")
 		}
-		return raftnode.Change{Op: raftnode.OpPromote, IDs: ask.IDs, Force: ask.Force}, nil
+		return raftnode.Change{Op: raftnode.OpPromote, IDs: req.IDs, Force: req.Force}, nil
 	})
 }
 
-// setVoters is PUT …/voters.
-func (s *server) setVoters(w http.ResponseWriter, r *http.Request, _ []string) error {
-	var ask struct {
+// handleSetVoters serves PUT …/voters.
+func (s *server) handleSetVoters(w http.ResponseWriter, r *http.Request, _ []string) error {
+	var req struct {
 		Voters []int `json:"voters"`
 		Force  bool  `json:"force"`
 	}
-	return s.change(w, r, &ask, func() (raftnode.Change, error) {
-		if ask.Voters == nil {
-			return raftnode.Change{}, errors.New("voters must be an array of node numbers")
+	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
+		if req.Voters == nil {
+			return raftnode.Change{}, errors.New("voters must be an array of node IDs")
 		}
-		return raftnode.Change{Op: raftnode.OpVoters, IDs: ask.Voters, Force: ask.Force}, nil
+		return raftnode.Change{Op: raftnode.OpVoters, IDs: req.Voters, Force: req.Force}, nil
 	})
 }
 
-// removeMember is DELETE …/members/:id.
-func (s *server) removeMember(w http.ResponseWriter, r *http.Request, params []string) error {
-	return s.change(w, r, nil, func() (raftnode.Change, error) {
+// handleRemoveMember serves DELETE …/members/:id.
+func (s *server) handleRemoveMember(w http.ResponseWriter, r *http.Request, params []string) error {
+	return s.changeMembership(w, r, nil, func() (raftnode.Change, error) {
 		n, err := strconv.Atoi(params[0])
 		if err != nil {
-			return raftnode.Change{}, errors.New("a member is named by its node's number")
+			return raftnode.Change{}, errors.New("the member must be a numeric node ID")
 		}
 		return raftnode.Change{Op: raftnode.OpRemove, IDs: []int{n}}, nil
 	})
 }
 
-// claimsTenant refuses requests on behalf of a tenant: only the operator manages members.
-func (s *server) claimsTenant(w http.ResponseWriter, r *http.Request) bool {
+// rejectTenant rejects a request made on behalf of a tenant, and reports whether it did. Only the
+// operator manages membership.
+func (s *server) rejectTenant(w http.ResponseWriter, r *http.Request) bool {
 	if r.Header.Get("X-Queen-Tenant") == "" {
 		return false
 	}
-	refuseChange(w, "forbidden", "the members of the cluster are not a tenant's: send no x-queen-tenant header")
+	writeChangeError(w, "forbidden", "tenants cannot access cluster membership: remove the x-queen-tenant header")
 	return true
 }
 
-// change decodes the body into ask, if there is one, and passes the change to the node.
-func (s *server) change(w http.ResponseWriter, r *http.Request, ask any, of func() (raftnode.Change, error)) error {
-	if s.claimsTenant(w, r) {
+// changeMembership decodes the body into req, unless req is nil, and applies the change that build
+// returns.
+func (s *server) changeMembership(
+	w http.ResponseWriter, r *http.Request, req any, build func() (raftnode.Change, error),
+) error {
+	if s.rejectTenant(w, r) {
 		return nil
 	}
-	limit := int64(changeDefault)
+	timeoutMs := int64(defaultChangeTimeoutMs)
 	if text := r.URL.Query().Get("timeoutMs"); text != "" {
 		n, err := strconv.ParseInt(text, 10, 64)
-		if err != nil || n < 1 || n > changeMost {
-			refuseChange(w, "bad_request", "timeoutMs must be a whole number from 1 to "+strconv.Itoa(changeMost))
+		if err != nil || n < 1 || n > maxChangeTimeoutMs {
+			writeChangeError(w, "bad_request",
+				"timeoutMs must be a whole number from 1 to "+strconv.Itoa(maxChangeTimeoutMs))
 			return nil
 		}
-		limit = n
+		timeoutMs = n
 	}
-	if ask != nil {
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxMembers)).Decode(ask); err != nil {
-			refuseChange(w, "bad_request", "bad body: "+err.Error())
+	if req != nil {
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxChangeBody)).Decode(req); err != nil {
+			writeChangeError(w, "bad_request", "bad body: "+err.Error())
 			return nil
 		}
 	}
-	c, err := of()
+	c, err := build()
 	if err != nil {
-		refuseChange(w, "bad_request", err.Error())
+		writeChangeError(w, "bad_request", err.Error())
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), time.Duration(limit)*time.Millisecond)
+	ctx, cancel := context.WithTimeout(r.Context(), time.Duration(timeoutMs)*time.Millisecond)
 	defer cancel()
-	m, err := s.o.Members.Change(ctx, c)
-	var refusal *raftnode.ChangeError
+	m, err := s.opts.Members.Change(ctx, c)
+	var changeErr *raftnode.ChangeError
 	switch {
-	case errors.As(err, &refusal):
-		refuseChange(w, refusal.Code, refusal.Text)
+	case errors.As(err, &changeErr):
+		writeChangeError(w, changeErr.Code, changeErr.Text)
 		return nil
 	case err != nil:
 		return err
@@ -157,7 +162,7 @@ func (s *server) change(w http.ResponseWriter, r *http.Request, ask any, of func
 	return writeMembership(w, m)
 }
 
-func refuseChange(w http.ResponseWriter, code, text string) {
+func writeChangeError(w http.ResponseWriter, code, text string) {
 	// Encoding strings cannot fail.
 	_ = writeJSON(w, changeStatus(code), MembershipErrorResponse{Code: code, Error: Text(text)})
 }

@@ -15,15 +15,15 @@ import (
 	"queen/internal/record"
 )
 
-// metric is one series of the broker. Its value is read at each scrape, so that nothing is counted
-// for it alone.
+// metric is one time series of the broker. Its value is computed from existing state at each
+// scrape.
 type metric struct {
 	desc  *prometheus.Desc
 	kind  prometheus.ValueType
 	value func(raftnode.Status) float64 // NaN: not known yet, there is no sample
 }
 
-func series(kind prometheus.ValueType, name, help string, value func(raftnode.Status) float64) metric {
+func newMetric(kind prometheus.ValueType, name, help string, value func(raftnode.Status) float64) metric {
 	return metric{desc: prometheus.NewDesc(name, help, nil, nil), kind: kind, value: value}
 }
 
@@ -37,30 +37,30 @@ func (s *server) firstMetrics() collector {
 			value: func(st raftnode.Status) float64 { return float64(value(st)) },
 		}
 	}
-	return collector{status: s.o.Broker.Status, metrics: []metric{
+	return collector{status: s.opts.Broker.Status, metrics: []metric{
 		index("log", func(st raftnode.Status) uint64 { return st.LastLog }),
 		index("committed", func(st raftnode.Status) uint64 { return st.Commit }),
 		index("applied", func(st raftnode.Status) uint64 { return st.Applied }),
-		series(prometheus.GaugeValue, "queen_raft_inflight", "Commands that wait for raft or are in flight.",
+		newMetric(prometheus.GaugeValue, "queen_raft_inflight", "Commands that wait for raft or are in flight.",
 			func(st raftnode.Status) float64 { return float64(st.Waiting) }),
-		series(prometheus.GaugeValue, "queen_raft_storage_full",
-			"1 while pushes are refused because the disk is nearly full.",
-			func(st raftnode.Status) float64 { return truth(st.Full) }),
+		newMetric(prometheus.GaugeValue, "queen_raft_storage_full",
+			"1 while pushes are rejected because the disk is nearly full.",
+			func(st raftnode.Status) float64 { return boolToFloat(st.Full) }),
 	}}
 }
 
 // lastMetrics returns the metrics that a scrape ends with, after those of the sink.
 func (s *server) lastMetrics() collector {
-	return collector{status: s.o.Broker.Status, metrics: []metric{
-		series(prometheus.CounterValue, "queen_http_requests_total",
+	return collector{status: s.opts.Broker.Status, metrics: []metric{
+		newMetric(prometheus.CounterValue, "queen_http_requests_total",
 			"HTTP requests that this node has received, of every kind.",
 			func(raftnode.Status) float64 { return float64(s.requests.Load()) }),
-		series(prometheus.CounterValue, "queen_messages_pushed_total",
+		newMetric(prometheus.CounterValue, "queen_messages_pushed_total",
 			"Messages stored by pushes to this node, without duplicates.",
 			func(raftnode.Status) float64 { return float64(s.messages.Load()) }),
-		series(prometheus.GaugeValue, "queen_raft_leader", "1 while this node leads the cluster.",
-			func(st raftnode.Status) float64 { return truth(st.Role == "leader") }),
-		series(prometheus.GaugeValue, "queen_raft_safe_lag_seconds",
+		newMetric(prometheus.GaugeValue, "queen_raft_leader", "1 while this node leads the cluster.",
+			func(st raftnode.Status) float64 { return boolToFloat(st.Role == "leader") }),
+		newMetric(prometheus.GaugeValue, "queen_raft_safe_lag_seconds",
 			"Wall clock minus the safe time of this node, up to which it has applied the log.",
 			func(raftnode.Status) float64 { return s.safeLag() }),
 	}}
@@ -69,14 +69,14 @@ func (s *server) lastMetrics() collector {
 // safeLag returns how old the safe time of this node is, in seconds. Before the first entry is
 // applied there is none.
 func (s *server) safeLag() float64 {
-	safe := s.o.Broker.State().Now()
+	safe := s.opts.Broker.State().Now()
 	if safe == 0 {
 		return math.NaN()
 	}
-	return record.MicrosOf(s.o.Now()).Sub(safe).Seconds()
+	return record.MicrosOf(s.opts.Now()).Sub(safe).Seconds()
 }
 
-func truth(b bool) float64 {
+func boolToFloat(b bool) float64 {
 	if b {
 		return 1
 	}
@@ -108,20 +108,20 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// gatherers returns what a scrape consists of, in its order: the registries from the options are in
-// the middle.
+// gatherers returns the registries of a scrape in output order, with Options.Gatherers in the
+// middle.
 func (s *server) gatherers() ([]prometheus.Gatherer, error) {
 	first := prometheus.NewRegistry()
 	last := prometheus.NewRegistry()
 	if err := errors.Join(first.Register(s.firstMetrics()), last.Register(s.lastMetrics())); err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
-	return slices.Concat([]prometheus.Gatherer{first}, s.o.Gatherers, []prometheus.Gatherer{last}), nil
+	return slices.Concat([]prometheus.Gatherer{first}, s.opts.Gatherers, []prometheus.Gatherer{last}), nil
 }
 
-// prometheus is GET /metrics/prometheus. It always uses text format 0.0.4, whatever the scraper
-// prefers.
-func (s *server) prometheus(w http.ResponseWriter, _ *http.Request, _ []string) error {
+// handlePrometheus serves GET /metrics/prometheus. It always uses text format 0.0.4, whatever the
+// scraper prefers.
+func (s *server) handlePrometheus(w http.ResponseWriter, _ *http.Request, _ []string) error {
 	var text bytes.Buffer
 	if err := exposition.Write(&text, s.metrics); err != nil {
 		return fmt.Errorf("metrics: %w", err)

@@ -12,17 +12,17 @@ import (
 	"queen/internal/record"
 )
 
-// offsetsEntry asks for the first record of a partition that is stamped at or after a time.
+// offsetsEntry asks for the first record of a partition at or after a timestamp.
 type offsetsEntry struct {
 	queue, partition string
 	from             record.Micros
-	given            bool // the request has a timestamp
+	hasTimestamp     bool // the request has a timestamp
 }
 
-// offsets is POST /api/v1/fetch/offsets. It converts times to offsets, from this node's applied
-// state. For a time after the last record, offset and ts are null.
-func (s *server) offsets(w http.ResponseWriter, r *http.Request, _ []string) error {
-	body, err := s.body(w, r)
+// handleOffsets serves POST /api/v1/fetch/offsets. It converts times to offsets, from this node's
+// applied state. For a time after the last record, offset and ts are null.
+func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []string) error {
+	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
 	}
@@ -30,12 +30,12 @@ func (s *server) offsets(w http.ResponseWriter, r *http.Request, _ []string) err
 	if err != nil {
 		return err
 	}
-	all := make([]found, len(entries))
-	err = s.o.Broker.State().Read(func(rd *state.Reader) error {
+	cursors := make([]fetchCursor, len(entries))
+	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		for i, e := range entries {
-			p, ok := s.extent(rd, e.queue, e.partition, &all[i])
+			p, ok := s.loadBounds(rd, e.queue, e.partition, &cursors[i])
 			if ok && p.Last >= e.from {
-				all[i].view = rd.Segments(all[i].queue)
+				cursors[i].view = rd.Segments(cursors[i].queue)
 			}
 		}
 		return nil
@@ -48,7 +48,7 @@ func (s *server) offsets(w http.ResponseWriter, r *http.Request, _ []string) err
 		if i > 0 {
 			b = append(b, ',')
 		}
-		if b, err = entries[i].append(b, &all[i]); err != nil {
+		if b, err = entries[i].append(b, &cursors[i]); err != nil {
 			return err
 		}
 	}
@@ -56,21 +56,21 @@ func (s *server) offsets(w http.ResponseWriter, r *http.Request, _ []string) err
 	return nil
 }
 
-// append looks up one entry and writes its answer. An empty view has no records.
-func (e *offsetsEntry) append(b []byte, at *found) ([]byte, error) {
+// append looks up one entry and writes its response. An empty view has no records.
+func (e *offsetsEntry) append(b []byte, at *fetchCursor) ([]byte, error) {
 	h, ok, err := at.view.First(at.part, e.from, at.low)
 	if err != nil {
 		return nil, fmt.Errorf("offset of %s/%s at %s: %w", e.queue, e.partition, e.from.ISO(), err)
 	}
-	b = member(append(b, '{'), "queue", e.queue)
-	b = member(append(b, ','), "partition", e.partition)
+	b = appendMember(append(b, '{'), "queue", e.queue)
+	b = appendMember(append(b, ','), "partition", e.partition)
 	if ok {
 		b = appendInt(append(b, `,"offset":`...), max(h.Base, at.low))
-		b = appendISO6(append(b, `,"ts":`...), h.TS)
+		b = appendTimestamp(append(b, `,"ts":`...), h.TS)
 	} else {
 		b = append(b, `,"offset":null,"ts":null`...)
 	}
-	return append(at.appendExtent(b), '}'), nil
+	return append(at.appendBounds(b), '}'), nil
 }
 
 // parseOffsets parses the body. Every error is an *Error.
@@ -81,10 +81,10 @@ func parseOffsets(body []byte) ([]offsetsEntry, error) {
 		err := c.Object(func(name jsontext.Name) error {
 			v, err := c.Value()
 			if err != nil || !name.Is("timestamp") || v.Kind() == jsontext.Null {
-				return readPlace(name, v, err, &e.queue, &e.partition)
+				return parseQueueOrPartition(name, v, err, &e.queue, &e.partition)
 			}
-			if e.from, e.given = parseTimestamp(v); !e.given {
-				return refuse(codeBadBody,
+			if e.from, e.hasTimestamp = parseTimestamp(v); !e.hasTimestamp {
+				return newError(codeBadBody,
 					fmt.Sprintf("bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a "+
 						"time such as 2026-10-03T06:00:00Z", i))
 			}
@@ -94,9 +94,9 @@ func parseOffsets(body []byte) ([]offsetsEntry, error) {
 		case err != nil:
 			return err
 		case e.queue == "":
-			return refuse(codeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
-		case !e.given:
-			return refuse(codeBadBody, fmt.Sprintf("bad body: entry %d: timestamp is missing", i))
+			return newError(codeBadBody, fmt.Sprintf("bad body: entry %d: queue is missing", i))
+		case !e.hasTimestamp:
+			return newError(codeBadBody, fmt.Sprintf("bad body: entry %d: timestamp is missing", i))
 		}
 		entries = append(entries, e)
 		return nil
@@ -105,7 +105,7 @@ func parseOffsets(body []byte) ([]offsetsEntry, error) {
 }
 
 // parseTimestamp parses whole milliseconds since the epoch, or a time in the format of `since`. It
-// rounds up to the next microsecond, because the wanted records are stamped at or after the time.
+// rounds up to the next microsecond, because the wanted records are at or after the time.
 func parseTimestamp(v jsontext.Value) (record.Micros, bool) {
 	if v.Kind() != jsontext.Number {
 		t, ok := parseTime(v)

@@ -12,8 +12,8 @@ import (
 	"queen/internal/record"
 )
 
-// fetch/offsets gives the same offsets as a walk through all records, for every stamp and the
-// moments next to it.
+// fetch/offsets gives the same offsets as a walk through all records, for every timestamp and the
+// adjacent microseconds.
 func TestOffsetsAgreeWithFetch(t *testing.T) {
 	f := newFixture(t, nil)
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -22,7 +22,7 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 		for range 1 + rng.IntN(4) {
 			items = append(items, fmt.Sprintf(`{"queue":"q","partition":"p%d","payload":1}`, rng.IntN(5)))
 		}
-		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
+		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
 	}
 	for p := range 5 {
 		records := fetch(t, f, fmt.Sprintf(`{"entries":[{"queue":"q","partition":"p%d","offset":0}]}`,
@@ -43,17 +43,17 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 					TS     *string
 				}
 			}
-			answer := f.ok(t, http.StatusOK, "POST", "/api/v1/fetch/offsets",
+			resp := f.expect(t, http.StatusOK, "POST", "/api/v1/fetch/offsets",
 				fmt.Sprintf(`{"entries":[{"queue":"q","partition":"p%d","timestamp":%q}]}`, p, at.ISO()))
-			if err := json.Unmarshal([]byte(answer), &got); err != nil {
+			if err := json.Unmarshal([]byte(resp), &got); err != nil {
 				t.Fatal(err)
 			}
-			// ISO text sorts as time
+			// ISO timestamps sort chronologically.
 			i := slices.IndexFunc(records, func(r testRecord) bool { return r.TS >= at.ISO() })
 			e := got.Entries[0]
 			if i < 0 && (e.Offset != nil || e.TS != nil) ||
 				i >= 0 && (e.Offset == nil || *e.Offset != records[i].Offset || *e.TS != records[i].TS) {
-				t.Fatalf("p%d at %s: %s, want record %d of %d", p, at.ISO(), answer, i, len(records))
+				t.Fatalf("p%d at %s: %s, want record %d of %d", p, at.ISO(), resp, i, len(records))
 			}
 		}
 	}
@@ -63,13 +63,13 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 // the listing.
 func TestDetailPages(t *testing.T) {
 	f := newFixture(t, nil)
-	n := detailPage*2 + 7
+	n := detailPageSize*2 + 7
 	var items []string
 	for i := range n {
 		items = append(items, fmt.Sprintf(`{"queue":"q","partition":"p%d","payload":1}`, i))
 	}
 	for _, some := range [][]string{items, items[:10]} {
-		f.ok(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(some, ",")+`]}`)
+		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(some, ",")+`]}`)
 	}
 	var got struct {
 		Partitions []struct {
@@ -80,7 +80,7 @@ func TestDetailPages(t *testing.T) {
 		Segments struct{ Messages int64 }
 		Totals   struct{ Total, Pending int64 }
 	}
-	if err := json.Unmarshal([]byte(f.ok(t, http.StatusOK, "GET", "/api/v1/resources/queues/q", "")),
+	if err := json.Unmarshal([]byte(f.expect(t, http.StatusOK, "GET", "/api/v1/resources/queues/q", "")),
 		&got); err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -33,7 +34,7 @@ func payloadCases() []payloadCase {
 		{"20 MB string", `"` + strings.Repeat("x", rounds.Of(20, 2)<<20) + `"`, true},
 		{"50,000 keys", manyKeys(50_000), true},
 		{"key of 64 KB", `{"` + strings.Repeat("k", 64<<10) + `":1}`, true},
-		{"incompressible", `"` + noise(1<<20) + `"`, true},
+		{"incompressible", `"` + randomBase64(1<<20) + `"`, true},
 	}
 	for _, p := range []string{
 		`{"total":42.00}`, `{"n":9007199254740993123}`, `1e400`, `-0`, `1E+2`, `{"a":1,"a":2}`, `"\ud800"`, `"\u0000"`,
@@ -54,7 +55,7 @@ func payloadCases() []payloadCase {
 		"", "   ", "NaN", "01", "{a:1}", "[1,]", `{"a":1,}`, "1 2", "{} {}", "'x'", "tru", `"\x41"`, "\u00a01",
 		"Infinity", "+1", ".5",
 	} {
-		cases = append(cases, payloadCase{fmt.Sprintf("refused %q", p), p, false})
+		cases = append(cases, payloadCase{fmt.Sprintf("rejected %q", p), p, false})
 	}
 	return cases
 }
@@ -67,16 +68,16 @@ func manyKeys(n int) string {
 	return "{" + b.String()[1:] + "}"
 }
 
-func noise(n int) string {
+func randomBase64(n int) string {
 	raw := make([]byte, n)
 	chacha := rand.NewChaCha8([32]byte{1})
-	chacha.Read(raw)
+	_, _ = chacha.Read(raw) // never fails
 	return base64.StdEncoding.EncodeToString(raw)
 }
 
-// TestPayloads checks that an accepted payload is returned byte for byte, and that a refused one
-// stores nothing.
-func TestPayloads(t *testing.T) {
+// TestPayloadsRoundTrip checks that an accepted payload is returned byte for byte, and that a
+// rejected one stores nothing.
+func TestPayloadsRoundTrip(t *testing.T) {
 	for _, c := range payloadCases() {
 		t.Run(c.name, func(t *testing.T) {
 			f := newFixture(t, nil)
@@ -86,7 +87,7 @@ func TestPayloads(t *testing.T) {
 					!strings.Contains(w.Body.String(), " at byte ") {
 					t.Errorf("%d %.200s", w.Code, w.Body)
 				}
-				f.untouched(t, c.name)
+				f.checkNoProposals(t, c.name)
 				return
 			}
 			if w.Code != http.StatusCreated {
@@ -96,7 +97,7 @@ func TestPayloads(t *testing.T) {
 			if !bytes.Equal(got, []byte(c.payload)) {
 				t.Errorf("%d bytes came back as %d: %.100q", len(c.payload), len(got), got)
 			}
-			checkBreaks(t, f, strings.ContainsAny(c.payload, "\r\n"))
+			checkLineBreakFlag(t, f, strings.ContainsAny(c.payload, "\r\n"))
 		})
 	}
 }
@@ -105,9 +106,9 @@ func TestPayloads(t *testing.T) {
 func fetchOne(t *testing.T, f *fixture, queue, partition string, offset int64) []byte {
 	t.Helper()
 	body := fmt.Sprintf(`{"entries":[{"queue":%q,"partition":%q,"offset":%d,"maxBytes":1}]}`, queue, partition, offset)
-	answer := f.ok(t, http.StatusOK, "POST", "/api/v1/fetch", body)
+	resp := f.expect(t, http.StatusOK, "POST", "/api/v1/fetch", body)
 	var payload []byte
-	c := jsontext.NewCursor([]byte(answer))
+	c := jsontext.NewCursor([]byte(resp))
 	err := c.Object(func(jsontext.Name) error {
 		return c.Array(func(int) error {
 			return c.Object(func(name jsontext.Name) error {
@@ -131,13 +132,13 @@ func fetchOne(t *testing.T, f *fixture, queue, partition string, offset int64) [
 		err = c.End()
 	}
 	if err != nil || payload == nil {
-		t.Fatalf("fetch answered %.300s: %v", answer, err)
+		t.Fatalf("fetch returned %.300s: %v", resp, err)
 	}
 	return payload
 }
 
-// checkBreaks checks the line break flag of the only append in queue 1.
-func checkBreaks(t *testing.T, f *fixture, want bool) {
+// checkLineBreakFlag checks the line break flag of the only append in queue 1.
+func checkLineBreakFlag(t *testing.T, f *fixture, want bool) {
 	t.Helper()
 	view := f.segments.View(1)
 	n := 0
@@ -155,7 +156,7 @@ func checkBreaks(t *testing.T, f *fixture, want bool) {
 	}
 }
 
-// A body over the limit is refused before it is parsed, whether its length is known or not.
+// A body over the limit is rejected before it is parsed, whether its length is known or not.
 func TestBodyLimit(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.MaxBody = 1000 })
 	big := pushBody([]byte(`"` + strings.Repeat("x", 1000) + `"`))
@@ -165,10 +166,10 @@ func TestBodyLimit(t *testing.T) {
 	}
 	r, _ := http.NewRequest("POST", "/api/v1/push", struct{ *bytes.Reader }{bytes.NewReader(big)})
 	r.ContentLength = -1
-	w := newRecorder()
-	f.h.ServeHTTP(w, r)
+	w := httptest.NewRecorder()
+	f.handler.ServeHTTP(w, r)
 	if w.Code != http.StatusRequestEntityTooLarge {
 		t.Errorf("unknown length: %d %s", w.Code, w.Body)
 	}
-	f.untouched(t, "too large")
+	f.checkNoProposals(t, "too large")
 }

@@ -15,11 +15,11 @@ import (
 // pushTimeout is how long a push may wait for its command to be stored.
 const pushTimeout = 30 * time.Second
 
-// push is POST /api/v1/push. A push is one command: all or nothing, with one stamp for all its
-// partitions (contract R6). The body is parsed in one pass. Payloads are not copied until they are
-// written to the record blocks of the command.
-func (s *server) push(w http.ResponseWriter, r *http.Request, _ []string) error {
-	body, err := s.bodyInto(w, r, s.buffers.get)
+// handlePush serves POST /api/v1/push. A push is one command: all or nothing, with one timestamp
+// for all its partitions (contract R6). The body is parsed in one pass. Payloads are not copied
+// until they are written to the record blocks of the command.
+func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) error {
+	body, err := s.readBodyInto(w, r, s.buffers.get)
 	if err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (s *server) push(w http.ResponseWriter, r *http.Request, _ []string) error 
 		p = newPushRequest()
 	}
 	defer func() {
-		if p.clear() {
+		if p.reset() {
 			s.pushes.Put(p)
 		}
 	}()
@@ -42,11 +42,11 @@ func (s *server) push(w http.ResponseWriter, r *http.Request, _ []string) error 
 		out.finish()
 		return nil
 	}
-	ids, err := s.ids.mint(len(p.items))
+	ids, err := s.ids.generate(len(p.items))
 	if err != nil {
 		return err
 	}
-	result, err := s.propose(r.Context(), p, ids)
+	result, err := s.proposePush(r.Context(), p, ids)
 	if err != nil {
 		return err
 	}
@@ -54,27 +54,27 @@ func (s *server) push(w http.ResponseWriter, r *http.Request, _ []string) error 
 	for _, a := range result.Appends {
 		stored -= len(a.Dups)
 	}
-	s.messages.Add(int64(stored)) // in one step: Prometheus takes a counter that falls for a restart
+	s.messages.Add(int64(stored)) // a single update: Prometheus treats any decrease as a reset
 	return p.render(out, &s.buffers, ids, result)
 }
 
-// propose stores a push. If the push is stale, because it was prepared for settings that have
+// proposePush stores a push. If the push is stale, because it was prepared for settings that have
 // changed, nothing was stored, and propose prepares it again. Before that it waits until this node
 // has applied something new: that is what made the push stale.
-func (s *server) propose(ctx context.Context, p *pushRequest, ids minted) (*state.PushResult, error) {
+func (s *server) proposePush(ctx context.Context, p *pushRequest, ids idBatch) (*state.PushResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
 	for {
-		changed := s.o.Broker.State().Changed()
+		changed := s.opts.Broker.State().Changed()
 		cmd, err := s.pushCommand(p, ids)
 		if err != nil {
 			return nil, err
 		}
-		answer, err := s.submit(ctx, cmd)
+		applied, err := s.submitPush(ctx, cmd)
 		if err != nil {
 			return nil, err
 		}
-		result, ok := answer.(*state.PushResult)
+		result, ok := applied.(*state.PushResult)
 		switch {
 		case ok && result.Stale:
 			select {
@@ -84,40 +84,40 @@ func (s *server) propose(ctx context.Context, p *pushRequest, ids minted) (*stat
 				return nil, ctx.Err()
 			}
 		case !ok || len(result.Appends) != len(p.groups):
-			return nil, fmt.Errorf("push: the state answered %T", answer)
+			return nil, fmt.Errorf("push: unexpected result type %T", applied)
 		}
 		return result, nil
 	}
 }
 
-// submit proposes a command that lies in a buffer of the pool, and returns the buffer. If the
-// buffer is too large for the pool, submit keeps no reference to it: the log soon has its own copy,
-// and storing and applying such a push takes longer than everything else.
-func (s *server) submit(ctx context.Context, cmd []byte) (any, error) {
-	if cap(cmd) > keepBuffer {
-		return s.o.Broker.Propose(ctx, command.KindPush, cmd)
+// submitPush proposes a command from a pooled buffer and then releases the buffer. If the buffer is
+// too large for the pool, submit keeps no reference to it, so that it can be garbage-collected as
+// soon as the log has its own copy: storing and applying such a push is slow.
+func (s *server) submitPush(ctx context.Context, cmd []byte) (any, error) {
+	if cap(cmd) > maxPooledBuffer {
+		return s.opts.Broker.Propose(ctx, command.KindPush, cmd)
 	}
-	answer, err := s.o.Broker.Propose(ctx, command.KindPush, cmd)
+	applied, err := s.opts.Broker.Propose(ctx, command.KindPush, cmd)
 	s.buffers.put(cmd)
-	return answer, err
+	return applied, err
 }
 
 // pushCommand encodes the push into a buffer of the pool.
-func (s *server) pushCommand(p *pushRequest, ids minted) ([]byte, error) {
+func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 	total := 0
 	overhead := 64
 	for _, g := range p.groups {
 		overhead += len(g.partition) + 32
 	}
 	cmd := command.Push{Tenant: s.tenant, Appends: make([]command.PushAppend, len(p.groups))}
-	var sealing sealing
-	err := s.o.Broker.State().Read(func(rd *state.Reader) error {
+	var enc pushEncryptor
+	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		for i, name := range p.queues {
 			q := command.PushQueue{Name: name}
-			if row, ok := rd.Queue(s.tenant, name); ok {
-				q.Config = row.Config
-				if row.Seals() {
-					sealing.want(i, len(p.queues), row)
+			if meta, ok := rd.Queue(s.tenant, name); ok {
+				q.Config = meta.Config
+				if meta.Seals() {
+					enc.addQueue(i, len(p.queues), meta)
 				}
 			}
 			cmd.Queues = append(cmd.Queues, q)
@@ -126,19 +126,19 @@ func (s *server) pushCommand(p *pushRequest, ids minted) ([]byte, error) {
 		return nil
 	})
 	if err == nil {
-		err = s.prepareSealing(&sealing, p)
+		err = s.prepareEncryption(&enc, p)
 	}
 	if err != nil {
 		return nil, err
 	}
-	cmd.Key = uint64(sealing.key.Fingerprint())
-	sizes := sealing.sizes(p)
+	cmd.Key = uint64(enc.key.Fingerprint())
+	sizes := enc.blockSizes(p)
 	for i, g := range p.groups {
 		total += sizes[i]
 		cmd.Appends[i] = command.PushAppend{
 			Queue:     g.queue,
 			Partition: g.partition,
-			Flags:     g.flags | sealing.flag(g.queue),
+			Flags:     g.flags | enc.flag(g.queue),
 			Count:     g.count,
 		}
 	}
@@ -157,13 +157,14 @@ func (s *server) pushCommand(p *pushRequest, ids minted) ([]byte, error) {
 			Trace:   p.bytes(it.trace),
 			Payload: p.bytes(it.payload),
 		}
-		if sealing.on {
-			sealing.seal(&m, p.groups[it.group].queue, i)
+		if enc.enabled {
+			enc.encrypt(&m, p.groups[it.group].queue, i)
 		}
 		blocks[it.group] = segment.AppendMessage(blocks[it.group], m)
 	}
 	for i, g := range p.groups {
-		// then the block was moved out of out, which may hold bytes of another push in its place
+		// A block that outgrew its space was reallocated, and out may hold bytes of another push in
+		// its place.
 		if len(blocks[i]) != sizes[i] {
 			return nil, fmt.Errorf("push: partition %q has %d bytes of records, %d were expected",
 				g.partition, len(blocks[i]), sizes[i])
@@ -173,12 +174,12 @@ func (s *server) pushCommand(p *pushRequest, ids minted) ([]byte, error) {
 }
 
 func pushTooLarge(n int) error {
-	return refuse(codeTooLarge, fmt.Sprintf("the push has %d bytes encoded, at most %d are allowed",
+	return newError(codeTooLarge, fmt.Sprintf("the push has %d bytes encoded, at most %d are allowed",
 		n, command.MaxEntry))
 }
 
-// tally follows the records of one append while its items are rendered.
-type tally struct {
+// appendProgress tracks the records of one append while its items are rendered.
+type appendProgress struct {
 	index int // position of the next record in the append
 	dups  []state.Dup
 	next  int64 // offset of the next stored record
@@ -186,20 +187,20 @@ type tally struct {
 
 // render writes one element per item, in input order. A duplicate gets the id and offset of the
 // message that was stored first.
-func (p *pushRequest) render(out *stream, buffers *buffers, ids minted, result *state.PushResult) error {
-	at := make([]tally, len(p.groups))
+func (p *pushRequest) render(out *stream, buffers *bufferPool, ids idBatch, result *state.PushResult) error {
+	progress := make([]appendProgress, len(p.groups))
 	for i, a := range result.Appends {
-		at[i] = tally{dups: a.Dups, next: a.Base}
+		progress[i] = appendProgress{dups: a.Dups, next: a.Base}
 	}
 	names := make([][]byte, len(p.queues))
 	for i, q := range p.queues {
 		names[i] = jsontext.AppendQuoted(nil, q)
 	}
-	out.buf = append(buffers.get(min(len(p.items)*220, flushAt+1024)), '[')
+	out.buf = append(buffers.get(min(len(p.items)*220, flushThreshold+1024)), '[')
 	defer func() { buffers.put(out.buf) }()
 	for i := range p.items {
 		it := &p.items[i]
-		t := &at[it.group]
+		t := &progress[it.group]
 		id := ids.at(i)
 		offset := t.next
 		status := "queued"
@@ -215,8 +216,8 @@ func (p *pushRequest) render(out *stream, buffers *buffers, ids minted, result *
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		out.buf = p.appendPushed(out.buf, i, id, it, names[p.groups[it.group].queue], status, offset)
-		if !out.spill() {
+		out.buf = p.appendItemResult(out.buf, i, id, it, names[p.groups[it.group].queue], status, offset)
+		if !out.flushIfFull() {
 			return nil // the client has disconnected; the push is stored
 		}
 	}
@@ -225,8 +226,8 @@ func (p *pushRequest) render(out *stream, buffers *buffers, ids minted, result *
 	return nil
 }
 
-func (p *pushRequest) appendPushed(
-	b []byte, index int, id [16]byte, it *item, queue []byte, status string, offset int64,
+func (p *pushRequest) appendItemResult(
+	b []byte, index int, id [16]byte, it *pushItem, queue []byte, status string, offset int64,
 ) []byte {
 	b = appendInt(append(b, `{"index":`...), int64(index))
 	b = appendUUID(append(b, `,"message_id":"`...), id)
@@ -234,7 +235,7 @@ func (p *pushRequest) appendPushed(
 	switch {
 	case it.tx.size == 0:
 		b = append(appendUUID(append(b, '"'), id), '"')
-	case int(it.tx.at) < len(p.body): // still as in the request, without escapes, so nothing needs to be escaped
+	case int(it.tx.offset) < len(p.body): // still as in the request, without escapes, so nothing needs to be escaped
 		b = append(append(append(b, '"'), p.bytes(it.tx)...), '"')
 	default:
 		b = jsontext.AppendQuoted(b, p.bytes(it.tx))

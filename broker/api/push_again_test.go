@@ -7,11 +7,13 @@ import (
 	"testing"
 )
 
-// TestARequestIsUsedAgain checks that a reused request shows nothing of the push before, whether
-// that was accepted or refused halfway.
-func TestARequestIsUsedAgain(t *testing.T) {
+// TestReusedPushRequestIsClean checks that a reused request retains nothing of the previous push,
+// whether that was accepted or rejected halfway.
+func TestReusedPushRequestIsClean(t *testing.T) {
 	bodies := []string{
-		`{"items":[{"queue":"a","partition":"p","payload":1,"transactionId":"t1","traceId":"0190a0b0-0000-7000-8000-0000000000ff"},{"queue":"b","payload":[1,` + "\n" + `2]},{"queue":"a","partition":"p","payload":{}}]}`,
+		`{"items":[{"queue":"a","partition":"p","payload":1,"transactionId":"t1",` +
+			`"traceId":"0190a0b0-0000-7000-8000-0000000000ff"},` +
+			`{"queue":"b","payload":[1,` + "\n" + `2]},{"queue":"a","partition":"p","payload":{}}]}`,
 		`{"items":[{"queue":"b","payload":2}]}`,
 		`{"items":[{"queue":"a","partition":"p","payload":3},{"queue":"a","partition":"p","payload":4}`, // truncated
 		`{"items":[{"queue":"a","partition":"p","payload":3},{"queue":"a","partition":"q","transactionId":5,"payload":4}]}`,
@@ -21,14 +23,15 @@ func TestARequestIsUsedAgain(t *testing.T) {
 		`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"c","partition":"p","payload":"x"},`, 300),
 			",") + `]}`,
 		`{"items":[{"payload":5}]}`, // no queue, though the item before had one
-		`{"items":[{"queue":"c","payload":5},{"queue":"c","partition":null,"payload":5},{"queue":"c","partition":"Default","payload":5}]}`,
+		`{"items":[{"queue":"c","payload":5},{"queue":"c","partition":null,"payload":5},` +
+			`{"queue":"c","partition":"Default","payload":5}]}`,
 	}
 	for i, first := range bodies {
 		for j, second := range bodies {
 			want, werr := parsePush([]byte(second))
 			got := &pushRequest{byQueue: make(map[string]int), byGroup: make(map[groupKey]int)}
-			_ = got.parse([]byte(first)) // some of them are refused
-			if !got.clear() {
+			_ = got.parse([]byte(first)) // some of them are rejected
+			if !got.reset() {
 				t.Fatalf("body %d is not kept", i)
 			}
 			err := got.parse([]byte(second))
@@ -38,8 +41,8 @@ func TestARequestIsUsedAgain(t *testing.T) {
 			if err != nil {
 				continue
 			}
-			if fmt.Sprint(got.queues) != fmt.Sprint(want.queues) || fmt.Sprintf("%+v", got.groups) != fmt.Sprintf("%+v",
-				want.groups) ||
+			if fmt.Sprint(got.queues) != fmt.Sprint(want.queues) ||
+				fmt.Sprintf("%+v", got.groups) != fmt.Sprintf("%+v", want.groups) ||
 				len(got.items) != len(want.items) || len(got.items) > 0 && !reflect.DeepEqual(got.items, want.items) {
 				t.Fatalf("%d after %d: %+v, want %+v", j, i, got, want)
 			}
@@ -47,9 +50,9 @@ func TestARequestIsUsedAgain(t *testing.T) {
 	}
 }
 
-// TestNamesLikeTheItemBefore checks the shortcut for items that name their queue and partition in
+// TestRepeatedNamesShareGroup checks the shortcut for items that name their queue and partition in
 // the same bytes as the item before: they get the same group, and no others do.
-func TestNamesLikeTheItemBefore(t *testing.T) {
+func TestRepeatedNamesShareGroup(t *testing.T) {
 	names := []string{
 		`"queue":"a"`, `"queue":"a","partition":null`, `"queue":"a","partition":"Default"`,
 		`"queue":"a","partition":""`, `"queue":"a","partition":"p"`,
@@ -75,17 +78,17 @@ func TestNamesLikeTheItemBefore(t *testing.T) {
 	}
 }
 
-// TestALargeRequestIsNotKept checks that the memory of a huge push is not kept for reuse.
-func TestALargeRequestIsNotKept(t *testing.T) {
+// TestLargePushRequestIsNotPooled checks that the memory of a huge push is not kept for reuse.
+func TestLargePushRequestIsNotPooled(t *testing.T) {
 	for _, body := range []string{
-		`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"c","payload":1},`, keepItems+1), ",") + `]}`,
-		manyGroups(keepGroups + 1),
+		`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"c","payload":1},`, maxPooledItems+1), ",") + `]}`,
+		manyGroups(maxPooledGroups + 1),
 	} {
 		p, err := parsePush([]byte(body))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p.clear() {
+		if p.reset() {
 			t.Errorf("%d items in %d groups are kept", cap(p.items), cap(p.groups))
 		}
 	}

@@ -15,24 +15,24 @@ import (
 	"queen/broker/command"
 )
 
-// TestPushedTransactionID checks that answers show a transaction id in one form, however the
+// TestPushedTransactionID checks that responses show a transaction id in one form, however the
 // producer escaped it.
 func TestPushedTransactionID(t *testing.T) {
 	f := newFixture(t, nil)
 	for sent, shown := range map[string]string{
 		`A\u0042/é`: `AB/é`, `A\/\"`: `A/\"`, `plain \u0001\n`: `plain \u0001\n`, "é\u2028": "é\u2028",
 	} {
-		answer := f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+		resp := f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 			`{"items":[{"queue":"q","transactionId":"`+sent+`","payload":1}]}`)
-		if !strings.Contains(answer, `"transaction_id":"`+shown+`"`) {
-			t.Errorf("%s is shown as %s", sent, answer)
+		if !strings.Contains(resp, `"transaction_id":"`+shown+`"`) {
+			t.Errorf("%s is shown as %s", sent, resp)
 		}
 	}
 }
 
-// TestPushBuffers checks that concurrent pushes of all sizes, which reuse buffers, store their own
-// bytes and get their own answers.
-func TestPushBuffers(t *testing.T) {
+// TestConcurrentPushesDoNotShareBuffers checks that concurrent pushes of all sizes, which reuse
+// buffers, store their own bytes and get their own responses.
+func TestConcurrentPushesDoNotShareBuffers(t *testing.T) {
 	f := newFixture(t, nil)
 	payload := func(g, i int) string {
 		return fmt.Sprintf(`{"g":%d,"i":%d,"x":"%s"}`, g, i, strings.Repeat(string(rune('a'+g)), (g*i*997)%90_000))
@@ -47,15 +47,16 @@ func TestPushBuffers(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				body := fmt.Sprintf(`{"items":[{"queue":"q","partition":"%d","transactionId":"%s","payload":%s},{"queue":"q","partition":"%d-b","transactionId":%s,"payload":%s}]}`,
+				body := fmt.Sprintf(`{"items":[{"queue":"q","partition":"%d","transactionId":"%s","payload":%s},`+
+					`{"queue":"q","partition":"%d-b","transactionId":%s,"payload":%s}]}`,
 					g, plain, payload(g, i), g, quoted, payload(g, i))
 				w := f.do("POST", "/api/v1/push", []byte(body))
-				var answer []pushed
-				if err := json.Unmarshal(w.Body.Bytes(), &answer); err != nil || w.Code != http.StatusCreated ||
-					len(answer) != 2 ||
-					answer[0].TransactionID != plain || answer[1].TransactionID != escaped ||
-					answer[1].Offset != int64(i) {
-					t.Errorf("%d: %+v %v", w.Code, answer, err)
+				var resp []pushResult
+				if err := json.Unmarshal(w.Body.Bytes(), &resp); err != nil || w.Code != http.StatusCreated ||
+					len(resp) != 2 ||
+					resp[0].TransactionID != plain || resp[1].TransactionID != escaped ||
+					resp[1].Offset != int64(i) {
+					t.Errorf("%d: %+v %v", w.Code, resp, err)
 				}
 			}
 		})
@@ -72,29 +73,29 @@ func TestPushBuffers(t *testing.T) {
 	}
 }
 
-// forgetful is a broker that drops a command once it has its copy, as a real one does, and checks
-// whether anybody else still holds it.
-type forgetful struct {
-	*direct
+// copyingBroker is a broker that drops a command once it has its copy, as a real one does, and
+// checks whether anybody else still holds it.
+type copyingBroker struct {
+	*fakeBroker
 	held bool
 }
 
-func (f *forgetful) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
+func (f *copyingBroker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	first := weak.Make(&body[0])
 	body = bytes.Clone(body)
 	runtime.GC()
 	f.held = first.Value() != nil
-	return f.direct.Propose(ctx, kind, body)
+	return f.fakeBroker.Propose(ctx, kind, body)
 }
 
-// TestLargeCommandIsLetGo checks that a large push is not in memory twice while its command is
-// stored and applied.
-func TestLargeCommandIsLetGo(t *testing.T) {
-	broker := &forgetful{}
-	f := newFixture(t, func(o *Options) { broker.direct = o.Broker.(*direct); o.Broker = broker })
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
-		string(pushBody([]byte(`"`+strings.Repeat("x", 2*keepBuffer)+`"`))))
+// TestLargeCommandIsReleasedEarly checks that a large push is not in memory twice while its command
+// is stored and applied.
+func TestLargeCommandIsReleasedEarly(t *testing.T) {
+	broker := &copyingBroker{}
+	f := newFixture(t, func(o *Options) { broker.fakeBroker = o.Broker.(*fakeBroker); o.Broker = broker })
+	f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
+		string(pushBody([]byte(`"`+strings.Repeat("x", 2*maxPooledBuffer)+`"`))))
 	if broker.held {
-		t.Error("it is held while the broker works on its copy")
+		t.Error("the handler still references the command after the broker has copied it")
 	}
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -14,14 +15,14 @@ import (
 // Limits of names and ids, in bytes.
 const (
 	maxTransactionID = 65_535
-	nameBudget       = 447 // tenant + queue + the longer of partition and group
+	maxNameBytes     = 447 // tenant + queue + the longer of partition and group
 )
 
 const defaultPartition = "Default"
 
-// item is one message of a push, in input order. A push may have more than a million items. So an
-// item stores positions, not pointers, which the garbage collector would have to follow.
-type item struct {
+// pushItem is one message of a push, in input order. A push may have more than a million items. So
+// an item stores positions, not pointers, which the garbage collector would have to follow.
+type pushItem struct {
 	payload span
 	tx      span   // empty: not sent
 	trace   span   // 16 bytes; empty: not sent
@@ -30,12 +31,12 @@ type item struct {
 
 // span is a range of bytes, see pushRequest.bytes. 32 bits are enough, because a body is far
 // smaller than 4 GiB.
-type span struct{ at, size uint32 }
+type span struct{ offset, size uint32 }
 
-func spanOf(v jsontext.Value) span { return span{at: uint32(v.Offset), size: uint32(len(v.Text))} }
+func spanOf(v jsontext.Value) span { return span{offset: uint32(v.Offset), size: uint32(len(v.Text))} }
 
-// group holds the totals of all messages for one (queue, partition).
-type group struct {
+// pushGroup holds the totals of all messages for one (queue, partition).
+type pushGroup struct {
 	queue     int // index into pushRequest.queues
 	partition string
 	flags     uint32
@@ -45,16 +46,18 @@ type group struct {
 
 // pushRequest is a validated push.
 type pushRequest struct {
-	queues []string // in order of first appearance
-	groups []group  // likewise
-	items  []item
+	queues []string    // in order of first appearance
+	groups []pushGroup // likewise
+	items  []pushItem
 
-	body  []byte
-	extra []byte // bytes of items that are not in the body in this form; their spans begin after the end of the body
+	body []byte
+	// extra holds decoded values that differ from their text in the body. Their spans start at
+	// len(body).
+	extra []byte
 
 	byQueue map[string]int
 	byGroup map[groupKey]int
-	// Queue and partition of the last item, as raw bytes of the request: consecutive items mostly
+	// queueText and partitionText are the raw names of the previous item. Consecutive items usually
 	// go to the same partition.
 	queueText, partitionText []byte
 
@@ -66,8 +69,8 @@ type groupKey struct {
 	partition string
 }
 
-// usualItem is a lower estimate of the size of a message in a push, in bytes.
-const usualItem = 256
+// estimatedItemSize is a lower estimate of the size of a message in a push, in bytes.
+const estimatedItemSize = 256
 
 func newPushRequest() *pushRequest {
 	return &pushRequest{byQueue: make(map[string]int), byGroup: make(map[groupKey]int)}
@@ -76,24 +79,25 @@ func newPushRequest() *pushRequest {
 // bytes returns the bytes of a span.
 func (p *pushRequest) bytes(s span) []byte {
 	from := p.body
-	at := int(s.at)
+	at := int(s.offset)
 	if at >= len(from) {
-		from, at = p.extra, at-len(from)
+		at -= len(from)
+		from = p.extra
 	}
 	return from[at : at+int(s.size)]
 }
 
-// own stores bytes that are not in the body and returns their span.
-func (p *pushRequest) own(b []byte) span {
+// storeExtra stores bytes that are not in the body and returns their span.
+func (p *pushRequest) storeExtra(b []byte) span {
 	p.extra = append(p.extra, b...)
-	return span{at: uint32(len(p.body) + len(p.extra) - len(b)), size: uint32(len(b))}
+	return span{offset: uint32(len(p.body) + len(p.extra) - len(b)), size: uint32(len(b))}
 }
 
 // parse validates and splits the body of a push in one pass. The request must be new or cleared.
 // Every error is an *Error.
 func (p *pushRequest) parse(body []byte) error {
 	p.body = body
-	p.items = slices.Grow(p.items, len(body)/usualItem+1)
+	p.items = slices.Grow(p.items, len(body)/estimatedItemSize+1)
 	c := &p.cursor
 	c.Reset(body)
 	seen := false
@@ -115,7 +119,8 @@ func (p *pushRequest) parse(body []byte) error {
 		err = &jsontext.Error{Offset: 0, Reason: "items is missing"}
 	}
 	if err != nil {
-		if e, ok := err.(*Error); ok {
+		var e *Error
+		if errors.As(err, &e) {
 			return e
 		}
 		return badBody(err)
@@ -125,14 +130,14 @@ func (p *pushRequest) parse(body []byte) error {
 
 // A request that had more items or groups than this is not reused for the next push.
 const (
-	keepItems  = 4096
-	keepGroups = 1024
+	maxPooledItems  = 4096
+	maxPooledGroups = 1024
 )
 
-// clear prepares the request for another body, and says whether it is worth reusing. No reference
-// to the old body remains.
-func (p *pushRequest) clear() bool {
-	if cap(p.items) > keepItems || cap(p.groups) > keepGroups || cap(p.extra) > keepBuffer {
+// reset prepares the request for another body, and reports whether it is worth reusing. No
+// reference to the old body remains.
+func (p *pushRequest) reset() bool {
+	if cap(p.items) > maxPooledItems || cap(p.groups) > maxPooledGroups || cap(p.extra) > maxPooledBuffer {
 		return false
 	}
 	clear(p.groups)
@@ -150,12 +155,12 @@ func (p *pushRequest) clear() bool {
 	return true
 }
 
-// fields are the known members of an item.
-type fields struct {
+// itemFields are the known members of an item.
+type itemFields struct {
 	queue, partition, payload, tx, trace jsontext.Value
 }
 
-func (f *fields) of(name jsontext.Name) *jsontext.Value {
+func (f *itemFields) lookup(name jsontext.Name) *jsontext.Value {
 	text, ok := name.Text()
 	if !ok {
 		return nil
@@ -176,14 +181,14 @@ func (f *fields) of(name jsontext.Name) *jsontext.Value {
 }
 
 func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
-	var f fields
+	var f itemFields
 	_, start := c.Peek()
 	err := c.Object(func(name jsontext.Name) error {
 		v, err := c.Value()
 		if err != nil {
 			return err
 		}
-		if at := f.of(name); at != nil {
+		if at := f.lookup(name); at != nil {
 			if at.Text != nil {
 				return &jsontext.Error{Offset: name.Offset, Reason: string(name.Raw) + " is given twice"}
 			}
@@ -197,45 +202,45 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	if f.payload.Text == nil {
 		return &jsontext.Error{Offset: start, Reason: "payload is missing in item " + strconv.Itoa(len(p.items))}
 	}
-	queue, partition, again, err := p.names(&f, start)
+	queue, partition, same, err := p.parseNames(&f, start)
 	if err != nil {
 		return err
 	}
-	it := item{payload: spanOf(f.payload)}
-	tx, err := text(f.tx, "transactionId")
+	it := pushItem{payload: spanOf(f.payload)}
+	tx, err := parseString(f.tx, "transactionId")
 	if err != nil {
 		return err
 	}
 	if len(tx) > maxTransactionID {
-		return refuse(codeBadRequest, fmt.Sprintf("transactionId of item %d has %d bytes, at most %d are allowed",
+		return newError(codeBadRequest, fmt.Sprintf("transactionId of item %d has %d bytes, at most %d are allowed",
 			len(p.items), len(tx), maxTransactionID))
 	}
 	if len(tx)+2 == len(f.tx.Text) { // it has no escapes
-		it.tx = span{at: uint32(f.tx.Offset) + 1, size: uint32(len(tx))}
+		it.tx = span{offset: uint32(f.tx.Offset) + 1, size: uint32(len(tx))}
 	} else if len(tx) > 0 {
-		it.tx = p.own(tx)
+		it.tx = p.storeExtra(tx)
 	}
-	if id, ok := traceOf(f.trace); ok {
-		it.trace = p.own(id[:])
+	if id, ok := parseTraceID(f.trace); ok {
+		it.trace = p.storeExtra(id[:])
 	}
-	if again {
+	if same {
 		it.group = p.items[len(p.items)-1].group
 	} else if it.group, err = p.groupOf(queue, partition); err != nil {
 		return err
 	}
 	p.queueText = f.queue.Text
 	p.partitionText = f.partition.Text
-	p.add(&it, f.payload.Breaks)
+	p.addItem(&it, f.payload.Breaks)
 	return nil
 }
 
-// names decodes the queue and the partition of an item that starts at this byte of the body. again
-// means that they are the same as for the previous item, and were not decoded.
-func (p *pushRequest) names(f *fields, start int) (queue, partition []byte, again bool, err error) {
+// parseNames decodes the queue and the partition of an item that starts at this byte of the body.
+// same means that they are the same as for the previous item, and were not decoded.
+func (p *pushRequest) parseNames(f *itemFields, start int) (queue, partition []byte, same bool, err error) {
 	if len(p.items) > 0 && bytes.Equal(f.queue.Text, p.queueText) && bytes.Equal(f.partition.Text, p.partitionText) {
 		return nil, nil, true, nil
 	}
-	if queue, err = text(f.queue, "queue"); err != nil {
+	if queue, err = parseString(f.queue, "queue"); err != nil {
 		return nil, nil, false, err
 	}
 	if len(queue) == 0 {
@@ -244,20 +249,19 @@ func (p *pushRequest) names(f *fields, start int) (queue, partition []byte, agai
 			Reason: "queue is missing in item " + strconv.Itoa(len(p.items)),
 		}
 	}
-	partition, err = text(f.partition, "partition")
+	partition, err = parseString(f.partition, "partition")
 	return queue, partition, false, err
 }
 
-// add adds an item to its group.
-func (p *pushRequest) add(it *item, breaks bool) {
+// addItem adds an item to its group.
+func (p *pushRequest) addItem(it *pushItem, hasLineBreaks bool) {
 	at := &p.groups[it.group]
 	at.count++
 	at.size += recordSize(it, int(it.payload.size))
-	if breaks {
+	if hasLineBreaks {
 		at.flags |= record.FlagLineBreaks
 	}
-	// grow to the estimated total: repeated doubling would take several times as much memory in the
-	// end
+	// Grow to the estimated total: repeated doubling would allocate several times as much.
 	if len(p.items) == cap(p.items) {
 		all := len(p.body)
 		done := p.cursor.Offset()
@@ -280,7 +284,7 @@ func (p *pushRequest) groupOf(queue, partition []byte) (uint32, error) {
 		return 0, err
 	}
 	if len(p.groups) == command.MaxAppends {
-		return 0, refuse(codeTooLarge, fmt.Sprintf("a push may go to at most %d partitions", command.MaxAppends))
+		return 0, newError(codeTooLarge, fmt.Sprintf("a push may go to at most %d partitions", command.MaxAppends))
 	}
 	if !known {
 		q = len(p.queues)
@@ -288,13 +292,13 @@ func (p *pushRequest) groupOf(queue, partition []byte) (uint32, error) {
 		p.byQueue[p.queues[q]] = q
 	}
 	g := len(p.groups)
-	p.groups = append(p.groups, group{queue: q, partition: string(partition)})
+	p.groups = append(p.groups, pushGroup{queue: q, partition: string(partition)})
 	p.byGroup[groupKey{queue: q, partition: p.groups[g].partition}] = g
 	return uint32(g), nil
 }
 
-// text decodes a string member. Absent and null count as empty.
-func text(v jsontext.Value, field string) ([]byte, error) {
+// parseString decodes a string member. Absent and null count as empty.
+func parseString(v jsontext.Value, field string) ([]byte, error) {
 	if v.Absent() {
 		return nil, nil
 	}
@@ -308,8 +312,8 @@ func text(v jsontext.Value, field string) ([]byte, error) {
 	return b, nil
 }
 
-// traceOf parses a trace id. A value that is not a UUID is ignored, as it always was.
-func traceOf(v jsontext.Value) (id [16]byte, ok bool) {
+// parseTraceID parses a trace id. A value that is not a UUID is ignored, for compatibility.
+func parseTraceID(v jsontext.Value) (id [16]byte, ok bool) {
 	if v.Kind() != jsontext.String {
 		return id, false
 	}
@@ -320,7 +324,7 @@ func traceOf(v jsontext.Value) (id [16]byte, ok bool) {
 // one.
 func checkNames(queue, partition string) error {
 	tenant := len(record.DefaultTenant)
-	if tenant+len(queue)+len(partition) <= nameBudget {
+	if tenant+len(queue)+len(partition) <= maxNameBytes {
 		return nil
 	}
 	field := "queue"
@@ -329,18 +333,18 @@ func checkNames(queue, partition string) error {
 		field = "partition"
 		n = len(partition)
 	}
-	return refuse(codeNameTooLong, fmt.Sprintf("%s is too long: %d bytes; queue and partition may have %d together",
-		field, n, nameBudget-tenant))
+	return newError(codeNameTooLong, fmt.Sprintf("%s is too long: %d bytes; queue and partition may have %d together",
+		field, n, maxNameBytes-tenant))
 }
 
 // recordSize returns the size of the item's record if its stored payload has this many bytes
 // (docs/formats.md section 3).
-func recordSize(it *item, payload int) int {
-	return 17 + prefixed(int(it.tx.size)) + int(it.trace.size) + prefixed(payload)
+func recordSize(it *pushItem, payload int) int {
+	return 17 + lengthPrefixedSize(int(it.tx.size)) + int(it.trace.size) + lengthPrefixedSize(payload)
 }
 
-// prefixed returns the size of n bytes with their uvarint length in front.
-func prefixed(n int) int {
+// lengthPrefixedSize returns the size of n bytes with their uvarint length in front.
+func lengthPrefixedSize(n int) int {
 	size := n + 1
 	for n >= 0x80 {
 		n >>= 7

@@ -30,7 +30,8 @@ func TestParsePushGroups(t *testing.T) {
 		{"queue":"a","payload":1},
 		{"queue":"a","partition":"","payload":[1,
 			2],"transactionId":"t1"},
-		{"queue":"b","partition":"p","payload":null,"transactionId":null,"traceId":"0190A0B0-0000-7000-8000-0000000000FF"},
+		{"queue":"b","partition":"p","payload":null,"transactionId":null,
+			"traceId":"0190A0B0-0000-7000-8000-0000000000FF"},
 		{"queue":"\u0061","partition":"Default","payload":"x","traceId":7,"other":{}},
 		{"queue":"a","partition":"p","payload":{},"transactionId":""}]}`))
 	if err != nil {
@@ -54,11 +55,11 @@ func TestParsePushGroups(t *testing.T) {
 	}
 }
 
-// TestBlocksFit checks that the computed size of a record is its actual size.
-func TestBlocksFit(t *testing.T) {
+// TestRecordSizeMatchesEncoding checks that the computed size of a record is its actual size.
+func TestRecordSizeMatchesEncoding(t *testing.T) {
 	for _, n := range []int{0, 1, 127, 128, 16383, 16384, 65535} {
 		for _, trace := range [][]byte{nil, make([]byte, 16)} {
-			it := item{tx: span{size: uint32(n)}, trace: span{size: uint32(len(trace))}}
+			it := pushItem{tx: span{size: uint32(n)}, trace: span{size: uint32(len(trace))}}
 			m := segment.Message{
 				TxID: bytes.Repeat([]byte("t"), n), Payload: bytes.Repeat([]byte("1"), n), Trace: trace,
 			}
@@ -70,7 +71,7 @@ func TestBlocksFit(t *testing.T) {
 }
 
 // FuzzPushParse checks that an accepted body is JSON and UTF-8 by the standard library, its
-// payloads are valid slices of the body, and the groups add up. A refused one gets a 4xx and a
+// payloads are valid slices of the body, and the groups add up. A rejected one gets a 4xx and a
 // position in the body.
 func FuzzPushParse(f *testing.F) {
 	for _, s := range []string{
@@ -147,10 +148,10 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 	}
 }
 
-// TestMillionsOfItems checks that parsing a push of the smallest records takes little more memory
-// than its body (twice that with the race detector, where slices.Grow makes two lists). It once
-// took 18 times as much.
-func TestMillionsOfItems(t *testing.T) {
+// TestParsePushMemoryIsBounded checks that parsing a push of the smallest records takes little more
+// memory than its body (twice that with the race detector, where slices.Grow makes two lists). It
+// once took 18 times as much.
+func TestParsePushMemoryIsBounded(t *testing.T) {
 	body := []byte(`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"q","payload":1},`, 1<<17), ",") + `]}`)
 	hostile.Bounded(t, 5*len(body)/2, 1, func() {
 		if _, err := parsePush(body); err != nil {
@@ -159,12 +160,16 @@ func TestMillionsOfItems(t *testing.T) {
 	})
 }
 
+// orderPayload is a typical payload of about 250 bytes.
+const orderPayload = `{"orderId":"ord-2026-000123456","customer":{"id":482910,"name":"Maria Rossi","vip":true},` +
+	`"items":[{"sku":"A-1002","qty":2,"price":19.90},{"sku":"B-77","qty":1,"price":5.00}],` +
+	`"total":44.80,"currency":"EUR","note":null,"ts":"2026-10-03T06:37:37.501942Z"}`
+
 func BenchmarkParsePush100(b *testing.B) {
-	payload := `{"orderId":"ord-2026-000123456","customer":{"id":482910,"name":"Maria Rossi","vip":true},"items":[{"sku":"A-1002","qty":2,"price":19.90},{"sku":"B-77","qty":1,"price":5.00}],"total":44.80,"currency":"EUR","note":null,"ts":"2026-10-03T06:37:37.501942Z"}`
+	const format = `{"queue":"orders","partition":"c1","payload":%s,"transactionId":"0190a0b0-0000-7000-8000-%012d"}`
 	var items []string
 	for i := range 100 {
-		items = append(items,
-			fmt.Sprintf(`{"queue":"orders","partition":"c1","payload":%s,"transactionId":"0190a0b0-0000-7000-8000-%012d"}`, payload, i))
+		items = append(items, fmt.Sprintf(format, orderPayload, i))
 	}
 	body := []byte(`{"items":[` + strings.Join(items, ",") + `]}`)
 	b.SetBytes(int64(len(body)))

@@ -16,8 +16,8 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// pushed is one element of the answer to a push.
-type pushed struct {
+// pushResult is one element of the response to a push.
+type pushResult struct {
 	Index         int
 	MessageID     string `json:"message_id"`
 	TransactionID string `json:"transaction_id"`
@@ -26,7 +26,7 @@ type pushed struct {
 	Offset        int64
 }
 
-// A push that exceeds the limit of an entry is refused as a whole.
+// A push that exceeds the limit of an entry is rejected as a whole.
 func TestPushEncodedLimit(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.MaxBody = command.MaxEntry })
 	wrapper := len(pushBody([]byte(`""`)))
@@ -34,18 +34,18 @@ func TestPushEncodedLimit(t *testing.T) {
 	if w.Code != http.StatusRequestEntityTooLarge || !strings.Contains(w.Body.String(), `"code":"payload_too_large"`) {
 		t.Errorf("%d %.200s", w.Code, w.Body)
 	}
-	f.untouched(t, "too large")
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+	f.checkNoProposals(t, "too large")
+	f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 		string(pushBody([]byte(`"`+strings.Repeat("x", command.MaxEntry-wrapper-200)+`"`))))
 }
 
 // A push may have the maximum number of partitions, and more items than fit one write of the
-// answer.
+// response.
 func TestPushLarge(t *testing.T) {
 	f, n := newFixture(t, nil), rounds.Of(100_000, 10_000)
-	answer := f.ok(t, http.StatusCreated, "POST", "/api/v1/push", manyPartitions(n))
-	var all []pushed
-	if err := json.Unmarshal([]byte(answer), &all); err != nil || len(all) != n {
+	resp := f.expect(t, http.StatusCreated, "POST", "/api/v1/push", manyPartitions(n))
+	var all []pushResult
+	if err := json.Unmarshal([]byte(resp), &all); err != nil || len(all) != n {
 		t.Fatalf("%d elements, %v", len(all), err)
 	}
 	for i, p := range all {
@@ -60,33 +60,33 @@ func TestPushLarge(t *testing.T) {
 }
 
 // A stale push has stored nothing, so it is prepared again, with the same ids.
-func TestPushStale(t *testing.T) {
+func TestStalePushIsRetried(t *testing.T) {
 	f := newFixture(t, nil)
 	f.stale = 2
-	answer := f.ok(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte("1"))))
-	if !strings.Contains(answer, `"offset":0`) || f.proposed != 3 {
-		t.Errorf("%d proposals, %s", f.proposed, answer)
+	resp := f.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte("1"))))
+	if !strings.Contains(resp, `"offset":0`) || f.proposed != 3 {
+		t.Errorf("%d proposals, %s", f.proposed, resp)
 	}
 }
 
-// After a stale answer, the push waits until this node has applied something new. It does not
+// After a stale response, the push waits until this node has applied something new. It does not
 // repeat the command in a loop, and the wait ends with the request.
 func TestPushStaleWaits(t *testing.T) {
 	f := newFixture(t, nil)
-	f.stale, f.hushed = 1<<30, true
+	f.stale, f.skipApply = 1<<30, true
 	ctx, cancel := context.WithCancel(t.Context())
-	answered := make(chan *httptest.ResponseRecorder, 1)
+	done := make(chan *httptest.ResponseRecorder, 1)
 	go func() {
 		w := httptest.NewRecorder()
-		f.h.ServeHTTP(w,
+		f.handler.ServeHTTP(w,
 			httptest.NewRequestWithContext(ctx, "POST", "/api/v1/push", bytes.NewReader(pushBody([]byte("1")))))
-		answered <- w
+		done <- w
 	}()
 	tries := func() int { f.mu.Lock(); defer f.mu.Unlock(); return f.proposed }
 	for tries() == 0 {
 		runtime.Gosched()
 	}
-	for range 1000 { // time for many more
+	for range 1000 { // give a busy loop time to retry
 		runtime.Gosched()
 	}
 	if n := tries(); n != 1 {
@@ -102,7 +102,7 @@ func TestPushStaleWaits(t *testing.T) {
 		runtime.Gosched()
 	}
 	cancel()
-	if w := <-answered; w.Code != http.StatusServiceUnavailable ||
+	if w := <-done; w.Code != http.StatusServiceUnavailable ||
 		!strings.Contains(w.Body.String(), `"code":"timeout"`) {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
@@ -115,11 +115,11 @@ func TestPushLimits(t *testing.T) {
 	name := strings.Repeat("n", 200)
 	body := fmt.Sprintf(`{"items":[{"queue":%q,"partition":%q,"payload":1,"transactionId":"\u0041%s"}]}`,
 		name, strings.Repeat("p", 211), tx[1+1:])
-	answer := f.ok(t, http.StatusCreated, "POST", "/api/v1/push", body)
-	var all []pushed
-	if err := json.Unmarshal([]byte(answer), &all); err != nil || all[0].TransactionID != "A"+tx[2:] ||
+	resp := f.expect(t, http.StatusCreated, "POST", "/api/v1/push", body)
+	var all []pushResult
+	if err := json.Unmarshal([]byte(resp), &all); err != nil || all[0].TransactionID != "A"+tx[2:] ||
 		all[0].QueueName != name {
-		t.Errorf("%.300s: %v", answer, err)
+		t.Errorf("%.300s: %v", resp, err)
 	}
 }
 
@@ -127,25 +127,25 @@ func TestPushLimits(t *testing.T) {
 func TestPushConcurrent(t *testing.T) {
 	f := newFixture(t, nil)
 	const clients, rounds = 8, 20
-	answers := make([][]pushed, clients)
+	responses := make([][]pushResult, clients)
 	var wg sync.WaitGroup
 	for c := range clients {
 		wg.Go(func() {
 			for range rounds {
 				w := f.do("POST", "/api/v1/push",
 					[]byte(`{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`))
-				var got []pushed
+				var got []pushResult
 				if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || len(got) != 2 ||
 					got[1].Offset != got[0].Offset+1 {
 					t.Errorf("%d %s", w.Code, w.Body)
 				}
-				answers[c] = append(answers[c], got...)
+				responses[c] = append(responses[c], got...)
 			}
 		})
 	}
 	wg.Wait()
 	ids, offsets := map[string]bool{}, map[int64]bool{}
-	for _, list := range answers {
+	for _, list := range responses {
 		for _, p := range list {
 			ids[p.MessageID], offsets[p.Offset] = true, true
 		}
@@ -159,9 +159,8 @@ func TestPushConcurrent(t *testing.T) {
 // BenchmarkPush100 pushes 100 messages of about 250 bytes through handler and state, without raft.
 func BenchmarkPush100(b *testing.B) {
 	f := newFixture(b, nil)
-	payload := `{"orderId":"ord-2026-000123456","customer":{"id":482910,"name":"Maria Rossi","vip":true},"items":[{"sku":"A-1002","qty":2,"price":19.90},{"sku":"B-77","qty":1,"price":5.00}],"total":44.80,"currency":"EUR","note":null,"ts":"2026-10-03T06:37:37.501942Z"}`
-	body := []byte(`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"orders","partition":"c1","payload":`+
-		payload+`},`, 100), ",") + `]}`)
+	message := `{"queue":"orders","partition":"c1","payload":` + orderPayload + `}`
+	body := []byte(`{"items":[` + strings.Repeat(message+",", 99) + message + `]}`)
 	b.ReportAllocs()
 	for b.Loop() {
 		if w := f.do("POST", "/api/v1/push", body); w.Code != http.StatusCreated {

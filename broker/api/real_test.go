@@ -34,14 +34,14 @@ func TestRealBroker(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return &fixture{h: h}, b
+		return &fixture{handler: h}, b
 	}
 	f, b := open()
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+	f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 		`{"items":[{"queue":"q","payload":{ "a" :42.00 },"transactionId":"t"},{"queue":"q","payload":"\ud800"}]}`)
-	f.ok(t, http.StatusOK, "POST", "/api/v1/kv", `[{"op":"put","ns":"n","key":"k","value":1,"forever":true}]`)
-	f.ok(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"leaseTime":5}}`)
-	f.ok(t, http.StatusOK, "GET", "/health", "")
+	f.expect(t, http.StatusOK, "POST", "/api/v1/kv", `[{"op":"put","ns":"n","key":"k","value":1,"forever":true}]`)
+	f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"leaseTime":5}}`)
+	f.expect(t, http.StatusOK, "GET", "/health", "")
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -52,11 +52,11 @@ func TestRealBroker(t *testing.T) {
 		{"GET", "/api/v1/kv/n/k", "", `"value":1,`},
 		{"GET", "/api/v1/resources/queues", "", `"leaseTime":5,`},
 	} {
-		if got := f.ok(t, http.StatusOK, c.method, c.target, c.body); !strings.Contains(got, c.want) {
+		if got := f.expect(t, http.StatusOK, c.method, c.target, c.body); !strings.Contains(got, c.want) {
 			t.Errorf("%s %s: %s", c.method, c.target, got)
 		}
 	}
-	if got := f.ok(t, http.StatusCreated, "POST", "/api/v1/push",
+	if got := f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 		`{"items":[{"queue":"q","payload":1,"transactionId":"t"}]}`); !strings.Contains(got,
 		`"status":"duplicate","offset":0`) {
 		t.Errorf("a repeated push after a restart: %s", got)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -14,8 +13,6 @@ import (
 	"queen/broker/raftnode"
 	"queen/internal/sinkapi"
 )
-
-func newRecorder() *httptest.ResponseRecorder { return httptest.NewRecorder() }
 
 // manyPartitions returns a push to n partitions.
 func manyPartitions(n int) string {
@@ -31,17 +28,17 @@ func manyPartitions(n int) string {
 	return b.String()
 }
 
-// refusal is a request that must be refused, with the expected answer; want is a part of it.
-type refusal struct {
+// rejectionCase is a request that must be rejected; want is a substring of the expected response.
+type rejectionCase struct {
 	method, target, body string
 	status               int
 	want                 string
 }
 
-func long(n int) string { return strings.Repeat("n", n) }
+func longName(n int) string { return strings.Repeat("n", n) }
 
-func pushRefusals() []refusal {
-	return []refusal{
+func pushRejections() []rejectionCase {
+	return []rejectionCase{
 		{"POST", "/api/v1/push", ``, 400, `{"error":"bad body: unexpected end at byte 0","code":"bad_body"}`},
 		{"POST", "/api/v1/push", `[]`, 400, `{"error":"bad body: '{' was expected at byte 0","code":"bad_body"}`},
 		{"POST", "/api/v1/push", `{}`, 400, `{"error":"bad body: items is missing at byte 0","code":"bad_body"}`},
@@ -75,19 +72,20 @@ func pushRefusals() []refusal {
 			`{"error":"bad body: payload is given twice at byte 61","code":"bad_body"}`},
 		{"POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1},{"queue":"q","payload":01}]}`, 400,
 			`{"error":"bad body: bad number at byte 60","code":"bad_body"}`},
-		{"POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1,"transactionId":"` + long(65_536) + `"}]}`, 400,
+		{"POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1,"transactionId":"` + longName(65_536) + `"}]}`,
+			400,
 			`{"error":"transactionId of item 0 has 65536 bytes, at most 65535 are allowed","code":"bad_request"}`},
-		{"POST", "/api/v1/push", `{"items":[{"queue":"` + long(405) + `","payload":1}]}`, 413,
+		{"POST", "/api/v1/push", `{"items":[{"queue":"` + longName(405) + `","payload":1}]}`, 413,
 			`{"error":"queue is too long: 405 bytes; queue and partition may have 411 together","code":"name_too_long"}`},
-		{"POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1,"partition":"` + long(411) + `"}]}`, 413,
+		{"POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1,"partition":"` + longName(411) + `"}]}`, 413,
 			`{"error":"partition is too long: 411 bytes; queue and partition may have 411 together","code":"name_too_long"}`},
 		{"POST", "/api/v1/push", manyPartitions(100_001), 413,
 			`{"error":"a push may go to at most 100000 partitions","code":"payload_too_large"}`},
 	}
 }
 
-func fetchAndKVRefusals() []refusal {
-	return []refusal{
+func fetchAndKVRejections() []rejectionCase {
+	return []rejectionCase{
 		{"POST", "/api/v1/fetch", `{`, 400, `{"error":"bad body: unexpected end at byte 1"}`},
 		{"POST", "/api/v1/fetch", `{}`, 400, `{"error":"bad body: entries is missing at byte 0"}`},
 		{"POST", "/api/v1/fetch", `{"entries":[{"queue":"q","offset":-1}]}`, 400,
@@ -104,13 +102,15 @@ func fetchAndKVRefusals() []refusal {
 		{"POST", "/api/v1/fetch/offsets", `{"entries":[{"timestamp":1}]}`, 400,
 			`{"error":"bad body: entry 0: queue is missing"}`},
 		{"POST", "/api/v1/fetch/offsets", `{"entries":[{"queue":"q","timestamp":1},{"queue":"q","timestamp":1.5}]}`,
-			400, `{"error":"bad body: entry 1: timestamp is neither whole milliseconds since the epoch nor a time such as 2026-10-03T06:00:00Z"}`},
+			400, `{"error":"bad body: entry 1: timestamp is neither whole milliseconds since the epoch ` +
+				`nor a time such as 2026-10-03T06:00:00Z"}`},
 		{"POST", "/api/v1/fetch/offsets", `{"entries":[{"queue":"q","timestamp":"1790935200000"}]}`, 400,
 			`{"error":"bad body: entry 0: timestamp is neither`},
 		{"POST", "/api/v1/fetch/offsets", `{"entries":[{"queue":"q","timestamp":true}]}`, 400,
 			`{"error":"bad body: entry 0: timestamp is neither`},
-		{"POST", "/api/v1/fetch/offsets", `{"entries":[` + strings.Repeat(`{"queue":"q","timestamp":1},`,
-			1024) + `{"queue":"q","timestamp":1}]}`, 400, `{"error":"too many entries: at most 1024 are allowed"}`},
+		{"POST", "/api/v1/fetch/offsets",
+			`{"entries":[` + strings.Repeat(`{"queue":"q","timestamp":1},`, 1024) + `{"queue":"q","timestamp":1}]}`,
+			400, `{"error":"too many entries: at most 1024 are allowed"}`},
 		{"GET", "/api/v1/resources/queues/q", ``, 404, `{"error":"Queue not found"}`},
 		{"GET", "/api/v1/resources/queues/%ff", ``, 400, `{"error":"a path segment is not percent-encoded UTF-8"}`},
 		{"POST", "/api/v1/kv", `{"operations":[{"op":"get","ns":"n"`, 400,
@@ -131,10 +131,12 @@ func fetchAndKVRefusals() []refusal {
 			`{"error":"kv_bad_request","reason":"kv_expiry_not_specified"`},
 		{"POST", "/api/v1/kv", `[{"op":"put","ns":"n","key":"k","value":1,"forever":true,"tenant":"t"}]`, 400,
 			`{"error":"kv_bad_request","reason":"kv_tenant_not_an_input"`},
-		{"POST", "/api/v1/kv", `[{"op":"put","ns":"n","key":"k","value":"` + long(65_536) + `","forever":true}]`, 413,
+		{"POST", "/api/v1/kv", `[{"op":"put","ns":"n","key":"k","value":"` + longName(65_536) + `","forever":true}]`,
+			413,
 			`{"error":"payload_too_large"`},
 		{"POST", "/api/v1/kv", `[{"op":"put","ns":"queen-s3","key":"k","value":1,"forever":true}]`, 403,
-			`{"error":"read_only_namespace","reason":"kv_sink_namespace","detail":"this namespace is written by the S3 sink and is read-only over HTTP"}`},
+			`{"error":"read_only_namespace","reason":"kv_sink_namespace",` +
+				`"detail":"this namespace is written by the S3 sink and is read-only over HTTP"}`},
 		{"DELETE", "/api/v1/kv/queen-s3/k", ``, 403, `{"error":"read_only_namespace","reason":"kv_sink_namespace"`},
 		{"GET", "/api/v1/kv/n/k?x=1", ``, 400,
 			`{"error":"kv_bad_request","reason":"kv_no_query_string","detail":"a query string is not allowed here"}`},
@@ -149,8 +151,8 @@ func fetchAndKVRefusals() []refusal {
 	}
 }
 
-func configureRefusals() []refusal {
-	return []refusal{
+func configureRejections() []rejectionCase {
+	return []rejectionCase{
 		{"POST", "/api/v1/configure", `{}`, 400, `"code":"bad_body"}`},
 		{"POST", "/api/v1/configure", `{"queue":"q","mode":"x"}`, 400, `"code":"bad_request"}`},
 		{"POST", "/api/v1/configure", `{"queue":"q","options":{"leaseTime":1.5}}`, 400, `"code":"bad_request"}`},
@@ -162,13 +164,13 @@ func configureRefusals() []refusal {
 			`"code":"bad_request"}`},
 		{"POST", "/api/v1/configure", `{"queue":"q","options":{"dedupWindowSeconds":-1}}`, 400,
 			`"code":"bad_request"}`},
-		{"POST", "/api/v1/configure", `{"queue":"` + long(412) + `"}`, 413, `"code":"name_too_long"}`},
+		{"POST", "/api/v1/configure", `{"queue":"` + longName(412) + `"}`, 413, `"code":"name_too_long"}`},
 	}
 }
 
-// TestRefusals checks that each bad request gets its answer and stores nothing.
-func TestRefusals(t *testing.T) {
-	for _, c := range slices.Concat(pushRefusals(), fetchAndKVRefusals(), configureRefusals()) {
+// TestInvalidRequestsAreRejected checks that each bad request gets its response and stores nothing.
+func TestInvalidRequestsAreRejected(t *testing.T) {
+	for _, c := range slices.Concat(pushRejections(), fetchAndKVRejections(), configureRejections()) {
 		f := newFixture(t, nil)
 		w := f.do(c.method, c.target, []byte(c.body))
 		name := fmt.Sprintf("%s %s %.120s", c.method, c.target, c.body)
@@ -178,11 +180,11 @@ func TestRefusals(t *testing.T) {
 		if ct := w.Header().Get("Content-Type"); ct != "application/json" {
 			t.Errorf("%s: content type %q", name, ct)
 		}
-		f.untouched(t, name)
+		f.checkNoProposals(t, name)
 	}
 }
 
-// TestBrokerErrors checks how errors of the broker are answered by each family of routes.
+// TestBrokerErrors checks how broker errors are reported in each error format.
 func TestBrokerErrors(t *testing.T) {
 	push, get := `{"items":[{"queue":"q","payload":1}]}`, `[{"op":"get","ns":"n","key":"k"}]`
 	for _, c := range []struct {
@@ -202,7 +204,7 @@ func TestBrokerErrors(t *testing.T) {
 		{errors.New("secret path /x"), 500, "internal", "kv_error", "kv_error"},
 	} {
 		f := newFixture(t, nil)
-		f.refusal = c.err
+		f.proposeErr = c.err
 		for target, body := range map[string]string{"/api/v1/push": push, "/api/v1/kv": get} {
 			w := f.do("POST", target, []byte(body))
 			want := `"code":"` + c.code + `"`
@@ -219,7 +221,7 @@ func TestBrokerErrors(t *testing.T) {
 					c.err, target, w.Code, w.Body, w.Header().Get("Retry-After"))
 			}
 			if strings.Contains(w.Body.String(), "secret") {
-				t.Errorf("an internal error shows itself: %s", w.Body)
+				t.Errorf("response leaks an internal error: %s", w.Body)
 			}
 		}
 	}
@@ -231,19 +233,19 @@ func TestErrorTable(t *testing.T) {
 	for _, r := range errorTable() {
 		if seen[r.code] || r.status < 400 || r.text == "" ||
 			(r.status == http.StatusServiceUnavailable) != (r.retryAfter == 1) {
-			t.Errorf("row %+v", r)
+			t.Errorf("invalid entry %+v", r)
 		}
 		seen[r.code] = true
 	}
 }
 
-// TestFailedState checks that a node whose state has failed answers 503 until it ends, so that
-// clients try another node.
-func TestFailedState(t *testing.T) {
+// TestFailedStateReturns503 checks that a node whose state has failed returns 503 until it exits,
+// so that clients try another node.
+func TestFailedStateReturns503(t *testing.T) {
 	f := newFixture(t, nil)
-	f.ok(t, 201, "POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"p","payload":1}]}`)
+	f.expect(t, 201, "POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"p","payload":1}]}`)
 	if _, err := f.apply(command.KindPush, []byte("no push")); err == nil {
-		t.Fatal("a command that is none was applied")
+		t.Fatal("a malformed command was applied")
 	}
 	for path, body := range map[string]string{
 		"/api/v1/push":  `{"items":[{"queue":"q","partition":"p","payload":2}]}`,

@@ -43,23 +43,24 @@ func writeRawJSON(w http.ResponseWriter, status int, body []byte) {
 	w.Write(body)
 }
 
-// appendISO6 appends a stamp as a quoted string, such as "2026-10-02T10:00:00.123456Z".
-func appendISO6(b []byte, t record.Micros) []byte {
+// appendTimestamp appends a timestamp as a quoted string, such as "2026-10-02T10:00:00.123456Z".
+func appendTimestamp(b []byte, t record.Micros) []byte {
 	b = append(b, '"')
 	b = time.UnixMicro(int64(t)).UTC().AppendFormat(b, "2006-01-02T15:04:05.000000Z")
 	return append(b, '"')
 }
 
-// appendISOPG appends a stamp as a quoted string, such as "2026-10-02T10:00:00.1234+00:00". The
-// fraction has no trailing zeros, and is left out if it is zero.
-func appendISOPG(b []byte, t record.Micros) []byte {
+// appendKVTimestamp appends a timestamp as a quoted string, such as
+// "2026-10-02T10:00:00.1234+00:00". The fraction has no trailing zeros, and is left out if it is
+// zero.
+func appendKVTimestamp(b []byte, t record.Micros) []byte {
 	b = append(b, '"')
 	b = time.UnixMicro(int64(t)).UTC().AppendFormat(b, "2006-01-02T15:04:05.999999")
 	return append(b, `+00:00"`...)
 }
 
-// member appends "name":"value".
-func member(b []byte, name, value string) []byte {
+// appendMember appends "name":"value".
+func appendMember(b []byte, name, value string) []byte {
 	b = jsontext.AppendQuoted(b, name)
 	return jsontext.AppendQuoted(append(b, ':'), value)
 }

@@ -23,7 +23,7 @@ func TestNamesAreEncodedConsistently(t *testing.T) {
 		{"GET", target, ""},
 		{"DELETE", target, ""},
 	} {
-		got := f.ok(t, http.StatusOK, c.method, c.target, c.body)
+		got := f.expect(t, http.StatusOK, c.method, c.target, c.body)
 		if !json.Valid([]byte(got)) || !strings.Contains(got, quoted) || strings.Contains(got, `\u`) {
 			t.Errorf("%s %s: got %s, want JSON that contains %s", c.method, c.target, got, quoted)
 		}

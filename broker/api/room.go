@@ -8,65 +8,65 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// roomShare limits all large bodies together to a 32nd of the process's memory. Until it is stored,
-// a push of a million records takes ten times the size of its body, and Go's heap may be twice the
-// size of its live data.
-const roomShare = 32
+// bodyMemoryDivisor limits all large bodies together to a 32nd of the process's memory. Until it is
+// stored, a push of a million records takes ten times the size of its body, and Go's heap may be
+// twice the size of its live data.
+const bodyMemoryDivisor = 32
 
-// bodyLimiter limits the total memory of request bodies larger than prealloc. If there is no room,
-// a request waits in line before more of its body is read. Smaller bodies never wait.
+// bodyLimiter limits the total memory of request bodies larger than maxPrealloc. At the limit, a
+// request is queued before more of its body is read. Smaller bodies never wait.
 //
-// A request takes its share once and keeps it until it is answered. What it waits for meanwhile
-// (its client, the log) needs no room, so there can be no deadlock.
+// A request acquires its share once and holds it until it completes. Meanwhile it only waits for
+// its client and the log, which do not use the limiter, so there can be no deadlock.
 type bodyLimiter struct {
-	size int64
-	left *semaphore.Weighted
+	capacity int64
+	sem      *semaphore.Weighted
 
 	mu   sync.Mutex
 	held map[*http.Request]int64
 }
 
-// newRoom makes room for at least two bodies of the largest size, so that one can be received while
-// another is stored.
-func newRoom(memory uint64, largest int64) *bodyLimiter {
-	size := max(int64(memory/roomShare), 2*largest)
-	return &bodyLimiter{size: size, left: semaphore.NewWeighted(size), held: map[*http.Request]int64{}}
+// newBodyLimiter returns a limiter that admits at least two bodies of the maximum size, so that one
+// can be received while another is stored.
+func newBodyLimiter(memory uint64, maxBody int64) *bodyLimiter {
+	size := max(int64(memory/bodyMemoryDivisor), 2*maxBody)
+	return &bodyLimiter{capacity: size, sem: semaphore.NewWeighted(size), held: map[*http.Request]int64{}}
 }
 
-// enter waits until there is room for this many bytes of a request. It does nothing if the request
-// has its share already.
-func (m *bodyLimiter) enter(r *http.Request, bytes int64) error {
-	m.mu.Lock()
-	_, again := m.held[r]
-	m.mu.Unlock()
-	if again {
+// acquire reserves bytes for a request, waiting if necessary. It does nothing if the request
+// already holds a share.
+func (l *bodyLimiter) acquire(r *http.Request, bytes int64) error {
+	l.mu.Lock()
+	_, held := l.held[r]
+	l.mu.Unlock()
+	if held {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), pushTimeout)
 	defer cancel()
-	if err := m.left.Acquire(ctx, bytes); err != nil {
+	if err := l.sem.Acquire(ctx, bytes); err != nil {
 		return err
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.held[r] = bytes
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.held[r] = bytes
 	return nil
 }
 
 // shrink releases the part of a request's share above this many bytes.
-func (m *bodyLimiter) shrink(r *http.Request, bytes int64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if more := m.held[r] - bytes; more > 0 {
-		m.held[r] = bytes
-		m.left.Release(more)
+func (l *bodyLimiter) shrink(r *http.Request, bytes int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if excess := l.held[r] - bytes; excess > 0 {
+		l.held[r] = bytes
+		l.sem.Release(excess)
 	}
 }
 
-// leave releases the whole share of a request.
-func (m *bodyLimiter) leave(r *http.Request) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.left.Release(m.held[r])
-	delete(m.held, r)
+// release releases the whole share of a request.
+func (l *bodyLimiter) release(r *http.Request) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sem.Release(l.held[r])
+	delete(l.held, r)
 }

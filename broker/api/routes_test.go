@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-func TestFind(t *testing.T) {
-	routes := compile(Routes())
+func TestFindRoute(t *testing.T) {
+	routes := compileRoutes(Routes())
 	for _, c := range []struct {
 		method, path string
-		pattern      string   // of the route that answers; "" = none
+		pattern      string   // of the matching route; "" = none
 		params       []string // decoded
 		allow        string
 	}{
@@ -42,7 +42,7 @@ func TestFind(t *testing.T) {
 		{"GET", "", "", nil, ""},
 		{"GET", "/x", "", nil, ""},
 	} {
-		route, params, allow := find(routes, c.method, c.path)
+		route, params, allow := findRoute(routes, c.method, c.path)
 		got := ""
 		if route != nil {
 			got = route.Pattern
@@ -50,28 +50,28 @@ func TestFind(t *testing.T) {
 		if got != c.pattern || strings.Join(allow, ",") != c.allow {
 			t.Errorf("%s %s: %q, allow %v", c.method, c.path, got, allow)
 		}
-		decoded, err := decode(params)
+		decoded, err := decodeParams(params)
 		if err != nil || strings.Join(decoded, "|") != strings.Join(c.params, "|") {
 			t.Errorf("%s %s: params %q, %v", c.method, c.path, decoded, err)
 		}
 	}
 }
 
-func TestDecodeOnce(t *testing.T) {
+func TestDecodeParamsRejectsInvalidEncoding(t *testing.T) {
 	for _, bad := range []string{"%", "%zz", "%ff", "%ed%a0%80", "\xff"} {
-		if got, err := decode([]string{bad}); err == nil {
+		if got, err := decodeParams([]string{bad}); err == nil {
 			t.Errorf("decode(%q) = %q", bad, got)
 		}
 	}
 }
 
 // A path with a raw non-ASCII byte and %2F keeps its %2F.
-func TestPathsAsSent(t *testing.T) {
+func TestPathsAreNotNormalized(t *testing.T) {
 	u, err := url.ParseRequestURI("/api/v1/kv/ns/é%2Fb")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, params, _ := find(compile(Routes()), "GET", rawPath(u))
+	_, params, _ := findRoute(compileRoutes(Routes()), "GET", rawPath(u))
 	if len(params) != 2 || params[1] != "é%2Fb" {
 		t.Errorf("params %q", params)
 	}
@@ -100,7 +100,7 @@ func TestRouteTable(t *testing.T) {
 			t.Errorf("route %s is wrong", key)
 		}
 		seen[key] = true
-		got, _, _ := find(compile(Routes()), r.Method, r.Pattern)
+		got, _, _ := findRoute(compileRoutes(Routes()), r.Method, r.Pattern)
 		if got == nil || got.Pattern != r.Pattern {
 			t.Errorf("%s does not match itself", key)
 		}

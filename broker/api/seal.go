@@ -10,96 +10,95 @@ import (
 	"queen/internal/record"
 )
 
-// sealing decides which payloads of a push are sealed: those of queues with encryptionEnabled, if
-// this node has the key. The zero value seals nothing, so a push without such a queue costs nothing
-// extra.
-type sealing struct {
-	on    bool
-	queue []bool // by index of pushRequest.queues
-	rows  []*state.QueueRow
-	key   *encryption.Key
-	ivs   []byte // for all items
-	text  []byte
-	work  encryption.Work
+// pushEncryptor encrypts the payloads of a push that go to queues with encryptionEnabled, if this
+// node has the key. The zero value encrypts nothing, so other pushes cost nothing extra.
+type pushEncryptor struct {
+	enabled   bool
+	encrypted []bool // by index of pushRequest.queues
+	queues    []*state.QueueRow
+	key       *encryption.Key
+	ivs       []byte // for all items
+	envelope  []byte
+	work      encryption.Work
 }
 
-// want marks a queue whose payloads must be sealed.
-func (g *sealing) want(i, queues int, row *state.QueueRow) {
-	if g.queue == nil {
-		g.queue = make([]bool, queues)
+// addQueue marks a queue whose payloads must be encrypted.
+func (e *pushEncryptor) addQueue(i, queues int, meta *state.QueueRow) {
+	if e.encrypted == nil {
+		e.encrypted = make([]bool, queues)
 	}
-	g.queue[i] = true
-	g.rows = append(g.rows, row)
+	e.encrypted[i] = true
+	e.queues = append(e.queues, meta)
 }
 
-// prepareSealing decides whether payloads are sealed. A queue that was ever sealed accepts neither
-// plain text nor payloads sealed with another key: those could never be opened again. For any other
-// queue, a node without a key stores plain text and logs a warning (wire contract 7.4).
-func (s *server) prepareSealing(g *sealing, p *pushRequest) error {
-	for _, row := range g.rows {
-		if row.Key == 0 || row.Key == s.o.Key.Fingerprint() {
+// prepareEncryption decides whether payloads are encrypted. A queue that already has encrypted
+// payloads accepts neither plaintext nor payloads encrypted with another key, which could never be
+// decrypted. For any other queue, a node without a key stores plaintext and logs a warning (wire
+// contract 7.4).
+func (s *server) prepareEncryption(e *pushEncryptor, p *pushRequest) error {
+	for _, meta := range e.queues {
+		if meta.Key == 0 || meta.Key == s.opts.Key.Fingerprint() {
 			continue
 		}
-		has := "has none"
-		if s.o.Key != nil {
-			has = "has another, " + s.o.Key.String()
+		has := "has no key"
+		if s.opts.Key != nil {
+			has = "has key " + s.opts.Key.String()
 		}
-		return refuse(codeEncryption,
-			fmt.Sprintf(
-				"the payloads of queue %q are sealed with the encryption key %s and this node %s: give it that key in "+
-					"QUEEN_ENCRYPTION_KEY, or configure encryptionEnabled=false to store payloads as they are",
-				row.Name,
-				row.Key, has))
+		return newError(codeEncryption, fmt.Sprintf(
+			"queue %q is encrypted with key %s, but this node %s: set QUEEN_ENCRYPTION_KEY to the queue's key, "+
+				"or configure encryptionEnabled=false to store payloads unencrypted",
+			meta.Name, meta.Key, has))
 	}
-	if len(g.rows) == 0 {
+	if len(e.queues) == 0 {
 		return nil
 	}
-	if s.o.Key == nil {
-		s.sayPlain(g.rows[0].Name)
-		g.queue = nil
+	if s.opts.Key == nil {
+		s.warnPlaintext(e.queues[0].Name)
+		e.encrypted = nil
 		return nil
 	}
-	g.on = true
-	g.key = s.o.Key
-	g.ivs = make([]byte, len(p.items)*encryption.IVBytes)
-	return s.ids.random(g.ivs)
+	e.enabled = true
+	e.key = s.opts.Key
+	e.ivs = make([]byte, len(p.items)*encryption.IVBytes)
+	return s.ids.readRandom(e.ivs)
 }
 
-// plainEvery is how often a node without a key warns that it stores plain text.
-const plainEvery = time.Minute
+// plaintextWarningInterval is how often a node without a key warns that it stores plain text.
+const plaintextWarningInterval = time.Minute
 
-// sayPlain warns that payloads are stored unencrypted although the queue wants encryption.
-func (s *server) sayPlain(queue string) {
-	now := s.o.Now().UnixNano()
-	if last := s.saidPlain.Load(); last != 0 && now-last < int64(plainEvery) ||
-		!s.saidPlain.CompareAndSwap(s.saidPlain.Load(), now) {
+// warnPlaintext warns that payloads are stored unencrypted although the queue has
+// encryptionEnabled.
+func (s *server) warnPlaintext(queue string) {
+	now := s.opts.Now().UnixNano()
+	if last := s.lastPlaintextWarning.Load(); last != 0 && now-last < int64(plaintextWarningInterval) ||
+		!s.lastPlaintextWarning.CompareAndSwap(s.lastPlaintextWarning.Load(), now) {
 		return
 	}
-	s.o.Log.Warn().Str("queue", queue).Msg(plainText)
+	s.opts.Log.Warn().Str("queue", queue).Msg(plaintextWarning)
 }
 
-// plainText is the warning of a node without a key about a queue with encryptionEnabled.
-const plainText = "encryptionEnabled is on and this node has no QUEEN_ENCRYPTION_KEY: payloads are stored unencrypted"
+// plaintextWarning is the warning of a node without a key about a queue with encryptionEnabled.
+const plaintextWarning = "encryptionEnabled is on and this node has no QUEEN_ENCRYPTION_KEY: payloads are stored unencrypted"
 
 // flag returns the frame flag for appends to a queue of the push.
-func (g *sealing) flag(queue int) uint32 {
-	if g.queue == nil || !g.queue[queue] {
+func (e *pushEncryptor) flag(queue int) uint32 {
+	if e.encrypted == nil || !e.encrypted[queue] {
 		return 0
 	}
 	return record.FlagEncrypted
 }
 
-// sizes returns the size of each group's record block.
-func (g *sealing) sizes(p *pushRequest) []int {
+// blockSizes returns the size of each group's record block.
+func (e *pushEncryptor) blockSizes(p *pushRequest) []int {
 	sizes := make([]int, len(p.groups))
 	for i, group := range p.groups {
-		if g.flag(group.queue) == 0 {
+		if e.flag(group.queue) == 0 {
 			sizes[i] = group.size
 		}
 	}
-	if g.on {
+	if e.enabled {
 		for i := range p.items {
-			if it := &p.items[i]; g.flag(p.groups[it.group].queue) != 0 {
+			if it := &p.items[i]; e.flag(p.groups[it.group].queue) != 0 {
 				sizes[it.group] += recordSize(it, encryption.SealedLen(int(it.payload.size)))
 			}
 		}
@@ -107,13 +106,13 @@ func (g *sealing) sizes(p *pushRequest) []int {
 	return sizes
 }
 
-// seal replaces the payload of item i with its envelope, if its queue seals. The result is valid
-// until the next call.
-func (g *sealing) seal(m *segment.Message, queue, i int) {
-	if g.flag(queue) == 0 {
+// encrypt replaces the payload of item i with its envelope, if its queue is encrypted. The result
+// is valid until the next call.
+func (e *pushEncryptor) encrypt(m *segment.Message, queue, i int) {
+	if e.flag(queue) == 0 {
 		return
 	}
-	iv := [encryption.IVBytes]byte(g.ivs[i*encryption.IVBytes:])
-	g.text = g.key.Seal(g.text[:0], m.Payload, iv, &g.work)
-	m.Payload = g.text
+	iv := [encryption.IVBytes]byte(e.ivs[i*encryption.IVBytes:])
+	e.envelope = e.key.Seal(e.envelope[:0], m.Payload, iv, &e.work)
+	m.Payload = e.envelope
 }

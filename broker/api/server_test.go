@@ -19,8 +19,9 @@ import (
 	"queen/broker/state"
 )
 
-// raw sends bytes to a real server on a connection of its own, and returns the answer and its body.
-func raw(t *testing.T, addr, request string) (*http.Response, string) {
+// rawRequest sends bytes to a real server on a connection of its own, and returns the response and
+// its body.
+func rawRequest(t *testing.T, addr, request string) (*http.Response, string) {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -47,12 +48,12 @@ func raw(t *testing.T, addr, request string) (*http.Response, string) {
 func TestRealServer(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.MaxBody = 1000 })
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent()) // pebble's own goroutines end later, in the cleanup
-	server := httptest.NewServer(f.h)
+	server := httptest.NewServer(f.handler)
 	defer server.Close()
 	addr := server.Listener.Addr().String()
 	for _, path := range []string{"//health", "/x/../health", "/./health", "/health//", "/%2e%2e/health",
 		"/api/v1/kv/n/../../health"} {
-		r, body := raw(t, addr, "GET "+path+" HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n")
+		r, body := rawRequest(t, addr, "GET "+path+" HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n")
 		want := http.StatusNotFound
 		if strings.Contains(path, "/kv/") {
 			want = http.StatusOK // the key is "../../health"
@@ -61,15 +62,15 @@ func TestRealServer(t *testing.T) {
 			t.Errorf("%s: %d %s", path, r.StatusCode, body)
 		}
 	}
-	_, body := raw(t, addr, "GET /api/v1/kv/n/é%2Fé HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n")
+	_, body := rawRequest(t, addr, "GET /api/v1/kv/n/é%2Fé HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n")
 	if !strings.Contains(body, `"key":"é/é"`) {
 		t.Errorf("raw bytes in a path: %s", body)
 	}
-	r, _ := raw(t, addr, "POST /api/v1/push HTTP/1.1\r\nHost: q\r\nContent-Length: 1001\r\n\r\n")
+	r, _ := rawRequest(t, addr, "POST /api/v1/push HTTP/1.1\r\nHost: q\r\nContent-Length: 1001\r\n\r\n")
 	if r.StatusCode != http.StatusRequestEntityTooLarge || !r.Close {
 		t.Errorf("too large: %d, close %v", r.StatusCode, r.Close)
 	}
-	r, body = raw(t, addr, "HEAD /health HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n")
+	r, body = rawRequest(t, addr, "HEAD /health HTTP/1.1\r\nHost: q\r\nConnection: close\r\n\r\n")
 	if r.StatusCode != http.StatusOK || len(body) != 0 {
 		t.Errorf("HEAD: %d %q", r.StatusCode, body)
 	}
@@ -88,12 +89,12 @@ func TestMetrics(t *testing.T) {
 		o.Now = func() time.Time { return now }
 	})
 	two := `{"items":[{"queue":"q","payload":1,"transactionId":"a"},{"queue":"q","payload":2,"transactionId":"b"}]}`
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", two) // at 10:00:01 on the log's clock
-	f.ok(t, http.StatusCreated, "POST", "/api/v1/push", two) // at 10:00:02, only duplicates
+	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", two) // at 10:00:01 on the log's clock
+	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", two) // at 10:00:02, only duplicates
 	r := httptest.NewRequest("GET", "/metrics/prometheus", nil)
 	r.Header.Set("Accept", "application/openmetrics-text; version=1.0.0, application/vnd.google.protobuf")
 	w := httptest.NewRecorder()
-	f.h.ServeHTTP(w, r)
+	f.handler.ServeHTTP(w, r)
 	want, err := os.ReadFile("testdata/metrics.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -106,17 +107,17 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// A follower does not lead, and a node that has applied nothing yet has no safe time that could
-// lag.
-func TestMetricsOfAFollower(t *testing.T) {
+// A follower reports queen_raft_leader 0, and a node that has applied nothing yet reports no safe
+// time lag.
+func TestFollowerMetrics(t *testing.T) {
 	f := newFixture(t, nil)
-	f.report.Role, f.report.Leader = "follower", "2"
-	if text := f.ok(t, http.StatusOK, "GET", "/metrics/prometheus", ""); !strings.Contains(text,
+	f.status.Role, f.status.Leader = "follower", "2"
+	if text := f.expect(t, http.StatusOK, "GET", "/metrics/prometheus", ""); !strings.Contains(text,
 		"\nqueen_raft_leader 0\n") || !strings.Contains(text, "\nqueen_raft_safe_lag_seconds 0\n") {
 		t.Error(text)
 	}
 	f.st = new(state.State)
-	if text := f.ok(t, http.StatusOK, "GET", "/metrics/prometheus", ""); strings.Contains(text,
+	if text := f.expect(t, http.StatusOK, "GET", "/metrics/prometheus", ""); strings.Contains(text,
 		"queen_raft_safe_lag_seconds") {
 		t.Error(text)
 	}
@@ -133,7 +134,7 @@ func TestStatusBlock(t *testing.T) {
 		{map[string]any{"mode": "in-process"}, `{"status":"ok","engine":"raft","s3":{"mode":"in-process"}}`},
 	} {
 		block = c.block
-		if got := f.ok(t, http.StatusOK, "GET", "/status", ""); got != c.want {
+		if got := f.expect(t, http.StatusOK, "GET", "/status", ""); got != c.want {
 			t.Errorf("got %s, want %s", got, c.want)
 		}
 	}
@@ -155,7 +156,7 @@ func TestHealth(t *testing.T) {
 		{"leader", "1", true, "disk failed", 503},
 	} {
 		f := newFixture(t, nil)
-		f.report.Role, f.report.Leader, f.report.Ready, f.report.Failure = c.role, c.leader, c.ready, c.failure
+		f.status.Role, f.status.Leader, f.status.Ready, f.status.Failure = c.role, c.leader, c.ready, c.failure
 		w := f.do("GET", "/health", nil)
 		if w.Code != c.status {
 			t.Errorf("%+v: %d %s", c, w.Code, w.Body)
@@ -173,7 +174,7 @@ func TestOptions(t *testing.T) {
 			t.Errorf("%s is not in %v", want, err)
 		}
 	}
-	if s := fmt.Sprint(refuse(codeNoLeader, "")); s != "no_leader: no leader is known: try again" {
+	if s := fmt.Sprint(newError(codeNoLeader, "")); s != "no_leader: no leader is known: try again" {
 		t.Errorf("error text %q", s)
 	}
 }

@@ -7,43 +7,43 @@ import (
 	"strconv"
 )
 
-// flushAt is how many bytes of an answer are buffered before they are sent.
-const flushAt = 256 << 10
+// flushThreshold is how many bytes of a response are buffered before they are sent.
+const flushThreshold = 256 << 10
 
-// stream writes a JSON answer of any length. An answer below flushAt is sent in one write with a
-// Content-Length, a longer one in pieces. The handler appends to buf and calls spill between
-// elements.
+// stream writes a JSON response of any length. A response below flushThreshold is sent in one write
+// with a Content-Length, a longer one in pieces. The handler appends to buf and calls flushIfFull
+// between elements.
 type stream struct {
-	w      http.ResponseWriter
-	status int
-	buf    []byte
-	begun  bool // the status is sent: a later error can only end the connection
-	err    error
+	w          http.ResponseWriter
+	status     int
+	buf        []byte
+	headerSent bool // the status is sent: a later error can only end the connection
+	err        error
 }
 
-// spill sends the buffer if it has reached flushAt. It returns false if the client has
+// flushIfFull sends the buffer if it has reached flushThreshold. It returns false if the client has
 // disconnected.
-func (s *stream) spill() bool {
-	if len(s.buf) < flushAt {
+func (s *stream) flushIfFull() bool {
+	if len(s.buf) < flushThreshold {
 		return s.err == nil
 	}
-	s.send()
+	s.flush()
 	return s.err == nil
 }
 
-// splice appends any number of bytes, sending them in pieces so that the buffer stays small.
-func (s *stream) splice(b []byte) {
-	for len(b) > flushAt {
-		s.buf = append(s.buf, b[:flushAt]...)
-		b = b[flushAt:]
-		s.spill()
+// writeChunked appends any number of bytes, sending them in pieces so that the buffer stays small.
+func (s *stream) writeChunked(b []byte) {
+	for len(b) > flushThreshold {
+		s.buf = append(s.buf, b[:flushThreshold]...)
+		b = b[flushThreshold:]
+		s.flushIfFull()
 	}
 	s.buf = append(s.buf, b...)
 }
 
-func (s *stream) send() {
-	if !s.begun {
-		s.begun = true
+func (s *stream) flush() {
+	if !s.headerSent {
+		s.headerSent = true
 		s.w.Header().Set("Content-Type", "application/json")
 		s.w.WriteHeader(s.status)
 	}
@@ -55,20 +55,21 @@ func (s *stream) send() {
 
 // finish sends the rest.
 func (s *stream) finish() {
-	if !s.begun {
+	if !s.headerSent {
 		s.w.Header().Set("Content-Length", strconv.Itoa(len(s.buf)))
 	}
-	s.send()
+	s.flush()
 }
 
-// abort ends the answer after an error. If nothing was sent yet, it returns the error. Otherwise it
-// cuts the connection, so that no client takes half an answer for a complete one.
+// abort ends the response after an error. If nothing was sent yet, it returns the error. Otherwise
+// it closes the connection, so that the client cannot mistake a partial response for a complete
+// one.
 func (s *server) abort(out *stream, err error) error {
-	if !out.begun {
+	if !out.headerSent {
 		return err
 	}
 	if out.err == nil { // the client is still connected
-		s.o.Log.Error().Err(err).Msg("answer cut short")
+		s.opts.Log.Error().Err(err).Msg("request failed after a partial response, closing the connection")
 	}
 	panic(http.ErrAbortHandler)
 }
@@ -117,7 +118,7 @@ func (l *listStream) add(element any) (err error) {
 	if l.out.buf, err = appendJSON(l.out.buf, element); err != nil {
 		return err
 	}
-	l.out.spill()
+	l.out.flushIfFull()
 	return l.out.err
 }
 

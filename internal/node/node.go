@@ -181,7 +181,7 @@ func (n *Node) handler() (http.Handler, error) {
 		Version: Version,
 		Log:     logline.Named(n.o.Log, "api"),
 		Stop:    n.stopping,
-		Settled: n.broker.Settled(),
+		Ready:   n.broker.Settled(),
 	}
 	if n.sink != nil {
 		o.Status, o.Gatherers = n.sink.status, []prometheus.Gatherer{n.sink.metrics()}

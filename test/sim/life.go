@@ -74,7 +74,7 @@ func (m *machine) start() {
 		Now:     m.now,
 		Rand:    randomness{},
 		Log:     zerolog.Nop(),
-		Settled: b.Settled(),
+		Ready:   b.Settled(),
 	})
 	if err != nil {
 		m.w.fail("node %d: %v", m.id, err)
