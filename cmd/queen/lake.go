@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -14,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"queen/internal/config"
 	"queen/internal/lake"
@@ -28,62 +29,93 @@ type lakeArgs struct {
 	engine                       string // of ddl
 }
 
-// parseLake reads flags before and after the target.
-func parseLake(args []string) (lakeArgs, error) {
+const targetHelp = `TARGET is s3://BUCKET[/PREFIX], or a local directory with the contents of a bucket.
+A bucket is accessed with QUEEN_S3_ENDPOINT, QUEEN_S3_REGION, QUEEN_S3_ACCESS_KEY,
+QUEEN_S3_SECRET_KEY and QUEEN_S3_PATH_STYLE.`
+
+func newLakeCommand(environ []string) *cobra.Command {
+	parent := &cobra.Command{
+		Use:   "lake",
+		Short: "Inspect and verify a lake",
+		Long:  "Inspect and verify a lake.\n\n" + targetHelp,
+		Args:  cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			return errors.New("lake requires a command: ls, cat, stats, ddl or verify")
+		},
+	}
 	var a lakeArgs
-	if len(args) == 0 || !slices.Contains([]string{"ls", "cat", "stats", "ddl", "verify"}, args[0]) {
-		return a, errors.New("lake takes ls, cat, stats, ddl or verify")
-	}
-	a.verb = args[0]
-	flags := flag.NewFlagSet("lake", flag.ContinueOnError)
-	flags.SetOutput(io.Discard)
-	flags.StringVar(&a.prefix, "prefix", "", "")
-	flags.StringVar(&a.queue, "queue", "", "")
-	flags.BoolVar(&a.moved, "moved", false, "")
-	if a.verb == "ddl" {
-		flags.StringVar(&a.engine, "for", "", "")
-	}
-	if a.verb == "verify" {
-		flags.StringVar(&a.align, "align", "", "")
-		flags.StringVar(&a.broker, "broker", "", "")
-	}
-	for rest := args[1:]; ; rest = flags.Args()[1:] {
-		if err := flags.Parse(rest); err != nil {
-			return a, err
+	flags := parent.PersistentFlags()
+	flags.StringVar(&a.prefix, "prefix", "", "root of the object keys (default: QUEEN_S3_PREFIX, or queen)")
+	flags.StringVar(&a.queue, "queue", "", "read only this queue")
+	flags.BoolVar(&a.moved, "moved", false,
+		"the lake continues from another prefix or bucket, so its first window may have any number")
+
+	add := func(verb, summary string) *cobra.Command {
+		cmd := &cobra.Command{
+			Use:   verb + " TARGET",
+			Short: summary,
+			Long:  summary + ".\n\n" + targetHelp,
+			Args:  cobra.MaximumNArgs(1),
+			RunE: func(cmd *cobra.Command, args []string) error {
+				a.verb = verb
+				if len(args) > 0 {
+					a.target = args[0]
+				}
+				if err := a.validate(); err != nil {
+					return err
+				}
+				return exitWith(a.run(environ, cmd.OutOrStdout(), cmd.ErrOrStderr()))
+			},
 		}
-		if flags.NArg() == 0 {
-			break
-		}
-		if a.target != "" {
-			return a, errors.New("one TARGET, not two: " + flags.Arg(0))
-		}
-		a.target = flags.Arg(0)
+		parent.AddCommand(cmd)
+		return cmd
 	}
+	add("ls", "List the windows of a lake")
+	add("cat", "Print the records of a lake as uncompressed JSON lines")
+	add("stats", "Print the windows, records, bytes, gaps, losses and lag of each queue")
+
+	ddl := add("ddl", "Print SQL statements that define a view or table for each queue")
+	ddl.Flags().StringVar(&a.engine, "for", "", "query `engine` (required): "+strings.Join(lake.Engines(), ", "))
+	completeFlag(ddl, "for", lake.Engines())
+
+	verify := add("verify", "Audit a lake, and exit with code 1 if it has errors")
+	verify.Flags().StringVar(&a.broker, "broker", "", "compare every record with the log of the broker at this `URL`")
+	verify.Flags().StringVar(&a.align, "align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
+	completeFlag(verify, "align", []string{"hour", "day", "none"})
+	return parent
+}
+
+// completeFlag registers the values that shell completion offers for a flag.
+func completeFlag(cmd *cobra.Command, name string, values []string) {
+	complete := cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)
+	if err := cmd.RegisterFlagCompletionFunc(name, complete); err != nil {
+		panic(err) // the flag is not defined
+	}
+}
+
+// validate checks the arguments and normalizes the alignment.
+func (a *lakeArgs) validate() error {
 	remote, s3 := strings.CutPrefix(a.target, "s3://")
 	_, within, _ := strings.Cut(remote, "/")
 	within = strings.Trim(within, "/")
 	switch {
 	case s3 && within != "" && a.prefix != "" && strings.Trim(a.prefix, "/") != within:
-		return a, fmt.Errorf("two prefixes: %s in TARGET, %s in --prefix", within, a.prefix)
+		return fmt.Errorf("conflicting prefixes: %s in TARGET, %s in --prefix", within, a.prefix)
 	case a.target == "":
-		return a, errors.New("lake " + a.verb +
-			" needs a TARGET: s3://BUCKET, or a folder that holds what the bucket holds")
+		return fmt.Errorf("lake %s needs a TARGET: s3://BUCKET, or a directory with the contents of a bucket", a.verb)
 	case a.verb == "ddl" && !slices.Contains(lake.Engines(), a.engine):
-		return a, errors.New("lake ddl takes --for " + strings.Join(lake.Engines(), ", "))
+		return errors.New("--for must be one of " + strings.Join(lake.Engines(), ", "))
 	case !slices.Contains([]string{"", "hour", "day", "none"}, a.align):
-		return a, errors.New("--align takes hour, day or none")
+		return errors.New("--align must be hour, day or none")
 	}
 	if a.align != string(lake.AlignNone) {
 		a.align = string(lake.AlignByPath) // the keys show hour and day
 	}
-	return a, nil
+	return nil
 }
 
-func lakeCommand(args, environ []string, out, errs io.Writer) int {
-	a, err := parseLake(args)
-	if err != nil {
-		return misused(errs, err.Error())
-	}
+// run executes the command and returns the exit code.
+func (a *lakeArgs) run(environ []string, out, errs io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	store, options, place, err := a.open(environ)

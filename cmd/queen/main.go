@@ -6,11 +6,13 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"runtime/debug"
-	"slices"
+
+	"github.com/spf13/cobra"
 
 	"queen/internal/config"
 	"queen/internal/node"
@@ -24,74 +26,100 @@ const (
 	exitConfig = config.ExitCode
 )
 
-const usage = `queen: a message broker with an exactly-once S3 sink
+const rootHelp = `Queen is a message broker with an exactly-once S3 sink.
 
-  queen                                  serve, from the environment (see: queen settings)
-  queen settings [--markdown]            every setting: name, default, range, what it is
-  queen lake ls [flags] TARGET           the windows of a lake
-  queen lake cat [flags] TARGET          the records of a lake, as JSON lines, whatever their compression
-  queen lake stats [flags] TARGET        windows, records, bytes, gaps, losses and lag of each queue
-  queen lake ddl --for ENGINE TARGET     statements that make each queue a view or table: athena, clickhouse, duckdb, spark, trino
-  queen lake verify [flags] TARGET       audit a lake; exit code 1 when anything is not as it must be
-  queen version
-  queen help
+Without a command, queen runs the broker. It is configured by environment variables;
+see "queen settings".
 
-TARGET is s3://BUCKET[/PREFIX], reached with QUEEN_S3_ENDPOINT, _REGION, _ACCESS_KEY, _SECRET_KEY and _PATH_STYLE, or a folder that
-holds what the bucket holds. Flags:
+Exit codes:
+   0  success
+   1  failure, or errors found in a lake
+  64  invalid arguments
+  78  missing or invalid setting`
 
-  --prefix P       root of the object keys (default: QUEEN_S3_PREFIX, else queen)
-  --queue Q        only this queue
-  --moved          the lake goes on from another prefix or bucket: its first window may have any number
-  --align none     the lake was written with QUEEN_S3_ALIGN=none (verify)
-  --broker URL     compare every record with the log of this broker (verify)
+// exitError is the exit code of a command that has already reported its failure. Any other error
+// from a command is a usage error.
+type exitError int
 
-Exit codes: 0 done, 1 failed or faults found, 64 wrong arguments, 78 a setting is missing or wrong.
-`
+func (e exitError) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
+
+// exitWith converts an exit code to the result of a command.
+func exitWith(code int) error {
+	if code == exitOK {
+		return nil
+	}
+	return exitError(code)
+}
 
 func main() {
 	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
 }
 
+// run executes a command line and returns the exit code.
 func run(args, environ []string, out, errs io.Writer) int {
-	if len(args) == 0 {
-		return serve(environ, errs)
-	}
-	if slices.ContainsFunc(args, func(a string) bool { return a == "--help" || a == "-h" }) {
-		fmt.Fprint(out, usage)
+	root := newRootCommand(environ)
+	root.SetArgs(append([]string{}, args...)) // cobra reads os.Args if given nil
+	root.SetOut(out)
+	root.SetErr(errs)
+	cmd, err := root.ExecuteC()
+	var code exitError
+	switch {
+	case err == nil:
 		return exitOK
+	case errors.As(err, &code):
+		return int(code)
 	}
-	switch args[0] {
-	case "lake":
-		return lakeCommand(args[1:], environ, out, errs)
-	case "settings":
-		return settings(args[1:], out, errs)
-	case "version", "--version", "-v":
-		fmt.Fprintln(out, "queen "+version())
-		return exitOK
-	case "help":
-		fmt.Fprint(out, usage)
-		return exitOK
-	}
-	return misused(errs, "no command "+args[0])
-}
-
-// misused says what is wrong with the arguments, and where they are explained. A page of help would
-// hide the error.
-func misused(errs io.Writer, why string) int {
-	fmt.Fprintf(errs, "queen: %s (queen help lists the commands and their flags)\n", why)
+	// Only point to the help: a full page of it would bury the error.
+	fmt.Fprintf(errs, "queen: %v (see %s --help)\n", err, cmd.CommandPath())
 	return exitUsage
 }
 
-func settings(args []string, out, errs io.Writer) int {
-	switch {
-	case len(args) == 0:
-		fmt.Fprint(out, config.Table())
-	case len(args) == 1 && args[0] == "--markdown":
-		fmt.Fprint(out, config.Markdown())
-	default:
-		return misused(errs, "settings takes --markdown and nothing else")
+func newRootCommand(environ []string) *cobra.Command {
+	var showVersion bool
+	root := &cobra.Command{
+		Use:           "queen",
+		Long:          rootHelp,
+		Example:       "  PORT=6632 queen\n  queen lake verify s3://lake --broker http://localhost:6632",
+		Args:          cobra.NoArgs,
+		SilenceErrors: true,
+		SilenceUsage:  true,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if showVersion {
+				printVersion(cmd, args)
+				return nil
+			}
+			return exitWith(serve(environ, cmd.ErrOrStderr()))
+		},
 	}
-	return exitOK
+	root.Flags().BoolVarP(&showVersion, "version", "v", false, "print the version")
+	root.AddCommand(
+		newLakeCommand(environ),
+		newSettingsCommand(),
+		&cobra.Command{Use: "version", Short: "Print the version", Run: printVersion},
+	)
+	return root
+}
+
+func newSettingsCommand() *cobra.Command {
+	var markdown bool
+	cmd := &cobra.Command{
+		Use:   "settings",
+		Short: "List every setting with its default, valid values and description",
+		Args:  cobra.NoArgs,
+		Run: func(cmd *cobra.Command, _ []string) {
+			render := config.Table
+			if markdown {
+				render = config.Markdown
+			}
+			fmt.Fprint(cmd.OutOrStdout(), render())
+		},
+	}
+	cmd.Flags().BoolVar(&markdown, "markdown", false, "print Markdown instead of plain text")
+	return cmd
+}
+
+func printVersion(cmd *cobra.Command, _ []string) {
+	fmt.Fprintln(cmd.OutOrStdout(), "queen "+version())
 }
 
 // version returns the version, with the revision it was built from if the build knows it.
