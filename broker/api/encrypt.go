@@ -78,7 +78,8 @@ func (s *server) warnPlaintext(queue string) {
 }
 
 // plaintextWarning is the warning of a node without a key about a queue with encryptionEnabled.
-const plaintextWarning = "encryptionEnabled is on and this node has no QUEEN_ENCRYPTION_KEY: payloads are stored unencrypted"
+const plaintextWarning = "encryptionEnabled is on and this node has no QUEEN_ENCRYPTION_KEY: " +
+	"payloads are stored unencrypted"
 
 // flag returns the frame flag for appends to a queue of the push.
 func (e *pushEncryptor) flag(queue int) uint32 {

@@ -62,7 +62,8 @@ func stdlibEntries(body []byte) []struct{ Queue string } {
 // body.
 func FuzzReads(f *testing.F) {
 	for kind, bodies := range [][]string{
-		{`{"entries":[{"queue":"q","partition":7,"offset":3,"maxBytes":0}],"maxWaitMs":99999999999999999999,"minBytes":-1}`,
+		{`{"entries":[{"queue":"q","partition":7,"offset":3,"maxBytes":0}],` +
+			`"maxWaitMs":99999999999999999999,"minBytes":-1}`,
 			`{"entries":[{"queue":"q","offset":-1}]}`},
 		{`{"entries":[{"queue":"q","timestamp":"2026-10-03T06:37:37.5019421+02:00"},{"queue":"q","timestamp":-1}]}`,
 			`{"entries":[{"queue":"q","timestamp":1e3}]}`},
@@ -133,7 +134,8 @@ func parseRead(kind byte, body []byte) (queues []string, err error) {
 func FuzzConfigure(f *testing.F) {
 	for _, body := range []string{
 		`{"queue":"q"}`,
-		`{"queue":"shop.orders","namespace":null,"task":"t","mode":"replace","options":{"leaseTime":60,"retentionSinkHold":"lake","encryptionEnabled":false}}`,
+		`{"queue":"shop.orders","namespace":null,"task":"t","mode":"replace",` +
+			`"options":{"leaseTime":60,"retentionSinkHold":"lake","encryptionEnabled":false}}`,
 		`{"queue":"q","maxQueueSize":9,"maxSize":null,"minPopWaitTime":-1}`,
 		`{"queue":"q","options":{"namespace":null,"leaseTime":1e3}}`,
 		`{"queue":"q","options":[]}`, `{"\u0071ueue":"\ud83d\ude00","options":{"ttl":9223372036854775808}}`,

@@ -12,20 +12,19 @@ import (
 	"unsafe"
 )
 
-// clockFile is the variable with the path of a file that has an offset in whole seconds. Writing to
-// the file moves the wall clock of this process within a tenth of a second, but not its monotonic
-// clock, as settimeofday does to a machine.
+// clockFile names the environment variable with the path of a file that holds an offset in whole
+// seconds. Writing to the file steps the wall clock of this process but not its monotonic clock,
+// like settimeofday.
 const (
-	clockFile = "CHAOS_CLOCK_FILE"
-	clockLook = 100 * time.Millisecond
+	clockFile         = "CHAOS_CLOCK_FILE"
+	clockPollInterval = 100 * time.Millisecond
 )
 
-// clock returns the clock of a process whose wall clock a test moves. It is in no build but those
-// with the tag chaosclock.
+// clock returns a clock that chaos tests can step. It is only built with the chaosclock tag.
 func clock(environ []string) (func() time.Time, error) {
 	path := ""
-	for _, set := range environ {
-		if v, ok := strings.CutPrefix(set, clockFile+"="); ok {
+	for _, entry := range environ {
+		if v, ok := strings.CutPrefix(entry, clockFile+"="); ok {
 			path = v
 		}
 	}
@@ -38,14 +37,14 @@ func clock(environ []string) (func() time.Time, error) {
 	}
 	var seconds atomic.Int64
 	seconds.Store(first)
-	go func() { // as long as the process
-		for range time.Tick(clockLook) {
-			if n, err := clockOffset(path); err == nil { // it is being written: look again
+	go func() { // runs until the process exits
+		for range time.Tick(clockPollInterval) {
+			if n, err := clockOffset(path); err == nil { // fails while the file is being written
 				seconds.Store(n)
 			}
 		}
 	}()
-	return func() time.Time { return stepped(time.Now(), seconds.Load()) }, nil
+	return func() time.Time { return stepWallClock(time.Now(), seconds.Load()) }, nil
 }
 
 func clockOffset(path string) (int64, error) {
@@ -55,7 +54,7 @@ func clockOffset(path string) (int64, error) {
 	}
 	n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("%s: %s does not hold whole seconds: %w", clockFile, path, err)
+		return 0, fmt.Errorf("%s: %s does not contain an integer number of seconds: %w", clockFile, path, err)
 	}
 	return n, nil
 }
@@ -64,10 +63,10 @@ func clockOffset(path string) (int64, error) {
 // 30 bits are nanoseconds.
 const wallSecond = 1 << 30
 
-// stepped moves the wall clock of t and leaves its monotonic reading: time.Add moves both, and then
-// a step would look like time that has passed. The layout is that of go1.9 to today; TestStepped
-// notices when it changes.
-func stepped(t time.Time, seconds int64) time.Time {
+// stepWallClock moves the wall clock of t but not its monotonic reading. Time.Add moves both, so a
+// step would look like elapsed time. It relies on the layout of time.Time since Go 1.9, which
+// TestStepWallClock checks.
+func stepWallClock(t time.Time, seconds int64) time.Time {
 	*(*uint64)(unsafe.Pointer(&t)) += uint64(seconds * wallSecond)
 	return t
 }

@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// TestStepped checks that an offset moves the wall clock and does not affect measurements with the
-// monotonic clock.
-func TestStepped(t *testing.T) {
+// TestStepWallClock checks that an offset moves the wall clock and does not affect measurements
+// with the monotonic clock.
+func TestStepWallClock(t *testing.T) {
 	for _, seconds := range []int64{3600, -3600, 1, 0} {
 		before := time.Now()
-		after := stepped(before, seconds)
+		after := stepWallClock(before, seconds)
 		if got := after.Unix() - before.Unix(); got != seconds {
 			t.Errorf("an offset of %d s moves the wall clock by %d s", seconds, got)
 		}
@@ -27,7 +27,7 @@ func TestStepped(t *testing.T) {
 	}
 }
 
-// TestClock checks that the offset file is read at the start, that invalid content is refused, and
+// TestClock checks that the offset file is read at the start, that invalid content is rejected, and
 // that without a file the clock is the machine's.
 func TestClock(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "offset")
@@ -38,20 +38,20 @@ func TestClock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	isOff := func(seconds int64) {
+	checkOffset := func(seconds int64) {
 		t.Helper()
 		before := time.Now().Unix() + seconds // a second may end meanwhile
 		at := now().Unix()
 		if after := time.Now().Unix() + seconds; at < before || at > after {
-			t.Errorf("the clock says %d, want %d to %d", at, before, after)
+			t.Errorf("the clock reads %d, want %d to %d", at, before, after)
 		}
 	}
-	isOff(-3600)
+	checkOffset(-3600)
 	if _, err := clock([]string{clockFile + "=" + path + ".not-there"}); err == nil {
-		t.Error("a file that is not there was taken")
+		t.Error("got no error for a missing file")
 	}
 	if now, err = clock(nil); err != nil {
 		t.Fatal(err)
 	}
-	isOff(0)
+	checkOffset(0)
 }

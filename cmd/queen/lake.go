@@ -26,7 +26,7 @@ type lakeArgs struct {
 	verb, target                 string
 	prefix, queue, align, broker string
 	moved                        bool
-	engine                       string // of ddl
+	engine                       string // ddl only
 }
 
 const targetHelp = `TARGET is s3://BUCKET[/PREFIX], or a local directory with the contents of a bucket.
@@ -96,11 +96,11 @@ func completeFlag(cmd *cobra.Command, name string, values []string) {
 // validate checks the arguments and normalizes the alignment.
 func (a *lakeArgs) validate() error {
 	remote, s3 := strings.CutPrefix(a.target, "s3://")
-	_, within, _ := strings.Cut(remote, "/")
-	within = strings.Trim(within, "/")
+	_, targetPrefix, _ := strings.Cut(remote, "/")
+	targetPrefix = strings.Trim(targetPrefix, "/")
 	switch {
-	case s3 && within != "" && a.prefix != "" && strings.Trim(a.prefix, "/") != within:
-		return fmt.Errorf("conflicting prefixes: %s in TARGET, %s in --prefix", within, a.prefix)
+	case s3 && targetPrefix != "" && a.prefix != "" && strings.Trim(a.prefix, "/") != targetPrefix:
+		return fmt.Errorf("conflicting prefixes: %s in TARGET, %s in --prefix", targetPrefix, a.prefix)
 	case a.target == "":
 		return fmt.Errorf("lake %s needs a TARGET: s3://BUCKET, or a directory with the contents of a bucket", a.verb)
 	case a.verb == "ddl" && !slices.Contains(lake.Engines(), a.engine):
@@ -109,68 +109,68 @@ func (a *lakeArgs) validate() error {
 		return errors.New("--align must be hour, day or none")
 	}
 	if a.align != string(lake.AlignNone) {
-		a.align = string(lake.AlignByPath) // the keys show hour and day
+		a.align = string(lake.AlignByPath) // hour and day alignment are evident from the keys
 	}
 	return nil
 }
 
 // run executes the command and returns the exit code.
-func (a *lakeArgs) run(environ []string, out, errs io.Writer) int {
+func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	store, options, place, err := a.open(environ)
+	store, options, location, err := a.open(environ)
 	if err != nil {
-		fmt.Fprintf(errs, "queen: %v\n", err)
+		fmt.Fprintf(stderr, "queen: %v\n", err)
 		return exitConfig
 	}
 	var summary lake.Summary
-	said := out // where the last line goes
+	summaryOut := stdout
 	switch a.verb {
 	case "ls":
-		summary, err = lake.List(ctx, store, options, out)
+		summary, err = lake.List(ctx, store, options, stdout)
 	case "cat":
-		said = errs // standard output holds records and nothing else
-		summary, err = lake.Cat(ctx, store, options, out)
+		summaryOut = stderr // standard output holds records and nothing else
+		summary, err = lake.Cat(ctx, store, options, stdout)
 	case "stats":
-		summary, err = lake.Stats(ctx, store, options, time.Now(), out)
+		summary, err = lake.Stats(ctx, store, options, time.Now(), stdout)
 	case "ddl":
-		said = errs
-		summary, err = lake.DDL(ctx, store, options, a.engine, place, out)
+		summaryOut = stderr
+		summary, err = lake.DDL(ctx, store, options, a.engine, location, stdout)
 	default:
-		summary, err = lake.Verify(ctx, store, options, func(f lake.Fault) { fmt.Fprintln(out, f) })
+		summary, err = lake.Verify(ctx, store, options, func(f lake.Fault) { fmt.Fprintln(stdout, f) })
 	}
 	switch {
 	case err != nil:
-		fmt.Fprintf(errs, "queen: %v\n", err)
+		fmt.Fprintf(stderr, "queen: %v\n", err)
 		return exitFailed
 	case summary.Queues == 0 && options.Queue != "":
-		fmt.Fprintf(errs, "queen: no queue %q under %s/ in %s\n", options.Queue, options.Prefix, a.target)
+		fmt.Fprintf(stderr, "queen: no queue %q under %s/ in %s\n", options.Queue, options.Prefix, a.target)
 		return exitFailed
 	case summary.Queues == 0:
-		fmt.Fprintf(errs, "queen: no lake under %s/ in %s: --prefix takes another root of the keys\n",
+		fmt.Fprintf(stderr, "queen: no lake under %s/ in %s: use --prefix to select another key prefix\n",
 			options.Prefix, a.target)
 		return exitFailed
 	case summary.Faults > 0:
 		if a.verb != "verify" {
-			fmt.Fprintln(errs, "queen: the lake is not as it must be: queen lake verify says what is wrong")
+			fmt.Fprintln(stderr, "queen: the lake has errors: run queen lake verify for details")
 		}
-		fmt.Fprintf(said, "FAULTS: %d in %s\n", summary.Faults, summary)
+		fmt.Fprintf(summaryOut, "FAULTS: %d in %s\n", summary.Faults, summary)
 		return exitFailed
 	}
-	fmt.Fprintf(said, "ok: %s\n", summary)
+	fmt.Fprintf(summaryOut, "ok: %s\n", summary)
 	return exitOK
 }
 
-// open finds the store that the target names. A folder needs no settings; those of a bucket come
+// open returns the store for the target. A directory needs no settings; a bucket's settings come
 // from the environment.
 func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place, error) {
-	o := lake.Options{Prefix: a.prefix, Queue: a.queue, Align: lake.Align(a.align), Moved: a.moved}
+	opts := lake.Options{Prefix: a.prefix, Queue: a.queue, Align: lake.Align(a.align), Moved: a.moved}
 	if a.broker != "" {
-		o.Log = lake.HTTPLog{URL: a.broker, Client: &http.Client{Timeout: time.Minute}}
+		opts.Log = lake.HTTPLog{URL: a.broker, Client: &http.Client{Timeout: time.Minute}}
 	}
-	bucket, prefix, remote := strings.Cut(strings.TrimPrefix(a.target, "s3://"), "/")
-	remote = strings.HasPrefix(a.target, "s3://")
-	// The arguments come first: if an environment has a name twice, the first one counts.
+	path, remote := strings.CutPrefix(a.target, "s3://")
+	bucket, prefix, _ := strings.Cut(path, "/")
+	// Arguments override the environment, because the first occurrence of a variable wins.
 	env := []string{"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_CRASH_AT=never", "QUEEN_S3_PARTITIONS="}
 	if p := strings.Trim(prefix, "/"); remote && p != "" && a.prefix == "" {
 		env = append(env, "QUEEN_S3_PREFIX="+p)
@@ -180,25 +180,24 @@ func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place,
 	if remote {
 		env = append(env, "QUEEN_S3_BUCKET="+bucket)
 	} else {
-		env = append(env, "QUEEN_S3_BUCKET=folder", "QUEEN_S3_ENDPOINT=http://localhost", "QUEEN_S3_REGION=none",
-			"QUEEN_S3_ACCESS_KEY=none",
-			"QUEEN_S3_SECRET_KEY=none")
+		env = append(env, "QUEEN_S3_BUCKET=none", "QUEEN_S3_ENDPOINT=http://localhost", "QUEEN_S3_REGION=none",
+			"QUEEN_S3_ACCESS_KEY=none", "QUEEN_S3_SECRET_KEY=none")
 	}
 	c, err := config.FromEnv(append(env, environ...))
 	if err != nil {
-		var bad *config.Error
-		if errors.As(err, &bad) {
-			return nil, o, lake.Place{}, errors.New(bad.Message)
+		var configErr *config.Error
+		if errors.As(err, &configErr) {
+			return nil, opts, lake.Place{}, errors.New(configErr.Message)
 		}
-		return nil, o, lake.Place{}, err
+		return nil, opts, lake.Place{}, err
 	}
-	o.Prefix = c.Sink.Prefix
+	opts.Prefix = c.Sink.Prefix
 	if !remote {
-		folder, err := filepath.Abs(a.target)
+		dir, err := filepath.Abs(a.target)
 		if err != nil {
-			return nil, o, lake.Place{}, err
+			return nil, opts, lake.Place{}, err
 		}
-		return lake.Folder(a.target), o, lake.Place{Folder: folder}, nil
+		return lake.Folder(a.target), opts, lake.Place{Folder: dir}, nil
 	}
 	client, err := upload.New(upload.ClientOptions{
 		Endpoint:     c.Sink.Endpoint,
@@ -211,9 +210,9 @@ func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place,
 		PathStyle:    c.Sink.PathStyle,
 	})
 	if err != nil {
-		return nil, o, lake.Place{}, fmt.Errorf("%s: %w", a.target, err)
+		return nil, opts, lake.Place{}, fmt.Errorf("%s: %w", a.target, err)
 	}
-	return lake.Bucket{Client: client}, o, lake.Place{
+	return lake.Bucket{Client: client}, opts, lake.Place{
 		Bucket:   bucket,
 		Endpoint: c.Sink.Endpoint,
 		Region:   c.Sink.Region,

@@ -1,8 +1,8 @@
-// Command queen runs the broker and its S3 sink, and has the tools to look at a lake.
+// Command queen runs the broker and its S3 sink, and provides tools to inspect a lake.
 //
 // Without arguments it runs the broker, with settings from the environment. This package only
-// handles arguments, signals and exit codes: package node is what runs, package config reads the
-// settings, and package lake reads lakes.
+// handles arguments, signals and exit codes: package node runs the broker and the sink, package
+// config reads the settings, and package lake reads lakes.
 package main
 
 import (
@@ -18,10 +18,10 @@ import (
 	"queen/internal/node"
 )
 
-// Exit codes, those of sysexits.h where one fits.
+// Exit codes, following sysexits.h where it has a suitable one.
 const (
 	exitOK     = 0
-	exitFailed = 1  // what was asked for did not work, or an audit found faults
+	exitFailed = 1  // the command failed, or an audit found errors
 	exitUsage  = 64 // EX_USAGE
 	exitConfig = config.ExitCode
 )
@@ -56,11 +56,11 @@ func main() {
 }
 
 // run executes a command line and returns the exit code.
-func run(args, environ []string, out, errs io.Writer) int {
+func run(args, environ []string, stdout, stderr io.Writer) int {
 	root := newRootCommand(environ)
 	root.SetArgs(append([]string{}, args...)) // cobra reads os.Args if given nil
-	root.SetOut(out)
-	root.SetErr(errs)
+	root.SetOut(stdout)
+	root.SetErr(stderr)
 	cmd, err := root.ExecuteC()
 	var code exitError
 	switch {
@@ -70,7 +70,7 @@ func run(args, environ []string, out, errs io.Writer) int {
 		return int(code)
 	}
 	// Only point to the help: a full page of it would bury the error.
-	fmt.Fprintf(errs, "queen: %v (see %s --help)\n", err, cmd.CommandPath())
+	fmt.Fprintf(stderr, "queen: %v (see %s --help)\n", err, cmd.CommandPath())
 	return exitUsage
 }
 
@@ -122,7 +122,7 @@ func printVersion(cmd *cobra.Command, _ []string) {
 	fmt.Fprintln(cmd.OutOrStdout(), "queen "+version())
 }
 
-// version returns the version, with the revision it was built from if the build knows it.
+// version returns the version, with the VCS revision if the build recorded it.
 func version() string {
 	text := node.Version
 	if info, ok := debug.ReadBuildInfo(); ok {

@@ -18,10 +18,10 @@ import (
 )
 
 // With this variable, the test binary runs as the program: signals and exit codes need a process.
-const actAs = "TEST_ACT_AS"
+const roleEnv = "TEST_ACT_AS"
 
 func TestMain(m *testing.M) {
-	switch os.Getenv(actAs) {
+	switch os.Getenv(roleEnv) {
 	case "queen":
 		os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
 	case "abort":
@@ -30,14 +30,14 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func command(t *testing.T, as string, env ...string) *exec.Cmd {
+func selfCommand(t *testing.T, role string, env ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := exec.CommandContext(t.Context(), self)
-	c.Env = append(env, actAs+"="+as, "HOME="+os.Getenv("HOME"))
+	c.Env = append(env, roleEnv+"="+role, "HOME="+os.Getenv("HOME"))
 	return c
 }
 
@@ -76,26 +76,26 @@ func TestArguments(t *testing.T) {
 		{"lake verify --align hour /nonexistent", exitFailed, "", "no such file"},
 		{"lake verify /nonexistent", exitFailed, "", "no such file"},
 		{"lake ls ../../docs", exitFailed, "",
-			"queen: no lake under queen/ in ../../docs: --prefix takes another root"},
+			"queen: no lake under queen/ in ../../docs: use --prefix"},
 		{"lake verify s3://lake", exitConfig, "", "queen: QUEEN_S3_ENDPOINT is not set: it is"},
 		{"lake verify --prefix us s3://lake/eu", exitUsage, "", "conflicting prefixes: eu in TARGET, us in --prefix"},
 		{"lake ls --prefix a/../b /tmp", exitConfig, "", "QUEEN_S3_PREFIX=a/../b has a segment"},
 	} {
-		var out, errs bytes.Buffer
-		code := run(strings.Fields(c.args), nil, &out, &errs)
-		if code != c.code || !strings.Contains(out.String(), c.out) || !strings.Contains(errs.String(), c.errs) {
-			t.Errorf("queen %s: exit code %d\n%s%s", c.args, code, out.String(), errs.String())
+		var stdout, stderr bytes.Buffer
+		code := run(strings.Fields(c.args), nil, &stdout, &stderr)
+		if code != c.code || !strings.Contains(stdout.String(), c.out) || !strings.Contains(stderr.String(), c.errs) {
+			t.Errorf("queen %s: exit code %d\n%s%s", c.args, code, stdout.String(), stderr.String())
 		}
 	}
 }
 
-func TestTargets(t *testing.T) {
+func TestTargetSelectsPrefix(t *testing.T) {
 	env := []string{
 		"QUEEN_S3_ENDPOINT=http://127.0.0.1:1", "QUEEN_S3_REGION=r", "QUEEN_S3_ACCESS_KEY=a", "QUEEN_S3_SECRET_KEY=s",
 		"QUEEN_S3_BUCKET=other", "QUEEN_S3_PREFIX=root", "QUEEN_S3_QUEUES=orders",
 	}
 	for target, want := range map[string]string{
-		"s3://lake": "root", "s3://lake/": "root", "s3://lake/a/b/": "a/b", "folder": "root",
+		"s3://lake": "root", "s3://lake/": "root", "s3://lake/a/b/": "a/b", "dir": "root",
 	} {
 		a := lakeArgs{verb: "ls", target: target}
 		_, o, _, err := a.open(env)
@@ -105,8 +105,8 @@ func TestTargets(t *testing.T) {
 	}
 }
 
-func TestRefusedBoot(t *testing.T) {
-	c := command(t, "queen", "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://h",
+func TestInvalidSettingFailsStartup(t *testing.T) {
+	c := selfCommand(t, "queen", "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://h",
 		"QUEEN_S3_REGION=r",
 		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=k", "QUEEN_S3_SECRET_KEY=s", "QUEEN_S3_MAX_WINDOW_MS=50")
 	text, err := c.CombinedOutput()
@@ -122,11 +122,11 @@ func TestRefusedBoot(t *testing.T) {
 	}
 }
 
-// A refusal is logged in the configured format, whatever setting it is about, because log
-// collectors need it most.
-func TestRefusedBootAsJSON(t *testing.T) {
+// A configuration error is logged in the configured format, whichever setting caused it, so that
+// log collectors can parse it.
+func TestStartupErrorIsLoggedAsJSON(t *testing.T) {
 	for _, bad := range []string{"PORT=x", "QUEEN_S3_QUEUES=a,*"} {
-		text, _ := command(t, "queen", "QUEEN_LOG_FORMAT=JSON", "QUEEN_S3_EMBEDDED=true", bad).CombinedOutput()
+		text, _ := selfCommand(t, "queen", "QUEEN_LOG_FORMAT=JSON", "QUEEN_S3_EMBEDDED=true", bad).CombinedOutput()
 		var line struct{ Level, Component, Message string }
 		if err := json.Unmarshal(text, &line); err != nil || line.Level != "error" ||
 			!strings.HasPrefix(line.Message, "FATAL: ") {
@@ -135,19 +135,19 @@ func TestRefusedBootAsJSON(t *testing.T) {
 	}
 }
 
-// running is a serving process; logs returns its lines.
-type running struct {
+// process is a queen child process that is serving.
+type process struct {
 	*exec.Cmd
-	url   string
-	lines []string
-	rest  *bufio.Reader
+	url    string
+	lines  []string
+	stderr *bufio.Reader
 }
 
-// start runs queen until it logs its address.
-func start(t *testing.T, env ...string) *running {
+// startQueen runs queen until it logs its address.
+func startQueen(t *testing.T, env ...string) *process {
 	t.Helper()
-	// the last of two values counts
-	c := command(t, "queen", append([]string{
+	// env overrides these defaults: os/exec uses the last occurrence of a variable.
+	c := selfCommand(t, "queen", append([]string{
 		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + t.TempDir(),
 	}, env...)...)
 	pipe, err := c.StderrPipe()
@@ -157,11 +157,11 @@ func start(t *testing.T, env ...string) *running {
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
-	r := &running{Cmd: c, rest: bufio.NewReader(pipe)}
+	r := &process{Cmd: c, stderr: bufio.NewReader(pipe)}
 	for r.url == "" {
-		line, err := r.rest.ReadString('\n')
+		line, err := r.stderr.ReadString('\n')
 		if err != nil {
-			t.Fatalf("ended before it listened: %v %q", err, r.lines)
+			t.Fatalf("exited before listening: %v %q", err, r.lines)
 		}
 		r.lines = append(r.lines, line)
 		if _, after, ok := strings.Cut(line, "listening url="); ok {
@@ -174,22 +174,22 @@ func start(t *testing.T, env ...string) *running {
 	return r
 }
 
-// end reads the rest of the output and returns how the process ended.
-func (r *running) end(t *testing.T) (string, syscall.WaitStatus) {
+// wait reads the rest of the output and returns how the process ended.
+func (r *process) wait(t *testing.T) (string, syscall.WaitStatus) {
 	t.Helper()
-	text, err := io.ReadAll(r.rest)
+	text, err := io.ReadAll(r.stderr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.Wait()
+	_ = r.Wait() // the caller checks the status
 	return string(text), r.ProcessState.Sys().(syscall.WaitStatus)
 }
 
 func TestServeAndStop(t *testing.T) {
 	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
-		began := time.Now()
-		r := start(t)
-		t.Logf("listening after %s", time.Since(began))
+		start := time.Now()
+		r := startQueen(t)
+		t.Logf("listening after %s", time.Since(start))
 		resp, err := http.Get(r.url + "/health")
 		if err != nil || resp.StatusCode != http.StatusOK {
 			t.Fatalf("health: %v %v", resp, err)
@@ -198,32 +198,32 @@ func TestServeAndStop(t *testing.T) {
 		if err := r.Process.Signal(s); err != nil {
 			t.Fatal(err)
 		}
-		text, status := r.end(t)
+		text, status := r.wait(t)
 		if status.ExitStatus() != exitOK || !strings.Contains(text, " INFO queen: stopped\n") {
 			t.Errorf("%s: exit code %d\n%s", s, status.ExitStatus(), text)
 		}
 	}
 }
 
-func TestPortTaken(t *testing.T) {
-	r := start(t)
+func TestPortInUseFailsStartup(t *testing.T) {
+	r := startQueen(t)
 	_, port, _ := strings.Cut(strings.TrimPrefix(r.url, "http://"), ":")
-	second := command(t, "queen", "PORT="+port, "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+t.TempDir())
+	second := selfCommand(t, "queen", "PORT="+port, "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+t.TempDir())
 	text, _ := second.CombinedOutput()
 	if second.ProcessState.ExitCode() != exitFailed ||
 		!strings.Contains(string(text), "ERROR boot: FATAL: listen on 127.0.0.1:"+port+
-			": another process has this port: stop that process, or set PORT to another port\n") {
+			": address already in use: stop the other process, or set PORT to another port\n") {
 		t.Errorf("exit code %d\n%s", second.ProcessState.ExitCode(), text)
 	}
-	r.Process.Kill()
-	r.end(t)
+	_ = r.Process.Kill()
+	r.wait(t)
 }
 
-// TestRefusedFolder checks that a start refused because of its folder is reported in one line that
-// names the folder once.
-func TestRefusedFolder(t *testing.T) {
-	taken, spoiled := t.TempDir(), t.TempDir()
-	r := command(t, "queen", "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+spoiled)
+// TestUnusableDataDirFailsStartup checks that an unusable data directory is reported in one line
+// that names the directory once.
+func TestUnusableDataDirFailsStartup(t *testing.T) {
+	linkDir, dataDir := t.TempDir(), t.TempDir()
+	r := selfCommand(t, "queen", "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+dataDir)
 	pipe, err := r.StderrPipe()
 	if err == nil {
 		err = r.Start()
@@ -237,12 +237,12 @@ func TestRefusedFolder(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Symlink(spoiled, taken+"/data"); err != nil {
+	if err := os.Symlink(dataDir, linkDir+"/data"); err != nil {
 		t.Fatal(err)
 	}
-	refused := func(dir, want string) {
+	checkFails := func(dir, want string) {
 		t.Helper()
-		c := command(t, "queen", "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+dir)
+		c := selfCommand(t, "queen", "PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR="+dir)
 		text, _ := c.CombinedOutput()
 		if c.ProcessState.ExitCode() != exitFailed || strings.Count(string(text), "\n") != 1 ||
 			strings.Count(string(text), dir) != 1 ||
@@ -250,26 +250,25 @@ func TestRefusedFolder(t *testing.T) {
 			t.Errorf("exit code %d\n%s", c.ProcessState.ExitCode(), text)
 		}
 	}
-	refused(taken+"/data", " is in use by another process")
-	r.Process.Kill()
-	io.Copy(io.Discard, pipe)
-	r.Wait()
-	if err := os.WriteFile(spoiled+"/FORMAT", []byte("queen data 9\n"), 0o600); err != nil {
+	checkFails(linkDir+"/data", " is in use by another process")
+	_ = r.Process.Kill()
+	_, _ = io.Copy(io.Discard, pipe)
+	_ = r.Wait()
+	if err := os.WriteFile(dataDir+"/FORMAT", []byte("queen data 9\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	refused(spoiled, ` has unsupported format "queen data 9"`)
+	checkFails(dataDir, ` has unsupported format "queen data 9"`)
 }
 
-// A request that does not end delays the stop, longest if the client does not read its answer. A
-// second signal ends the process at once.
-func TestSecondSignal(t *testing.T) {
-	r := start(t)
-	// more than a connection buffers
+// A client that does not read its response delays shutdown. A second signal exits immediately.
+func TestSecondSignalForcesExit(t *testing.T) {
+	r := startQueen(t)
+	// The payload exceeds the socket buffers.
 	push := `{"items":[{"queue":"q","partition":"p","payload":"` + strings.Repeat("x", 24<<20) + `"}]}`
-	if answer := request(t, r, "POST", "/api/v1/push", push); !strings.HasPrefix(answer, "201 ") {
-		t.Fatal(answer)
+	if result := request(t, r, "POST", "/api/v1/push", push); !strings.HasPrefix(result, "201 ") {
+		t.Fatal(result)
 	}
-	// returns when the answer has started
+	// Post returns as soon as the response headers arrive.
 	resp, err := http.Post(r.url+"/api/v1/fetch", "application/json",
 		strings.NewReader(`{"entries":[{"queue":"q","partition":"p","offset":0}]}`))
 	if err != nil || resp.StatusCode != http.StatusOK {
@@ -279,25 +278,25 @@ func TestSecondSignal(t *testing.T) {
 	if err := r.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	for line := ""; !strings.Contains(line, "a second signal ends it at once"); {
+	for line := ""; !strings.Contains(line, "a second signal forces exit"); {
 		var err error
-		if line, err = r.rest.ReadString('\n'); err != nil {
+		if line, err = r.stderr.ReadString('\n'); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := r.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	text, status := r.end(t)
-	if status.ExitStatus() != 128+int(syscall.SIGTERM) || !strings.Contains(text, " WARN queen: ended at once") {
+	text, status := r.wait(t)
+	if status.ExitStatus() != 128+int(syscall.SIGTERM) || !strings.Contains(text, " WARN queen: forcing exit") {
 		t.Errorf("exit code %d\n%s", status.ExitStatus(), text)
 	}
 }
 
 func TestAbort(t *testing.T) {
-	c := command(t, "abort")
+	c := selfCommand(t, "abort")
 	c.Dir = t.TempDir() // a core file, where the system writes one, is removed with it
-	c.Run()
+	_ = c.Run()         // the status is checked below
 	if status := c.ProcessState.Sys().(syscall.WaitStatus); !status.Signaled() || status.Signal() != syscall.SIGABRT {
 		t.Errorf("ended by %v", c.ProcessState)
 	}

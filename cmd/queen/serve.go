@@ -18,28 +18,28 @@ import (
 	"queen/internal/node"
 )
 
-// How long a node may take to close. What is not flushed then is in the raft log, and the next
-// start replays it.
+// Time limits for closing a node. Anything not flushed by then is in the raft log and is replayed
+// at the next startup.
 const (
-	fatalGrace = 10 * time.Second // after a fatal error: its disk may not answer any more
-	againGrace = 2 * time.Second  // for the sink before a restart inside the process: its leases wait out their TTL
-	stopGrace  = time.Minute      // after a signal, in addition to the grace of the sink
+	fatalGrace   = 10 * time.Second // after a fatal error, when the disk may be unresponsive
+	restartGrace = 2 * time.Second  // for the sink, before an in-process restart; its leases then expire
+	stopGrace    = time.Minute      // after a signal, in addition to the sink's grace period
 )
 
 // serve runs a node until a signal or an error ends it.
-func serve(environ []string, errs io.Writer) int {
+func serve(environ []string, stderr io.Writer) int {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	defer signal.Stop(signals)
 
 	now, err := clock(environ)
 	if err != nil {
-		return refuse(logline.New(errs, false, time.Now), err, exitConfig)
+		return failStartup(logline.New(stderr, false, time.Now), err, exitConfig)
 	}
 	c, err := config.FromEnv(environ)
-	log := logline.New(errs, c.LogJSON, now)
+	log := logline.New(stderr, c.LogJSON, now)
 	if err != nil {
-		return refuse(log, err, exitConfig)
+		return failStartup(log, err, exitConfig)
 	}
 	grace := stopGrace
 	if c.Sink != nil {
@@ -58,7 +58,7 @@ func serve(environ []string, errs io.Writer) int {
 			Fatal: func(err error) {
 				select {
 				case fatal <- err:
-				default: // the first one is what matters
+				default: // keep only the first error
 				}
 			},
 			Restart: func() {
@@ -69,7 +69,7 @@ func serve(environ []string, errs io.Writer) int {
 			},
 		})
 		if err != nil {
-			return refuse(log, err, exitFailed)
+			return failStartup(log, err, exitFailed)
 		}
 		code := service{
 			open:    n.Open,
@@ -80,89 +80,91 @@ func serve(environ []string, errs io.Writer) int {
 			restart: restart,
 			grace:   grace,
 		}.run()
-		if code != startAgain {
+		if code != restartNode {
 			return code
 		}
 	}
 }
 
-// service runs a node from start to end.
+// service manages the lifecycle of a node:
 //
 //	opening -> running -> stopping
 //
-// The first signal stops it; one more, or one after a fatal error, ends the process at once. So
-// does a close that takes too long: a disk that does not answer blocks whoever waits for it, and a
-// process that hangs neither works nor gets restarted.
+// The first signal starts a graceful shutdown. A second signal, or one after a fatal error, exits
+// immediately. So does a shutdown that times out: an unresponsive disk can block forever, and a
+// hung process neither works nor gets restarted.
 type service struct {
 	open    func(context.Context) error // when it fails, nothing stays open
-	close   func(context.Context) error // once open has returned without an error
+	close   func(context.Context) error // only called after open has succeeded
 	log     zerolog.Logger
 	signals <-chan os.Signal
 	fatal   <-chan error    // holds the first error after which only a restart is safe
-	restart <-chan struct{} // has a value when the node has to be closed and opened again; nil: never
-	grace   time.Duration   // of a close after a signal
-	// handles the first signal during a close that began without one; nil: it counts as the second
-	first func(os.Signal)
+	restart <-chan struct{} // receives when the node must be closed and reopened; may be nil
+	grace   time.Duration   // time limit of a shutdown after a signal
+	// onFirstSignal handles the first signal during a close that no signal started. If it is nil,
+	// that signal counts as the second.
+	onFirstSignal func(os.Signal)
 }
 
 // run returns the exit code.
 func (s service) run() int {
-	opening, cancel := context.WithCancel(context.Background())
+	openCtx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	opened := make(chan error, 1)
-	go func() { opened <- s.open(opening) }()
+	go func() { opened <- s.open(openCtx) }()
 	select {
 	case err := <-opened:
 		if err != nil {
-			return refuse(s.log, err, exitFailed)
+			return failStartup(s.log, err, exitFailed)
 		}
 	case sig := <-s.signals:
 		cancel()
-		return s.stop(sig, func() error { return s.ignoreCanceled(<-opened) })
+		return s.shutDown(sig, func() error { return s.closeAfterInterrupt(<-opened) })
 	case err := <-s.fatal:
 		cancel()
-		return s.fail(err, func(ctx context.Context) error {
+		return s.closeAfterFatal(err, func(ctx context.Context) error {
 			if <-opened != nil {
-				return nil // it says what the fatal error says
+				return nil // same cause as the fatal error, which is already logged
 			}
 			return s.close(ctx)
 		})
 	}
 	select {
 	case <-s.restart:
-		return s.again()
+		return s.closeForRestart()
 	case err := <-s.fatal:
-		return s.fail(err, s.close)
+		return s.closeAfterFatal(err, s.close)
 	case sig := <-s.signals:
-		return s.stop(sig, func() error { return s.close(context.Background()) })
+		return s.shutDown(sig, func() error { return s.close(context.Background()) })
 	}
 }
 
-// startAgain is not an exit code: the process goes on with another node on the same folder.
-const startAgain = -1
+// restartNode is not an exit code: it tells serve to open a new node on the same data directory.
+const restartNode = -1
 
-// again closes a node whose state a snapshot replaces. There is nothing to wait for, unless a
-// signal comes meanwhile: then this is the final stop, and the sink has its whole grace.
-func (s service) again() int {
+// closeForRestart closes a node whose state is about to be replaced by a snapshot. The sink only
+// gets restartGrace, unless a signal arrives meanwhile: then this is a normal shutdown with the
+// full grace period.
+func (s service) closeForRestart() int {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
-	short := time.AfterFunc(againGrace, func() { cancel(context.DeadlineExceeded) })
-	defer short.Stop()
+	deadline := time.AfterFunc(restartGrace, func() { cancel(context.DeadlineExceeded) })
+	defer deadline.Stop()
 	stopping := false
-	s.first = func(sig os.Signal) {
-		short.Stop()
+	s.onFirstSignal = func(sig os.Signal) {
+		deadline.Stop()
 		stopping = true
-		s.saySignal(sig)
+		s.logSignal(sig)
 	}
-	code := s.end(func() error { return s.close(ctx) }, s.grace, exitOK)
+	code := s.awaitClose(func() error { return s.close(ctx) }, s.grace, exitOK)
 	if code != exitOK || stopping {
 		return code
 	}
-	return startAgain
+	return restartNode
 }
 
-// ignoreCanceled closes a node whose start a signal interrupted.
-func (s service) ignoreCanceled(err error) error {
+// closeAfterInterrupt cleans up after a signal interrupted startup. err is the result of open.
+func (s service) closeAfterInterrupt(err error) error {
 	if err == nil {
 		return s.close(context.Background())
 	}
@@ -172,65 +174,58 @@ func (s service) ignoreCanceled(err error) error {
 	return err
 }
 
-// refuse ends a boot with one line.
-func refuse(log zerolog.Logger, err error, code int) int {
-	boot := logline.Named(log, "boot")
-	boot.Error().Msg("FATAL: " + err.Error())
-	return code
+// shutDown closes after a signal.
+func (s service) shutDown(sig os.Signal, closeNode func() error) int {
+	s.logSignal(sig)
+	return s.awaitClose(closeNode, s.grace, exitOK)
 }
 
-// stop closes after a signal.
-func (s service) stop(first os.Signal, closing func() error) int {
-	s.saySignal(first)
-	return s.end(closing, s.grace, exitOK)
+func (s service) logSignal(sig os.Signal) {
+	logger := logline.Named(s.log, "queen")
+	logger.Info().Str("signal", sig.String()).Msg("shutting down; a second signal forces exit")
 }
 
-func (s service) saySignal(first os.Signal) {
-	queen := logline.Named(s.log, "queen")
-	queen.Info().Str("signal", first.String()).Msg("stopping; a second signal ends it at once")
-}
-
-// fail closes after a fatal error.
-func (s service) fail(err error, closing func(context.Context) error) int {
-	s.sayFatal(err)
-	// then the sink is cut off, and the broker closes
+// closeAfterFatal closes after a fatal error.
+func (s service) closeAfterFatal(err error, closeNode func(context.Context) error) int {
+	s.logFatal(err)
+	// Abort the sink after half of the time, so that the broker can still close.
 	ctx, cancel := context.WithTimeout(context.Background(), fatalGrace/2)
 	defer cancel()
-	return s.end(func() error { return closing(ctx) }, fatalGrace, exitFailed)
+	return s.awaitClose(func() error { return closeNode(ctx) }, fatalGrace, exitFailed)
 }
 
-func (s service) sayFatal(err error) {
-	queen := logline.Named(s.log, "queen")
-	queen.Error().Msg("FATAL: " + err.Error())
+func (s service) logFatal(err error) {
+	logger := logline.Named(s.log, "queen")
+	logger.Error().Msg("FATAL: " + err.Error())
 }
 
-// end waits for the close, within its limit, and returns the exit code: at least the one given.
-func (s service) end(closing func() error, limit time.Duration, code int) int {
-	queen := logline.Named(s.log, "queen")
+// awaitClose runs closeNode with a time limit and returns the exit code, which is at least code.
+func (s service) awaitClose(closeNode func() error, limit time.Duration, code int) int {
+	logger := logline.Named(s.log, "queen")
 	done := make(chan error, 1)
-	go func() { done <- closing() }()
+	go func() { done <- closeNode() }()
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	for {
 		select {
 		case err := <-done:
-			return max(code, stopped(s.log, err))
+			return max(code, reportClose(s.log, err))
 		case err := <-s.fatal:
-			s.sayFatal(err)
+			s.logFatal(err)
 			code = exitFailed
 			limit = min(limit, fatalGrace)
 			timer.Reset(limit)
 		case <-timer.C:
-			queen.Error().Str("within", limit.String()).Msg("the node does not stop: ended at once")
+			logger.Error().Str("within", limit.String()).Msg("shutdown timed out, forcing exit")
 			return exitFailed
 		case second := <-s.signals:
-			if s.first != nil && code == exitOK {
-				s.first(second)
-				s.first = nil
+			if s.onFirstSignal != nil && code == exitOK {
+				s.onFirstSignal(second)
+				s.onFirstSignal = nil
 				timer.Reset(limit)
 				continue
 			}
-			queen.Warn().Str("signal", second.String()).Msg("ended at once")
+			logger.Warn().Str("signal", second.String()).Msg("forcing exit")
 			if sig, ok := second.(syscall.Signal); ok && code == exitOK {
 				return 128 + int(sig)
 			}
@@ -239,10 +234,18 @@ func (s service) end(closing func() error, limit time.Duration, code int) int {
 	}
 }
 
-func stopped(log zerolog.Logger, err error) int {
+// failStartup logs why startup failed and returns code.
+func failStartup(log zerolog.Logger, err error, code int) int {
+	boot := logline.Named(log, "boot")
+	boot.Error().Msg("FATAL: " + err.Error())
+	return code
+}
+
+// reportClose logs the error of a close, if any, and returns the exit code.
+func reportClose(log zerolog.Logger, err error) int {
 	if err != nil {
-		queen := logline.Named(log, "queen")
-		queen.Error().Msg(fmt.Sprintf("stop: %v", err))
+		logger := logline.Named(log, "queen")
+		logger.Error().Msg(fmt.Sprintf("shutdown failed: %v", err))
 		return exitFailed
 	}
 	return exitOK

@@ -14,9 +14,9 @@ import (
 	"queen/internal/logline"
 )
 
-// TestEnds checks that the process always ends, however the node ends and whatever hangs on a disk
-// that does not answer: within its time limit, or at the next signal.
-func TestEnds(t *testing.T) {
+// TestServiceAlwaysExits checks that the process always exits, within its time limit or at the next
+// signal, even if opening or closing the node hangs.
+func TestServiceAlwaysExits(t *testing.T) {
 	const grace = 90 * time.Second
 	term, eio := os.Signal(syscall.SIGTERM), errors.New("sync: input/output error")
 	canceled := func(hang <-chan struct{}) func(context.Context) error { // as Open does
@@ -40,61 +40,61 @@ func TestEnds(t *testing.T) {
 			return nil
 		}
 	}
-	type again struct{}
+	type restartEvent struct{}
 	for _, c := range []struct {
 		name        string
 		open, close func(hang <-chan struct{}) func(context.Context) error
 		events      []any // signals, fatal errors and restarts, one second apart
 		code        int
 		after       time.Duration
-		lines       string // the last words of each line
+		lines       string // suffix of each log line, separated by |
 	}{
-		{"stop", ready, ready, []any{term}, exitOK, time.Second, "a second signal ends it at once"},
+		{"stop", ready, ready, []any{term}, exitOK, time.Second, "a second signal forces exit"},
 		{"stop that fails", ready, broken, []any{term}, exitFailed, time.Second,
-			"ends it at once|stop: " + eio.Error()},
+			"forces exit|shutdown failed: " + eio.Error()},
 		{"stop that hangs", ready, hangs, []any{term}, exitFailed, time.Second + grace,
-			"ends it at once|does not stop: ended at once within=1m30s"},
+			"forces exit|timed out, forcing exit within=1m30s"},
 		{"stop that hangs, second signal", ready, hangs, []any{term, term}, 128 + 15, 2 * time.Second,
-			"ends it at once|ended at once signal=terminated"},
+			"forces exit|forcing exit signal=terminated"},
 		{"stop that hangs, fatal error", ready, hangs, []any{term, eio}, exitFailed, 2*time.Second + fatalGrace,
-			"ends it at once|FATAL: " + eio.Error() + "|within=10s"},
+			"forces exit|FATAL: " + eio.Error() + "|within=10s"},
 		{"stop that hangs, fatal error, second signal", ready, hangs, []any{term, eio, term}, exitFailed,
-			3 * time.Second, "ends it at once|FATAL: " + eio.Error() + "|ended at once signal=terminated"},
+			3 * time.Second, "forces exit|FATAL: " + eio.Error() + "|forcing exit signal=terminated"},
 		{"fatal error", ready, ready, []any{eio}, exitFailed, time.Second, "FATAL: " + eio.Error()},
 		{"fatal error, the close hangs", ready, hangs, []any{eio}, exitFailed, time.Second + fatalGrace,
-			"FATAL: " + eio.Error() + "|does not stop: ended at once within=10s"},
+			"FATAL: " + eio.Error() + "|timed out, forcing exit within=10s"},
 		{"fatal error, the close hangs, signal", ready, hangs, []any{eio, term}, exitFailed, 2 * time.Second,
-			"FATAL: " + eio.Error() + "|ended at once signal=terminated"},
-		{"fatal error, the sink is cut off", ready, canceled, []any{eio}, exitFailed, time.Second + fatalGrace/2,
-			"FATAL: " + eio.Error() + "|stop: context deadline exceeded"},
-		{"refused", broken, hangs, nil, exitFailed, 0, "boot: FATAL: " + eio.Error()},
-		{"start interrupted", canceled, hangs, []any{term}, exitOK, time.Second, "ends it at once"},
+			"FATAL: " + eio.Error() + "|forcing exit signal=terminated"},
+		{"fatal error, the sink is aborted", ready, canceled, []any{eio}, exitFailed, time.Second + fatalGrace/2,
+			"FATAL: " + eio.Error() + "|shutdown failed: context deadline exceeded"},
+		{"start that fails", broken, hangs, nil, exitFailed, 0, "boot: FATAL: " + eio.Error()},
+		{"start interrupted", canceled, hangs, []any{term}, exitOK, time.Second, "forces exit"},
 		{"start that hangs, two signals", hangs, ready, []any{term, term}, 128 + 15, 2 * time.Second,
-			"ends it at once|ended at once signal=terminated"},
+			"forces exit|forcing exit signal=terminated"},
 		{"start that hangs, one signal", hangs, ready, []any{term}, exitFailed, time.Second + grace,
-			"ends it at once|does not stop: ended at once within=1m30s"},
+			"forces exit|timed out, forcing exit within=1m30s"},
 		{"start that hangs, fatal error", hangs, ready, []any{eio}, exitFailed, time.Second + fatalGrace,
-			"FATAL: " + eio.Error() + "|does not stop: ended at once within=10s"},
-		{"restart", ready, drains, []any{again{}}, startAgain, time.Second + againGrace, ""},
-		{"restart, and a signal in it", ready, drains, []any{again{}, term}, exitOK, 6 * time.Second,
-			"ends it at once"},
-		{"restart, and two signals in it", ready, drains, []any{again{}, term, term}, 128 + 15, 3 * time.Second,
-			"ends it at once|ended at once signal=terminated"},
-		{"restart that hangs, and a signal in it", ready, hangs, []any{again{}, term}, exitFailed,
-			2*time.Second + grace, "ends it at once|does not stop: ended at once within=1m30s"},
-		{"restart that hangs, fatal error, signal", ready, hangs, []any{again{}, eio, term}, exitFailed,
-			3 * time.Second, "FATAL: " + eio.Error() + "|ended at once signal=terminated"},
+			"FATAL: " + eio.Error() + "|timed out, forcing exit within=10s"},
+		{"restart", ready, drains, []any{restartEvent{}}, restartNode, time.Second + restartGrace, ""},
+		{"restart, then a signal", ready, drains, []any{restartEvent{}, term}, exitOK, 6 * time.Second,
+			"forces exit"},
+		{"restart, then two signals", ready, drains, []any{restartEvent{}, term, term}, 128 + 15, 3 * time.Second,
+			"forces exit|forcing exit signal=terminated"},
+		{"restart that hangs, then a signal", ready, hangs, []any{restartEvent{}, term}, exitFailed,
+			2*time.Second + grace, "forces exit|timed out, forcing exit within=1m30s"},
+		{"restart that hangs, fatal error, signal", ready, hangs, []any{restartEvent{}, eio, term}, exitFailed,
+			3 * time.Second, "FATAL: " + eio.Error() + "|forcing exit signal=terminated"},
 		{"fatal error of a start", canceled, hangs, []any{eio}, exitFailed, time.Second, "FATAL: " + eio.Error()},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			hang := make(chan struct{})
 			signals, fatal, restart := make(chan os.Signal, 2), make(chan error, 1), make(chan struct{}, 1)
-			var out bytes.Buffer
+			var stdout bytes.Buffer
 			s := service{
-				open: c.open(hang), close: c.close(hang), log: logline.New(&out, false, time.Now), signals: signals,
+				open: c.open(hang), close: c.close(hang), log: logline.New(&stdout, false, time.Now), signals: signals,
 				fatal: fatal, restart: restart, grace: grace,
 			}
-			began := time.Now()
+			start := time.Now()
 			code := make(chan int, 1)
 			go func() { code <- s.run() }()
 			for _, e := range c.events {
@@ -104,14 +104,14 @@ func TestEnds(t *testing.T) {
 					signals <- e
 				case error:
 					fatal <- e
-				case again:
+				case restartEvent:
 					restart <- struct{}{}
 				}
 			}
-			if got, took := <-code, time.Since(began); got != c.code || took != c.after {
+			if got, took := <-code, time.Since(start); got != c.code || took != c.after {
 				t.Errorf("%s: exit code %d after %s, want %d after %s", c.name, got, took, c.code, c.after)
 			}
-			lines := strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n")
+			lines := strings.Split(strings.TrimSuffix(stdout.String(), "\n"), "\n")
 			want := strings.Split(c.lines, "|")
 			if len(lines) != len(want) {
 				t.Fatalf("%s: %q", c.name, lines)

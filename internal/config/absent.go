@@ -9,10 +9,9 @@ import (
 	"strings"
 )
 
-// absent lists variables of the product whose wire contract this broker matches, which have no
-// function here. Each one that is set gets a warning (contract R1), because otherwise its owner
-// would believe that it works.
-func absent() []string {
+// unsupportedVars lists variables of the wire-compatible product that have no effect here. Setting
+// one logs a warning (contract R1), so that the operator does not rely on it.
+func unsupportedVars() []string {
 	return []string{
 		"DEFAULT_SUBSCRIPTION_MODE", "JWT_ALGORITHM", "JWT_AUDIENCE", "JWT_CLOCK_SKEW", "JWT_ISSUER", "JWT_JWKS_URL",
 		"JWT_PUBLIC_KEY", "JWT_ROLES_ARRAY_CLAIM", "JWT_ROLES_CLAIM", "JWT_ROLE_ADMIN", "JWT_ROLE_READ_ONLY",
@@ -36,84 +35,84 @@ func absent() []string {
 	}
 }
 
-// absentFamilies are prefixes of such variables.
-func absentFamilies() []string { return []string{"QUEEN_RAFT_ADMIT_", "QUEEN_RAFT_SCRUB_"} }
+// unsupportedPrefixes lists prefixes of unsupported variables.
+func unsupportedPrefixes() []string { return []string{"QUEEN_RAFT_ADMIT_", "QUEEN_RAFT_SCRUB_"} }
 
-// leftovers are settings of the standalone sink: named in one warning and ignored (contract S11).
-func leftovers() []string { return []string{"QUEEN_S3_LISTEN", "QUEEN_S3_LOG_FORMAT"} }
+// obsoleteVars lists settings of the standalone sink, which are ignored with a single warning
+// (contract S11).
+func obsoleteVars() []string { return []string{"QUEEN_S3_LISTEN", "QUEEN_S3_LOG_FORMAT"} }
 
-// ofService matches the variables that Kubernetes sets in every pod for a Service named queen or
-// queen-<something>, except <service>_PORT.
-var ofService = regexp.MustCompile(
+// kubernetesVar matches the variables that Kubernetes sets in every pod for a Service named queen
+// or queen-<something>, except <service>_PORT.
+var kubernetesVar = regexp.MustCompile(
 	`^QUEEN_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)$`)
 
-// isOfService says whether Kubernetes set a variable, so that its owner need not hear of it.
-// QUEEN_PORT is also what a user may take for the setting PORT: Kubernetes gives it a URL, as in
-// tcp://10.0.0.1:6632.
-func isOfService(name, value string) bool {
-	return ofService.MatchString(name) || strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://")
+// isKubernetesVar reports whether Kubernetes set a variable, in which case no warning is needed. A
+// user may also set QUEEN_PORT by mistake instead of PORT; the value from Kubernetes is a URL, such
+// as tcp://10.0.0.1:6632.
+func isKubernetesVar(name, value string) bool {
+	return kubernetesVar.MatchString(name) || strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://")
 }
 
-// warnings returns one line for each variable of the environment that has no effect. sink says
-// whether the sink runs.
-func warnings(env environment, sink bool) []string {
+// warnings returns one message for each variable that has no effect.
+func warnings(env environment, sinkEnabled bool) []string {
 	known := map[string]bool{"QUEEN_S3_PARTITIONS": true}
 	for _, s := range Settings() {
 		known[s.Env] = true
 	}
-	var out, left []string
+	var out, obsolete []string
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		switch {
-		case slices.Contains(leftovers(), name):
-			left = append(left, name)
-		case known[name], isOfService(name, env[name]):
-		case isAbsent(name):
-			out = append(out, oneLine(name)+" is set, but this build has nothing that it would change: ignored")
+		case slices.Contains(obsoleteVars(), name):
+			obsolete = append(obsolete, name)
+		case known[name], isKubernetesVar(name, env[name]):
+		case isUnsupported(name):
+			out = append(out, oneLine(name)+" is not supported by this build, and is ignored")
 		case strings.HasPrefix(name, "QUEEN_"):
 			line := oneLine(name) + " is not a setting, and is ignored"
-			if near := nearest(name); near != "" {
+			if near := closestSetting(name); near != "" {
 				line += "; did you mean " + near + "?"
 			}
 			out = append(out, line)
 		}
 	}
-	if len(left) > 0 {
-		out = append(out, strings.Join(left, " and ")+" belonged to the standalone sink: ignored")
+	if len(obsolete) > 0 {
+		out = append(out, strings.Join(obsolete, " and ")+" belonged to the standalone sink: ignored")
 	}
-	return append(out, noEffect(env, sink)...)
+	return append(out, ineffectiveWarnings(env, sinkEnabled)...)
 }
 
-// noEffect names settings that exist, but have no effect with the other settings as they are.
-func noEffect(env environment, sink bool) []string {
-	if _, ok := env["QUEEN_S3_QUEUES"]; ok && !sink {
+// ineffectiveWarnings warns about valid settings that other settings make ineffective.
+func ineffectiveWarnings(env environment, sinkEnabled bool) []string {
+	if _, ok := env["QUEEN_S3_QUEUES"]; ok && !sinkEnabled {
 		return []string{"QUEEN_S3_QUEUES is set, but QUEEN_S3_EMBEDDED is not true: the sink does not run"}
 	}
 	return nil
 }
 
-func isAbsent(name string) bool {
-	return slices.Contains(absent(), name) ||
-		slices.ContainsFunc(absentFamilies(), func(p string) bool { return strings.HasPrefix(name, p) })
+func isUnsupported(name string) bool {
+	return slices.Contains(unsupportedVars(), name) ||
+		slices.ContainsFunc(unsupportedPrefixes(), func(p string) bool { return strings.HasPrefix(name, p) })
 }
 
-// nearest is the setting whose name is the fewest edits away; the first in the order of the table
-// where several are. It is "" if more than a third of the name would change. The prefix QUEEN_ does
-// not count: nearly all names have it.
-func nearest(name string) string {
+// closestSetting returns the setting with the smallest edit distance to name; table order breaks
+// ties. It returns "" if more than a third of the name would change. The common prefix QUEEN_ is
+// ignored.
+func closestSetting(name string) string {
 	name = strings.TrimPrefix(name, "QUEEN_")
 	best := ""
-	least := len(name)/3 + 1
+	minDistance := len(name)/3 + 1
 	for _, s := range Settings() {
-		if d := distance(name, strings.TrimPrefix(s.Env, "QUEEN_")); d < least {
+		if d := editDistance(name, strings.TrimPrefix(s.Env, "QUEEN_")); d < minDistance {
 			best = s.Env
-			least = d
+			minDistance = d
 		}
 	}
 	return best
 }
 
-// distance is the number of bytes to insert, delete or replace that make b out of a.
-func distance(a, b string) int {
+// editDistance returns the Levenshtein distance between a and b, in bytes.
+func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
@@ -133,11 +132,14 @@ func distance(a, b string) int {
 	return row[len(b)]
 }
 
-// refuseUnsafe ends the boot if ignoring a variable would be worse than not starting: the owner
-// asked for access control, and everyone would have access.
-func refuseUnsafe(env environment) error {
+// rejectUnsafe fails startup if ignoring a variable would be unsafe: the operator asked for access
+// control, and everyone would have access.
+func rejectUnsafe(env environment) error {
 	if v, ok := env["JWT_ENABLED"]; ok && !isOff(v) {
-		return &Error{Message: "JWT_ENABLED is set, and this build does not check tokens: it would serve everyone"}
+		return &Error{
+			Message: "JWT_ENABLED is set, but this build does not support authentication: " +
+				"unset it to run without access control",
+		}
 	}
 	return nil
 }
@@ -146,9 +148,9 @@ func isOff(v string) bool {
 	return slices.Contains([]string{"false", "0", "no", "off"}, strings.ToLower(v))
 }
 
-// refusePartitions reads a static partition list so that it can say precisely what it refuses: a
-// window closes only against what discovery reports, so no list of partitions can be complete.
-func refusePartitions(env environment) error {
+// rejectPartitions rejects a static partition list, because a window closes only against what
+// discovery reports. It parses the list only to give a precise error.
+func rejectPartitions(env environment) error {
 	const name = "QUEEN_S3_PARTITIONS"
 	v, ok := env[name]
 	if !ok {
@@ -156,14 +158,15 @@ func refusePartitions(env environment) error {
 	}
 	queues, partitions, err := countPartitions(v)
 	if err != nil {
-		return fmt.Errorf("%s=%s %w, and a static partition list is refused anyway: unset it", name, oneLine(v), err)
+		return fmt.Errorf("%s=%s %w, and a static partition list is not supported anyway: unset it",
+			name, oneLine(v), err)
 	}
 	return fmt.Errorf(
 		"%s names %d partitions of %s, but a window can only close against what discovery reports: unset it",
 		name, partitions, oneLine(strings.Join(queues, ", ")))
 }
 
-// maxRange is the most names that one range of a static partition list may stand for.
+// maxRange is the maximum size of one range in a static partition list.
 const maxRange = 1_000_000
 
 // countPartitions reads queue:0..1023,queue2:a,b: an item without a colon belongs to the queue

@@ -10,11 +10,11 @@ import (
 	"queen/internal/secret"
 )
 
-// defaultRaftPort is the port for other nodes if no setting names one.
+// defaultRaftPort is used if no setting specifies the raft port.
 const defaultRaftPort = "7400"
 
-// several returns the settings of the cluster, for a setting to fill in.
-func (c *Config) several() *Cluster {
+// ensureCluster returns c.Cluster, allocating it if necessary.
+func (c *Config) ensureCluster() *Cluster {
 	if c.Cluster == nil {
 		c.Cluster = &Cluster{}
 	}
@@ -22,12 +22,12 @@ func (c *Config) several() *Cluster {
 }
 
 func parsePeers(_ *Setting, c *Config, _ environment, v string) error {
-	cluster := c.several()
-	for _, one := range strings.Split(v, ",") {
-		if one = strings.TrimSpace(one); one == "" {
+	cluster := c.ensureCluster()
+	for _, item := range strings.Split(v, ",") {
+		if item = strings.TrimSpace(item); item == "" {
 			continue
 		}
-		p, err := parsePeer(one)
+		p, err := parsePeer(item)
 		if err != nil {
 			return fmt.Errorf("QUEEN_RAFT_PEERS: %w", err)
 		}
@@ -36,7 +36,7 @@ func parsePeers(_ *Setting, c *Config, _ environment, v string) error {
 			case other.ID == p.ID:
 				return fmt.Errorf("QUEEN_RAFT_PEERS names node %d twice", p.ID)
 			case other.Raft == p.Raft:
-				return fmt.Errorf("QUEEN_RAFT_PEERS gives node %d and node %d the raft address %s",
+				return fmt.Errorf("QUEEN_RAFT_PEERS gives nodes %d and %d the same raft address %s",
 					other.ID, p.ID, p.Raft)
 			}
 		}
@@ -45,7 +45,7 @@ func parsePeers(_ *Setting, c *Config, _ environment, v string) error {
 			cluster.Self = p
 		}
 	}
-	if len(cluster.Peers) == 0 { // each node would begin a cluster of its own
+	if len(cluster.Peers) == 0 { // each node would bootstrap its own cluster
 		return fmt.Errorf("QUEEN_RAFT_PEERS=%s names no node", oneLine(v))
 	}
 	return nil
@@ -58,17 +58,16 @@ func parsePeer(text string) (p Peer, err error) {
 		return p, fmt.Errorf("%q is not id=host:raftport/host:httpport", text)
 	}
 	if p.ID, err = strconv.Atoi(strings.TrimSpace(id)); err != nil || p.ID < 1 {
-		return p, fmt.Errorf("%q: %q is no node id, it must be a whole number from 1", text, id)
+		return p, fmt.Errorf("%q: %q is not a valid node ID: use a positive integer", text, id)
 	}
-	for _, a := range []struct {
-		what, value string
-		into        *string
-	}{{"raft", raft, &p.Raft}, {"HTTP", http, &p.HTTP}} {
-		if !isHostPort(a.value) {
-			return p, fmt.Errorf("%q: the %s address %q is no host:port", text, a.what, a.value)
-		}
-		*a.into = a.value
+	if !isHostPort(raft) {
+		return p, fmt.Errorf("%q: the raft address %q is not host:port", text, raft)
 	}
+	if !isHostPort(http) {
+		return p, fmt.Errorf("%q: the HTTP address %q is not host:port", text, http)
+	}
+	p.Raft = raft
+	p.HTTP = http
 	return p, nil
 }
 
@@ -79,77 +78,78 @@ func isHostPort(v string) bool {
 }
 
 func parseJoin(s *Setting, c *Config, _ environment, v string) error {
-	join, err := s.boolean(v)
+	join, err := s.parseBool(v)
 	if join {
-		c.several().Join = true
+		c.ensureCluster().Join = true
 	}
 	return err
 }
 
 func parseListen(_ *Setting, c *Config, _ environment, v string) error {
 	if _, port, err := net.SplitHostPort(v); err != nil || port == "" {
-		return fmt.Errorf("QUEEN_RAFT_LISTEN=%q is no host:port", v)
+		return fmt.Errorf("QUEEN_RAFT_LISTEN=%q is not host:port", v)
 	}
-	c.several().Listen = v
+	c.ensureCluster().Listen = v
 	return nil
 }
 
 func parseToken(_ *Setting, c *Config, _ environment, v string) error {
-	c.several().Token = secret.String(v)
+	c.ensureCluster().Token = secret.String(v)
 	return nil
 }
 
 func parseTLS(file func(*TLS) *string) func(*Setting, *Config, environment, string) error {
 	return func(_ *Setting, c *Config, _ environment, v string) error {
-		*file(&c.several().TLS) = v
+		*file(&c.ensureCluster().TLS) = v
 		return nil
 	}
 }
 
-// whole returns an error if some of the three files are set and others are not.
-func (t TLS) whole() error {
-	var without []string
+// validate returns an error if some of the three files are set and others are not.
+func (t TLS) validate() error {
+	var missing []string
 	for _, f := range []struct{ env, file string }{
-		{"QUEEN_RAFT_TLS_CERT", t.Cert}, {"QUEEN_RAFT_TLS_KEY", t.Key}, {"QUEEN_RAFT_TLS_CA", t.CA},
+		{env: "QUEEN_RAFT_TLS_CERT", file: t.Cert},
+		{env: "QUEEN_RAFT_TLS_KEY", file: t.Key},
+		{env: "QUEEN_RAFT_TLS_CA", file: t.CA},
 	} {
 		if f.file == "" {
-			without = append(without, f.env)
+			missing = append(missing, f.env)
 		}
 	}
-	if n := len(without); n == 0 || n == 3 {
+	if n := len(missing); n == 0 || n == 3 {
 		return nil
 	}
-	return fmt.Errorf("QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_KEY and QUEEN_RAFT_TLS_CA belong together: not set: %s",
-		strings.Join(without, ", "))
+	return fmt.Errorf("QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_KEY and QUEEN_RAFT_TLS_CA must be set together; missing: %s",
+		strings.Join(missing, ", "))
 }
 
-// checkCluster checks the settings of a cluster against each other, and fills in what follows from
-// them.
+// checkCluster validates the cluster settings together and fills in derived defaults.
 func (c *Config) checkCluster() error {
-	k := c.Cluster
-	if k == nil {
+	cluster := c.Cluster
+	if cluster == nil {
 		return nil
 	}
-	if err := k.TLS.whole(); err != nil {
+	if err := cluster.TLS.validate(); err != nil {
 		return err
 	}
-	if len(k.Peers) == 0 && !k.Join && k.Listen == "" { // a token or a certificate alone opens no port
+	// a token or a certificate alone opens no port
+	if len(cluster.Peers) == 0 && !cluster.Join && cluster.Listen == "" {
 		c.Cluster = nil
 		return nil
 	}
-	if len(k.Peers) > 0 && k.Self.ID == 0 && !k.Join {
+	if len(cluster.Peers) > 0 && cluster.Self.ID == 0 && !cluster.Join {
 		return fmt.Errorf("QUEEN_RAFT_PEERS does not name this node, which is node %d (QUEEN_RAFT_NODE_ID)", c.NodeID)
 	}
-	if k.Token == "" {
-		return errors.New("QUEEN_RAFT_TOKEN is not set: it is the secret that every node of a cluster has to know " +
-			"before another one speaks with it")
+	if cluster.Token == "" {
+		return errors.New("QUEEN_RAFT_TOKEN is not set: it is the shared secret that authenticates cluster nodes")
 	}
-	if k.Listen == "" {
+	if cluster.Listen == "" {
 		port := defaultRaftPort
-		if _, own, err := net.SplitHostPort(k.Self.Raft); err == nil {
-			port = own
+		if _, selfPort, err := net.SplitHostPort(cluster.Self.Raft); err == nil {
+			port = selfPort
 		}
-		k.Listen = net.JoinHostPort("0.0.0.0", port)
+		cluster.Listen = net.JoinHostPort("0.0.0.0", port)
 	}
 	return nil
 }

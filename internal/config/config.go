@@ -1,9 +1,9 @@
-// Package config has the one table of settings (table.go): name, default, range, scope and
-// description of every QUEEN_* variable. Parsing, error messages, docs/settings.md and `queen
-// settings` all come from it. FromEnv reads an environment once, at boot.
+// Package config defines all settings in one table (table.go): name, default, range, scope and
+// description. Parsing, error messages, docs/settings.md and `queen settings` are derived from it.
+// FromEnv reads the environment once, at startup.
 //
-// It imports no other package of Queen, reads no file and takes no flag. It only says which values
-// are allowed; what they do is explained where they are used. Read table.go next.
+// The package reads no files or flags. It only validates values; their effects are documented where
+// they are used.
 package config
 
 import (
@@ -12,7 +12,7 @@ import (
 	"queen/internal/secret"
 )
 
-// Config has all settings of a process, read once at boot from its environment.
+// Config holds all settings of a process.
 type Config struct {
 	Port    int    // PORT, 6632; 0 = the system picks a free one
 	Bind    string // QUEEN_BIND_ADDR, 0.0.0.0
@@ -22,14 +22,14 @@ type Config struct {
 	LogJSON bool   // QUEEN_LOG_FORMAT=json
 	// EncryptionKey is QUEEN_ENCRYPTION_KEY, 64 hex digits; unset = payloads are not encrypted.
 	EncryptionKey secret.String
-	Cluster       *Cluster // nil: this node is alone
+	Cluster       *Cluster // nil in single-node mode
 	Sink          *Sink    // nil: QUEEN_S3_EMBEDDED is off
 	Warnings      []string
 }
 
-// Cluster is what makes a node one of several (contract R3).
+// Cluster holds the settings of a cluster member (contract R3).
 type Cluster struct {
-	Self   Peer          // the addresses at which others reach this node; empty if no setting names it
+	Self   Peer          // this node's advertised addresses; empty if it is not in Peers
 	Peers  []Peer        // QUEEN_RAFT_PEERS
 	Join   bool          // QUEEN_RAFT_JOIN
 	Listen string        // QUEEN_RAFT_LISTEN
@@ -37,7 +37,7 @@ type Cluster struct {
 	TLS    TLS           // QUEEN_RAFT_TLS_*: all three are set, or none
 }
 
-// TLS names the files with which nodes speak TLS with each other, in PEM.
+// TLS holds the paths of the PEM files for TLS between nodes.
 type TLS struct{ Cert, Key, CA string }
 
 // Peer is one node of a cluster.
@@ -46,7 +46,7 @@ type Peer struct {
 	Raft, HTTP string // host:port
 }
 
-// Sink has the settings of one mirror of queues to a bucket (contract S11).
+// Sink holds the settings of one S3 sink (contract S11).
 type Sink struct {
 	Tenant string // the default tenant for the environment's sink
 	Name   string // QUEEN_S3_SINK, default
@@ -57,7 +57,7 @@ type Sink struct {
 	Endpoint, Region, Bucket, Prefix string
 	AccessKey                        string
 	SecretKey, SessionToken          secret.String
-	Ambient                          bool // no key is given: the process's own AWS credentials are used (contract B11)
+	Ambient                          bool // use the default AWS credential chain (contract B11)
 	PathStyle                        bool
 	SSE, SSEKMSKeyID                 string
 

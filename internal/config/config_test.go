@@ -16,9 +16,9 @@ import (
 	"queen/internal/secret"
 )
 
-// sinkEnv returns the fewest settings that a sink needs, plus more.
-func sinkEnv(more ...string) []string {
-	return append(more, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://minio:9000",
+// sinkEnv returns the minimal sink settings, preceded by overrides.
+func sinkEnv(overrides ...string) []string {
+	return append(overrides, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://minio:9000",
 		"QUEEN_S3_REGION=us-east-1", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen",
 		"QUEEN_S3_SECRET_KEY=hunter2hunter2",
 		"HOSTNAME=pod-7")
@@ -57,7 +57,7 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-func secured(t TLS) func(*Config) {
+func withTLS(t TLS) func(*Config) {
 	return func(c *Config) { c.Cluster = &Cluster{Listen: "a:1", Token: "raftsecret", TLS: t} }
 }
 
@@ -81,12 +81,12 @@ func TestEverySetting(t *testing.T) {
 			c.Cluster = &Cluster{Listen: "127.0.0.1:9", Token: "raftsecret"}
 		}},
 		"QUEEN_RAFT_TOKEN":     {"raftsecret": func(*Config) {}},
-		"QUEEN_RAFT_TLS_CERT":  {"/a/c.pem": secured(TLS{"/a/c.pem", "f", "f"})},
-		"QUEEN_RAFT_TLS_KEY":   {"k": secured(TLS{"f", "k", "f"})},
-		"QUEEN_RAFT_TLS_CA":    {"ca": secured(TLS{"f", "f", "ca"})},
+		"QUEEN_RAFT_TLS_CERT":  {"/a/c.pem": withTLS(TLS{"/a/c.pem", "f", "f"})},
+		"QUEEN_RAFT_TLS_KEY":   {"k": withTLS(TLS{"f", "k", "f"})},
+		"QUEEN_RAFT_TLS_CA":    {"ca": withTLS(TLS{"f", "f", "ca"})},
 		"QUEEN_BIND_ADDR":      {"127.0.0.1": func(c *Config) { c.Bind = "127.0.0.1" }},
 		"QUEEN_RAFT_DIR":       {" /data ": func(c *Config) { c.Dir = "/data" }},
-		"QUEEN_RAFT_NODE_ID":   {"3": node(3), "ordinal": node(8), "Ordinal": node(8)},
+		"QUEEN_RAFT_NODE_ID":   {"3": withNodeID(3), "ordinal": withNodeID(8), "Ordinal": withNodeID(8)},
 		"QUEEN_MAX_BODY_BYTES": {"50331648": func(c *Config) { c.MaxBody = 48 << 20 }},
 		"QUEEN_ENCRYPTION_KEY": {" " + encryptionKey: func(c *Config) {
 			c.EncryptionKey = secret.String(encryptionKey)
@@ -112,36 +112,37 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_S3_SESSION_TOKEN": {"t=1": func(c *Config) { c.Sink.SessionToken = "t=1" }},
 		"QUEEN_S3_PREFIX":        {"//a/b/": func(c *Config) { c.Sink.Prefix = "a/b" }},
 		"QUEEN_S3_PATH_STYLE":    {"true": func(c *Config) { c.Sink.PathStyle = true }, "No": func(*Config) {}},
-		"QUEEN_S3_SSE": {"aes256": func(c *Config) { c.Sink.SSE = "AES256" }, "KMS": func(c *Config) {
-			c.Sink.SSE = "aws:kms"
-		}},
-		"QUEEN_S3_SSE_KMS_KEY_ID": {"key-1": func(c *Config) {
-			c.Sink.SSE, c.Sink.SSEKMSKeyID = "aws:kms", "key-1"
-		}},
-		"QUEEN_S3_SINK": {
-			"a.B_c-9": func(c *Config) { c.Sink.Name = "a.B_c-9" }, strings.Repeat("s", 64): func(c *Config) {
-				c.Sink.Name = strings.Repeat("s", 64)
-			},
+		"QUEEN_S3_SSE": {
+			"aes256": func(c *Config) { c.Sink.SSE = "AES256" },
+			"KMS":    func(c *Config) { c.Sink.SSE = "aws:kms" },
 		},
-		"QUEEN_S3_FORMAT": {"NDJSON": func(*Config) {}, "json": func(*Config) {}, "Parquet": func(c *Config) {
-			c.Sink.Format = "parquet"
-		}},
+		"QUEEN_S3_SSE_KMS_KEY_ID": {"key-1": func(c *Config) { c.Sink.SSE, c.Sink.SSEKMSKeyID = "aws:kms", "key-1" }},
+		"QUEEN_S3_SINK": {
+			"a.B_c-9":               func(c *Config) { c.Sink.Name = "a.B_c-9" },
+			strings.Repeat("s", 64): func(c *Config) { c.Sink.Name = strings.Repeat("s", 64) },
+		},
+		"QUEEN_S3_FORMAT": {
+			"NDJSON":  func(*Config) {},
+			"json":    func(*Config) {},
+			"Parquet": func(c *Config) { c.Sink.Format = "parquet" },
+		},
 		"QUEEN_S3_COMPRESSION": {
-			"gz": func(c *Config) { c.Sink.Compression = "gzip" }, "OFF": func(c *Config) {
-				c.Sink.Compression = "none"
-			},
-			"zst": func(*Config) {}, "none": func(c *Config) { c.Sink.Compression = "none" }},
+			"gz":   func(c *Config) { c.Sink.Compression = "gzip" },
+			"OFF":  func(c *Config) { c.Sink.Compression = "none" },
+			"zst":  func(*Config) {},
+			"none": func(c *Config) { c.Sink.Compression = "none" },
+		},
 		"QUEEN_S3_PARQUET_CODEC": {"snap": func(c *Config) { c.Sink.ParquetCodec = "snappy" }, "zst": func(*Config) {}},
 		"QUEEN_S3_LAYOUT": {
-			"Merged": func(*Config) {}, "per_partition": layout("per-partition"),
-			"PerPartition": layout("per-partition"),
+			"Merged": func(*Config) {}, "per_partition": withLayout("per-partition"),
+			"PerPartition": withLayout("per-partition"),
 		},
 		"QUEEN_S3_ALIGN": {
-			"daily": align("day"), "off": align("none"), "hourly": align("hour"), "none": align("none"),
+			"daily": withAlign("day"), "off": withAlign("none"), "hourly": withAlign("hour"), "none": withAlign("none"),
 		},
 		"QUEEN_S3_START": {
-			"beginning": start("earliest"), "now": start("latest"), "END": start("latest"),
-			"Earliest": start("earliest"),
+			"beginning": withStart("earliest"), "now": withStart("latest"), "END": withStart("latest"),
+			"Earliest": withStart("earliest"),
 		},
 		"QUEEN_S3_TARGET_MB":     {"5120": func(c *Config) { c.Sink.TargetBytes = 5120 << 20 }},
 		"QUEEN_S3_MAX_WINDOW_MS": {"10000": func(c *Config) { c.Sink.MaxWindow = 10 * time.Second }},
@@ -154,12 +155,11 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_S3_LEASE_TTL_MS":  {"1000": func(c *Config) { c.Sink.LeaseTTL = time.Second }},
 		"QUEEN_S3_MULTIPART_THRESHOLD_MB": {
 			"5": func(c *Config) { c.Sink.MultipartThreshold = 5 << 20 }},
-		"QUEEN_S3_CHECKPOINT_EVERY": {"7": func(c *Config) {
-			c.Sink.CheckpointEvery = 7
-		}},
-		"QUEEN_S3_INSTANCE": {"a": func(c *Config) { c.Sink.Instance = "a/node-1" }, "a/node-1": func(c *Config) {
-			c.Sink.Instance = "a/node-1"
-		}},
+		"QUEEN_S3_CHECKPOINT_EVERY": {"7": func(c *Config) { c.Sink.CheckpointEvery = 7 }},
+		"QUEEN_S3_INSTANCE": {
+			"a":        func(c *Config) { c.Sink.Instance = "a/node-1" },
+			"a/node-1": func(c *Config) { c.Sink.Instance = "a/node-1" },
+		},
 		"QUEEN_S3_CRASH_AT": {
 			"Mid_Upload": func(c *Config) { c.Sink.CrashAt = "mid_upload" }, "off": func(*Config) {},
 			"none": func(*Config) {},
@@ -197,19 +197,19 @@ func TestEverySetting(t *testing.T) {
 	}
 }
 
-func node(id int) func(*Config) {
+func withNodeID(id int) func(*Config) {
 	return func(c *Config) { c.NodeID, c.Sink.Instance = id, fmt.Sprintf("node-%d@pod-7", id) }
 }
-func align(to string) func(*Config) { return func(c *Config) { c.Sink.Align = to } }
+func withAlign(to string) func(*Config) { return func(c *Config) { c.Sink.Align = to } }
 
-func layout(to string) func(*Config) { return func(c *Config) { c.Sink.Layout = to } }
-func start(at string) func(*Config)  { return func(c *Config) { c.Sink.Start = at } }
+func withLayout(to string) func(*Config) { return func(c *Config) { c.Sink.Layout = to } }
+func withStart(at string) func(*Config)  { return func(c *Config) { c.Sink.Start = at } }
 func noSink(c *Config) {
 	c.Sink = nil
 	c.Warnings = []string{"QUEEN_S3_QUEUES is set, but QUEEN_S3_EMBEDDED is not true: the sink does not run"}
 }
 
-func TestSecretShowsNothing(t *testing.T) {
+func TestSecretsAreNeverPrinted(t *testing.T) {
 	c, err := FromEnv(sinkEnv("QUEEN_RAFT_LISTEN=a:1", "QUEEN_RAFT_TOKEN=hunter2",
 		"QUEEN_ENCRYPTION_KEY="+encryptionKey))
 	if err != nil {
@@ -220,13 +220,14 @@ func TestSecretShowsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	text, _ := c.Sink.SecretKey.MarshalText()
-	shown := fmt.Sprintf("%v %+v %#v %+v %#v %s %q %x %X %d %v",
-		*c.Sink, *c.Sink, *c.Sink, c, c, c.Sink.SecretKey, c.Sink.SecretKey, c.Sink.SecretKey,
-		c.Sink.SecretKey, c.Sink.SecretKey, []any{c.Sink.SecretKey}) + fmt.Sprintf("%v %+v %#v", *c.Cluster, *c.Cluster,
-		*c.Cluster) + string(j) + string(text) + c.Sink.SecretKey.String() + c.Sink.SecretKey.GoString()
+	key := c.Sink.SecretKey
+	shown := fmt.Sprintf("%v %+v %#v %+v %#v", *c.Sink, *c.Sink, *c.Sink, c, c) +
+		fmt.Sprintf("%s %q %x %X %d %v", key, key, key, key, key, []any{key}) +
+		fmt.Sprintf("%v %+v %#v", *c.Cluster, *c.Cluster, *c.Cluster) +
+		string(j) + string(text) + key.String() + key.GoString()
 	for _, leak := range []string{"hunter2", "68756e74", "68756E74", encryptionKey[:16]} {
 		if strings.Contains(shown, leak) {
-			t.Errorf("the secret shows as %s in %s", leak, shown)
+			t.Errorf("the secret leaks as %s in %s", leak, shown)
 		}
 	}
 	if c.Sink.SecretKey.Reveal() != "hunter2hunter2" || !c.Sink.SecretKey.Set() {
@@ -260,7 +261,7 @@ func TestDocsAreGenerated(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(Markdown(), string(got)); d != "" {
-		t.Errorf("docs/settings.md is not what the table says (make generate):\n%s", d)
+		t.Errorf("docs/settings.md is out of date (run make generate):\n%s", d)
 	}
 	table := Table()
 	for _, s := range Settings() {

@@ -10,45 +10,46 @@ func Markdown() string {
 	var b strings.Builder
 	b.WriteString(`# Settings
 
-Generated from the table in package config by ` + "`make generate`" + `; edit that table, not this page. ` +
-		"`queen settings`" + ` prints the same.
+Generated from the table in internal/config by ` + "`make generate`" + `; edit that table, not this page.
+` + "`queen settings`" + ` prints the same information.
 
-Every setting is an environment variable, read once, at boot. Spaces around a value are dropped, a blank value counts as unset, and
-values that are one of a list ignore case. A setting that is missing or wrong ends the boot with one line that names it, and exit
-code 78. A ` + "`QUEEN_*`" + ` variable that is none of these gets one warning with the nearest name.
+Every setting is an environment variable that is read once, at startup. Values are trimmed, a blank
+value counts as unset, and enumerated values are case-insensitive. If a setting is missing or invalid,
+Queen logs one line that names it and exits with code 78. An unknown ` + "`QUEEN_*`" + ` variable causes a
+warning that suggests the closest name.
 `)
 	scope := Scope("")
 	for _, s := range Settings() {
 		if s.Scope != scope {
 			scope = s.Scope
-			fmt.Fprintf(&b, "\n## %s\n\n%s\n\n| variable | default | values | what it is |\n|---|---|---|---|\n",
-				title(scope), about(scope))
+			fmt.Fprintf(&b, "\n## %s\n\n%s\n\n| variable | default | values | description |\n|---|---|---|---|\n",
+				scopeTitle(scope), scopeDescription(scope))
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", s.Env, s.defaultText("`"), s.valuesText("`"), s.purposeText())
 	}
 	return b.String()
 }
 
-// Table is the text of `queen settings`: one paragraph for each setting, fit for a terminal.
+// Table returns the output of `queen settings`: one plain-text paragraph per setting.
 func Table() string {
 	var b strings.Builder
 	scope := Scope("")
 	for _, s := range Settings() {
 		if s.Scope != scope {
 			scope = s.Scope
-			fmt.Fprintf(&b, "%s\n%s\n\n", strings.ToUpper(title(scope)), about(scope))
+			fmt.Fprintf(&b, "%s\n%s\n\n", strings.ToUpper(scopeTitle(scope)), scopeDescription(scope))
 		}
 		fmt.Fprintf(&b, "  %s\n      %s\n      default %s; values %s\n",
 			s.Env, s.Purpose, s.defaultText(""), s.valuesText(""))
 		for _, o := range s.Options {
-			fmt.Fprintf(&b, "        %s %s\n", o.Value, o.meansText())
+			fmt.Fprintf(&b, "        %s %s\n", o.Value, o.describe())
 		}
 		b.WriteString("\n")
 	}
 	return b.String()
 }
 
-func title(s Scope) string {
+func scopeTitle(s Scope) string {
 	switch s {
 	case Broker:
 		return "The broker"
@@ -60,40 +61,40 @@ func title(s Scope) string {
 	return "The sink: this node"
 }
 
-func about(s Scope) string {
+func scopeDescription(s Scope) string {
 	switch s {
 	case Broker:
-		return "Read always."
+		return "These settings always apply."
 	case Process:
-		return "Read when QUEEN_S3_EMBEDDED is true, like everything below."
+		return "These and all following settings apply only when QUEEN_S3_EMBEDDED is true."
 	case PerSink:
-		return "What one mirror is told: QUEEN_S3_EMBEDDED starts the sink, QUEEN_S3_QUEUES says what it mirrors."
+		return "Settings of one sink. QUEEN_S3_EMBEDDED starts it, and QUEEN_S3_QUEUES selects its queues."
 	}
 	return "Shared by every sink of the node."
 }
 
-func (s *Setting) defaultText(mark string) string {
+func (s *Setting) defaultText(quote string) string {
 	switch {
 	case s.Required:
 		return "required"
-	case s.Shown != "":
-		return s.Shown
+	case s.DefaultDoc != "":
+		return s.DefaultDoc
 	case s.Default == "":
 		return "unset"
 	}
-	return mark + s.Default + mark
+	return quote + s.Default + quote
 }
 
-func (s *Setting) valuesText(mark string) string {
+func (s *Setting) valuesText(quote string) string {
 	switch s.Kind {
 	case Number:
 		return fmt.Sprintf("%d to %d", s.Min, s.Max)
 	case Boolean:
-		return mark + "true" + mark + " or " + mark + "false" + mark
+		return quote + "true" + quote + " or " + quote + "false" + quote
 	case Choice:
 		var names []string
 		for _, o := range s.Options {
-			names = append(names, mark+o.Value+mark)
+			names = append(names, quote+o.Value+quote)
 		}
 		return strings.Join(names, ", ")
 	}
@@ -103,23 +104,23 @@ func (s *Setting) valuesText(mark string) string {
 // purposeText is the purpose as a sentence, followed by what each value means.
 func (s *Setting) purposeText() string {
 	text := strings.ToUpper(s.Purpose[:1]) + s.Purpose[1:]
-	var means []string
+	var clauses []string
 	for _, o := range s.Options {
-		means = append(means, "`"+o.Value+"` "+o.meansText())
+		clauses = append(clauses, "`"+o.Value+"` "+o.describe())
 	}
-	if len(means) > 0 {
-		text += ": " + strings.Join(means, ", ")
+	if len(clauses) > 0 {
+		text += ": " + strings.Join(clauses, ", ")
 	}
 	return strings.ReplaceAll(text, "|", "\\|")
 }
 
-func (o Option) meansText() string {
-	text := o.Means
+func (o Option) describe() string {
+	text := o.Description
 	if len(o.Aliases) > 0 {
 		text += " (also " + strings.Join(o.Aliases, ", ") + ")"
 	}
-	if o.Absent != "" {
-		text += " (not available: " + o.Absent + ")"
+	if o.Unavailable != "" {
+		text += " (not available: " + o.Unavailable + ")"
 	}
 	return text
 }

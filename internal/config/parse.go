@@ -14,14 +14,13 @@ import (
 	"queen/internal/secret"
 )
 
-// ExitCode is the exit code of a boot that a bad setting ended.
+// ExitCode is the exit code for a missing or invalid setting (EX_CONFIG).
 const ExitCode = 78
 
-// Error is a setting that ends the boot. Its text is one line that names the variable. For a
-// setting of the sink, the line begins with why it matters (sink settings are read only when the
-// sink runs).
+// Error reports a missing or invalid setting, in one line that names the variable. Sink settings
+// are only read when the sink is enabled, so their errors have the prefix QUEEN_S3_EMBEDDED=true.
 type Error struct {
-	Sink    bool   // it is a setting of the sink
+	Sink    bool   // the setting belongs to the sink
 	Message string // without the prefix
 }
 
@@ -37,23 +36,23 @@ func (e *Error) Error() string {
 // environment is the environment of a process: trimmed values, blank ones left out.
 type environment map[string]string
 
-func read(environ []string) environment {
+func parseEnviron(environ []string) environment {
 	env := environment{}
 	for _, line := range environ {
 		name, value, ok := strings.Cut(line, "=")
-		if _, twice := env[name]; ok && !twice {
-			env[name] = strings.TrimSpace(value) // the first of two counts, as in os.Getenv
+		if _, seen := env[name]; ok && !seen {
+			env[name] = strings.TrimSpace(value) // the first occurrence wins, as in os.Getenv
 		}
 	}
 	maps.DeleteFunc(env, func(_, value string) bool { return value == "" })
 	return env
 }
 
-// FromEnv reads the settings from an environment in the form of os.Environ. Its error is an *Error:
-// the first setting, in the order of the table, that is missing or wrong. In that case the Config
-// has only the format of log lines.
+// FromEnv reads the settings from an environment in the form of os.Environ. It returns an *Error
+// for the first missing or invalid setting in table order. In that case only Config.LogJSON is set,
+// so that the error can be logged in the right format.
 func FromEnv(environ []string) (Config, error) {
-	env := read(environ)
+	env := parseEnviron(environ)
 	c, err := fromEnv(env)
 	if err != nil {
 		return Config{LogJSON: strings.EqualFold(env["QUEEN_LOG_FORMAT"], "json")}, err
@@ -63,10 +62,10 @@ func FromEnv(environ []string) (Config, error) {
 
 func fromEnv(env environment) (Config, error) {
 	c := Config{}
-	if err := refuseUnsafe(env); err != nil {
+	if err := rejectUnsafe(env); err != nil {
 		return Config{}, err
 	}
-	if err := c.fill(env, Broker); err != nil {
+	if err := c.load(env, Broker); err != nil {
 		return Config{}, &Error{Message: err.Error()}
 	}
 	if err := c.checkCluster(); err != nil {
@@ -76,36 +75,36 @@ func fromEnv(env environment) (Config, error) {
 	if c.Sink == nil {
 		return c, nil
 	}
-	if err := c.fillSink(env); err != nil {
+	if err := c.loadSink(env); err != nil {
 		return Config{}, &Error{Sink: true, Message: err.Error()}
 	}
 	return c, nil
 }
 
-func (c *Config) fillSink(env environment) error {
-	if err := refusePartitions(env); err != nil {
+func (c *Config) loadSink(env environment) error {
+	if err := rejectPartitions(env); err != nil {
 		return err
 	}
-	if err := needQueues(env); err != nil {
+	if err := requireQueues(env); err != nil {
 		return err
 	}
 	c.Sink.Tenant = record.DefaultTenant
-	if err := c.fill(env, Process, PerSink, Node); err != nil {
+	if err := c.load(env, Process, PerSink, Node); err != nil {
 		return err
 	}
 	if c.Sink.SSEKMSKeyID != "" && c.Sink.SSE != "aws:kms" {
 		return fmt.Errorf("QUEEN_S3_SSE_KMS_KEY_ID is set but QUEEN_S3_SSE is not aws:kms: the key id would be ignored")
 	}
-	if err := c.Sink.checkKeys(env); err != nil {
+	if err := c.Sink.resolveCredentials(env); err != nil {
 		return err
 	}
-	c.Sink.Instance = instance(c.Sink.Instance, c.NodeID, hostname(env))
+	c.Sink.Instance = instanceName(c.Sink.Instance, c.NodeID, hostname(env))
 	return nil
 }
 
-// needQueues returns an error if settings of the sink are set, but not QUEEN_S3_QUEUES, which turns
-// it on. It names the first of them.
-func needQueues(env environment) error {
+// requireQueues returns an error that names the first per-sink variable set without
+// QUEEN_S3_QUEUES.
+func requireQueues(env environment) error {
 	if _, ok := env["QUEEN_S3_QUEUES"]; ok {
 		return nil
 	}
@@ -118,11 +117,11 @@ func needQueues(env environment) error {
 	return nil
 }
 
-func (c *Config) fill(env environment, scopes ...Scope) error {
+func (c *Config) load(env environment, scopes ...Scope) error {
 	for _, s := range Settings() {
 		for _, scope := range scopes {
 			if s.Scope == scope {
-				if err := s.fill(c, env); err != nil {
+				if err := s.load(c, env); err != nil {
 					return err
 				}
 			}
@@ -131,7 +130,7 @@ func (c *Config) fill(env environment, scopes ...Scope) error {
 	return nil
 }
 
-func (s *Setting) fill(c *Config, env environment) error {
+func (s *Setting) load(c *Config, env environment) error {
 	v, ok := env[s.Env]
 	if !ok {
 		v = s.Default
@@ -145,16 +144,16 @@ func (s *Setting) fill(c *Config, env environment) error {
 	if s.parse != nil {
 		return s.parse(s, c, env, v)
 	}
-	return s.store(s.into(c), v)
+	return s.store(s.field(c), v)
 }
 
-// store parses v by the type of the field it goes to.
+// store parses v according to the type of field, and assigns it.
 func (s *Setting) store(field any, v string) error {
 	switch f := field.(type) {
 	case *secret.String:
 		*f = secret.String(v)
 	case *bool:
-		b, err := s.boolean(v)
+		b, err := s.parseBool(v)
 		*f = b
 		return err
 	case *string:
@@ -162,26 +161,26 @@ func (s *Setting) store(field any, v string) error {
 			*f = v
 			return nil
 		}
-		o, err := s.choose(v)
+		o, err := s.parseChoice(v)
 		*f = o
 		return err
 	case *int:
-		n, err := s.number(v)
+		n, err := s.parseNumber(v)
 		*f = int(n)
 		return err
 	case *int64:
-		n, err := s.number(v)
+		n, err := s.parseNumber(v)
 		*f = n * s.Unit
 		return err
 	case *time.Duration:
-		n, err := s.number(v)
+		n, err := s.parseNumber(v)
 		*f = time.Duration(n * s.Unit)
 		return err
 	}
 	return nil
 }
 
-func (s *Setting) number(v string) (int64, error) {
+func (s *Setting) parseNumber(v string) (int64, error) {
 	n, err := strconv.ParseInt(v, 10, 64)
 	if err != nil && errors.Is(err, strconv.ErrRange) {
 		n = math.MaxInt64
@@ -203,7 +202,7 @@ func (s *Setting) number(v string) (int64, error) {
 	return n, nil
 }
 
-func (s *Setting) boolean(v string) (bool, error) {
+func (s *Setting) parseBool(v string) (bool, error) {
 	switch strings.ToLower(v) {
 	case "true", "1", "yes", "on":
 		return true, nil
@@ -213,29 +212,29 @@ func (s *Setting) boolean(v string) (bool, error) {
 	return false, fmt.Errorf("%s=%s is not a boolean: use true or false. It is %s", s.Env, oneLine(v), s.Purpose)
 }
 
-func (s *Setting) choose(v string) (string, error) {
+func (s *Setting) parseChoice(v string) (string, error) {
 	for _, o := range s.Options {
-		if !o.is(v) {
+		if !o.matches(v) {
 			continue
 		}
-		if o.Absent != "" {
-			return "", fmt.Errorf("%s=%s is not available: %s", s.Env, o.Value, o.Absent)
+		if o.Unavailable != "" {
+			return "", fmt.Errorf("%s=%s is not available: %s", s.Env, o.Value, o.Unavailable)
 		}
 		return o.Value, nil
 	}
-	var means []string
+	var clauses []string
 	for _, o := range s.Options {
-		clause := o.Value + " " + o.Means
-		if o.Absent != "" {
-			clause += " (not available: " + o.Absent + ")"
+		clause := o.Value + " " + o.Description
+		if o.Unavailable != "" {
+			clause += " (not available: " + o.Unavailable + ")"
 		}
-		means = append(means, clause)
+		clauses = append(clauses, clause)
 	}
 	return "", fmt.Errorf("%s=%s is not %s %s: %s",
-		s.Env, oneLine(v), article(s.Noun), s.Noun, strings.Join(means, ", "))
+		s.Env, oneLine(v), article(s.Noun), s.Noun, strings.Join(clauses, ", "))
 }
 
-func (o Option) is(v string) bool {
+func (o Option) matches(v string) bool {
 	for _, name := range append([]string{o.Value}, o.Aliases...) {
 		if strings.EqualFold(name, v) {
 			return true
@@ -251,7 +250,7 @@ func article(noun string) string {
 	return "a"
 }
 
-// oneLine quotes a value with control characters, so that an error message stays one line.
+// escapeMessage quotes a value with control characters, so that an error message stays one line.
 func oneLine(v string) string {
 	if strings.ContainsFunc(v, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return strconv.Quote(v)
@@ -259,9 +258,10 @@ func oneLine(v string) string {
 	return v
 }
 
-// instance returns this node's name in lease rows (contract S3). The default names node and host. A
-// given name gets /node-<id>, so that two nodes with the same environment never share it.
-func instance(given string, node int, host string) string {
+// instanceName returns this node's name in leases (contract S3). The default contains the node ID
+// and the host. A configured name gets the suffix /node-<id>, so that two nodes with the same
+// environment never share it.
+func instanceName(given string, node int, host string) string {
 	if given != "" {
 		suffix := fmt.Sprintf("/node-%d", node)
 		return strings.TrimSuffix(given, suffix) + suffix
@@ -269,7 +269,7 @@ func instance(given string, node int, host string) string {
 	return fmt.Sprintf("node-%d@%s", node, host)
 }
 
-// hostname returns HOSTNAME, else what the system says, else localhost.
+// hostname returns HOSTNAME, falling back to the system's host name and then to localhost.
 func hostname(env environment) string {
 	if host := env["HOSTNAME"]; host != "" {
 		return host

@@ -9,9 +9,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// An invalid setting is refused with exactly this text. Each case comes before the fewest settings
-// that a sink needs, so it takes effect.
-func TestRefusals(t *testing.T) {
+// An invalid setting is rejected with exactly this message. Each case overrides the minimal sink
+// settings.
+func TestInvalidSettingsAreRejected(t *testing.T) {
 	const sink = "QUEEN_S3_EMBEDDED=true: "
 	long := strings.Repeat("s", 65)
 	for _, c := range []struct{ env, want string }{
@@ -42,7 +42,8 @@ func TestRefusals(t *testing.T) {
 		{"QUEEN_S3_PATH_STYLE=maybe", sink + "QUEEN_S3_PATH_STYLE=maybe is not a boolean: use true or false. It is *"},
 		{"QUEEN_S3_EMBEDDED=ja", "QUEEN_S3_EMBEDDED=ja is not a boolean: use true or false. It is *"},
 		{"QUEEN_S3_FORMAT=csv",
-			sink + "QUEEN_S3_FORMAT=csv is not a format: jsonl is one JSON line a record, parquet is a column file"},
+			sink + "QUEEN_S3_FORMAT=csv is not a format: jsonl is one JSON line per record, " +
+				"parquet is a columnar format"},
 		{"QUEEN_S3_COMPRESSION=snappy",
 			sink + "QUEEN_S3_COMPRESSION=snappy is not a codec: zstd *QUEEN_S3_PARQUET_CODEC"},
 		{"QUEEN_S3_PARQUET_CODEC=gzip", sink + "QUEEN_S3_PARQUET_CODEC=gzip is not a codec: zstd *"},
@@ -109,39 +110,39 @@ func TestRefusals(t *testing.T) {
 		{"QUEEN_RAFT_NODE_ID=0", "QUEEN_RAFT_NODE_ID=0 is outside 1..=2147483647. It is *"},
 		{"QUEEN_RAFT_NODE_ID=one", "QUEEN_RAFT_NODE_ID=one is not a whole number. It is *"},
 		{"QUEEN_LOG_FORMAT=xml",
-			"QUEEN_LOG_FORMAT=xml is not a log format: text is one readable line an event, " +
-				"json is one JSON object an event"},
+			"QUEEN_LOG_FORMAT=xml is not a log format: text is one readable line per event, " +
+				"json is one JSON object per event"},
 		{"QUEEN_RAFT_TLS_KEY=k",
-			"QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_KEY and QUEEN_RAFT_TLS_CA belong together: not set: " +
+			"QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_KEY and QUEEN_RAFT_TLS_CA must be set together; missing: " +
 				"QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_CA"},
-		{"QUEEN_RAFT_PEERS=1=a/b,2=c/d", `QUEEN_RAFT_PEERS: "1=a/b": the raft address "a" is no host:port`},
+		{"QUEEN_RAFT_PEERS=1=a/b,2=c/d", `QUEEN_RAFT_PEERS: "1=a/b": the raft address "a" is not host:port`},
 		{"QUEEN_RAFT_PEERS= , ", "QUEEN_RAFT_PEERS=, names no node"},
-		{"QUEEN_RAFT_PEERS=1=a:1/ b:2", `QUEEN_RAFT_PEERS: "1=a:1/ b:2": the HTTP address " b:2" is no host:port`},
+		{"QUEEN_RAFT_PEERS=1=a:1/ b:2", `QUEEN_RAFT_PEERS: "1=a:1/ b:2": the HTTP address " b:2" is not host:port`},
 		{"QUEEN_RAFT_PEERS=1=a:1", `QUEEN_RAFT_PEERS: "1=a:1" is not id=host:raftport/host:httpport`},
 		{"QUEEN_RAFT_PEERS=x=a:1/b:2",
-			`QUEEN_RAFT_PEERS: "x=a:1/b:2": "x" is no node id, it must be a whole number from 1`},
+			`QUEEN_RAFT_PEERS: "x=a:1/b:2": "x" is not a valid node ID: use a positive integer`},
 		{"QUEEN_RAFT_PEERS=1=a:1/b:2,1=c:1/d:2", "QUEEN_RAFT_PEERS names node 1 twice"},
-		{"QUEEN_RAFT_PEERS=1=a:1/b:2,2=a:1/d:2", "QUEEN_RAFT_PEERS gives node 1 and node 2 the raft address a:1"},
+		{"QUEEN_RAFT_PEERS=1=a:1/b:2,2=a:1/d:2", "QUEEN_RAFT_PEERS gives nodes 1 and 2 the same raft address a:1"},
 		{"QUEEN_RAFT_PEERS=2=a:1/b:2,3=c:1/d:2",
 			"QUEEN_RAFT_PEERS does not name this node, which is node 1 (QUEEN_RAFT_NODE_ID)"},
 		{"QUEEN_RAFT_PEERS=1=a:1/b:2,2=c:1/d:2",
-			"QUEEN_RAFT_TOKEN is not set: it is the secret that every node of a cluster has to know before another " +
-				"one speaks with it"},
+			"QUEEN_RAFT_TOKEN is not set: it is the shared secret that authenticates cluster nodes"},
 		{"QUEEN_RAFT_JOIN=true",
-			"QUEEN_RAFT_TOKEN is not set: it is the secret that every node of a cluster has to know before another " +
-				"one speaks with it"},
-		{"QUEEN_RAFT_LISTEN=nowhere", `QUEEN_RAFT_LISTEN="nowhere" is no host:port`},
+			"QUEEN_RAFT_TOKEN is not set: it is the shared secret that authenticates cluster nodes"},
+		{"QUEEN_RAFT_LISTEN=nowhere", `QUEEN_RAFT_LISTEN="nowhere" is not host:port`},
 		{"QUEEN_ENCRYPTION_KEY=00hunter2", "QUEEN_ENCRYPTION_KEY is not 64 hex digits. It is *"},
 		{"QUEEN_ENCRYPTION_KEY=" + encryptionKey + "0hunter2", "QUEEN_ENCRYPTION_KEY is not 64 hex digits. It is *"},
 		{"QUEEN_ENCRYPTION_KEY=" + encryptionKey[2:], "QUEEN_ENCRYPTION_KEY is not 64 hex digits. It is *"},
-		{"JWT_ENABLED=true", "JWT_ENABLED is set, and this build does not check tokens: it would serve everyone"},
+		{"JWT_ENABLED=true",
+			"JWT_ENABLED is set, but this build does not support authentication: " +
+				"unset it to run without access control"},
 	} {
 		t.Run(c.env, func(t *testing.T) {
 			_, err := FromEnv(sinkEnv(c.env))
 			if err == nil {
-				t.Fatal("not refused")
+				t.Fatal("got no error")
 			}
-			if !like(c.want, err.Error()) || strings.Contains(err.Error(), "\n") ||
+			if !matchGlob(c.want, err.Error()) || strings.Contains(err.Error(), "\n") ||
 				strings.Contains(err.Error(), "hunter2") {
 				t.Errorf("\n got %s\nwant %s", err, c.want)
 			}
@@ -157,8 +158,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// like compares a text with a pattern in which `*` stands for anything.
-func like(pattern, text string) bool {
+// matchGlob compares a text with a pattern in which `*` stands for anything.
+func matchGlob(pattern, text string) bool {
 	parts := strings.Split(pattern, "*")
 	if !strings.HasPrefix(text, parts[0]) {
 		return false
@@ -174,8 +175,8 @@ func like(pattern, text string) bool {
 }
 
 // B11: without configured keys, the credentials of the process are used. If only one of the two
-// keys is set, the configuration is refused.
-func TestKeysGivenByHalf(t *testing.T) {
+// keys is set, the configuration is rejected.
+func TestIncompleteCredentialsAreRejected(t *testing.T) {
 	none := []string{"QUEEN_S3_ACCESS_KEY=", "QUEEN_S3_SECRET_KEY="}
 	for _, c := range []struct {
 		env  []string
@@ -198,12 +199,12 @@ func TestKeysGivenByHalf(t *testing.T) {
 		switch {
 		case c.want == "" && (err != nil || !got.Sink.Ambient):
 			t.Errorf("%q: %v", c.env, err)
-		case c.want != "" && (err == nil || !like("QUEEN_S3_EMBEDDED=true: "+c.want, err.Error()) ||
+		case c.want != "" && (err == nil || !matchGlob("QUEEN_S3_EMBEDDED=true: "+c.want, err.Error()) ||
 			strings.Contains(err.Error(), "hunter2")):
 			t.Errorf("%q: %v", c.env, err)
 		}
 	}
-	// configured keys leave nothing to look for
+	// With configured keys, the AWS variables are ignored.
 	given, err := FromEnv(sinkEnv("QUEEN_S3_SESSION_TOKEN=t", "AWS_ACCESS_KEY_ID=a"))
 	if err != nil || given.Sink.Ambient || given.Sink.SessionToken.Reveal() != "t" {
 		t.Errorf("given keys: %+v %v", given.Sink, err)
@@ -219,10 +220,10 @@ func TestWarnings(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{
-		"JWT_ISSUER is set, but this build has nothing that it would change: ignored",
-		"QUEEN_RAFT_ELECTION_MS is set, but this build has nothing that it would change: ignored",
-		"QUEEN_RAFT_REPLICATOR is set, but this build has nothing that it would change: ignored",
-		"QUEEN_RAFT_SCRUB_ROWS is set, but this build has nothing that it would change: ignored",
+		"JWT_ISSUER is not supported by this build, and is ignored",
+		"QUEEN_RAFT_ELECTION_MS is not supported by this build, and is ignored",
+		"QUEEN_RAFT_REPLICATOR is not supported by this build, and is ignored",
+		"QUEEN_RAFT_SCRUB_ROWS is not supported by this build, and is ignored",
 		"QUEEN_S3_BUKET is not a setting, and is ignored; did you mean QUEEN_S3_BUCKET?",
 		"QUEEN_S3_LISTEN and QUEEN_S3_LOG_FORMAT belonged to the standalone sink: ignored",
 	}
@@ -232,7 +233,7 @@ func TestWarnings(t *testing.T) {
 }
 
 // A Service named queen, or queen-proxy, puts these variables into every pod of its namespace.
-func TestVariablesOfKubernetes(t *testing.T) {
+func TestKubernetesVarsCauseNoWarning(t *testing.T) {
 	c, err := FromEnv([]string{
 		"QUEEN_SERVICE_HOST=10.0.0.1", "QUEEN_SERVICE_PORT=6632", "QUEEN_SERVICE_PORT_HTTP=6632",
 		"QUEEN_PORT=tcp://10.0.0.1:6632",
@@ -245,20 +246,20 @@ func TestVariablesOfKubernetes(t *testing.T) {
 		t.Errorf("%q %v", c.Warnings, err)
 	}
 	for _, s := range Settings() {
-		if isOfService(s.Env, s.Default) {
+		if isKubernetesVar(s.Env, s.Default) {
 			t.Errorf("the setting %s looks like a variable of Kubernetes", s.Env)
 		}
 	}
 }
 
-func TestNearest(t *testing.T) {
+func TestClosestSetting(t *testing.T) {
 	for name, want := range map[string]string{
 		"QUEEN_S3_BUKET": "QUEEN_S3_BUCKET", "QUEEN_RAFT_DIRR": "QUEEN_RAFT_DIR",
 		"QUEEN_S3_TARGET_SIZE": "QUEEN_S3_TARGET_MB", "QUEEN_BINDADDR": "QUEEN_BIND_ADDR",
 		"QUEEN_PORT": "PORT", "QUEEN_": "", "QUEEN_URL": "", "QUEEN_HOME": "", "QUEEN_S3_FOO": "",
 		"QUEEN_DASHBOARD_TITLE": "",
 	} {
-		if got := nearest(name); got != want {
+		if got := closestSetting(name); got != want {
 			t.Errorf("%s: %q, want %q", name, got, want)
 		}
 	}
@@ -271,18 +272,18 @@ func TestNearest(t *testing.T) {
 	}
 }
 
-func TestDistance(t *testing.T) {
+func TestEditDistance(t *testing.T) {
 	for _, c := range []struct {
 		a, b string
 		want int
 	}{{"", "", 0}, {"a", "", 1}, {"", "ab", 2}, {"kitten", "sitting", 3}, {"abc", "abc", 0}, {"abc", "acb", 2}} {
-		if got := distance(c.a, c.b); got != c.want {
+		if got := editDistance(c.a, c.b); got != c.want {
 			t.Errorf("%q %q: %d", c.a, c.b, got)
 		}
 	}
 }
 
-// FuzzFromEnv checks that no value of a variable makes a refusal or a warning show a secret. In an
+// FuzzFromEnv checks that no value of a variable makes an error or a warning show a secret. In an
 // accepted configuration, every number is in its range, every choice is one of the table, and
 // nothing required is missing.
 func FuzzFromEnv(f *testing.F) {
@@ -290,18 +291,18 @@ func FuzzFromEnv(f *testing.F) {
 	f.Add("QUEEN_S3_PARTITIONS", "a:0..9,b")
 	f.Add("QUEEN_S3_PREFIX", "/a/./b")
 	f.Fuzz(func(t *testing.T, name, value string) {
-		// it stands for the secrets in sinkEnv
+		// "hunter2" marks the secrets in sinkEnv.
 		if strings.Contains(name, "=") || strings.Contains(name+value, "hunter2") {
 			return
 		}
 		c, err := FromEnv(sinkEnv(name + "=" + value))
-		said := c.Warnings
+		messages := c.Warnings
 		if err != nil {
-			said = append(said, err.Error())
+			messages = append(messages, err.Error())
 		}
-		for _, line := range said {
+		for _, line := range messages {
 			if strings.Contains(line, "hunter2") || strings.ContainsAny(line, "\n\r") {
-				t.Fatalf("not one line without the secret: %q", line)
+				t.Fatalf("message has a line break or leaks the secret: %q", line)
 			}
 		}
 		if err == nil && c.Sink != nil {
@@ -313,11 +314,11 @@ func FuzzFromEnv(f *testing.F) {
 // checkValues checks a configuration with a sink against the table.
 func checkValues(t *testing.T, c *Config) {
 	for _, s := range Settings() {
-		if s.into == nil {
+		if s.field == nil {
 			continue
 		}
 		var n int64
-		switch v := s.into(c).(type) {
+		switch v := s.field(c).(type) {
 		case *int:
 			n = int64(*v)
 		case *int64:

@@ -13,7 +13,7 @@ import (
 
 func parseNodeID(s *Setting, c *Config, env environment, v string) error {
 	if !strings.EqualFold(v, "ordinal") {
-		n, err := s.number(v)
+		n, err := s.parseNumber(v)
 		c.NodeID = int(n)
 		return err
 	}
@@ -28,8 +28,8 @@ func parseNodeID(s *Setting, c *Config, env environment, v string) error {
 	return nil
 }
 
-// parseEncryptionKey never repeats the value in an error: a key with one digit too many still gives
-// the key away.
+// parseEncryptionKey never includes the value in an error: a mistyped key still reveals the real
+// one.
 func parseEncryptionKey(s *Setting, c *Config, _ environment, v string) error {
 	if raw, err := hex.DecodeString(v); err != nil || len(raw) != 32 {
 		return fmt.Errorf("%s is not 64 hex digits. It is %s", s.Env, s.Purpose)
@@ -39,13 +39,13 @@ func parseEncryptionKey(s *Setting, c *Config, _ environment, v string) error {
 }
 
 func parseLogFormat(s *Setting, c *Config, _ environment, v string) error {
-	format, err := s.choose(v)
+	format, err := s.parseChoice(v)
 	c.LogJSON = format == "json"
 	return err
 }
 
 func parseEmbedded(s *Setting, c *Config, _ environment, v string) error {
-	on, err := s.boolean(v)
+	on, err := s.parseBool(v)
 	if on {
 		c.Sink = &Sink{}
 	}
@@ -113,8 +113,7 @@ func checkEndpoint(v string) (string, error) {
 	return scheme + "://" + host, nil
 }
 
-// hidePassword hides what comes before the host of an address, except for the scheme: it may be a
-// password.
+// hidePassword masks the user info of an address, which may contain a password.
 func hidePassword(v string) string {
 	at := strings.LastIndexByte(v, '@')
 	if at < 0 {
@@ -158,7 +157,7 @@ func parsePrefix(s *Setting, c *Config, _ environment, v string) error {
 }
 
 func parseSinkName(s *Setting, c *Config, _ environment, v string) error {
-	bad := strings.ContainsFunc(v, func(r rune) bool { return r > 0x7f || !strings.ContainsRune(nameBytes, r) })
+	bad := strings.ContainsFunc(v, func(r rune) bool { return r > 0x7f || !strings.ContainsRune(sinkNameChars, r) })
 	if bad || len(v) > 64 {
 		return fmt.Errorf(
 			"%s=%s is not a sink name: 1..=64 of [A-Za-z0-9._-]. It scopes the KV documents and is in no object key, "+
@@ -168,4 +167,4 @@ func parseSinkName(s *Setting, c *Config, _ environment, v string) error {
 	return nil
 }
 
-const nameBytes = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"
+const sinkNameChars = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"

@@ -1,10 +1,9 @@
-// Package exposition writes metrics in Prometheus' text format 0.0.4 as contract S12 wants it. The
-// library's own writer leaves out a family that has no samples yet, which looks to a dashboard like
-// a broker without a sink, and writes a bucket of one MiB as 1.048576e+06, which no query for
-// le="1048576" finds.
+// Package exposition writes metrics in the Prometheus text format 0.0.4, as contract S12 requires.
+// The client library's encoder is not used for two reasons. It omits families without samples, so a
+// dashboard cannot tell an idle sink from a missing one. It also writes a bucket bound of 1 MiB as
+// 1.048576e+06, which a query for le="1048576" does not match.
 //
-// It collects nothing and knows no metrics. It writes what it is given, and keeps the order of
-// families and labels.
+// The package only encodes. It preserves the order of families and labels.
 package exposition
 
 import (
@@ -21,20 +20,20 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// ContentType is what the text is served as.
+// ContentType is the media type of the output.
 const ContentType = "text/plain; version=0.0.4; charset=utf-8"
 
-// Write gathers and writes. A family that several gatherers have (one for each tenant) is written
-// once, where it came first, and its series are sorted by their labels. Its error is a gatherer's,
-// or the writer's, or names a family that gatherers have with two types.
+// Write gathers metrics and writes them to w. A family that several gatherers share (one per
+// tenant) is written once, at its first position, with its series sorted by labels. It is an error
+// if the gatherers disagree on the type of a family.
 func Write(w io.Writer, gatherers []prometheus.Gatherer) error {
-	families, err := join(gatherers)
+	families, err := gatherFamilies(gatherers)
 	if err != nil {
 		return err
 	}
 	var b bytes.Buffer
 	for _, f := range families {
-		if err := write(&b, f); err != nil {
+		if err := writeFamily(&b, f); err != nil {
 			return err
 		}
 	}
@@ -42,31 +41,32 @@ func Write(w io.Writer, gatherers []prometheus.Gatherer) error {
 	return err
 }
 
-// join merges families of the same name, in the order in which they first appear.
-func join(gatherers []prometheus.Gatherer) (all []*dto.MetricFamily, err error) {
-	at := map[string]*dto.MetricFamily{}
+// gatherFamilies merges families of the same name, in the order in which they first appear.
+func gatherFamilies(gatherers []prometheus.Gatherer) (all []*dto.MetricFamily, err error) {
+	byName := map[string]*dto.MetricFamily{}
 	for _, g := range gatherers {
 		families, err := g.Gather()
 		if err != nil {
 			return nil, fmt.Errorf("gather metrics: %w", err)
 		}
 		for _, f := range families {
-			first := at[f.GetName()]
-			if first == nil {
-				first = &dto.MetricFamily{Name: f.Name, Help: f.Help, Type: f.Type}
-				at[f.GetName()] = first
-				all = append(all, first)
+			merged := byName[f.GetName()]
+			if merged == nil {
+				merged = &dto.MetricFamily{Name: f.Name, Help: f.Help, Type: f.Type}
+				byName[f.GetName()] = merged
+				all = append(all, merged)
 			}
-			if first.GetType() != f.GetType() {
-				return nil, fmt.Errorf("metric %s is a %v and a %v", f.GetName(), first.GetType(), f.GetType())
+			if merged.GetType() != f.GetType() {
+				return nil, fmt.Errorf("metric %s has conflicting types %v and %v",
+					f.GetName(), merged.GetType(), f.GetType())
 			}
-			first.Metric = append(first.Metric, f.Metric...)
+			merged.Metric = append(merged.Metric, f.Metric...)
 		}
 	}
 	return all, nil
 }
 
-func write(b *bytes.Buffer, f *dto.MetricFamily) error {
+func writeFamily(b *bytes.Buffer, f *dto.MetricFamily) error {
 	name := f.GetName()
 	kind := strings.ToLower(f.GetType().String())
 	help := strings.NewReplacer(`\`, `\\`, "\n", `\n`).Replace(f.GetHelp())
@@ -77,26 +77,26 @@ func write(b *bytes.Buffer, f *dto.MetricFamily) error {
 	}
 	all := make([]series, 0, len(f.Metric))
 	for _, m := range f.Metric {
-		all = append(all, series{labels: labels(m.GetLabel()), metric: m})
+		all = append(all, series{labels: formatLabels(m.GetLabel()), metric: m})
 	}
 	slices.SortFunc(all, func(a, b series) int { return cmp.Compare(a.labels, b.labels) })
 	for _, s := range all {
 		switch f.GetType() {
 		case dto.MetricType_COUNTER:
-			sample(b, name, s.labels, s.metric.GetCounter().GetValue())
+			writeSample(b, name, s.labels, s.metric.GetCounter().GetValue())
 		case dto.MetricType_GAUGE:
-			sample(b, name, s.labels, s.metric.GetGauge().GetValue())
+			writeSample(b, name, s.labels, s.metric.GetGauge().GetValue())
 		case dto.MetricType_HISTOGRAM:
-			histogram(b, name, s.labels, s.metric.GetHistogram())
+			writeHistogram(b, name, s.labels, s.metric.GetHistogram())
 		default:
-			return fmt.Errorf("metric %s is a %s, which nothing here writes", name, kind)
+			return fmt.Errorf("metric %s has unsupported type %s", name, kind)
 		}
 	}
 	return nil
 }
 
-// labels returns the labels of a series, without braces.
-func labels(pairs []*dto.LabelPair) string {
+// formatLabels returns the labels of a series, without braces.
+func formatLabels(pairs []*dto.LabelPair) string {
 	escape := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
 	var b strings.Builder
 	for i, p := range pairs {
@@ -108,28 +108,29 @@ func labels(pairs []*dto.LabelPair) string {
 	return b.String()
 }
 
-func histogram(b *bytes.Buffer, name, labels string, h *dto.Histogram) {
+func writeHistogram(b *bytes.Buffer, name, labels string, h *dto.Histogram) {
 	le := func(bound string) string { return strings.TrimPrefix(labels+`,le="`+bound+`"`, ",") }
 	for _, bucket := range h.GetBucket() {
 		if !math.IsInf(bucket.GetUpperBound(), 1) {
-			sample(b, name+"_bucket", le(number(bucket.GetUpperBound())), float64(bucket.GetCumulativeCount()))
+			writeSample(b, name+"_bucket", le(formatNumber(bucket.GetUpperBound())),
+				float64(bucket.GetCumulativeCount()))
 		}
 	}
-	sample(b, name+"_bucket", le("+Inf"), float64(h.GetSampleCount()))
-	sample(b, name+"_sum", labels, h.GetSampleSum())
-	sample(b, name+"_count", labels, float64(h.GetSampleCount()))
+	writeSample(b, name+"_bucket", le("+Inf"), float64(h.GetSampleCount()))
+	writeSample(b, name+"_sum", labels, h.GetSampleSum())
+	writeSample(b, name+"_count", labels, float64(h.GetSampleCount()))
 }
 
-func sample(b *bytes.Buffer, name, labels string, v float64) {
+func writeSample(b *bytes.Buffer, name, labels string, v float64) {
 	b.WriteString(name)
 	if labels != "" {
 		b.WriteString("{" + labels + "}")
 	}
-	b.WriteString(" " + number(v) + "\n")
+	b.WriteString(" " + formatNumber(v) + "\n")
 }
 
-// number prints whole numbers as such, and an exponent only for huge values.
-func number(v float64) string {
+// formatNumber formats v, with an exponent only for huge values.
+func formatNumber(v float64) string {
 	if math.Abs(v) < 1e21 {
 		return strconv.FormatFloat(v, 'f', -1, 64)
 	}

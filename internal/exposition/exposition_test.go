@@ -13,16 +13,16 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// families is a Gatherer that returns itself.
-type families []*dto.MetricFamily
+// staticGatherer is a Gatherer that returns itself.
+type staticGatherer []*dto.MetricFamily
 
-func (f families) Gather() ([]*dto.MetricFamily, error) { return f, nil }
+func (f staticGatherer) Gather() ([]*dto.MetricFamily, error) { return f, nil }
 
-func gauge(name, help string, kind dto.MetricType, metrics ...*dto.Metric) *dto.MetricFamily {
+func newFamily(name, help string, kind dto.MetricType, metrics ...*dto.Metric) *dto.MetricFamily {
 	return &dto.MetricFamily{Name: &name, Help: &help, Type: &kind, Metric: metrics}
 }
 
-func value(v float64, labels ...string) *dto.Metric {
+func newGauge(v float64, labels ...string) *dto.Metric {
 	m := &dto.Metric{Gauge: &dto.Gauge{Value: &v}}
 	for i := 0; i < len(labels); i += 2 {
 		m.Label = append(m.Label, &dto.LabelPair{Name: &labels[i], Value: &labels[i+1]})
@@ -40,10 +40,10 @@ func TestWrite(t *testing.T) {
 	h.Observe(1 << 30)
 	var b bytes.Buffer
 	err := Write(&b, []prometheus.Gatherer{
-		families{gauge("empty", "nothing\nyet \\", dto.MetricType_COUNTER),
-			gauge("lag", "seconds", dto.MetricType_GAUGE, value(2.5, "tenant", "t2", "queue", "b"),
-				value(1e15, "tenant", "t2", "queue", "a\"\\\n"))},
-		families{gauge("lag", "seconds", dto.MetricType_GAUGE, value(-3, "queue", "z"))},
+		staticGatherer{newFamily("empty", "nothing\nyet \\", dto.MetricType_COUNTER),
+			newFamily("lag", "seconds", dto.MetricType_GAUGE, newGauge(2.5, "tenant", "t2", "queue", "b"),
+				newGauge(1e15, "tenant", "t2", "queue", "a\"\\\n"))},
+		staticGatherer{newFamily("lag", "seconds", dto.MetricType_GAUGE, newGauge(-3, "queue", "z"))},
 		r,
 	})
 	if err != nil {
@@ -67,7 +67,7 @@ size_count 2
 	if d := cmp.Diff(want, b.String()); d != "" {
 		t.Errorf("-want +got:\n%s", d)
 	}
-	parser := expfmt.NewTextParser(model.UTF8Validation) // a scraper must read what was meant
+	parser := expfmt.NewTextParser(model.UTF8Validation) // check that a scraper can parse the output
 	read, err := parser.TextToMetricFamilies(&b)
 	if err != nil {
 		t.Fatal(err)
@@ -80,17 +80,17 @@ size_count 2
 	}
 }
 
-func TestWriteRefuses(t *testing.T) {
+func TestWriteErrors(t *testing.T) {
 	broken := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return nil, errors.New("torn") })
-	for says, g := range map[string][]prometheus.Gatherer{
+	for want, g := range map[string][]prometheus.Gatherer{
 		"torn": {broken},
-		"lag is a GAUGE and a COUNTER": {families{gauge("lag", "", dto.MetricType_GAUGE)},
-			families{gauge("lag", "", dto.MetricType_COUNTER)}},
-		"which nothing here writes": {families{gauge("lag", "", dto.MetricType_SUMMARY, value(1))}},
+		"lag has conflicting types GAUGE and COUNTER": {staticGatherer{newFamily("lag", "", dto.MetricType_GAUGE)},
+			staticGatherer{newFamily("lag", "", dto.MetricType_COUNTER)}},
+		"unsupported type summary": {staticGatherer{newFamily("lag", "", dto.MetricType_SUMMARY, newGauge(1))}},
 	} {
 		var b bytes.Buffer
-		if err := Write(&b, g); err == nil || !strings.Contains(err.Error(), says) || b.Len() > 0 {
-			t.Errorf("%v and %q, want %s", err, b.String(), says)
+		if err := Write(&b, g); err == nil || !strings.Contains(err.Error(), want) || b.Len() > 0 {
+			t.Errorf("%v and %q, want %s", err, b.String(), want)
 		}
 	}
 }

@@ -1,9 +1,8 @@
-// Package logline makes the logger of a process and writes its lines: `time LEVEL component:
-// message key=value`, or one JSON object a line. Programs read these lines (contract S12), so their
-// shape is fixed here and nowhere else.
+// Package logline creates the process logger and formats its output, either as `time LEVEL
+// component: message key=value` or as one JSON object per line. Programs parse these lines
+// (contract S12), so the format is defined only here.
 //
-// It decides nothing about what is logged. Every package gets a zerolog.Logger handed to it, with
-// its component set by Named.
+// Other packages receive a zerolog.Logger whose component is set by Named.
 package logline
 
 import (
@@ -23,16 +22,16 @@ import (
 // Component is the field that names the source of a line: queen-s3 for the sink, boot, broker.
 const Component = "component"
 
-// timeLayout is the stamp of a line: UTC, milliseconds.
+// timeLayout formats timestamps in UTC with milliseconds.
 const timeLayout = "2006-01-02T15:04:05.000Z"
 
 // New returns the logger of a process, at level info. Lines go to w, one Write each; asJSON selects
 // JSON lines.
 func New(w io.Writer, asJSON bool, now func() time.Time) zerolog.Logger {
 	if !asJSON {
-		w = &writer{to: w}
+		w = &textWriter{out: w}
 	}
-	return zerolog.New(zerolog.SyncWriter(w)).Level(zerolog.InfoLevel).Hook(stamp{now: now})
+	return zerolog.New(zerolog.SyncWriter(w)).Level(zerolog.InfoLevel).Hook(timestampHook{now: now})
 }
 
 // Named returns the logger of a component.
@@ -40,33 +39,34 @@ func Named(log zerolog.Logger, component string) zerolog.Logger {
 	return log.With().Str(Component, component).Logger()
 }
 
-// stamp puts the time of the injected clock into every event.
-type stamp struct{ now func() time.Time }
+// timestampHook puts the time of the injected clock into every event.
+type timestampHook struct{ now func() time.Time }
 
-var _ zerolog.Hook = stamp{}
+var _ zerolog.Hook = timestampHook{}
 
 // Run implements zerolog.Hook.
-func (s stamp) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
+func (s timestampHook) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
 	e.Str(zerolog.TimestampFieldName, s.now().UTC().Format(timeLayout))
 }
 
-// writer turns zerolog's JSON into text lines. Keys keep the order in which they were added.
-type writer struct {
-	to   io.Writer
+// textWriter converts zerolog's JSON events to text lines. Fields keep the order in which they were
+// added, which log parsers rely on; zerolog.ConsoleWriter would sort them.
+type textWriter struct {
+	out  io.Writer
 	line bytes.Buffer
 	mu   sync.Mutex
 }
 
-var _ io.Writer = (*writer)(nil)
+var _ io.Writer = (*textWriter)(nil)
 
 // Write implements io.Writer: event is one JSON object. Anything else is written unchanged, rather
 // than lost.
-func (w *writer) Write(event []byte) (int, error) {
+func (w *textWriter) Write(event []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	l, err := read(event)
+	l, err := parseEvent(event)
 	if err != nil {
-		return w.to.Write(event)
+		return w.out.Write(event)
 	}
 	w.line.Reset()
 	fmt.Fprintf(&w.line, "%s %s ", l.time, strings.ToUpper(l.level))
@@ -74,11 +74,11 @@ func (w *writer) Write(event []byte) (int, error) {
 		fmt.Fprintf(&w.line, "%s: ", l.component)
 	}
 	w.line.WriteString(l.message)
-	for _, pair := range l.pairs {
+	for _, pair := range l.fields {
 		fmt.Fprintf(&w.line, " %s=%s", pair[0], pair[1])
 	}
 	w.line.WriteByte('\n')
-	if _, err := w.to.Write(w.line.Bytes()); err != nil {
+	if _, err := w.out.Write(w.line.Bytes()); err != nil {
 		return 0, err
 	}
 	return len(event), nil
@@ -86,11 +86,11 @@ func (w *writer) Write(event []byte) (int, error) {
 
 type line struct {
 	time, level, component, message string
-	pairs                           [][2]string
+	fields                          [][2]string
 }
 
-// read takes an event apart.
-func read(event []byte) (line, error) {
+// parseEvent parses a JSON event.
+func parseEvent(event []byte) (line, error) {
 	l := line{level: "info"}
 	dec := json.NewDecoder(bytes.NewReader(event))
 	if _, err := dec.Token(); err != nil {
@@ -105,12 +105,12 @@ func read(event []byte) (line, error) {
 		if err := dec.Decode(&raw); err != nil {
 			return l, fmt.Errorf("log event: %w", err)
 		}
-		l.add(fmt.Sprint(key), raw)
+		l.addField(fmt.Sprint(key), raw)
 	}
 	return l, nil
 }
 
-func (l *line) add(key string, raw json.RawMessage) {
+func (l *line) addField(key string, raw json.RawMessage) {
 	text := string(raw)
 	if raw[0] == '"' {
 		if json.Unmarshal(raw, &text) != nil {
@@ -125,36 +125,36 @@ func (l *line) add(key string, raw json.RawMessage) {
 	case Component:
 		l.component = text
 	case zerolog.MessageFieldName:
-		l.message = oneLine(text)
+		l.message = escapeMessage(text)
 	default:
 		if raw[0] == '"' {
-			text = value(text)
+			text = quoteValue(text)
 		} else {
-			text = list(text)
+			text = escapeJSON(text)
 		}
-		l.pairs = append(l.pairs, [2]string{key, text})
+		l.fields = append(l.fields, [2]string{key, text})
 	}
 }
 
-// value quotes a string that would not be read back as one word.
-func value(text string) string {
+// quoteValue quotes a string that would not be read back as one word.
+func quoteValue(text string) string {
 	if text == "" || strings.ContainsFunc(text, func(r rune) bool {
-		return r == ' ' || r == '"' || r == '=' || r == '\uFFFD' || unprinted(r)
+		return r == ' ' || r == '"' || r == '=' || r == '\uFFFD' || isUnprintable(r)
 	}) {
 		return strconv.Quote(text)
 	}
 	return text
 }
 
-// list escapes non-printable characters in the JSON of a list, where they can only be inside of
-// strings.
-func list(text string) string {
-	if !strings.ContainsFunc(text, unprinted) {
+// escapeJSON escapes non-printable characters in a JSON value such as an array. They can only occur
+// inside its strings.
+func escapeJSON(text string) string {
+	if !strings.ContainsFunc(text, isUnprintable) {
 		return text
 	}
 	var out strings.Builder
 	for _, r := range text {
-		if !unprinted(r) {
+		if !isUnprintable(r) {
 			out.WriteRune(r)
 			continue
 		}
@@ -165,12 +165,12 @@ func list(text string) string {
 	return out.String()
 }
 
-func unprinted(r rune) bool { return !strconv.IsPrint(r) }
+func isUnprintable(r rune) bool { return !strconv.IsPrint(r) }
 
-// oneLine escapes non-printable characters of a message: they could begin a second line, or reverse
-// the direction of this one.
-func oneLine(text string) string {
-	if !strings.ContainsFunc(text, unprinted) {
+// escapeMessage escapes non-printable characters of a message: they could begin a second line, or
+// reverse the direction of this one.
+func escapeMessage(text string) string {
+	if !strings.ContainsFunc(text, isUnprintable) {
 		return text
 	}
 	quoted := strconv.Quote(text)

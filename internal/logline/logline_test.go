@@ -15,7 +15,7 @@ func clock() time.Time {
 	return time.Date(2026, 10, 3, 8, 37, 44, 741_900_000, time.FixedZone("", 7200))
 }
 
-func TestText(t *testing.T) {
+func TestTextFormat(t *testing.T) {
 	var out bytes.Buffer
 	log := New(&out, false, clock)
 	sink := Named(log, "queen-s3")
@@ -37,7 +37,7 @@ func TestText(t *testing.T) {
 	}
 }
 
-func TestJSON(t *testing.T) {
+func TestJSONFormat(t *testing.T) {
 	var out bytes.Buffer
 	sink := Named(New(&out, true, clock), "queen-s3")
 	sink.Info().Int("k", 7).Msg("window committed")
@@ -56,9 +56,9 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-func TestNotAnEvent(t *testing.T) {
+func TestNonJSONIsPassedThrough(t *testing.T) {
 	var out bytes.Buffer
-	w := &writer{to: &out}
+	w := &textWriter{out: &out}
 	if _, err := w.Write([]byte("plain text\n")); err != nil || out.String() != "plain text\n" {
 		t.Errorf("%q %v", out.String(), err)
 	}
@@ -78,17 +78,17 @@ func FuzzOneLine(f *testing.F) {
 		out.Reset()
 		log.Info().Str("k", first).Str("q", second).Strs("l", []string{first, second}).Msg(msg)
 		line, ended := strings.CutSuffix(out.String(), "\n")
-		if !ended || strings.ContainsFunc(line, unprinted) {
+		if !ended || strings.ContainsFunc(line, isUnprintable) {
 			t.Fatalf("not one line: %q", out.String())
 		}
 		rest, ok := strings.CutPrefix(line, head)
 		if !ok {
-			t.Fatalf("%q begins otherwise than %q", line, head)
+			t.Fatalf("%q does not start with %q", line, head)
 		}
 		for _, want := range [][2]string{{" k=", first}, {" q=", second}} {
 			var got string
 			if rest, ok = strings.CutPrefix(rest, want[0]); ok {
-				got, rest = word(t, rest)
+				got, rest = readValue(t, rest)
 			}
 			if valid := string([]rune(want[1])); !ok || got != valid {
 				t.Fatalf("%s%q is read back as %q from %q", want[0], valid, got, line)
@@ -102,8 +102,8 @@ func FuzzOneLine(f *testing.F) {
 	})
 }
 
-// word reads a value as people and programs do: in quotes, or up to the next space.
-func word(t *testing.T, text string) (value, rest string) {
+// readValue reads one field value: a quoted string, or the text up to the next space.
+func readValue(t *testing.T, text string) (value, rest string) {
 	if !strings.HasPrefix(text, `"`) {
 		at := strings.IndexByte(text+" ", ' ')
 		return text[:at], text[at:]

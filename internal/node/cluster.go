@@ -15,33 +15,33 @@ import (
 	"queen/internal/logline"
 )
 
-// openBroker opens the raft port, if this node is one of several, and then the broker, which closes
-// it.
+// openBroker opens the raft port, in cluster mode, and then the broker, which takes ownership of
+// the listener.
 func (n *Node) openBroker(ctx context.Context) error {
-	o := broker.Options{
-		Dir:     n.o.Config.Dir,
-		NodeID:  n.o.Config.NodeID,
-		Now:     n.o.Now,
-		Rand:    n.o.Rand,
-		Fatal:   n.o.Fatal,
-		Restart: n.o.Restart,
-		Filters: filters(n.o.Memory),
+	opts := broker.Options{
+		Dir:     n.opts.Config.Dir,
+		NodeID:  n.opts.Config.NodeID,
+		Now:     n.opts.Now,
+		Rand:    n.opts.Rand,
+		Fatal:   n.opts.Fatal,
+		Restart: n.opts.Restart,
+		Filters: dedupFilterBytes(n.opts.Memory),
 		Key:     n.key,
-		Log:     logline.Named(n.o.Log, "broker"),
+		Log:     logline.Named(n.opts.Log, "broker"),
 	}
-	if c := n.o.Config.Cluster; c != nil {
+	if c := n.opts.Config.Cluster; c != nil {
 		l, err := net.Listen("tcp", c.Listen)
 		if err != nil {
-			return cannotListen(c.Listen, "QUEEN_RAFT_LISTEN", err)
+			return listenError(c.Listen, "QUEEN_RAFT_LISTEN", err)
 		}
-		if o.Cluster, err = cluster(n.o.Config, l); err != nil {
+		if opts.Cluster, err = clusterOptions(n.opts.Config, l); err != nil {
 			return errors.Join(err, l.Close())
 		}
 	}
-	b, err := broker.New(o)
+	b, err := broker.New(opts)
 	if err != nil {
-		if o.Cluster != nil {
-			err = errors.Join(err, o.Cluster.Listener.Close())
+		if opts.Cluster != nil {
+			err = errors.Join(err, opts.Cluster.Listener.Close())
 		}
 		return err
 	}
@@ -49,9 +49,9 @@ func (n *Node) openBroker(ctx context.Context) error {
 	return b.Open(ctx)
 }
 
-func cluster(c config.Config, l net.Listener) (*broker.Cluster, error) {
+func clusterOptions(c config.Config, l net.Listener) (*broker.Cluster, error) {
 	out := &broker.Cluster{
-		Self:     member(c.Cluster.Self),
+		Self:     peerMember(c.Cluster.Self),
 		Join:     c.Cluster.Join,
 		Token:    c.Cluster.Token.Reveal(),
 		Listener: l,
@@ -59,26 +59,26 @@ func cluster(c config.Config, l net.Listener) (*broker.Cluster, error) {
 	out.Self.ID = strconv.Itoa(c.NodeID)
 	if !c.Cluster.Join {
 		for _, p := range c.Cluster.Peers {
-			out.First = append(out.First, member(p))
+			out.First = append(out.First, peerMember(p))
 		}
 	}
 	if t := c.Cluster.TLS; t != (config.TLS{}) {
-		secured, err := peer.Files{Cert: t.Cert, Key: t.Key, CA: t.CA}.Load()
+		tlsConfig, err := peer.Files{Cert: t.Cert, Key: t.Key, CA: t.CA}.Load()
 		if err != nil {
-			return nil, fmt.Errorf("TLS of the raft port (QUEEN_RAFT_TLS_*): %w", err)
+			return nil, fmt.Errorf("load raft TLS files (QUEEN_RAFT_TLS_*): %w", err)
 		}
-		out.TLS = secured
+		out.TLS = tlsConfig
 	}
 	return out, nil
 }
 
-func member(p config.Peer) peer.Member {
+func peerMember(p config.Peer) peer.Member {
 	return peer.Member{ID: strconv.Itoa(p.ID), Raft: p.Raft, HTTP: p.HTTP}
 }
 
-// announceCluster logs who the other nodes are.
-func (n *Node) announceCluster(log zerolog.Logger) {
-	c := n.o.Config.Cluster
+// logCluster logs the cluster configuration.
+func (n *Node) logCluster(log zerolog.Logger) {
+	c := n.opts.Config.Cluster
 	if c == nil {
 		return
 	}
@@ -88,15 +88,15 @@ func (n *Node) announceCluster(log zerolog.Logger) {
 	}
 	e := log.Info().Str("raft", c.Listen)
 	if c.Join {
-		e.Msg("this node waits to be added to a cluster, or is a member already")
+		e.Msg("join mode: waiting to be added to a cluster, unless already a member")
 		return
 	}
-	e.Ints("nodes", ids).Msg("one node of a cluster")
+	e.Ints("nodes", ids).Msg("running in cluster mode")
 }
 
-// filters returns how many bytes the filters of transaction ids may take on a machine with this
-// much memory; 0 when that is not known.
-func filters(memory uint64) int64 {
+// dedupFilterBytes returns the memory budget of the deduplication filters, given the memory limit
+// of the process. It returns 0 if the limit is unknown.
+func dedupFilterBytes(memory uint64) int64 {
 	if memory == 0 {
 		return 0
 	}

@@ -12,8 +12,8 @@ import (
 
 var update = flag.Bool("update", false, "write the table of metrics in docs/operate.md")
 
-// TestDocMetrics: the table in docs/operate.md is what a scrape of a node with a sink says, in the
-// same order.
+// TestDocMetrics checks that the table in docs/operate.md matches a scrape of a node with a sink,
+// in order.
 func TestDocMetrics(t *testing.T) {
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "queen-secret-key"})
 	defer store.Close()
@@ -21,11 +21,11 @@ func TestDocMetrics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, _ := open(t, t.TempDir(), "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT="+endpoint,
+	n, _ := openNode(t, t.TempDir(), "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT="+endpoint,
 		"QUEEN_S3_REGION=us-east-1",
 		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen",
 		"QUEEN_S3_SECRET_KEY=queen-secret-key")
-	_, scrape := call(t, "GET", n.URL()+"/metrics/prometheus", "")
+	_, scrape := doRequest(t, "GET", n.URL()+"/metrics/prometheus", "")
 
 	const name, begin, end = "../../docs/operate.md", "<!-- metrics -->\n", "<!-- end of metrics -->\n"
 	text, err := os.ReadFile(name)
@@ -35,14 +35,14 @@ func TestDocMetrics(t *testing.T) {
 	before, rest, ok := strings.Cut(string(text), begin)
 	_, after, ok2 := strings.Cut(rest, end)
 	if !ok || !ok2 {
-		t.Fatalf("%s has no place for the table of metrics", name)
+		t.Fatalf("%s has no markers for the metrics table", name)
 	}
 	page := before + begin + metricsTable(t, scrape) + end + after
 	if page == string(text) {
 		return
 	}
 	if !*update {
-		t.Fatalf("%s: its table of metrics is not what a scrape says: run with -update\n%s",
+		t.Fatalf("%s: the metrics table is out of date: run with -update\n%s",
 			name, metricsTable(t, scrape))
 	}
 	if err := os.WriteFile(name, []byte(page), 0o644); err != nil {

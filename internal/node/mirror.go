@@ -14,43 +14,43 @@ import (
 	"queen/internal/sink"
 )
 
-// mirror runs the sink next to the broker: it starts the sink, and lets it drain within its grace.
-// Its methods on nil do nothing.
-type mirror struct {
-	o      Options
-	sink   *sink.Supervisor
-	mu     sync.Mutex // for start and drain, which may be called at the same time
-	ended  bool       // drained before it was started
-	cancel context.CancelFunc
-	done   chan struct{} // closed when Run has returned
-	err    error         // of Run; readable once done is closed
+// sinkRunner starts the sink and drains it within its grace period. On a nil receiver, start and
+// drain do nothing.
+type sinkRunner struct {
+	opts    Options
+	sink    *sink.Supervisor
+	mu      sync.Mutex // start and drain may run concurrently
+	stopped bool       // set by drain; prevents a later start
+	cancel  context.CancelFunc
+	done    chan struct{} // closed when Run has returned
+	err     error         // result of Run; valid once done is closed
 }
 
-// newMirror connects the sink to the broker's applied state and documents. The broker must be open;
-// key is the fingerprint of its encryption key.
-func newMirror(o Options, b *broker.Broker, key string) (*mirror, error) {
-	tenant := o.Config.Sink.Tenant
+// newSinkRunner connects the sink to the broker's applied state and documents. The broker must be
+// open; key is the fingerprint of its encryption key.
+func newSinkRunner(opts Options, b *broker.Broker, key string) (*sinkRunner, error) {
+	tenant := opts.Config.Sink.Tenant
 	log := b.Log(tenant)
 	var held func(bytes int64)
-	if o.Tune != nil {
-		t := newTuning(o.Tune)
-		log = observed{Log: log, tuning: t}
-		held = t.held
+	if opts.Tune != nil {
+		t := newTuner(opts.Tune)
+		log = observedLog{Log: log, tuner: t}
+		held = t.setHeld
 	}
 	s, err := sink.NewSupervisor(sink.Options{
-		Config:  o.Config.Sink,
+		Config:  opts.Config.Sink,
 		Log:     log,
 		KV:      b.KV(tenant),
 		Applied: b.Applied(tenant),
-		Queues:  b.Queues(tenant, o.Config.Sink.Name),
-		Now:     o.Now,
+		Queues:  b.Queues(tenant, opts.Config.Sink.Name),
+		Now:     opts.Now,
 		Key:     key,
-		Logger:  logline.Named(o.Log, "queen-s3"),
-		Rand:    o.Rand,
-		Abort:   o.Abort,
+		Logger:  logline.Named(opts.Log, "queen-s3"),
+		Rand:    opts.Rand,
+		Abort:   opts.Abort,
 		Shared: sink.NewShared(sink.SharedOptions{
-			Memory:     o.Config.Sink.MemoryBytes,
-			Threads:    o.Config.Sink.Threads,
+			Memory:     opts.Config.Sink.MemoryBytes,
+			Threads:    opts.Config.Sink.Threads,
 			Held:       held,
 			Pushes:     b.State().Pushes,
 			Processors: processors.Count,
@@ -59,61 +59,60 @@ func newMirror(o Options, b *broker.Broker, key string) (*mirror, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &mirror{o: o, sink: s}, nil
+	return &sinkRunner{opts: opts, sink: s}, nil
 }
 
-func (m *mirror) status() any { return m.sink.Status() }
+func (r *sinkRunner) status() any { return r.sink.Status() }
 
-func (m *mirror) metrics() prometheus.Gatherer { return m.sink.Registry() }
+func (r *sinkRunner) metrics() prometheus.Gatherer { return r.sink.Registry() }
 
-func (m *mirror) start() {
-	if m == nil {
+func (r *sinkRunner) start() {
+	if r == nil {
 		return
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.ended {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.stopped {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	m.cancel = cancel
-	m.done = make(chan struct{})
+	r.cancel = cancel
+	r.done = make(chan struct{})
 	go func() {
-		defer close(m.done)
-		m.err = m.sink.Run(ctx)
-		if m.err != nil && ctx.Err() == nil {
-			m.o.Fatal(fmt.Errorf("the S3 sink ended: %w", m.err))
+		defer close(r.done)
+		r.err = r.sink.Run(ctx)
+		if r.err != nil && ctx.Err() == nil {
+			r.opts.Fatal(fmt.Errorf("S3 sink stopped unexpectedly: %w", r.err))
 		}
 	}()
 }
 
-// end reports whether the sink was started. After this call, it cannot be started any more.
-func (m *mirror) end() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.ended = true
-	return m.done != nil
+// markStopped prevents a later start, and reports whether the sink was already started.
+func (r *sinkRunner) markStopped() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.stopped = true
+	return r.done != nil
 }
 
-// drain starts the drain and returns at once; the channel gives its outcome. Past the grace, or
-// when ctx ends, the sink is cut off, which loses nothing: the next life redoes the window from its
-// intent (contract S13).
-func (m *mirror) drain(ctx context.Context) <-chan error {
+// drain drains the sink in the background and sends the result on the returned channel. After the
+// grace period, or when ctx ends, the sink is aborted. No data is lost: the next owner redoes the
+// window from its intent (contract S13).
+func (r *sinkRunner) drain(ctx context.Context) <-chan error {
 	out := make(chan error, 1)
-	if m == nil || !m.end() {
+	if r == nil || !r.markStopped() {
 		out <- nil
 		return out
 	}
-	grace, cancel := context.WithTimeout(ctx, m.o.Config.Sink.ShutdownGrace)
+	grace, cancel := context.WithTimeout(ctx, r.opts.Config.Sink.ShutdownGrace)
 	go func() {
 		defer cancel()
-		err := m.sink.Drain(grace)
-		m.cancel()
-		<-m.done
+		err := r.sink.Drain(grace)
+		r.cancel()
+		<-r.done
 		if grace.Err() != nil {
-			log := logline.Named(m.o.Log, "queen")
-			log.Warn().Msg("the drain of the S3 sink was cut short: its windows are redone from their intents, " +
-				"its leases wait out their TTL")
+			log := logline.Named(r.opts.Log, "queen")
+			log.Warn().Msg("S3 sink drain timed out; unfinished windows will be redone and leases will expire")
 			err = nil
 		}
 		if errors.Is(err, context.Canceled) {

@@ -1,10 +1,8 @@
-// Package node is one running Queen: it connects the broker, its HTTP API and the sink, all made
-// from one Config. The program, the demo and tests of whole processes start here. The broker and
-// the sink do not know each other: this package connects them through the interfaces of package
-// stages.
+// Package node assembles the broker, its HTTP API and the sink from one Config. It is the entry
+// point for cmd/queen, the demo and whole-process tests. The broker and the sink do not import each
+// other: this package connects them through the interfaces of package sinkapi.
 //
-// It has no queues, windows or rules of its own. Read Open for the order of a start, and Close for
-// that of a stop.
+// See Node.Open for the startup order and Node.Close for the shutdown order.
 package node
 
 import (
@@ -35,55 +33,59 @@ import (
 // is part of the lake's format.
 const Version = "0.1.0"
 
-// Options of a Node.
+// Options configures a Node.
 type Options struct {
 	Config config.Config
 	Now    func() time.Time // wall clock
 	Log    zerolog.Logger
-	Rand   io.Reader   // nil: crypto/rand
-	Fatal  func(error) // called once with an error after which only a restart is safe; must not wait for Close
-	// called once when a snapshot replaces this node's state: close it, and open another one with
-	// the same options; needed with a cluster
+	Rand   io.Reader // nil: crypto/rand
+	// Fatal is called once with an error after which only a restart is safe. It must not wait for
+	// Close.
+	Fatal func(error)
+	// Restart is called once when a snapshot replaces this node's state. The owner must then close
+	// the node and open a new one with the same options. It is required in a cluster.
 	Restart func()
-	Abort   func() // ends the process at once at a crash point; nil: QUEEN_S3_CRASH_AT is refused
-	// bytes that the process may use, an eighth of which filters of transaction ids may take; 0:
-	// unknown
+	// Abort kills the process at a crash point. If it is nil, QUEEN_S3_CRASH_AT is rejected.
+	Abort func()
+	// Memory is the memory limit of the process in bytes, or 0 if unknown. The deduplication
+	// filters may use an eighth of it.
 	Memory uint64
-	Tune   func(Tuning) // sets Go's runtime to fit what the sink does; nil: the runtime is left alone
+	// Tune, if not nil, adjusts the Go runtime to the sink's load.
+	Tune func(Tuning)
 }
 
 // Validate reports every problem.
 func (o Options) Validate() error {
 	var errs []error
 	if o.Now == nil {
-		errs = append(errs, errors.New("node: no clock"))
+		errs = append(errs, errors.New("node: Now is required"))
 	}
 	if o.Fatal == nil {
-		errs = append(errs, errors.New("node: no handler of fatal errors"))
+		errs = append(errs, errors.New("node: Fatal is required"))
 	}
 	if o.Config.Cluster != nil && o.Restart == nil {
-		errs = append(errs, errors.New("node: a cluster and no handler of restarts"))
+		errs = append(errs, errors.New("node: Restart is required in a cluster"))
 	}
 	if s := o.Config.Sink; s != nil && s.CrashAt != "never" && o.Abort == nil {
-		errs = append(errs, errors.New("node: a crash point and no way to crash"))
+		errs = append(errs, errors.New("node: Abort is required with a crash point"))
 	}
 	return errors.Join(errs...)
 }
 
-// Node is one process's Queen.
+// Node is a broker with its HTTP server and, optionally, the S3 sink.
 type Node struct {
-	o        Options
-	broker   *broker.Broker
-	key      *encryption.Key // of payloads at rest; nil: none was given
-	sink     *mirror         // nil: the sink is off
-	listener net.Listener
-	server   *http.Server
-	incoming *incoming
-	opened   bool
-	stopping chan struct{} // closed by Close: long polls are answered, /health is 503
-	serving  sync.WaitGroup
-	close    sync.Once
-	err      error // of Close
+	opts      Options
+	broker    *broker.Broker
+	key       *encryption.Key // encrypts payloads at rest; nil if not configured
+	sink      *sinkRunner     // nil: the sink is off
+	listener  net.Listener
+	server    *http.Server
+	requests  *requestTracker
+	opened    bool
+	stopping  chan struct{} // closed by Close: long polls complete, /health returns 503
+	serving   sync.WaitGroup
+	closeOnce sync.Once
+	closeErr  error
 }
 
 // New returns a node that is not open yet. It does no I/O.
@@ -98,27 +100,28 @@ func New(o Options) (*Node, error) {
 	if text := o.Config.EncryptionKey; text.Set() {
 		var err error
 		if key, err = encryption.ParseKey(text.Reveal()); err != nil {
-			return nil, fmt.Errorf("the encryption key: %w", err)
+			return nil, fmt.Errorf("parse encryption key: %w", err)
 		}
 	}
-	return &Node{o: o, key: key, stopping: make(chan struct{})}, nil
+	return &Node{opts: o, key: key, stopping: make(chan struct{})}, nil
 }
 
-// Open takes the port, opens the broker, starts the sink, and serves. It returns when requests are
-// answered. When it fails, nothing stays open.
+// Open binds the port, opens the broker, starts the sink and begins serving. It returns once the
+// node accepts requests. If it fails, nothing stays open.
 func (n *Node) Open(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
 		return errors.Join(err, n.Close(ctx))
 	}
 	n.opened = true
-	n.announce()
+	n.logStartup()
 	return nil
 }
 
-// cannotListen names the address once, and the setting that changes it.
-func cannotListen(address, setting string, err error) error {
+// listenError wraps a listen error without repeating the address. If the port is in use, it names
+// the setting to change.
+func listenError(address, setting string, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("listen on %s: another process has this port: stop that process, or set %s to another port",
+		return fmt.Errorf("listen on %s: address already in use: stop the other process, or set %s to another port",
 			address, setting)
 	}
 	if op := (*net.OpError)(nil); errors.As(err, &op) {
@@ -128,39 +131,39 @@ func cannotListen(address, setting string, err error) error {
 }
 
 func (n *Node) open(ctx context.Context) (err error) {
-	for _, w := range n.o.Config.Warnings {
-		n.o.Log.Warn().Str(logline.Component, "boot").Msg(w)
+	for _, w := range n.opts.Config.Warnings {
+		n.opts.Log.Warn().Str(logline.Component, "boot").Msg(w)
 	}
-	// Take the port first: if it is in use, that should show before the log is replayed.
-	address := net.JoinHostPort(n.o.Config.Bind, strconv.Itoa(n.o.Config.Port))
+	// Bind first, so that a port conflict is reported before the log is replayed.
+	address := net.JoinHostPort(n.opts.Config.Bind, strconv.Itoa(n.opts.Config.Port))
 	if n.listener, err = net.Listen("tcp", address); err != nil {
-		return cannotListen(address, "PORT", err)
+		return listenError(address, "PORT", err)
 	}
 	if err := n.openBroker(ctx); err != nil {
-		return err // the error names the folder, or the raft port
+		return err // the error names the directory, or the raft port
 	}
-	if n.o.Config.Sink != nil {
-		if n.sink, err = newMirror(n.o, n.broker, n.key.Fingerprint().String()); err != nil {
+	if n.opts.Config.Sink != nil {
+		if n.sink, err = newSinkRunner(n.opts, n.broker, n.key.Fingerprint().String()); err != nil {
 			return err
 		}
 	}
-	handler, err := n.handler()
+	handler, err := n.newHandler()
 	if err != nil {
 		return err
 	}
-	n.incoming = newIncoming(handler)
-	n.server = newServer(n.incoming, logline.Named(n.o.Log, "http"))
+	n.requests = newRequestTracker(handler)
+	n.server = newServer(n.requests, logline.Named(n.opts.Log, "http"))
 	n.serving.Go(func() {
 		if err := n.server.Serve(n.listener); !errors.Is(err, http.ErrServerClosed) {
-			n.o.Fatal(fmt.Errorf("serve %s: %w", address, err))
+			n.opts.Fatal(fmt.Errorf("serve %s: %w", address, err))
 		}
 	})
 	n.serving.Go(n.startSink)
 	return nil
 }
 
-// startSink starts the sink once this node has applied what was in its log. A node that is alone
-// has done so when it is open.
+// startSink starts the sink once this node has replayed its log. In single-node mode, that is
+// already done when the broker is open.
 func (n *Node) startSink() {
 	select {
 	case <-n.broker.Settled():
@@ -169,45 +172,46 @@ func (n *Node) startSink() {
 	}
 }
 
-func (n *Node) handler() (http.Handler, error) {
+func (n *Node) newHandler() (http.Handler, error) {
 	o := api.Options{
 		Broker:  n.broker,
 		Members: n.broker.Node(),
-		MaxBody: n.o.Config.MaxBody,
-		Memory:  n.o.Memory,
-		Now:     n.o.Now,
-		Rand:    n.o.Rand,
+		MaxBody: n.opts.Config.MaxBody,
+		Memory:  n.opts.Memory,
+		Now:     n.opts.Now,
+		Rand:    n.opts.Rand,
 		Key:     n.key,
 		Version: Version,
-		Log:     logline.Named(n.o.Log, "api"),
+		Log:     logline.Named(n.opts.Log, "api"),
 		Stop:    n.stopping,
 		Ready:   n.broker.Settled(),
 	}
 	if n.sink != nil {
-		o.Status, o.Gatherers = n.sink.status, []prometheus.Gatherer{n.sink.metrics()}
+		o.Status = n.sink.status
+		o.Gatherers = []prometheus.Gatherer{n.sink.metrics()}
 	}
 	return api.New(o)
 }
 
-// announce logs where the node listens, where its data is, and what the sink does.
-func (n *Node) announce() {
-	log := logline.Named(n.o.Log, "queen")
-	dir, err := filepath.Abs(n.o.Config.Dir)
+// logStartup logs where the node listens, where its data is, and what the sink does.
+func (n *Node) logStartup() {
+	log := logline.Named(n.opts.Log, "queen")
+	dir, err := filepath.Abs(n.opts.Config.Dir)
 	if err != nil {
-		dir = n.o.Config.Dir
+		dir = n.opts.Config.Dir
 	}
 	log.Info().Str("url", n.URL()).Str("listen", n.Addr().String()).Str("version", Version).Msg("listening")
-	if at, ok := n.Addr().(*net.TCPAddr); ok && !at.IP.IsLoopback() {
-		log.Warn().Str("listen", at.String()).
-			Msg("other machines can reach this address, and nobody is asked for a password: " +
+	if addr, ok := n.Addr().(*net.TCPAddr); ok && !addr.IP.IsLoopback() {
+		log.Warn().Str("listen", addr.String()).
+			Msg("the API is reachable from other machines without authentication: " +
 				"set QUEEN_BIND_ADDR=127.0.0.1 to accept local clients only")
 	}
-	log.Info().Str("dir", dir).Int("node", n.o.Config.NodeID).Msg("data")
-	n.announceCluster(log)
+	log.Info().Str("dir", dir).Int("using data directory", n.opts.Config.NodeID).Msg("data")
+	n.logCluster(log)
 	if n.key != nil {
-		log.Info().Str("key", n.key.String()).Msg("payloads of queues with encryptionEnabled are sealed on the disk")
+		log.Info().Str("key", n.key.String()).Msg("encryption at rest is on for queues with encryptionEnabled")
 	}
-	s := n.o.Config.Sink
+	s := n.opts.Config.Sink
 	if s == nil {
 		log.Info().Msg("the S3 sink is off (QUEEN_S3_EMBEDDED=true starts it)")
 		return
@@ -218,7 +222,7 @@ func (n *Node) announce() {
 	} else {
 		event = event.Strs("queues", s.Queues)
 	}
-	event.Str("to", "s3://"+s.Bucket+"/"+s.Prefix).Str("endpoint", s.Endpoint).Msg("the S3 sink mirrors")
+	event.Str("to", "s3://"+s.Bucket+"/"+s.Prefix).Str("endpoint", s.Endpoint).Msg("the S3 sink is on")
 }
 
 // Addr returns the address that the node listens on, with the port that the system picked if none

@@ -9,8 +9,8 @@ import (
 	"queen/internal/processors"
 )
 
-// Memory returns how many bytes the process may use: the limit of its container, or what the
-// machine has; 0 when neither is known.
+// Memory returns the memory limit of the process in bytes: the container's limit, or else the
+// machine's memory. It returns 0 if neither is known.
 func Memory() uint64 {
 	n, err := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)()
 	if err != nil {
@@ -19,22 +19,21 @@ func Memory() uint64 {
 	return n
 }
 
-// Tune returns the function that sets Go's runtime for the one node of a process (Options.Tune). It
-// leaves alone what the environment sets: the garbage collector (GOGC, GOMEMLIMIT) or the
-// processors (GOMAXPROCS).
+// Tune returns an Options.Tune for a process that runs a single node. It does not override what the
+// environment configures: the garbage collector (GOGC, GOMEMLIMIT) or the scheduler (GOMAXPROCS).
 func Tune(environ []string) func(Tuning) {
-	collector := true
-	scheduler := true
-	for _, set := range environ {
-		collector = collector && !strings.HasPrefix(set, "GOGC=") && !strings.HasPrefix(set, "GOMEMLIMIT=")
-		scheduler = scheduler && !strings.HasPrefix(set, "GOMAXPROCS=")
+	tuneGC := true
+	tuneProcs := true
+	for _, entry := range environ {
+		tuneGC = tuneGC && !strings.HasPrefix(entry, "GOGC=") && !strings.HasPrefix(entry, "GOMEMLIMIT=")
+		tuneProcs = tuneProcs && !strings.HasPrefix(entry, "GOMAXPROCS=")
 	}
 	return func(t Tuning) {
-		if collector {
-			debug.SetGCPercent(t.Percent)
+		if tuneGC {
+			debug.SetGCPercent(t.GCPercent)
 		}
-		if scheduler {
-			processors.Extra(t.Extra)
+		if tuneProcs {
+			processors.Oversubscribe(t.Oversubscribe)
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Limits of one connection. A long poll lasts at most 30 s, and the largest body is 48 MiB: a
-// client that needs longer than this for either is gone.
+// Per-connection limits. They leave ample time for a long poll (at most 30 s) and for the largest
+// body (48 MiB).
 const (
 	readHeaderTimeout = 10 * time.Second
 	readTimeout       = 2 * time.Minute
@@ -22,113 +22,113 @@ const (
 	maxHeaderBytes    = 64 << 10
 )
 
-// incoming tracks the requests that have not arrived completely. A client that stops sending in the
-// middle of one could delay the stop of the node for as long as it likes. cut ends such reads, and
-// no others: a request that has arrived completely gets its answer.
-type incoming struct {
+// requestTracker tracks requests that have not been fully received. A client that stalls in the
+// middle of one could delay shutdown indefinitely, so abortReads interrupts them. Fully received
+// requests still get their response.
+type requestTracker struct {
 	next http.Handler
 
-	mu      sync.Mutex
-	reading map[*body]struct{}    // bodies that have not been read completely
-	fresh   map[net.Conn]struct{} // connections without a complete header yet
+	mu       sync.Mutex
+	reading  map[*trackedBody]struct{} // bodies that have not been read completely
+	newConns map[net.Conn]struct{}     // connections without a complete header yet
 }
 
-func newIncoming(next http.Handler) *incoming {
-	return &incoming{next: next, reading: make(map[*body]struct{}), fresh: make(map[net.Conn]struct{})}
+func newRequestTracker(next http.Handler) *requestTracker {
+	return &requestTracker{next: next, reading: make(map[*trackedBody]struct{}), newConns: make(map[net.Conn]struct{})}
 }
 
-var _ http.Handler = (*incoming)(nil)
-
-// body is a request body that notes when it has been read completely.
-type body struct {
-	io.ReadCloser
-	of   *incoming
-	conn *http.ResponseController
-}
+var _ http.Handler = (*requestTracker)(nil)
 
 // ServeHTTP implements http.Handler.
-func (b *incoming) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (t *requestTracker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Body == nil || r.Body == http.NoBody {
-		b.next.ServeHTTP(w, r)
+		t.next.ServeHTTP(w, r)
 		return
 	}
-	one := &body{ReadCloser: r.Body, of: b, conn: http.NewResponseController(w)}
-	b.mu.Lock()
-	b.reading[one] = struct{}{}
-	b.mu.Unlock()
-	defer b.done(one)
-	own := *r // a handler may not change the request
-	own.Body = one
-	b.next.ServeHTTP(w, &own)
+	body := &trackedBody{ReadCloser: r.Body, tracker: t, conn: http.NewResponseController(w)}
+	t.mu.Lock()
+	t.reading[body] = struct{}{}
+	t.mu.Unlock()
+	defer t.untrack(body)
+	clone := *r // a handler may not change the request
+	clone.Body = body
+	t.next.ServeHTTP(w, &clone)
 }
 
-// state is called by the server when the state of a connection changes.
-func (b *incoming) state(c net.Conn, s http.ConnState) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+// onConnState is called by the server when the state of a connection changes.
+func (t *requestTracker) onConnState(c net.Conn, s http.ConnState) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if s == http.StateNew {
-		b.fresh[c] = struct{}{}
+		t.newConns[c] = struct{}{}
 	} else {
-		delete(b.fresh, c)
+		delete(t.newConns, c)
 	}
 }
 
-func (b *incoming) done(one *body) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.reading, one)
+func (t *requestTracker) untrack(body *trackedBody) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.reading, body)
 }
 
-// Read implements io.Reader.
-func (b *body) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
-	if err != nil {
-		b.of.done(b)
-	}
-	return n, err
-}
-
-// cut ends the reads in progress, and returns how many there were.
-func (b *incoming) cut() (n int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for one := range b.reading {
-		if one.conn.SetReadDeadline(time.Unix(1, 0)) == nil { // fails when the connection is gone
+// abortReads interrupts the reads in progress and returns their number.
+func (t *requestTracker) abortReads() (n int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for body := range t.reading {
+		if body.conn.SetReadDeadline(time.Unix(1, 0)) == nil { // fails when the connection is gone
 			n++
 		}
 	}
-	for c := range b.fresh {
+	for c := range t.newConns {
 		_ = c.Close() // its reader gets an error
 		n++
 	}
 	return n
 }
 
-// newServer returns a server of HTTP/1.1 only. The handler gets every request unchanged: no mux
-// cleans its path first.
-func newServer(handler *incoming, logger zerolog.Logger) *http.Server {
+// trackedBody is a request body that notifies its tracker when reading ends.
+type trackedBody struct {
+	io.ReadCloser
+	tracker *requestTracker
+	conn    *http.ResponseController
+}
+
+// Read implements io.Reader.
+func (b *trackedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err != nil {
+		b.tracker.untrack(b)
+	}
+	return n, err
+}
+
+// newServer returns a server that only speaks HTTP/1.1. The handler gets every request unchanged:
+// no mux cleans its path first.
+func newServer(handler *requestTracker, logger zerolog.Logger) *http.Server {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	return &http.Server{
 		Handler:                      handler,
-		ConnState:                    handler.state,
+		ConnState:                    handler.onConnState,
 		Protocols:                    &protocols,
 		ReadHeaderTimeout:            readHeaderTimeout,
 		ReadTimeout:                  readTimeout,
 		WriteTimeout:                 writeTimeout,
 		IdleTimeout:                  idleTimeout,
 		MaxHeaderBytes:               maxHeaderBytes,
-		DisableGeneralOptionsHandler: true, // OPTIONS * too is the handler's
-		ErrorLog:                     log.New(lines{to: logger}, "", 0),
+		DisableGeneralOptionsHandler: true, // pass OPTIONS * to the handler too
+		ErrorLog:                     log.New(errorLogWriter{logger: logger}, "", 0),
 	}
 }
 
-// lines writes net/http's own messages (a broken connection, a handler that panicked) to our log,
-// one line each.
-type lines struct{ to zerolog.Logger }
+// errorLogWriter writes net/http's own messages (a broken connection, a handler that panicked) to
+// our log, one line each.
+type errorLogWriter struct{ logger zerolog.Logger }
 
 // Write implements io.Writer.
-func (l lines) Write(text []byte) (int, error) {
-	l.to.Warn().Msg(strings.TrimSpace(string(text)))
+func (l errorLogWriter) Write(text []byte) (int, error) {
+	l.logger.Warn().Msg(strings.TrimSpace(string(text)))
 	return len(text), nil
 }

@@ -8,30 +8,30 @@ import (
 	"queen/internal/logline"
 )
 
-// When the node stops, long polls are answered at once. Other requests have this much time.
+// Grace periods for requests at shutdown. Long polls complete immediately.
 const (
-	bodyGrace     = 2 * time.Second  // for a request to arrive completely; after that it is cut off
-	listenerGrace = 30 * time.Second // for an answer to be made and read
+	bodyGrace     = 2 * time.Second  // to receive the rest of a request
+	listenerGrace = 30 * time.Second // to handle it and send the response
 )
 
-// Close stops the node in order. First, nothing is accepted any more, /health is 503 and long polls
-// are answered. Meanwhile the sink drains and releases its leases, for at most
-// QUEEN_S3_SHUTDOWN_GRACE_MS. Then the broker flushes and closes. If ctx ends earlier, what is left
-// is cut short, which loses nothing (contract S13). It is safe to call twice.
+// Close shuts the node down. It stops accepting connections, /health returns 503 and long polls
+// complete. Concurrently, the sink drains and releases its leases, for at most
+// QUEEN_S3_SHUTDOWN_GRACE_MS. Then the broker flushes and closes. If ctx ends first, remaining work
+// is aborted without losing data (contract S13). Close is idempotent.
 func (n *Node) Close(ctx context.Context) error {
-	n.close.Do(func() {
+	n.closeOnce.Do(func() {
 		close(n.stopping)
 		drained := n.sink.drain(ctx)
-		n.err = errors.Join(n.stopServing(ctx), <-drained)
+		n.closeErr = errors.Join(n.stopServing(ctx), <-drained)
 		if n.broker != nil {
-			n.err = errors.Join(n.err, n.broker.Close())
+			n.closeErr = errors.Join(n.closeErr, n.broker.Close())
 		}
-		if n.err == nil && n.opened {
-			log := logline.Named(n.o.Log, "queen")
+		if n.closeErr == nil && n.opened {
+			log := logline.Named(n.opts.Log, "queen")
 			log.Info().Msg("stopped")
 		}
 	})
-	return n.err
+	return n.closeErr
 }
 
 func (n *Node) stopServing(ctx context.Context) error {
@@ -41,19 +41,19 @@ func (n *Node) stopServing(ctx context.Context) error {
 		}
 		return nil
 	}
-	patience, cancel := context.WithTimeout(ctx, listenerGrace)
+	graceCtx, cancel := context.WithTimeout(ctx, listenerGrace)
 	defer cancel()
-	log := logline.Named(n.o.Log, "queen")
-	late := time.AfterFunc(bodyGrace, func() {
-		if cut := n.incoming.cut(); cut > 0 {
-			log.Warn().Int("requests", cut).Msg("requests that did not come to their end were cut off")
+	log := logline.Named(n.opts.Log, "queen")
+	timer := time.AfterFunc(bodyGrace, func() {
+		if aborted := n.requests.abortReads(); aborted > 0 {
+			log.Warn().Int("requests", aborted).Msg("aborted incomplete requests at shutdown")
 		}
 	})
-	defer late.Stop()
-	err := n.server.Shutdown(patience)
+	defer timer.Stop()
+	err := n.server.Shutdown(graceCtx)
 	if err != nil {
-		if patience.Err() != nil { // the clients are slow, which is no failure of the stop
-			log.Warn().Msg("connections that were still in use were cut off")
+		if graceCtx.Err() != nil { // slow clients do not make the shutdown fail
+			log.Warn().Msg("HTTP shutdown timed out, closing active connections")
 			err = nil
 		}
 		err = errors.Join(err, n.server.Close())

@@ -8,117 +8,112 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// Two settings of Go's runtime follow what the sinks do.
+// tuner adjusts GOGC and GOMAXPROCS to the sinks' memory use and to push activity.
 //
-// The garbage collector lets the heap grow by a percentage of its live data before it collects.
-// What the sink holds is counted to the byte (QUEEN_S3_MEMORY_MB), but the growth it causes is not:
-// at the usual share of 100 % it would be as much again. So while the sinks hold much, the share is
-// lowered, such that what they hold makes the heap grow by no more than 32 MiB, up to 512 MiB held.
-// That is half of what the contract (section 4) leaves the process besides the number: the other
-// half goes to what Go keeps of freed memory (a tenth of the heap) and to what becomes garbage
-// while a collection runs. Their memory is mostly buffers that the collector need not look into, so
-// that collecting more often costs little.
+// QUEEN_S3_MEMORY_MB bounds the sinks' live memory but not the heap growth on top of it, which at
+// GOGC=100 would double it. So GOGC is lowered as the sinks hold more, which keeps that growth
+// within 32 MiB for up to 512 MiB held. That is half of the overhead that the contract (section 4)
+// allows. The other half covers freed memory that Go retains (a tenth of the heap) and garbage
+// created during a collection. The sinks' memory is mostly pointer-free buffers, so the additional
+// collections are cheap.
 //
-// While nothing is pushed and no window is written, little garbage is made, so that collecting it
-// at half the usual growth costs little too: ten thousand idle queues must cost less than 50 MB
-// (contract section 4), and what the heap may grow comes on top of their rows.
+// GOGC is halved while the node is idle, which is also cheap because there is little garbage. Ten
+// thousand idle queues must cost less than 50 MB (contract section 4), including heap growth.
 //
-// While a window is written and there are pushes, the scheduler has more processors than there are
-// (internal/processors). Without pushes that would make a backfill 3 % slower.
+// While a window is being written and pushes arrive, GOMAXPROCS exceeds the number of CPUs (see
+// package processors). Without pushes, that would only make a backfill 3% slower.
 //
-// A change of the processors stops all goroutines for a moment, and waits for a collection in
-// progress. So what the sinks hold only lowers the share and gives processors; the next look for
-// moved queues, every two seconds, takes back what is not needed any more.
-
-// tuning follows what the sinks hold, and whether anything is pushed.
-type tuning struct {
+// Changing GOMAXPROCS stops the world and waits for a running collection. So the settings follow
+// the peak memory use, and are only relaxed at the next discovery poll, every two seconds by
+// default.
+type tuner struct {
 	set func(Tuning)
 
-	mu     sync.Mutex
-	bytes  int64 // held
-	most   int64 // held since the last look
-	pushed bool  // between the last two looks
-	quiet  bool  // nothing was pushed, and nothing is held since
-	now    Tuning
+	mu      sync.Mutex
+	bytes   int64 // currently held by the sinks
+	peak    int64 // maximum of bytes since the last poll
+	pushed  bool  // there was a push between the last two polls
+	idle    bool  // there was none, and no memory has been held since
+	current Tuning
 }
 
-// Tuning is a setting of Go's runtime.
+// Tuning is a configuration of the Go runtime.
 type Tuning struct {
-	Percent int  // of the collector (GOGC)
-	Extra   bool // more processors than there are
+	GCPercent     int  // GOGC
+	Oversubscribe bool // raise GOMAXPROCS above the number of CPUs
 }
 
 const (
-	usualPercent  = 100
-	quietPercent  = 50
-	lowestPercent = 6        // below it a broker under load would collect without a pause
-	mayGrow       = 32 << 20 // bytes
+	defaultGCPercent = 100
+	idleGCPercent    = 50
+	minGCPercent     = 6        // below this, a loaded broker would collect continuously
+	maxHeapGrowth    = 32 << 20 // bytes
 )
 
-// newTuning starts with the usual setting: an earlier node of this process may have left another
-// one.
-func newTuning(set func(Tuning)) *tuning {
-	t := &tuning{set: set, now: Tuning{Percent: usualPercent}}
-	set(t.now)
+// newTuner first restores the defaults, which an earlier node in this process may have changed.
+func newTuner(set func(Tuning)) *tuner {
+	t := &tuner{set: set, current: Tuning{GCPercent: defaultGCPercent}}
+	set(t.current)
 	return t
 }
 
-// held is called with the number of bytes that the sinks hold.
-func (t *tuning) held(bytes int64) {
+// setHeld is called with the number of bytes that the sinks hold.
+func (t *tuner) setHeld(bytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.bytes, t.most = bytes, max(t.most, bytes)
-	t.quiet = t.quiet && bytes == 0
-	t.decide()
+	t.bytes = bytes
+	t.peak = max(t.peak, bytes)
+	t.idle = t.idle && bytes == 0
+	t.apply()
 }
 
-// looked is called after each look for moved queues, with their number.
-func (t *tuning) looked(moved int) {
+// onPoll is called after each discovery poll with the number of changed queues.
+func (t *tuner) onPoll(changed int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.most = t.bytes
-	t.pushed = moved > 0
-	t.quiet = !t.pushed && t.bytes == 0
-	t.decide()
+	t.peak = t.bytes
+	t.pushed = changed > 0
+	t.idle = !t.pushed && t.bytes == 0
+	t.apply()
 }
 
-// decide changes the setting if needed. The caller holds the lock.
-func (t *tuning) decide() {
-	wanted := Tuning{Percent: share(t.most), Extra: t.pushed && t.most > 0}
-	if t.quiet {
-		wanted.Percent = quietPercent
+// apply changes the setting if needed. The caller holds the lock.
+func (t *tuner) apply() {
+	wanted := Tuning{GCPercent: gcPercent(t.peak), Oversubscribe: t.pushed && t.peak > 0}
+	if t.idle {
+		wanted.GCPercent = idleGCPercent
 	}
-	if wanted != t.now {
-		t.now = wanted
+	if wanted != t.current {
+		t.current = wanted
 		t.set(wanted)
 	}
 }
 
-// share returns the collector's percentage: halved for each doubling of what is held beyond
-// mayGrow, so that it changes seldom.
-func share(held int64) int {
-	percent := usualPercent
-	for most := int64(mayGrow); held > most && percent > lowestPercent; most *= 2 {
+// gcPercent returns the GOGC value for the bytes held. It halves with each doubling beyond
+// maxHeapGrowth, so that it rarely changes.
+func gcPercent(held int64) int {
+	percent := defaultGCPercent
+	for limit := int64(maxHeapGrowth); held > limit && percent > minGCPercent; limit *= 2 {
 		percent /= 2
 	}
 	return percent
 }
 
-// observed is a log that reports each look for moved queues.
-type observed struct {
+// observedLog is a sinkapi.Log that reports each discovery poll to a tuner.
+type observedLog struct {
 	sinkapi.Log
-	tuning *tuning
+	tuner *tuner
 }
 
-var _ sinkapi.Log = observed{}
+var _ sinkapi.Log = observedLog{}
 
 // ChangedQueues implements sinkapi.Log.
-func (o observed) ChangedQueues(
+func (o observedLog) ChangedQueues(
 	ctx context.Context, since record.Micros,
 ) (queues []record.QueueID, safe record.Micros, err error) {
 	queues, safe, err = o.Log.ChangedQueues(ctx, since)
 	if err == nil {
-		o.tuning.looked(len(queues))
+		o.tuner.onPoll(len(queues))
 	}
 	return queues, safe, err
 }

@@ -6,11 +6,11 @@ import (
 )
 
 // Memory held by the sinks makes the heap grow by at most 32 MiB, up to 512 MiB held.
-func TestShare(t *testing.T) {
+func TestGCPercentBoundsHeapGrowth(t *testing.T) {
 	for _, c := range []struct{ held, percent int }{ // MiB
 		{0, 100}, {32, 100}, {33, 50}, {64, 50}, {65, 25}, {128, 25}, {256, 12}, {257, 6}, {512, 6}, {1 << 20, 6},
 	} {
-		if got := share(int64(c.held) << 20); got != c.percent {
+		if got := gcPercent(int64(c.held) << 20); got != c.percent {
 			t.Errorf("%d MiB held: %d %%, want %d", c.held, got, c.percent)
 		}
 		if grows := c.held * c.percent / 100; grows > 32 && c.held <= 512 {
@@ -19,45 +19,45 @@ func TestShare(t *testing.T) {
 	}
 }
 
-// The runtime is told only of changes: at once when the held memory grows, and at the next look
-// when it shrinks.
-func TestTuning(t *testing.T) {
-	var told []Tuning
-	u := newTuning(func(n Tuning) { told = append(told, n) })
+// Only changes are applied: immediately when the held memory grows, and at the next poll when it
+// shrinks.
+func TestTunerAppliesOnlyChanges(t *testing.T) {
+	var applied []Tuning
+	u := newTuner(func(n Tuning) { applied = append(applied, n) })
 	want := func(step string, want ...Tuning) {
 		t.Helper()
-		if !slices.Equal(told, want) {
-			t.Errorf("%s: told %v, want %v", step, told, want)
+		if !slices.Equal(applied, want) {
+			t.Errorf("%s: got %v, want %v", step, applied, want)
 		}
-		told = nil
+		applied = nil
 	}
-	want("a start, behind whatever an earlier node left", Tuning{100, false})
-	u.looked(1)
+	want("startup restores the defaults", Tuning{100, false})
+	u.onPoll(1)
 	for _, held := range []int64{0, 10 << 20, 100 << 20, 110 << 20, 700 << 20, 10 << 20, 0, 10 << 20, 0} {
-		u.held(held)
+		u.setHeld(held)
 	}
 	want("windows", Tuning{100, true}, Tuning{25, true}, Tuning{6, true})
-	u.held(70 << 20)
-	u.looked(1)
-	want("a look while one is written", Tuning{25, true})
-	u.held(0)
-	u.looked(1)
-	want("a look while none is", Tuning{100, false})
+	u.setHeld(70 << 20)
+	u.onPoll(1)
+	want("poll while a window is being written", Tuning{25, true})
+	u.setHeld(0)
+	u.onPoll(1)
+	want("poll after the window", Tuning{100, false})
 
-	// Without pushes, garbage is collected at half the growth. A window that is being written ends
-	// that at once, and its end does not bring it back.
+	// GOGC is halved while idle. Writing a window ends the idle state immediately, and only a poll
+	// restores it.
 	for _, step := range []func(){
-		func() { u.looked(1) }, func() { u.looked(0) }, func() { u.looked(0) }, func() { u.held(1) },
-		func() { u.held(0) }, func() { u.looked(0) },
-		func() { u.held(1) }, func() { u.looked(0) }, func() { u.held(0) }, func() { u.looked(2) },
-		func() { u.looked(0) }, func() { u.looked(2) },
+		func() { u.onPoll(1) }, func() { u.onPoll(0) }, func() { u.onPoll(0) }, func() { u.setHeld(1) },
+		func() { u.setHeld(0) }, func() { u.onPoll(0) },
+		func() { u.setHeld(1) }, func() { u.onPoll(0) }, func() { u.setHeld(0) }, func() { u.onPoll(2) },
+		func() { u.onPoll(0) }, func() { u.onPoll(2) },
 	} {
 		step()
 	}
-	want("quiet", Tuning{50, false}, Tuning{100, false}, Tuning{50, false}, Tuning{100, false}, Tuning{50, false},
+	want("idle", Tuning{50, false}, Tuning{100, false}, Tuning{50, false}, Tuning{100, false}, Tuning{50, false},
 		Tuning{100, false})
 
-	u.held(1)
-	u.looked(0)
+	u.setHeld(1)
+	u.onPoll(0)
 	want("a backfill", Tuning{100, true}, Tuning{100, false})
 }

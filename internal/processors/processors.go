@@ -1,19 +1,18 @@
-// Package processors knows how many processors the process may use, and gives Go's scheduler more
-// than that on request.
+// Package processors reports how many CPUs the process may use, and can temporarily raise
+// GOMAXPROCS above that number.
 //
-// Go runs no more goroutines at once than there are processors, and preempts one that computes only
-// after 10 ms. When compressors, readers and hashes have taken all processors, a goroutine that
-// wakes up to move a push on waits that long, at each of its steps. With more processors it gets a
-// thread at once. The system then divides the real processors by the ms, and prefers threads that
-// have used little.
+// Go preempts a CPU-bound goroutine only after 10 ms. When compression, reads and hashing occupy
+// every P, each step of a push waits that long to be scheduled. With spare Ps it gets a thread
+// immediately, and the kernel, which has shorter time slices, favors threads that have used little
+// CPU.
 //
-// A push that finds idle processors gets about 5 % slower, so this is only for the time in which
-// windows are written and there are pushes (node/tuning.go).
+// On an otherwise idle node, spare Ps make a push about 5% slower. So package node only enables
+// them while windows are being written and pushes arrive.
 //
-// A process whose container may use less than the whole machine gets no extra ones. Its quota is
-// counted in time, and more threads use it up earlier; then the system stops the whole process for
-// the rest of the period. (Go rounds a quota up to whole processors, and to two at least. If that
-// gives all processors of the machine, the quota is not noticed.)
+// A process with a container CPU quota is not oversubscribed: more threads would exhaust the quota
+// sooner, and the whole process would be throttled for the rest of the period. (Go rounds a quota
+// up to whole CPUs, and to at least two. If the result equals the machine's CPU count, the quota
+// goes undetected.)
 package processors
 
 import (
@@ -21,15 +20,14 @@ import (
 	"sync"
 )
 
-// GOMAXPROCS belongs to the process, and so do these.
+// This state is global because GOMAXPROCS is.
 var (
 	mu    sync.Mutex
-	extra int // of GOMAXPROCS: 0 or more
+	extra int // currently added to GOMAXPROCS
 )
 
-// more is the number of extra processors: about as many as one window has goroutines that compute
-// without a pause.
-const more = 4
+// spareProcs is how many Ps are added: about the number of CPU-bound goroutines of one window.
+const spareProcs = 4
 
 // Count returns how many processors the process may use.
 func Count() int {
@@ -38,16 +36,16 @@ func Count() int {
 	return runtime.GOMAXPROCS(0) - extra
 }
 
-// Extra gives the scheduler more processors than there are, or takes them back. It stops all
-// goroutines for some 20 us when it changes anything. Call it only if nobody else has set
-// GOMAXPROCS, since taking them back restores Go's default.
-func Extra(on bool) {
+// Oversubscribe raises GOMAXPROCS above the number of CPUs, or restores it. A change stops the
+// world for about 20 µs. Do not call it if GOMAXPROCS was set explicitly, because it restores Go's
+// default.
+func Oversubscribe(on bool) {
 	mu.Lock()
 	defer mu.Unlock()
 	switch {
 	case on && extra == 0 && runtime.GOMAXPROCS(0) >= runtime.NumCPU(): // otherwise the container has a quota
-		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + more)
-		extra = more
+		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + spareProcs)
+		extra = spareProcs
 	case !on && extra > 0:
 		runtime.SetDefaultGOMAXPROCS()
 		extra = 0
