@@ -213,7 +213,7 @@ func asServe(ctx context.Context, f *flag.FlagSet, args []string) error {
 		Now:    time.Now,
 		Log:    logline.New(os.Stderr, c.LogJSON, time.Now),
 		Abort:  runtime.Goexit,
-		Memory: node.Memory(),
+		Memory: node.MemoryLimit(),
 		Tune:   node.Tune(os.Environ()),
 		Fatal: func(err error) {
 			select {

@@ -29,41 +29,41 @@ type idBatch struct {
 }
 
 // generate returns n ids.
-func (m *idGenerator) generate(n int) (idBatch, error) {
+func (g *idGenerator) generate(n int) (idBatch, error) {
 	entropy := make([]byte, 8*n)
-	first, err := m.reserve(entropy)
+	first, err := g.reserve(entropy)
 	return idBatch{first: first, entropy: entropy}, err
 }
 
 // at returns id i.
-func (m idBatch) at(i int) (id [16]byte) {
-	tick := m.first + uint64(i)
+func (b idBatch) at(i int) (id [16]byte) {
+	tick := b.first + uint64(i)
 	binary.BigEndian.PutUint64(id[:8], tick>>12<<16|0x7000|tick&0xfff)
-	copy(id[8:], m.entropy[8*i:8*i+8])
+	copy(id[8:], b.entropy[8*i:8*i+8])
 	id[8] = id[8]&0x3f | 0x80
 	return id
 }
 
 // readRandom fills b from the random source of the ids, under a lock because the source may not
 // allow concurrent reads.
-func (m *idGenerator) readRandom(b []byte) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if _, err := io.ReadFull(m.rand, b); err != nil {
+func (g *idGenerator) readRandom(b []byte) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if _, err := io.ReadFull(g.rand, b); err != nil {
 		return fmt.Errorf("random bytes: %w", err)
 	}
 	return nil
 }
 
 // reserve fills entropy and reserves one tick for each 8 bytes of it.
-func (m *idGenerator) reserve(entropy []byte) (first uint64, err error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if _, err := io.ReadFull(m.rand, entropy); err != nil {
+func (g *idGenerator) reserve(entropy []byte) (first uint64, err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if _, err := io.ReadFull(g.rand, entropy); err != nil {
 		return 0, fmt.Errorf("message ids: %w", err)
 	}
-	first = max(uint64(m.now().UnixMilli())<<12, m.tick+1)
-	m.tick = first + uint64(len(entropy)/8) - 1
+	first = max(uint64(g.now().UnixMilli())<<12, g.tick+1)
+	g.tick = first + uint64(len(entropy)/8) - 1
 	return first, nil
 }
 

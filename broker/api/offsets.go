@@ -57,20 +57,20 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []strin
 }
 
 // append looks up one entry and writes its response. An empty view has no records.
-func (e *offsetsEntry) append(b []byte, at *fetchCursor) ([]byte, error) {
-	h, ok, err := at.view.First(at.part, e.from, at.low)
+func (e *offsetsEntry) append(b []byte, cur *fetchCursor) ([]byte, error) {
+	h, ok, err := cur.view.First(cur.part, e.from, cur.low)
 	if err != nil {
 		return nil, fmt.Errorf("offset of %s/%s at %s: %w", e.queue, e.partition, e.from.ISO(), err)
 	}
 	b = appendMember(append(b, '{'), "queue", e.queue)
 	b = appendMember(append(b, ','), "partition", e.partition)
 	if ok {
-		b = appendInt(append(b, `,"offset":`...), max(h.Base, at.low))
+		b = appendInt(append(b, `,"offset":`...), max(h.Base, cur.low))
 		b = appendTimestamp(append(b, `,"ts":`...), h.TS)
 	} else {
 		b = append(b, `,"offset":null,"ts":null`...)
 	}
-	return append(at.appendBounds(b), '}'), nil
+	return append(cur.appendBounds(b), '}'), nil
 }
 
 // parseOffsets parses the body. Every error is an *Error.
@@ -109,11 +109,11 @@ func parseOffsets(body []byte) ([]offsetsEntry, error) {
 func parseTimestamp(v jsontext.Value) (record.Micros, bool) {
 	if v.Kind() != jsontext.Number {
 		t, ok := parseTime(v)
-		at := record.MicrosOf(t)
+		ts := record.MicrosOf(t)
 		if t.Nanosecond()%1000 != 0 {
-			at++
+			ts++
 		}
-		return at, ok
+		return ts, ok
 	}
 	ms, err := strconv.ParseInt(string(v.Text), 10, 64) // saturates when out of range
 	if err != nil && !errors.Is(err, strconv.ErrRange) {

@@ -79,12 +79,12 @@ func newPushRequest() *pushRequest {
 // bytes returns the bytes of a span.
 func (p *pushRequest) bytes(s span) []byte {
 	from := p.body
-	at := int(s.offset)
-	if at >= len(from) {
-		at -= len(from)
+	offset := int(s.offset)
+	if offset >= len(from) {
+		offset -= len(from)
 		from = p.extra
 	}
-	return from[at : at+int(s.size)]
+	return from[offset : offset+int(s.size)]
 }
 
 // storeExtra stores bytes that are not in the body and returns their span.
@@ -188,11 +188,11 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 		if err != nil {
 			return err
 		}
-		if at := f.lookup(name); at != nil {
-			if at.Text != nil {
+		if field := f.lookup(name); field != nil {
+			if field.Text != nil {
 				return &jsontext.Error{Offset: name.Offset, Reason: string(name.Raw) + " is given twice"}
 			}
-			*at = v
+			*field = v
 		}
 		return nil
 	})
@@ -255,11 +255,11 @@ func (p *pushRequest) parseNames(f *itemFields, start int) (queue, partition []b
 
 // addItem adds an item to its group.
 func (p *pushRequest) addItem(it *pushItem, hasLineBreaks bool) {
-	at := &p.groups[it.group]
-	at.count++
-	at.size += recordSize(it, int(it.payload.size))
+	g := &p.groups[it.group]
+	g.count++
+	g.size += recordSize(it, int(it.payload.size))
 	if hasLineBreaks {
-		at.flags |= record.FlagLineBreaks
+		g.flags |= record.FlagLineBreaks
 	}
 	// Grow to the estimated total: repeated doubling would allocate several times as much.
 	if len(p.items) == cap(p.items) {

@@ -53,7 +53,7 @@ func serve(environ []string, stderr io.Writer) int {
 			Now:    now,
 			Log:    log,
 			Abort:  abort,
-			Memory: node.Memory(),
+			Memory: node.MemoryLimit(),
 			Tune:   node.Tune(environ),
 			Fatal: func(err error) {
 				select {

@@ -133,7 +133,7 @@ func (c *Config) checkCluster() error {
 	if err := cluster.TLS.validate(); err != nil {
 		return err
 	}
-	// a token or a certificate alone opens no port
+	// A token or a certificate by itself does not enable cluster mode.
 	if len(cluster.Peers) == 0 && !cluster.Join && cluster.Listen == "" {
 		c.Cluster = nil
 		return nil

@@ -66,7 +66,7 @@ func parseQueues(s *Setting, c *Config, _ environment, v string) error {
 		c.Sink.All = true
 		return nil
 	case slices.Contains(names, "*"):
-		return fmt.Errorf("%s=%s has `*` inside a list: `*` stands alone and takes every queue", s.Env, oneLine(v))
+		return fmt.Errorf("%s=%s has `*` inside a list: use `*` by itself to select every queue", s.Env, oneLine(v))
 	}
 	c.Sink.Queues = names
 	return nil

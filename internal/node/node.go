@@ -206,7 +206,7 @@ func (n *Node) logStartup() {
 			Msg("the API is reachable from other machines without authentication: " +
 				"set QUEEN_BIND_ADDR=127.0.0.1 to accept local clients only")
 	}
-	log.Info().Str("dir", dir).Int("using data directory", n.opts.Config.NodeID).Msg("data")
+	log.Info().Str("dir", dir).Int("node", n.opts.Config.NodeID).Msg("using data directory")
 	n.logCluster(log)
 	if n.key != nil {
 		log.Info().Str("key", n.key.String()).Msg("encryption at rest is on for queues with encryptionEnabled")

@@ -9,9 +9,9 @@ import (
 	"queen/internal/processors"
 )
 
-// Memory returns the memory limit of the process in bytes: the container's limit, or else the
+// MemoryLimit returns the memory limit of the process in bytes: the container's limit, or else the
 // machine's memory. It returns 0 if neither is known.
-func Memory() uint64 {
+func MemoryLimit() uint64 {
 	n, err := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)()
 	if err != nil {
 		return 0
