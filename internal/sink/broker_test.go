@@ -15,9 +15,9 @@ import (
 	"queen/internal/testutil/committest"
 )
 
-// memory is an in-memory broker. Its log clock is the clock of the test, and it applies every push
+// fakeBroker is an in-memory broker. Its log clock is the clock of the test, and it applies every push
 // at once.
-type memory struct {
+type fakeBroker struct {
 	kv *committest.KV
 
 	mu     sync.Mutex
@@ -27,15 +27,15 @@ type memory struct {
 	parts  record.PartitionID
 	behind bool // this node has not applied the intents yet
 	// all queues are deleted: their appends are only visible to the listing of an open window
-	hidden bool
-	broken error                  // error of every read of bodies
-	panics bool                   // reading bodies panics
-	deaf   error                  // error of Moved
-	faults faults                 // at "moved" and "list"
-	looks  int                    // number of calls of Moved
-	stuck  chan struct{}          // reads of bodies wait until it is closed
-	reads  map[record.QueueID]int // number of reads that had to wait, by queue
-	pad    int                    // minimum length of the text field in payloads
+	hidden  bool
+	readErr error                  // error of every read of bodies
+	panics  bool                   // reading bodies panics
+	pollErr error                  // error of Moved
+	hooks   hooks                  // at "moved" and "list"
+	polls   int                    // number of calls of Moved
+	stuck   chan struct{}          // reads of bodies wait until it is closed
+	reads   map[record.QueueID]int // number of reads that had to wait, by queue
+	pad     int                    // minimum length of the text field in payloads
 }
 
 type memQueue struct {
@@ -47,8 +47,8 @@ type memQueue struct {
 	lost    []memLost
 }
 
-// shown returns the queue's info with its present number of partitions.
-func (q *memQueue) shown() sinkapi.QueueInfo {
+// currentInfo returns the queue's info with its present number of partitions.
+func (q *memQueue) currentInfo() sinkapi.QueueInfo {
 	info := q.info
 	info.Partitions = len(q.parts)
 	return info
@@ -65,33 +65,33 @@ type memLost struct {
 }
 
 var (
-	_ sinkapi.Log    = (*memory)(nil)
-	_ sinkapi.Queues = (*memory)(nil)
+	_ sinkapi.Log    = (*fakeBroker)(nil)
+	_ sinkapi.Queues = (*fakeBroker)(nil)
 )
 
-func newMemory() *memory { return &memory{kv: committest.New(time.Now)} }
+func newFakeBroker() *fakeBroker { return &fakeBroker{kv: committest.New(time.Now)} }
 
-func (m *memory) SafeTime() record.Micros {
+func (m *fakeBroker) SafeTime() record.Micros {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.safe()
 }
 
-func (m *memory) safe() record.Micros {
+func (m *fakeBroker) safe() record.Micros {
 	m.clock = max(m.clock, record.MicrosOf(time.Now()))
 	return m.clock
 }
 
-// leap moves the log clock forward, as a leader does after its wall clock was set. Nothing else in
+// advanceClock moves the log clock forward, as a leader does after its wall clock was set. Nothing else in
 // this broker uses that clock.
-func (m *memory) leap(d time.Duration) {
+func (m *fakeBroker) advanceClock(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.clock = m.safe().Add(d)
 }
 
 // push puts n records into a partition, in one append.
-func (m *memory) push(queue, partition string, n int) {
+func (m *fakeBroker) push(queue, partition string, n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := m.queue(queue)
@@ -124,7 +124,7 @@ func (m *memory) push(queue, partition string, n int) {
 }
 
 // trim removes all stored records of a queue, as retention does when it overtakes the sink.
-func (m *memory) trim(queue string) {
+func (m *fakeBroker) trim(queue string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := m.queue(queue)
@@ -138,20 +138,20 @@ func (m *memory) trim(queue string) {
 	q.appends = nil
 }
 
-// seal marks a queue as one whose payloads are sealed with a key.
-func (m *memory) seal(queue, key string) {
+// encrypt marks a queue as one whose payloads are sealed with a key.
+func (m *fakeBroker) encrypt(queue, key string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.queue(queue).info.Key = key
 }
 
-func (m *memory) drop(queue string) {
+func (m *fakeBroker) drop(queue string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.queues = slices.DeleteFunc(m.queues, func(q *memQueue) bool { return q.info.Name == queue })
 }
 
-func (m *memory) queue(name string) *memQueue {
+func (m *fakeBroker) queue(name string) *memQueue {
 	for _, q := range m.queues {
 		if q.info.Name == name {
 			return q
@@ -160,7 +160,7 @@ func (m *memory) queue(name string) *memQueue {
 	return nil
 }
 
-func (m *memory) byID(id record.QueueID) *memQueue {
+func (m *fakeBroker) byID(id record.QueueID) *memQueue {
 	for _, q := range m.queues {
 		if q.info.ID == id {
 			return q
@@ -169,35 +169,35 @@ func (m *memory) byID(id record.QueueID) *memQueue {
 	return &memQueue{}
 }
 
-func (m *memory) Find(name string) (sinkapi.QueueInfo, bool) {
+func (m *fakeBroker) Find(name string) (sinkapi.QueueInfo, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if q := m.queue(name); q != nil {
-		return q.shown(), true
+		return q.currentInfo(), true
 	}
 	return sinkapi.QueueInfo{}, false
 }
 
-func (m *memory) List() (all []sinkapi.QueueInfo) {
-	m.faults.at("list")
+func (m *fakeBroker) List() (all []sinkapi.QueueInfo) {
+	m.hooks.at("list")
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, q := range m.queues {
-		all = append(all, q.shown())
+		all = append(all, q.currentInfo())
 	}
 	return all
 }
 
-func (m *memory) ChangedQueues(
+func (m *fakeBroker) ChangedQueues(
 	_ context.Context, since record.Micros,
 ) (moved []record.QueueID, safe record.Micros, err error) {
-	m.faults.at("moved")
+	m.hooks.at("moved")
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.deaf != nil {
-		return nil, 0, m.deaf
+	if m.pollErr != nil {
+		return nil, 0, m.pollErr
 	}
-	m.looks++
+	m.polls++
 	safe = m.safe()
 	for _, q := range m.queues {
 		if n := len(q.appends); n > 0 && q.appends[n-1].h.TS >= since {
@@ -207,7 +207,7 @@ func (m *memory) ChangedQueues(
 	return moved, safe, nil
 }
 
-func (m *memory) between(id record.QueueID, from, before record.Micros) []memAppend {
+func (m *fakeBroker) between(id record.QueueID, from, before record.Micros) []memAppend {
 	q := m.byID(id)
 	at := func(t record.Micros) int {
 		i, _ := slices.BinarySearchFunc(q.appends, t, func(a memAppend, t record.Micros) int {
@@ -218,7 +218,7 @@ func (m *memory) between(id record.QueueID, from, before record.Micros) []memApp
 	return slices.Clone(q.appends[at(from):max(at(from), at(before))])
 }
 
-func (m *memory) Headers(
+func (m *fakeBroker) Headers(
 	_ context.Context, id record.QueueID, from, before record.Micros,
 ) iter.Seq2[record.Header, error] {
 	m.mu.Lock()
@@ -237,7 +237,7 @@ func (m *memory) Headers(
 }
 
 // Positions returns the next offset of each partition at a stamp.
-func (m *memory) Positions(_ context.Context, id record.QueueID, at record.Micros) (out []sinkapi.Position, err error) {
+func (m *fakeBroker) Positions(_ context.Context, id record.QueueID, at record.Micros) (out []sinkapi.Position, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := m.byID(id)
@@ -254,7 +254,7 @@ func (m *memory) Positions(_ context.Context, id record.QueueID, at record.Micro
 	return out, nil
 }
 
-func (m *memory) Listing(_ context.Context, id record.QueueID, sink string, k uint64) (record.Listing, error) {
+func (m *fakeBroker) Listing(_ context.Context, id record.QueueID, sink string, k uint64) (record.Listing, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := m.byID(id)
@@ -301,8 +301,8 @@ func (m *memory) Listing(_ context.Context, id record.QueueID, sink string, k ui
 	return l, nil
 }
 
-// reading blocks while reads of bodies are stuck, and counts those that had to wait.
-func (m *memory) reading(ctx context.Context, id record.QueueID) error {
+// waitUntilReadable blocks while reads of bodies are stuck, and counts those that had to wait.
+func (m *fakeBroker) waitUntilReadable(ctx context.Context, id record.QueueID) error {
 	m.mu.Lock()
 	stuck := m.stuck
 	if stuck != nil {
@@ -320,17 +320,17 @@ func (m *memory) reading(ctx context.Context, id record.QueueID) error {
 	}
 }
 
-func (m *memory) Bodies(
+func (m *fakeBroker) Bodies(
 	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
 ) error {
-	if err := m.reading(ctx, list.Queue); err != nil {
+	if err := m.waitUntilReadable(ctx, list.Queue); err != nil {
 		return err
 	}
 	for i, a := range appends {
 		ts := record.Micros(uint64(a.Seg)<<32 | uint64(a.Off))
 		m.mu.Lock()
 		found := m.between(list.Queue, ts, ts+1)
-		err, panics := m.broken, m.panics
+		err, panics := m.readErr, m.panics
 		m.mu.Unlock()
 		if panics {
 			panic("in the log")

@@ -56,37 +56,37 @@ func TestBucketFaults(t *testing.T) {
 			fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"}},
 	} {
 		t.Run(f.name, func(t *testing.T) {
-			inWorld(t, func(w *world) {
+			withFixture(t, func(w *fixture) {
 				w.shared = NewShared(SharedOptions{Memory: 64 << 20, Threads: 1})
 				l := w.start(func(c *config.Sink) { c.MaxWindow, c.SafeGuard = 2*time.Second, time.Second })
-				stop := w.steady("orders")
-				w.until(time.Minute, "a window", func() bool { return l.k("orders") > 0 })
+				stop := w.pushSteadily("orders")
+				w.waitFor(time.Minute, "a window", func() bool { return l.k("orders") > 0 })
 				over := make(chan struct{})
 				if f.name == "hangs" {
 					f.rule.Hold = over
 				}
 				w.s3.Script(f.rule)
-				worst, said, released := 0.0, false, false
-				for begun := time.Now(); time.Since(begun) < 2*time.Minute; elapse(50 * time.Millisecond) {
+				worst, message, released := 0.0, false, false
+				for start := time.Now(); time.Since(start) < 2*time.Minute; elapse(50 * time.Millisecond) {
 					synctest.Wait()
-					lag, _ := l.row("orders")["lagSeconds"].(float64)
+					lag, _ := l.queue("orders")["lagSeconds"].(float64)
 					worst = max(worst, lag)
-					said = said || strings.Contains(wordsOf(l), f.says)
+					message = message || strings.Contains(statusErrors(l), f.says)
 					// A hanging request keeps its memory for a second attempt, since nobody waits
-					// for it here. TestP28OneDeadBucket covers the other case.
-					released = released || said && (w.shared.budget.Used() == 0 || f.name == "hangs")
+					// for it here. TestHungBucketDoesNotDelayOtherSinks covers the other case.
+					released = released || message && (w.shared.budget.Used() == 0 || f.name == "hangs")
 				}
-				if worst < f.lag || !said || !released {
+				if worst < f.lag || !message || !released {
 					w.t.Errorf("lag up to %.0f s (want %v), said: %v, memory given back: %v; status: %s",
-						worst, f.lag, said, released, wordsOf(l))
+						worst, f.lag, message, released, statusErrors(l))
 				}
 				w.s3.Unscript()
 				close(over)
 				stop()
-				w.until(10*time.Minute, "the backlog", func() bool {
+				w.waitFor(10*time.Minute, "the backlog", func() bool {
 					return w.complete(l, "orders") && l.report()["ok"] == true
 				})
-				w.exactly("orders")
+				w.checkExactlyOnce("orders")
 				l.stop()
 				if b := w.shared.budget; b.Used() != 0 || b.Waiting() {
 					w.t.Errorf("%d bytes are charged", b.Used())
@@ -96,7 +96,7 @@ func TestBucketFaults(t *testing.T) {
 	}
 }
 
-// wordsOf returns the errors that status shows for the bucket and for the queue.
-func wordsOf(l *life) string {
-	return fmt.Sprint(l.report()["bucket"].(map[string]any)["error"], "; ", l.row("orders")["lastError"])
+// statusErrors returns the errors that status shows for the bucket and for the queue.
+func statusErrors(l *process) string {
+	return fmt.Sprint(l.report()["bucket"].(map[string]any)["error"], "; ", l.queue("orders")["lastError"])
 }

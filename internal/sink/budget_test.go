@@ -14,8 +14,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// steady pushes to the queues every 200 ms until stop is called.
-func (w *world) steady(queues ...string) (stop func()) {
+// pushSteadily pushes to the queues every 200 ms until stop is called.
+func (w *fixture) pushSteadily(queues ...string) (stop func()) {
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -25,7 +25,7 @@ func (w *world) steady(queues ...string) (stop func()) {
 			select {
 			case <-tick.C:
 				for _, q := range queues {
-					w.mem.push(q, "p", 3)
+					w.broker.push(q, "p", 3)
 				}
 			case <-done:
 				return
@@ -36,7 +36,7 @@ func (w *world) steady(queues ...string) (stop func()) {
 }
 
 // complete reports whether status shows each queue as complete beyond its last record.
-func (w *world) complete(l *life, queues ...string) bool {
+func (w *fixture) complete(l *process, queues ...string) bool {
 	for _, q := range l.s.all() {
 		if !slices.Contains(queues, q.name) {
 			continue
@@ -44,7 +44,7 @@ func (w *world) complete(l *life, queues ...string) bool {
 		q.status.mu.Lock()
 		through := q.status.through
 		q.status.mu.Unlock()
-		if through <= w.mem.last(q.name) {
+		if through <= w.broker.last(q.name) {
 			return false
 		}
 	}
@@ -54,42 +54,42 @@ func (w *world) complete(l *life, queues ...string) bool {
 // A bucket that never answers does not hold up a healthy one, although they share memory for only
 // one window. For ten minutes the healthy bucket's queue stays less than two windows behind, and in
 // the end no memory is charged.
-func TestP28OneDeadBucket(t *testing.T) {
+func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 	for name, hole := range map[string]fakes3.Rule{
 		"everything":           {},
 		"objects":              {Op: "put", Key: "queen/tenant=*/*/*/*/*"},
 		"objects of one queue": {Op: "put", Key: "queen/tenant=*/queue=q0/*/*/*"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(well *world) {
+			withFixture(t, func(good *fixture) {
 				const span = 90 * time.Second // longer than the time limit of a request
-				t := well.t                   // the t of the bubble
-				dead := &world{
-					t: t, mem: newMemory(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret}),
+				t := good.t                   // the t of the bubble
+				dead := &fixture{
+					t: t, broker: newFakeBroker(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret}),
 					shared: NewShared(SharedOptions{Memory: 64 << 20, Threads: 1}),
 				}
 				defer dead.s3.Close()
-				well.shared = dead.shared
+				good.shared = dead.shared
 				queues := []string{"q0", "q1", "q2"}
 				windows := func(c *config.Sink) { c.MaxWindow = span }
 				d := dead.start(func(c *config.Sink) {
 					windows(c)
 					c.Queues, c.Bucket, c.Endpoint = queues, "lake", dead.s3.Endpoint()
 				})
-				h := well.start(windows)
-				stopDead, stopWell := dead.steady(queues...), well.steady("orders")
-				dead.until(5*time.Minute, "window 1 of each", func() bool {
+				h := good.start(windows)
+				stopDead, stopGood := dead.pushSteadily(queues...), good.pushSteadily("orders")
+				dead.waitFor(5*time.Minute, "window 1 of each", func() bool {
 					return d.k("q0") > 0 && d.k("q1") > 0 && d.k("q2") > 0 && h.k("orders") > 0
 				})
 				open := make(chan struct{})
 				hole.Hold = open
 				dead.s3.Script(hole)
 				worst, k, healthy := 0.0, d.k("q0"), h.k("orders")
-				for begun := time.Now(); time.Since(begun) < 10*time.Minute; elapse(250 * time.Millisecond) {
+				for start := time.Now(); time.Since(start) < 10*time.Minute; elapse(250 * time.Millisecond) {
 					synctest.Wait()
-					lag, known := h.row("orders")["lagSeconds"].(float64)
+					lag, known := h.queue("orders")["lagSeconds"].(float64)
 					if !known {
-						t.Fatalf("the healthy queue shows no lag: %v", h.row("orders"))
+						t.Fatalf("the healthy queue shows no lag: %v", h.queue("orders"))
 					}
 					worst = max(worst, lag)
 				}
@@ -99,20 +99,20 @@ func TestP28OneDeadBucket(t *testing.T) {
 				if n := h.k("orders") - healthy; n < 3 { // one in each two spans
 					t.Errorf("the healthy queue committed %d windows in ten minutes", n)
 				}
-				if lag, _ := d.row("q0")["lagSeconds"].(float64); lag < 500 || d.k("q0") > k+1 {
+				if lag, _ := d.queue("q0")["lagSeconds"].(float64); lag < 500 || d.k("q0") > k+1 {
 					t.Errorf("the hole lets windows through: lag %v, k %d", lag, d.k("q0"))
 				}
 				stopDead()
-				stopWell()
+				stopGood()
 				dead.s3.Unscript()
 				close(open)
-				dead.until(10*time.Minute, "the backlog", func() bool {
-					return dead.complete(d, queues...) && well.complete(h, "orders")
+				dead.waitFor(10*time.Minute, "the backlog", func() bool {
+					return dead.complete(d, queues...) && good.complete(h, "orders")
 				})
 				for _, q := range queues {
-					dead.exactly(q)
+					dead.checkExactlyOnce(q)
 				}
-				well.exactly("orders")
+				good.checkExactlyOnce("orders")
 				d.stop()
 				h.stop()
 				if b := dead.shared.budget; b.Used() != 0 || b.Waiting() {
@@ -126,33 +126,33 @@ func TestP28OneDeadBucket(t *testing.T) {
 // Hundreds of queues with work at once need no goroutine while they fill, and only a few are
 // written at a time.
 func TestManyQueuesAtOnce(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		const n = 400
 		var names []string
 		for i := range n {
 			names = append(names, fmt.Sprintf("q%04d", i))
-			w.mem.push(names[i], "p", 1)
+			w.broker.push(names[i], "p", 1)
 		}
 		w.s3.Script(fakes3.Rule{Op: "put", Delay: time.Second}) // so that passes overlap
 		base := runtime.NumGoroutine()
 		l := w.start(func(c *config.Sink) { c.Queues, c.MemoryBytes = names, 512<<20 })
-		most, passes := 0, 0
-		for begun := time.Now(); time.Since(begun) < 8*time.Second; elapse(100 * time.Millisecond) {
-			most = max(most, runtime.NumGoroutine()-base)
+		peak, passes := 0, 0
+		for start := time.Now(); time.Since(start) < 8*time.Second; elapse(100 * time.Millisecond) {
+			peak = max(peak, runtime.NumGoroutine()-base)
 		}
 		synctest.Wait()
-		if row := l.row(names[n-1]); w.passes(l) != 0 || row["bufferedBytes"] == int64(0) || row["state"] != "filling" {
-			t.Errorf("while all fill: %d passes, row %v", w.passes(l), row)
+		if row := l.queue(names[n-1]); w.runningPipelines(l) != 0 || row["bufferedBytes"] == int64(0) || row["state"] != "filling" {
+			t.Errorf("while all fill: %d passes, row %v", w.runningPipelines(l), row)
 		}
-		w.until(10*time.Minute, "all", func() bool {
-			most, passes = max(most, runtime.NumGoroutine()-base), max(passes, w.passes(l))
+		w.waitFor(10*time.Minute, "all", func() bool {
+			peak, passes = max(peak, runtime.NumGoroutine()-base), max(passes, w.runningPipelines(l))
 			return w.logged("window committed") == n
 		})
-		if passes > mostLive || passes < mostLive/2 || most > 20*mostLive {
-			t.Errorf("%d passes and %d goroutines at once", passes, most)
+		if passes > mostLive || passes < mostLive/2 || peak > 20*mostLive {
+			t.Errorf("%d passes and %d goroutines at once", passes, peak)
 		}
 		for _, name := range names[:3] {
-			w.exactly(name)
+			w.checkExactlyOnce(name)
 		}
 		l.stop()
 		if used := l.s.shared.budget.Used(); used != 0 {
@@ -167,91 +167,91 @@ func TestManyQueuesAtOnce(t *testing.T) {
 // Queues with long backlogs go back in line after each turn. Otherwise the queues behind them would
 // never be claimed and written.
 func TestBacklogsTakeTurns(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		const n = mostLive + 10
 		var names []string
 		for i := range n {
 			names = append(names, fmt.Sprintf("q%02d", i))
 			for range 300 {
-				w.mem.push(names[i], "p", 5)
+				w.broker.push(names[i], "p", 5)
 			}
 		}
 		hold := make(chan struct{})
 		// until every queue is live or in line: a queue that is alone need not make way
 		w.s3.Script(fakes3.Rule{Op: "put", Hold: hold})
 		l := w.start(func(c *config.Sink) { c.Queues, c.TargetBytes = names, 4<<10 })
-		w.until(30*time.Second, "a line", func() bool {
+		w.waitFor(30*time.Second, "a line", func() bool {
 			l.s.mu.Lock()
 			defer l.s.mu.Unlock()
 			return l.s.crew.live == mostLive && len(l.s.crew.line) == n-mostLive
 		})
 		w.s3.Unscript()
 		close(hold)
-		w.until(5*time.Minute, "all", func() bool { return w.complete(l, names...) })
+		w.waitFor(5*time.Minute, "all", func() bool { return w.complete(l, names...) })
 		// A turn is two windows at most: the committed one, and the next one if it was cut already.
 		// A row that has just adopted gives up one turn, so the others have two before its first.
 		const ahead = 2 * 2
-		firsts, most := 0, map[string]int{}
+		firsts, peak := 0, map[string]int{}
 		for line := range strings.Lines(w.logs.String()) {
 			if !strings.Contains(line, "window committed") {
 				continue
 			}
 			_, name, _ := strings.Cut(line, `"queue":"`)
-			if name = name[:3]; most[name] == 0 {
+			if name = name[:3]; peak[name] == 0 {
 				firsts++
 			}
-			if most[name]++; most[name] > ahead && firsts < n {
-				t.Fatalf("%s had %d windows when %d queues had none", name, most[name], n-firsts)
+			if peak[name]++; peak[name] > ahead && firsts < n {
+				t.Fatalf("%s had %d windows when %d queues had none", name, peak[name], n-firsts)
 			}
 		}
-		if most["q00"] < 20 {
-			t.Errorf("%d windows of q00: no backlog", most["q00"])
+		if peak["q00"] < 20 {
+			t.Errorf("%d windows of q00: no backlog", peak["q00"])
 		}
 		for _, name := range names {
-			w.exactly(name)
+			w.checkExactlyOnce(name)
 		}
 		l.stop()
 	})
 }
 
 // A drain asks a bucket again that did not answer when the drain began.
-func TestDrainOutlastsAMuteBucket(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+func TestDrainWaitsForUnresponsiveBucket(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		hold := make(chan struct{})
 		w.s3.Script(fakes3.Rule{Hold: hold})
 		for range 900 {
-			w.mem.push("orders", "p", 10)
+			w.broker.push("orders", "p", 10)
 		}
-		w.until(20*time.Minute, "waits for a mute bucket", func() bool {
+		w.waitFor(20*time.Minute, "waits for a mute bucket", func() bool {
 			l.s.bucket.mu.Lock()
 			mute := l.s.bucket.mute != nil
 			l.s.bucket.mu.Unlock()
-			return mute && l.row("orders")["state"] == "intent"
+			return mute && l.queue("orders")["state"] == "intent"
 		})
 		go func() {
 			elapse(3 * time.Second)
 			w.s3.Unscript()
 			close(hold)
 		}()
-		begun := time.Now()
+		start := time.Now()
 		l.stop()
-		if took := time.Since(begun); took > 20*time.Second || l.k("orders") < 2 {
+		if took := time.Since(start); took > 20*time.Second || l.k("orders") < 2 {
 			t.Errorf("drained in %v, k %d", took, l.k("orders"))
 		}
-		w.exactly("orders")
+		w.checkExactlyOnce("orders")
 	})
 }
 
 // A row that loses its lease between two passes does not rest as if it still held it, and a sink
 // that has ended starts no row.
 func TestLeaseLostBetweenPasses(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 && w.passes(l) == 0 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 && w.runningPipelines(l) == 0 })
 		q := l.s.all()[0]
 		q.mu.Lock()
 		q.activity = live // as between the end of a pass and the next look
@@ -265,8 +265,8 @@ func TestLeaseLostBetweenPasses(t *testing.T) {
 		q.activity = idle
 		q.start()
 		q.mu.Unlock()
-		w.mem.push("orders", "p", 5)
-		w.until(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+		w.broker.push("orders", "p", 5)
+		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
 		l.stop()
 		q.mu.Lock()
 		defer q.mu.Unlock()
@@ -279,12 +279,12 @@ func TestLeaseLostBetweenPasses(t *testing.T) {
 
 // A queue whose window keeps failing has no goroutine and no memory while it waits for the next
 // attempt.
-func TestFailingQueueIsARow(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+func TestFailingQueueHoldsNoWorkerOrMemory(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 503, Code: "SlowDown"})
 		l := w.start(nil)
-		w.until(5*time.Minute, "waits", func() bool {
+		w.waitFor(5*time.Minute, "waits", func() bool {
 			q := l.s.all()[0]
 			q.mu.Lock()
 			defer q.mu.Unlock()
@@ -297,8 +297,8 @@ func TestFailingQueueIsARow(t *testing.T) {
 			t.Errorf("%d goroutines, %d bytes are charged", busy, l.s.shared.budget.Used())
 		}
 		w.s3.Unscript()
-		w.until(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.exactly("orders")
+		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.checkExactlyOnce("orders")
 		l.stop()
 	})
 }

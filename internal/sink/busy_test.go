@@ -17,7 +17,7 @@ import (
 )
 
 // Manifests of every format name the version that status shows.
-func TestOneVersion(t *testing.T) {
+func TestManifestsAndStatusShowOneVersion(t *testing.T) {
 	for _, f := range encode.Formats() {
 		if want := "queen-s3/" + Version + " "; !strings.HasPrefix(f.Writer(), want) {
 			t.Errorf("manifests of %s say %q, status says %q", f.Ext(), f.Writer(), Version)
@@ -26,11 +26,11 @@ func TestOneVersion(t *testing.T) {
 }
 
 // breakReads makes reads of bodies fail until mend is called.
-func (w *world) breakReads(err error) (mend func()) {
+func (w *fixture) breakReads(err error) (repair func()) {
 	set := func(err error) {
-		w.mem.mu.Lock()
-		defer w.mem.mu.Unlock()
-		w.mem.broken = err
+		w.broker.mu.Lock()
+		defer w.broker.mu.Unlock()
+		w.broker.readErr = err
 	}
 	set(err)
 	return func() { set(nil) }
@@ -49,14 +49,14 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 		{"damage", record.ErrCorrupt, 3, 75 * time.Second}, // two TTLs, and the time that a window takes
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			inWorld(t, func(w *world) {
+			withFixture(t, func(w *fixture) {
 				stop := make(chan struct{})
 				defer close(stop)
 				go func() {
 					for tick := time.NewTicker(200 * time.Millisecond); ; {
 						select {
 						case <-tick.C:
-							w.mem.push("orders", "p", 3)
+							w.broker.push("orders", "p", 3)
 						case <-stop:
 							tick.Stop()
 							return
@@ -64,17 +64,17 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 					}
 				}()
 				l := w.start(func(c *config.Sink) { c.TargetBytes = 4 << 10 })
-				w.until(time.Minute, "window 2", func() bool { return l.k("orders") >= 2 })
+				w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") >= 2 })
 				for i := range c.blips {
-					mend := w.breakReads(fmt.Errorf("number %d: %w", i, c.err))
-					w.until(2*time.Minute, "the blip", func() bool {
-						return strings.Contains(fmt.Sprint(l.row("orders")["lastError"]), fmt.Sprintf("number %d", i))
+					repair := w.breakReads(fmt.Errorf("number %d: %w", i, c.err))
+					w.waitFor(2*time.Minute, "the blip", func() bool {
+						return strings.Contains(fmt.Sprint(l.queue("orders")["lastError"]), fmt.Sprintf("number %d", i))
 					})
 					elapse(10 * time.Millisecond)
-					mend()
-					k, begun := l.k("orders"), time.Now()
-					w.until(time.Hour, "the next windows", func() bool { return l.k("orders") >= k+2 })
-					if took := time.Since(begun); took > c.most {
+					repair()
+					k, start := l.k("orders"), time.Now()
+					w.waitFor(time.Hour, "the next windows", func() bool { return l.k("orders") >= k+2 })
+					if took := time.Since(start); took > c.most {
 						t.Fatalf("number %d: %v until the windows after it", i, took)
 					}
 				}
@@ -86,16 +86,16 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 
 // A window is counted, shown and logged once, even when its pass ends before the answer to the
 // pointer batch. If the answer is lost, the next adoption finds the row.
-func TestCommittedIsTold(t *testing.T) {
+func TestCommittedWindowIsReportedOnce(t *testing.T) {
 	for name, fault := range map[string]committest.Fault{
 		"answered": committest.None, "answer lost": committest.UnclearApplied,
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(w *world) {
-				w.mem.push("orders", "p", 5)
-				var l *life
+			withFixture(t, func(w *fixture) {
+				w.broker.push("orders", "p", 5)
+				var l *process
 				var ended atomic.Bool
-				w.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+				w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 					if ended.Load() || ops[len(ops)-1].Key != committedKey {
 						return committest.None
 					}
@@ -107,10 +107,10 @@ func TestCommittedIsTold(t *testing.T) {
 					return fault
 				})
 				l = w.start(nil)
-				w.until(time.Minute, "the end of the pass", ended.Load)
-				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.waitFor(time.Minute, "the end of the pass", ended.Load)
+				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				elapse(time.Minute)
-				if row := l.row("orders"); row["windowsCommitted"] != int64(1) || row["records"] != int64(5) {
+				if row := l.queue("orders"); row["windowsCommitted"] != int64(1) || row["records"] != int64(5) {
 					t.Errorf("row %v", row)
 				}
 				if n := w.logged(`"message":"window committed"`); n != 1 {
@@ -120,7 +120,7 @@ func TestCommittedIsTold(t *testing.T) {
 					`queen_s3_windows_committed_total{queue="orders"} 1`) {
 					t.Error(text)
 				}
-				w.exactly("orders")
+				w.checkExactlyOnce("orders")
 				l.stop()
 			})
 		})
@@ -129,22 +129,22 @@ func TestCommittedIsTold(t *testing.T) {
 
 // A pointer that is refused because another process holds the queue counts as one lost
 // precondition. Later looks at the lease do not count.
-func TestRefusedPointerIsCounted(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestRejectedPointerIsCounted(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		hold := make(chan struct{})
-		w.mem.push("orders", "p", 5)
+		w.broker.push("orders", "p", 5)
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: hold})
 		l := w.start(nil)
-		w.until(time.Minute, "the upload", hasState(l, "orders", "upload"))
-		w.mem.kv.Put(leaseKey, `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 2*time.Minute)
+		w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
+		w.broker.kv.Put(leaseKey, `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 2*time.Minute)
 		close(hold)
-		w.until(time.Minute, "noticed", hasState(l, "orders", "fenced"))
+		w.waitFor(time.Minute, "noticed", hasState(l, "orders", "fenced"))
 		elapse(2 * time.Minute)
 		if text := metricsText(t, l.s); !strings.Contains(text, "queen_s3_commit_precondition_lost_total 1") {
 			t.Error(text)
 		}
-		w.until(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.exactly("orders")
+		w.waitFor(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.checkExactlyOnce("orders")
 		l.stop()
 	})
 }
@@ -152,44 +152,44 @@ func TestRefusedPointerIsCounted(t *testing.T) {
 // Each wait after a failure has its full length. The timer of an earlier wait, which something else
 // has ended, does not cut it short.
 func TestOldTimerDoesNotCutTheWait(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"})
 		l := w.start(nil)
-		w.until(time.Minute, "the first refusal", func() bool { return w.requests("put") == 1 })
+		w.waitFor(time.Minute, "the first refusal", func() bool { return w.requests("put") == 1 })
 		elapse(5 * time.Second)
 		// ends the wait of a minute
-		w.mem.kv.Put(leaseKey, `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 20*time.Second)
-		w.until(50*time.Second, "the second refusal", func() bool { return w.requests("put") == 2 })
+		w.broker.kv.Put(leaseKey, `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 20*time.Second)
+		w.waitFor(50*time.Second, "the second refusal", func() bool { return w.requests("put") == 2 })
 		elapse(55 * time.Second)
 		if n := w.requests("put"); n != 2 {
 			t.Errorf("%d requests, the third within a minute of the second", n)
 		}
-		w.until(10*time.Second, "the third refusal", func() bool { return w.requests("put") == 3 })
+		w.waitFor(10*time.Second, "the third refusal", func() bool { return w.requests("put") == 3 })
 		l.stop()
 	})
 }
 
 // A drain reports only the queues that this process owned. A queue of another node and a missing
 // one keep their states.
-func TestDrainedIsWhatWasOwned(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
-		w.mem.push("mine", "p", 5)
+func TestDrainReportsOnlyOwnedQueues(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		w.broker.push("mine", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		second := w.start(func(c *config.Sink) {
 			c.Instance, c.Queues = "node-2@h", []string{"orders", "mine", "none"}
 		})
-		w.until(time.Minute, "window 1", func() bool { return second.k("mine") == 1 })
-		w.until(time.Minute, "held", hasState(second, "orders", "held"))
+		w.waitFor(time.Minute, "window 1", func() bool { return second.k("mine") == 1 })
+		w.waitFor(time.Minute, "held", hasState(second, "orders", "held"))
 		// a claim that fails while the sink stops
-		w.mem.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
+		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		elapse(11 * time.Second)
-		w.mem.kv.Script(nil)
+		w.broker.kv.Script(nil)
 		second.stop()
 		for queue, state := range map[string]string{"mine": "drained", "none": "missing"} {
-			if got := second.row(queue)["state"]; got != state {
+			if got := second.queue(queue)["state"]; got != state {
 				t.Errorf("%s is %v, want %s", queue, got, state)
 			}
 		}
@@ -207,20 +207,20 @@ func TestDrainedIsWhatWasOwned(t *testing.T) {
 // A panic in the pipeline stops only its queue, for a minute. Its gauges disappear, status still
 // shows its lag, and the log has the stack.
 func TestCrashedQueue(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		l := w.start(nil)
-		w.mem.push("orders", "p", 5)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.broker.push("orders", "p", 5)
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		panics := func(yes bool) {
-			w.mem.mu.Lock()
-			defer w.mem.mu.Unlock()
-			w.mem.panics = yes
+			w.broker.mu.Lock()
+			defer w.broker.mu.Unlock()
+			w.broker.panics = yes
 		}
 		panics(true)
-		w.mem.push("orders", "p", 5)
-		w.until(time.Minute, "crashed", hasState(l, "orders", "crashed"))
+		w.broker.push("orders", "p", 5)
+		w.waitFor(time.Minute, "crashed", hasState(l, "orders", "crashed"))
 		panics(false)
-		if row := l.row("orders"); row["lagSeconds"] == nil || row["ownedHere"] != true {
+		if row := l.queue("orders"); row["lagSeconds"] == nil || row["ownedHere"] != true {
 			t.Errorf("row %v", row)
 		}
 		if text := metricsText(t, l.s); strings.Contains(text, "queen_s3_lag_seconds{") ||
@@ -234,24 +234,24 @@ func TestCrashedQueue(t *testing.T) {
 		if k := l.k("orders"); k != 1 {
 			t.Errorf("k = %d within the minute", k)
 		}
-		w.until(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
-		if row := l.row("orders"); row["lagSeconds"] == nil {
+		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+		if row := l.queue("orders"); row["lagSeconds"] == nil {
 			t.Errorf("row %v", row)
 		}
-		w.exactly("orders")
+		w.checkExactlyOnce("orders")
 		l.stop()
 	})
 }
 
 // Status and metrics follow the number of partitions of a queue.
-func TestPartitions(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "a", 1)
+func TestPartitionCountIsReported(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "a", 1)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.mem.push("orders", "b", 1)
-		w.mem.push("orders", "c", 1)
-		w.until(15*time.Second, "three partitions", func() bool { return l.row("orders")["partitions"] == 3 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.broker.push("orders", "b", 1)
+		w.broker.push("orders", "c", 1)
+		w.waitFor(15*time.Second, "three partitions", func() bool { return l.queue("orders")["partitions"] == 3 })
 		if text := metricsText(t, l.s); !strings.Contains(text, `queen_s3_discovery_partitions{queue="orders"} 3`) {
 			t.Error(text)
 		}
@@ -261,23 +261,23 @@ func TestPartitions(t *testing.T) {
 
 // A panic while a queue is claimed ends that attempt, not the process.
 func TestCrashedClaim(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
-		w.mem.push("other", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		w.broker.push("other", "p", 5)
 		var broken atomic.Bool
 		broken.Store(true)
-		w.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if broken.Load() && strings.Contains(ops[0].Key, ":orders:") {
 				panic("in the store")
 			}
 			return committest.None
 		})
 		l := w.start(func(c *config.Sink) { c.Queues = []string{"orders", "other"} })
-		w.until(time.Minute, "crashed", hasState(l, "orders", "crashed"))
-		w.until(time.Minute, "the other", func() bool { return l.k("other") == 1 })
+		w.waitFor(time.Minute, "crashed", hasState(l, "orders", "crashed"))
+		w.waitFor(time.Minute, "the other", func() bool { return l.k("other") == 1 })
 		broken.Store(false)
-		w.until(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.exactly("orders")
+		w.waitFor(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.checkExactlyOnce("orders")
 		l.stop()
 	})
 }

@@ -17,11 +17,11 @@ import (
 	"queen/upload"
 )
 
-// every sets the number of windows from one checkpoint to the next.
-func every(n int) func(*config.Sink) { return func(c *config.Sink) { c.CheckpointEvery = n } }
+// checkpointEvery sets the number of windows from one checkpoint to the next.
+func checkpointEvery(n int) func(*config.Sink) { return func(c *config.Sink) { c.CheckpointEvery = n } }
 
 // checkpoint returns the checkpoint of a window, or "" if there is none.
-func (w *world) checkpoint(queue string, k uint64) string {
+func (w *fixture) checkpoint(queue string, k uint64) string {
 	w.t.Helper()
 	data, ok := w.s3.Object(upload.CheckpointKey("queen", record.DefaultTenant, queue, k))
 	if !ok {
@@ -40,16 +40,16 @@ func (w *world) checkpoint(queue string, k uint64) string {
 }
 
 // windows pushes one record per window and waits for each window, up to k.
-func (w *world) windows(l *life, k uint64) {
+func (w *fixture) windows(l *process, k uint64) {
 	w.t.Helper()
 	for l.k("orders") < k {
 		before := l.k("orders")
-		w.mem.push("orders", "p", 1)
-		w.until(10*time.Minute, fmt.Sprint("window ", before+1), func() bool { return l.k("orders") > before })
+		w.broker.push("orders", "p", 1)
+		w.waitFor(10*time.Minute, fmt.Sprint("window ", before+1), func() bool { return l.k("orders") > before })
 	}
 }
 
-func (w *world) age(l *life) string {
+func (w *fixture) age(l *process) string {
 	w.t.Helper()
 	for line := range strings.Lines(metricsText(w.t, l.s)) {
 		if age, ok := strings.CutPrefix(line, `queen_s3_checkpoint_age_windows{queue="orders"} `); ok {
@@ -63,11 +63,11 @@ func (w *world) age(l *life) string {
 // the positions of all partitions. After a restart the log says that this process has written none
 // yet.
 func TestCheckpoints(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "q", 3)
-		l := w.start(every(2))
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "q", 3)
+		l := w.start(checkpointEvery(2))
 		w.windows(l, 5)
-		pointer, err := sinkapi.ParsePointer(w.mem.kv.Get("s3:default:orders:committed").Value)
+		pointer, err := sinkapi.ParsePointer(w.broker.kv.Get("s3:default:orders:committed").Value)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -109,8 +109,8 @@ func TestCheckpoints(t *testing.T) {
 				t.Errorf("%s %s as %s", r.Op, r.Key, r.Header.Get("Content-Type"))
 			}
 		}
-		l = w.start(every(2))
-		w.until(time.Minute, "restored", func() bool {
+		l = w.start(checkpointEvery(2))
+		w.waitFor(time.Minute, "restored", func() bool {
 			return w.logged(
 				`"committed_k":5,"redo":false,"checkpoint_k":"none","positions":0,"message":"queue restored"`) == 1
 		})
@@ -124,10 +124,10 @@ func TestCheckpoints(t *testing.T) {
 // A checkpoint that the store refuses is tried three times and logged as one warning. Its window
 // stays committed, and the age metric shows the gap.
 func TestCheckpointNotWritten(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 1)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 1)
 		w.s3.Script(fakes3.Rule{Key: "0000000002.json.zst", Op: "put", Status: 403, Code: "AccessDenied"})
-		l := w.start(every(2))
+		l := w.start(checkpointEvery(2))
 		w.windows(l, 3)
 		puts := 0
 		for _, r := range w.s3.Requests() {
@@ -139,7 +139,7 @@ func TestCheckpointNotWritten(t *testing.T) {
 			t.Errorf("%d requests, %d warnings, age %s\n%s",
 				puts, w.logged("checkpoint not written; "), w.age(l), w.logs.String())
 		}
-		if row := l.row("orders"); row["state"] == stateFailed || row["lastError"] != nil {
+		if row := l.queue("orders"); row["state"] == stateFailed || row["lastError"] != nil {
 			t.Errorf("the queue failed for it: %v", row)
 		}
 		w.windows(l, 4)
@@ -157,12 +157,12 @@ func TestCheckpointNotWritten(t *testing.T) {
 // A foreign object under the key of a checkpoint does no harm: the sink never reads it, and
 // overwrites it.
 func TestForeignCheckpoint(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		for k := range uint64(3) {
 			w.s3.Put(upload.CheckpointKey("queen", record.DefaultTenant, "orders", k), []byte("\x28\xb5\x2f\xfdjunk"))
 		}
-		w.mem.push("orders", "p", 1)
-		l := w.start(every(2))
+		w.broker.push("orders", "p", 1)
+		l := w.start(checkpointEvery(2))
 		w.windows(l, 3)
 		if text := w.checkpoint("orders", 2); !strings.HasPrefix(text, `{"k":2,`) {
 			t.Errorf("checkpoint %q", text)
@@ -182,20 +182,20 @@ func TestForeignCheckpoint(t *testing.T) {
 func TestCheckpointOfARedo(t *testing.T) {
 	content := map[string]bool{}
 	for _, crash := range []string{"never", "before_commit", "after_commit"} {
-		inWorld(t, func(w *world) {
-			w.mem.push("orders", "p", 2)
-			w.mem.push("orders", "q", 1)
+		withFixture(t, func(w *fixture) {
+			w.broker.push("orders", "p", 2)
+			w.broker.push("orders", "q", 1)
 			l := w.start(func(c *config.Sink) { c.CheckpointEvery, c.CrashAt = 1, crash })
 			if crash != "never" {
 				<-l.ended
 				if w.checkpoint("orders", 1) != "" {
 					t.Errorf("%s: a checkpoint was written before it", crash)
 				}
-				w.mem.push("orders", "p", 5)
+				w.broker.push("orders", "p", 5)
 				elapse(time.Minute)
-				l = w.start(every(1))
+				l = w.start(checkpointEvery(1))
 			}
-			w.until(time.Minute, "window 1", func() bool { return l.k("orders") >= 1 })
+			w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") >= 1 })
 			l.stop()
 			text := w.checkpoint("orders", 1)
 			if (text == "") != (crash == "after_commit") {

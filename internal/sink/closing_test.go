@@ -16,35 +16,35 @@ import (
 	"queen/upload"
 )
 
-// season is one random history of a queue and of the sinks that mirror it.
-type season struct {
-	*world
-	rng    *rand.Rand
-	change func(*config.Sink)
-	cfg    *config.Sink
-	most   int64         // maximum number of appends in a window
-	caught record.Micros // the ceiling when the first sink started: what lies below is backlog
+// scenario is one random history of a queue and of the sinks that mirror it.
+type scenario struct {
+	*fixture
+	rng        *rand.Rand
+	change     func(*config.Sink)
+	cfg        *config.Sink
+	maxAppends int64         // maximum number of appends in a window
+	backlogEnd record.Micros // the ceiling when the first sink started: what lies below is backlog
 
-	mu    sync.Mutex
-	wrote map[uint64]record.Micros // ends of the intents, by window
-	late  []string                 // faults: intents that end above safeTime - guard, or that changed their end
+	mu       sync.Mutex
+	wrote    map[uint64]record.Micros // ends of the intents, by window
+	problems []string                 // faults: intents that end above safeTime - guard, or that changed their end
 }
 
-func newSeason(w *world, seed uint64) *season {
+func newScenario(w *fixture, seed uint64) *scenario {
 	rng := rand.New(rand.NewPCG(seed, 5))
 	pick := func(of ...time.Duration) time.Duration { return of[rng.IntN(len(of))] }
 	target, memory := int64(1)<<(10+rng.IntN(9)), []int64{64 << 10, 64 << 20}[rng.IntN(2)]
 	window, guard := pick(200*time.Millisecond, 2*time.Second, time.Minute, 20*time.Minute),
 		pick(0, 300*time.Millisecond, 5*time.Second)
 	align := []string{"hour", "day", "none"}[rng.IntN(3)]
-	s := &season{world: w, rng: rng, wrote: map[uint64]record.Micros{}}
+	s := &scenario{fixture: w, rng: rng, wrote: map[uint64]record.Micros{}}
 	s.change = func(c *config.Sink) {
 		c.TargetBytes, c.MaxWindow, c.SafeGuard, c.Align, c.MemoryBytes, c.DiscoveryInterval = target, window, guard,
 			align, memory, 2*time.Second
 	}
 	s.cfg = settings("")
 	s.change(s.cfg)
-	w.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+	w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 		if op := ops[len(ops)-1]; op.Kind == sinkapi.OpPut && strings.HasSuffix(op.Key, ":orders:intent") {
 			s.intent(op.Value)
 		}
@@ -55,17 +55,17 @@ func newSeason(w *world, seed uint64) *season {
 
 // intent checks an intent when it is written. A burst of pushes puts the log clock ahead of the
 // test's by a few microseconds per push.
-func (s *season) intent(value []byte) {
+func (s *scenario) intent(value []byte) {
 	in, err := sinkapi.ParseIntent(value)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if limit := record.MicrosOf(time.Now()).Add(burst*4*time.Microsecond - s.cfg.SafeGuard); err != nil ||
 		in.End > limit {
-		s.late = append(s.late, fmt.Sprintf("intent %d ends at %d, safe time less the guard is %d (%v)",
+		s.problems = append(s.problems, fmt.Sprintf("intent %d ends at %d, safe time less the guard is %d (%v)",
 			in.K, in.End, limit, err))
 	}
 	if end, ok := s.wrote[in.K]; ok && end != in.End {
-		s.late = append(s.late, fmt.Sprintf("window %d ended at %d, and was begun again with %d", in.K, end, in.End))
+		s.problems = append(s.problems, fmt.Sprintf("window %d ended at %d, and was begun again with %d", in.K, end, in.End))
 	}
 	s.wrote[in.K] = in.End
 }
@@ -73,30 +73,30 @@ func (s *season) intent(value []byte) {
 // burst is the largest number of appends pushed at once.
 const burst = 300
 
-func (s *season) push() {
+func (s *scenario) push() {
 	for range 1 + s.rng.IntN(burst-1) {
-		s.mem.push("orders", fmt.Sprintf("p%d", s.rng.IntN(3)), 1+s.rng.IntN(3))
+		s.broker.push("orders", fmt.Sprintf("p%d", s.rng.IntN(3)), 1+s.rng.IntN(3))
 	}
 }
 
 // pause lets time pass, sometimes more than an hour.
-func (s *season) pause() {
-	most := []time.Duration{time.Second, 10 * time.Second, time.Minute, 70 * time.Minute}[s.rng.IntN(4)]
-	elapse(time.Millisecond + time.Duration(s.rng.Int64N(int64(most))))
+func (s *scenario) pause() {
+	peak := []time.Duration{time.Second, 10 * time.Second, time.Minute, 70 * time.Minute}[s.rng.IntN(4)]
+	elapse(time.Millisecond + time.Duration(s.rng.Int64N(int64(peak))))
 }
 
-// live runs sinks one after another, some of which drain and some of which die, and returns when
+// run runs sinks one after another, some of which drain and some of which die, and returns when
 // all records are in the bucket.
-func (s *season) live() {
+func (s *scenario) run() {
 	for range s.rng.IntN(12) {
 		s.push()
 		s.pause()
 	}
 	s.push()
 	elapse(time.Millisecond)
-	s.caught = s.mem.SafeTime().Add(-s.cfg.SafeGuard)
+	s.backlogEnd = s.broker.SafeTime().Add(-s.cfg.SafeGuard)
 	l := s.start(s.change)
-	s.most = l.s.rules(3).MaxAppends
+	s.maxAppends = l.s.rules(3).MaxAppends
 	for range 10 + s.rng.IntN(10) {
 		switch s.rng.IntN(6) {
 		case 0:
@@ -104,7 +104,7 @@ func (s *season) live() {
 			s.pause()
 			l = s.start(s.change)
 		case 1:
-			l.gone()
+			l.killAndWait()
 			l = s.start(s.change)
 		case 2, 3:
 			s.push()
@@ -112,9 +112,9 @@ func (s *season) live() {
 			s.pause()
 		}
 	}
-	for n := 0; !s.complete(l, "orders") || s.passes(l) > 0 || l.row("orders")["bufferedBytes"] != int64(0); n++ {
+	for n := 0; !s.complete(l, "orders") || s.runningPipelines(l) > 0 || l.queue("orders")["bufferedBytes"] != int64(0); n++ {
 		if elapse(10 * time.Second); n > 1000 {
-			s.t.Fatalf("the rest is never written: %v", l.row("orders"))
+			s.t.Fatalf("the rest is never written: %v", l.queue("orders"))
 		}
 	}
 	l.stop()
@@ -122,7 +122,7 @@ func (s *season) live() {
 
 // checkWindows reads all manifests and reports what violates contract S5 or B7. It returns the
 // number of windows.
-func (s *season) checkWindows() (n int) {
+func (s *scenario) checkWindows() (n int) {
 	t := s.t
 	end := record.Beginning
 	for k := uint64(1); ; k++ {
@@ -136,14 +136,14 @@ func (s *season) checkWindows() (n int) {
 		}
 		n++
 		var weight, appends, records int64
-		s.mem.mu.Lock()
-		for _, a := range s.mem.between(1, end, m.End) {
+		s.broker.mu.Lock()
+		for _, a := range s.broker.between(1, end, m.End) {
 			weight, appends, records = weight+int64(a.h.Weight), appends+1, records+int64(a.h.Count)
 			if a.h.TS < m.Start || unitOf(s.cfg.Align, a.h.TS) != unitOf(s.cfg.Align, m.Start) {
 				t.Errorf("window %d from %d to %d holds a record of %d", k, m.Start, m.End, a.h.TS)
 			}
 		}
-		s.mem.mu.Unlock()
+		s.broker.mu.Unlock()
 		switch {
 		case m.Start < end || m.End <= m.Start:
 			t.Errorf("window %d from %d to %d comes after %d", k, m.Start, m.End, end)
@@ -153,10 +153,10 @@ func (s *season) checkWindows() (n int) {
 			t.Errorf("window %d ends at %d, its intent at %d", k, m.End, s.wrote[k])
 		}
 		boundary := unitOf(s.cfg.Align, m.End) == m.End && s.cfg.Align != "none"
-		full := weight >= s.cfg.TargetBytes || appends+1 > s.most
-		if m.End < s.caught && !boundary && !full {
+		full := weight >= s.cfg.TargetBytes || appends+1 > s.maxAppends
+		if m.End < s.backlogEnd && !boundary && !full {
 			t.Errorf("window %d of a backlog ends at %d, below %d, with %d appends of weight %d (B7)",
-				k, m.End, s.caught, appends, weight)
+				k, m.End, s.backlogEnd, appends, weight)
 		}
 		end = m.End
 	}
@@ -180,16 +180,16 @@ func unitOf(align string, ts record.Micros) record.Micros {
 // The rules for closing windows hold in random histories (contract S5, B7): no window ends above
 // safeTime - guard or crosses an hour or a day, windows tile over whole stamps, none is empty, each
 // record is in one, and age never cuts a backlog.
-func TestClosingAnyhow(t *testing.T) {
+func TestClosingRulesHoldInRandomHistories(t *testing.T) {
 	windows, seasons := 0, rounds.Of(16, 3)
 	for seed := range uint64(seasons) {
-		inWorld(t, func(w *world) {
-			s := newSeason(w, seed)
-			s.live()
-			w.mem.kv.Script(nil)
+		withFixture(t, func(w *fixture) {
+			s := newScenario(w, seed)
+			s.run()
+			w.broker.kv.Script(nil)
 			windows += s.checkWindows()
-			w.report(s.late)
-			w.exactly("orders")
+			w.report(s.problems)
+			w.checkExactlyOnce("orders")
 		})
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)
@@ -204,16 +204,16 @@ func TestClosingAnyhow(t *testing.T) {
 // B7: an old backlog becomes one window up to the ceiling, even when it is longer than one read.
 // Otherwise each read would make a tiny window.
 func TestBacklogIsOneWindow(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		for range 130 {
 			for range 100 {
-				w.mem.push("orders", "p", 1)
+				w.broker.push("orders", "p", 1)
 			}
 			elapse(time.Minute)
 		}
 		l := w.start(func(c *config.Sink) { c.TargetBytes, c.MaxWindow = 1<<30, time.Minute })
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") > 0 })
-		if k, n := l.k("orders"), l.row("orders")["records"]; k != 1 || n != int64(13_000) {
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") > 0 })
+		if k, n := l.k("orders"), l.queue("orders")["records"]; k != 1 || n != int64(13_000) {
 			t.Errorf("after window %d the lake has %d records, want 13000 in one", k, n)
 		}
 		l.stop()
@@ -223,22 +223,22 @@ func TestBacklogIsOneWindow(t *testing.T) {
 // Memory pressure closes only the window whose list would take half of the memory, at a whole
 // stamp. Closing another queue's window would free nothing.
 func TestPressureClosesOneQueue(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		small := func(c *config.Sink) {
 			c.Queues, c.MemoryBytes, c.TargetBytes, c.MaxWindow = []string{"large", "orders", "other"}, 64<<10,
 				1<<30, time.Hour
 		}
 		for range 900 {
-			w.mem.push("orders", "p", 1)
-			w.mem.push("other", "p", 1)
+			w.broker.push("orders", "p", 1)
+			w.broker.push("other", "p", 1)
 		}
 		for range 3000 {
-			w.mem.push("large", "p", 1)
+			w.broker.push("large", "p", 1)
 		}
 		l := w.start(small)
-		w.until(time.Minute, "two windows", func() bool { return l.k("large") == 2 && w.passes(l) == 0 })
+		w.waitFor(time.Minute, "two windows", func() bool { return l.k("large") == 2 && w.runningPipelines(l) == 0 })
 		for _, q := range []string{"orders", "other"} {
-			if row := l.row(q); row["k"] != uint64(0) || row["bufferedBytes"] == int64(0) {
+			if row := l.queue(q); row["k"] != uint64(0) || row["bufferedBytes"] == int64(0) {
 				t.Errorf("row %v", row)
 			}
 		}
@@ -252,25 +252,25 @@ func TestPressureClosesOneQueue(t *testing.T) {
 
 // The list of a window fits the memory even when the queue got its partitions after it was adopted.
 func TestPressureOfNewPartitions(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 1)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 1)
 		l := w.start(func(c *config.Sink) { c.MemoryBytes, c.TargetBytes, c.MaxWindow = 1<<20, 1<<30, time.Hour })
-		w.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		w.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
 		const partitions = 4000
 		for i := range partitions {
-			w.mem.push("orders", fmt.Sprint(i), 1)
+			w.broker.push("orders", fmt.Sprint(i), 1)
 		}
-		w.until(time.Minute, "counted", func() bool { return l.row("orders")["partitions"] == partitions+1 })
-		most := l.s.need.appends(partitions+1, "merged")
+		w.waitFor(time.Minute, "counted", func() bool { return l.queue("orders")["partitions"] == partitions+1 })
+		peak := l.s.need.maxAppends(partitions+1, "merged")
 		for i := range partitions {
-			w.mem.push("orders", fmt.Sprint(i), 1)
+			w.broker.push("orders", fmt.Sprint(i), 1)
 		}
-		w.until(time.Minute, "a window", func() bool { return l.k("orders") > 0 })
+		w.waitFor(time.Minute, "a window", func() bool { return l.k("orders") > 0 })
 		elapse(10 * time.Second)
 		q := l.s.all()[0]
 		q.mu.Lock()
-		if open := q.adopted.cutter.Status().Appends; open >= most {
-			t.Errorf("the open window has %d appends, %d fit", open, most)
+		if open := q.adopted.cutter.Status().Appends; open >= peak {
+			t.Errorf("the open window has %d appends, %d fit", open, peak)
 		}
 		q.mu.Unlock()
 		l.stop()

@@ -21,7 +21,7 @@ import (
 const ttl = 6 * time.Second
 
 // node starts a sink of a cluster.
-func (w *world) node(n int, queues []string, change func(*config.Sink)) *life {
+func (w *fixture) node(n int, queues []string, change func(*config.Sink)) *process {
 	w.t.Helper()
 	return w.start(func(c *config.Sink) {
 		// a window that hangs holds up no other
@@ -32,10 +32,10 @@ func (w *world) node(n int, queues []string, change func(*config.Sink)) *life {
 	})
 }
 
-// pushing pushes a record into each queue at once and then every 500 ms, until stop is called.
-func (w *world) pushing(queues []string) (stop func()) {
+// pushPeriodically pushes a record into each queue at once and then every 500 ms, until stop is called.
+func (w *fixture) pushPeriodically(queues []string) (stop func()) {
 	for _, q := range queues {
-		w.mem.push(q, "p", 1)
+		w.broker.push(q, "p", 1)
 	}
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -49,21 +49,21 @@ func (w *world) pushing(queues []string) (stop func()) {
 				return
 			}
 			for _, q := range queues {
-				w.mem.push(q, "p", 1)
+				w.broker.push(q, "p", 1)
 			}
 		}
 	}()
 	return func() { close(done); <-ended }
 }
 
-func placed(l *life) map[string]any { return l.report()["placement"].(map[string]any) }
+func placementOf(l *process) map[string]any { return l.report()["placement"].(map[string]any) }
 
-func held(l *life) int { return placed(l)["held"].(int) }
+func held(l *process) int { return placementOf(l)["held"].(int) }
 
-func holds(n ...int) func(...*life) func() bool {
-	return func(lives ...*life) func() bool {
+func holds(n ...int) func(...*process) func() bool {
+	return func(procs ...*process) func() bool {
 		return func() bool {
-			for i, l := range lives {
+			for i, l := range procs {
 				if held(l) != n[i] {
 					return false
 				}
@@ -80,25 +80,25 @@ func names(n int) (queues []string) {
 	return queues
 }
 
-// finished waits until all pushed records are committed, stops the sinks and audits all queues.
-func (w *world) finished(queues []string, lives ...*life) {
+// stopAndAudit waits until all pushed records are committed, stops the sinks and audits all queues.
+func (w *fixture) stopAndAudit(queues []string, procs ...*process) {
 	w.t.Helper()
-	w.until(10*time.Minute, "everything is committed", func() bool {
+	w.waitFor(10*time.Minute, "everything is committed", func() bool {
 		for _, q := range queues {
-			p, err := sinkapi.ParsePointer(w.mem.kv.Get("s3:default:" + q + ":committed").Value)
-			if err != nil || p.End <= w.mem.last(q) {
+			p, err := sinkapi.ParsePointer(w.broker.kv.Get("s3:default:" + q + ":committed").Value)
+			if err != nil || p.End <= w.broker.last(q) {
 				return false
 			}
 		}
 		return true
 	})
-	for _, l := range lives {
+	for _, l := range procs {
 		l.stop()
 	}
 	for _, q := range queues {
-		w.exactly(q)
+		w.checkExactlyOnce(q)
 	}
-	if keys := strings.Join(w.mem.kv.Keys(), " "); strings.Contains(keys, ":lease") ||
+	if keys := strings.Join(w.broker.kv.Keys(), " "); strings.Contains(keys, ":lease") ||
 		strings.Contains(keys, ":node=") {
 		w.t.Errorf("left behind: %s", keys)
 	}
@@ -106,17 +106,17 @@ func (w *world) finished(queues []string, lives ...*life) {
 
 // Three nodes share six queues under traffic. When one is killed, restarted or stopped, the queues
 // move to their new owners in time, and every record is in the lake once.
-func TestCluster(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestQueuesMoveWhenNodesComeAndGo(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		queues := names(6)
-		quiet := w.pushing(queues)
+		quiet := w.pushPeriodically(queues)
 		a, b, c := w.node(1, queues, nil), w.node(2, queues, nil), w.node(3, queues, nil)
-		w.until(5*time.Second, "two each", holds(2, 2, 2)(a, b, c))
+		w.waitFor(5*time.Second, "two each", holds(2, 2, 2)(a, b, c))
 		elapse(time.Second)
 		for _, q := range queues {
 			owners, others := 0, 0
-			for i, l := range []*life{a, b, c} {
-				if row := l.row(q); row["ownedHere"] == true {
+			for i, l := range []*process{a, b, c} {
+				if row := l.queue(q); row["ownedHere"] == true {
 					owners++
 				} else if row["state"] == "held" && row["heldBy"] != nil && row["heldBy"] != fmt.Sprintf("node-%d@h",
 					i+1) {
@@ -127,43 +127,43 @@ func TestCluster(t *testing.T) {
 				t.Errorf("%s: %d owners, %d who know them", q, owners, others)
 			}
 		}
-		if got := fmt.Sprint(placed(a)); got != "map[givingBack:<nil> held:2 nodes:3 queues:6 share:2]" {
+		if got := fmt.Sprint(placementOf(a)); got != "map[givingBack:<nil> held:2 nodes:3 queues:6 share:2]" {
 			t.Error(got)
 		}
-		w.unmoved(3*ttl, a, b, c)
+		w.checkStable(3*ttl, a, b, c)
 
-		c.gone()
-		begun := time.Now()
-		w.until(ttl+2*time.Second, "three each", holds(3, 3)(a, b))
-		if took := time.Since(begun); took < ttl/2 {
+		c.killAndWait()
+		start := time.Now()
+		w.waitFor(ttl+2*time.Second, "three each", holds(3, 3)(a, b))
+		if took := time.Since(start); took < ttl/2 {
 			t.Errorf("the queues of a node that was killed are claimed after %v", took)
 		}
 		c = w.node(3, queues, nil)
-		w.until(2*ttl+5*time.Second, "its share", holds(2, 2, 2)(a, b, c))
-		for _, l := range []*life{a, b} {
+		w.waitFor(2*ttl+5*time.Second, "its share", holds(2, 2, 2)(a, b, c))
+		for _, l := range []*process{a, b} {
 			if text := metricsText(t, l.s); !strings.Contains(text, "queen_s3_queues_given_back_total 1") {
 				t.Error(text)
 			}
 		}
-		w.unmoved(3*ttl, a, b, c)
+		w.checkStable(3*ttl, a, b, c)
 
-		c.gone()
+		c.killAndWait()
 		elapse(time.Second)
 		c = w.node(3, queues, nil) // back before its leases expire
-		w.until(time.Second, "its own", holds(2, 2, 2)(a, b, c))
+		w.waitFor(time.Second, "its own", holds(2, 2, 2)(a, b, c))
 
 		b.stop()
-		w.until(time.Second, "those of the one that stopped", holds(3, 3)(a, c))
+		w.waitFor(time.Second, "those of the one that stopped", holds(3, 3)(a, c))
 		quiet()
-		w.finished(queues, a, c)
+		w.stopAndAudit(queues, a, c)
 		if n := w.logged("queue fenced"); n != 0 {
 			t.Errorf("%d fences: nobody took a queue from anybody", n)
 		}
 	})
 }
 
-// unmoved lets time pass in which no queue may move.
-func (w *world) unmoved(d time.Duration, lives ...*life) {
+// checkStable lets time pass in which no queue may move.
+func (w *fixture) checkStable(d time.Duration, procs ...*process) {
 	w.t.Helper()
 	claims := w.logged("this node owns the queue")
 	elapse(d)
@@ -174,27 +174,27 @@ func (w *world) unmoved(d time.Duration, lives ...*life) {
 
 // A node that holds more than its share drains one queue, releases its lease and logs it.
 // Afterwards its status shows the queue as held by the other node.
-func TestGiveBack(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestNodeAboveItsShareHandsOffAQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		queues := names(2)
 		change := func(c *config.Sink) { c.MaxWindow, c.TargetBytes = time.Hour, 64<<20 }
 		for range 900 { // over a MiB, which is worth finishing, but less than in q2
-			w.mem.push("q1", "p", 10)
+			w.broker.push("q1", "p", 10)
 		}
 		for range 1000 {
-			w.mem.push("q2", "p", 20)
+			w.broker.push("q2", "p", 20)
 		}
 		a := w.node(1, queues, change)
-		w.until(5*time.Second, "both", holds(2)(a))
+		w.waitFor(5*time.Second, "both", holds(2)(a))
 		elapse(5 * time.Second)
 		b := w.node(2, queues, change)
-		w.until(ttl+time.Second, "released", func() bool {
-			return a.row("q1")["state"] == "released" || a.row("q1")["state"] == "held"
+		w.waitFor(ttl+time.Second, "released", func() bool {
+			return a.queue("q1")["state"] == "released" || a.queue("q1")["state"] == "held"
 		})
-		w.until(2*time.Second, "one each", holds(1, 1)(a, b))
-		w.until(time.Second, "known", hasState(a, "q1", "held"))
-		if row := a.row("q1"); row["heldBy"] != "node-2@h" || row["k"] != uint64(1) || a.k("q2") != 0 {
-			t.Errorf("row %v, other %v", row, a.row("q2"))
+		w.waitFor(2*time.Second, "one each", holds(1, 1)(a, b))
+		w.waitFor(time.Second, "known", hasState(a, "q1", "held"))
+		if row := a.queue("q1"); row["heldBy"] != "node-2@h" || row["k"] != uint64(1) || a.k("q2") != 0 {
+			t.Errorf("row %v, other %v", row, a.queue("q2"))
 		}
 		for line, n := range map[string]int{
 			`"held":2,"share":1,"nodes":2,"queues":2,"message":"this node holds more than its share: giving one queue back"`: 1,
@@ -206,19 +206,19 @@ func TestGiveBack(t *testing.T) {
 				t.Errorf("%d times %s\n%s", w.logged(line), line, w.logs.String())
 			}
 		}
-		w.until(time.Second, "over", func() bool { return placed(a)["givingBack"] == nil })
-		w.unmoved(3*ttl, a, b)
+		w.waitFor(time.Second, "over", func() bool { return placementOf(a)["givingBack"] == nil })
+		w.checkStable(3*ttl, a, b)
 		b.stop()
 		a.stop()
 		a = w.node(1, queues, func(c *config.Sink) { c.TargetBytes = 64 << 20 })
-		w.finished(queues, a)
+		w.stopAndAudit(queues, a)
 	})
 }
 
 // A queue whose uploads fail is given back after the grace all the same, and the next owner redoes
 // its window.
-func TestGiveBackOfWhatCannotFinish(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestHandoffAbandonsWindowAfterGracePeriod(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		queues := names(2)
 		grace := func(c *config.Sink) { c.ShutdownGrace = 20 * time.Second }
 		for i, rule := range []fakes3.Rule{
@@ -228,28 +228,28 @@ func TestGiveBackOfWhatCannotFinish(t *testing.T) {
 			rule.Op, rule.Key = "put", "queen/tenant=*/queue=q1/*/*/*"
 			w.s3.Script(rule)
 			for _, q := range queues {
-				w.mem.push(q, "p", 3)
+				w.broker.push(q, "p", 3)
 			}
 			a := w.node(1, queues, grace)
-			w.until(5*time.Second, "both", holds(2)(a))
-			w.until(time.Minute, "the upload", hasState(a, "q1", "upload", "failed"))
-			w.until(time.Minute, "the other's window", hasState(a, "q2", "filling"))
+			w.waitFor(5*time.Second, "both", holds(2)(a))
+			w.waitFor(time.Minute, "the upload", hasState(a, "q1", "upload", "failed"))
+			w.waitFor(time.Minute, "the other's window", hasState(a, "q2", "filling"))
 			for range 20 {
-				w.mem.push("q2", "p", 3) // more buffered than in q1
+				w.broker.push("q2", "p", 3) // more buffered than in q1
 			}
 			elapse(time.Second)
 			b := w.node(2, queues, grace)
-			w.until(ttl+23*time.Second, name+": released", func() bool {
-				return held(a) == 1 && b.row("q1")["ownedHere"] == true
+			w.waitFor(ttl+23*time.Second, name+": released", func() bool {
+				return held(a) == 1 && b.queue("q1")["ownedHere"] == true
 			})
-			w.until(time.Second, "to be redone", func() bool { return b.row("q1")["redo"] == true })
-			w.unmoved(3*ttl, a, b)
+			w.waitFor(time.Second, "to be redone", func() bool { return b.queue("q1")["redo"] == true })
+			w.checkStable(3*ttl, a, b)
 			w.s3.Unscript()
-			w.until(3*time.Minute, "the window", func() bool { return b.k("q1") > a.k("q1") })
+			w.waitFor(3*time.Minute, "the window", func() bool { return b.k("q1") > a.k("q1") })
 			if text := metricsText(t, a.s); !strings.Contains(text, "queen_s3_queues_given_back_total 1") {
 				t.Errorf("%s: %s", name, text)
 			}
-			w.finished(queues, b, a)
+			w.stopAndAudit(queues, b, a)
 		}
 	})
 }
@@ -257,25 +257,25 @@ func TestGiveBackOfWhatCannotFinish(t *testing.T) {
 // An owner that is paused during an upload, together with its clock, cannot know that its lease has
 // expired. Another node takes the queue and writes this window and the next. When the first goes
 // on, its late PUT has the same bytes, and its pointer is refused.
-func TestPausedOwnerIsRefused(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestPausedOwnerIsFenced(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		queues := []string{"orders"}
-		w.mem.push("orders", "p", 5)
+		w.broker.push("orders", "p", 5)
 		hold := make(chan struct{})
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: hold})
 		a := w.node(1, queues, nil)
-		w.until(time.Minute, "the upload", func() bool { return w.requests("put") == 1 })
+		w.waitFor(time.Minute, "the upload", func() bool { return w.requests("put") == 1 })
 		b := w.node(2, queues, nil)
 		elapse(time.Second)
 		a.stall.begin(true)
-		w.muteRefresh(1)
-		w.until(ttl+2*time.Second, "taken", holds(1)(b))
-		w.mem.push("orders", "p", 5)
-		w.until(time.Minute, "two windows", func() bool { return b.k("orders") == 2 })
+		w.failRefreshes(1)
+		w.waitFor(ttl+2*time.Second, "taken", holds(1)(b))
+		w.broker.push("orders", "p", 5)
+		w.waitFor(time.Minute, "two windows", func() bool { return b.k("orders") == 2 })
 		before := w.objects()
 		a.stall.end()
 		close(hold)
-		w.until(2*time.Second, "refused", hasState(a, "orders", "fenced"))
+		w.waitFor(2*time.Second, "refused", hasState(a, "orders", "fenced"))
 		if text := metricsText(t, a.s); !strings.Contains(text, "queen_s3_commit_precondition_lost_total 1") {
 			t.Error(text)
 		}
@@ -285,31 +285,31 @@ func TestPausedOwnerIsRefused(t *testing.T) {
 			}
 		}
 		elapse(ttl - time.Second)
-		if row := a.row("orders"); row["state"] != "fenced" || row["heldBy"] != "node-2@h" {
+		if row := a.queue("orders"); row["state"] != "fenced" || row["heldBy"] != "node-2@h" {
 			t.Errorf("within a time to live: %v", row)
 		}
-		w.mem.kv.Script(nil)
-		w.until(2*time.Second, "held", hasState(a, "orders", "held"))
-		w.finished(queues, a, b)
+		w.broker.kv.Script(nil)
+		w.waitFor(2*time.Second, "held", hasState(a, "orders", "held"))
+		w.stopAndAudit(queues, a, b)
 	})
 }
 
 // A paused owner whose clock goes on, as after SIGSTOP, sends nothing more once its lease has
 // expired.
 func TestPausedOwnerSendsNothing(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		queues := []string{"orders"}
-		change := large(w)
+		change := pushMultipartWindow(w)
 		hold := make(chan struct{})
 		w.s3.Script(fakes3.Rule{Op: "multipart_part", Part: 2, Times: 1, Hold: hold})
 		a := w.node(1, queues, change)
-		w.until(time.Minute, "two parts", func() bool { return w.requests("multipart_part") >= 2 })
+		w.waitFor(time.Minute, "two parts", func() bool { return w.requests("multipart_part") >= 2 })
 		b := w.node(2, queues, change)
 		elapse(time.Second)
 		a.stall.begin(false)
-		w.muteRefresh(1)
-		w.until(ttl+2*time.Second, "taken", holds(1)(b))
-		w.until(time.Minute, "the window", func() bool { return b.k("orders") == 1 })
+		w.failRefreshes(1)
+		w.waitFor(ttl+2*time.Second, "taken", holds(1)(b))
+		w.waitFor(time.Minute, "the window", func() bool { return b.k("orders") == 1 })
 		sends := func() int {
 			return w.requests("put") + w.requests("multipart_part") + w.requests("multipart_complete")
 		}
@@ -317,23 +317,23 @@ func TestPausedOwnerSendsNothing(t *testing.T) {
 		a.stall.end()
 		close(hold)
 		elapse(ttl)
-		w.mem.kv.Script(nil)
-		w.until(ttl, "noticed", hasState(a, "orders", "fenced", "held"))
+		w.broker.kv.Script(nil)
+		w.waitFor(ttl, "noticed", hasState(a, "orders", "fenced", "held"))
 		if n := sends() - before; n != 0 {
 			t.Errorf("%d requests after the lease's time to live", n)
 		}
 		if n := w.s3.OpenUploads(); n != 0 {
 			t.Errorf("%d uploads are left open", n)
 		}
-		w.finished(queues, a, b)
+		w.stopAndAudit(queues, a, b)
 	})
 }
 
-// muteRefresh makes the lease refreshes of a node fail. Otherwise a refresh could come first when
+// failRefreshes makes the lease refreshes of a node fail. Otherwise a refresh could come first when
 // the node goes on, and report the lost lease.
-func (w *world) muteRefresh(node int) {
+func (w *fixture) failRefreshes(node int) {
 	name := fmt.Sprintf("node-%d@h", node)
-	w.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+	w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 		if op := ops[0]; op.Kind == sinkapi.OpPut && !op.Required && strings.HasSuffix(op.Key, ":lease") &&
 			strings.Contains(string(op.Value), name) {
 			return committest.NotLeader
@@ -344,64 +344,64 @@ func (w *world) muteRefresh(node int) {
 
 // Nodes whose first batches fail still end up with their shares.
 func TestFirstBatchesFail(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		queues := names(6)
 		for _, q := range queues {
-			w.mem.push(q, "p", 1)
+			w.broker.push(q, "p", 1)
 		}
 		bad := time.Now().Add(400 * time.Millisecond)
-		w.mem.kv.Script(func([]sinkapi.Op) committest.Fault {
+		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault {
 			if time.Now().Before(bad) {
 				return committest.NotLeader
 			}
 			return committest.None
 		})
 		a, b, c := w.node(1, queues, nil), w.node(2, queues, nil), w.node(3, queues, nil)
-		w.until(5*time.Second, "two each", holds(2, 2, 2)(a, b, c))
-		w.finished(queues, a, b, c)
+		w.waitFor(5*time.Second, "two each", holds(2, 2, 2)(a, b, c))
+		w.stopAndAudit(queues, a, b, c)
 	})
 }
 
 // Nodes are killed, stopped, paused and restarted at random while records come. No record is lost
 // or doubled, and no key has two contents.
-func TestClusterOfMisfortunes(t *testing.T) {
+func TestClusterSurvivesRandomFaults(t *testing.T) {
 	for seed := range uint64(rounds.Of(4, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inWorld(t, func(w *world) {
+			withFixture(t, func(w *fixture) {
 				r := rand.New(rand.NewPCG(seed, 7))
 				queues := names(4)
-				quiet := w.pushing(queues)
-				lives := make([]*life, 3)
+				quiet := w.pushPeriodically(queues)
+				procs := make([]*process, 3)
 				for range 60 {
 					elapse(time.Duration(r.IntN(4000)) * time.Millisecond)
-					w.misfortune(r, lives, queues)
+					w.injectFault(r, procs, queues)
 				}
 				quiet()
-				for i, l := range lives {
+				for i, l := range procs {
 					if l == nil {
-						lives[i] = w.node(i+1, queues, nil)
+						procs[i] = w.node(i+1, queues, nil)
 					}
 				}
-				w.finished(queues, lives...)
+				w.stopAndAudit(queues, procs...)
 			})
 		})
 	}
 }
 
-func (w *world) misfortune(r *rand.Rand, lives []*life, queues []string) {
-	i := r.IntN(len(lives))
-	l := lives[i]
+func (w *fixture) injectFault(r *rand.Rand, procs []*process, queues []string) {
+	i := r.IntN(len(procs))
+	l := procs[i]
 	if l == nil {
-		lives[i] = w.node(i+1, queues, func(c *config.Sink) { c.MaxWindow = 3 * time.Second })
+		procs[i] = w.node(i+1, queues, func(c *config.Sink) { c.MaxWindow = 3 * time.Second })
 		return
 	}
 	switch r.IntN(4) {
 	case 0:
-		l.gone()
-		lives[i] = nil
+		l.killAndWait()
+		procs[i] = nil
 	case 1:
 		l.stop()
-		lives[i] = nil
+		procs[i] = nil
 	default:
 		l.stall.begin(r.IntN(2) == 0)
 		elapse(time.Duration(r.IntN(int(2 * ttl))))

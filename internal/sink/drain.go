@@ -93,9 +93,9 @@ var errGrace = errors.New("the grace of the shutdown is over")
 func (s *Sink) Drain(ctx context.Context) error {
 	s.drain.Do(func() { close(s.draining) })
 	s.mu.Lock()
-	begun := s.abort != nil
+	start := s.abort != nil
 	s.mu.Unlock()
-	if !begun {
+	if !start {
 		return nil
 	}
 	timer := time.NewTimer(s.cfg.ShutdownGrace * 9 / 10)

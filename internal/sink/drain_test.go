@@ -15,25 +15,25 @@ import (
 
 // A drain finishes a window of a MiB and leaves a small young one to the next life. Nothing is lost
 // either way.
-func TestDrain(t *testing.T) {
+func TestDrainFinishesOnlyLargeWindows(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		appends int
 		windows uint64
 	}{{"large", 900, 1}, {"small", 3, 0}} {
 		t.Run(c.name, func(t *testing.T) {
-			inWorld(t, func(w *world) {
+			withFixture(t, func(w *fixture) {
 				long := func(c *config.Sink) { c.MaxWindow, c.TargetBytes = time.Hour, 64<<20 }
 				l := w.start(long)
 				for range c.appends {
-					w.mem.push("orders", "p", 10)
+					w.broker.push("orders", "p", 10)
 				}
 				elapse(8 * time.Second)
 				l.stop()
 				if k := l.k("orders"); k != c.windows {
 					t.Errorf("k = %d after the drain, want %d", k, c.windows)
 				}
-				if row := l.row("orders"); row["state"] != "drained" || row["ownedHere"] != false {
+				if row := l.queue("orders"); row["state"] != "drained" || row["ownedHere"] != false {
 					t.Errorf("row %v", row)
 				}
 				if line := fmt.Sprintf(`"aged":false,"closing":%t,"state":"filling","message":"shutting down: stopping the reads"`, c.windows > 0); w.logged(line) != 1 {
@@ -43,7 +43,7 @@ func TestDrain(t *testing.T) {
 					t.Errorf("no %s in %s", line, w.logs.String())
 				}
 				l = w.start(func(c *config.Sink) { long(c); c.MaxWindow = 10 * time.Second })
-				w.until(time.Minute, "the rest", func() bool { return w.audit("orders") == c.appends*10 })
+				w.waitFor(time.Minute, "the rest", func() bool { return w.audit("orders") == c.appends*10 })
 				l.stop()
 			})
 		})
@@ -53,16 +53,16 @@ func TestDrain(t *testing.T) {
 // A drain finishes a window whose upload has begun, even when the PUT hangs for 2 s and the log
 // then has no leader for a moment.
 func TestDrainFinishesTheOpenWindow(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		hold := make(chan struct{})
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: hold})
-		w.mem.push("orders", "p", 5)
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "the upload", hasState(l, "orders", "upload"))
+		w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
 		go func() {
 			elapse(2 * time.Second)
 			fails := 6
-			w.mem.kv.Script(func([]sinkapi.Op) committest.Fault {
+			w.broker.kv.Script(func([]sinkapi.Op) committest.Fault {
 				if fails--; fails >= 0 {
 					return committest.NotLeader
 				}
@@ -75,7 +75,7 @@ func TestDrainFinishesTheOpenWindow(t *testing.T) {
 			t.Errorf("k = %d, want 1", k)
 		}
 		w.audit("orders")
-		if row := w.mem.kv.Get("s3:default:orders:lease"); row.Version != 0 {
+		if row := w.broker.kv.Get("s3:default:orders:lease"); row.Version != 0 {
 			t.Error("the lease is not given back")
 		}
 	})
@@ -83,18 +83,18 @@ func TestDrainFinishesTheOpenWindow(t *testing.T) {
 
 // A hanging PUT cannot hold the drain longer than the grace. The lease is still released, and the
 // next life redoes the window.
-func TestDrainIsCutAtTheGrace(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestDrainEndsAfterGracePeriod(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: make(chan struct{})})
-		w.mem.push("orders", "p", 5)
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "the upload", hasState(l, "orders", "upload"))
-		begun := time.Now()
+		w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
+		start := time.Now()
 		l.stop()
-		if took := time.Since(begun); took < 25*time.Second || took > 30*time.Second {
+		if took := time.Since(start); took < 25*time.Second || took > 30*time.Second {
 			t.Errorf("drained in %v", took)
 		}
-		if row := w.mem.kv.Get("s3:default:orders:lease"); row.Version != 0 {
+		if row := w.broker.kv.Get("s3:default:orders:lease"); row.Version != 0 {
 			t.Error("the lease is not given back")
 		}
 		if w.logged("every queue drained") != 0 || w.logged(`"queue":"orders","message":"queue drained"`) != 0 {
@@ -104,7 +104,7 @@ func TestDrainIsCutAtTheGrace(t *testing.T) {
 			t.Errorf("no %s in %s", line, w.logs.String())
 		}
 		l = w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.audit("orders")
 		l.stop()
 	})
@@ -113,13 +113,13 @@ func TestDrainIsCutAtTheGrace(t *testing.T) {
 // A queue that failed in an open window does not count as drained. The warning names this queue
 // only, not those that did drain.
 func TestFailedQueueIsNotDrained(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
-		w.mem.push("other", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		w.broker.push("other", "p", 5)
 		w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/tenant=*/queue=orders/*/*/*", Status: 403, Code: "AccessDenied"})
 		l := w.start(func(c *config.Sink) { c.Queues = []string{"orders", "other"} })
-		w.until(time.Minute, "failed", hasState(l, "orders", "failed"))
-		w.until(time.Minute, "the other", func() bool { return l.k("other") == 1 })
+		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+		w.waitFor(time.Minute, "the other", func() bool { return l.k("other") == 1 })
 		l.stop()
 		if line := `"level":"warn","queues":["orders"],"open_windows":["orders 1"],"message":"the sink has stopped before`; w.logged(line) != 1 {
 			t.Errorf("no %s in %s", line, w.logs.String())
@@ -132,19 +132,19 @@ func TestFailedQueueIsNotDrained(t *testing.T) {
 
 // A second signal ends the drain at once.
 func TestDrainIsAborted(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: make(chan struct{})})
-		w.mem.push("orders", "p", 5)
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "the upload", hasState(l, "orders", "upload"))
+		w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
 		ctx, cancel := context.WithTimeout(w.t.Context(), time.Second)
 		defer cancel()
-		begun := time.Now()
+		start := time.Now()
 		if err := l.s.Drain(ctx); err == nil {
 			t.Error("an aborted drain says that it drained")
 		}
 		<-l.ended
-		if took := time.Since(begun); took > 12*time.Second {
+		if took := time.Since(start); took > 12*time.Second {
 			t.Errorf("aborted in %v", took)
 		}
 		l.cancel()
@@ -152,14 +152,14 @@ func TestDrainIsAborted(t *testing.T) {
 }
 
 // A drain ends at once if the bucket has never answered.
-func TestDrainBeforeTheBucketAnswers(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestDrainBeforeTheBucketResponds(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		w.s3.Deaf(true)
 		l := w.start(nil)
 		elapse(10 * time.Second)
-		begun := time.Now()
+		start := time.Now()
 		l.stop()
-		if took := time.Since(begun); took > time.Second {
+		if took := time.Since(start); took > time.Second {
 			t.Errorf("drained in %v", took)
 		}
 	})
@@ -168,41 +168,41 @@ func TestDrainBeforeTheBucketAnswers(t *testing.T) {
 // With `*` every queue is mirrored, also one created later. A deleted queue disappears from status,
 // and its k continues if it comes back.
 func TestAllQueues(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("a", "p", 1)
-		w.mem.push("b", "p", 2)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("a", "p", 1)
+		w.broker.push("b", "p", 2)
 		l := w.start(func(c *config.Sink) { c.Queues, c.All = nil, true })
-		w.until(time.Minute, "both", func() bool { return l.k("a") == 1 && l.k("b") == 1 })
-		w.mem.push("c", "p", 3)
-		w.until(time.Minute, "the new one", func() bool { return l.k("c") == 1 })
+		w.waitFor(time.Minute, "both", func() bool { return l.k("a") == 1 && l.k("b") == 1 })
+		w.broker.push("c", "p", 3)
+		w.waitFor(time.Minute, "the new one", func() bool { return l.k("c") == 1 })
 		w.audit("c")
-		w.mem.drop("b")
-		w.until(time.Minute, "forgotten", func() bool { return len(l.report()["queues"].([]any)) == 2 })
-		if row := w.mem.kv.Get("s3:default:b:committed"); row.Version == 0 {
+		w.broker.drop("b")
+		w.waitFor(time.Minute, "forgotten", func() bool { return len(l.report()["queues"].([]any)) == 2 })
+		if row := w.broker.kv.Get("s3:default:b:committed"); row.Version == 0 {
 			t.Error("the pointer of a deleted queue is gone")
 		}
-		w.mem.push("b", "p", 4) // recreated: k continues
-		w.until(2*time.Minute, "it is back", func() bool { return l.k("b") == 2 })
+		w.broker.push("b", "p", 4) // recreated: k continues
+		w.waitFor(2*time.Minute, "it is back", func() bool { return l.k("b") == 2 })
 		l.stop()
 	})
 }
 
 // An idle queue has no pipeline, stays healthy and keeps a small lag. It costs the log only
 // refreshes and presence rows.
-func TestIdle(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 1)
+func TestIdleQueueRunsNoPipeline(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 1)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		elapse(10 * time.Second)
 		batches := 0
-		w.mem.kv.Trace(func(string) { batches++ })
+		w.broker.kv.Trace(func(string) { batches++ })
 		for range 300 {
 			elapse(time.Second)
-			if w.passes(l) != 0 {
+			if w.runningPipelines(l) != 0 {
 				t.Fatal("an idle queue has a pipeline")
 			}
-			if lag, _ := l.row("orders")["lagSeconds"].(float64); lag != l.s.cfg.SafeGuard.Seconds() {
+			if lag, _ := l.queue("orders")["lagSeconds"].(float64); lag != l.s.cfg.SafeGuard.Seconds() {
 				t.Fatalf("lag %v, want the guard", lag)
 			}
 			if l.report()["ok"] != true {
@@ -217,10 +217,10 @@ func TestIdle(t *testing.T) {
 }
 
 func TestStatusAndMetrics(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 7)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 7)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		elapse(10*time.Second + 320*time.Millisecond)
 		golden(t, "status.json", statusText(t, l.s))
 		golden(t, "metrics.txt", metricsText(t, l.s))
@@ -239,24 +239,24 @@ func TestStatusAndMetrics(t *testing.T) {
 
 // The grace also limits a drain during an upload in parts, even when the store does not answer the
 // abort either.
-func TestDrainOfPartsIsCutAtTheGrace(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.pad = 500_000
-		w.mem.push("orders", "p", 50)
+func TestDrainOfMultipartUploadEndsAfterGracePeriod(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.pad = 500_000
+		w.broker.push("orders", "p", 50)
 		l := w.start(func(c *config.Sink) { c.Compression, c.TargetBytes = "none", 64<<20 })
 		w.s3.Script(fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})}, fakes3.Rule{
 			Op: "multipart_abort", Hold: make(chan struct{}),
 		})
-		w.until(time.Minute, "the upload", func() bool { return w.requests("multipart_part") > 0 })
-		begun := time.Now()
+		w.waitFor(time.Minute, "the upload", func() bool { return w.requests("multipart_part") > 0 })
+		start := time.Now()
 		ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second) // as the node does
 		defer cancel()
 		err := l.s.Drain(ctx)
 		<-l.ended
-		if took := time.Since(begun); err != nil || took > 30*time.Second {
+		if took := time.Since(start); err != nil || took > 30*time.Second {
 			t.Errorf("drained in %v: %v", took, err)
 		}
-		if row := w.mem.kv.Get("s3:default:orders:lease"); row.Version != 0 {
+		if row := w.broker.kv.Get("s3:default:orders:lease"); row.Version != 0 {
 			t.Error("the lease is not given back")
 		}
 		l.cancel()

@@ -15,29 +15,29 @@ import (
 	"queen/upload"
 )
 
-// earlierLife leaves two windows in the bucket, replaces the broker by one that does not know them,
+// leaveEarlierIncarnation leaves two windows in the bucket, replaces the broker by one that does not know them,
 // and returns the objects in the bucket.
-func (w *world) earlierLife() map[string]string {
+func (w *fixture) leaveEarlierIncarnation() map[string]string {
 	w.t.Helper()
 	l := w.start(nil)
 	for k := uint64(1); k <= 2; k++ {
-		w.mem.push("orders", "p", 5)
-		w.until(time.Minute, "a window", func() bool { return l.k("orders") == k })
+		w.broker.push("orders", "p", 5)
+		w.waitFor(time.Minute, "a window", func() bool { return l.k("orders") == k })
 	}
 	l.stop()
-	mem := newMemory()
+	mem := newFakeBroker()
 	mem.kv = committest.New(time.Now)
-	w.mem = mem
+	w.broker = mem
 	mem.push("orders", "p", 3)
 	return w.objects()
 }
 
-// refusedAsEarlier waits until the queue is refused because of an earlier life, and checks for ten
+// checkRejectedAsConflict waits until the queue is refused because of an earlier life, and checks for ten
 // more minutes that nothing is written.
-func (w *world) refusedAsEarlier(l *life, before map[string]string) {
+func (w *fixture) checkRejectedAsConflict(l *process, before map[string]string) {
 	w.t.Helper()
-	w.until(10*time.Minute, "the refusal", func() bool {
-		row := l.row("orders")
+	w.waitFor(10*time.Minute, "the refusal", func() bool {
+		row := l.queue("orders")
 		return row["state"] == "failed" && strings.Contains(fmt.Sprint(row["lastError"]), "earlier life")
 	})
 	elapse(10 * time.Minute)
@@ -49,14 +49,14 @@ func (w *world) refusedAsEarlier(l *life, before map[string]string) {
 	if after := w.objects(); !maps.Equal(before, after) {
 		w.t.Errorf("the bucket has changed: %v", w.s3.Keys())
 	}
-	if row := w.mem.kv.Get(committedKey); row.Version != 0 {
+	if row := w.broker.kv.Get(committedKey); row.Version != 0 {
 		w.t.Errorf("a pointer: %s", row.Value)
 	}
 }
 
 // A failed request for the manifest of an earlier life does not count as "there is none", whatever
 // the error. Otherwise the sink would overwrite that life.
-func TestEarlierLifeIsSeenThroughFaults(t *testing.T) {
+func TestConflictIsDetectedDespiteBucketErrors(t *testing.T) {
 	for name, rule := range map[string]fakes3.Rule{
 		"403 signature": {
 			Op: "get", Key: "queen/_queen/*/*/*/*", Times: 3, Status: 403, Code: "SignatureDoesNotMatch",
@@ -69,15 +69,15 @@ func TestEarlierLifeIsSeenThroughFaults(t *testing.T) {
 		"no answer":      {Op: "get", Key: "0000000001.json", Times: 9, Cut: fakes3.CutBefore},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(w *world) {
-				before := w.earlierLife()
+			withFixture(t, func(w *fixture) {
+				before := w.leaveEarlierIncarnation()
 				w.s3.Script(rule)
 				l := w.start(nil)
 				elapse(30 * time.Second)
-				if row := w.mem.kv.Get(intentKey); row.Version != 0 {
+				if row := w.broker.kv.Get(intentKey); row.Version != 0 {
 					t.Errorf("an intent before a look had an answer: %s", row.Value)
 				}
-				w.refusedAsEarlier(l, before)
+				w.checkRejectedAsConflict(l, before)
 				l.stop()
 			})
 		})
@@ -86,7 +86,7 @@ func TestEarlierLifeIsSeenThroughFaults(t *testing.T) {
 
 // A redo checks for an earlier life too. Here the store refused every request, which hid the
 // earlier manifest until the intent of window 1 was written.
-func TestEarlierLifeIsSeenAtTheRedo(t *testing.T) {
+func TestConflictIsDetectedBeforeRedo(t *testing.T) {
 	for name, change := range map[string]func(in *sinkapi.Intent, m *upload.Manifest){
 		"other bounds": func(*sinkapi.Intent, *upload.Manifest) {},
 		"other start":  func(in *sinkapi.Intent, m *upload.Manifest) { m.Start, m.End = in.Start-1, in.End },
@@ -100,13 +100,13 @@ func TestEarlierLifeIsSeenAtTheRedo(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, restart := range []bool{false, true} {
-				inWorld(t, func(w *world) {
-					w.earlierLife()
+				withFixture(t, func(w *fixture) {
+					w.leaveEarlierIncarnation()
 					w.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"},
 						fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"})
 					l := w.start(nil)
-					w.until(time.Minute, "the refused upload", hasState(l, "orders", "failed"))
-					in, err := sinkapi.ParseIntent(w.mem.kv.Get(intentKey).Value)
+					w.waitFor(time.Minute, "the refused upload", hasState(l, "orders", "failed"))
+					in, err := sinkapi.ParseIntent(w.broker.kv.Get(intentKey).Value)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -119,13 +119,13 @@ func TestEarlierLifeIsSeenAtTheRedo(t *testing.T) {
 					change(&in, m)
 					w.s3.Put(key, m.Append(nil))
 					if restart {
-						l.gone()
+						l.killAndWait()
 						l = w.start(nil)
 						elapse(time.Second)
 					}
 					before := w.objects()
 					w.s3.Unscript()
-					w.refusedAsEarlier(l, before)
+					w.checkRejectedAsConflict(l, before)
 					l.stop()
 				})
 			}
@@ -135,17 +135,17 @@ func TestEarlierLifeIsSeenAtTheRedo(t *testing.T) {
 
 // Objects that this queue's own first attempt at window 1 has left are not taken for an earlier
 // life, even if the store at first refuses to show them.
-func TestOwnFirstAttemptGoesOn(t *testing.T) {
+func TestOwnFirstAttemptIsNoConflict(t *testing.T) {
 	for _, point := range []string{"after_intent", "mid_upload", "after_upload", "before_commit"} {
 		t.Run(point, func(t *testing.T) {
-			inWorld(t, func(w *world) {
+			withFixture(t, func(w *fixture) {
 				w.s3.Script(fakes3.Rule{Op: "get", Times: 2, Status: 403, Code: "AccessDenied"})
-				w.mem.push("orders", "p", 5)
+				w.broker.push("orders", "p", 5)
 				l := w.start(func(c *config.Sink) { c.CrashAt = point })
 				<-l.ended
 				l = w.start(nil)
-				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-				w.exactly("orders")
+				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.checkExactlyOnce("orders")
 				l.stop()
 			})
 		})
@@ -154,16 +154,16 @@ func TestOwnFirstAttemptGoesOn(t *testing.T) {
 
 // The check for an earlier life is repeated right before the intent: another broker may write to
 // the prefix while the pass waits for records.
-func TestEarlierLifeIsSeenRightBeforeTheIntent(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+func TestConflictIsDetectedBeforeIntent(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.MaxWindow = 5 * time.Minute })
 		elapse(time.Minute)
 		other := []byte("whatever it says")
 		key := upload.ManifestKey("queen", record.DefaultTenant, "orders", 1)
 		w.s3.Put(key, other)
-		w.refusedAsEarlier(l, w.objects())
-		if w.mem.kv.Get(intentKey).Version != 0 {
+		w.checkRejectedAsConflict(l, w.objects())
+		if w.broker.kv.Get(intentKey).Version != 0 {
 			t.Error("an intent was written")
 		}
 		l.stop()
@@ -172,33 +172,33 @@ func TestEarlierLifeIsSeenRightBeforeTheIntent(t *testing.T) {
 
 // After a change of prefix, a queue does not overwrite the earlier life that it finds there,
 // although it has windows of its own elsewhere.
-func TestEarlierLifeUnderAChangedPrefix(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.earlierLife()
+func TestConflictIsDetectedAfterPrefixChange(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.leaveEarlierIncarnation()
 		elsewhere := func(c *config.Sink) { c.Prefix = "elsewhere" }
 		l := w.start(elsewhere)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		l.stop()
-		looks := w.requests("get")
+		polls := w.requests("get")
 		before := w.objects()
-		w.mem.push("orders", "p", 5)
+		w.broker.push("orders", "p", 5)
 		l = w.start(nil)
-		w.until(time.Minute, "the refusal", hasState(l, "orders", "failed"))
-		if said := fmt.Sprint(l.row("orders")["lastError"]); !strings.Contains(said, "earlier life") ||
-			!strings.Contains(said, "another prefix") {
-			t.Error(said)
+		w.waitFor(time.Minute, "the refusal", hasState(l, "orders", "failed"))
+		if message := fmt.Sprint(l.queue("orders")["lastError"]); !strings.Contains(message, "earlier life") ||
+			!strings.Contains(message, "another prefix") {
+			t.Error(message)
 		}
 		elapse(5 * time.Minute)
-		if !maps.Equal(before, w.objects()) || w.requests("get") == looks {
+		if !maps.Equal(before, w.objects()) || w.requests("get") == polls {
 			t.Errorf("the bucket has changed: %v", w.s3.Keys())
 		}
 		l.stop()
 		l = w.start(elsewhere)
-		w.until(2*time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
-		looks = w.requests("get")
-		w.mem.push("orders", "p", 5)
-		w.until(2*time.Minute, "window 3", func() bool { return l.k("orders") == 3 })
-		if n := w.requests("get") - looks; n != 0 {
+		w.waitFor(2*time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+		polls = w.requests("get")
+		w.broker.push("orders", "p", 5)
+		w.waitFor(2*time.Minute, "window 3", func() bool { return l.k("orders") == 3 })
+		if n := w.requests("get") - polls; n != 0 {
 			t.Errorf("%d looks for a window where the last one lies", n)
 		}
 		l.stop()
@@ -207,7 +207,7 @@ func TestEarlierLifeUnderAChangedPrefix(t *testing.T) {
 
 // A row with a time in the future, written by hand, stops the queue with an error that names the
 // row. The queue continues when the row is gone.
-func TestRowsInTheFuture(t *testing.T) {
+func TestEntryWithFutureTimeStopsQueue(t *testing.T) {
 	const far = "4102444800000000" // 2100
 	for key, value := range map[string]string{
 		committedKey:              `{"k":1,"tEnd":"2100-01-01T00:00:00.000000Z","manifest":"m","records":1,"bytes":1,"committedAtMs":1}`,
@@ -217,22 +217,22 @@ func TestRowsInTheFuture(t *testing.T) {
 			`"prefix":"queen","bucket":"lake","endpoint":"e","writer":"w","encoder":"e"}`,
 	} {
 		t.Run(key, func(t *testing.T) {
-			inWorld(t, func(w *world) {
-				w.mem.push("orders", "p", 5)
-				w.mem.kv.Put(key, value, 0)
+			withFixture(t, func(w *fixture) {
+				w.broker.push("orders", "p", 5)
+				w.broker.kv.Put(key, value, 0)
 				l := w.start(nil)
-				w.until(time.Minute, "failed", hasState(l, "orders", "failed"))
-				if said := fmt.Sprint(l.row("orders")["lastError"]); !strings.Contains(said, key) ||
-					!strings.Contains(said, "safe time") {
-					t.Error(said)
+				w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+				if message := fmt.Sprint(l.queue("orders")["lastError"]); !strings.Contains(message, key) ||
+					!strings.Contains(message, "safe time") {
+					t.Error(message)
 				}
-				w.until(3*time.Minute, "red", func() bool { return l.report()["ok"] == false })
-				if w.requests("put") != 0 || string(w.mem.kv.Get(key).Value) != value {
+				w.waitFor(3*time.Minute, "red", func() bool { return l.report()["ok"] == false })
+				if w.requests("put") != 0 || string(w.broker.kv.Get(key).Value) != value {
 					t.Error("something was written")
 				}
-				w.mem.kv.Delete(key)
-				w.until(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-				w.exactly("orders")
+				w.broker.kv.Delete(key)
+				w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.checkExactlyOnce("orders")
 				l.stop()
 			})
 		})

@@ -14,7 +14,7 @@ import (
 // created returns the events that a bucket would send for data objects: one for each successful
 // upload, as "<key> <sha256 of the body>". For an upload in parts, the hash is not that of the
 // object.
-func (w *world) created() (events []string) {
+func (w *fixture) created() (events []string) {
 	for _, r := range w.s3.Requests() {
 		if (r.Op == "put" || r.Op == "multipart_complete") && r.Status == 200 && strings.Contains(r.Key, "/dt=") {
 			events = append(events, r.Key+" "+r.SHA256)
@@ -26,7 +26,7 @@ func (w *world) created() (events []string) {
 // A loader that follows the bucket's events gets at most two for an object of a redone window, with
 // the same key and bytes, so it can deduplicate by key. An object that was uploaded completely
 // before the crash is not sent again.
-func TestP50EventsOfARedo(t *testing.T) {
+func TestRedoCausesAtMostTwoEqualBucketEvents(t *testing.T) {
 	for _, c := range []struct {
 		point string
 		most  int // maximum number of events for an object
@@ -37,35 +37,35 @@ func TestP50EventsOfARedo(t *testing.T) {
 		{"mid_upload", 1, true}, {"before_commit", 1, true},
 	} {
 		t.Run(fmt.Sprintf("%s large %v", c.point, c.large), func(t *testing.T) {
-			inWorld(t, func(w *world) {
+			withFixture(t, func(w *fixture) {
 				change := func(c *config.Sink) { c.Layout = "per-partition" }
 				if c.large {
-					change = large(w)
+					change = pushMultipartWindow(w)
 				} else {
-					w.mem.push("orders", "p", 20)
-					w.mem.push("orders", "q", 20)
+					w.broker.push("orders", "p", 20)
+					w.broker.push("orders", "q", 20)
 				}
 				l := w.start(func(s *config.Sink) { change(s); s.CrashAt = c.point })
 				<-l.ended
 				elapse(time.Second)
 				l = w.start(change)
-				w.until(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.waitFor(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				records := w.audit("orders")
 				l.stop()
-				heard := map[string][]string{}
+				events := map[string][]string{}
 				for _, event := range w.created() {
 					key, sum, _ := strings.Cut(event, " ")
-					heard[key] = append(heard[key], sum)
+					events[key] = append(events[key], sum)
 				}
-				for key, sums := range heard {
+				for key, sums := range events {
 					if len(sums) > c.most || len(slices.Compact(sums)) > 1 {
 						t.Errorf("%d events of %s, want %d at most, all of the same bytes: %v",
 							len(sums), key, c.most, sums)
 					}
 				}
-				if want := map[bool]int{true: 1, false: 2}[c.large]; len(heard) != want || records == 0 {
+				if want := map[bool]int{true: 1, false: 2}[c.large]; len(events) != want || records == 0 {
 					t.Errorf("events name the objects %v of a window of %d records; want %d",
-						slices.Sorted(maps.Keys(heard)), records, want)
+						slices.Sorted(maps.Keys(events)), records, want)
 				}
 			})
 		})

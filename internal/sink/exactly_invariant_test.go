@@ -15,7 +15,7 @@ import (
 	"queen/upload"
 )
 
-// exactly is the audit at the end of the invariant tests. It reads the bucket by its keys, as any
+// checkExactlyOnce is the audit at the end of the invariant tests. It reads the bucket by its keys, as any
 // reader of the lake does, and checks:
 //
 //   - every pushed record is in one object, once, byte for byte, and nothing else is there;
@@ -25,36 +25,36 @@ import (
 //   - no data object and no manifest was ever sent twice with different bytes.
 //
 // Call it when all pushed records should be committed. Retention must not have removed any.
-func (w *world) exactly(queue string) {
+func (w *fixture) checkExactlyOnce(queue string) {
 	w.t.Helper()
-	w.report(append(w.contentFaults(queue), w.sentFaults()...))
+	w.report(append(w.contentProblems(queue), w.uploadProblems()...))
 }
 
-// contentFaults runs all checks of the audit except the last.
-func (w *world) contentFaults(queue string) []string {
+// contentProblems runs all checks of the audit except the last.
+func (w *fixture) contentProblems(queue string) []string {
 	keys := w.s3.Keys()
-	return slices.Concat(w.recordFaults(queue, keys), w.manifestFaults(queue, keys), w.pointerFaults(queue))
+	return slices.Concat(w.recordProblems(queue, keys), w.manifestProblems(queue, keys), w.pointerProblems(queue))
 }
 
-func (w *world) report(faults []string) {
+func (w *fixture) report(problems []string) {
 	w.t.Helper()
-	for _, fault := range faults {
+	for _, fault := range problems {
 		w.t.Error(fault)
 	}
 }
 
-// few shortens a long list of faults.
-func few(faults []string, what string) []string {
-	slices.Sort(faults)
-	if n := len(faults); n > 3 {
-		return append(faults[:3:3], fmt.Sprintf("and %d more %s", n-3, what))
+// firstFew shortens a long list of faults.
+func firstFew(problems []string, what string) []string {
+	slices.Sort(problems)
+	if n := len(problems); n > 3 {
+		return append(problems[:3:3], fmt.Sprintf("and %d more %s", n-3, what))
 	}
-	return faults
+	return problems
 }
 
-// pointerFaults returns windows up to the pointer that have no manifest.
-func (w *world) pointerFaults(queue string) []string {
-	row := w.mem.kv.Get(commit.NewKeys("default", record.EscapeName(queue)).Committed())
+// pointerProblems returns windows up to the pointer that have no manifest.
+func (w *fixture) pointerProblems(queue string) []string {
+	row := w.broker.kv.Get(commit.NewKeys("default", record.EscapeName(queue)).Committed())
 	if row.Version == 0 {
 		return nil
 	}
@@ -62,24 +62,24 @@ func (w *world) pointerFaults(queue string) []string {
 	if err != nil {
 		return []string{err.Error()}
 	}
-	var faults []string
+	var problems []string
 	if _, ok := w.s3.Object(p.Manifest); !ok {
-		faults = append(faults, fmt.Sprintf("window %d is committed and its manifest %s is not in the bucket",
+		problems = append(problems, fmt.Sprintf("window %d is committed and its manifest %s is not in the bucket",
 			p.K, p.Manifest))
 	}
 	have := strings.Join(w.s3.Keys(), "\n")
 	for k := uint64(1); k < p.K; k++ {
 		if !strings.Contains(have, fmt.Sprintf("/queue=%s/windows/%010d.json", record.EscapeName(queue), k)) {
-			faults = append(faults, fmt.Sprintf("the pointer is at window %d and window %d has no manifest", p.K, k))
+			problems = append(problems, fmt.Sprintf("the pointer is at window %d and window %d has no manifest", p.K, k))
 		}
 	}
-	return few(faults, "windows")
+	return firstFew(problems, "windows")
 }
 
-// manifestFaults returns manifests whose hashes do not match their objects, and objects that are in
+// manifestProblems returns manifests whose hashes do not match their objects, and objects that are in
 // no manifest.
-func (w *world) manifestFaults(queue string, keys []string) []string {
-	var faults []string
+func (w *fixture) manifestProblems(queue string, keys []string) []string {
+	var problems []string
 	named := map[string]bool{}
 	objects := w.objects()
 	for _, key := range keys {
@@ -90,32 +90,32 @@ func (w *world) manifestFaults(queue string, keys []string) []string {
 		text, _ := w.s3.Object(key)
 		m, err := upload.ParseManifest(text)
 		if err != nil {
-			faults = append(faults, fmt.Sprintf("%s: %v", key, err))
+			problems = append(problems, fmt.Sprintf("%s: %v", key, err))
 			continue
 		}
 		for _, o := range m.Objects {
 			named[o.Key] = true
 			if objects[o.Key] != o.SHA256 {
-				faults = append(faults, fmt.Sprintf("window %d: its manifest says sha256 %.8s, the object has %.8s",
+				problems = append(problems, fmt.Sprintf("window %d: its manifest says sha256 %.8s, the object has %.8s",
 					m.K, o.SHA256, objects[o.Key]))
 			}
 		}
 	}
 	for _, key := range keys {
 		if isData(key, queue) && !named[key] {
-			faults = append(faults, key+" stands in no manifest")
+			problems = append(problems, key+" stands in no manifest")
 		}
 	}
-	return few(faults, "objects")
+	return firstFew(problems, "objects")
 }
 
 func isData(key, queue string) bool {
 	return !strings.Contains(key, "/_queen/") && strings.Contains(key, "/queue="+record.EscapeName(queue)+"/")
 }
 
-// recordFaults returns records that are lost, doubled, changed or were never pushed.
-func (w *world) recordFaults(queue string, keys []string) []string {
-	var faults []string
+// recordProblems returns records that are lost, doubled, changed or were never pushed.
+func (w *fixture) recordProblems(queue string, keys []string) []string {
+	var problems []string
 	found := map[string][]string{} // payloads by partition and offset
 	for _, key := range keys {
 		if !isData(key, queue) {
@@ -130,16 +130,16 @@ func (w *world) recordFaults(queue string, keys []string) []string {
 		}
 		for row, err := range format.Decode(bytes.NewReader(data)) {
 			if err != nil {
-				faults = append(faults, fmt.Sprintf("%s cannot be read: %v", key, err))
+				problems = append(problems, fmt.Sprintf("%s cannot be read: %v", key, err))
 				break
 			}
 			id := fmt.Sprintf("%s %06d", row.Partition, row.Offset)
 			found[id] = append(found[id], fmt.Sprintf("%s %s %s", row.TxID, row.TS.ISO(), row.Payload))
 		}
 	}
-	w.mem.mu.Lock()
-	defer w.mem.mu.Unlock()
-	q := w.mem.queue(queue)
+	w.broker.mu.Lock()
+	defer w.broker.mu.Unlock()
+	q := w.broker.queue(queue)
 	pushed := 0
 	for _, a := range q.appends {
 		for _, r := range a.records {
@@ -147,25 +147,25 @@ func (w *world) recordFaults(queue string, keys []string) []string {
 			id := fmt.Sprintf("%s %06d", q.names[a.h.Partition], r.Offset)
 			switch got := found[id]; {
 			case len(got) == 0:
-				faults = append(faults, fmt.Sprintf("lost: record %s, stamped %s, is in no object", id, a.h.TS.ISO()))
+				problems = append(problems, fmt.Sprintf("lost: record %s, stamped %s, is in no object", id, a.h.TS.ISO()))
 			case len(got) > 1:
-				faults = append(faults, fmt.Sprintf("doubled: record %s, stamped %s, is in the bucket %d times",
+				problems = append(problems, fmt.Sprintf("doubled: record %s, stamped %s, is in the bucket %d times",
 					id, a.h.TS.ISO(), len(got)))
 			case got[0] != fmt.Sprintf("%s %s %s", r.TxID, a.h.TS.ISO(), r.Payload):
-				faults = append(faults, fmt.Sprintf("changed: record %s is %s", id, got[0]))
+				problems = append(problems, fmt.Sprintf("changed: record %s is %s", id, got[0]))
 			}
 			delete(found, id)
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(found)) {
-		faults = append(faults, fmt.Sprintf("record %s was never pushed", id))
+		problems = append(problems, fmt.Sprintf("record %s was never pushed", id))
 	}
-	return few(faults, fmt.Sprintf("of %d records", pushed))
+	return firstFew(problems, fmt.Sprintf("of %d records", pushed))
 }
 
-// sentFaults returns keys that were put with more than one content. The client signs the hash of
+// uploadProblems returns keys that were put with more than one content. The client signs the hash of
 // every body.
-func (w *world) sentFaults() []string {
+func (w *fixture) uploadProblems() []string {
 	sent := map[string]map[string]bool{}
 	for _, r := range w.s3.Requests() {
 		if r.Op != "put" {
@@ -176,12 +176,12 @@ func (w *world) sentFaults() []string {
 		}
 		sent[r.Key][r.Header.Get("X-Amz-Content-Sha256")] = true
 	}
-	var faults []string
+	var problems []string
 	for key, sums := range sent {
 		if len(sums) > 1 {
-			faults = append(faults, fmt.Sprintf("%s was put with %d contents: %.8s",
+			problems = append(problems, fmt.Sprintf("%s was put with %d contents: %.8s",
 				key, len(sums), slices.SortedFunc(maps.Keys(sums), cmp.Compare[string])))
 		}
 	}
-	return few(faults, "keys")
+	return firstFew(problems, "keys")
 }

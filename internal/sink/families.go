@@ -96,9 +96,9 @@ func (c complete) Gather() ([]*dto.MetricFamily, error) {
 				whole = g
 			}
 		}
-		place := func(p *dto.LabelPair) int { return slices.Index(f.labels, p.GetName()) } // -1 is the tenant's
+		point := func(p *dto.LabelPair) int { return slices.Index(f.labels, p.GetName()) } // -1 is the tenant's
 		for _, m := range whole.Metric {
-			slices.SortFunc(m.Label, func(a, b *dto.LabelPair) int { return place(a) - place(b) })
+			slices.SortFunc(m.Label, func(a, b *dto.LabelPair) int { return point(a) - point(b) })
 		}
 		all = append(all, whole)
 	}

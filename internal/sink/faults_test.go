@@ -14,8 +14,8 @@ import (
 )
 
 func TestUnreachableBucket(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		w.s3.Script(fakes3.Rule{Op: "head", Status: 503, Times: 5})
 		l := w.start(nil)
 		elapse(500 * time.Millisecond)
@@ -23,10 +23,10 @@ func TestUnreachableBucket(t *testing.T) {
 			r["bucket"].(map[string]any)["error"] == nil {
 			t.Errorf("bucket %v", r["bucket"])
 		}
-		if keys := w.mem.kv.Keys(); len(keys) != 0 {
+		if keys := w.broker.kv.Keys(); len(keys) != 0 {
 			t.Errorf("claimed before the bucket answered: %v", keys)
 		}
-		w.until(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		if r := l.report(); r["ok"] != true || r["bucket"].(map[string]any)["reachable"] != true {
 			t.Errorf("bucket %v", r["bucket"])
 		}
@@ -37,34 +37,34 @@ func TestUnreachableBucket(t *testing.T) {
 
 // The bucket is probed periodically, so status reports its loss even if no queue writes.
 func TestBucketIsProbedAgain(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		l := w.start(nil)
-		w.until(time.Minute, "reached", func() bool { return l.report()["ok"] == true })
+		w.waitFor(time.Minute, "reached", func() bool { return l.report()["ok"] == true })
 		w.s3.Script(fakes3.Rule{Op: "head", Status: 403, Code: "AccessDenied", Times: 3})
-		w.until(2*time.Minute, "noticed", func() bool { return l.report()["ok"] == false })
-		w.until(2*time.Minute, "well again", func() bool { return l.report()["ok"] == true })
+		w.waitFor(2*time.Minute, "noticed", func() bool { return l.report()["ok"] == false })
+		w.waitFor(2*time.Minute, "well again", func() bool { return l.report()["ok"] == true })
 		l.stop()
 	})
 }
 
-func TestP17FiftyFailedPuts(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 500)
+func TestWindowSurvivesFiftyFailedPuts(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 500)
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 500, Times: 15}, fakes3.Rule{
 			Op: "put", Status: 503, Code: "SlowDown", Times: 15,
 		},
 			fakes3.Rule{Op: "put", Cut: fakes3.CutMid, Times: 10},
 			fakes3.Rule{Op: "put", Cut: fakes3.CutBefore, Times: 10})
 		l := w.start(nil)
-		w.until(time.Hour, "a red health", func() bool { return l.report()["ok"] == false })
-		w.until(2*time.Hour, "window 1", func() bool { return l.k("orders") == 1 })
-		if row := l.row("orders"); row["lastError"] == nil {
+		w.waitFor(time.Hour, "a red health", func() bool { return l.report()["ok"] == false })
+		w.waitFor(2*time.Hour, "window 1", func() bool { return l.k("orders") == 1 })
+		if row := l.queue("orders"); row["lastError"] == nil {
 			t.Error("no last error")
 		}
 		if n := w.audit("orders"); n != 500 {
 			t.Errorf("%d records, want 500", n)
 		}
-		w.until(time.Minute, "green", func() bool { return l.report()["ok"] == true })
+		w.waitFor(time.Minute, "green", func() bool { return l.report()["ok"] == true })
 		if n := w.requests("put"); n < 52 {
 			t.Errorf("%d puts", n)
 		}
@@ -73,21 +73,21 @@ func TestP17FiftyFailedPuts(t *testing.T) {
 }
 
 // A refused PUT stops only its own queue, which keeps its lease and tries again later.
-func TestRefusedPut(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
-		w.mem.push("other", "p", 5)
+func TestRejectedPutStopsOnlyItsQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		w.broker.push("other", "p", 5)
 		w.s3.Script(fakes3.Rule{
 			Op: "put", Key: "queen/tenant=*/queue=orders/*/*/*", Status: 403, Code: "AccessDenied", Times: 2,
 		})
 		l := w.start(func(c *config.Sink) { c.Queues = []string{"orders", "other"} })
-		w.until(time.Minute, "failed", hasState(l, "orders", "failed"))
-		if row := l.row("orders"); row["ownedHere"] != true ||
+		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+		if row := l.queue("orders"); row["ownedHere"] != true ||
 			!strings.Contains(fmt.Sprint(row["lastError"]), "s3:PutObject") {
 			t.Errorf("row %v", row)
 		}
-		w.until(time.Minute, "the other", func() bool { return l.k("other") == 1 })
-		w.until(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "the other", func() bool { return l.k("other") == 1 })
+		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.audit("orders")
 		l.stop()
 	})
@@ -96,28 +96,28 @@ func TestRefusedPut(t *testing.T) {
 // A second process leaves a queue alone until the lease of the first has expired. The first is
 // fenced when it reaches the log again, and every record is in the lake once.
 func TestFencedByAnotherInstance(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		second := w.start(func(c *config.Sink) { c.Instance = "node-2@h" })
-		w.until(time.Minute, "held", hasState(second, "orders", "held"))
-		if row := second.row("orders"); row["heldBy"] != "node-1@h" || row["completeThrough"] != nil ||
+		w.waitFor(time.Minute, "held", hasState(second, "orders", "held"))
+		if row := second.queue("orders"); row["heldBy"] != "node-1@h" || row["completeThrough"] != nil ||
 			row["lagSeconds"] != nil {
 			t.Errorf("row %v", row)
 		}
 		// The first process cannot reach the log for a while.
-		w.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if strings.Contains(string(ops[0].Value), "node-1@h") {
 				return committest.NotLeader
 			}
 			return committest.None
 		})
-		w.until(2*time.Minute, "the second owns it", func() bool { return second.row("orders")["ownedHere"] == true })
-		w.mem.push("orders", "p", 5)
-		w.until(time.Minute, "window 2", func() bool { return second.k("orders") == 2 })
-		w.mem.kv.Script(nil)
-		w.until(2*time.Minute, "the first has noticed", hasState(l, "orders", "fenced", "held"))
+		w.waitFor(2*time.Minute, "the second owns it", func() bool { return second.queue("orders")["ownedHere"] == true })
+		w.broker.push("orders", "p", 5)
+		w.waitFor(time.Minute, "window 2", func() bool { return second.k("orders") == 2 })
+		w.broker.kv.Script(nil)
+		w.waitFor(2*time.Minute, "the first has noticed", hasState(l, "orders", "fenced", "held"))
 		if w.logged("queue fenced") == 0 {
 			t.Error(w.logs.String())
 		}
@@ -125,18 +125,18 @@ func TestFencedByAnotherInstance(t *testing.T) {
 			t.Errorf("%d records, want 10", n)
 		}
 		second.stop()
-		w.until(2*time.Minute, "the first has it back", func() bool { return l.row("orders")["ownedHere"] == true })
-		w.until(time.Second, "restored", func() bool { return l.k("orders") == 2 })
+		w.waitFor(2*time.Minute, "the first has it back", func() bool { return l.queue("orders")["ownedHere"] == true })
+		w.waitFor(time.Second, "restored", func() bool { return l.k("orders") == 2 })
 		l.stop()
 	})
 }
 
 // Unclear answers to batches that write an intent or a pointer, applied or not, neither skip a
 // window nor fence the queue.
-func TestUnclearAnswers(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestUnknownOutcomesSkipNoWindow(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		n := 0
-		w.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if len(ops) != 2 || ops[0].Kind != sinkapi.OpPut {
 				return committest.None
 			}
@@ -151,8 +151,8 @@ func TestUnclearAnswers(t *testing.T) {
 		})
 		l := w.start(nil)
 		for i := range 6 {
-			w.mem.push("orders", "p", 5)
-			w.until(2*time.Minute, "a window", func() bool { return l.k("orders") == uint64(i+1) })
+			w.broker.push("orders", "p", 5)
+			w.waitFor(2*time.Minute, "a window", func() bool { return l.k("orders") == uint64(i+1) })
 		}
 		if n := w.audit("orders"); n != 30 {
 			t.Errorf("%d records, want 30", n)
@@ -167,53 +167,53 @@ func TestUnclearAnswers(t *testing.T) {
 // A node that has not applied its own intent yet puts nothing: it could not list the window
 // completely.
 func TestWaitsForItsOwnIntent(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.behind = true
-		w.mem.push("orders", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.behind = true
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "the intent", hasState(l, "orders", "intent"))
+		w.waitFor(time.Minute, "the intent", hasState(l, "orders", "intent"))
 		elapse(time.Minute) // longer than the lease, which is refreshed meanwhile
 		if w.requests("put") != 0 {
 			t.Error("put before the intent was applied")
 		}
-		w.mem.mu.Lock()
-		w.mem.behind = false
-		w.mem.mu.Unlock()
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.broker.mu.Lock()
+		w.broker.behind = false
+		w.broker.mu.Unlock()
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.audit("orders")
 		l.stop()
 	})
 }
 
 // A queue whose data this node cannot read is given back, and claimed again later.
-func TestDamagedData(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.broken = fmt.Errorf("segment 3: %w", record.ErrCorrupt)
-		w.mem.push("orders", "p", 5)
+func TestCorruptDataReleasesQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.readErr = fmt.Errorf("segment 3: %w", record.ErrCorrupt)
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "failed", hasState(l, "orders", "failed"))
-		if row := l.row("orders"); row["ownedHere"] != false ||
+		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+		if row := l.queue("orders"); row["ownedHere"] != false ||
 			!strings.Contains(fmt.Sprint(row["lastError"]), "segment 3") {
 			t.Errorf("row %v", row)
 		}
-		w.mem.mu.Lock()
-		w.mem.broken = nil
-		w.mem.mu.Unlock()
-		w.until(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.broker.mu.Lock()
+		w.broker.readErr = nil
+		w.broker.mu.Unlock()
+		w.waitFor(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.audit("orders")
 		l.stop()
 	})
 }
 
 // A queue name that is too long for the store fails only that queue.
-func TestRefusedName(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestOverlongNameStopsOnlyItsQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		long := strings.Repeat("é", 60)
-		w.mem.push(long, "p", 1)
-		w.mem.push("orders", "p", 1)
+		w.broker.push(long, "p", 1)
+		w.broker.push("orders", "p", 1)
 		l := w.start(func(c *config.Sink) { c.Queues = []string{long, "orders"} })
-		w.until(time.Minute, "window 1 of the other", func() bool { return l.k("orders") == 1 })
-		if row := l.row(long); row["state"] != "failed" || row["ownedHere"] != false ||
+		w.waitFor(time.Minute, "window 1 of the other", func() bool { return l.k("orders") == 1 })
+		if row := l.queue(long); row["state"] != "failed" || row["ownedHere"] != false ||
 			!strings.Contains(fmt.Sprint(row["lastError"]), "too long") {
 			t.Errorf("row %v", row)
 		}
@@ -232,18 +232,18 @@ func TestUnknownIntent(t *testing.T) {
 			"sealed with the encryption key 00112233aabbccdd and this node has none"},
 		{start + `"format":"jsonl","compression":"zstd","level":"best","layout":"merged","align":"none","prefix":"queen"}`, `member "level" holds`},
 	} {
-		inWorld(t, func(w *world) {
-			w.mem.push("orders", "p", 1)
-			w.mem.kv.Put("s3:default:orders:start", `{"start":"earliest"}`, 0)
-			w.mem.kv.Put("s3:default:orders:intent", c.intent, 0)
+		withFixture(t, func(w *fixture) {
+			w.broker.push("orders", "p", 1)
+			w.broker.kv.Put("s3:default:orders:start", `{"start":"earliest"}`, 0)
+			w.broker.kv.Put("s3:default:orders:intent", c.intent, 0)
 			l := w.start(nil)
-			w.until(time.Minute, "failed", hasState(l, "orders", "failed"))
-			if row := l.row("orders"); row["ownedHere"] != false ||
+			w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+			if row := l.queue("orders"); row["ownedHere"] != false ||
 				!strings.Contains(fmt.Sprint(row["lastError"].(map[string]any)["message"]), c.says) {
 				t.Errorf("row %v", row)
 			}
 			elapse(5 * time.Minute)
-			if w.requests("put") != 0 || string(w.mem.kv.Get("s3:default:orders:intent").Value) != c.intent {
+			if w.requests("put") != 0 || string(w.broker.kv.Get("s3:default:orders:intent").Value) != c.intent {
 				t.Error("put under an unknown intent, or written over it")
 			}
 			l.stop()
@@ -254,14 +254,14 @@ func TestUnknownIntent(t *testing.T) {
 // A redo uses the settings of its intent, even if they have changed since. The next window uses the
 // new ones.
 func TestChangedSettings(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
 		<-l.ended
 		l = w.start(func(c *config.Sink) { c.Compression, c.Align, c.Prefix = "gzip", "day", "new" })
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.mem.push("orders", "p", 5)
-		w.until(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.broker.push("orders", "p", 5)
+		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
 		var kinds []string
 		for _, key := range w.s3.Keys() {
 			kinds = append(kinds, key[:strings.IndexByte(key, '/')]+" "+key[strings.LastIndexByte(key, '.'):])
@@ -276,30 +276,30 @@ func TestChangedSettings(t *testing.T) {
 // Records that retention removed before they were read are counted and logged, never dropped
 // silently.
 func TestLostIsNeverSilent(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		l := w.start(func(c *config.Sink) { c.MaxWindow = time.Minute })
-		w.mem.push("orders", "p", 5)
+		w.broker.push("orders", "p", 5)
 		elapse(10 * time.Second)
-		w.mem.trim("orders")
-		w.mem.push("orders", "p", 2)
-		w.until(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		if row := l.row("orders"); row["recordsLost"] != int64(5) || row["records"] != int64(2) {
+		w.broker.trim("orders")
+		w.broker.push("orders", "p", 2)
+		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		if row := l.queue("orders"); row["recordsLost"] != int64(5) || row["records"] != int64(2) {
 			t.Errorf("row %v", row)
 		}
 		if w.logged("records went away before the sink read them") != 1 {
 			t.Error(w.logs.String())
 		}
 		for n := range 25 { // the log names some ranges, the manifest all
-			w.mem.push("orders", fmt.Sprint("p", n), 1)
+			w.broker.push("orders", fmt.Sprint("p", n), 1)
 		}
-		w.mem.trim("orders")
-		w.mem.push("orders", "p", 1)
-		w.until(5*time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+		w.broker.trim("orders")
+		w.broker.push("orders", "p", 1)
+		w.waitFor(5*time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
 		if named := w.logged("records went away before the sink read them"); named != 1+10 ||
 			w.logged(`"more":15`) != 1 {
 			t.Error(w.logs.String())
 		}
-		if row := l.row("orders"); row["recordsLost"] != int64(5+25) {
+		if row := l.queue("orders"); row["recordsLost"] != int64(5+25) {
 			t.Errorf("row %v", row)
 		}
 		l.stop()

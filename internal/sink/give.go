@@ -11,21 +11,21 @@ import (
 const hurried = 250 * time.Millisecond
 
 // giveOne picks the queue of this node that has the least to finish, and begins to give it back.
-func (s *Sink) giveOne(now placement.Moment, e excess) {
-	var held []placement.Held
+func (s *Sink) giveOne(now placement.Instant, e excess) {
+	var held []placement.HeldQueue
 	for _, q := range s.all() {
 		if q.lease.Held() {
 			q.mu.Lock()
-			held = append(held, placement.Held{Queue: q.name, Buffered: q.buffered()})
+			held = append(held, placement.HeldQueue{Queue: q.name, Buffered: q.buffered()})
 			q.mu.Unlock()
 		}
 	}
-	q := s.row(placement.Least(held))
+	q := s.row(placement.LeastBuffered(held))
 	if q == nil || len(held) <= e.share { // a lease was lost meanwhile
 		return
 	}
 	s.place.mu.Lock()
-	s.place.book.Give(now, q.name)
+	s.place.book.BeginHandoff(now, q.name)
 	s.place.mu.Unlock()
 	s.emit(q, e)
 	q.giveBack()
@@ -85,7 +85,7 @@ func (q *queueRunner) stays() bool {
 	q.cutShort = false
 	q.s.place.mu.Lock()
 	defer q.s.place.mu.Unlock()
-	q.s.place.book.Kept(q.name)
+	q.s.place.book.CancelHandoff(q.name)
 	return true
 }
 
@@ -116,7 +116,7 @@ func (q *queueRunner) handOver(ctx context.Context) {
 	q.called = false
 	q.activity = sleeping
 	q.s.place.mu.Lock()
-	q.s.place.book.Given(now, q.name)
+	q.s.place.book.MarkReleased(now, q.name)
 	q.s.place.mu.Unlock()
 	q.s.emit(q, released{})
 }

@@ -16,21 +16,21 @@ import (
 // A node that cannot refresh its lease stops sending when the lease may have expired by its own
 // clock.
 func TestNothingIsSentAfterTheDeadline(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 500})
 		l := w.start(func(c *config.Sink) { c.LeaseTTL = 6 * time.Second })
-		w.until(time.Minute, "the upload", hasState(l, "orders", "upload"))
-		w.mem.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
+		w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
+		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		elapse(8 * time.Second)
 		sent := w.requests("put")
 		elapse(5 * time.Minute)
 		if n := w.requests("put"); sent == 0 || n != sent {
 			t.Errorf("%d requests before the deadline, %d after", sent, n-sent)
 		}
-		w.mem.kv.Script(nil)
+		w.broker.kv.Script(nil)
 		w.s3.Unscript()
-		w.until(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.audit("orders")
 		l.stop()
 	})
@@ -38,23 +38,23 @@ func TestNothingIsSentAfterTheDeadline(t *testing.T) {
 
 // A node that is cut off from the log stops reporting queues as its own when their leases may have
 // expired. It does so again when the log answers.
-func TestCutOffOwnsNothing(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+func TestPartitionedNodeReportsNoOwnership(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.LeaseTTL = 6 * time.Second })
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		elapse(10 * time.Second) // the row is idle
-		if row := l.row("orders"); row["ownedHere"] != true || row["state"] != stateFilling {
+		if row := l.queue("orders"); row["ownedHere"] != true || row["state"] != stateFilling {
 			t.Fatal(row)
 		}
-		w.mem.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
+		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		elapse(7 * time.Second)
-		row := l.row("orders")
+		row := l.queue("orders")
 		if row["ownedHere"] != false || row["state"] != stateClaiming {
 			t.Errorf("cut off: %v", row)
 		}
-		w.mem.kv.Script(nil)
-		w.until(time.Minute, "it owns the queue again", func() bool { return l.row("orders")["ownedHere"] == true })
+		w.broker.kv.Script(nil)
+		w.waitFor(time.Minute, "it owns the queue again", func() bool { return l.queue("orders")["ownedHere"] == true })
 		l.stop()
 	})
 }
@@ -62,47 +62,47 @@ func TestCutOffOwnsNothing(t *testing.T) {
 // While a window is being written, completeThrough stays at the last pointer, not at the end of the
 // cut window.
 func TestCompleteThroughWaitsForThePointer(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		hold := make(chan struct{})
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: hold})
-		w.mem.push("orders", "p", 5)
-		pushed := w.mem.SafeTime().ISO()
-		w.until(time.Minute, "the upload", hasState(l, "orders", "upload"))
-		at := l.row("orders")["completeThrough"]
+		w.broker.push("orders", "p", 5)
+		pushed := w.broker.SafeTime().ISO()
+		w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
+		at := l.queue("orders")["completeThrough"]
 		if at.(string) > pushed {
 			t.Errorf("complete through %v with a record of %v on its way", at, pushed)
 		}
 		elapse(20 * time.Second)
-		if row := l.row("orders"); row["completeThrough"] != at || row["lagSeconds"].(float64) < 20 {
+		if row := l.queue("orders"); row["completeThrough"] != at || row["lagSeconds"].(float64) < 20 {
 			t.Errorf("from %v to %v, lag %v", at, row["completeThrough"], row["lagSeconds"])
 		}
 		close(hold)
-		w.until(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
 		l.stop()
 	})
 }
 
-// large makes windows that are uploaded in parts.
-func large(w *world) func(*config.Sink) {
-	w.mem.pad = 500_000
-	w.mem.push("orders", "p", 45)
+// pushMultipartWindow makes windows that are uploaded in parts.
+func pushMultipartWindow(w *fixture) func(*config.Sink) {
+	w.broker.pad = 500_000
+	w.broker.push("orders", "p", 45)
 	return func(c *config.Sink) { c.Compression, c.TargetBytes, c.MultipartThreshold = "none", 64<<20, 5<<20 }
 }
 
 // After a crash between two parts, the next life writes the whole object.
 func TestCrashBetweenParts(t *testing.T) {
-	inWorld(t, func(w *world) {
-		change := large(w)
+	withFixture(t, func(w *fixture) {
+		change := pushMultipartWindow(w)
 		l := w.start(func(c *config.Sink) { change(c); c.CrashAt = "mid_upload" })
 		<-l.ended
 		if w.requests("multipart_part") == 0 || w.requests("multipart_complete") != 0 {
 			t.Fatalf("%d parts, %d completed", w.requests("multipart_part"), w.requests("multipart_complete"))
 		}
 		l = w.start(change)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		if n := w.audit("orders"); n != 45 {
 			t.Errorf("%d records, want 45", n)
 		}
@@ -112,17 +112,17 @@ func TestCrashBetweenParts(t *testing.T) {
 
 // A pass that loses its lease between two parts aborts its upload and leaves no goroutine behind.
 func TestLostLeaseAbortsTheUpload(t *testing.T) {
-	inWorld(t, func(w *world) {
-		change := large(w)
+	withFixture(t, func(w *fixture) {
+		change := pushMultipartWindow(w)
 		w.s3.Script(fakes3.Rule{Op: "multipart_part", Part: 2, Times: 1, Hold: make(chan struct{})})
 		l := w.start(change)
-		w.until(time.Minute, "two parts", func() bool { return w.requests("multipart_part") >= 2 })
-		w.mem.kv.Put("s3:default:orders:lease", `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, time.Minute)
-		w.until(time.Minute, "fenced", hasState(l, "orders", "fenced", "held"))
+		w.waitFor(time.Minute, "two parts", func() bool { return w.requests("multipart_part") >= 2 })
+		w.broker.kv.Put("s3:default:orders:lease", `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, time.Minute)
+		w.waitFor(time.Minute, "fenced", hasState(l, "orders", "fenced", "held"))
 		if n := w.s3.OpenUploads(); n != 0 {
 			t.Errorf("%d uploads are left open", n)
 		}
-		w.until(3*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(3*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.audit("orders")
 		l.stop()
 	})
@@ -131,13 +131,13 @@ func TestLostLeaseAbortsTheUpload(t *testing.T) {
 // A redo by a binary with another encoder first records that in the intent, and waits one request
 // deadline before it uploads anything.
 func TestAnotherEncoder(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
 		<-l.ended
 		key := "s3:default:orders:intent"
 		var in sinkapi.Intent
-		if err := json.Unmarshal(w.mem.kv.Get(key).Value, &in); err != nil {
+		if err := json.Unmarshal(w.broker.kv.Get(key).Value, &in); err != nil {
 			t.Fatal(err)
 		}
 		have, at := in.Encoder, in.At
@@ -146,7 +146,7 @@ func TestAnotherEncoder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.mem.kv.Put(key, string(text), 0)
+		w.broker.kv.Put(key, string(text), 0)
 		before := w.requests("put")
 		elapse(time.Second)
 		l = w.start(nil)
@@ -154,8 +154,8 @@ func TestAnotherEncoder(t *testing.T) {
 		if n := w.requests("put"); n != before {
 			t.Errorf("%d requests before the deadline of the old owner's had passed", n-before)
 		}
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		if err := json.Unmarshal(w.mem.kv.Get(key).Value, &in); err != nil || in.Encoder != have || in.At == at {
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		if err := json.Unmarshal(w.broker.kv.Get(key).Value, &in); err != nil || in.Encoder != have || in.At == at {
 			t.Errorf("intent %+v: %v", in, err)
 		}
 		if n := w.audit("orders"); n != 5 || strings.Count(strings.Join(w.s3.Keys(), " "), "/w-") != 1 {
@@ -167,70 +167,70 @@ func TestAnotherEncoder(t *testing.T) {
 
 // An owner that stalled between two tries of a PUT, for longer than the TTL, sends nothing more. It
 // checks its own clock before each try, since no timer may have fired yet.
-func TestP31StalledOwnerSendsNothing(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestStalledOwnerSendsNothing(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		var stood atomic.Int64
 		w.now = func() time.Time { return time.Now().Add(time.Duration(stood.Load())) }
-		w.mem.push("orders", "p", 5)
+		w.broker.push("orders", "p", 5)
 		hold := make(chan struct{})
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 500, Hold: hold})
 		l := w.start(nil)
-		w.until(time.Minute, "the first try", func() bool { return w.requests("put") == 1 })
-		w.mem.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
+		w.waitFor(time.Minute, "the first try", func() bool { return w.requests("put") == 1 })
+		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		stood.Store(int64(time.Minute))
 		close(hold)
 		elapse(5 * time.Second) // the second try is due after at most a second, the timer of the lease is not
 		if n := w.requests("put"); n != 1 {
 			t.Errorf("%d requests, the second after the lease's time to live", n)
 		}
-		w.mem.kv.Script(nil)
+		w.broker.kv.Script(nil)
 		w.s3.Unscript()
-		w.until(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.exactly("orders")
+		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.checkExactlyOnce("orders")
 		l.stop()
 	})
 }
 
-// rewritten is a world in which a node with another encoder has just rewritten the intent of a
+// rewrittenIntent is a world in which a node with another encoder has just rewritten the intent of a
 // window. It sends nothing until the old owner's requests must have ended.
-type rewritten struct {
-	*world
-	begun time.Time
-	puts  int
+type rewrittenIntent struct {
+	*fixture
+	startedAt time.Time
+	puts      int
 }
 
-func (w *world) rewritten() (rewritten, *life) {
-	w.mem.push("orders", "p", 5)
+func (w *fixture) rewritten() (rewrittenIntent, *process) {
+	w.broker.push("orders", "p", 5)
 	l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
 	<-l.ended
 	elapse(time.Second)
-	w.otherOwner()
+	w.redoWithOtherEncoder()
 	puts := w.requests("put")
 	l = w.start(nil)
-	w.until(10*time.Second, "the intent is rewritten", func() bool {
-		return strings.Contains(string(w.mem.kv.Get(intentKey).Value), "notBefore")
+	w.waitFor(10*time.Second, "the intent is rewritten", func() bool {
+		return strings.Contains(string(w.broker.kv.Get(intentKey).Value), "notBefore")
 	})
-	return rewritten{w, time.Now(), puts}, l
+	return rewrittenIntent{w, time.Now(), puts}, l
 }
 
 // waits checks that nothing is sent before the wait is over, and that the window is written
 // afterwards.
-func (r rewritten) waits(l *life) {
+func (r rewrittenIntent) waits(l *process) {
 	r.t.Helper()
-	for time.Since(r.begun) < requestDeadline-time.Second {
+	for time.Since(r.startedAt) < requestDeadline-time.Second {
 		elapse(time.Second)
 		if n := r.requests("put"); n != r.puts {
-			r.t.Fatalf("put %v after the intent was rewritten", time.Since(r.begun))
+			r.t.Fatalf("put %v after the intent was rewritten", time.Since(r.startedAt))
 		}
 	}
-	r.until(10*time.Second, "window 1", func() bool { return l.k("orders") == 1 })
-	r.settledAnew(l)
+	r.waitFor(10*time.Second, "window 1", func() bool { return l.k("orders") == 1 })
+	r.drainAndAuditContent(l)
 }
 
 // Neither a drain nor a restart shortens the wait for the requests of an owner with another
 // encoder.
 func TestStopDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		r, l := w.rewritten()
 		elapse(20 * time.Second)
 		l.stop()
@@ -240,16 +240,16 @@ func TestStopDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
 
 // A leap of the log clock does not shorten the wait for the requests of an owner with another
 // encoder, since those take real time. This holds even if the pass that began the wait has failed.
-func TestLeapDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
+func TestClockJumpDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
 	for _, failing := range []bool{false, true} {
-		inWorld(t, func(w *world) {
+		withFixture(t, func(w *fixture) {
 			r, l := w.rewritten()
 			if failing { // its lease expires, and it claims the queue again
-				w.mem.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
+				w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 				elapse(40 * time.Second)
-				w.mem.kv.Script(nil)
+				w.broker.kv.Script(nil)
 			}
-			w.mem.leap(time.Hour)
+			w.broker.advanceClock(time.Hour)
 			r.waits(l)
 		})
 	}

@@ -34,24 +34,24 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const secret = "never-to-be-seen"
 
-// world is an in-memory broker and bucket, and the lives of the sinks that use them.
-type world struct {
-	t    *testing.T
-	mem  *memory
-	s3   *fakes3.Server
-	logs lockedBuffer
-	now  stages.Now // clock of the sinks; nil = the test's
-	rand io.Reader  // randomness of the sinks; nil = the system's
+// fixture is an in-memory broker and bucket, and the lives of the sinks that use them.
+type fixture struct {
+	t      *testing.T
+	broker *fakeBroker
+	s3     *fakes3.Server
+	logs   lockedBuffer
+	now    stages.Now // clock of the sinks; nil = the test's
+	rand   io.Reader  // randomness of the sinks; nil = the system's
 
 	shared *Shared // shared by all lives; nil = each has its own
 	key    string  // fingerprint of the encryption key of the next life
 }
 
-// inWorld runs a test in simulated time, and checks that the log does not show the secret.
-func inWorld(t *testing.T, test func(w *world)) {
+// withFixture runs a test in simulated time, and checks that the log does not show the secret.
+func withFixture(t *testing.T, test func(w *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, mem: newMemory(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})}
+		w := &fixture{t: t, broker: newFakeBroker(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})}
 		defer func() { w.s3.Close() }() // a test may have put another one in its place
 		test(w)
 		if strings.Contains(w.logs.String(), secret) {
@@ -60,16 +60,16 @@ func inWorld(t *testing.T, test func(w *world)) {
 	})
 }
 
-// life is the sink of one process.
-type life struct {
-	w      *world
+// process is the sink of one process.
+type process struct {
+	w      *fixture
 	s      *Sink
 	dead   atomic.Bool
 	cancel context.CancelFunc
 	ended  chan struct{}
 	err    error
 	stall  stall
-	faults faults
+	hooks  hooks
 }
 
 var errDead = errors.New("the process is dead")
@@ -89,14 +89,14 @@ func settings(endpoint string) *config.Sink {
 }
 
 // start begins a life; change adapts its settings.
-func (w *world) start(change func(*config.Sink)) *life {
+func (w *fixture) start(change func(*config.Sink)) *process {
 	w.t.Helper()
 	cfg := settings(w.s3.Endpoint())
 	if change != nil {
 		change(cfg)
 	}
 	ctx, cancel := context.WithCancel(w.t.Context())
-	l := &life{w: w, cancel: cancel, ended: make(chan struct{})}
+	l := &process{w: w, cancel: cancel, ended: make(chan struct{})}
 	s, err := New(w.options(l, cfg))
 	if err != nil {
 		w.t.Fatal(err)
@@ -110,32 +110,32 @@ func (w *world) start(change func(*config.Sink)) *life {
 }
 
 // options returns the options for the sink of a life.
-func (w *world) options(l *life, cfg *config.Sink) Options {
+func (w *fixture) options(l *process, cfg *config.Sink) Options {
 	now := w.now
 	if now == nil {
 		now = l.stall.now
 	}
 	return Options{
-		Config: cfg, Log: w.mem, KV: gate{w.mem.kv, l}, Applied: view{w.mem.kv, l}, Queues: w.mem, Now: now,
+		Config: cfg, Log: w.broker, KV: processKV{w.broker.kv, l}, Applied: processLocalKV{w.broker.kv, l}, Queues: w.broker, Now: now,
 		Rand: w.rand, Logger: zerolog.New(&w.logs),
 		Dial: l.dial, Abort: l.kill, Shared: w.shared, Key: w.key,
 	}
 }
 
 // kill ends the process: nothing it sends reaches the broker or the bucket any more.
-func (l *life) kill() {
+func (l *process) kill() {
 	l.dead.Store(true)
 	l.cancel()
 }
 
-// gone kills the process and waits until none of its goroutines run.
-func (l *life) gone() {
+// killAndWait kills the process and waits until none of its goroutines run.
+func (l *process) killAndWait() {
 	l.kill()
 	<-l.ended
 }
 
 // stop drains the sink.
-func (l *life) stop() {
+func (l *process) stop() {
 	l.w.t.Helper()
 	if err := l.s.Drain(l.w.t.Context()); err != nil {
 		l.w.t.Errorf("drain: %v", err)
@@ -147,15 +147,15 @@ func (l *life) stop() {
 	l.cancel()
 }
 
-// gate is the connection of a life to the KV store. A dead process has none.
-type gate struct {
+// processKV is the connection of a life to the KV store. A dead process has none.
+type processKV struct {
 	sinkapi.KV
-	l *life
+	l *process
 }
 
-func (g gate) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
+func (g processKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	for _, op := range ops {
-		g.l.faults.at(op.Key)
+		g.l.hooks.at(op.Key)
 	}
 	g.l.stall.wait(ctx)
 	if g.l.dead.Load() {
@@ -164,13 +164,13 @@ func (g gate) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *s
 	return g.KV.Batch(ctx, ops)
 }
 
-// view is the applied state of the node.
-type view struct {
+// processLocalKV is the applied state of the node.
+type processLocalKV struct {
 	kv *committest.KV
-	l  *life
+	l  *process
 }
 
-func (v view) Entries(ctx context.Context, keys []string) ([]sinkapi.LiveEntry, error) {
+func (v processLocalKV) Entries(ctx context.Context, keys []string) ([]sinkapi.LiveEntry, error) {
 	v.l.stall.wait(ctx)
 	if v.l.dead.Load() {
 		return nil, errDead
@@ -178,8 +178,8 @@ func (v view) Entries(ctx context.Context, keys []string) ([]sinkapi.LiveEntry, 
 	return v.kv.Entries(ctx, keys)
 }
 
-func (v view) Prefix(ctx context.Context, prefix string) ([]sinkapi.LiveEntry, error) {
-	v.l.faults.at("applied")
+func (v processLocalKV) Prefix(ctx context.Context, prefix string) ([]sinkapi.LiveEntry, error) {
+	v.l.hooks.at("applied")
 	v.l.stall.wait(ctx)
 	if v.l.dead.Load() {
 		return nil, errDead
@@ -187,27 +187,27 @@ func (v view) Prefix(ctx context.Context, prefix string) ([]sinkapi.LiveEntry, e
 	return v.kv.Prefix(ctx, prefix)
 }
 
-func (l *life) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (l *process) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	l.stall.wait(ctx)
 	if l.dead.Load() {
 		return nil, errDead
 	}
 	c, err := l.w.s3.Dial(ctx, network, addr)
-	return wire{c, l}, err
+	return processConn{c, l}, err
 }
 
-type wire struct {
+type processConn struct {
 	net.Conn
-	l *life
+	l *process
 }
 
-func (c wire) Read(p []byte) (int, error) {
+func (c processConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.l.stall.wait(context.Background())
 	return n, err
 }
 
-func (c wire) Write(p []byte) (int, error) {
+func (c processConn) Write(p []byte) (int, error) {
 	c.l.stall.wait(context.Background())
 	if c.l.dead.Load() {
 		return 0, errDead
@@ -218,8 +218,8 @@ func (c wire) Write(p []byte) (int, error) {
 // elapse lets simulated time pass.
 func elapse(d time.Duration) { <-time.After(d) }
 
-// until waits for cond, for at most limit of simulated time.
-func (w *world) until(limit time.Duration, what string, cond func() bool) {
+// waitFor waits for cond, for at most limit of simulated time.
+func (w *fixture) waitFor(limit time.Duration, what string, cond func() bool) {
 	w.t.Helper()
 	for end := time.Now().Add(limit); ; elapse(50 * time.Millisecond) {
 		synctest.Wait()
@@ -232,8 +232,8 @@ func (w *world) until(limit time.Duration, what string, cond func() bool) {
 	}
 }
 
-// row returns the queue's row in status.
-func (l *life) row(queue string) map[string]any {
+// queue returns the queue's row in status.
+func (l *process) queue(queue string) map[string]any {
 	for _, r := range l.report()["queues"].([]any) {
 		if row := r.(map[string]any); row["name"] == queue {
 			return row
@@ -242,17 +242,17 @@ func (l *life) row(queue string) map[string]any {
 	return map[string]any{}
 }
 
-func (l *life) report() map[string]any {
+func (l *process) report() map[string]any {
 	return l.s.Status().(map[string]any)["sinks"].([]any)[0].(map[string]any)
 }
 
-func (l *life) k(queue string) uint64 {
-	k, _ := l.row(queue)["k"].(uint64)
+func (l *process) k(queue string) uint64 {
+	k, _ := l.queue(queue)["k"].(uint64)
 	return k
 }
 
 // objects returns the key and sha256 of every object in the bucket.
-func (w *world) objects() map[string]string {
+func (w *fixture) objects() map[string]string {
 	all := map[string]string{}
 	for _, key := range w.s3.Keys() {
 		data, _ := w.s3.Object(key)
@@ -264,7 +264,7 @@ func (w *world) objects() map[string]string {
 
 // audit decodes all objects. It checks that no record is there twice or unknown, and that every
 // object is in a manifest with its hash. It returns the number of records.
-func (w *world) audit(queue string) int {
+func (w *fixture) audit(queue string) int {
 	w.t.Helper()
 	seen := map[string]int{}
 	named := map[string]bool{}
@@ -318,11 +318,11 @@ func (w *world) audit(queue string) int {
 	return records
 }
 
-func (w *world) compare(queue string, seen map[string]int, lost int) {
+func (w *fixture) compare(queue string, seen map[string]int, lost int) {
 	w.t.Helper()
-	w.mem.mu.Lock()
-	defer w.mem.mu.Unlock()
-	q := w.mem.queue(queue)
+	w.broker.mu.Lock()
+	defer w.broker.mu.Unlock()
+	q := w.broker.queue(queue)
 	stored := map[string]bool{}
 	for _, a := range q.appends {
 		for _, r := range a.records {
@@ -337,14 +337,14 @@ func (w *world) compare(queue string, seen map[string]int, lost int) {
 }
 
 type lockedBuffer struct {
-	mu     sync.Mutex
-	b      bytes.Buffer
-	faults faults // at "the bucket cannot be reached"
+	mu    sync.Mutex
+	b     bytes.Buffer
+	hooks hooks // at "the bucket cannot be reached"
 }
 
 func (b *lockedBuffer) Write(p []byte) (int, error) {
 	if bytes.Contains(p, []byte("the bucket cannot be reached")) {
-		b.faults.at("the bucket cannot be reached")
+		b.hooks.at("the bucket cannot be reached")
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -363,9 +363,9 @@ func (b *lockedBuffer) Len() int {
 	return b.b.Len()
 }
 
-func (w *world) logged(line string) int { return strings.Count(w.logs.String(), line) }
+func (w *fixture) logged(line string) int { return strings.Count(w.logs.String(), line) }
 
-func (w *world) requests(op string) (n int) {
+func (w *fixture) requests(op string) (n int) {
 	for _, r := range w.s3.Requests() {
 		if r.Op == op {
 			n++
@@ -374,6 +374,6 @@ func (w *world) requests(op string) (n int) {
 	return n
 }
 
-func hasState(l *life, queue string, states ...string) func() bool {
-	return func() bool { return slices.Contains(states, fmt.Sprint(l.row(queue)["state"])) }
+func hasState(l *process, queue string, states ...string) func() bool {
+	return func() bool { return slices.Contains(states, fmt.Sprint(l.queue(queue)["state"])) }
 }

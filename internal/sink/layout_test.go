@@ -15,24 +15,24 @@ import (
 	"queen/upload"
 )
 
-// spreading writes one object per partition.
-func spreading(c *config.Sink) { c.Layout, c.Compression = "per-partition", "none" }
+// perPartition writes one object per partition.
+func perPartition(c *config.Sink) { c.Layout, c.Compression = "per-partition", "none" }
 
-// pushed pushes records into each of n partitions.
-func (w *world) pushed(partitions, records int) {
+// pushToPartitions pushes records into each of n partitions.
+func (w *fixture) pushToPartitions(partitions, records int) {
 	for i := range partitions {
-		w.mem.push("orders", fmt.Sprintf("p%05d", i), records)
+		w.broker.push("orders", fmt.Sprintf("p%05d", i), records)
 	}
 }
 
 // A window of 16 partitions becomes 16 objects, each with its offsets in the key, and one manifest
 // that names them.
 func TestPerPartition(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.pushed(16, 4)
-		l := w.start(spreading)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.exactly("orders")
+	withFixture(t, func(w *fixture) {
+		w.pushToPartitions(16, 4)
+		l := w.start(perPartition)
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.checkExactlyOnce("orders")
 		text, _ := w.s3.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", 1))
 		m, err := upload.ParseManifest(text)
 		if err != nil || len(m.Objects) != 16 || len(w.s3.Keys()) != 17 || m.Layout != "per-partition" ||
@@ -48,9 +48,9 @@ func TestPerPartition(t *testing.T) {
 		if row := l.report(); row["layout"] != "per-partition" {
 			t.Errorf("status says %v", row["layout"])
 		}
-		w.pushed(3, 2)
-		w.until(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
-		w.exactly("orders")
+		w.pushToPartitions(3, 2)
+		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+		w.checkExactlyOnce("orders")
 		l.stop()
 	})
 }
@@ -97,18 +97,18 @@ func TestRedoAcrossSettings(t *testing.T) {
 			set("jsonl", "gzip", "per-partition", "hour", "new")},
 	} {
 		t.Run(fmt.Sprint(i, " ", c.point), func(t *testing.T) {
-			inWorld(t, func(w *world) {
-				w.pushed(8, 3)
+			withFixture(t, func(w *fixture) {
+				w.pushToPartitions(8, 3)
 				l := w.start(func(s *config.Sink) { c.from(s); s.CrashAt = c.point })
 				<-l.ended
-				first, err := sinkapi.ParseIntent(w.mem.kv.Get(intentKey).Value)
+				first, err := sinkapi.ParseIntent(w.broker.kv.Get(intentKey).Value)
 				if err != nil {
 					t.Fatal(err)
 				}
-				w.pushed(8, 3)
+				w.pushToPartitions(8, 3)
 				elapse(time.Minute)
 				l = w.start(c.to)
-				w.settled(l)
+				w.drainAndAudit(l)
 				now := *settings("")
 				c.to(&now)
 				var old, fresh int
@@ -142,21 +142,21 @@ func TestRedoAcrossSettings(t *testing.T) {
 func TestCrashBetweenObjects(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, n := range []int{0, 1, 17, 38, 39, 40} {
-		inWorld(t, func(w *world) {
-			w.pushed(40, 2)
+		withFixture(t, func(w *fixture) {
+			w.pushToPartitions(40, 2)
 			w.s3.Script(fakes3.Rule{Op: "put", Skip: n, Hold: make(chan struct{})})
 			runtime.GOMAXPROCS(8)
-			l := w.start(spreading)
-			w.until(time.Minute, "the object", func() bool { return w.requests("put") > n })
-			l.gone()
+			l := w.start(perPartition)
+			w.waitFor(time.Minute, "the object", func() bool { return w.requests("put") > n })
+			l.killAndWait()
 			w.s3.Unscript()
 			elapse(time.Minute)
 			runtime.GOMAXPROCS(1)
 			l = w.start(func(c *config.Sink) {
-				spreading(c)
+				perPartition(c)
 				c.FetchConcurrency, c.Threads, c.MemoryBytes = 1, 1, 512<<20
 			})
-			w.settled(l)
+			w.drainAndAudit(l)
 		})
 	}
 }
@@ -168,17 +168,17 @@ func TestObjectsDoNotDependOnTheNode(t *testing.T) {
 	for _, layout := range []string{"merged", "per-partition"} {
 		run := func(cores int, memory int64, readers int) map[string]string {
 			data := map[string]string{}
-			inWorld(t, func(w *world) {
+			withFixture(t, func(w *fixture) {
 				runtime.GOMAXPROCS(cores)
-				w.mem.pad = 20_000
+				w.broker.pad = 20_000
 				for range 5 {
-					w.pushed(30, 4)
+					w.pushToPartitions(30, 4)
 				}
 				l := w.start(func(c *config.Sink) {
 					c.Layout, c.TargetBytes, c.MemoryBytes, c.FetchConcurrency = layout, 64<<20, memory, readers
 				})
-				w.until(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-				w.exactly("orders")
+				w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.checkExactlyOnce("orders")
 				l.stop()
 				for key, sum := range w.objects() {
 					if isData(key, "orders") {
@@ -198,19 +198,19 @@ func TestObjectsDoNotDependOnTheNode(t *testing.T) {
 // A window with very many partitions is written within the memory limit, and its chunks stay within
 // what is charged for them.
 func TestManyPartitionsInAWindow(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		const partitions = 3000
-		w.pushed(partitions, 1)
+		w.pushToPartitions(partitions, 1)
 		w.shared = NewShared(SharedOptions{Memory: 64 << 20, Threads: 1})
-		l := w.start(func(c *config.Sink) { spreading(c); c.TargetBytes = 64 << 20 })
+		l := w.start(func(c *config.Sink) { perPartition(c); c.TargetBytes = 64 << 20 })
 		var used, out int64
-		w.until(10*time.Minute, "window 1", func() bool {
+		w.waitFor(10*time.Minute, "window 1", func() bool {
 			used, out = max(used, w.shared.budget.Used()), max(out, w.shared.chunks.InUse())
 			return l.k("orders") == 1
 		})
-		w.exactly("orders")
+		w.checkExactlyOnce("orders")
 		l.stop()
-		if used > 64<<20 || out > l.s.need.beside("per-partition") || w.shared.budget.Used() != 0 ||
+		if used > 64<<20 || out > l.s.need.fixedBytes("per-partition") || w.shared.budget.Used() != 0 ||
 			w.shared.chunks.InUse() != 0 {
 			t.Errorf("%d bytes charged, %d bytes of chunks; at the end %d and %d",
 				used, out, w.shared.budget.Used(), w.shared.chunks.InUse())
@@ -224,15 +224,15 @@ func TestManyPartitionsInAWindow(t *testing.T) {
 // Partition names that are too long or unsafe for a key do not stop their queue: the keys stay
 // within the limits of stores.
 func TestLongPartitionNames(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		for _, name := range []string{
 			strings.Repeat("ж", 200), strings.Repeat("ж", 199) + "я", strings.Repeat("x", 411), "a/b", "..",
 		} {
-			w.mem.push("orders", name, 2)
+			w.broker.push("orders", name, 2)
 		}
-		l := w.start(spreading)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.exactly("orders")
+		l := w.start(perPartition)
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.checkExactlyOnce("orders")
 		for _, key := range w.s3.Keys() {
 			if last := key[strings.LastIndexByte(key, '/')+1:]; len(key) > 1024 || len(last) > 255 {
 				t.Errorf("%d bytes, %d of them in the last segment: %s", len(key), len(last), key)
@@ -245,18 +245,18 @@ func TestLongPartitionNames(t *testing.T) {
 // A window whose records were all removed by retention, between its intent and its redo, is still
 // committed, and its manifest names the lost ranges. It has one empty object when merged, and none
 // per partition.
-func TestWindowOfNothing(t *testing.T) {
+func TestWindowEmptiedByRetentionIsCommitted(t *testing.T) {
 	for _, layout := range []string{"merged", "per-partition"} {
 		for _, codec := range []string{"zstd", "gzip", "none"} {
-			inWorld(t, func(w *world) {
-				w.pushed(3, 4)
+			withFixture(t, func(w *fixture) {
+				w.pushToPartitions(3, 4)
 				l := w.start(func(c *config.Sink) {
 					c.Layout, c.Compression, c.CrashAt = layout, codec, "after_intent"
 				})
 				<-l.ended
-				w.mem.trim("orders")
+				w.broker.trim("orders")
 				l = w.start(nil)
-				w.until(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.waitFor(2*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				text, _ := w.s3.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", 1))
 				m, err := upload.ParseManifest(text)
 				if err != nil || len(m.Lost) != 3 || m.Records != 0 || m.Partitions != 0 || m.MinTS != nil ||

@@ -17,22 +17,22 @@ import (
 
 // Two processes with the same name do not keep taking the queue from each other: the one that
 // started last keeps it, and the other asks for its own QUEEN_S3_INSTANCE.
-func TestTwins(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+func TestDuplicateInstanceNameDoesNotMoveQueueBackAndForth(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		twin := w.start(nil)
-		w.until(time.Minute, "the twin owns it", func() bool { return twin.row("orders")["ownedHere"] == true })
-		w.until(time.Minute, "the first is fenced", hasState(l, "orders", "fenced"))
+		w.waitFor(time.Minute, "the twin owns it", func() bool { return twin.queue("orders")["ownedHere"] == true })
+		w.waitFor(time.Minute, "the first is fenced", hasState(l, "orders", "fenced"))
 		if w.logged("give each its own QUEEN_S3_INSTANCE") == 0 {
 			t.Error(w.logs.String())
 		}
 		for range 10 {
-			w.mem.push("orders", "p", 5)
+			w.broker.push("orders", "p", 5)
 			elapse(30 * time.Second)
-			if twin.row("orders")["ownedHere"] != true || l.row("orders")["ownedHere"] != false {
-				t.Fatalf("the queue moved: %v", l.row("orders"))
+			if twin.queue("orders")["ownedHere"] != true || l.queue("orders")["ownedHere"] != false {
+				t.Fatalf("the queue moved: %v", l.queue("orders"))
 			}
 		}
 		w.audit("orders")
@@ -43,32 +43,32 @@ func TestTwins(t *testing.T) {
 
 // A node that restarts under its name gets its queue back at once, without waiting for its old
 // lease to expire.
-func TestOwnRowIsTakenBackAtOnce(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+func TestRestartedNodeReclaimsItsLeaseAtOnce(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		l.gone()
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		l.killAndWait()
 		l = w.start(nil)
-		w.until(2*time.Second, "owned", func() bool { return l.row("orders")["ownedHere"] == true })
+		w.waitFor(2*time.Second, "owned", func() bool { return l.queue("orders")["ownedHere"] == true })
 		l.stop()
 	})
 }
 
 // A node notices at its next refresh that it has lost the lease of an idle queue.
 func TestIdleQueueIsFenced(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.until(time.Minute, "idle", func() bool { return w.passes(l) == 0 })
-		w.mem.kv.Put("s3:default:orders:lease", `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 40*time.Second)
-		w.until(15*time.Second, "noticed", hasState(l, "orders", "fenced"))
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "idle", func() bool { return w.runningPipelines(l) == 0 })
+		w.broker.kv.Put("s3:default:orders:lease", `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 40*time.Second)
+		w.waitFor(15*time.Second, "noticed", hasState(l, "orders", "fenced"))
 		elapse(29 * time.Second)
-		if row := l.row("orders"); row["state"] != "fenced" || row["heldBy"] != "node-2@h" {
+		if row := l.queue("orders"); row["state"] != "fenced" || row["heldBy"] != "node-2@h" {
 			t.Errorf("within a time to live of the loss: %v", row)
 		}
-		w.until(2*time.Second, "it is looked at again", hasState(l, "orders", "held", "claiming"))
+		w.waitFor(2*time.Second, "it is looked at again", hasState(l, "orders", "held", "claiming"))
 		if w.logged("queue fenced") != 1 {
 			t.Error(w.logs.String())
 		}
@@ -76,20 +76,20 @@ func TestIdleQueueIsFenced(t *testing.T) {
 		if text := metricsText(t, l.s); !strings.Contains(text, "queen_s3_commit_precondition_lost_total 0") {
 			t.Error(text)
 		}
-		w.until(2*time.Minute, "it is free again", func() bool { return l.row("orders")["ownedHere"] == true })
+		w.waitFor(2*time.Minute, "it is free again", func() bool { return l.queue("orders")["ownedHere"] == true })
 		l.stop()
 	})
 }
 
 // A drain keeps retrying the open window while the bucket fails, and finishes it.
 func TestDrainRetriesTheOpenWindow(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		for range 40 { // enough for several windows, of which only the open one is finished
-			w.mem.push("orders", "p", 10)
+			w.broker.push("orders", "p", 10)
 		}
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 500, Times: 9})
 		l := w.start(func(c *config.Sink) { c.TargetBytes = 16 << 10 })
-		w.until(5*time.Minute, "a failed pass", func() bool { return l.row("orders")["lastError"] != nil })
+		w.waitFor(5*time.Minute, "a failed pass", func() bool { return l.queue("orders")["lastError"] != nil })
 		l.stop()
 		if k := l.k("orders"); k != 1 {
 			t.Errorf("k = %d, want 1", k)
@@ -100,22 +100,22 @@ func TestDrainRetriesTheOpenWindow(t *testing.T) {
 
 // When a queue is deleted and recreated under its name, k continues and the new records are
 // shipped.
-func TestQueueMadeAnew(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+func TestRecreatedQueueContinuesWindowNumbers(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.mem.push("orders", "p", 1)
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.broker.push("orders", "p", 1)
 		elapse(3 * time.Second)
-		w.mem.drop("orders")
-		w.mem.push("orders", "p", 7)
-		w.until(2*time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
-		if row := l.row("orders"); row["records"] != int64(12) {
+		w.broker.drop("orders")
+		w.broker.push("orders", "p", 7)
+		w.waitFor(2*time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+		if row := l.queue("orders"); row["records"] != int64(12) {
 			t.Errorf("row %v", row)
 		}
-		w.mem.drop("orders")
-		w.until(2*time.Minute, "missing", hasState(l, "orders", "missing"))
-		if row := w.mem.kv.Get("s3:default:orders:lease"); row.Version != 0 {
+		w.broker.drop("orders")
+		w.waitFor(2*time.Minute, "missing", hasState(l, "orders", "missing"))
+		if row := w.broker.kv.Get("s3:default:orders:lease"); row.Version != 0 {
 			t.Error("the lease of a queue that is gone is kept")
 		}
 		l.stop()
@@ -124,18 +124,18 @@ func TestQueueMadeAnew(t *testing.T) {
 
 // A queue without KV rows does not write to a prefix that already has windows: it would count from
 // 1 again and overwrite them.
-func TestFreshRowsOnAnOldPrefix(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+func TestNewBrokerDoesNotWriteToUsedPrefix(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		l.stop()
-		w.mem.kv = committest.New(time.Now)
+		w.broker.kv = committest.New(time.Now)
 		before := w.requests("put")
 		l = w.start(nil)
-		w.until(time.Minute, "failed", hasState(l, "orders", "failed"))
-		if !strings.Contains(fmt.Sprint(l.row("orders")["lastError"]), "earlier life") || w.requests("put") != before {
-			t.Errorf("row %v", l.row("orders"))
+		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+		if !strings.Contains(fmt.Sprint(l.queue("orders")["lastError"]), "earlier life") || w.requests("put") != before {
+			t.Errorf("row %v", l.queue("orders"))
 		}
 		l.stop()
 	})
@@ -143,8 +143,8 @@ func TestFreshRowsOnAnOldPrefix(t *testing.T) {
 
 // A redo in another bucket than the one in its intent logs once where objects are left behind.
 func TestBucketChanged(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
 		<-l.ended
 		other := fakes3.New(fakes3.Options{Bucket: "pond", Secret: secret})
@@ -153,11 +153,11 @@ func TestBucketChanged(t *testing.T) {
 		w.s3 = other
 		other.Script(fakes3.Rule{Op: "put", Status: 500, Times: 20}) // several passes redo the window
 		l = w.start(func(c *config.Sink) { c.Bucket = "pond" })
-		w.until(time.Hour, "window 1", func() bool { return l.k("orders") == 1 })
-		if said, where := w.logged("was begun in another bucket"),
-			w.logged(`"left_in":"http://fakes3.test/lake"`); said != 1 || where != 1 {
+		w.waitFor(time.Hour, "window 1", func() bool { return l.k("orders") == 1 })
+		if message, where := w.logged("was begun in another bucket"),
+			w.logged(`"left_in":"http://fakes3.test/lake"`); message != 1 || where != 1 {
 			t.Errorf("that objects are left in the old bucket is said %d times, where %d times:\n%s",
-				said, where, w.logs.String())
+				message, where, w.logs.String())
 		}
 		w.audit("orders")
 		l.stop()
@@ -167,19 +167,19 @@ func TestBucketChanged(t *testing.T) {
 
 // The backlog of 30 queues is written within the memory limit, and all memory is given back at the
 // end.
-func TestSlots(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestBacklogsStayWithinMemoryLimit(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		var names []string
 		for i := range 30 {
 			names = append(names, fmt.Sprintf("q%d", i))
 			for range 20 {
-				w.mem.push(names[i], "p", 5)
+				w.broker.push(names[i], "p", 5)
 			}
 		}
 		l := w.start(func(c *config.Sink) { c.Queues, c.TargetBytes = names, 4<<10 })
-		most := int64(0)
-		w.until(5*time.Minute, "all", func() bool {
-			most = max(most, l.s.shared.budget.Used())
+		peak := int64(0)
+		w.waitFor(5*time.Minute, "all", func() bool {
+			peak = max(peak, l.s.shared.budget.Used())
 			for _, n := range names {
 				if l.k(n) < 3 {
 					return false
@@ -191,8 +191,8 @@ func TestSlots(t *testing.T) {
 			w.audit(n)
 		}
 		l.stop()
-		if l.s.shared.budget.Used() != 0 || most > 64<<20 {
-			t.Errorf("charged %d at the end, %d at most", l.s.shared.budget.Used(), most)
+		if l.s.shared.budget.Used() != 0 || peak > 64<<20 {
+			t.Errorf("charged %d at the end, %d at most", l.s.shared.budget.Used(), peak)
 		}
 	})
 }
@@ -203,7 +203,7 @@ func TestStartLine(t *testing.T) {
 	cfg := settings("http://s3.example")
 	cfg.SSE, cfg.SSEKMSKeyID = "aws:kms", "arn:key/1234abcd"
 	s, err := New(Options{
-		Config: cfg, Log: newMemory(), KV: newMemory().kv, Applied: newMemory().kv, Queues: newMemory(), Now: time.Now,
+		Config: cfg, Log: newFakeBroker(), KV: newFakeBroker().kv, Applied: newFakeBroker().kv, Queues: newFakeBroker(), Now: time.Now,
 		Logger: zerolog.New(&b),
 	})
 	if err != nil {
@@ -219,9 +219,9 @@ func TestStartLine(t *testing.T) {
 // A repeated line is logged about once in five seconds, however many queues fail, with the number
 // of lines left out.
 func TestThrottledLines(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 1)
-		w.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 1)
+		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if strings.Contains(ops[0].Key, ":node=") {
 				return committest.None
 			}
@@ -229,8 +229,8 @@ func TestThrottledLines(t *testing.T) {
 		})
 		l := w.start(func(c *config.Sink) {
 			c.Queues = []string{"orders", "o2", "o3"}
-			w.mem.push("o2", "p", 1)
-			w.mem.push("o3", "p", 1)
+			w.broker.push("o2", "p", 1)
+			w.broker.push("o3", "p", 1)
 		})
 		elapse(30 * time.Second)
 		if n := w.logged(`"step":"kv"`); n < 2 || n > 7 {
@@ -240,10 +240,10 @@ func TestThrottledLines(t *testing.T) {
 			t.Error(w.logs.String())
 		}
 		for _, q := range []string{"orders", "o2", "o3"} {
-			if l.row(q)["lastError"] == nil {
+			if l.queue(q)["lastError"] == nil {
 				t.Errorf("no error in the row of %s", q)
 			}
 		}
-		l.gone()
+		l.killAndWait()
 	})
 }

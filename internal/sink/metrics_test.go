@@ -71,8 +71,8 @@ func samples(t *testing.T, row *status) (lines []string) {
 // A scrape has all 15 metric families from the start. With a tenant, each series has the tenant as
 // its first label, except for the series of the node.
 func TestMetricsOfATenant(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 7)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 7)
 		l := w.start(func(c *config.Sink) { c.Tenant = "t-1" })
 		var names []string
 		for line := range strings.Lines(metricsText(t, l.s)) {
@@ -93,7 +93,7 @@ func TestMetricsOfATenant(t *testing.T) {
 		if d := cmp.Diff(want, names); d != "" {
 			t.Errorf("-want +got:\n%s", d)
 		}
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		text := metricsText(t, l.s)
 		for _, line := range []string{
 			`queen_s3_bytes_written_total{tenant="t-1",queue="orders",format="jsonl"} `,

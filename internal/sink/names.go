@@ -33,9 +33,9 @@ func (n *caseIndex) remove(name string) {
 	}
 }
 
-// like returns the queue whose name differs from this one only in case, the first in order; "" =
+// findSimilar returns the queue whose name differs from this one only in case, the first in order; "" =
 // there is none.
-func (n *caseIndex) like(name string) string {
+func (n *caseIndex) findSimilar(name string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	first := ""
@@ -52,9 +52,9 @@ var (
 	dates   = regexp.MustCompile(`^[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}([T ][0-9:.]+([zZ]|[+-][0-9:]+)?)?$`)
 )
 
-// takenFor says what readers take a name in a path for when they infer its type; "" = text, which
+// inferredType says what readers take a name in a path for when they infer its type; "" = text, which
 // is correct. Each case applies to at least one of DuckDB, Polars, Spark and pandas.
-func takenFor(name string) string {
+func inferredType(name string) string {
 	switch {
 	case strings.EqualFold(name, "null"), name == "__HIVE_DEFAULT_PARTITION__":
 		return "NULL"
@@ -78,10 +78,10 @@ func (q *queueRunner) noteName() {
 	if noted {
 		return
 	}
-	if as := takenFor(q.name); as != "" {
+	if as := inferredType(q.name); as != "" {
 		q.s.emit(q, nameTaken{as: as})
 	}
-	if other := q.s.names.like(q.name); other != "" {
+	if other := q.s.names.findSimilar(q.name); other != "" {
 		q.s.emit(q, nameLike{other: other})
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// TestTakenFor checks which names some readers convert to another type when they are part of a
+// TestInferredTypeOfQueueNames checks which names some readers convert to another type when they are part of a
 // path, and that similar names are not reported.
-func TestTakenFor(t *testing.T) {
+func TestInferredTypeOfQueueNames(t *testing.T) {
 	for as, list := range map[string][]string{
 		"NULL":      {"null", "NULL", "__HIVE_DEFAULT_PARTITION__"},
 		"a boolean": {"true", "False"},
@@ -20,19 +20,19 @@ func TestTakenFor(t *testing.T) {
 			"2024-01", "2024-01-01-orders", "orders-2024-01-01", "10.0.0.1", "٣", "-", "."},
 	} {
 		for _, name := range list {
-			if got := takenFor(name); got != as {
+			if got := inferredType(name); got != as {
 				t.Errorf("%q is taken for %q, want %q", name, got, as)
 			}
 		}
 	}
 }
 
-// TestOddNames checks that a name is logged as one warning if readers take it for another type, or
+// TestAmbiguousNamesAreLoggedOnce checks that a name is logged as one warning if readers take it for another type, or
 // if it equals another queue's except for case. A deleted queue does not count.
-func TestOddNames(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestAmbiguousNamesAreLoggedOnce(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		for _, name := range []string{"2024-01-01", "Orders", "orders", "plain", "ÄRGER"} {
-			w.mem.push(name, "p", 1)
+			w.broker.push(name, "p", 1)
 		}
 		l := w.start(func(c *config.Sink) { c.Queues, c.All = nil, true })
 		warned := func(want map[string]int) {
@@ -43,7 +43,7 @@ func TestOddNames(t *testing.T) {
 				}
 			}
 		}
-		w.until(time.Minute, "all", func() bool {
+		w.waitFor(time.Minute, "all", func() bool {
 			return l.k("orders") == 1 && l.k("Orders") == 1 && l.k("2024-01-01") == 1 && l.k("plain") == 1 &&
 				l.k("ÄRGER") == 1
 		})
@@ -51,16 +51,16 @@ func TestOddNames(t *testing.T) {
 			`"level":"warn"`: 3, `"queue":"2024-01-01","taken_for":"a date"`: 1, `"queue":"orders","other":"Orders"`: 1,
 			`"queue":"Orders","other":"orders"`: 1,
 		})
-		w.mem.drop("ÄRGER")
-		w.until(time.Minute, "forgotten", func() bool { return len(l.report()["queues"].([]any)) == 4 })
-		w.mem.push("ärger", "p", 1)
-		w.mem.push("PLAIN", "p", 1)
-		w.until(time.Minute, "new ones", func() bool { return l.k("ärger") == 1 && l.k("PLAIN") == 1 })
+		w.broker.drop("ÄRGER")
+		w.waitFor(time.Minute, "forgotten", func() bool { return len(l.report()["queues"].([]any)) == 4 })
+		w.broker.push("ärger", "p", 1)
+		w.broker.push("PLAIN", "p", 1)
+		w.waitFor(time.Minute, "new ones", func() bool { return l.k("ärger") == 1 && l.k("PLAIN") == 1 })
 		warned(map[string]int{`"level":"warn"`: 4, `"queue":"PLAIN","other":"plain"`: 1})
 		// a queue that fails is adopted again
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied", Times: 1})
-		w.mem.push("2024-01-01", "p", 1)
-		w.until(5*time.Minute, "window 2", func() bool { return l.k("2024-01-01") == 2 })
+		w.broker.push("2024-01-01", "p", 1)
+		w.waitFor(5*time.Minute, "window 2", func() bool { return l.k("2024-01-01") == 2 })
 		if n := w.logged(`"queue":"2024-01-01","committed_k"`); n < 2 {
 			t.Errorf("the queue was adopted %d times; the test does not test", n)
 		}

@@ -26,8 +26,8 @@ type place struct {
 	// the number of queues, or of those held, has changed: size has to be counted again. Set it
 	// after the change
 	moved   atomic.Bool
-	size    placement.Size // the last count; like counted, used only by the goroutine of watch
-	counted int            // queues held, as counted into the process's load
+	size    placement.Counts // the last count; like counted, used only by the goroutine of watch
+	counted int              // queues held, as counted into the process's load
 
 	mu   sync.Mutex
 	book *placement.Planner
@@ -49,7 +49,7 @@ func (s *Sink) newPlace() error {
 }
 
 // moment returns the present time as placement measures it.
-func (s *Sink) moment() placement.Moment { return s.age() }
+func (s *Sink) moment() placement.Instant { return s.age() }
 
 // want notes that a queue has to be claimed here when its turn comes.
 func (s *Sink) want(queue string) {
@@ -71,7 +71,7 @@ func (s *Sink) unwant(queue string) {
 func (s *Sink) claimLost(queue, holder string) {
 	now := s.moment()
 	s.place.mu.Lock()
-	s.place.book.Lost(now, queue, holder)
+	s.place.book.ClaimLost(now, queue, holder)
 	s.place.mu.Unlock()
 	s.place.nudge()
 }
@@ -114,22 +114,22 @@ func (s *Sink) beatOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	nodes := make([]placement.Row, 0, len(rows))
+	nodes := make([]placement.Entry, 0, len(rows))
 	for _, r := range rows {
 		nodes = append(nodes, placementRow(sinkapi.LiveEntry{Entry: r, TTL: -1}))
 	}
 	now := s.moment()
 	s.place.mu.Lock()
-	s.place.book.Nodes(now, nodes)
-	s.place.book.Here(now)
+	s.place.book.ObserveNodes(now, nodes)
+	s.place.book.MarkAnnounced(now)
 	s.place.mu.Unlock()
 	s.place.moved.Store(true) // in case somebody forgot
 	s.place.nudge()
 	return nil
 }
 
-func placementRow(r sinkapi.LiveEntry) placement.Row {
-	return placement.Row{Node: commit.HolderOf(r.Entry), Version: r.Version, Left: r.TTL}
+func placementRow(r sinkapi.LiveEntry) placement.Entry {
+	return placement.Entry{Node: commit.HolderOf(r.Entry), Version: r.Version, TTL: r.TTL}
 }
 
 // tryLeave deletes the presence row once all queues are given back; if it cannot, the row expires.
@@ -167,18 +167,18 @@ func (s *Sink) watch(ctx context.Context) {
 }
 
 // look reads the presence rows, and the lease rows that are due.
-func (s *Sink) look(ctx context.Context, now placement.Moment) error {
+func (s *Sink) look(ctx context.Context, now placement.Instant) error {
 	p := &s.place
 	rows, err := s.o.Applied.Prefix(ctx, commit.PresencePrefix(s.cfg.Name))
 	if err != nil {
 		return fmt.Errorf("presence rows: %w", err)
 	}
-	nodes := make([]placement.Row, 0, len(rows))
+	nodes := make([]placement.Entry, 0, len(rows))
 	for _, r := range rows {
 		nodes = append(nodes, placementRow(r))
 	}
 	p.mu.Lock()
-	p.book.Nodes(now, nodes)
+	p.book.ObserveNodes(now, nodes)
 	due := p.book.Due(now)
 	p.mu.Unlock()
 	if len(due) == 0 {
@@ -191,7 +191,7 @@ func (s *Sink) look(ctx context.Context, now placement.Moment) error {
 	if rows, err = s.o.Applied.Entries(ctx, keys); err != nil {
 		return fmt.Errorf("lease rows: %w", err)
 	}
-	found := make(map[string]placement.Row, len(rows))
+	found := make(map[string]placement.Entry, len(rows))
 	for _, r := range rows {
 		found[r.Key] = placementRow(r)
 	}
@@ -204,21 +204,21 @@ func (s *Sink) look(ctx context.Context, now placement.Moment) error {
 }
 
 // decide acts on what the book says, and returns how long to wait before the next call.
-func (s *Sink) decide(now placement.Moment) time.Duration {
+func (s *Sink) decide(now placement.Instant) time.Duration {
 	p := &s.place
 	size := s.size()
 	p.mu.Lock()
 	calls := p.book.Claims(now, size)
-	give := p.book.Excess(now, size)
+	give := p.book.ShouldHandOff(now, size)
 	changes := p.book.Changes()
-	gave, taker, done := p.book.Settled(now)
-	leaving, since := p.book.Giving(now)
+	gave, taker, done := p.book.HandoffResult(now)
+	leaving, since := p.book.Handoff(now)
 	e := excess{held: size.Held, share: p.book.Share(size.Queues), nodes: p.book.NodeCount(), queues: size.Queues}
 	p.mu.Unlock()
 	for _, c := range changes {
 		if q := s.row(c.Queue); q != nil && q.show(c.Holder) {
 			p.mu.Lock()
-			p.book.Told(c)
+			p.book.MarkReported(c)
 			p.mu.Unlock()
 		}
 	}
@@ -242,11 +242,11 @@ func (s *Sink) decide(now placement.Moment) time.Duration {
 }
 
 // size counts the queues, unless nothing has changed since that was done.
-func (s *Sink) size() placement.Size {
+func (s *Sink) size() placement.Counts {
 	p := &s.place
 	if p.moved.Swap(false) {
 		s.mu.Lock()
-		size := placement.Size{Queues: len(s.queues)}
+		size := placement.Counts{Queues: len(s.queues)}
 		for _, q := range s.queues {
 			if q.lease.Held() {
 				size.Held++
@@ -279,7 +279,7 @@ func (s *Sink) placement(queues, held int) map[string]any {
 	now := s.moment()
 	s.place.mu.Lock()
 	defer s.place.mu.Unlock()
-	giving, _ := s.place.book.Giving(now)
+	giving, _ := s.place.book.Handoff(now)
 	return map[string]any{
 		"nodes":      s.place.book.NodeCount(),
 		"queues":     queues,

@@ -17,19 +17,19 @@ import (
 
 // A presence row that cannot be written is retried after 1 s, with waits that double up to a third
 // of the TTL. Meanwhile the node keeps the nodes that it read last.
-func TestBeatBacksOff(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestHeartbeatBacksOff(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		queues := names(4)
 		for _, q := range queues {
-			w.mem.push(q, "p", 1)
+			w.broker.push(q, "p", 1)
 		}
 		long := func(c *config.Sink) { c.LeaseTTL = 30 * time.Second }
 		a := w.node(1, queues, long)
 		b := w.node(2, queues, long)
-		w.until(time.Minute, "all", func() bool { return held(a)+held(b) == 4 })
-		w.until(time.Minute, "two nodes", func() bool { return placed(a)["nodes"] == 2 })
+		w.waitFor(time.Minute, "all", func() bool { return held(a)+held(b) == 4 })
+		w.waitFor(time.Minute, "two nodes", func() bool { return placementOf(a)["nodes"] == 2 })
 		var beats []time.Time
-		w.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if strings.HasSuffix(ops[0].Key, ":node=node-1%40h") {
 				beats = append(beats, time.Now())
 				return committest.NotLeader
@@ -38,8 +38,8 @@ func TestBeatBacksOff(t *testing.T) {
 		})
 		fewest := 2
 		// a look at the applied rows follows soon
-		for begun := time.Now(); time.Since(begun) < 70*time.Second; elapse(50 * time.Millisecond) {
-			fewest = min(fewest, placed(a)["nodes"].(int))
+		for start := time.Now(); time.Since(start) < 70*time.Second; elapse(50 * time.Millisecond) {
+			fewest = min(fewest, placementOf(a)["nodes"].(int))
 		}
 		var waits []string
 		for i := range beats[1:] {
@@ -51,67 +51,67 @@ func TestBeatBacksOff(t *testing.T) {
 		if fewest != 2 {
 			t.Errorf("%d nodes, 2 were read last", fewest)
 		}
-		w.mem.kv.Script(nil)
-		w.finished(queues, a, b)
+		w.broker.kv.Script(nil)
+		w.stopAndAudit(queues, a, b)
 	})
 }
 
 // Nodes watch each other's leases in the rows that they have applied: nothing is read through the
 // log.
 func TestWatchingReadsNoLog(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		queues := names(4)
-		quiet := w.pushing(queues)
+		quiet := w.pushPeriodically(queues)
 		a, b := w.node(1, queues, nil), w.node(2, queues, nil)
-		w.until(5*time.Second, "two each", holds(2, 2)(a, b))
+		w.waitFor(5*time.Second, "two each", holds(2, 2)(a, b))
 		elapse(time.Second)
 		reads := 0
-		w.mem.kv.Trace(func(line string) { reads += strings.Count(line, "kv get") })
-		w.unmoved(3*ttl, a, b)
-		w.mem.kv.Trace(nil)
+		w.broker.kv.Trace(func(line string) { reads += strings.Count(line, "kv get") })
+		w.checkStable(3*ttl, a, b)
+		w.broker.kv.Trace(nil)
 		if reads != 0 {
 			t.Errorf("%d reads by two nodes in three times to live", reads)
 		}
 		quiet()
-		w.finished(queues, a, b)
+		w.stopAndAudit(queues, a, b)
 	})
 }
 
 // A single node only writes its own rows to the log: every 10 s, 300 idle queues cost two batches,
 // since one holds 256 leases, and one presence row.
-func TestAloneAndIdle(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestIdleNodeOnlyRefreshesLeasesAndPresence(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		queues := names(300)
 		for _, q := range queues {
-			w.mem.push(q, "p", 1)
+			w.broker.push(q, "p", 1)
 		}
 		a := w.start(func(c *config.Sink) { c.Queues = queues })
-		w.until(time.Minute, "all", holds(300)(a))
+		w.waitFor(time.Minute, "all", holds(300)(a))
 		elapse(time.Minute)
 		kinds := map[string]int{}
-		w.mem.kv.Trace(func(line string) {
+		w.broker.kv.Trace(func(line string) {
 			kinds[strings.Fields(line)[1]+" "+strings.SplitN(strings.Fields(line)[2], "=", 2)[0]]++
 		})
 		elapse(100 * time.Second)
 		if got := fmt.Sprint(kinds); got != "map[put lease:20 put node:10]" {
 			t.Errorf("batches in 100 s: %s", got)
 		}
-		w.mem.kv.Trace(nil)
+		w.broker.kv.Trace(nil)
 		a.stop()
 	})
 }
 
 // The load of a process counts the queues of all its running sinks.
 func TestLoadOfAProcess(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 1)
-		w.mem.push("other", "p", 1)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 1)
+		w.broker.push("other", "p", 1)
 		w.shared = NewShared(SharedOptions{Memory: 64 << 20, Threads: 1})
 		l, other := w.start(nil), w.start(func(c *config.Sink) {
 			c.Name, c.Queues, c.Prefix = "second", []string{"other"}, "second"
 		})
-		w.until(5*time.Second, "both", func() bool { return held(l) == 1 && held(other) == 1 })
-		w.until(time.Minute, "counted", func() bool { return w.shared.load.Load() == 2 })
+		w.waitFor(5*time.Second, "both", func() bool { return held(l) == 1 && held(other) == 1 })
+		w.waitFor(time.Minute, "counted", func() bool { return w.shared.load.Load() == 2 })
 		other.stop()
 		if n := w.shared.load.Load(); n != 1 {
 			t.Errorf("%d after one sink has ended", n)
@@ -123,21 +123,21 @@ func TestLoadOfAProcess(t *testing.T) {
 // A sink that stops keeps its presence row until it has finished and released its queues, and
 // deletes it last.
 func TestPresenceGoesLast(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		hold := make(chan struct{})
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: hold})
-		w.mem.push("orders", "p", 5)
+		w.broker.push("orders", "p", 5)
 		l := w.node(1, []string{"orders"}, nil)
-		w.until(time.Minute, "the upload", hasState(l, "orders", "upload"))
+		w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
 		var deletes []string
-		w.mem.kv.Trace(func(line string) {
+		w.broker.kv.Trace(func(line string) {
 			if f := strings.Fields(line); f[1] == "delete" {
 				deletes = append(deletes, f[2])
 			}
 		})
 		go func() {
 			elapse(2 * ttl) // longer than the row lives without a beat
-			if row := w.mem.kv.Get("s3:default:node=node-1%40h"); row.Version == 0 {
+			if row := w.broker.kv.Get("s3:default:node=node-1%40h"); row.Version == 0 {
 				t.Error("no presence row while the sink drains")
 			}
 			close(hold)
@@ -146,37 +146,37 @@ func TestPresenceGoesLast(t *testing.T) {
 		if got := strings.Join(deletes, " "); got != "lease node=node-1%40h" {
 			t.Errorf("deleted: %s", got)
 		}
-		w.exactly("orders")
+		w.checkExactlyOnce("orders")
 	})
 }
 
 // A queue that is being given back when the sink stops is drained like the others.
-func TestStopWhileGivingBack(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestShutdownDuringHandoffDrainsQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		queues := names(2)
 		hold := make(chan struct{})
 		for _, q := range queues {
-			w.mem.push(q, "p", 3)
+			w.broker.push(q, "p", 3)
 		}
 		w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/tenant=*/queue=q1/*/*/*", Times: 1, Hold: hold})
 		a := w.node(1, queues, nil)
-		w.until(time.Minute, "the upload", hasState(a, "q1", "upload"))
-		w.until(time.Minute, "the other's window", hasState(a, "q2", "filling"))
+		w.waitFor(time.Minute, "the upload", hasState(a, "q1", "upload"))
+		w.waitFor(time.Minute, "the other's window", hasState(a, "q2", "filling"))
 		for range 20 {
-			w.mem.push("q2", "p", 3) // more buffered than in q1
+			w.broker.push("q2", "p", 3) // more buffered than in q1
 		}
 		b := w.node(2, queues, nil)
-		w.until(ttl+2*time.Second, "giving back", func() bool { return placed(a)["givingBack"] == "q1" })
+		w.waitFor(ttl+2*time.Second, "giving back", func() bool { return placementOf(a)["givingBack"] == "q1" })
 		go func() {
 			elapse(time.Second)
 			close(hold)
 		}()
 		a.stop()
-		if row := a.row("q1"); row["state"] != "drained" || a.k("q1") != 1 {
+		if row := a.queue("q1"); row["state"] != "drained" || a.k("q1") != 1 {
 			t.Errorf("row %v", row)
 		}
-		w.until(2*time.Second, "both", holds(2)(b))
-		w.finished(queues, b)
+		w.waitFor(2*time.Second, "both", holds(2)(b))
+		w.stopAndAudit(queues, b)
 	})
 }
 
@@ -193,10 +193,10 @@ func (u *unreadable) Prefix(context.Context, string) ([]sinkapi.LiveEntry, error
 
 // A node that cannot read its applied state retries at its usual pace, not a thousand times a
 // second, although all rows are overdue.
-func TestFailedLookIsNotHurried(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 1)
-		l, blind := &life{w: w}, &unreadable{}
+func TestFailedPollKeepsItsInterval(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 1)
+		l, blind := &process{w: w}, &unreadable{}
 		o := w.options(l, settings(w.s3.Endpoint()))
 		o.Applied = blind
 		s, err := New(o)

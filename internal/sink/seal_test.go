@@ -16,9 +16,9 @@ const (
 )
 
 // failedFor reports whether a queue is failed and not owned here, with an error that contains says.
-func failedFor(l *life, queue, says string) func() bool {
+func failedFor(l *process, queue, says string) func() bool {
 	return func() bool {
-		row := l.row(queue)
+		row := l.queue(queue)
 		return row["state"] == stateFailed && row["ownedHere"] == false &&
 			strings.Contains(fmt.Sprint(row["lastError"]), says)
 	}
@@ -27,23 +27,23 @@ func failedFor(l *life, queue, says string) func() bool {
 // C8a, contract B1: only a node with the key mirrors a queue with sealed payloads, and its intent
 // names the key. Another node leaves such a queue alone, even when a window has to be redone, and
 // mirrors the others.
-func TestC8KeyOfAQueue(t *testing.T) {
+func TestOnlyNodeWithKeyMirrorsEncryptedQueue(t *testing.T) {
 	for _, c := range []struct{ key, says string }{
 		{"", "this node has none"}, {otherKey, "this node has another, " + otherKey},
 	} {
-		inWorld(t, func(w *world) {
-			w.mem.push("orders", "p", 3)
-			w.mem.seal("orders", rightKey)
-			w.mem.push("open", "p", 3)
+		withFixture(t, func(w *fixture) {
+			w.broker.push("orders", "p", 3)
+			w.broker.encrypt("orders", rightKey)
+			w.broker.push("open", "p", 3)
 			queues := func(cfg *config.Sink) { cfg.Queues = []string{"orders", "open"} }
 			w.key = c.key
 			l := w.start(queues)
-			w.until(time.Minute, "left alone",
+			w.waitFor(time.Minute, "left alone",
 				failedFor(l, "orders", "sealed with the encryption key "+rightKey+" and "+c.says))
-			w.until(time.Minute, "the other queue", func() bool { return l.k("open") == 1 })
+			w.waitFor(time.Minute, "the other queue", func() bool { return l.k("open") == 1 })
 			elapse(10 * time.Minute)
-			if w.mem.kv.Get("s3:default:orders:intent").Version != 0 ||
-				w.mem.kv.Get("s3:default:orders:lease").Version != 0 {
+			if w.broker.kv.Get("s3:default:orders:intent").Version != 0 ||
+				w.broker.kv.Get("s3:default:orders:lease").Version != 0 {
 				t.Error("a row was written")
 			}
 			l.stop()
@@ -51,7 +51,7 @@ func TestC8KeyOfAQueue(t *testing.T) {
 			w.key = rightKey
 			l = w.start(func(cfg *config.Sink) { queues(cfg); cfg.CrashAt = "before_commit" })
 			<-l.ended
-			in, err := sinkapi.ParseIntent(w.mem.kv.Get("s3:default:orders:intent").Value)
+			in, err := sinkapi.ParseIntent(w.broker.kv.Get("s3:default:orders:intent").Value)
 			if err != nil || in.Key != rightKey || in.Unknown != "" {
 				t.Fatalf("intent %+v, %v", in, err)
 			}
@@ -59,7 +59,7 @@ func TestC8KeyOfAQueue(t *testing.T) {
 			w.key = c.key
 			elapse(time.Minute) // the lease of the dead process expires
 			l = w.start(queues)
-			w.until(time.Minute, "the redo left alone", failedFor(l, "orders", c.says))
+			w.waitFor(time.Minute, "the redo left alone", failedFor(l, "orders", c.says))
 			elapse(10 * time.Minute)
 			if w.requests("put") != before {
 				t.Error("the redo was put by a node without the key")
@@ -68,12 +68,12 @@ func TestC8KeyOfAQueue(t *testing.T) {
 
 			w.key = rightKey
 			l = w.start(queues)
-			w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+			w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 			l.stop()
 			if n := w.audit("orders"); n != 3 {
 				t.Errorf("%d records", n)
 			}
-			if in, _ := sinkapi.ParseIntent(w.mem.kv.Get("s3:default:open:intent").Value); in.Key != "" {
+			if in, _ := sinkapi.ParseIntent(w.broker.kv.Get("s3:default:open:intent").Value); in.Key != "" {
 				t.Errorf("the intent of an open queue names key %q", in.Key)
 			}
 		})
@@ -82,24 +82,24 @@ func TestC8KeyOfAQueue(t *testing.T) {
 
 // A node without the key gives a queue back when the first sealed payload arrives, and does not
 // begin its window.
-func TestC8KeyComesWhileOwned(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 1)
+func TestQueueIsReleasedWhenItBecomesEncrypted(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 1)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.mem.push("orders", "p", 1)
-		w.mem.seal("orders", rightKey)
-		w.until(time.Minute, "given back", failedFor(l, "orders", "this node has none"))
-		if in, _ := sinkapi.ParseIntent(w.mem.kv.Get("s3:default:orders:intent").Value); in.K != 1 {
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.broker.push("orders", "p", 1)
+		w.broker.encrypt("orders", rightKey)
+		w.waitFor(time.Minute, "given back", failedFor(l, "orders", "this node has none"))
+		if in, _ := sinkapi.ParseIntent(w.broker.kv.Get("s3:default:orders:intent").Value); in.K != 1 {
 			t.Errorf("intent %d was begun", in.K)
 		}
-		if w.mem.kv.Get("s3:default:orders:lease").Version != 0 {
+		if w.broker.kv.Get("s3:default:orders:lease").Version != 0 {
 			t.Error("the lease is held")
 		}
 		l.stop()
 		w.key = rightKey
 		l = w.start(nil)
-		w.until(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
+		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
 		l.stop()
 		w.audit("orders")
 	})

@@ -20,26 +20,26 @@ import (
 	"queen/upload"
 )
 
-// sight returns what can be seen of a running sink with the settings of r.
-type sight func(r *rig) string
+// observer returns what can be seen of a running sink with the settings of r.
+type observer func(r *settingsFixture) string
 
-// flipped is one value of a setting, and what can be seen of a sink that runs with it.
-type flipped struct {
-	with []string // other settings that it needs
-	env  string   // value of the setting; "" = its default
-	want string
-	see  sight
+// settingCase is one value of a setting, and what can be seen of a sink that runs with it.
+type settingCase struct {
+	with    []string // other settings that it needs
+	env     string   // value of the setting; "" = its default
+	want    string
+	observe observer
 }
 
-// rig is a world and the settings of its sink, which come from an environment.
-type rig struct {
-	*world
+// settingsFixture is a world and the settings of its sink, which come from an environment.
+type settingsFixture struct {
+	*fixture
 	cfg *config.Sink
 }
 
 // environment returns the fewest settings that a sink needs, plus more. All others are at their
 // defaults.
-func (w *world) environment(more ...string) *config.Sink {
+func (w *fixture) environment(more ...string) *config.Sink {
 	w.t.Helper()
 	got, err := config.FromEnv(append(more, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders",
 		"QUEEN_S3_ENDPOINT="+w.s3.Endpoint(), "QUEEN_S3_REGION=us-east-1",
@@ -52,12 +52,12 @@ func (w *world) environment(more ...string) *config.Sink {
 	return got.Sink
 }
 
-func (r *rig) run() *life { return r.start(func(cfg *config.Sink) { *cfg = *r.cfg }) }
+func (r *settingsFixture) run() *process { return r.start(func(cfg *config.Sink) { *cfg = *r.cfg }) }
 
 // first runs a sink until window 1 of orders is committed.
-func (r *rig) first() *life {
+func (r *settingsFixture) first() *process {
 	l := r.run()
-	r.until(10*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+	r.waitFor(10*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 	return l
 }
 
@@ -65,8 +65,8 @@ func (r *rig) first() *life {
 // default and at another value. A setting of the sink without a row fails. Those of the broker are
 // tested in cmd/queen.
 func TestEverySetting(t *testing.T) {
-	rows := map[string][]flipped{}
-	for _, group := range []map[string][]flipped{wireRows(), objectRows(), windowRows(), nodeRows()} {
+	rows := map[string][]settingCase{}
+	for _, group := range []map[string][]settingCase{requestCases(), objectCases(), windowCases(), nodeCases()} {
 		for env := range group {
 			if rows[env] != nil {
 				t.Errorf("%s is in two groups", env)
@@ -90,12 +90,12 @@ func TestEverySetting(t *testing.T) {
 		seen := map[string]bool{}
 		for _, f := range rows[env] {
 			t.Run(env+"="+f.env, func(t *testing.T) {
-				inWorld(t, func(w *world) {
+				withFixture(t, func(w *fixture) {
 					var set []string
 					if f.env != "" {
 						set = append(set, env+"="+f.env)
 					}
-					if got := f.see(&rig{w, w.environment(append(set, f.with...)...)}); got != f.want {
+					if got := f.observe(&settingsFixture{w, w.environment(append(set, f.with...)...)}); got != f.want {
 						t.Errorf("saw %q, want %q", got, f.want)
 					}
 				})
@@ -109,26 +109,26 @@ func TestEverySetting(t *testing.T) {
 }
 
 // sent shows the request that carries the first data object.
-func sent(records int, saw func(data fakes3.Request, all []fakes3.Request) string) sight {
-	return func(r *rig) string {
+func sent(records int, inspect func(data fakes3.Request, all []fakes3.Request) string) observer {
+	return func(r *settingsFixture) string {
 		r.s3.Accept(fakes3.Credentials{
 			Access: r.cfg.AccessKey, Secret: r.cfg.SecretKey.Reveal(), Token: r.cfg.SessionToken.Reveal(),
 		})
 		for range records {
-			r.mem.push("orders", "p", 1000)
+			r.broker.push("orders", "p", 1000)
 		}
 		r.first().stop()
 		all := r.s3.Requests()
 		for _, q := range all {
 			if (q.Op == "put" || q.Op == "multipart_create") && strings.Contains(q.Key, "/dt=") {
-				return saw(q, all)
+				return inspect(q, all)
 			}
 		}
 		return "no data object was sent"
 	}
 }
 
-func header(name string) sight {
+func header(name string) observer {
 	return sent(1, func(data fakes3.Request, _ []fakes3.Request) string { return strings.Join(data.Header[name], "|") })
 }
 
@@ -154,12 +154,12 @@ func parts(_ fakes3.Request, all []fakes3.Request) string {
 	return fmt.Sprint(n)
 }
 
-// wireRows returns the settings that show in requests to the bucket.
-func wireRows() map[string][]flipped {
+// requestCases returns the settings that show in requests to the bucket.
+func requestCases() map[string][]settingCase {
 	const token, sse, kms = "X-Amz-Security-Token", "X-Amz-Server-Side-Encryption", "X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"
 	big := []string{"QUEEN_S3_COMPRESSION=none"}
 	small := append(big, "QUEEN_S3_MULTIPART_THRESHOLD_MB=5")
-	return map[string][]flipped{
+	return map[string][]settingCase{
 		"QUEEN_S3_ENDPOINT": {{nil, "", "fakes3.test/lake/queen", sent(1, where)},
 			{nil, "http://other.test:9000", "other.test:9000/lake/queen", sent(1, where)}},
 		"QUEEN_S3_REGION": {{nil, "", "key us-east-1 200", sent(1, signed)},
@@ -169,11 +169,11 @@ func wireRows() map[string][]flipped {
 		"QUEEN_S3_ACCESS_KEY": {{nil, "", "key us-east-1 200", sent(1, signed)},
 			{nil, "key2", "key2 us-east-1 200", sent(1, signed)}},
 		"QUEEN_S3_SECRET_KEY": {{nil, "s=2", "key us-east-1 200", sent(1, signed)},
-			{nil, "s=2", "403", func(r *rig) string {
-				r.mem.push("orders", "p", 1)
+			{nil, "s=2", "403", func(r *settingsFixture) string {
+				r.broker.push("orders", "p", 1)
 				l := r.run() // the store expects another secret
-				defer l.gone()
-				r.until(10*time.Minute, "refused", func() bool { return failingBucket(r.world, l) })
+				defer l.killAndWait()
+				r.waitFor(10*time.Minute, "refused", func() bool { return failingBucket(r.fixture, l) })
 				return fmt.Sprint(r.s3.Requests()[0].Status)
 			}}},
 		"QUEEN_S3_SESSION_TOKEN": {{nil, "", "", header(token)}, {nil, "t=1", "t=1", header(token)}},
@@ -191,10 +191,10 @@ func wireRows() map[string][]flipped {
 }
 
 // stored shows the bucket after window 1, which has two partitions.
-func stored(saw func(r *rig, m upload.Manifest, data []byte) string) sight {
-	return func(r *rig) string {
-		r.mem.push("orders", "p1", 3)
-		r.mem.push("orders", "p2", 4)
+func stored(inspect func(r *settingsFixture, m upload.Manifest, data []byte) string) observer {
+	return func(r *settingsFixture) string {
+		r.broker.push("orders", "p1", 3)
+		r.broker.push("orders", "p2", 4)
 		r.first().stop()
 		text, _ := r.s3.Object(upload.ManifestKey(r.cfg.Prefix, record.DefaultTenant, "orders", 1))
 		m, err := upload.ParseManifest(text)
@@ -202,50 +202,50 @@ func stored(saw func(r *rig, m upload.Manifest, data []byte) string) sight {
 			r.t.Fatal(err)
 		}
 		data, _ := r.s3.Object(m.Objects[0].Key)
-		return saw(r, *m, data)
+		return inspect(r, *m, data)
 	}
 }
 
-// begins returns the first bytes of the object and the extension of its key.
-func begins(_ *rig, m upload.Manifest, data []byte) string {
+// magicAndExtension returns the first bytes of the object and the extension of its key.
+func magicAndExtension(_ *settingsFixture, m upload.Manifest, data []byte) string {
 	return fmt.Sprintf("%q %s", data[:4], m.Objects[0].Key[strings.LastIndexByte(m.Objects[0].Key, '.')+1:])
 }
 
-// folder returns the part of the key's folders that is a date or time.
-func folder(_ *rig, m upload.Manifest, _ []byte) string {
+// datePath returns the part of the key's folders that is a date or time.
+func datePath(_ *settingsFixture, m upload.Manifest, _ []byte) string {
 	_, after, _ := strings.Cut(m.Objects[0].Key, "/dt=")
 	levels := strings.Split(after, "/")
 	return strings.Join(levels[:len(levels)-1], "/")
 }
 
-// objectRows returns the settings that show in keys and objects.
-func objectRows() map[string][]flipped {
+// objectCases returns the settings that show in keys and objects.
+func objectCases() map[string][]settingCase {
 	parquet := []string{"QUEEN_S3_FORMAT=parquet"}
-	objects := stored(func(_ *rig, m upload.Manifest, _ []byte) string { return fmt.Sprint(len(m.Objects)) })
-	codec := stored(func(_ *rig, m upload.Manifest, data []byte) string {
+	objects := stored(func(_ *settingsFixture, m upload.Manifest, _ []byte) string { return fmt.Sprint(len(m.Objects)) })
+	codec := stored(func(_ *settingsFixture, m upload.Manifest, data []byte) string {
 		if strings.Contains(string(data), "\x28\xb5\x2f\xfd") { // the magic bytes of zstd in a page
 			return m.Compression + ", zstd"
 		}
 		return m.Compression + ", no zstd"
 	})
-	return map[string][]flipped{
-		"QUEEN_S3_FORMAT": {{nil, "", `"(\xb5/\xfd" zst`, stored(begins)},
-			{nil, "parquet", `"PAR1" parquet`, stored(begins)}},
-		"QUEEN_S3_COMPRESSION": {{nil, "", `"(\xb5/\xfd" zst`, stored(begins)},
-			{nil, "gzip", `"\x1f\x8b\b\x00" gz`, stored(begins)},
-			{nil, "none", `"{\"pa" jsonl`, stored(begins)}},
+	return map[string][]settingCase{
+		"QUEEN_S3_FORMAT": {{nil, "", `"(\xb5/\xfd" zst`, stored(magicAndExtension)},
+			{nil, "parquet", `"PAR1" parquet`, stored(magicAndExtension)}},
+		"QUEEN_S3_COMPRESSION": {{nil, "", `"(\xb5/\xfd" zst`, stored(magicAndExtension)},
+			{nil, "gzip", `"\x1f\x8b\b\x00" gz`, stored(magicAndExtension)},
+			{nil, "none", `"{\"pa" jsonl`, stored(magicAndExtension)}},
 		"QUEEN_S3_PARQUET_CODEC": {{parquet, "", "zstd, zstd", codec}, {parquet, "snappy", "snappy, no zstd", codec}},
 		"QUEEN_S3_LAYOUT":        {{nil, "", "1", objects}, {nil, "per-partition", "2", objects}},
-		"QUEEN_S3_ALIGN": {{nil, "", "2000-01-01/hour=00", stored(folder)},
-			{nil, "day", "2000-01-01", stored(folder)}},
+		"QUEEN_S3_ALIGN": {{nil, "", "2000-01-01/hour=00", stored(datePath)},
+			{nil, "day", "2000-01-01", stored(datePath)}},
 		"QUEEN_S3_SINK": {{nil, "", "default default", stored(sinkName)},
 			{nil, "archive", "archive archive", stored(sinkName)}},
 	}
 }
 
 // sinkName returns the sink's name in KV and in the manifest.
-func sinkName(r *rig, m upload.Manifest, _ []byte) string {
-	for _, key := range r.mem.kv.Keys() {
+func sinkName(r *settingsFixture, m upload.Manifest, _ []byte) string {
+	for _, key := range r.broker.kv.Keys() {
 		if strings.HasSuffix(key, ":orders:committed") {
 			return strings.Split(key, ":")[1] + " " + m.Sink
 		}
@@ -253,42 +253,42 @@ func sinkName(r *rig, m upload.Manifest, _ []byte) string {
 	return "no row"
 }
 
-// windowRows returns the settings that show in when windows begin and end.
-func windowRows() map[string][]flipped {
-	records := func(r *rig) string {
-		r.mem.push("orders", "p", 5)
+// windowCases returns the settings that show in when windows begin and end.
+func windowCases() map[string][]settingCase {
+	records := func(r *settingsFixture) string {
+		r.broker.push("orders", "p", 5)
 		elapse(time.Second)
 		l := r.run()
-		r.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
-		r.mem.push("orders", "p", 2)
-		r.until(10*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		r.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		r.broker.push("orders", "p", 2)
+		r.waitFor(10*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		defer l.stop()
-		return fmt.Sprint(l.row("orders")["records"])
+		return fmt.Sprint(l.queue("orders")["records"])
 	}
-	windows := func(r *rig) string {
+	windows := func(r *settingsFixture) string {
 		for range 20 {
-			r.mem.push("orders", "p", 1000) // 3 MiB in all
+			r.broker.push("orders", "p", 1000) // 3 MiB in all
 		}
 		l := r.run()
 		defer l.stop()
-		r.until(10*time.Minute, "all", func() bool { return r.complete(l, "orders") })
+		r.waitFor(10*time.Minute, "all", func() bool { return r.complete(l, "orders") })
 		return fmt.Sprint(l.k("orders"))
 	}
-	age := func(r *rig) string {
-		r.mem.push("orders", "p", 1)
-		begun := time.Now()
+	age := func(r *settingsFixture) string {
+		r.broker.push("orders", "p", 1)
+		start := time.Now()
 		defer r.first().stop()
-		return time.Since(begun).Truncate(10 * time.Second).String()
+		return time.Since(start).Truncate(10 * time.Second).String()
 	}
-	behind := func(r *rig) string { // how far the lake of an idle queue is behind the log
-		r.mem.push("orders", "p", 1)
+	behind := func(r *settingsFixture) string { // how far the lake of an idle queue is behind the log
+		r.broker.push("orders", "p", 1)
 		l := r.first()
 		defer l.stop()
 		elapse(time.Minute)
-		lag := l.row("orders")["lagSeconds"].(float64)
+		lag := l.queue("orders")["lagSeconds"].(float64)
 		return fmt.Sprint(int(lag) / 5 * 5)
 	}
-	return map[string][]flipped{
+	return map[string][]settingCase{
 		"QUEEN_S3_START": {{[]string{"QUEEN_S3_START="}, "earliest", "7", records},
 			{nil, "latest", "2", records}},
 		"QUEEN_S3_TARGET_MB":     {{nil, "", "1", windows}, {nil, "1", "3", windows}},
@@ -297,16 +297,16 @@ func windowRows() map[string][]flipped {
 	}
 }
 
-// nodeRows returns the settings that show in status, in KV rows, or in what runs concurrently.
-func nodeRows() map[string][]flipped {
-	names := func(r *rig) string {
+// nodeCases returns the settings that show in status, in KV rows, or in what runs concurrently.
+func nodeCases() map[string][]settingCase {
+	names := func(r *settingsFixture) string {
 		for _, q := range []string{"a", "b", "orders"} {
-			r.mem.push(q, "p", 1)
+			r.broker.push(q, "p", 1)
 		}
 		l := r.run()
 		defer l.stop()
 		var all []string
-		r.until(time.Minute, "all adopted", func() bool {
+		r.waitFor(time.Minute, "all adopted", func() bool {
 			all = all[:0]
 			for _, q := range l.s.all() {
 				if hasState(l, q.name, "filling")() {
@@ -317,32 +317,32 @@ func nodeRows() map[string][]flipped {
 		})
 		return strings.Join(all, " ")
 	}
-	looks := func(r *rig) string {
-		r.mem.push("orders", "p", 1)
+	polls := func(r *settingsFixture) string {
+		r.broker.push("orders", "p", 1)
 		l := r.run()
 		defer l.stop()
-		r.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		r.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
 		count := func() int {
-			r.mem.mu.Lock()
-			defer r.mem.mu.Unlock()
-			return r.mem.looks
+			r.broker.mu.Lock()
+			defer r.broker.mu.Unlock()
+			return r.broker.polls
 		}
 		before := count()
 		elapse(time.Minute + time.Second)
 		return fmt.Sprint(count() - before)
 	}
-	return map[string][]flipped{
+	return map[string][]settingCase{
 		"QUEEN_S3_QUEUES": {{nil, "", "orders", names}, {nil, "b,a", "a b", names},
 			{nil, "*", "a b orders", names}},
-		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {{nil, "", "30", looks}, {nil, "10000", "6", looks}},
+		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {{nil, "", "30", polls}, {nil, "10000", "6", polls}},
 		"QUEEN_S3_LEASE_TTL_MS": {{nil, "", "30s every 10s", leaseTTL},
 			{nil, "60000", "1m0s every 20s", leaseTTL}},
 		"QUEEN_S3_INSTANCE": {{nil, "", "node-1@h", owner}, {nil, "blue", "blue/node-1", owner}},
-		"QUEEN_S3_CRASH_AT": {{nil, "", "1", dies},
-			{nil, "after_intent", "dead with an intent and 0 objects", dies},
-			{nil, "after_upload", "dead with an intent and 2 objects", dies}},
+		"QUEEN_S3_CRASH_AT": {{nil, "", "1", crashOutcome},
+			{nil, "after_intent", "dead with an intent and 0 objects", crashOutcome},
+			{nil, "after_upload", "dead with an intent and 2 objects", crashOutcome}},
 		"QUEEN_S3_SHUTDOWN_GRACE_MS": {{nil, "", "27s", drainTime}, {nil, "10000", "9s", drainTime}},
-		"QUEEN_S3_THREADS":           {{nil, "1", "1 queues", atOnce}, {nil, "3", "3 queues", atOnce}},
+		"QUEEN_S3_THREADS":           {{nil, "1", "1 queues", concurrentEncodes}, {nil, "3", "3 queues", concurrentEncodes}},
 		"QUEEN_S3_FETCH_CONCURRENCY": {{nil, "", "4 reads", readsAtOnce}, {nil, "7", "7 reads", readsAtOnce}},
 		"QUEEN_S3_CHECKPOINT_EVERY": {{nil, "", "0 checkpoints", checkpoints},
 			{nil, "3", "2 checkpoints", checkpoints}},
@@ -350,12 +350,12 @@ func nodeRows() map[string][]flipped {
 }
 
 // leaseTTL returns the TTL of the lease row and the interval between its writes.
-func leaseTTL(r *rig) string {
-	r.mem.push("orders", "p", 1)
+func leaseTTL(r *settingsFixture) string {
+	r.broker.push("orders", "p", 1)
 	var mu sync.Mutex
 	var ttl time.Duration
 	var at []time.Time
-	r.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+	r.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 		if op := ops[0]; len(ops) == 1 && op.Key == leaseKey && op.Kind == sinkapi.OpPut {
 			mu.Lock()
 			defer mu.Unlock()
@@ -365,71 +365,71 @@ func leaseTTL(r *rig) string {
 	})
 	l := r.run()
 	defer l.stop()
-	r.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
+	r.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
 	elapse(time.Minute)
 	mu.Lock()
 	defer mu.Unlock()
 	return fmt.Sprintf("%v every %v", ttl, at[len(at)-1].Sub(at[len(at)-2]))
 }
 
-func owner(r *rig) string {
-	r.mem.push("orders", "p", 1)
+func owner(r *settingsFixture) string {
+	r.broker.push("orders", "p", 1)
 	l := r.run()
 	defer l.stop()
-	r.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
+	r.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
 	var row struct{ Instance string }
-	if err := json.Unmarshal(r.mem.kv.Get(leaseKey).Value, &row); err != nil {
+	if err := json.Unmarshal(r.broker.kv.Get(leaseKey).Value, &row); err != nil {
 		r.t.Fatal(err)
 	}
 	return row.Instance
 }
 
-func dies(r *rig) string {
-	r.mem.push("orders", "p", 1)
+func crashOutcome(r *settingsFixture) string {
+	r.broker.push("orders", "p", 1)
 	l := r.run()
-	r.until(10*time.Minute, "window 1, or the end", func() bool { return l.k("orders") == 1 || l.dead.Load() })
+	r.waitFor(10*time.Minute, "window 1, or the end", func() bool { return l.k("orders") == 1 || l.dead.Load() })
 	if !l.dead.Load() {
 		defer l.stop()
 		return fmt.Sprint(l.k("orders"))
 	}
 	<-l.ended
-	if r.mem.kv.Get("s3:default:orders:intent").Version == 0 || r.mem.kv.Get(committedKey).Version != 0 {
+	if r.broker.kv.Get("s3:default:orders:intent").Version == 0 || r.broker.kv.Get(committedKey).Version != 0 {
 		return "dead elsewhere"
 	}
 	return fmt.Sprintf("dead with an intent and %d objects", len(r.s3.Keys()))
 }
 
-func drainTime(r *rig) string {
+func drainTime(r *settingsFixture) string {
 	r.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: make(chan struct{})})
-	r.mem.push("orders", "p", 5)
+	r.broker.push("orders", "p", 5)
 	l := r.run()
-	r.until(10*time.Minute, "the upload", hasState(l, "orders", "upload"))
-	begun := time.Now()
+	r.waitFor(10*time.Minute, "the upload", hasState(l, "orders", "upload"))
+	start := time.Now()
 	l.stop()
-	return time.Since(begun).Truncate(time.Second).String()
+	return time.Since(start).Truncate(time.Second).String()
 }
 
-// stick makes reads of bodies wait. count returns the number of waiting reads by queue, and release
+// blockReads makes reads of bodies wait. count returns the number of waiting reads by queue, and release
 // ends the wait.
-func (r *rig) stick() (count func() map[record.QueueID]int, release func()) {
+func (r *settingsFixture) blockReads() (count func() map[record.QueueID]int, release func()) {
 	stuck := make(chan struct{})
-	r.mem.mu.Lock()
-	defer r.mem.mu.Unlock()
-	r.mem.stuck, r.mem.reads = stuck, map[record.QueueID]int{}
+	r.broker.mu.Lock()
+	defer r.broker.mu.Unlock()
+	r.broker.stuck, r.broker.reads = stuck, map[record.QueueID]int{}
 	return func() map[record.QueueID]int {
-		r.mem.mu.Lock()
-		defer r.mem.mu.Unlock()
-		return maps.Clone(r.mem.reads)
+		r.broker.mu.Lock()
+		defer r.broker.mu.Unlock()
+		return maps.Clone(r.broker.reads)
 	}, func() { close(stuck) }
 }
 
-// atOnce returns the number of queues whose windows are encoded at the same time.
-func atOnce(r *rig) string {
+// concurrentEncodes returns the number of queues whose windows are encoded at the same time.
+func concurrentEncodes(r *settingsFixture) string {
 	for i := range 6 {
-		r.mem.push(fmt.Sprintf("q%d", i), "p", 1)
+		r.broker.push(fmt.Sprintf("q%d", i), "p", 1)
 	}
 	r.cfg.All, r.cfg.Queues = true, nil
-	count, release := r.stick()
+	count, release := r.blockReads()
 	l := r.run()
 	elapse(6 * time.Minute)
 	synctest.Wait()
@@ -440,12 +440,12 @@ func atOnce(r *rig) string {
 }
 
 // readsAtOnce returns the number of concurrent reads for one window.
-func readsAtOnce(r *rig) string {
-	r.mem.pad = 900_000
+func readsAtOnce(r *settingsFixture) string {
+	r.broker.pad = 900_000
 	for range 12 {
-		r.mem.push("orders", "p", 1)
+		r.broker.push("orders", "p", 1)
 	}
-	count, release := r.stick()
+	count, release := r.blockReads()
 	l := r.run()
 	elapse(6 * time.Minute)
 	synctest.Wait()
@@ -459,11 +459,11 @@ func readsAtOnce(r *rig) string {
 }
 
 // checkpoints returns the number of checkpoints that are written for seven windows.
-func checkpoints(r *rig) string {
+func checkpoints(r *settingsFixture) string {
 	l := r.run()
 	for k := range uint64(7) {
-		r.mem.push("orders", "p", 1)
-		r.until(10*time.Minute, "a window", func() bool { return l.k("orders") == k+1 })
+		r.broker.push("orders", "p", 1)
+		r.waitFor(10*time.Minute, "a window", func() bool { return l.k("orders") == k+1 })
 		elapse(10 * time.Second)
 	}
 	l.stop()

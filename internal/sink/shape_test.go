@@ -16,7 +16,7 @@ import (
 // "|null" may be null.
 type shape map[string]string
 
-var stamp = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z$`)
+var timestampPattern = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z$`)
 
 // isKind reports whether a value has a type. Numbers are json.Number.
 func isKind(kind string, v any) bool {
@@ -32,7 +32,7 @@ func isKind(kind string, v any) bool {
 	case "short": // at most 512 characters
 		return isText && len([]rune(text)) <= 512
 	case "stamp":
-		return isText && stamp.MatchString(text)
+		return isText && timestampPattern.MatchString(text)
 	case "int":
 		_, err := number.Int64()
 		return isNumber && err == nil
@@ -121,7 +121,7 @@ func checkReport(t *testing.T, status any) {
 		}
 		var names []string
 		for _, q := range s["queues"].([]any) {
-			checkRow(t, row, q.(map[string]any))
+			checkQueueReport(t, row, q.(map[string]any))
 			names = append(names, q.(map[string]any)["name"].(string))
 		}
 		if !slices.IsSorted(names) {
@@ -146,12 +146,12 @@ func checkShape(t *testing.T, what string, want shape, got any) {
 	}
 }
 
-// checkRow checks a queue's row, and which of its values go together.
-func checkRow(t *testing.T, want shape, row map[string]any) {
+// checkQueueReport checks a queue's row, and which of its values go together.
+func checkQueueReport(t *testing.T, want shape, row map[string]any) {
 	t.Helper()
 	checkShape(t, "queue", want, row)
 	state := row["state"].(string)
-	says := func(bad bool, what string) {
+	check := func(bad bool, what string) {
 		if bad {
 			t.Errorf("%s: %v", what, row)
 		}
@@ -159,20 +159,20 @@ func checkRow(t *testing.T, want shape, row map[string]any) {
 	zero := func(names ...string) bool {
 		return !slices.ContainsFunc(names, func(n string) bool { return fmt.Sprint(row[n]) != "0" })
 	}
-	says((fmt.Sprint(row["k"]) == "0") != (row["tEnd"] == nil) && row["tEnd"] == nil, "a window and no end of it")
-	says((row["lagSeconds"] == nil) != (row["completeThrough"] == nil), "lag without what it is counted from")
-	says(state == stateHeld && row["heldBy"] == nil, "held by nobody")
-	says(slices.Contains([]string{stateFilling, stateIntent, stateUpload, stateCommit, stateRestoring}, state) &&
+	check((fmt.Sprint(row["k"]) == "0") != (row["tEnd"] == nil) && row["tEnd"] == nil, "a window and no end of it")
+	check((row["lagSeconds"] == nil) != (row["completeThrough"] == nil), "lag without what it is counted from")
+	check(state == stateHeld && row["heldBy"] == nil, "held by nobody")
+	check(slices.Contains([]string{stateFilling, stateIntent, stateUpload, stateCommit, stateRestoring}, state) &&
 		(row["ownedHere"] != true || row["heldBy"] != nil), "runs and is not owned")
 	if slices.Contains([]string{stateHeld, stateMissing, stateFenced, stateDrained, stateReleased}, state) {
 		gone := row["completeThrough"] == nil && row["safeTime"] == nil && row["lagSeconds"] == nil &&
 			row["redo"] == false
-		says(!gone || !zero("bufferedBytes", "partitions"), "does not run here, and has figures of a queue that does")
-		says(row["ownedHere"] != false, "does not run here and is owned")
+		check(!gone || !zero("bufferedBytes", "partitions"), "does not run here, and has figures of a queue that does")
+		check(row["ownedHere"] != false, "does not run here and is owned")
 	}
 	if e := row["lastError"]; e != nil {
 		checkShape(t, "lastError", shape{"at": "stamp", "message": "text"}, e)
 	}
-	says(slices.Contains([]string{stateFailed, stateCrashed, stateFenced}, state) && row["lastError"] == nil,
+	check(slices.Contains([]string{stateFailed, stateCrashed, stateFenced}, state) && row["lastError"] == nil,
 		"stopped without a reason")
 }

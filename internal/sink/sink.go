@@ -151,7 +151,7 @@ func New(o Options) (*Sink, error) {
 	if err := s.newPlace(); err != nil {
 		return nil, err
 	}
-	s.need = needOf(s.shared.budget.Limit(), s.cfg.MultipartThreshold, s.cfg.FetchConcurrency,
+	s.need = newMemoryPlan(s.shared.budget.Limit(), s.cfg.MultipartThreshold, s.cfg.FetchConcurrency,
 		s.shared.formats.Memory())
 	if o.former == nil {
 		o.former = &carryOver{counters: newCounters()}
@@ -243,7 +243,7 @@ func (s *Sink) rules(partitions int) window.Rules {
 		Target:     max(1, s.cfg.TargetBytes),
 		MaxAge:     age,
 		Align:      window.Align(s.cfg.Align),
-		MaxAppends: s.need.appends(int64(partitions), s.cfg.Layout),
+		MaxAppends: s.need.maxAppends(int64(partitions), s.cfg.Layout),
 	}
 }
 

@@ -13,16 +13,16 @@ import (
 )
 
 func TestShipsFromTheBeginning(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p1", 3)
-		w.mem.push("orders", "p2", 4)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p1", 3)
+		w.broker.push("orders", "p2", 4)
 		l := w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		if n := w.audit("orders"); n != 7 {
 			t.Errorf("%d records, want 7", n)
 		}
-		w.until(time.Minute, "idle", func() bool { return w.passes(l) == 0 })
-		row := l.row("orders")
+		w.waitFor(time.Minute, "idle", func() bool { return w.runningPipelines(l) == 0 })
+		row := l.queue("orders")
 		for key, want := range map[string]any{
 			"state": "filling", "ownedHere": true, "heldBy": nil, "redo": false, "records": int64(7),
 			"windowsCommitted": int64(1), "lastError": nil, "bufferedBytes": int64(0),
@@ -35,7 +35,7 @@ func TestShipsFromTheBeginning(t *testing.T) {
 			t.Errorf("not ok: %v", r)
 		}
 		l.stop()
-		if row := w.mem.kv.Get("s3:default:orders:lease"); row.Version != 0 {
+		if row := w.broker.kv.Get("s3:default:orders:lease"); row.Version != 0 {
 			t.Errorf("the lease is not given back: %s", row.Value)
 		}
 		if w.logged("every queue drained; the sink has stopped") != 1 || w.logged("window committed") != 1 ||
@@ -45,7 +45,7 @@ func TestShipsFromTheBeginning(t *testing.T) {
 	})
 }
 
-func (w *world) passes(l *life) (n int) {
+func (w *fixture) runningPipelines(l *process) (n int) {
 	for _, q := range l.s.all() {
 		q.mu.Lock()
 		if q.pass != nil {
@@ -57,18 +57,18 @@ func (w *world) passes(l *life) (n int) {
 }
 
 func TestLatestSkipsTheBacklog(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p1", 12)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p1", 12)
 		elapse(time.Second) // a record stamped exactly at the safe time of the adoption would belong to window 1
 		latest := func(c *config.Sink) { c.Start = "latest" }
 		l := w.start(latest)
-		w.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
-		w.mem.push("orders", "p1", 6)
+		w.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		w.broker.push("orders", "p1", 6)
 		elapse(time.Second)
-		l.gone() // before any commit: the next life must not skip these six
+		l.killAndWait() // before any commit: the next life must not skip these six
 		elapse(time.Minute)
 		l = w.start(latest)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		if n := w.audit("orders"); n != 6 {
 			t.Errorf("%d records, want 6", n)
 		}
@@ -78,14 +78,14 @@ func TestLatestSkipsTheBacklog(t *testing.T) {
 
 // With QUEEN_S3_START=latest, a queue that is created while the sink runs is mirrored from its
 // first record, which always comes before the sink finds the queue.
-func TestLatestTakesAYoungQueueWhole(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestLatestMirrorsNewQueueFromFirstRecord(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		for _, all := range []bool{false, true} {
 			name := map[bool]string{false: "orders", true: "clicks"}[all]
 			l := w.start(func(c *config.Sink) { c.Start, c.All, c.Queues = "latest", all, []string{name} })
 			elapse(time.Minute)
-			w.mem.push(name, "p1", 5)
-			w.until(5*time.Minute, "window 1", func() bool { return l.k(name) == 1 })
+			w.broker.push(name, "p1", 5)
+			w.waitFor(5*time.Minute, "window 1", func() bool { return l.k(name) == 1 })
 			if n := w.audit(name); n != 5 {
 				t.Errorf("%d records of %s, want 5", n, name)
 			}
@@ -94,14 +94,14 @@ func TestLatestTakesAYoungQueueWhole(t *testing.T) {
 	})
 }
 
-// awayLog is the log of a node that was away for long: it shows what it missed once the first claim
+// laggingLog is the log of a node that was away for long: it shows what it missed once the first claim
 // is applied.
-type awayLog struct {
+type laggingLog struct {
 	sinkapi.Log
 	kv *committest.KV
 }
 
-func (a awayLog) SafeTime() record.Micros {
+func (a laggingLog) SafeTime() record.Micros {
 	if a.kv.Get("s3:default:orders:lease").Version == 0 {
 		return 1
 	}
@@ -111,22 +111,22 @@ func (a awayLog) SafeTime() record.Micros {
 // A node that starts its sink before it has caught up with the log leaves out a backlog all the
 // same.
 func TestLatestOnANodeThatWasAway(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p1", 12)
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p1", 12)
 		elapse(time.Minute)
-		l := &life{w: w}
+		l := &process{w: w}
 		o := w.options(l, settings(w.s3.Endpoint()))
-		o.Config.Start, o.Log = "latest", awayLog{w.mem, w.mem.kv}
+		o.Config.Start, o.Log = "latest", laggingLog{w.broker, w.broker.kv}
 		var err error
 		if l.s, err = New(o); err != nil {
 			t.Fatal(err)
 		}
 		ended := make(chan error, 1)
 		go func() { ended <- l.s.Run(w.t.Context()) }()
-		w.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		w.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
 		elapse(time.Second)
-		w.mem.push("orders", "p1", 6)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.broker.push("orders", "p1", 6)
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		if n := w.audit("orders"); n != 6 {
 			t.Errorf("%d records, want 6", n)
 		}
@@ -139,14 +139,14 @@ func TestLatestOnANodeThatWasAway(t *testing.T) {
 // A queue is created while the sink runs on one node. Another node that starts right after that, as
 // in a rolling restart, finds it first.
 func TestLatestOnANodeThatBegins(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		latest := func(c *config.Sink) { c.Start, c.All = "latest", true }
 		a := w.node(1, nil, latest)
 		elapse(time.Minute + time.Second)
-		w.mem.push("orders", "p1", 5)
+		w.broker.push("orders", "p1", 5)
 		elapse(time.Second)
 		b := w.node(2, nil, latest)
-		w.until(5*time.Minute, "window 1", func() bool { return b.k("orders") == 1 })
+		w.waitFor(5*time.Minute, "window 1", func() bool { return b.k("orders") == 1 })
 		if n := w.audit("orders"); n != 5 {
 			t.Errorf("%d records, want 5", n)
 		}
@@ -157,40 +157,40 @@ func TestLatestOnANodeThatBegins(t *testing.T) {
 
 // An access key that may put and get, but not list, gets 403 for every object that is not there.
 // The sink needs no more than that, also after a crash with an open window.
-func TestWithoutTheRightToList(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestWorksWithoutListPermission(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		w.s3.Close()
 		w.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret, Hide: true})
-		w.mem.push("orders", "p", 5)
+		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.CrashAt = "after_upload" })
 		<-l.ended
 		elapse(time.Minute)
 		l = w.start(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		w.mem.push("orders", "p", 5)
-		w.settled(l)
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.broker.push("orders", "p", 5)
+		w.drainAndAudit(l)
 	})
 }
 
 // Windows close by size during a backlog, by age otherwise, and always at a boundary.
 func TestClosingRules(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		elapse(59*time.Minute + 30*time.Second)
-		w.mem.push("orders", "p", 1)
+		w.broker.push("orders", "p", 1)
 		for range 40 {
-			w.mem.push("orders", "p", 10) // about 1.5 KiB each
+			w.broker.push("orders", "p", 10) // about 1.5 KiB each
 		}
 		l := w.start(func(c *config.Sink) { c.TargetBytes, c.Align, c.MaxWindow = 16<<10, "hour", 2*time.Minute })
-		w.until(30*time.Second, "three windows by size", func() bool { return l.k("orders") >= 3 })
+		w.waitFor(30*time.Second, "three windows by size", func() bool { return l.k("orders") >= 3 })
 		by := l.k("orders")
-		w.until(time.Minute, "the boundary", func() bool { return l.k("orders") == by+1 })
-		if end := l.row("orders")["tEnd"]; end != "2000-01-01T01:00:00.000000Z" {
+		w.waitFor(time.Minute, "the boundary", func() bool { return l.k("orders") == by+1 })
+		if end := l.queue("orders")["tEnd"]; end != "2000-01-01T01:00:00.000000Z" {
 			t.Errorf("the last window ends at %v", end)
 		}
-		w.mem.push("orders", "p", 1)
-		begun := time.Now()
-		w.until(5*time.Minute, "age", func() bool { return l.k("orders") == by+2 })
-		if took := time.Since(begun); took < 2*time.Minute || took > 2*time.Minute+6*time.Second {
+		w.broker.push("orders", "p", 1)
+		start := time.Now()
+		w.waitFor(5*time.Minute, "age", func() bool { return l.k("orders") == by+2 })
+		if took := time.Since(start); took < 2*time.Minute || took > 2*time.Minute+6*time.Second {
 			t.Errorf("a window of one record closed after %v", took)
 		}
 		if n := w.audit("orders"); n != 402 {
@@ -208,10 +208,10 @@ func TestClosingRules(t *testing.T) {
 // without a crash.
 func TestCrashPoints(t *testing.T) {
 	run := func(t *testing.T, point string) (objects map[string]string) {
-		inWorld(t, func(w *world) {
+		withFixture(t, func(w *fixture) {
 			change := func(c *config.Sink) { c.TargetBytes = 16 << 10 }
 			for range 40 {
-				w.mem.push("orders", "p", 10)
+				w.broker.push("orders", "p", 10)
 			}
 			if point != "never" {
 				l := w.start(func(c *config.Sink) { change(c); c.CrashAt = point })
@@ -219,7 +219,7 @@ func TestCrashPoints(t *testing.T) {
 				elapse(time.Second)
 			}
 			l := w.start(change)
-			w.until(time.Minute, "all windows", func() bool { return l.k("orders") >= 4 && w.audit("orders") == 400 })
+			w.waitFor(time.Minute, "all windows", func() bool { return l.k("orders") >= 4 && w.audit("orders") == 400 })
 			l.stop()
 			objects = w.objects()
 			if n := w.logged(`"window committed"`); n != int(l.k("orders")) && point != "after_commit" {
@@ -255,27 +255,27 @@ func TestCrashPoints(t *testing.T) {
 }
 
 func TestMissingQueueAppearsLater(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		l := w.start(nil)
-		w.until(time.Minute, "missing", hasState(l, "orders", "missing"))
+		w.waitFor(time.Minute, "missing", hasState(l, "orders", "missing"))
 		elapse(time.Minute)
 		if r := l.report(); r["ok"] != true {
 			t.Error("a missing queue is no error of the sink")
 		}
-		w.mem.push("orders", "p", 5)
-		begun := time.Now()
+		w.broker.push("orders", "p", 5)
+		start := time.Now()
 		blips := 0 // the looks before this failure do not count as failures
-		w.mem.kv.Script(func([]sinkapi.Op) committest.Fault {
+		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault {
 			if blips++; blips > 1 {
 				return committest.None
 			}
 			return committest.NotLeader
 		})
-		w.until(time.Minute, "owned", func() bool { return l.row("orders")["ownedHere"] == true })
-		if took := time.Since(begun); took > 8*time.Second {
+		w.waitFor(time.Minute, "owned", func() bool { return l.queue("orders")["ownedHere"] == true })
+		if took := time.Since(start); took > 8*time.Second {
 			t.Errorf("found after %v", took)
 		}
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.audit("orders")
 		l.stop()
 	})

@@ -63,54 +63,54 @@ const chunksBetween = 2
 type memoryPlan struct {
 	part      int64 // bytes of a part of an upload
 	threshold int64 // bytes up to which an object goes in one request
-	slot      int64 // bytes besides the list: encoder, records read ahead, parts
+	fixed     int64 // bytes besides the list: encoder, records read ahead, parts
 	readers   int   // reads of bodies in flight
 	memory    int64
 }
 
-// promisedBytes is the most memory that an append in a window's list may take, without its
+// maxBytesPerAppend is the most memory that an append in a window's list may take, without its
 // partition. The length of its list never closes a window while the list, at this size per append,
 // fits into half of the memory (contract B3).
-const promisedBytes = 40
+const maxBytesPerAppend = 40
 
-// needOf divides a memory limit. A part of an upload is a twelfth of it, which leaves room for
+// newMemoryPlan divides a memory limit. A part of an upload is a twelfth of it, which leaves room for
 // lists at 64 MiB, and at most an eighth is read ahead. With less than some 52 MiB (58 in a layout
 // of many objects) a window needs more than there is; then one is still written at a time.
-func needOf(memory, threshold int64, readers int, encoder int64) memoryPlan {
+func newMemoryPlan(memory, threshold int64, readers int, encoder int64) memoryPlan {
 	n := memoryPlan{
 		memory: memory,
 		part:   min(max(memory/12, upload.MinPart), upload.MaxPart) &^ (stages.ChunkBytes - 1),
 	}
 	n.threshold = min(threshold, 3*n.part)
 	n.readers = int(max(1, min(int64(readers), memory/8/rows.BufferBytes-1)))
-	n.slot = upload.Memory(n.part, n.threshold) + chunksBetween*stages.ChunkBytes + encoder + rows.Memory(n.readers)
+	n.fixed = upload.Memory(n.part, n.threshold) + chunksBetween*stages.ChunkBytes + encoder + rows.Memory(n.readers)
 	return n
 }
 
-// beside is what writing a window takes besides its list. In the merged layout the manifest is made
+// fixedBytes is what writing a window takes besides its list. In the merged layout the manifest is made
 // when the object has been sent; in any other both are in memory at the same time.
-func (n memoryPlan) beside(layout string) int64 {
+func (n memoryPlan) fixedBytes(layout string) int64 {
 	if layout == "merged" {
-		return n.slot
+		return n.fixed
 	}
-	return n.slot + upload.ManifestMemory
+	return n.fixed + upload.ManifestMemory
 }
 
-// appends returns how many appends a window may hold when its queue has this many partitions. Its
+// maxAppends returns how many appends a window may hold when its queue has this many partitions. Its
 // list takes at most half of the memory, and at most what the rest of the writing leaves free, but
-// never less than what is promised (promisedBytes).
-func (n memoryPlan) appends(partitions int64, layout string) int64 {
-	room := max(min(n.memory/2, n.memory-n.beside(layout)), n.memory/2/promisedBytes*record.AppendBytes)
-	most := (room - partitions*record.PartitionBytes) / record.AppendBytes
-	if most < partitions { // each append may have a partition of its own
-		most = room / (record.AppendBytes + record.PartitionBytes)
+// never less than what is promised (maxBytesPerAppend).
+func (n memoryPlan) maxAppends(partitions int64, layout string) int64 {
+	capacity := max(min(n.memory/2, n.memory-n.fixedBytes(layout)), n.memory/2/maxBytesPerAppend*record.AppendBytes)
+	limit := (capacity - partitions*record.PartitionBytes) / record.AppendBytes
+	if limit < partitions { // each append may have a partition of its own
+		limit = capacity / (record.AppendBytes + record.PartitionBytes)
 	}
-	return max(1024, most)
+	return max(1024, limit)
 }
 
-// window is what writing a window takes.
-func (n memoryPlan) window(appends, partitions int64, layout string) int64 {
-	return n.beside(layout) + appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
+// windowBytes is what writing a window takes.
+func (n memoryPlan) windowBytes(appends, partitions int64, layout string) int64 {
+	return n.fixedBytes(layout) + appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
 }
 
 // reservation is one pass's hold on memory; it implements commit.Slot. Each window takes all that
@@ -152,9 +152,9 @@ func (s *reservation) Take(ctx context.Context, w stages.Window) error {
 	}
 	s.q.mu.Unlock()
 	if appends == 0 { // the queue was deleted: only the listing shows the open window
-		appends = sink.need.appends(int64(partitions), layout)
+		appends = sink.need.maxAppends(int64(partitions), layout)
 	}
-	wanted := sink.need.window(appends, int64(partitions), layout)
+	wanted := sink.need.windowBytes(appends, int64(partitions), layout)
 	if sink.checkpointDue(w.K) {
 		wanted += int64(partitions) * sinkapi.PositionBytes
 	}

@@ -12,21 +12,21 @@ type stall struct {
 	mu     sync.Mutex
 	over   chan struct{} // closed when the process goes on; nil = not paused
 	frozen bool          // its own clock stops too, as that of a virtual machine during a migration
-	begun  time.Time
+	start  time.Time
 	lost   time.Duration // how far its clock is behind
 }
 
 func (s *stall) begin(frozen bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.over, s.frozen, s.begun = make(chan struct{}), frozen, time.Now()
+	s.over, s.frozen, s.start = make(chan struct{}), frozen, time.Now()
 }
 
 func (s *stall) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.frozen {
-		s.lost += time.Since(s.begun)
+		s.lost += time.Since(s.start)
 	}
 	close(s.over)
 	s.over = nil
@@ -50,7 +50,7 @@ func (s *stall) now() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.over != nil && s.frozen {
-		return s.begun.Add(-s.lost)
+		return s.start.Add(-s.lost)
 	}
 	return time.Now().Add(-s.lost)
 }

@@ -18,31 +18,31 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// picture is a sink in one state, as somebody on call finds it.
-type picture struct {
-	name    string
-	state   string              // state of the queue
-	ok      bool                // whether the sink is ok
-	says    string              // part of the text that says what is wrong and what to do; "" = nothing is wrong
-	change  func(*config.Sink)  // settings
-	prepare func(w *world)      // runs before the sink starts; nil = push five records
-	then    func(*world, *life) // runs after the start; nil = nothing
-	until   func(*world, *life) bool
+// stateCase is a sink in one state, as somebody on call finds it.
+type stateCase struct {
+	name     string
+	state    string                   // state of the queue
+	ok       bool                     // whether the sink is ok
+	wantText string                   // part of the text that says what is wrong and what to do; "" = nothing is wrong
+	change   func(*config.Sink)       // settings
+	prepare  func(w *fixture)         // runs before the sink starts; nil = push five records
+	then     func(*fixture, *process) // runs after the start; nil = nothing
+	until    func(*fixture, *process) bool
 }
 
-// refusing makes the store answer one kind of request with an error.
-func refusing(op string, status int, code string, more ...fakes3.Rule) func(w *world) {
-	return func(w *world) {
-		w.mem.push("orders", "p", 5)
+// rejecting makes the store answer one kind of request with an error.
+func rejecting(op string, status int, code string, more ...fakes3.Rule) func(w *fixture) {
+	return func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		w.s3.Script(append(more, fakes3.Rule{Op: op, Status: status, Code: code})...)
 	}
 }
 
 // leaderless makes the batches fail for which pick returns true.
-func leaderless(pick func(ops []sinkapi.Op) bool) func(w *world) {
-	return func(w *world) {
-		w.mem.push("orders", "p", 5)
-		w.mem.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+func leaderless(pick func(ops []sinkapi.Op) bool) func(w *fixture) {
+	return func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if pick(ops) {
 				return committest.NotLeader
 			}
@@ -58,236 +58,238 @@ func writes(key string) func(ops []sinkapi.Op) bool {
 	}
 }
 
-func failing(_ *world, l *life) bool { return l.row("orders")["lastError"] != nil }
+func failing(_ *fixture, l *process) bool { return l.queue("orders")["lastError"] != nil }
 
-func red(_ *world, l *life) bool { return l.report()["health"].(map[string]any)["ok"] == false }
+func unhealthy(_ *fixture, l *process) bool {
+	return l.report()["health"].(map[string]any)["ok"] == false
+}
 
 const otherLease = `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`
 
-// healthyPictures returns the pictures of a sink that needs no help.
-func healthyPictures() []picture {
+// healthyStates returns the pictures of a sink that needs no help.
+func healthyStates() []stateCase {
 	large := func(c *config.Sink) { c.TargetBytes, c.MaxWindow = 1<<30, time.Hour }
-	hold := func(op string) func(*world) {
-		return func(w *world) {
-			w.mem.push("orders", "p", 5)
+	hold := func(op string) func(*fixture) {
+		return func(w *fixture) {
+			w.broker.push("orders", "p", 5)
 			w.s3.Script(fakes3.Rule{Op: op, Times: 1, Hold: make(chan struct{})})
 		}
 	}
-	return []picture{
+	return []stateCase{
 		{name: "a window fills", state: "filling", ok: true, change: large,
-			until: func(_ *world, l *life) bool { return l.row("orders")["bufferedBytes"] != int64(0) }},
-		{name: "nothing is left to do", state: "filling", ok: true, until: func(w *world, l *life) bool {
-			return l.k("orders") == 1 && w.passes(l) == 0
+			until: func(_ *fixture, l *process) bool { return l.queue("orders")["bufferedBytes"] != int64(0) }},
+		{name: "nothing is left to do", state: "filling", ok: true, until: func(w *fixture, l *process) bool {
+			return l.k("orders") == 1 && w.runningPipelines(l) == 0
 		}},
 		{name: "a window waits until its intent is applied here", state: "intent", ok: true,
-			prepare: func(w *world) { w.mem.push("orders", "p", 5); w.mem.behind = true }},
+			prepare: func(w *fixture) { w.broker.push("orders", "p", 5); w.broker.behind = true }},
 		{name: "a window is uploaded", state: "upload", ok: true, prepare: hold("put")},
-		{name: "held by another node", state: "held", ok: true, prepare: func(w *world) {
-			w.mem.push("orders", "p", 5)
-			w.mem.kv.Put(leaseKey, otherLease, time.Hour)
+		{name: "held by another node", state: "held", ok: true, prepare: func(w *fixture) {
+			w.broker.push("orders", "p", 5)
+			w.broker.kv.Put(leaseKey, otherLease, time.Hour)
 		}},
-		{name: "the queue does not exist", state: "missing", ok: true, prepare: func(*world) {}},
-		{name: "drained", state: "drained", ok: true, then: func(w *world, l *life) {
-			w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		{name: "the queue does not exist", state: "missing", ok: true, prepare: func(*fixture) {}},
+		{name: "drained", state: "drained", ok: true, then: func(w *fixture, l *process) {
+			w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 			l.stop()
 		}},
 		{
 			name: "memory closed the window", state: "filling", ok: true,
-			change: func(c *config.Sink) { large(c); c.MemoryBytes = 1 << 20 }, prepare: func(w *world) {
+			change: func(c *config.Sink) { large(c); c.MemoryBytes = 1 << 20 }, prepare: func(w *fixture) {
 				for range 15_000 {
-					w.mem.push("orders", "p", 1)
+					w.broker.push("orders", "p", 1)
 				}
-			}, until: func(w *world, l *life) bool { return l.k("orders") == 1 && w.passes(l) == 0 },
+			}, until: func(w *fixture, l *process) bool { return l.k("orders") == 1 && w.runningPipelines(l) == 0 },
 		},
 		{
 			name: "records went away", state: "filling", ok: true,
-			change: func(c *config.Sink) { c.MaxWindow = time.Minute }, prepare: func(*world) {},
-			then: func(w *world, l *life) {
-				w.until(time.Minute, "missing", hasState(l, "orders", "missing"))
-				w.mem.push("orders", "p", 5)
-				w.until(time.Minute, "adopted", hasState(l, "orders", "filling"))
-				w.mem.trim("orders")
-				w.mem.push("orders", "p", 2)
-			}, until: func(w *world, l *life) bool { return l.k("orders") == 1 && w.passes(l) == 0 },
+			change: func(c *config.Sink) { c.MaxWindow = time.Minute }, prepare: func(*fixture) {},
+			then: func(w *fixture, l *process) {
+				w.waitFor(time.Minute, "missing", hasState(l, "orders", "missing"))
+				w.broker.push("orders", "p", 5)
+				w.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+				w.broker.trim("orders")
+				w.broker.push("orders", "p", 2)
+			}, until: func(w *fixture, l *process) bool { return l.k("orders") == 1 && w.runningPipelines(l) == 0 },
 		},
-		{name: "a window is redone", state: "filling", ok: true, prepare: func(w *world) {
-			w.mem.push("orders", "p", 5)
+		{name: "a window is redone", state: "filling", ok: true, prepare: func(w *fixture) {
+			w.broker.push("orders", "p", 5)
 			l := w.start(func(c *config.Sink) { c.CrashAt = "after_upload" })
 			<-l.ended
-		}, until: func(_ *world, l *life) bool { return l.k("orders") == 1 }},
+		}, until: func(_ *fixture, l *process) bool { return l.k("orders") == 1 }},
 	}
 }
 
-// kvPictures returns the pictures for rows and leases.
-func kvPictures() []picture {
-	return []picture{
+// kvStates returns the pictures for rows and leases.
+func kvStates() []stateCase {
+	return []stateCase{
 		{
-			name: "no leader when it is claimed", state: "claiming", ok: true, says: "no leader",
+			name: "no leader when it is claimed", state: "claiming", ok: true, wantText: "no leader",
 			prepare: leaderless(func(ops []sinkapi.Op) bool { return ops[0].Key == leaseKey }), until: failing,
 		},
-		{name: "no leader when its rows are read", state: "restoring", ok: true, says: "no leader",
+		{name: "no leader when its rows are read", state: "restoring", ok: true, wantText: "no leader",
 			prepare: leaderless(writes("s3:default:orders:start")), until: failing},
 		{
-			name: "no leader when the pointer moves", state: "commit", ok: true, says: "no leader",
+			name: "no leader when the pointer moves", state: "commit", ok: true, wantText: "no leader",
 			prepare: leaderless(writes(committedKey)), until: failing,
 		},
-		{name: "fenced", state: "fenced", ok: true, says: "held by node-2@h", prepare: func(w *world) {
-			w.mem.push("orders", "p", 5)
+		{name: "fenced", state: "fenced", ok: true, wantText: "held by node-2@h", prepare: func(w *fixture) {
+			w.broker.push("orders", "p", 5)
 			w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: make(chan struct{})})
-		}, then: func(w *world, l *life) {
-			w.until(time.Minute, "the upload", hasState(l, "orders", "upload"))
-			w.mem.kv.Put(leaseKey, otherLease, time.Hour)
+		}, then: func(w *fixture, l *process) {
+			w.waitFor(time.Minute, "the upload", hasState(l, "orders", "upload"))
+			w.broker.kv.Put(leaseKey, otherLease, time.Hour)
 		}},
 		{
-			name: "taken by another node while nothing was to do", state: "held", ok: true, says: "held by node-2@h",
-			then: func(w *world, l *life) {
-				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 && w.passes(l) == 0 })
-				w.mem.kv.Put(leaseKey, otherLease, time.Hour)
+			name: "taken by another node while nothing was to do", state: "held", ok: true, wantText: "held by node-2@h",
+			then: func(w *fixture, l *process) {
+				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 && w.runningPipelines(l) == 0 })
+				w.broker.kv.Put(leaseKey, otherLease, time.Hour)
 			},
 		},
 		{
-			name: "a twin", state: "fenced", ok: true, says: "give each its own QUEEN_S3_INSTANCE",
-			then: func(w *world, l *life) {
-				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-				w.mem.kv.Put(leaseKey, strings.Replace(otherLease, "node-2@h", "node-1@h", 1), time.Hour)
+			name: "a twin", state: "fenced", ok: true, wantText: "give each its own QUEEN_S3_INSTANCE",
+			then: func(w *fixture, l *process) {
+				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.broker.kv.Put(leaseKey, strings.Replace(otherLease, "node-2@h", "node-1@h", 1), time.Hour)
 			},
 		},
-		{name: "an intent of a newer build", state: "failed", ok: true, says: "orc", prepare: func(w *world) {
-			w.mem.push("orders", "p", 5)
-			w.mem.kv.Put("s3:default:orders:start", `{"start":"earliest"}`, 0)
-			w.mem.kv.Put("s3:default:orders:intent",
+		{name: "an intent of a newer build", state: "failed", ok: true, wantText: "orc", prepare: func(w *fixture) {
+			w.broker.push("orders", "p", 5)
+			w.broker.kv.Put("s3:default:orders:start", `{"start":"earliest"}`, 0)
+			w.broker.kv.Put("s3:default:orders:intent",
 				`{"k":1,"tStart":0,"tEnd":946684900000000,"at":"x","format":"orc","compression":"zstd","layout":"merged","align":"hour"}`, 0)
 		}},
 		{
-			name: "an earlier life is in the bucket", state: "failed", ok: true, says: "use another QUEEN_S3_PREFIX",
-			prepare: func(w *world) {
-				w.mem.push("orders", "p", 5)
+			name: "an earlier life is in the bucket", state: "failed", ok: true, wantText: "use another QUEEN_S3_PREFIX",
+			prepare: func(w *fixture) {
+				w.broker.push("orders", "p", 5)
 				l := w.start(nil)
-				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				l.stop()
-				w.mem.kv = committest.New(time.Now)
+				w.broker.kv = committest.New(time.Now)
 			},
 		},
-		{name: "a name that is too long", state: "failed", ok: true, says: "too long", change: func(c *config.Sink) {
+		{name: "a name that is too long", state: "failed", ok: true, wantText: "too long", change: func(c *config.Sink) {
 			c.Queues = []string{longName}
 		},
-			prepare: func(w *world) { w.mem.push(longName, "p", 1) }},
-		{name: "data that cannot be read", state: "failed", ok: true, says: "segment 3", prepare: func(w *world) {
-			w.mem.push("orders", "p", 5)
-			w.mem.broken = fmt.Errorf("segment 3: %w", record.ErrCorrupt)
+			prepare: func(w *fixture) { w.broker.push(longName, "p", 1) }},
+		{name: "data that cannot be read", state: "failed", ok: true, wantText: "segment 3", prepare: func(w *fixture) {
+			w.broker.push("orders", "p", 5)
+			w.broker.readErr = fmt.Errorf("segment 3: %w", record.ErrCorrupt)
 		}},
-		{name: "a fault of the program", state: "crashed", ok: true, says: "in the log", prepare: func(w *world) {
-			w.mem.push("orders", "p", 5)
-			w.mem.panics = true
+		{name: "a fault of the program", state: "crashed", ok: true, wantText: "in the log", prepare: func(w *fixture) {
+			w.broker.push("orders", "p", 5)
+			w.broker.panics = true
 		}},
-		{name: "a fault of the program, for long", state: "crashed", says: "in the log", prepare: func(w *world) {
-			w.mem.push("orders", "p", 5)
-			w.mem.panics = true
+		{name: "a fault of the program, for long", state: "crashed", wantText: "in the log", prepare: func(w *fixture) {
+			w.broker.push("orders", "p", 5)
+			w.broker.panics = true
 		},
-			until: func(w *world, l *life) bool { return red(w, l) && hasState(l, "orders", "crashed")() }},
+			until: func(w *fixture, l *process) bool { return unhealthy(w, l) && hasState(l, "orders", "crashed")() }},
 		{
-			name: "the log cannot be asked what moved", state: "filling", says: "the log is closed",
-			then: func(w *world, l *life) {
-				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-				w.mem.mu.Lock()
-				w.mem.deaf = errors.New("the log is closed")
-				w.mem.mu.Unlock()
-			}, until: red,
+			name: "the log cannot be asked what moved", state: "filling", wantText: "the log is closed",
+			then: func(w *fixture, l *process) {
+				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.broker.mu.Lock()
+				w.broker.pollErr = errors.New("the log is closed")
+				w.broker.mu.Unlock()
+			}, until: unhealthy,
 		},
 	}
 }
 
 var longName = strings.Repeat("é", 60)
 
-// bucketPictures returns the pictures for the store.
-func bucketPictures() []picture {
-	return []picture{
+// bucketStates returns the pictures for the store.
+func bucketStates() []stateCase {
+	return []stateCase{
 		{
-			name: "the store is busy", state: "filling", ok: true, says: "it is asked again",
+			name: "the store is busy", state: "filling", ok: true, wantText: "it is asked again",
 			change:  func(c *config.Sink) { c.MaxWindow = time.Minute },
-			prepare: refusing("put", 503, "SlowDown"), until: failing,
+			prepare: rejecting("put", 503, "SlowDown"), until: failing,
 		},
 		{
-			name: "the store is busy, for long", state: "upload", says: "it is asked again",
-			prepare: refusing("put", 503, "SlowDown"),
-			until:   func(w *world, l *life) bool { return red(w, l) && failing(w, l) },
+			name: "the store is busy, for long", state: "upload", wantText: "it is asked again",
+			prepare: rejecting("put", 503, "SlowDown"),
+			until:   func(w *fixture, l *process) bool { return unhealthy(w, l) && failing(w, l) },
 		},
 		{
-			name: "no right to write", state: "failed", ok: true, says: "the access key needs s3:PutObject",
-			prepare: refusing("put", 403, "AccessDenied"),
+			name: "no right to write", state: "failed", ok: true, wantText: "the access key needs s3:PutObject",
+			prepare: rejecting("put", 403, "AccessDenied"),
 		},
 		{
-			name: "no bucket at boot", state: "claiming", says: "create it or correct its name",
-			prepare: refusing("", 404, "NoSuchBucket"), until: failingBucket,
+			name: "no bucket at boot", state: "claiming", wantText: "create it or correct its name",
+			prepare: rejecting("", 404, "NoSuchBucket"), until: failingBucket,
 		},
 		{
 			name: "another region", state: "claiming",
-			says: "the bucket is in region eu-west-1, requests are signed for us-east-1", until: failingBucket,
-			prepare: refusing("head", 200, "", fakes3.Rule{
+			wantText: "the bucket is in region eu-west-1, requests are signed for us-east-1", until: failingBucket,
+			prepare: rejecting("head", 200, "", fakes3.Rule{
 				Op: "head", Status: 301, Header: map[string][]string{"X-Amz-Bucket-Region": {"eu-west-1"}},
 			}),
 		},
 		{
-			name: "no answer at boot", state: "claiming", says: "check that http://fakes3.test can be reached",
-			prepare: func(w *world) { w.mem.push("orders", "p", 5); w.s3.Deaf(true) }, until: failingBucket,
+			name: "no answer at boot", state: "claiming", wantText: "check that http://fakes3.test can be reached",
+			prepare: func(w *fixture) { w.broker.push("orders", "p", 5); w.s3.Deaf(true) }, until: failingBucket,
 		},
 		{
-			name: "the right is taken away", state: "filling", says: "the access key needs s3:GetObject",
-			then: func(w *world, l *life) {
-				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+			name: "the right is taken away", state: "filling", wantText: "the access key needs s3:GetObject",
+			then: func(w *fixture, l *process) {
+				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				w.s3.Script(fakes3.Rule{Op: "head", Status: 403})
 			}, until: failingBucket,
 		},
 		{
-			name: "the store takes requests and answers none", state: "intent", says: "http://fakes3.test",
-			then: func(w *world, l *life) {
-				w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+			name: "the store takes requests and answers none", state: "intent", wantText: "http://fakes3.test",
+			then: func(w *fixture, l *process) {
+				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				w.s3.Script(fakes3.Rule{Hold: make(chan struct{})})
-				w.mem.push("orders", "p", 5)
-			}, until: func(w *world, l *life) bool {
-				return red(w, l) && failingBucket(w, l) && hasState(l, "orders", "intent")()
+				w.broker.push("orders", "p", 5)
+			}, until: func(w *fixture, l *process) bool {
+				return unhealthy(w, l) && failingBucket(w, l) && hasState(l, "orders", "intent")()
 			},
 		},
 	}
 }
 
-func failingBucket(_ *world, l *life) bool {
+func failingBucket(_ *fixture, l *process) bool {
 	return l.report()["bucket"].(map[string]any)["reachable"] == false
 }
 
-// TestPictures writes each state as status and the log show it into one file, which is easy to
+// TestEveryStateIsReported writes each state as status and the log show it into one file, which is easy to
 // review. Values that differ from run to run are replaced. For each state it also checks the types
 // of all fields, and which may be null.
-func TestPictures(t *testing.T) {
+func TestEveryStateIsReported(t *testing.T) {
 	var all strings.Builder
-	for _, p := range append(append(healthyPictures(), kvPictures()...), bucketPictures()...) {
+	for _, p := range append(append(healthyStates(), kvStates()...), bucketStates()...) {
 		t.Run(p.name, func(t *testing.T) {
-			inWorld(t, func(w *world) { all.WriteString(w.picture(p)) })
+			withFixture(t, func(w *fixture) { all.WriteString(w.renderState(p)) })
 		})
 	}
 	golden(t, "states.txt", all.String())
 }
 
-func (w *world) picture(p picture) string {
+func (w *fixture) renderState(p stateCase) string {
 	w.t.Helper()
 	if p.prepare == nil {
-		p.prepare = func(w *world) { w.mem.push("orders", "p", 5) }
+		p.prepare = func(w *fixture) { w.broker.push("orders", "p", 5) }
 	}
 	w.rand = rand.NewChaCha8([32]byte{}) // so that waits are the same in each run
 	p.prepare(w)
 	before := w.logs.Len()
 	l := w.start(p.change)
-	defer l.gone()
+	defer l.killAndWait()
 	if p.then != nil {
 		p.then(w, l)
 	}
 	name := l.s.all()[0].name
-	w.until(10*time.Minute, p.name, func() bool {
+	w.waitFor(10*time.Minute, p.name, func() bool {
 		return hasState(l, name, p.state)() && (p.until == nil || p.until(w, l))
 	})
 	synctest.Wait()
 	report := l.report()
-	row := l.row(name)
+	row := l.queue(name)
 	checkReport(w.t, l.s.Status())
 	text := fmt.Sprintf("== %s\n", p.name)
 	for _, part := range []struct {
@@ -300,23 +302,23 @@ func (w *world) picture(p picture) string {
 	} {
 		text += fmt.Sprintf("%-7s%s\n", part.name, asJSON(w.t, part.of))
 	}
-	text += w.telling(before)
-	if report["ok"] != p.ok || !strings.Contains(text, p.says) {
-		w.t.Errorf("ok %v, says %q:\n%s", report["ok"], p.says, text)
+	text += w.renderLog(before)
+	if report["ok"] != p.ok || !strings.Contains(text, p.wantText) {
+		w.t.Errorf("ok %v, says %q:\n%s", report["ok"], p.wantText, text)
 	}
 	return text + "\n"
 }
 
-// telling returns each warning or error in the log once, and the lines about memory and redone
+// renderLog returns each warning or error in the log once, and the lines about memory and redone
 // uploads.
-func (w *world) telling(from int) (text string) {
+func (w *fixture) renderLog(from int) (text string) {
 	for line := range strings.Lines(w.logs.String()[from:]) {
 		var fields map[string]any
 		if err := json.Unmarshal([]byte(line), &fields); err != nil {
 			w.t.Fatal(err)
 		}
-		said := fmt.Sprint(fields["message"])
-		if fields["level"] == "info" && !strings.Contains(said, "memory budget") && !strings.Contains(said, "redone") {
+		message := fmt.Sprint(fields["message"])
+		if fields["level"] == "info" && !strings.Contains(message, "memory budget") && !strings.Contains(message, "redone") {
 			continue
 		}
 		delete(fields, "stack")
@@ -327,7 +329,7 @@ func (w *world) telling(from int) (text string) {
 	return text
 }
 
-var unsteady = regexp.MustCompile(`"(at|tEnd|completeThrough|safeTime|checkedAt)":"2[^"]*"|"(lagSeconds|staleMs|left_out)":[0-9][0-9.e-]*|number [0-9]+`)
+var volatileValues = regexp.MustCompile(`"(at|tEnd|completeThrough|safeTime|checkedAt)":"2[^"]*"|"(lagSeconds|staleMs|left_out)":[0-9][0-9.e-]*|number [0-9]+`)
 
 // asJSON returns a value as text, without what differs from run to run.
 func asJSON(t *testing.T, v any) string {
@@ -336,7 +338,7 @@ func asJSON(t *testing.T, v any) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return unsteady.ReplaceAllStringFunc(string(text), func(s string) string {
+	return volatileValues.ReplaceAllStringFunc(string(text), func(s string) string {
 		name, rest, _ := strings.Cut(s, ":")
 		if strings.HasPrefix(rest, `"`) {
 			return name + `:"(a time)"`

@@ -16,14 +16,14 @@ import (
 
 // supervised is a supervisor and its sinks.
 type supervised struct {
-	*life
+	*process
 	v *Supervisor
 }
 
-func (w *world) supervise(change func(*config.Sink)) supervised {
+func (w *fixture) supervise(change func(*config.Sink)) supervised {
 	w.t.Helper()
 	ctx, cancel := context.WithCancel(w.t.Context())
-	l := &life{w: w, cancel: cancel, ended: make(chan struct{})}
+	l := &process{w: w, cancel: cancel, ended: make(chan struct{})}
 	cfg := settings(w.s3.Endpoint())
 	if change != nil {
 		change(cfg)
@@ -39,8 +39,8 @@ func (w *world) supervise(change func(*config.Sink)) supervised {
 	return supervised{l, v}
 }
 
-// unit returns the sink's entry in status.
-func (s supervised) unit() map[string]any {
+// sinkReport returns the sink's entry in status.
+func (s supervised) sinkReport() map[string]any {
 	return s.v.Status().(map[string]any)["sinks"].([]any)[0].(map[string]any)
 }
 
@@ -49,43 +49,43 @@ func (s supervised) committed() uint64 {
 	return s.k("orders")
 }
 
-// faults holds functions that are called at named places in the fakes.
-type faults struct {
+// hooks holds functions that are called at named places in the fakes.
+type hooks struct {
 	mu sync.Mutex
 	by map[string]func()
 }
 
 // set sets the function for a place; nil removes it.
-func (f *faults) set(place string, fault func()) {
+func (f *hooks) set(point string, fault func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.by == nil {
 		f.by = map[string]func(){}
 	}
-	f.by[place] = fault
+	f.by[point] = fault
 }
 
-func (f *faults) at(place string) {
+func (f *hooks) at(point string) {
 	f.mu.Lock()
-	fault := f.by[place]
+	fault := f.by[point]
 	f.mu.Unlock()
 	if fault != nil {
 		fault()
 	}
 }
 
-func lookPanics() { panic("in a look") }
+func panicInPoll() { panic("in a look") }
 
 // A queue that is created while the sink waits to begin anew is mirrored from its first record,
 // too.
-func TestFallenSinkTakesAYoungQueueWhole(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.faults.set("moved", lookPanics)
+func TestRestartedSinkMirrorsNewQueueFromFirstRecord(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.hooks.set("moved", panicInPoll)
 		l := w.supervise(func(c *config.Sink) { c.Start = "latest" })
-		w.until(time.Minute, "backoff", func() bool { return l.unit()["phase"] == "backoff" })
-		w.mem.push("orders", "p", 5)
-		w.mem.faults.set("moved", nil)
-		w.until(time.Minute, "window 1", func() bool { return l.committed() == 1 })
+		w.waitFor(time.Minute, "backoff", func() bool { return l.sinkReport()["phase"] == "backoff" })
+		w.broker.push("orders", "p", 5)
+		w.broker.hooks.set("moved", nil)
+		w.waitFor(time.Minute, "window 1", func() bool { return l.committed() == 1 })
 		if n := w.audit("orders"); n != 5 {
 			t.Errorf("%d records, want 5", n)
 		}
@@ -96,17 +96,17 @@ func TestFallenSinkTakesAYoungQueueWhole(t *testing.T) {
 
 // A panic in a part that serves all queues ends the sink, not the process. After a second a new
 // sink continues from the rows and keeps the counters, and every record is in the lake once.
-func TestFallenSinkBeginsAnew(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+func TestSinkRestartsAfterPanic(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.supervise(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.committed() == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.committed() == 1 })
 		puts := requestsCounted(t, l)
-		w.mem.faults.set("moved", lookPanics)
-		w.mem.push("orders", "p", 5)
-		w.until(time.Minute, "backoff", func() bool { return l.unit()["phase"] == "backoff" })
-		w.mem.faults.set("moved", nil)
-		u := l.unit()
+		w.broker.hooks.set("moved", panicInPoll)
+		w.broker.push("orders", "p", 5)
+		w.waitFor(time.Minute, "backoff", func() bool { return l.sinkReport()["phase"] == "backoff" })
+		w.broker.hooks.set("moved", nil)
+		u := l.sinkReport()
 		if u["lastExit"] != "discovery: panic: in a look" || u["backoffMs"] != int64(1000) || u["restarts"] != 0 ||
 			u["uptimeMs"] != int64(0) || u["running"] != false || u["error"] != nil {
 			t.Errorf("status shows %v", u)
@@ -114,24 +114,24 @@ func TestFallenSinkBeginsAnew(t *testing.T) {
 		if block := l.v.Status().(map[string]any); block["phase"] != "running" {
 			t.Errorf("the block's phase is %v", block["phase"])
 		}
-		w.until(2*time.Second, "running again", func() bool { return l.unit()["phase"] == "running" })
-		if u := l.unit(); u["restarts"] != 1 || u["backoffMs"] != int64(0) ||
+		w.waitFor(2*time.Second, "running again", func() bool { return l.sinkReport()["phase"] == "running" })
+		if u := l.sinkReport(); u["restarts"] != 1 || u["backoffMs"] != int64(0) ||
 			u["lastExit"] != "discovery: panic: in a look" {
 			t.Errorf("after it began anew: %v", u)
 		}
-		w.until(time.Minute, "window 2", func() bool { return l.committed() == 2 })
+		w.waitFor(time.Minute, "window 2", func() bool { return l.committed() == 2 })
 		l.s = l.v.current()
-		if row := l.row("orders"); row["records"] != int64(10) || row["windowsCommitted"] != int64(2) {
+		if row := l.queue("orders"); row["records"] != int64(10) || row["windowsCommitted"] != int64(2) {
 			t.Errorf("row %v", row)
 		}
 		if now := requestsCounted(t, l); now <= puts {
 			t.Errorf("%d PUTs are counted, and there were %d before", now, puts)
 		}
-		w.exactly("orders")
+		w.checkExactlyOnce("orders")
 		if w.logged("the S3 sink fell") != 1 || w.logged("supervise_test.lookPanics")+w.logged("sink.lookPanics") == 0 {
 			t.Errorf("the log does not say it with its stack:\n%s", w.logs.String())
 		}
-		l.drained()
+		l.drain()
 	})
 }
 
@@ -146,8 +146,8 @@ func requestsCounted(t *testing.T, l supervised) (n int) {
 	return n
 }
 
-// drained drains the supervisor and expects no error.
-func (s supervised) drained() {
+// drain drains the supervisor and expects no error.
+func (s supervised) drain() {
 	s.w.t.Helper()
 	if err := s.v.Drain(s.w.t.Context()); err != nil {
 		s.w.t.Errorf("drain: %v", err)
@@ -161,18 +161,18 @@ func (s supervised) drained() {
 
 // The wait before a restart doubles from 1 s to 30 s, and is 1 s again after an hour without a
 // fault. A drain does not wait for it.
-func TestFallenSinkWaitsLonger(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestRestartsBackOff(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		l := w.supervise(nil)
-		w.mem.push("orders", "p", 5)
-		w.until(time.Minute, "window 1", func() bool { return l.committed() == 1 })
+		w.broker.push("orders", "p", 5)
+		w.waitFor(time.Minute, "window 1", func() bool { return l.committed() == 1 })
 		fall := func() int64 {
-			w.until(10*time.Second, "backoff", func() bool { return l.unit()["phase"] == "backoff" })
-			u := l.unit()
-			w.until(31*time.Second, "the end of the wait", func() bool { return l.unit()["restarts"] != u["restarts"] })
+			w.waitFor(10*time.Second, "backoff", func() bool { return l.sinkReport()["phase"] == "backoff" })
+			u := l.sinkReport()
+			w.waitFor(31*time.Second, "the end of the wait", func() bool { return l.sinkReport()["restarts"] != u["restarts"] })
 			return u["backoffMs"].(int64)
 		}
-		w.mem.faults.set("moved", lookPanics)
+		w.broker.hooks.set("moved", panicInPoll)
 		var waits []int64
 		for range 7 {
 			waits = append(waits, fall())
@@ -180,61 +180,61 @@ func TestFallenSinkWaitsLonger(t *testing.T) {
 		if got := fmt.Sprint(waits); got != "[1000 2000 4000 8000 16000 30000 30000]" {
 			t.Errorf("it waited %s ms", got)
 		}
-		w.mem.faults.set("moved", nil)
+		w.broker.hooks.set("moved", nil)
 		elapse(59 * time.Minute)
-		w.mem.faults.set("moved", lookPanics)
+		w.broker.hooks.set("moved", panicInPoll)
 		if wait := fall(); wait != 30000 {
 			t.Errorf("after 59 minutes it waited %d ms", wait)
 		}
-		w.mem.faults.set("moved", nil)
+		w.broker.hooks.set("moved", nil)
 		elapse(61 * time.Minute)
-		w.mem.faults.set("moved", lookPanics)
+		w.broker.hooks.set("moved", panicInPoll)
 		if wait := fall(); wait != 1000 {
 			t.Errorf("after an hour without a fault it waited %d ms", wait)
 		}
-		w.until(10*time.Second, "backoff", func() bool { return l.unit()["phase"] == "backoff" })
+		w.waitFor(10*time.Second, "backoff", func() bool { return l.sinkReport()["phase"] == "backoff" })
 		before := time.Now()
-		l.drained()
+		l.drain()
 		if took := time.Since(before); took > 0 {
 			t.Errorf("the drain took %v", took)
 		}
-		if l.unit()["phase"] != "stopped" {
-			t.Errorf("phase %v", l.unit()["phase"])
+		if l.sinkReport()["phase"] != "stopped" {
+			t.Errorf("phase %v", l.sinkReport()["phase"])
 		}
 	})
 }
 
 // A panic in any part that serves all queues ends only the sink, and status names the part.
-func TestEachPartIsGuarded(t *testing.T) {
-	for part, place := range map[string]string{
+func TestPanicInAnyComponentRestartsSink(t *testing.T) {
+	for part, point := range map[string]string{
 		"discovery": "moved", "list": "list", "placement": "applied", "bucket": "the bucket cannot be reached",
 		"refresh":  leaseKey,
 		"presence": commit.PresencePrefix("default") + record.EscapeName("node-1@h"),
 	} {
 		t.Run(part, func(t *testing.T) {
-			inWorld(t, func(w *world) {
-				w.mem.push("orders", "p", 5)
+			withFixture(t, func(w *fixture) {
+				w.broker.push("orders", "p", 5)
 				l := w.supervise(func(c *config.Sink) { c.Queues, c.All = nil, true })
-				w.until(time.Minute, "window 1", func() bool { return l.committed() == 1 })
+				w.waitFor(time.Minute, "window 1", func() bool { return l.committed() == 1 })
 				fault := func() { panic("in a part") }
-				l.faults.set(place, fault)
-				w.mem.faults.set(place, fault)
-				w.logs.faults.set(place, fault)
+				l.hooks.set(point, fault)
+				w.broker.hooks.set(point, fault)
+				w.logs.hooks.set(point, fault)
 				if part == "bucket" {
 					w.s3.Script(fakes3.Rule{Op: "head", Status: 500})
 				}
-				w.until(5*time.Minute, "backoff", func() bool { return l.unit()["phase"] == "backoff" })
-				if exit := l.unit()["lastExit"]; exit != part+": panic: in a part" {
+				w.waitFor(5*time.Minute, "backoff", func() bool { return l.sinkReport()["phase"] == "backoff" })
+				if exit := l.sinkReport()["lastExit"]; exit != part+": panic: in a part" {
 					t.Errorf("it fell by %v", exit)
 				}
-				l.faults.set(place, nil)
-				w.mem.faults.set(place, nil)
-				w.logs.faults.set(place, nil)
+				l.hooks.set(point, nil)
+				w.broker.hooks.set(point, nil)
+				w.logs.hooks.set(point, nil)
 				w.s3.Unscript()
-				w.mem.push("orders", "p", 5)
-				w.until(2*time.Minute, "window 2", func() bool { return l.committed() == 2 })
-				w.exactly("orders")
-				l.drained()
+				w.broker.push("orders", "p", 5)
+				w.waitFor(2*time.Minute, "window 2", func() bool { return l.committed() == 2 })
+				w.checkExactlyOnce("orders")
+				l.drain()
 			})
 		})
 	}
@@ -242,15 +242,15 @@ func TestEachPartIsGuarded(t *testing.T) {
 
 // If a sink does not end after a panic, the process has to end: nothing else can release the sink's
 // locks.
-func TestFallThatDoesNotEnd(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+func TestStuckSinkEndsSupervisor(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.supervise(nil)
-		w.until(time.Minute, "window 1", func() bool { return l.committed() == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.committed() == 1 })
 		held := make(chan struct{})
-		l.faults.set(leaseKey, func() { <-held })
+		l.hooks.set(leaseKey, func() { <-held })
 		elapse(20 * time.Second) // a refresh has started
-		w.mem.faults.set("moved", lookPanics)
+		w.broker.hooks.set("moved", panicInPoll)
 		before := time.Now()
 		<-l.ended
 		if l.err == nil || !strings.Contains(l.err.Error(), "and has not ended 30s later") {

@@ -13,21 +13,21 @@ import (
 
 // Status never shows a queue as complete beyond a record that only the open window holds, even
 // while discovery fills that window.
-func TestCompleteThroughBesideDiscovery(t *testing.T) {
-	w := &world{t: t, mem: newMemory()}
+func TestCompleteThroughDuringDiscovery(t *testing.T) {
+	w := &fixture{t: t, broker: newFakeBroker()}
 	cfg := settings("http://fakes3.test")
 	cfg.MaxWindow = time.Hour
-	s, err := New(w.options(&life{w: w}, cfg))
+	s, err := New(w.options(&process{w: w}, cfg))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.mem.push("orders", "p", 1)
-	w.mem.leap(time.Minute)
-	info, _ := w.mem.Find("orders")
+	w.broker.push("orders", "p", 1)
+	w.broker.advanceClock(time.Minute)
+	info, _ := w.broker.Find("orders")
 	q := s.all()[0]
 	q.status.watched = true
 	for i := range 5000 {
-		at := w.mem.SafeTime().Add(-cfg.SafeGuard)
+		at := w.broker.SafeTime().Add(-cfg.SafeGuard)
 		a := &adopted{q: q, info: info}
 		a.at.At = at
 		if a.cutter, err = window.New(s.rules(1), at, 1, nil); err != nil {
@@ -38,9 +38,9 @@ func TestCompleteThroughBesideDiscovery(t *testing.T) {
 		q.mu.Lock()
 		q.adopted, q.status.through = a, record.Beginning
 		q.mu.Unlock()
-		w.mem.leap(time.Minute)
-		w.mem.push("orders", "p", 1)
-		w.mem.leap(time.Minute)
+		w.broker.advanceClock(time.Minute)
+		w.broker.push("orders", "p", 1)
+		w.broker.advanceClock(time.Minute)
 		looked := make(chan error, 1)
 		go func() { looked <- s.discovery.Look(t.Context()) }()
 		for done := false; !done; {
@@ -55,30 +55,30 @@ func TestCompleteThroughBesideDiscovery(t *testing.T) {
 			q.lag()
 			q.mu.Unlock()
 		}
-		if q.status.through > w.mem.last("orders") {
+		if q.status.through > w.broker.last("orders") {
 			t.Fatalf("look %d: complete through %s, and the record of %s is in no window",
-				i, q.status.through.ISO(), w.mem.last("orders").ISO())
+				i, q.status.through.ISO(), w.broker.last("orders").ISO())
 		}
 	}
 }
 
 // A recreated queue does not inherit completeThrough from the deleted one: its records are not in
 // the lake yet.
-func TestCompleteThroughOfAQueueMadeAnew(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
+func TestCompleteThroughOfRecreatedQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.MaxWindow = 30 * time.Second })
-		w.until(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		elapse(21 * time.Second)
-		w.mem.drop("orders")
-		w.mem.push("orders", "p", 5)
+		w.broker.drop("orders")
+		w.broker.push("orders", "p", 5)
 		for l.k("orders") == 1 {
 			if w.complete(l, "orders") {
-				t.Fatalf("row %v, and the record of %s is not in the lake", l.row("orders"), w.mem.last("orders").ISO())
+				t.Fatalf("row %v, and the record of %s is not in the lake", l.queue("orders"), w.broker.last("orders").ISO())
 			}
 			elapse(250 * time.Millisecond)
 		}
-		w.until(time.Minute, "complete", func() bool { return w.complete(l, "orders") })
+		w.waitFor(time.Minute, "complete", func() bool { return w.complete(l, "orders") })
 		l.stop()
 	})
 }
@@ -100,11 +100,11 @@ func (h *lateLog) SafeTime() record.Micros {
 // Status never shows a queue as complete beyond the safe time next to it, however long the
 // goroutine that asks for it is delayed.
 func TestCompleteThroughIsBelowTheSafeTime(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.mem.push("orders", "p", 5)
-		l := &life{w: w}
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		l := &process{w: w}
 		o := w.options(l, settings(w.s3.Endpoint()))
-		log := &lateLog{Log: w.mem}
+		log := &lateLog{Log: w.broker}
 		o.Log = log
 		var err error
 		if l.s, err = New(o); err != nil {
@@ -112,7 +112,7 @@ func TestCompleteThroughIsBelowTheSafeTime(t *testing.T) {
 		}
 		ended := make(chan error, 1)
 		go func() { ended <- l.s.Run(w.t.Context()) }()
-		w.until(time.Minute, "complete", func() bool { return l.k("orders") == 1 && w.complete(l, "orders") })
+		w.waitFor(time.Minute, "complete", func() bool { return l.k("orders") == 1 && w.complete(l, "orders") })
 		q := l.s.all()[0]
 		var up func()
 		up = func() {

@@ -24,11 +24,11 @@ package placement
 
 import "time"
 
-// Moment is a moment of this process: the monotonic time since some start.
-type Moment = time.Duration
+// Instant is a moment of this process: the monotonic time since some start.
+type Instant = time.Duration
 
 // never is a moment that has not come.
-const never = Moment(-1)
+const never = Instant(-1)
 
 // Options of a Book.
 type Options struct {
@@ -42,190 +42,190 @@ type Options struct {
 // Planner is what one node knows about the nodes and queues of a sink. It is not safe for
 // concurrent use.
 type Planner struct {
-	o     Options
-	nodes map[string]*node   // by name; without this one
-	rows  map[string]*waiter // queues that this node wants and does not hold, by name
-	here  Moment             // when this node's own presence row was first written; never = it was not
+	opts        Options
+	nodes       map[string]*node        // by name; without this one
+	wanted      map[string]*wantedQueue // queues that this node wants and does not hold, by name
+	announcedAt Instant                 // when this node's own presence row was first written; never = it was not
 
-	over    Moment // since when this node has held more than its share; never = it holds no more
-	refused int    // consecutive queues that were given back and not taken, with the present nodes
-	giving  giving
+	overShareSince Instant // since when this node has held more than its share; never = it holds no more
+	failedHandoffs int     // consecutive queues that were given back and not taken, with the present nodes
+	handoff        handoff
 }
 
 // node is another node, as its presence row shows it.
 type node struct {
 	version uint64
-	expires Moment // of the row
-	out     bool   // one of its leases expired since it wrote the row
+	expires Instant // of the row
+	suspect bool    // one of its leases expired since it wrote the row
 }
 
-// waiter is a queue that this node does not hold.
-type waiter struct {
-	name    string
-	looked  Moment // when its lease row was last looked at; never = it was not
-	holder  string // as the row said; "" = it is free
-	version uint64
-	expires Moment // of the lease row, unless it is written again
-	free    Moment // since when it is seen free; never = it is not
-	jitter  time.Duration
-	rest    Moment // it is not claimed before this moment
-	back    bool   // no node took it after this one gave it back: it is claimed again even above the share
-	claimed bool   // Claims has returned it, and the outcome is not known yet
-	shown   bool   // the holder was reported (Told)
+// wantedQueue is a queue that this node does not hold.
+type wantedQueue struct {
+	name      string
+	polledAt  Instant // when its lease row was last looked at; never = it was not
+	holder    string  // as the row said; "" = it is free
+	version   uint64
+	expires   Instant // of the lease row, unless it is written again
+	freeSince Instant // since when it is seen free; never = it is not
+	jitter    time.Duration
+	notBefore Instant // it is not claimed before this moment
+	reclaim   bool    // no node took it after this one gave it back: it is claimed again even above the share
+	claimed   bool    // Claims has returned it, and the outcome is not known yet
+	reported  bool    // the holder was reported (Told)
 }
 
-// giving is the queue that is being given back.
-type giving struct {
+// handoff is the queue that is being given back.
+type handoff struct {
 	queue    string // "" = none
-	begun    Moment
-	released Moment // never = not yet
+	started  Instant
+	released Instant // never = not yet
 }
 
 // New returns an empty book.
 func New(o Options) *Planner {
-	return &Planner{o: o, nodes: map[string]*node{}, rows: map[string]*waiter{}, here: never, over: never}
+	return &Planner{opts: o, nodes: map[string]*node{}, wanted: map[string]*wantedQueue{}, announcedAt: never, overShareSince: never}
 }
 
-// Row is a lease row or a presence row.
-type Row struct {
+// Entry is a lease row or a presence row.
+type Entry struct {
 	Node    string // whose it is; "" = there is no row
 	Version uint64
-	Left    time.Duration // until it expires; negative = not known: then a TTL from when this version was first seen
+	TTL     time.Duration // until it expires; negative = not known: then a TTL from when this version was first seen
 }
 
-// Nodes takes the presence rows of all nodes, read at one moment.
-func (b *Planner) Nodes(now Moment, rows []Row) {
-	there := map[string]bool{}
-	for _, r := range rows {
-		if r.Node == b.o.Instance {
+// ObserveNodes takes the presence rows of all nodes, read at one moment.
+func (p *Planner) ObserveNodes(now Instant, entries []Entry) {
+	present := map[string]bool{}
+	for _, r := range entries {
+		if r.Node == p.opts.Instance {
 			continue
 		}
-		there[r.Node] = true
-		n := b.nodes[r.Node]
+		present[r.Node] = true
+		n := p.nodes[r.Node]
 		if n == nil {
 			n = &node{}
-			b.nodes[r.Node], b.refused = n, 0
+			p.nodes[r.Node], p.failedHandoffs = n, 0
 		}
 		fresh := n.version != r.Version
-		n.expires = b.expiry(now, r, fresh, n.expires)
+		n.expires = p.expiry(now, r, fresh, n.expires)
 		if fresh {
 			n.version = r.Version
-			n.out = false
+			n.suspect = false
 		}
 	}
-	for name := range b.nodes {
-		if !there[name] {
-			delete(b.nodes, name)
-			b.refused = 0
-			b.hurry(now, name)
+	for name := range p.nodes {
+		if !present[name] {
+			delete(p.nodes, name)
+			p.failedHandoffs = 0
+			p.pollLeasesOf(now, name)
 		}
 	}
 }
 
-// Here notes that this node's presence row is written. Before that, nothing is claimed or given
+// MarkAnnounced notes that this node's presence row is written. Before that, nothing is claimed or given
 // back: the other nodes do not count this one yet, and it may not know those that start at the same
 // time.
-func (b *Planner) Here(now Moment) {
-	if b.here == never {
-		b.here = now
+func (p *Planner) MarkAnnounced(now Instant) {
+	if p.announcedAt == never {
+		p.announcedAt = now
 	}
 }
 
-// hurry makes the lease rows of a node that has gone due soon: it may have released them.
-func (b *Planner) hurry(now Moment, name string) {
-	for _, w := range b.rows {
+// pollLeasesOf makes the lease rows of a node that has gone due soon: it may have released them.
+func (p *Planner) pollLeasesOf(now Instant, name string) {
+	for _, w := range p.wanted {
 		if w.holder == name {
 			w.expires = min(w.expires, now)
 		}
 	}
 }
 
-func (b *Planner) expiry(now Moment, r Row, fresh bool, before Moment) Moment {
+func (p *Planner) expiry(now Instant, r Entry, fresh bool, before Instant) Instant {
 	switch {
-	case r.Left >= 0:
-		return now + r.Left
+	case r.TTL >= 0:
+		return now + r.TTL
 	case fresh:
-		return now + b.o.TTL
+		return now + p.opts.TTL
 	}
 	return before
 }
 
 // Want notes that this node wants a queue and does not hold it.
-func (b *Planner) Want(queue string) {
-	if b.rows[queue] == nil {
-		b.rows[queue] = &waiter{name: queue, looked: never, free: never}
+func (p *Planner) Want(queue string) {
+	if p.wanted[queue] == nil {
+		p.wanted[queue] = &wantedQueue{name: queue, polledAt: never, freeSince: never}
 	}
 }
 
 // Drop forgets a queue: this node holds it now, or it does not exist any more.
-func (b *Planner) Drop(queue string) { delete(b.rows, queue) }
+func (p *Planner) Drop(queue string) { delete(p.wanted, queue) }
 
-// Lost notes that a claim found another holder. The applied state of this node is behind the log,
+// ClaimLost notes that a claim found another holder. The applied state of this node is behind the log,
 // so it may still show the queue as free.
-func (b *Planner) Lost(now Moment, queue, holder string) {
-	b.Want(queue)
-	w := b.rows[queue]
-	w.take(holder)
+func (p *Planner) ClaimLost(now Instant, queue, holder string) {
+	p.Want(queue)
+	w := p.wanted[queue]
+	w.setHolder(holder)
 	w.claimed = false
-	w.looked = now
-	w.expires = now + b.o.TTL
-	w.rest = max(w.rest, now+b.o.TTL/3)
+	w.polledAt = now
+	w.expires = now + p.opts.TTL
+	w.notBefore = max(w.notBefore, now+p.opts.TTL/3)
 }
 
-// take notes who holds the queue.
-func (w *waiter) take(holder string) {
-	if w.holder != holder || w.looked == never {
-		w.shown = false
+// setHolder notes who holds the queue.
+func (w *wantedQueue) setHolder(holder string) {
+	if w.holder != holder || w.polledAt == never {
+		w.reported = false
 	}
 	w.holder = holder
 	if holder != "" {
-		w.free = never
+		w.freeSince = never
 	}
 }
 
 // ObserveLease takes the lease row of a queue as this node's applied state shows it.
-func (b *Planner) ObserveLease(now Moment, queue string, r Row) {
-	w := b.rows[queue]
+func (p *Planner) ObserveLease(now Instant, queue string, r Entry) {
+	w := p.wanted[queue]
 	if w == nil {
 		return
 	}
 	if r.Node == "" {
 		if w.holder != "" && now >= w.expires {
-			b.countOut(w.holder)
-			w.rest = 0 // the cool-down was to leave it to that holder
+			p.markSuspect(w.holder)
+			w.notBefore = 0 // the cool-down was to leave it to that holder
 		}
-		w.take("")
-		if w.free == never {
-			w.free, w.jitter = now, time.Duration(b.o.Jitter()*float64(perQueue))
+		w.setHolder("")
+		if w.freeSince == never {
+			w.freeSince, w.jitter = now, time.Duration(p.opts.Jitter()*float64(claimDelayPerQueue))
 		}
 	} else {
-		w.take(r.Node)
-		w.expires = b.expiry(now, r, w.version != r.Version, w.expires)
+		w.setHolder(r.Node)
+		w.expires = p.expiry(now, r, w.version != r.Version, w.expires)
 		w.version = r.Version
 	}
-	w.looked = now
+	w.polledAt = now
 }
 
-// countOut treats a node as gone because it let a lease expire. Its presence row may exist for a
+// markSuspect treats a node as gone because it let a lease expire. Its presence row may exist for a
 // while longer, but counts only after it is written again.
-func (b *Planner) countOut(name string) {
-	if n := b.nodes[name]; n != nil {
-		n.out = true
+func (p *Planner) markSuspect(name string) {
+	if n := p.nodes[name]; n != nil {
+		n.suspect = true
 	}
 }
 
-// Size holds the counts that claims and shares depend on.
-type Size struct {
+// Counts holds the counts that claims and shares depend on.
+type Counts struct {
 	Queues int // of the sink, held by anybody or nobody
 	Held   int // by this node
 	Load   int // held by this node over all sinks of the process
 }
 
 // NodeCount returns how many nodes share the queues.
-func (b *Planner) NodeCount() int {
+func (p *Planner) NodeCount() int {
 	n := 1
-	for _, other := range b.nodes {
-		if !other.out {
+	for _, other := range p.nodes {
+		if !other.suspect {
 			n++
 		}
 	}
@@ -233,7 +233,7 @@ func (b *Planner) NodeCount() int {
 }
 
 // Share returns how many of the given number of queues are this node's share.
-func (b *Planner) Share(queues int) int {
-	n := b.NodeCount()
+func (p *Planner) Share(queues int) int {
+	n := p.NodeCount()
 	return (queues + n - 1) / n
 }

@@ -6,35 +6,37 @@ import (
 	"time"
 )
 
-// three starts nodes a, b and c, with the given time between them.
-func (w *world) three(between time.Duration) {
+// startThree starts nodes a, b and c, with the given time between them.
+func (w *testCluster) startThree(between time.Duration) {
 	for i, name := range []string{"a", "b", "c"} {
 		w.start(name, []float64{0.7, 0.2, 0.4}[i])
 		w.run(between)
 	}
 }
 
-// still runs the nodes for a while in which no queue may move.
-func (w *world) still(d time.Duration) {
+// checkStable runs the nodes for a while in which no queue may move.
+func (w *testCluster) checkStable(d time.Duration) {
 	w.t.Helper()
-	before, spread := w.moves(), w.spread()
+	before, spread := w.moves(), w.assignment()
 	w.run(d)
-	if n := w.moves() - before; n != 0 || w.spread() != spread {
-		w.t.Errorf("%d claims in %v of nothing new, from %s to %s\n%s", n, d, spread, w.spread(), w.out.String())
+	if n := w.moves() - before; n != 0 || w.assignment() != spread {
+		w.t.Errorf("%d claims in %v of nothing new, from %s to %s\n%s", n, d, spread, w.assignment(), w.out.String())
 	}
 }
 
-func (w *world) is(spread string) func() bool { return func() bool { return w.spread() == spread } }
+func (w *testCluster) hasAssignment(spread string) func() bool {
+	return func() bool { return w.assignment() == spread }
+}
 
 // When three nodes start one after another, the first claims all six queues. It gives back four,
 // one at a time, and the others give back none.
-func TestStaggeredStart(t *testing.T) {
-	w := newWorld(t, 30*time.Second, 6)
-	w.three(2 * time.Second)
-	if w.spread() != "a=6 b=0 c=0" {
-		t.Fatalf("after the start: %s", w.spread())
+func TestStaggeredStartRebalancesOneQueueAtATime(t *testing.T) {
+	w := newTestCluster(t, 30*time.Second, 6)
+	w.startThree(2 * time.Second)
+	if w.assignment() != "a=6 b=0 c=0" {
+		t.Fatalf("after the start: %s", w.assignment())
 	}
-	most := 0
+	peak := 0
 	w.until(3*time.Minute, "two each", func() bool {
 		free := 0
 		for _, q := range w.names {
@@ -42,157 +44,157 @@ func TestStaggeredStart(t *testing.T) {
 				free++
 			}
 		}
-		most = max(most, free)
-		return w.spread() == "a=2 b=2 c=2"
+		peak = max(peak, free)
+		return w.assignment() == "a=2 b=2 c=2"
 	})
-	if most > 1 {
-		t.Errorf("%d queues without an owner at once", most)
+	if peak > 1 {
+		t.Errorf("%d queues without an owner at once", peak)
 	}
-	w.still(20 * 30 * time.Second)
+	w.checkStable(20 * 30 * time.Second)
 	for name, want := range map[string]int{"a": 4, "b": 0, "c": 0} {
-		if n := w.nodes[name].gaveBack; n != want {
+		if n := w.nodes[name].handoffs; n != want {
 			t.Errorf("%s gave back %d queues, want %d", name, n, want)
 		}
 	}
 }
 
 // Nodes that start together share the queues from the beginning.
-func TestStartTogether(t *testing.T) {
+func TestNodesStartedTogetherShareQueues(t *testing.T) {
 	for queues, want := range map[int]string{6: "a=2 b=2 c=2", 7: "a=2 b=3 c=2", 2: "a=1 b=1 c=0"} {
-		w := newWorld(t, 30*time.Second, queues)
-		w.three(0)
+		w := newTestCluster(t, 30*time.Second, queues)
+		w.startThree(0)
 		w.run(10 * time.Second)
-		if w.spread() != want {
-			t.Errorf("%d queues: %s, want %s\n%s", queues, w.spread(), want, w.out.String())
+		if w.assignment() != want {
+			t.Errorf("%d queues: %s, want %s\n%s", queues, w.assignment(), want, w.out.String())
 		}
-		w.still(3 * 30 * time.Second)
+		w.checkStable(3 * 30 * time.Second)
 	}
 }
 
 // Nodes whose first batches fail also share from the beginning: none claims a queue before they
 // have counted each other.
 func TestStartIntoAFailingStore(t *testing.T) {
-	w := newWorld(t, 30*time.Second, 6)
+	w := newTestCluster(t, 30*time.Second, 6)
 	for i, name := range []string{"a", "b", "c"} {
-		w.start(name, []float64{0.7, 0.2, 0.4}[i]).beats = time.Second
+		w.start(name, []float64{0.7, 0.2, 0.4}[i]).nextHeartbeat = time.Second
 	}
 	w.run(10 * time.Second)
-	if w.spread() != "a=2 b=2 c=2" {
-		t.Errorf("%s\n%s", w.spread(), w.out.String())
+	if w.assignment() != "a=2 b=2 c=2" {
+		t.Errorf("%s\n%s", w.assignment(), w.out.String())
 	}
 }
 
 // A late node gets its share within 15 s at a TTL of 3 s. Then nothing moves.
-func TestLateJoiner(t *testing.T) {
-	w := newWorld(t, 3*time.Second, 6)
+func TestLateNodeGetsItsShare(t *testing.T) {
+	w := newTestCluster(t, 3*time.Second, 6)
 	w.start("a", 0.7)
 	w.start("b", 0.2)
-	w.until(5*time.Second, "three each", w.is("a=3 b=3"))
-	w.still(9 * time.Second)
+	w.until(5*time.Second, "three each", w.hasAssignment("a=3 b=3"))
+	w.checkStable(9 * time.Second)
 	w.start("c", 0.4)
-	took := w.until(15*time.Second, "two each", w.is("a=2 b=2 c=2"))
+	took := w.until(15*time.Second, "two each", w.hasAssignment("a=2 b=2 c=2"))
 	if took < 3*time.Second {
 		t.Errorf("moved after %v: nothing may within a time to live", took)
 	}
-	if a, b := w.nodes["a"].gaveBack, w.nodes["b"].gaveBack; a != 1 || b != 1 {
+	if a, b := w.nodes["a"].handoffs, w.nodes["b"].handoffs; a != 1 || b != 1 {
 		t.Errorf("a gave back %d, b %d: want one each", a, b)
 	}
-	w.still(9 * time.Second)
+	w.checkStable(9 * time.Second)
 }
 
 // The queues of a killed node are claimed within 2 s after their leases expire, whenever it died,
 // even by nodes that already have their share. When it returns, it gets its share back within two
 // TTLs.
-func TestKilledOwner(t *testing.T) {
+func TestQueuesOfKilledNodeAreClaimedAfterExpiry(t *testing.T) {
 	for died := range 8 {
-		w := newWorld(t, 30*time.Second, 6)
-		w.three(0)
-		w.until(5*time.Second, "two each", w.is("a=2 b=2 c=2"))
+		w := newTestCluster(t, 30*time.Second, 6)
+		w.startThree(0)
+		w.until(5*time.Second, "two each", w.hasAssignment("a=2 b=2 c=2"))
 		w.run(time.Duration(died) * 1300 * time.Millisecond)
 		if died%2 == 1 { // its presence row outlives its leases
-			w.nodes["c"].beat()
+			w.nodes["c"].heartbeat()
 		}
 		w.nodes["c"].kill()
-		rows, err := w.kv.Entries(t.Context(), []string{"s3:s:" + w.nodes["c"].holds()[0] + ":lease"})
-		if err != nil || len(rows) != 1 {
-			t.Fatal(rows, err)
+		entries, err := w.kv.Entries(t.Context(), []string{"s3:s:" + w.nodes["c"].holds()[0] + ":lease"})
+		if err != nil || len(entries) != 1 {
+			t.Fatal(entries, err)
 		}
-		ends := rows[0].TTL // when its leases expire; they were refreshed at most 10 s ago
-		took := w.until(ends+2*time.Second, "three each", w.is("a=3 b=3"))
+		ends := entries[0].TTL // when its leases expire; they were refreshed at most 10 s ago
+		took := w.until(ends+2*time.Second, "three each", w.hasAssignment("a=3 b=3"))
 		if took < ends {
 			t.Errorf("claimed after %v, the lease had %v to live", took, ends)
 		}
-		w.still(90 * time.Second)
+		w.checkStable(90 * time.Second)
 		w.start("c", 0.4)
-		w.until(60*time.Second, "its share", w.is("a=2 b=2 c=2"))
-		if a, b := w.nodes["a"].gaveBack, w.nodes["b"].gaveBack; a != 1 || b != 1 {
+		w.until(60*time.Second, "its share", w.hasAssignment("a=2 b=2 c=2"))
+		if a, b := w.nodes["a"].handoffs, w.nodes["b"].handoffs; a != 1 || b != 1 {
 			t.Errorf("a gave back %d, b %d: want one each", a, b)
 		}
-		w.still(90 * time.Second)
+		w.checkStable(90 * time.Second)
 	}
 }
 
 // A node that no longer counted, because it could not reach the log for longer than the TTL, counts
 // again with its next presence row.
-func TestReturn(t *testing.T) {
-	w := newWorld(t, 30*time.Second, 6)
-	w.three(0)
-	w.until(5*time.Second, "two each", w.is("a=2 b=2 c=2"))
+func TestSuspectNodeCountsAfterHeartbeat(t *testing.T) {
+	w := newTestCluster(t, 30*time.Second, 6)
+	w.startThree(0)
+	w.until(5*time.Second, "two each", w.hasAssignment("a=2 b=2 c=2"))
 	c := w.nodes["c"]
-	c.beats = w.now + 32*time.Second // it cannot refresh its leases, and writes its presence row once
+	c.nextHeartbeat = w.now + 32*time.Second // it cannot refresh its leases, and writes its presence row once
 	w.run(12 * time.Second)
-	c.beat()
+	c.heartbeat()
 	w.until(25*time.Second, "three each", func() bool {
 		return len(w.nodes["a"].holds()) == 3 && len(w.nodes["b"].holds()) == 3
 	})
-	w.until(75*time.Second, "its share", w.is("a=2 b=2 c=2"))
+	w.until(75*time.Second, "its share", w.hasAssignment("a=2 b=2 c=2"))
 }
 
 // However many queues a node has, a claim waits at most 1.5 s.
-func TestLongestWait(t *testing.T) {
-	w := newWorld(t, 30*time.Second, 200)
+func TestClaimDelayIsBounded(t *testing.T) {
+	w := newTestCluster(t, 30*time.Second, 200)
 	w.start("a", 0.7)
 	w.start("b", 0.2)
-	w.until(5*time.Second, "all", w.is("a=100 b=100"))
+	w.until(5*time.Second, "all", w.hasAssignment("a=100 b=100"))
 	w.nodes["b"].kill()
-	w.until(32*time.Second, "those of the dead one", w.is("a=200"))
+	w.until(32*time.Second, "those of the dead one", w.hasAssignment("a=200"))
 }
 
 // When a node stops, the others take over its queues at their next look. With many queues, that
 // look does not wait until all rows are due.
-func TestStop(t *testing.T) {
+func TestQueuesOfStoppedNodeAreClaimedAtOnce(t *testing.T) {
 	for _, queues := range []int{6, 900} {
-		w := newWorld(t, 30*time.Second, queues)
-		w.three(0)
-		w.until(8*time.Second, "a third each", w.is(fmt.Sprintf("a=%[1]d b=%[1]d c=%[1]d", queues/3)))
+		w := newTestCluster(t, 30*time.Second, queues)
+		w.startThree(0)
+		w.until(8*time.Second, "a third each", w.hasAssignment(fmt.Sprintf("a=%[1]d b=%[1]d c=%[1]d", queues/3)))
 		w.run(time.Second)
 		w.stop("c")
-		w.until(2*time.Second, "half each", w.is(fmt.Sprintf("a=%[1]d b=%[1]d", queues/2)))
+		w.until(2*time.Second, "half each", w.hasAssignment(fmt.Sprintf("a=%[1]d b=%[1]d", queues/2)))
 		if queues < 100 {
-			w.still(90 * time.Second)
+			w.checkStable(90 * time.Second)
 		}
 	}
 }
 
 // A node that restarts under its name gets its queues back at once, and no other queue moves.
-func TestRestart(t *testing.T) {
-	w := newWorld(t, 30*time.Second, 6)
-	w.three(0)
-	w.until(5*time.Second, "two each", w.is("a=2 b=2 c=2"))
+func TestRestartedNodeKeepsItsQueues(t *testing.T) {
+	w := newTestCluster(t, 30*time.Second, 6)
+	w.startThree(0)
+	w.until(5*time.Second, "two each", w.hasAssignment("a=2 b=2 c=2"))
 	w.nodes["c"].kill()
 	w.run(9 * time.Second)
 	w.start("c", 0.4)
-	w.until(100*time.Millisecond, "its own", w.is("a=2 b=2 c=2"))
-	w.still(90 * time.Second)
+	w.until(100*time.Millisecond, "its own", w.hasAssignment("a=2 b=2 c=2"))
+	w.checkStable(90 * time.Second)
 }
 
 // A node that exists for only 12 s moves nothing, whether it stops or dies.
-func TestBriefNode(t *testing.T) {
+func TestShortLivedNodeMovesNoQueue(t *testing.T) {
 	for _, stops := range []bool{true, false} {
-		w := newWorld(t, 30*time.Second, 6)
+		w := newTestCluster(t, 30*time.Second, 6)
 		w.start("a", 0.7)
 		w.start("b", 0.2)
-		w.until(5*time.Second, "three each", w.is("a=3 b=3"))
+		w.until(5*time.Second, "three each", w.hasAssignment("a=3 b=3"))
 		w.start("c", 0.4)
 		before := w.moves()
 		w.run(12 * time.Second)
@@ -202,45 +204,45 @@ func TestBriefNode(t *testing.T) {
 			w.nodes["c"].kill()
 		}
 		w.run(3 * time.Minute)
-		if w.moves() != before || w.nodes["a"].gaveBack+w.nodes["b"].gaveBack != 0 {
-			t.Errorf("stops=%v: %d claims, %s\n%s", stops, w.moves()-before, w.spread(), w.out.String())
+		if w.moves() != before || w.nodes["a"].handoffs+w.nodes["b"].handoffs != 0 {
+			t.Errorf("stops=%v: %d claims, %s\n%s", stops, w.moves()-before, w.assignment(), w.out.String())
 		}
 	}
 }
 
 // A node does not claim a queue again for two TTLs after it gave it back, unless another node took
 // it and died.
-func TestCoolDown(t *testing.T) {
-	w := newWorld(t, 30*time.Second, 2)
+func TestReleasedQueueIsNotReclaimedDuringCoolDown(t *testing.T) {
+	w := newTestCluster(t, 30*time.Second, 2)
 	a := w.start("a", 0.7)
-	w.until(5*time.Second, "both", w.is("a=2"))
+	w.until(5*time.Second, "both", w.hasAssignment("a=2"))
 	b := w.start("b", 0.2)
-	w.until(time.Minute, "given back", func() bool { return a.gaveBack == 1 })
+	w.until(time.Minute, "given back", func() bool { return a.handoffs == 1 })
 	b.kill()
 	b.release(b.holds()...)
 	at := w.now
-	w.until(65*time.Second, "back", w.is("a=2"))
+	w.until(65*time.Second, "back", w.hasAssignment("a=2"))
 	if took := w.now - at; took < 59*time.Second {
 		t.Errorf("claimed again after %v", took)
 	}
 
-	w = newWorld(t, 30*time.Second, 2)
+	w = newTestCluster(t, 30*time.Second, 2)
 	w.start("a", 0.7)
-	w.until(5*time.Second, "both", w.is("a=2"))
+	w.until(5*time.Second, "both", w.hasAssignment("a=2"))
 	b = w.start("b", 0.2)
-	w.until(time.Minute, "one each", w.is("a=1 b=1"))
+	w.until(time.Minute, "one each", w.hasAssignment("a=1 b=1"))
 	b.kill()
-	w.until(32*time.Second, "the dead one's", w.is("a=2"))
+	w.until(32*time.Second, "the dead one's", w.hasAssignment("a=2"))
 }
 
 // A node gives back the queues with the least buffered data.
-func TestLeastIsGiven(t *testing.T) {
-	w := newWorld(t, 30*time.Second, 4)
+func TestLeastBufferedQueueIsHandedOff(t *testing.T) {
+	w := newTestCluster(t, 30*time.Second, 4)
 	a := w.start("a", 0.7)
-	w.until(5*time.Second, "all", w.is("a=4"))
+	w.until(5*time.Second, "all", w.hasAssignment("a=4"))
 	a.buffered = map[string]int64{"q1": 500, "q2": 90, "q3": 90, "q4": 70}
 	w.start("b", 0.2)
-	w.until(time.Minute, "two each", w.is("a=2 b=2"))
+	w.until(time.Minute, "two each", w.hasAssignment("a=2 b=2"))
 	if got := fmt.Sprint(a.holds()); got != "[q1 q3]" {
 		t.Errorf("a kept %s", got)
 	}

@@ -8,37 +8,37 @@ import (
 
 // Waits before a claim.
 const (
-	perQueue = 50 * time.Millisecond   // for each queue that this node runs
-	longest  = 1500 * time.Millisecond // the limit for these and the jitter together
+	claimDelayPerQueue = 50 * time.Millisecond   // for each queue that this node runs
+	maxClaimDelay      = 1500 * time.Millisecond // the limit for these and the jitter together
 )
 
-// Intervals between two looks at a lease row. With perRow, ten thousand rows cost no more than a
+// Intervals between two looks at a lease row. With pollIntervalPerLease, ten thousand rows cost no more than a
 // few.
 const (
-	shortestLook = 500 * time.Millisecond
-	perRow       = 2 * time.Millisecond
+	minPollInterval      = 500 * time.Millisecond
+	pollIntervalPerLease = 2 * time.Millisecond
 	// at a row that should have expired by this node's clock: that of the log may be behind
-	overdueLook = 100 * time.Millisecond
+	overduePollInterval = 100 * time.Millisecond
 )
 
-// period is the interval between two looks at a lease row that is not expected to change. It is
+// pollInterval is the interval between two looks at a lease row that is not expected to change. It is
 // short enough to see each row between its last refresh and its expiry, which tells a released
 // lease from an expired one.
-func (b *Planner) period() time.Duration {
-	return min(b.o.TTL/3, max(shortestLook, time.Duration(len(b.rows))*perRow))
+func (p *Planner) pollInterval() time.Duration {
+	return min(p.opts.TTL/3, max(minPollInterval, time.Duration(len(p.wanted))*pollIntervalPerLease))
 }
 
 // Due returns the queues whose lease rows have to be looked at now, sorted: each one after a
 // period, and before that those that may have expired and the one that was given back. If any is
 // due, rows that are due soon come along, because rows are read together.
-func (b *Planner) Due(now Moment) []string {
+func (p *Planner) Due(now Instant) []string {
 	var due, soon []string
-	period := b.period()
-	for name, w := range b.rows {
+	period := p.pollInterval()
+	for name, w := range p.wanted {
 		switch {
-		case now >= w.due(period) || b.giving.queue == name:
+		case now >= w.nextPoll(period) || p.handoff.queue == name:
 			due = append(due, name)
-		case now >= w.looked+period/2:
+		case now >= w.polledAt+period/2:
 			soon = append(soon, name)
 		}
 	}
@@ -49,27 +49,27 @@ func (b *Planner) Due(now Moment) []string {
 	return due
 }
 
-// due returns when to look at the row.
-func (w *waiter) due(period time.Duration) Moment {
+// nextPoll returns when to look at the row.
+func (w *wantedQueue) nextPoll(period time.Duration) Instant {
 	switch {
-	case w.looked == never:
+	case w.polledAt == never:
 		return never
 	case w.holder == "":
-		return w.looked + period
+		return w.polledAt + period
 	}
-	return min(w.looked+period, max(w.expires, w.looked+overdueLook))
+	return min(w.polledAt+period, max(w.expires, w.polledAt+overduePollInterval))
 }
 
 // Claims returns the queues to claim now, in this order, and marks them as claimed. Drop, Lost or
 // Want has to follow for each.
-func (b *Planner) Claims(now Moment, size Size) []string {
-	if b.here == never {
+func (p *Planner) Claims(now Instant, counts Counts) []string {
+	if p.announcedAt == never {
 		return nil
 	}
 	var out []string
-	ahead := b.ahead()
-	for _, w := range b.candidates() {
-		if b.moment(w, size, ahead) <= now {
+	ahead := p.pendingClaims()
+	for _, w := range p.candidates() {
+		if p.claimTime(w, counts, ahead) <= now {
 			w.claimed = true
 			ahead++
 			out = append(out, w.name)
@@ -78,9 +78,9 @@ func (b *Planner) Claims(now Moment, size Size) []string {
 	return out
 }
 
-// ahead returns how many claims are in progress.
-func (b *Planner) ahead() (n int) {
-	for _, w := range b.rows {
+// pendingClaims returns how many claims are in progress.
+func (p *Planner) pendingClaims() (n int) {
+	for _, w := range p.wanted {
 		if w.claimed {
 			n++
 		}
@@ -90,42 +90,42 @@ func (b *Planner) ahead() (n int) {
 
 // candidates returns the queues that may be claimed, in the order of their turn. They include those
 // whose lease row names this node: an earlier life of it left them.
-func (b *Planner) candidates() []*waiter {
-	var all []*waiter
-	for _, w := range b.rows {
-		if !w.claimed && (w.free != never || w.own(b)) {
+func (p *Planner) candidates() []*wantedQueue {
+	var all []*wantedQueue
+	for _, w := range p.wanted {
+		if !w.claimed && (w.freeSince != never || w.heldBySelf(p)) {
 			all = append(all, w)
 		}
 	}
-	slices.SortFunc(all, func(x, y *waiter) int {
-		return cmp.Or(cmp.Compare(x.free+x.jitter, y.free+y.jitter), cmp.Compare(x.name, y.name))
+	slices.SortFunc(all, func(x, y *wantedQueue) int {
+		return cmp.Or(cmp.Compare(x.freeSince+x.jitter, y.freeSince+y.jitter), cmp.Compare(x.name, y.name))
 	})
 	return all
 }
 
-func (w *waiter) own(b *Planner) bool { return w.holder == b.o.Instance }
+func (w *wantedQueue) heldBySelf(p *Planner) bool { return w.holder == p.opts.Instance }
 
-// moment returns when to claim a queue, given the number of claims ahead of it.
-func (b *Planner) moment(w *waiter, size Size, ahead int) Moment {
-	if w.own(b) {
-		return max(b.here, w.rest)
+// claimTime returns when to claim a queue, given the number of claims ahead of it.
+func (p *Planner) claimTime(w *wantedQueue, counts Counts, ahead int) Instant {
+	if w.heldBySelf(p) {
+		return max(p.announcedAt, w.notBefore)
 	}
-	wait := min(w.jitter+time.Duration(size.Load+ahead)*perQueue, longest)
-	if size.Held+ahead >= b.Share(size.Queues) && !w.back {
-		wait += b.o.TTL
+	wait := min(w.jitter+time.Duration(counts.Load+ahead)*claimDelayPerQueue, maxClaimDelay)
+	if counts.Held+ahead >= p.Share(counts.Queues) && !w.reclaim {
+		wait += p.opts.TTL
 	}
-	return max(max(w.free, b.here)+wait, w.rest)
+	return max(max(w.freeSince, p.announcedAt)+wait, w.notBefore)
 }
 
 // Next returns when Claims or Due may have something new, at most limit from now.
-func (b *Planner) Next(now Moment, size Size, limit time.Duration) time.Duration {
+func (p *Planner) Next(now Instant, counts Counts, limit time.Duration) time.Duration {
 	next := now + limit
-	ahead := b.ahead()
-	period := b.period()
-	for _, w := range b.rows {
-		next = min(next, w.due(period))
-		if b.here != never && !w.claimed && (w.free != never || w.own(b)) {
-			next = min(next, b.moment(w, size, ahead))
+	ahead := p.pendingClaims()
+	period := p.pollInterval()
+	for _, w := range p.wanted {
+		next = min(next, w.nextPoll(period))
+		if p.announcedAt != never && !w.claimed && (w.freeSince != never || w.heldBySelf(p)) {
+			next = min(next, p.claimTime(w, counts, ahead))
 		}
 	}
 	return max(next-now, 0)
@@ -138,10 +138,10 @@ type Change struct {
 }
 
 // Changes returns the changes that have not been reported yet; see Told.
-func (b *Planner) Changes() []Change {
+func (p *Planner) Changes() []Change {
 	var all []Change
-	for name, w := range b.rows {
-		if w.looked != never && !w.shown {
+	for name, w := range p.wanted {
+		if w.polledAt != never && !w.reported {
 			all = append(all, Change{Queue: name, Holder: w.holder})
 		}
 	}
@@ -149,23 +149,23 @@ func (b *Planner) Changes() []Change {
 	return all
 }
 
-// Told notes that a change was reported.
-func (b *Planner) Told(c Change) {
-	if w := b.rows[c.Queue]; w != nil && w.holder == c.Holder {
-		w.shown = true
+// MarkReported notes that a change was reported.
+func (p *Planner) MarkReported(c Change) {
+	if w := p.wanted[c.Queue]; w != nil && w.holder == c.Holder {
+		w.reported = true
 	}
 }
 
-// Excess reports whether one of the queues that this node holds is to be given back now.
-func (b *Planner) Excess(now Moment, size Size) bool {
-	if b.here == never || size.Held <= b.Share(size.Queues) {
-		b.over = never
+// ShouldHandOff reports whether one of the queues that this node holds is to be given back now.
+func (p *Planner) ShouldHandOff(now Instant, counts Counts) bool {
+	if p.announcedAt == never || counts.Held <= p.Share(counts.Queues) {
+		p.overShareSince = never
 		return false
 	}
-	if b.over == never {
-		b.over = now
+	if p.overShareSince == never {
+		p.overShareSince = now
 	}
-	return now-b.over >= b.rebalanceDelay() && b.giving.queue == "" && b.alive(now)
+	return now-p.overShareSince >= p.rebalanceDelay() && p.handoff.queue == "" && p.allNodesAlive(now)
 }
 
 // rebalanceDelay is how long this node must hold too many queues before it gives one back: a TTL,
@@ -173,91 +173,91 @@ func (b *Planner) Excess(now Moment, size Size) bool {
 // to take a queue: it lacks a key or what an intent asks for, or it is far behind. It counts as a
 // node all the same, since its row does not say so. So the queue returns after the cool-down, and
 // the next attempt comes later each time.
-func (b *Planner) rebalanceDelay() Moment {
-	return min(b.o.TTL<<min(b.refused, 16), max(b.o.TTL, time.Hour))
+func (p *Planner) rebalanceDelay() Instant {
+	return min(p.opts.TTL<<min(p.failedHandoffs, 16), max(p.opts.TTL, time.Hour))
 }
 
-// alive reports whether all nodes that count have been heard from lately. One that has missed two
+// allNodesAlive reports whether all nodes that count have been heard from lately. One that has missed two
 // beats is probably gone, and a queue given back for it would have no owner.
-func (b *Planner) alive(now Moment) bool {
-	for _, n := range b.nodes {
-		if !n.out && n.expires-now < b.o.TTL/3 {
+func (p *Planner) allNodesAlive(now Instant) bool {
+	for _, n := range p.nodes {
+		if !n.suspect && n.expires-now < p.opts.TTL/3 {
 			return false
 		}
 	}
 	return true
 }
 
-// Held is a queue that this node holds.
-type Held struct {
+// HeldQueue is a queue that this node holds.
+type HeldQueue struct {
 	Queue    string
 	Buffered int64 // bytes of its open window
 }
 
-// Least returns the queue to give back: the one with the least buffered, by name among equals; ""
+// LeastBuffered returns the queue to give back: the one with the least buffered, by name among equals; ""
 // when there is none.
-func Least(held []Held) string {
+func LeastBuffered(held []HeldQueue) string {
 	if len(held) == 0 {
 		return ""
 	}
-	return slices.MinFunc(held, func(x, y Held) int {
+	return slices.MinFunc(held, func(x, y HeldQueue) int {
 		return cmp.Or(cmp.Compare(x.Buffered, y.Buffered), cmp.Compare(x.Queue, y.Queue))
 	}).Queue
 }
 
-// Give notes that a queue is being given back. Given has to follow, or Kept if it is not released
+// BeginHandoff notes that a queue is being given back. Given has to follow, or Kept if it is not released
 // after all.
-func (b *Planner) Give(now Moment, queue string) {
-	b.giving = giving{queue: queue, begun: now, released: never}
+func (p *Planner) BeginHandoff(now Instant, queue string) {
+	p.handoff = handoff{queue: queue, started: now, released: never}
 }
 
-// Given notes that the queue is released. This node does not claim it for two TTLs.
-func (b *Planner) Given(now Moment, queue string) {
-	b.Want(queue)
-	w := b.rows[queue]
-	w.rest = now + 2*b.o.TTL
+// MarkReleased notes that the queue is released. This node does not claim it for two TTLs.
+func (p *Planner) MarkReleased(now Instant, queue string) {
+	p.Want(queue)
+	w := p.wanted[queue]
+	w.notBefore = now + 2*p.opts.TTL
 	w.claimed = false
-	if b.giving.queue == queue {
-		b.giving.released = now
+	if p.handoff.queue == queue {
+		p.handoff.released = now
 	}
 }
 
-// Kept notes that a queue is not being given back any more.
-func (b *Planner) Kept(queue string) {
-	if b.giving.queue == queue {
-		b.giving = giving{}
+// CancelHandoff notes that a queue is not being given back any more.
+func (p *Planner) CancelHandoff(queue string) {
+	if p.handoff.queue == queue {
+		p.handoff = handoff{}
 	}
 }
 
-// Giving is the queue that is being given back, "" when there is none, and how long it has not been
+// Handoff is the queue that is being given back, "" when there is none, and how long it has not been
 // released.
-func (b *Planner) Giving(now Moment) (queue string, unreleased time.Duration) {
-	if g := b.giving; g.queue != "" && g.released == never {
-		return g.queue, now - g.begun
+func (p *Planner) Handoff(now Instant) (queue string, unreleased time.Duration) {
+	if g := p.handoff; g.queue != "" && g.released == never {
+		return g.queue, now - g.started
 	}
-	return b.giving.queue, 0
+	return p.handoff.queue, 0
 }
 
-// Settled returns what became of the queue that was given back: another node holds it, or none took
+// HandoffResult returns what became of the queue that was given back: another node holds it, or none took
 // it within a TTL. Then the next one may follow.
-func (b *Planner) Settled(now Moment) (queue, holder string, ok bool) {
-	g := b.giving
+func (p *Planner) HandoffResult(now Instant) (queue, holder string, ok bool) {
+	g := p.handoff
 	if g.queue == "" || g.released == never {
 		return "", "", false
 	}
-	w := b.rows[g.queue]
-	if w != nil && w.holder != "" && w.holder != b.o.Instance && w.looked > g.released {
+	w := p.wanted[g.queue]
+	if w != nil && w.holder != "" && w.holder != p.opts.Instance && w.polledAt > g.released {
 		holder = w.holder
-	} else if now-g.released < b.o.TTL {
+	} else if now-g.released < p.opts.TTL {
 		return "", "", false
 	}
-	b.giving = giving{}
+	p.handoff = handoff{}
 	if holder != "" || w == nil {
-		b.refused = 0
+		p.failedHandoffs = 0
 	} else {
-		b.refused++
-		b.over = never
-		w.back = true
+		p.failedHandoffs++
+		p.overShareSince = never
+		w.reclaim = true
 	}
 	return g.queue, holder, true
 }

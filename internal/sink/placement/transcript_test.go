@@ -12,7 +12,7 @@ import (
 // transcripts with -rewrite and review them.
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		w := newWorld(t, 30*time.Second, 0)
+		w := newTestCluster(t, 30*time.Second, 0)
 		w.kv.Trace(func(line string) { w.printf("  %s", strings.ReplaceAll(line, "\n", "\n  ")) })
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			w.out.Reset()
@@ -22,7 +22,7 @@ func TestTranscripts(t *testing.T) {
 	})
 }
 
-func (w *world) command(t *testing.T, d *datadriven.TestData) {
+func (w *testCluster) command(t *testing.T, d *datadriven.TestData) {
 	name := ""
 	if len(d.CmdArgs) > 0 {
 		name = d.CmdArgs[0].Key
@@ -37,16 +37,16 @@ func (w *world) command(t *testing.T, d *datadriven.TestData) {
 		jitter := map[string]float64{"a": 0.1, "b": 0.5, "c": 0.9}[name]
 		w.start(name, jitter)
 	case "beat":
-		m.beat()
+		m.heartbeat()
 	case "refresh":
 		m.refresh()
 	case "look":
-		w.printf("looks at %s", strings.Join(m.look(), " "))
+		w.printf("looks at %s", strings.Join(m.poll(), " "))
 	case "step":
 		m.step()
-		next := m.book.Next(w.now, m.size(), time.Minute)
+		next := m.planner.Next(w.now, m.size(), time.Minute)
 		w.printf("holds [%s] of %d nodes, share %d; next in %v",
-			strings.Join(m.holds(), " "), m.book.NodeCount(), m.book.Share(len(w.names)), next)
+			strings.Join(m.holds(), " "), m.planner.NodeCount(), m.planner.Share(len(w.names)), next)
 	case "buffered":
 		for _, a := range d.CmdArgs[1:] {
 			var n int64

@@ -7,33 +7,33 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// TestNodeThatTakesNothing checks a live node that never takes a queue, because it lacks the
+// TestHandoffsBackOffIfNoNodeAccepts checks a live node that never takes a queue, because it lacks the
 // encryption key or is far behind. The others offer it queues less and less often and take them
 // back, so few queues move and hardly any lacks an owner.
-func TestNodeThatTakesNothing(t *testing.T) {
+func TestHandoffsBackOffIfNoNodeAccepts(t *testing.T) {
 	for _, names := range [][]string{{"a", "b", "c"}, {"a", "b"}}[:rounds.Of(2, 1)] {
-		w := newWorld(t, 30*time.Second, 6)
+		w := newTestCluster(t, 30*time.Second, 6)
 		for i, name := range names {
 			m := w.start(name, []float64{0.7, 0.2, 0.4}[i])
 			if name == "b" {
 				for _, q := range w.names {
-					m.book.Drop(q)
+					m.planner.Drop(q)
 				}
 			}
 		}
 		w.run(20 * time.Minute)
-		before, free, looks := w.moves(), 0, 0
+		before, free, samples := w.moves(), 0, 0
 		hours := rounds.Of(3, 1)
 		for range hours * 3600 * 2 {
 			w.run(500 * time.Millisecond)
 			for _, q := range w.names {
-				if looks++; w.kv.Get("s3:s:"+q+":lease").Version == 0 {
+				if samples++; w.kv.Get("s3:s:"+q+":lease").Version == 0 {
 					free++
 				}
 			}
 		}
-		moves, mean := w.moves()-before, 6*float64(free)/float64(looks)
-		t.Logf("%v: %s; in %d hours %d claims, %.3f of 6 queues free", names, w.spread(), hours, moves, mean)
+		moves, mean := w.moves()-before, 6*float64(free)/float64(samples)
+		t.Logf("%v: %s; in %d hours %d claims, %.3f of 6 queues free", names, w.assignment(), hours, moves, mean)
 		if moves > 8*hours || mean > 0.05 {
 			t.Errorf("%v: %d claims in %d hours, %.3f of 6 queues free", names, moves, hours, mean)
 		}

@@ -15,37 +15,37 @@ import (
 	"queen/internal/testutil/committest"
 )
 
-// world is one store and the nodes that share its queues. Nothing in it runs by itself.
-type world struct {
+// testCluster is one store and the nodes that share its queues. Nothing in it runs by itself.
+type testCluster struct {
 	t     *testing.T
 	kv    *committest.KV
-	now   placement.Moment
+	now   placement.Instant
 	ttl   time.Duration
 	names []string // names of the queues
 	nodes map[string]*member
 	out   strings.Builder
-	gone  map[string]placement.Moment // since when a queue has had no holder
+	gone  map[string]placement.Instant // since when a queue has had no holder
 }
 
 // member is one node: what sink builds around a Book, without the pipelines.
 type member struct {
-	w         *world
-	name      string
-	lives     int
-	jitter    float64
-	book      *placement.Planner
-	leases    map[string]*commit.Lease
-	presence  *commit.Presence
-	buffered  map[string]int64
-	looked    bool
-	beats     placement.Moment // when the next beat is due
-	gaveBack  int
-	claims    int
-	decisions bool // print what Next returns
+	w             *testCluster
+	name          string
+	runs          int
+	jitter        float64
+	planner       *placement.Planner
+	leases        map[string]*commit.Lease
+	presence      *commit.Presence
+	buffered      map[string]int64
+	looked        bool
+	nextHeartbeat placement.Instant // when the next beat is due
+	handoffs      int
+	claims        int
+	decisions     bool // print what Next returns
 }
 
-func newWorld(t *testing.T, ttl time.Duration, queues int) *world {
-	w := &world{t: t, ttl: ttl, nodes: map[string]*member{}, gone: map[string]placement.Moment{}}
+func newTestCluster(t *testing.T, ttl time.Duration, queues int) *testCluster {
+	w := &testCluster{t: t, ttl: ttl, nodes: map[string]*member{}, gone: map[string]placement.Instant{}}
 	w.kv = committest.New(func() time.Time { return time.Unix(1_000_000, 0).Add(w.now) })
 	for i := range queues {
 		w.names = append(w.names, fmt.Sprintf("q%d", i+1))
@@ -53,37 +53,37 @@ func newWorld(t *testing.T, ttl time.Duration, queues int) *world {
 	return w
 }
 
-func (w *world) printf(format string, args ...any) { fmt.Fprintf(&w.out, format+"\n", args...) }
+func (w *testCluster) printf(format string, args ...any) { fmt.Fprintf(&w.out, format+"\n", args...) }
 
 // start begins a life of a node.
-func (w *world) start(name string, jitter float64) *member {
+func (w *testCluster) start(name string, jitter float64) *member {
 	m := w.nodes[name]
 	if m == nil {
 		m = &member{name: name, buffered: map[string]int64{}}
 	}
-	life := *m
-	life.w, life.jitter, life.lives, life.leases, life.beats, life.looked = w, jitter, m.lives+1,
+	next := *m
+	next.w, next.jitter, next.runs, next.leases, next.nextHeartbeat, next.looked = w, jitter, m.runs+1,
 		map[string]*commit.Lease{}, w.now, false
-	life.book = placement.New(placement.Options{Instance: name, TTL: w.ttl, Jitter: func() float64 {
-		return life.jitter
+	next.planner = placement.New(placement.Options{Instance: name, TTL: w.ttl, Jitter: func() float64 {
+		return next.jitter
 	}})
 	store := &commit.Store{
 		KV: w.kv, Now: w.kv.Now, Sink: "s", Instance: name, TTL: w.ttl, Backoff: commit.Backoff{Jitter: func() float64 {
 			return 0
 		}},
 	}
-	life.presence = commit.NewPresence(store, fmt.Sprintf("%s%d", name, life.lives))
+	next.presence = commit.NewPresence(store, fmt.Sprintf("%s%d", name, next.runs))
 	for _, q := range w.names {
-		life.leases[q] = commit.NewLease(store, commit.NewKeys("s", q), fmt.Sprintf("%s%d", name, life.lives))
-		life.book.Want(q)
+		next.leases[q] = commit.NewLease(store, commit.NewKeys("s", q), fmt.Sprintf("%s%d", name, next.runs))
+		next.planner.Want(q)
 	}
-	w.nodes[name] = &life
-	return &life
+	w.nodes[name] = &next
+	return &next
 }
 
-func (m *member) size() placement.Size {
+func (m *member) size() placement.Counts {
 	n := len(m.holds())
-	return placement.Size{Queues: len(m.w.names), Held: n, Load: n}
+	return placement.Counts{Queues: len(m.w.names), Held: n, Load: n}
 }
 
 func (m *member) holds() (held []string) {
@@ -95,19 +95,19 @@ func (m *member) holds() (held []string) {
 	return held
 }
 
-// beat writes the presence row and reads those of the others.
-func (m *member) beat() {
-	rows, err := m.presence.Heartbeat(m.w.t.Context())
+// heartbeat writes the presence row and reads those of the others.
+func (m *member) heartbeat() {
+	entries, err := m.presence.Heartbeat(m.w.t.Context())
 	if err != nil {
 		m.w.printf("%s: %v", m.name, err)
 		return
 	}
-	var nodes []placement.Row
-	for _, r := range rows {
-		nodes = append(nodes, placement.Row{Node: commit.HolderOf(r), Version: r.Version, Left: -1})
+	var nodes []placement.Entry
+	for _, r := range entries {
+		nodes = append(nodes, placement.Entry{Node: commit.HolderOf(r), Version: r.Version, TTL: -1})
 	}
-	m.book.Nodes(m.w.now, nodes)
-	m.book.Here(m.w.now)
+	m.planner.ObserveNodes(m.w.now, nodes)
+	m.planner.MarkAnnounced(m.w.now)
 }
 
 // refresh rewrites the leases.
@@ -123,37 +123,37 @@ func (m *member) refresh() {
 	for _, q := range m.w.names {
 		if slices.Contains(lost, m.leases[q]) {
 			m.w.printf("%s lost %s", m.name, q)
-			m.book.Want(q)
+			m.planner.Want(q)
 		}
 	}
 }
 
-func seen(r sinkapi.LiveEntry) placement.Row {
-	return placement.Row{Node: commit.HolderOf(r.Entry), Version: r.Version, Left: r.TTL}
+func toEntry(r sinkapi.LiveEntry) placement.Entry {
+	return placement.Entry{Node: commit.HolderOf(r.Entry), Version: r.Version, TTL: r.TTL}
 }
 
-// look reads the rows that are due from the applied state, which all nodes share here.
-func (m *member) look() (due []string) {
+// poll reads the rows that are due from the applied state, which all nodes share here.
+func (m *member) poll() (due []string) {
 	presence, err := m.w.kv.Prefix(m.w.t.Context(), commit.PresencePrefix("s"))
 	if err != nil {
 		m.w.t.Fatal(err)
 	}
-	var nodes []placement.Row
+	var nodes []placement.Entry
 	for _, r := range presence {
-		nodes = append(nodes, seen(r))
+		nodes = append(nodes, toEntry(r))
 	}
-	m.book.Nodes(m.w.now, nodes)
-	due = m.book.Due(m.w.now)
+	m.planner.ObserveNodes(m.w.now, nodes)
+	due = m.planner.Due(m.w.now)
 	for _, q := range due {
-		rows, err := m.w.kv.Entries(m.w.t.Context(), []string{commit.NewKeys("s", q).Lease()})
+		entries, err := m.w.kv.Entries(m.w.t.Context(), []string{commit.NewKeys("s", q).Lease()})
 		if err != nil {
 			m.w.t.Fatal(err)
 		}
-		row := placement.Row{}
-		if len(rows) == 1 {
-			row = seen(rows[0])
+		entry := placement.Entry{}
+		if len(entries) == 1 {
+			entry = toEntry(entries[0])
 		}
-		m.book.ObserveLease(m.w.now, q, row)
+		m.planner.ObserveLease(m.w.now, q, entry)
 	}
 	return due
 }
@@ -161,7 +161,7 @@ func (m *member) look() (due []string) {
 // step does what the book decides.
 func (m *member) step() {
 	w := m.w
-	for _, q := range m.book.Claims(w.now, m.size()) {
+	for _, q := range m.planner.Claims(w.now, m.size()) {
 		w.printf("%s claims %s", m.name, q)
 		c, err := m.leases[q].Acquire(w.t.Context(), true)
 		switch {
@@ -169,26 +169,26 @@ func (m *member) step() {
 			w.t.Fatal(err)
 		case !c.Held:
 			w.printf("%s lost the race for %s to %s", m.name, q, c.Holder)
-			m.book.Lost(w.now, q, c.Holder)
+			m.planner.ClaimLost(w.now, q, c.Holder)
 			continue
 		}
 		m.claims++
-		m.book.Drop(q)
+		m.planner.Drop(q)
 	}
-	if queue, holder, ok := m.book.Settled(w.now); ok {
+	if queue, holder, ok := m.planner.HandoffResult(w.now); ok {
 		w.printf("%s settled %s: %q has it", m.name, queue, holder)
 	}
-	if m.book.Excess(w.now, m.size()) {
-		var held []placement.Held
+	if m.planner.ShouldHandOff(w.now, m.size()) {
+		var held []placement.HeldQueue
 		for _, q := range m.holds() {
-			held = append(held, placement.Held{Queue: q, Buffered: m.buffered[q]})
+			held = append(held, placement.HeldQueue{Queue: q, Buffered: m.buffered[q]})
 		}
-		q := placement.Least(held)
+		q := placement.LeastBuffered(held)
 		w.printf("%s gives %s back", m.name, q)
-		m.book.Give(w.now, q)
+		m.planner.BeginHandoff(w.now, q)
 		m.release(q)
-		m.book.Given(w.now, q)
-		m.gaveBack++
+		m.planner.MarkReleased(w.now, q)
+		m.handoffs++
 	}
 }
 
@@ -203,7 +203,7 @@ func (m *member) release(queues ...string) {
 }
 
 // stop is a clean stop: it releases all queues and then deletes the presence row.
-func (w *world) stop(name string) {
+func (w *testCluster) stop(name string) {
 	m := w.nodes[name]
 	m.release(m.holds()...)
 	if err := m.presence.Leave(w.t.Context()); err != nil {
@@ -213,46 +213,46 @@ func (w *world) stop(name string) {
 }
 
 // kill ends a life without releasing anything.
-func (m *member) kill() { m.book = nil }
+func (m *member) kill() { m.planner = nil }
 
 // run lets all nodes run as sink does: beats and refreshes every third of a TTL, looks and
 // decisions every 50 ms.
-func (w *world) run(d time.Duration) {
+func (w *testCluster) run(d time.Duration) {
 	for end := w.now + d; w.now < end; w.now += 50 * time.Millisecond {
 		for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
 			m := w.nodes[name]
-			if m.book == nil {
+			if m.planner == nil {
 				continue
 			}
-			if w.now >= m.beats {
-				m.beats = w.now + w.ttl/3
-				m.beat()
+			if w.now >= m.nextHeartbeat {
+				m.nextHeartbeat = w.now + w.ttl/3
+				m.heartbeat()
 				m.refresh()
 			}
-			m.look()
+			m.poll()
 			m.step()
 		}
 	}
 }
 
 // until runs the nodes until cond holds, and fails after limit. It returns how long that took.
-func (w *world) until(limit time.Duration, what string, cond func() bool) time.Duration {
+func (w *testCluster) until(limit time.Duration, what string, cond func() bool) time.Duration {
 	w.t.Helper()
-	begun := w.now
+	start := w.now
 	for !cond() {
-		if w.now-begun > limit {
-			w.t.Fatalf("not within %v: %s; %s\n%s", limit, what, w.spread(), w.out.String())
+		if w.now-start > limit {
+			w.t.Fatalf("not within %v: %s; %s\n%s", limit, what, w.assignment(), w.out.String())
 		}
 		w.run(50 * time.Millisecond)
 	}
-	return w.now - begun
+	return w.now - start
 }
 
-// spread returns the number of queues that each live node holds.
-func (w *world) spread() string {
+// assignment returns the number of queues that each live node holds.
+func (w *testCluster) assignment() string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
-		if m := w.nodes[name]; m.book != nil {
+		if m := w.nodes[name]; m.planner != nil {
 			all = append(all, fmt.Sprintf("%s=%d", name, len(m.holds())))
 		}
 	}
@@ -260,7 +260,7 @@ func (w *world) spread() string {
 }
 
 // moves returns the number of claims so far.
-func (w *world) moves() (n int) {
+func (w *testCluster) moves() (n int) {
 	for _, m := range w.nodes {
 		n += m.claims
 	}
