@@ -61,7 +61,6 @@ type Options struct {
 	// another encoder redoes it
 	Latency  time.Duration
 	Finisher UploadFinder
-	Sort     func(record.Listing) []record.Append
 	// Known reports whether this binary can write the intent: as it is, with another encoder (then
 	// repinned differs), or not at all (then err is a whole sentence).
 	Known func(in sinkapi.Intent) (repinned sinkapi.Intent, err error)
@@ -252,7 +251,7 @@ func (b *IntentStage) intent(ctx context.Context, in sinkapi.Intent) error {
 	return nil
 }
 
-// list waits until this node has applied the intent, lists the window and sorts it.
+// list waits until this node has applied the intent, and lists the window.
 func (b *IntentStage) list(ctx context.Context, job *stages.Job) error {
 	wait := time.Millisecond
 	for {
@@ -262,7 +261,7 @@ func (b *IntentStage) list(ctx context.Context, job *stages.Job) error {
 				return errData("the log lists window %d up to %d, the intent says %d up to %d",
 					l.K, l.End, job.Intent.K, job.Intent.End)
 			}
-			job.Listing, job.Sorted = l, b.o.Sort(l)
+			job.Listing = l
 			return nil
 		}
 		if !errors.Is(err, sinkapi.ErrNoIntent) {

@@ -224,7 +224,7 @@ func (h *hangingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Resu
 // one runs one window that ends one microsecond after it starts.
 func (p *proc) one(t *testing.T) error {
 	o := commit.Options{
-		Ledger: p.ledger, Turns: commit.NewTurns(), Finisher: p.w, Sort: p.w.sort, Known: p.known,
+		Ledger: p.ledger, Turns: commit.NewTurns(), Finisher: p.w, Known: p.known,
 		Crash: func(string) {}, Slot: p.w,
 	}
 	w := stages.Window{K: p.pos.K + 1, Start: p.pos.At, KeyStart: p.pos.At, End: p.pos.At + 1}

@@ -35,7 +35,7 @@ func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 		adopt()
 		begin := func(ctx context.Context, end record.Micros) error {
 			o := commit.Options{
-				Ledger: p.ledger, Turns: commit.NewTurns(), Pins: p.pins, Finisher: w, Sort: w.sort, Known: p.known,
+				Ledger: p.ledger, Turns: commit.NewTurns(), Pins: p.pins, Finisher: w, Known: p.known,
 				Crash: func(string) {}, Slot: w,
 			}
 			win := stages.Window{K: 1, Start: p.pos.At, KeyStart: p.pos.At, End: end, Reason: stages.Size}

@@ -71,7 +71,6 @@ func (p *proc) window(t *testing.T, d *datadriven.TestData) (err error) {
 	}
 	o := commit.Options{
 		Ledger: p.ledger, Turns: commit.NewTurns(), Pins: p.pins, Latency: 20 * time.Second, Finisher: p.w,
-		Sort:  p.w.sort,
 		Known: p.known, Crash: at, Slot: p.w,
 	}
 	p.w.committed = func(c commit.Committed) { p.pos = commit.Position{K: c.Pointer.K, At: c.Pointer.End} }
@@ -121,7 +120,7 @@ func (p *proc) upload(job *stages.Job, at func(string), hold bool) *stages.Uploa
 	p.w.printf("PUT %s", manifest)
 	p.w.bucket[manifest] = true
 	at("after_upload")
-	return &stages.Uploaded{Job: job, Manifest: manifest, Records: int64(len(job.Sorted)), Bytes: 10}
+	return &stages.Uploaded{Job: job, Manifest: manifest, Records: int64(len(job.Listing.Appends)), Bytes: 10}
 }
 
 func manifestOf(job *stages.Job) string {
@@ -151,10 +150,9 @@ func (w *world) Committed(c commit.Committed) {
 	w.committed(c)
 }
 
-func (w *world) PreconditionLost(string)               { w.printf("event: precondition lost") }
-func (w *world) Waiting(_, step string, err error)     { w.printf("event: %s waits: %v", step, err) }
-func (w *world) Ignored(_, key string)                 { w.printf("event: %s ignored", key) }
-func (w *world) sort(l record.Listing) []record.Append { return l.Appends }
+func (w *world) PreconditionLost(string)           { w.printf("event: precondition lost") }
+func (w *world) Waiting(_, step string, err error) { w.printf("event: %s waits: %v", step, err) }
+func (w *world) Ignored(_, key string)             { w.printf("event: %s ignored", key) }
 
 // SafeTime and the methods below implement sinkapi.Log over the rows: an intent in the store counts
 // as applied.

@@ -2,10 +2,26 @@ package window
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
 	"queen/internal/record"
+	"queen/stages"
 )
+
+// SortStage is the pipeline stage that sets Job.Sorted from Job.Listing; see Sort.
+type SortStage struct{}
+
+// Do sorts the appends of a job, unless its objects are already uploaded, and emits the job.
+func (SortStage) Do(_ context.Context, job *stages.Job, emit func(*stages.Job) error) error {
+	if job.Finished == nil {
+		job.Sorted = Sort(job.Listing)
+	}
+	return emit(job)
+}
+
+// Drain does nothing, because the stage keeps no jobs.
+func (SortStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
 
 // Sort puts a listing in the order of the object: partition name as bytes, then stamp, then offset.
 // Two incarnations of one name are one partition here and interleave by stamp. Parts is sorted too,

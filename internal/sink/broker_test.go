@@ -15,8 +15,8 @@ import (
 	"queen/internal/testutil/committest"
 )
 
-// fakeBroker is an in-memory broker. Its log clock is the clock of the test, and it applies every push
-// at once.
+// fakeBroker is an in-memory broker. Its log clock is the clock of the test, and it applies every
+// push at once.
 type fakeBroker struct {
 	kv *committest.KV
 
@@ -82,8 +82,8 @@ func (m *fakeBroker) safe() record.Micros {
 	return m.clock
 }
 
-// advanceClock moves the log clock forward, as a leader does after its wall clock was set. Nothing else in
-// this broker uses that clock.
+// advanceClock moves the log clock forward, as a leader does after its wall clock was set. Nothing
+// else in this broker uses that clock.
 func (m *fakeBroker) advanceClock(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -138,7 +138,7 @@ func (m *fakeBroker) trim(queue string) {
 	q.appends = nil
 }
 
-// encrypt marks a queue as one whose payloads are sealed with a key.
+// encrypt marks a queue as one whose payloads are encrypted with a key.
 func (m *fakeBroker) encrypt(queue, key string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -236,8 +236,10 @@ func (m *fakeBroker) Headers(
 	}
 }
 
-// Positions returns the next offset of each partition at a stamp.
-func (m *fakeBroker) Positions(_ context.Context, id record.QueueID, at record.Micros) (out []sinkapi.Position, err error) {
+// Positions returns the next offset of each partition at a timestamp.
+func (m *fakeBroker) Positions(
+	_ context.Context, id record.QueueID, at record.Micros,
+) (out []sinkapi.Position, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := m.byID(id)
@@ -267,8 +269,8 @@ func (m *fakeBroker) Listing(_ context.Context, id record.QueueID, sink string, 
 	if in.From != nil {
 		start = *in.From
 	}
-	if row := m.kv.Get(keys.Committed()); row.Version != 0 {
-		p, err := sinkapi.ParsePointer(row.Value)
+	if entry := m.kv.Get(keys.Committed()); entry.Version != 0 {
+		p, err := sinkapi.ParsePointer(entry.Value)
 		if err != nil || p.K+1 != k || p.End != start {
 			return record.Listing{}, sinkapi.ErrNoIntent
 		}
@@ -288,7 +290,7 @@ func (m *fakeBroker) Listing(_ context.Context, id record.QueueID, sink string, 
 		l.MaxTS = a.h.TS
 		l.Records += int64(a.h.Count)
 		l.Weight += int64(a.h.Weight)
-		// An append is located by its stamp.
+		// An append is located by its timestamp.
 		l.Appends = append(l.Appends, record.Append{
 			Partition: part, Seg: uint32(uint64(a.h.TS) >> 32), Off: uint32(a.h.TS), Len: uint32(a.h.Weight),
 		})

@@ -2,81 +2,105 @@ package sink
 
 import (
 	"context"
+	"errors"
+	"sync"
 	"time"
+
+	"queen/internal/retry"
+	"queen/internal/sink/status"
+	"queen/upload"
 )
 
-// bucketPeriod is how often a bucket that answers is probed again (contract B8).
-const bucketPeriod = 60 * time.Second
+const (
+	probeInterval       = time.Minute // while the bucket is reachable (contract B8)
+	requestedProbeDelay = time.Second
+)
 
-// nudgedWait is how soon the bucket is probed after a queue's request has failed.
-const nudgedWait = time.Second
+// bucketMonitor probes the bucket and reports whether it is reachable.
+type bucketMonitor struct {
+	*env
+	client    *upload.Client
+	reporter  *status.Reporter
+	requested chan struct{}
 
-// probe asks the bucket once, and notes the answer.
-func (s *Sink) probe(ctx context.Context) bool {
-	err := s.client.Probe(ctx, s.cfg.Prefix)
-	if err != nil && ctx.Err() != nil {
-		return false
-	}
-	s.emit(nil, probed{err: err})
-	return err == nil
+	mu sync.Mutex
+	// responded is nil if the last probe got a response. Otherwise the next one that does closes
+	// it.
+	responded chan struct{}
 }
 
-// waitForBucket probes until the bucket answers, with waits that double from 1 s to 60 s. It
-// returns false when the sink stops first. No queue is claimed before the bucket answers.
-func (s *Sink) waitForBucket(ctx context.Context) bool {
-	for n := 0; !s.probe(ctx); n++ {
-		if s.stopping() || s.backoff.Wait(ctx, s.backoff.Delay(n)) != nil || s.stopping() {
+// waitForBucket probes until the bucket is reachable. It returns false if the sink stops first.
+func (m *bucketMonitor) waitForBucket(ctx context.Context) bool {
+	stopping := m.lifecycle.isStopping
+	for n := 0; !m.probe(ctx); n++ {
+		if stopping() || m.backoff.Wait(ctx, m.backoff.Delay(n)) != nil || stopping() {
 			return false
 		}
 	}
-	return !s.stopping()
+	return !stopping()
 }
 
-// nudge makes the next probe come soon: what failed for one queue may affect all of them, and then
-// status has to say so.
-func (s *Sink) nudge() {
-	select {
-	case s.nudged <- struct{}{}:
-	default:
-	}
-}
-
-// watchBucket probes the bucket periodically: more often while it does not answer, and soon after a
-// queue's request has failed, but at most once a second.
-func (s *Sink) watchBucket(ctx context.Context) {
-	for n := 0; ; {
-		wait := bucketPeriod
-		if n > 0 {
-			wait = s.backoff.Delay(n - 1)
+// run probes periodically until ctx ends, and more often while the bucket is unreachable.
+func (m *bucketMonitor) run(ctx context.Context) {
+	for failures := 0; ; {
+		delay := probeInterval
+		if failures > 0 {
+			delay = m.backoff.Delay(failures - 1)
 		}
-		if !s.untilProbe(ctx, wait) {
+		select {
+		case <-ctx.Done():
 			return
+		case <-time.After(delay):
+		case <-m.requested:
+			if retry.Sleep(ctx, min(delay, requestedProbeDelay)) != nil {
+				return
+			}
 		}
-		if s.probe(ctx) {
-			n = 0
+		if m.probe(ctx) {
+			failures = 0
 		} else {
-			n++
+			failures++
 		}
 	}
 }
 
-// untilProbe waits until the next probe is due. It returns false when ctx ends.
-func (s *Sink) untilProbe(ctx context.Context, wait time.Duration) bool {
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
+// requestProbe asks for a probe soon, because an error of one queue may affect all of them.
+func (m *bucketMonitor) requestProbe() { notify(m.requested) }
+
+func (m *bucketMonitor) probe(ctx context.Context) (reachable bool) {
+	err := m.client.Probe(ctx, m.cfg.Prefix)
+	if err != nil && ctx.Err() != nil {
 		return false
-	case <-s.nudged:
 	}
-	soon := time.NewTimer(min(wait, nudgedWait))
-	defer soon.Stop()
+	// After any response, even an error, an upload may still succeed.
+	s3Err, ok := errors.AsType[*upload.Error](err)
+	noResponse := ok && s3Err.Status == 0
+	m.mu.Lock()
+	switch {
+	case noResponse && m.responded == nil:
+		m.responded = make(chan struct{})
+	case !noResponse && m.responded != nil:
+		close(m.responded)
+		m.responded = nil
+	}
+	m.mu.Unlock()
+	m.reporter.Probed(err)
+	return err == nil
+}
+
+// waitUntilResponsive blocks while probes get no response. A window that held memory while it
+// waited for such a bucket would delay all other sinks.
+func (m *bucketMonitor) waitUntilResponsive(ctx context.Context) error {
+	m.mu.Lock()
+	responded := m.responded
+	m.mu.Unlock()
+	if responded == nil {
+		return nil
+	}
 	select {
-	case <-soon.C:
-		return true
+	case <-responded:
+		return nil
 	case <-ctx.Done():
-		return false
+		return context.Cause(ctx)
 	}
 }

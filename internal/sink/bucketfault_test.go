@@ -69,7 +69,7 @@ func TestBucketFaults(t *testing.T) {
 				worst, message, released := 0.0, false, false
 				for start := time.Now(); time.Since(start) < 2*time.Minute; elapse(50 * time.Millisecond) {
 					synctest.Wait()
-					lag, _ := l.queue("orders")["lagSeconds"].(float64)
+					lag, _ := lagOf(l.queue("orders"))
 					worst = max(worst, lag)
 					message = message || strings.Contains(statusErrors(l), f.says)
 					// A hanging request keeps its memory for a second attempt, since nobody waits
@@ -77,14 +77,14 @@ func TestBucketFaults(t *testing.T) {
 					released = released || message && (w.shared.budget.Used() == 0 || f.name == "hangs")
 				}
 				if worst < f.lag || !message || !released {
-					w.t.Errorf("lag up to %.0f s (want %v), said: %v, memory given back: %v; status: %s",
+					w.t.Errorf("lag up to %.0f s (want %v), reported: %v, memory released: %v; status: %s",
 						worst, f.lag, message, released, statusErrors(l))
 				}
 				w.s3.Unscript()
 				close(over)
 				stop()
 				w.waitFor(10*time.Minute, "the backlog", func() bool {
-					return w.complete(l, "orders") && l.report()["ok"] == true
+					return w.complete(l, "orders") && l.report().OK
 				})
 				w.checkExactlyOnce("orders")
 				l.stop()
@@ -98,5 +98,5 @@ func TestBucketFaults(t *testing.T) {
 
 // statusErrors returns the errors that status shows for the bucket and for the queue.
 func statusErrors(l *process) string {
-	return fmt.Sprint(l.report()["bucket"].(map[string]any)["error"], "; ", l.queue("orders")["lastError"])
+	return fmt.Sprint(l.report().Bucket.Error, "; ", l.queue("orders").LastError)
 }

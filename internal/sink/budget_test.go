@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"runtime"
@@ -37,21 +38,15 @@ func (w *fixture) pushSteadily(queues ...string) (stop func()) {
 
 // complete reports whether status shows each queue as complete beyond its last record.
 func (w *fixture) complete(l *process, queues ...string) bool {
-	for _, q := range l.s.all() {
-		if !slices.Contains(queues, q.name) {
-			continue
-		}
-		q.status.mu.Lock()
-		through := q.status.through
-		q.status.mu.Unlock()
-		if through <= w.broker.last(q.name) {
+	for _, q := range l.report().Queues {
+		if slices.Contains(queues, q.Name) && string(q.CompleteThrough) <= w.broker.last(q.Name).ISO() {
 			return false
 		}
 	}
 	return true
 }
 
-// A bucket that never answers does not hold up a healthy one, although they share memory for only
+// A bucket that never responds does not hold up a healthy one, although they share memory for only
 // one window. For ten minutes the healthy bucket's queue stays less than two windows behind, and in
 // the end no memory is charged.
 func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
@@ -87,7 +82,7 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 				worst, k, healthy := 0.0, d.k("q0"), h.k("orders")
 				for start := time.Now(); time.Since(start) < 10*time.Minute; elapse(250 * time.Millisecond) {
 					synctest.Wait()
-					lag, known := h.queue("orders")["lagSeconds"].(float64)
+					lag, known := lagOf(h.queue("orders"))
 					if !known {
 						t.Fatalf("the healthy queue shows no lag: %v", h.queue("orders"))
 					}
@@ -99,7 +94,7 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 				if n := h.k("orders") - healthy; n < 3 { // one in each two spans
 					t.Errorf("the healthy queue committed %d windows in ten minutes", n)
 				}
-				if lag, _ := d.queue("q0")["lagSeconds"].(float64); lag < 500 || d.k("q0") > k+1 {
+				if lag, _ := lagOf(d.queue("q0")); lag < 500 || d.k("q0") > k+1 {
 					t.Errorf("the hole lets windows through: lag %v, k %d", lag, d.k("q0"))
 				}
 				stopDead()
@@ -133,23 +128,23 @@ func TestManyQueuesAtOnce(t *testing.T) {
 			names = append(names, fmt.Sprintf("q%04d", i))
 			w.broker.push(names[i], "p", 1)
 		}
-		w.s3.Script(fakes3.Rule{Op: "put", Delay: time.Second}) // so that passes overlap
+		w.s3.Script(fakes3.Rule{Op: "put", Delay: time.Second}) // so that pipeline runs overlap
 		base := runtime.NumGoroutine()
 		l := w.start(func(c *config.Sink) { c.Queues, c.MemoryBytes = names, 512<<20 })
-		peak, passes := 0, 0
+		peak, pipelines := 0, 0
 		for start := time.Now(); time.Since(start) < 8*time.Second; elapse(100 * time.Millisecond) {
 			peak = max(peak, runtime.NumGoroutine()-base)
 		}
 		synctest.Wait()
-		if row := l.queue(names[n-1]); w.runningPipelines(l) != 0 || row["bufferedBytes"] == int64(0) || row["state"] != "filling" {
-			t.Errorf("while all fill: %d passes, row %v", w.runningPipelines(l), row)
+		if st := l.queue(names[n-1]); w.runningPipelines(l) != 0 || st.BufferedBytes == 0 || st.State != "filling" {
+			t.Errorf("while all fill: %d pipeline runs, entry %v", w.runningPipelines(l), st)
 		}
 		w.waitFor(10*time.Minute, "all", func() bool {
-			peak, passes = max(peak, runtime.NumGoroutine()-base), max(passes, w.runningPipelines(l))
+			peak, pipelines = max(peak, runtime.NumGoroutine()-base), max(pipelines, w.runningPipelines(l))
 			return w.logged("window committed") == n
 		})
-		if passes > mostLive || passes < mostLive/2 || peak > 20*mostLive {
-			t.Errorf("%d passes and %d goroutines at once", passes, peak)
+		if pipelines > maxWorkers || pipelines < maxWorkers/2 || peak > 20*maxWorkers {
+			t.Errorf("%d pipeline runs and %d goroutines at once", pipelines, peak)
 		}
 		for _, name := range names[:3] {
 			w.checkExactlyOnce(name)
@@ -164,11 +159,11 @@ func TestManyQueuesAtOnce(t *testing.T) {
 	})
 }
 
-// Queues with long backlogs go back in line after each turn. Otherwise the queues behind them would
-// never be claimed and written.
+// Queues with long backlogs yield their worker after each turn. Otherwise the queues behind them
+// would never be claimed and written.
 func TestBacklogsTakeTurns(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		const n = mostLive + 10
+		const n = maxWorkers + 10
 		var names []string
 		for i := range n {
 			names = append(names, fmt.Sprintf("q%02d", i))
@@ -177,19 +172,18 @@ func TestBacklogsTakeTurns(t *testing.T) {
 			}
 		}
 		hold := make(chan struct{})
-		// until every queue is live or in line: a queue that is alone need not make way
+		// until every queue is running or queued: a queue that is alone need not yield
 		w.s3.Script(fakes3.Rule{Op: "put", Hold: hold})
 		l := w.start(func(c *config.Sink) { c.Queues, c.TargetBytes = names, 4<<10 })
 		w.waitFor(30*time.Second, "a line", func() bool {
-			l.s.mu.Lock()
-			defer l.s.mu.Unlock()
-			return l.s.crew.live == mostLive && len(l.s.crew.line) == n-mostLive
+			return l.s.pool.Workers() == maxWorkers && l.s.pool.Queued() == n-maxWorkers
 		})
 		w.s3.Unscript()
 		close(hold)
 		w.waitFor(5*time.Minute, "all", func() bool { return w.complete(l, names...) })
 		// A turn is two windows at most: the committed one, and the next one if it was cut already.
-		// A row that has just adopted gives up one turn, so the others have two before its first.
+		// A runner that has just recovered gives up one turn, so the others have two before its
+		// first.
 		const ahead = 2 * 2
 		firsts, peak := 0, map[string]int{}
 		for line := range strings.Lines(w.logs.String()) {
@@ -214,7 +208,7 @@ func TestBacklogsTakeTurns(t *testing.T) {
 	})
 }
 
-// A drain asks a bucket again that did not answer when the drain began.
+// A drain asks a bucket again that did not respond when the drain began.
 func TestDrainWaitsForUnresponsiveBucket(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -225,11 +219,11 @@ func TestDrainWaitsForUnresponsiveBucket(t *testing.T) {
 		for range 900 {
 			w.broker.push("orders", "p", 10)
 		}
-		w.waitFor(20*time.Minute, "waits for a mute bucket", func() bool {
-			l.s.bucket.mu.Lock()
-			mute := l.s.bucket.mute != nil
-			l.s.bucket.mu.Unlock()
-			return mute && l.queue("orders")["state"] == "intent"
+		w.waitFor(20*time.Minute, "waits for an unresponsive bucket", func() bool {
+			l.s.output.bucket.mu.Lock()
+			unresponsive := l.s.output.bucket.responded != nil
+			l.s.output.bucket.mu.Unlock()
+			return unresponsive && l.queue("orders").State == "intent"
 		})
 		go func() {
 			elapse(3 * time.Second)
@@ -245,37 +239,42 @@ func TestDrainWaitsForUnresponsiveBucket(t *testing.T) {
 	})
 }
 
-// A row that loses its lease between two passes does not rest as if it still held it, and a sink
-// that has ended starts no row.
+// A runner that loses its lease between two pipeline runs does not go idle as if it still held it,
+// and a sink that has ended starts no runner.
 func TestLeaseLostBetweenPasses(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 && w.runningPipelines(l) == 0 })
-		q := l.s.all()[0]
+		q := l.s.queues.all()[0]
 		q.mu.Lock()
-		q.activity = live // as between the end of a pass and the next look
-		a := q.adopted
+		q.task.Begin() // as between the end of a pipeline run and the next attempt
+		a := q.cursor
 		q.mu.Unlock()
-		q.lostLease(errors.New("lost"))
+		q.onLeaseLost(errors.New("lost"))
 		if q.markIdle(a) {
-			t.Error("the row rests without a lease")
+			t.Error("the runner goes idle without a lease")
 		}
 		q.mu.Lock()
-		q.activity = idle
-		q.start()
+		q.task.Idle()
+		q.task.Start()
 		q.mu.Unlock()
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
 		l.stop()
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		q.activity = sleeping
-		if _, ok := l.s.schedule(q); ok {
-			t.Error("a sink that is over starts a row")
+		task := l.s.pool.NewTask("late", noopJob{}, &q.mu)
+		if task.Start(); task.Active() {
+			t.Error("a sink that is over starts a runner")
 		}
 	})
 }
+
+type noopJob struct{}
+
+func (noopJob) Run(context.Context) {}
+func (noopJob) Runnable() bool      { return true }
 
 // A queue whose window keeps failing has no goroutine and no memory while it waits for the next
 // attempt.
@@ -285,14 +284,12 @@ func TestFailingQueueHoldsNoWorkerOrMemory(t *testing.T) {
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 503, Code: "SlowDown"})
 		l := w.start(nil)
 		w.waitFor(5*time.Minute, "waits", func() bool {
-			q := l.s.all()[0]
+			q := l.s.queues.all()[0]
 			q.mu.Lock()
 			defer q.mu.Unlock()
-			return q.activity == sleeping && q.failures > 2
+			return !q.task.Active() && q.retries.failures > 2
 		})
-		l.s.mu.Lock()
-		busy := l.s.crew.live
-		l.s.mu.Unlock()
+		busy := l.s.pool.Workers()
 		if busy != 0 || l.s.shared.budget.Used() != 0 {
 			t.Errorf("%d goroutines, %d bytes are charged", busy, l.s.shared.budget.Used())
 		}

@@ -7,66 +7,67 @@ import (
 
 	"queen/commit"
 	"queen/encode"
+	"queen/internal/config"
+	"queen/internal/record"
+	"queen/internal/retry"
 	"queen/upload"
 )
 
-// A checkpoint is an object beside the manifests that says where each partition continues after a
-// window. Queen never reads one: a queue's position is its pointer's tEnd. Checkpoints are for
-// moving to another mirror, and for programs that continue in the log where the lake ends.
+// checkpointAttempts is how often a checkpoint is tried before it is skipped.
+const checkpointAttempts = 3
 
-// A checkpoint that cannot be written is retried, with waits that double from the first one, and
-// then skipped.
-const (
-	checkpointAttempts = 3
-	checkpointWait     = time.Second
-)
+// checkpointer writes checkpoints: objects next to the manifests that give the next offset of each
+// partition after a window. Queen never reads them. They are for migrating to another mirror, and
+// for programs that continue in the log where the lake ends.
+type checkpointer struct {
+	out    *queueOutput
+	queue  record.QueueID
+	memory *reservation
+}
 
-// checkpointDue reports whether a window has a checkpoint.
-func (s *Sink) checkpointDue(k uint64) bool { return k%uint64(max(1, s.cfg.CheckpointEvery)) == 0 }
+// checkpointDue reports whether window k gets a checkpoint.
+func checkpointDue(cfg *config.Sink, k uint64) bool {
+	return k%uint64(max(1, cfg.CheckpointEvery)) == 0
+}
 
-// checkpointing returns what runs after the commit of a window: it writes the checkpoint if one is
-// due. It uses the memory of that window, before the next one begins, and gives it back while it
-// waits. If it fails, the window stays committed.
-func (q *queueRunner) checkpointing(slot *reservation) func(ctx context.Context, c commit.Committed) {
-	return func(ctx context.Context, c commit.Committed) {
-		if !q.s.checkpointDue(c.Pointer.K) {
-			return
+// afterCommit writes the checkpoint of a window if one is due. It uses the window's memory, and
+// releases that between attempts. If it fails, the window stays committed.
+func (c checkpointer) afterCommit(ctx context.Context, w commit.Committed) {
+	if !checkpointDue(c.out.cfg, w.Pointer.K) {
+		return
+	}
+	backoff := retry.Backoff{First: time.Second, Max: time.Minute}
+	positions, err := c.write(ctx, w)
+	for n := 0; n < checkpointAttempts-1 && err != nil && ctx.Err() == nil; n++ {
+		c.memory.Give()
+		c.out.bucket.requestProbe()
+		if c.out.backoff.Wait(ctx, backoff.Delay(n)) != nil || c.memory.reacquire(ctx) != nil {
+			return // the runner reports why the pipeline was cancelled
 		}
-		positions, err := q.tryCheckpoint(ctx, c)
-		for n := 1; n < checkpointAttempts && err != nil && ctx.Err() == nil; n++ {
-			slot.Give()
-			q.s.nudge()
-			if q.s.backoff.Wait(ctx, checkpointWait<<(n-1)) != nil || slot.retake(ctx) != nil {
-				return // why the pass was cut off is reported elsewhere
-			}
-			positions, err = q.tryCheckpoint(ctx, c)
-		}
-		switch {
-		case err == nil:
-			q.s.emit(q, checkpointWritten{k: c.Pointer.K, positions: positions})
-		case ctx.Err() == nil:
-			q.s.emit(q, checkpointFailed{k: c.Pointer.K, err: err})
-		}
+		positions, err = c.write(ctx, w)
+	}
+	switch {
+	case err == nil:
+		c.out.status.CheckpointWritten(w.Pointer.K, positions)
+	case ctx.Err() == nil:
+		c.out.status.CheckpointFailed(w.Pointer.K, err)
 	}
 }
 
-// tryCheckpoint writes the checkpoint of a window and returns how many positions are in it.
-func (q *queueRunner) tryCheckpoint(ctx context.Context, c commit.Committed) (n int, err error) {
-	q.mu.Lock()
-	id := q.adopted.info.ID
-	q.mu.Unlock()
-	positions, err := q.s.o.Log.Positions(ctx, id, c.Pointer.End)
+// write uploads the checkpoint of a window and returns the number of positions in it.
+func (c checkpointer) write(ctx context.Context, w commit.Committed) (int, error) {
+	positions, err := c.out.log.Positions(ctx, c.queue, w.Pointer.End)
 	if err != nil {
 		return 0, err
 	}
-	key := upload.CheckpointKey(c.Intent.Prefix, q.s.cfg.Tenant, q.name, c.Pointer.K)
-	out := upload.NewSidecar(q.s.uploadOptions(q.client()), key, encode.CheckpointType)
-	defer out.Abort(ctx)
-	write := writerFunc(func(p []byte) (int, error) { return len(p), out.Write(ctx, p) })
-	if err := q.s.shared.formats.Checkpoint(write, c.Pointer.K, c.Pointer.End, positions); err != nil {
+	key := upload.CheckpointKey(w.Intent.Prefix, c.out.cfg.Tenant, c.out.name, w.Pointer.K)
+	object := upload.NewSidecar(c.out.uploadOptions(), key, encode.CheckpointType)
+	defer object.Abort(ctx)
+	writer := writerFunc(func(p []byte) (int, error) { return len(p), object.Write(ctx, p) })
+	if err := c.out.shared.formats.Checkpoint(writer, w.Pointer.K, w.Pointer.End, positions); err != nil {
 		return 0, fmt.Errorf("write %s: %w", key, err)
 	}
-	return len(positions), out.Finish(ctx)
+	return len(positions), object.Finish(ctx)
 }
 
 type writerFunc func(p []byte) (int, error)

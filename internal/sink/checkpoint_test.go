@@ -121,7 +121,7 @@ func TestCheckpoints(t *testing.T) {
 	})
 }
 
-// A checkpoint that the store refuses is tried three times and logged as one warning. Its window
+// A checkpoint that the store rejects is tried three times and logged as one warning. Its window
 // stays committed, and the age metric shows the gap.
 func TestCheckpointNotWritten(t *testing.T) {
 	withFixture(t, func(w *fixture) {
@@ -139,8 +139,8 @@ func TestCheckpointNotWritten(t *testing.T) {
 			t.Errorf("%d requests, %d warnings, age %s\n%s",
 				puts, w.logged("checkpoint not written; "), w.age(l), w.logs.String())
 		}
-		if row := l.queue("orders"); row["state"] == stateFailed || row["lastError"] != nil {
-			t.Errorf("the queue failed for it: %v", row)
+		if st := l.queue("orders"); st.State == "failed" || st.LastError != nil {
+			t.Errorf("the queue failed for it: %v", st)
 		}
 		w.windows(l, 4)
 		if w.checkpoint("orders", 4) == "" || w.age(l) != "0" {

@@ -23,11 +23,11 @@ type scenario struct {
 	change     func(*config.Sink)
 	cfg        *config.Sink
 	maxAppends int64         // maximum number of appends in a window
-	backlogEnd record.Micros // the ceiling when the first sink started: what lies below is backlog
+	backlogEnd record.Micros // the watermark when the first sink started: what lies below is backlog
 
 	mu       sync.Mutex
 	wrote    map[uint64]record.Micros // ends of the intents, by window
-	problems []string                 // faults: intents that end above safeTime - guard, or that changed their end
+	problems []string                 // intents that end above safeTime - guard, or that changed their end
 }
 
 func newScenario(w *fixture, seed uint64) *scenario {
@@ -65,7 +65,8 @@ func (s *scenario) intent(value []byte) {
 			in.K, in.End, limit, err))
 	}
 	if end, ok := s.wrote[in.K]; ok && end != in.End {
-		s.problems = append(s.problems, fmt.Sprintf("window %d ended at %d, and was begun again with %d", in.K, end, in.End))
+		s.problems = append(s.problems, fmt.Sprintf("window %d ended at %d, and was begun again with %d",
+			in.K, end, in.End))
 	}
 	s.wrote[in.K] = in.End
 }
@@ -96,7 +97,7 @@ func (s *scenario) run() {
 	elapse(time.Millisecond)
 	s.backlogEnd = s.broker.SafeTime().Add(-s.cfg.SafeGuard)
 	l := s.start(s.change)
-	s.maxAppends = l.s.rules(3).MaxAppends
+	s.maxAppends = l.s.output.rules(3).MaxAppends
 	for range 10 + s.rng.IntN(10) {
 		switch s.rng.IntN(6) {
 		case 0:
@@ -112,7 +113,7 @@ func (s *scenario) run() {
 			s.pause()
 		}
 	}
-	for n := 0; !s.complete(l, "orders") || s.runningPipelines(l) > 0 || l.queue("orders")["bufferedBytes"] != int64(0); n++ {
+	for n := 0; !s.complete(l, "orders") || s.runningPipelines(l) > 0 || l.queue("orders").BufferedBytes != 0; n++ {
 		if elapse(10 * time.Second); n > 1000 {
 			s.t.Fatalf("the rest is never written: %v", l.queue("orders"))
 		}
@@ -166,7 +167,7 @@ func (s *scenario) checkWindows() (n int) {
 	return n
 }
 
-// unitOf returns the start of the hour or day of a stamp.
+// unitOf returns the start of the hour or day of a timestamp.
 func unitOf(align string, ts record.Micros) record.Micros {
 	switch align {
 	case "hour":
@@ -178,8 +179,8 @@ func unitOf(align string, ts record.Micros) record.Micros {
 }
 
 // The rules for closing windows hold in random histories (contract S5, B7): no window ends above
-// safeTime - guard or crosses an hour or a day, windows tile over whole stamps, none is empty, each
-// record is in one, and age never cuts a backlog.
+// safeTime - guard or crosses an hour or a day, windows tile over whole timestamps, none is empty,
+// each record is in one, and age never cuts a backlog.
 func TestClosingRulesHoldInRandomHistories(t *testing.T) {
 	windows, seasons := 0, rounds.Of(16, 3)
 	for seed := range uint64(seasons) {
@@ -197,11 +198,11 @@ func TestClosingRulesHoldInRandomHistories(t *testing.T) {
 	}
 	t.Logf("%d windows", windows)
 	if windows < 60*seasons {
-		t.Error("these are few")
+		t.Error("too few windows")
 	}
 }
 
-// B7: an old backlog becomes one window up to the ceiling, even when it is longer than one read.
+// B7: an old backlog becomes one window up to the watermark, even when it is longer than one read.
 // Otherwise each read would make a tiny window.
 func TestBacklogIsOneWindow(t *testing.T) {
 	withFixture(t, func(w *fixture) {
@@ -213,7 +214,7 @@ func TestBacklogIsOneWindow(t *testing.T) {
 		}
 		l := w.start(func(c *config.Sink) { c.TargetBytes, c.MaxWindow = 1<<30, time.Minute })
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") > 0 })
-		if k, n := l.k("orders"), l.queue("orders")["records"]; k != 1 || n != int64(13_000) {
+		if k, n := l.k("orders"), l.queue("orders").Records; k != 1 || n != int64(13_000) {
 			t.Errorf("after window %d the lake has %d records, want 13000 in one", k, n)
 		}
 		l.stop()
@@ -221,7 +222,7 @@ func TestBacklogIsOneWindow(t *testing.T) {
 }
 
 // Memory pressure closes only the window whose list would take half of the memory, at a whole
-// stamp. Closing another queue's window would free nothing.
+// timestamp. Closing another queue's window would free nothing.
 func TestPressureClosesOneQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		small := func(c *config.Sink) {
@@ -238,8 +239,8 @@ func TestPressureClosesOneQueue(t *testing.T) {
 		l := w.start(small)
 		w.waitFor(time.Minute, "two windows", func() bool { return l.k("large") == 2 && w.runningPipelines(l) == 0 })
 		for _, q := range []string{"orders", "other"} {
-			if row := l.queue(q); row["k"] != uint64(0) || row["bufferedBytes"] == int64(0) {
-				t.Errorf("row %v", row)
+			if st := l.queue(q); st.K != 0 || st.BufferedBytes == 0 {
+				t.Errorf("status %+v", st)
 			}
 		}
 		if n := w.logged("memory budget reached: closing this queue's window early"); n != 2 ||
@@ -250,7 +251,8 @@ func TestPressureClosesOneQueue(t *testing.T) {
 	})
 }
 
-// The list of a window fits the memory even when the queue got its partitions after it was adopted.
+// The list of a window fits the memory even when the queue got its partitions after it was
+// recovered.
 func TestPressureOfNewPartitions(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 1)
@@ -260,16 +262,16 @@ func TestPressureOfNewPartitions(t *testing.T) {
 		for i := range partitions {
 			w.broker.push("orders", fmt.Sprint(i), 1)
 		}
-		w.waitFor(time.Minute, "counted", func() bool { return l.queue("orders")["partitions"] == partitions+1 })
-		peak := l.s.need.maxAppends(partitions+1, "merged")
+		w.waitFor(time.Minute, "counted", func() bool { return l.queue("orders").Partitions == partitions+1 })
+		peak := l.s.output.plan.maxAppends(partitions+1, "merged")
 		for i := range partitions {
 			w.broker.push("orders", fmt.Sprint(i), 1)
 		}
 		w.waitFor(time.Minute, "a window", func() bool { return l.k("orders") > 0 })
 		elapse(10 * time.Second)
-		q := l.s.all()[0]
+		q := l.s.queues.all()[0]
 		q.mu.Lock()
-		if open := q.adopted.cutter.Status().Appends; open >= peak {
+		if open := q.cursor.cutter.Status().Appends; open >= peak {
 			t.Errorf("the open window has %d appends, %d fit", open, peak)
 		}
 		q.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"queen/internal/config"
+	"queen/internal/sink/status"
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
@@ -32,7 +33,8 @@ func (w *fixture) node(n int, queues []string, change func(*config.Sink)) *proce
 	})
 }
 
-// pushPeriodically pushes a record into each queue at once and then every 500 ms, until stop is called.
+// pushPeriodically pushes a record into each queue at once and then every 500 ms, until stop is
+// called.
 func (w *fixture) pushPeriodically(queues []string) (stop func()) {
 	for _, q := range queues {
 		w.broker.push(q, "p", 1)
@@ -56,9 +58,9 @@ func (w *fixture) pushPeriodically(queues []string) (stop func()) {
 	return func() { close(done); <-ended }
 }
 
-func placementOf(l *process) map[string]any { return l.report()["placement"].(map[string]any) }
+func placementOf(l *process) status.Placement { return l.report().Placement }
 
-func held(l *process) int { return placementOf(l)["held"].(int) }
+func held(l *process) int { return placementOf(l).Held }
 
 func holds(n ...int) func(...*process) func() bool {
 	return func(procs ...*process) func() bool {
@@ -116,10 +118,10 @@ func TestQueuesMoveWhenNodesComeAndGo(t *testing.T) {
 		for _, q := range queues {
 			owners, others := 0, 0
 			for i, l := range []*process{a, b, c} {
-				if row := l.queue(q); row["ownedHere"] == true {
+				if st := l.queue(q); st.OwnedHere {
 					owners++
-				} else if row["state"] == "held" && row["heldBy"] != nil && row["heldBy"] != fmt.Sprintf("node-%d@h",
-					i+1) {
+				} else if st.State == "held" && st.HeldBy != "" &&
+					string(st.HeldBy) != fmt.Sprintf("node-%d@h", i+1) {
 					others++
 				}
 			}
@@ -127,7 +129,7 @@ func TestQueuesMoveWhenNodesComeAndGo(t *testing.T) {
 				t.Errorf("%s: %d owners, %d who know them", q, owners, others)
 			}
 		}
-		if got := fmt.Sprint(placementOf(a)); got != "map[givingBack:<nil> held:2 nodes:3 queues:6 share:2]" {
+		if got := placementOf(a); got != (status.Placement{Held: 2, Nodes: 3, Queues: 6, Share: 2}) {
 			t.Error(got)
 		}
 		w.checkStable(3*ttl, a, b, c)
@@ -189,12 +191,12 @@ func TestNodeAboveItsShareHandsOffAQueue(t *testing.T) {
 		elapse(5 * time.Second)
 		b := w.node(2, queues, change)
 		w.waitFor(ttl+time.Second, "released", func() bool {
-			return a.queue("q1")["state"] == "released" || a.queue("q1")["state"] == "held"
+			return a.queue("q1").State == "released" || a.queue("q1").State == "held"
 		})
 		w.waitFor(2*time.Second, "one each", holds(1, 1)(a, b))
 		w.waitFor(time.Second, "known", hasState(a, "q1", "held"))
-		if row := a.queue("q1"); row["heldBy"] != "node-2@h" || row["k"] != uint64(1) || a.k("q2") != 0 {
-			t.Errorf("row %v, other %v", row, a.queue("q2"))
+		if st := a.queue("q1"); st.HeldBy != "node-2@h" || st.K != 1 || a.k("q2") != 0 {
+			t.Errorf("status %+v, other %v", st, a.queue("q2"))
 		}
 		for line, n := range map[string]int{
 			`"held":2,"share":1,"nodes":2,"queues":2,"message":"this node holds more than its share: giving one queue back"`: 1,
@@ -206,7 +208,7 @@ func TestNodeAboveItsShareHandsOffAQueue(t *testing.T) {
 				t.Errorf("%d times %s\n%s", w.logged(line), line, w.logs.String())
 			}
 		}
-		w.waitFor(time.Second, "over", func() bool { return placementOf(a)["givingBack"] == nil })
+		w.waitFor(time.Second, "over", func() bool { return placementOf(a).GivingBack == "" })
 		w.checkStable(3*ttl, a, b)
 		b.stop()
 		a.stop()
@@ -215,7 +217,7 @@ func TestNodeAboveItsShareHandsOffAQueue(t *testing.T) {
 	})
 }
 
-// A queue whose uploads fail is given back after the grace all the same, and the next owner redoes
+// A queue whose uploads fail is released after the grace anyway, and the next owner redoes
 // its window.
 func TestHandoffAbandonsWindowAfterGracePeriod(t *testing.T) {
 	withFixture(t, func(w *fixture) {
@@ -240,9 +242,9 @@ func TestHandoffAbandonsWindowAfterGracePeriod(t *testing.T) {
 			elapse(time.Second)
 			b := w.node(2, queues, grace)
 			w.waitFor(ttl+23*time.Second, name+": released", func() bool {
-				return held(a) == 1 && b.queue("q1")["ownedHere"] == true
+				return held(a) == 1 && b.queue("q1").OwnedHere
 			})
-			w.waitFor(time.Second, "to be redone", func() bool { return b.queue("q1")["redo"] == true })
+			w.waitFor(time.Second, "to be redone", func() bool { return b.queue("q1").Redo })
 			w.checkStable(3*ttl, a, b)
 			w.s3.Unscript()
 			w.waitFor(3*time.Minute, "the window", func() bool { return b.k("q1") > a.k("q1") })
@@ -255,8 +257,8 @@ func TestHandoffAbandonsWindowAfterGracePeriod(t *testing.T) {
 }
 
 // An owner that is paused during an upload, together with its clock, cannot know that its lease has
-// expired. Another node takes the queue and writes this window and the next. When the first goes
-// on, its late PUT has the same bytes, and its pointer is refused.
+// expired. Another node takes the queue and writes this window and the next. When the first
+// continues, its late PUT has the same bytes, and its pointer is rejected.
 func TestPausedOwnerIsFenced(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := []string{"orders"}
@@ -285,8 +287,8 @@ func TestPausedOwnerIsFenced(t *testing.T) {
 			}
 		}
 		elapse(ttl - time.Second)
-		if row := a.queue("orders"); row["state"] != "fenced" || row["heldBy"] != "node-2@h" {
-			t.Errorf("within a time to live: %v", row)
+		if st := a.queue("orders"); st.State != "fenced" || st.HeldBy != "node-2@h" {
+			t.Errorf("within a TTL: %v", st)
 		}
 		w.broker.kv.Script(nil)
 		w.waitFor(2*time.Second, "held", hasState(a, "orders", "held"))
@@ -294,7 +296,7 @@ func TestPausedOwnerIsFenced(t *testing.T) {
 	})
 }
 
-// A paused owner whose clock goes on, as after SIGSTOP, sends nothing more once its lease has
+// A paused owner whose clock continues, as after SIGSTOP, sends nothing more once its lease has
 // expired.
 func TestPausedOwnerSendsNothing(t *testing.T) {
 	withFixture(t, func(w *fixture) {
@@ -320,7 +322,7 @@ func TestPausedOwnerSendsNothing(t *testing.T) {
 		w.broker.kv.Script(nil)
 		w.waitFor(ttl, "noticed", hasState(a, "orders", "fenced", "held"))
 		if n := sends() - before; n != 0 {
-			t.Errorf("%d requests after the lease's time to live", n)
+			t.Errorf("%d requests after the lease's TTL", n)
 		}
 		if n := w.s3.OpenUploads(); n != 0 {
 			t.Errorf("%d uploads are left open", n)
@@ -330,7 +332,7 @@ func TestPausedOwnerSendsNothing(t *testing.T) {
 }
 
 // failRefreshes makes the lease refreshes of a node fail. Otherwise a refresh could come first when
-// the node goes on, and report the lost lease.
+// the node continues, and report the lost lease.
 func (w *fixture) failRefreshes(node int) {
 	name := fmt.Sprintf("node-%d@h", node)
 	w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
@@ -363,7 +365,7 @@ func TestFirstBatchesFail(t *testing.T) {
 }
 
 // Nodes are killed, stopped, paused and restarted at random while records come. No record is lost
-// or doubled, and no key has two contents.
+// or duplicated, and no key has two contents.
 func TestClusterSurvivesRandomFaults(t *testing.T) {
 	for seed := range uint64(rounds.Of(4, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

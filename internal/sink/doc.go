@@ -1,20 +1,14 @@
-// Package sink mirrors queues to a bucket. Start with queue.go: it has the pipeline of one queue,
-// top to bottom, and what happens when a pass ends.
+// Package sink mirrors queues to a bucket. Start with pipeline.go, which shows how records get from
+// the log to the lake. The other files decide when and on which node that pipeline runs:
 //
-//	queue.go    the pipeline of a queue, its goroutine, its retries
-//	activity.go what its row is doing: idle, live, sleeping, forgotten
-//	claim.go    from a name to a queue that this node owns: look, keys, lease, rows, start
-//	sink.go     the whole sink: New, Run, Drain
-//	place.go    the other nodes: presence, whose turn it is to claim a queue (package placement decides)
-//	give.go     giving a queue back, so that another node takes it
-//	leases.go   refreshing all leases at once, and ending passes whose lease is gone
-//	supervise.go what happens when a fault of the sink itself ends it
-//	slots.go    how many windows are written at once, and how many encoded
-//	drain.go    the shutdown: which windows are finished and which are cut off, and the release of the leases
-//	bucket.go   the probe of the bucket
-//	events.go   the events; log.go, metrics.go and status.go listen to them
+//	sink.go, drain.go    start and stop everything; supervisor.go restarts it after a panic
+//	runner.go            the loop of one queue: claim, recover, run the pipeline, retry (retry.go)
+//	ownership.go         the state machine of who owns a queue; placer.go balances queues over nodes
+//	cursor.go            a queue's committed position and its open window
+//	output.go, memory.go how windows are written, and how much memory that takes
+//	scheduler/           runs many queues on few goroutines
+//	placement/           the rules for claiming and handing off queues
+//	status/              GET /status, health, metrics and log lines
 //
-// The sink is not the broker: it sees the broker through the four interfaces of package stages, and
-// never imports it. How windows are cut, encoded, uploaded and committed is up to packages window,
-// encode, upload and commit. Read queue.go, then package commit.
+// The sink sees the broker only through package sinkapi.
 package sink

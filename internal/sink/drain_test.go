@@ -13,8 +13,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// A drain finishes a window of a MiB and leaves a small young one to the next life. Nothing is lost
-// either way.
+// A drain finishes a window of a MiB and leaves a small young one to the next process. Nothing is
+// lost either way.
 func TestDrainFinishesOnlyLargeWindows(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -33,8 +33,8 @@ func TestDrainFinishesOnlyLargeWindows(t *testing.T) {
 				if k := l.k("orders"); k != c.windows {
 					t.Errorf("k = %d after the drain, want %d", k, c.windows)
 				}
-				if row := l.queue("orders"); row["state"] != "drained" || row["ownedHere"] != false {
-					t.Errorf("row %v", row)
+				if st := l.queue("orders"); st.State != "drained" || st.OwnedHere {
+					t.Errorf("status %+v", st)
 				}
 				if line := fmt.Sprintf(`"aged":false,"closing":%t,"state":"filling","message":"shutting down: stopping the reads"`, c.windows > 0); w.logged(line) != 1 {
 					t.Errorf("no %s in %s", line, w.logs.String())
@@ -75,14 +75,14 @@ func TestDrainFinishesTheOpenWindow(t *testing.T) {
 			t.Errorf("k = %d, want 1", k)
 		}
 		w.audit("orders")
-		if row := w.broker.kv.Get("s3:default:orders:lease"); row.Version != 0 {
-			t.Error("the lease is not given back")
+		if entry := w.broker.kv.Get("s3:default:orders:lease"); entry.Version != 0 {
+			t.Error("the lease is not released")
 		}
 	})
 }
 
 // A hanging PUT cannot hold the drain longer than the grace. The lease is still released, and the
-// next life redoes the window.
+// next process redoes the window.
 func TestDrainEndsAfterGracePeriod(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: make(chan struct{})})
@@ -94,13 +94,13 @@ func TestDrainEndsAfterGracePeriod(t *testing.T) {
 		if took := time.Since(start); took < 25*time.Second || took > 30*time.Second {
 			t.Errorf("drained in %v", took)
 		}
-		if row := w.broker.kv.Get("s3:default:orders:lease"); row.Version != 0 {
-			t.Error("the lease is not given back")
+		if entry := w.broker.kv.Get("s3:default:orders:lease"); entry.Version != 0 {
+			t.Error("the lease is not released")
 		}
 		if w.logged("every queue drained") != 0 || w.logged(`"queue":"orders","message":"queue drained"`) != 0 {
 			t.Error("a drain that was cut says that it drained")
 		}
-		if line := `"level":"warn","queues":["orders"],"open_windows":["orders 1"],"why":"the grace of the shutdown is over"`; w.logged(line) != 1 {
+		if line := `"level":"warn","queues":["orders"],"open_windows":["orders 1"],"why":"the shutdown grace period expired"`; w.logged(line) != 1 {
 			t.Errorf("no %s in %s", line, w.logs.String())
 		}
 		l = w.start(nil)
@@ -151,7 +151,7 @@ func TestDrainIsAborted(t *testing.T) {
 	})
 }
 
-// A drain ends at once if the bucket has never answered.
+// A drain ends at once if the bucket has never responded.
 func TestDrainBeforeTheBucketResponds(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.s3.Deaf(true)
@@ -177,8 +177,8 @@ func TestAllQueues(t *testing.T) {
 		w.waitFor(time.Minute, "the new one", func() bool { return l.k("c") == 1 })
 		w.audit("c")
 		w.broker.drop("b")
-		w.waitFor(time.Minute, "forgotten", func() bool { return len(l.report()["queues"].([]any)) == 2 })
-		if row := w.broker.kv.Get("s3:default:b:committed"); row.Version == 0 {
+		w.waitFor(time.Minute, "forgotten", func() bool { return len(l.report().Queues) == 2 })
+		if entry := w.broker.kv.Get("s3:default:b:committed"); entry.Version == 0 {
 			t.Error("the pointer of a deleted queue is gone")
 		}
 		w.broker.push("b", "p", 4) // recreated: k continues
@@ -188,7 +188,7 @@ func TestAllQueues(t *testing.T) {
 }
 
 // An idle queue has no pipeline, stays healthy and keeps a small lag. It costs the log only
-// refreshes and presence rows.
+// refreshes and presence entries.
 func TestIdleQueueRunsNoPipeline(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 1)
@@ -202,15 +202,15 @@ func TestIdleQueueRunsNoPipeline(t *testing.T) {
 			if w.runningPipelines(l) != 0 {
 				t.Fatal("an idle queue has a pipeline")
 			}
-			if lag, _ := l.queue("orders")["lagSeconds"].(float64); lag != l.s.cfg.SafeGuard.Seconds() {
+			if lag, _ := lagOf(l.queue("orders")); lag != l.s.cfg.SafeGuard.Seconds() {
 				t.Fatalf("lag %v, want the guard", lag)
 			}
-			if l.report()["ok"] != true {
+			if !l.report().OK {
 				t.Fatal("red")
 			}
 		}
 		if batches < 50 || batches > 64 {
-			t.Errorf("%d batches in 300 s, one refresh and one presence row each 10 s were to be expected", batches)
+			t.Errorf("%d batches in 300 s, one refresh and one presence entry each 10 s are expected", batches)
 		}
 		l.stop()
 	})
@@ -237,7 +237,7 @@ func TestStatusAndMetrics(t *testing.T) {
 	})
 }
 
-// The grace also limits a drain during an upload in parts, even when the store does not answer the
+// The grace also limits a drain during an upload in parts, even when the store does not respond the
 // abort either.
 func TestDrainOfMultipartUploadEndsAfterGracePeriod(t *testing.T) {
 	withFixture(t, func(w *fixture) {
@@ -256,8 +256,8 @@ func TestDrainOfMultipartUploadEndsAfterGracePeriod(t *testing.T) {
 		if took := time.Since(start); err != nil || took > 30*time.Second {
 			t.Errorf("drained in %v: %v", took, err)
 		}
-		if row := w.broker.kv.Get("s3:default:orders:lease"); row.Version != 0 {
-			t.Error("the lease is not given back")
+		if entry := w.broker.kv.Get("s3:default:orders:lease"); entry.Version != 0 {
+			t.Error("the lease is not released")
 		}
 		l.cancel()
 	})

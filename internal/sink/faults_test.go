@@ -19,16 +19,16 @@ func TestUnreachableBucket(t *testing.T) {
 		w.s3.Script(fakes3.Rule{Op: "head", Status: 503, Times: 5})
 		l := w.start(nil)
 		elapse(500 * time.Millisecond)
-		if r := l.report(); r["ok"] != false || r["bucket"].(map[string]any)["reachable"] != false ||
-			r["bucket"].(map[string]any)["error"] == nil {
-			t.Errorf("bucket %v", r["bucket"])
+		if r := l.report(); r.OK || !reachableIs(r.Bucket, false) ||
+			r.Bucket.Error == "" {
+			t.Errorf("bucket %v", r.Bucket)
 		}
 		if keys := w.broker.kv.Keys(); len(keys) != 0 {
-			t.Errorf("claimed before the bucket answered: %v", keys)
+			t.Errorf("claimed before the bucket responded: %v", keys)
 		}
 		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		if r := l.report(); r["ok"] != true || r["bucket"].(map[string]any)["reachable"] != true {
-			t.Errorf("bucket %v", r["bucket"])
+		if r := l.report(); !r.OK || !reachableIs(r.Bucket, true) {
+			t.Errorf("bucket %v", r.Bucket)
 		}
 		w.audit("orders")
 		l.stop()
@@ -39,10 +39,10 @@ func TestUnreachableBucket(t *testing.T) {
 func TestBucketIsProbedAgain(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l := w.start(nil)
-		w.waitFor(time.Minute, "reached", func() bool { return l.report()["ok"] == true })
+		w.waitFor(time.Minute, "reached", func() bool { return l.report().OK })
 		w.s3.Script(fakes3.Rule{Op: "head", Status: 403, Code: "AccessDenied", Times: 3})
-		w.waitFor(2*time.Minute, "noticed", func() bool { return l.report()["ok"] == false })
-		w.waitFor(2*time.Minute, "well again", func() bool { return l.report()["ok"] == true })
+		w.waitFor(2*time.Minute, "noticed", func() bool { return !l.report().OK })
+		w.waitFor(2*time.Minute, "recovered", func() bool { return l.report().OK })
 		l.stop()
 	})
 }
@@ -56,15 +56,15 @@ func TestWindowSurvivesFiftyFailedPuts(t *testing.T) {
 			fakes3.Rule{Op: "put", Cut: fakes3.CutMid, Times: 10},
 			fakes3.Rule{Op: "put", Cut: fakes3.CutBefore, Times: 10})
 		l := w.start(nil)
-		w.waitFor(time.Hour, "a red health", func() bool { return l.report()["ok"] == false })
+		w.waitFor(time.Hour, "a red health", func() bool { return !l.report().OK })
 		w.waitFor(2*time.Hour, "window 1", func() bool { return l.k("orders") == 1 })
-		if row := l.queue("orders"); row["lastError"] == nil {
+		if st := l.queue("orders"); st.LastError == nil {
 			t.Error("no last error")
 		}
 		if n := w.audit("orders"); n != 500 {
 			t.Errorf("%d records, want 500", n)
 		}
-		w.waitFor(time.Minute, "green", func() bool { return l.report()["ok"] == true })
+		w.waitFor(time.Minute, "green", func() bool { return l.report().OK })
 		if n := w.requests("put"); n < 52 {
 			t.Errorf("%d puts", n)
 		}
@@ -72,7 +72,7 @@ func TestWindowSurvivesFiftyFailedPuts(t *testing.T) {
 	})
 }
 
-// A refused PUT stops only its own queue, which keeps its lease and tries again later.
+// A rejected PUT stops only its own queue, which keeps its lease and tries again later.
 func TestRejectedPutStopsOnlyItsQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -82,9 +82,9 @@ func TestRejectedPutStopsOnlyItsQueue(t *testing.T) {
 		})
 		l := w.start(func(c *config.Sink) { c.Queues = []string{"orders", "other"} })
 		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
-		if row := l.queue("orders"); row["ownedHere"] != true ||
-			!strings.Contains(fmt.Sprint(row["lastError"]), "s3:PutObject") {
-			t.Errorf("row %v", row)
+		if st := l.queue("orders"); !st.OwnedHere ||
+			!strings.Contains(fmt.Sprint(st.LastError), "s3:PutObject") {
+			t.Errorf("status %+v", st)
 		}
 		w.waitFor(time.Minute, "the other", func() bool { return l.k("other") == 1 })
 		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
@@ -102,9 +102,9 @@ func TestFencedByAnotherInstance(t *testing.T) {
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		second := w.start(func(c *config.Sink) { c.Instance = "node-2@h" })
 		w.waitFor(time.Minute, "held", hasState(second, "orders", "held"))
-		if row := second.queue("orders"); row["heldBy"] != "node-1@h" || row["completeThrough"] != nil ||
-			row["lagSeconds"] != nil {
-			t.Errorf("row %v", row)
+		if st := second.queue("orders"); st.HeldBy != "node-1@h" || st.CompleteThrough != "" ||
+			st.LagSeconds != nil {
+			t.Errorf("status %+v", st)
 		}
 		// The first process cannot reach the log for a while.
 		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
@@ -113,7 +113,7 @@ func TestFencedByAnotherInstance(t *testing.T) {
 			}
 			return committest.None
 		})
-		w.waitFor(2*time.Minute, "the second owns it", func() bool { return second.queue("orders")["ownedHere"] == true })
+		w.waitFor(2*time.Minute, "the second owns it", func() bool { return second.queue("orders").OwnedHere })
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "window 2", func() bool { return second.k("orders") == 2 })
 		w.broker.kv.Script(nil)
@@ -125,13 +125,13 @@ func TestFencedByAnotherInstance(t *testing.T) {
 			t.Errorf("%d records, want 10", n)
 		}
 		second.stop()
-		w.waitFor(2*time.Minute, "the first has it back", func() bool { return l.queue("orders")["ownedHere"] == true })
+		w.waitFor(2*time.Minute, "the first has it back", func() bool { return l.queue("orders").OwnedHere })
 		w.waitFor(time.Second, "restored", func() bool { return l.k("orders") == 2 })
 		l.stop()
 	})
 }
 
-// Unclear answers to batches that write an intent or a pointer, applied or not, neither skip a
+// Unknown outcomes to batches that write an intent or a pointer, applied or not, neither skip a
 // window nor fence the queue.
 func TestUnknownOutcomesSkipNoWindow(t *testing.T) {
 	withFixture(t, func(w *fixture) {
@@ -185,16 +185,16 @@ func TestWaitsForItsOwnIntent(t *testing.T) {
 	})
 }
 
-// A queue whose data this node cannot read is given back, and claimed again later.
+// A queue whose data this node cannot read is released, and claimed again later.
 func TestCorruptDataReleasesQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.readErr = fmt.Errorf("segment 3: %w", record.ErrCorrupt)
 		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
 		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
-		if row := l.queue("orders"); row["ownedHere"] != false ||
-			!strings.Contains(fmt.Sprint(row["lastError"]), "segment 3") {
-			t.Errorf("row %v", row)
+		if st := l.queue("orders"); st.OwnedHere ||
+			!strings.Contains(fmt.Sprint(st.LastError), "segment 3") {
+			t.Errorf("status %+v", st)
 		}
 		w.broker.mu.Lock()
 		w.broker.readErr = nil
@@ -213,9 +213,9 @@ func TestOverlongNameStopsOnlyItsQueue(t *testing.T) {
 		w.broker.push("orders", "p", 1)
 		l := w.start(func(c *config.Sink) { c.Queues = []string{long, "orders"} })
 		w.waitFor(time.Minute, "window 1 of the other", func() bool { return l.k("orders") == 1 })
-		if row := l.queue(long); row["state"] != "failed" || row["ownedHere"] != false ||
-			!strings.Contains(fmt.Sprint(row["lastError"]), "too long") {
-			t.Errorf("row %v", row)
+		if st := l.queue(long); st.State != "failed" || st.OwnedHere ||
+			!strings.Contains(fmt.Sprint(st.LastError), "too long") {
+			t.Errorf("status %+v", st)
 		}
 		l.stop()
 	})
@@ -229,7 +229,7 @@ func TestUnknownIntent(t *testing.T) {
 		{start + `"format":"orc","compression":"zstd","layout":"merged","align":"hour"}`, "orc"},
 		{start + `"format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"none","prefix":"queen","dictionary":"d"}`, `member "dictionary"`},
 		{start + `"format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"none","prefix":"queen","key":"00112233aabbccdd"}`,
-			"sealed with the encryption key 00112233aabbccdd and this node has none"},
+			"encrypted with key 00112233aabbccdd and this node has none"},
 		{start + `"format":"jsonl","compression":"zstd","level":"best","layout":"merged","align":"none","prefix":"queen"}`, `member "level" holds`},
 	} {
 		withFixture(t, func(w *fixture) {
@@ -238,9 +238,9 @@ func TestUnknownIntent(t *testing.T) {
 			w.broker.kv.Put("s3:default:orders:intent", c.intent, 0)
 			l := w.start(nil)
 			w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
-			if row := l.queue("orders"); row["ownedHere"] != false ||
-				!strings.Contains(fmt.Sprint(row["lastError"].(map[string]any)["message"]), c.says) {
-				t.Errorf("row %v", row)
+			if st := l.queue("orders"); st.OwnedHere ||
+				!strings.Contains(fmt.Sprint(st.LastError.Message), c.says) {
+				t.Errorf("status %+v", st)
 			}
 			elapse(5 * time.Minute)
 			if w.requests("put") != 0 || string(w.broker.kv.Get("s3:default:orders:intent").Value) != c.intent {
@@ -283,8 +283,8 @@ func TestLostIsNeverSilent(t *testing.T) {
 		w.broker.trim("orders")
 		w.broker.push("orders", "p", 2)
 		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		if row := l.queue("orders"); row["recordsLost"] != int64(5) || row["records"] != int64(2) {
-			t.Errorf("row %v", row)
+		if st := l.queue("orders"); st.RecordsLost != 5 || st.Records != 2 {
+			t.Errorf("status %+v", st)
 		}
 		if w.logged("records went away before the sink read them") != 1 {
 			t.Error(w.logs.String())
@@ -299,8 +299,8 @@ func TestLostIsNeverSilent(t *testing.T) {
 			w.logged(`"more":15`) != 1 {
 			t.Error(w.logs.String())
 		}
-		if row := l.queue("orders"); row["recordsLost"] != int64(5+25) {
-			t.Errorf("row %v", row)
+		if st := l.queue("orders"); st.RecordsLost != 5+25 {
+			t.Errorf("status %+v", st)
 		}
 		l.stop()
 	})

@@ -14,7 +14,7 @@ import (
 	"queen/internal/exposition"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "write the golden files again")
 
 // golden compares a text with a file in testdata.
 func golden(t *testing.T, name, got string) {

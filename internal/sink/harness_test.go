@@ -23,6 +23,7 @@ import (
 	"queen/encode"
 	"queen/internal/config"
 	"queen/internal/record"
+	"queen/internal/sink/status"
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
@@ -34,7 +35,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const secret = "never-to-be-seen"
 
-// fixture is an in-memory broker and bucket, and the lives of the sinks that use them.
+// fixture is an in-memory broker and bucket, and the processes of the sinks that use them.
 type fixture struct {
 	t      *testing.T
 	broker *fakeBroker
@@ -43,8 +44,8 @@ type fixture struct {
 	now    stages.Now // clock of the sinks; nil = the test's
 	rand   io.Reader  // randomness of the sinks; nil = the system's
 
-	shared *Shared // shared by all lives; nil = each has its own
-	key    string  // fingerprint of the encryption key of the next life
+	shared *Shared // shared by all processes; nil = each has its own
+	key    string  // fingerprint of the encryption key of the next process
 }
 
 // withFixture runs a test in simulated time, and checks that the log does not show the secret.
@@ -88,7 +89,7 @@ func settings(endpoint string) *config.Sink {
 	}
 }
 
-// start begins a life; change adapts its settings.
+// start begins a process; change adapts its settings.
 func (w *fixture) start(change func(*config.Sink)) *process {
 	w.t.Helper()
 	cfg := settings(w.s3.Endpoint())
@@ -109,14 +110,15 @@ func (w *fixture) start(change func(*config.Sink)) *process {
 	return l
 }
 
-// options returns the options for the sink of a life.
+// options returns the options for the sink of a process.
 func (w *fixture) options(l *process, cfg *config.Sink) Options {
 	now := w.now
 	if now == nil {
 		now = l.stall.now
 	}
 	return Options{
-		Config: cfg, Log: w.broker, KV: processKV{w.broker.kv, l}, Applied: processLocalKV{w.broker.kv, l}, Queues: w.broker, Now: now,
+		Config: cfg, Log: w.broker, KV: processKV{w.broker.kv, l}, Applied: processLocalKV{w.broker.kv, l},
+		Queues: w.broker, Now: now,
 		Rand: w.rand, Logger: zerolog.New(&w.logs),
 		Dial: l.dial, Abort: l.kill, Shared: w.shared, Key: w.key,
 	}
@@ -147,7 +149,7 @@ func (l *process) stop() {
 	l.cancel()
 }
 
-// processKV is the connection of a life to the KV store. A dead process has none.
+// processKV is the connection of a process to the KV store. A dead process has none.
 type processKV struct {
 	sinkapi.KV
 	l *process
@@ -232,24 +234,28 @@ func (w *fixture) waitFor(limit time.Duration, what string, cond func() bool) {
 	}
 }
 
-// queue returns the queue's row in status.
-func (l *process) queue(queue string) map[string]any {
-	for _, r := range l.report()["queues"].([]any) {
-		if row := r.(map[string]any); row["name"] == queue {
-			return row
+// queue returns the status of a queue.
+func (l *process) queue(name string) status.QueueReport {
+	for _, q := range l.report().Queues {
+		if q.Name == name {
+			return q
 		}
 	}
-	return map[string]any{}
+	return status.QueueReport{}
 }
 
-func (l *process) report() map[string]any {
-	return l.s.Status().(map[string]any)["sinks"].([]any)[0].(map[string]any)
+func (l *process) report() status.SinkReport { return l.s.Status().Sinks[0] }
+
+func (l *process) k(queue string) uint64 { return l.queue(queue).K }
+
+func lagOf(q status.QueueReport) (seconds float64, known bool) {
+	if q.LagSeconds == nil {
+		return 0, false
+	}
+	return *q.LagSeconds, true
 }
 
-func (l *process) k(queue string) uint64 {
-	k, _ := l.queue(queue)["k"].(uint64)
-	return k
-}
+func reachableIs(b status.Bucket, want bool) bool { return b.Reachable != nil && *b.Reachable == want }
 
 // objects returns the key and sha256 of every object in the bucket.
 func (w *fixture) objects() map[string]string {
@@ -375,5 +381,5 @@ func (w *fixture) requests(op string) (n int) {
 }
 
 func hasState(l *process, queue string, states ...string) func() bool {
-	return func() bool { return slices.Contains(states, fmt.Sprint(l.queue(queue)["state"])) }
+	return func() bool { return slices.Contains(states, fmt.Sprint(l.queue(queue).State)) }
 }

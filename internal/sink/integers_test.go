@@ -32,7 +32,8 @@ func TestNoIntegerIsRounded(t *testing.T) {
 			t.Errorf("status rounds k: %s", text)
 		}
 		for _, want := range []string{
-			fmt.Sprintf(`"k":%d,"records":1`, aboveFloat53), fmt.Sprintf(`"from":%d,"to":%d`, aboveFloat53, aboveFloat53+1),
+			fmt.Sprintf(`"k":%d,"records":1`, aboveFloat53), fmt.Sprintf(`"from":%d,"to":%d`,
+				aboveFloat53, aboveFloat53+1),
 		} {
 			if w.logged(want) != 1 {
 				t.Errorf("the log does not say %s:\n%s", want, w.logs.String())
@@ -40,7 +41,8 @@ func TestNoIntegerIsRounded(t *testing.T) {
 		}
 		manifest, _ := w.s3.Object(upload.ManifestKey("queen", record.DefaultTenant, "orders", aboveFloat53))
 		for _, want := range []string{
-			fmt.Sprintf(`"k":%d,`, aboveFloat53), fmt.Sprintf(`{"partition":"p","from":%d,"to":%d}`, aboveFloat53, aboveFloat53+1),
+			fmt.Sprintf(`"k":%d,`, aboveFloat53), fmt.Sprintf(`{"partition":"p","from":%d,"to":%d}`,
+				aboveFloat53, aboveFloat53+1),
 		} {
 			if !strings.Contains(string(manifest), want) {
 				t.Errorf("the manifest rounds: want %s in %s", want, manifest)

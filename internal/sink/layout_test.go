@@ -45,8 +45,8 @@ func TestPerPartition(t *testing.T) {
 				t.Errorf("object %d is %+v of %+v", i, o, o.Of)
 			}
 		}
-		if row := l.report(); row["layout"] != "per-partition" {
-			t.Errorf("status says %v", row["layout"])
+		if st := l.report(); st.Layout != "per-partition" {
+			t.Errorf("status says %v", st.Layout)
 		}
 		w.pushToPartitions(3, 2)
 		w.waitFor(time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
@@ -210,7 +210,7 @@ func TestManyPartitionsInAWindow(t *testing.T) {
 		})
 		w.checkExactlyOnce("orders")
 		l.stop()
-		if used > 64<<20 || out > l.s.need.fixedBytes("per-partition") || w.shared.budget.Used() != 0 ||
+		if used > 64<<20 || out > l.s.output.plan.fixedBytes("per-partition") || w.shared.budget.Used() != 0 ||
 			w.shared.chunks.InUse() != 0 {
 			t.Errorf("%d bytes charged, %d bytes of chunks; at the end %d and %d",
 				used, out, w.shared.budget.Used(), w.shared.chunks.InUse())

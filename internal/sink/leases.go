@@ -2,128 +2,107 @@ package sink
 
 import (
 	"context"
+	"fmt"
+	"io"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"queen/commit"
-	"queen/internal/sinkapi"
+	"queen/internal/config"
+	"queen/internal/record"
+	"queen/internal/retry"
+	"queen/internal/sink/status"
+	"queen/stages"
 )
 
-// refresh rewrites the lease rows of all queues that this node owns, every third of their TTL,
-// until ctx ends. It goes on during a drain.
-func (s *Sink) refresh(ctx context.Context) {
-	tick := time.NewTicker(max(100*time.Millisecond, s.cfg.LeaseTTL/3))
+// maxConcurrentClaims limits how many leases are acquired at the same time.
+const maxConcurrentClaims = 16
+
+// leaseKeeper acquires, refreshes and releases the leases of a sink's queues.
+type leaseKeeper struct {
+	*env
+	store    *commit.Store
+	entropy  io.Reader
+	queues   *queueSet
+	reporter *status.Reporter
+	claims   *semaphore.Weighted
+}
+
+// kvKeys returns the keys of a queue's entries in the KV store.
+func kvKeys(cfg *config.Sink, queue string) commit.Keys {
+	return commit.NewKeys(cfg.Name, record.EscapeName(queue))
+}
+
+func (k *leaseKeeper) newLease(queue string) (*commit.Lease, error) {
+	incarnation, err := newIncarnation(k.entropy)
+	if err != nil {
+		return nil, fmt.Errorf("queue %q: %w", queue, err)
+	}
+	return commit.NewLease(k.store, kvKeys(k.cfg, queue), incarnation), nil
+}
+
+// acquire tries to take a lease. One that an earlier process of this node left behind is taken over
+// only by the first claim, within one TTL of the start.
+func (k *leaseKeeper) acquire(ctx context.Context, lease *commit.Lease, firstClaim bool) (commit.Claim, error) {
+	if err := acquire(ctx, k.claims); err != nil {
+		return commit.Claim{}, err
+	}
+	defer k.claims.Release(1)
+	return lease.Acquire(ctx, firstClaim && k.now().Sub(k.lifecycle.started) <= k.leaseTTL())
+}
+
+// release gives up leases. Those that it cannot delete expire.
+func (k *leaseKeeper) release(ctx context.Context, leases ...*commit.Lease) {
+	remaining, err := commit.Release(ctx, k.kv, leases)
+	k.queues.changed.Store(true)
+	if err != nil {
+		k.reporter.ReleaseFailed(remaining, err)
+	}
+}
+
+// refreshLoop renews all held leases until ctx ends.
+func (k *leaseKeeper) refreshLoop(ctx context.Context) {
+	tick := time.NewTicker(k.renewInterval())
 	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			s.refreshOnce(ctx)
+			k.refresh(ctx)
 		}
 	}
 }
 
-func (s *Sink) refreshOnce(ctx context.Context) {
-	all := s.all()
-	leases := make([]*commit.Lease, 0, len(all))
-	for _, q := range all {
-		if q.lease.Held() {
-			leases = append(leases, q.lease)
-		}
-	}
-	// A batch that hangs must not use up the time of the next one.
-	try, cancel := context.WithTimeout(ctx, max(time.Second, s.cfg.LeaseTTL/3))
+func (k *leaseKeeper) refresh(ctx context.Context) {
+	attempt, cancel := context.WithTimeout(ctx, k.renewTimeout())
 	defer cancel()
-	lost, err := commit.Refresh(try, s.o.KV, leases)
+	lost, err := commit.Refresh(attempt, k.kv, k.queues.heldLeases())
 	if err != nil && ctx.Err() == nil {
-		s.emit(nil, waiting{step: "refresh", err: err})
+		k.reporter.Retrying("refresh", err)
 	}
-	gone := map[*commit.Lease]bool{}
-	for _, l := range lost {
-		gone[l] = true
+	isLost := map[*commit.Lease]bool{}
+	for _, lease := range lost {
+		isLost[lease] = true
 	}
-	for _, q := range all {
-		if gone[q.lease] {
-			q.lostLease(q.lease.Lost())
+	for _, q := range k.queues.all() {
+		if isLost[q.lease] {
+			k.queues.changed.Store(true)
+			q.onLeaseLost(q.lease.Lost())
 		}
 	}
 }
 
-// lostLease ends what runs for a queue whose lease is gone.
-func (q *queueRunner) lostLease(cause error) {
-	q.s.place.moved.Store(true)
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.pass != nil {
-		q.pass.cancel(cause)
-		return
-	}
-	// a live row without a pass looks again before it rests; any other is started. It then finds
-	// the lease lost
-	q.invalidate()
-	q.start()
-}
-
-// guardLease cancels a pass as soon as its lease has expired by this node's own clock, so that no
-// request to the store is sent after that. The fence protects the rows; this keeps a stalled node
-// from sending at all. The returned function ends the guard.
-func (q *queueRunner) guardLease(ctx context.Context, cancel context.CancelCauseFunc) func() {
-	done := make(chan struct{})
-	stop := make(chan struct{})
-	go func() {
-		defer close(done)
-		q.s.guarded("lease of "+q.name, func() {
-			for {
-				timer := time.NewTimer(q.lease.Deadline().Sub(q.s.o.Now()))
-				select {
-				case <-timer.C:
-					if err := q.lease.Check(); err != nil {
-						cancel(err)
-						return
-					}
-				case <-stop:
-					timer.Stop()
-					return
-				case <-ctx.Done():
-					timer.Stop()
-					return
-				}
-			}
-		})
-	}()
-	return func() {
-		close(stop)
-		<-done
-	}
-}
-
-// kvBudget is the time limit of one batch. The outcome of a batch that takes longer is unknown, so
-// the rows are read again.
-const kvBudget = 10 * time.Second
-
-// timed is the store with a time limit for each batch, so that one that hangs does not block a
-// lease for ever.
-type timed struct{ sinkapi.KV }
-
-var _ sinkapi.KV = timed{}
-
-// Batch implements sinkapi.KV.
-func (k timed) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
-	ctx, cancel := context.WithTimeout(ctx, kvBudget)
-	defer cancel()
-	return k.KV.Batch(ctx, ops)
-}
-
-// tryRelease releases leases as far as it can; the others expire.
-func (s *Sink) tryRelease(ctx context.Context, queues []*queueRunner) {
-	var leases []*commit.Lease
-	for _, q := range queues {
-		leases = append(leases, q.lease)
-		q.disown()
-	}
-	left, err := commit.Release(ctx, s.o.KV, leases)
-	s.place.moved.Store(true)
-	if err != nil {
-		s.emit(nil, notReleased{left: left, err: err})
+// waitForExpiry blocks until a lease has expired by this node's clock or ctx ends, and returns the
+// reason.
+func waitForExpiry(ctx context.Context, lease *commit.Lease, now stages.Now) error {
+	for {
+		if err := retry.Sleep(ctx, lease.Deadline().Sub(now())); err != nil {
+			return err
+		}
+		if err := lease.Check(); err != nil {
+			return err
+		}
 	}
 }

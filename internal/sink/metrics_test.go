@@ -2,12 +2,12 @@ package sink
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/prometheus/client_golang/prometheus"
 
 	"queen/commit"
 	"queen/internal/config"
@@ -15,56 +15,52 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// The counters of a queue come from its row: bytes are counted by format and calls by result. A
+// The counters of a queue come from its status: bytes are counted by format and calls by result. A
 // counter that never counted has no sample.
-func TestCountersOfARow(t *testing.T) {
-	var row status
-	window := func(format string, records, bytes int64, lost ...record.Range) {
-		row.hear(windowCommitted{commit.Committed{Intent: sinkapi.Intent{Format: format}, Lost: lost,
-			Pointer: sinkapi.Pointer{Records: records, Bytes: bytes}}}, time.Time{})
+func TestQueueCountersByFormatAndResult(t *testing.T) {
+	s, err := New((&fixture{broker: newFakeBroker()}).options(&process{}, settings("http://fakes3.test")))
+	if err != nil {
+		t.Fatal(err)
 	}
-	if got := samples(t, &row); len(got) != 0 {
+	st := s.queues.get("orders").status
+	window := func(format string, records, bytes int64, lost ...record.Range) {
+		st.WindowCommitted(commit.Committed{
+			Intent:  sinkapi.Intent{Format: format},
+			Pointer: sinkapi.Pointer{Records: records, Bytes: bytes},
+			Lost:    lost,
+		})
+	}
+	if got := queueSamples(t, s); len(got) != 0 {
 		t.Errorf("an idle queue has samples: %q", got)
 	}
-	row.hear(bodiesRead{errors.New("torn")}, time.Time{})
+	st.Fetched(errors.New("torn"))
 	window("jsonl", 3, 100)
 	window("other", 4, 1000, record.Range{From: 5, To: 6})
 	window("jsonl", 1, 10)
-	row.hear(bodiesRead{}, time.Time{})
-	row.hear(bodiesRead{}, time.Time{})
+	st.Fetched(nil)
+	st.Fetched(nil)
 	want := []string{
-		`queen_s3_bytes_written_total{format="jsonl",queue="q"} 110`,
-		`queen_s3_bytes_written_total{format="other",queue="q"} 1000`,
-		`queen_s3_fetch_calls_total{queue="q",result="error"} 1`, `queen_s3_fetch_calls_total{queue="q",result="ok"} 2`,
-		`queen_s3_records_lost_total{queue="q"} 2`, `queen_s3_records_written_total{queue="q"} 8`,
-		`queen_s3_windows_committed_total{queue="q"} 3`,
+		`queen_s3_bytes_written_total{queue="orders",format="jsonl"} 110`,
+		`queen_s3_bytes_written_total{queue="orders",format="other"} 1000`,
+		`queen_s3_fetch_calls_total{queue="orders",result="error"} 1`,
+		`queen_s3_fetch_calls_total{queue="orders",result="ok"} 2`,
+		`queen_s3_records_lost_total{queue="orders"} 2`, `queen_s3_records_written_total{queue="orders"} 8`,
+		`queen_s3_windows_committed_total{queue="orders"} 3`,
 	}
-	if d := cmp.Diff(want, samples(t, &row)); d != "" {
+	if d := cmp.Diff(want, queueSamples(t, s)); d != "" {
 		t.Error("-want +got:\n", d)
 	}
 }
 
-// oneRow collects the counters of one row.
-type oneRow struct {
-	*queueMetrics
-	row *status
-}
-
-func (r oneRow) Collect(ch chan<- prometheus.Metric) {
-	done, _ := r.row.figures()
-	r.counters(ch, "q", done)
-}
-
-// samples returns the lines of a row's scrape, without HELP and TYPE.
-func samples(t *testing.T, row *status) (lines []string) {
+// queueSamples returns the sorted samples that have a queue label.
+func queueSamples(t *testing.T, s *Sink) (lines []string) {
 	t.Helper()
-	r := prometheus.NewRegistry()
-	r.MustRegister(oneRow{newQueueMetrics(nil), row})
-	for line := range strings.Lines(gathered(t, r)) {
-		if !strings.HasPrefix(line, "#") {
+	for line := range strings.Lines(metricsText(t, s)) {
+		if strings.Contains(line, "{queue=") {
 			lines = append(lines, strings.TrimSpace(line))
 		}
 	}
+	slices.Sort(lines)
 	return lines
 }
 
@@ -109,7 +105,7 @@ func TestMetricsOfATenant(t *testing.T) {
 			node := strings.HasPrefix(line, "queen_s3_safe_lag_seconds ") ||
 				strings.HasPrefix(line, "queen_s3_buffer_bytes ")
 			if !node && !strings.HasPrefix(line, "#") && !strings.Contains(line, `{tenant="t-1"`) {
-				t.Errorf("whose is %s", line)
+				t.Errorf("no tenant label in %s", line)
 			}
 		}
 		if w.logged(`"tenant":"t-1","queue":"orders"`) == 0 {

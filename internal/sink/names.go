@@ -10,7 +10,7 @@ import (
 // caseIndex finds queues whose names differ only in case.
 type caseIndex struct {
 	mu     sync.Mutex
-	folded map[string][]string // of the queues that have a row, by their name in lower case
+	folded map[string][]string // queue names by their lower-case form
 }
 
 func (n *caseIndex) add(name string) {
@@ -33,8 +33,8 @@ func (n *caseIndex) remove(name string) {
 	}
 }
 
-// findSimilar returns the queue whose name differs from this one only in case, the first in order; "" =
-// there is none.
+// findSimilar returns the queue whose name differs from this one only in case, the first in sort
+// order, or "".
 func (n *caseIndex) findSimilar(name string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -52,8 +52,8 @@ var (
 	dates   = regexp.MustCompile(`^[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}([T ][0-9:.]+([zZ]|[+-][0-9:]+)?)?$`)
 )
 
-// inferredType says what readers take a name in a path for when they infer its type; "" = text, which
-// is correct. Each case applies to at least one of DuckDB, Polars, Spark and pandas.
+// inferredType returns the type that readers infer from a name in a Hive path, or "" if they
+// correctly infer text. Each case applies to at least one of DuckDB, Polars, Spark and pandas.
 func inferredType(name string) string {
 	switch {
 	case strings.EqualFold(name, "null"), name == "__HIVE_DEFAULT_PARTITION__":
@@ -66,22 +66,4 @@ func inferredType(name string) string {
 		return "a date"
 	}
 	return ""
-}
-
-// noteName warns once, when the queue is first adopted, if readers may misinterpret its name. The
-// name itself is valid.
-func (q *queueRunner) noteName() {
-	q.mu.Lock()
-	noted := q.nameNoted
-	q.nameNoted = true
-	q.mu.Unlock()
-	if noted {
-		return
-	}
-	if as := inferredType(q.name); as != "" {
-		q.s.emit(q, nameTaken{as: as})
-	}
-	if other := q.s.names.findSimilar(q.name); other != "" {
-		q.s.emit(q, nameLike{other: other})
-	}
 }

@@ -8,8 +8,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// TestInferredTypeOfQueueNames checks which names some readers convert to another type when they are part of a
-// path, and that similar names are not reported.
+// TestInferredTypeOfQueueNames checks which names some readers convert to another type when they
+// are part of a path, and that similar names are not reported.
 func TestInferredTypeOfQueueNames(t *testing.T) {
 	for as, list := range map[string][]string{
 		"NULL":      {"null", "NULL", "__HIVE_DEFAULT_PARTITION__"},
@@ -27,8 +27,9 @@ func TestInferredTypeOfQueueNames(t *testing.T) {
 	}
 }
 
-// TestAmbiguousNamesAreLoggedOnce checks that a name is logged as one warning if readers take it for another type, or
-// if it equals another queue's except for case. A deleted queue does not count.
+// TestAmbiguousNamesAreLoggedOnce checks that a name is logged as one warning if readers take it
+// for another type, or if it equals another queue's except for case. A deleted queue does not
+// count.
 func TestAmbiguousNamesAreLoggedOnce(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		for _, name := range []string{"2024-01-01", "Orders", "orders", "plain", "ÄRGER"} {
@@ -52,17 +53,17 @@ func TestAmbiguousNamesAreLoggedOnce(t *testing.T) {
 			`"queue":"Orders","other":"orders"`: 1,
 		})
 		w.broker.drop("ÄRGER")
-		w.waitFor(time.Minute, "forgotten", func() bool { return len(l.report()["queues"].([]any)) == 4 })
+		w.waitFor(time.Minute, "forgotten", func() bool { return len(l.report().Queues) == 4 })
 		w.broker.push("ärger", "p", 1)
 		w.broker.push("PLAIN", "p", 1)
 		w.waitFor(time.Minute, "new ones", func() bool { return l.k("ärger") == 1 && l.k("PLAIN") == 1 })
 		warned(map[string]int{`"level":"warn"`: 4, `"queue":"PLAIN","other":"plain"`: 1})
-		// a queue that fails is adopted again
+		// a queue that fails is recovered again
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied", Times: 1})
 		w.broker.push("2024-01-01", "p", 1)
 		w.waitFor(5*time.Minute, "window 2", func() bool { return l.k("2024-01-01") == 2 })
 		if n := w.logged(`"queue":"2024-01-01","committed_k"`); n < 2 {
-			t.Errorf("the queue was adopted %d times; the test does not test", n)
+			t.Errorf("the queue was recovered %d times; want at least 2", n)
 		}
 		warned(map[string]int{"taken_for": 1, `"other"`: 3})
 		l.stop()

@@ -31,7 +31,7 @@ type settingCase struct {
 	observe observer
 }
 
-// settingsFixture is a world and the settings of its sink, which come from an environment.
+// settingsFixture is a fixture and the settings of its sink, which come from an environment.
 type settingsFixture struct {
 	*fixture
 	cfg *config.Sink
@@ -62,25 +62,25 @@ func (r *settingsFixture) first() *process {
 }
 
 // TestEverySetting checks contract S11: each setting has a visible effect on a running sink, at its
-// default and at another value. A setting of the sink without a row fails. Those of the broker are
+// default and at another value. A setting of the sink without a case fails. Those of the broker are
 // tested in cmd/queen.
 func TestEverySetting(t *testing.T) {
-	rows := map[string][]settingCase{}
+	cases := map[string][]settingCase{}
 	for _, group := range []map[string][]settingCase{requestCases(), objectCases(), windowCases(), nodeCases()} {
 		for env := range group {
-			if rows[env] != nil {
+			if cases[env] != nil {
 				t.Errorf("%s is in two groups", env)
 			}
 		}
-		maps.Copy(rows, group)
+		maps.Copy(cases, group)
 	}
 	known := map[string]bool{}
 	for _, s := range config.Settings() {
-		if known[s.Env] = true; s.Scope != config.Broker && len(rows[s.Env]) < 2 {
-			t.Errorf("%s is flipped nowhere", s.Env)
+		if known[s.Env] = true; s.Scope != config.Broker && len(cases[s.Env]) < 2 {
+			t.Errorf("%s has no test case", s.Env)
 		}
 	}
-	for i, env := range slices.Sorted(maps.Keys(rows)) {
+	for i, env := range slices.Sorted(maps.Keys(cases)) {
 		if !known[env] {
 			t.Errorf("%s is no setting", env)
 		}
@@ -88,7 +88,7 @@ func TestEverySetting(t *testing.T) {
 			continue
 		}
 		seen := map[string]bool{}
-		for _, f := range rows[env] {
+		for _, f := range cases[env] {
 			t.Run(env+"="+f.env, func(t *testing.T) {
 				withFixture(t, func(w *fixture) {
 					var set []string
@@ -137,7 +137,7 @@ func where(data fakes3.Request, _ []fakes3.Request) string {
 	return data.Host + path
 }
 
-// signed returns the access key and the region of the signature, and the status of the answer.
+// signed returns the access key and the region of the signature, and the status of the response.
 func signed(data fakes3.Request, _ []fakes3.Request) string {
 	_, rest, _ := strings.Cut(data.Header.Get("Authorization"), "Credential=")
 	fields := strings.Split(rest, "/")
@@ -211,7 +211,7 @@ func magicAndExtension(_ *settingsFixture, m upload.Manifest, data []byte) strin
 	return fmt.Sprintf("%q %s", data[:4], m.Objects[0].Key[strings.LastIndexByte(m.Objects[0].Key, '.')+1:])
 }
 
-// datePath returns the part of the key's folders that is a date or time.
+// datePath returns the part of the key's directories that is a date or time.
 func datePath(_ *settingsFixture, m upload.Manifest, _ []byte) string {
 	_, after, _ := strings.Cut(m.Objects[0].Key, "/dt=")
 	levels := strings.Split(after, "/")
@@ -221,7 +221,9 @@ func datePath(_ *settingsFixture, m upload.Manifest, _ []byte) string {
 // objectCases returns the settings that show in keys and objects.
 func objectCases() map[string][]settingCase {
 	parquet := []string{"QUEEN_S3_FORMAT=parquet"}
-	objects := stored(func(_ *settingsFixture, m upload.Manifest, _ []byte) string { return fmt.Sprint(len(m.Objects)) })
+	objects := stored(func(_ *settingsFixture, m upload.Manifest, _ []byte) string {
+		return fmt.Sprint(len(m.Objects))
+	})
 	codec := stored(func(_ *settingsFixture, m upload.Manifest, data []byte) string {
 		if strings.Contains(string(data), "\x28\xb5\x2f\xfd") { // the magic bytes of zstd in a page
 			return m.Compression + ", zstd"
@@ -250,7 +252,7 @@ func sinkName(r *settingsFixture, m upload.Manifest, _ []byte) string {
 			return strings.Split(key, ":")[1] + " " + m.Sink
 		}
 	}
-	return "no row"
+	return "no entry"
 }
 
 // windowCases returns the settings that show in when windows begin and end.
@@ -263,7 +265,7 @@ func windowCases() map[string][]settingCase {
 		r.broker.push("orders", "p", 2)
 		r.waitFor(10*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		defer l.stop()
-		return fmt.Sprint(l.queue("orders")["records"])
+		return fmt.Sprint(l.queue("orders").Records)
 	}
 	windows := func(r *settingsFixture) string {
 		for range 20 {
@@ -285,7 +287,7 @@ func windowCases() map[string][]settingCase {
 		l := r.first()
 		defer l.stop()
 		elapse(time.Minute)
-		lag := l.queue("orders")["lagSeconds"].(float64)
+		lag := *l.queue("orders").LagSeconds
 		return fmt.Sprint(int(lag) / 5 * 5)
 	}
 	return map[string][]settingCase{
@@ -297,7 +299,7 @@ func windowCases() map[string][]settingCase {
 	}
 }
 
-// nodeCases returns the settings that show in status, in KV rows, or in what runs concurrently.
+// nodeCases returns the settings that show in status, in KV entries, or in what runs concurrently.
 func nodeCases() map[string][]settingCase {
 	names := func(r *settingsFixture) string {
 		for _, q := range []string{"a", "b", "orders"} {
@@ -306,14 +308,14 @@ func nodeCases() map[string][]settingCase {
 		l := r.run()
 		defer l.stop()
 		var all []string
-		r.waitFor(time.Minute, "all adopted", func() bool {
+		r.waitFor(time.Minute, "all recovered", func() bool {
 			all = all[:0]
-			for _, q := range l.s.all() {
+			for _, q := range l.s.queues.all() {
 				if hasState(l, q.name, "filling")() {
 					all = append(all, q.name)
 				}
 			}
-			return len(all) > 0 && len(all) == len(l.s.all())
+			return len(all) > 0 && len(all) == len(l.s.queues.all())
 		})
 		return strings.Join(all, " ")
 	}
@@ -342,14 +344,15 @@ func nodeCases() map[string][]settingCase {
 			{nil, "after_intent", "dead with an intent and 0 objects", crashOutcome},
 			{nil, "after_upload", "dead with an intent and 2 objects", crashOutcome}},
 		"QUEEN_S3_SHUTDOWN_GRACE_MS": {{nil, "", "27s", drainTime}, {nil, "10000", "9s", drainTime}},
-		"QUEEN_S3_THREADS":           {{nil, "1", "1 queues", concurrentEncodes}, {nil, "3", "3 queues", concurrentEncodes}},
+		"QUEEN_S3_THREADS": {{nil, "1", "1 queues", concurrentEncodes},
+			{nil, "3", "3 queues", concurrentEncodes}},
 		"QUEEN_S3_FETCH_CONCURRENCY": {{nil, "", "4 reads", readsAtOnce}, {nil, "7", "7 reads", readsAtOnce}},
 		"QUEEN_S3_CHECKPOINT_EVERY": {{nil, "", "0 checkpoints", checkpoints},
 			{nil, "3", "2 checkpoints", checkpoints}},
 	}
 }
 
-// leaseTTL returns the TTL of the lease row and the interval between its writes.
+// leaseTTL returns the TTL of the lease and the interval between its writes.
 func leaseTTL(r *settingsFixture) string {
 	r.broker.push("orders", "p", 1)
 	var mu sync.Mutex
@@ -377,11 +380,11 @@ func owner(r *settingsFixture) string {
 	l := r.run()
 	defer l.stop()
 	r.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
-	var row struct{ Instance string }
-	if err := json.Unmarshal(r.broker.kv.Get(leaseKey).Value, &row); err != nil {
+	var entry struct{ Instance string }
+	if err := json.Unmarshal(r.broker.kv.Get(leaseKey).Value, &entry); err != nil {
 		r.t.Fatal(err)
 	}
-	return row.Instance
+	return entry.Instance
 }
 
 func crashOutcome(r *settingsFixture) string {
@@ -409,8 +412,8 @@ func drainTime(r *settingsFixture) string {
 	return time.Since(start).Truncate(time.Second).String()
 }
 
-// blockReads makes reads of bodies wait. count returns the number of waiting reads by queue, and release
-// ends the wait.
+// blockReads makes reads of bodies wait. count returns the number of waiting reads by queue, and
+// release ends the wait.
 func (r *settingsFixture) blockReads() (count func() map[record.QueueID]int, release func()) {
 	stuck := make(chan struct{})
 	r.broker.mu.Lock()

@@ -31,7 +31,7 @@ func isKind(kind string, v any) bool {
 		return isText
 	case "short": // at most 512 characters
 		return isText && len([]rune(text)) <= 512
-	case "stamp":
+	case "timestamp":
 		return isText && timestampPattern.MatchString(text)
 	case "int":
 		_, err := number.Int64()
@@ -53,7 +53,7 @@ func isKind(kind string, v any) bool {
 }
 
 // shapes returns the shapes of contract S12.
-func shapes() (block, sink, bucket, placement, memory, row shape) {
+func shapes() (block, sink, bucket, placement, memory, st shape) {
 	block = shape{
 		"mode": "in-process", "phase": "starting/running/stopped", "threads": "int", "controlPlane": "object",
 		"sinks": "list",
@@ -69,18 +69,19 @@ func shapes() (block, sink, bucket, placement, memory, row shape) {
 		"memory": "object", "queues": "list",
 	}
 	bucket = shape{
-		"reachable": "bool|null", "error": "text|null", "checkedAt": "stamp|null", "name": "text", "endpoint": "text",
-		"region": "text", "prefix": "text",
+		"reachable": "bool|null", "error": "text|null", "checkedAt": "timestamp|null", "name": "text",
+		"endpoint": "text",
+		"region":   "text", "prefix": "text",
 	}
 	placement = shape{"nodes": "int", "queues": "int", "share": "int", "held": "int", "givingBack": "text|null"}
 	memory = shape{"bufferedBytes": "int", "limitBytes": "int"}
-	row = shape{"name": "text", "ownedHere": "bool", "heldBy": "text|null",
+	st = shape{"name": "text", "ownedHere": "bool", "heldBy": "text|null",
 		"state": "claiming/held/restoring/filling/intent/upload/commit/drained/fenced/failed/missing/crashed/released",
-		"k":     "int", "tEnd": "stamp|null",
-		"completeThrough": "stamp|null", "safeTime": "stamp|null", "lagSeconds": "float|null", "redo": "bool",
+		"k":     "int", "tEnd": "timestamp|null",
+		"completeThrough": "timestamp|null", "safeTime": "timestamp|null", "lagSeconds": "float|null", "redo": "bool",
 		"bufferedBytes": "int", "partitions": "int",
 		"windowsCommitted": "int", "records": "int", "bytes": "int", "recordsLost": "int", "lastError": "object|null"}
-	return block, sink, bucket, placement, memory, row
+	return block, sink, bucket, placement, memory, st
 }
 
 // checkReport checks a whole block: the names and types of its fields, and which values go
@@ -97,7 +98,7 @@ func checkReport(t *testing.T, status any) {
 	if err := dec.Decode(&all); err != nil {
 		t.Fatal(err)
 	}
-	block, sink, bucket, placement, memory, row := shapes()
+	block, sink, bucket, placement, memory, st := shapes()
 	checkShape(t, "s3", block, all)
 	checkShape(t, "controlPlane", shape{"error": "text|null"}, all["controlPlane"])
 	for _, each := range all["sinks"].([]any) {
@@ -121,7 +122,7 @@ func checkReport(t *testing.T, status any) {
 		}
 		var names []string
 		for _, q := range s["queues"].([]any) {
-			checkQueueReport(t, row, q.(map[string]any))
+			checkQueueReport(t, st, q.(map[string]any))
 			names = append(names, q.(map[string]any)["name"].(string))
 		}
 		if !slices.IsSorted(names) {
@@ -146,33 +147,33 @@ func checkShape(t *testing.T, what string, want shape, got any) {
 	}
 }
 
-// checkQueueReport checks a queue's row, and which of its values go together.
-func checkQueueReport(t *testing.T, want shape, row map[string]any) {
+// checkQueueReport checks a queue's status, and which of its values go together.
+func checkQueueReport(t *testing.T, want shape, st map[string]any) {
 	t.Helper()
-	checkShape(t, "queue", want, row)
-	state := row["state"].(string)
+	checkShape(t, "queue", want, st)
+	state := st["state"].(string)
 	check := func(bad bool, what string) {
 		if bad {
-			t.Errorf("%s: %v", what, row)
+			t.Errorf("%s: %v", what, st)
 		}
 	}
 	zero := func(names ...string) bool {
-		return !slices.ContainsFunc(names, func(n string) bool { return fmt.Sprint(row[n]) != "0" })
+		return !slices.ContainsFunc(names, func(n string) bool { return fmt.Sprint(st[n]) != "0" })
 	}
-	check((fmt.Sprint(row["k"]) == "0") != (row["tEnd"] == nil) && row["tEnd"] == nil, "a window and no end of it")
-	check((row["lagSeconds"] == nil) != (row["completeThrough"] == nil), "lag without what it is counted from")
-	check(state == stateHeld && row["heldBy"] == nil, "held by nobody")
-	check(slices.Contains([]string{stateFilling, stateIntent, stateUpload, stateCommit, stateRestoring}, state) &&
-		(row["ownedHere"] != true || row["heldBy"] != nil), "runs and is not owned")
-	if slices.Contains([]string{stateHeld, stateMissing, stateFenced, stateDrained, stateReleased}, state) {
-		gone := row["completeThrough"] == nil && row["safeTime"] == nil && row["lagSeconds"] == nil &&
-			row["redo"] == false
+	check((fmt.Sprint(st["k"]) == "0") != (st["tEnd"] == nil) && st["tEnd"] == nil, "a window and no end of it")
+	check((st["lagSeconds"] == nil) != (st["completeThrough"] == nil), "lag without what it is counted from")
+	check(state == "held" && st["heldBy"] == nil, "held by nobody")
+	check(slices.Contains([]string{"filling", "intent", "upload", "commit", "restoring"}, state) &&
+		(st["ownedHere"] != true || st["heldBy"] != nil), "runs and is not owned")
+	if slices.Contains([]string{"held", "missing", "fenced", "drained", "released"}, state) {
+		gone := st["completeThrough"] == nil && st["safeTime"] == nil && st["lagSeconds"] == nil &&
+			st["redo"] == false
 		check(!gone || !zero("bufferedBytes", "partitions"), "does not run here, and has figures of a queue that does")
-		check(row["ownedHere"] != false, "does not run here and is owned")
+		check(st["ownedHere"] != false, "does not run here and is owned")
 	}
-	if e := row["lastError"]; e != nil {
-		checkShape(t, "lastError", shape{"at": "stamp", "message": "text"}, e)
+	if e := st["lastError"]; e != nil {
+		checkShape(t, "lastError", shape{"at": "timestamp", "message": "text"}, e)
 	}
-	check(slices.Contains([]string{stateFailed, stateCrashed, stateFenced}, state) && row["lastError"] == nil,
+	check(slices.Contains([]string{"failed", "crashed", "fenced"}, state) && st["lastError"] == nil,
 		"stopped without a reason")
 }

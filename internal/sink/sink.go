@@ -4,422 +4,314 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	mathrand "math/rand/v2"
 	"net"
-	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/semaphore"
 
 	"queen/commit"
-	"queen/encode"
 	"queen/internal/config"
 	"queen/internal/record"
+	"queen/internal/sink/scheduler"
+	"queen/internal/sink/status"
 	"queen/internal/sinkapi"
 	"queen/source"
 	"queen/stages"
-	"queen/upload"
-	"queen/window"
 )
 
-// Version is what status and the start line show; the writer strings of manifests carry the same
-// number.
+// Version is shown in the status, the startup log line and the writer field of manifests.
 const Version = "2.0.0"
 
-// Options is what a sink is made of.
+// maxWorkers is how many queues may run at once. More would only wait for memory.
+const maxWorkers = 32
+
+// Options configure a sink.
 type Options struct {
 	Config *config.Sink
 	Log    sinkapi.Log
 	KV     sinkapi.KV
 	Queues sinkapi.Queues
-	// Applied shows the KV rows that this node has applied, so that it costs nothing to watch what
-	// other nodes hold.
+	// Applied lets the sink watch the leases of other nodes without writing to the raft log.
 	Applied sinkapi.LocalKV
 	Now     stages.Now
-	// fingerprint of the encryption key that Log opens payloads with; "" = it has none
+	// Key is the fingerprint of the key that Log decrypts payloads with, or "" if it has none.
 	Key    string
-	Logger zerolog.Logger // with its component set
-	// incarnations and jitter; nil = crypto/rand
+	Logger zerolog.Logger
+	// Rand is the source of incarnation ids and jitter. The default is crypto/rand.
 	Rand io.Reader
-	Dial func(ctx context.Context, network, addr string) (net.Conn, error) // to the bucket; nil = the system's
-	// ends the process at QUEEN_S3_CRASH_AT; nil = nothing
+	// Dial, if set, opens the connections to the bucket.
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// Abort, if set, ends the process at the crash point QUEEN_S3_CRASH_AT.
 	Abort func()
-	// with the other sinks of the process; nil = there are none
+	// Shared holds the limits of the process. If it is nil, the sink gets its own.
 	Shared *Shared
-
-	former *carryOver // from the sink that this one replaces; nil = it is the first
 }
 
 // Sink mirrors the queues of one tenant into one bucket.
 type Sink struct {
-	o         Options
-	cfg       *config.Sink
-	client    *upload.Client
-	pins      commit.OutputSpec
+	*env
+	reporter  *status.Reporter
+	output    *output
+	pool      *scheduler.Pool
 	discovery *source.Discovery
-	shared    *Shared
-	need      memoryPlan
-	claims    semaphore
-	store     *commit.Store
-	backoff   commit.Backoff
-	metrics   *metrics
-	logs      *logs
-	bucket    bucketStatus
-	place     place
-	names     caseIndex
+	queues    *queueSet
+	leases    *leaseKeeper
+	placer    *placer
 
-	mu      sync.Mutex
-	queues  map[string]*queueRunner
-	sorted  []*queueRunner // queues by name; nil = has to be sorted again
-	phase   string
-	unit    restartStats
-	started time.Time
-	since   birth           // of the first sink of this process
-	work    context.Context // of the queues' goroutines; nil before Run
-	crew    workerPool
-	abort   context.CancelCauseFunc // ends everything
-	cut     context.CancelCauseFunc // ends work
-	running sync.WaitGroup
-	jitters *mathrand.Rand
-
-	nudged   chan struct{} // the bucket is to be probed soon
-	draining chan struct{}
-	drain    sync.Once
-	ended    chan struct{}
-	fall     sync.Once
-	fell     chan struct{} // closed when a fault in its own code ends the sink
-	fault    *crashError   // that fault; set before fell is closed
-	stuck    chan struct{} // closed when a failed sink takes too long to end: nobody waits for it any more
+	cancelWork context.CancelCauseFunc // cancels the queues only; set before running
+	running    atomic.Bool
+	done       chan struct{} // closed when Run returns
+	stuck      chan struct{} // closed when a sink that panicked does not stop in time
 }
 
-// claimsAtOnce bounds how many queues are claimed at the same time.
-const claimsAtOnce = 16
+// New validates the options and returns a sink. It opens nothing.
+func New(opts Options) (*Sink, error) {
+	s, err := newSink(opts, carryOver{})
+	if err != nil {
+		return nil, fmt.Errorf("sink: %w", err)
+	}
+	return s, nil
+}
 
-// New checks its options and opens nothing.
-func New(o Options) (*Sink, error) {
-	if o.Config == nil || o.Log == nil || o.KV == nil || o.Applied == nil || o.Queues == nil || o.Now == nil {
-		return nil, errors.New("sink: config, log, kv, applied rows, queues and clock are needed")
+func newSink(opts Options, previous carryOver) (*Sink, error) {
+	cfg := opts.Config
+	if cfg == nil || opts.Log == nil || opts.KV == nil || opts.Applied == nil || opts.Queues == nil || opts.Now == nil {
+		return nil, errors.New("the options Config, Log, KV, Applied, Queues and Now are required")
 	}
-	if o.Rand == nil {
-		o.Rand = rand.Reader
+	if opts.Rand == nil {
+		opts.Rand = rand.Reader
 	}
-	if o.Abort == nil {
-		o.Abort = func() {}
+	if opts.Shared == nil {
+		opts.Shared = NewShared(SharedOptions{Memory: cfg.MemoryBytes, Threads: cfg.Threads})
 	}
-	o.KV = timed{KV: o.KV}
-	var seed [16]byte
-	if _, err := io.ReadFull(o.Rand, seed[:]); err != nil {
-		return nil, fmt.Errorf("sink: seed of the jitter: %w", err)
-	}
-	s := &Sink{
-		o:        o,
-		cfg:      o.Config,
-		phase:    phaseStarting,
-		queues:   map[string]*queueRunner{},
-		claims:   newSemaphore(claimsAtOnce),
-		nudged:   make(chan struct{}, 1),
-		draining: make(chan struct{}),
-		ended:    make(chan struct{}),
-		fell:     make(chan struct{}),
-		stuck:    make(chan struct{}),
-		jitters: mathrand.New(mathrand.NewPCG(binary.LittleEndian.Uint64(seed[:8]),
-			binary.LittleEndian.Uint64(seed[8:]))),
-	}
-	s.backoff = commit.Backoff{First: time.Second, Max: time.Minute, Jitter: s.random, Hurry: s.draining}
-	s.store = &commit.Store{
-		KV:       o.KV,
-		Log:      o.Log,
-		Now:      o.Now,
-		Sink:     s.cfg.Name,
-		Instance: s.cfg.Instance,
-		TTL:      s.cfg.LeaseTTL,
-		Backoff:  s.backoff,
-		// as long as a sink that keeps up can take
-		Wait: record.Micros(0).Add(2*s.cfg.MaxWindow + s.cfg.SafeGuard + time.Minute),
-	}
-	if s.shared = o.Shared; s.shared == nil {
-		s.shared = NewShared(SharedOptions{Memory: s.cfg.MemoryBytes, Threads: s.cfg.Threads})
-	}
-	if err := s.newPlace(); err != nil {
+	random, err := newRandom(opts.Rand)
+	if err != nil {
 		return nil, err
 	}
-	s.need = newMemoryPlan(s.shared.budget.Limit(), s.cfg.MultipartThreshold, s.cfg.FetchConcurrency,
-		s.shared.formats.Memory())
-	if o.former == nil {
-		o.former = &carryOver{counters: newCounters()}
-		s.o.former = o.former
+	lifecycle := newLifecycle()
+	lifecycle.origin = previous.origin
+	s := &Sink{
+		env: &env{
+			cfg:       cfg,
+			log:       opts.Log,
+			kv:        timeoutKV{KV: opts.KV},
+			catalog:   opts.Queues,
+			now:       opts.Now,
+			random:    random,
+			shared:    opts.Shared,
+			backoff:   commit.Backoff{First: time.Second, Max: time.Minute, Jitter: random, Hurry: lifecycle.stopping},
+			lifecycle: lifecycle,
+		},
+		pool:   scheduler.NewPool(maxWorkers, lifecycle.abortOnPanic),
+		queues: &queueSet{byName: map[string]*queueRunner{}},
+		done:   make(chan struct{}),
+		stuck:  make(chan struct{}),
 	}
-	s.unit = o.former.unit
-	s.metrics = newMetrics(s, o.former.counters)
-	s.logs = newLogs(s)
-	format, err := encode.Lookup(s.cfg.Format, s.cfg.Codec())
+	s.reporter = status.NewReporter(status.Options{
+		Config:   cfg,
+		Version:  Version,
+		Logger:   opts.Logger,
+		Now:      s.now,
+		SafeTime: s.log.SafeTime,
+		Budget:   s.shared.budget,
+		Queues:   s.queues.statuses,
+		History:  previous.history,
+	})
+	if s.output, err = newOutput(s.env, opts, s.reporter, s.contended); err != nil {
+		return nil, err
+	}
+	store := &commit.Store{
+		KV:       s.kv,
+		Log:      s.log,
+		Now:      s.now,
+		Sink:     cfg.Name,
+		Instance: cfg.Instance,
+		TTL:      cfg.LeaseTTL,
+		Backoff:  s.backoff,
+		// Retention waits as long as a sink that keeps up can need.
+		Wait: record.Micros(0).Add(2*cfg.MaxWindow + cfg.SafeGuard + time.Minute),
+	}
+	incarnation, err := newIncarnation(opts.Rand)
 	if err != nil {
-		return nil, fmt.Errorf("sink: %w", err)
+		return nil, err
 	}
-	s.pins = commit.OutputSpec{
-		Format:      format.Name(),
-		Compression: format.Compression(),
-		Level:       format.Level(),
-		Layout:      s.cfg.Layout,
-		Align:       s.cfg.Align,
-		Prefix:      s.cfg.Prefix,
-		Bucket:      s.cfg.Bucket,
-		Endpoint:    s.cfg.Endpoint,
-		Writer:      format.Writer(),
-		Encoder:     format.Encoder(),
-	}
-	if s.client, err = upload.New(s.clientOptions()); err != nil {
-		return nil, fmt.Errorf("sink: %w", err)
+	s.placer = newPlacer(s.env, commit.NewPresence(store, incarnation), opts.Applied, s.queues, s.reporter)
+	s.leases = &leaseKeeper{
+		env:      s.env,
+		store:    store,
+		entropy:  opts.Rand,
+		queues:   s.queues,
+		reporter: s.reporter,
+		claims:   semaphore.NewWeighted(maxConcurrentClaims),
 	}
 	s.discovery, err = source.NewDiscovery(source.Options{
-		Log:      o.Log,
-		Guard:    s.cfg.SafeGuard,
-		Interval: s.cfg.DiscoveryInterval,
-		Looked:   s.looked,
+		Log:      s.log,
+		Guard:    cfg.SafeGuard,
+		Interval: cfg.DiscoveryInterval,
+		Looked:   s.reporter.Polled,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("sink: %w", err)
+		return nil, err
 	}
-	for _, name := range s.cfg.Queues {
-		if _, err := s.add(name); err != nil {
+	for _, name := range cfg.Queues {
+		if _, err := s.addQueue(name); err != nil {
 			return nil, err
 		}
 	}
 	return s, nil
 }
 
-func (s *Sink) clientOptions() upload.ClientOptions {
-	return upload.ClientOptions{
-		Endpoint:     s.cfg.Endpoint,
-		Region:       s.cfg.Region,
-		Bucket:       s.cfg.Bucket,
-		AccessKey:    s.cfg.AccessKey,
-		SecretKey:    s.cfg.SecretKey,
-		SessionToken: s.cfg.SessionToken,
-		Ambient:      s.cfg.Ambient,
-		PathStyle:    s.cfg.PathStyle,
-		SSE:          s.cfg.SSE,
-		KMSKeyID:     s.cfg.SSEKMSKeyID,
-		Dial:         s.o.Dial,
-		Random:       s.random,
-		Wanted:       s.wanted,
-		AbortTimeout: s.cleanup,
-		Observe:      func(op upload.Op, code int) { s.emit(nil, requested{op: op, code: code}) },
-	}
-}
-
-func (s *Sink) uploadOptions(client *upload.Client) upload.StageOptions {
-	return upload.StageOptions{
-		Client:    client,
-		Chunks:    &s.shared.chunks,
-		Sink:      s.cfg.Name,
-		Tenant:    s.cfg.Tenant,
-		Part:      s.need.part,
-		Threshold: s.need.threshold,
-		Hook:      s.crash,
-		Describe: func(format, compression string) (ext, contentType string, err error) {
-			f, err := encode.Lookup(format, compression)
-			if err != nil {
-				return "", "", err
-			}
-			return f.Ext(), f.ContentType(), nil
-		},
-	}
-}
-
-func (s *Sink) rules(partitions int) window.Rules {
-	// The cutter's clock is the ceiling, which is the guard behind the log clock. A window's age
-	// counts on the log clock (contract S5).
-	age := s.cfg.MaxWindow - s.cfg.SafeGuard
-	return window.Rules{
-		Target:     max(1, s.cfg.TargetBytes),
-		MaxAge:     age,
-		Align:      window.Align(s.cfg.Align),
-		MaxAppends: s.need.maxAppends(int64(partitions), s.cfg.Layout),
-	}
-}
-
-// known checks that this binary can write the window of an intent (contract B1). It returns the
-// intent, with this binary's encoder if another one began the window.
-func (s *Sink) known(in sinkapi.Intent) (sinkapi.Intent, error) {
-	if in.Key != "" && in.Key != s.o.Key {
-		return in, fmt.Errorf("its payloads are sealed with the encryption key %s and %s", in.Key, s.ownKey())
-	}
-	if _, err := upload.DataPattern(in, s.cfg.Tenant, "q"); err != nil {
-		return in, err
-	}
-	_, err := encode.Check(encode.Lookup, in)
-	if other, ok := errors.AsType[*encode.EncoderError](err); !ok || other == nil {
-		return in, err
-	}
-	f, err := encode.Lookup(in.Format, in.Compression)
-	if err != nil {
-		return in, err
-	}
-	// `at` changes too: the owner of the first encoder may still send its manifest, which must not
-	// stand for our object.
-	in.Writer, in.Encoder, in.Level, in.At = f.Writer(), f.Encoder(), f.Level(), record.MicrosOf(s.o.Now()).ISO()
-	return in, nil
-}
-
-func (s *Sink) crash(point string) {
-	if point == s.cfg.CrashAt {
-		s.o.Abort()
-	}
-}
-
-// Run mirrors until Drain has finished, or until ctx ends, which aborts: open windows are redone by
-// the next life. It returns nil after a drain and ctx's cause after an abort.
+// Run mirrors until Drain has finished, and then returns nil. If ctx ends first, it aborts and
+// returns the cause; open windows are redone after the next start.
 func (s *Sink) Run(ctx context.Context) error {
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	work, cut := context.WithCancelCause(ctx)
-	defer cut(nil)
-	defer close(s.ended)
-	defer s.client.Close()
-	s.mu.Lock()
-	s.work, s.abort, s.cut, s.started, s.since = work, abort, cut, s.o.Now(),
-		cmp.Or(s.o.former.since, birth{at: s.o.Now(), safe: s.o.Log.SafeTime()})
-	s.mu.Unlock()
-	s.emit(nil, starting{})
-	defer s.setPhase(phaseStopped)
+	work, cancelWork := context.WithCancelCause(ctx)
+	defer cancelWork(nil)
+	defer close(s.done)
+	defer s.output.client.Close()
+
+	s.lifecycle.started = s.now()
+	s.lifecycle.origin = cmp.Or(s.lifecycle.origin, origin{wall: s.now(), safeTime: s.log.SafeTime()})
+	s.lifecycle.abort = abort
+	s.cancelWork = cancelWork
+	s.running.Store(true)
+	s.pool.Open(work)
+	s.reporter.Starting()
+	defer s.reporter.SetPhase(status.PhaseStopped)
 
 	serving, stop := s.untilDrain(ctx)
 	defer stop()
-	var end stopped
-	reached := false
-	s.guarded("probe", func() { reached = s.waitForBucket(serving) })
-	if reached {
-		s.setPhase(phaseRunning)
-		end = s.serve(ctx, serving)
+	var reachable bool
+	s.lifecycle.abortOnPanic("probe", func() { reachable = s.output.bucket.waitForBucket(serving) })
+	var result status.DrainResult
+	if reachable {
+		s.reporter.SetPhase(status.PhaseRunning)
+		result = s.serve(ctx, serving, work)
 	}
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	s.emit(nil, end)
+	s.reporter.Stopped(result)
 	return nil
 }
 
-// serve runs the queues until serving ends, then drains them and says how that went. Lease rows are
-// refreshed until nothing runs any more.
-func (s *Sink) serve(ctx, serving context.Context) stopped {
-	var loops, refreshing sync.WaitGroup
-	for part, loop := range map[string]func(context.Context){
-		"discovery": s.discovery.Run,
-		"list":      s.list,
-		"placement": s.watch,
-	} {
-		loops.Go(func() { s.guarded(part, func() { loop(serving) }) })
+// serve runs the queues until serving ends, and then drains them.
+func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
+	start := func(ctx context.Context, group *sync.WaitGroup, component string, loop func(context.Context)) {
+		group.Go(func() { s.lifecycle.abortOnPanic(component, func() { loop(ctx) }) })
 	}
-	refresh, stop := context.WithCancel(ctx)
-	for part, loop := range map[string]func(context.Context){"refresh": s.refresh,
-		"presence": s.beat,        // a draining node still holds its queues
-		"bucket":   s.watchBucket, // what is open at a drain may wait for the bucket
-	} {
-		refreshing.Go(func() { s.guarded(part, func() { loop(refresh) }) })
-	}
-	for _, q := range s.all() {
+	var loops sync.WaitGroup
+	start(serving, &loops, "discovery", s.discovery.Run)
+	start(serving, &loops, "list", s.listLoop)
+	start(serving, &loops, "placement", s.placer.run)
+
+	// These continue during the drain, which needs its leases and may wait for the bucket.
+	var keepers sync.WaitGroup
+	keeping, stopKeepers := context.WithCancel(ctx)
+	start(keeping, &keepers, "refresh", s.leases.refreshLoop)
+	start(keeping, &keepers, "presence", s.placer.heartbeatLoop)
+	start(keeping, &keepers, "bucket", s.output.bucket.run)
+
+	for _, q := range s.queues.all() {
 		q.wake()
 	}
 	<-serving.Done()
 	loops.Wait()
-	s.finish()
-	stop()
-	refreshing.Wait()
-	end := s.ending()
-	s.release(ctx)
-	s.tryLeave(ctx)
-	return end
-}
+	s.drainQueues()
+	stopKeepers()
+	keepers.Wait()
 
-func (s *Sink) stopping() bool {
-	select {
-	case <-s.draining:
-		return true
-	default:
-		return false
+	result := s.drainResult(context.Cause(work))
+	if held := s.queues.heldLeases(); len(held) > 0 && ctx.Err() == nil {
+		s.leases.release(ctx, held...)
 	}
+	s.placer.leave(ctx)
+	return result
 }
 
-func (s *Sink) setPhase(phase string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.phase = phase
-}
+// contended reports whether a queue is waiting for a worker or for memory.
+func (s *Sink) contended() bool { return s.pool.Queued() > 0 || s.shared.budget.Waiting() }
 
-// age is how long the sink runs.
-func (s *Sink) age() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.o.Now().Sub(s.started)
-}
-
-func (s *Sink) random() float64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.jitters.Float64()
-}
-
-// all returns the rows sorted by name.
-func (s *Sink) all() []*queueRunner {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.sorted == nil {
-		s.sorted = slices.SortedFunc(maps.Values(s.queues), func(a, b *queueRunner) int {
-			return cmp.Compare(a.name, b.name)
-		})
-	}
-	return slices.Clone(s.sorted)
-}
-
-// add makes the row of a queue that has none; it is nil for one that has.
-func (s *Sink) add(name string) (*queueRunner, error) {
-	s.mu.Lock()
-	_, known := s.queues[name]
-	s.mu.Unlock()
-	if known {
+// addQueue creates the runner of a queue. It returns nil if the queue already has one.
+func (s *Sink) addQueue(name string) (*queueRunner, error) {
+	if s.queues.get(name) != nil {
 		return nil, nil
 	}
-	q, err := s.newQueue(strings.Clone(name))
+	name = strings.Clone(name)
+	lease, err := s.leases.newLease(name)
 	if err != nil {
 		return nil, err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.queues[name], s.sorted = q, nil
-	s.place.moved.Store(true)
+	q := &queueRunner{
+		env:       s.env,
+		name:      name,
+		lease:     lease,
+		placer:    s.placer,
+		leases:    s.leases,
+		discovery: s.discovery,
+		names:     &s.queues.names,
+	}
+	q.status = s.reporter.NewQueue(name, q)
+	q.out = &queueOutput{output: s.output, name: name, lease: lease, status: q.status}
+	q.task = s.pool.NewTask(name, q, &q.mu)
+	s.queues.add(q)
 	return q, nil
 }
 
-func (s *Sink) remove(q *queueRunner) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.queues, q.name)
-	s.names.remove(q.name)
-	s.sorted = nil
-	s.place.moved.Store(true)
+// listLoop keeps the runners in sync with the broker's queues until ctx ends.
+func (s *Sink) listLoop(ctx context.Context) {
+	tick := time.NewTicker(s.listInterval())
+	defer tick.Stop()
+	for {
+		s.syncQueues()
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
 }
 
-// looked is called after each look of discovery.
-func (s *Sink) looked(err error) {
-	if err != nil {
-		s.emit(nil, waiting{step: "discovery", err: err})
-		for _, q := range s.all() {
-			s.emit(q, lookFailed{err: err})
+// syncQueues tells each runner the current state of its queue. With QUEEN_S3_QUEUES=*, it also adds
+// runners for new queues and removes those of deleted ones.
+func (s *Sink) syncQueues() {
+	if s.cfg.All {
+		// Allocate all runners before any starts, so that they are not scattered among garbage.
+		var added []*queueRunner
+		for _, info := range s.catalog.List() {
+			q, err := s.addQueue(info.Name)
+			if err != nil {
+				s.reporter.Retrying("list", err)
+			}
+			if q != nil {
+				added = append(added, q)
+			}
 		}
-		return
+		for _, q := range added {
+			q.wake()
+		}
 	}
-	s.emit(nil, seen{})
+	for _, q := range s.queues.all() {
+		info, exists := s.catalog.Find(q.name)
+		q.onQueueInfo(info, exists)
+		if !exists && s.cfg.All && q.tryRemove() {
+			s.queues.remove(q.name)
+		}
+	}
 }
+
+// Status returns the `s3` object of GET /status (contract S12).
+func (s *Sink) Status() status.Report { return s.reporter.Report(s.placer.report()) }
 
 // Registry returns the metrics of this sink: all families of contract S12 in its order, including
 // those without samples.
-func (s *Sink) Registry() prometheus.Gatherer { return complete{registry: s.metrics.registry} }
+func (s *Sink) Registry() prometheus.Gatherer { return s.reporter.Gatherer() }

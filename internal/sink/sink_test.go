@@ -22,21 +22,17 @@ func TestShipsFromTheBeginning(t *testing.T) {
 			t.Errorf("%d records, want 7", n)
 		}
 		w.waitFor(time.Minute, "idle", func() bool { return w.runningPipelines(l) == 0 })
-		row := l.queue("orders")
-		for key, want := range map[string]any{
-			"state": "filling", "ownedHere": true, "heldBy": nil, "redo": false, "records": int64(7),
-			"windowsCommitted": int64(1), "lastError": nil, "bufferedBytes": int64(0),
-		} {
-			if row[key] != want {
-				t.Errorf("%s = %v, want %v", key, row[key], want)
-			}
+		st := l.queue("orders")
+		if st.State != "filling" || !st.OwnedHere || st.HeldBy != "" || st.Redo || st.Records != 7 ||
+			st.WindowsCommitted != 1 || st.LastError != nil || st.BufferedBytes != 0 {
+			t.Errorf("status %+v", st)
 		}
-		if r := l.report(); r["ok"] != true {
+		if r := l.report(); !r.OK {
 			t.Errorf("not ok: %v", r)
 		}
 		l.stop()
-		if row := w.broker.kv.Get("s3:default:orders:lease"); row.Version != 0 {
-			t.Errorf("the lease is not given back: %s", row.Value)
+		if entry := w.broker.kv.Get("s3:default:orders:lease"); entry.Version != 0 {
+			t.Errorf("the lease is not released: %s", entry.Value)
 		}
 		if w.logged("every queue drained; the sink has stopped") != 1 || w.logged("window committed") != 1 ||
 			w.logged("starting the S3 sink in-process") != 1 {
@@ -46,9 +42,9 @@ func TestShipsFromTheBeginning(t *testing.T) {
 }
 
 func (w *fixture) runningPipelines(l *process) (n int) {
-	for _, q := range l.s.all() {
+	for _, q := range l.s.queues.all() {
 		q.mu.Lock()
-		if q.pass != nil {
+		if q.pipeline != nil {
 			n++
 		}
 		q.mu.Unlock()
@@ -59,13 +55,13 @@ func (w *fixture) runningPipelines(l *process) (n int) {
 func TestLatestSkipsTheBacklog(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p1", 12)
-		elapse(time.Second) // a record stamped exactly at the safe time of the adoption would belong to window 1
+		elapse(time.Second) // a record timestamped exactly at the safeTime of the recovery would belong to window 1
 		latest := func(c *config.Sink) { c.Start = "latest" }
 		l := w.start(latest)
 		w.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
 		w.broker.push("orders", "p1", 6)
 		elapse(time.Second)
-		l.killAndWait() // before any commit: the next life must not skip these six
+		l.killAndWait() // before any commit: the next process must not skip these six
 		elapse(time.Minute)
 		l = w.start(latest)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
@@ -94,8 +90,8 @@ func TestLatestMirrorsNewQueueFromFirstRecord(t *testing.T) {
 	})
 }
 
-// laggingLog is the log of a node that was away for long: it shows what it missed once the first claim
-// is applied.
+// laggingLog is the log of a node that was away for long: it shows what it missed once the first
+// claim is applied.
 type laggingLog struct {
 	sinkapi.Log
 	kv *committest.KV
@@ -108,8 +104,7 @@ func (a laggingLog) SafeTime() record.Micros {
 	return a.Log.SafeTime()
 }
 
-// A node that starts its sink before it has caught up with the log leaves out a backlog all the
-// same.
+// A node that starts its sink before it has caught up with the log leaves out a backlog anyway.
 func TestLatestOnANodeThatWasAway(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p1", 12)
@@ -184,7 +179,7 @@ func TestClosingRules(t *testing.T) {
 		w.waitFor(30*time.Second, "three windows by size", func() bool { return l.k("orders") >= 3 })
 		by := l.k("orders")
 		w.waitFor(time.Minute, "the boundary", func() bool { return l.k("orders") == by+1 })
-		if end := l.queue("orders")["tEnd"]; end != "2000-01-01T01:00:00.000000Z" {
+		if end := l.queue("orders").TEnd; end != "2000-01-01T01:00:00.000000Z" {
 			t.Errorf("the last window ends at %v", end)
 		}
 		w.broker.push("orders", "p", 1)
@@ -204,8 +199,8 @@ func TestClosingRules(t *testing.T) {
 	})
 }
 
-// After a crash at any of the five points, the next life ends with the same keys and bytes as a run
-// without a crash.
+// After a crash at any of the five points, the next process ends with the same keys and bytes as a
+// run without a crash.
 func TestCrashPoints(t *testing.T) {
 	run := func(t *testing.T, point string) (objects map[string]string) {
 		withFixture(t, func(w *fixture) {
@@ -259,19 +254,19 @@ func TestMissingQueueAppearsLater(t *testing.T) {
 		l := w.start(nil)
 		w.waitFor(time.Minute, "missing", hasState(l, "orders", "missing"))
 		elapse(time.Minute)
-		if r := l.report(); r["ok"] != true {
+		if r := l.report(); !r.OK {
 			t.Error("a missing queue is no error of the sink")
 		}
 		w.broker.push("orders", "p", 5)
 		start := time.Now()
-		blips := 0 // the looks before this failure do not count as failures
+		blips := 0 // the polls before this failure do not count as failures
 		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault {
 			if blips++; blips > 1 {
 				return committest.None
 			}
 			return committest.NotLeader
 		})
-		w.waitFor(time.Minute, "owned", func() bool { return l.queue("orders")["ownedHere"] == true })
+		w.waitFor(time.Minute, "owned", func() bool { return l.queue("orders").OwnedHere })
 		if took := time.Since(start); took > 8*time.Second {
 			t.Errorf("found after %v", took)
 		}

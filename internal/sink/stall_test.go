@@ -10,7 +10,7 @@ import (
 // is sent to it arrives.
 type stall struct {
 	mu     sync.Mutex
-	over   chan struct{} // closed when the process goes on; nil = not paused
+	over   chan struct{} // closed when the process continues; nil = not paused
 	frozen bool          // its own clock stops too, as that of a virtual machine during a migration
 	start  time.Time
 	lost   time.Duration // how far its clock is behind

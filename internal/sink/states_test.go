@@ -30,7 +30,7 @@ type stateCase struct {
 	until    func(*fixture, *process) bool
 }
 
-// rejecting makes the store answer one kind of request with an error.
+// rejecting makes the store reject one kind of request with an error.
 func rejecting(op string, status int, code string, more ...fakes3.Rule) func(w *fixture) {
 	return func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -58,15 +58,15 @@ func writes(key string) func(ops []sinkapi.Op) bool {
 	}
 }
 
-func failing(_ *fixture, l *process) bool { return l.queue("orders")["lastError"] != nil }
+func failing(_ *fixture, l *process) bool { return l.queue("orders").LastError != nil }
 
 func unhealthy(_ *fixture, l *process) bool {
-	return l.report()["health"].(map[string]any)["ok"] == false
+	return !l.report().Health.OK
 }
 
 const otherLease = `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`
 
-// healthyStates returns the pictures of a sink that needs no help.
+// healthyStates returns the states of a sink that needs no help.
 func healthyStates() []stateCase {
 	large := func(c *config.Sink) { c.TargetBytes, c.MaxWindow = 1<<30, time.Hour }
 	hold := func(op string) func(*fixture) {
@@ -77,7 +77,7 @@ func healthyStates() []stateCase {
 	}
 	return []stateCase{
 		{name: "a window fills", state: "filling", ok: true, change: large,
-			until: func(_ *fixture, l *process) bool { return l.queue("orders")["bufferedBytes"] != int64(0) }},
+			until: func(_ *fixture, l *process) bool { return l.queue("orders").BufferedBytes != 0 }},
 		{name: "nothing is left to do", state: "filling", ok: true, until: func(w *fixture, l *process) bool {
 			return l.k("orders") == 1 && w.runningPipelines(l) == 0
 		}},
@@ -120,14 +120,14 @@ func healthyStates() []stateCase {
 	}
 }
 
-// kvStates returns the pictures for rows and leases.
+// kvStates returns the states for entries and leases.
 func kvStates() []stateCase {
 	return []stateCase{
 		{
 			name: "no leader when it is claimed", state: "claiming", ok: true, wantText: "no leader",
 			prepare: leaderless(func(ops []sinkapi.Op) bool { return ops[0].Key == leaseKey }), until: failing,
 		},
-		{name: "no leader when its rows are read", state: "restoring", ok: true, wantText: "no leader",
+		{name: "no leader when its entries are read", state: "restoring", ok: true, wantText: "no leader",
 			prepare: leaderless(writes("s3:default:orders:start")), until: failing},
 		{
 			name: "no leader when the pointer moves", state: "commit", ok: true, wantText: "no leader",
@@ -141,14 +141,18 @@ func kvStates() []stateCase {
 			w.broker.kv.Put(leaseKey, otherLease, time.Hour)
 		}},
 		{
-			name: "taken by another node while nothing was to do", state: "held", ok: true, wantText: "held by node-2@h",
+			name: "taken by another node while nothing was to do", state: "held", ok: true,
+			wantText: "held by node-2@h",
 			then: func(w *fixture, l *process) {
-				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 && w.runningPipelines(l) == 0 })
+				w.waitFor(time.Minute, "window 1", func() bool {
+					return l.k("orders") == 1 && w.runningPipelines(l) == 0
+				})
 				w.broker.kv.Put(leaseKey, otherLease, time.Hour)
 			},
 		},
 		{
-			name: "a twin", state: "fenced", ok: true, wantText: "give each its own QUEEN_S3_INSTANCE",
+			name: "a duplicate instance name", state: "fenced", ok: true,
+			wantText: "give each its own QUEEN_S3_INSTANCE",
 			then: func(w *fixture, l *process) {
 				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				w.broker.kv.Put(leaseKey, strings.Replace(otherLease, "node-2@h", "node-1@h", 1), time.Hour)
@@ -161,7 +165,8 @@ func kvStates() []stateCase {
 				`{"k":1,"tStart":0,"tEnd":946684900000000,"at":"x","format":"orc","compression":"zstd","layout":"merged","align":"hour"}`, 0)
 		}},
 		{
-			name: "an earlier life is in the bucket", state: "failed", ok: true, wantText: "use another QUEEN_S3_PREFIX",
+			name: "an earlier incarnation is in the bucket", state: "failed", ok: true,
+			wantText: "use another QUEEN_S3_PREFIX",
 			prepare: func(w *fixture) {
 				w.broker.push("orders", "p", 5)
 				l := w.start(nil)
@@ -170,25 +175,28 @@ func kvStates() []stateCase {
 				w.broker.kv = committest.New(time.Now)
 			},
 		},
-		{name: "a name that is too long", state: "failed", ok: true, wantText: "too long", change: func(c *config.Sink) {
-			c.Queues = []string{longName}
+		{
+			name: "a name that is too long", state: "failed", ok: true, wantText: "too long",
+			change: func(c *config.Sink) {
+				c.Queues = []string{longName}
+			},
+			prepare: func(w *fixture) { w.broker.push(longName, "p", 1) },
 		},
-			prepare: func(w *fixture) { w.broker.push(longName, "p", 1) }},
 		{name: "data that cannot be read", state: "failed", ok: true, wantText: "segment 3", prepare: func(w *fixture) {
 			w.broker.push("orders", "p", 5)
 			w.broker.readErr = fmt.Errorf("segment 3: %w", record.ErrCorrupt)
 		}},
-		{name: "a fault of the program", state: "crashed", ok: true, wantText: "in the log", prepare: func(w *fixture) {
+		{name: "a panic", state: "crashed", ok: true, wantText: "in the log", prepare: func(w *fixture) {
 			w.broker.push("orders", "p", 5)
 			w.broker.panics = true
 		}},
-		{name: "a fault of the program, for long", state: "crashed", wantText: "in the log", prepare: func(w *fixture) {
+		{name: "a panic, for long", state: "crashed", wantText: "in the log", prepare: func(w *fixture) {
 			w.broker.push("orders", "p", 5)
 			w.broker.panics = true
 		},
 			until: func(w *fixture, l *process) bool { return unhealthy(w, l) && hasState(l, "orders", "crashed")() }},
 		{
-			name: "the log cannot be asked what moved", state: "filling", wantText: "the log is closed",
+			name: "discovery fails", state: "filling", wantText: "the log is closed",
 			then: func(w *fixture, l *process) {
 				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				w.broker.mu.Lock()
@@ -201,7 +209,7 @@ func kvStates() []stateCase {
 
 var longName = strings.Repeat("é", 60)
 
-// bucketStates returns the pictures for the store.
+// bucketStates returns the states for the store.
 func bucketStates() []stateCase {
 	return []stateCase{
 		{
@@ -215,11 +223,11 @@ func bucketStates() []stateCase {
 			until:   func(w *fixture, l *process) bool { return unhealthy(w, l) && failing(w, l) },
 		},
 		{
-			name: "no right to write", state: "failed", ok: true, wantText: "the access key needs s3:PutObject",
+			name: "no permission to write", state: "failed", ok: true, wantText: "the access key needs s3:PutObject",
 			prepare: rejecting("put", 403, "AccessDenied"),
 		},
 		{
-			name: "no bucket at boot", state: "claiming", wantText: "create it or correct its name",
+			name: "no bucket at startup", state: "claiming", wantText: "create it or correct its name",
 			prepare: rejecting("", 404, "NoSuchBucket"), until: failingBucket,
 		},
 		{
@@ -230,18 +238,18 @@ func bucketStates() []stateCase {
 			}),
 		},
 		{
-			name: "no answer at boot", state: "claiming", wantText: "check that http://fakes3.test can be reached",
+			name: "no response at startup", state: "claiming", wantText: "check that http://fakes3.test can be reached",
 			prepare: func(w *fixture) { w.broker.push("orders", "p", 5); w.s3.Deaf(true) }, until: failingBucket,
 		},
 		{
-			name: "the right is taken away", state: "filling", wantText: "the access key needs s3:GetObject",
+			name: "permission is revoked", state: "filling", wantText: "the access key needs s3:GetObject",
 			then: func(w *fixture, l *process) {
 				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				w.s3.Script(fakes3.Rule{Op: "head", Status: 403})
 			}, until: failingBucket,
 		},
 		{
-			name: "the store takes requests and answers none", state: "intent", wantText: "http://fakes3.test",
+			name: "the store takes requests and never responds", state: "intent", wantText: "http://fakes3.test",
 			then: func(w *fixture, l *process) {
 				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 				w.s3.Script(fakes3.Rule{Hold: make(chan struct{})})
@@ -254,12 +262,12 @@ func bucketStates() []stateCase {
 }
 
 func failingBucket(_ *fixture, l *process) bool {
-	return l.report()["bucket"].(map[string]any)["reachable"] == false
+	return reachableIs(l.report().Bucket, false)
 }
 
-// TestEveryStateIsReported writes each state as status and the log show it into one file, which is easy to
-// review. Values that differ from run to run are replaced. For each state it also checks the types
-// of all fields, and which may be null.
+// TestEveryStateIsReported writes each state as status and the log show it into one file, which is
+// easy to review. Values that differ from run to run are replaced. For each state it also checks
+// the types of all fields, and which may be null.
 func TestEveryStateIsReported(t *testing.T) {
 	var all strings.Builder
 	for _, p := range append(append(healthyStates(), kvStates()...), bucketStates()...) {
@@ -283,28 +291,28 @@ func (w *fixture) renderState(p stateCase) string {
 	if p.then != nil {
 		p.then(w, l)
 	}
-	name := l.s.all()[0].name
+	name := l.s.queues.all()[0].name
 	w.waitFor(10*time.Minute, p.name, func() bool {
 		return hasState(l, name, p.state)() && (p.until == nil || p.until(w, l))
 	})
 	synctest.Wait()
 	report := l.report()
-	row := l.queue(name)
+	st := l.queue(name)
 	checkReport(w.t, l.s.Status())
 	text := fmt.Sprintf("== %s\n", p.name)
 	for _, part := range []struct {
 		name string
 		of   any
 	}{
-		{"ok", report["ok"]}, {"health", report["health"]},
-		{"bucket", map[string]any{"reachable": report["bucket"].(map[string]any)["reachable"],
-			"error": report["bucket"].(map[string]any)["error"]}}, {"queue", row},
+		{"ok", report.OK}, {"health", report.Health},
+		{"bucket", map[string]any{"reachable": report.Bucket.Reachable,
+			"error": report.Bucket.Error}}, {"queue", st},
 	} {
 		text += fmt.Sprintf("%-7s%s\n", part.name, asJSON(w.t, part.of))
 	}
 	text += w.renderLog(before)
-	if report["ok"] != p.ok || !strings.Contains(text, p.wantText) {
-		w.t.Errorf("ok %v, says %q:\n%s", report["ok"], p.wantText, text)
+	if report.OK != p.ok || !strings.Contains(text, p.wantText) {
+		w.t.Errorf("ok %v, says %q:\n%s", report.OK, p.wantText, text)
 	}
 	return text + "\n"
 }
@@ -318,7 +326,8 @@ func (w *fixture) renderLog(from int) (text string) {
 			w.t.Fatal(err)
 		}
 		message := fmt.Sprint(fields["message"])
-		if fields["level"] == "info" && !strings.Contains(message, "memory budget") && !strings.Contains(message, "redone") {
+		if fields["level"] == "info" && !strings.Contains(message, "memory budget") &&
+			!strings.Contains(message, "redone") {
 			continue
 		}
 		delete(fields, "stack")

@@ -28,8 +28,8 @@ func (w *testCluster) hasAssignment(spread string) func() bool {
 	return func() bool { return w.assignment() == spread }
 }
 
-// When three nodes start one after another, the first claims all six queues. It gives back four,
-// one at a time, and the others give back none.
+// When three nodes start one after another, the first claims all six queues. It hands off four,
+// one at a time, and the others hand off none.
 func TestStaggeredStartRebalancesOneQueueAtATime(t *testing.T) {
 	w := newTestCluster(t, 30*time.Second, 6)
 	w.startThree(2 * time.Second)
@@ -111,7 +111,7 @@ func TestQueuesOfKilledNodeAreClaimedAfterExpiry(t *testing.T) {
 		w.startThree(0)
 		w.until(5*time.Second, "two each", w.hasAssignment("a=2 b=2 c=2"))
 		w.run(time.Duration(died) * 1300 * time.Millisecond)
-		if died%2 == 1 { // its presence row outlives its leases
+		if died%2 == 1 { // its presence entry outlives its leases
 			w.nodes["c"].heartbeat()
 		}
 		w.nodes["c"].kill()
@@ -135,13 +135,13 @@ func TestQueuesOfKilledNodeAreClaimedAfterExpiry(t *testing.T) {
 }
 
 // A node that no longer counted, because it could not reach the log for longer than the TTL, counts
-// again with its next presence row.
+// again with its next presence entry.
 func TestSuspectNodeCountsAfterHeartbeat(t *testing.T) {
 	w := newTestCluster(t, 30*time.Second, 6)
 	w.startThree(0)
 	w.until(5*time.Second, "two each", w.hasAssignment("a=2 b=2 c=2"))
 	c := w.nodes["c"]
-	c.nextHeartbeat = w.now + 32*time.Second // it cannot refresh its leases, and writes its presence row once
+	c.nextHeartbeat = w.now + 32*time.Second // it cannot refresh its leases, and writes its presence entry once
 	w.run(12 * time.Second)
 	c.heartbeat()
 	w.until(25*time.Second, "three each", func() bool {
@@ -160,8 +160,8 @@ func TestClaimDelayIsBounded(t *testing.T) {
 	w.until(32*time.Second, "those of the dead one", w.hasAssignment("a=200"))
 }
 
-// When a node stops, the others take over its queues at their next look. With many queues, that
-// look does not wait until all rows are due.
+// When a node stops, the others take over its queues at their next poll. With many queues, that
+// poll does not wait until all entries are due.
 func TestQueuesOfStoppedNodeAreClaimedAtOnce(t *testing.T) {
 	for _, queues := range []int{6, 900} {
 		w := newTestCluster(t, 30*time.Second, queues)
@@ -210,7 +210,7 @@ func TestShortLivedNodeMovesNoQueue(t *testing.T) {
 	}
 }
 
-// A node does not claim a queue again for two TTLs after it gave it back, unless another node took
+// A node does not claim a queue again for two TTLs after it handed it off, unless another node took
 // it and died.
 func TestReleasedQueueIsNotReclaimedDuringCoolDown(t *testing.T) {
 	w := newTestCluster(t, 30*time.Second, 2)
@@ -235,7 +235,7 @@ func TestReleasedQueueIsNotReclaimedDuringCoolDown(t *testing.T) {
 	w.until(32*time.Second, "the dead one's", w.hasAssignment("a=2"))
 }
 
-// A node gives back the queues with the least buffered data.
+// A node hands off the queues with the least buffered data.
 func TestLeastBufferedQueueIsHandedOff(t *testing.T) {
 	w := newTestCluster(t, 30*time.Second, 4)
 	a := w.start("a", 0.7)

@@ -12,25 +12,25 @@ const (
 	maxClaimDelay      = 1500 * time.Millisecond // the limit for these and the jitter together
 )
 
-// Intervals between two looks at a lease row. With pollIntervalPerLease, ten thousand rows cost no more than a
-// few.
+// Intervals between two polls of a lease. With pollIntervalPerLease, ten thousand entries cost no
+// more than a few.
 const (
 	minPollInterval      = 500 * time.Millisecond
 	pollIntervalPerLease = 2 * time.Millisecond
-	// at a row that should have expired by this node's clock: that of the log may be behind
+	// for a lease that should have expired by this node's clock: that of the log may be behind
 	overduePollInterval = 100 * time.Millisecond
 )
 
-// pollInterval is the interval between two looks at a lease row that is not expected to change. It is
-// short enough to see each row between its last refresh and its expiry, which tells a released
+// pollInterval is the interval between two polls of a lease that is not expected to change. It
+// is short enough to see each entry between its last refresh and its expiry, which tells a released
 // lease from an expired one.
 func (p *Planner) pollInterval() time.Duration {
 	return min(p.opts.TTL/3, max(minPollInterval, time.Duration(len(p.wanted))*pollIntervalPerLease))
 }
 
-// Due returns the queues whose lease rows have to be looked at now, sorted: each one after a
-// period, and before that those that may have expired and the one that was given back. If any is
-// due, rows that are due soon come along, because rows are read together.
+// Due returns the queues whose leases have to be polled now, sorted: each one after a
+// period, and before that those that may have expired and the one that was handed off. If any is
+// due, entries that are due soon come along, because entries are read together.
 func (p *Planner) Due(now Instant) []string {
 	var due, soon []string
 	period := p.pollInterval()
@@ -49,7 +49,7 @@ func (p *Planner) Due(now Instant) []string {
 	return due
 }
 
-// nextPoll returns when to look at the row.
+// nextPoll returns when to poll the entry.
 func (w *wantedQueue) nextPoll(period time.Duration) Instant {
 	switch {
 	case w.polledAt == never:
@@ -60,8 +60,8 @@ func (w *wantedQueue) nextPoll(period time.Duration) Instant {
 	return min(w.polledAt+period, max(w.expires, w.polledAt+overduePollInterval))
 }
 
-// Claims returns the queues to claim now, in this order, and marks them as claimed. Drop, Lost or
-// Want has to follow for each.
+// Claims returns the queues to claim now, in this order, and marks them as claimed. Drop, ClaimLost
+// or Want has to follow for each.
 func (p *Planner) Claims(now Instant, counts Counts) []string {
 	if p.announcedAt == never {
 		return nil
@@ -89,7 +89,7 @@ func (p *Planner) pendingClaims() (n int) {
 }
 
 // candidates returns the queues that may be claimed, in the order of their turn. They include those
-// whose lease row names this node: an earlier life of it left them.
+// whose lease names this node: an earlier process of it left them.
 func (p *Planner) candidates() []*wantedQueue {
 	var all []*wantedQueue
 	for _, w := range p.wanted {
@@ -137,7 +137,7 @@ type Change struct {
 	Holder string // "" = it is free
 }
 
-// Changes returns the changes that have not been reported yet; see Told.
+// Changes returns the changes that have not been reported yet; see MarkReported.
 func (p *Planner) Changes() []Change {
 	var all []Change
 	for name, w := range p.wanted {
@@ -149,14 +149,14 @@ func (p *Planner) Changes() []Change {
 	return all
 }
 
-// MarkReported notes that a change was reported.
+// MarkReported records that a change was reported.
 func (p *Planner) MarkReported(c Change) {
 	if w := p.wanted[c.Queue]; w != nil && w.holder == c.Holder {
 		w.reported = true
 	}
 }
 
-// ShouldHandOff reports whether one of the queues that this node holds is to be given back now.
+// ShouldHandOff reports whether one of the queues that this node holds is to be handed off now.
 func (p *Planner) ShouldHandOff(now Instant, counts Counts) bool {
 	if p.announcedAt == never || counts.Held <= p.Share(counts.Queues) {
 		p.overShareSince = never
@@ -168,17 +168,17 @@ func (p *Planner) ShouldHandOff(now Instant, counts Counts) bool {
 	return now-p.overShareSince >= p.rebalanceDelay() && p.handoff.queue == "" && p.allNodesAlive(now)
 }
 
-// rebalanceDelay is how long this node must hold too many queues before it gives one back: a TTL,
+// rebalanceDelay is how long this node must hold too many queues before it hands one off: a TTL,
 // and twice as long each time that no node took the queue, up to an hour. A live node may be unable
 // to take a queue: it lacks a key or what an intent asks for, or it is far behind. It counts as a
-// node all the same, since its row does not say so. So the queue returns after the cool-down, and
+// node anyway, since its entry does not say so. So the queue returns after the cool-down, and
 // the next attempt comes later each time.
 func (p *Planner) rebalanceDelay() Instant {
 	return min(p.opts.TTL<<min(p.failedHandoffs, 16), max(p.opts.TTL, time.Hour))
 }
 
-// allNodesAlive reports whether all nodes that count have been heard from lately. One that has missed two
-// beats is probably gone, and a queue given back for it would have no owner.
+// allNodesAlive reports whether all nodes that count have been heard from lately. One that has
+// missed two heartbeats is probably gone, and a queue handed off for it would have no owner.
 func (p *Planner) allNodesAlive(now Instant) bool {
 	for _, n := range p.nodes {
 		if !n.suspect && n.expires-now < p.opts.TTL/3 {
@@ -194,8 +194,8 @@ type HeldQueue struct {
 	Buffered int64 // bytes of its open window
 }
 
-// LeastBuffered returns the queue to give back: the one with the least buffered, by name among equals; ""
-// when there is none.
+// LeastBuffered returns the queue to hand off: the one with the least buffered, by name among
+// equals; "" when there is none.
 func LeastBuffered(held []HeldQueue) string {
 	if len(held) == 0 {
 		return ""
@@ -205,13 +205,13 @@ func LeastBuffered(held []HeldQueue) string {
 	}).Queue
 }
 
-// BeginHandoff notes that a queue is being given back. Given has to follow, or Kept if it is not released
-// after all.
+// BeginHandoff records that a queue is being handed off. MarkReleased has to follow, or
+// CancelHandoff if it is not released after all.
 func (p *Planner) BeginHandoff(now Instant, queue string) {
 	p.handoff = handoff{queue: queue, started: now, released: never}
 }
 
-// MarkReleased notes that the queue is released. This node does not claim it for two TTLs.
+// MarkReleased records that the queue is released. This node does not claim it for two TTLs.
 func (p *Planner) MarkReleased(now Instant, queue string) {
 	p.Want(queue)
 	w := p.wanted[queue]
@@ -222,15 +222,15 @@ func (p *Planner) MarkReleased(now Instant, queue string) {
 	}
 }
 
-// CancelHandoff notes that a queue is not being given back any more.
+// CancelHandoff records that a queue is not being handed off any more.
 func (p *Planner) CancelHandoff(queue string) {
 	if p.handoff.queue == queue {
 		p.handoff = handoff{}
 	}
 }
 
-// Handoff is the queue that is being given back, "" when there is none, and how long it has not been
-// released.
+// Handoff is the queue that is being handed off, "" when there is none, and how long it has not
+// been released.
 func (p *Planner) Handoff(now Instant) (queue string, unreleased time.Duration) {
 	if g := p.handoff; g.queue != "" && g.released == never {
 		return g.queue, now - g.started
@@ -238,8 +238,8 @@ func (p *Planner) Handoff(now Instant) (queue string, unreleased time.Duration) 
 	return p.handoff.queue, 0
 }
 
-// HandoffResult returns what became of the queue that was given back: another node holds it, or none took
-// it within a TTL. Then the next one may follow.
+// HandoffResult returns what became of the queue that was handed off: another node holds it, or
+// none took it within a TTL. Then the next one may follow.
 func (p *Planner) HandoffResult(now Instant) (queue, holder string, ok bool) {
 	g := p.handoff
 	if g.queue == "" || g.released == never {

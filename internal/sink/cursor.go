@@ -1,0 +1,132 @@
+package sink
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"queen/commit"
+	"queen/internal/record"
+	"queen/internal/sink/status"
+	"queen/internal/sinkapi"
+	"queen/source"
+	"queen/stages"
+	"queen/upload"
+	"queen/window"
+)
+
+// cursor is a queue's committed position and the open window that follows it. It is recovered from
+// the KV store, and is valid until an attempt fails, the lease is lost or the queue is deleted.
+//
+// A nil cursor is invalid and has no open intent.
+type cursor struct {
+	out    *queueOutput
+	queue  sinkapi.QueueInfo
+	ledger *commit.Ledger
+	cutter *window.Cutter // filled by discovery, or by the pipeline while it runs
+	feed   *source.Feed
+	stale  atomic.Bool
+	// awaitingFirst is set until the first record of a queue without windows is read. Only the
+	// goroutine that fills the cutter uses it.
+	awaitingFirst bool
+
+	mu        sync.Mutex
+	position  commit.Position // without its Manifest, to save memory
+	newPrefix bool
+}
+
+var _ source.Filler = (*cursor)(nil)
+
+func newCursor(
+	out *queueOutput, queue sinkapi.QueueInfo, ledger *commit.Ledger, position commit.Position,
+) (*cursor, error) {
+	cutter, err := window.New(out.rules(queue.Partitions), position.At, position.K+1, position.Redo)
+	if err != nil {
+		return nil, err
+	}
+	c := &cursor{
+		out:           out,
+		queue:         queue,
+		ledger:        ledger,
+		cutter:        cutter,
+		awaitingFirst: position.K == 0 && position.Redo == nil,
+	}
+	c.advance(position)
+	return c, nil
+}
+
+func (c *cursor) From() record.Micros { return c.cutter.From() }
+
+func (c *cursor) Open() bool { return c.cutter.Open() }
+
+func (c *cursor) Fill(b stages.Batch) (due bool, err error) {
+	c.observeBatch(b)
+	return c.cutter.Fill(b)
+}
+
+// observeBatch reports the queue's first record, from which its lag is measured.
+func (c *cursor) observeBatch(b stages.Batch) {
+	if c.awaitingFirst && len(b.Appends) > 0 {
+		c.out.status.FirstRecord(b.Appends[0].TS)
+		c.awaitingFirst = false
+	}
+}
+
+// advance records the end of the last committed window.
+func (c *cursor) advance(position commit.Position) {
+	cfg := c.out.cfg
+	manifest := upload.ManifestKey(cfg.Prefix, cfg.Tenant, c.out.name, position.K)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.newPrefix = position.K == 0 || position.Manifest != manifest
+	position.Manifest = ""
+	c.position = position
+}
+
+// committed returns the end of the last committed window. If newPrefix is true, that window is not
+// under the configured prefix, so the prefix may hold windows that this queue did not write.
+func (c *cursor) committed() (position commit.Position, newPrefix bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.position, c.newPrefix
+}
+
+func (c *cursor) valid() bool { return c != nil && !c.stale.Load() }
+
+func (c *cursor) invalidate() {
+	if c != nil && !c.stale.Swap(true) {
+		c.feed.Close()
+	}
+}
+
+func (c *cursor) hasOpenIntent() bool { return c != nil && c.ledger.Open() }
+
+// mustFinish reports whether a shutdown or a handoff has to wait for a window: one with an intent,
+// or one that was forced to close.
+func (c *cursor) mustFinish() bool { return c.hasOpenIntent() || c.valid() && c.cutter.Wanted() }
+
+// progress returns the size of the open window and, if no record is waiting, the time through which
+// the lake is complete.
+func (c *cursor) progress() status.Progress {
+	progress := status.Progress{CompleteThrough: record.Beginning}
+	if !c.valid() {
+		return progress
+	}
+	position, _ := c.committed()
+	// Discovery fills the window concurrently. Read the feed first, so that whatever it has passed
+	// on is visible in the cutter.
+	through, quiet := c.feed.Through()
+	open := c.cutter.Status()
+	progress.Buffered = open.Weight
+	// Between cutting a window and committing it, the cutter is ahead of the position.
+	if position.Redo != nil || open.Appends != 0 || open.K != position.K+1 {
+		return progress
+	}
+	if !quiet {
+		through = open.Ceiling
+	}
+	// Check this last: a queue that is recreated afterwards has only later timestamps.
+	if current, ok := c.out.catalog.Find(c.out.name); ok && current.ID == c.queue.ID {
+		progress.CompleteThrough = through
+	}
+	return progress
+}

@@ -1,0 +1,156 @@
+package sink
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"io"
+	mathrand "math/rand/v2"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"queen/commit"
+	"queen/internal/config"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/stages"
+)
+
+// env holds the dependencies that all components of a sink use. Its fields never change.
+type env struct {
+	cfg       *config.Sink
+	log       sinkapi.Log
+	kv        sinkapi.KV
+	catalog   sinkapi.Queues
+	now       stages.Now
+	random    func() float64 // in [0, 1)
+	shared    *Shared
+	backoff   commit.Backoff
+	lifecycle *lifecycle
+}
+
+// leaseTTL is the TTL of leases and presence entries as the KV store applies it.
+func (e *env) leaseTTL() time.Duration { return commit.WholeTTL(e.cfg.LeaseTTL) }
+
+// renewInterval is how often leases and the presence entry are rewritten.
+func (e *env) renewInterval() time.Duration { return max(100*time.Millisecond, e.cfg.LeaseTTL/3) }
+
+// renewTimeout keeps a renewal that hangs from delaying the next one.
+func (e *env) renewTimeout() time.Duration { return max(time.Second, e.renewInterval()) }
+
+// listInterval is how often the sink checks for created and deleted queues.
+func (e *env) listInterval() time.Duration { return max(time.Second, 10*e.cfg.DiscoveryInterval) }
+
+// lifecycle tells the components of a sink when it started and whether it is stopping, and stops it
+// when one of them panics.
+type lifecycle struct {
+	// Sink.Run sets these before it starts any component.
+	started time.Time
+	origin  origin
+	abort   context.CancelCauseFunc
+
+	stopping  <-chan struct{}
+	beginStop func() // closes stopping; may be called more than once
+
+	crashOnce sync.Once
+	crashed   chan struct{}
+	crash     *crashError // the first panic; set before crashed is closed
+}
+
+// origin is when the first sink of this process started, on the wall clock and on the log clock.
+type origin struct {
+	wall     time.Time
+	safeTime record.Micros
+}
+
+func newLifecycle() *lifecycle {
+	l := &lifecycle{crashed: make(chan struct{})}
+	l.stopping, l.beginStop = newLatch()
+	return l
+}
+
+func (l *lifecycle) isStopping() bool {
+	select {
+	case <-l.stopping:
+		return true
+	default:
+		return false
+	}
+}
+
+// abortOnPanic runs a component that serves all queues, and aborts the sink if it panics.
+func (l *lifecycle) abortOnPanic(component string, fn func()) {
+	err := stages.CatchPanic(func() error { fn(); return nil })
+	if err == nil {
+		return
+	}
+	crash := &crashError{component: component, err: err}
+	l.crashOnce.Do(func() {
+		l.crash = crash
+		close(l.crashed)
+	})
+	l.abort(crash)
+}
+
+// newLatch returns a channel and an idempotent function that closes it.
+func newLatch() (<-chan struct{}, func()) {
+	ch := make(chan struct{})
+	return ch, sync.OnceFunc(func() { close(ch) })
+}
+
+// notify wakes the receiver of ch, which has a buffer of one, without blocking.
+func notify(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
+// acquire takes one unit of sem. If ctx ends first, it returns the cause.
+func acquire(ctx context.Context, sem *semaphore.Weighted) error {
+	if sem.Acquire(ctx, 1) != nil {
+		return context.Cause(ctx)
+	}
+	return nil
+}
+
+// newRandom returns a source of numbers in [0, 1) that is safe for concurrent use.
+func newRandom(entropy io.Reader) (func() float64, error) {
+	var seed [2]uint64
+	if err := binary.Read(entropy, binary.LittleEndian, &seed); err != nil {
+		return nil, fmt.Errorf("seed the jitter: %w", err)
+	}
+	var mu sync.Mutex
+	random := mathrand.New(mathrand.NewPCG(seed[0], seed[1]))
+	return func() float64 {
+		mu.Lock()
+		defer mu.Unlock()
+		return random.Float64()
+	}, nil
+}
+
+// newIncarnation returns a random id that distinguishes this process from others with the same
+// instance name.
+func newIncarnation(entropy io.Reader) (string, error) {
+	id := make([]byte, 8)
+	if _, err := io.ReadFull(entropy, id); err != nil {
+		return "", fmt.Errorf("generate an incarnation id: %w", err)
+	}
+	return hex.EncodeToString(id), nil
+}
+
+// kvTimeout limits one KV batch, so that one that hangs cannot block a lease forever. The outcome
+// of a batch that times out is unknown, and its entries are read back.
+const kvTimeout = 10 * time.Second
+
+// timeoutKV applies kvTimeout to each batch.
+type timeoutKV struct{ sinkapi.KV }
+
+func (k timeoutKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
+	ctx, cancel := context.WithTimeout(ctx, kvTimeout)
+	defer cancel()
+	return k.KV.Batch(ctx, ops)
+}

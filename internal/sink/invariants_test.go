@@ -1,0 +1,370 @@
+package sink
+
+import (
+	"context"
+	"encoding/json"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"queen/internal/config"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/committest"
+	"queen/internal/testutil/fakes3"
+)
+
+// Each test in this file takes one step of the argument for exactly once (docs/guarantees.md),
+// injects a failure that the step makes harmless, and audits the bucket. test/mutation removes the
+// step and expects the audit to fail.
+
+const (
+	intentKey    = "s3:default:orders:intent"
+	leaseKey     = "s3:default:orders:lease"
+	committedKey = "s3:default:orders:committed"
+)
+
+// shortWindows makes a sink cut a window at every poll.
+func shortWindows(c *config.Sink) { c.MaxWindow = time.Second }
+
+// drainAndAudit waits until the pointer is past all pushed records and no pipeline runs, then
+// drains the sink and audits the bucket. After 10 minutes it audits what is there.
+func (w *fixture) drainAndAudit(l *process) {
+	w.t.Helper()
+	w.waitAndDrain(l)
+	w.checkExactlyOnce("orders")
+}
+
+func (w *fixture) waitAndDrain(l *process) {
+	for end := time.Now().Add(10 * time.Minute); time.Now().Before(end); elapse(time.Second) {
+		synctest.Wait()
+		if p, err := sinkapi.ParsePointer(w.broker.kv.Get(committedKey).Value); err == nil &&
+			p.End > w.broker.last("orders") && w.runningPipelines(l) == 0 {
+			break
+		}
+	}
+	l.stop()
+}
+
+// drainAndAuditContent is settled for tests in which the encoder changes: there, one key may have
+// had two contents.
+func (w *fixture) drainAndAuditContent(l *process) {
+	w.t.Helper()
+	w.waitAndDrain(l)
+	w.report(w.contentProblems("orders"))
+}
+
+func (m *fakeBroker) last(queue string) record.Micros {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	appends := m.queue(queue).appends
+	return appends[len(appends)-1].h.TS
+}
+
+// No record is timestamped into a window that is already listed, even while several partitions
+// receive records. This holds without the guard too, which is only a margin.
+func TestNothingJoinsAListedWindow(t *testing.T) {
+	for _, guard := range []time.Duration{2 * time.Second, 0} {
+		withFixture(t, func(w *fixture) {
+			l := w.start(func(c *config.Sink) { shortWindows(c); c.SafeGuard = guard })
+			for i := range 300 {
+				w.broker.push("orders", []string{"b", "a", "c"}[i%3], 1)
+				elapse(70 * time.Millisecond)
+			}
+			w.drainAndAudit(l)
+			if k := l.k("orders"); k < 10 {
+				t.Errorf("guard %v: only %d windows", guard, k)
+			}
+		})
+	}
+}
+
+// A redo keeps the bounds, settings and keys of its intent, although settings have changed and more
+// records have come since the first upload.
+func TestRedoKeepsTheIntent(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
+		<-l.ended
+		w.broker.push("orders", "p", 5)
+		elapse(time.Minute)
+		l = w.start(func(c *config.Sink) { c.Compression, c.Align, c.Prefix = "gzip", "day", "new" })
+		w.drainAndAudit(l)
+	})
+}
+
+// A redo writes the same bytes under every key, even on a node with other numbers of cores and
+// readers, and at a later time.
+func TestRedoIsTheSameOnAnyNode(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	for _, point := range []string{"mid_upload", "after_upload"} {
+		withFixture(t, func(w *fixture) {
+			w.broker.pad = 3000
+			for range 40 {
+				w.broker.push("orders", "b", 10)
+				w.broker.push("orders", "a", 10)
+			}
+			runtime.GOMAXPROCS(2)
+			large := func(c *config.Sink) { c.TargetBytes = 64 << 20 }
+			l := w.start(func(c *config.Sink) { large(c); c.CrashAt = point })
+			<-l.ended
+			elapse(time.Minute)
+			runtime.GOMAXPROCS(1)
+			l = w.start(func(c *config.Sink) { large(c); c.FetchConcurrency, c.Threads = 1, 1 })
+			w.drainAndAudit(l)
+		})
+	}
+}
+
+// The start of a queue is decided once: a process with another setting keeps the decision of the
+// one before, which ended before its first window.
+func TestStartIsDecidedOnce(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		l := w.start(nil)
+		w.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		l.killAndWait()
+		elapse(time.Minute)
+		l = w.start(func(c *config.Sink) { c.Start = "latest" })
+		w.waitFor(time.Minute, "owned", func() bool { return l.queue("orders").OwnedHere })
+		elapse(time.Second)
+		w.broker.push("orders", "p", 5)
+		w.drainAndAudit(l)
+	})
+}
+
+// shortLog drops the last body of the first read.
+type shortLog struct {
+	*fakeBroker
+	reads int
+}
+
+func (s *shortLog) Bodies(
+	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
+) error {
+	if s.reads++; s.reads == 1 {
+		appends = appends[:len(appends)-1]
+	}
+	return s.fakeBroker.Bodies(ctx, list, appends, into)
+}
+
+// A read that returns too few bodies fails the window, and the retry writes all of its records.
+func TestShortReadFailsTheWindow(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		for range 3 {
+			w.broker.push("orders", "p", 2)
+		}
+		cfg := settings(w.s3.Endpoint())
+		ctx, cancel := context.WithCancel(w.t.Context())
+		defer cancel()
+		l := &process{w: w, cancel: cancel, ended: make(chan struct{})}
+		s, err := New(Options{
+			Config: cfg, Log: &shortLog{fakeBroker: w.broker}, KV: w.broker.kv, Applied: w.broker.kv, Queues: w.broker,
+			Now:    time.Now,
+			Logger: zerolog.New(&w.logs), Dial: l.dial, Abort: l.kill,
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.s = s
+		go func() {
+			defer close(l.ended)
+			l.err = s.Run(ctx)
+		}()
+		w.drainAndAudit(l)
+	})
+}
+
+// After an unknown outcome to the batch that moves the pointer, the node reads the entry back. Here
+// the batch was not applied, so going on would skip a window.
+func TestPointerWithUnknownOutcomeIsReadBack(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		pointers := 0
+		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+			if ops[len(ops)-1].Key == committedKey {
+				if pointers++; pointers == 2 {
+					return committest.UnclearUnapplied
+				}
+			}
+			return committest.None
+		})
+		l := w.start(shortWindows)
+		for range 30 {
+			w.broker.push("orders", "p", 1)
+			elapse(time.Second)
+		}
+		l.killAndWait()
+		w.broker.push("orders", "p", 1)
+		elapse(time.Minute)
+		l = w.start(shortWindows)
+		w.drainAndAudit(l)
+	})
+}
+
+// killWithDelayedBatch runs a sink until it sends the batch that writes the given entry, and kills
+// it there. The batch arrives later, with Land.
+func (w *fixture) killWithDelayedBatch(key string) {
+	var sent atomic.Bool
+	w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+		if !sent.Load() && ops[len(ops)-1].Key == key {
+			sent.Store(true)
+			return committest.Late
+		}
+		return committest.None
+	})
+	l := w.start(nil)
+	w.waitFor(time.Minute, "the batch", sent.Load)
+	l.killAndWait()
+	w.broker.kv.Script(nil)
+}
+
+// The delayed pointer batch of an old owner must fail once the next owner has rewritten the intent.
+// That owner has another encoder, and died between its object and its manifest, so the pointer
+// would commit a manifest with the hash of other bytes.
+func TestLatePointerOfAnOldOwner(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		w.killWithDelayedBatch(committedKey)
+		w.broker.kv.Put(leaseKey, `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 30*time.Second)
+		w.redoWithOtherEncoder()
+		w.broker.kv.Land()
+		elapse(31 * time.Second)
+		l := w.start(nil)
+		w.drainAndAuditContent(l)
+	})
+}
+
+// redoWithOtherEncoder rewrites the open intent for another encoder, puts that encoder's object,
+// and dies.
+func (w *fixture) redoWithOtherEncoder() {
+	w.t.Helper()
+	elapse(time.Second)
+	var in sinkapi.Intent
+	if err := json.Unmarshal(w.broker.kv.Get(intentKey).Value, &in); err != nil {
+		w.t.Fatal(err)
+	}
+	in.Encoder, in.At = "another one", record.MicrosOf(time.Now()).ISO()
+	text, err := json.Marshal(in)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.broker.kv.Put(intentKey, string(text), 0)
+	for _, key := range w.s3.Keys() {
+		if isData(key, "orders") {
+			w.s3.Put(key, []byte("the same records in the bytes of another encoder"))
+		}
+	}
+}
+
+// The delayed intent batch of an old owner fails too: without the lease, a node writes nothing
+// (contract S4).
+func TestLateIntentOfAnOldOwner(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		w.killWithDelayedBatch(intentKey)
+		w.broker.kv.Put(leaseKey, `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 30*time.Second)
+		w.broker.kv.Land()
+		if entry := w.broker.kv.Get(intentKey); entry.Version != 0 {
+			t.Errorf("node-2 holds the lease and node-1 moved the intent: %s", entry.Value)
+		}
+		if entry := w.broker.kv.Get(leaseKey); !strings.Contains(string(entry.Value), "node-2") {
+			t.Errorf("node-1 wrote over the lease of node-2: %s", entry.Value)
+		}
+		elapse(31 * time.Second)
+		l := w.start(nil)
+		w.drainAndAudit(l)
+	})
+}
+
+// A redo does not accept a manifest that belongs to another owner's intent of the same window.
+func TestForeignManifestIsNotTaken(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		l := w.start(func(c *config.Sink) { c.CrashAt = "after_upload" })
+		<-l.ended
+		elapse(time.Second)
+		w.redoWithOtherEncoder()
+		l = w.start(nil)
+		w.drainAndAuditContent(l)
+	})
+}
+
+// A node with another encoder waits before it redoes a window, so a PUT of the old owner that lands
+// half a minute later does no harm.
+func TestLatePutOfAnotherEncoder(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
+		<-l.ended
+		elapse(time.Second)
+		w.redoWithOtherEncoder()
+		l = w.start(nil)
+		elapse(30 * time.Second)
+		for _, key := range w.s3.Keys() {
+			if isData(key, "orders") {
+				w.s3.Put(key, []byte("the same records in the bytes of another encoder"))
+			}
+		}
+		w.drainAndAuditContent(l)
+	})
+}
+
+// The pointer does not move before the manifest is in the bucket, here after two rejected PUTs.
+func TestPointerWaitsForTheManifest(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		w.s3.Script(fakes3.Rule{Op: "put", Key: "0000000001.json", Status: 403, Code: "AccessDenied", Times: 2})
+		l := w.start(nil)
+		w.waitFor(10*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+		w.checkExactlyOnce("orders")
+		l.stop()
+	})
+}
+
+// While the pointer of window 1 cannot move, nothing of window 2 is sent, neither to the log nor to
+// the bucket, even with a backlog.
+func TestNextWindowWaitsForThePointer(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		for range 40 {
+			w.broker.push("orders", "p", 10)
+		}
+		var blocked atomic.Bool
+		blocked.Store(true)
+		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
+			if blocked.Load() && ops[len(ops)-1].Key == committedKey {
+				return committest.NotLeader
+			}
+			return committest.None
+		})
+		// memory for many windows, so that they do not wait for memory
+		l := w.start(func(c *config.Sink) { c.TargetBytes, c.MemoryBytes = 16<<10, 1<<30 })
+		elapse(time.Minute)
+		if n := w.requests("put"); n != 2 {
+			t.Errorf("%d requests while window 1 waits for its pointer, its object and its manifest are expected", n)
+		}
+		if entry := string(w.broker.kv.Get(intentKey).Value); !strings.HasPrefix(entry, `{"k":1,`) {
+			t.Errorf("the intent is %s", entry)
+		}
+		blocked.Store(false)
+		w.drainAndAudit(l)
+		if k := l.k("orders"); k < 3 {
+			t.Errorf("only %d windows", k)
+		}
+	})
+}
+
+// The manifest of an object that is uploaded in concurrent parts has the hash of the whole object,
+// even when one part is sent twice.
+func TestManifestHasTheHashOfTheObject(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		change := pushMultipartWindow(w)
+		w.s3.Script(fakes3.Rule{Op: "multipart_part", Part: 1, Status: 500, Times: 1})
+		l := w.start(change)
+		w.drainAndAudit(l)
+	})
+}

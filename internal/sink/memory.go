@@ -1,0 +1,210 @@
+package sink
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
+
+	"queen/encode"
+	"queen/encode/codec"
+	"queen/encode/rows"
+	"queen/internal/record"
+	"queen/internal/sink/status"
+	"queen/internal/sinkapi"
+	"queen/stages"
+	"queen/upload"
+)
+
+// Shared holds the limits and pools that all sinks of a process share.
+type Shared struct {
+	budget   *stages.Budget
+	encoders *semaphore.Weighted // see limitedEncoder
+	chunks   stages.ChunkPool
+	formats  encode.Registry
+	load     atomic.Int64      // queues held by all sinks
+	cpu      *codec.CPULimiter // nil if pushes are not counted
+}
+
+// SharedOptions configure a Shared.
+type SharedOptions struct {
+	Memory  int64 // bytes (QUEEN_S3_MEMORY_MB)
+	Threads int   // windows encoded at once (QUEEN_S3_THREADS)
+	// Held, if set, is called in order with the reserved bytes whenever they change. It must not
+	// block.
+	Held func(bytes int64)
+	// Pushes, if set, returns how many pushes the broker has applied. While that number grows,
+	// compression leaves one processor free.
+	Pushes func() uint64
+	// Processors returns how many processors the process may use. It is required with Pushes.
+	Processors func() int
+}
+
+// NewShared returns the shared limits of a process.
+func NewShared(opts SharedOptions) *Shared {
+	var cpu *codec.CPULimiter
+	if opts.Pushes != nil {
+		cpu = codec.NewPace(opts.Pushes, opts.Processors)
+	}
+	return &Shared{
+		budget:   stages.NewBudget(opts.Memory, opts.Held),
+		encoders: semaphore.NewWeighted(int64(max(1, opts.Threads))),
+		formats:  encode.NewRegistry(cpu),
+		cpu:      cpu,
+	}
+}
+
+const (
+	// chunksInTransit counts the chunk that the encoder fills and the one that waits for the
+	// upload.
+	chunksInTransit = 2
+	// maxBytesPerAppend is the size per append, without its partition, that contract B3 assumes:
+	// memory pressure never closes a window whose listing fits into half of the budget at this
+	// size.
+	maxBytesPerAppend = 40
+)
+
+// memoryPlan is the memory that a window needs while it is written, in bytes. While it fills, it
+// needs none.
+type memoryPlan struct {
+	limit     int64
+	part      int64 // size of a part of a multipart upload
+	threshold int64 // largest object that is sent in one request
+	fixed     int64 // everything but the listing: encoder, read-ahead, parts
+	readers   int   // concurrent reads of record bodies
+}
+
+// newMemoryPlan divides a memory limit. A part is a twelfth of it, so that listings still fit at 64
+// MiB, and read-ahead at most an eighth. Below about 52 MiB (58 with several objects per window), a
+// window needs more than the limit, and windows are written one at a time.
+func newMemoryPlan(limit, threshold int64, readers int, encoder int64) memoryPlan {
+	p := memoryPlan{limit: limit}
+	p.part = min(max(limit/12, upload.MinPart), upload.MaxPart) &^ (stages.ChunkBytes - 1)
+	p.threshold = min(threshold, 3*p.part)
+	p.readers = int(max(1, min(int64(readers), limit/8/rows.BufferBytes-1)))
+	p.fixed = upload.Memory(p.part, p.threshold) + chunksInTransit*stages.ChunkBytes + encoder + rows.Memory(p.readers)
+	return p
+}
+
+// fixedBytes returns what a window needs apart from its listing. Only the merged layout builds the
+// manifest after the object is sent; the others hold both at once.
+func (p memoryPlan) fixedBytes(layout string) int64 {
+	if layout == "merged" {
+		return p.fixed
+	}
+	return p.fixed + upload.ManifestMemory
+}
+
+// maxAppends returns how many appends a window may hold. Its listing gets at most half of the limit
+// and at most what fixedBytes leaves, but never less than contract B3 guarantees.
+func (p memoryPlan) maxAppends(partitions int64, layout string) int64 {
+	capacity := max(min(p.limit/2, p.limit-p.fixedBytes(layout)), p.limit/2/maxBytesPerAppend*record.AppendBytes)
+	appends := (capacity - partitions*record.PartitionBytes) / record.AppendBytes
+	if appends < partitions { // each append may have a partition of its own
+		appends = capacity / (record.AppendBytes + record.PartitionBytes)
+	}
+	return max(1024, appends)
+}
+
+// windowBytes returns what a window needs in total.
+func (p memoryPlan) windowBytes(appends, partitions int64, layout string) int64 {
+	return p.fixedBytes(layout) + appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
+}
+
+// reservation is a pipeline's part of the memory budget. A window acquires all that it needs at
+// once, before its intent, and holds it until it is committed or fails. It never asks for more, so
+// windows cannot deadlock.
+type reservation struct {
+	out    *queueOutput
+	cursor *cursor
+
+	held   atomic.Int64 // bytes
+	needed atomic.Int64 // bytes that the last window asked for
+}
+
+// Take waits for the memory of a window.
+func (r *reservation) Take(ctx context.Context, w stages.Window) error {
+	out := r.out
+	out.status.Enter(status.Intent)
+	appends := w.Appends
+	layout := out.spec.Layout
+	if w.Reason == stages.Redo { // cut earlier, possibly with other settings
+		var err error
+		if appends, err = r.countAppends(ctx, w); err != nil {
+			return err
+		}
+		if position, _ := r.cursor.committed(); position.Redo != nil {
+			layout = position.Redo.Layout
+		}
+	}
+	if err := out.bucket.waitUntilResponsive(ctx); err != nil {
+		return err
+	}
+	partitions := out.partitions.Load()
+	if appends == 0 { // the queue was deleted, and only the listing will show the window's size
+		appends = out.plan.maxAppends(partitions, layout)
+	}
+	needed := out.plan.windowBytes(appends, partitions, layout)
+	if checkpointDue(out.cfg, w.K) {
+		needed += partitions * sinkapi.PositionBytes
+	}
+	r.needed.Store(needed)
+	return r.reacquire(ctx)
+}
+
+// reacquire waits for the memory of the last window. None must be held.
+func (r *reservation) reacquire(ctx context.Context) error {
+	owner := r.out.output // the budget is fair between sinks, not between queues
+	granted, err := r.out.shared.budget.Acquire(ctx, owner, r.needed.Load())
+	if err != nil {
+		return err
+	}
+	r.held.Add(granted)
+	return nil
+}
+
+// Give returns the memory to the budget, if any is held.
+func (r *reservation) Give() { r.out.shared.budget.Release(r.held.Swap(0)) }
+
+func (r *reservation) countAppends(ctx context.Context, w stages.Window) (n int64, err error) {
+	for _, err := range r.out.log.Headers(ctx, r.cursor.queue.ID, w.Start, w.End) {
+		if err != nil {
+			return 0, fmt.Errorf("count the appends of window %d: %w", w.K, err)
+		}
+		n++
+	}
+	return n, nil
+}
+
+// limitedEncoder limits how many windows a process encodes at once. An encoder holds a permit while
+// it reads and encodes, but not while a chunk waits for the upload. So the holder of a permit waits
+// only for the log, which cannot deadlock. Pausing an encoder does not affect its output.
+type limitedEncoder struct {
+	stages.Stage[*stages.Job, stages.Chunk]
+	permits *semaphore.Weighted
+}
+
+// Do relies on the encoder to emit from one goroutine at a time, and not after it has returned.
+func (e limitedEncoder) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk) error) error {
+	if err := acquire(ctx, e.permits); err != nil {
+		return err
+	}
+	held := true
+	release := func() {
+		if held {
+			e.permits.Release(1)
+			held = false
+		}
+	}
+	defer release()
+	return e.Stage.Do(ctx, job, func(c stages.Chunk) error {
+		release()
+		if err := emit(c); err != nil || c.EndOfJob {
+			return err
+		}
+		err := acquire(ctx, e.permits)
+		held = err == nil
+		return err
+	})
+}

@@ -1,0 +1,291 @@
+package sink
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"queen/commit"
+	"queen/encode"
+	"queen/internal/record"
+	"queen/internal/sink/status"
+	"queen/internal/sinkapi"
+	"queen/stages"
+	"queen/upload"
+	"queen/window"
+)
+
+const (
+	// maxKVKey is the longest key that the KV store accepts, in bytes.
+	maxKVKey = 512
+	// requestDeadline is how long an S3 request of a previous owner may still be in flight.
+	requestDeadline = 120 * time.Second
+)
+
+// output is where and how a sink writes windows. Its fields never change.
+type output struct {
+	*env
+	client *upload.Client
+	bucket *bucketMonitor
+	spec   commit.OutputSpec
+	plan   memoryPlan
+	key    string // see Options.Key
+	abort  func() // see Options.Abort
+}
+
+// newOutput creates the S3 client. While contended returns true, a request that times out is not
+// retried, so that its queue gives up its worker and memory.
+func newOutput(env *env, opts Options, reporter *status.Reporter, contended func() bool) (*output, error) {
+	cfg := env.cfg
+	format, err := encode.Lookup(cfg.Format, cfg.Codec())
+	if err != nil {
+		return nil, err
+	}
+	o := &output{
+		env: env,
+		spec: commit.OutputSpec{
+			Format:      format.Name(),
+			Compression: format.Compression(),
+			Level:       format.Level(),
+			Layout:      cfg.Layout,
+			Align:       cfg.Align,
+			Prefix:      cfg.Prefix,
+			Bucket:      cfg.Bucket,
+			Endpoint:    cfg.Endpoint,
+			Writer:      format.Writer(),
+			Encoder:     format.Encoder(),
+		},
+		plan: newMemoryPlan(env.shared.budget.Limit(), cfg.MultipartThreshold, cfg.FetchConcurrency,
+			env.shared.formats.Memory()),
+		key:   opts.Key,
+		abort: opts.Abort,
+	}
+	o.client, err = upload.New(upload.ClientOptions{
+		Endpoint:     cfg.Endpoint,
+		Region:       cfg.Region,
+		Bucket:       cfg.Bucket,
+		AccessKey:    cfg.AccessKey,
+		SecretKey:    cfg.SecretKey,
+		SessionToken: cfg.SessionToken,
+		Ambient:      cfg.Ambient,
+		PathStyle:    cfg.PathStyle,
+		SSE:          cfg.SSE,
+		KMSKeyID:     cfg.SSEKMSKeyID,
+		Dial:         opts.Dial,
+		Random:       env.random,
+		Wanted:       contended,
+		AbortTimeout: o.abortTimeout,
+		Observe:      func(op upload.Op, code int) { reporter.CountRequest(string(op), code) },
+	})
+	if err != nil {
+		return nil, err
+	}
+	o.bucket = &bucketMonitor{env: env, client: o.client, reporter: reporter, requested: make(chan struct{}, 1)}
+	return o, nil
+}
+
+// abortTimeout limits aborting a failed multipart upload. In a drain, two aborts (an object and its
+// manifest) fit into half of the last tenth of the grace period; the other half is for the leases.
+func (o *output) abortTimeout() time.Duration {
+	if o.lifecycle.isStopping() {
+		return min(upload.LongestAbort, o.cfg.ShutdownGrace/40)
+	}
+	return upload.LongestAbort
+}
+
+// rules returns the rules that close the windows of a queue with the given number of partitions.
+func (o *output) rules(partitions int) window.Rules {
+	return window.Rules{
+		Target: max(1, o.cfg.TargetBytes),
+		// Age counts on the log clock (contract S5), but the cutter sees the watermark, which
+		// trails it by the guard.
+		MaxAge:     o.cfg.MaxWindow - o.cfg.SafeGuard,
+		Align:      window.Align(o.cfg.Align),
+		MaxAppends: o.plan.maxAppends(int64(partitions), o.cfg.Layout),
+	}
+}
+
+// adaptIntent checks that this node can redo the window of an intent (contract B1). It returns the
+// intent, with this build's encoder if another one began the window.
+func (o *output) adaptIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
+	if err := o.canDecrypt(in.Key); err != nil {
+		return in, err
+	}
+	if _, err := upload.DataPattern(in, o.cfg.Tenant, "q"); err != nil {
+		return in, err
+	}
+	_, err := encode.Check(encode.Lookup, in)
+	if other, ok := errors.AsType[*encode.EncoderError](err); !ok || other == nil {
+		return in, err
+	}
+	format, err := encode.Lookup(in.Format, in.Compression)
+	if err != nil {
+		return in, err
+	}
+	in.Writer = format.Writer()
+	in.Encoder = format.Encoder()
+	in.Level = format.Level()
+	// The previous owner may still upload its manifest, which must not match the new intent.
+	in.At = record.MicrosOf(o.now()).ISO()
+	return in, nil
+}
+
+// canDecrypt returns an error unless this node has the key with the given fingerprint.
+func (o *output) canDecrypt(key string) error {
+	if key == "" || key == o.key {
+		return nil
+	}
+	return fmt.Errorf("its payloads are encrypted with key %s and this node has %s", key, cmp.Or(o.key, "none"))
+}
+
+func (o *output) crashPoint(point string) {
+	if point == o.cfg.CrashAt && o.abort != nil {
+		o.abort()
+	}
+}
+
+// queueOutput configures the stages of one queue, and checks that its windows may be written.
+type queueOutput struct {
+	*output
+	name       string
+	lease      *commit.Lease
+	status     *status.Queue
+	partitions atomic.Int64 // at the last count
+}
+
+// leasedClient returns an S3 client that sends requests only while the lease is valid.
+func (o *queueOutput) leasedClient() *upload.Client { return o.client.Permitted(o.lease.Check) }
+
+func (o *queueOutput) identity() upload.Identity {
+	return upload.Identity{Sink: o.cfg.Name, Tenant: o.cfg.Tenant, Queue: o.name}
+}
+
+func (o *queueOutput) newEncoder() stages.Stage[*stages.Job, stages.Chunk] {
+	readers := o.shared.cpu.Readers(o.plan.readers)
+	encoder := encode.New(o.shared.formats.Lookup, o.readBodies, readers, &o.shared.chunks, o.cfg.Tenant)
+	return limitedEncoder{Stage: encoder, permits: o.shared.encoders}
+}
+
+func (o *queueOutput) readBodies(
+	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
+) error {
+	err := o.log.Bodies(ctx, list, appends, into)
+	if ctx.Err() == nil {
+		o.status.Fetched(err)
+	}
+	return err
+}
+
+func (o *queueOutput) uploadOptions() upload.StageOptions {
+	return upload.StageOptions{
+		Client:    o.leasedClient(),
+		Chunks:    &o.shared.chunks,
+		Sink:      o.cfg.Name,
+		Tenant:    o.cfg.Tenant,
+		Part:      o.plan.part,
+		Threshold: o.plan.threshold,
+		Hook:      o.crashPoint,
+		Describe: func(format, compression string) (ext, contentType string, err error) {
+			f, err := encode.Lookup(format, compression)
+			if err != nil {
+				return "", "", err
+			}
+			return f.Ext(), f.ContentType(), nil
+		},
+	}
+}
+
+func (o *queueOutput) commitOptions(cur *cursor, memory *reservation) commit.Options {
+	return commit.Options{
+		Ledger:   cur.ledger,
+		Turns:    commit.NewTurns(),
+		Pins:     o.spec,
+		Latency:  requestDeadline,
+		Finisher: o,
+		Known:    o.adaptIntent,
+		Crash:    o.crashPoint,
+		Slot:     memory,
+		Check: func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error) {
+			return o.checkBeforeIntent(ctx, cur, w)
+		},
+		After: checkpointer{out: o, queue: cur.queue.ID, memory: memory}.afterCommit,
+	}
+}
+
+// Finished implements commit.UploadFinder.
+func (o *queueOutput) Finished(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
+	in := job.Intent
+	if in.Bucket != o.spec.Bucket || in.Endpoint != o.spec.Endpoint {
+		keys, _ := upload.DataPattern(in, o.cfg.Tenant, o.name) // adaptIntent has validated it
+		o.status.BucketChanged(in.K, in.Endpoint+"/"+in.Bucket, keys)
+	}
+	up, ok, err := o.leasedClient().Finished(ctx, o.identity(), in)
+	if ok {
+		o.status.UploadFound(in.K)
+	}
+	return up, ok, err
+}
+
+// checkName rejects a queue name that is too long for object keys or KV keys (contract B9).
+func (o *queueOutput) checkName() error {
+	if err := upload.CheckNames(o.cfg.Prefix, o.cfg.Tenant, o.name, o.cfg.Layout); err != nil {
+		return &blockedError{err: err}
+	}
+	if n := kvKeys(o.cfg, o.name).Longest(); n > maxKVKey {
+		err := fmt.Errorf("queue %q: its name is too long: its KV keys would have %d bytes, the limit is %d",
+			o.name, n, maxKVKey)
+		return &blockedError{err: err}
+	}
+	return nil
+}
+
+// checkEncryptionKey rejects a queue that this node cannot decrypt (contract B1): it would write
+// envelopes where a node with the key writes their content.
+func (o *queueOutput) checkEncryptionKey(info sinkapi.QueueInfo) error {
+	if err := o.canDecrypt(info.Key); err != nil {
+		err = fmt.Errorf("queue %q: %w: start this node with that QUEEN_ENCRYPTION_KEY", o.name, err)
+		return &commit.Error{Kind: commit.Fatal, Err: err}
+	}
+	return nil
+}
+
+// checkBeforeIntent repeats the checks, because the window may have waited long for records or
+// memory. It returns the queue's current info, which has the key if any record of the window is
+// encrypted.
+func (o *queueOutput) checkBeforeIntent(ctx context.Context, cur *cursor, w stages.Window) (sinkapi.QueueInfo, error) {
+	info := cur.queue
+	if current, ok := o.catalog.Find(o.name); ok && current.ID == info.ID { // otherwise the listing reports it
+		info = current
+	}
+	if err := o.checkEncryptionKey(info); err != nil {
+		return info, err
+	}
+	if position, newPrefix := cur.committed(); newPrefix && w.K == position.K+1 {
+		return info, o.checkNoConflict(ctx, position.K, nil)
+	}
+	return info, nil
+}
+
+// checkNoConflict rejects a queue if an earlier incarnation of it wrote a manifest for window k+1.
+// Overwriting that would leave its records in the lake twice, or in no manifest. redo is the open
+// intent of that window, or nil.
+func (o *queueOutput) checkNoConflict(ctx context.Context, k uint64, redo *sinkapi.Intent) error {
+	prefix := o.cfg.Prefix
+	if redo != nil {
+		prefix = redo.Prefix
+	}
+	key, found, err := o.leasedClient().FindConflictingManifest(ctx, o.identity(), prefix, k+1, redo)
+	if err != nil || !found {
+		return err
+	}
+	reason := "this broker has no commit pointer for it"
+	if k > 0 {
+		reason = fmt.Sprintf("this broker wrote its last window, %d, to another prefix", k)
+	}
+	err = fmt.Errorf("the bucket already holds windows of queue %q (%s), but %s: "+
+		"use another QUEEN_S3_PREFIX, or move the old objects away", o.name, key, reason)
+	return &blockedError{err: err}
+}

@@ -1,0 +1,85 @@
+package sink
+
+// ownership is this node's role for one queue. It decides what the queue's runner does next.
+// Exactly once does not depend on it: a node that wrongly believes that it owns a queue is stopped
+// by the fence (package commit).
+//
+// The usual cycle is unowned, claimable, owned, handingOff, unowned.
+type ownership uint8
+
+const (
+	unowned    ownership = iota // waits until the placer grants a claim
+	claimable                   // may acquire the lease
+	owned                       // held the lease at the last check, and may reacquire it at once
+	handingOff                  // finishes its open window, then releases the lease
+	abandoning                  // releases the lease at once; the next owner redoes the open window
+	draining                    // owned while the sink shuts down
+	stopped                     // not owned while the sink shuts down
+)
+
+// ownershipEvent is an input of the ownership state machine.
+type ownershipEvent uint8
+
+const (
+	claimGranted   ownershipEvent = iota // it is this node's turn to claim the queue
+	claimPostponed                       // the queue cannot run here for a while
+	leaseAcquired
+	leaseGone        // released, or held by another process
+	handoffRequested // this node holds more than its share
+	handoffForced    // the open window cannot be finished in time
+	handoffCancelled // the lease was lost, so there is nothing to hand off
+	handoffFinished
+	shutdownBegun
+)
+
+// transitions lists every change of ownership. In a state that does not list it, an event is
+// ignored: the runner, the placer and the drain send events concurrently, so one may be outdated
+// when it arrives.
+var transitions = map[ownership]map[ownershipEvent]ownership{
+	unowned: {
+		claimGranted:  claimable,
+		shutdownBegun: stopped,
+	},
+	claimable: {
+		leaseAcquired:  owned,
+		leaseGone:      unowned,
+		claimPostponed: unowned,
+		shutdownBegun:  stopped,
+	},
+	owned: {
+		leaseGone:        unowned,
+		handoffRequested: handingOff,
+		shutdownBegun:    draining,
+	},
+	handingOff: {
+		handoffForced:    abandoning,
+		handoffCancelled: owned,
+		handoffFinished:  unowned,
+		leaseGone:        unowned,
+		shutdownBegun:    draining,
+	},
+	abandoning: {
+		handoffCancelled: owned,
+		handoffFinished:  unowned,
+		leaseGone:        unowned,
+		shutdownBegun:    draining,
+	},
+	draining: {
+		leaseGone: stopped,
+	},
+	stopped: {
+		leaseAcquired: draining, // by a claim that was in flight
+	},
+}
+
+// next returns the state after an event.
+func (o ownership) next(event ownershipEvent) ownership {
+	if to, ok := transitions[o][event]; ok {
+		return to
+	}
+	return o
+}
+
+func (o ownership) inHandoff() bool { return o == handingOff || o == abandoning }
+
+func (o ownership) isOwner() bool { return o == owned || o == draining || o.inHandoff() }

@@ -1,0 +1,72 @@
+package sink
+
+import (
+	"context"
+
+	"queen/commit"
+	"queen/internal/sink/status"
+	"queen/source"
+	"queen/stages"
+	"queen/upload"
+	"queen/window"
+)
+
+// pipeline is one run of a queue's stages. It reads the log from the cursor up to the watermark,
+// and writes and commits every window that is due.
+type pipeline struct {
+	*queueOutput
+	cursor *cursor
+
+	cancel      context.CancelCauseFunc // aborts the run
+	readingDone <-chan struct{}
+	stopReading func() // ends the source; windows that are already cut are finished
+}
+
+// run returns nil when every due window is committed, and otherwise the first error of any stage.
+func (p *pipeline) run(ctx context.Context) error {
+	memory := &reservation{out: p.queueOutput, cursor: p.cursor}
+	defer memory.Give()
+	opts := p.commitOptions(p.cursor, memory)
+
+	headers := source.Headers{
+		Log:   p.log,
+		Queue: p.cursor.queue.ID,
+		From:  p.cursor.From(),
+		Guard: p.cfg.SafeGuard,
+		Drain: p.readingDone,
+	}
+	cutter := observe(p.cursor.cutter, p.cursor.observeBatch)
+	intent := observe(commit.NewBegin(opts), p.status.WindowCut)
+	encoder := observe(p.newEncoder(), func(*stages.Job) { p.status.Enter(status.Upload) })
+	uploader := upload.NewStage(p.uploadOptions())
+	defer uploader.Close(ctx)
+	committer := func(ctx context.Context, up *stages.Uploaded) error {
+		p.status.Enter(status.Commit)
+		return commit.NewFinish(opts).Do(ctx, up)
+	}
+
+	run := stages.NewPipeline(ctx)
+	stages.Source(run, "source", headers.Generate).
+		Via(stages.Via(run, "window", cutter, 1)).           // decide where each window ends
+		Via(stages.Via(run, "intent", intent, 0)).           // fix its bounds and list its appends
+		Via(stages.Via(run, "sort", window.SortStage{}, 0)). // by partition, timestamp and offset
+		Via(stages.Via(run, "encode", encoder, 0)).          // read the records, emit chunks of bytes
+		Via(stages.Via(run, "upload", uploader, 1)).         // the objects, then the manifest
+		To(stages.Sink(run, "commit", committer))            // move the commit pointer, fenced by the lease
+	return run.Wait()
+}
+
+// observe returns a stage that calls fn with each input before passing it to stage.
+func observe[I, O any](stage stages.Stage[I, O], fn func(I)) stages.Stage[I, O] {
+	return observedStage[I, O]{Stage: stage, fn: fn}
+}
+
+type observedStage[I, O any] struct {
+	stages.Stage[I, O]
+	fn func(I)
+}
+
+func (s observedStage[I, O]) Do(ctx context.Context, in I, emit func(O) error) error {
+	s.fn(in)
+	return s.Stage.Do(ctx, in, emit)
+}

@@ -1,0 +1,283 @@
+package sink
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"queen/commit"
+	"queen/internal/retry"
+	"queen/internal/sink/placement"
+	"queen/internal/sink/status"
+	"queen/internal/sinkapi"
+)
+
+// placementInterval is the longest time between two polls of the local KV state.
+const placementInterval = 250 * time.Millisecond
+
+// placer balances a sink's queues over the nodes. It passes presence and lease entries to a
+// placement.Planner, and the planner's decisions to the runners.
+type placer struct {
+	*env
+	presence *commit.Presence
+	local    sinkapi.LocalKV
+	queues   *queueSet
+	reporter *status.Reporter
+	epoch    time.Time // zero of the planner's clock
+	wakeup   chan struct{}
+	counts   placement.Counts // used only by run
+
+	mu      sync.Mutex // never held while waiting or calling a runner
+	planner *placement.Planner
+}
+
+func newPlacer(
+	env *env, presence *commit.Presence, local sinkapi.LocalKV, queues *queueSet, reporter *status.Reporter,
+) *placer {
+	return &placer{
+		env:      env,
+		presence: presence,
+		local:    local,
+		queues:   queues,
+		reporter: reporter,
+		epoch:    env.now(),
+		wakeup:   make(chan struct{}, 1),
+		planner:  placement.New(placement.Options{Instance: env.cfg.Instance, TTL: env.leaseTTL(), Jitter: env.random}),
+	}
+}
+
+func (p *placer) instant() placement.Instant { return p.now().Sub(p.epoch) }
+
+// requestClaim asks for queueRunner.onClaimGranted when it is this node's turn.
+func (p *placer) requestClaim(queue string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.planner.Want(queue)
+	notify(p.wakeup)
+}
+
+// withdrawClaim forgets a queue that is held here now, or cannot run here.
+func (p *placer) withdrawClaim(queue string) {
+	p.queues.changed.Store(true)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.planner.Drop(queue)
+}
+
+// claimLost records that another node claimed the queue first.
+func (p *placer) claimLost(queue, holder string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.planner.ClaimLost(p.instant(), queue, holder)
+	notify(p.wakeup)
+}
+
+func (p *placer) cancelHandoff(queue string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.planner.CancelHandoff(queue)
+}
+
+func (p *placer) finishHandoff(queue string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.planner.MarkReleased(p.instant(), queue)
+}
+
+func (p *placer) nodeCount() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.planner.NodeCount()
+}
+
+// report returns the placement status, except for the number of held queues.
+func (p *placer) report() status.Placement {
+	queues := len(p.queues.all())
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	handoff, _ := p.planner.Handoff(p.instant())
+	return status.Placement{
+		GivingBack: status.NullString(handoff),
+		Nodes:      p.planner.NodeCount(),
+		Queues:     queues,
+		Share:      p.planner.Share(queues),
+	}
+}
+
+// heartbeatLoop renews this node's presence entry and reads those of the others, until ctx ends.
+// While that fails, the last known nodes count.
+func (p *placer) heartbeatLoop(ctx context.Context) {
+	backoff := retry.Backoff{First: time.Second, Max: p.renewInterval()}
+	for {
+		err := backoff.Do(ctx, func() error { return p.heartbeat(ctx) })
+		if err != nil || retry.Sleep(ctx, p.renewInterval()) != nil {
+			return
+		}
+	}
+}
+
+func (p *placer) heartbeat(ctx context.Context) error {
+	attempt, cancel := context.WithTimeout(ctx, p.renewTimeout())
+	defer cancel()
+	entries, err := p.presence.Heartbeat(attempt)
+	if err != nil {
+		if ctx.Err() == nil {
+			p.reporter.Retrying("presence", err)
+		}
+		return err
+	}
+	nodes := make([]placement.Entry, len(entries))
+	for i, entry := range entries {
+		nodes[i] = placementEntry(sinkapi.LiveEntry{Entry: entry, TTL: -1})
+	}
+	now := p.instant()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.planner.ObserveNodes(now, nodes)
+	p.planner.MarkAnnounced(now)
+	p.queues.changed.Store(true) // recount periodically, in case a change was not flagged
+	notify(p.wakeup)
+	return nil
+}
+
+func placementEntry(e sinkapi.LiveEntry) placement.Entry {
+	return placement.Entry{Node: commit.HolderOf(e.Entry), Version: e.Version, TTL: e.TTL}
+}
+
+// leave deletes the presence entry, after heartbeatLoop has returned. If that fails, it expires.
+func (p *placer) leave(ctx context.Context) {
+	if ctx.Err() != nil {
+		return
+	}
+	if err := p.presence.Leave(ctx); err != nil {
+		p.reporter.Retrying("presence", err)
+	}
+}
+
+// run grants claims and requests handoffs until ctx ends.
+func (p *placer) run(ctx context.Context) {
+	defer func() { p.shared.load.Add(-int64(p.counts.Held)) }()
+	for {
+		now := p.instant()
+		minDelay := time.Millisecond
+		if err := p.poll(ctx, now); err != nil {
+			minDelay = placementInterval // the leases stay due, which would cause a busy loop
+			if ctx.Err() == nil {
+				p.reporter.Retrying("placement", err)
+			}
+		}
+		delay := max(minDelay, p.applyPlan(now))
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.wakeup:
+		case <-time.After(delay):
+		}
+	}
+}
+
+// poll reads the presence entries, and the leases that are due, from the local KV state.
+func (p *placer) poll(ctx context.Context, now placement.Instant) error {
+	entries, err := p.local.Prefix(ctx, commit.PresencePrefix(p.cfg.Name))
+	if err != nil {
+		return fmt.Errorf("read presence entries: %w", err)
+	}
+	nodes := make([]placement.Entry, len(entries))
+	for i, entry := range entries {
+		nodes[i] = placementEntry(entry)
+	}
+	p.mu.Lock()
+	p.planner.ObserveNodes(now, nodes)
+	due := p.planner.Due(now)
+	p.mu.Unlock()
+	if len(due) == 0 {
+		return nil
+	}
+
+	keys := make([]string, len(due))
+	for i, queue := range due {
+		keys[i] = kvKeys(p.cfg, queue).Lease()
+	}
+	if entries, err = p.local.Entries(ctx, keys); err != nil {
+		return fmt.Errorf("read leases: %w", err)
+	}
+	leases := make(map[string]placement.Entry, len(entries))
+	for _, entry := range entries {
+		leases[entry.Key] = placementEntry(entry)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, queue := range due {
+		p.planner.ObserveLease(now, queue, leases[keys[i]])
+	}
+	return nil
+}
+
+// applyPlan passes the planner's decisions to the runners, and returns the delay until the next.
+func (p *placer) applyPlan(now placement.Instant) time.Duration {
+	p.recount()
+	p.mu.Lock()
+	grants := p.planner.Claims(now, p.counts)
+	overShare := p.planner.ShouldHandOff(now, p.counts)
+	changes := p.planner.Changes()
+	released, newOwner, settled := p.planner.HandoffResult(now)
+	handoff, elapsed := p.planner.Handoff(now)
+	p.mu.Unlock()
+
+	for _, change := range changes {
+		if q := p.queues.get(change.Queue); q != nil && q.onHolderChanged(change.Holder) {
+			p.mu.Lock()
+			p.planner.MarkReported(change)
+			p.mu.Unlock()
+		}
+	}
+	for _, name := range grants {
+		if q := p.queues.get(name); q != nil {
+			q.onClaimGranted()
+		}
+	}
+	if q := p.queues.get(released); q != nil && settled {
+		q.status.HandoffSettled(newOwner)
+	}
+	if q := p.queues.get(handoff); q != nil && elapsed >= p.cfg.ShutdownGrace {
+		q.onHandoffTimeout()
+	}
+	if overShare {
+		p.beginHandoff(now)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.planner.Next(now, p.counts, placementInterval)
+}
+
+// recount updates p.counts, and this sink's part of the process's load.
+func (p *placer) recount() {
+	heldBefore := p.counts.Held
+	if p.queues.changed.Swap(false) {
+		p.counts.Queues = len(p.queues.all())
+		p.counts.Held = len(p.queues.heldLeases())
+	}
+	p.counts.Load = int(p.shared.load.Add(int64(p.counts.Held - heldBefore)))
+}
+
+// beginHandoff hands off the held queue with the smallest open window.
+func (p *placer) beginHandoff(now placement.Instant) {
+	var held []placement.HeldQueue
+	for _, q := range p.queues.all() {
+		if q.lease.Held() {
+			held = append(held, placement.HeldQueue{Queue: q.name, Buffered: q.Progress().Buffered})
+		}
+	}
+	report := p.report()
+	report.Held = len(held)
+	q := p.queues.get(placement.LeastBuffered(held))
+	if q == nil || report.Held <= report.Share { // a lease was lost in the meantime
+		return
+	}
+	p.mu.Lock()
+	p.planner.BeginHandoff(now, q.name)
+	p.mu.Unlock()
+	q.status.HandoffBegun(report)
+	q.onHandoffRequested()
+}

@@ -1,0 +1,200 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"queen/commit"
+	"queen/encode"
+	"queen/internal/record"
+	"queen/internal/retry"
+	"queen/internal/sink/scheduler"
+	"queen/stages"
+	"queen/upload"
+)
+
+// Delays before the next attempt.
+const (
+	missingDelay    = 5 * time.Second
+	failedDelay     = time.Minute
+	maxHandoffDelay = 250 * time.Millisecond
+)
+
+var (
+	errQueueMissing  = errors.New("the queue does not exist")
+	errAwaitingGrant = errors.New("waiting for this node's turn to claim the queue")
+)
+
+// heldError means that another node claimed the queue first.
+type heldError struct{ holder string }
+
+func (e *heldError) Error() string { return "held by " + e.holder }
+
+// blockedError means that no node may mirror the queue until an operator acts: its name is too
+// long, or it would overwrite existing windows.
+type blockedError struct{ err error }
+
+func (e *blockedError) Error() string { return e.err.Error() }
+func (e *blockedError) Unwrap() error { return e.err }
+
+// retryCounts counts consecutive failed attempts. A success resets both counts.
+type retryCounts struct {
+	failures    int // also reset by starting over
+	corruptions int
+}
+
+// retryDecision says when and how to continue after a failed attempt.
+type retryDecision struct {
+	delay time.Duration
+	// startOver means that the error is not transient: the backoff is reset, a granted claim is
+	// given up, and neither a shutdown nor a handoff waits for the open window.
+	startOver bool
+}
+
+func suspend(delay time.Duration) retryDecision { return retryDecision{delay: delay, startOver: true} }
+
+// handleError reports a failed attempt and decides when to retry. The next attempt always recovers
+// the cursor first.
+func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision {
+	q.mu.Lock()
+	q.invalidateLocked()
+	failures := q.retries.failures
+	q.retries.failures++
+	drained := ctx.Err() == nil && !q.Runnable()
+	if drained {
+		q.reportDrainedLocked()
+	}
+	q.mu.Unlock()
+
+	var (
+		held      *heldError
+		blocked   *blockedError
+		panicked  *stages.PanicError
+		unknown   *encode.UnknownError
+		commitErr *commit.Error
+		s3Err     *upload.Error
+	)
+	switch {
+	case drained, ctx.Err() != nil, errors.Is(err, errAwaitingGrant):
+		return suspend(scheduler.Forever)
+	case errors.Is(err, errQueueMissing):
+		q.status.Missing()
+		return suspend(missingDelay)
+	case errors.As(err, &held):
+		q.status.HeldBy(held.holder)
+		return suspend(scheduler.Forever)
+	case errors.As(err, &blocked):
+		q.status.Failed(blocked)
+		return suspend(failedDelay)
+	case errors.As(err, &panicked):
+		err = fmt.Errorf("%w: please report this bug with the stack from the log; retrying in %v", err, failedDelay)
+		q.status.Crashed(err, panicked.Stack)
+		return suspend(failedDelay)
+	case errors.As(err, &unknown):
+		return q.failAndRelease(ctx, err, failedDelay)
+	case errors.Is(err, record.ErrCorrupt):
+		delay := q.nextCorruptionDelay()
+		err = fmt.Errorf("%w: no corrupt data was uploaded; releasing the lease for a node with an intact copy; retrying in %v", err, delay)
+		return q.failAndRelease(ctx, err, delay)
+	case errors.As(err, &commitErr):
+		return q.handleCommitError(ctx, err, commitErr, failures)
+	case errors.As(err, &s3Err):
+		q.out.bucket.requestProbe()
+		if !s3Err.Retryable {
+			q.status.Failed(err)
+			return suspend(failedDelay)
+		}
+		q.status.Retrying(string(s3Err.Op), err)
+		return retryDecision{delay: max(q.backoff.Delay(failures), s3Err.RetryAfter)}
+	}
+	q.status.Retrying("pipeline", err)
+	if errors.Is(err, record.ErrStaleRef) && failures == 0 {
+		return retryDecision{delay: 0}
+	}
+	return retryDecision{delay: q.backoff.Delay(failures)}
+}
+
+func (q *queueRunner) handleCommitError(
+	ctx context.Context, err error, cause *commit.Error, failures int,
+) retryDecision {
+	switch cause.Kind {
+	case commit.Fenced:
+		q.transition(leaseGone)
+		q.status.Fenced(err, cause.Holder, cause.Twin)
+		return suspend(q.leaseTTL())
+	case commit.Fatal:
+		return q.failAndRelease(ctx, err, failedDelay)
+	case commit.Data:
+		return q.failAndRelease(ctx, err, q.nextCorruptionDelay())
+	}
+	q.status.Retrying("kv", err)
+	if cause.Wait >= 0 && failures == 0 {
+		return retryDecision{delay: cause.Wait}
+	}
+	delay := max(cause.Wait, q.backoff.Delay(failures))
+	if !q.lease.Held() { // the claim failed, so the queue may have no owner at all
+		delay = min(delay, q.leaseTTL())
+	}
+	return retryDecision{delay: delay}
+}
+
+// failAndRelease suspends the queue and releases its lease, because another node may succeed.
+func (q *queueRunner) failAndRelease(ctx context.Context, err error, delay time.Duration) retryDecision {
+	q.status.Failed(err)
+	q.releaseLease(ctx)
+	return suspend(delay)
+}
+
+// nextCorruptionDelay returns how long to leave a queue with corrupt data to other nodes: two TTLs,
+// doubling up to an hour.
+func (q *queueRunner) nextCorruptionDelay() time.Duration {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	first := 2 * q.leaseTTL()
+	delay := retry.Backoff{First: first, Max: max(first, time.Hour)}.Delay(q.retries.corruptions)
+	q.retries.corruptions++
+	return delay
+}
+
+// capHandoffDelay retries quickly during a handoff, and abandons the open window if the error is
+// not transient.
+func (q *queueRunner) capHandoffDelay(decision retryDecision) retryDecision {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.checkHandoffLocked() {
+		return decision
+	}
+	if decision.startOver {
+		q.transitionLocked(handoffForced)
+	}
+	return retryDecision{delay: min(decision.delay, maxHandoffDelay)}
+}
+
+// sleep gives up the worker until the next attempt is due. During shutdown it returns false for a
+// transient error, because the drain waits for workers and not for timers.
+func (q *queueRunner) sleep(decision retryDecision) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	stopping := q.lifecycle.isStopping()
+	if stopping && !decision.startOver {
+		return false
+	}
+	delay := decision.delay
+	if decision.startOver {
+		q.retries.failures = 0
+		if delay != scheduler.Forever {
+			q.transitionLocked(claimPostponed)
+			q.placer.withdrawClaim(q.name)
+		}
+	}
+	switch {
+	case stopping:
+		delay = scheduler.Forever
+	case delay == scheduler.Forever && (q.ownership == claimable || q.ownership.inHandoff()):
+		delay = 0 // the placer's event has already arrived
+	}
+	q.task.Sleep(delay)
+	return true
+}

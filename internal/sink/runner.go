@@ -1,0 +1,556 @@
+package sink
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"queen/commit"
+	"queen/internal/sink/scheduler"
+	"queen/internal/sink/status"
+	"queen/internal/sinkapi"
+	"queen/source"
+	"queen/stages"
+)
+
+// queueRunner drives one queue: it claims the lease, recovers the committed position, and runs the
+// pipeline whenever a window is due. An idle queue has no goroutine. Discovery adds new appends to
+// its open window and wakes the runner when that window is due.
+//
+// Locking: never wait for a request or a goroutine while holding mu. The locks of the cursor, the
+// placer, the scheduler, the status and the broker's state may be taken under mu, so none of them
+// calls the runner while holding its own.
+type queueRunner struct {
+	*env
+	name      string
+	lease     *commit.Lease
+	out       *queueOutput
+	status    *status.Queue
+	placer    queuePlacer
+	leases    leaseManager
+	discovery *source.Discovery
+	names     *caseIndex
+
+	claimedBefore bool // a claim has had a response; used only by Run
+
+	mu        sync.Mutex
+	task      *scheduler.Task
+	ownership ownership
+	cursor    *cursor   // from the last recovery; nil before the first
+	pipeline  *pipeline // nil unless it is running
+	retries   retryCounts
+}
+
+// queuePlacer is what a runner needs from the placer.
+type queuePlacer interface {
+	requestClaim(queue string)
+	withdrawClaim(queue string)
+	claimLost(queue, holder string)
+	cancelHandoff(queue string)
+	finishHandoff(queue string)
+	nodeCount() int
+}
+
+// leaseManager is what a runner needs from the leaseKeeper.
+type leaseManager interface {
+	acquire(ctx context.Context, lease *commit.Lease, firstClaim bool) (commit.Claim, error)
+	release(ctx context.Context, leases ...*commit.Lease)
+}
+
+// Runnable implements scheduler.Job: during shutdown, a queue runs only to finish a window.
+func (q *queueRunner) Runnable() bool { return !q.lifecycle.isStopping() || q.cursor.mustFinish() }
+
+// Run implements scheduler.Job. It returns when the queue is idle, sleeps or has yielded its
+// worker.
+func (q *queueRunner) Run(ctx context.Context) {
+	for q.beginIteration() {
+		if q.tryFinishHandoff(ctx) {
+			return
+		}
+		done, err := q.attempt(ctx)
+		if done {
+			return
+		}
+		if err == nil {
+			continue
+		}
+		decision := q.capHandoffDelay(q.handleError(ctx, err))
+		if q.sleep(decision) {
+			return
+		}
+		// The sink is stopping and a window is open: retry until the grace period expires.
+		if q.backoff.Wait(ctx, decision.delay) != nil {
+			q.sleep(suspend(scheduler.Forever))
+			return
+		}
+	}
+}
+
+// beginIteration returns false if the sink is stopping and the queue has nothing to finish.
+func (q *queueRunner) beginIteration() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.task.Begin()
+	if !q.Runnable() {
+		q.task.Idle()
+		q.reportDrainedLocked()
+		return false
+	}
+	return true
+}
+
+// attempt prepares the queue and runs the pipeline if a window is due. If done is true, the queue
+// has given up its worker. A panic is returned as an error, so that it stops only this queue.
+func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
+	var cur *cursor
+	var recovered, due bool
+	err = stages.CatchPanic(func() (err error) {
+		if cur, recovered, err = q.prepare(ctx); err != nil {
+			return err
+		}
+		if q.lifecycle.isStopping() || q.state().inHandoff() {
+			due = cur.cutter.Wanted() // only a redo, or a window that was forced to close
+			return nil
+		}
+		due, err = cur.feed.Fill(ctx)
+		return err
+	})
+	switch {
+	case err != nil:
+		return false, err
+	case !due:
+		return q.markIdle(cur), nil
+	case recovered && q.yieldWorker():
+		// Waiting queues may only need to be claimed, which is much faster than writing a window.
+		return true, nil
+	}
+	if err := stages.CatchPanic(func() error { return q.runPipeline(ctx, cur) }); err != nil {
+		return false, err
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.retries = retryCounts{}
+	return q.task.Yield(), nil
+}
+
+// prepare returns a valid cursor. If there is none, it validates the queue, claims its lease and
+// recovers its position, and reports that in recovered.
+func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool, err error) {
+	q.mu.Lock()
+	previous := q.cursor
+	if previous.valid() && q.lease.Check() != nil {
+		q.invalidateLocked()
+	}
+	q.mu.Unlock()
+	if previous.valid() {
+		return previous, false, nil
+	}
+	info, ok := q.catalog.Find(q.name)
+	if !ok {
+		// The commit pointer stays, so window numbers continue if the queue is created again.
+		if q.lease.Held() {
+			q.releaseLease(ctx)
+		}
+		return nil, false, errQueueMissing
+	}
+	if err := q.out.checkName(); err != nil {
+		return nil, false, err
+	}
+	if err := q.out.checkEncryptionKey(info); err != nil {
+		return nil, false, err
+	}
+	if err := q.claim(ctx); err != nil {
+		return nil, false, err
+	}
+	cur, err = q.recoverCursor(ctx, info, previous)
+	return cur, true, err
+}
+
+// claim acquires the lease unless it is held. An owner whose lease has merely expired reacquires it
+// at once; any other node waits for the placer.
+func (q *queueRunner) claim(ctx context.Context) error {
+	if q.lease.Held() && q.lease.Check() == nil {
+		return nil
+	}
+	before := q.state()
+	if before.isOwner() {
+		if err := q.lease.Lost(); commit.KindOf(err) == commit.Fenced {
+			return err
+		}
+	} else if before != claimable {
+		q.placer.requestClaim(q.name)
+		return errAwaitingGrant
+	}
+	q.status.Enter(status.Claiming)
+	result, err := q.leases.acquire(ctx, q.lease, !q.claimedBefore)
+	if err != nil {
+		return fmt.Errorf("claim queue %q: %w", q.name, err)
+	}
+	q.claimedBefore = true
+	if result.Held {
+		q.transition(leaseAcquired)
+		q.placer.withdrawClaim(q.name)
+		q.status.Claimed()
+		return nil
+	}
+	q.transition(leaseGone)
+	if result.Twin || before.isOwner() {
+		return &commit.Error{
+			Kind:   commit.Fenced,
+			Holder: result.Holder,
+			Twin:   result.Twin,
+			Err:    fmt.Errorf("lease of queue %q: held by %s", q.name, result.Holder),
+		}
+	}
+	q.placer.claimLost(q.name, result.Holder)
+	return &heldError{holder: result.Holder}
+}
+
+// recoverCursor reads the commit pointer and the intent of a queue whose lease is held.
+func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo, previous *cursor) (*cursor, error) {
+	q.status.Enter(status.Restoring)
+	var ledger *commit.Ledger
+	if previous != nil && previous.queue.ID == info.ID {
+		ledger = previous.ledger // it may have a commit whose outcome is still unknown
+	} else {
+		ledger = commit.NewLedger(q.lease, info, ledgerListener{q: q})
+	}
+	position, err := ledger.Recover(ctx, q.skipsBacklog(info))
+	if err != nil {
+		return nil, fmt.Errorf("recover queue %q: %w", q.name, err)
+	}
+	cur, err := newCursor(q.out, info, ledger, position)
+	if err != nil {
+		return nil, &commit.Error{Kind: commit.Fatal, Err: err}
+	}
+	q.status.Restored(position)
+	if previous == nil {
+		q.status.WarnAboutName(inferredType(q.name), q.names.findSimilar(q.name))
+	}
+	cur.feed = q.discovery.Watch(info.ID, cur, q.wake)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.cursor = cur
+	q.out.partitions.Store(int64(info.Partitions))
+	return cur, nil
+}
+
+// skipsBacklog reports whether a queue that has never been mirrored starts at the current time. One
+// that was created while the sink runs does not: the records pushed until the sink finds it belong
+// in the lake.
+func (q *queueRunner) skipsBacklog(info sinkapi.QueueInfo) bool {
+	// A lagging node starts its sink before it has caught up, so the safeTime of the origin may be
+	// too old. The claim went through the raft log, so the current one is not: count back from it.
+	origin := q.lifecycle.origin
+	started := max(origin.safeTime, q.log.SafeTime().Add(-q.now().Sub(origin.wall)))
+	if q.placer.nodeCount() > 1 { // other nodes ran the sink earlier, and may not have found the queue yet
+		started = started.Add(-2 * q.listInterval())
+	}
+	return q.cfg.Start == "latest" && info.CreatedAt <= started
+}
+
+// runPipeline runs the pipeline once, where the event handlers below can stop it.
+func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
+	// Check early to report a conflict early. A redo is checked too, because its intent may have
+	// been written while the bucket denied access.
+	if position, newPrefix := cur.committed(); newPrefix {
+		if err := q.out.checkNoConflict(ctx, position.K, position.Redo); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	p := &pipeline{queueOutput: q.out, cursor: cur, cancel: cancel}
+	p.readingDone, p.stopReading = newLatch()
+
+	q.mu.Lock()
+	q.pipeline = p
+	cur.cutter.Pause(false)
+	if q.lifecycle.isStopping() || q.ownership.inHandoff() || !cur.valid() {
+		p.stopReading()
+	}
+	q.mu.Unlock()
+
+	// The fence protects the KV entries. This also stops a node without a lease from uploading.
+	var watchdog sync.WaitGroup
+	watchdog.Go(func() {
+		q.lifecycle.abortOnPanic("lease of "+q.name, func() { cancel(waitForExpiry(ctx, q.lease, q.now)) })
+	})
+	defer func() {
+		cancel(nil)
+		watchdog.Wait()
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.status.PipelineEnded()
+		q.pipeline = nil
+	}()
+	return p.run(ctx)
+}
+
+// markIdle returns the queue to discovery. It returns false if there is new work.
+func (q *queueRunner) markIdle(cur *cursor) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if (q.task.Notified() || !cur.valid()) && !q.lifecycle.isStopping() {
+		return false
+	}
+	cur.feed.Done()
+	q.task.Idle()
+	q.reportDrainedLocked()
+	return true
+}
+
+func (q *queueRunner) yieldWorker() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.task.Yield()
+}
+
+// tryFinishHandoff releases the lease if a handoff has nothing left to finish.
+func (q *queueRunner) tryFinishHandoff(ctx context.Context) bool {
+	q.mu.Lock()
+	if !q.checkHandoffLocked() || q.ownership == handingOff && q.cursor.mustFinish() {
+		q.mu.Unlock()
+		return false
+	}
+	q.invalidateLocked()
+	q.transitionLocked(handoffFinished)
+	q.mu.Unlock()
+
+	q.leases.release(ctx, q.lease)
+
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.task.Sleep(scheduler.Forever)
+	q.placer.finishHandoff(q.name)
+	q.status.Released()
+	return true
+}
+
+// checkHandoffLocked reports whether a handoff is in progress, after cancelling one whose lease is
+// lost.
+func (q *queueRunner) checkHandoffLocked() bool {
+	if !q.lease.Held() {
+		q.transitionLocked(handoffCancelled)
+	}
+	return q.ownership.inHandoff() && !q.lifecycle.isStopping()
+}
+
+func (q *queueRunner) releaseLease(ctx context.Context) {
+	q.transition(leaseGone)
+	q.leases.release(ctx, q.lease)
+}
+
+func (q *queueRunner) state() ownership {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.ownership
+}
+
+func (q *queueRunner) transition(event ownershipEvent) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.transitionLocked(event)
+}
+
+// transitionLocked is the only place that changes the ownership.
+func (q *queueRunner) transitionLocked(event ownershipEvent) {
+	placerExpectsHandoff := q.ownership.inHandoff() || event == handoffRequested
+	q.ownership = q.ownership.next(event)
+	if placerExpectsHandoff && !q.ownership.inHandoff() && event != handoffFinished {
+		q.placer.cancelHandoff(q.name)
+	}
+}
+
+// invalidateLocked makes the next attempt recover the cursor again.
+func (q *queueRunner) invalidateLocked() {
+	q.cursor.invalidate()
+	q.task.Notify()
+}
+
+// stopReadingLocked prepares a shutdown or a handoff. The open window is closed and finished if it
+// has at least 1 MiB or the queue lags by 10 s. A smaller one is left to the next owner.
+func (q *queueRunner) stopReadingLocked() {
+	if cur := q.cursor; cur.valid() && (q.pipeline != nil || cur.Open()) {
+		progress := cur.progress()
+		lag, _ := q.status.Lag(progress)
+		aged := lag >= 10*time.Second
+		closing := progress.Buffered >= 1<<20 || progress.Buffered > 0 && aged
+		q.status.ReadsStopping(progress.Buffered, aged, closing, q.ownership.inHandoff())
+		if closing {
+			cur.cutter.Force(stages.Drain)
+		}
+	}
+	if q.pipeline != nil {
+		q.pipeline.stopReading()
+	}
+}
+
+func (q *queueRunner) reportDrainedLocked() {
+	if q.ownership == draining && q.status.State() != status.Drained {
+		q.status.Drained()
+	}
+}
+
+// The methods below are called by other goroutines, and never block.
+
+// wake tells the runner that there is work. It does not interrupt a retry delay.
+func (q *queueRunner) wake() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.task.Wake()
+}
+
+// onCommitted resets the retry counts, because the pipeline of a busy queue may never end.
+func (q *queueRunner) onCommitted(c commit.Committed) {
+	q.mu.Lock()
+	q.cursor.advance(commit.Position{K: c.Pointer.K, At: c.Pointer.End, Manifest: c.Pointer.Manifest})
+	q.retries = retryCounts{}
+	if q.pipeline != nil && q.task.ShouldYield() {
+		q.pipeline.stopReading() // the rest of the backlog waits for this queue's next turn
+		q.cursor.cutter.Pause(true)
+	}
+	q.mu.Unlock()
+	q.status.WindowCommitted(c)
+}
+
+func (q *queueRunner) onClaimGranted() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.transitionLocked(claimGranted)
+	q.task.Start()
+}
+
+// onHolderChanged reports who holds a queue that is waiting for the placer; "" means nobody. It
+// returns false, and reports nothing, if the runner is doing something else.
+func (q *queueRunner) onHolderChanged(holder string) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.task.Parked() || q.ownership.isOwner() {
+		return false
+	}
+	if holder != "" {
+		q.status.HeldBy(holder)
+	} else if q.status.State() != status.Released { // shown until some node claims the queue
+		q.status.Enter(status.Claiming)
+	}
+	return true
+}
+
+func (q *queueRunner) onHandoffRequested() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.transitionLocked(handoffRequested)
+	if q.ownership.inHandoff() {
+		q.stopReadingLocked()
+		q.task.Notify()
+		q.task.Start()
+	}
+}
+
+// onHandoffTimeout abandons a window that cannot be finished, for example because the bucket is
+// down.
+func (q *queueRunner) onHandoffTimeout() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.transitionLocked(handoffForced)
+	if q.ownership != abandoning {
+		return
+	}
+	if q.pipeline != nil {
+		q.pipeline.cancel(errGraceExpired)
+	}
+	q.task.Start()
+}
+
+func (q *queueRunner) onLeaseLost(cause error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.pipeline != nil {
+		q.pipeline.cancel(cause)
+		return
+	}
+	q.invalidateLocked() // the next attempt finds the lease lost and reports it
+	q.task.Start()
+}
+
+// onQueueInfo updates the partition count. If the queue was deleted or recreated, the runner starts
+// over.
+func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if exists {
+		q.out.partitions.Store(int64(info.Partitions))
+	}
+	if !q.cursor.valid() {
+		return
+	}
+	if exists && info.ID == q.cursor.queue.ID {
+		q.cursor.cutter.Limit(q.out.rules(info.Partitions).MaxAppends) // partitions take memory too
+		return
+	}
+	q.invalidateLocked()
+	if q.pipeline != nil {
+		q.pipeline.stopReading()
+	}
+	q.task.Start()
+}
+
+func (q *queueRunner) onShutdown() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.task.StopTimer()
+	if !q.ownership.inHandoff() { // a handoff has already stopped reading
+		q.stopReadingLocked()
+	}
+	q.transitionLocked(shutdownBegun)
+	q.task.Start() // only if there is a window to finish
+	if !q.task.Active() {
+		q.reportDrainedLocked()
+	}
+}
+
+// tryRemove retires the runner of a deleted queue, unless it still runs or holds the lease.
+func (q *queueRunner) tryRemove() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.task.Active() || q.cursor.valid() || q.lease.Held() {
+		return false
+	}
+	q.task.Remove()
+	q.placer.withdrawClaim(q.name)
+	return true
+}
+
+// undrained reports whether the queue is owned here and has not drained, and if so the number of
+// its window with an open intent, or 0.
+func (q *queueRunner) undrained() (undrained bool, openWindow uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	undrained = q.ownership.isOwner() && q.status.State() != status.Drained
+	if undrained && q.cursor.hasOpenIntent() {
+		position, _ := q.cursor.committed()
+		openWindow = position.K + 1
+	}
+	return undrained, openWindow
+}
+
+// Progress implements status.Source.
+func (q *queueRunner) Progress() status.Progress {
+	// The lease decides, not the ownership: a partitioned node is not told that it has expired.
+	leaseValid := q.lease.Check() == nil
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	progress := q.cursor.progress()
+	progress.LeaseValid = leaseValid
+	progress.Partitions = int(q.out.partitions.Load())
+	return progress
+}
+
+// ledgerListener implements commit.Listener.
+type ledgerListener struct{ q *queueRunner }
+
+func (l ledgerListener) PreconditionLost(string)           { l.q.status.PreconditionLost() }
+func (l ledgerListener) Waiting(_, step string, err error) { l.q.status.Retrying(step, err) }
+func (l ledgerListener) Ignored(_, key string)             { l.q.status.EntryIgnored(key) }
+func (l ledgerListener) Committed(c commit.Committed)      { l.q.onCommitted(c) }

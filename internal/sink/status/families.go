@@ -1,0 +1,106 @@
+package status
+
+import (
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+)
+
+// family is the definition of one metric.
+type family struct {
+	name    string
+	kind    dto.MetricType
+	labels  []string // after the tenant's, in output order
+	buckets []float64
+	help    string
+}
+
+// tenantLabel is the first label of every series, except for the two of the node. The default
+// tenant has no such label.
+const tenantLabel = "tenant"
+
+// families are the 15 metrics of contract S12, in the order in which a scrape has them.
+func families() []family {
+	const (
+		counter, gauge, histogram = dto.MetricType_COUNTER, dto.MetricType_GAUGE, dto.MetricType_HISTOGRAM
+		mib                       = 1 << 20
+	)
+	queue := []string{"queue"}
+	return []family{
+		{"queen_s3_lag_seconds", gauge, queue, nil, "safeTime minus the stamp the lake is complete through, the SLO"},
+		{"queen_s3_safe_lag_seconds", gauge, nil, nil, "wall clock minus safeTime"},
+		{"queen_s3_windows_committed_total", counter, queue, nil, "windows committed"},
+		{"queen_s3_records_written_total", counter, queue, nil, "records written in objects"},
+		{"queen_s3_bytes_written_total", counter, []string{"queue", "format"}, nil, "object bytes after compression"},
+		{"queen_s3_records_lost_total", counter, queue, nil, "records gone before being read"},
+		{"queen_s3_window_records", histogram, nil, []float64{1, 10, 100, 1e3, 1e4, 1e5, 1e6, 1e7},
+			"records of a window"},
+		{"queen_s3_window_bytes", histogram, nil, []float64{
+			mib, 4 * mib, 16 * mib, 64 * mib, 128 * mib, 256 * mib, 512 * mib, 1024 * mib,
+		},
+			"object bytes of a window"},
+		{"queen_s3_buffer_bytes", gauge, nil, nil, "buffered weight over all queues"},
+		{"queen_s3_fetch_calls_total", counter, []string{"queue", "result"}, nil, "fetch calls"},
+		{"queen_s3_discovery_partitions", gauge, queue, nil, "partitions of the last full sweep, all pages"},
+		{"queen_s3_s3_requests_total", counter, []string{"op", "code"}, nil, "S3 requests"},
+		{"queen_s3_commit_precondition_lost_total", counter, nil, nil, "KV batches rolled back"},
+		{"queen_s3_checkpoint_age_windows", gauge, queue, nil, "windows since the last checkpoint"},
+		{"queen_s3_queues_given_back_total", counter, nil, nil, "queues handed to others"},
+	}
+}
+
+// lookupFamily returns a family by name. It panics on an unknown name, since all callers are in
+// this package.
+func lookupFamily(name string) family {
+	for _, f := range families() {
+		if f.name == name {
+			return f
+		}
+	}
+	panic("no metric " + name)
+}
+
+func desc(name string) *prometheus.Desc {
+	f := lookupFamily(name)
+	return prometheus.NewDesc(f.name, f.help, f.labels, nil)
+}
+
+func counter(name string) prometheus.Counter {
+	f := lookupFamily(name)
+	return prometheus.NewCounter(prometheus.CounterOpts{Name: f.name, Help: f.help})
+}
+
+func histogram(name string) prometheus.Histogram {
+	f := lookupFamily(name)
+	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: f.name, Help: f.help, Buckets: f.buckets})
+}
+
+// orderedGatherer gathers a registry in the order of the table: every family, and the labels of
+// each series. The library alone would sort both by name and leave out families without series.
+type orderedGatherer struct{ registry *prometheus.Registry }
+
+var _ prometheus.Gatherer = orderedGatherer{}
+
+// Gather implements prometheus.Gatherer.
+func (c orderedGatherer) Gather() ([]*dto.MetricFamily, error) {
+	gathered, err := c.registry.Gather()
+	if err != nil {
+		return nil, err
+	}
+	var all []*dto.MetricFamily
+	for _, f := range families() {
+		out := &dto.MetricFamily{Name: &f.name, Help: &f.help, Type: &f.kind}
+		for _, g := range gathered {
+			if g.GetName() == f.name {
+				out = g
+			}
+		}
+		point := func(p *dto.LabelPair) int { return slices.Index(f.labels, p.GetName()) } // -1 is the tenant's
+		for _, m := range out.Metric {
+			slices.SortFunc(m.Label, func(a, b *dto.LabelPair) int { return point(a) - point(b) })
+		}
+		all = append(all, out)
+	}
+	return all, nil
+}

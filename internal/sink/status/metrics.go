@@ -1,0 +1,153 @@
+package status
+
+import (
+	"iter"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"queen/internal/record"
+)
+
+// counters are the families without a queue label. The sink that replaces a failed one continues
+// them.
+type counters struct {
+	requests                   *prometheus.CounterVec
+	precondition, givenBack    prometheus.Counter
+	windowRecords, windowBytes prometheus.Histogram
+}
+
+func newCounters() *counters {
+	f := lookupFamily("queen_s3_s3_requests_total")
+	return &counters{
+		requests:      prometheus.NewCounterVec(prometheus.CounterOpts{Name: f.name, Help: f.help}, f.labels),
+		precondition:  counter("queen_s3_commit_precondition_lost_total"),
+		givenBack:     counter("queen_s3_queues_given_back_total"),
+		windowRecords: histogram("queen_s3_window_records"),
+		windowBytes:   histogram("queen_s3_window_bytes"),
+	}
+}
+
+func newRegistry(r *Reporter) *prometheus.Registry {
+	registry := prometheus.NewRegistry()
+	var labelled prometheus.Registerer = registry
+	if tenant := r.opts.Config.Tenant; tenant != record.DefaultTenant {
+		labelled = prometheus.WrapRegistererWith(prometheus.Labels{tenantLabel: tenant}, registry)
+	}
+	c := r.counters
+	labelled.MustRegister(c.windowRecords, c.windowBytes, c.requests, c.precondition, c.givenBack)
+	labelled.MustRegister(newQueueMetrics(r.opts.Queues))
+	registry.MustRegister(&nodeGauges{
+		opts:   r.opts,
+		safe:   desc("queen_s3_safe_lag_seconds"),
+		buffer: desc("queen_s3_buffer_bytes"),
+	})
+	return registry
+}
+
+// queueMetrics are the families with a queue label. They are computed at each scrape, so a series
+// takes no memory and does not outlive its queue.
+type queueMetrics struct {
+	queues                                 iter.Seq[*Queue]
+	windows, records, bytes, lost, fetches *prometheus.Desc
+	lag, partitions, checkpoint            *prometheus.Desc
+}
+
+var _ prometheus.Collector = (*queueMetrics)(nil)
+
+func newQueueMetrics(queues iter.Seq[*Queue]) *queueMetrics {
+	return &queueMetrics{
+		queues:     queues,
+		windows:    desc("queen_s3_windows_committed_total"),
+		records:    desc("queen_s3_records_written_total"),
+		bytes:      desc("queen_s3_bytes_written_total"),
+		lost:       desc("queen_s3_records_lost_total"),
+		fetches:    desc("queen_s3_fetch_calls_total"),
+		lag:        desc("queen_s3_lag_seconds"),
+		partitions: desc("queen_s3_discovery_partitions"),
+		checkpoint: desc("queen_s3_checkpoint_age_windows"),
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (g *queueMetrics) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{
+		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint,
+	} {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
+	for queue := range g.queues {
+		q := queue.snapshot()
+		g.collectCounters(ch, q.Name, q.stats)
+		if !q.hasGauges() {
+			continue
+		}
+		ch <- prometheus.MustNewConstMetric(g.partitions, prometheus.GaugeValue, float64(q.Partitions), q.Name)
+		if q.K > 0 || q.checkpointK > 0 {
+			age := q.K - min(q.K, q.checkpointK)
+			ch <- prometheus.MustNewConstMetric(g.checkpoint, prometheus.GaugeValue, float64(age), q.Name)
+		}
+		if q.LagSeconds != nil {
+			ch <- prometheus.MustNewConstMetric(g.lag, prometheus.GaugeValue, *q.LagSeconds, q.Name)
+		}
+	}
+}
+
+func (q queueSnapshot) hasGauges() bool { return q.owned && q.State != Crashed }
+
+// collectCounters sends the counters of a queue. One that has never counted has no sample.
+func (g *queueMetrics) collectCounters(ch chan<- prometheus.Metric, queue string, stats queueStats) {
+	count := func(d *prometheus.Desc, n int64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n),
+			append([]string{queue}, labels...)...)
+	}
+	if stats.windows > 0 {
+		count(g.windows, stats.windows)
+		count(g.records, stats.records)
+	}
+	for _, b := range stats.bytes {
+		count(g.bytes, b.n, b.format)
+	}
+	if stats.lost > 0 {
+		count(g.lost, stats.lost)
+	}
+	if stats.fetches > 0 {
+		count(g.fetches, stats.fetches, "ok")
+	}
+	if stats.fetchErrors > 0 {
+		count(g.fetches, stats.fetchErrors, "error")
+	}
+}
+
+// nodeGauges are the two gauges of the node.
+type nodeGauges struct {
+	opts         Options
+	safe, buffer *prometheus.Desc
+}
+
+var _ prometheus.Collector = (*nodeGauges)(nil)
+
+// Describe implements prometheus.Collector.
+func (g *nodeGauges) Describe(ch chan<- *prometheus.Desc) {
+	ch <- g.safe
+	ch <- g.buffer
+}
+
+// Collect implements prometheus.Collector.
+func (g *nodeGauges) Collect(ch chan<- prometheus.Metric) {
+	var buffered int64
+	running := false
+	for queue := range g.opts.Queues {
+		q := queue.snapshot()
+		buffered += q.BufferedBytes
+		running = running || q.hasGauges()
+	}
+	ch <- prometheus.MustNewConstMetric(g.buffer, prometheus.GaugeValue, float64(buffered))
+	if running {
+		lag := record.MicrosOf(g.opts.Now()).Sub(g.opts.SafeTime())
+		ch <- prometheus.MustNewConstMetric(g.safe, prometheus.GaugeValue, seconds(lag))
+	}
+}

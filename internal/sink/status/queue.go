@@ -1,0 +1,489 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"queen/commit"
+	"queen/internal/record"
+	"queen/stages"
+)
+
+// State is the state of a queue as operators see it; docs/operate.md explains each.
+type State string
+
+// The states of a queue.
+const (
+	Claiming  State = "claiming"
+	Held      State = "held"
+	Restoring State = "restoring"
+	Filling   State = "filling"
+	Intent    State = "intent"
+	Upload    State = "upload"
+	Commit    State = "commit"
+	Drained   State = "drained"
+	Fenced    State = "fenced"
+	Failed    State = "failed"
+	Missing   State = "missing"
+	Crashed   State = "crashed"
+	Released  State = "released"
+)
+
+func (s State) writing() bool { return s == Intent || s == Upload || s == Commit }
+
+// maxLoggedRanges limits the lost ranges logged per window, of which there can be a million.
+const maxLoggedRanges = 10
+
+// Source provides the values of a queue that change without an event. It is called with no lock
+// held.
+type Source interface {
+	Progress() Progress
+}
+
+// Progress is the result of polling a Source.
+type Progress struct {
+	LeaseValid bool
+	Partitions int
+	Buffered   int64 // bytes in the open window
+	// CompleteThrough is the time up to which the lake has all records of a queue that has caught
+	// up. Otherwise it is record.Beginning.
+	CompleteThrough record.Micros
+}
+
+// Queue receives the events of one queue. It is safe for concurrent use.
+type Queue struct {
+	reporter *Reporter
+	name     string
+	source   Source
+
+	mu         sync.Mutex
+	state      State
+	heldBy     string
+	owned      bool // counts for health, also while failed or crashed
+	redo       bool
+	ownedSince time.Time
+	k          uint64        // last committed window
+	end        record.Micros // its end, or record.Beginning
+	through    record.Micros // only grows while owned; record.Beginning if unknown
+	stats      *queueStats   // nil until something is counted
+	checkpoint checkpoint
+	lastError  *LastError
+
+	failedCheckpoint uint64 // last window whose checkpoint could not be written
+	bucketWarning    uint64 // last window for which a changed bucket was logged
+}
+
+// checkpoint is the last checkpoint of a queue.
+type checkpoint struct {
+	k         uint64 // its window, or 0
+	written   bool   // by this process; otherwise it is only assumed to exist
+	positions int
+}
+
+// NewQueue returns the status of a queue, in state Claiming.
+func (r *Reporter) NewQueue(name string, source Source) *Queue {
+	return &Queue{
+		reporter:  r,
+		name:      name,
+		source:    source,
+		state:     Claiming,
+		end:       record.Beginning,
+		through:   record.Beginning,
+		stats:     r.opts.History.stats[name],
+		lastError: r.opts.History.lastErrors[name],
+	}
+}
+
+// State returns the current state.
+func (q *Queue) State() State {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.state
+}
+
+// Lag records the queue's progress and returns how far the lake trails safeTime, if that is known.
+func (q *Queue) Lag(progress Progress) (lag time.Duration, known bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.lagLocked(progress)
+}
+
+// Enter changes the state and nothing else.
+func (q *Queue) Enter(state State) { q.update(func() { q.state = state }) }
+
+// Claimed reports that this node acquired the lease.
+func (q *Queue) Claimed() {
+	q.update(func() {
+		q.heldBy = ""
+		q.owned = true
+		q.ownedSince = q.reporter.opts.Now()
+	})
+	q.logInfo().Msg("this node owns the queue")
+}
+
+// Restored reports the position that was recovered from the KV store.
+func (q *Queue) Restored(position commit.Position) {
+	var last checkpoint
+	q.update(func() {
+		if !q.owned {
+			q.owned = true
+			q.ownedSince = q.reporter.opts.Now()
+		}
+		q.state = Filling
+		q.k = position.K
+		q.redo = position.Redo != nil
+		q.end = record.Beginning
+		if position.K > 0 {
+			q.end = position.At
+		}
+		q.through = max(q.through, position.At)
+		due := position.K - position.K%uint64(max(1, q.reporter.opts.Config.CheckpointEvery))
+		if due != q.failedCheckpoint && due > q.checkpoint.k {
+			q.checkpoint = checkpoint{k: due}
+		}
+		last = q.checkpoint
+	})
+	// Nothing is restored from a checkpoint. The fields name the last one that this process wrote.
+	line := q.logInfo().Uint64("committed_k", position.K).Bool("redo", position.Redo != nil)
+	if last.written {
+		line = line.Uint64("checkpoint_k", last.k)
+	} else {
+		line = line.Str("checkpoint_k", "none")
+	}
+	line.Int("positions", last.positions).Msg("queue restored")
+}
+
+// WarnAboutName logs that readers may infer another type than text from the queue's name, or
+// confuse it with a similar one. Empty arguments log nothing.
+func (q *Queue) WarnAboutName(inferredType, similar string) {
+	if inferredType != "" {
+		q.logWarn().Str("taken_for", inferredType).
+			Msg("readers that infer partition types may not read this queue name as text; " +
+				"declare the types as `queen lake ddl` does, or rename the queue")
+	}
+	if similar != "" {
+		q.logWarn().Str("other", similar).
+			Msg("two queue names differ only in case, so case-insensitive stores and catalogs merge them; " +
+				"mirror only one, or rename one")
+	}
+}
+
+// FirstRecord reports the timestamp of the first record of a queue that has no window yet.
+func (q *Queue) FirstRecord(ts record.Micros) { q.update(func() { q.through = max(q.through, ts) }) }
+
+// WindowCut reports a closed window.
+func (q *Queue) WindowCut(w stages.Window) {
+	if w.Reason == stages.Pressure {
+		budget := q.reporter.opts.Budget
+		q.logInfo().Uint64("k", w.K).Int64("buffered", w.Weight).Int64("appends", w.Appends).
+			Int64("total", budget.Used()).Int64("limit", budget.Limit()).
+			Msg("memory budget reached: closing this queue's window early")
+	}
+}
+
+// Fetched reports the result of a read of record bodies.
+func (q *Queue) Fetched(err error) {
+	q.update(func() {
+		if err != nil {
+			q.statsLocked().fetchErrors++
+			q.setErrorLocked(err)
+		} else {
+			q.statsLocked().fetches++
+		}
+	})
+}
+
+// BucketChanged logs, once per window, that an earlier attempt may have left keys in oldBucket.
+func (q *Queue) BucketChanged(k uint64, oldBucket, keys string) {
+	var previous uint64
+	q.update(func() { previous, q.bucketWarning = q.bucketWarning, k })
+	if previous != k {
+		q.logWarn().Uint64("k", k).Str("left_in", oldBucket).Str("key", keys).
+			Msg("the window being redone was begun in another bucket; its objects there are orphaned")
+	}
+}
+
+// UploadFound reports that window k needs no new upload.
+func (q *Queue) UploadFound(k uint64) {
+	q.logInfo().Uint64("k", k).
+		Msg("the window being redone was uploaded whole before the restart; committing it from its manifest")
+}
+
+// WindowCommitted reports a committed window.
+func (q *Queue) WindowCommitted(c commit.Committed) {
+	p := c.Pointer
+	var lost int64
+	for _, r := range c.Lost {
+		lost += r.To - r.From + 1
+	}
+	q.update(func() {
+		q.state = Filling
+		q.redo = false
+		q.k = p.K
+		q.end = p.End
+		q.through = max(q.through, p.End)
+		q.statsLocked().addWindow(c, lost)
+	})
+	q.reporter.counters.windowRecords.Observe(float64(p.Records))
+	q.reporter.counters.windowBytes.Observe(float64(p.Bytes))
+
+	lag := q.reporter.opts.SafeTime().Sub(p.End)
+	q.logInfo().Uint64("k", p.K).Int64("records", p.Records).Int64("bytes", p.Bytes).Str("t_end", p.End.ISO()).
+		Float64("lag_seconds", seconds(lag)).Int64("lost", lost).Msg("window committed")
+	for _, r := range c.Lost[:min(len(c.Lost), maxLoggedRanges)] {
+		q.logWarn().Uint64("k", p.K).Str("partition", r.Partition).Int64("from", r.From).Int64("to", r.To).
+			Msg("records went away before the sink read them")
+	}
+	if more := len(c.Lost) - maxLoggedRanges; more > 0 {
+		q.logWarn().Uint64("k", p.K).Int("more", more).Msg("more partitions lost records; see the window's manifest")
+	}
+}
+
+// CheckpointWritten reports the checkpoint of window k.
+func (q *Queue) CheckpointWritten(k uint64, positions int) {
+	q.update(func() { q.checkpoint = checkpoint{k: k, written: true, positions: positions} })
+}
+
+// CheckpointFailed reports that the checkpoint of window k is skipped.
+func (q *Queue) CheckpointFailed(k uint64, err error) {
+	q.update(func() { q.failedCheckpoint = k })
+	q.logWarn().Uint64("k", k).Err(err).Msg("checkpoint not written; skipping it, mirroring is not affected")
+}
+
+// PipelineEnded reports that no window is being written any more.
+func (q *Queue) PipelineEnded() {
+	q.update(func() {
+		if q.state.writing() {
+			q.state = Filling
+		}
+	})
+}
+
+// PreconditionLost counts a KV batch that was rolled back.
+func (q *Queue) PreconditionLost() { q.reporter.counters.precondition.Inc() }
+
+// EntryIgnored logs a KV entry that cannot be parsed.
+func (q *Queue) EntryIgnored(key string) {
+	q.logWarn().Str("key", key).Msg("ignoring a KV entry that cannot be parsed")
+}
+
+// Retrying reports a transient error of the named step.
+func (q *Queue) Retrying(step string, err error) {
+	q.update(func() { q.setErrorLocked(err) })
+	q.reporter.logRetry(q.logWarn, step, err)
+}
+
+// Failed reports an error that suspends the queue. Its lag keeps growing.
+func (q *Queue) Failed(err error) { q.stop(Failed, err).Msg("queue stopped") }
+
+// Crashed is like Failed, for a panic.
+func (q *Queue) Crashed(err error, stack []byte) {
+	q.stop(Crashed, err).Bytes("stack", stack).Msg("queue stopped")
+}
+
+// Fenced reports that holder took the lease. sameName means that it uses this node's instance name.
+func (q *Queue) Fenced(err error, holder string, sameName bool) {
+	line := q.logWarn().AnErr("why", err)
+	if sameName {
+		const hint = "another process runs under this node's name; give each its own QUEEN_S3_INSTANCE"
+		line = line.Str("hint", hint)
+		err = fmt.Errorf("%w: %s", err, hint)
+	}
+	q.update(func() {
+		q.disownLocked(Fenced, holder)
+		q.setErrorLocked(err)
+	})
+	line.Msg("queue fenced")
+}
+
+// HeldBy reports that another node owns the queue.
+func (q *Queue) HeldBy(holder string) {
+	q.update(func() { q.disownLocked(Held, holder) })
+	if _, ok := q.reporter.throttle.allow("held "+q.name, longInterval); ok {
+		q.logInfo().Str("owner", holder).Msg("another node owns this queue; it is left alone")
+	}
+}
+
+// Missing reports that the queue does not exist.
+func (q *Queue) Missing() { q.update(func() { q.disownLocked(Missing, "") }) }
+
+// ReadsStopping logs the start of a shutdown or a handoff: the bytes in the open window, whether
+// the queue lags, and whether that window is closed.
+func (q *Queue) ReadsStopping(buffered int64, aged, closing, handoff bool) {
+	message := "shutting down: stopping the reads"
+	if handoff {
+		message = "giving the queue back: stopping the reads"
+	}
+	q.logInfo().Int64("buffered", buffered).Bool("aged", aged).Bool("closing", closing).
+		Str("state", string(q.State())).Msg(message)
+}
+
+// Drained reports that the queue is ready for shutdown.
+func (q *Queue) Drained() {
+	q.update(func() { q.disownLocked(Drained, "") })
+	q.logInfo().Msg("queue drained")
+}
+
+// HandoffBegun logs why the queue is handed off.
+func (q *Queue) HandoffBegun(p Placement) {
+	q.logInfo().Int("held", p.Held).Int("share", p.Share).Int("nodes", p.Nodes).Int("queues", p.Queues).
+		Msg("this node holds more than its share: giving one queue back")
+}
+
+// Released reports that a handoff has released the lease.
+func (q *Queue) Released() {
+	q.update(func() { q.disownLocked(Released, "") })
+	q.reporter.counters.givenBack.Inc()
+	q.logInfo().Msg("queue released")
+}
+
+// HandoffSettled logs the new owner of a released queue; "" means that no node took it.
+func (q *Queue) HandoffSettled(owner string) {
+	if owner == "" {
+		q.logInfo().Msg("no node took the queue given back; moving on")
+		return
+	}
+	q.logInfo().Str("owner", owner).Msg("the queue given back is held by another node")
+}
+
+func (q *Queue) logInfo() *zerolog.Event { return q.reporter.log.Info().Str("queue", q.name) }
+func (q *Queue) logWarn() *zerolog.Event { return q.reporter.log.Warn().Str("queue", q.name) }
+
+// update calls fn with the lock held. Logging happens outside of it, because it may block.
+func (q *Queue) update(fn func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	fn()
+}
+
+// stop records an error and returns the start of its log line.
+func (q *Queue) stop(state State, err error) *zerolog.Event {
+	q.update(func() {
+		q.state = state
+		q.setErrorLocked(err)
+	})
+	return q.reporter.log.Error().Str("queue", q.name).AnErr("why", err)
+}
+
+func (q *Queue) setErrorLocked(err error) {
+	q.lastError = &LastError{At: record.MicrosOf(q.reporter.opts.Now()).ISO(), Message: err.Error()}
+}
+
+func (q *Queue) disownLocked(state State, holder string) {
+	q.state = state
+	q.heldBy = holder
+	q.owned = false
+	q.redo = false
+	q.through = record.Beginning
+}
+
+func (q *Queue) lagLocked(progress Progress) (lag time.Duration, known bool) {
+	if q.owned {
+		q.through = max(q.through, progress.CompleteThrough)
+	}
+	if q.through == record.Beginning {
+		return 0, false
+	}
+	return max(0, q.reporter.opts.SafeTime().Sub(q.through)), true
+}
+
+func (q *Queue) statsLocked() *queueStats {
+	if q.stats == nil {
+		q.stats = &queueStats{}
+	}
+	return q.stats
+}
+
+// queueSnapshot is a consistent view of a queue, for the status, the health verdict and the
+// metrics.
+type queueSnapshot struct {
+	QueueReport
+	owned       bool
+	ownedSince  time.Time
+	lag         time.Duration // valid if LagSeconds is set
+	stats       queueStats
+	checkpointK uint64
+}
+
+func (q *Queue) snapshot() queueSnapshot {
+	progress := q.source.Progress()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	lag, lagKnown := q.lagLocked(progress)
+	stats := q.stats.clone()
+	report := QueueReport{
+		BufferedBytes:    progress.Buffered,
+		CompleteThrough:  timestamp(q.through),
+		HeldBy:           NullString(q.heldBy),
+		K:                q.k,
+		LastError:        q.lastError,
+		Name:             q.name,
+		OwnedHere:        progress.LeaseValid,
+		Records:          stats.records,
+		RecordsLost:      stats.lost,
+		Redo:             q.redo,
+		State:            q.state,
+		TEnd:             timestamp(q.end),
+		WindowsCommitted: stats.windows,
+	}
+	for _, b := range stats.bytes {
+		report.Bytes += b.n
+	}
+	if !progress.LeaseValid && (q.state == Restoring || q.state == Filling || q.state.writing()) {
+		report.State = Claiming // it will reclaim the queue as soon as the cluster responds
+	}
+	if q.owned {
+		// Read under the lock, so that CompleteThrough is never above it.
+		report.SafeTime = timestamp(q.reporter.opts.SafeTime())
+		report.Partitions = progress.Partitions
+	}
+	if lagKnown {
+		report.LagSeconds = new(seconds(lag))
+	}
+	return queueSnapshot{
+		QueueReport: report,
+		owned:       q.owned,
+		ownedSince:  q.ownedSince,
+		lag:         lag,
+		stats:       stats,
+		checkpointK: q.checkpoint.k,
+	}
+}
+
+// queueStats counts what this process has done for a queue.
+type queueStats struct {
+	windows, records, lost int64
+	fetches, fetchErrors   int64
+	bytes                  []formatBytes // almost always one element
+}
+
+// formatBytes is the total size of the objects of one format.
+type formatBytes struct {
+	format string
+	n      int64
+}
+
+func (s *queueStats) addWindow(c commit.Committed, lost int64) {
+	s.windows++
+	s.records += c.Pointer.Records
+	s.lost += lost
+	i := slices.IndexFunc(s.bytes, func(b formatBytes) bool { return b.format == c.Intent.Format })
+	if i < 0 {
+		i = len(s.bytes)
+		s.bytes = append(s.bytes, formatBytes{format: c.Intent.Format})
+	}
+	s.bytes[i].n += c.Pointer.Bytes
+}
+
+// clone returns a deep copy. The receiver may be nil.
+func (s *queueStats) clone() (c queueStats) {
+	if s != nil {
+		c = *s
+		c.bytes = slices.Clone(s.bytes)
+	}
+	return c
+}

@@ -1,0 +1,37 @@
+package status
+
+import (
+	"testing"
+	"time"
+
+	"queen/internal/config"
+	"queen/internal/record"
+)
+
+// caughtUp is a queue that is always complete through the current safeTime.
+type caughtUp struct{ safeTime record.Micros }
+
+func (c *caughtUp) Progress() Progress {
+	return Progress{LeaseValid: true, CompleteThrough: c.safeTime}
+}
+
+// A queue is never shown as complete beyond the safeTime next to it, however long the goroutine
+// that builds the status is delayed after it has read safeTime.
+func TestCompleteThroughIsBelowTheSafeTime(t *testing.T) {
+	queue := &caughtUp{safeTime: 1}
+	var q *Queue
+	safeTime := func() record.Micros {
+		result := queue.safeTime
+		if q.mu.TryLock() { // the caller does not hold the lock, so a scrape can overtake it
+			q.mu.Unlock()
+			queue.safeTime = result.Add(time.Minute)
+			q.Lag(queue.Progress())
+		}
+		return result
+	}
+	q = NewReporter(Options{Config: &config.Sink{}, Now: time.Now, SafeTime: safeTime}).NewQueue("orders", queue)
+	q.Claimed()
+	if got := q.snapshot(); got.CompleteThrough == "" || got.CompleteThrough > got.SafeTime {
+		t.Errorf("complete through %q at a safeTime of %q", got.CompleteThrough, got.SafeTime)
+	}
+}

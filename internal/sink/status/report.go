@@ -1,0 +1,215 @@
+package status
+
+import (
+	"bytes"
+	"encoding/json"
+	"time"
+
+	"queen/internal/record"
+)
+
+// Report is the `s3` object of GET /status. Here and in the types below, fields are in alphabetical
+// order (contract S12), and timestamps are ISO 8601 in UTC with six fractional digits.
+type Report struct {
+	ControlPlane ControlPlane `json:"controlPlane"`
+	Mode         string       `json:"mode"`
+	Phase        Phase        `json:"phase"` // never PhaseBackoff
+	Sinks        []SinkReport `json:"sinks"`
+	Threads      int          `json:"threads"`
+}
+
+// ControlPlane is reserved for sinks that are configured at run time.
+type ControlPlane struct {
+	Error NullString `json:"error"`
+}
+
+// SinkReport describes one sink on this node.
+type SinkReport struct {
+	Align       string        `json:"align"`
+	BackoffMs   int64         `json:"backoffMs"` // delay before the restart, in PhaseBackoff
+	Bucket      Bucket        `json:"bucket"`
+	Cluster     NullString    `json:"cluster"`
+	Compression string        `json:"compression"`
+	Error       NullString    `json:"error"`
+	Format      string        `json:"format"`
+	Health      Health        `json:"health"`
+	Instance    string        `json:"instance"`
+	LastExit    NullString    `json:"lastExit"` // the last panic, at most 512 characters
+	Layout      string        `json:"layout"`
+	Memory      Memory        `json:"memory"`
+	OK          bool          `json:"ok"` // healthy, and the last probe did not fail
+	Phase       Phase         `json:"phase"`
+	Placement   Placement     `json:"placement"`
+	Queues      []QueueReport `json:"queues"` // sorted by name
+	Restarts    int           `json:"restarts"`
+	Running     bool          `json:"running"`
+	Sink        string        `json:"sink"`
+	Source      string        `json:"source"`
+	Tenant      string        `json:"tenant"`
+	UptimeMs    int64         `json:"uptimeMs"` // 0 unless running
+	Version     string        `json:"version"`
+}
+
+// Bucket describes the bucket and the result of its last probe.
+type Bucket struct {
+	CheckedAt NullString `json:"checkedAt"`
+	Endpoint  string     `json:"endpoint"`
+	Error     NullString `json:"error"`
+	Name      string     `json:"name"`
+	Prefix    string     `json:"prefix"`
+	Reachable *bool      `json:"reachable"` // nil before the first probe
+	Region    string     `json:"region"`
+}
+
+// Health has either the number of owned queues, if all are healthy, or the first one that is not.
+type Health struct {
+	LimitMs int64  `json:"limitMs,omitempty"`
+	OK      bool   `json:"ok"`
+	Queue   string `json:"queue,omitempty"`
+	Queues  *int   `json:"queues,omitempty"`
+	StaleMs int64  `json:"staleMs,omitempty"`
+}
+
+// Memory describes the budget that all sinks of the process share.
+type Memory struct {
+	BufferedBytes int64 `json:"bufferedBytes"`
+	LimitBytes    int64 `json:"limitBytes"`
+}
+
+// Placement describes how the sink's queues are spread over the nodes.
+type Placement struct {
+	GivingBack NullString `json:"givingBack"` // the queue that is being handed off
+	Held       int        `json:"held"`
+	Nodes      int        `json:"nodes"`
+	Queues     int        `json:"queues"`
+	Share      int        `json:"share"`
+}
+
+// QueueReport describes one queue. The counts are those of this process.
+type QueueReport struct {
+	BufferedBytes    int64      `json:"bufferedBytes"` // in the open window, uncompressed
+	Bytes            int64      `json:"bytes"`         // in committed objects, compressed
+	CompleteThrough  NullString `json:"completeThrough"`
+	HeldBy           NullString `json:"heldBy"`     // the owner, if it is another node
+	K                uint64     `json:"k"`          // the last committed window
+	LagSeconds       *float64   `json:"lagSeconds"` // safeTime minus completeThrough
+	LastError        *LastError `json:"lastError"`
+	Name             string     `json:"name"`
+	OwnedHere        bool       `json:"ownedHere"`
+	Partitions       int        `json:"partitions"`
+	Records          int64      `json:"records"`
+	RecordsLost      int64      `json:"recordsLost"`
+	Redo             bool       `json:"redo"`
+	SafeTime         NullString `json:"safeTime"`
+	State            State      `json:"state"`
+	TEnd             NullString `json:"tEnd"` // the end of window K
+	WindowsCommitted int64      `json:"windowsCommitted"`
+}
+
+// LastError is the most recent error of a queue. It stays after the queue has recovered.
+type LastError struct {
+	At      string `json:"at"`
+	Message string `json:"message"`
+}
+
+// NullString is a string that is null in JSON when it is empty.
+type NullString string
+
+// MarshalJSON implements json.Marshaler. It leaves HTML escaping to the caller's encoder.
+func (s NullString) MarshalJSON() ([]byte, error) {
+	if s == "" {
+		return []byte("null"), nil
+	}
+	var buf bytes.Buffer
+	encoder := json.NewEncoder(&buf)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(string(s))
+	return buf.Bytes(), err
+}
+
+// minLagLimit is the lag up to which a queue is healthy, however short its windows are.
+const minLagLimit = 30 * time.Second
+
+// Report returns the current status. It fills in placement.Held.
+func (r *Reporter) Report(placement Placement) Report {
+	cfg := r.opts.Config
+	r.mu.Lock()
+	sink := SinkReport{
+		Align:       cfg.Align,
+		BackoffMs:   r.restartDelay.Milliseconds(),
+		Bucket:      Bucket{Endpoint: cfg.Endpoint, Name: cfg.Bucket, Prefix: cfg.Prefix, Region: cfg.Region},
+		Compression: cfg.Codec(),
+		Format:      cfg.Format,
+		Instance:    cfg.Instance,
+		LastExit:    NullString(r.lastExit),
+		Layout:      cfg.Layout,
+		Phase:       r.phase,
+		Placement:   placement,
+		Queues:      make([]QueueReport, 0, placement.Queues),
+		Restarts:    r.opts.History.restarts,
+		Running:     r.phase == PhaseRunning,
+		Sink:        cfg.Name,
+		Source:      "env",
+		Tenant:      cfg.Tenant,
+		Version:     r.opts.Version,
+	}
+	if sink.Running {
+		sink.UptimeMs = r.opts.Now().Sub(r.started).Milliseconds()
+	}
+	if !r.probedAt.IsZero() {
+		sink.Bucket.CheckedAt = timestamp(record.MicrosOf(r.probedAt))
+		sink.Bucket.Reachable = new(r.probeErr == nil)
+	}
+	if r.probeErr != nil {
+		sink.Bucket.Error = NullString(r.probeErr.Error())
+	}
+	r.mu.Unlock()
+
+	sink.Memory = Memory{BufferedBytes: r.opts.Budget.Used(), LimitBytes: cfg.MemoryBytes}
+	sink.Health = Health{OK: true, Queues: new(0)}
+	limit := max(3*cfg.MaxWindow, minLagLimit)
+	for queue := range r.opts.Queues {
+		q := queue.snapshot()
+		sink.Queues = append(sink.Queues, q.QueueReport)
+		if q.OwnedHere {
+			sink.Placement.Held++
+		}
+		if q.owned && sink.Health.OK {
+			*sink.Health.Queues++
+			if stale := r.staleness(q); stale > limit {
+				sink.Health = Health{LimitMs: limit.Milliseconds(), Queue: q.Name, StaleMs: stale.Milliseconds()}
+			}
+		}
+	}
+	sink.OK = sink.Health.OK && sink.Bucket.Error == ""
+
+	report := Report{Mode: "in-process", Phase: sink.Phase, Sinks: []SinkReport{sink}, Threads: cfg.Threads}
+	if report.Phase == PhaseBackoff {
+		report.Phase = PhaseRunning
+	}
+	return report
+}
+
+// staleness returns the lag of an owned queue, plus the time for which discovery has been failing.
+// While the lag is unknown, it is the time since the claim.
+func (r *Reporter) staleness(q queueSnapshot) time.Duration {
+	now := r.opts.Now()
+	if q.LagSeconds == nil {
+		return now.Sub(q.ownedSince)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	sincePoll := min(now.Sub(r.polledAt), now.Sub(q.ownedSince))
+	return q.lag + max(0, sincePoll-2*r.opts.Config.DiscoveryInterval)
+}
+
+func timestamp(m record.Micros) NullString {
+	if m == record.Beginning {
+		return ""
+	}
+	return NullString(m.ISO())
+}
+
+// seconds converts whole microseconds so that they print as 2.595, where Duration.Seconds gives
+// 2.5949999999999998.
+func seconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1e6 }

@@ -1,0 +1,243 @@
+// Package status turns the events of a sink into GET /status, a health verdict, metrics and log
+// lines (contract S12). Each event is a method of Reporter or Queue. Events take only the locks of
+// this package, so they may be reported while any lock is held.
+//
+// Scripts parse the log messages that docs/contract.md lists, so their wording must not change.
+package status
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"iter"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"queen/internal/config"
+	"queen/internal/record"
+	"queen/stages"
+)
+
+// Phase is the state of a sink as a whole.
+type Phase string
+
+// The phases of a sink.
+const (
+	PhaseStarting Phase = "starting"
+	PhaseRunning  Phase = "running"
+	PhaseStopped  Phase = "stopped"
+	PhaseBackoff  Phase = "backoff" // it panicked and will be restarted
+)
+
+// Options configure a Reporter.
+type Options struct {
+	Config   *config.Sink
+	Version  string
+	Logger   zerolog.Logger
+	Now      stages.Now
+	SafeTime func() record.Micros
+	Budget   *stages.Budget
+	Queues   iter.Seq[*Queue] // the current queues, sorted by name
+	History  History          // zero for the first sink of a process
+}
+
+// History is what survives the restart of a sink: its counters and last errors.
+type History struct {
+	restarts   int
+	lastExit   string
+	counters   *counters
+	stats      map[string]*queueStats
+	lastErrors map[string]*LastError
+}
+
+// Reporter receives the events of a sink as a whole. It is safe for concurrent use.
+type Reporter struct {
+	opts     Options
+	log      zerolog.Logger
+	throttle throttle
+	counters *counters
+	registry *prometheus.Registry
+
+	mu           sync.Mutex
+	phase        Phase
+	started      time.Time
+	lastExit     string
+	restartDelay time.Duration
+	probedAt     time.Time
+	probeErr     error
+	polledAt     time.Time // last successful poll of discovery
+}
+
+// NewReporter returns a reporter in PhaseStarting.
+func NewReporter(opts Options) *Reporter {
+	r := &Reporter{
+		opts:     opts,
+		log:      opts.Logger,
+		throttle: throttle{now: opts.Now, kinds: map[string]*throttledKind{}},
+		counters: cmp.Or(opts.History.counters, newCounters()),
+		phase:    PhaseStarting,
+		lastExit: opts.History.lastExit,
+	}
+	if tenant := opts.Config.Tenant; tenant != record.DefaultTenant {
+		r.log = r.log.With().Str("tenant", tenant).Logger()
+	}
+	r.registry = newRegistry(r)
+	return r
+}
+
+// History returns the history for the sink that replaces this one, which must have stopped.
+func (r *Reporter) History() History {
+	h := History{
+		restarts:   r.opts.History.restarts + 1,
+		counters:   r.counters,
+		stats:      map[string]*queueStats{},
+		lastErrors: map[string]*LastError{},
+	}
+	for q := range r.opts.Queues {
+		q.mu.Lock()
+		h.stats[q.name] = new(q.stats.clone())
+		h.lastErrors[q.name] = q.lastError
+		q.mu.Unlock()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	h.lastExit = r.lastExit
+	return h
+}
+
+// SetPhase changes the phase.
+func (r *Reporter) SetPhase(phase Phase) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.phase = phase
+	r.restartDelay = 0
+}
+
+// Starting logs every setting except the secrets.
+func (r *Reporter) Starting() {
+	r.mu.Lock()
+	r.started = r.opts.Now()
+	r.mu.Unlock()
+
+	c := r.opts.Config
+	queues := c.Queues
+	if c.All {
+		queues = []string{"*"}
+	}
+	addressing := "virtual-host"
+	if c.PathStyle {
+		addressing = "path-style"
+	}
+	credentials := "static"
+	if c.Ambient {
+		credentials = "default-chain"
+	}
+	sse := c.SSE
+	if id := c.SSEKMSKeyID; id != "" {
+		sse += " ***" + id[max(0, len(id)-4):]
+	}
+	r.log.Info().
+		Str("version", r.opts.Version).Str("tenant", c.Tenant).Str("sink", c.Name).Str("instance", c.Instance).
+		Strs("queues", queues).Str("partitions", "discovery").
+		Str("s3", c.Endpoint).Str("bucket", c.Bucket).Str("prefix", c.Prefix).Str("region", c.Region).
+		Str("addressing", addressing).Str("credentials", credentials).Str("sse", sse).
+		Str("format", c.Format).Str("compression", c.Codec()).Str("layout", c.Layout).Str("align", c.Align).
+		Int64("target_mb", c.TargetBytes>>20).Int64("max_window_ms", c.MaxWindow.Milliseconds()).
+		Str("start", c.Start).Int("checkpoint_every", c.CheckpointEvery).
+		Int64("memory_mb", c.MemoryBytes>>20).Int("fetch_concurrency", c.FetchConcurrency).
+		Int64("discovery_interval_ms", c.DiscoveryInterval.Milliseconds()).
+		Int64("safe_guard_ms", c.SafeGuard.Milliseconds()).Int64("lease_ttl_ms", c.LeaseTTL.Milliseconds()).
+		Int64("multipart_threshold_mb", c.MultipartThreshold>>20).Int("threads", c.Threads).Bool("env_sink", true).
+		Int64("shutdown_grace_ms", c.ShutdownGrace.Milliseconds()).Str("crash_at", c.CrashAt).
+		Msg("starting the S3 sink in-process")
+}
+
+// DrainResult lists what a drain left unfinished.
+type DrainResult struct {
+	Undrained   []string // names of queues
+	OpenWindows []string // their windows with an intent, as "<queue> <k>"
+	Cause       error    // why they were cancelled, if they were
+}
+
+// Stopped logs the result of a drain.
+func (r *Reporter) Stopped(result DrainResult) {
+	if len(result.Undrained) == 0 {
+		r.log.Info().Msg("every queue drained; the sink has stopped")
+		return
+	}
+	r.log.Warn().Strs("queues", result.Undrained).Strs("open_windows", result.OpenWindows).AnErr("why", result.Cause).
+		Msg("the sink has stopped before these queues drained; no data lost; they resume at the next start")
+}
+
+// Crashed reports a panic that stopped the sink, which restarts after delay.
+func (r *Reporter) Crashed(err error, delay time.Duration) {
+	r.mu.Lock()
+	r.phase = PhaseBackoff
+	r.lastExit = fmt.Sprintf("%.512s", err.Error())
+	r.restartDelay = delay
+	r.mu.Unlock()
+	line := r.log.Error().AnErr("why", err).Dur("again_in", delay)
+	if p, ok := errors.AsType[*stages.PanicError](err); ok {
+		line = line.Bytes("stack", p.Stack)
+	}
+	line.Msg("S3 sink panicked, restarting; no data lost; please report this bug")
+}
+
+// Probed reports the result of a bucket probe.
+func (r *Reporter) Probed(err error) {
+	r.mu.Lock()
+	r.probedAt = r.opts.Now()
+	r.probeErr = err
+	r.mu.Unlock()
+	if err == nil {
+		return
+	}
+	if _, ok := r.throttle.allow("probe", longInterval); ok {
+		r.log.Warn().Err(err).Str("bucket", r.opts.Config.Bucket).Str("endpoint", r.opts.Config.Endpoint).
+			Msg("the bucket cannot be reached; check endpoint, region, credentials and bucket name")
+	}
+}
+
+// Polled reports the result of a poll of discovery. An error affects every owned queue.
+func (r *Reporter) Polled(err error) {
+	if err == nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.polledAt = r.opts.Now()
+		return
+	}
+	r.Retrying("discovery", err)
+	for q := range r.opts.Queues {
+		q.update(func() {
+			if q.owned {
+				q.setErrorLocked(err)
+			}
+		})
+	}
+}
+
+// Retrying logs a transient error of the named step.
+func (r *Reporter) Retrying(step string, err error) { r.logRetry(r.log.Warn, step, err) }
+
+func (r *Reporter) logRetry(warn func() *zerolog.Event, step string, err error) {
+	if suppressed, ok := r.throttle.allow(step, shortInterval); ok {
+		warn().Str("step", step).Err(err).Int("left_out", suppressed).Msg("operation failed, retrying")
+	}
+}
+
+// ReleaseFailed logs that some leases could not be released.
+func (r *Reporter) ReleaseFailed(leases int, err error) {
+	r.log.Warn().Err(err).Int("leases", leases).Msg("failed to release leases; they will expire")
+}
+
+// CountRequest counts an S3 request by operation and HTTP status.
+func (r *Reporter) CountRequest(op string, code int) {
+	r.counters.requests.WithLabelValues(op, strconv.Itoa(code)).Inc()
+}
+
+// Gatherer returns the metrics.
+func (r *Reporter) Gatherer() prometheus.Gatherer { return orderedGatherer{registry: r.registry} }

@@ -1,0 +1,147 @@
+package sink
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
+	"queen/internal/retry"
+	"queen/internal/sink/status"
+)
+
+const (
+	firstRestartDelay = time.Second
+	maxRestartDelay   = 30 * time.Second
+	stableUptime      = time.Hour // resets the restart delay
+	// crashStopTimeout is how long a sink may take to stop after a panic.
+	crashStopTimeout = 30 * time.Second
+)
+
+// crashError is the error of a sink that a panic has stopped.
+type crashError struct {
+	component string
+	err       error // a *stages.PanicError
+}
+
+func (e *crashError) Error() string { return e.component + ": " + e.err.Error() }
+func (e *crashError) Unwrap() error { return e.err }
+
+// carryOver is what a sink inherits from the one that it replaces.
+type carryOver struct {
+	history status.History
+	origin  origin
+}
+
+// Supervisor runs a sink, and replaces it when a component that serves all queues panics. A sink
+// recovers all its state from the KV store, so this is as good as restarting the process, and the
+// broker is not affected. (A panic in a single queue only suspends that queue.)
+type Supervisor struct {
+	opts Options
+
+	mu       sync.Mutex
+	sink     *Sink
+	draining bool
+	drained  chan struct{} // closed by Drain
+}
+
+// NewSupervisor validates the options and returns a supervisor. It opens nothing.
+func NewSupervisor(opts Options) (*Supervisor, error) {
+	s, err := New(opts)
+	if err != nil {
+		return nil, err
+	}
+	opts.Shared = s.shared
+	return &Supervisor{opts: opts, sink: s, drained: make(chan struct{})}, nil
+}
+
+// Run runs sinks until Drain has finished or ctx ends; see Sink.Run. Any error other than the cause
+// of ctx means that the process must exit.
+func (v *Supervisor) Run(ctx context.Context) error {
+	backoff := retry.Backoff{First: firstRestartDelay, Max: maxRestartDelay}
+	for crashes := 0; ; crashes++ {
+		s := v.current()
+		err := runSink(ctx, s)
+		crash, ok := err.(*crashError) //nolint:errorlint // a wrapped one comes from a sink that is stuck
+		if !ok {
+			return err
+		}
+		if s.now().Sub(s.lifecycle.started) >= stableUptime {
+			crashes = 0
+		}
+		if restarted, err := v.restart(ctx, s, crash, backoff.Delay(crashes)); !restarted {
+			return err
+		}
+	}
+}
+
+// runSink runs a sink to its end. A component that panicked may still hold a lock that others wait
+// for; the error then says that the sink is stuck.
+func runSink(ctx context.Context, s *Sink) error {
+	result := make(chan error, 1)
+	go func() { result <- s.Run(ctx) }()
+	select {
+	case err := <-result:
+		return err
+	case <-s.lifecycle.crashed:
+	}
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(crashStopTimeout):
+		close(s.stuck)
+		return fmt.Errorf("panicked (%w) and did not stop within %v; no data lost; restart this node and report this bug", s.lifecycle.crash, crashStopTimeout)
+	}
+}
+
+// restart replaces a crashed sink after a delay, unless a drain begins or ctx ends first.
+func (v *Supervisor) restart(ctx context.Context, s *Sink, crash *crashError, delay time.Duration) (bool, error) {
+	s.reporter.Crashed(crash, delay)
+	select {
+	case <-time.After(delay):
+	case <-v.drained:
+	case <-ctx.Done():
+	}
+	s.reporter.SetPhase(status.PhaseStopped)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.draining || ctx.Err() != nil {
+		return false, context.Cause(ctx)
+	}
+	next, err := newSink(v.opts, carryOver{history: s.reporter.History(), origin: s.lifecycle.origin})
+	if err != nil {
+		return false, fmt.Errorf("restart after a panic (%w): %w", crash, err)
+	}
+	v.sink = next
+	return true, nil
+}
+
+// Drain drains the current sink (see Sink.Drain) and prevents further restarts.
+func (v *Supervisor) Drain(ctx context.Context) error {
+	v.mu.Lock()
+	if !v.draining {
+		v.draining = true
+		close(v.drained)
+	}
+	s := v.sink
+	v.mu.Unlock()
+	return s.Drain(ctx)
+}
+
+func (v *Supervisor) current() *Sink {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.sink
+}
+
+// Status returns the `s3` object of GET /status.
+func (v *Supervisor) Status() status.Report { return v.current().Status() }
+
+// Registry returns the metrics of the current sink, whose counters include those of its
+// predecessors.
+func (v *Supervisor) Registry() prometheus.Gatherer {
+	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return v.current().Registry().Gather() })
+}
