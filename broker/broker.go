@@ -49,9 +49,9 @@ type Options struct {
 	// Fatal is called once, with the error after which only a restart is safe. It must not wait for
 	// Close.
 	Fatal func(error)
-	// Filters is the memory for the filters that avoid most lookups of transaction IDs; 0 means 512
-	// MiB.
-	Filters int64
+	// FilterBytes is the memory for the filters that avoid most lookups of transaction IDs; 0 means
+	// 512 MiB.
+	FilterBytes int64
 	// Restart is called once, when a snapshot from another node is about to replace the state. The
 	// owner then has to close this broker and open another one on the same directory. Required with
 	// Cluster; it must not wait for Close.
@@ -100,7 +100,7 @@ type Broker struct {
 	node            *raftnode.Node
 	mux             *peer.Mux // nil in single-node mode
 	snapshots       snapshotState
-	pendingRemovals []segment.Gone // files that the next reclaim deletes; guarded by snapshots.mu
+	pendingRemovals []segment.Removal // files that the next reclaim deletes; guarded by snapshots.mu
 
 	wakeFlush chan struct{}         // signals that diskCheckBytes more were applied
 	ready     chan struct{}         // closed once the log is replayed and the cluster ID is known

@@ -17,12 +17,12 @@ import (
 
 // Cluster configures a node as a member of a cluster.
 type Cluster struct {
-	Self     peer.Member   // the node's ID, and the addresses at which others reach it
-	First    []peer.Member // the initial voters, including this node; used when the log is empty
-	Join     bool          // if the log is empty, wait until a leader adds this node
-	Token    string        // shared by all nodes of the cluster
-	Listener net.Listener  // accepts connections on the raft port
-	TLS      *tls.Config   // for the streams between nodes; nil: not encrypted
+	Self          peer.Member   // the node's ID, and the addresses at which others reach it
+	InitialVoters []peer.Member // the initial voters, including this node; used when the log is empty
+	Join          bool          // if the log is empty, wait until a leader adds this node
+	Token         string        // shared by all nodes of the cluster
+	Listener      net.Listener  // accepts connections on the raft port
+	TLS           *tls.Config   // for the streams between nodes; nil: not encrypted
 	// Dial opens a connection to host:port; nil means plain TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
@@ -76,7 +76,7 @@ func (b *Broker) openPeerPort(storedID [16]byte) (*raftnode.Cluster, error) {
 		return nil, err
 	}
 	b.mux = mux
-	return &raftnode.Cluster{Port: mux, Self: c.Self, First: c.First, Join: c.Join}, nil
+	return &raftnode.Cluster{Port: mux, Self: c.Self, First: c.InitialVoters, Join: c.Join}, nil
 }
 
 // closePeerPort closes the raft port, which the raft node has already done if it was started.
@@ -147,6 +147,6 @@ func (b *Broker) persistClusterID(storedID, appliedID [16]byte) error {
 	return markClustered(b.disk, b.opts.Dir, appliedID)
 }
 
-// Settled returns a channel that is closed once this node has applied the log it had at startup.
+// Ready returns a channel that is closed once this node has applied the log it had at startup.
 // From then on it serves reads and accepts commands.
-func (b *Broker) Settled() <-chan struct{} { return b.ready }
+func (b *Broker) Ready() <-chan struct{} { return b.ready }

@@ -329,7 +329,7 @@ func (dump *brokerDump) addQueue(
 		}
 		hs = append(hs, h)
 	}
-	list := segment.Pick(id, hs)
+	list := segment.NewListing(id, hs)
 	return log.Bodies(ctx, &list, list.Appends, func(i int, body record.Body) error {
 		h := hs[i]
 		fmt.Fprintf(text, "append %s partition %d base %d count %d weight %d flags %d\n",

@@ -52,7 +52,7 @@ func readPayloads(t testing.TB, b *Broker, queue string) (out []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		list := segment.Pick(info.ID, []record.Header{h})
+		list := segment.NewListing(info.ID, []record.Header{h})
 		err := log.Bodies(t.Context(), &list, list.Appends, func(_ int, body record.Body) error {
 			for r, err := range body.Records() {
 				if err != nil {

@@ -119,7 +119,7 @@ func TestBatchErrors(t *testing.T) {
 // The local view returns entries as this node has applied them, with their remaining TTL.
 func TestLocalKVReturnsAppliedEntries(t *testing.T) {
 	b := startBroker(t, diskOptions(t, t.TempDir()))
-	store, local := b.KV(record.DefaultTenant), b.Applied(record.DefaultTenant)
+	store, local := b.KV(record.DefaultTenant), b.LocalKV(record.DefaultTenant)
 	put := func(key string, ttl time.Duration) {
 		t.Helper()
 		_, conflict, err := store.Batch(t.Context(), []sinkapi.Op{

@@ -20,9 +20,9 @@ type localKV struct {
 
 var _ sinkapi.LocalKV = (*localKV)(nil)
 
-// Applied returns a local, possibly stale view of one tenant's queen-s3 namespace. The broker must
+// LocalKV returns a local, possibly stale view of one tenant's queen-s3 namespace. The broker must
 // be open.
-func (b *Broker) Applied(tenant string) sinkapi.LocalKV {
+func (b *Broker) LocalKV(tenant string) sinkapi.LocalKV {
 	id, err := parseTenantID(tenant)
 	return &localKV{state: b.state, tenant: id, tenantErr: err}
 }

@@ -146,7 +146,7 @@ func (l *tenantLog) listWindow(
 	if err != nil {
 		return record.Listing{}, err
 	}
-	list, err := view.ListOf(ctx, live)
+	list, err := view.ListSpans(ctx, live)
 	if err != nil {
 		return record.Listing{}, err
 	}

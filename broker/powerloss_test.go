@@ -264,7 +264,7 @@ func readAll(ctx context.Context, b *Broker) (map[uint64]ackedPush, error) {
 			hs = append(hs, h)
 		}
 		next := make(map[record.PartitionID]int64)
-		list := segment.Pick(q.ID, hs)
+		list := segment.NewListing(q.ID, hs)
 		err := log.Bodies(ctx, &list, list.Appends, func(_ int, body record.Body) error {
 			a, err := readAppend(body)
 			a.queue = q.Name
@@ -316,7 +316,7 @@ func readAppend(body record.Body) (ackedPush, error) {
 // addPartitionNames adds the partition names, by timestamp.
 func addPartitionNames(b *Broker, q record.QueueID, hs []record.Header, stored map[uint64]ackedPush) error {
 	byTimestamp := make(map[record.Micros]string)
-	list := segment.Pick(q, hs)
+	list := segment.NewListing(q, hs)
 	if err := (&tenantLog{state: b.State()}).fillPartitionNames(q, list.Partitions); err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ type processRun struct {
 	fs   *crashdisk.FS
 	segs *segment.Store
 	*state.State
-	pendingRemovals []segment.Gone
+	pendingRemovals []segment.Removal
 }
 
 // retentionAudit drives a state machine without raft, and tracks whether model sinks account for

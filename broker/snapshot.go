@@ -55,7 +55,7 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	if b.snapshots.newest == nil || !tick {
 		return false, nil
 	}
-	pinned, err := b.snapshots.newest.Pinned(b.disk, filepath.Join(b.opts.Dir, stateDir), b.segments.Gone)
+	pinned, err := b.snapshots.newest.Pinned(b.disk, filepath.Join(b.opts.Dir, stateDir), b.segments.IsDropped)
 	return pinned >= maxPinnedBytes, err
 }
 

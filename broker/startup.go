@@ -69,7 +69,7 @@ func (b *Broker) load(clusterID [16]byte) error {
 			FS:       b.disk,
 			Dir:      dir,
 			Segments: b.segments,
-			Filters:  b.opts.Filters,
+			Filters:  b.opts.FilterBytes,
 			Fatal:    b.fatal,
 		})
 		return err

@@ -73,11 +73,11 @@ func (c *testCluster) options(id int, join bool) Options {
 	opts.Restart = func() { c.restarts <- id }
 	opts.NodeID, opts.Now, opts.Log = id, time.Now, zerolog.Nop()
 	opts.Cluster = &Cluster{
-		Self: testMember(id), First: c.initialVoters, Join: join, Token: "secret", Listener: l,
+		Self: testMember(id), InitialVoters: c.initialVoters, Join: join, Token: "secret", Listener: l,
 		Dial: c.net.Dialer(testMember(id).Raft),
 	}
 	if join {
-		opts.Cluster.First = nil
+		opts.Cluster.InitialVoters = nil
 	}
 	if c.configure != nil {
 		c.configure(id, &opts)
@@ -120,7 +120,7 @@ func (c *testCluster) waitReady(ids ...int) {
 	c.t.Helper()
 	for _, id := range ids {
 		select {
-		case <-c.nodes[id].Settled():
+		case <-c.nodes[id].Ready():
 		case <-time.After(30 * time.Second):
 			c.t.Fatalf("node %d is not ready after 30 s: %+v", id, c.nodes[id].Status())
 		}
@@ -461,7 +461,7 @@ func (c *testCluster) catchUpNode3(stage string) {
 	}
 	for startTime := time.Now(); ; {
 		select {
-		case <-c.nodes[3].Settled():
+		case <-c.nodes[3].Ready():
 			if slices.Equal(c.appends(3, "orders"), c.appends(1, "orders")) {
 				return
 			}

@@ -59,7 +59,7 @@ func (f *fixture) storedPayloads(t testing.TB, queue string) (payloads []string,
 			t.Fatal(err)
 		}
 		flags = append(flags, h.Flags)
-		list := segment.Pick(id, []record.Header{h})
+		list := segment.NewListing(id, []record.Header{h})
 		err := f.segments.Bodies(t.Context(), &list, list.Appends, func(_ int, b record.Body) error {
 			for r, err := range b.Records() {
 				if err != nil {

@@ -206,7 +206,7 @@ func (s *server) appendEntry(ctx context.Context, out *stream, e *fetchEntry, cu
 	out.buf = append(out.buf, `,"records":[`...)
 	rw := recordWriter{out: out, entry: e}
 	for len(cur.appends) > 0 {
-		list := segment.Pick(cur.queue, cur.appends)
+		list := segment.NewListing(cur.queue, cur.appends)
 		err := s.opts.Broker.Log(record.DefaultTenant).Bodies(ctx, &list, list.Appends, rw.append)
 		if errors.Is(err, errEntryFull) {
 			break

@@ -69,7 +69,7 @@ func (s *server) countMessages(id record.QueueID) (messages, segments int64, err
 				messages += p.Next - p.Start
 				after = p.ID
 			}
-			segments = int64(rd.Segments(id).Segments())
+			segments = int64(rd.Segments(id).NumSegments())
 			return nil
 		})
 	}
@@ -120,7 +120,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 		if meta, ok = rd.Queue(s.tenant, params[0]); !ok {
 			return newError(codeNotFound, "Queue not found")
 		}
-		segments = int64(rd.Segments(meta.ID).Segments())
+		segments = int64(rd.Segments(meta.ID).NumSegments())
 		return nil
 	})
 	if err != nil {

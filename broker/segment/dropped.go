@@ -9,26 +9,26 @@ import (
 	"queen/internal/record"
 )
 
-// Run covers the segments From to To, both inclusive.
-type Run struct{ From, To uint32 }
+// Range covers the segments From to To, both inclusive.
+type Range struct{ From, To uint32 }
 
-// Dropped lists the segments of a queue that no longer exist. The ranges are in ascending order and
-// neither overlap nor adjoin.
-type Dropped []Run
+// DroppedSet lists the segments of a queue that no longer exist. The ranges are in ascending order
+// and neither overlap nor adjoin.
+type DroppedSet []Range
 
 // Has reports whether a segment was dropped.
-func (d Dropped) Has(seg uint32) bool {
-	return slices.ContainsFunc(d, func(r Run) bool { return r.From <= seg && seg <= r.To })
+func (d DroppedSet) Has(seg uint32) bool {
+	return slices.ContainsFunc(d, func(r Range) bool { return r.From <= seg && seg <= r.To })
 }
 
 // With returns d with these segments added.
-func (d Dropped) With(segs ...uint32) Dropped {
-	var all Dropped
+func (d DroppedSet) With(segs ...uint32) DroppedSet {
+	var all DroppedSet
 	all = append(all, d...)
 	for _, seg := range segs {
-		all = append(all, Run{From: seg, To: seg})
+		all = append(all, Range{From: seg, To: seg})
 	}
-	slices.SortFunc(all, func(a, b Run) int { return int(int64(a.From) - int64(b.From)) })
+	slices.SortFunc(all, func(a, b Range) int { return int(int64(a.From) - int64(b.From)) })
 	out := all[:0]
 	for _, r := range all {
 		if n := len(out); n > 0 && uint64(r.From) <= uint64(out[n-1].To)+1 {
@@ -40,8 +40,8 @@ func (d Dropped) With(segs ...uint32) Dropped {
 	return out
 }
 
-// Gone names files for Remove: segments of a queue, or the whole queue.
-type Gone struct {
+// Removal names files for Remove: segments of a queue, or the whole queue.
+type Removal struct {
 	Queue    record.QueueID
 	Segments []uint32 // nil: the whole directory
 }
@@ -71,9 +71,9 @@ func (s *Store) Drop(queue record.QueueID, segs []uint32) {
 	}
 }
 
-// Forget removes a deleted queue from the store. The caller has made sure that no state on disk
+// Detach removes a deleted queue from the store. The caller has made sure that no state on disk
 // refers to the queue, and removes its directory with Remove.
-func (s *Store) Forget(queue record.QueueID) {
+func (s *Store) Detach(queue record.QueueID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if q := s.queues[queue]; q != nil && q.file != nil {
@@ -85,7 +85,7 @@ func (s *Store) Forget(queue record.QueueID) {
 // Remove deletes the files of dropped segments or detached queues. No state on disk may refer to
 // them. A reader that has a file open or mapped can finish; one that opens it later gets
 // record.ErrStaleRef. If a crash leaves some files, the next Reconcile removes them.
-func (s *Store) Remove(removals []Gone) error {
+func (s *Store) Remove(removals []Removal) error {
 	for _, r := range removals {
 		dir := s.queueDir(r.Queue)
 		if r.Segments == nil {
@@ -137,8 +137,8 @@ func (s *Store) evictQueue(queue record.QueueID) {
 	}
 }
 
-// Gone reports whether a segment was dropped or its queue was detached.
-func (s *Store) Gone(queue record.QueueID, seg uint32) bool {
+// IsDropped reports whether a segment was dropped or its queue was detached.
+func (s *Store) IsDropped(queue record.QueueID, seg uint32) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q := s.queues[queue]
@@ -151,7 +151,7 @@ func (s *Store) wrapIfDropped(queue record.QueueID, seg uint32, err error) error
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if !s.Gone(queue, seg) {
+	if !s.IsDropped(queue, seg) {
 		return err
 	}
 	return fmt.Errorf("segment %d of queue %d has been removed: %w", seg, queue, record.ErrStaleRef)

@@ -92,7 +92,7 @@ func (s *Store) recoverQueue(q record.QueueID, to Tail) error {
 	if err := s.Attach(q, to, nil); err != nil {
 		return err
 	}
-	return s.Settle()
+	return s.Reconcile()
 }
 
 func mustAppend(t testing.TB, s *Store, q record.QueueID, fs []Frame) Tail {
@@ -212,7 +212,7 @@ func verifyView(v View, q record.QueueID, want []Frame) error {
 
 // compareListing returns an error if a listing does not match its headers.
 func compareListing(l record.Listing, hs []record.Header) error {
-	want := Pick(l.Queue, hs)
+	want := NewListing(l.Queue, hs)
 	if len(hs) == 0 {
 		want.Gen = l.Gen
 	}

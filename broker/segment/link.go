@@ -12,8 +12,8 @@ import (
 	"queen/internal/record"
 )
 
-// Linked is a file of a queue's log that was hard-linked into a directory.
-type Linked struct {
+// LinkedFile is a file of a queue's log that was hard-linked into a directory.
+type LinkedFile struct {
 	Name   string // name in that directory (docs/formats.md section 6.1)
 	Length int64  // bytes that belong to the log; the file of an open segment may be longer
 }
@@ -26,8 +26,8 @@ type Linked struct {
 //
 // Index files can be rebuilt, so a missing one is left out. So is the index of a segment that was
 // sealed after the tail: it may not be durable, and covers more frames.
-func (s *Store) Link(queue record.QueueID, tail Tail, dropped Dropped, linkDir string) ([]Linked, error) {
-	var links []Linked
+func (s *Store) Link(queue record.QueueID, tail Tail, dropped DroppedSet, linkDir string) ([]LinkedFile, error) {
+	var links []LinkedFile
 	dir := s.queueDir(queue)
 	for seg := uint32(1); seg <= tail.Seg; seg++ {
 		if dropped.Has(seg) {
@@ -45,7 +45,7 @@ func (s *Store) Link(queue record.QueueID, tail Tail, dropped Dropped, linkDir s
 		if err := s.link(dir, segmentName(seg), linkDir, name); err != nil {
 			return nil, err
 		}
-		links = append(links, Linked{Name: name, Length: length})
+		links = append(links, LinkedFile{Name: name, Length: length})
 		if seg == tail.Seg && tail.Len < s.opts.SealBytes {
 			break
 		}
@@ -59,7 +59,7 @@ func (s *Store) Link(queue record.QueueID, tail Tail, dropped Dropped, linkDir s
 }
 
 // linkIndex links the index of a segment, if there is one.
-func (s *Store) linkIndex(queue record.QueueID, dir string, seg uint32, linkDir string) ([]Linked, error) {
+func (s *Store) linkIndex(queue record.QueueID, dir string, seg uint32, linkDir string) ([]LinkedFile, error) {
 	info, err := s.opts.FS.Stat(s.opts.FS.PathJoin(dir, indexName(seg)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -68,7 +68,7 @@ func (s *Store) linkIndex(queue record.QueueID, dir string, seg uint32, linkDir 
 		return nil, fmt.Errorf("link index: %w", err)
 	}
 	name := linkName(queue, indexName(seg))
-	return []Linked{{Name: name, Length: info.Size()}}, s.link(dir, indexName(seg), linkDir, name)
+	return []LinkedFile{{Name: name, Length: info.Size()}}, s.link(dir, indexName(seg), linkDir, name)
 }
 
 func (s *Store) link(dir, name, linkDir, newName string) error {
@@ -85,9 +85,9 @@ func linkName(queue record.QueueID, file string) string {
 	return fmt.Sprintf("%016x-%s", uint64(queue), file)
 }
 
-// Unlink is the inverse of Store.Link: it hard-links the named files of linkDir into one directory
-// per queue under dir, which must exist. It syncs all directories.
-func Unlink(disk vfs.FS, linkDir string, names []string, dir string) error {
+// RestoreLinks is the inverse of Store.Link: it hard-links the named files of linkDir into one
+// directory per queue under dir, which must exist. It syncs all directories.
+func RestoreLinks(disk vfs.FS, linkDir string, names []string, dir string) error {
 	s := &Store{opts: Options{FS: disk, Dir: dir}}
 	var last string
 	for _, name := range names {

@@ -61,7 +61,7 @@ func TestLinksRestoreLogUpToTail(t *testing.T) {
 	if err := disk.MkdirAll("/again", 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := Unlink(disk, "/links", names, "/again"); err != nil {
+	if err := RestoreLinks(disk, "/links", names, "/again"); err != nil {
 		t.Fatal(err)
 	}
 	again, err := Open(Options{FS: disk, Dir: "/again", SealBytes: 2000, Generation: 1})
@@ -78,7 +78,7 @@ func TestLinksRestoreLogUpToTail(t *testing.T) {
 	if err := again.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := Unlink(disk, "/links", []string{"../FORMAT"}, "/again"); err == nil {
+	if err := RestoreLinks(disk, "/links", []string{"../FORMAT"}, "/again"); err == nil {
 		t.Error("a name that escapes the directory was accepted")
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"queen/internal/record"
 )
 
-// Pick makes a listing of a few appends, so that their bodies can be read. They must belong to one
-// queue and one generation of the store.
-func Pick(queue record.QueueID, headers []record.Header) record.Listing {
+// NewListing makes a listing of a few appends, so that their bodies can be read. They must belong
+// to one queue and one generation of the store.
+func NewListing(queue record.QueueID, headers []record.Header) record.Listing {
 	l := newListingBuilder(queue, 0, len(headers))
 	var e []byte
 	for _, h := range headers {

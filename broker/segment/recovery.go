@@ -28,7 +28,7 @@ type queueRecovery struct {
 	store          *Store
 	log            *queueLog
 	tail           Tail
-	dropped        Dropped
+	dropped        DroppedSet
 	segments       map[uint32]int64 // number -> length of the .seg file
 	indexes        map[uint32]bool
 	tempFiles      []string       // names of temporary files
@@ -49,7 +49,7 @@ type missingIndex struct {
 // before the tail, or a tail that is not at a frame boundary, gives an error that wraps
 // record.ErrCorrupt and names the file and offset. Until Reconcile, only the queue's last timestamp
 // can be read.
-func (s *Store) Attach(queue record.QueueID, tail Tail, dropped Dropped) error {
+func (s *Store) Attach(queue record.QueueID, tail Tail, dropped DroppedSet) error {
 	s.mu.Lock()
 	known := s.queues[queue]
 	err := s.checkUsable()
@@ -83,9 +83,9 @@ func (s *Store) Attach(queue record.QueueID, tail Tail, dropped Dropped) error {
 	return nil
 }
 
-// Last returns the timestamp of the last frame of an attached queue, or record.Beginning if it has
-// none.
-func (s *Store) Last(queue record.QueueID) record.Micros {
+// LastTimestamp returns the timestamp of the last frame of an attached queue, or record.Beginning
+// if it has none.
+func (s *Store) LastTimestamp(queue record.QueueID) record.Micros {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if q := s.queues[queue]; q != nil {
@@ -94,11 +94,11 @@ func (s *Store) Last(queue record.QueueID) record.Micros {
 	return record.Beginning
 }
 
-// Settle makes the disk match what was attached. In each attached queue it removes everything
+// Reconcile makes the disk match what was attached. In each attached queue it removes everything
 // after the tail and writes missing indexes. It removes the directories of all other queues: they
 // were created by entries that the state will apply again. Call it once, after the last Attach and
 // before the first Append.
-func (s *Store) Settle() error {
+func (s *Store) Reconcile() error {
 	if err := s.makeDir(s.opts.Dir); err != nil {
 		return err
 	}

@@ -280,13 +280,13 @@ func TestAttachChangesNothing(t *testing.T) {
 	if err := s.Attach(1, tail, nil); err != nil {
 		t.Fatal(err)
 	}
-	if got := s.Last(1); got != want[len(want)-1].TS {
+	if got := s.LastTimestamp(1); got != want[len(want)-1].TS {
 		t.Errorf("unexpected last timestamp %d", got)
 	}
 	if after := fsys.String(); after != before {
 		t.Errorf("Attach changed the disk from\n%s\nto\n%s", before, after)
 	}
-	if err := s.Settle(); err != nil {
+	if err := s.Reconcile(); err != nil {
 		t.Fatal(err)
 	}
 	requireFrames(t, s, 1, want)

@@ -107,7 +107,7 @@ type queueLog struct {
 	dir       string
 	dirExists bool
 	sealed    []*sealedSegment // all sealed segments except the dropped ones
-	dropped   Dropped
+	dropped   DroppedSet
 	open      bool   // segment tail.Seg accepts appends
 	entries   []byte // of the open segment: entryLen bytes per frame, in file order
 	sorted    [][]uint32

@@ -160,7 +160,7 @@ func TestFirstAppendsMatchesFirst(t *testing.T) {
 			v := s.View(1)
 			for range 200 {
 				from := 990 + record.Micros(gen.rng.IntN(int(gen.now)-970))
-				var got, want []First
+				var got, want []FirstAppend
 				for _, i := range gen.rng.Perm(40)[:gen.rng.IntN(41)] {
 					p := record.PartitionID(i*257 + 1)
 					h, ok, err := v.First(p, from, 0)
@@ -168,15 +168,15 @@ func TestFirstAppendsMatchesFirst(t *testing.T) {
 						t.Fatal(err)
 					}
 					if ok {
-						got = append(got, First{Partition: p})
-						want = append(want, First{Partition: p, Stamp: h.TS, Base: h.Base})
+						got = append(got, FirstAppend{Partition: p})
+						want = append(want, FirstAppend{Partition: p, TS: h.TS, Base: h.Base})
 					}
 				}
-				if err := v.Firsts(got, from); err != nil || !slices.Equal(got, want) {
+				if err := v.FirstAppends(got, from); err != nil || !slices.Equal(got, want) {
 					t.Fatalf("from %d: %+v %v, want %+v", from, got, err, want)
 				}
 			}
-			if err := v.Firsts([]First{{Partition: 2}}, 0); !errors.Is(err, record.ErrCorrupt) {
+			if err := v.FirstAppends([]FirstAppend{{Partition: 2}}, 0); !errors.Is(err, record.ErrCorrupt) {
 				t.Errorf("unknown partition: got %v, want ErrCorrupt", err)
 			}
 		})
@@ -242,7 +242,7 @@ func TestBodiesRejectsMismatchedListing(t *testing.T) {
 	}
 	discard := func(int, record.Body) error { return nil }
 	read := func(q record.QueueID, h record.Header) error {
-		list := Pick(q, []record.Header{h})
+		list := NewListing(q, []record.Header{h})
 		return s.Bodies(t.Context(), &list, list.Appends, discard)
 	}
 	for name, change := range map[string]func(h *record.Header){
@@ -270,13 +270,13 @@ func TestBodiesRejectsMismatchedListing(t *testing.T) {
 	if err := read(1, h); !errors.Is(err, record.ErrStaleRef) {
 		t.Errorf("generation: %v", err)
 	}
-	list := Pick(1, hs)
+	list := NewListing(1, hs)
 	// A frame of another partition is rejected even if its fingerprint happens to match.
 	list.Partitions[list.Appends[2].Partition].ID++
 	if err := s.Bodies(t.Context(), &list, list.Appends[2:3], discard); !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("another partition in the table: %v", err)
 	}
-	list = Pick(1, hs)
+	list = NewListing(1, hs)
 	stop := errors.New("stop")
 	if err := s.Bodies(t.Context(), &list, list.Appends, func(i int, _ record.Body) error {
 		return stop
@@ -303,7 +303,7 @@ func TestWrongRecordCountIsDetected(t *testing.T) {
 		f.Count += delta
 		mustAppend(t, s, 1, []Frame{f})
 		hs, _ := collectHeaders(s.View(1).Headers(0, maxMicros))
-		list := Pick(1, hs)
+		list := NewListing(1, hs)
 		for _, limit := range []int{0, 1, 10} {
 			n := 0
 			err := s.Bodies(t.Context(), &list, list.Appends, func(_ int, b record.Body) error {

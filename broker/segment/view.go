@@ -34,9 +34,9 @@ type View struct {
 // Tail returns the end of the view.
 func (v View) Tail() Tail { return v.tail }
 
-// Segments returns the number of segments in the view. Dropped ones do not count, so it may be
+// NumSegments returns the number of segments in the view. Dropped ones do not count, so it may be
 // lower than the number of the last segment.
-func (v View) Segments() int {
+func (v View) NumSegments() int {
 	n := len(v.sealed)
 	if len(v.entries) > 0 { // the open segment
 		n++
@@ -325,10 +325,10 @@ func (v View) firstSealed(
 	return e, nil
 }
 
-// First is the first append of a partition at or after some timestamp.
-type First struct {
+// FirstAppend is the first append of a partition at or after some timestamp.
+type FirstAppend struct {
 	Partition record.PartitionID
-	Stamp     record.Micros
+	TS        record.Micros
 	Base      int64 // offset of the first record of the append
 }
 
@@ -336,12 +336,12 @@ type First struct {
 // for one partition.
 const searchCost = 1000
 
-// Firsts finds, for each of these partitions, the oldest append timestamped at or after from. Each
-// of them must have one.
+// FirstAppends finds, for each of these partitions, the oldest append timestamped at or after from.
+// Each of them must have one.
 //
 // Most partitions of a busy queue appear early, so FirstAppends scans the entries in timestamp
 // order. It switches to First for the remaining partitions as soon as that is cheaper.
-func (v View) Firsts(parts []First, from record.Micros) error {
+func (v View) FirstAppends(parts []FirstAppend, from record.Micros) error {
 	missing := partitionMap{limit: uint64(2*len(parts)) + 1024}
 	for i := range parts {
 		missing.set(parts[i].Partition, uint32(i))
@@ -355,7 +355,7 @@ func (v View) Firsts(parts []First, from record.Micros) error {
 			unscanned -= len(entries) / entryLen
 			for ; len(entries) > 0 && remaining > 0; entries = entries[entryLen:] {
 				if i, ok := missing.get(entryPartition(entries)); ok && !found[i] {
-					parts[i].Stamp = entryTS(entries)
+					parts[i].TS = entryTS(entries)
 					parts[i].Base = entryBase(entries)
 					found[i] = true
 					remaining--
@@ -380,7 +380,7 @@ func (v View) Firsts(parts []First, from record.Micros) error {
 			return fmt.Errorf("queue %d: partition %d has no append at or after %d: %w",
 				v.queue, p.Partition, from, record.ErrCorrupt)
 		}
-		p.Stamp = h.TS
+		p.TS = h.TS
 		p.Base = h.Base
 	}
 	return nil
@@ -388,15 +388,15 @@ func (v View) Firsts(parts []First, from record.Micros) error {
 
 // List calls ListSpans with one span: from <= TS < before.
 func (v View) List(ctx context.Context, from, before record.Micros) (record.Listing, error) {
-	return v.ListOf(ctx, []retention.Span{{From: from, To: before}})
+	return v.ListSpans(ctx, []retention.Span{{From: from, To: before}})
 }
 
-// ListOf lists the appends of some spans, which are in order and do not overlap. The caller fills
-// in K, Start, End, Lost and the names of the partitions.
+// ListSpans lists the appends of some spans, which are in order and do not overlap. The caller
+// fills in K, Start, End, Lost and the names of the partitions.
 //
 // This is the inner loop of a window's listing: it takes about 20 ns per append, allocates its
 // memory once, and keeps nothing but the list.
-func (v View) ListOf(ctx context.Context, spans []retention.Span) (record.Listing, error) {
+func (v View) ListSpans(ctx context.Context, spans []retention.Span) (record.Listing, error) {
 	capacity := 0
 	for _, span := range spans {
 		capacity += v.estimateCount(span.From, span.To)
@@ -463,10 +463,10 @@ func (v View) scanRange(from, before record.Micros, fn func(seg uint32, entries 
 	return err
 }
 
-// Dead returns the segments that lie below a position and hold no live append. It calls live with
-// the first and the last timestamp of a segment; live reports whether anything between them is
-// still needed. The open segment is included only if all of it lies below the position.
-func (v View) Dead(below Tail, live func(first, last record.Micros) bool) (segs []uint32) {
+// DeadSegments returns the segments that lie below a position and hold no live append. It calls
+// live with the first and the last timestamp of a segment; live reports whether anything between
+// them is still needed. The open segment is included only if all of it lies below the position.
+func (v View) DeadSegments(below Tail, live func(first, last record.Micros) bool) (segs []uint32) {
 	for _, sealed := range v.sealed {
 		if (sealed.seg < below.Seg || sealed.seg == below.Seg && sealed.size <= below.Len) &&
 			!live(sealed.firstTS, sealed.lastTS) {
@@ -480,9 +480,9 @@ func (v View) Dead(below Tail, live func(first, last record.Micros) bool) (segs 
 	return segs
 }
 
-// Oldest returns the timestamp of the first append at or after from. It reads at most one chunk of
-// an index file.
-func (v View) Oldest(from record.Micros) (record.Micros, bool, error) {
+// OldestTimestamp returns the timestamp of the first append at or after from. It reads at most one
+// chunk of an index file.
+func (v View) OldestTimestamp(from record.Micros) (record.Micros, bool, error) {
 	i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].lastTS >= from })
 	if i < len(v.sealed) {
 		sealed := v.sealed[i]

@@ -41,7 +41,7 @@ func Restore(disk vfs.FS, f Found, stateDir, segmentsDir string) error {
 	if err := durable.SyncDir(disk, stateDir); err != nil {
 		return err
 	}
-	return segment.Unlink(disk, disk.PathJoin(f.Dir, segmentsName), links, segmentsDir)
+	return segment.RestoreLinks(disk, disk.PathJoin(f.Dir, segmentsName), links, segmentsDir)
 }
 
 func copySmall(disk vfs.FS, from, to string) error {

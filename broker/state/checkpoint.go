@@ -24,7 +24,7 @@ type Point struct {
 type QueueTail struct {
 	Queue   record.QueueID
 	Tail    segment.Tail
-	Dropped segment.Dropped // segments below the tail that the state no longer needs
+	Dropped segment.DroppedSet // segments below the tail that the state no longer needs
 }
 
 // Checkpoint makes everything durable that was applied when it was called. Then it copies the rows
@@ -97,7 +97,7 @@ func readPoint(db *pebble.DB, p *Point) error {
 	return errors.Join(err, fault)
 }
 
-func readDropped(db *pebble.DB, id record.QueueID) (segment.Dropped, error) {
+func readDropped(db *pebble.DB, id record.QueueID) (segment.DroppedSet, error) {
 	row, err := get(db, queueKey(tableDropped, id))
 	if err != nil || row == nil {
 		return nil, err

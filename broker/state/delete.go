@@ -99,7 +99,7 @@ func (r *remover) rest(from record.Micros) error {
 		}
 		before := l.count
 		for i, p := range parts {
-			if err := l.add(p, firsts[i].Stamp, firsts[i].Base, p.Next-1); err != nil {
+			if err := l.add(p, firsts[i].TS, firsts[i].Base, p.Next-1); err != nil {
 				return err
 			}
 		}
@@ -110,7 +110,7 @@ func (r *remover) rest(from record.Micros) error {
 
 // firsts returns the partitions that have an append stamped at or above from, in id order, with the
 // first such append of each.
-func (r *remover) firsts(from record.Micros) (parts []*partition, firsts []segment.First, err error) {
+func (r *remover) firsts(from record.Micros) (parts []*partition, firsts []segment.FirstAppend, err error) {
 	var older []int // indexes into parts: partitions that were created before from
 	for _, p := range r.q.partitions {
 		switch {
@@ -121,13 +121,13 @@ func (r *remover) firsts(from record.Micros) (parts []*partition, firsts []segme
 		}
 		parts = append(parts, p)
 		// the first record of a partition is stamped at its creation
-		firsts = append(firsts, segment.First{Partition: p.ID, Stamp: p.Created})
+		firsts = append(firsts, segment.FirstAppend{Partition: p.ID, TS: p.Created})
 	}
-	wanted := make([]segment.First, len(older))
+	wanted := make([]segment.FirstAppend, len(older))
 	for i, at := range older {
 		wanted[i] = firsts[at]
 	}
-	err = r.view.Firsts(wanted, from)
+	err = r.view.FirstAppends(wanted, from)
 	for i, at := range older {
 		firsts[at] = wanted[i]
 	}

@@ -24,7 +24,7 @@ func FuzzRows(f *testing.F) {
 	for kind, row := range [][]byte{
 		m.append(nil), q.append(nil), p.append(nil), appendTail(segment.Tail{Seg: 1, Len: 2}, 3),
 		heads{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
-		appendRemoved(exampleRemoved()), appendDropped(segment.Dropped{{From: 1, To: 2}, {From: 5, To: 9}}),
+		appendRemoved(exampleRemoved()), appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
 		appendHidden(7, exampleHolders()), exampleLost().append(),
 		idPlace{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
 	} {

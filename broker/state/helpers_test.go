@@ -193,7 +193,7 @@ func (n *node) log(id record.QueueID) string {
 			headers = append(headers, h)
 		}
 	}
-	list := segment.Pick(id, headers)
+	list := segment.NewListing(id, headers)
 	err := n.segments.Bodies(context.Background(), &list, list.Appends, func(i int, body record.Body) error {
 		h := body.Header()
 		fmt.Fprintf(&b, "  %d %s base=%d count=%d weight=%d flags=%d\n",

@@ -168,7 +168,7 @@ func (s *State) loadIDs(q *queue, budget *int) error {
 		}
 		frames = append(frames, h)
 	}
-	list := segment.Pick(id, frames)
+	list := segment.NewListing(id, frames)
 	return s.segments.Bodies(context.Background(), &list, list.Appends, func(i int, b record.Body) error {
 		s.noteRecent(q, int64(frames[i].Ref.Len))
 		return recall(q, frames[i], b)

@@ -98,7 +98,7 @@ func (s *State) Begin() error {
 			return fmt.Errorf("open state %s: %w", s.opts.Dir, err)
 		}
 	}
-	if err := s.segments.Settle(); err != nil {
+	if err := s.segments.Reconcile(); err != nil {
 		return err
 	}
 	if err := s.open(false); err != nil {
@@ -270,7 +270,7 @@ func (s *State) attachLogs() error {
 		if err := s.segments.Attach(id, q.tail, q.dropped); err != nil {
 			return fmt.Errorf("queue %d: %w", id, err)
 		}
-		if last := s.segments.Last(id); q.tail != (segment.Tail{}) && !q.dropped.Has(q.tail.Seg) && last != q.last {
+		if last := s.segments.LastTimestamp(id); q.tail != (segment.Tail{}) && !q.dropped.Has(q.tail.Seg) && last != q.last {
 			return fmt.Errorf("queue %d: its segments end with stamp %d, the state says %d: they are not of this log: %w", id, last, q.last, record.ErrCorrupt)
 		}
 	}

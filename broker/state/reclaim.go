@@ -40,7 +40,7 @@ func (s *State) Reclaiming() bool {
 // Reclaim returns files that nothing on this node's disk refers to any more. The caller deletes
 // them (segment.Store.Remove). Reclaim may run concurrently with Apply, but excludes Flush and
 // Checkpoint.
-func (s *State) Reclaim() ([]segment.Gone, error) {
+func (s *State) Reclaim() ([]segment.Removal, error) {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
 	if s.closed {
@@ -55,21 +55,21 @@ func (s *State) Reclaim() ([]segment.Gone, error) {
 	}
 	for _, g := range gone {
 		if g.Segments == nil {
-			s.segments.Forget(g.Queue)
+			s.segments.Detach(g.Queue)
 		}
 	}
 	return gone, nil
 }
 
 // drop takes dead segments out of the logs.
-func (s *State) drop() (gone []segment.Gone, err error) {
+func (s *State) drop() (gone []segment.Removal, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failed != nil {
 		return nil, s.failed
 	}
 	for _, id := range s.purged {
-		gone = append(gone, segment.Gone{Queue: id})
+		gone = append(gone, segment.Removal{Queue: id})
 	}
 	s.purged = nil
 	rows := s.db.NewBatch()
@@ -91,7 +91,7 @@ func (s *State) drop() (gone []segment.Gone, err error) {
 			return nil, err
 		}
 		s.segments.Drop(q.row.ID, segs)
-		gone = append(gone, segment.Gone{Queue: q.row.ID, Segments: segs})
+		gone = append(gone, segment.Removal{Queue: q.row.ID, Segments: segs})
 	}
 	s.reclaim = wait
 	return gone, rows.Commit(pebble.NoSync)
@@ -111,7 +111,7 @@ func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
 		}
 	}
 	live := func(first, last record.Micros) bool { return len(q.removed.Live(first, last+1)) > 0 }
-	all := v.Dead(q.tail, live)
-	segs = v.Dead(below, func(first, last record.Micros) bool { return last >= q.heads.removed || live(first, last) })
+	all := v.DeadSegments(q.tail, live)
+	segs = v.DeadSegments(below, func(first, last record.Micros) bool { return last >= q.heads.removed || live(first, last) })
 	return segs, len(segs) < len(all)
 }

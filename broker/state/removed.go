@@ -39,7 +39,7 @@ func decodeRemoved(row []byte) (removed retention.Removed, err error) {
 	return removed, r.End()
 }
 
-func appendDropped(d segment.Dropped) []byte {
+func appendDropped(d segment.DroppedSet) []byte {
 	b := binary.AppendUvarint([]byte{rowVersion}, uint64(len(d)))
 	for _, r := range d {
 		b = binary.BigEndian.AppendUint32(b, r.From)
@@ -48,14 +48,14 @@ func appendDropped(d segment.Dropped) []byte {
 	return b
 }
 
-func decodeDropped(row []byte) (dropped segment.Dropped, err error) {
+func decodeDropped(row []byte) (dropped segment.DroppedSet, err error) {
 	r, err := versioned(row)
 	if err != nil {
 		return nil, err
 	}
 	last := uint32(0)
 	for range r.Count(8) {
-		run := segment.Run{From: r.U32(), To: r.U32()}
+		run := segment.Range{From: r.U32(), To: r.U32()}
 		if run.From <= last || run.To < run.From {
 			r.Failf("the run %d to %d is out of place", run.From, run.To)
 		}

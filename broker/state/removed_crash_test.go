@@ -103,7 +103,7 @@ func sinkStep(rng *rand.Rand, sink, queue string, at record.Micros, k map[string
 func TestCrashRemoved(t *testing.T) {
 	for seed := range uint64(rounds.Of(6, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			var gone []segment.Gone
+			var gone []segment.Removal
 			removed, of := 0, (*node)(nil)
 			aside := func(n *node) {
 				if of == nil || of.State != n.State {

@@ -303,7 +303,7 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 		return false, nil
 	}
 	rules.Hold = ""
-	oldest, ok, err := r.s.segments.View(q.row.ID).Oldest(q.removed.Below)
+	oldest, ok, err := r.s.segments.View(q.row.ID).OldestTimestamp(q.removed.Below)
 	return ok && oldest < rules.Cutoff(r.s.meta.now, nil, 0, false), err
 }
 
@@ -319,7 +319,7 @@ func (r *Reader) due(q *queue) (bool, error) {
 		if q.last < span.From {
 			continue
 		}
-		oldest, ok, err := r.s.segments.View(q.row.ID).Oldest(span.From)
+		oldest, ok, err := r.s.segments.View(q.row.ID).OldestTimestamp(span.From)
 		if err != nil || ok && oldest < span.To {
 			return err == nil, err
 		}

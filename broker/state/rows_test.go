@@ -40,7 +40,7 @@ func TestRows(t *testing.T) {
 		"heads":     {heads{segment.Tail{Seg: 1, Len: 2}, 3}.append(), "02" + "00000001" + u64(2) + u64(3)},
 		"removed":   {appendRemoved(exampleRemoved()), "01" + u64(90) + "02" + u64(10) + u64(20) + u64(30) + u64(90)},
 		"hidden":    {appendHidden(7, exampleHolders()), "01" + u64(7) + "01" + "046c616b65" + u64(3) + u64(9)},
-		"dropped": {appendDropped(segment.Dropped{{From: 1, To: 2}, {From: 5, To: 9}}),
+		"dropped": {appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
 			"0102" + "00000001" + "00000002" + "00000005" + "00000009"},
 		"lost": {exampleLost().append(), "01" + "0170" + u64(3) + u64(9)},
 		"lost key": {exampleLost().key(lostPrefix([16]byte{1}, "lake", "a%2Fb")),
@@ -104,7 +104,7 @@ func TestRowsOutOfPlace(t *testing.T) {
 			t.Errorf("%+v was read", r)
 		}
 	}
-	for _, d := range []segment.Dropped{{{From: 0, To: 1}}, {{From: 3, To: 2}}, {{From: 1, To: 4}, {From: 4, To: 5}}} {
+	for _, d := range []segment.DroppedSet{{{From: 0, To: 1}}, {{From: 3, To: 2}}, {{From: 1, To: 4}, {From: 4, To: 5}}} {
 		if _, err := decodeDropped(appendDropped(d)); err == nil {
 			t.Errorf("%+v was read", d)
 		}

@@ -132,10 +132,10 @@ type queue struct {
 	dirty      []*partition  // partitions whose R row is out of date
 	listed     bool          // in State.dirty
 	removed    retention.Removed
-	dropped    segment.Dropped // segments that are removed or about to be
-	hidden     bool            // deleted, but kept for open windows
-	holders    []holder        // the sinks that have these windows open
-	reclaim    bool            // in State.reclaim
+	dropped    segment.DroppedSet // segments that are removed or about to be
+	hidden     bool               // deleted, but kept for open windows
+	holders    []holder           // the sinks that have these windows open
+	reclaim    bool               // in State.reclaim
 	times      idTimes
 
 	ids         *dedup.Index

@@ -19,15 +19,15 @@ import (
 // the listener.
 func (n *Node) openBroker(ctx context.Context) error {
 	opts := broker.Options{
-		Dir:     n.opts.Config.Dir,
-		NodeID:  n.opts.Config.NodeID,
-		Now:     n.opts.Now,
-		Rand:    n.opts.Rand,
-		Fatal:   n.opts.Fatal,
-		Restart: n.opts.Restart,
-		Filters: dedupFilterBytes(n.opts.Memory),
-		Key:     n.key,
-		Log:     logline.Named(n.opts.Log, "broker"),
+		Dir:         n.opts.Config.Dir,
+		NodeID:      n.opts.Config.NodeID,
+		Now:         n.opts.Now,
+		Rand:        n.opts.Rand,
+		Fatal:       n.opts.Fatal,
+		Restart:     n.opts.Restart,
+		FilterBytes: dedupFilterBytes(n.opts.Memory),
+		Key:         n.key,
+		Log:         logline.Named(n.opts.Log, "broker"),
 	}
 	if c := n.opts.Config.Cluster; c != nil {
 		l, err := net.Listen("tcp", c.Listen)
@@ -59,7 +59,7 @@ func clusterOptions(c config.Config, l net.Listener) (*broker.Cluster, error) {
 	out.Self.ID = strconv.Itoa(c.NodeID)
 	if !c.Cluster.Join {
 		for _, p := range c.Cluster.Peers {
-			out.First = append(out.First, peerMember(p))
+			out.InitialVoters = append(out.InitialVoters, peerMember(p))
 		}
 	}
 	if t := c.Cluster.TLS; t != (config.TLS{}) {

@@ -166,7 +166,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 // already done when the broker is open.
 func (n *Node) startSink() {
 	select {
-	case <-n.broker.Settled():
+	case <-n.broker.Ready():
 		n.sink.start()
 	case <-n.stopping:
 	}
@@ -184,7 +184,7 @@ func (n *Node) newHandler() (http.Handler, error) {
 		Version: Version,
 		Log:     logline.Named(n.opts.Log, "api"),
 		Stop:    n.stopping,
-		Ready:   n.broker.Settled(),
+		Ready:   n.broker.Ready(),
 	}
 	if n.sink != nil {
 		o.Status = n.sink.status

@@ -41,7 +41,7 @@ func newSinkRunner(opts Options, b *broker.Broker, key string) (*sinkRunner, err
 		Config:  opts.Config.Sink,
 		Log:     log,
 		KV:      b.KV(tenant),
-		Applied: b.Applied(tenant),
+		Applied: b.LocalKV(tenant),
 		Queues:  b.Queues(tenant, opts.Config.Sink.Name),
 		Now:     opts.Now,
 		Key:     key,

@@ -74,7 +74,7 @@ func (m *machine) start() {
 		Now:     m.now,
 		Rand:    randomness{},
 		Log:     zerolog.Nop(),
-		Ready:   b.Settled(),
+		Ready:   b.Ready(),
 	})
 	if err != nil {
 		m.w.fail("node %d: %v", m.id, err)
@@ -101,11 +101,11 @@ func (l *life) options() broker.Options {
 		Dir: "/data", NodeID: m.id, Now: m.now, Elapsed: since(), Log: zerolog.Nop(), FS: errorfs.Wrap(m.disk, l),
 		SealBytes: 32 << 10, SnapshotBytes: 128 << 10,
 		Cluster: &broker.Cluster{
-			Self:     memberOf(m.id),
-			First:    first,
-			Token:    "secret",
-			Listener: listener,
-			Dial:     l.dialPeer,
+			Self:          memberOf(m.id),
+			InitialVoters: first,
+			Token:         "secret",
+			Listener:      listener,
+			Dial:          l.dialPeer,
 		},
 		OpenStore: func(string) (raftnode.Store, error) {
 			return raftnode.OpenWAL(crashwal.Dir, l.wal, l.wal.Meta(), walFile, zerolog.Nop())
@@ -171,7 +171,7 @@ func (l *life) cut() {
 // mirror runs the sink once the node has applied what was in its log.
 func (l *life) mirror(ctx context.Context) {
 	select {
-	case <-l.broker.Settled():
+	case <-l.broker.Ready():
 	case <-ctx.Done():
 		return
 	}
@@ -179,7 +179,7 @@ func (l *life) mirror(ctx context.Context) {
 		Config:  settings(l.m.id),
 		Log:     l.broker.Log(record.DefaultTenant),
 		KV:      rows{KV: l.broker.KV(record.DefaultTenant), l: l},
-		Applied: l.broker.Applied(record.DefaultTenant),
+		Applied: l.broker.LocalKV(record.DefaultTenant),
 		Queues:  l.broker.Queues(record.DefaultTenant, "default"),
 		Now:     stages.Now(time.Now),
 		Logger:  zerolog.Nop(),
