@@ -145,11 +145,12 @@ func parseFormat(dir, text string) (clusterID [16]byte, err error) {
 		return clusterID, nil
 	}
 	hexID, found := strings.CutPrefix(strings.TrimSuffix(rest, "\n"), "seed ")
-	if n, err := hex.Decode(clusterID[:], []byte(hexID)); !found || len(hexID) != 32 || err != nil || n != 16 {
+	id, err := hex.DecodeString(hexID)
+	if !found || err != nil || len(id) != len(clusterID) {
 		return clusterID, fmt.Errorf("data directory %s: %s is corrupt (%q), restore it from a backup",
 			dir, formatFile, text)
 	}
-	return clusterID, nil
+	return [16]byte(id), nil
 }
 
 // writeFormat replaces FORMAT atomically.

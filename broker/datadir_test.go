@@ -57,6 +57,7 @@ func TestInvalidFormatIsRejected(t *testing.T) {
 		{"empty", "", `data directory /d has unsupported format ""`},
 		{"no cluster ID", "queen data 1\n", "FORMAT is corrupt"},
 		{"short cluster ID", "queen data 1\nseed 3031\n", "FORMAT is corrupt"},
+		{"long cluster ID", "queen data 1\nseed 3031323334353637383961626364656667\n", "FORMAT is corrupt"},
 		{"not hex", "queen data 1\nseed zz313233343536373839616263646566\n", "FORMAT is corrupt"},
 		{"more lines", "queen data 1\nseed 30313233343536373839616263646566\nx\n", "FORMAT is corrupt"},
 	}
