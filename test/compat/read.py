@@ -3,7 +3,7 @@
 
     read.py LAKE WANT
 
-LAKE is the bucket as a folder, with prefix queen. WANT is a JSON object: queue -> list of {partition, offset, transactionId, ts, payload}, payload as
+LAKE is the bucket as a directory, with prefix queen. WANT is a JSON object: queue -> list of {partition, offset, transactionId, ts, payload}, payload as
 text. A reader is asked for the lines, which must be those of docs/formats.md 7.2 to the byte, and for rows where it reads JSON: partition,
 offset, transactionId and ts as they are, the payload as text where the reader can show it so, else by value. Of a lake of Parquet files (7.4), every cell
 must be what WANT says, to the byte. It prints a line a
@@ -41,9 +41,9 @@ class Lake:
         self.want = want
         self.files, self.globs = {}, {}
         for queue in want:
-            folder = glob.escape(os.path.join(root, "queen")) + "/tenant=*/queue=" + esc(queue) + "/dt=*/hour=*/"
-            ending = "*.parquet" if glob.glob(folder + "*.parquet") else "*.jsonl*"
-            self.globs[queue] = folder + ending
+            directory = glob.escape(os.path.join(root, "queen")) + "/tenant=*/queue=" + esc(queue) + "/dt=*/hour=*/"
+            ending = "*.parquet" if glob.glob(directory + "*.parquet") else "*.jsonl*"
+            self.globs[queue] = directory + ending
             self.files[queue] = sorted(glob.glob(self.globs[queue]))
             if len(self.files[queue]) < 3:
                 raise SystemExit("only %d objects of %s" % (len(self.files[queue]), queue))
@@ -56,7 +56,7 @@ class Lake:
         return sorted((r["partition"], r["offset"], r["transactionId"], r["ts"], r["payload"]) for r in self.want[queue])
 
 
-class Differs(Exception):
+class Mismatch(Exception):
     pass
 
 
@@ -65,8 +65,8 @@ def same(what, got, want):
         return
     for i, (g, w) in enumerate(zip(got, want)):
         if g != w:
-            raise Differs("%s: number %d is %.300r, not %.300r" % (what, i, g, w))
-    raise Differs("%s: %d, not %d" % (what, len(got), len(want)))
+            raise Mismatch("%s: number %d is %.300r, not %.300r" % (what, i, g, w))
+    raise Mismatch("%s: %d, not %d" % (what, len(got), len(want)))
 
 
 def by_value(shown):
@@ -86,7 +86,7 @@ def each_file(read):
             for name in lake.files[queue]:
                 text = read(name)
                 if not text.endswith(b"\n"):
-                    raise Differs("%s does not end with a line" % name)
+                    raise Mismatch("%s does not end with a line" % name)
                 got += text.decode().split("\n")[:-1]
             same("lines of " + queue, sorted(got), lake.lines(queue))
         return "lines"
@@ -202,7 +202,7 @@ def pandas(lake):
 
 # ---------------------------------------------------------------- Parquet
 
-STAMP = "%Y-%m-%dT%H:%M:%S.%fZ"
+TIMESTAMP = "%Y-%m-%dT%H:%M:%S.%fZ"
 
 
 def cells(lake, queue, got):
@@ -217,7 +217,7 @@ def pyarrow_parquet(lake):
         got = []
         for name in lake.files[queue]:
             t = pq.ParquetFile(name).read()
-            got += zip(*(t[c].to_pylist() for c in ("partition", "offset", "transaction_id")), [x.strftime(STAMP) for x in t["ts"].to_pylist()], t["payload"].to_pylist())
+            got += zip(*(t[c].to_pylist() for c in ("partition", "offset", "transaction_id")), [x.strftime(TIMESTAMP) for x in t["ts"].to_pylist()], t["payload"].to_pylist())
         cells(lake, queue, got)
     return "all cells; version " + pa.__version__
 
@@ -245,20 +245,20 @@ def chdb_parquet(lake):
         got = [json.loads(r) for r in ask(chdb, "SELECT partition, offset, transaction_id, toUnixTimestamp64Micro(toDateTime64(ts, 6, 'UTC')), payload, "
                "toString(queue) FROM file(%s, 'Parquet') SETTINGS use_hive_partitioning = 1, output_format_json_quote_64bit_integers = 0" % sql(pattern))]
         same("queue of " + queue, {r[5] for r in got}, {esc(queue)})
-        cells(lake, queue, [tuple(r[:3]) + (stamp(int(r[3])), r[4]) for r in got])
+        cells(lake, queue, [tuple(r[:3]) + (timestamp(int(r[3])), r[4]) for r in got])
     return "all cells; version " + chdb.__version__
 
 
-def stamp(micros):
+def timestamp(micros):
     import datetime
-    return (datetime.datetime(1970, 1, 1) + datetime.timedelta(microseconds=micros)).strftime(STAMP)
+    return (datetime.datetime(1970, 1, 1) + datetime.timedelta(microseconds=micros)).strftime(TIMESTAMP)
 
 
 def polars_parquet(lake):
     import polars as pl
     for queue in lake.want:
         t = pl.scan_parquet(lake.files[queue], hive_partitioning=False).collect()
-        cells(lake, queue, [r[:3] + (r[3].strftime(STAMP), r[4]) for r in t.rows()])
+        cells(lake, queue, [r[:3] + (r[3].strftime(TIMESTAMP), r[4]) for r in t.rows()])
     return "all cells; version " + pl.__version__
 
 
@@ -268,7 +268,7 @@ def pandas_parquet(lake):
         got = []
         for name in lake.files[queue]:
             got += pd.read_parquet(name, columns=["partition", "offset", "transaction_id", "ts", "payload"], partitioning=None).itertuples(index=False, name=None)
-        cells(lake, queue, [r[:3] + (r[3].strftime(STAMP), None if isinstance(r[4], float) else r[4]) for r in got])
+        cells(lake, queue, [r[:3] + (r[3].strftime(TIMESTAMP), None if isinstance(r[4], float) else r[4]) for r in got])
     return "all cells; version " + pd.__version__
 
 

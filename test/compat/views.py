@@ -9,7 +9,7 @@ WANT is that of read.py. The engines are duckdb and clickhouse (chdb). It prints
 import json
 import sys
 
-from read import ODD, Differs, same, shown_by_clickhouse
+from read import ODD, Mismatch, same, shown_by_clickhouse
 
 
 def name(queue):
@@ -23,7 +23,7 @@ def duckdb(statements, want):
     db.execute(statements)
     for queue in want:
         if queue == ODD:
-            continue  # it refuses a lone surrogate, which JSON has and no text
+            continue  # it rejects a lone surrogate, which JSON has and no text
         got = db.sql("""SELECT partition, "offset", transaction_id, strftime(ts, '%%Y-%%m-%%dT%%H:%%M:%%S.%%fZ'), strftime(dt, '%%Y-%%m-%%d'), hour FROM %s"""
                      % name(queue)).fetchall()
         same("rows of " + queue, sorted(got), sorted(row(r) + (r["ts"][:10], r["ts"][11:13]) for r in want[queue]))
@@ -61,7 +61,7 @@ def main():
     try:
         print("ok", engine, {"duckdb": duckdb, "clickhouse": clickhouse}[engine](statements, want))
     except Exception as e:
-        print("FAIL", engine, type(e).__name__ if not isinstance(e, Differs) else "", e)
+        print("FAIL", engine, type(e).__name__ if not isinstance(e, Mismatch) else "", e)
         sys.exit(1)
 
 

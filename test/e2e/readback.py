@@ -3,7 +3,7 @@
 
     readback.py LAKE FORMAT WANT
 
-LAKE is the bucket as a folder, WANT a JSON list of {partition, offset, transactionId, ts, payload}, payload as text. JSON lines are read as text, since
+LAKE is the bucket as a directory, WANT a JSON list of {partition, offset, transactionId, ts, payload}, payload as text. JSON lines are read as text, since
 a JSON reader would change numbers; of Parquet files each cell is compared. Prints "N rows", or ends with 1 and says what differs.
 """
 

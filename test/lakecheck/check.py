@@ -3,8 +3,8 @@
 
     check.py LAKE [--prefix queen] [--align none] [--broker http://127.0.0.1:6632]
 
-LAKE is the bucket as a folder. Hour or day alignment is seen in the keys; --align none says that windows may cross hours. Every fault is one line on standard output; the exit code is 1 when there is one, else 0. With
---broker the lake is also compared with the log, record by record: partition, offset, transaction id, stamp and payload bytes.
+LAKE is the bucket as a directory. Hour or day alignment is seen in the keys; --align none says that windows may cross hours. Every violation is one line on standard output; the exit code is 1 when there is one, else 0. With
+--broker the lake is also compared with the log, record by record: partition, offset, transaction id, timestamp and payload bytes.
 
 Only the standard library and zstd are used (the zstandard package; else the zstd command, which cannot count frames), and pyarrow for Parquet
 objects (parquetobject.py).
@@ -36,7 +36,7 @@ FIELDS_OF = {"merged": ["key", "bytes", "records", "sha256"],
 UNITS = {"hour": 3_600_000_000, "day": 86_400_000_000}
 
 
-class Fault(Exception):
+class Violation(Exception):
     """Something in the lake is not as docs/formats.md says."""
 
 
@@ -47,7 +47,7 @@ def esc(name):
 
 
 def part(o):
-    """What a key of a per-partition window has behind its stamps (formats 7.1)."""
+    """What a key of a per-partition window has after its timestamps (formats 7.1)."""
     name = esc(o["partition"])
     if len(name) > 120:
         name = name[:100] + "~" + hashlib.sha256(name.encode()).hexdigest()[:16]
@@ -57,14 +57,14 @@ def part(o):
 def micros(text):
     m = ISO.match(text)
     if not m:
-        raise Fault("%r is not a UTC time with six digits" % text)
+        raise Violation("%r is not a UTC time with six digits" % text)
     y, mo, d, h, mi, s, us = map(int, m.groups())
     return calendar.timegm((y, mo, d, h, mi, s)) * 1_000_000 + us
 
 
-def day_hour(stamp):
+def day_hour(timestamp):
     import datetime
-    t = datetime.datetime(1970, 1, 1) + datetime.timedelta(microseconds=stamp)
+    t = datetime.datetime(1970, 1, 1) + datetime.timedelta(microseconds=timestamp)
     return t.strftime("%Y-%m-%d"), t.strftime("%H")
 
 
@@ -82,19 +82,19 @@ def unzstd(data):
     except ImportError:
         out = subprocess.run(["zstd", "-dc"], input=data, capture_output=True)
         if out.returncode:
-            raise Fault("not a zstd frame: %s" % out.stderr.decode("utf-8", "replace").strip())
+            raise Violation("not a zstd frame: %s" % out.stderr.decode("utf-8", "replace").strip())
         return out.stdout  # the command reads several frames as one: only the package can tell
     d = zstandard.ZstdDecompressor().decompressobj()
     try:
         plain = d.decompress(data)
     except zstandard.ZstdError as e:
-        raise Fault("not a zstd frame: %s" % e)
+        raise Violation("not a zstd frame: %s" % e)
     if not d.eof:
-        raise Fault("zstd frame is cut off")
+        raise Violation("zstd frame is cut off")
     if d.unused_data:
-        raise Fault("%d bytes after the zstd frame: an object is one frame" % len(d.unused_data))
+        raise Violation("%d bytes after the zstd frame: an object is one frame" % len(d.unused_data))
     if not zstandard.get_frame_parameters(data).has_checksum:
-        raise Fault("zstd frame has no checksum")
+        raise Violation("zstd frame has no checksum")
     return plain
 
 
@@ -103,13 +103,13 @@ def ungzip(data):
     try:
         plain = d.decompress(data) + d.flush()
     except zlib.error as e:
-        raise Fault("not a gzip member: %s" % e)
+        raise Violation("not a gzip member: %s" % e)
     if not d.eof:
-        raise Fault("gzip member is cut off")
+        raise Violation("gzip member is cut off")
     if d.unused_data:
-        raise Fault("%d bytes after the gzip member" % len(d.unused_data))
+        raise Violation("%d bytes after the gzip member" % len(d.unused_data))
     if data[3] != 0 or data[4:8] != b"\0\0\0\0":
-        raise Fault("gzip member carries a name or a time")
+        raise Violation("gzip member carries a name or a time")
     return plain
 
 
@@ -128,7 +128,7 @@ DECODER = json.JSONDecoder(parse_constant=no_constant)
 
 def take(line, at, literal):
     if not line.startswith(literal, at):
-        raise Fault("expected %s at column %d of %s" % (literal, at, line[:120]))
+        raise Violation("expected %s at column %d of %s" % (literal, at, line[:120]))
     return at + len(literal)
 
 
@@ -137,51 +137,51 @@ def value(line, at):
     try:
         return DECODER.raw_decode(line, at)
     except (ValueError, RecursionError) as e:
-        raise Fault("not JSON at column %d: %s" % (at, e))
+        raise Violation("not JSON at column %d: %s" % (at, e))
 
 
 def parse_line(raw):
-    """One JSONL line without its LF -> (partition, offset, transaction id, stamp, payload text)."""
+    """One JSONL line without its LF -> (partition, offset, transaction id, timestamp, payload text)."""
     if b"\r" in raw:
-        raise Fault("a raw CR in a line")
+        raise Violation("a raw CR in a line")
     try:
         line = raw.decode("utf-8")
     except UnicodeDecodeError as e:
-        raise Fault("not UTF-8: %s" % e)
+        raise Violation("not UTF-8: %s" % e)
     at = take(line, 0, '{"partition":')
     partition, end = value(line, at)
     if quote(partition) != line[at:end]:
-        raise Fault("partition is escaped otherwise than the format says: %s" % line[at:end])
+        raise Violation("partition is escaped otherwise than the format says: %s" % line[at:end])
     at = take(line, end, ',"offset":')
     m = re.compile(r"0|[1-9]\d*").match(line, at)
     if not m:
-        raise Fault("offset is not a plain integer at column %d" % at)
+        raise Violation("offset is not a plain integer at column %d" % at)
     offset, at = int(m.group()), m.end()
     at = take(line, at, ',"transactionId":')
     tx, end = value(line, at)
     if quote(tx) != line[at:end]:
-        raise Fault("transactionId is escaped otherwise than the format says: %s" % line[at:end])
+        raise Violation("transactionId is escaped otherwise than the format says: %s" % line[at:end])
     at = take(line, end, ',"ts":"')
-    stamp = micros(line[at:at + 27])
+    timestamp = micros(line[at:at + 27])
     at = take(line, at + 27, '","payload":')
     if not line.endswith("}"):
-        raise Fault("line does not end with }")
+        raise Violation("line does not end with }")
     payload = line[at:-1]
     check_payload(payload)
-    return partition, offset, tx, stamp, payload
+    return partition, offset, tx, timestamp, payload
 
 
 def check_payload(payload):
     if payload.startswith((" ", "\t")) or payload.endswith((" ", "\t")):
-        raise Fault("payload has space around it")
+        raise Violation("payload has space around it")
     try:
         _, end = DECODER.raw_decode(payload)
     except RecursionError:
         return  # deeper than this interpreter reads; the brackets are the producer's
     except ValueError as e:
-        raise Fault("payload is not JSON: %s" % e)
+        raise Violation("payload is not JSON: %s" % e)
     if end != len(payload):
-        raise Fault("more than one value in payload")
+        raise Violation("more than one value in payload")
 
 
 # ---------------------------------------------------------------- one window
@@ -191,12 +191,12 @@ def parse_manifest(data):
     names = [n for n, _ in pairs]
     want = [f for f in FIELDS if f in names or f not in ("minTs", "maxTs")]
     if names != want:
-        raise Fault("manifest fields are %s, not %s" % (",".join(names), ",".join(want)))
+        raise Violation("manifest fields are %s, not %s" % (",".join(names), ",".join(want)))
     m = dict(pairs)
     m["objects"] = [dict(o) for o in m["objects"]]
     m["lost"] = [dict(r) for r in m["lost"]]
     if compact(m) != data.decode("utf-8"):
-        raise Fault("manifest is not the compact text of its values")
+        raise Violation("manifest is not the compact text of its values")
     return m
 
 
@@ -205,7 +205,7 @@ def compact(m):
         if isinstance(v, str):
             return quote(v)
         if isinstance(v, bool) or not isinstance(v, (int, list, dict)):
-            raise Fault("manifest holds %r" % (v,))
+            raise Violation("manifest holds %r" % (v,))
         if isinstance(v, int):
             return str(v)
         if isinstance(v, list):
@@ -235,8 +235,8 @@ class Queue:
         self.root, self.prefix, self.tenant, self.queue, self.align = root, prefix, tenant, queue, align
         self.report = report
         self.seen = set()      # keys that a manifest names
-        self.next = {}         # partition -> (next offset, stamp of its last record)
-        self.records = []      # for --broker: per record (partition, offset, tx, stamp, payload)
+        self.next = {}         # partition -> (next offset, timestamp of its last record)
+        self.records = []      # for --broker: per record (partition, offset, tx, timestamp, payload)
         self.windows = 0
         self.end = None
         self.lost = []
@@ -244,29 +244,29 @@ class Queue:
     def path(self, key):
         return os.path.join(self.root, *key.split("/"))
 
-    def fault(self, where, text):
-        self.report(("%s: %s" % (where, text)).replace("\r", "\\r").replace("\n", "\\n"))  # one line a fault
+    def violation(self, where, text):
+        self.report(("%s: %s" % (where, text)).replace("\r", "\\r").replace("\n", "\\n"))  # one line per violation
 
     def audit(self):
-        folder = self.path("%s/_queen/tenant=%s/queue=%s/windows" % (self.prefix, self.tenant, self.queue))
-        names = sorted(os.listdir(folder)) if os.path.isdir(folder) else []
+        directory = self.path("%s/_queen/tenant=%s/queue=%s/windows" % (self.prefix, self.tenant, self.queue))
+        names = sorted(os.listdir(directory)) if os.path.isdir(directory) else []
         for want, name in enumerate(names, 1):
             where = "%s/_queen/tenant=%s/queue=%s/windows/%s" % (self.prefix, self.tenant, self.queue, name)
             try:
                 if name != "%010d.json" % want:
-                    raise Fault("k has a gap: expected window %d here" % want)
-                with open(os.path.join(folder, name), "rb") as f:
+                    raise Violation("k has a gap: expected window %d here" % want)
+                with open(os.path.join(directory, name), "rb") as f:
                     self.window(parse_manifest(f.read()), want)
-            except (Fault, ValueError, KeyError, TypeError, OSError) as e:
-                self.fault(where, e)
+            except (Violation, ValueError, KeyError, TypeError, OSError) as e:
+                self.violation(where, e)
         for key in data_keys(self.root, self.prefix, self.tenant, self.queue):
             if key not in self.seen:
-                self.fault(key, "orphan: no manifest names this object")
+                self.violation(key, "orphan: no manifest names this object")
 
     def window(self, m, k):
         self.header(m, k)
         records, size = 0, 0
-        partitions, stamps = set(), []
+        partitions, timestamps = set(), []
         last = None
         for o in m["objects"]:
             self.seen.add(o["key"])
@@ -274,40 +274,40 @@ class Queue:
             for rec in self.object(m, o):
                 order = (rec[0].encode("utf-8"), rec[3], rec[1])
                 if last is not None and order <= last:
-                    raise Fault("record %s/%d is out of order" % (rec[0], rec[1]))
+                    raise Violation("record %s/%d is out of order" % (rec[0], rec[1]))
                 last = order
                 self.record(m, rec)
                 partitions.add(rec[0])
-                stamps.append(rec[3])
+                timestamps.append(rec[3])
                 offsets.append(rec[1])
                 if rec[0] != o.get("partition", rec[0]):
-                    raise Fault("%s holds a record of partition %r" % (o["key"], rec[0]))
+                    raise Violation("%s holds a record of partition %r" % (o["key"], rec[0]))
                 n += 1
             if "partition" in o and (o["firstOffset"], o["lastOffset"]) != (min(offsets, default=-1), max(offsets, default=-1)):
-                raise Fault("%s holds other offsets than its key and the manifest say" % o["key"])
+                raise Violation("%s holds other offsets than its key and the manifest say" % o["key"])
             if n != o["records"]:
-                raise Fault("%s holds %d records, the manifest says %d" % (o["key"], n, o["records"]))
+                raise Violation("%s holds %d records, the manifest says %d" % (o["key"], n, o["records"]))
             records, size = records + n, size + o["bytes"]
-        self.sums(m, records, size, partitions, stamps)
+        self.sums(m, records, size, partitions, timestamps)
         self.windows += 1
         self.end = m["tEnd"]
 
     def header(self, m, k):
         if m["k"] != k:
-            raise Fault("manifest of window %d says k=%d" % (k, m["k"]))
+            raise Violation("manifest of window %d says k=%d" % (k, m["k"]))
         if (esc(m["tenant"]), esc(m["queue"])) != (self.tenant, self.queue):
-            raise Fault("manifest names tenant %r queue %r" % (m["tenant"], m["queue"]))
+            raise Violation("manifest names tenant %r queue %r" % (m["tenant"], m["queue"]))
         if m["tEnd"] <= m["tStart"]:
-            raise Fault("tEnd %d is not above tStart %d" % (m["tEnd"], m["tStart"]))
+            raise Violation("tEnd %d is not above tStart %d" % (m["tEnd"], m["tStart"]))
         if self.end is not None and m["tStart"] < self.end:
-            raise Fault("window starts at %d, below the end %d of the one before" % (m["tStart"], self.end))
+            raise Violation("window starts at %d, below the end %d of the one before" % (m["tStart"], self.end))
         if m["layout"] not in FIELDS_OF or (m["format"], m["compression"]) not in WRITERS:
-            raise Fault("unknown format %r, layout %r or compression %r" % (m["format"], m["layout"], m["compression"]))
+            raise Violation("unknown format %r, layout %r or compression %r" % (m["format"], m["layout"], m["compression"]))
         if m["writer"] != WRITERS[m["format"], m["compression"]]:
-            raise Fault("writer is %r" % m["writer"])
+            raise Violation("writer is %r" % m["writer"])
         micros(m["committedAt"])
         if m["layout"] == "merged" and len(m["objects"]) != 1:
-            raise Fault("a merged window has %d objects" % len(m["objects"]))
+            raise Violation("a merged window has %d objects" % len(m["objects"]))
         self.keys(m, k)
 
     def keys(self, m, k):
@@ -318,7 +318,7 @@ class Queue:
         names = []
         for o in m["objects"]:
             if list(o) != FIELDS_OF[m["layout"]]:
-                raise Fault("object fields are %s" % ",".join(o))
+                raise Violation("object fields are %s" % ",".join(o))
             by_day = "/hour=" not in o["key"]
             self.unit = None if self.align == "none" else UNITS["day" if by_day else "hour"]
             merged = m["layout"] == "merged"
@@ -326,28 +326,28 @@ class Queue:
                 self.prefix, self.tenant, self.queue, day, "" if by_day else "hour=%s/" % hour, k,
                 max(0, m["tStart"]), max(0, m["tEnd"]), "" if merged else part(o), EXTENSIONS[m["format"], m["compression"]])
             if o["key"] != want:
-                raise Fault("object key is %s, by its window it is %s" % (o["key"], want))
+                raise Violation("object key is %s, by its window it is %s" % (o["key"], want))
             if not merged:
                 names.append(o["partition"].encode("utf-8"))
         if names != sorted(set(names)):
-            raise Fault("the objects are not one a partition, in the order of their names")
+            raise Violation("the objects are not one a partition, in the order of their names")
 
     def object(self, m, o):
         try:
             with open(self.path(o["key"]), "rb") as f:
                 data = f.read()
         except OSError as e:
-            raise Fault("object %s: %s" % (o["key"], e.strerror))
+            raise Violation("object %s: %s" % (o["key"], e.strerror))
         if len(data) != o["bytes"]:
-            raise Fault("%s has %d bytes, the manifest says %d" % (o["key"], len(data), o["bytes"]))
+            raise Violation("%s has %d bytes, the manifest says %d" % (o["key"], len(data), o["bytes"]))
         if hashlib.sha256(data).hexdigest() != o["sha256"]:
-            raise Fault("sha256 of %s differs from the manifest" % o["key"])
+            raise Violation("sha256 of %s differs from the manifest" % o["key"])
         if m["format"] == "parquet":
             yield from self.parquet(m, o["key"], data)
             return
         plain = plain_bytes(data, m["compression"])
         if plain and not plain.endswith(b"\n"):
-            raise Fault("%s does not end with a line break" % o["key"])
+            raise Violation("%s does not end with a line break" % o["key"])
         for line in plain.split(b"\n")[:-1]:
             yield parse_line(line)
 
@@ -357,20 +357,20 @@ class Queue:
                 if rec[4] is not None:
                     check_payload(rec[4])
                 yield rec[:4] + (Cell(rec[4]),)
-        except parquetobject.Bad as e:
-            raise Fault("%s: %s" % (key, e))
+        except parquetobject.FormatError as e:
+            raise Violation("%s: %s" % (key, e))
 
     def record(self, m, rec):
-        partition, offset, _, stamp, _ = rec
-        if not m["tStart"] <= stamp < m["tEnd"]:
-            raise Fault("%s/%d is stamped %d, outside its window" % (partition, offset, stamp))
-        if self.unit and stamp // self.unit != m["tStart"] // self.unit:
-            raise Fault("%s/%d is stamped outside the hour or day of its path" % (partition, offset))
+        partition, offset, _, timestamp, _ = rec
+        if not m["tStart"] <= timestamp < m["tEnd"]:
+            raise Violation("%s/%d is written %d, outside its window" % (partition, offset, timestamp))
+        if self.unit and timestamp // self.unit != m["tStart"] // self.unit:
+            raise Violation("%s/%d is written outside the hour or day of its path" % (partition, offset))
         want, last = self.next.get(partition, (offset, None))  # a queue mirrored from a later moment on begins anywhere
-        again = offset == 0 and last is not None and stamp > last  # the partition was deleted and created again
+        again = offset == 0 and last is not None and timestamp > last  # the partition was deleted and created again
         if offset != want and not again and not self.was_lost(m, partition, want, offset - 1):
-            raise Fault("%s: offset %d after %d: a record is missing or doubled" % (partition, offset, want - 1))
-        self.next[partition] = (offset + 1, stamp)
+            raise Violation("%s: offset %d after %d: a record is missing or doubled" % (partition, offset, want - 1))
+        self.next[partition] = (offset + 1, timestamp)
         self.records.append(rec)
 
     def was_lost(self, m, partition, first, last):
@@ -380,25 +380,25 @@ class Queue:
                 gone.update(range(max(first, r["from"]), min(last, r["to"]) + 1))
         return last >= first and len(gone) == last - first + 1
 
-    def sums(self, m, records, size, partitions, stamps):
+    def sums(self, m, records, size, partitions, timestamps):
         if records != m["records"] or size != m["bytes"] or len(partitions) != m["partitions"]:
-            raise Fault("manifest says %d records, %d bytes, %d partitions; the objects hold %d, %d, %d" % (
+            raise Violation("manifest says %d records, %d bytes, %d partitions; the objects hold %d, %d, %d" % (
                 m["records"], m["bytes"], m["partitions"], records, size, len(partitions)))
         if not records and not m["lost"]:
-            raise Fault("window without a record")
-        if (m.get("minTs"), m.get("maxTs")) != (min(stamps, default=None), max(stamps, default=None)):
-            raise Fault("minTs/maxTs differ from the records")
+            raise Violation("window without a record")
+        if (m.get("minTs"), m.get("maxTs")) != (min(timestamps, default=None), max(timestamps, default=None)):
+            raise Violation("minTs/maxTs differ from the records")
         for r in m["lost"]:
             if list(r) != ["partition", "from", "to"] or not 0 <= r["from"] <= r["to"]:
-                raise Fault("lost range %s" % r)
+                raise Violation("lost range %s" % r)
         self.lost += m["lost"]
 
 
 def data_keys(root, prefix, tenant, queue):
     top = os.path.join(root, *prefix.split("/"), "tenant=" + tenant, "queue=" + queue)
-    for folder, _, names in os.walk(top):
+    for directory, _, names in os.walk(top):
         for n in sorted(names):
-            yield os.path.relpath(os.path.join(folder, n), root).replace(os.sep, "/")
+            yield os.path.relpath(os.path.join(directory, n), root).replace(os.sep, "/")
 
 
 def queues(root, prefix):
@@ -444,8 +444,8 @@ def skip(text, at):
 
 def post(url, body):
     req = urllib.request.Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"})
-    with urllib.request.urlopen(req, timeout=60) as answer:
-        return answer.read().decode("utf-8")
+    with urllib.request.urlopen(req, timeout=60) as response:
+        return response.read().decode("utf-8")
 
 
 def partition_names(broker, queue):
@@ -453,7 +453,7 @@ def partition_names(broker, queue):
     while True:
         entry = json.loads(post(broker + "/api/v1/partitions/changed", {"entries": [{"queue": queue, "after": after}]}))["entries"][0]
         if "error" in entry:
-            raise Fault("partitions/changed: %s" % entry["error"])
+            raise Violation("partitions/changed: %s" % entry["error"])
         yield from (p["name"] for p in entry["partitions"])
         after = entry["next"]
         if after is None:
@@ -470,7 +470,7 @@ def log_records(broker, queue, partition, starts):
             offset = starts[partition] = int(entry["logStartOffset"])
             continue
         if "error" in entry:
-            raise Fault("fetch %s/%s: %s" % (queue, partition, entry["error"]))
+            raise Violation("fetch %s/%s: %s" % (queue, partition, entry["error"]))
         n = 0
         for rec in items(entry["records"]):
             r = dict(members(rec, 0))
@@ -486,7 +486,7 @@ def against_log(q, broker, name):
     lake, starts, latest = {}, {}, {}
     for rec in q.records:
         if rec[1] == 0:
-            latest[rec[0]] = rec[3]  # the partition's last life begins here: what is stamped before is of a queue that was deleted
+            latest[rec[0]] = rec[3]  # the partition's last incarnation begins here: what is written before is of a queue that was deleted
         lake.setdefault((rec[0], rec[1], rec[3]), []).append(rec)
     compared = 0
     for partition in sorted(set(partition_names(broker, name))):
@@ -497,16 +497,16 @@ def against_log(q, broker, name):
             compared += 1
             where = "%s/%s/%d" % (name, partition, rec[1])
             if len(there) != 1:
-                q.fault(where, "is %d times in the lake" % len(there))
+                q.violation(where, "is %d times in the lake" % len(there))
                 continue
             if there[0][2] != rec[2]:
-                q.fault(where, "transactionId differs from the log")
+                q.violation(where, "transactionId differs from the log")
             if not holds(there[0][4], rec[4]):
-                q.fault(where, "payload differs from the log")
+                q.violation(where, "payload differs from the log")
     for key in sorted(lake):
         if key[1] < starts.get(key[0], 0) or key[2] < latest.get(key[0], key[2]):
             continue
-        q.fault("%s/%s/%d" % (name, key[0], key[1]), "is in the lake but not in the log")
+        q.violation("%s/%s/%d" % (name, key[0], key[1]), "is in the lake but not in the log")
     return compared
 
 
@@ -518,25 +518,25 @@ def main():
     p.add_argument("--broker")
     a = p.parse_args()
     sys.setrecursionlimit(100_000)
-    faults = []
+    violations = []
     windows = records = compared = 0
     found = queues(a.lake, a.prefix)
     for tenant, queue in found:
-        q = Queue(a.lake, a.prefix, tenant, queue, a.align, faults.append)
+        q = Queue(a.lake, a.prefix, tenant, queue, a.align, violations.append)
         q.audit()
         windows, records = windows + q.windows, records + len(q.records)
         if a.broker:
             name = re.sub("%([0-9A-F]{2})", lambda m: chr(int(m.group(1), 16)), queue).encode("latin-1").decode("utf-8")
             try:
                 compared += against_log(q, a.broker.rstrip("/"), name)
-            except (Fault, OSError) as e:
-                q.fault(name, e)
-    for f in faults:
+            except (Violation, OSError) as e:
+                q.violation(name, e)
+    for f in violations:
         print(f)
     against = ", %d compared with the log" % compared if a.broker else ""
     print("%d queues, %d windows, %d records%s: %s" % (len(found), windows, records, against,
-                                                     "clean" if not faults else "%d faults" % len(faults)))
-    return 1 if faults else 0
+                                                     "clean" if not violations else "%d violations" % len(violations)))
+    return 1 if violations else 0
 
 
 if __name__ == "__main__":

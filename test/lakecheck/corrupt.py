@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Damages a copy of a good lake in one named way, so that a checker can be seen to find it.
+"""Corrupts a copy of a good lake in one named way, to test that the audits detect it.
 
-    damage.py LAKE KIND      damages the first queue of the lake in place
-    damage.py --kinds        lists the kinds; with per-partition, those of a lake in that layout
+    corrupt.py LAKE KIND      corruptions the first queue of the lake in place
+    corrupt.py --kinds        lists the kinds; with per-partition, those of a lake in that layout
 
-Where a kind is about content, the manifest is made to agree with the damaged object, so that only the rule under test is broken. The
+Where a kind is about content, the manifest is made to agree with the corrupted object, so that only the rule under test is broken. The
 lake needs two windows or more, zstd, and a first window with two records or more.
 """
 
@@ -76,9 +76,9 @@ def edit(lake, k, change, counts=True):
     lake.write_manifest(k, m)
 
 
-def restamp(line, stamp):
+def set_timestamp(line, timestamp):
     import datetime
-    t = datetime.datetime(1970, 1, 1) + datetime.timedelta(microseconds=stamp)
+    t = datetime.datetime(1970, 1, 1) + datetime.timedelta(microseconds=timestamp)
     return re.sub(rb'"ts":"[^"]*"', b'"ts":"%s"' % t.strftime("%Y-%m-%dT%H:%M:%S.%fZ").encode(), line, count=1)
 
 
@@ -94,7 +94,7 @@ def flipped_bit(lake):
     write(path, bytes(data))
 
 
-def cut_object(lake):
+def truncated_object(lake):
     m = lake.manifest(1)
     with open(lake.path(m["objects"][0]["key"]), "rb") as f:
         data = f.read()
@@ -109,7 +109,7 @@ def dropped_record(lake):
     edit(lake, 1, drop)
 
 
-def doubled_record(lake):
+def duplicated_record(lake):
     edit(lake, 1, lambda lines, m: lines.insert(0, lines[0]))
 
 
@@ -119,9 +119,9 @@ def swapped_records(lake):
     edit(lake, 1, swap)
 
 
-def stamp_outside(lake):
+def timestamp_outside(lake):
     def late(lines, m):
-        lines[-1] = restamp(lines[-1], m["tEnd"])
+        lines[-1] = set_timestamp(lines[-1], m["tEnd"])
     edit(lake, 1, late)
 
 
@@ -129,7 +129,7 @@ def record_in_two_windows(lake):
     first = lake.lines(lake.manifest(1))[0]
 
     def again(lines, m):
-        lines.append(restamp(first, m["minTs"]))
+        lines.append(set_timestamp(first, m["minTs"]))
         lines.sort(key=lambda line: (lambda r: (r[0].encode(), r[3], r[1]))(check.parse_line(line)))
     edit(lake, 2, again)
 
@@ -245,7 +245,7 @@ SPREAD = {f.__name__.replace("_", "-"): f for f in (
     missing_object, flipped_bit, range_in_manifest, name_in_manifest, no_name_in_manifest, renamed_range, stale_range, objects_swapped, says_merged)}
 
 KINDS = {f.__name__.replace("_", "-"): f for f in (
-    missing_object, flipped_bit, cut_object, dropped_record, doubled_record, swapped_records, stamp_outside, record_in_two_windows,
+    missing_object, flipped_bit, truncated_object, dropped_record, duplicated_record, swapped_records, timestamp_outside, record_in_two_windows,
     missing_manifest, orphan_object, overlapping_windows, wrong_count, two_frames, space_in_envelope, pretty_manifest, two_payloads)}
 
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes a small good lake of each layout and sees check.py accept it, and refuse it after every kind of damage."""
+"""Makes a small good lake of each layout and checks that check.py accepts it, and rejects it after every kind of corruption."""
 
 import contextlib
 import hashlib
@@ -10,16 +10,16 @@ import sys
 import tempfile
 
 import check
-import damage
+import corrupt
 
 HOUR = 3_600_000_000
 BASE = 495_000 * HOUR  # 2026-06-21T00:00:00Z
 TENANT = "00000000-0000-0000-0000-000000000001"
 
 
-def line(partition, offset, stamp, payload):
-    return damage.restamp(('{"partition":%s,"offset":%d,"transactionId":"t-%d","ts":"1970-01-01T00:00:00.000000Z","payload":%s}' % (
-        check.quote(partition), offset, offset, payload)).encode(), stamp)
+def line(partition, offset, timestamp, payload):
+    return corrupt.set_timestamp(('{"partition":%s,"offset":%d,"transactionId":"t-%d","ts":"1970-01-01T00:00:00.000000Z","payload":%s}' % (
+        check.quote(partition), offset, offset, payload)).encode(), timestamp)
 
 
 def make(root, layout):
@@ -41,16 +41,16 @@ def make(root, layout):
                 groups.append((check.part(o), [t for t, r in zip(lines, recs) if r[0] == p], o))
         objects = []
         for part, texts, o in groups:
-            data = damage.zstd(b"".join(text + b"\n" for text in texts))
+            data = corrupt.zstd(b"".join(text + b"\n" for text in texts))
             key = stem + part + ".jsonl.zst"
             objects.append({"key": key, "bytes": len(data), "records": len(texts), "sha256": hashlib.sha256(data).hexdigest(), **o})
-            damage.write(os.path.join(root, *key.split("/")), data)
+            corrupt.write(os.path.join(root, *key.split("/")), data)
         m = {"sink": "default", "tenant": TENANT, "queue": queue, "k": k, "tStart": start, "tEnd": end, "format": "jsonl",
              "compression": "zstd", "layout": layout, "objects": objects,
              "records": len(lines), "bytes": sum(o["bytes"] for o in objects), "partitions": len({r[0] for r in recs}),
              "minTs": min(r[3] for r in recs), "maxTs": max(r[3] for r in recs), "lost": [],
              "writer": "queen-s3/2.0.0 jsonl+zstd", "committedAt": "2026-06-21T01:00:00.000000Z"}
-        damage.write(os.path.join(root, "queen", "_queen", "tenant=" + TENANT, "queue=" + name, "windows", "%010d.json" % k),
+        corrupt.write(os.path.join(root, "queen", "_queen", "tenant=" + TENANT, "queue=" + name, "windows", "%010d.json" % k),
                      check.compact(m).encode())
 
 
@@ -64,7 +64,7 @@ def run(root):
 
 def main():
     bad = n = 0
-    for layout, kinds in (("merged", damage.KINDS), ("per-partition", damage.SPREAD)):
+    for layout, kinds in (("merged", corrupt.KINDS), ("per-partition", corrupt.SPREAD)):
         with tempfile.TemporaryDirectory() as top:
             good = os.path.join(top, "good")
             make(good, layout)
@@ -76,7 +76,7 @@ def main():
             for kind, hurt in kinds.items():
                 lake = os.path.join(top, kind)
                 shutil.copytree(good, lake)
-                hurt(damage.Lake(lake))
+                hurt(corrupt.Lake(lake))
                 code, out = run(lake)
                 first = out.split("\n")[0]
                 print("%-4s %-13s %-22s %s" % ("ok" if code else "FAIL", layout, kind, first[-140:]))
