@@ -82,8 +82,9 @@ race: ## run all packages under the race detector
 e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
 	cd test && $(GO) test -count=1 -timeout 60m -v ./e2e
 
-corruption: ## corrupt a data directory in many places and check that the broker detects it
-	QUEEN_TEST_CORRUPTIONS=40 $(GO) test -count=1 -timeout 20m -run '^TestCorruptionIsDetected$$' ./broker
+corruption: ## simulate bit flips and power loss in a data directory, with a new seed (SEED=n repeats one)
+	QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
+		$(GO) test -count=1 -timeout 20m -run 'CorruptionIsDetected|PowerLoss' ./broker
 
 compat: .venv/compat ## read every format with DuckDB, ClickHouse, Polars, pandas, pyarrow and parquet-go
 	cd test && $(GO) test -count=1 -timeout 20m -v ./compat

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +34,7 @@ import (
 // records.
 //
 // By default it makes defaultFlips flips per kind of file, with a fixed seed.
-// QUEEN_TEST_CORRUPTIONS sets another number and uses a random seed; see `make corruption`.
+// QUEEN_TEST_CORRUPTIONS sets another number; see `make corruption`.
 
 const (
 	defaultFlips      = 3
@@ -247,18 +248,15 @@ const (
 
 func TestCorruptionIsDetected(t *testing.T) {
 	flips := defaultFlips
-	seed := uint64(1)
 	if text := os.Getenv("QUEEN_TEST_CORRUPTIONS"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil {
 			t.Fatal(err)
 		}
 		flips = n
-		seed = uint64(time.Now().UnixNano())
 	}
 	flips = min(flips, rounds.Of(flips, 2))
-	t.Logf("seed %d", seed)
-	rng := rand.New(rand.NewPCG(seed, 7))
+	rng := rand.New(rand.NewPCG(testSeed(t), 7))
 	var table strings.Builder
 	fmt.Fprintf(&table, "\n%-32s %7s %12s %16s %16s\n",
 		"kind", "flips", "intact", "startup error", "read error")
@@ -477,4 +475,15 @@ func verifyDedup(ctx context.Context, b *Broker, want map[uint64]ackedPush) erro
 		return wrongDataf("a new record is at offset %d, want %d", r.Appends[0].Base, next["q1p1"])
 	}
 	return err
+}
+
+// testSeed returns QUEEN_TEST_SEED, by default 1. `make corruption` sets a new one for each run.
+func testSeed(t *testing.T) uint64 {
+	t.Helper()
+	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("QUEEN_TEST_SEED"), "1"), 10, 64)
+	if err != nil {
+		t.Fatalf("QUEEN_TEST_SEED: %v", err)
+	}
+	t.Logf("seed %d", seed)
+	return seed
 }

@@ -133,7 +133,7 @@ func memoryOptions(disk vfs.FS, wal *crashwal.FS, fatal func(error)) Options {
 
 func TestAcknowledgedPushesSurvivePowerLoss(t *testing.T) {
 	t.Parallel()
-	c := newCrashRecorder(1)
+	c := newCrashRecorder(testSeed(t))
 	b := startBroker(t, memoryOptions(errorfs.Wrap(c.disk, c), c.wal, func(err error) { t.Error("fatal:", err) }))
 	const callers, pushes = 4, 25
 	var group errgroup.Group

@@ -42,7 +42,7 @@ func pushAndRecord(ctx context.Context, b *Broker, c *crashRecorder, from, to in
 // be lost.
 func TestPowerLossDuringSnapshotLosesNothing(t *testing.T) {
 	t.Parallel()
-	c := newCrashRecorder(1)
+	c := newCrashRecorder(testSeed(t))
 	c.captureEveryWrite(false)
 	b := startBroker(t, memoryOptions(errorfs.Wrap(c.disk, c), c.wal, func(err error) { t.Error("fatal:", err) }))
 	for round := range 2 {
@@ -69,7 +69,7 @@ func TestPowerLossDuringRestoreLosesNothing(t *testing.T) {
 	for _, missing := range [][]string{{stateDir}, {segmentsDir}, {stateDir, segmentsDir}} {
 		t.Run(fmt.Sprint(missing), func(t *testing.T) {
 			t.Parallel()
-			c := newCrashRecorder(1)
+			c := newCrashRecorder(testSeed(t))
 			c.captureEveryWrite(false)
 			b := startBroker(t, memoryOptions(errorfs.Wrap(c.disk, c), c.wal, func(err error) {
 				t.Error("fatal:", err)
@@ -102,7 +102,7 @@ func TestPowerLossDuringRestoreLosesNothing(t *testing.T) {
 // A node fails to start if its segments and the end of its log are lost, so that snapshot and log
 // together cover less than the state had applied. Acknowledged pushes must not disappear silently.
 func TestRestoreNeverDropsAppliedEntries(t *testing.T) {
-	c := newCrashRecorder(1)
+	c := newCrashRecorder(testSeed(t))
 	c.captureEveryWrite(false)
 	b := startBroker(t, memoryOptions(c.disk, c.wal, func(err error) { t.Error("fatal:", err) }))
 	must(t, pushAndRecord(t.Context(), b, c, 0, 40))

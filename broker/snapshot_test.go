@@ -374,7 +374,7 @@ func TestSnapshotsBoundTheLog(t *testing.T) {
 
 // Without hard links, no snapshot is taken, the log is not truncated, and the node keeps running.
 func TestNodeRunsWithoutHardLinks(t *testing.T) {
-	c := newCrashRecorder(1)
+	c := newCrashRecorder(testSeed(t))
 	c.enabled = false
 	b := startBroker(t, memoryOptions(noLinkFS{FS: c.disk}, c.wal, func(err error) { t.Error("fatal:", err) }))
 	mustPush(t, b, "q", "p", 0, 5)

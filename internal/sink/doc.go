@@ -3,7 +3,7 @@
 //
 //	sink.go, drain.go    start and stop everything; supervisor.go restarts it after a panic
 //	runner.go            the loop of one queue: claim, recover, run the pipeline, retry (retry.go)
-//	ownership.go         the state machine of who owns a queue; placer.go balances queues over nodes
+//	ownership.go         who owns a queue, as a state machine; placer.go balances the nodes
 //	cursor.go            a queue's committed position and its open window
 //	output.go, memory.go how windows are written, and how much memory that takes
 //	scheduler/           runs many queues on few goroutines

@@ -96,7 +96,8 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 		return q.failAndRelease(ctx, err, failedDelay)
 	case errors.Is(err, record.ErrCorrupt):
 		delay := q.nextCorruptionDelay()
-		err = fmt.Errorf("%w: no corrupt data was uploaded; releasing the lease for a node with an intact copy; retrying in %v", err, delay)
+		err = fmt.Errorf("%w: no corrupt data was uploaded; "+
+			"releasing the lease for a node with an intact copy; retrying in %v", err, delay)
 		return q.failAndRelease(ctx, err, delay)
 	case errors.As(err, &commitErr):
 		return q.handleCommitError(ctx, err, commitErr, failures)

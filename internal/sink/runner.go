@@ -392,7 +392,7 @@ func (q *queueRunner) reportDrainedLocked() {
 	}
 }
 
-// The methods below are called by other goroutines, and never block.
+// The methods below are called by other goroutines.
 
 // wake tells the runner that there is work. It does not interrupt a retry delay.
 func (q *queueRunner) wake() {

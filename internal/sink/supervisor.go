@@ -93,7 +93,8 @@ func runSink(ctx context.Context, s *Sink) error {
 		return err
 	case <-time.After(crashStopTimeout):
 		close(s.stuck)
-		return fmt.Errorf("panicked (%w) and did not stop within %v; no data lost; restart this node and report this bug", s.lifecycle.crash, crashStopTimeout)
+		return fmt.Errorf("panicked (%w) and did not stop within %v; no data lost; "+
+			"restart this node and report this bug", s.lifecycle.crash, crashStopTimeout)
 	}
 }
 

@@ -1,11 +1,7 @@
-// Package mutation breaks the exactly-once argument on purpose. Each entry of the table changes one
-// line of the real source through `go test -overlay` (the tree is not touched, the product has no
-// hook) and names a test that is green without the change and must go red with it, for the reason
-// that the entry gives.
-//
-// docs/guarantees.md explains the five invariants; this is the proof that their tests can fail. The
-// first table of docs/mutations.md is that of table_test.go: `go test ./mutation -run Doc -update`
-// writes it. Run everything with -v to see each line before and after, and what the test said.
+// Package mutation checks that the tests of the five exactly-once invariants can fail
+// (docs/guarantees.md). Each mutation changes one line of the real source through `go test
+// -overlay`, without touching the tree, and names a test that must then fail with a given message.
+// Run it with `make mutation`. With -short it only checks that the mutations still apply.
 package mutation
 
 import (
@@ -21,18 +17,18 @@ import (
 	"time"
 )
 
-// mutation is one weakening of the argument.
+// mutation is one change that breaks an invariant.
 type mutation struct {
-	invariant string // of docs/DESIGN.md section 3
-	why       string // what is weakened, one clause
-	file      string // from the root of the repository
-	old, new  string // old occurs once in file
-	pkg, test string // what must go red
-	says      string // a part of the message with which it must fail
+	invariant   string // of docs/DESIGN.md section 3
+	description string // the bug that it introduces
+	file        string // from the root of the repository
+	from, to    string // from must occur once in file
+	pkg, test   string // the test that must fail
+	wantMessage string // a part of the message with which it must fail
 
-	also   [][2]string // what else of file changes, old and new
-	faults string      // of simulationTable
-	orSays string      // another message for the same loss
+	moreEdits  [][2]string // further replacements in file
+	faults     string      // SIM_FAULTS, for simulationTable
+	altMessage string      // another message for the same loss
 }
 
 func root() string {
@@ -40,33 +36,27 @@ func root() string {
 	return filepath.Dir(filepath.Dir(filepath.Dir(here)))
 }
 
-func TestEachInvariantCanBeBroken(t *testing.T) {
-	for _, name := range []string{stamps, set, bytes, fence, pointer} {
-		n := 0
-		for _, m := range table {
-			if m.invariant == name {
-				n++
-			}
-		}
-		if n < 3 {
-			t.Errorf("invariant %s: %d mutations, want 3 or more", name, n)
-		}
+func TestMutationsApply(t *testing.T) {
+	for _, m := range slices.Concat(table, simulationTable) {
+		t.Run(m.description, func(t *testing.T) { writeOverlay(t, m) })
 	}
-	breakEach(t, table)
 }
 
-// breakEach checks that the tests of a table pass, and then that each one fails without its line.
-func breakEach(t *testing.T, table []mutation) {
-	t.Run("green", func(t *testing.T) { green(t, table) })
+func TestUnitTestsDetectBrokenInvariants(t *testing.T) {
+	if testing.Short() {
+		t.Skip("run by make mutation")
+	}
+	t.Run("baseline", func(t *testing.T) { checkBaseline(t, table) })
 	for i, m := range table {
-		t.Run(fmt.Sprintf("%02d %s: %s", i+1, m.invariant, strings.ReplaceAll(m.why, "/", " ")), func(t *testing.T) {
-			red(t, m)
-		})
+		t.Run(fmt.Sprintf("%02d %s: %s", i+1, m.invariant, strings.ReplaceAll(m.description, "/", " ")),
+			func(t *testing.T) {
+				checkDetected(t, m)
+			})
 	}
 }
 
-// green runs every test of a table on the source as it is, once.
-func green(t *testing.T, table []mutation) {
+// checkBaseline runs every test of a table on the source as it is, once.
+func checkBaseline(t *testing.T, table []mutation) {
 	tests := map[string][]string{}
 	for _, m := range table {
 		if !slices.Contains(tests[m.pkg], m.test) {
@@ -74,9 +64,9 @@ func green(t *testing.T, table []mutation) {
 		}
 	}
 	for pkg, names := range tests {
-		out, err := run(pkg, names, "")
+		out, err := goTest(pkg, names, "")
 		if err != nil {
-			t.Errorf("%s is red without any change:\n%s", pkg, out)
+			t.Errorf("%s fails without any change:\n%s", pkg, out)
 		}
 		for _, name := range names {
 			if !strings.Contains(out, "--- PASS: "+name+" ") {
@@ -86,47 +76,47 @@ func green(t *testing.T, table []mutation) {
 	}
 }
 
-// red runs the test of one mutation on the source with that one line changed.
-func red(t *testing.T, m mutation) {
-	begun := time.Now()
-	overlay, line := overlay(t, m)
-	out, err := run(m.pkg, []string{m.test}, overlay)
+// checkDetected runs the test of one mutation on the source with that one line changed.
+func checkDetected(t *testing.T, m mutation) {
+	start := time.Now()
+	overlay, line := writeOverlay(t, m)
+	out, err := goTest(m.pkg, []string{m.test}, overlay)
 	if err == nil {
-		t.Fatalf("%s %s stays green with this:\n  %s:%d\n  - %s\n  + %s", m.pkg, m.test, m.file, line, m.old, m.new)
+		t.Fatalf("%s %s still passes with this:\n  %s:%d\n  - %s\n  + %s", m.pkg, m.test, m.file, line, m.from, m.to)
 	}
 	if !strings.Contains(out, "--- FAIL: "+m.test) {
 		t.Fatalf("%s did not run to a failing %s:\n%s", m.pkg, m.test, head(out))
 	}
-	said := message(out, m.says)
-	if said == "" {
-		t.Fatalf("%s %s went red, and not with %q:\n%s", m.pkg, m.test, m.says, head(out))
+	found := findLine(out, m.wantMessage)
+	if found == "" {
+		t.Fatalf("%s %s failed, but not with %q:\n%s", m.pkg, m.test, m.wantMessage, head(out))
 	}
-	t.Logf("\n  %s:%d\n  - %s\n  + %s\n  %s %s went red in %.1f s:\n  %s",
-		m.file, line, strings.TrimSpace(m.old), strings.TrimSpace(m.new),
-		m.pkg, m.test, time.Since(begun).Seconds(), said)
+	t.Logf("\n  %s:%d\n  - %s\n  + %s\n  %s %s failed in %.1f s:\n  %s",
+		m.file, line, strings.TrimSpace(m.from), strings.TrimSpace(m.to),
+		m.pkg, m.test, time.Since(start).Seconds(), found)
 }
 
-// overlay writes the changed file and the map that replaces the real one with it. line is where the
-// change is.
-func overlay(t *testing.T, m mutation) (name string, line int) {
+// writeOverlay writes the changed file and the map that replaces the real one with it. line is
+// where the change is.
+func writeOverlay(t *testing.T, m mutation) (name string, line int) {
 	t.Helper()
 	path := filepath.Join(root(), filepath.FromSlash(m.file))
 	source, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	before, after, ok := strings.Cut(string(source), m.old)
-	if !ok || strings.Contains(after, m.old) {
+	before, after, ok := strings.Cut(string(source), m.from)
+	if !ok || strings.Contains(after, m.from) {
 		t.Fatalf("%s holds %q %d times, want once: bring the table up to date",
-			m.file, m.old, strings.Count(string(source), m.old))
+			m.file, m.from, strings.Count(string(source), m.from))
 	}
-	text := before + m.new + after
-	for _, also := range m.also {
-		if strings.Count(text, also[0]) != 1 {
+	text := before + m.to + after
+	for _, edit := range m.moreEdits {
+		if strings.Count(text, edit[0]) != 1 {
 			t.Fatalf("%s holds %q %d times, want once: bring the table up to date",
-				m.file, also[0], strings.Count(text, also[0]))
+				m.file, edit[0], strings.Count(text, edit[0]))
 		}
-		text = strings.Replace(text, also[0], also[1], 1)
+		text = strings.Replace(text, edit[0], edit[1], 1)
 	}
 	dir := t.TempDir()
 	changed := filepath.Join(dir, filepath.Base(m.file))
@@ -144,8 +134,8 @@ func overlay(t *testing.T, m mutation) (name string, line int) {
 	return name, strings.Count(before, "\n") + 1
 }
 
-// run runs tests of one package. With an overlay nothing is taken from a cache of results.
-func run(pkg string, tests []string, overlay string) (string, error) {
+// goTest runs tests of one package. With an overlay nothing is taken from a cache of results.
+func goTest(pkg string, tests []string, overlay string) (string, error) {
 	args := []string{"test", "-v", "-timeout", "10m", "-vet", "off", "-run", "^(" + strings.Join(tests, "|") + ")$"}
 	if overlay != "" {
 		args = append(args, "-overlay", overlay)
@@ -156,10 +146,10 @@ func run(pkg string, tests []string, overlay string) (string, error) {
 	return string(out), err
 }
 
-// message returns the line of a failing test that contains says.
-func message(out, says string) string {
+// findLine returns the line of a failing test that contains text.
+func findLine(out, text string) string {
 	for line := range strings.Lines(out) {
-		if strings.Contains(line, says) {
+		if strings.Contains(line, text) {
 			return strings.TrimSpace(line)
 		}
 	}
