@@ -109,7 +109,7 @@ func asRoofline(ctx context.Context, f *flag.FlagSet, args []string) error {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	s.Client = upload.ClientOptions{
+	s.Client = upload.Options{
 		Endpoint:  *endpoint,
 		Region:    "us-east-1",
 		Bucket:    "discard",

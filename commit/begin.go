@@ -13,9 +13,9 @@ import (
 
 // Crash points of this package (contract S15).
 const (
-	AfterIntent  = "after_intent"
-	BeforeCommit = "before_commit"
-	AfterCommit  = "after_commit"
+	PointAfterIntent  = "after_intent"
+	PointBeforeCommit = "before_commit"
+	PointAfterCommit  = "after_commit"
 )
 
 // OutputSpec are the values that shape the bytes and keys of the windows that this process begins;
@@ -30,18 +30,18 @@ type OutputSpec struct {
 
 // UploadFinder looks for a window that an earlier life uploaded completely.
 type UploadFinder interface {
-	// Finished returns the upload that fits the intent, or false when the bucket holds none. A look
+	// FindUpload returns the upload that fits the intent, or false when the bucket holds none. A look
 	// that failed is an error.
-	Finished(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error)
+	FindUpload(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error)
 }
 
-// Turns lets one window at a time through Begin to Finish.
-type Turns chan struct{}
+// WindowLock lets one window at a time through Begin to Finish.
+type WindowLock chan struct{}
 
-// NewTurns returns the turns of one pass.
-func NewTurns() Turns { return make(Turns, 1) }
+// NewWindowLock returns the turns of one pass.
+func NewWindowLock() WindowLock { return make(WindowLock, 1) }
 
-func (t Turns) take(ctx context.Context) error {
+func (t WindowLock) lock(ctx context.Context) error {
 	select {
 	case t <- struct{}{}:
 		return nil
@@ -50,136 +50,136 @@ func (t Turns) take(ctx context.Context) error {
 	}
 }
 
-func (t Turns) give() { <-t }
+func (t WindowLock) unlock() { <-t }
 
 // Options is what Begin and Finish of one pass need besides the ledger.
 type Options struct {
-	Ledger *Ledger
-	Turns  Turns
-	Pins   OutputSpec
+	Ledger     *Ledger
+	WindowLock WindowLock
+	Output     OutputSpec
 	// how long a request of the old owner may still be in flight; a window waits for it before
 	// another encoder redoes it
-	Latency  time.Duration
-	Finisher UploadFinder
-	// Known reports whether this binary can write the intent: as it is, with another encoder (then
+	MaxRequestDuration time.Duration
+	Uploads            UploadFinder
+	// ResolveIntent reports whether this binary can write the intent: as it is, with another encoder (then
 	// repinned differs), or not at all (then err is a whole sentence).
-	Known func(in sinkapi.Intent) (repinned sinkapi.Intent, err error)
-	Crash func(point string)
-	// Check is called right before the intent of a new window is written, and returns the queue as
+	ResolveIntent func(in sinkapi.Intent) (repinned sinkapi.Intent, err error)
+	Crash         func(point string)
+	// BeforeIntent is called right before the intent of a new window is written, and returns the queue as
 	// it is by then. Its error ends the pass, and nothing is written. nil = the queue is taken as
 	// it was when adopted.
-	Check func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error)
-	// After is called when a window is committed, while its turn and its slot are still held. nil
+	BeforeIntent func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error)
+	// AfterCommit is called when a window is committed, while its turn and its slot are still held. nil
 	// does nothing.
-	After func(ctx context.Context, c Committed)
-	// Slot is the memory to write one window. All of it is taken before the intent (no
+	AfterCommit func(ctx context.Context, c CommittedWindow)
+	// Memory is the memory to write one window. All of it is taken before the intent (no
 	// hold-and-wait), and Finish gives it back.
-	Slot Slot
+	Memory Reservation
 }
 
-// Slot is one window's share of the node's memory: Take waits for all that the window needs. Give
+// Reservation is one window's share of the node's memory: Take waits for all that the window needs. Give
 // is safe without Take, and twice.
-type Slot interface {
-	Take(ctx context.Context, w stages.Window) error
-	Give()
+type Reservation interface {
+	Acquire(ctx context.Context, w stages.Window) error
+	Release()
 }
 
 // IntentStage fixes a window: it writes the intent (or finds it, in a redo). When this node has
 // applied the intent, IntentStage lists the window from a view in which that intent is the open
 // one.
 type IntentStage struct {
-	o Options
-	g *Ledger
+	opts   Options
+	ledger *Ledger
 }
 
 var _ stages.Stage[stages.Window, *stages.Job] = (*IntentStage)(nil)
 
-// NewBegin returns the stage.
-func NewBegin(o Options) *IntentStage { return &IntentStage{o: o, g: o.Ledger} }
+// NewIntentStage returns the stage.
+func NewIntentStage(opts Options) *IntentStage { return &IntentStage{opts: opts, ledger: opts.Ledger} }
 
 // Do waits for the queue's turn and emits one job for a window. The turn is given back by Finish.
-func (b *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages.Job) error) error {
-	if err := b.o.Turns.take(ctx); err != nil {
+func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages.Job) error) error {
+	if err := s.opts.WindowLock.lock(ctx); err != nil {
 		return err
 	}
-	if err := b.o.Slot.Take(ctx, w); err != nil {
+	if err := s.opts.Memory.Acquire(ctx, w); err != nil {
 		return err
 	}
-	job := &stages.Job{Queue: b.g.queue, Redo: w.Reason == stages.Redo}
+	job := &stages.Job{Queue: s.ledger.queue, Redo: w.Reason == stages.Redo}
 	var err error
 	if job.Redo {
-		err = b.redo(ctx, w, job)
+		err = s.redoWindow(ctx, w, job)
 	} else {
-		err = b.first(ctx, w, job)
+		err = s.startWindow(ctx, w, job)
 	}
 	if err == nil && job.Finished == nil {
-		err = b.list(ctx, job)
+		err = s.listWindow(ctx, job)
 	}
 	if err != nil {
-		return fmt.Errorf("begin window %d of %s: %w", w.K, b.g.queue.Name, err)
+		return fmt.Errorf("begin window %d of %s: %w", w.K, s.ledger.queue.Name, err)
 	}
 	return emit(job)
 }
 
 // Drain has nothing left to emit.
-func (b *IntentStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
+func (s *IntentStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
 
-func (b *IntentStage) first(ctx context.Context, w stages.Window, job *stages.Job) error {
-	if b.g.open != nil || w.K != b.g.k+1 {
-		return errData("window %d does not follow the pointer at %d", w.K, b.g.k)
+func (s *IntentStage) startWindow(ctx context.Context, w stages.Window, job *stages.Job) error {
+	if s.ledger.open != nil || w.K != s.ledger.k+1 {
+		return corruptError("window %d does not follow the pointer at %d", w.K, s.ledger.k)
 	}
-	p := b.o.Pins
+	spec := s.opts.Output
 	job.Intent = sinkapi.Intent{
 		K:           w.K,
 		Start:       w.KeyStart,
 		End:         w.End,
-		At:          record.MicrosOf(b.g.store().Now()).ISO(),
-		Format:      p.Format,
-		Compression: p.Compression,
-		Level:       p.Level,
-		Layout:      p.Layout,
-		Align:       p.Align,
-		Prefix:      p.Prefix,
-		Bucket:      p.Bucket,
-		Endpoint:    p.Endpoint,
-		Writer:      p.Writer,
-		Encoder:     p.Encoder,
+		At:          record.MicrosOf(s.ledger.store().Now()).ISO(),
+		Format:      spec.Format,
+		Compression: spec.Compression,
+		Level:       spec.Level,
+		Layout:      spec.Layout,
+		Align:       spec.Align,
+		Prefix:      spec.Prefix,
+		Bucket:      spec.Bucket,
+		Endpoint:    spec.Endpoint,
+		Writer:      spec.Writer,
+		Encoder:     spec.Encoder,
 	}
 	if w.Start != record.Beginning {
 		job.Intent.From = &w.Start
 	}
-	queue := b.g.queue
-	if b.o.Check != nil {
+	queue := s.ledger.queue
+	if s.opts.BeforeIntent != nil {
 		var err error
-		if queue, err = b.o.Check(ctx, w); err != nil {
+		if queue, err = s.opts.BeforeIntent(ctx, w); err != nil {
 			return err
 		}
 	}
 	job.Intent.Key = queue.Key
-	if err := b.intent(ctx, job.Intent); err != nil {
+	if err := s.writeIntent(ctx, job.Intent); err != nil {
 		return err
 	}
-	b.o.Crash(AfterIntent)
+	s.opts.Crash(PointAfterIntent)
 	return nil
 }
 
-// redo continues with the open intent as it was written, whatever the present settings say.
-func (b *IntentStage) redo(ctx context.Context, w stages.Window, job *stages.Job) error {
-	if b.g.open == nil || b.g.open.K != w.K {
-		return errData("window %d is to be redone and its intent is not open", w.K)
+// redoWindow continues with the open intent as it was written, whatever the present settings say.
+func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stages.Job) error {
+	if s.ledger.open == nil || s.ledger.open.K != w.K {
+		return corruptError("window %d is to be redone and its intent is not open", w.K)
 	}
-	job.Intent = *b.g.open
-	repinned, err := b.known(job.Intent)
+	job.Intent = *s.ledger.open
+	repinned, err := s.resolveIntent(job.Intent)
 	if err != nil {
-		return errFatal("window %d was begun with values this binary does not know: %w", w.K, err)
+		return fatalError("window %d was begun with values this binary does not know: %w", w.K, err)
 	}
-	if safe := b.g.store().Log.SafeTime(); job.Intent.End > safe {
+	if safe := s.ledger.store().Log.SafeTime(); job.Intent.End > safe {
 		// Such a window may still get new records, so two listings of it may differ (contract S5).
-		return errFatal("the row %s ends window %d at %s and the log's safe time is %s: no sink wrote that; "+
+		return fatalError("the row %s ends window %d at %s and the log's safe time is %s: no sink wrote that; "+
 			"restore the row or delete it",
-			b.g.key(intent), w.K, job.Intent.End.ISO(), safe.ISO())
+			s.ledger.key(intentEntry), w.K, job.Intent.End.ISO(), safe.ISO())
 	}
-	up, ok, err := b.o.Finisher.Finished(ctx, job)
+	up, ok, err := s.opts.Uploads.FindUpload(ctx, job)
 	if err != nil {
 		return err
 	}
@@ -190,24 +190,24 @@ func (b *IntentStage) redo(ctx context.Context, w stages.Window, job *stages.Job
 	if repinned != job.Intent {
 		// This encoder puts different bytes under the same keys. So record that first, and let the
 		// old owner's requests that are still in flight land before ours.
-		repinned.NotBefore = b.g.store().Log.SafeTime().Add(b.o.Latency)
+		repinned.NotBefore = s.ledger.store().Log.SafeTime().Add(s.opts.MaxRequestDuration)
 		job.Intent = repinned
-		if err := b.intent(ctx, repinned); err != nil {
+		if err := s.writeIntent(ctx, repinned); err != nil {
 			return err
 		}
 	}
-	return b.await(ctx, w, job.Intent.NotBefore)
+	return s.waitNotBefore(ctx, w, job.Intent.NotBefore)
 }
 
-// known calls Known, unless the intent has something that no binary may accept (contract B1).
-func (b *IntentStage) known(in sinkapi.Intent) (sinkapi.Intent, error) {
+// resolveIntent calls Known, unless the intent has something that no binary may accept (contract B1).
+func (s *IntentStage) resolveIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if in.Unknown != "" {
 		return in, errors.New(in.Unknown)
 	}
-	return b.o.Known(in)
+	return s.opts.ResolveIntent(in)
 }
 
-// await waits until the safe time has reached t; before that, a request of the old owner may still
+// waitNotBefore waits until the safe time has reached t; before that, a request of the old owner may still
 // be in flight. t is on the log clock: if this process ends, the next one waits for the rest, and a
 // drain does not shorten the wait. The safe time from which t was computed is not older than our
 // claim of the queue, because the rows of this pass were read through the log after the claim, and
@@ -216,49 +216,49 @@ func (b *IntentStage) known(in sinkapi.Intent) (sinkapi.Intent, error) {
 // own clock.
 //
 // The slot is given back during the wait, since nothing is written.
-func (b *IntentStage) await(ctx context.Context, w stages.Window, t record.Micros) error {
-	store := b.g.store()
-	quiet := b.g.quietFor(t)
+func (s *IntentStage) waitNotBefore(ctx context.Context, w stages.Window, t record.Micros) error {
+	store := s.ledger.store()
+	localDeadline := s.ledger.localNotBefore(t)
 	for waited := false; ; waited = true {
-		left := max(t.Sub(store.Log.SafeTime()), quiet.Sub(store.Now()))
-		if left <= 0 && waited {
-			return b.o.Slot.Take(ctx, w)
+		remaining := max(t.Sub(store.Log.SafeTime()), localDeadline.Sub(store.Now()))
+		if remaining <= 0 && waited {
+			return s.opts.Memory.Acquire(ctx, w)
 		}
-		if left <= 0 {
+		if remaining <= 0 {
 			return nil
 		}
 		if !waited {
-			b.o.Slot.Give()
+			s.opts.Memory.Release()
 		}
-		if err := b.g.lease.Check(); err != nil {
+		if err := s.ledger.lease.Check(); err != nil {
 			return err
 		}
-		if err := pause(ctx, min(left, time.Second)); err != nil {
+		if err := pause(ctx, min(remaining, time.Second)); err != nil {
 			return err
 		}
 	}
 }
 
-func (b *IntentStage) intent(ctx context.Context, in sinkapi.Intent) error {
+func (s *IntentStage) writeIntent(ctx context.Context, in sinkapi.Intent) error {
 	value, err := sinkapi.MarshalEntry(in)
 	if err != nil {
 		return err
 	}
-	if _, err := b.g.write(ctx, "intent", intent, value); err != nil {
+	if _, err := s.ledger.write(ctx, "intent", intentEntry, value); err != nil {
 		return err
 	}
-	b.g.open = &in
+	s.ledger.open = &in
 	return nil
 }
 
-// list waits until this node has applied the intent, and lists the window.
-func (b *IntentStage) list(ctx context.Context, job *stages.Job) error {
+// listWindow waits until this node has applied the intent, and lists the window.
+func (s *IntentStage) listWindow(ctx context.Context, job *stages.Job) error {
 	wait := time.Millisecond
 	for {
-		l, err := b.g.store().Log.Listing(ctx, b.g.queue.ID, b.g.store().Sink, job.Intent.K)
+		l, err := s.ledger.store().Log.Listing(ctx, s.ledger.queue.ID, s.ledger.store().Sink, job.Intent.K)
 		if err == nil {
 			if l.K != job.Intent.K || l.End != job.Intent.End {
-				return errData("the log lists window %d up to %d, the intent says %d up to %d",
+				return corruptError("the log lists window %d up to %d, the intent says %d up to %d",
 					l.K, l.End, job.Intent.K, job.Intent.End)
 			}
 			job.Listing = l
@@ -269,7 +269,7 @@ func (b *IntentStage) list(ctx context.Context, job *stages.Job) error {
 		}
 		// Another owner may have committed the window meanwhile; then the intent never opens here
 		// and the lease says why.
-		if err := b.g.lease.Check(); err != nil {
+		if err := s.ledger.lease.Check(); err != nil {
 			return err
 		}
 		if err := pause(ctx, wait); err != nil {

@@ -18,9 +18,9 @@ const (
 	// Fatal: only a person, or a node with another binary or setting, can help. The text is a whole
 	// sentence.
 	Fatal
-	// Data: what this node reads from its own log does not fit together; another node may have a
+	// Corrupt: what this node reads from its own log does not fit together; another node may have a
 	// good copy.
-	Data
+	Corrupt
 )
 
 // String returns the kind's name as used in logs.
@@ -30,11 +30,11 @@ func (k Kind) String() string {
 
 // Error is an error with its kind.
 type Error struct {
-	Kind   Kind
-	Wait   time.Duration // Retry: how long; negative = the caller's own back-off
-	Holder string        // Fenced: who holds the queue now
-	Twin   bool          // Fenced: the holder carries this node's own name in another incarnation
-	Err    error
+	Kind         Kind
+	Delay        time.Duration // Retry: how long; negative = the caller's own back-off
+	Holder       string        // Fenced: who holds the queue now
+	SameInstance bool          // Fenced: the holder carries this node's own name in another incarnation
+	Err          error
 }
 
 func (e *Error) Error() string { return e.Err.Error() }
@@ -49,26 +49,26 @@ func KindOf(err error) Kind {
 	return Retry
 }
 
-// errMoved ends a pass whose rows have changed since it last saw them: the next one starts from the
+// staleError ends a pass whose rows have changed since it last saw them: the next one starts from the
 // rows at once.
-func errMoved(format string, args ...any) error {
+func staleError(format string, args ...any) error {
 	return &Error{Kind: Retry, Err: fmt.Errorf(format, args...)}
 }
 
-// errAgain ends one attempt; the caller backs off by its own rule.
-func errAgain(format string, args ...any) error {
-	return &Error{Kind: Retry, Wait: -1, Err: fmt.Errorf(format, args...)}
+// transientError ends one attempt; the caller backs off by its own rule.
+func transientError(format string, args ...any) error {
+	return &Error{Kind: Retry, Delay: -1, Err: fmt.Errorf(format, args...)}
 }
 
-func errFatal(format string, args ...any) error {
+func fatalError(format string, args ...any) error {
 	return &Error{Kind: Fatal, Err: fmt.Errorf(format, args...)}
 }
 
-func errData(format string, args ...any) error {
-	return &Error{Kind: Data, Err: fmt.Errorf(format, args...)}
+func corruptError(format string, args ...any) error {
+	return &Error{Kind: Corrupt, Err: fmt.Errorf(format, args...)}
 }
 
-func errFenced(key string, doc leaseDoc, twin bool) error {
-	return &Error{Kind: Fenced, Holder: doc.Instance, Twin: twin,
+func fencedError(key string, doc leaseValue, sameInstance bool) error {
+	return &Error{Kind: Fenced, Holder: doc.Instance, SameInstance: sameInstance,
 		Err: fmt.Errorf("lease %s: held by %s", key, doc.Instance)}
 }

@@ -15,20 +15,20 @@ func FuzzLease(f *testing.F) {
 	f.Add([]byte(`{"instance":7}`))
 	f.Add([]byte(` {"instance":"a\u0000\ud800","sinceMs":-1,"more":[]} `))
 	f.Add([]byte(nil))
-	f.Fuzz(func(t *testing.T, row []byte) {
-		doc := parseLease(row)
+	f.Fuzz(func(t *testing.T, value []byte) {
+		doc := parseLease(value)
 		if doc.Instance == "" {
-			t.Fatalf("%q is held by nobody", row)
+			t.Fatalf("%q is held by nobody", value)
 		}
 		text, err := sinkapi.MarshalEntry(doc)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if again := parseLease(text); again != doc {
-			t.Fatalf("%q is read as %+v, and then as %+v", row, doc, again)
+			t.Fatalf("%q is read as %+v, and then as %+v", value, doc, again)
 		}
-		if json.Valid(row) && !sameJSON(row, row) || !sameJSON(text, append([]byte(" "), text...)) {
-			t.Fatalf("%q is not what it is", row)
+		if json.Valid(value) && !sameJSON(value, value) || !sameJSON(text, append([]byte(" "), text...)) {
+			t.Fatalf("%q is not what it is", value)
 		}
 	})
 }

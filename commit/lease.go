@@ -30,16 +30,16 @@ type Lease struct {
 	store       *Store
 	keys        Keys
 	incarnation string // 16 hex digits, new for each handle
-	turn        chan struct{}
+	writeLock   chan struct{}
 
-	mu       sync.Mutex
-	version  uint64
-	sinceMs  int64
-	held     bool
-	lost     error
-	deadline time.Time
-	unclear  time.Time // when the earliest write without a clear answer was sent; zero = none
-	claimed  bool      // a claim was sent since the last release: the row may be ours, whatever the answer was
+	mu               sync.Mutex
+	version          uint64
+	sinceMs          int64
+	held             bool
+	conflict         error
+	deadline         time.Time
+	unconfirmedSince time.Time // when the earliest write without a clear answer was sent; zero = none
+	claimed          bool      // a claim was sent since the last release: the row may be ours, whatever the answer was
 }
 
 // Store is what all leases and ledgers of a sink share: where its rows are, and who writes them.
@@ -52,29 +52,29 @@ type Store struct {
 	TTL      time.Duration // of a lease; whole seconds are counted, at least one
 	Backoff  Backoff       // of writes that are tried again
 	// how long retention of every kind waits for this sink past a record's deadline (contract S10)
-	Wait record.Micros
+	RetentionWait record.Micros
 }
 
 // NewLease returns a handle that holds nothing yet. incarnation is 16 hex digits, new for each
 // handle.
 func NewLease(store *Store, keys Keys, incarnation string) *Lease {
-	return &Lease{store: store, keys: keys, incarnation: incarnation, turn: make(chan struct{}, 1)}
+	return &Lease{store: store, keys: keys, incarnation: incarnation, writeLock: make(chan struct{}, 1)}
 }
 
 func (l *Lease) key() string { return l.keys.Lease() }
 
-func (l *Lease) ttl() time.Duration { return WholeTTL(l.store.TTL) }
+func (l *Lease) ttl() time.Duration { return RoundTTL(l.store.TTL) }
 
-// WholeTTL returns the TTL that the store is given for a configured one.
-func WholeTTL(d time.Duration) time.Duration {
+// RoundTTL returns the TTL that the store is given for a configured one.
+func RoundTTL(d time.Duration) time.Duration {
 	return max(time.Second, d.Truncate(time.Second))
 }
 
 // Claim is the answer to Acquire.
 type Claim struct {
-	Held   bool   // the queue is ours
-	Holder string // else: whose it is
-	Twin   bool   // the holder carries our own name in another incarnation
+	Held         bool   // the queue is ours
+	Holder       string // else: whose it is
+	SameInstance bool   // the holder carries our own name in another incarnation
 }
 
 // Acquire reads the row and takes it if it is free or ours. With atStart, it also takes over the
@@ -90,64 +90,64 @@ func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 	var err error
 	for range 3 {
 		var c Claim
-		if c, err = l.look(ctx, atStart); err == nil || !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
+		if c, err = l.tryAcquire(ctx, atStart); err == nil || !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 			return c, err
 		}
 	}
 	return Claim{}, err
 }
 
-func (l *Lease) look(ctx context.Context, atStart bool) (Claim, error) {
-	results, lost, err := l.store.KV.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: l.key()}})
-	if err != nil || lost != nil || len(results) != 1 {
-		return Claim{}, errAgain("look at lease %s: %w", l.key(), cause(err))
+func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
+	results, conflict, err := l.store.KV.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: l.key()}})
+	if err != nil || conflict != nil || len(results) != 1 {
+		return Claim{}, transientError("look at lease %s: %w", l.key(), batchError(err))
 	}
 	op := sinkapi.Op{Kind: sinkapi.OpPutIfAbsent, Key: l.key(), TTL: l.ttl()}
 	since := l.store.Now().UnixMilli()
 	if results[0].Found {
-		row := results[0].Entry
-		doc := parseLease(row.Value)
-		twin := doc.Instance == l.store.Instance && doc.Incarnation != l.incarnation
-		if doc.Instance != l.store.Instance || twin && !atStart {
-			l.found(row) // whatever the handle believed: it is not ours
-			return Claim{Holder: doc.Instance, Twin: twin}, nil
+		entry := results[0].Entry
+		doc := parseLease(entry.Value)
+		sameInstance := doc.Instance == l.store.Instance && doc.Incarnation != l.incarnation
+		if doc.Instance != l.store.Instance || sameInstance && !atStart {
+			l.observe(entry) // whatever the handle believed: it is not ours
+			return Claim{Holder: doc.Instance, SameInstance: sameInstance}, nil
 		}
-		if !twin {
+		if !sameInstance {
 			since = doc.SinceMs
 		}
 		op.Kind = sinkapi.OpPut
-		op.Expect = &row.Version
+		op.Expect = &entry.Version
 	}
-	if op.Value, err = l.document(since); err != nil {
+	if op.Value, err = l.marshal(since); err != nil {
 		return Claim{}, err
 	}
 	l.mu.Lock()
 	l.claimed = true
 	l.mu.Unlock()
 	sent := l.store.Now()
-	results, lost, err = l.store.KV.Batch(ctx, []sinkapi.Op{op})
+	results, conflict, err = l.store.KV.Batch(ctx, []sinkapi.Op{op})
 	switch {
 	case errors.Is(err, sinkapi.ErrOutcomeUnknown):
 		return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), err)
-	case err != nil || lost != nil || len(results) != 1:
-		return Claim{}, errAgain("claim lease %s: %w", l.key(), cause(err))
+	case err != nil || conflict != nil || len(results) != 1:
+		return Claim{}, transientError("claim lease %s: %w", l.key(), batchError(err))
 	case !results[0].Applied:
 		doc := parseLease(results[0].Entry.Value)
 		if results[0].Entry.Version == 0 || doc.Incarnation == l.incarnation {
 			// it ran out, or our own late write won: look again
 			return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), sinkapi.ErrOutcomeUnknown)
 		}
-		l.found(results[0].Entry) // the handle may have held the row until now
+		l.observe(results[0].Entry) // the handle may have held the row until now
 
 		// Losing the race is an answer, not an error.
-		return Claim{Holder: doc.Instance, Twin: doc.Instance == l.store.Instance}, nil
+		return Claim{Holder: doc.Instance, SameInstance: doc.Instance == l.store.Instance}, nil
 	}
 	l.mu.Lock()
 	l.sinceMs = since
 	l.held = true
-	l.lost = nil
+	l.conflict = nil
 	l.mu.Unlock()
-	l.wrote(results[0].Entry.Version, sent)
+	l.recordWrite(results[0].Entry.Version, sent)
 	return Claim{Held: true}, nil
 }
 
@@ -158,12 +158,12 @@ func (l *Lease) Check() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case l.lost != nil:
-		return l.lost
+	case l.conflict != nil:
+		return l.conflict
 	case !l.held:
-		return errMoved("lease %s: not held", l.key())
+		return staleError("lease %s: not held", l.key())
 	case !l.store.Now().Before(l.deadline):
-		return errMoved("lease %s: not refreshed for its time to live", l.key())
+		return staleError("lease %s: not refreshed for its time to live", l.key())
 	}
 	return nil
 }
@@ -172,7 +172,7 @@ func (l *Lease) Check() error {
 func (l *Lease) Held() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.held && l.lost == nil
+	return l.held && l.conflict == nil
 }
 
 // Deadline is when Check begins to fail unless the row is written again before.
@@ -186,7 +186,7 @@ func (l *Lease) Deadline() time.Time {
 func (l *Lease) Lost() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.lost
+	return l.conflict
 }
 
 // fence is operation 0 of every batch: the lease row, rewritten at the version this handle knows.
@@ -196,7 +196,7 @@ func (l *Lease) fence() (sinkapi.Op, error) {
 	version := l.version
 	since := l.sinceMs
 	l.mu.Unlock()
-	value, err := l.document(since)
+	value, err := l.marshal(since)
 	return sinkapi.Op{
 		Kind:     sinkapi.OpPut,
 		Key:      l.key(),
@@ -207,13 +207,13 @@ func (l *Lease) fence() (sinkapi.Op, error) {
 	}, err
 }
 
-func (l *Lease) document(since int64) ([]byte, error) {
-	return sinkapi.MarshalEntry(leaseDoc{Instance: l.store.Instance, Incarnation: l.incarnation, SinceMs: since})
+func (l *Lease) marshal(since int64) ([]byte, error) {
+	return sinkapi.MarshalEntry(leaseValue{Instance: l.store.Instance, Incarnation: l.incarnation, SinceMs: since})
 }
 
 func (l *Lease) lock(ctx context.Context) error {
 	select {
-	case l.turn <- struct{}{}:
+	case l.writeLock <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -222,58 +222,58 @@ func (l *Lease) lock(ctx context.Context) error {
 
 func (l *Lease) tryLock() bool {
 	select {
-	case l.turn <- struct{}{}:
+	case l.writeLock <- struct{}{}:
 		return true
 	default:
 		return false
 	}
 }
 
-func (l *Lease) unlock() { <-l.turn }
+func (l *Lease) unlock() { <-l.writeLock }
 
-// wrote notes a write that succeeded.
-func (l *Lease) wrote(version uint64, sent time.Time) {
+// recordWrite notes a write that succeeded.
+func (l *Lease) recordWrite(version uint64, sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.version = version
-	l.unclear = time.Time{}
+	l.unconfirmedSince = time.Time{}
 	if d := sent.Add(l.ttl()); d.After(l.deadline) {
 		l.deadline = d
 	}
 }
 
-// sentUnclear remembers a write whose outcome is unknown.
-func (l *Lease) sentUnclear(sent time.Time) {
+// recordUnconfirmed remembers a write whose outcome is unknown.
+func (l *Lease) recordUnconfirmed(sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.unclear.IsZero() {
-		l.unclear = sent
+	if l.unconfirmedSince.IsZero() {
+		l.unconfirmedSince = sent
 	}
 }
 
-// found notes the row as a read, or a failed write, shows it. It returns true if the row is ours;
+// observe notes the row as a read, or a failed write, shows it. It returns true if the row is ours;
 // otherwise the lease is lost.
-func (l *Lease) found(row sinkapi.Entry) bool {
-	doc := parseLease(row.Value)
+func (l *Lease) observe(entry sinkapi.Entry) bool {
+	doc := parseLease(entry.Value)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case row.Version == 0:
+	case entry.Version == 0:
 		// It expired and nobody holds it. Another owner may have come, committed and gone in
 		// between.
-		l.lost = errMoved("lease %s: ran out", l.key())
+		l.conflict = staleError("lease %s: ran out", l.key())
 	case doc.Instance != l.store.Instance || doc.Incarnation != l.incarnation:
-		l.lost = errFenced(l.key(), doc, doc.Instance == l.store.Instance)
+		l.conflict = fencedError(l.key(), doc, doc.Instance == l.store.Instance)
 	default:
-		if l.version != row.Version && !l.unclear.IsZero() {
+		if l.version != entry.Version && !l.unconfirmedSince.IsZero() {
 			// One of our unclear writes had landed. Whichever it was, it was not sent before the
 			// earliest of them.
-			if d := l.unclear.Add(l.ttl()); d.After(l.deadline) {
+			if d := l.unconfirmedSince.Add(l.ttl()); d.After(l.deadline) {
 				l.deadline = d
 			}
-			l.unclear = time.Time{}
+			l.unconfirmedSince = time.Time{}
 		}
-		l.version = row.Version
+		l.version = entry.Version
 		return true
 	}
 	l.held = false

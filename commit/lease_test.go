@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func leases(kv *committest.KV, n int) (all []*commit.Lease) {
+func newLeases(kv *committest.KV, n int) (all []*commit.Lease) {
 	store := &commit.Store{KV: kv, Now: time.Now, Instance: "node-1", TTL: 3 * time.Second}
 	for i := range n {
 		all = append(all, commit.NewLease(store, commit.NewKeys("default", fmt.Sprintf("q%d", i)), "a1"))
@@ -32,7 +32,7 @@ func leases(kv *committest.KV, n int) (all []*commit.Lease) {
 func TestRefreshAndReleaseMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
-		all := leases(kv, 600)
+		all := newLeases(kv, 600)
 		for _, l := range all {
 			if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 				t.Fatalf("%+v %v", c, err)
@@ -71,18 +71,18 @@ func TestRefreshAndReleaseMany(t *testing.T) {
 func TestReleaseGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
-		all := leases(kv, 2)
+		all := newLeases(kv, 2)
 		for _, l := range all {
 			if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 				t.Fatal(c, err)
 			}
 		}
 		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
-		begun := time.Now()
+		start := time.Now()
 		if left, err := commit.Release(t.Context(), kv, all); left != 2 || err == nil {
 			t.Errorf("left %d: %v", left, err)
 		}
-		if took := time.Since(begun); took != 10*time.Second {
+		if took := time.Since(start); took != 10*time.Second {
 			t.Errorf("gave up after %v", took)
 		}
 		kv.Script(nil)
@@ -98,10 +98,10 @@ func TestReleaseGivesUp(t *testing.T) {
 func TestReleaseOfWhatWasNotClaimed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
-		all := leases(kv, 2)
+		all := newLeases(kv, 2)
 		kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if ops[0].Kind != sinkapi.OpGet {
-				return committest.UnclearApplied
+				return committest.UnknownApplied
 			}
 			return committest.None
 		})
@@ -125,11 +125,11 @@ func TestNeverFencesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		slow := slowKV{kv}
-		w := newWorld()
+		w := newFixture()
 		w.kv = kv
 		l := commit.NewLease(&commit.Store{KV: slow, Log: w, Now: time.Now, Sink: "default", Instance: "n",
 			TTL:     time.Second,
-			Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Jitter: func() float64 { return 0 }}},
+			Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Random: func() float64 { return 0 }}},
 			commit.NewKeys("default", "q"), "a")
 		if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 			t.Fatal(c, err)
@@ -157,10 +157,10 @@ func TestNeverFencesItself(t *testing.T) {
 				refreshed++
 			}
 		})
-		p := &proc{w: w, lease: l, ledger: g, pos: pos}
-		w.committed = func(c commit.Committed) { p.pos = commit.Position{K: c.Pointer.K, At: c.Pointer.End} }
+		p := &process{fixture: w, lease: l, ledger: g, pos: pos}
+		w.onCommit = func(c commit.CommittedWindow) { p.pos = commit.Position{K: c.Pointer.K, At: c.Pointer.End} }
 		for range 40 {
-			if err := p.one(t); err != nil {
+			if err := p.commitTinyWindow(t); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -182,7 +182,7 @@ func TestRefreshPassesByABusyLease(t *testing.T) {
 		hung := &hangingKV{KV: kv, resume: make(chan struct{})}
 		busy := commit.NewLease(&commit.Store{KV: hung, Now: time.Now, Instance: "n", TTL: 10 * time.Second},
 			commit.NewKeys("default", "busy"), "a")
-		free := leases(kv, 1)[0]
+		free := newLeases(kv, 1)[0]
 		for _, l := range []*commit.Lease{busy, free} {
 			if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 				t.Fatal(c, err)
@@ -221,16 +221,16 @@ func (h *hangingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Resu
 	return h.KV.Batch(ctx, ops)
 }
 
-// one runs one window that ends one microsecond after it starts.
-func (p *proc) one(t *testing.T) error {
+// commitTinyWindow runs one window that ends one microsecond after it starts.
+func (p *process) commitTinyWindow(t *testing.T) error {
 	o := commit.Options{
-		Ledger: p.ledger, Turns: commit.NewTurns(), Finisher: p.w, Known: p.known,
-		Crash: func(string) {}, Slot: p.w,
+		Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Uploads: p.fixture, ResolveIntent: p.resolveIntent,
+		Crash: func(string) {}, Memory: p.fixture,
 	}
 	w := stages.Window{K: p.pos.K + 1, Start: p.pos.At, KeyStart: p.pos.At, End: p.pos.At + 1}
-	return commit.NewBegin(o).Do(t.Context(), w, func(job *stages.Job) error {
+	return commit.NewIntentStage(o).Do(t.Context(), w, func(job *stages.Job) error {
 		up := &stages.Uploaded{Job: job, Manifest: "m"}
-		return commit.NewFinish(o).Do(t.Context(), up)
+		return commit.NewCommitStage(o).Do(t.Context(), up)
 	})
 }
 
@@ -243,9 +243,9 @@ func (s slowKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, 
 }
 
 func TestBackoff(t *testing.T) {
-	low := commit.Backoff{First: time.Second, Max: time.Minute, Jitter: func() float64 { return 0 }}
+	low := commit.Backoff{First: time.Second, Max: time.Minute, Random: func() float64 { return 0 }}
 	high := low
-	high.Jitter = func() float64 { return 0.999 }
+	high.Random = func() float64 { return 0.999 }
 	for n, want := range []time.Duration{1, 2, 4, 8, 16, 32, 60, 60, 60} {
 		want *= time.Second
 		if d := low.Delay(n); d != want*3/4 {
@@ -264,24 +264,24 @@ func TestBackoff(t *testing.T) {
 // zero.
 func TestBackoffHurries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		hurry := make(chan struct{})
-		b := commit.Backoff{Hurry: hurry}
+		stopping := make(chan struct{})
+		b := commit.Backoff{Stopping: stopping}
 		go func() {
 			<-time.After(10 * time.Second)
-			close(hurry)
+			close(stopping)
 		}()
-		begun := time.Now()
+		start := time.Now()
 		for _, want := range []time.Duration{10*time.Second + 250*time.Millisecond, 250 * time.Millisecond} {
 			if err := b.Wait(t.Context(), time.Minute); err != nil {
 				t.Fatal(err)
 			}
-			if took := time.Since(begun); took != want {
+			if took := time.Since(start); took != want {
 				t.Errorf("waited %v, want %v", took, want)
 			}
-			begun = time.Now()
+			start = time.Now()
 		}
-		if err := b.Wait(t.Context(), time.Millisecond); err != nil || time.Since(begun) != time.Millisecond {
-			t.Errorf("a short wait took %v: %v", time.Since(begun), err)
+		if err := b.Wait(t.Context(), time.Millisecond); err != nil || time.Since(start) != time.Millisecond {
+			t.Errorf("a short wait took %v: %v", time.Since(start), err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()

@@ -26,36 +26,36 @@ import (
 // anything else -> the pass ends and starts again from the rows. Another holder -> fenced. No
 // holder -> the pass ends; the next one acquires again.
 type Ledger struct {
-	lease  *Lease // it knows the store and the keys
-	listen Listener
-	queue  sinkapi.QueueInfo
+	lease    *Lease // it knows the store and the keys
+	listener Listener
+	queue    sinkapi.QueueInfo
 
-	known [targets]uint64 // versions of the rows as last seen; guarded by the lease's turn
+	versions [numTargets]uint64 // versions of the rows as last seen; guarded by the lease's turn
 
 	// These need no lock. Adopt writes them while no pass runs. In a pass, only Begin touches them
 	// until it has emitted its job, and then only Finish. Turns lets Begin go on only when Finish
 	// is done.
-	k     uint64        // of the pointer as last seen; 0 when there is none
-	end   record.Micros // of the pointer
-	start record.Micros
-	open  *sinkapi.Intent // the intent that is open, if any
-	doubt *pendingCommit  // the pointer that was sent last, while nobody knows whether it landed
-	quiet quiet
+	k         uint64        // of the pointer as last seen; 0 when there is none
+	end       record.Micros // of the pointer
+	start     record.Micros
+	open      *sinkapi.Intent // the intent that is open, if any
+	pending   *pendingCommit  // the pointer that was sent last, while nobody knows whether it landed
+	redoDelay redoDelay
 }
 
-// quiet is the wait after an intent was rewritten for another encoder, on this process's own clock.
-type quiet struct {
-	of    record.Micros // Intent.NotBefore
-	until time.Time
+// redoDelay is the wait after an intent was rewritten for another encoder, on this process's own clock.
+type redoDelay struct {
+	notBefore record.Micros // Intent.NotBefore
+	until     time.Time
 }
 
-// quietFor returns when the wait until t is over on this process's own clock, counted from when
+// localNotBefore returns when the wait until t is over on this process's own clock, counted from when
 // this process first saw t.
-func (g *Ledger) quietFor(t record.Micros) time.Time {
-	if g.quiet.of != t {
-		g.quiet = quiet{of: t, until: g.store().Now().Add(t.Sub(g.store().Log.SafeTime()))}
+func (l *Ledger) localNotBefore(t record.Micros) time.Time {
+	if l.redoDelay.notBefore != t {
+		l.redoDelay = redoDelay{notBefore: t, until: l.store().Now().Add(t.Sub(l.store().Log.SafeTime()))}
 	}
-	return g.quiet.until
+	return l.redoDelay.until
 }
 
 // Listener is told what people want to know. No decision depends on it.
@@ -65,118 +65,118 @@ type Listener interface {
 	// Committed: the pointer of a window is known to have landed. Once for each window of this
 	// ledger, except for one whose answer was lost and whose row nobody could read back before the
 	// process ended, the queue was recreated, or another owner moved the pointer on.
-	Committed(window Committed)
-	// Waiting: a step failed and is retried automatically.
-	Waiting(queue, step string, err error)
-	// Ignored: a row cannot be read and counts as absent.
-	Ignored(queue, key string)
+	Committed(window CommittedWindow)
+	// Retrying: a step failed and is retried automatically.
+	Retrying(queue, step string, err error)
+	// EntryIgnored: a row cannot be read and counts as absent.
+	EntryIgnored(queue, key string)
 }
 
 // NewLedger returns the ledger of a queue with this lease. It knows nothing until Adopt.
-func NewLedger(lease *Lease, queue sinkapi.QueueInfo, listen Listener) *Ledger {
-	return &Ledger{lease: lease, queue: queue, listen: listen}
+func NewLedger(lease *Lease, queue sinkapi.QueueInfo, listener Listener) *Ledger {
+	return &Ledger{lease: lease, queue: queue, listener: listener}
 }
 
-func (g *Ledger) store() *Store { return g.lease.store }
+func (l *Ledger) store() *Store { return l.lease.store }
 
-func (g *Ledger) key(t target) string { return g.lease.keys.of(t) }
+func (l *Ledger) key(t target) string { return l.lease.keys.of(t) }
 
 // write puts value into a row with a fenced write. landed is true when the row holds it, even if
 // err says that the lease has gone since: for a pointer that is what counts.
-func (g *Ledger) write(ctx context.Context, step string, row target, value []byte) (landed bool, err error) {
-	unclear := false
+func (l *Ledger) write(ctx context.Context, step string, t target, value []byte) (applied bool, err error) {
+	outcomeUnknown := false
 	for n := 0; ; n++ {
-		landed, err = g.round(ctx, row, value, &unclear)
-		if landed {
+		applied, err = l.tryWrite(ctx, t, value, &outcomeUnknown)
+		if applied {
 			return true, err
 		}
-		if e, ok := errors.AsType[*Error](err); !ok || e.Kind != Retry || e.Wait >= 0 {
+		if e, ok := errors.AsType[*Error](err); !ok || e.Kind != Retry || e.Delay >= 0 {
 			return false, err
 		}
-		if errors.Is(err, errOwn) && n == 0 {
+		if errors.Is(err, errOwnVersion) && n == 0 {
 			continue
 		}
-		g.listen.Waiting(g.queue.Name, step, err)
-		if err := g.store().Backoff.Wait(ctx, g.store().Backoff.Delay(n)); err != nil {
+		l.listener.Retrying(l.queue.Name, step, err)
+		if err := l.store().Backoff.Wait(ctx, l.store().Backoff.Delay(n)); err != nil {
 			return false, err
 		}
 	}
 }
 
-// errOwn: the fence met a newer version that is our own. The ledger knows it now, so the next round
+// errOwnVersion: the fence met a newer version that is our own. The ledger knows it now, so the next round
 // need not wait.
-var errOwn = errors.New("lost to our own newer version")
+var errOwnVersion = errors.New("lost to our own newer version")
 
-// round is one round. An error with a negative wait asks for another one.
-func (g *Ledger) round(ctx context.Context, row target, value []byte, unclear *bool) (landed bool, err error) {
-	if err := g.lease.lock(ctx); err != nil {
+// tryWrite is one round. An error with a negative wait asks for another one.
+func (l *Ledger) tryWrite(ctx context.Context, t target, value []byte, outcomeUnknown *bool) (applied bool, err error) {
+	if err := l.lease.lock(ctx); err != nil {
 		return false, err
 	}
-	defer g.lease.unlock()
-	if err := g.lease.Lost(); err != nil && !*unclear {
+	defer l.lease.unlock()
+	if err := l.lease.Lost(); err != nil && !*outcomeUnknown {
 		return false, err
 	}
-	if *unclear {
-		if landed, err := g.decide(ctx, row, value); landed || err != nil {
-			return landed, err
+	if *outcomeUnknown {
+		if applied, err := l.readBack(ctx, t, value); applied || err != nil {
+			return applied, err
 		}
-		*unclear = false
+		*outcomeUnknown = false
 	}
-	fence, err := g.lease.fence()
+	fence, err := l.lease.fence()
 	if err != nil {
 		return false, err
 	}
-	known := g.known[row]
-	sent := g.store().Now()
-	results, lost, err := g.store().KV.Batch(ctx, []sinkapi.Op{fence,
-		{Kind: sinkapi.OpPut, Key: g.key(row), Value: value, Forever: true, Expect: &known, Required: true}})
+	version := l.versions[t]
+	sent := l.store().Now()
+	results, conflict, err := l.store().KV.Batch(ctx, []sinkapi.Op{fence,
+		{Kind: sinkapi.OpPut, Key: l.key(t), Value: value, Forever: true, Expect: &version, Required: true}})
 	switch {
 	case errors.Is(err, sinkapi.ErrOutcomeUnknown):
-		g.lease.sentUnclear(sent)
-		*unclear = true
-		landed, derr := g.decide(ctx, row, value)
-		if !landed && derr == nil {
-			*unclear = false
-			return false, errAgain("write %s: %w", g.key(row), err)
+		l.lease.recordUnconfirmed(sent)
+		*outcomeUnknown = true
+		applied, readErr := l.readBack(ctx, t, value)
+		if !applied && readErr == nil {
+			*outcomeUnknown = false
+			return false, transientError("write %s: %w", l.key(t), err)
 		}
-		return landed, derr
+		return applied, readErr
 	case err != nil:
-		return false, errAgain("write %s: %w", g.key(row), err)
-	case lost != nil:
-		landed, err = g.decide(ctx, row, value)
-		if !landed && err == nil {
-			return false, errAgain("write %s: %w", g.key(row), errOwn)
+		return false, transientError("write %s: %w", l.key(t), err)
+	case conflict != nil:
+		applied, err = l.readBack(ctx, t, value)
+		if !applied && err == nil {
+			return false, transientError("write %s: %w", l.key(t), errOwnVersion)
 		}
-		if !landed && g.lease.Lost() != nil {
-			g.listen.PreconditionLost(g.queue.Name)
+		if !applied && l.lease.Lost() != nil {
+			l.listener.PreconditionLost(l.queue.Name)
 		}
-		return landed, err
+		return applied, err
 	case len(results) != 2 || !results[0].Applied || !results[1].Applied:
-		*unclear = true
-		return false, errAgain("write %s: %w", g.key(row), errShape)
+		*outcomeUnknown = true
+		return false, transientError("write %s: %w", l.key(t), errBadResponse)
 	}
-	g.lease.wrote(results[0].Entry.Version, sent)
-	g.known[row] = results[1].Entry.Version
+	l.lease.recordWrite(results[0].Entry.Version, sent)
+	l.versions[t] = results[1].Entry.Version
 	return true, nil
 }
 
-// decide reads the rows to find out what became of a write of value to a row: landed; not landed
+// readBack reads the rows to find out what became of a write of value to a row: landed; not landed
 // and no error (write again); or an error that says why not. The caller holds the turn.
-func (g *Ledger) decide(ctx context.Context, row target, value []byte) (landed bool, err error) {
-	r, err := readRows(ctx, g.store().KV, g.lease.keys)
+func (l *Ledger) readBack(ctx context.Context, t target, value []byte) (applied bool, err error) {
+	r, err := readEntries(ctx, l.store().KV, l.lease.keys)
 	if err != nil {
 		return false, err
 	}
-	now := r.targets[row]
-	landed = now.Version != g.known[row] && now.Version != 0 && sameJSON(now.Value, value)
-	if landed {
-		g.known[row] = now.Version
+	current := r.targets[t]
+	applied = current.Version != l.versions[t] && current.Version != 0 && sameJSON(current.Value, value)
+	if applied {
+		l.versions[t] = current.Version
 	}
-	if !g.lease.found(r.lease) {
-		return landed, g.lease.Lost()
+	if !l.lease.observe(r.lease) {
+		return applied, l.lease.Lost()
 	}
-	if !landed && now.Version != g.known[row] {
-		return false, errMoved("%s: written by another process", g.key(row))
+	if !applied && current.Version != l.versions[t] {
+		return false, staleError("%s: written by another process", l.key(t))
 	}
-	return landed, nil
+	return applied, nil
 }

@@ -9,8 +9,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// presencePage is how many presence rows are read at once.
-const presencePage = 1000
+// presencePageSize is how many presence rows are read at once.
+const presencePageSize = 1000
 
 // Presence is this process's presence row, one of those that say which nodes run a sink (contract
 // S7). It is not safe for concurrent use.
@@ -40,7 +40,7 @@ func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 	if p.since == 0 {
 		p.since = p.store.Now().UnixMilli()
 	}
-	value, err := sinkapi.MarshalEntry(leaseDoc{
+	value, err := sinkapi.MarshalEntry(leaseValue{
 		Instance:    p.store.Instance,
 		Incarnation: p.incarnation,
 		SinceMs:     p.since,
@@ -48,26 +48,26 @@ func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	ops := []sinkapi.Op{{Kind: sinkapi.OpPut, Key: p.key(), Value: value, TTL: WholeTTL(p.store.TTL)}}
-	var rows []sinkapi.Entry
+	ops := []sinkapi.Op{{Kind: sinkapi.OpPut, Key: p.key(), Value: value, TTL: RoundTTL(p.store.TTL)}}
+	var entries []sinkapi.Entry
 	for after := ""; ; {
 		ops = append(ops, sinkapi.Op{
 			Kind:  sinkapi.OpGetPrefix,
 			Key:   PresencePrefix(p.store.Sink),
-			Limit: presencePage,
+			Limit: presencePageSize,
 			After: after,
 		})
-		results, lost, err := p.store.KV.Batch(ctx, ops)
-		if err != nil || lost != nil || len(results) != len(ops) {
-			return nil, fmt.Errorf("presence row %s: %w", p.key(), cause(err))
+		results, conflict, err := p.store.KV.Batch(ctx, ops)
+		if err != nil || conflict != nil || len(results) != len(ops) {
+			return nil, fmt.Errorf("presence row %s: %w", p.key(), batchError(err))
 		}
 		page := results[len(results)-1]
-		rows = append(rows, page.Entries...)
+		entries = append(entries, page.Entries...)
 		if !page.More {
-			return rows, nil
+			return entries, nil
 		}
 		if n := len(page.Entries); n == 0 || page.Entries[n-1].Key <= after {
-			return nil, fmt.Errorf("presence rows after %q: %w", after, errShape)
+			return nil, fmt.Errorf("presence rows after %q: %w", after, errBadResponse)
 		}
 		after = page.Entries[len(page.Entries)-1].Key
 		ops = nil
@@ -80,7 +80,7 @@ func (p *Presence) Leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, time.Second) {
-		err := p.leave(ctx)
+		err := p.tryLeave(ctx)
 		if err == nil {
 			return nil
 		}
@@ -90,17 +90,17 @@ func (p *Presence) Leave(ctx context.Context) error {
 	}
 }
 
-func (p *Presence) leave(ctx context.Context) error {
+func (p *Presence) tryLeave(ctx context.Context) error {
 	results, _, err := p.store.KV.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: p.key()}})
 	if err != nil || len(results) != 1 {
-		return fmt.Errorf("read presence row %s: %w", p.key(), cause(err))
+		return fmt.Errorf("read presence row %s: %w", p.key(), batchError(err))
 	}
-	row := results[0].Entry
-	if !results[0].Found || parseLease(row.Value).Incarnation != p.incarnation {
+	entry := results[0].Entry
+	if !results[0].Found || parseLease(entry.Value).Incarnation != p.incarnation {
 		return nil
 	}
-	if err := deleteRows(ctx, p.store.KV, []sinkapi.Op{
-		{Kind: sinkapi.OpDelete, Key: p.key(), Expect: &row.Version},
+	if err := deleteEntries(ctx, p.store.KV, []sinkapi.Op{
+		{Kind: sinkapi.OpDelete, Key: p.key(), Expect: &entry.Version},
 	}); err != nil {
 		return fmt.Errorf("delete presence row %s: %w", p.key(), err)
 	}

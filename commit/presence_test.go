@@ -13,7 +13,7 @@ import (
 	"queen/internal/testutil/committest"
 )
 
-func presence(kv sinkapi.KV, instance, incarnation string) *commit.Presence {
+func newPresence(kv sinkapi.KV, instance, incarnation string) *commit.Presence {
 	return commit.NewPresence(&commit.Store{
 		KV: kv, Now: time.Now, Sink: "default", Instance: instance, TTL: 3500 * time.Millisecond,
 	}, incarnation)
@@ -32,27 +32,27 @@ func TestBeat(t *testing.T) {
 		}
 		var batches []string
 		kv.Trace(func(line string) { batches = append(batches, line) })
-		p := presence(kv, "node-1@host", "00000000000000a1")
-		rows, err := p.Heartbeat(t.Context())
-		if err != nil || len(rows) != 2501 || len(batches) != 3 {
-			t.Fatalf("%d rows in %d batches: %v", len(rows), len(batches), err)
+		p := newPresence(kv, "node-1@host", "00000000000000a1")
+		entries, err := p.Heartbeat(t.Context())
+		if err != nil || len(entries) != 2501 || len(batches) != 3 {
+			t.Fatalf("%d rows in %d batches: %v", len(entries), len(batches), err)
 		}
 		if want := `kv put node=node-1%40host ttl=3s {"instance":"node-1@host","incarnation":"00000000000000a1","sinceMs":946684800000} -> `; !strings.HasPrefix(batches[0], want) {
 			t.Error(batches[0])
 		}
-		if name := commit.HolderOf(rows[2500]); name != "node-1@host" || commit.HolderOf(rows[0]) != "n0000" {
+		if name := commit.HolderOf(entries[2500]); name != "node-1@host" || commit.HolderOf(entries[0]) != "n0000" {
 			t.Errorf("the last is %s", name)
 		}
 		<-time.After(2 * time.Second)
 		if _, err := p.Heartbeat(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if row := kv.Get("s3:default:node=node-1%40host"); !strings.Contains(string(row.Value),
+		if entry := kv.Get("s3:default:node=node-1%40host"); !strings.Contains(string(entry.Value),
 			`"sinceMs":946684800000}`) {
-			t.Errorf("since the first beat: %s", row.Value)
+			t.Errorf("since the first beat: %s", entry.Value)
 		}
 		<-time.After(2 * time.Second)
-		if row := kv.Get("s3:default:node=node-1%40host"); row.Version == 0 {
+		if entry := kv.Get("s3:default:node=node-1%40host"); entry.Version == 0 {
 			t.Error("the row ran out between two beats")
 		}
 		if err := p.Leave(t.Context()); err != nil || kv.Get("s3:default:node=node-1%40host").Version != 0 {
@@ -61,10 +61,10 @@ func TestBeat(t *testing.T) {
 	})
 }
 
-// forgetful is a store that ignores the cursor of a read.
-type forgetful struct{ sinkapi.KV }
+// noCursorKV is a store that ignores the cursor of a read.
+type noCursorKV struct{ sinkapi.KV }
 
-func (f forgetful) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
+func (f noCursorKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	for i := range ops {
 		ops[i].After = ""
 	}
@@ -78,7 +78,7 @@ func TestBeatEnds(t *testing.T) {
 	for i := range 1500 {
 		kv.Put(fmt.Sprintf("s3:default:node=n%04d", i), `{}`, 0)
 	}
-	if _, err := presence(forgetful{kv}, "n", "a").Heartbeat(t.Context()); err == nil {
+	if _, err := newPresence(noCursorKV{kv}, "n", "a").Heartbeat(t.Context()); err == nil {
 		t.Error("the same page twice is no error")
 	}
 }
@@ -88,7 +88,7 @@ func TestBeatEnds(t *testing.T) {
 func TestLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
-		p, next := presence(kv, "n", "a1"), presence(kv, "n", "a2")
+		p, next := newPresence(kv, "n", "a1"), newPresence(kv, "n", "a2")
 		for _, one := range []*commit.Presence{p, next} {
 			if _, err := one.Heartbeat(t.Context()); err != nil {
 				t.Fatal(err)
@@ -108,9 +108,9 @@ func TestLeave(t *testing.T) {
 			t.Errorf("through a leaderless moment: %v", err)
 		}
 		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
-		begun := time.Now()
-		if err := next.Leave(t.Context()); err == nil || time.Since(begun) != 10*time.Second {
-			t.Errorf("gave up after %v: %v", time.Since(begun), err)
+		start := time.Now()
+		if err := next.Leave(t.Context()); err == nil || time.Since(start) != 10*time.Second {
+			t.Errorf("gave up after %v: %v", time.Since(start), err)
 		}
 	})
 }
@@ -120,11 +120,11 @@ func TestLeave(t *testing.T) {
 func TestLeaveMeetsALateBeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
-		p := presence(racing{kv, sinkapi.OpDelete, kv.Land}, "n", "a1")
+		p := newPresence(racingKV{kv, sinkapi.OpDelete, kv.ApplyDelayed}, "n", "a1")
 		if _, err := p.Heartbeat(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.Late })
+		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.Delayed })
 		if _, err := p.Heartbeat(t.Context()); err == nil {
 			t.Fatal("the answer was not lost")
 		}

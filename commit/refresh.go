@@ -12,28 +12,28 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// batchOps is how many operations one batch may have.
-const batchOps = 256
+// maxBatchOps is how many operations one batch may have.
+const maxBatchOps = 256
 
-// batchesAtOnce is how many refresh batches are in flight at once. Those that wait while the log
+// maxConcurrentBatches is how many refresh batches are in flight at once. Those that wait while the log
 // syncs one entry go into the next one together, so many leases cost fewer syncs than batches.
-const batchesAtOnce = 4
+const maxConcurrentBatches = 4
 
 // Refresh rewrites the rows of all held leases, 256 to a batch, and returns those that turned out
 // to be lost. It skips leases that are being written at this moment: a fenced batch refreshes its
 // own. An error concerns the batches that had no clear answer; the next refresh settles their
 // leases.
 func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease, err error) {
-	batches := slices.Collect(slices.Chunk(leases, batchOps))
+	batches := slices.Collect(slices.Chunk(leases, maxBatchOps))
 	losses := make([][]*Lease, len(batches))
 	errs := make([]error, len(batches))
 	panics := make([]any, len(batches))
 	var group errgroup.Group
-	group.SetLimit(batchesAtOnce)
+	group.SetLimit(maxConcurrentBatches)
 	for i, batch := range batches {
 		group.Go(func() error {
 			defer func() { panics[i] = recover() }()
-			losses[i], errs[i] = refreshSome(ctx, kv, batch)
+			losses[i], errs[i] = refreshBatch(ctx, kv, batch)
 			return nil
 		})
 	}
@@ -46,11 +46,11 @@ func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease
 	return slices.Concat(losses...), errors.Join(errs...)
 }
 
-func refreshSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease, err error) {
-	mine := make([]*Lease, 0, len(leases))
+func refreshBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease, err error) {
+	locked := make([]*Lease, 0, len(leases))
 	ops := make([]sinkapi.Op, 0, len(leases))
 	defer func() {
-		for _, l := range mine {
+		for _, l := range locked {
 			l.unlock()
 		}
 	}()
@@ -62,7 +62,7 @@ func refreshSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*L
 			l.unlock()
 			continue
 		}
-		mine = append(mine, l)
+		locked = append(locked, l)
 		op, err := l.fence()
 		if err != nil {
 			return nil, err
@@ -73,21 +73,21 @@ func refreshSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*L
 	if len(ops) == 0 {
 		return nil, nil
 	}
-	sent := mine[0].store.Now()
+	sent := locked[0].store.Now()
 	results, _, err := kv.Batch(ctx, ops)
 	if err != nil || len(results) != len(ops) {
 		if errors.Is(err, sinkapi.ErrOutcomeUnknown) {
-			for _, l := range mine {
-				l.sentUnclear(sent)
+			for _, l := range locked {
+				l.recordUnconfirmed(sent)
 			}
 		}
-		return nil, fmt.Errorf("refresh %d leases: %w", len(ops), cause(err))
+		return nil, fmt.Errorf("refresh %d leases: %w", len(ops), batchError(err))
 	}
-	for i, l := range mine {
+	for i, l := range locked {
 		switch r := results[i]; {
 		case r.Applied:
-			l.wrote(r.Entry.Version, sent)
-		case !l.found(r.Entry):
+			l.recordWrite(r.Entry.Version, sent)
+		case !l.observe(r.Entry):
 			lost = append(lost, l)
 		}
 	}
@@ -106,9 +106,9 @@ func Release(ctx context.Context, kv sinkapi.KV, leases []*Lease) (left int, err
 	pause := 100 * time.Millisecond
 	for {
 		var rest []*Lease
-		for at := 0; at < len(leases); at += batchOps {
-			some := leases[at:min(at+batchOps, len(leases))]
-			if e := releaseSome(ctx, kv, some); e != nil {
+		for at := 0; at < len(leases); at += maxBatchOps {
+			some := leases[at:min(at+maxBatchOps, len(leases))]
+			if e := releaseBatch(ctx, kv, some); e != nil {
 				rest = append(rest, some...)
 				err = e
 			}
@@ -122,14 +122,14 @@ func Release(ctx context.Context, kv sinkapi.KV, leases []*Lease) (left int, err
 		case <-timer.C:
 		case <-ctx.Done():
 			timer.Stop()
-			gaveBack(rest)
+			markReleased(rest)
 			return len(rest), err
 		}
 		pause = min(2*pause, time.Second)
 	}
 }
 
-func releaseSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
+func releaseBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
 	byKey := map[string]*Lease{}
 	read := sinkapi.Op{Kind: sinkapi.OpGetMany}
 	for _, l := range leases {
@@ -142,31 +142,31 @@ func releaseSome(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
 	}
 	results, _, err := kv.Batch(ctx, []sinkapi.Op{read})
 	if err != nil || len(results) != 1 {
-		return fmt.Errorf("read %d leases to release: %w", len(leases), cause(err))
+		return fmt.Errorf("read %d leases to release: %w", len(leases), batchError(err))
 	}
 	var ops []sinkapi.Op
-	for _, row := range results[0].Entries {
-		l := byKey[row.Key]
-		if doc := parseLease(row.Value); doc.Instance == l.store.Instance && doc.Incarnation == l.incarnation {
-			ops = append(ops, sinkapi.Op{Kind: sinkapi.OpDelete, Key: row.Key, Expect: &row.Version})
+	for _, entry := range results[0].Entries {
+		l := byKey[entry.Key]
+		if doc := parseLease(entry.Value); doc.Instance == l.store.Instance && doc.Incarnation == l.incarnation {
+			ops = append(ops, sinkapi.Op{Kind: sinkapi.OpDelete, Key: entry.Key, Expect: &entry.Version})
 		}
 	}
 	if len(ops) > 0 {
-		if err := deleteRows(ctx, kv, ops); err != nil {
+		if err := deleteEntries(ctx, kv, ops); err != nil {
 			return fmt.Errorf("release %d leases: %w", len(ops), err) // unclear too: the next look finds out
 		}
 	}
-	gaveBack(leases)
+	markReleased(leases)
 	return nil
 }
 
-// deleteRows deletes rows at the versions that were just read. It is an error if one has another
+// deleteEntries deletes rows at the versions that were just read. It is an error if one has another
 // version by now: an earlier write of this process, whose answer was lost, may have landed in
 // between, so the caller has to look again.
-func deleteRows(ctx context.Context, kv sinkapi.KV, ops []sinkapi.Op) error {
+func deleteEntries(ctx context.Context, kv sinkapi.KV, ops []sinkapi.Op) error {
 	results, _, err := kv.Batch(ctx, ops)
 	if err != nil || len(results) != len(ops) {
-		return cause(err)
+		return batchError(err)
 	}
 	for i, r := range results {
 		if !r.Applied && r.Entry.Version != 0 {
@@ -183,11 +183,11 @@ func (l *Lease) mayHold() bool {
 	return l.claimed
 }
 
-// gaveBack marks the handles as released.
-func gaveBack(leases []*Lease) {
+// markReleased marks the handles as released.
+func markReleased(leases []*Lease) {
 	for _, l := range leases {
 		l.mu.Lock()
-		l.held, l.claimed, l.lost = false, false, errMoved("lease %s: given back", l.key())
+		l.held, l.claimed, l.conflict = false, false, staleError("lease %s: given back", l.key())
 		l.mu.Unlock()
 	}
 }

@@ -14,22 +14,22 @@ import (
 	"queen/internal/testutil/committest"
 )
 
-// slowly is a store whose batches take a second each. A batch that writes the key in fails gets an
+// countingKV is a store whose batches take a second each. A batch that writes the key in fails gets an
 // error.
-type slowly struct {
+type countingKV struct {
 	sinkapi.KV
-	fails     string
-	now, most atomic.Int64 // running batches
+	failKey       string
+	running, peak atomic.Int64 // running batches
 }
 
-func (k *slowly) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
-	n := k.now.Add(1)
-	defer k.now.Add(-1)
-	for most := k.most.Load(); n > most && !k.most.CompareAndSwap(most, n); most = k.most.Load() {
+func (k *countingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
+	n := k.running.Add(1)
+	defer k.running.Add(-1)
+	for peak := k.peak.Load(); n > peak && !k.peak.CompareAndSwap(peak, n); peak = k.peak.Load() {
 	}
 	<-time.After(time.Second)
 	for _, op := range ops {
-		if op.Key == k.fails {
+		if op.Key == k.failKey {
 			return nil, nil, errors.New("no answer")
 		}
 	}
@@ -41,7 +41,7 @@ func (k *slowly) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result,
 func TestRefreshesTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
-		all := leases(kv, 8*256)
+		all := newLeases(kv, 8*256)
 		for _, l := range all {
 			if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 				t.Fatalf("%+v %v", c, err)
@@ -57,11 +57,11 @@ func TestRefreshesTogether(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		slow := &slowly{KV: kv, fails: commit.NewKeys("default", "q1000").Lease()}
-		began := time.Now()
+		slow := &countingKV{KV: kv, failKey: commit.NewKeys("default", "q1000").Lease()}
+		start := time.Now()
 		lost, err := commit.Refresh(t.Context(), slow, all)
-		if took := time.Since(began); took != 2*time.Second || slow.most.Load() != 4 {
-			t.Errorf("%s, at most %d batches at once", took, slow.most.Load())
+		if took := time.Since(start); took != 2*time.Second || slow.peak.Load() != 4 {
+			t.Errorf("%s, at most %d batches at once", took, slow.peak.Load())
 		}
 		if err == nil || strings.Count(err.Error(), "no answer") != 1 {
 			t.Errorf("%v", err)
@@ -72,17 +72,17 @@ func TestRefreshesTogether(t *testing.T) {
 	})
 }
 
-// broken is a store that panics.
-type broken struct{ sinkapi.KV }
+// panickingKV is a store that panics.
+type panickingKV struct{ sinkapi.KV }
 
-func (broken) Batch(context.Context, []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
+func (panickingKV) Batch(context.Context, []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	panic("in the store")
 }
 
 // A panic in a refresh batch reaches the caller's goroutine, where it can be recovered.
 func TestRefreshPanicsWhereItIsCalled(t *testing.T) {
 	kv := committest.New(time.Now)
-	all := leases(kv, 300)
+	all := newLeases(kv, 300)
 	for _, l := range all {
 		if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 			t.Fatalf("%+v %v", c, err)
@@ -93,19 +93,19 @@ func TestRefreshPanicsWhereItIsCalled(t *testing.T) {
 			t.Errorf("%v", p)
 		}
 	}()
-	lost, err := commit.Refresh(t.Context(), broken{kv}, all)
+	lost, err := commit.Refresh(t.Context(), panickingKV{kv}, all)
 	t.Errorf("%d lost, %v", len(lost), err)
 }
 
-// racing is a store that calls before right ahead of each batch whose first operation is of one
+// racingKV is a store that calls before right ahead of each batch whose first operation is of one
 // kind.
-type racing struct {
+type racingKV struct {
 	sinkapi.KV
 	kind   sinkapi.OpKind
 	before func()
 }
 
-func (r racing) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
+func (r racingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	if ops[0].Kind == r.kind {
 		r.before()
 	}
@@ -117,18 +117,18 @@ func (r racing) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, 
 func TestReleaseMeetsALateRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
-		all := leases(kv, 2)
+		all := newLeases(kv, 2)
 		for _, l := range all {
 			if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 				t.Fatal(c, err)
 			}
 		}
-		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.Late })
+		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.Delayed })
 		if _, err := commit.Refresh(t.Context(), kv, all); err == nil {
 			t.Fatal("the answer was not lost")
 		}
 		kv.Script(nil)
-		if left, err := commit.Release(t.Context(), racing{kv, sinkapi.OpDelete, kv.Land}, all); left != 0 ||
+		if left, err := commit.Release(t.Context(), racingKV{kv, sinkapi.OpDelete, kv.ApplyDelayed}, all); left != 0 ||
 			err != nil || len(kv.Keys()) != 0 {
 			t.Errorf("left %d: %v, rows %v", left, err, kv.Keys())
 		}
@@ -142,7 +142,7 @@ func TestLostRaceIsNotHeld(t *testing.T) {
 		kv := committest.New(time.Now)
 		key := commit.NewKeys("default", "q").Lease()
 		other := func() { kv.Put(key, `{"instance":"node-2","incarnation":"b","sinceMs":1}`, time.Minute) }
-		race := &racing{KV: kv, kind: sinkapi.OpPut, before: other}
+		race := &racingKV{KV: kv, kind: sinkapi.OpPut, before: other}
 		l := commit.NewLease(&commit.Store{KV: race, Now: time.Now, Instance: "node-1", TTL: 3 * time.Second},
 			commit.NewKeys("default", "q"), "a1")
 		if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {

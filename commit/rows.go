@@ -24,50 +24,50 @@ func NewKeys(sink, escapedQueue string) Keys {
 func (k Keys) Lease() string { return k.base + "lease" }
 
 // Start is the key of the row that says where the queue starts.
-func (k Keys) Start() string { return k.of(start) }
+func (k Keys) Start() string { return k.of(startEntry) }
 
 // Intent is the key of the row that fixes the next window.
-func (k Keys) Intent() string { return k.of(intent) }
+func (k Keys) Intent() string { return k.of(intentEntry) }
 
 // Committed is the key of the pointer.
-func (k Keys) Committed() string { return k.of(committed) }
+func (k Keys) Committed() string { return k.of(pointerEntry) }
 
 func (k Keys) of(t target) string { return k.base + t.name() }
 
-// Longest returns the length in bytes of the longest key; a KV store takes 512 (contract B9).
-func (k Keys) Longest() int { return len(k.Committed()) }
+// MaxLen returns the length in bytes of the longest key; a KV store takes 512 (contract B9).
+func (k Keys) MaxLen() int { return len(k.Committed()) }
 
 // target is a row of a queue that only fenced writes change.
 type target int
 
 const (
-	start target = iota
-	intent
-	committed
-	targets int = iota // how many there are
+	startEntry target = iota
+	intentEntry
+	pointerEntry
+	numTargets int = iota // how many there are
 )
 
-func (t target) name() string { return [targets]string{"start", "intent", "committed"}[t] }
+func (t target) name() string { return [numTargets]string{"start", "intent", "committed"}[t] }
 
-// leaseDoc is the lease row.
-type leaseDoc struct {
+// leaseValue is the lease row.
+type leaseValue struct {
 	Instance    string `json:"instance"`
 	Incarnation string `json:"incarnation"`
 	SinceMs     int64  `json:"sinceMs"`
 }
 
 // parseLease reads a lease row; one that cannot be read is held by "unknown".
-func parseLease(value []byte) leaseDoc {
-	var d leaseDoc
+func parseLease(value []byte) leaseValue {
+	var d leaseValue
 	if err := json.Unmarshal(value, &d); err != nil || d.Instance == "" {
-		return leaseDoc{Instance: "unknown"}
+		return leaseValue{Instance: "unknown"}
 	}
 	return d
 }
 
 // HolderOf returns the name of the node that a lease row or presence row belongs to. A row that
 // cannot be read is held by "unknown".
-func HolderOf(row sinkapi.Entry) string { return parseLease(row.Value).Instance }
+func HolderOf(entry sinkapi.Entry) string { return parseLease(entry.Value).Instance }
 
 // sameJSON reports whether b may be what the store shows for a: it compacts JSON.
 func sameJSON(a, b []byte) bool {
@@ -78,43 +78,43 @@ func sameJSON(a, b []byte) bool {
 	return json.Compact(&x, a) == nil && json.Compact(&y, b) == nil && bytes.Equal(x.Bytes(), y.Bytes())
 }
 
-// rows is all that the store knows of a queue, read at one moment. A row that does not exist has
+// queueEntries is all that the store knows of a queue, read at one moment. A row that does not exist has
 // version 0.
-type rows struct {
+type queueEntries struct {
 	lease   sinkapi.Entry
-	targets [targets]sinkapi.Entry
+	targets [numTargets]sinkapi.Entry
 }
 
-// readRows reads the four rows in one getMany, which goes through the log.
-func readRows(ctx context.Context, kv sinkapi.KV, k Keys) (rows, error) {
-	results, lost, err := kv.Batch(ctx, []sinkapi.Op{
+// readEntries reads the four rows in one getMany, which goes through the log.
+func readEntries(ctx context.Context, kv sinkapi.KV, k Keys) (queueEntries, error) {
+	results, conflict, err := kv.Batch(ctx, []sinkapi.Op{
 		{Kind: sinkapi.OpGetMany, Keys: []string{k.Committed(), k.Intent(), k.Lease(), k.Start()}},
 	})
-	if err != nil || lost != nil || len(results) != 1 {
-		return rows{}, errAgain("read rows of %s: %w", k.Lease(), cause(err))
+	if err != nil || conflict != nil || len(results) != 1 {
+		return queueEntries{}, transientError("read rows of %s: %w", k.Lease(), batchError(err))
 	}
-	var r rows
-	for _, row := range results[0].Entries {
-		switch row.Key {
+	var r queueEntries
+	for _, entry := range results[0].Entries {
+		switch entry.Key {
 		case k.Lease():
-			r.lease = row
+			r.lease = entry
 		case k.Start():
-			r.targets[start] = row
+			r.targets[startEntry] = entry
 		case k.Intent():
-			r.targets[intent] = row
+			r.targets[intentEntry] = entry
 		case k.Committed():
-			r.targets[committed] = row
+			r.targets[pointerEntry] = entry
 		}
 	}
 	return r, nil
 }
 
-// errShape is the cause when the store's answer does not fit the batch.
-var errShape = errors.New("the answer does not fit the batch")
+// errBadResponse is the cause when the store's answer does not fit the batch.
+var errBadResponse = errors.New("the answer does not fit the batch")
 
-func cause(err error) error {
+func batchError(err error) error {
 	if err == nil {
-		return errShape
+		return errBadResponse
 	}
 	return err
 }

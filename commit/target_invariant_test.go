@@ -20,46 +20,46 @@ import (
 // changed intent row reveals it.
 func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld()
-		p := w.process(t, &datadriven.TestData{})
+		w := newFixture()
+		p := w.newProcess(t, &datadriven.TestData{})
 		if c, err := p.lease.Acquire(t.Context(), true); err != nil || !c.Held {
 			t.Fatal(c, err)
 		}
-		adopt := func() {
+		recoverLedger := func() {
 			t.Helper()
 			var err error
 			if p.pos, err = p.ledger.Recover(t.Context(), true); err != nil {
 				t.Fatal(err)
 			}
 		}
-		adopt()
+		recoverLedger()
 		begin := func(ctx context.Context, end record.Micros) error {
 			o := commit.Options{
-				Ledger: p.ledger, Turns: commit.NewTurns(), Pins: p.pins, Finisher: w, Known: p.known,
-				Crash: func(string) {}, Slot: w,
+				Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, Uploads: w, ResolveIntent: p.resolveIntent,
+				Crash: func(string) {}, Memory: w,
 			}
 			win := stages.Window{K: 1, Start: p.pos.At, KeyStart: p.pos.At, End: end, Reason: stages.Size}
-			return commit.NewBegin(o).Do(ctx, win, func(*stages.Job) error { return nil })
+			return commit.NewIntentStage(o).Do(ctx, win, func(*stages.Job) error { return nil })
 		}
-		w.faults = []fault{{"intent", committest.Late}}
+		w.faults = []fault{{"intent", committest.Delayed}}
 		short, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		if err := begin(short, 2_000_000); err == nil {
 			t.Fatal("an intent without an answer is no success")
 		}
-		adopt() // it has not arrived yet, so the rows show none
-		w.kv.Land()
+		recoverLedger() // it has not arrived yet, so the rows show none
+		w.kv.ApplyDelayed()
 		if lost, err := commit.Refresh(t.Context(), w.kv, []*commit.Lease{p.lease}); err != nil || len(lost) != 0 {
 			t.Fatalf("lost %d: %v", len(lost), err)
 		}
 		err := begin(t.Context(), 3_000_000)
-		if row := string(w.kv.Get("s3:default:q:intent").Value); !strings.Contains(row, `"tEnd":2000000`) {
-			t.Errorf("the intent up to 2000000 had landed and was written over unread: %s", row)
+		if entry := string(w.kv.Get("s3:default:q:intent").Value); !strings.Contains(entry, `"tEnd":2000000`) {
+			t.Errorf("the intent up to 2000000 had landed and was written over unread: %s", entry)
 		}
 		if commit.KindOf(err) != commit.Retry || err == nil {
 			t.Errorf("the second intent: %v", err)
 		}
-		if adopt(); p.pos.Redo == nil || p.pos.Redo.End != 2_000_000 {
+		if recoverLedger(); p.pos.Redo == nil || p.pos.Redo.End != 2_000_000 {
 			t.Errorf("position %+v", p.pos)
 		}
 	})

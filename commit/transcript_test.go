@@ -22,7 +22,7 @@ import (
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld()
+			w := newFixture()
 			datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string { return w.step(t, d) })
 		})
 	})
@@ -30,56 +30,56 @@ func TestTranscripts(t *testing.T) {
 
 const queueID = record.QueueID(7)
 
-// world is one store, one applied state and one bucket, and the processes that use them.
-type world struct {
-	kv     *committest.KV
-	out    strings.Builder
-	safe   record.Micros
-	since  time.Time // the log clock runs since then; zero = it stands still
-	behind int       // number of listings that find the intent not applied yet
-	bucket map[string]bool
-	procs  map[string]*proc
-	faults []fault
+// fixture is one store, one applied state and one bucket, and the processes that use them.
+type fixture struct {
+	kv       *committest.KV
+	out      strings.Builder
+	safe     record.Micros
+	since    time.Time // the log clock runs since then; zero = it stands still
+	applyLag int       // number of listings that find the intent not applied yet
+	bucket   map[string]bool
+	procs    map[string]*process
+	faults   []fault
 
-	sent      func(row string) // called for each batch, with the row it writes
-	committed func(commit.Committed)
+	onBatch  func(entry string) // called for each batch, with the row it writes
+	onCommit func(commit.CommittedWindow)
 }
 
 type fault struct {
-	row  string // the written row that triggers it: lease (alone), start, intent, committed; or read
-	kind committest.Fault
+	entry string // the written row that triggers it: lease (alone), start, intent, committed; or read
+	kind  committest.Fault
 }
 
-type proc struct {
-	w      *world
-	lease  *commit.Lease
-	ledger *commit.Ledger
-	pos    commit.Position
-	pins   commit.OutputSpec
+type process struct {
+	fixture *fixture
+	lease   *commit.Lease
+	ledger  *commit.Ledger
+	pos     commit.Position
+	spec    commit.OutputSpec
 }
 
-func newWorld() *world {
-	w := &world{kv: committest.New(time.Now), safe: 1_000_000, bucket: map[string]bool{}, procs: map[string]*proc{}}
+func newFixture() *fixture {
+	w := &fixture{kv: committest.New(time.Now), safe: 1_000_000, bucket: map[string]bool{}, procs: map[string]*process{}}
 	w.kv.Trace(func(line string) { w.printf("%s", line) })
-	w.kv.Script(w.next)
+	w.kv.Script(w.nextFault)
 	return w
 }
 
-func (w *world) printf(format string, args ...any) { fmt.Fprintf(&w.out, format+"\n", args...) }
+func (w *fixture) printf(format string, args ...any) { fmt.Fprintf(&w.out, format+"\n", args...) }
 
-// next returns the first scripted fault that matches the batch.
-func (w *world) next(ops []sinkapi.Op) committest.Fault {
-	row := "read"
+// nextFault returns the first scripted fault that matches the batch.
+func (w *fixture) nextFault(ops []sinkapi.Op) committest.Fault {
+	entry := "read"
 	for _, op := range ops {
 		if op.Kind == sinkapi.OpPut || op.Kind == sinkapi.OpPutIfAbsent || op.Kind == sinkapi.OpDelete {
-			row = op.Key[strings.LastIndexByte(op.Key, ':')+1:]
+			entry = op.Key[strings.LastIndexByte(op.Key, ':')+1:]
 		}
 	}
-	if w.sent != nil {
-		w.sent(row)
+	if w.onBatch != nil {
+		w.onBatch(entry)
 	}
 	for i, f := range w.faults {
-		if f.row == row {
+		if f.entry == entry {
 			w.faults = slices.Delete(w.faults, i, i+1)
 			return f.kind
 		}
@@ -87,7 +87,7 @@ func (w *world) next(ops []sinkapi.Op) committest.Fault {
 	return committest.None
 }
 
-func (w *world) step(t *testing.T, d *datadriven.TestData) string {
+func (w *fixture) step(t *testing.T, d *datadriven.TestData) string {
 	w.out.Reset()
 	var name string
 	if len(d.CmdArgs) > 0 && len(d.CmdArgs[0].Vals) == 0 {
@@ -96,36 +96,36 @@ func (w *world) step(t *testing.T, d *datadriven.TestData) string {
 	p := w.procs[name]
 	switch d.Cmd {
 	case "process":
-		w.procs[name] = w.process(t, d)
+		w.procs[name] = w.newProcess(t, d)
 	case "acquire":
 		c, err := p.lease.Acquire(t.Context(), d.HasArg("at-start"))
-		w.printf("%+v %s", c, shown(err))
+		w.printf("%+v %s", c, formatError(err))
 	case "adopt":
 		var err error
 		p.pos, err = p.ledger.Recover(t.Context(), d.HasArg("latest"))
-		w.printf("k=%d at=%s redo=%v %s", p.pos.K, micros(p.pos.At), p.pos.Redo != nil, shown(err))
+		w.printf("k=%d at=%s redo=%v %s", p.pos.K, formatMicros(p.pos.At), p.pos.Redo != nil, formatError(err))
 	case "window", "redo":
-		w.printf("%s", shown(p.window(t, d)))
+		w.printf("%s", formatError(p.runWindow(t, d)))
 	case "refresh":
 		var leases []*commit.Lease
 		for _, a := range d.CmdArgs {
 			leases = append(leases, w.procs[a.Key].lease)
 		}
 		lost, err := commit.Refresh(t.Context(), w.kv, leases)
-		w.printf("lost=%d %s", len(lost), shown(err))
+		w.printf("lost=%d %s", len(lost), formatError(err))
 	case "release":
 		left, err := commit.Release(t.Context(), w.kv, []*commit.Lease{p.lease})
-		w.printf("left=%d %s", left, shown(err))
+		w.printf("left=%d %s", left, formatError(err))
 	case "check":
-		w.printf("%s", shown(p.lease.Check()))
+		w.printf("%s", formatError(p.lease.Check()))
 	default:
-		w.stage(t, d, name)
+		w.arrange(t, d, name)
 	}
 	return w.out.String()
 }
 
-// stage runs the commands that prepare a situation.
-func (w *world) stage(t *testing.T, d *datadriven.TestData, name string) {
+// arrange runs the commands that prepare a situation.
+func (w *fixture) arrange(t *testing.T, d *datadriven.TestData, name string) {
 	switch d.Cmd {
 	case "advance":
 		dur, err := time.ParseDuration(name)
@@ -134,21 +134,21 @@ func (w *world) stage(t *testing.T, d *datadriven.TestData, name string) {
 		}
 		<-time.After(dur)
 	case "safe":
-		w.safe = number(t, name)
+		w.safe = parseMicros(t, name)
 	case "now":
 		w.printf("%s", time.Now().UTC().Format(time.TimeOnly))
 	case "clock":
 		w.since = time.Now()
 	case "behind":
-		w.behind = int(number(t, name))
+		w.applyLag = int(parseMicros(t, name))
 	case "fault":
 		kinds := map[string]committest.Fault{
-			"unclear-applied": committest.UnclearApplied, "unclear-unapplied": committest.UnclearUnapplied,
-			"not-leader": committest.NotLeader, "late": committest.Late,
+			"unclear-applied": committest.UnknownApplied, "unclear-unapplied": committest.UnknownNotApplied,
+			"not-leader": committest.NotLeader, "late": committest.Delayed,
 		}
 		w.faults = append(w.faults, fault{name, kinds[d.CmdArgs[1].Key]})
 	case "land":
-		w.kv.Land()
+		w.kv.ApplyDelayed()
 	case "delete":
 		w.kv.Delete("s3:default:q:" + name)
 	case "set":

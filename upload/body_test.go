@@ -18,23 +18,23 @@ import (
 // Its writes are slow: the one with the first bytes of the body returns only when late is closed,
 // and reports success although the connection was closed in between.
 type earlyConn struct {
-	answer string
-	late   chan struct{}
+	response string
+	resume   chan struct{}
 
-	begun  chan struct{} // closed by the first write
-	closed chan struct{}
-	mu     sync.Mutex
-	sent   bytes.Buffer
-	writes int
-	once   sync.Once
-	read   int
+	started chan struct{} // closed by the first write
+	closed  chan struct{}
+	mu      sync.Mutex
+	sent    bytes.Buffer
+	writes  int
+	once    sync.Once
+	read    int
 }
 
 var _ net.Conn = (*earlyConn)(nil)
 
-func newEarlyConn(answer string) *earlyConn {
+func newEarlyConn(response string) *earlyConn {
 	return &earlyConn{
-		answer: answer, late: make(chan struct{}), begun: make(chan struct{}), closed: make(chan struct{}),
+		response: response, resume: make(chan struct{}), started: make(chan struct{}), closed: make(chan struct{}),
 	}
 }
 
@@ -45,17 +45,17 @@ func (c *earlyConn) Write(p []byte) (int, error) {
 	n := c.writes
 	c.mu.Unlock()
 	if n == 1 {
-		close(c.begun)
+		close(c.started)
 	} else {
-		<-c.late
+		<-c.resume
 	}
 	return len(p), nil
 }
 
 func (c *earlyConn) Read(p []byte) (int, error) {
-	<-c.begun
-	if c.read < len(c.answer) {
-		n := copy(p, c.answer[c.read:])
+	<-c.started
+	if c.read < len(c.response) {
+		n := copy(p, c.response[c.read:])
 		c.read += n
 		return n, nil
 	}
@@ -78,20 +78,20 @@ func (*earlyConn) SetWriteDeadline(time.Time) error { return nil }
 // body, while the transport still sends it. The chunks are then reused for another window, whose
 // bytes must not go out under the first one's key.
 func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
-	const yes = "HTTP/1.1 200 OK\r\nETag: \"x\"\r\nContent-Length: 0\r\n\r\n"
-	const no = "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n"
+	const ok = "HTTP/1.1 200 OK\r\nETag: \"x\"\r\nContent-Length: 0\r\n\r\n"
+	const forbidden = "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n"
 	for name, c := range map[string]struct {
-		answer string
-		part   bool
-		fails  bool
+		response string
+		part     bool
+		fails    bool
 	}{
-		"part": {yes, true, false}, "put": {yes, false, false}, "refused part": {no, true, true},
-		"refused put": {no, false, true},
+		"part": {ok, true, false}, "put": {ok, false, false}, "refused part": {forbidden, true, true},
+		"refused put": {forbidden, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				conn := newEarlyConn(c.answer)
-				client, err := New(ClientOptions{
+				conn := newEarlyConn(c.response)
+				client, err := New(Options{
 					Endpoint: "http://early.test", Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s",
 					PathStyle: true,
 					Dial:      func(context.Context, string, string) (net.Conn, error) { return conn, nil },
@@ -102,9 +102,9 @@ func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 				defer client.Close()
 				chunk := bytes.Repeat([]byte("first "), stages.ChunkBytes/6)
 				if c.part {
-					_, err = client.part(t.Context(), "k", "id", 1, [][]byte{chunk}, sha(chunk))
+					_, err = client.UploadPart(t.Context(), "k", "id", 1, [][]byte{chunk}, sha(chunk))
 				} else {
-					err = client.put(t.Context(), "k", "text/plain", [][]byte{chunk}, digests{sha(chunk), ""})
+					err = client.PutChunks(t.Context(), "k", "text/plain", [][]byte{chunk}, Digests{sha(chunk), ""})
 				}
 				if (err != nil) != c.fails {
 					t.Fatal(err)
@@ -112,7 +112,7 @@ func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 				for i := range chunk {
 					chunk[i] = '!'
 				}
-				close(conn.late) // and the transport continues
+				close(conn.resume) // and the transport continues
 				synctest.Wait()
 				conn.mu.Lock()
 				defer conn.mu.Unlock()
@@ -129,7 +129,7 @@ func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 
 // A detached body returns no more bytes, wherever it was.
 func TestDetachedBody(t *testing.T) {
-	b := newBody([][]byte{[]byte("ab"), []byte("cd")})
+	b := newChunkReader([][]byte{[]byte("ab"), []byte("cd")})
 	buf := make([]byte, 3)
 	if n, err := b.Read(buf); n != 2 || err != nil {
 		t.Fatal(n, err)

@@ -15,78 +15,78 @@ import (
 // Each 503 or 429 halves the limit, down to one; each request that succeeds raises it by one. Above
 // `plenty` there is no limit again. Waiting requests get their turn in order.
 type adaptiveLimiter struct {
-	mu      sync.Mutex
-	limit   int // 0 = no bound
-	busy    int
-	waiting []chan struct{} // closed when it is the waiter's turn, which then counts as busy
+	mu       sync.Mutex
+	limit    int // 0 = no bound
+	inFlight int
+	waiters  []chan struct{} // closed when it is the waiter's turn, which then counts as busy
 }
 
-// plenty is more requests than a node has in flight to one bucket.
-const plenty = 64
+// maxLimit is more requests than a node has in flight to one bucket.
+const maxLimit = 64
 
-// errBusy is a request that did not get its turn.
-var errBusy = errors.New(
+// errThrottled is a request that did not get its turn.
+var errThrottled = errors.New(
 	"it did not get its turn: the store has asked for fewer requests, and those before it take long")
 
-// enter waits for a turn, at most d.
-func (b *adaptiveLimiter) enter(ctx context.Context, d time.Duration) error {
-	b.mu.Lock()
-	if b.limit == 0 || b.busy < b.limit {
-		b.busy++
-		b.mu.Unlock()
+// acquire waits for a turn, at most d.
+func (l *adaptiveLimiter) acquire(ctx context.Context, timeout time.Duration) error {
+	l.mu.Lock()
+	if l.limit == 0 || l.inFlight < l.limit {
+		l.inFlight++
+		l.mu.Unlock()
 		return nil
 	}
-	turn := make(chan struct{})
-	b.waiting = append(b.waiting, turn)
-	b.mu.Unlock()
-	timer := time.NewTimer(d)
+	ready := make(chan struct{})
+	l.waiters = append(l.waiters, ready)
+	l.mu.Unlock()
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
-	case <-turn:
+	case <-ready:
 		return nil
 	case <-timer.C:
-		return b.leaveLine(turn, errBusy)
+		return l.cancelWait(ready, errThrottled)
 	case <-ctx.Done():
-		return b.leaveLine(turn, context.Cause(ctx))
+		return l.cancelWait(ready, context.Cause(ctx))
 	}
 }
 
-// leaveLine ends a wait. A turn that came at the same moment is taken all the same.
-func (b *adaptiveLimiter) leaveLine(turn chan struct{}, why error) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	i := slices.Index(b.waiting, turn)
+// cancelWait ends a wait. A turn that came at the same moment is taken all the same.
+func (l *adaptiveLimiter) cancelWait(ready chan struct{}, cause error) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := slices.Index(l.waiters, ready)
 	if i < 0 {
 		return nil
 	}
-	b.waiting = slices.Delete(b.waiting, i, i+1)
-	return why
+	l.waiters = slices.Delete(l.waiters, i, i+1)
+	return cause
 }
 
-// leave ends a request that had its turn: e is what became of it, nil = success.
-func (b *adaptiveLimiter) leave(e *Error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+// release ends a request that had its turn: e is what became of it, nil = success.
+func (l *adaptiveLimiter) release(e *Error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	switch {
-	case e != nil && throttled(e):
-		if b.limit == 0 {
-			b.limit = b.busy
+	case e != nil && isThrottled(e):
+		if l.limit == 0 {
+			l.limit = l.inFlight
 		}
-		b.limit = max(1, b.limit/2)
-	case e == nil && b.limit > 0:
-		if b.limit++; b.limit > plenty {
-			b.limit = 0
+		l.limit = max(1, l.limit/2)
+	case e == nil && l.limit > 0:
+		if l.limit++; l.limit > maxLimit {
+			l.limit = 0
 		}
 	}
-	b.busy--
-	for len(b.waiting) > 0 && (b.limit == 0 || b.busy < b.limit) {
-		close(b.waiting[0])
-		b.waiting = b.waiting[1:]
-		b.busy++
+	l.inFlight--
+	for len(l.waiters) > 0 && (l.limit == 0 || l.inFlight < l.limit) {
+		close(l.waiters[0])
+		l.waiters = l.waiters[1:]
+		l.inFlight++
 	}
 }
 
-// throttled reports whether the store wants fewer requests.
-func throttled(e *Error) bool {
+// isThrottled reports whether the store wants fewer requests.
+func isThrottled(e *Error) bool {
 	return e.Status == 429 || e.Status == 503 || e.Code == "SlowDown"
 }

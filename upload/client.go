@@ -27,17 +27,17 @@ import (
 // Client is one bucket. It is safe for concurrent use. Each call makes up to Attempts attempts with
 // waits between them and then returns an *Error; ctx ends it at once.
 type Client struct {
-	o         ClientOptions
+	opts      Options
 	api       *s3.Client
 	transport *http.Transport
-	keys      *keys
-	brake     *adaptiveLimiter
+	creds     *credentialSource
+	limiter   *adaptiveLimiter
 	permit    func() error // asked before each attempt; nil = none is needed
 }
 
-// ClientOptions describe a bucket and how to talk to it. The zero value of each field below the
+// Options describe a bucket and how to talk to it. The zero value of each field below the
 // first block is its default.
-type ClientOptions struct {
+type Options struct {
 	Endpoint  string // http:// or https://, host, optional port
 	Region    string // the region that requests are signed for
 	Bucket    string
@@ -45,10 +45,10 @@ type ClientOptions struct {
 	SecretKey secret.String
 	// SessionToken belongs to temporary keys.
 	SessionToken secret.String
-	// Ambient uses the credentials of this process instead of given ones (credentials.go). They
+	// UseDefaultCredentials uses the credentials of this process instead of given ones (credentials.go). They
 	// belong to the operator: never write with them to a bucket that somebody else names.
-	Ambient   bool
-	PathStyle bool // bucket in the path and not in the host name
+	UseDefaultCredentials bool
+	PathStyle             bool // bucket in the path and not in the host name
 
 	SSE      string // "", AES256 or aws:kms
 	KMSKeyID string // with aws:kms
@@ -61,13 +61,13 @@ type ClientOptions struct {
 	// of one attempt, body included; 120 s
 	RequestTimeout time.Duration
 	// from the end of a request to the start of its answer; 60 s
-	AnswerTimeout time.Duration
+	ResponseTimeout time.Duration
 	// for aborting a failed upload, asked each time; nil = 10 s
 	AbortTimeout func() time.Duration
 	// in [0, 1), for waits; math/rand/v2
 	Random func() float64
 	// see retry.go: somebody waits for what the caller holds; nil = never
-	Wanted func() bool
+	Contended func() bool
 }
 
 const (
@@ -76,7 +76,7 @@ const (
 	idleTimeout = 50 * time.Second // below the minute after which servers and NATs forget a connection
 )
 
-func (o *ClientOptions) defaults() {
+func (o *Options) setDefaults() {
 	if o.Dial == nil {
 		o.Dial = (&net.Dialer{Timeout: dialTimeout, KeepAlive: 15 * time.Second}).DialContext
 	}
@@ -89,22 +89,22 @@ func (o *ClientOptions) defaults() {
 	if o.RequestTimeout == 0 {
 		o.RequestTimeout = 120 * time.Second
 	}
-	if o.AnswerTimeout == 0 {
-		o.AnswerTimeout = 60 * time.Second
+	if o.ResponseTimeout == 0 {
+		o.ResponseTimeout = 60 * time.Second
 	}
 	if o.AbortTimeout == nil {
-		o.AbortTimeout = func() time.Duration { return LongestAbort }
+		o.AbortTimeout = func() time.Duration { return MaxAbortTimeout }
 	}
 	if o.Random == nil {
 		o.Random = rand.Float64
 	}
-	if o.Wanted == nil {
-		o.Wanted = func() bool { return false }
+	if o.Contended == nil {
+		o.Contended = func() bool { return false }
 	}
 }
 
 // Validate reports every problem of the options. It does not talk to the store.
-func (o *ClientOptions) Validate() error {
+func (o *Options) Validate() error {
 	var problems []error
 	u, err := url.Parse(o.Endpoint)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
@@ -118,19 +118,19 @@ func (o *ClientOptions) Validate() error {
 			problems = append(problems, errors.New(f.name+": not set"))
 		}
 	}
-	return errors.Join(append(problems, o.validateKeys()...)...)
+	return errors.Join(append(problems, o.validateCredentials()...)...)
 }
 
 // New returns the client of a bucket. It sends nothing.
-func New(o ClientOptions) (*Client, error) {
+func New(o Options) (*Client, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	o.defaults()
-	c := &Client{o: o, keys: o.keys(), brake: &adaptiveLimiter{}, transport: &http.Transport{
+	o.setDefaults()
+	c := &Client{opts: o, creds: o.newCredentialSource(), limiter: &adaptiveLimiter{}, transport: &http.Transport{
 		DialContext:           o.Dial,
 		TLSHandshakeTimeout:   tlsTimeout,
-		ResponseHeaderTimeout: o.AnswerTimeout,
+		ResponseHeaderTimeout: o.ResponseTimeout,
 		IdleConnTimeout:       idleTimeout,
 		MaxIdleConnsPerHost:   16,
 		DisableCompression:    true, // objects are stored bytes: nothing may unpack them on the way
@@ -139,13 +139,13 @@ func New(o ClientOptions) (*Client, error) {
 		BaseEndpoint:               aws.String(strings.TrimRight(o.Endpoint, "/")),
 		Region:                     o.Region,
 		UsePathStyle:               o.PathStyle,
-		Credentials:                c.keys,
+		Credentials:                c.creds,
 		HTTPSignerV4:               &signer{},
 		RequestChecksumCalculation: aws.RequestChecksumCalculationWhenRequired,
 		ResponseChecksumValidation: aws.ResponseChecksumValidationWhenRequired,
 		Retryer:                    aws.NopRetryer{}, // retries are ours: two layers would multiply
 		HTTPClient: &http.Client{
-			Transport:     &observer{next: c.transport, seen: o.Observe},
+			Transport:     &observingTransport{next: c.transport, observe: o.Observe},
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 		ContinueHeaderThresholdBytes: -1, // no Expect header: several gateways mishandle it
@@ -156,13 +156,13 @@ func New(o ClientOptions) (*Client, error) {
 	return c, nil
 }
 
-// Permitted returns this client with a permit: permit is called before each attempt, on the
+// WithPermit returns this client with a permit: permit is called before each attempt, on the
 // goroutine of the request. Its error ends the call, and nothing is sent. So a process that stood
 // still while its lease expired sends nothing when it wakes.
-func (c *Client) Permitted(permit func() error) *Client {
-	with := *c
-	with.permit = permit
-	return &with
+func (c *Client) WithPermit(permit func() error) *Client {
+	clone := *c
+	clone.permit = permit
+	return &clone
 }
 
 // Close drops idle connections. Requests in flight are not touched.

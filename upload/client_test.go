@@ -36,18 +36,18 @@ func TestP18SilenceIsBounded(t *testing.T) {
 				if c.rule.Stall != nil {
 					c.rule.Stall = make(chan struct{})
 				}
-				b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
+				b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 				b.s3.Script(c.rule)
-				b.s3.Deaf(c.deaf)
+				b.s3.SetBlackhole(c.deaf)
 				var err error
-				within(t, c.most, c.most+time.Second, func() {
+				checkDuration(t, c.most, c.most+time.Second, func() {
 					err = b.Put(t.Context(), "k", "text/plain", pattern(1<<20))
 				})
 				var e *Error
 				if !errors.As(err, &e) || !e.Retryable || e.Status != 0 {
 					t.Fatalf("got %v", err)
 				}
-				if n := b.counted("put 0"); n != 1 {
+				if n := b.count("put 0"); n != 1 {
 					t.Errorf("counted %d attempts without an answer", n)
 				}
 			})
@@ -58,12 +58,12 @@ func TestP18SilenceIsBounded(t *testing.T) {
 // P18: when its context ends, a hanging request ends at once.
 func TestP18CancelEndsAHungRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Hold: make(chan struct{})})
 		cause := errors.New("the sink stops")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(3*time.Second, func() { cancel(cause) })
-		within(t, 3*time.Second, 3*time.Second, func() {
+		checkDuration(t, 3*time.Second, 3*time.Second, func() {
 			if err := b.Put(ctx, "k", "text/plain", []byte("x")); !errors.Is(err, cause) {
 				t.Errorf("got %v", err)
 			}
@@ -75,9 +75,9 @@ func TestP18CancelEndsAHungRequest(t *testing.T) {
 // its own.
 func TestP27TenMinutesOf503(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Status: 503, Code: "SlowDown", Body: "Please reduce your request rate."})
-		time.AfterFunc(10*time.Minute, b.s3.Unscript)
+		time.AfterFunc(10*time.Minute, b.s3.ClearRules)
 		start := time.Now()
 		rounds := 0
 		for {
@@ -95,10 +95,10 @@ func TestP27TenMinutesOf503(t *testing.T) {
 		if took := time.Since(start); took < 10*time.Minute || took > 11*time.Minute || rounds != 19 {
 			t.Errorf("took %v in %d rounds", took, rounds)
 		}
-		if n := b.counted("put 503"); n < 115 || n > 125 {
+		if n := b.count("put 503"); n < 115 || n > 125 {
 			t.Errorf("%d attempts answered 503", n)
 		}
-		if n := b.counted("put 200"); n != 1 {
+		if n := b.count("put 200"); n != 1 {
 			t.Errorf("%d attempts answered 200", n)
 		}
 	})
@@ -120,7 +120,7 @@ func TestP27Waits(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(c.random, c.retryAfter), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) {
+				b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
 					o.Random = func() float64 { return c.random }
 				})
 				rule := fakes3.Rule{Status: 429, Header: http.Header{}}
@@ -128,7 +128,7 @@ func TestP27Waits(t *testing.T) {
 					rule.Header.Set("Retry-After", c.retryAfter)
 				}
 				b.s3.Script(rule)
-				within(t, c.want, c.want, func() {
+				checkDuration(t, c.want, c.want, func() {
 					var e *Error
 					if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); !errors.As(err, &e) ||
 						e.Status != 429 {
@@ -156,17 +156,17 @@ func TestAnswersThatAreNoSuccess(t *testing.T) {
 				`-9&quot;</ETag></CompleteMultipartUploadResult>`},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, nil)
+			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(rule)
 			data := pattern(33 << 20)
 			threshold := int64(5 << 20)
 			if rule.Op == "put" {
 				threshold = 64 << 20
 			}
-			if _, err := send(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
+			if _, err := uploadWindow(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
-			if got, _ := b.s3.Object(testData); !bytes.Equal(got, data) {
+			if got, _ := b.s3.Object(testDataKey); !bytes.Equal(got, data) {
 				t.Errorf("%s: taken for a success, and %d bytes are stored", name, len(got))
 			}
 		})
@@ -176,7 +176,7 @@ func TestAnswersThatAreNoSuccess(t *testing.T) {
 // An access key or a bucket that the store does not know is an error, not an absent object.
 func TestAbsentIsTheKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		for _, code := range []string{"UnknownAccessKey", "NoSuchBucket"} {
 			b.s3.Script(fakes3.Rule{Op: "get", Status: 404, Code: code, Times: 1})
 			if _, found, err := b.Get(t.Context(), "k", 10); found || err == nil ||
@@ -194,7 +194,7 @@ func TestAbsentIsTheKey(t *testing.T) {
 // object.
 func TestP36Probe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		if err := b.Probe(t.Context(), "queen"); err != nil {
 			t.Fatalf("404: %v", err)
 		}
@@ -234,18 +234,18 @@ func TestP36Probe(t *testing.T) {
 // P36: an access key that may not list gets 403 for every key that is not there. That is enough for
 // the sink. Without the right to read or to write it is not, and the probe names what is missing.
 func TestP36ProbeWithoutListing(t *testing.T) {
-	for op, right := range map[string]string{"put": "s3:PutObject", "head": "s3:GetObject"} {
+	for op, permission := range map[string]string{"put": "s3:PutObject", "head": "s3:GetObject"} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{Hide: true}, nil)
+			b := newTestBucket(t, fakes3.Options{DenyMissingKeys: true}, nil)
 			b.s3.Script(fakes3.Rule{Op: op, Status: 403, Code: "AccessDenied", Body: "Access Denied"})
 			if err := b.Probe(t.Context(), "queen"); err == nil ||
-				!strings.Contains(err.Error(), right+" on this bucket and prefix") {
-				t.Errorf("without %s: %v", right, err)
+				!strings.Contains(err.Error(), permission+" on this bucket and prefix") {
+				t.Errorf("without %s: %v", permission, err)
 			}
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{Hide: true}, nil)
+		b := newTestBucket(t, fakes3.Options{DenyMissingKeys: true}, nil)
 		for range 2 {
 			if err := b.Probe(t.Context(), "queen"); err != nil {
 				t.Error(err)
@@ -259,12 +259,12 @@ func TestP36ProbeWithoutListing(t *testing.T) {
 
 // P40: a retry sends the whole body again from its first byte, with its length.
 func TestP40BodyIsReplayed(t *testing.T) {
-	for _, cut := range []fakes3.Cut{fakes3.CutBefore, fakes3.CutMid, fakes3.CutAfter} {
+	for _, cut := range []fakes3.DisconnectPoint{fakes3.BeforeBody, fakes3.MidBody, fakes3.BeforeResponse} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, nil)
-			b.s3.Script(fakes3.Rule{Op: "put", Times: 2, Cut: cut})
+			b := newTestBucket(t, fakes3.Options{}, nil)
+			b.s3.Script(fakes3.Rule{Op: "put", Times: 2, Disconnect: cut})
 			data := pattern(3 << 20)
-			within(t, 3*time.Second, 3*time.Second, func() {
+			checkDuration(t, 3*time.Second, 3*time.Second, func() {
 				if err := b.Put(t.Context(), "k", "text/plain", data); err != nil {
 					t.Fatalf("cut %d: %v", cut, err)
 				}
@@ -282,10 +282,10 @@ func TestP40BodyIsReplayed(t *testing.T) {
 // A GET whose body breaks off is repeated as a whole.
 func TestHalfReadAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		data := pattern(100_000)
 		b.s3.Put("k", data)
-		b.s3.Script(fakes3.Rule{Op: "get", Times: 2, Cut: fakes3.CutAnswer})
+		b.s3.Script(fakes3.Rule{Op: "get", Times: 2, Disconnect: fakes3.MidResponse})
 		got, found, err := b.Get(t.Context(), "k", 1<<20)
 		if err != nil || !found || !bytes.Equal(got, data) {
 			t.Fatalf("%d bytes, %v, %v", len(got), found, err)
@@ -302,7 +302,7 @@ func TestHalfReadAnswer(t *testing.T) {
 		if _, found, err := b.Head(t.Context(), "none"); found || err != nil {
 			t.Errorf("head of nothing: %v %v", found, err)
 		}
-		if _, err := b.Open(t.Context(), "none"); !IsAbsent(err) {
+		if _, err := b.Open(t.Context(), "none"); !IsNotFound(err) {
 			t.Errorf("open of nothing: %v", err)
 		}
 	})
@@ -310,7 +310,7 @@ func TestHalfReadAnswer(t *testing.T) {
 
 func TestListWalksPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		for i := range 2500 {
 			b.s3.Put(fmt.Sprintf("queen/<&> %04d", i), []byte("xy"))
 		}

@@ -37,20 +37,20 @@ func alone(t *testing.T) (dir string) {
 	return dir
 }
 
-// ambient returns a bucket whose client uses the credentials of the process. It runs in real time,
+// newDefaultCredentialsBucket returns a bucket whose client uses the credentials of the process. It runs in real time,
 // since some of them are fetched over TCP.
-func ambient(t *testing.T, c fakes3.Credentials) *bucket {
+func newDefaultCredentialsBucket(t *testing.T, c fakes3.Credentials) *testBucket {
 	t.Helper()
-	b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) {
-		o.AccessKey, o.SecretKey, o.Ambient = "", "", true
+	b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
+		o.AccessKey, o.SecretKey, o.UseDefaultCredentials = "", "", true
 		o.Random = func() float64 { return 0 }
 		o.Attempts = 2
 	})
-	b.s3.Accept(c)
+	b.s3.SetCredentials(c)
 	return b
 }
 
-func write(t *testing.T, dir, name, text string) {
+func writeFile(t *testing.T, dir, name, text string) {
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
 		t.Fatal(err)
@@ -68,25 +68,25 @@ func TestB11Sources(t *testing.T) {
 			t.Setenv("AWS_SESSION_TOKEN", want.Token)
 		},
 		"file": func(t *testing.T, dir string) {
-			write(t, dir, "credentials",
+			writeFile(t, dir, "credentials",
 				"[default]\naws_access_key_id=AKIDSOURCE\naws_secret_access_key=source-secret\naws_session_token=source-token\n")
 		},
 		"profile": func(t *testing.T, dir string) {
 			t.Setenv("AWS_PROFILE", "lake")
-			write(t, dir, "credentials", "[default]\naws_access_key_id=no\naws_secret_access_key=no\n"+
+			writeFile(t, dir, "credentials", "[default]\naws_access_key_id=no\naws_secret_access_key=no\n"+
 				"[lake]\naws_access_key_id=AKIDSOURCE\naws_secret_access_key=source-secret\naws_session_token=source-token\n")
 		},
 		"process": func(t *testing.T, dir string) {
-			write(t, dir, "give",
+			writeFile(t, dir, "give",
 				"#!/bin/sh\necho '"+
 					`{"Version":1,"AccessKeyId":"AKIDSOURCE","SecretAccessKey":"source-secret","SessionToken":"source-token"}`+"'\n")
-			write(t, dir, "config", "[default]\ncredential_process="+filepath.Join(dir, "give")+"\n")
+			writeFile(t, dir, "config", "[default]\ncredential_process="+filepath.Join(dir, "give")+"\n")
 		},
 		"web identity": func(t *testing.T, dir string) {
-			write(t, dir, "token", "the-web-token")
+			writeFile(t, dir, "token", "the-web-token")
 			t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", filepath.Join(dir, "token"))
 			t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/lake")
-			t.Setenv("AWS_ENDPOINT_URL_STS", sts(t, func(int) fakes3.Credentials { return want }, time.Hour).URL)
+			t.Setenv("AWS_ENDPOINT_URL_STS", newFakeSTS(t, func(int) fakes3.Credentials { return want }, time.Hour).URL)
 		},
 		"container": func(t *testing.T, _ string) {
 			t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
@@ -112,7 +112,7 @@ func TestB11Sources(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			prepare(t, alone(t))
-			b := ambient(t, want)
+			b := newDefaultCredentialsBucket(t, want)
 			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil {
 				t.Fatal(err)
 			}
@@ -130,8 +130,8 @@ func serveHTTP(t *testing.T, h http.HandlerFunc) *httptest.Server {
 	return s
 }
 
-// sts returns credentials for a web token; n counts from 1.
-func sts(t *testing.T, give func(n int) fakes3.Credentials, life time.Duration) *httptest.Server {
+// newFakeSTS returns credentials for a web token; n counts from 1.
+func newFakeSTS(t *testing.T, issue func(n int) fakes3.Credentials, ttl time.Duration) *httptest.Server {
 	t.Helper()
 	var n atomic.Int64
 	return serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
@@ -140,12 +140,12 @@ func sts(t *testing.T, give func(n int) fakes3.Credentials, life time.Duration) 
 			w.WriteHeader(http.StatusBadRequest)
 			return
 		}
-		c := give(int(n.Add(1)))
+		c := issue(int(n.Add(1)))
 		fmt.Fprintf(w,
 			`<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleWithWebIdentityResult><Credentials>`+
 				`<AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey><SessionToken>%s</SessionToken><Expiration>%s</Expiration>`+
 				`</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`,
-			c.Access, c.Secret, c.Token, time.Now().Add(life).UTC().Format(time.RFC3339))
+			c.Access, c.Secret, c.Token, time.Now().Add(ttl).UTC().Format(time.RFC3339))
 	})
 }
 
@@ -155,12 +155,12 @@ func TestB11GivenKeysComeFirst(t *testing.T) {
 	alone(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "other")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "other")
-	b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.SessionToken = "given-token" })
-	b.s3.Accept(fakes3.Credentials{Access: "key", Secret: testSecret, Token: "given-token"})
+	b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.SessionToken = "given-token" })
+	b.s3.SetCredentials(fakes3.Credentials{Access: "key", Secret: testSecret, Token: "given-token"})
 	if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil {
 		t.Fatal(err)
 	}
-	b.s3.Accept(fakes3.Credentials{Access: "other", Secret: "other"})
+	b.s3.SetCredentials(fakes3.Credentials{Access: "other", Secret: "other"})
 	if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err == nil || len(b.s3.Requests()) != 2 {
 		t.Errorf("%d requests, %v", len(b.s3.Requests()), err)
 	}
@@ -170,7 +170,7 @@ func TestB11GivenKeysComeFirst(t *testing.T) {
 // they exist.
 func TestB11None(t *testing.T) {
 	dir := alone(t)
-	b := ambient(t, fakes3.Credentials{Access: "A", Secret: "S"})
+	b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A", Secret: "S"})
 	err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 	var e *Error
 	if !errors.As(err, &e) || !e.Retryable || e.Status != 0 ||
@@ -181,7 +181,7 @@ func TestB11None(t *testing.T) {
 	if n := len(b.s3.Requests()); n != 0 {
 		t.Errorf("%d requests without a signature", n)
 	}
-	write(t, dir, "credentials", "[default]\naws_access_key_id=A\naws_secret_access_key=S\n")
+	writeFile(t, dir, "credentials", "[default]\naws_access_key_id=A\naws_secret_access_key=S\n")
 	if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil {
 		t.Error(err)
 	}
@@ -192,27 +192,27 @@ func TestB11None(t *testing.T) {
 func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
 	dir := alone(t)
 	var mu sync.Mutex
-	given := 0
+	issued := 0
 	creds := func(n int) fakes3.Credentials {
 		return fakes3.Credentials{Access: fmt.Sprint("A", n), Secret: fmt.Sprint("S", n), Token: fmt.Sprint("T", n)}
 	}
-	var b *bucket
-	life := earlier - time.Second // they count as expired when they arrive
-	server := sts(t, func(n int) fakes3.Credentials {
+	var b *testBucket
+	ttl := expiryWindow - time.Second // they count as expired when they arrive
+	server := newFakeSTS(t, func(n int) fakes3.Credentials {
 		mu.Lock()
 		defer mu.Unlock()
-		given = n
+		issued = n
 		if n == 3 {
 			n = 2 // from now on they stay the same
 		}
-		b.s3.Accept(creds(n))
+		b.s3.SetCredentials(creds(n))
 		return creds(n)
-	}, life)
-	write(t, dir, "token", "web")
+	}, ttl)
+	writeFile(t, dir, "token", "web")
 	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", filepath.Join(dir, "token"))
 	t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/lake")
 	t.Setenv("AWS_ENDPOINT_URL_STS", server.URL)
-	b = ambient(t, creds(1))
+	b = newDefaultCredentialsBucket(t, creds(1))
 	for range 2 {
 		if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil {
 			t.Fatal(err)
@@ -220,8 +220,8 @@ func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	if given != 2 || len(b.s3.Requests()) != 2 || b.counted("put 200") != 2 {
-		t.Errorf("%d fetched, %s", given, transcript(b.s3.Requests()))
+	if issued != 2 || len(b.s3.Requests()) != 2 || b.count("put 200") != 2 {
+		t.Errorf("%d fetched, %s", issued, transcript(b.s3.Requests()))
 	}
 }
 
@@ -230,25 +230,25 @@ func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
 func TestP26RotatedWhileAWindowIsOnItsWay(t *testing.T) {
 	dir := alone(t)
 	file := func(n int) {
-		write(t, dir, "credentials", fmt.Sprintf("[default]\naws_access_key_id=A%d\naws_secret_access_key=S%d\n", n, n))
+		writeFile(t, dir, "credentials", fmt.Sprintf("[default]\naws_access_key_id=A%d\naws_secret_access_key=S%d\n", n, n))
 	}
 	file(1)
-	b := ambient(t, fakes3.Credentials{Access: "A1", Secret: "S1"})
+	b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A1", Secret: "S1"})
 	var once sync.Once
 	s := newTestStage(b, 5<<20, func(string) { // between two parts
 		once.Do(func() {
 			file(2)
-			b.s3.Accept(fakes3.Credentials{Access: "A2", Secret: "S2"})
+			b.s3.SetCredentials(fakes3.Credentials{Access: "A2", Secret: "S2"})
 		})
 	})
 	data := pattern(40 << 20)
-	if _, err := send(t.Context(), s, testJob(), data); err != nil {
+	if _, err := uploadWindow(t.Context(), s, testJob(), data); err != nil {
 		t.Fatal(err)
 	}
-	if got, _ := b.s3.Object(testData); !bytes.Equal(got, data) || b.s3.OpenUploads() != 0 {
+	if got, _ := b.s3.Object(testDataKey); !bytes.Equal(got, data) || b.s3.OpenUploads() != 0 {
 		t.Errorf("%d bytes stored, %d open uploads", len(got), b.s3.OpenUploads())
 	}
-	if b.counted("multipart_create 200") != 1 {
+	if b.count("multipart_create 200") != 1 {
 		t.Error("the upload was begun anew")
 	}
 }
@@ -262,8 +262,8 @@ func TestP26RefusedUntilRotated(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := alone(t)
-			write(t, dir, "credentials", "[default]\naws_access_key_id=A1\naws_secret_access_key=S1\n")
-			b := ambient(t, to)
+			writeFile(t, dir, "credentials", "[default]\naws_access_key_id=A1\naws_secret_access_key=S1\n")
+			b := newDefaultCredentialsBucket(t, to)
 			err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 			var e *Error
 			if !errors.As(err, &e) || e.Retryable || e.Hint == "" || len(b.s3.Requests()) != 1 {
@@ -276,7 +276,7 @@ func TestP26RefusedUntilRotated(t *testing.T) {
 			if to.Token != "" {
 				text += "aws_session_token=" + to.Token + "\n"
 			}
-			write(t, dir, "credentials", text)
+			writeFile(t, dir, "credentials", text)
 			if err := b.Probe(t.Context(), "queen"); err != nil {
 				t.Errorf("probe: %v", err)
 			}
@@ -287,10 +287,10 @@ func TestP26RefusedUntilRotated(t *testing.T) {
 	}
 }
 
-// slow is a source that only returns when the caller's context ends.
-type slow struct{}
+// hangingProvider is a source that only returns when the caller's context ends.
+type hangingProvider struct{}
 
-func (slow) Retrieve(ctx context.Context) (aws.Credentials, error) {
+func (hangingProvider) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	<-ctx.Done()
 	return aws.Credentials{}, context.Cause(ctx)
 }
@@ -298,8 +298,8 @@ func (slow) Retrieve(ctx context.Context) (aws.Credentials, error) {
 // A hanging source of credentials holds no request beyond its own deadline, and no request waits
 // behind another.
 func TestSlowSourceIsBounded(t *testing.T) {
-	k := &keys{renewing: make(chan struct{}, 1), load: func(context.Context) (aws.CredentialsProvider, error) {
-		return slow{}, nil
+	k := &credentialSource{renewing: make(chan struct{}, 1), load: func(context.Context) (aws.CredentialsProvider, error) {
+		return hangingProvider{}, nil
 	}}
 	first, endFirst := context.WithCancel(t.Context())
 	done := make(chan error)

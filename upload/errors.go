@@ -40,7 +40,7 @@ func (e *Error) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s s3://%s/%s: ", e.Op, e.Bucket, e.Key)
 	switch {
-	case e.Status == 0 && (!e.Retryable || errors.Is(e.Err, errBusy) || errors.As(e.Err, new(*noCredentials))):
+	case e.Status == 0 && (!e.Retryable || errors.Is(e.Err, errThrottled) || errors.As(e.Err, new(*credentialsError))):
 		fmt.Fprintf(&b, "not sent: %v", e.Err)
 	case e.Status == 0:
 		fmt.Fprintf(&b, "no answer: %v", e.Err)
@@ -64,9 +64,9 @@ func (e *Error) Error() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// named adds the request to an error that does not come from the store.
-func (c *Client) named(op Op, key string, err error) error {
-	return fmt.Errorf("%s s3://%s/%s: %w", op, c.o.Bucket, key, err)
+// WrapError adds the request to an error that does not come from the store.
+func (c *Client) WrapError(op Op, key string, err error) error {
+	return fmt.Errorf("%s s3://%s/%s: %w", op, c.opts.Bucket, key, err)
 }
 
 func firstOf(a, b string) string {
@@ -80,15 +80,15 @@ func firstOf(a, b string) string {
 // status.
 const (
 	maxMessage = 300
-	maxWord    = 80
+	maxField   = 80
 )
 
-// shown turns a store's text into one line, and cuts it to a number of characters.
-func shown(text string, most int) string {
+// sanitize turns a store's text into one line, and cuts it to a number of characters.
+func sanitize(text string, limit int) string {
 	var b strings.Builder
 	n := 0
 	for _, r := range strings.Join(strings.Fields(text), " ") {
-		if n++; n > most {
+		if n++; n > limit {
 			return b.String() + "…"
 		}
 		if !unicode.IsPrint(r) {
@@ -101,9 +101,9 @@ func shown(text string, most int) string {
 
 const maxRetryAfter = 60 * time.Second
 
-// failure makes an *Error of what the SDK returned for one attempt.
-func (c *Client) failure(op Op, key string, err error) *Error {
-	e := &Error{Op: op, Bucket: c.o.Bucket, Key: key, Err: err}
+// newError makes an *Error of what the SDK returned for one attempt.
+func (c *Client) newError(op Op, key string, err error) *Error {
+	e := &Error{Op: op, Bucket: c.opts.Bucket, Key: key, Err: err}
 	var resp *smithyhttp.ResponseError
 	if errors.As(err, &resp) && resp.Response != nil {
 		h := resp.Response.Header
@@ -111,12 +111,12 @@ func (c *Client) failure(op Op, key string, err error) *Error {
 		if s, err := strconv.Atoi(h.Get("Retry-After")); err == nil && s > 0 {
 			e.RetryAfter = min(time.Duration(s)*time.Second, maxRetryAfter)
 		}
-		e.skew = skew(resp.Response)
-		e.RequestID = shown(firstOf(h.Get("X-Amz-Request-Id"), h.Get("X-Guploader-Uploadid")), maxWord)
+		e.skew = clockSkew(resp.Response)
+		e.RequestID = sanitize(firstOf(h.Get("X-Amz-Request-Id"), h.Get("X-Guploader-Uploadid")), maxField)
 	}
 	var api smithy.APIError
 	if errors.As(err, &api) {
-		e.Code, e.Message = shown(api.ErrorCode(), maxWord), shown(api.ErrorMessage(), maxMessage)
+		e.Code, e.Message = sanitize(api.ErrorCode(), maxField), sanitize(api.ErrorMessage(), maxMessage)
 	}
 	if text := http.StatusText(e.Status); e.Code == "UnknownError" ||
 		e.Message == text && e.Code == strings.ReplaceAll(text, " ", "") {
@@ -126,31 +126,31 @@ func (c *Client) failure(op Op, key string, err error) *Error {
 		e.Message = "" // and for a document without words
 	}
 	if e.Status == 0 {
-		e.Err = c.silence(err)
+		e.Err = c.transportError(err)
 	}
 	if e.Status >= 200 && e.Status < 300 {
 		e.Err = fmt.Errorf("its answer ended early: %w", resp.Err)
-		if broken, ok := errors.AsType[*smithy.DeserializationError](err); ok {
-			e.Err = fmt.Errorf("its answer cannot be read: %w", broken.Unwrap())
+		if decodeErr, ok := errors.AsType[*smithy.DeserializationError](err); ok {
+			e.Err = fmt.Errorf("its answer cannot be read: %w", decodeErr.Unwrap())
 		}
 	}
-	var short *shortAnswer
-	if errors.As(err, &short) {
-		e.Status = short.status
-		e.Err = short.err
+	var bad *badResponseError
+	if errors.As(err, &bad) {
+		e.Status = bad.status
+		e.Err = bad.err
 	}
-	e.Retryable = retryable(e, err)
+	e.Retryable = isRetryable(e, err)
 	e.Hint = c.hint(e, resp)
 	return e
 }
 
-// silence returns why there is no answer. It leaves out how the SDK and the transport name the
+// transportError returns why there is no answer. It leaves out how the SDK and the transport name the
 // request, since Op and Key do that already.
-func (c *Client) silence(err error) error {
-	if none, ok := errors.AsType[*noCredentials](err); ok {
-		return none
+func (c *Client) transportError(err error) error {
+	if credsErr, ok := errors.AsType[*credentialsError](err); ok {
+		return credsErr
 	}
-	send, ok := errors.AsType[*url.Error](err)
+	sendErr, ok := errors.AsType[*url.Error](err)
 	if op, isOp := errors.AsType[*smithy.OperationError](err); !ok && isOp {
 		return op.Err
 	}
@@ -158,25 +158,25 @@ func (c *Client) silence(err error) error {
 		return err
 	}
 	switch {
-	case send.Err == io.EOF, send.Err == io.ErrUnexpectedEOF:
-		return fmt.Errorf("the connection was closed: %w", send.Err)
-	case strings.HasSuffix(send.Err.Error(), "timeout awaiting response headers"):
-		return fmt.Errorf("the request was taken, and no answer began within %v", c.o.AnswerTimeout)
+	case sendErr.Err == io.EOF, sendErr.Err == io.ErrUnexpectedEOF:
+		return fmt.Errorf("the connection was closed: %w", sendErr.Err)
+	case strings.HasSuffix(sendErr.Err.Error(), "timeout awaiting response headers"):
+		return fmt.Errorf("the request was taken, and no answer began within %v", c.opts.ResponseTimeout)
 	}
-	return send.Err
+	return sendErr.Err
 }
 
-// shortAnswer is an answer with a good status that ended early or is not what it should be.
-type shortAnswer struct {
+// badResponseError is an answer with a good status that ended early or is not what it should be.
+type badResponseError struct {
 	status int
 	err    error
 }
 
-func (s *shortAnswer) Error() string { return s.err.Error() }
+func (s *badResponseError) Error() string { return s.err.Error() }
 
-// retryable decides by what happened, not by which layer reported it: no answer, 408, 429, 5xx and
+// isRetryable decides by what happened, not by which layer reported it: no answer, 408, 429, 5xx and
 // broken answers may pass; every other 4xx is final.
-func retryable(e *Error, err error) bool {
+func isRetryable(e *Error, err error) bool {
 	switch e.Code {
 	// Stores give these a status of 400, but they mean that a body was damaged or stalled in
 	// transit, or that the store is overloaded.
@@ -196,10 +196,10 @@ func retryable(e *Error, err error) bool {
 	case e.Status >= 200:
 		return true // a good status with an answer that cannot be read
 	}
-	if _, ok := errors.AsType[*noCredentials](err); ok {
+	if _, ok := errors.AsType[*credentialsError](err); ok {
 		return true // their source may be down for a moment
 	}
-	var send *smithyhttp.RequestSendError
+	var sendErr *smithyhttp.RequestSendError
 	var cancelled *smithy.CanceledError
-	return errors.As(err, &send) || errors.As(err, &cancelled) || errors.Is(err, context.DeadlineExceeded)
+	return errors.As(err, &sendErr) || errors.As(err, &cancelled) || errors.Is(err, context.DeadlineExceeded)
 }

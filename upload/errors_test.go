@@ -47,7 +47,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(c.status, c.code), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 2 })
+				b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 2 })
 				b.s3.Script(fakes3.Rule{Status: c.status, Code: c.code, Body: c.message, Header: c.header})
 				err := b.Put(t.Context(), "queen/k", "text/plain", []byte("x"))
 				var e *Error
@@ -76,8 +76,8 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 
 func TestNoAnswerSaysWhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
-		b.s3.Script(fakes3.Rule{Cut: fakes3.CutBefore})
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
+		b.s3.Script(fakes3.Rule{Disconnect: fakes3.BeforeBody})
 		err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 		var e *Error
 		if !errors.As(err, &e) || !e.Retryable || e.Status != 0 ||
@@ -89,7 +89,7 @@ func TestNoAnswerSaysWhere(t *testing.T) {
 }
 
 func TestOptions(t *testing.T) {
-	_, err := New(ClientOptions{Endpoint: "minio:9000/x"})
+	_, err := New(Options{Endpoint: "minio:9000/x"})
 	if err == nil {
 		t.Fatal("accepted")
 	}
@@ -98,7 +98,7 @@ func TestOptions(t *testing.T) {
 			t.Errorf("%q does not name %s", err, want)
 		}
 	}
-	o := ClientOptions{SecretKey: testSecret}
+	o := Options{SecretKey: testSecret}
 	if s := fmt.Sprintf("%v %+v %#v %s", o, o, o, o.SecretKey); strings.Contains(s, testSecret) {
 		t.Errorf("the secret shows: %s", s)
 	}

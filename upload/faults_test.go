@@ -21,15 +21,15 @@ import (
 func TestWrongClockIsLearned(t *testing.T) {
 	for _, ahead := range []time.Duration{time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{Now: func() time.Time { return time.Now().Add(ahead) }}, nil)
+			b := newTestBucket(t, fakes3.Options{Now: func() time.Time { return time.Now().Add(ahead) }}, nil)
 			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil {
 				t.Fatal(err)
 			}
-			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil || b.counted("put 403") != 1 ||
-				b.counted("put 200") != 2 {
+			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil || b.count("put 403") != 1 ||
+				b.count("put 200") != 2 {
 				t.Errorf("%v: %s", err, transcript(b.s3.Requests()))
 			}
-			fresh := newBucket(t, fakes3.Options{Now: func() time.Time { return time.Now().Add(ahead) }}, nil)
+			fresh := newTestBucket(t, fakes3.Options{Now: func() time.Time { return time.Now().Add(ahead) }}, nil)
 			if err := fresh.Probe(t.Context(), "queen"); err != nil {
 				t.Errorf("probe: %v", err)
 			}
@@ -40,16 +40,16 @@ func TestWrongClockIsLearned(t *testing.T) {
 // B8: if the store refuses even its own time, the client retries only once, and the error gives the
 // difference of the clocks.
 func TestWrongClockIsSaid(t *testing.T) {
-	for ahead, words := range map[time.Duration]string{
+	for ahead, wantText := range map[time.Duration]string{
 		2 * time.Hour:     "this machine's clock is 2h0m0s behind the store's",
 		-90 * time.Minute: "this machine's clock is 1h30m0s ahead of the store's",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, nil)
+			b := newTestBucket(t, fakes3.Options{}, nil)
 			date := time.Now().Add(ahead).UTC().Format(http.TimeFormat)
 			b.s3.Script(fakes3.Rule{Status: 403, Code: "RequestTimeTooSkewed", Header: http.Header{"Date": {date}}})
 			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err == nil || len(b.s3.Requests()) != 2 ||
-				!strings.Contains(err.Error(), words) {
+				!strings.Contains(err.Error(), wantText) {
 				t.Errorf("%d requests, %v", len(b.s3.Requests()), err)
 			}
 		})
@@ -60,34 +60,34 @@ func TestWrongClockIsSaid(t *testing.T) {
 func TestP18TrickledAnswers(t *testing.T) {
 	for name, c := range map[string]struct {
 		rule fakes3.Rule
-		do   func(ctx context.Context, b *bucket) error
+		do   func(ctx context.Context, b *testBucket) error
 	}{
-		"object": {fakes3.Rule{Op: "get", Trickle: time.Second}, func(ctx context.Context, b *bucket) error {
+		"object": {fakes3.Rule{Op: "get", Trickle: time.Second}, func(ctx context.Context, b *testBucket) error {
 			_, _, err := b.Get(ctx, "big", 1<<20)
 			return err
 		}},
 		"completion": {fakes3.Rule{Op: "multipart_complete", Trickle: time.Second},
-			func(ctx context.Context, b *bucket) error {
-				id, err := b.create(ctx, "k", "text/plain")
+			func(ctx context.Context, b *testBucket) error {
+				id, err := b.CreateMultipart(ctx, "k", "text/plain")
 				if err != nil {
 					return err
 				}
-				etag, err := b.part(ctx, "k", id, 1, [][]byte{[]byte("x")}, sha([]byte("x")))
+				etag, err := b.UploadPart(ctx, "k", id, 1, [][]byte{[]byte("x")}, sha([]byte("x")))
 				if err != nil {
 					return err
 				}
-				return b.complete(ctx, "k", id, []string{etag}, 1)
+				return b.CompleteMultipart(ctx, "k", id, []string{etag}, 1)
 			}},
 		"refusal": {fakes3.Rule{Op: "put", Status: 403, Body: strings.Repeat(" ", 1000), Trickle: time.Second},
-			func(ctx context.Context, b *bucket) error {
+			func(ctx context.Context, b *testBucket) error {
 				return b.Put(ctx, "k", "text/plain", []byte("x"))
 			}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
+			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 			b.s3.Put("big", pattern(10_000))
 			b.s3.Script(c.rule)
-			within(t, 120*time.Second, 121*time.Second, func() {
+			checkDuration(t, 120*time.Second, 121*time.Second, func() {
 				err := c.do(t.Context(), b)
 				if e, ok := errors.AsType[*Error](err); !ok ||
 					!strings.Contains(err.Error(), "the attempt took too long: over 2m0s") && e.Status < 300 {
@@ -102,7 +102,7 @@ func TestP18TrickledAnswers(t *testing.T) {
 // limit.
 func TestP18OpenedObjectStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Put("k", pattern(20))
 		b.s3.Script(fakes3.Rule{Op: "get", Trickle: 50 * time.Second, Times: 1},
 			fakes3.Rule{Op: "get", Trickle: 70 * time.Second})
@@ -116,7 +116,7 @@ func TestP18OpenedObjectStops(t *testing.T) {
 		if body.Close() != nil {
 			t.Error("close")
 		}
-		within(t, 60*time.Second, 61*time.Second, func() {
+		checkDuration(t, 60*time.Second, 61*time.Second, func() {
 			body, err := b.Open(t.Context(), "k")
 			if err != nil {
 				t.Fatal(err)
@@ -134,7 +134,7 @@ func TestP18OpenedObjectStops(t *testing.T) {
 // not forever.
 func TestOpenReadsOn(t *testing.T) {
 	want := pattern(1000)
-	half := fakes3.Rule{Op: "get", Cut: fakes3.CutAnswer}
+	half := fakes3.Rule{Op: "get", Disconnect: fakes3.MidResponse}
 	once, twice := half, half
 	once.Times, twice.Times = 1, 2
 	for name, c := range map[string]struct {
@@ -148,18 +148,18 @@ func TestOpenReadsOn(t *testing.T) {
 		"broken for ever": {rules: []fakes3.Rule{half}, gets: 11, says: "EOF"},
 		"another object":  {rules: []fakes3.Rule{once}, moved: true, gets: 2, says: "412 PreconditionFailed"},
 		"a store that has no rests": {
-			rules: []fakes3.Rule{once, {Op: "get", Status: 200, Body: string(want)}}, says: errNotRest.Error(),
+			rules: []fakes3.Rule{once, {Op: "get", Status: 200, Body: string(want)}}, says: errWrongRange.Error(),
 		},
 		"a store that sends less": {rules: []fakes3.Rule{once, {Op: "get", Status: 206, Body: string(want[500:800]),
-			Header: http.Header{"Content-Range": {"bytes 500-799/1000"}}}}, says: errNotRest.Error()},
+			Header: http.Header{"Content-Range": {"bytes 500-799/1000"}}}}, says: errWrongRange.Error()},
 		"a store that sends another part": {
 			rules: []fakes3.Rule{once, {Op: "get", Status: 206, Body: string(want[400:]),
-				Header: http.Header{"Content-Range": {"bytes 400-999/1000"}}}}, says: errNotRest.Error(),
+				Header: http.Header{"Content-Range": {"bytes 400-999/1000"}}}}, says: errWrongRange.Error(),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBucket(t, fakes3.Options{}, nil)
+				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Put("k", want)
 				b.s3.Script(c.rules...)
 				body, err := b.Open(t.Context(), "k")
@@ -187,16 +187,16 @@ func TestOpenReadsOn(t *testing.T) {
 // end an audit of hours.
 func TestOpenIsTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Put("k", pattern(20))
 		b.s3.Script(fakes3.Rule{Op: "get", Status: 503, Code: "SlowDown", Times: 1},
-			fakes3.Rule{Op: "get", Cut: fakes3.CutBefore, Times: 1})
+			fakes3.Rule{Op: "get", Disconnect: fakes3.BeforeBody, Times: 1})
 		body, err := b.Open(t.Context(), "k")
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer body.Close()
-		time.Sleep(b.o.AnswerTimeout / 2) // the limits of the attempts have ended with them
+		time.Sleep(b.opts.ResponseTimeout / 2) // the limits of the attempts have ended with them
 		if got, err := io.ReadAll(body); err != nil || len(got) != 20 {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}
@@ -207,10 +207,10 @@ func TestOpenIsTriedAgain(t *testing.T) {
 func TestEndlessDocuments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("x", maxDocument+1)
-		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 		b.s3.Script(fakes3.Rule{Op: "multipart_create", Status: 200, Body: "<InitiateMultipartUploadResult>" + long},
 			fakes3.Rule{Op: "put", Status: 403, Body: "<Error><Code>" + long})
-		if _, err := b.create(t.Context(), "k", "text/plain"); err == nil ||
+		if _, err := b.CreateMultipart(t.Context(), "k", "text/plain"); err == nil ||
 			!strings.Contains(err.Error(), "longer than 16 MiB") {
 			t.Errorf("document: %.200v", err)
 		}
@@ -224,7 +224,7 @@ func TestEndlessDocuments(t *testing.T) {
 // A store's message is shown as one printable line of limited length.
 func TestStoresWordsAreTamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{
 			Status: 400, Code: "Bad\nCode" + strings.Repeat("c", 200),
 			Body:   "one\r\n2026-01-01 ERROR forged \u202e" + strings.Repeat("m", 1000),
@@ -242,7 +242,7 @@ func TestStoresWordsAreTamed(t *testing.T) {
 func TestRedirectsAreNotFollowed(t *testing.T) {
 	for _, status := range []int{301, 302, 303, 307, 308} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, nil)
+			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(fakes3.Rule{Status: status, Header: http.Header{"Location": {"http://elsewhere.test/lake/k"}}})
 			err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 			e, ok := errors.AsType[*Error](err)
@@ -260,7 +260,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 // B8: the probe names the bucket's region, although the answer to its first request has no body.
 func TestProbeNamesTheRegion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "head", Status: 301, Header: http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}}},
 			fakes3.Rule{
 				Op: "get", Status: 301, Code: "PermanentRedirect", Body: "use another endpoint",
@@ -276,33 +276,33 @@ func TestProbeNamesTheRegion(t *testing.T) {
 // P36: the error names each missing right, and no unnecessary right is needed: PutObject and
 // GetObject are enough to upload a window.
 func TestP36MissingRight(t *testing.T) {
-	for op, right := range map[string]string{
+	for op, permission := range map[string]string{
 		"put": "s3:PutObject", "multipart_create": "s3:PutObject", "multipart_part": "s3:PutObject",
 		"multipart_complete": "s3:PutObject", "list": "s3:ListBucket", "multipart_abort": "s3:AbortMultipartUpload",
 		"get": "s3:GetObject", "head": "s3:GetObject",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, nil)
+			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(fakes3.Rule{Op: op, Status: 403, Code: "AccessDenied", Body: "Access Denied"})
-			_, err := send(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20))
+			_, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20))
 			switch op {
 			case "list", "get", "head", "multipart_abort":
 				if err != nil {
-					t.Errorf("without %s on %s no window goes up: %v", right, op, err)
+					t.Errorf("without %s on %s no window goes up: %v", permission, op, err)
 				}
-				if got := permission(Op(op)); got != right {
-					t.Errorf("%s needs %s, it is called %s", op, right, got)
+				if got := requiredPermission(Op(op)); got != permission {
+					t.Errorf("%s needs %s, it is called %s", op, permission, got)
 				}
 			default:
-				if err == nil || !strings.Contains(err.Error(), right+" on this bucket and prefix") {
+				if err == nil || !strings.Contains(err.Error(), permission+" on this bucket and prefix") {
 					t.Errorf("%s: %v", op, err)
 				}
 			}
 			if op == "get" || op == "head" {
 				b.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"})
 				if err := b.Probe(t.Context(), "queen"); op == "head" &&
-					(err == nil || !strings.Contains(err.Error(), right)) {
-					t.Errorf("probe without %s: %v", right, err)
+					(err == nil || !strings.Contains(err.Error(), permission)) {
+					t.Errorf("probe without %s: %v", permission, err)
 				}
 			}
 		})
@@ -313,20 +313,20 @@ func TestP36MissingRight(t *testing.T) {
 // the next attempt starts a new one.
 func TestP34ForeignUploadsStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
-		foreign, err := b.create(t.Context(), testData, "text/plain")
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		foreign, err := b.CreateMultipart(t.Context(), testDataKey, "text/plain")
 		if err != nil {
 			t.Fatal(err)
 		}
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Part: 2, Times: 1, Status: 400, Code: "InvalidRequest"})
 		s := newTestStage(b, 5<<20, nil)
-		if _, err := send(t.Context(), s, testJob(), pattern(40<<20)); err == nil {
+		if _, err := uploadWindow(t.Context(), s, testJob(), pattern(40<<20)); err == nil {
 			t.Fatal("no failure")
 		}
 		if b.s3.OpenUploads() != 1 {
 			t.Errorf("%d open uploads, the foreign one alone should be left", b.s3.OpenUploads())
 		}
-		if _, err := send(t.Context(), s, testJob(), pattern(40<<20)); err != nil || b.s3.OpenUploads() != 1 {
+		if _, err := uploadWindow(t.Context(), s, testJob(), pattern(40<<20)); err != nil || b.s3.OpenUploads() != 1 {
 			t.Errorf("the next attempt: %v, %d open uploads", err, b.s3.OpenUploads())
 		}
 		var ids []string
@@ -353,13 +353,13 @@ func TestP34ForeignUploadsStay(t *testing.T) {
 func TestP37RefusedEncryption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct{ sse, key string }{{"", ""}, {"AES256", ""}, {"aws:kms", ""}, {"aws:kms", "key-1"}} {
-			b := newBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
+			b := newTestBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
 				if opOf(r) != OpPut && opOf(r) != OpMultipartCreate &&
 					r.Header.Get("X-Amz-Server-Side-Encryption") != "" {
 					r.Header.Set("X-Amz-Content-Sha256", "refused") // so that the signature fails
 				}
-			}}, func(o *ClientOptions) { o.SSE, o.KMSKeyID = c.sse, c.key })
-			if _, err := send(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
+			}}, func(o *Options) { o.SSE, o.KMSKeyID = c.sse, c.key })
+			if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
 				t.Errorf("%+v: %v", c, err)
 			}
 			for _, r := range b.s3.Requests() {
@@ -377,13 +377,13 @@ func TestP37RefusedEncryption(t *testing.T) {
 // hold.
 func TestP56OnlyWhatAllStoresHave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Part: 2, Times: 1, Status: 400, Code: "InvalidRequest"})
 		s := newTestStage(b, 5<<20, nil)
 		redo := testJob()
 		redo.Redo = true
-		_, failed := send(t.Context(), s, testJob(), pattern(20<<20))
-		_, err := send(t.Context(), s, redo, pattern(20<<20))
+		_, failed := uploadWindow(t.Context(), s, testJob(), pattern(20<<20))
+		_, err := uploadWindow(t.Context(), s, redo, pattern(20<<20))
 		if failed == nil || err != nil || b.Probe(t.Context(), "queen") != nil {
 			t.Fatal(failed, err)
 		}
@@ -412,7 +412,7 @@ func TestP56OnlyWhatAllStoresHave(t *testing.T) {
 // whether the upload succeeded. Otherwise there is a new attempt.
 func TestP57RacingCompletes(t *testing.T) {
 	for name, rules := range map[string][]fakes3.Rule{
-		"the winner's answer was lost": {{Op: "multipart_complete", Times: 1, Cut: fakes3.CutAfter}},
+		"the winner's answer was lost": {{Op: "multipart_complete", Times: 1, Disconnect: fakes3.BeforeResponse}},
 		"a conflict that passes":       {{Op: "multipart_complete", Times: 1, Status: 409, Code: "OperationAborted"}},
 		"a conflict, and it is done": {{
 			Op: "multipart_complete", Times: 1, Status: 409, Code: "OperationAborted", Apply: true,
@@ -430,15 +430,15 @@ func TestP57RacingCompletes(t *testing.T) {
 		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, nil)
+			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(rules...)
 			data := pattern(17 << 20)
 			s := newTestStage(b, 5<<20, nil)
-			_, err := send(t.Context(), s, testJob(), data)
+			_, err := uploadWindow(t.Context(), s, testJob(), data)
 			if e, ok := errors.AsType[*Error](err); ok && e.Retryable { // the sink starts the window again
-				_, err = send(t.Context(), s, testJob(), data)
+				_, err = uploadWindow(t.Context(), s, testJob(), data)
 			}
-			if got, _ := b.s3.Object(testData); err != nil || !bytes.Equal(got, data) || b.s3.OpenUploads() != 0 {
+			if got, _ := b.s3.Object(testDataKey); err != nil || !bytes.Equal(got, data) || b.s3.OpenUploads() != 0 {
 				t.Errorf("%s: %v, %d bytes, %d open uploads", name, err, len(got), b.s3.OpenUploads())
 			}
 		})
@@ -448,12 +448,12 @@ func TestP57RacingCompletes(t *testing.T) {
 // P61: a thousand failures of every kind leave no connection and no goroutine behind (TestMain
 // checks for goroutines).
 func TestP61NothingIsLeft(t *testing.T) {
-	b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts, o.Dial = 1, nil })
+	b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts, o.Dial = 1, nil })
 	endpoint, err := b.s3.ListenTCP()
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := b.o
+	o := b.opts
 	o.Endpoint, o.Dial = endpoint, nil
 	client, err := New(o)
 	if err != nil {
@@ -463,12 +463,12 @@ func TestP61NothingIsLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 	faults := []fakes3.Rule{
-		{Cut: fakes3.CutBefore}, {Cut: fakes3.CutMid}, {Op: "put", Cut: fakes3.CutAfter}, {Op: "put", Status: 503},
+		{Disconnect: fakes3.BeforeBody}, {Disconnect: fakes3.MidBody}, {Op: "put", Disconnect: fakes3.BeforeResponse}, {Op: "put", Status: 503},
 		{Status: 403, Code: "AccessDenied"}, {Status: 200}, {Status: 500, Body: "<x"},
 	}
 	run := func(n int) {
 		for i := range n {
-			b.s3.Unscript()
+			b.s3.ClearRules()
 			b.s3.Script(faults[i%len(faults)])
 			if err := client.Put(t.Context(), "k", "text/plain", pattern(10_000)); err == nil {
 				t.Fatalf("fault %d is none", i%len(faults))
@@ -477,7 +477,7 @@ func TestP61NothingIsLeft(t *testing.T) {
 				_, _, _ = client.Get(t.Context(), "long", 10)
 				_ = client.Probe(t.Context(), "queen")
 			}
-			if b.s3.Unscript(); i%10 == 0 { // the rest of the answer is not read
+			if b.s3.ClearRules(); i%10 == 0 { // the rest of the answer is not read
 				if _, _, err := client.Get(t.Context(), "long", 10); err == nil {
 					t.Fatal("an object over the limit is read")
 				}
@@ -505,14 +505,14 @@ func openFiles(t *testing.T) int {
 // P17: fifty temporary faults of all kinds lose nothing: in the end the whole window is there.
 func TestP17FiftyFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
-		b.s3.Script(fakes3.Rule{Times: 10, Cut: fakes3.CutBefore}, fakes3.Rule{Times: 10, Status: 500},
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Script(fakes3.Rule{Times: 10, Disconnect: fakes3.BeforeBody}, fakes3.Rule{Times: 10, Status: 500},
 			fakes3.Rule{Times: 10, Status: 503},
-			fakes3.Rule{Times: 10, Cut: fakes3.CutMid}, fakes3.Rule{Times: 10, Cut: fakes3.CutAfter})
+			fakes3.Rule{Times: 10, Disconnect: fakes3.MidBody}, fakes3.Rule{Times: 10, Disconnect: fakes3.BeforeResponse})
 		data := pattern(40 << 20)
 		s := newTestStage(b, 5<<20, nil)
 		for n := 0; ; n++ {
-			up, err := send(t.Context(), s, testJob(), data)
+			up, err := uploadWindow(t.Context(), s, testJob(), data)
 			if err == nil {
 				if up.Records != 3 {
 					t.Error("another window came out")
@@ -523,7 +523,7 @@ func TestP17FiftyFaults(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got, _ := b.s3.Object(testData); !bytes.Equal(got, data) {
+		if got, _ := b.s3.Object(testDataKey); !bytes.Equal(got, data) {
 			t.Errorf("%d bytes", len(got))
 		}
 		if n := len(b.s3.Requests()); n < 50 {

@@ -36,7 +36,7 @@ func (c *Client) Finished(ctx context.Context, id Identity, in sinkapi.Intent) (
 	if err != nil || !found {
 		return nil, false, hidden(err)
 	}
-	if m == nil || !m.matches(id, in) {
+	if m == nil || !m.matchesIntent(id, in) {
 		return nil, false, nil // it is written anew, as the intent says
 	}
 	up := &stages.Uploaded{Manifest: key, Records: m.Records, Bytes: m.Bytes}
@@ -53,19 +53,19 @@ func (c *Client) Finished(ctx context.Context, id Identity, in sinkapi.Intent) (
 // in Finished; any other failure is an error.
 func (c *Client) FindConflictingManifest(
 	ctx context.Context, id Identity, prefix string, k uint64, own *sinkapi.Intent,
-) (key string, other bool, err error) {
+) (key string, conflict bool, err error) {
 	key = ManifestKey(prefix, id.Tenant, id.Queue, k)
 	m, found, err := c.manifest(ctx, key)
 	if err != nil || !found || own == nil {
 		return key, found, hidden(err)
 	}
-	return key, m == nil || !m.concerns(id, *own), nil
+	return key, m == nil || !m.describesWindow(id, *own), nil
 }
 
 // manifest reads a manifest without keeping its objects, since there may be very many. m is nil if
 // the object is not a manifest.
 func (c *Client) manifest(ctx context.Context, key string) (m *Manifest, found bool, err error) {
-	found, err = c.stream(ctx, key, func(body io.Reader) {
+	found, err = c.Stream(ctx, key, func(body io.Reader) {
 		if m, err = readManifest(body, func(Object) {}); err != nil {
 			m = nil
 		}
@@ -73,18 +73,18 @@ func (c *Client) manifest(ctx context.Context, key string) (m *Manifest, found b
 	return m, found, err
 }
 
-// stream reads an object with fn. When the answer breaks off, the whole object is requested again
+// Stream reads an object with fn. When the answer breaks off, the whole object is requested again
 // and fn starts anew. An object that is not there is found=false and no error.
-func (c *Client) stream(ctx context.Context, key string, fn func(body io.Reader)) (found bool, err error) {
+func (c *Client) Stream(ctx context.Context, key string, fn func(body io.Reader)) (found bool, err error) {
 	err = c.retry(ctx, OpGet, key, func(ctx context.Context) error {
-		out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.o.Bucket), Key: aws.String(key)})
+		out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)})
 		if err != nil {
 			return err
 		}
 		defer out.Body.Close()
-		body := &noted{r: out.Body}
+		body := &errorRecorder{r: out.Body}
 		if fn(body); body.err != nil {
-			return &shortAnswer{status: http.StatusOK, err: fmt.Errorf("its body ended early: %w", body.err)}
+			return &badResponseError{status: http.StatusOK, err: fmt.Errorf("its body ended early: %w", body.err)}
 		}
 		return nil
 	})
@@ -94,13 +94,13 @@ func (c *Client) stream(ctx context.Context, key string, fn func(body io.Reader)
 	return err == nil, err
 }
 
-// noted notes how a reader failed.
-type noted struct {
+// errorRecorder notes how a reader failed.
+type errorRecorder struct {
 	r   io.Reader
 	err error // other than the end
 }
 
-func (r *noted) Read(p []byte) (int, error) {
+func (r *errorRecorder) Read(p []byte) (int, error) {
 	n, err := r.r.Read(p)
 	if err != nil && !errors.Is(err, io.EOF) {
 		r.err = err
@@ -117,15 +117,15 @@ func hidden(err error) error {
 	return err
 }
 
-// concerns reports whether a manifest describes the window of an intent, in whatever format it was
+// describesWindow reports whether a manifest describes the window of an intent, in whatever format it was
 // written.
-func (m *Manifest) concerns(id Identity, in sinkapi.Intent) bool {
+func (m *Manifest) describesWindow(id Identity, in sinkapi.Intent) bool {
 	return m.Sink == id.Sink && m.Tenant == id.Tenant && m.Queue == id.Queue && m.K == in.K && m.Start == in.Start &&
 		m.End == in.End
 }
 
-func (m *Manifest) matches(id Identity, in sinkapi.Intent) bool {
-	return m.concerns(id, in) &&
+func (m *Manifest) matchesIntent(id Identity, in sinkapi.Intent) bool {
+	return m.describesWindow(id, in) &&
 		m.Format == in.Format && m.Compression == in.Compression && m.Layout == in.Layout &&
 		m.Writer == in.Writer && m.CommittedAt == in.At
 }

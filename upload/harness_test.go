@@ -23,22 +23,22 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const testSecret = "the-secret-of-the-tests"
 
-// bucket is a client with a scripted store. The real SDK runs in between.
-type bucket struct {
+// testBucket is a client with a scripted store. The real SDK runs in between.
+type testBucket struct {
 	*Client
-	s3   *fakes3.Server
-	mu   sync.Mutex
-	seen map[string]int // number of attempts, by "op code"
+	s3     *fakes3.Server
+	mu     sync.Mutex
+	counts map[string]int // number of attempts, by "op code"
 }
 
-func newBucket(t *testing.T, server fakes3.Options, change func(*ClientOptions)) *bucket {
+func newTestBucket(t *testing.T, server fakes3.Options, change func(*Options)) *testBucket {
 	t.Helper()
 	server.Bucket = "lake"
 	if server.Secret == "" {
 		server.Secret = testSecret
 	}
-	b := &bucket{s3: fakes3.New(server), seen: map[string]int{}}
-	o := ClientOptions{
+	b := &testBucket{s3: fakes3.New(server), counts: map[string]int{}}
+	o := Options{
 		Endpoint: b.s3.Endpoint(), Region: "us-east-1", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
 		PathStyle: true,
 		Dial:      b.s3.Dial,
@@ -46,7 +46,7 @@ func newBucket(t *testing.T, server fakes3.Options, change func(*ClientOptions))
 		Observe: func(op Op, code int) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
-			b.seen[fmt.Sprintf("%s %d", op, code)]++
+			b.counts[fmt.Sprintf("%s %d", op, code)]++
 		},
 	}
 	if change != nil {
@@ -64,10 +64,10 @@ func newBucket(t *testing.T, server fakes3.Options, change func(*ClientOptions))
 	return b
 }
 
-func (b *bucket) counted(what string) int {
+func (b *testBucket) count(what string) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.seen[what]
+	return b.counts[what]
 }
 
 // transcript lists requests as "op key status" with the named headers. Consecutive parts are sorted
@@ -139,9 +139,9 @@ func testJob() *stages.Job {
 }
 
 const (
-	testTenant   = record.DefaultTenant
-	testData     = "queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=2026-10-03/hour=06/w-0000000001-1791007200000000-1791009458377855.jsonl.zst"
-	testManifest = "queen/_queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/windows/0000000001.json"
+	testTenant      = record.DefaultTenant
+	testDataKey     = "queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=2026-10-03/hour=06/w-0000000001-1791007200000000-1791009458377855.jsonl.zst"
+	testManifestKey = "queen/_queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/windows/0000000001.json"
 )
 
 func describe(format, compression string) (string, string, error) {
@@ -151,15 +151,15 @@ func describe(format, compression string) (string, string, error) {
 	return "jsonl.zst", "application/zstd", nil
 }
 
-func newTestStage(b *bucket, threshold int64, hook func(string)) *Stage {
+func newTestStage(b *testBucket, threshold int64, hook func(string)) *Stage {
 	return NewStage(StageOptions{
 		Client: b.Client, Sink: "default", Tenant: testTenant, Threshold: threshold, Describe: describe, Hook: hook,
 	})
 }
 
-// send uploads an object through the stage in chunks, as an encoder makes them, and returns the
+// uploadWindow uploads an object through the stage in chunks, as an encoder makes them, and returns the
 // result. Afterwards it checks that the stage holds no chunk.
-func send(ctx context.Context, s *Stage, job *stages.Job, data []byte) (*stages.Uploaded, error) {
+func uploadWindow(ctx context.Context, s *Stage, job *stages.Job, data []byte) (*stages.Uploaded, error) {
 	var out *stages.Uploaded
 	emit := func(u *stages.Uploaded) error {
 		out = u
@@ -168,35 +168,35 @@ func send(ctx context.Context, s *Stage, job *stages.Job, data []byte) (*stages.
 	var pool stages.ChunkPool
 	chunks := chunked(data, stages.ChunkBytes)
 	for i, c := range chunks {
-		in := taken(&pool, job, c)
+		in := newChunk(&pool, job, c)
 		if i == len(chunks)-1 {
 			in.EndOfJob = true
 			in.Stats = stages.Stats{Records: 3, Partitions: 2, MinTS: 1791009457501942, MaxTS: 1791009457501942}
 		}
 		if err := s.Do(ctx, in, emit); err != nil {
-			atRest(&pool)
+			mustBeReleased(&pool)
 			return nil, err
 		}
 	}
-	atRest(&pool)
+	mustBeReleased(&pool)
 	return out, nil
 }
 
-// taken returns a chunk from the pool that holds data.
-func taken(pool *stages.ChunkPool, job *stages.Job, data []byte) stages.Chunk {
+// newChunk returns a chunk from the pool that holds data.
+func newChunk(pool *stages.ChunkPool, job *stages.Job, data []byte) stages.Chunk {
 	b := pool.Get()
 	return stages.Chunk{Job: job, Buffer: b, Data: b.Bytes()[:copy(b.Bytes(), data)]}
 }
 
-// atRest panics if chunks are still in use.
-func atRest(pool *stages.ChunkPool) {
+// mustBeReleased panics if chunks are still in use.
+func mustBeReleased(pool *stages.ChunkPool) {
 	if n := pool.InUse(); n != 0 {
 		panic(fmt.Sprintf("%d bytes of chunks are out, and nothing is under way", n))
 	}
 }
 
-// within fails the test if fn took less than atLeast or more than d of simulated time.
-func within(t *testing.T, atLeast, d time.Duration, fn func()) {
+// checkDuration fails the test if fn took less than atLeast or more than d of simulated time.
+func checkDuration(t *testing.T, atLeast, d time.Duration, fn func()) {
 	t.Helper()
 	start := time.Now()
 	fn()

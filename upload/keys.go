@@ -17,18 +17,18 @@ const (
 	maxSegment = 255
 )
 
-// worstExt is the longest extension of a data object that this or a later version writes.
-const worstExt = "jsonl.zst"
+// longestExt is the longest extension of a data object that this or a later version writes.
+const longestExt = "jsonl.zst"
 
-// A partition name that takes more than maxPartition bytes in a key is cut to keptPartition bytes
+// A partition name that takes more than maxPartition bytes in a key is cut to truncatedPartition bytes
 // and gets a hash (contract S8), so that no producer can make a key that a store refuses.
 const (
-	maxPartition  = 120
-	keptPartition = 100
+	maxPartition       = 120
+	truncatedPartition = 100
 )
 
-// Names is what decides the key of a data object, besides the intent.
-type Names struct {
+// KeyParams is what decides the key of a data object, besides the intent.
+type KeyParams struct {
 	Tenant, Queue string
 	Ext           string         // extension of the format, without its dot
 	Object        *stages.Object // which of the window's objects; nil = its only one
@@ -39,7 +39,7 @@ type Names struct {
 
 // DataKey is the key of a data object of a window (docs/formats.md 7.1). It depends on the intent
 // and the names alone, never on the time of day.
-func DataKey(in sinkapi.Intent, n Names) (string, error) {
+func DataKey(in sinkapi.Intent, n KeyParams) (string, error) {
 	stem, err := dataStem(in, n)
 	if err != nil {
 		return "", err
@@ -49,7 +49,7 @@ func DataKey(in sinkapi.Intent, n Names) (string, error) {
 			in.K, in.Layout)
 	}
 	if o := n.Object; o != nil {
-		stem += fmt.Sprintf("-p-%s-%012d-%012d", escPartition(o.Partition), o.First, o.Last)
+		stem += fmt.Sprintf("-p-%s-%012d-%012d", escapePartition(o.Partition), o.First, o.Last)
 	}
 	return stem + "." + n.Ext, nil
 }
@@ -57,7 +57,7 @@ func DataKey(in sinkapi.Intent, n Names) (string, error) {
 // DataPattern is a glob that matches the keys of all data objects of a window, and of no other. It
 // fails if DataKey would fail for any names.
 func DataPattern(in sinkapi.Intent, tenant, queue string) (string, error) {
-	stem, err := dataStem(in, Names{Tenant: tenant, Queue: queue, First: record.Beginning})
+	stem, err := dataStem(in, KeyParams{Tenant: tenant, Queue: queue, First: record.Beginning})
 	if in.Layout == "per-partition" {
 		return stem + "-p-*", err
 	}
@@ -65,7 +65,7 @@ func DataPattern(in sinkapi.Intent, tenant, queue string) (string, error) {
 }
 
 // dataStem is what the keys of all data objects of a window begin with.
-func dataStem(in sinkapi.Intent, n Names) (string, error) {
+func dataStem(in sinkapi.Intent, n KeyParams) (string, error) {
 	if in.Layout != "merged" && in.Layout != "per-partition" {
 		return "", fmt.Errorf("window %d: layout %q is not known to this version of queen: "+
 			"the one that began the window, or a newer one, has to finish it", in.K, in.Layout)
@@ -92,14 +92,14 @@ func dataStem(in sinkapi.Intent, n Names) (string, error) {
 	return b.String(), nil
 }
 
-// escPartition is a partition name as it stands in a key.
-func escPartition(name string) string {
+// escapePartition is a partition name as it stands in a key.
+func escapePartition(name string) string {
 	esc := record.EscapeName(name)
 	if len(esc) <= maxPartition {
 		return esc
 	}
 	sum := sha256.Sum256([]byte(esc))
-	return esc[:keptPartition] + "~" + hex.EncodeToString(sum[:8]) // no escaped name holds a ~
+	return esc[:truncatedPartition] + "~" + hex.EncodeToString(sum[:8]) // no escaped name holds a ~
 }
 
 // ManifestKey is the key of the manifest of window k.
@@ -116,19 +116,19 @@ func CheckpointKey(prefix, tenant, queue string, k uint64) string {
 
 // KeyError says why no store would take the keys of a queue.
 type KeyError struct {
-	Queue string
-	Text  string
+	Queue  string
+	Reason string
 }
 
-func (e *KeyError) Error() string { return fmt.Sprintf("queue %q: %s", e.Queue, e.Text) }
+func (e *KeyError) Error() string { return fmt.Sprintf("queue %q: %s", e.Queue, e.Reason) }
 
-// CheckNames computes the longest keys that the sink can ever write for a queue and returns a
+// ValidateKeyLengths computes the longest keys that the sink can ever write for a queue and returns a
 // *KeyError with a sentence when a store would refuse one (contract B9): over 1024 bytes in all, or
 // a segment between slashes over 255. Whatever partitions come later, their names make no key
 // longer.
-func CheckNames(prefix, tenant, queue, layout string) error {
+func ValidateKeyLengths(prefix, tenant, queue, layout string) error {
 	in := sinkapi.Intent{K: 1<<64 - 1, Start: 1<<63 - 1, End: 1<<63 - 1, Prefix: prefix, Align: "hour", Layout: layout}
-	names := Names{Tenant: tenant, Queue: queue, Ext: worstExt}
+	names := KeyParams{Tenant: tenant, Queue: queue, Ext: longestExt}
 	if layout == "per-partition" {
 		names.Object = &stages.Object{Partition: strings.Repeat("p", maxPartition), First: 1<<63 - 1, Last: 1<<63 - 1}
 	}
@@ -146,7 +146,7 @@ func CheckNames(prefix, tenant, queue, layout string) error {
 			if name, _, ok := strings.Cut(segment, "="); ok {
 				return &KeyError{
 					Queue: queue,
-					Text: fmt.Sprintf(
+					Reason: fmt.Sprintf(
 						"its name is too long for a bucket: the segment %s= of its object keys would have "+
 							"%d bytes after percent-encoding, stores take %d; mirror a queue with a shorter name", name,
 						len(segment), maxSegment),
@@ -154,12 +154,12 @@ func CheckNames(prefix, tenant, queue, layout string) error {
 			}
 			return &KeyError{
 				Queue: queue,
-				Text: fmt.Sprintf("QUEEN_S3_PREFIX has a segment of %d bytes, stores take %d; use a shorter one",
+				Reason: fmt.Sprintf("QUEEN_S3_PREFIX has a segment of %d bytes, stores take %d; use a shorter one",
 					len(segment), maxSegment),
 			}
 		}
 		if len(key) > maxKey {
-			return &KeyError{Queue: queue, Text: fmt.Sprintf(
+			return &KeyError{Queue: queue, Reason: fmt.Sprintf(
 				"its name is too long for a bucket: its object keys would have up to %d bytes, stores take %d; "+
 					"use a shorter prefix or name",
 				len(key), maxKey)}

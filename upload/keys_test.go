@@ -19,7 +19,7 @@ func TestKeys(t *testing.T) {
 	key := func(change func(*sinkapi.Intent)) string {
 		in := testIntent()
 		change(&in)
-		k, err := DataKey(in, Names{Tenant: testTenant, Queue: "orders", Ext: "jsonl.zst"})
+		k, err := DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl.zst"})
 		if err != nil {
 			t.Error(err)
 		}
@@ -29,15 +29,15 @@ func TestKeys(t *testing.T) {
 	for _, c := range []struct {
 		name, got, want string
 	}{
-		{"hour", key(func(*sinkapi.Intent) {}), testData},
+		{"hour", key(func(*sinkapi.Intent) {}), testDataKey},
 		{"day", key(func(in *sinkapi.Intent) { in.Align = "day" }),
 			root + "dt=2026-10-03/w-0000000001-1791007200000000-1791009458377855.jsonl.zst"},
-		{"none", key(func(in *sinkapi.Intent) { in.Align = "none" }), testData},
+		{"none", key(func(in *sinkapi.Intent) { in.Align = "none" }), testDataKey},
 		{"last microsecond of a day", key(func(in *sinkapi.Intent) { in.Start = 1791071999999999 }),
 			root + "dt=2026-10-03/hour=23/w-0000000001-1791071999999999-1791009458377855.jsonl.zst"},
 		{"before the epoch", key(func(in *sinkapi.Intent) { in.Start, in.End = record.Beginning, -1 }),
 			root + "dt=1970-01-01/hour=00/w-0000000001-0000000000000000-0000000000000000.jsonl.zst"},
-		{"manifest", ManifestKey("queen", testTenant, "orders", 1), testManifest},
+		{"manifest", ManifestKey("queen", testTenant, "orders", 1), testManifestKey},
 		{"prefix and escapes", ManifestKey("a/b", "t/1", "q=%2F", 12345678901),
 			"a/b/_queen/tenant=t%2F1/queue=q%3D%252F/windows/12345678901.json"},
 	} {
@@ -50,7 +50,7 @@ func TestKeys(t *testing.T) {
 	} {
 		in := testIntent()
 		change(&in)
-		if k, err := DataKey(in, Names{Tenant: testTenant, Queue: "orders", Ext: "x"}); err == nil {
+		if k, err := DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "x"}); err == nil {
 			t.Errorf("a value of a later version was taken: %s", k)
 		}
 	}
@@ -60,7 +60,7 @@ func TestKeys(t *testing.T) {
 func TestP14DistinctKeys(t *testing.T) {
 	seen := map[string]string{}
 	for _, name := range []string{"a b", "a%20b", "a/b", "a=b", "a:b", "a+b", "a~b", "..", "ключ", "a"} {
-		k, err := DataKey(testIntent(), Names{Tenant: testTenant, Queue: name, Ext: "jsonl"})
+		k, err := DataKey(testIntent(), KeyParams{Tenant: testTenant, Queue: name, Ext: "jsonl"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,7 +91,7 @@ func TestP15LongNames(t *testing.T) {
 		{"in all", strings.Repeat("pppppppppppp/", 60) + "p", strings.Repeat("q", 200),
 			"stores take 1024; use a shorter prefix"},
 	} {
-		err := CheckNames(c.prefix, testTenant, c.queue, "merged")
+		err := ValidateKeyLengths(c.prefix, testTenant, c.queue, "merged")
 		var e *KeyError
 		switch {
 		case c.words == "" && err != nil:
@@ -109,11 +109,11 @@ func goldenManifest() *Manifest {
 		Format: "jsonl", Compression: "zstd", Layout: "merged",
 		Objects: []Object{
 			{
-				Key: testData, Bytes: 207, Records: 3,
+				Key: testDataKey, Bytes: 207, Records: 3,
 				SHA256: "5f2ac4baa20940c6c33a5e3c7207ef7d1087db6538fea0cce88cb16ff43def78",
 			},
 		},
-		Records: 3, Bytes: 207, Partitions: 2, MinTS: &ts, MaxTS: &ts, Lost: []Lost{},
+		Records: 3, Bytes: 207, Partitions: 2, MinTS: &ts, MaxTS: &ts, Lost: []LostRange{},
 		Writer: "queen-s3/2.0.0 jsonl+zstd", CommittedAt: "2026-10-03T06:37:44.741000Z",
 	}
 }
@@ -141,7 +141,7 @@ func TestManifestStrings(t *testing.T) {
 	m := goldenManifest()
 	m.Queue = "a\"\\/\b\f\n\r\t\x00\x1f\x7f<&>\u2028é😀"
 	m.MinTS, m.MaxTS = nil, nil
-	m.Lost = []Lost{{Partition: m.Queue, From: 9007199254740993, To: 1<<63 - 1}, {Partition: "p", From: 0, To: 0}}
+	m.Lost = []LostRange{{Partition: m.Queue, From: 9007199254740993, To: 1<<63 - 1}, {Partition: "p", From: 0, To: 0}}
 	m.Objects = append(m.Objects, Object{Key: "z"})
 	text := m.Append(nil)
 	if want := `"queue":"a\"\\/\b\f\n\r\t\u0000\u001f` + "\x7f<&>\u2028é😀" + `","k":1`; !strings.Contains(string(text),
@@ -199,12 +199,12 @@ func FuzzBodySeeks(f *testing.F) {
 		if size < 1 {
 			return
 		}
-		b := newBody(chunked(data, size))
+		b := newChunkReader(chunked(data, size))
 		if at < 0 || at > len(data) {
 			if n, err := b.Seek(int64(at), io.SeekStart); err == nil {
 				t.Errorf("seek to %d of %d bytes: %d", at, len(data), n)
 			}
-			if rest := restOf(t, b); !bytes.Equal(rest, data) {
+			if rest := readRest(t, b); !bytes.Equal(rest, data) {
 				t.Errorf("after a seek that was refused: %q, want %q", rest, data)
 			}
 			return
@@ -216,15 +216,15 @@ func FuzzBodySeeks(f *testing.F) {
 			if n, err := b.Seek(int64(offset), whence); err != nil || n != int64(at) {
 				t.Fatalf("seek %d by %d: %d, %v", whence, offset, n, err)
 			}
-			if rest := restOf(t, b); !bytes.Equal(rest, data[at:]) {
+			if rest := readRest(t, b); !bytes.Equal(rest, data[at:]) {
 				t.Errorf("from %d: %q, want %q", at, rest, data[at:])
 			}
 		}
 	})
 }
 
-// restOf reads a body to its end, three bytes at a time.
-func restOf(t *testing.T, b *body) (rest []byte) {
+// readRest reads a body to its end, three bytes at a time.
+func readRest(t *testing.T, b *chunkReader) (rest []byte) {
 	buf := make([]byte, 3)
 	for {
 		n, err := b.Read(buf)

@@ -17,41 +17,41 @@ import (
 	"queen/stages"
 )
 
-// spread is a window with one object per partition.
-type spread struct {
+// partitionedWindow is a window with one object per partition.
+type partitionedWindow struct {
 	job     *stages.Job
-	objects []piece
+	objects []partitionObject
 }
 
-type piece struct {
-	of   stages.Object
-	data []byte
+type partitionObject struct {
+	offsets stages.Object
+	data    []byte
 }
 
-func (s *spread) add(partition string, first, last int64, data []byte) {
-	s.objects = append(s.objects, piece{stages.Object{Partition: partition, First: first, Last: last}, data})
+func (s *partitionedWindow) add(partition string, first, last int64, data []byte) {
+	s.objects = append(s.objects, partitionObject{stages.Object{Partition: partition, First: first, Last: last}, data})
 }
 
-func newSpread() *spread {
-	s := &spread{job: testJob()}
+func newPartitionedWindow() *partitionedWindow {
+	s := &partitionedWindow{job: testJob()}
 	s.job.Intent.Layout = "per-partition"
 	return s
 }
 
-// many returns a spread of n partitions with small objects.
-func many(n int) *spread {
-	s := newSpread()
+// windowWithPartitions returns a spread of n partitions with small objects.
+func windowWithPartitions(n int) *partitionedWindow {
+	s := newPartitionedWindow()
 	for i := range n {
 		s.add(fmt.Sprintf("p%06d", i), int64(i), int64(i+2), fmt.Appendf(nil, "object of %d", i))
 	}
 	return s
 }
 
-// send pushes the window through a stage, and calls most after each chunk.
-func (s *spread) send(
-	ctx context.Context, st *Stage, pool *stages.ChunkPool, most func(),
+// upload pushes the window through a stage, and calls most after each chunk.
+func (s *partitionedWindow) upload(
+	ctx context.Context, st *Stage, pool *stages.ChunkPool, beforeChunk func(),
 ) (up *stages.Uploaded, err error) {
-	defer atRest(pool)
+	defer mustBeReleased(pool)
 	emit := func(u *stages.Uploaded) error { up = u; return nil }
 	if len(s.objects) == 0 {
 		err = st.Do(ctx, stages.Chunk{Job: s.job, EndOfJob: true}, emit)
@@ -60,17 +60,17 @@ func (s *spread) send(
 	for i, o := range s.objects {
 		chunks := chunked(o.data, stages.ChunkBytes)
 		for j, data := range chunks {
-			in := taken(pool, s.job, data)
-			in.Object = &o.of
+			in := newChunk(pool, s.job, data)
+			in.Object = &o.offsets
 			if j == len(chunks)-1 {
 				in.EndOfObject, in.EndOfJob = i < len(s.objects)-1, i == len(s.objects)-1
 				in.Stats = stages.Stats{
-					Records: o.of.Last - o.of.First + 1, Partitions: 1, MinTS: record.Micros(1791009457000000 + i),
+					Records: o.offsets.Last - o.offsets.First + 1, Partitions: 1, MinTS: record.Micros(1791009457000000 + i),
 					MaxTS: record.Micros(1791009457500000 - i),
 				}
 			}
-			if most != nil {
-				most()
+			if beforeChunk != nil {
+				beforeChunk()
 			}
 			if err := st.Do(ctx, in, emit); err != nil {
 				st.Close(ctx)
@@ -81,34 +81,34 @@ func (s *spread) send(
 	return up, nil
 }
 
-// stored fails the test unless the bucket holds every object of the window and a matching manifest.
-func (s *spread) stored(t *testing.T, b *bucket, up *stages.Uploaded) {
+// checkStored fails the test unless the bucket holds every object of the window and a matching manifest.
+func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.Uploaded) {
 	t.Helper()
-	text, _ := b.s3.Object(testManifest)
+	text, _ := b.s3.Object(testManifestKey)
 	m, err := ParseManifest(text)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var records, size int64
 	for i, o := range s.objects {
-		key, err := DataKey(s.job.Intent, Names{Tenant: testTenant, Queue: "orders", Ext: "jsonl.zst", Object: &o.of})
+		key, err := DataKey(s.job.Intent, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl.zst", Object: &o.offsets})
 		if err != nil {
 			t.Fatal(err)
 		}
 		want := Object{
-			Key: key, Bytes: int64(len(o.data)), Records: o.of.Last - o.of.First + 1, SHA256: sha(o.data), Of: &o.of,
+			Key: key, Bytes: int64(len(o.data)), Records: o.offsets.Last - o.offsets.First + 1, SHA256: sha(o.data), Range: &o.offsets,
 		}
 		if got, _ := b.s3.Object(key); !bytes.Equal(got, o.data) {
 			t.Fatalf("%s has %d bytes of %d", key, len(got), len(o.data))
 		}
-		if got := m.Objects[i]; *got.Of != *want.Of || got.Key != want.Key || got.Bytes != want.Bytes ||
+		if got := m.Objects[i]; *got.Range != *want.Range || got.Key != want.Key || got.Bytes != want.Bytes ||
 			got.Records != want.Records || got.SHA256 != want.SHA256 {
 			t.Fatalf("the manifest says %+v, want %+v", got, want)
 		}
 		records, size = records+want.Records, size+want.Bytes
 	}
 	if len(m.Objects) != len(s.objects) || m.Records != records || m.Bytes != size || m.Partitions != len(s.objects) ||
-		up.Records != records || up.Bytes != size || up.Manifest != testManifest {
+		up.Records != records || up.Bytes != size || up.Manifest != testManifestKey {
 		t.Errorf("%d objects, manifest %d records, %d bytes, %d partitions; uploaded %+v",
 			len(m.Objects), m.Records, m.Bytes, m.Partitions, up)
 	}
@@ -131,7 +131,7 @@ func TestPartitionKeys(t *testing.T) {
 		strings.Repeat("x", 120), strings.Repeat("x", 121), strings.Repeat("x", 122), strings.Repeat("ж", 20),
 		strings.Repeat("ж", 21), strings.Repeat("y", 411)) {
 		for _, offsets := range [][2]int64{{0, 3}, {999999999999, 1<<63 - 1}} {
-			key, err := DataKey(in, Names{
+			key, err := DataKey(in, KeyParams{
 				Tenant: testTenant, Queue: "orders", Ext: "parquet", Object: &stages.Object{
 					Partition: name, First: offsets[0], Last: offsets[1],
 				},
@@ -173,7 +173,7 @@ func TestPathTime(t *testing.T) {
 		{record.Beginning, record.Beginning, "hour", "dt=2026-10-04/hour=06/w-0000000001-0000000000000000-"},
 	} {
 		for _, layout := range []string{"merged", "per-partition"} {
-			in, names := testIntent(), Names{Tenant: testTenant, Queue: "orders", Ext: "jsonl", First: c.first}
+			in, names := testIntent(), KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl", First: c.first}
 			in.Start, in.End, in.Align, in.Layout = c.start, end, c.align, layout
 			want := "queen/tenant=" + testTenant + "/queue=orders/" + c.want + "1791093600000000"
 			if layout == "per-partition" {
@@ -190,11 +190,11 @@ func TestPathTime(t *testing.T) {
 		}
 	}
 	in := testIntent()
-	if key, err := DataKey(in, Names{Object: &stages.Object{}}); err == nil {
+	if key, err := DataKey(in, KeyParams{Object: &stages.Object{}}); err == nil {
 		t.Errorf("an object of a partition in a merged window: %s", key)
 	}
 	in.Layout = "per-partition"
-	if key, err := DataKey(in, Names{}); err == nil {
+	if key, err := DataKey(in, KeyParams{}); err == nil {
 		t.Errorf("an object of no partition: %s", key)
 	}
 }
@@ -203,7 +203,7 @@ func TestPathTime(t *testing.T) {
 func TestLongestPartitionKey(t *testing.T) {
 	prefix := strings.Repeat("pppppppppppp/", 40) + "p"
 	for layout, fits := range map[string]bool{"merged": true, "per-partition": false} {
-		if err := CheckNames(prefix, testTenant, strings.Repeat("q", 240), layout); (err == nil) != fits {
+		if err := ValidateKeyLengths(prefix, testTenant, strings.Repeat("q", 240), layout); (err == nil) != fits {
 			t.Errorf("%s: %v", layout, err)
 		}
 	}
@@ -219,15 +219,15 @@ func TestSpreadWindow(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBucket(t, fakes3.Options{}, nil)
-				s := newSpread()
+				b := newTestBucket(t, fakes3.Options{}, nil)
+				s := newPartitionedWindow()
 				for i, n := range sizes {
 					s.add(fmt.Sprintf("p%03d", i), int64(i), int64(2*i), pattern(n+1+i))
 				}
 				hooks := map[string]int{}
 				var pool stages.ChunkPool
 				gate := make(chan struct{}, 1)
-				up, err := s.send(t.Context(), newTestStage(b, 5<<20, func(point string) {
+				up, err := s.upload(t.Context(), newTestStage(b, 5<<20, func(point string) {
 					gate <- struct{}{}
 					hooks[point]++
 					<-gate
@@ -235,9 +235,9 @@ func TestSpreadWindow(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				s.stored(t, b, up)
+				s.checkStored(t, b, up)
 				reqs := b.s3.Requests()
-				if last := reqs[len(reqs)-1]; last.Op != "put" || last.Key != testManifest {
+				if last := reqs[len(reqs)-1]; last.Op != "put" || last.Key != testManifestKey {
 					t.Errorf("the last request is %s %s", last.Op, last.Key)
 				}
 				if hooks[PointAfterUpload] != 1 || hooks[PointMidUpload] < len(sizes) {
@@ -255,10 +255,10 @@ func TestSpreadMemory(t *testing.T) {
 	for _, c := range []struct{ part, threshold, objects int64 }{{5, 64, 12}, {5, 5, 12},
 		{16, 64, putsInFlight}}[:rounds.Of(3, 1)] {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, nil)
+			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: time.Second},
 				fakes3.Rule{Op: "put", Delay: time.Second})
-			s := newSpread()
+			s := newPartitionedWindow()
 			blocks := pattern(51 * mib)
 			for i := range 450 { // 24 KB each in the manifest
 				size := 100 + i
@@ -269,32 +269,32 @@ func TestSpreadMemory(t *testing.T) {
 				}
 				s.add(fmt.Sprintf("%05d", i)+strings.Repeat("\x01", 4000), 0, int64(i), blocks[:size])
 			}
-			var pool, own stages.ChunkPool
+			var pool, manifestPool stages.ChunkPool
 			st := NewStage(StageOptions{
-				Client: b.Client, Tenant: testTenant, Part: c.part * mib, Threshold: c.threshold * mib,
-				Describe: describe, Chunks: &own,
+				Client: b.Client, Tenant: testTenant, PartSize: c.part * mib, Threshold: c.threshold * mib,
+				Describe: describe, Chunks: &manifestPool,
 			})
-			var held, manifest, flying int64
-			up, err := s.send(t.Context(), st, &pool, func() {
-				held, manifest = max(held, pool.InUse()), max(manifest, own.InUse())
-				if st.cur != nil {
-					flying = max(flying, int64(len(st.cur.puts.slots)))
+			var held, manifest, inFlight int64
+			up, err := s.upload(t.Context(), st, &pool, func() {
+				held, manifest = max(held, pool.InUse()), max(manifest, manifestPool.InUse())
+				if st.window != nil {
+					inFlight = max(inFlight, int64(len(st.window.puts.slots)))
 				}
 			})
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.stored(t, b, up)
-			if known := Memory(c.part*mib, c.threshold*mib); held > known || held < known-mib {
-				t.Errorf("%v: %d MiB of objects were held, Memory says %d", c, held/mib, known/mib)
+			s.checkStored(t, b, up)
+			if bound := Memory(c.part*mib, c.threshold*mib); held > bound || held < bound-mib {
+				t.Errorf("%v: %d MiB of objects were held, Memory says %d", c, held/mib, bound/mib)
 			}
-			if text, _ := b.s3.Object(testManifest); manifest > ManifestMemory || len(text) < 2*MinPart ||
-				own.InUse() != 0 {
+			if text, _ := b.s3.Object(testManifestKey); manifest > ManifestMemory || len(text) < 2*MinPart ||
+				manifestPool.InUse() != 0 {
 				t.Errorf("%v: a manifest of %d bytes held %d bytes, ManifestMemory is %d; %d are out",
-					c, len(text), manifest, ManifestMemory, own.InUse())
+					c, len(text), manifest, ManifestMemory, manifestPool.InUse())
 			}
-			if flying < c.objects || flying > 16 {
-				t.Errorf("%v: %d objects at once", c, flying)
+			if inFlight < c.objects || inFlight > 16 {
+				t.Errorf("%v: %d objects at once", c, inFlight)
 			}
 		})
 	}
@@ -307,40 +307,40 @@ func TestSpreadFaults(t *testing.T) {
 	for _, n := range []int{0, 1, 20, 38, 39} {
 		for name, rule := range map[string]fakes3.Rule{
 			"refused":   {Status: 403, Code: "AccessDenied"},
-			"no answer": {Cut: fakes3.CutAfter},
-			"torn":      {Cut: fakes3.CutMid},
+			"no answer": {Disconnect: fakes3.BeforeResponse},
+			"torn":      {Disconnect: fakes3.MidBody},
 			"mute":      {Delay: time.Hour},
 		} {
 			t.Run(fmt.Sprintf("%s at %d", name, n), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					b := newBucket(t, fakes3.Options{}, nil)
-					s := many(40)
+					b := newTestBucket(t, fakes3.Options{}, nil)
+					s := windowWithPartitions(40)
 					rule.Op, rule.Key = "put", fmt.Sprintf("*-p-p%06d-*", n)
 					b.s3.Script(rule)
-					var pool, own stages.ChunkPool
+					var pool, manifestPool stages.ChunkPool
 					st := NewStage(StageOptions{
-						Client: b.Client, Tenant: testTenant, Part: 5 * mib, Threshold: 5 * mib, Describe: describe,
-						Chunks: &own,
+						Client: b.Client, Tenant: testTenant, PartSize: 5 * mib, Threshold: 5 * mib, Describe: describe,
+						Chunks: &manifestPool,
 					})
-					if _, err := s.send(t.Context(), st, &pool, nil); err == nil ||
+					if _, err := s.upload(t.Context(), st, &pool, nil); err == nil ||
 						!strings.Contains(err.Error(), fmt.Sprintf("-p-p%06d-", n)) {
 						t.Errorf("got %v", err)
 					}
-					if _, there := b.s3.Object(testManifest); there || own.InUse() != 0 {
-						t.Errorf("a manifest: %v, %d bytes are out", there, own.InUse())
+					if _, exists := b.s3.Object(testManifestKey); exists || manifestPool.InUse() != 0 {
+						t.Errorf("a manifest: %v, %d bytes are out", exists, manifestPool.InUse())
 					}
 					before := map[string]string{}
 					for _, key := range b.s3.Keys() {
 						data, _ := b.s3.Object(key)
 						before[key] = string(data)
 					}
-					b.s3.Unscript()
+					b.s3.ClearRules()
 					s.job.Redo = true
-					up, err := s.send(t.Context(), st, &pool, nil)
+					up, err := s.upload(t.Context(), st, &pool, nil)
 					if err != nil {
 						t.Fatal(err)
 					}
-					s.stored(t, b, up)
+					s.checkStored(t, b, up)
 					for key, data := range before {
 						if now, _ := b.s3.Object(key); string(now) != data {
 							t.Errorf("%s was %q and is %q", key, data, now)
@@ -357,31 +357,31 @@ func TestSpreadFaults(t *testing.T) {
 func TestLongManifestFaults(t *testing.T) {
 	for _, op := range []string{"multipart_create", "multipart_part", "multipart_complete"}[:rounds.Of(3, 1)] {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, nil)
-			s := newSpread()
+			b := newTestBucket(t, fakes3.Options{}, nil)
+			s := newPartitionedWindow()
 			for i := range 700 {
 				s.add(fmt.Sprintf("%05d", i)+strings.Repeat("\x01", 2000), 0, 0, []byte("x"))
 			}
-			b.s3.Script(fakes3.Rule{Op: op, Key: testManifest, Status: 403, Code: "AccessDenied"})
-			var pool, own stages.ChunkPool
+			b.s3.Script(fakes3.Rule{Op: op, Key: testManifestKey, Status: 403, Code: "AccessDenied"})
+			var pool, manifestPool stages.ChunkPool
 			st := NewStage(StageOptions{
-				Client: b.Client, Tenant: testTenant, Part: 5 * mib, Threshold: 5 * mib, Describe: describe,
-				Chunks: &own,
+				Client: b.Client, Tenant: testTenant, PartSize: 5 * mib, Threshold: 5 * mib, Describe: describe,
+				Chunks: &manifestPool,
 			})
-			if _, err := s.send(t.Context(), st, &pool, nil); err == nil ||
-				!strings.Contains(err.Error(), testManifest) {
+			if _, err := s.upload(t.Context(), st, &pool, nil); err == nil ||
+				!strings.Contains(err.Error(), testManifestKey) {
 				t.Errorf("%s: %v", op, err)
 			}
-			if _, there := b.s3.Object(testManifest); there || b.s3.OpenUploads() != 0 || own.InUse() != 0 {
+			if _, exists := b.s3.Object(testManifestKey); exists || b.s3.OpenUploads() != 0 || manifestPool.InUse() != 0 {
 				t.Errorf("%s: a manifest: %v, %d open uploads, %d bytes out",
-					op, there, b.s3.OpenUploads(), own.InUse())
+					op, exists, b.s3.OpenUploads(), manifestPool.InUse())
 			}
-			b.s3.Unscript()
-			up, err := s.send(t.Context(), st, &pool, nil)
+			b.s3.ClearRules()
+			up, err := s.upload(t.Context(), st, &pool, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.stored(t, b, up)
+			s.checkStored(t, b, up)
 		})
 	}
 }
@@ -390,15 +390,15 @@ func TestLongManifestFaults(t *testing.T) {
 // manifest is that of another window, it sends everything.
 func TestSpreadRedo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		var pool stages.ChunkPool
-		first := many(300)
-		if _, err := first.send(t.Context(), newTestStage(b, 5<<20, nil), &pool, nil); err != nil {
+		first := windowWithPartitions(300)
+		if _, err := first.upload(t.Context(), newTestStage(b, 5<<20, nil), &pool, nil); err != nil {
 			t.Fatal(err)
 		}
 		sent := len(b.s3.Requests())
 		first.job.Redo = true
-		up, err := first.send(t.Context(), newTestStage(b, 5<<20, nil), &pool, nil)
+		up, err := first.upload(t.Context(), newTestStage(b, 5<<20, nil), &pool, nil)
 		if err != nil || up.Records != 900 || up.Job != first.job {
 			t.Fatal(up, err)
 		}
@@ -406,10 +406,10 @@ func TestSpreadRedo(t *testing.T) {
 			t.Errorf("requests of the redo: %s", got)
 		}
 		first.job.Intent.At = "2026-10-03T06:37:45.000000Z"
-		if up, err = first.send(t.Context(), newTestStage(b, 5<<20, nil), &pool, nil); err != nil {
+		if up, err = first.upload(t.Context(), newTestStage(b, 5<<20, nil), &pool, nil); err != nil {
 			t.Fatal(err)
 		}
-		first.stored(t, b, up)
+		first.checkStored(t, b, up)
 		if got := b.s3.Requests()[sent+1:]; got[0].Op != "get" || len(got) != 302 {
 			t.Errorf("%d requests, the first %s", len(got), got[0].Op)
 		}
@@ -419,13 +419,13 @@ func TestSpreadRedo(t *testing.T) {
 // When a pass ends, its running uploads end too.
 func TestSpreadIsCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "put", Hold: make(chan struct{})})
-		gone := errors.New("the lease is lost")
+		errLeaseLost := errors.New("the lease is lost")
 		ctx, cancel := context.WithCancelCause(t.Context())
-		time.AfterFunc(10*time.Second, func() { cancel(gone) })
+		time.AfterFunc(10*time.Second, func() { cancel(errLeaseLost) })
 		var pool stages.ChunkPool
-		if _, err := many(100).send(ctx, newTestStage(b, 5<<20, nil), &pool, nil); !errors.Is(err, gone) {
+		if _, err := windowWithPartitions(100).upload(ctx, newTestStage(b, 5<<20, nil), &pool, nil); !errors.Is(err, errLeaseLost) {
 			t.Error(err)
 		}
 		if n := len(b.s3.Requests()); n > putsInFlight {
@@ -441,7 +441,7 @@ func TestLongManifestIsRead(t *testing.T) {
 	m.Layout, m.Objects = "per-partition", nil
 	for i := range 20_000 {
 		m.Objects = append(m.Objects, Object{
-			Key: fmt.Sprint("k", i), Bytes: int64(i), SHA256: "x", Of: &stages.Object{
+			Key: fmt.Sprint("k", i), Bytes: int64(i), SHA256: "x", Range: &stages.Object{
 				Partition: fmt.Sprint("p\"", i), Last: int64(i),
 			},
 		})
@@ -449,7 +449,7 @@ func TestLongManifestIsRead(t *testing.T) {
 	text := m.Append(nil)
 	n := 0
 	got, err := readManifest(bytes.NewReader(text), func(o Object) {
-		if want := m.Objects[n]; o.Key != want.Key || *o.Of != *want.Of || o.Bytes != want.Bytes {
+		if want := m.Objects[n]; o.Key != want.Key || *o.Range != *want.Range || o.Bytes != want.Bytes {
 			t.Fatalf("object %d is %+v", n, o)
 		}
 		n++

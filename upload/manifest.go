@@ -27,7 +27,7 @@ type Manifest struct {
 	// MinTS and MaxTS are nil in a window without a record.
 	MinTS       *record.Micros `json:"minTs"`
 	MaxTS       *record.Micros `json:"maxTs"`
-	Lost        []Lost         `json:"lost"`
+	Lost        []LostRange    `json:"lost"`
 	Writer      string         `json:"writer"`
 	CommittedAt string         `json:"committedAt"` // the intent's `at`
 }
@@ -38,13 +38,13 @@ type Object struct {
 	Bytes   int64  `json:"bytes"` // stored, after compression
 	Records int64  `json:"records"`
 	SHA256  string `json:"sha256"` // lower-case hex of the stored bytes
-	// Of says which of several objects of the window it is: partition, firstOffset, lastOffset. nil
+	// Range says which of several objects of the window it is: partition, firstOffset, lastOffset. nil
 	// = it is the only one, and the three are left out.
-	Of *stages.Object `json:"-"`
+	Range *stages.Object `json:"-"`
 }
 
-// Lost is a range of offsets, both ends included, that retention removed before the sink read it.
-type Lost struct {
+// LostRange is a range of offsets, both ends included, that retention removed before the sink read it.
+type LostRange struct {
 	Partition string `json:"partition"`
 	From      int64  `json:"from"`
 	To        int64  `json:"to"`
@@ -62,16 +62,16 @@ func (m *Manifest) Append(dst []byte) []byte {
 
 // appendHead writes what comes before the objects.
 func (m *Manifest) appendHead(dst []byte) []byte {
-	dst = strField(dst, `{"sink":`, m.Sink)
-	dst = strField(dst, `,"tenant":`, m.Tenant)
-	dst = strField(dst, `,"queue":`, m.Queue)
+	dst = appendStringField(dst, `{"sink":`, m.Sink)
+	dst = appendStringField(dst, `,"tenant":`, m.Tenant)
+	dst = appendStringField(dst, `,"queue":`, m.Queue)
 	dst = append(dst, `,"k":`...)
 	dst = strconv.AppendUint(dst, m.K, 10)
-	dst = intField(dst, `,"tStart":`, int64(m.Start))
-	dst = intField(dst, `,"tEnd":`, int64(m.End))
-	dst = strField(dst, `,"format":`, m.Format)
-	dst = strField(dst, `,"compression":`, m.Compression)
-	dst = strField(dst, `,"layout":`, m.Layout)
+	dst = appendIntField(dst, `,"tStart":`, int64(m.Start))
+	dst = appendIntField(dst, `,"tEnd":`, int64(m.End))
+	dst = appendStringField(dst, `,"format":`, m.Format)
+	dst = appendStringField(dst, `,"compression":`, m.Compression)
+	dst = appendStringField(dst, `,"layout":`, m.Layout)
 	return append(dst, `,"objects":[`...)
 }
 
@@ -80,63 +80,63 @@ func (o *Object) append(dst []byte, first bool) []byte {
 	if !first {
 		dst = append(dst, ',')
 	}
-	dst = strField(dst, `{"key":`, o.Key)
-	dst = intField(dst, `,"bytes":`, o.Bytes)
-	dst = intField(dst, `,"records":`, o.Records)
-	dst = strField(dst, `,"sha256":`, o.SHA256)
-	if of := o.Of; of != nil {
-		dst = strField(dst, `,"partition":`, of.Partition)
-		dst = intField(dst, `,"firstOffset":`, of.First)
-		dst = intField(dst, `,"lastOffset":`, of.Last)
+	dst = appendStringField(dst, `{"key":`, o.Key)
+	dst = appendIntField(dst, `,"bytes":`, o.Bytes)
+	dst = appendIntField(dst, `,"records":`, o.Records)
+	dst = appendStringField(dst, `,"sha256":`, o.SHA256)
+	if offsetRange := o.Range; offsetRange != nil {
+		dst = appendStringField(dst, `,"partition":`, offsetRange.Partition)
+		dst = appendIntField(dst, `,"firstOffset":`, offsetRange.First)
+		dst = appendIntField(dst, `,"lastOffset":`, offsetRange.Last)
 	}
 	return append(dst, '}')
 }
 
 // appendTail writes what comes after the objects.
 func (m *Manifest) appendTail(dst []byte) []byte {
-	dst = m.appendSums(dst)
+	dst = m.appendTotals(dst)
 	for i, l := range m.Lost {
 		dst = l.append(dst, i == 0)
 	}
 	return m.appendEnd(dst)
 }
 
-// appendSums writes what comes between the objects and `lost`.
-func (m *Manifest) appendSums(dst []byte) []byte {
-	dst = intField(dst, `],"records":`, m.Records)
-	dst = intField(dst, `,"bytes":`, m.Bytes)
-	dst = intField(dst, `,"partitions":`, int64(m.Partitions))
+// appendTotals writes what comes between the objects and `lost`.
+func (m *Manifest) appendTotals(dst []byte) []byte {
+	dst = appendIntField(dst, `],"records":`, m.Records)
+	dst = appendIntField(dst, `,"bytes":`, m.Bytes)
+	dst = appendIntField(dst, `,"partitions":`, int64(m.Partitions))
 	if m.MinTS != nil && m.MaxTS != nil {
-		dst = intField(dst, `,"minTs":`, int64(*m.MinTS))
-		dst = intField(dst, `,"maxTs":`, int64(*m.MaxTS))
+		dst = appendIntField(dst, `,"minTs":`, int64(*m.MinTS))
+		dst = appendIntField(dst, `,"maxTs":`, int64(*m.MaxTS))
 	}
 	return append(dst, `,"lost":[`...)
 }
 
 // append writes one entry of lost.
-func (l Lost) append(dst []byte, first bool) []byte {
+func (l LostRange) append(dst []byte, first bool) []byte {
 	if !first {
 		dst = append(dst, ',')
 	}
-	dst = strField(dst, `{"partition":`, l.Partition)
-	dst = intField(dst, `,"from":`, l.From)
-	dst = intField(dst, `,"to":`, l.To)
+	dst = appendStringField(dst, `{"partition":`, l.Partition)
+	dst = appendIntField(dst, `,"from":`, l.From)
+	dst = appendIntField(dst, `,"to":`, l.To)
 	return append(dst, '}')
 }
 
 // appendEnd writes what comes after `lost`.
 func (m *Manifest) appendEnd(dst []byte) []byte {
-	dst = strField(dst, `],"writer":`, m.Writer)
-	dst = strField(dst, `,"committedAt":`, m.CommittedAt)
+	dst = appendStringField(dst, `],"writer":`, m.Writer)
+	dst = appendStringField(dst, `,"committedAt":`, m.CommittedAt)
 	return append(dst, '}')
 }
 
-func strField(dst []byte, name, value string) []byte {
+func appendStringField(dst []byte, name, value string) []byte {
 	dst = append(dst, name...)
 	return appendString(dst, value)
 }
 
-func intField(dst []byte, name string, value int64) []byte {
+func appendIntField(dst []byte, name string, value int64) []byte {
 	dst = append(dst, name...)
 	return strconv.AppendInt(dst, value, 10)
 }

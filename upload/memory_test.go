@@ -27,31 +27,31 @@ func TestMemoryIsKnown(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBucket(t, fakes3.Options{}, nil)
+				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: 50 * time.Second},
 					fakes3.Rule{Op: "put", Delay: 50 * time.Second})
 				s := NewStage(StageOptions{
-					Client: b.Client, Tenant: testTenant, Part: c.part * mib, Threshold: c.threshold * mib,
+					Client: b.Client, Tenant: testTenant, PartSize: c.part * mib, Threshold: c.threshold * mib,
 					Describe: describe,
 				})
 				var pool stages.ChunkPool
 				job := testJob()
 				data := pattern(int(c.size * mib))
-				most := int64(0)
+				peak := int64(0)
 				for i, d := range chunked(data, stages.ChunkBytes) {
-					in := taken(&pool, job, d)
+					in := newChunk(&pool, job, d)
 					in.EndOfJob = int64(i) == c.size-1
-					most = max(most, pool.InUse())
+					peak = max(peak, pool.InUse())
 					if err := s.Do(t.Context(), in, func(*stages.Uploaded) error { return nil }); err != nil {
 						t.Fatal(err)
 					}
 				}
-				atRest(&pool)
-				known := Memory(c.part*mib, c.threshold*mib)
-				if known != c.want*mib || most > known || c.size*mib >= known && most != known {
-					t.Errorf("%d MiB were held, Memory says %d, want %d", most/mib, known/mib, c.want)
+				mustBeReleased(&pool)
+				bound := Memory(c.part*mib, c.threshold*mib)
+				if bound != c.want*mib || peak > bound || c.size*mib >= bound && peak != bound {
+					t.Errorf("%d MiB were held, Memory says %d, want %d", peak/mib, bound/mib, c.want)
 				}
-				if got, _ := b.s3.Object(testData); !bytes.Equal(got, data) {
+				if got, _ := b.s3.Object(testDataKey); !bytes.Equal(got, data) {
 					t.Errorf("the object has %d bytes of %d", len(got), len(data))
 				}
 			})
@@ -73,13 +73,13 @@ func TestPartSize(t *testing.T) {
 		{8, 5, 6 * mib, "6291456"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, nil)
+			b := newTestBucket(t, fakes3.Options{}, nil)
 			s := NewStage(StageOptions{
-				Client: b.Client, Tenant: testTenant, Part: c.part * mib, Threshold: c.threshold * mib,
+				Client: b.Client, Tenant: testTenant, PartSize: c.part * mib, Threshold: c.threshold * mib,
 				Describe: describe,
 			})
 			data := pattern(c.size)
-			if _, err := send(t.Context(), s, testJob(), data); err != nil {
+			if _, err := uploadWindow(t.Context(), s, testJob(), data); err != nil {
 				t.Fatal(err)
 			}
 			reqs := b.s3.Requests()
@@ -89,14 +89,14 @@ func TestPartSize(t *testing.T) {
 				switch {
 				case r.Op == "multipart_part":
 					got = append(got, fmt.Sprint(r.Bytes))
-				case r.Op == "put" && r.Key == testData:
+				case r.Op == "put" && r.Key == testDataKey:
 					got = append(got, fmt.Sprint("put ", r.Bytes))
 				}
 			}
 			if strings.Join(got, " ") != c.want {
 				t.Errorf("%d bytes in parts of %d MiB, threshold %d: %s", c.size, c.part, c.threshold, got)
 			}
-			if object, _ := b.s3.Object(testData); !bytes.Equal(object, data) {
+			if object, _ := b.s3.Object(testDataKey); !bytes.Equal(object, data) {
 				t.Errorf("the object has %d bytes of %d", len(object), len(data))
 			}
 		})
@@ -108,11 +108,11 @@ func TestPartSize(t *testing.T) {
 func TestImpossibleParts(t *testing.T) {
 	for _, part := range []int64{1, 4 * mib, 5*mib + 1, 17 * mib, -1} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, nil)
+			b := newTestBucket(t, fakes3.Options{}, nil)
 			s := NewStage(StageOptions{
-				Client: b.Client, Tenant: testTenant, Part: part, Threshold: 5 * mib, Describe: describe,
+				Client: b.Client, Tenant: testTenant, PartSize: part, Threshold: 5 * mib, Describe: describe,
 			})
-			if _, err := send(t.Context(), s, testJob(), pattern(7*mib)); err == nil ||
+			if _, err := uploadWindow(t.Context(), s, testJob(), pattern(7*mib)); err == nil ||
 				!strings.Contains(err.Error(), "from 5242880 to 16777216") {
 				t.Errorf("parts of %d bytes: %v", part, err)
 			}
@@ -127,15 +127,15 @@ func TestImpossibleParts(t *testing.T) {
 // byte of the first part is hashed twice.
 func TestHashesAreReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
-		o := newObject(StageOptions{Client: b.Client, Part: 5 * mib, Threshold: 5 * mib, Hook: func(string) {}}, "k",
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		o := newObjectWriter(StageOptions{Client: b.Client, PartSize: 5 * mib, Threshold: 5 * mib, Hook: func(string) {}}, "k",
 			"text/plain", true, func(context.Context) error { return nil })
 		var pool stages.ChunkPool
 		for i, d := range chunked(pattern(13*mib), stages.ChunkBytes) {
-			if err := o.write(t.Context(), taken(&pool, nil, d)); err != nil {
+			if err := o.write(t.Context(), newChunk(&pool, nil, d)); err != nil {
 				t.Fatal(err)
 			}
-			for _, s := range o.held {
+			for _, s := range o.pending {
 				if s.first && s.sha != nil || !s.first && o.upload != nil && s.hashed != len(s.chunks) {
 					t.Errorf("chunk %d: a part of %d chunks, the first %v, %d of them hashed by itself",
 						i, len(s.chunks), s.first, s.hashed)
@@ -143,7 +143,7 @@ func TestHashesAreReady(t *testing.T) {
 			}
 		}
 		o.abort(t.Context())
-		atRest(&pool)
+		mustBeReleased(&pool)
 	})
 }
 
@@ -151,9 +151,9 @@ func TestHashesAreReady(t *testing.T) {
 // it is not computed ahead.
 func TestMD5IsGuessed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		s := NewStage(StageOptions{
-			Client: b.Client, Tenant: testTenant, Part: 5 * mib, Threshold: 5 * mib, Describe: describe,
+			Client: b.Client, Tenant: testTenant, PartSize: 5 * mib, Threshold: 5 * mib, Describe: describe,
 		})
 		for i, c := range []struct {
 			size  int
@@ -162,12 +162,12 @@ func TestMD5IsGuessed(t *testing.T) {
 			job, data := testJob(), pattern(c.size)
 			var pool stages.ChunkPool
 			for n, d := range chunked(data, stages.ChunkBytes) {
-				in := taken(&pool, job, d)
+				in := newChunk(&pool, job, d)
 				if n == 0 {
 					if err := s.Do(t.Context(), in, nil); err != nil {
 						t.Fatal(err)
 					}
-					if (s.cur.obj.md5 != nil) != c.ahead {
+					if (s.window.obj.md5 != nil) != c.ahead {
 						t.Errorf("object %d: an MD5 ahead of time: %v", i, !c.ahead)
 					}
 					continue
@@ -182,7 +182,7 @@ func TestMD5IsGuessed(t *testing.T) {
 			}
 			sum := md5.Sum(data)
 			reqs := b.s3.Requests()
-			if r := reqs[len(reqs)-2]; r.Op != "put" || r.Key != testData ||
+			if r := reqs[len(reqs)-2]; r.Op != "put" || r.Key != testDataKey ||
 				r.Header.Get("Content-Md5") != base64.StdEncoding.EncodeToString(sum[:]) {
 				t.Errorf("object %d: %s %s with Content-MD5 %s", i, r.Op, r.Key, r.Header.Get("Content-Md5"))
 			}
@@ -193,7 +193,7 @@ func TestMD5IsGuessed(t *testing.T) {
 // The manifest is written in pieces, however many records were lost.
 func TestManifestOfManyLosses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		job := testJob()
 		for i := range 150_000 {
 			job.Listing.Lost = append(job.Listing.Lost, record.Range{
@@ -206,16 +206,16 @@ func TestManifestOfManyLosses(t *testing.T) {
 		if err := s.Do(t.Context(), first, nil); err != nil {
 			t.Fatal(err)
 		}
-		sheet := s.cur.sheet
+		writer := s.window.manifestWriter
 		if err := s.Do(t.Context(), second, func(*stages.Uploaded) error { return nil }); err != nil {
 			t.Fatal(err)
 		}
-		text, _ := b.s3.Object(testManifest)
+		text, _ := b.s3.Object(testManifestKey)
 		m, err := ParseManifest(text)
-		if err != nil || len(m.Lost) != len(job.Listing.Lost) || m.Lost[7] != (Lost{"partition 7", 7, 14}) {
+		if err != nil || len(m.Lost) != len(job.Listing.Lost) || m.Lost[7] != (LostRange{"partition 7", 7, 14}) {
 			t.Fatalf("a manifest of %d bytes: %v", len(text), err)
 		}
-		if n := cap(sheet.text); n > 64<<10 {
+		if n := cap(writer.buf); n > 64<<10 {
 			t.Errorf("%d bytes were held beside the chunks", n)
 		}
 	})

@@ -12,7 +12,7 @@ import (
 	"queen/stages"
 )
 
-// object streams one data object to a bucket: in one PUT up to the limit, above it in parts that
+// objectWriter streams one data object to a bucket: in one PUT up to the limit, above it in parts that
 // are sent while the next ones are being made.
 //
 // Invariants:
@@ -32,21 +32,21 @@ import (
 //	write   -> keep the chunk; above the limit cut parts and send them
 //	finish  -> PUT everything, or send the last part, wait, complete
 //	abort   -> cancel, wait, abort the upload
-type object struct {
-	c           *Client
+type objectWriter struct {
+	client      *Client
 	key         string
 	contentType string
-	part        int64                           // bytes of a part
-	limit       int64                           // bytes up to which one PUT carries all
-	begin       func(ctx context.Context) error // once, right before the first request
+	partSize    int64                           // bytes of a part
+	putLimit    int64                           // bytes up to which one PUT carries all
+	beforeSend  func(ctx context.Context) error // once, right before the first request
 	hook        func(point string)              // the crash point between two parts
-	alone       bool                            // one part is sent at a time, and write waits for it
+	sequential  bool                            // one part is sent at a time, and write waits for it
 
-	sha    hash.Hash
-	md5    hash.Hash // only a single PUT needs it; nil = computed when the PUT is sent
-	size   int64
-	held   []*span // parts not sent yet; all but the last are whole
-	upload *parts  // nil until the limit is passed
+	sha     hash.Hash
+	md5     hash.Hash // only a single PUT needs it; nil = computed when the PUT is sent
+	size    int64
+	pending []*partBuffer    // parts not sent yet; all but the last are whole
+	upload  *multipartUpload // nil until the limit is passed
 }
 
 // maxSinglePut is the most that one PUT carries, in bytes. An object that would need more memory
@@ -62,16 +62,16 @@ func Memory(part, threshold int64) int64 {
 		(partsInFlight+1)*part/stages.ChunkBytes) * stages.ChunkBytes
 }
 
-// newObject starts an object; small says that it is expected to go in one PUT.
-func newObject(o StageOptions, key, contentType string, small bool, begin func(context.Context) error) *object {
-	obj := &object{
-		c:           o.Client,
+// newObjectWriter starts an object; small says that it is expected to go in one PUT.
+func newObjectWriter(opts StageOptions, key, contentType string, small bool, beforeSend func(context.Context) error) *objectWriter {
+	obj := &objectWriter{
+		client:      opts.Client,
 		key:         key,
 		contentType: contentType,
-		part:        o.Part,
-		limit:       maxSinglePut(o.Part, o.Threshold),
-		begin:       begin,
-		hook:        o.Hook,
+		partSize:    opts.PartSize,
+		putLimit:    maxSinglePut(opts.PartSize, opts.Threshold),
+		beforeSend:  beforeSend,
+		hook:        opts.Hook,
 		sha:         sha256.New(),
 	}
 	if small {
@@ -82,85 +82,85 @@ func newObject(o StageOptions, key, contentType string, small bool, begin func(c
 
 // write takes ownership of a chunk, whether it fails or not. It blocks while the maximum number of
 // parts is in flight.
-func (o *object) write(ctx context.Context, chunk stages.Chunk) error {
+func (o *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 	if len(chunk.Data) == 0 {
 		chunk.Release()
 		return nil
 	}
 	o.sha.Write(chunk.Data)
 	o.size += int64(len(chunk.Data))
-	if o.md5 != nil && o.size <= o.limit {
+	if o.md5 != nil && o.size <= o.putLimit {
 		o.md5.Write(chunk.Data)
 	}
-	o.keep(chunk)
+	o.buffer(chunk)
 	if o.upload == nil {
-		if o.size <= o.limit {
+		if o.size <= o.putLimit {
 			return nil
 		}
-		if err := o.open(ctx); err != nil {
+		if err := o.startMultipart(ctx); err != nil {
 			return err
 		}
 	}
-	for len(o.held) > 0 && o.held[0].size >= o.part {
-		if err := o.upload.send(o.next()); err != nil {
+	for len(o.pending) > 0 && o.pending[0].size >= o.partSize {
+		if err := o.upload.send(o.popPart()); err != nil {
 			return err
 		}
-		if o.alone {
+		if o.sequential {
 			o.upload.group.Wait() // the next send, or wait, returns its error
 		}
 	}
-	if len(o.held) > 0 && !o.held[0].first {
-		o.held[0].digest()
+	if len(o.pending) > 0 && !o.pending[0].first {
+		o.pending[0].updateHash()
 	}
 	return nil
 }
 
-// keep puts a chunk into the part that it belongs to.
-func (o *object) keep(chunk stages.Chunk) {
-	if n := len(o.held); n == 0 || o.held[n-1].size >= o.part {
-		o.held = append(o.held, &span{first: o.size == int64(len(chunk.Data))})
+// buffer puts a chunk into the part that it belongs to.
+func (o *objectWriter) buffer(chunk stages.Chunk) {
+	if n := len(o.pending); n == 0 || o.pending[n-1].size >= o.partSize {
+		o.pending = append(o.pending, &partBuffer{first: o.size == int64(len(chunk.Data))})
 	}
-	last := o.held[len(o.held)-1]
+	last := o.pending[len(o.pending)-1]
 	last.add(chunk)
-	if last.first && last.size >= o.part {
+	if last.first && last.size >= o.partSize {
 		last.sum = o.sum()
 	}
 }
 
 // sum is the hash of all bytes so far.
-func (o *object) sum() string { return hex.EncodeToString(o.sha.Sum(nil)) }
+func (o *objectWriter) sum() string { return hex.EncodeToString(o.sha.Sum(nil)) }
 
-// next removes the first part of what is held.
-func (o *object) next() *span {
-	out := o.held[0]
-	o.held = o.held[1:]
+// popPart removes the first part of what is held.
+func (o *objectWriter) popPart() *partBuffer {
+	out := o.pending[0]
+	o.pending = o.pending[1:]
 	return out
 }
 
-func (o *object) open(ctx context.Context) error {
-	if err := o.begin(ctx); err != nil {
+func (o *objectWriter) startMultipart(ctx context.Context) error {
+	if err := o.beforeSend(ctx); err != nil {
 		return err
 	}
-	id, err := o.c.create(ctx, o.key, o.contentType)
+	id, err := o.client.CreateMultipart(ctx, o.key, o.contentType)
 	if err != nil {
 		return err
 	}
-	o.upload = newParts(ctx, o.c, o.key, id, o.hook)
+	o.upload = newMultipartUpload(ctx, o.client, o.key, id, o.hook)
 	return nil
 }
 
-// sent is what a manifest says of an object.
-type sent struct {
+// objectSummary is what a manifest says of an object.
+type objectSummary struct {
 	bytes  int64
 	sha256 string
 }
 
-// whole returns what a manifest says of an object whose last chunk has come.
-func (o *object) whole() sent { return sent{bytes: o.size, sha256: o.sum()} }
+// summary returns what a manifest says of an object whose last chunk has come.
+func (o *objectWriter) summary() objectSummary { return objectSummary{bytes: o.size, sha256: o.sum()} }
 
-// chunks returns how many chunks are held and not being sent.
-func (o *object) chunks() (n int64) {
-	for _, s := range o.held {
+// pendingChunks returns how many chunks are held and not being sent.
+func (o *objectWriter) pendingChunks() (n int64) {
+	for _, s := range o.pending {
 		n += int64(len(s.chunks))
 	}
 	return n
@@ -168,13 +168,13 @@ func (o *object) chunks() (n int64) {
 
 // finish sends what is left. When it returns nil, the store has the object. parts is how many
 // requests carried it.
-func (o *object) finish(ctx context.Context) (parts int, err error) {
+func (o *objectWriter) finish(ctx context.Context) (parts int, err error) {
 	sum := o.sum()
 	if o.upload == nil {
-		return 1, o.single(ctx, sum)
+		return 1, o.putSingle(ctx, sum)
 	}
-	for len(o.held) > 0 {
-		last := o.next()
+	for len(o.pending) > 0 {
+		last := o.popPart()
 		if last.first {
 			last.sum = sum
 		}
@@ -186,20 +186,20 @@ func (o *object) finish(ctx context.Context) (parts int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := o.c.complete(ctx, o.key, o.upload.id, etags, o.size); err != nil {
+	if err := o.client.CompleteMultipart(ctx, o.key, o.upload.id, etags, o.size); err != nil {
 		return 0, err
 	}
 	o.upload = nil // there is nothing to abort any more
 	return len(etags), nil
 }
 
-// single sends everything in one PUT.
-func (o *object) single(ctx context.Context, sha256Hex string) error {
-	if err := o.begin(ctx); err != nil {
+// putSingle sends everything in one PUT.
+func (o *objectWriter) putSingle(ctx context.Context, sha256Hex string) error {
+	if err := o.beforeSend(ctx); err != nil {
 		return err
 	}
 	var all [][]byte
-	for _, s := range o.held {
+	for _, s := range o.pending {
 		all = append(all, s.data()...)
 	}
 	if o.md5 == nil {
@@ -208,31 +208,31 @@ func (o *object) single(ctx context.Context, sha256Hex string) error {
 			o.md5.Write(data)
 		}
 	}
-	err := o.c.put(ctx, o.key, o.contentType, all, digests{
-		sha256: sha256Hex,
-		md5:    base64.StdEncoding.EncodeToString(o.md5.Sum(nil)),
+	err := o.client.PutChunks(ctx, o.key, o.contentType, all, Digests{
+		SHA256: sha256Hex,
+		MD5:    base64.StdEncoding.EncodeToString(o.md5.Sum(nil)),
 	})
-	o.drop()
+	o.releasePending()
 	return err
 }
 
-// drop releases what is not sent.
-func (o *object) drop() {
-	for _, s := range o.held {
+// releasePending releases what is not sent.
+func (o *objectWriter) releasePending() {
+	for _, s := range o.pending {
 		s.release()
 	}
-	o.held = nil
+	o.pending = nil
 }
 
 // abort ends an object that is not finished. It is safe on any object and works although ctx has
 // ended.
-func (o *object) abort(ctx context.Context) {
-	o.drop()
+func (o *objectWriter) abort(ctx context.Context) {
+	o.releasePending()
 	if u := o.upload; u != nil {
 		o.upload = nil
 		u.cancel(errAborted)
 		u.group.Wait()
-		o.c.tryAbort(ctx, o.key, u.id)
+		o.client.AbortMultipart(ctx, o.key, u.id)
 	}
 }
 

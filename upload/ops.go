@@ -22,58 +22,58 @@ import (
 func (c *Client) Put(ctx context.Context, key, contentType string, data []byte) error {
 	sha := sha256.Sum256(data)
 	sum := md5.Sum(data)
-	return c.put(ctx, key, contentType, [][]byte{data}, digests{
-		sha256: hex.EncodeToString(sha[:]),
-		md5:    base64.StdEncoding.EncodeToString(sum[:]),
+	return c.PutChunks(ctx, key, contentType, [][]byte{data}, Digests{
+		SHA256: hex.EncodeToString(sha[:]),
+		MD5:    base64.StdEncoding.EncodeToString(sum[:]),
 	})
 }
 
-// digests are what a request says of its body.
-type digests struct {
-	sha256 string // hex
-	md5    string // base64
+// Digests are what a request says of its body.
+type Digests struct {
+	SHA256 string // hex
+	MD5    string // base64
 }
 
-// put sends chunks as one object. After it has returned, nothing reads them.
-func (c *Client) put(ctx context.Context, key, contentType string, chunks [][]byte, sums digests) error {
+// PutChunks sends chunks as one object. After it has returned, nothing reads them.
+func (c *Client) PutChunks(ctx context.Context, key, contentType string, chunks [][]byte, sums Digests) error {
 	return c.retry(ctx, OpPut, key, func(ctx context.Context) error {
-		b := newBody(chunks)
+		b := newChunkReader(chunks)
 		defer b.detach()
 		out, err := c.api.PutObject(ctx, &s3.PutObjectInput{
-			Bucket: aws.String(c.o.Bucket), Key: aws.String(key),
+			Bucket: aws.String(c.opts.Bucket), Key: aws.String(key),
 			Body: b, ContentLength: aws.Int64(b.size),
 			ContentType:          aws.String(contentType),
-			ContentMD5:           aws.String(sums.md5),
-			ServerSideEncryption: types.ServerSideEncryption(c.o.SSE),
+			ContentMD5:           aws.String(sums.MD5),
+			ServerSideEncryption: types.ServerSideEncryption(c.opts.SSE),
 			SSEKMSKeyId:          c.kmsKey(),
-		}, signedHash(sums.sha256))
+		}, withPayloadHash(sums.SHA256))
 		if err == nil && aws.ToString(out.ETag) == "" {
 			// a store that has the object sends a tag, so something else has answered
-			return &shortAnswer{status: http.StatusOK, err: errNoETag}
+			return &badResponseError{status: http.StatusOK, err: errNoETag}
 		}
 		return err
 	})
 }
 
 func (c *Client) kmsKey() *string {
-	if c.o.KMSKeyID == "" {
+	if c.opts.KMSKeyID == "" {
 		return nil
 	}
-	return aws.String(c.o.KMSKeyID)
+	return aws.String(c.opts.KMSKeyID)
 }
 
 // Get reads an object of at most limit bytes into memory. An object that is not there is
 // found=false and no error.
 func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte, found bool, err error) {
 	err = c.retry(ctx, OpGet, key, func(ctx context.Context) error {
-		out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.o.Bucket), Key: aws.String(key)})
+		out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)})
 		if err != nil {
 			return err
 		}
 		defer out.Body.Close()
 		data, err = io.ReadAll(io.LimitReader(out.Body, limit+1))
 		if err != nil {
-			return &shortAnswer{status: http.StatusOK, err: fmt.Errorf("its body ended early: %w", err)}
+			return &badResponseError{status: http.StatusOK, err: fmt.Errorf("its body ended early: %w", err)}
 		}
 		return nil
 	})
@@ -81,14 +81,14 @@ func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte,
 		return nil, false, nil
 	}
 	if err == nil && int64(len(data)) > limit {
-		err = c.named(OpGet, key,
+		err = c.WrapError(OpGet, key,
 			fmt.Errorf("the object is longer than the %d bytes that are read of one: something else than queen wrote it", limit))
 	}
 	return data, err == nil, err
 }
 
-// IsAbsent reports whether err says that an object does not exist.
-func IsAbsent(err error) bool { return absent(err) }
+// IsNotFound reports whether err says that an object does not exist.
+func IsNotFound(err error) bool { return absent(err) }
 
 // absent reports whether the store says that the key does not exist. Some stores also answer 404
 // for an unknown bucket or access key, so the code counts too. The answer to a HEAD has no body, so
@@ -102,7 +102,7 @@ func absent(err error) bool {
 // Head returns the size of an object. One that is not there is found=false and no error.
 func (c *Client) Head(ctx context.Context, key string) (size int64, found bool, err error) {
 	err = c.retry(ctx, OpHead, key, func(ctx context.Context) error {
-		out, err := c.api.HeadObject(ctx, &s3.HeadObjectInput{Bucket: aws.String(c.o.Bucket), Key: aws.String(key)})
+		out, err := c.api.HeadObject(ctx, &s3.HeadObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)})
 		if err == nil {
 			size = aws.ToInt64(out.ContentLength)
 		}
@@ -114,21 +114,21 @@ func (c *Client) Head(ctx context.Context, key string) (size int64, found bool, 
 	return size, err == nil, err
 }
 
-// Listed is one object of a listing.
-type Listed struct {
+// ObjectInfo is one object of a listing.
+type ObjectInfo struct {
 	Key  string
 	Size int64
 }
 
 // List yields the objects under a prefix in key order, starting after the key `after`. For tools
 // and the audit: nothing that the sink commits depends on a listing (contract S2).
-func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[Listed, error] {
-	return func(yield func(Listed, error) bool) {
+func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[ObjectInfo, error] {
+	return func(yield func(ObjectInfo, error) bool) {
 		for {
 			var out *s3.ListObjectsV2Output
 			err := c.retry(ctx, OpList, prefix, func(ctx context.Context) (err error) {
 				in := &s3.ListObjectsV2Input{
-					Bucket:  aws.String(c.o.Bucket),
+					Bucket:  aws.String(c.opts.Bucket),
 					Prefix:  aws.String(prefix),
 					MaxKeys: aws.Int32(1000),
 				}
@@ -139,12 +139,12 @@ func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[Liste
 				return err
 			})
 			if err != nil {
-				yield(Listed{}, err)
+				yield(ObjectInfo{}, err)
 				return
 			}
 			for _, o := range out.Contents {
 				after = aws.ToString(o.Key)
-				if !yield(Listed{Key: after, Size: aws.ToInt64(o.Size)}, nil) {
+				if !yield(ObjectInfo{Key: after, Size: aws.ToInt64(o.Size)}, nil) {
 					return
 				}
 			}

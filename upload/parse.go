@@ -35,12 +35,12 @@ func ParseManifest(text []byte) (*Manifest, error) {
 // readManifest reads a manifest as strictly as ParseManifest and passes its objects on one by one,
 // so that they take no memory: a window of 100,000 partitions has tens of megabytes of them. Sums
 // and numbers are not compared with each other.
-func readManifest(from io.Reader, object func(Object)) (*Manifest, error) {
-	p := &manifestParser{r: bufio.NewReaderSize(from, 32<<10)}
-	m := &Manifest{Lost: []Lost{}}
+func readManifest(r io.Reader, visit func(Object)) (*Manifest, error) {
+	p := &manifestParser{r: bufio.NewReaderSize(r, 32<<10)}
+	m := &Manifest{Lost: []LostRange{}}
 	p.head(m)
 	for p.more('{', ']') {
-		object(p.object())
+		visit(p.object())
 	}
 	p.literal(`],"records":`)
 	m.Records = p.integer()
@@ -48,13 +48,13 @@ func readManifest(from io.Reader, object func(Object)) (*Manifest, error) {
 	m.Bytes = p.integer()
 	p.literal(`,"partitions":`)
 	m.Partitions = int(p.integer())
-	if p.next(`,"minTs":`) {
+	if p.accept(`,"minTs":`) {
 		m.MinTS = new(record.Micros(p.integer()))
 		p.literal(`,"maxTs":`)
 		m.MaxTS = new(record.Micros(p.integer()))
 	}
 	p.literal(`,"lost":[`)
-	for begin := p.read; p.more('{', ']') && p.read-begin < maxLost; {
+	for begin := p.offset; p.more('{', ']') && p.offset-begin < maxLost; {
 		m.Lost = append(m.Lost, p.lost())
 	}
 	p.literal(`],"writer":`)
@@ -72,11 +72,11 @@ func readManifest(from io.Reader, object func(Object)) (*Manifest, error) {
 // manifestParser reads from the front of a text. After the first error it reads nothing more and
 // returns zeros.
 type manifestParser struct {
-	r    *bufio.Reader
-	read int64 // bytes
-	raw  []byte
-	list bool // in a list, after an element
-	err  error
+	r            *bufio.Reader
+	offset       int64 // bytes
+	raw          []byte
+	afterElement bool // in a list, after an element
+	err          error
 }
 
 func (p *manifestParser) head(m *Manifest) {
@@ -114,18 +114,18 @@ func (p *manifestParser) object() (o Object) {
 	o.Records = p.integer()
 	p.literal(`,"sha256":`)
 	o.SHA256 = p.text()
-	if p.next(`,"partition":`) {
-		o.Of = &stages.Object{Partition: p.text()}
+	if p.accept(`,"partition":`) {
+		o.Range = &stages.Object{Partition: p.text()}
 		p.literal(`,"firstOffset":`)
-		o.Of.First = p.integer()
+		o.Range.First = p.integer()
 		p.literal(`,"lastOffset":`)
-		o.Of.Last = p.integer()
+		o.Range.Last = p.integer()
 	}
 	p.literal(`}`)
 	return o
 }
 
-func (p *manifestParser) lost() (l Lost) {
+func (p *manifestParser) lost() (l LostRange) {
 	p.literal(`{"partition":`)
 	l.Partition = p.text()
 	p.literal(`,"from":`)
@@ -138,23 +138,23 @@ func (p *manifestParser) lost() (l Lost) {
 
 // more reports whether another element of a list begins here, and skips the comma before it. An
 // element begins with open; close ends the list.
-func (p *manifestParser) more(open, close byte) bool {
+func (p *manifestParser) more(opening, closing byte) bool {
 	b, err := p.r.Peek(1)
-	if p.err != nil || err != nil || b[0] == close {
-		p.list = false
+	if p.err != nil || err != nil || b[0] == closing {
+		p.afterElement = false
 		return false // if it is something else, the caller's literal reports it
 	}
-	if p.list {
+	if p.afterElement {
 		p.literal(`,`)
 	}
-	p.list = true
+	p.afterElement = true
 	b, err = p.r.Peek(1)
-	p.check(err == nil && b[0] == open)
+	p.check(err == nil && b[0] == opening)
 	return p.err == nil
 }
 
-// next skips text if it comes here, and reports whether it did.
-func (p *manifestParser) next(text string) bool {
+// accept skips text if it comes here, and reports whether it did.
+func (p *manifestParser) accept(text string) bool {
 	if b, err := p.r.Peek(len(text)); p.err != nil || err != nil || string(b) != text {
 		return false
 	}
@@ -198,7 +198,7 @@ func (p *manifestParser) text() (s string) {
 	p.raw = append(p.raw[:0], '"')
 	for escaped := false; p.err == nil; {
 		b, err := p.r.ReadByte()
-		p.read++
+		p.offset++
 		p.raw = append(p.raw, b)
 		p.check(err == nil && len(p.raw) < maxString)
 		if b == '"' && !escaped {
@@ -216,7 +216,7 @@ func (p *manifestParser) text() (s string) {
 func (p *manifestParser) skip(n int) {
 	if p.err == nil {
 		_, p.err = p.r.Discard(n)
-		p.read += int64(n)
+		p.offset += int64(n)
 	}
 }
 
@@ -230,6 +230,6 @@ func (p *manifestParser) end() {
 
 func (p *manifestParser) check(ok bool) {
 	if !ok && p.err == nil {
-		p.err = fmt.Errorf("at byte %d", p.read)
+		p.err = fmt.Errorf("at byte %d", p.offset)
 	}
 }

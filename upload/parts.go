@@ -24,8 +24,8 @@ const (
 	maxParts = 10_000
 )
 
-// span is one part: the chunks of it, and their hash as far as it is known.
-type span struct {
+// partBuffer is one part: the chunks of it, and their hash as far as it is known.
+type partBuffer struct {
 	chunks []stages.Chunk
 	size   int64
 	first  bool      // the first part of the object: its hash is the object's so far, so no byte is hashed twice
@@ -34,13 +34,13 @@ type span struct {
 	sum    string // of all of it, hex; "" = not known yet
 }
 
-func (s *span) add(c stages.Chunk) {
+func (s *partBuffer) add(c stages.Chunk) {
 	s.chunks = append(s.chunks, c)
 	s.size += int64(len(c.Data))
 }
 
-// digest hashes the chunks added since the last call.
-func (s *span) digest() {
+// updateHash hashes the chunks added since the last call.
+func (s *partBuffer) updateHash() {
 	if s.sha == nil {
 		s.sha = sha256.New()
 	}
@@ -50,15 +50,15 @@ func (s *span) digest() {
 }
 
 // sha256 returns the hash of the whole span.
-func (s *span) sha256() string {
+func (s *partBuffer) sha256() string {
 	if s.sum == "" {
-		s.digest()
+		s.updateHash()
 		s.sum = hex.EncodeToString(s.sha.Sum(nil))
 	}
 	return s.sum
 }
 
-func (s *span) data() [][]byte {
+func (s *partBuffer) data() [][]byte {
 	out := make([][]byte, len(s.chunks))
 	for i, c := range s.chunks {
 		out[i] = c.Data
@@ -67,16 +67,16 @@ func (s *span) data() [][]byte {
 }
 
 // release gives the chunks back: nothing reads them any more.
-func (s *span) release() {
+func (s *partBuffer) release() {
 	for _, c := range s.chunks {
 		c.Release()
 	}
 	s.chunks = nil
 }
 
-// parts sends the parts of one upload in parallel.
-type parts struct {
-	c      *Client
+// multipartUpload sends the parts of one upload in parallel.
+type multipartUpload struct {
+	client *Client
 	key    string
 	id     string
 	hook   func(point string)
@@ -85,27 +85,27 @@ type parts struct {
 	slots  chan struct{}
 	group  sync.WaitGroup
 
-	mu       sync.Mutex
-	etags    []string
-	answered int
+	mu        sync.Mutex
+	etags     []string
+	completed int
 }
 
-func newParts(ctx context.Context, c *Client, key, id string, hook func(string)) *parts {
-	p := &parts{c: c, key: key, id: id, hook: hook, slots: make(chan struct{}, partsInFlight)}
+func newMultipartUpload(ctx context.Context, c *Client, key, id string, hook func(string)) *multipartUpload {
+	p := &multipartUpload{client: c, key: key, id: id, hook: hook, slots: make(chan struct{}, partsInFlight)}
 	p.ctx, p.cancel = context.WithCancelCause(ctx)
 	return p
 }
 
 // send starts to send the next part, and waits only for room. It takes ownership of the span,
 // whether it fails or not.
-func (p *parts) send(s *span) error {
-	n, err := p.enter()
+func (p *multipartUpload) send(s *partBuffer) error {
+	n, err := p.reservePart()
 	if err != nil {
 		s.release()
 		return err
 	}
 	goSafe(&p.group, p.cancel, func() {
-		etag, err := p.c.part(p.ctx, p.key, p.id, int32(n+1), s.data(), s.sha256())
+		etag, err := p.client.UploadPart(p.ctx, p.key, p.id, int32(n+1), s.data(), s.sha256())
 		s.release()
 		if err != nil {
 			p.cancel(err)
@@ -113,10 +113,10 @@ func (p *parts) send(s *span) error {
 		}
 		p.mu.Lock()
 		p.etags[n] = etag
-		p.answered++
-		between := p.answered < len(p.etags)
+		p.completed++
+		midUpload := p.completed < len(p.etags)
 		p.mu.Unlock()
-		if between {
+		if midUpload {
 			p.hook(PointMidUpload)
 		}
 		<-p.slots
@@ -134,8 +134,8 @@ func goSafe(group *sync.WaitGroup, fail context.CancelCauseFunc, fn func()) {
 	})
 }
 
-// enter waits for room for one more part and returns its number, from 0.
-func (p *parts) enter() (n int, err error) {
+// reservePart waits for room for one more part and returns its number, from 0.
+func (p *multipartUpload) reservePart() (n int, err error) {
 	select {
 	case p.slots <- struct{}{}:
 	case <-p.ctx.Done():
@@ -146,21 +146,21 @@ func (p *parts) enter() (n int, err error) {
 	p.mu.Lock()
 	n = len(p.etags)
 	p.etags = append(p.etags, "")
-	between := p.answered > 0
+	midUpload := p.completed > 0
 	p.mu.Unlock()
 	if n >= maxParts {
-		return 0, p.c.named(OpMultipartPart, p.key,
+		return 0, p.client.WrapError(OpMultipartPart, p.key,
 			fmt.Errorf("the object has more than %d parts, and no store takes more: set a smaller QUEEN_S3_TARGET_MB",
 				maxParts))
 	}
-	if between {
+	if midUpload {
 		p.hook(PointMidUpload)
 	}
 	return n, nil
 }
 
 // wait returns the tags of all parts once they are there.
-func (p *parts) wait() ([]string, error) {
+func (p *multipartUpload) wait() ([]string, error) {
 	p.group.Wait()
 	if p.ctx.Err() != nil {
 		return nil, context.Cause(p.ctx)

@@ -12,7 +12,7 @@ import (
 
 // P31: each attempt of each request needs a permit, also a retry. Without one it is not sent.
 func TestP31PermitIsAskedBeforeEachAttempt(t *testing.T) {
-	refused := errors.New("the lease may have run out")
+	errDenied := errors.New("the lease may have run out")
 	for _, c := range []struct {
 		name    string
 		permits int
@@ -28,22 +28,22 @@ func TestP31PermitIsAskedBeforeEachAttempt(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBucket(t, fakes3.Options{}, nil)
+				b := newTestBucket(t, fakes3.Options{}, nil)
 				if c.script.Op != "" {
 					b.s3.Script(c.script)
 				}
 				var left atomic.Int32
 				left.Store(int32(c.permits))
-				permitted := b.Permitted(func() error {
+				permitted := b.WithPermit(func() error {
 					if left.Add(-1) < 0 {
-						return refused
+						return errDenied
 					}
 					return nil
 				})
 				stage := NewStage(StageOptions{
 					Client: permitted, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, Describe: describe,
 				})
-				if _, err := send(t.Context(), stage, testJob(), pattern(c.size)); !errors.Is(err, refused) {
+				if _, err := uploadWindow(t.Context(), stage, testJob(), pattern(c.size)); !errors.Is(err, errDenied) {
 					t.Errorf("error %v", err)
 				}
 				if got := ops(b.s3.Requests()); got != c.sent {
@@ -71,16 +71,16 @@ func TestSlowAttemptIsTheLastWhileWanted(t *testing.T) {
 		{"no answer", func() fakes3.Rule { return fakes3.Rule{Hold: make(chan struct{})} }, false, 6,
 			391 * time.Second},
 		{"busy, wanted", func() fakes3.Rule { return fakes3.Rule{Status: 503} }, true, 6, 32 * time.Second},
-		{"cut, wanted", func() fakes3.Rule { return fakes3.Rule{Cut: fakes3.CutBefore} }, true, 6, 32 * time.Second},
+		{"cut, wanted", func() fakes3.Rule { return fakes3.Rule{Disconnect: fakes3.BeforeBody} }, true, 6, 32 * time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) {
-					o.Wanted = func() bool { return c.wanted }
+				b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
+					o.Contended = func() bool { return c.wanted }
 				})
 				b.s3.Script(c.rule())
 				var err error
-				within(t, 0, c.most, func() { err = b.Put(t.Context(), "k", "text/plain", pattern(1<<20)) })
+				checkDuration(t, 0, c.most, func() { err = b.Put(t.Context(), "k", "text/plain", pattern(1<<20)) })
 				var e *Error
 				if !errors.As(err, &e) || !e.Retryable {
 					t.Errorf("got %v", err)

@@ -12,8 +12,8 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// probeReach is how long a probe may take to connect and send.
-const probeReach = 5 * time.Second
+// probeSendTimeout is how long a probe may take to connect and send.
+const probeSendTimeout = 5 * time.Second
 
 // Probe checks whether the bucket answers, with a HEAD of "<prefix>/"; "not found" is as good as
 // "found" (contract B8). The answer to a HEAD cannot say what was not found, or why it was refused.
@@ -25,39 +25,39 @@ const probeReach = 5 * time.Second
 // it from then on. So a HEAD that was refused for that is sent once more.
 func (c *Client) Probe(ctx context.Context, prefix string) error {
 	key := prefix + "/"
-	limit := c.o.AnswerTimeout + probeReach // tells an answer that does not begin from a request that is not accepted
-	try, cancel := context.WithTimeoutCause(ctx, limit, errDeadline)
+	limit := c.opts.ResponseTimeout + probeSendTimeout // tells an answer that does not begin from a request that is not accepted
+	attemptCtx, cancel := context.WithTimeoutCause(ctx, limit, errAttemptTimeout)
 	defer cancel()
-	gen := c.keys.generation()
-	err := c.probeHead(try, key)
+	gen := c.creds.generation()
+	err := c.probeHead(attemptCtx, key)
 	if err == nil {
 		return nil
 	}
 	if ctx.Err() != nil {
-		return c.named(OpHead, key, context.Cause(ctx))
+		return c.WrapError(OpHead, key, context.Cause(ctx))
 	}
-	head := c.failure(OpHead, key, err)
-	if head.Status < 300 && context.Cause(try) == errDeadline {
+	head := c.newError(OpHead, key, err)
+	if head.Status < 300 && context.Cause(attemptCtx) == errAttemptTimeout {
 		head.Retryable, head.Err = true, fmt.Errorf("none came within %v", limit)
 		head.Hint = c.hint(head, nil)
 	}
 	if head.Status < 300 || head.Retryable {
 		return head
 	}
-	get := c.probeGet(try, key)
+	get := c.probeGet(attemptCtx, key)
 	if absent(get) || head.Status == http.StatusNotFound && hidden(get) == nil {
 		get = nil
 	}
-	if get, ok := errors.AsType[*Error](get); ok && refused(get) && c.keys.renew(try, gen) {
+	if get, ok := errors.AsType[*Error](get); ok && isCredentialsRejected(get) && c.creds.renew(attemptCtx, gen) {
 		return c.Probe(ctx, prefix)
 	}
 	e, _ := errors.AsType[*Error](get)
 	if e != nil && head.Status == http.StatusForbidden && hidden(get) == nil {
-		return c.probeHidden(try, key, e)
+		return c.probeWithMarker(attemptCtx, key, e)
 	}
 	switch {
 	case ctx.Err() != nil:
-		return c.named(OpGet, key, context.Cause(ctx))
+		return c.WrapError(OpGet, key, context.Cause(ctx))
 	case e != nil && (head.Status == http.StatusNotFound || e.Code != ""):
 		return e
 	case head.Status != http.StatusNotFound:
@@ -66,28 +66,28 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 	return get
 }
 
-// probeHidden tells a store that hides absent keys from one that refuses to read. AWS answers 403
+// probeWithMarker tells a store that hides absent keys from one that refuses to read. AWS answers 403
 // to both when the access key lacks s3:ListBucket, which the sink does not need. So it creates the
 // key that it looked for: an empty object, like the folders that S3 consoles create. If it can be
 // read, all is well, and the next probe finds it at once.
-func (c *Client) probeHidden(ctx context.Context, key string, refused *Error) error {
+func (c *Client) probeWithMarker(ctx context.Context, key string, denied *Error) error {
 	if err := c.Put(ctx, key, "application/x-directory", nil); err != nil {
 		return err
 	}
 	if c.probeHead(ctx, key) != nil {
-		return refused
+		return denied
 	}
 	return nil
 }
 
-// skewed is how far a clock must be off to count as the reason of a refusal.
-const skewed = 4 * time.Minute
+// skewThreshold is how far a clock must be off to count as the reason of a refusal.
+const skewThreshold = 4 * time.Minute
 
 func (c *Client) probeHead(ctx context.Context, key string) error {
-	in := &s3.HeadObjectInput{Bucket: aws.String(c.o.Bucket), Key: aws.String(key)}
+	in := &s3.HeadObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)}
 	_, err := c.api.HeadObject(ctx, in)
 	var resp *smithyhttp.ResponseError
-	if errors.As(err, &resp) && resp.HTTPStatusCode() == http.StatusForbidden && skew(resp.Response).Abs() > skewed {
+	if errors.As(err, &resp) && resp.HTTPStatusCode() == http.StatusForbidden && clockSkew(resp.Response).Abs() > skewThreshold {
 		_, err = c.api.HeadObject(ctx, in)
 	}
 	return err
@@ -95,9 +95,9 @@ func (c *Client) probeHead(ctx context.Context, key string) error {
 
 // probeGet returns an *Error, or the error of closing the answer.
 func (c *Client) probeGet(ctx context.Context, key string) error {
-	out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.o.Bucket), Key: aws.String(key)})
+	out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)})
 	if err != nil {
-		return c.failure(OpGet, key, err)
+		return c.newError(OpGet, key, err)
 	}
 	return out.Body.Close()
 }

@@ -9,7 +9,7 @@ import (
 // the client keeps connections.
 const putsInFlight = 16
 
-// puts sends whole objects of one window in parallel, each in one request.
+// putGroup sends whole objects of one window in parallel, each in one request.
 //
 // Invariants:
 //   - The chunks that they hold, and those that room has granted, are at most `most` together.
@@ -18,77 +18,77 @@ const putsInFlight = 16
 //     no chunk is held.
 //
 // start, room, idle and stop are called by one goroutine.
-type puts struct {
-	ctx    context.Context // of the window: it spans several calls and ends with the first object that fails
-	cancel context.CancelCauseFunc
-	most   int64 // chunks
-	hook   func(point string)
-	slots  chan struct{}
-	ended  chan struct{} // signals that one has ended
-	group  sync.WaitGroup
+type putGroup struct {
+	ctx       context.Context // of the window: it spans several calls and ends with the first object that fails
+	cancel    context.CancelCauseFunc
+	maxChunks int64 // chunks
+	hook      func(point string)
+	slots     chan struct{}
+	finished  chan struct{} // signals that one has ended
+	group     sync.WaitGroup
 
 	mu   sync.Mutex
 	held int64 // chunks
 }
 
-func newPuts(ctx context.Context, most int64, hook func(string)) *puts {
-	p := &puts{most: most, hook: hook, slots: make(chan struct{}, putsInFlight), ended: make(chan struct{}, 1)}
+func newPutGroup(ctx context.Context, maxChunks int64, hook func(string)) *putGroup {
+	p := &putGroup{maxChunks: maxChunks, hook: hook, slots: make(chan struct{}, putsInFlight), finished: make(chan struct{}, 1)}
 	p.ctx, p.cancel = context.WithCancelCause(ctx)
 	return p
 }
 
 // start starts to send an object, and waits only for its turn. It takes ownership of the object,
 // whether it fails or not.
-func (p *puts) start(o *object) error {
+func (p *putGroup) start(o *objectWriter) error {
 	select {
 	case p.slots <- struct{}{}:
 	case <-p.ctx.Done():
 	}
 	if p.ctx.Err() != nil {
-		o.drop()
+		o.releasePending()
 		return context.Cause(p.ctx)
 	}
-	n := o.chunks()
-	p.add(n)
+	n := o.pendingChunks()
+	p.addHeld(n)
 	goSafe(&p.group, p.cancel, func() {
 		if _, err := o.finish(p.ctx); err != nil {
 			p.cancel(err)
 		} else {
 			p.hook(PointMidUpload)
 		}
-		p.add(-n)
+		p.addHeld(-n)
 		<-p.slots
 		select {
-		case p.ended <- struct{}{}:
+		case p.finished <- struct{}{}:
 		default:
 		}
 	})
 	return nil
 }
 
-func (p *puts) add(chunks int64) {
+func (p *putGroup) addHeld(chunks int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.held += chunks
 }
 
-// room waits until this many more chunks can be held beside those in flight.
-func (p *puts) room(chunks int64) error {
-	return p.until(func(held int64) bool { return held+chunks <= p.most })
+// waitForCapacity waits until this many more chunks can be held beside those in flight.
+func (p *putGroup) waitForCapacity(chunks int64) error {
+	return p.waitUntil(func(held int64) bool { return held+chunks <= p.maxChunks })
 }
 
-// idle waits until nothing is in flight.
-func (p *puts) idle() error {
-	return p.until(func(held int64) bool { return held == 0 })
+// waitIdle waits until nothing is in flight.
+func (p *putGroup) waitIdle() error {
+	return p.waitUntil(func(held int64) bool { return held == 0 })
 }
 
-// until reads what is held before it checks for a failure. An object that fails reports that before
+// waitUntil reads what is held before it checks for a failure. An object that fails reports that before
 // it releases its chunks, so chunks that are free here were not freed by a failure. The other way
 // round, an object could fail in between, and the window would count as sent without it.
-func (p *puts) until(free func(held int64) bool) error {
+func (p *putGroup) waitUntil(ready func(held int64) bool) error {
 	for {
 		p.mu.Lock()
-		ok := p.held == 0 || free(p.held)
+		ok := p.held == 0 || ready(p.held)
 		p.mu.Unlock()
 		if p.ctx.Err() != nil {
 			return context.Cause(p.ctx)
@@ -97,14 +97,14 @@ func (p *puts) until(free func(held int64) bool) error {
 			return nil
 		}
 		select {
-		case <-p.ended:
+		case <-p.finished:
 		case <-p.ctx.Done():
 		}
 	}
 }
 
 // stop cancels what is in flight and waits for it. It is safe to call twice.
-func (p *puts) stop() {
+func (p *putGroup) stop() {
 	p.cancel(errAborted)
 	p.group.Wait()
 }

@@ -6,16 +6,16 @@ import (
 	"testing"
 )
 
-// between is a context that runs a function right after the first look at it.
-type between struct {
+// hookContext is a context that runs a function right after the first look at it.
+type hookContext struct {
 	context.Context
-	happen func()
+	hook func()
 }
 
-func (b *between) Err() error {
+func (b *hookContext) Err() error {
 	err := b.Context.Err()
-	if f := b.happen; f != nil {
-		b.happen = nil
+	if f := b.hook; f != nil {
+		b.hook = nil
 		f()
 	}
 	return err
@@ -24,21 +24,21 @@ func (b *between) Err() error {
 // An object that fails while the window checks whether it has to wait must not count as sent: the
 // manifest would name it.
 func TestFailureBetweenTwoLooks(t *testing.T) {
-	for name, wait := range map[string]func(p *puts) error{
-		"idle": (*puts).idle,
-		"room": func(p *puts) error { return p.room(1) },
+	for name, wait := range map[string]func(p *putGroup) error{
+		"idle": (*putGroup).waitIdle,
+		"room": func(p *putGroup) error { return p.waitForCapacity(1) },
 	} {
-		p := newPuts(t.Context(), 1, func(string) {})
-		refused := errors.New("refused")
-		p.add(1)
+		p := newPutGroup(t.Context(), 1, func(string) {})
+		errDenied := errors.New("refused")
+		p.addHeld(1)
 		fail := func() { // as start's goroutine does
-			p.cancel(refused)
-			p.add(-1)
-			p.ended <- struct{}{}
+			p.cancel(errDenied)
+			p.addHeld(-1)
+			p.finished <- struct{}{}
 		}
-		looked := &between{p.ctx, fail}
-		p.ctx = looked
-		if err := wait(p); !errors.Is(err, refused) {
+		hooked := &hookContext{p.ctx, fail}
+		p.ctx = hooked
+		if err := wait(p); !errors.Is(err, errDenied) {
 			t.Errorf("%s: %v", name, err)
 		}
 		p.stop()

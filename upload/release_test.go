@@ -14,17 +14,17 @@ import (
 	"queen/stages"
 )
 
-// encoder is a fake of the stage before: it makes a window of n chunks, and then fails if it has an
+// fakeEncoder is a fake of the stage before: it makes a window of n chunks, and then fails if it has an
 // error.
-type encoder struct {
+type fakeEncoder struct {
 	pool *stages.ChunkPool
 	n    int
 	err  error
 }
 
-var _ stages.Stage[*stages.Job, stages.Chunk] = encoder{}
+var _ stages.Stage[*stages.Job, stages.Chunk] = fakeEncoder{}
 
-func (e encoder) Do(_ context.Context, job *stages.Job, emit func(stages.Chunk) error) error {
+func (e fakeEncoder) Do(_ context.Context, job *stages.Job, emit func(stages.Chunk) error) error {
 	for i := range e.n {
 		b := e.pool.Get()
 		if err := emit(stages.Chunk{
@@ -36,12 +36,12 @@ func (e encoder) Do(_ context.Context, job *stages.Job, emit func(stages.Chunk) 
 	return e.err
 }
 
-func (encoder) Drain(context.Context, func(stages.Chunk) error) error { return nil }
+func (fakeEncoder) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
 // All chunks of a failed window are released when the pipeline has ended and the stage is closed,
 // wherever they were: in the encoder, between the stages, in a hanging part, or in a waiting one.
 func TestDeadWindowsGiveEverythingBack(t *testing.T) {
-	gone := errors.New("the lease is lost")
+	errLeaseLost := errors.New("the lease is lost")
 	for _, c := range []struct {
 		name   string
 		rule   func() fakes3.Rule
@@ -54,29 +54,29 @@ func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 		{
 			name: "a part has no answer", rule: func() fakes3.Rule {
 				return fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})}
-			}, chunks: 40, says: gone.Error(),
+			}, chunks: 40, says: errLeaseLost.Error(),
 		},
 		{
 			name: "a part is not read", rule: func() fakes3.Rule {
 				return fakes3.Rule{Op: "multipart_part", Stall: make(chan struct{})}
-			}, chunks: 40, says: gone.Error(),
+			}, chunks: 40, says: errLeaseLost.Error(),
 		},
 		{
 			name: "the upload is never begun", rule: func() fakes3.Rule {
 				return fakes3.Rule{Op: "multipart_create", Hold: make(chan struct{})}
-			}, chunks: 40, says: gone.Error(),
+			}, chunks: 40, says: errLeaseLost.Error(),
 		},
 		{
 			name: "a PUT has no answer", rule: func() fakes3.Rule {
 				return fakes3.Rule{Op: "put", Hold: make(chan struct{})}
-			}, chunks: 4, says: gone.Error(),
+			}, chunks: 4, says: errLeaseLost.Error(),
 		},
 		{
 			name: "a PUT is not read", rule: func() fakes3.Rule {
 				return fakes3.Rule{Op: "put", Stall: make(chan struct{})}
-			}, chunks: 4, says: gone.Error(),
+			}, chunks: 4, says: errLeaseLost.Error(),
 		},
-		{name: "deaf", rule: func() fakes3.Rule { return fakes3.Rule{} }, deaf: true, chunks: 40, says: gone.Error()},
+		{name: "deaf", rule: func() fakes3.Rule { return fakes3.Rule{} }, deaf: true, chunks: 40, says: errLeaseLost.Error()},
 		{
 			name: "a part is refused", rule: func() fakes3.Rule {
 				return fakes3.Rule{Op: "multipart_part", Part: 2, Status: 403}
@@ -103,22 +103,22 @@ func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBucket(t, fakes3.Options{}, nil)
+				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Script(c.rule())
-				b.s3.Deaf(c.deaf)
+				b.s3.SetBlackhole(c.deaf)
 				ctx, cancel := context.WithCancelCause(t.Context())
-				time.AfterFunc(30*time.Second, func() { cancel(gone) })
+				time.AfterFunc(30*time.Second, func() { cancel(errLeaseLost) })
 				var pool stages.ChunkPool
 				job := testJob()
 				job.Redo = c.redo
 				up := NewStage(StageOptions{
-					Client: b.Client, Tenant: testTenant, Part: 5 << 20, Threshold: 64 << 20, Describe: describe,
+					Client: b.Client, Tenant: testTenant, PartSize: 5 << 20, Threshold: 64 << 20, Describe: describe,
 				})
 				r := stages.NewPipeline(ctx)
 				stages.Source(r, "job", func(_ context.Context, emit func(*stages.Job) error) error {
 					return emit(job)
 				}).
-					Via(stages.Via(r, "encode", encoder{&pool, c.chunks, c.enc}, 0)).
+					Via(stages.Via(r, "encode", fakeEncoder{&pool, c.chunks, c.enc}, 0)).
 					Via(stages.Via(r, "upload", up, 1)).
 					To(stages.Sink(r, "done", func(context.Context, *stages.Uploaded) error { return nil }))
 				err := r.Wait()
@@ -141,19 +141,19 @@ func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 // for later ones.
 func TestFinishedWindowHoldsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		s := NewStage(StageOptions{
-			Client: b.Client, Sink: "default", Tenant: testTenant, Part: 5 << 20, Threshold: 5 << 20,
+			Client: b.Client, Sink: "default", Tenant: testTenant, PartSize: 5 << 20, Threshold: 5 << 20,
 			Describe: describe,
 		})
-		if _, err := send(t.Context(), s, testJob(), pattern(7<<20)); err != nil {
+		if _, err := uploadWindow(t.Context(), s, testJob(), pattern(7<<20)); err != nil {
 			t.Fatal(err)
 		}
 		job := testJob()
 		job.Redo = true
 		var pool stages.ChunkPool
 		for i, d := range chunked(pattern(9<<20), stages.ChunkBytes) {
-			if err := s.Do(t.Context(), taken(&pool, job, d), nil); err != nil {
+			if err := s.Do(t.Context(), newChunk(&pool, job, d), nil); err != nil {
 				t.Fatal(err)
 			}
 			if want := int64(i+1) << 20; i >= 5 && pool.InUse() != 0 || i < 5 && pool.InUse() != want {
@@ -165,12 +165,12 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 	var pool stages.ChunkPool // and one that was known to be uploaded
 	job := testJob()
 	job.Finished = &stages.Uploaded{}
-	if err := NewStage(StageOptions{}).Do(t.Context(), taken(&pool, job, []byte("x")), func(*stages.Uploaded) error {
+	if err := NewStage(StageOptions{}).Do(t.Context(), newChunk(&pool, job, []byte("x")), func(*stages.Uploaded) error {
 		return nil
 	}); err != nil {
 		t.Error(err)
 	}
-	atRest(&pool)
+	mustBeReleased(&pool)
 }
 
 // Memory is reused: consecutive windows take little more of it than one. (With the race detector, a
@@ -178,9 +178,9 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 func TestChunksGoRound(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection may empty the pool
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		s := NewStage(StageOptions{
-			Client: b.Client, Sink: "default", Tenant: testTenant, Part: 5 << 20, Threshold: 5 << 20,
+			Client: b.Client, Sink: "default", Tenant: testTenant, PartSize: 5 << 20, Threshold: 5 << 20,
 			Describe: describe,
 		})
 		var pool stages.ChunkPool
@@ -188,7 +188,7 @@ func TestChunksGoRound(t *testing.T) {
 		for range 3 {
 			job := testJob()
 			for i, d := range chunked(pattern(20<<20), stages.ChunkBytes) {
-				in := taken(&pool, job, d)
+				in := newChunk(&pool, job, d)
 				seen[fmt.Sprintf("%p", in.Data)] = true
 				in.EndOfJob = i == 19
 				if err := s.Do(t.Context(), in, func(*stages.Uploaded) error { return nil }); err != nil {
@@ -210,7 +210,7 @@ func TestPanicBelowARequest(t *testing.T) {
 		size   int
 	}{{OpMultipartPart, "merged", 20 << 20}, {OpPut, "merged", 1000}, {OpPut, "per-partition", 1000}} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) {
+			b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
 				o.Observe = func(op Op, _ int) {
 					if op == c.op {
 						panic("in the client")
@@ -233,7 +233,7 @@ func TestPanicBelowARequest(t *testing.T) {
 				return nil
 			})
 			s.Close(t.Context())
-			if fault, ok := errors.AsType[*stages.PanicError](err); !ok || fault.Value != "in the client" {
+			if panicErr, ok := errors.AsType[*stages.PanicError](err); !ok || panicErr.Value != "in the client" {
 				t.Errorf("%s, %s: %v", c.op, c.layout, err)
 			}
 		})

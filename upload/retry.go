@@ -11,12 +11,12 @@ import (
 // Waits between the attempts of one request: full jitter in [step/10, step], step doubling from the
 // first to the last.
 const (
-	firstStep = time.Second
-	lastStep  = 60 * time.Second
+	firstRetryDelay = time.Second
+	maxRetryDelay   = 60 * time.Second
 )
 
-// errDeadline is the cause of an attempt that took too long.
-var errDeadline = errors.New("the attempt took too long")
+// errAttemptTimeout is the cause of an attempt that took too long.
+var errAttemptTimeout = errors.New("the attempt took too long")
 
 // retry makes attempts until one succeeds, one fails for good, ctx ends, or they are used up. Each
 // has its own deadline.
@@ -33,83 +33,83 @@ var errDeadline = errors.New("the attempt took too long")
 // It returns nil, ctx's cause or the permit's refusal with the request named, or the *Error of the
 // last attempt.
 func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx context.Context) error) error {
-	step, changed := firstStep, (*Error)(nil) // changed: the refusal after which something has changed
+	step, rejection := firstRetryDelay, (*Error)(nil) // changed: the refusal after which something has changed
 	for n := 1; ; n++ {
-		if err := c.permitted(op); err != nil {
-			return c.named(op, key, err)
+		if err := c.checkPermit(op); err != nil {
+			return c.WrapError(op, key, err)
 		}
-		gen := c.keys.generation()
-		e, slow := c.try(ctx, op, key, attempt)
+		gen := c.creds.generation()
+		e, timedOut := c.attemptOnce(ctx, op, key, attempt)
 		if e == nil {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return c.named(op, key, context.Cause(ctx))
+			return c.WrapError(op, key, context.Cause(ctx))
 		}
-		if !e.Retryable && changed == nil && c.changed(ctx, e, gen) {
-			changed = e
+		if !e.Retryable && rejection == nil && c.refreshSigning(ctx, e, gen) {
+			rejection = e
 			continue
 		}
-		if changed != nil && e.Code == "RequestTimeTooSkewed" && changed.Code == e.Code {
-			return changed // a store that refuses its own time; the first answer says how far the clocks are apart
+		if rejection != nil && e.Code == "RequestTimeTooSkewed" && rejection.Code == e.Code {
+			return rejection // a store that refuses its own time; the first answer says how far the clocks are apart
 		}
-		if !e.Retryable || n >= c.o.Attempts || slow && c.o.Wanted() {
+		if !e.Retryable || n >= c.opts.Attempts || timedOut && c.opts.Contended() {
 			return e
 		}
 		if err := sleep(ctx, max(c.jitter(step), e.RetryAfter)); err != nil {
-			return c.named(op, key, err)
+			return c.WrapError(op, key, err)
 		}
-		step = min(2*step, lastStep)
+		step = min(2*step, maxRetryDelay)
 	}
 }
 
-// try makes one attempt when it is its turn. slow says that a time limit ended it.
-func (c *Client) try(
+// attemptOnce makes one attempt when it is its turn. slow says that a time limit ended it.
+func (c *Client) attemptOnce(
 	ctx context.Context, op Op, key string, attempt func(ctx context.Context) error,
-) (e *Error, slow bool) {
+) (e *Error, timedOut bool) {
 	if op != OpMultipartAbort { // an abort relieves the store
-		if err := c.brake.enter(ctx, c.o.AnswerTimeout); err != nil {
-			return c.unsent(op, key, err), true
+		if err := c.limiter.acquire(ctx, c.opts.ResponseTimeout); err != nil {
+			return c.notSentError(op, key, err), true
 		}
-		defer func() { c.brake.leave(e) }()
+		defer func() { c.limiter.release(e) }()
 	}
-	try, cancel := context.WithTimeoutCause(ctx, c.o.RequestTimeout, errDeadline)
+	attemptCtx, cancel := context.WithTimeoutCause(ctx, c.opts.RequestTimeout, errAttemptTimeout)
 	defer cancel()
-	err := attempt(try)
+	err := attempt(attemptCtx)
 	if err == nil {
 		return nil, false
 	}
-	e = c.failure(op, key, err)
-	late := context.Cause(try) == errDeadline
-	if late && e.Status < 300 {
-		e.Retryable, e.Err = true, fmt.Errorf("%w: over %v", errDeadline, c.o.RequestTimeout)
+	e = c.newError(op, key, err)
+	expired := context.Cause(attemptCtx) == errAttemptTimeout
+	if expired && e.Status < 300 {
+		e.Retryable, e.Err = true, fmt.Errorf("%w: over %v", errAttemptTimeout, c.opts.RequestTimeout)
 		e.Hint = c.hint(e, nil)
 	}
-	var limit net.Error
-	return e, late || errors.As(err, &limit) && limit.Timeout()
+	var netErr net.Error
+	return e, expired || errors.As(err, &netErr) && netErr.Timeout()
 }
 
-// unsent is the error of a request that was not sent.
-func (c *Client) unsent(op Op, key string, why error) *Error {
-	e := &Error{Op: op, Bucket: c.o.Bucket, Key: key, Retryable: true, Err: why}
+// notSentError is the error of a request that was not sent.
+func (c *Client) notSentError(op Op, key string, cause error) *Error {
+	e := &Error{Op: op, Bucket: c.opts.Bucket, Key: key, Retryable: true, Err: cause}
 	e.Hint = c.hint(e, nil)
 	return e
 }
 
-// changed reports whether a refused request may be accepted now: the SDK has seen the store's clock
+// refreshSigning reports whether a refused request may be accepted now: the SDK has seen the store's clock
 // in its answer, or the process has other credentials.
-func (c *Client) changed(ctx context.Context, e *Error, gen int) bool {
-	if e.Code == "RequestTimeTooSkewed" || !refused(e) {
-		return e.skew.Abs() > skewed
+func (c *Client) refreshSigning(ctx context.Context, e *Error, gen int) bool {
+	if e.Code == "RequestTimeTooSkewed" || !isCredentialsRejected(e) {
+		return e.skew.Abs() > skewThreshold
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.o.AnswerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.opts.ResponseTimeout)
 	defer cancel()
-	return c.keys.renew(ctx, gen)
+	return c.creds.renew(ctx, gen)
 }
 
-// permitted asks for the permit of one attempt. Aborting an upload needs none: it affects only what
+// checkPermit asks for the permit of one attempt. Aborting an upload needs none: it affects only what
 // this client began, and it is due precisely when the permit is lost.
-func (c *Client) permitted(op Op) error {
+func (c *Client) checkPermit(op Op) error {
 	if c.permit == nil || op == OpMultipartAbort {
 		return nil
 	}
@@ -118,7 +118,7 @@ func (c *Client) permitted(op Op) error {
 
 func (c *Client) jitter(step time.Duration) time.Duration {
 	low := step / 10
-	return low + time.Duration(c.o.Random()*float64(step-low))
+	return low + time.Duration(c.opts.Random()*float64(step-low))
 }
 
 // sleep waits for d or returns the cause of ctx's end.

@@ -31,7 +31,7 @@ import (
 	"queen/stages"
 )
 
-const sentenceKey = "queen/k"
+const testKey = "queen/k"
 
 var update = flag.Bool("update", false, "write testdata/sentences.golden")
 
@@ -49,12 +49,12 @@ func TestSentences(t *testing.T) {
 		}
 		b.WriteString("\n")
 	}
-	section("what a store says", saidByStores(t))
-	section("answers that are none", brokenAnswers(t))
-	section("no answer", silences(t))
-	section("credentials", missingKeys(t))
+	section("what a store says", serverErrors(t))
+	section("answers that are none", invalidResponseErrors(t))
+	section("no answer", transportErrors(t))
+	section("credentials", credentialErrors(t))
 	section("windows, names and manifests", ownWords(t))
-	section("options", optionWords())
+	section("options", optionErrors())
 	got := b.String()
 	const name = "testdata/sentences.golden"
 	if *update {
@@ -77,8 +77,8 @@ func TestSentences(t *testing.T) {
 
 var ports = regexp.MustCompile(`127\.0\.0\.1:\d+(->127\.0\.0\.1:\d+)?`)
 
-// saidByStores returns the errors for refusals with a document.
-func saidByStores(t *testing.T) []string {
+// serverErrors returns the errors for refusals with a document.
+func serverErrors(t *testing.T) []string {
 	var out []string
 	id := http.Header{"X-Amz-Request-Id": {"4442587FB7D0A2F9"}}
 	with := func(name, value string) http.Header {
@@ -168,20 +168,20 @@ func saidByStores(t *testing.T) []string {
 			},
 			{Status: 503, Code: "SlowDown", Body: "Please reduce your request rate.", Header: id},
 		} {
-			b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
+			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 			b.s3.Script(r)
-			out = append(out, b.Put(t.Context(), sentenceKey, "text/plain", []byte("x")).Error())
+			out = append(out, b.Put(t.Context(), testKey, "text/plain", []byte("x")).Error())
 		}
-		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 		b.s3.Script(fakes3.Rule{Op: "list", Status: 403, Code: "AccessDenied"})
 		for _, err := range b.List(t.Context(), "queen/", "") {
 			out = append(out, err.Error())
 		}
-		_, err := b.part(t.Context(), sentenceKey, "gone", 1, [][]byte{[]byte("x")}, sha([]byte("x")))
+		_, err := b.UploadPart(t.Context(), testKey, "gone", 1, [][]byte{[]byte("x")}, sha([]byte("x")))
 		out = append(out, err.Error())
-		b = newBucket(t, fakes3.Options{}, nil)
+		b = newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "multipart_complete", Times: 1, Status: 500})
-		out = append(out, b.complete(t.Context(), sentenceKey, "gone", []string{"x"}, 100).Error())
+		out = append(out, b.CompleteMultipart(t.Context(), testKey, "gone", []string{"x"}, 100).Error())
 		b.s3.Script(fakes3.Rule{Op: "head", Status: 403}, fakes3.Rule{
 			Op: "get", Status: 403, Code: "AccessDenied", Body: "Access Denied",
 		})
@@ -193,23 +193,23 @@ func saidByStores(t *testing.T) []string {
 }
 
 // failureOf returns the client's error for a refused request of one kind.
-func (b *bucket) failureOf(t *testing.T, op Op) error {
-	return b.retry(t.Context(), op, sentenceKey, func(ctx context.Context) error {
+func (b *testBucket) failureOf(t *testing.T, op Op) error {
+	return b.retry(t.Context(), op, testKey, func(ctx context.Context) error {
 		_, err := b.api.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{
-			Bucket: &b.o.Bucket, Key: aws.String(sentenceKey), UploadId: aws.String("id"),
+			Bucket: &b.opts.Bucket, Key: aws.String(testKey), UploadId: aws.String("id"),
 		})
 		return err
 	})
 }
 
-// brokenAnswers returns the errors for answers of a broken store, or of something that is not a
+// invalidResponseErrors returns the errors for answers of a broken store, or of something that is not a
 // store.
-func brokenAnswers(t *testing.T) []string {
+func invalidResponseErrors(t *testing.T) []string {
 	var out []string
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
 			rule fakes3.Rule
-			do   func(b *bucket) error
+			do   func(b *testBucket) error
 		}{
 			{fakes3.Rule{Op: "put", Status: 200, Body: "<html>maintenance</html>"}, nil},
 			{fakes3.Rule{Op: "put", Status: 400, Body: "Client sent an HTTP request to an HTTPS server."}, nil},
@@ -221,36 +221,36 @@ func brokenAnswers(t *testing.T) []string {
 			{fakes3.Rule{Op: "put", Status: 407, Body: "proxy"}, nil},
 			{fakes3.Rule{Op: "put", Status: 502, Body: "<html>Bad Gateway</html>"}, nil},
 			{fakes3.Rule{Op: "put", Status: 599}, nil},
-			{fakes3.Rule{Op: "multipart_create", Status: 200, Body: "<html>"}, creating},
-			{fakes3.Rule{Op: "multipart_create", Status: 200}, creating},
+			{fakes3.Rule{Op: "multipart_create", Status: 200, Body: "<html>"}, createMultipart},
+			{fakes3.Rule{Op: "multipart_create", Status: 200}, createMultipart},
 			{fakes3.Rule{
 				Op: "multipart_create", Status: 200, Body: "<a>" + strings.Repeat("x", maxDocument),
-			}, creating},
+			}, createMultipart},
 			{fakes3.Rule{
 				Op: "multipart_complete", Status: 200, Code: "InternalError", Body: "We encountered an internal error.",
-			}, completing},
+			}, completeMultipart},
 			{fakes3.Rule{
 				Op: "multipart_complete", Status: 200, Body: `<CompleteMultipartUploadResult><ETag>"` +
 					strings.Repeat("0", 32) + `-9"</ETag></CompleteMultipartUploadResult>`,
-			}, completing},
-			{fakes3.Rule{Op: "multipart_complete", Status: 200, Body: strings.Repeat(" ", 1000), Cut: fakes3.CutAnswer},
-				completing},
-			{fakes3.Rule{Op: "get", Cut: fakes3.CutAnswer}, func(b *bucket) error {
+			}, completeMultipart},
+			{fakes3.Rule{Op: "multipart_complete", Status: 200, Body: strings.Repeat(" ", 1000), Disconnect: fakes3.MidResponse},
+				completeMultipart},
+			{fakes3.Rule{Op: "get", Disconnect: fakes3.MidResponse}, func(b *testBucket) error {
 				b.s3.Put("k", pattern(1000))
 				_, _, err := b.Get(context.Background(), "k", 1<<20)
 				return err
 			}},
-			{fakes3.Rule{Op: "none"}, func(b *bucket) error {
+			{fakes3.Rule{Op: "none"}, func(b *testBucket) error {
 				b.s3.Put("k", pattern(1000))
 				_, _, err := b.Get(context.Background(), "k", 10)
 				return err
 			}},
 		} {
-			b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
+			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 			b.s3.Script(c.rule)
 			if c.do == nil {
-				c.do = func(b *bucket) error {
-					return b.Put(context.Background(), sentenceKey, "text/plain", []byte("x"))
+				c.do = func(b *testBucket) error {
+					return b.Put(context.Background(), testKey, "text/plain", []byte("x"))
 				}
 			}
 			out = append(out, c.do(b).Error())
@@ -259,24 +259,24 @@ func brokenAnswers(t *testing.T) []string {
 	return out
 }
 
-func creating(b *bucket) error {
-	_, err := b.create(context.Background(), sentenceKey, "text/plain")
+func createMultipart(b *testBucket) error {
+	_, err := b.CreateMultipart(context.Background(), testKey, "text/plain")
 	return err
 }
 
-func completing(b *bucket) error {
-	return b.complete(context.Background(), sentenceKey, "upload-1", []string{"x"}, 1)
+func completeMultipart(b *testBucket) error {
+	return b.CompleteMultipart(context.Background(), testKey, "upload-1", []string{"x"}, 1)
 }
 
-// silences returns the errors for requests without an answer. Network faults are real here.
-func silences(t *testing.T) []string {
+// transportErrors returns the errors for requests without an answer. Network faults are real here.
+func transportErrors(t *testing.T) []string {
 	var out []string
 	put := func(c *Client) string {
 		defer c.Close()
-		return c.Put(t.Context(), sentenceKey, "text/plain", []byte("x")).Error()
+		return c.Put(t.Context(), testKey, "text/plain", []byte("x")).Error()
 	}
 	client := func(endpoint string, dial func(context.Context, string, string) (net.Conn, error)) *Client {
-		c, err := New(ClientOptions{
+		c, err := New(Options{
 			Endpoint: endpoint, Region: "us-east-1", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
 			PathStyle: true, Attempts: 1, Dial: dial,
 		})
@@ -311,7 +311,7 @@ func silences(t *testing.T) []string {
 			Op: "dial", Net: "tcp", Addr: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 80},
 			Err: os.ErrDeadlineExceeded,
 		}))))
-	odd, err := New(ClientOptions{
+	odd, err := New(Options{
 		Endpoint: "http://s3.test", Region: "us east", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
 	})
 	if err != nil {
@@ -320,35 +320,35 @@ func silences(t *testing.T) []string {
 	out = append(out, put(odd))
 	synctest.Test(t, func(t *testing.T) {
 		for _, rule := range []fakes3.Rule{{Hold: make(chan struct{})}, {Stall: make(chan struct{})}} {
-			b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
+			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 			b.s3.Script(rule)
-			out = append(out, b.Put(t.Context(), sentenceKey, "text/plain", pattern(1<<20)).Error())
+			out = append(out, b.Put(t.Context(), testKey, "text/plain", pattern(1<<20)).Error())
 		}
-		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Attempts = 1 })
-		b.s3.Script(fakes3.Rule{Cut: fakes3.CutBefore})
-		out = append(out, b.Put(t.Context(), sentenceKey, "text/plain", []byte("x")).Error(),
-			b.unsent(OpPut, sentenceKey, errBusy).Error())
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
+		b.s3.Script(fakes3.Rule{Disconnect: fakes3.BeforeBody})
+		out = append(out, b.Put(t.Context(), testKey, "text/plain", []byte("x")).Error(),
+			b.notSentError(OpPut, testKey, errThrottled).Error())
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(errors.New("the sink stops"))
-		out = append(out, b.Put(ctx, sentenceKey, "text/plain", []byte("x")).Error(), b.Probe(ctx, "queen").Error())
-		_, _, err := b.Permitted(func() error { return errors.New("the lease may have run out") }).
-			Head(t.Context(), sentenceKey)
+		out = append(out, b.Put(ctx, testKey, "text/plain", []byte("x")).Error(), b.Probe(ctx, "queen").Error())
+		_, _, err := b.WithPermit(func() error { return errors.New("the lease may have run out") }).
+			Head(t.Context(), testKey)
 		out = append(out, err.Error())
 	})
 	return out
 }
 
-// missingKeys returns the errors of a process without credentials.
-func missingKeys(t *testing.T) []string {
+// credentialErrors returns the errors of a process without credentials.
+func credentialErrors(t *testing.T) []string {
 	alone(t)
-	b := ambient(t, fakes3.Credentials{Access: "A", Secret: "S"})
+	b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A", Secret: "S"})
 	return []string{
-		b.Put(t.Context(), sentenceKey, "text/plain", []byte("x")).Error(), b.Probe(t.Context(), "queen").Error(),
+		b.Put(t.Context(), testKey, "text/plain", []byte("x")).Error(), b.Probe(t.Context(), "queen").Error(),
 	}
 }
 
 // readAll reads an object whose body breaks off, and returns the final error.
-func readAll(t *testing.T, b *bucket, key string) error {
+func readAll(t *testing.T, b *testBucket, key string) error {
 	body, err := b.Open(t.Context(), key)
 	if err != nil {
 		t.Fatal(err)
@@ -364,65 +364,65 @@ func ownWords(t *testing.T) []string {
 	say := func(err error) { out = append(out, err.Error()) }
 	in := testIntent()
 	in.Align = "week"
-	_, err := DataKey(in, Names{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
+	_, err := DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
 	say(err)
 	in = testIntent()
 	in.Layout = "split"
-	_, err = DataKey(in, Names{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
+	_, err = DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
 	say(err)
 	in.Layout = "per-partition"
-	_, err = DataKey(in, Names{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
+	_, err = DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
 	say(err)
-	say(CheckNames("queen", testTenant, strings.Repeat("ключ", 30), "merged"))
-	say(CheckNames(strings.Repeat("p", 300), testTenant, "orders", "merged"))
-	say(CheckNames(strings.Repeat("p/", 450), testTenant, "orders", "merged"))
+	say(ValidateKeyLengths("queen", testTenant, strings.Repeat("ключ", 30), "merged"))
+	say(ValidateKeyLengths(strings.Repeat("p", 300), testTenant, "orders", "merged"))
+	say(ValidateKeyLengths(strings.Repeat("p/", 450), testTenant, "orders", "merged"))
 	_, err = ParseManifest([]byte("{"))
 	say(err)
 	_, err = ParseManifest([]byte(`{"sink":"x"}`))
 	say(err)
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied", Body: "Access Denied"})
-		_, err := send(t.Context(), newTestStage(b, 64<<20, nil), testJob(), []byte("x"))
+		_, err := uploadWindow(t.Context(), newTestStage(b, 64<<20, nil), testJob(), []byte("x"))
 		say(err)
 		odd := testJob()
 		odd.Intent.Format = "csv"
-		_, err = send(t.Context(), newTestStage(b, 64<<20, nil), odd, []byte("x"))
+		_, err = uploadWindow(t.Context(), newTestStage(b, 64<<20, nil), odd, []byte("x"))
 		say(err)
 		nothing := testJob()
 		nothing.Listing.Records = 3
 		say(newTestStage(b, 64<<20, nil).Do(t.Context(), stages.Chunk{Job: nothing, EndOfJob: true}, nil))
-		p := newParts(t.Context(), b.Client, sentenceKey, "id", func(string) {})
+		p := newMultipartUpload(t.Context(), b.Client, testKey, "id", func(string) {})
 		p.etags = make([]string, maxParts)
-		_, err = p.enter()
+		_, err = p.reservePart()
 		say(err)
 		p.cancel(nil)
-		say((&StageOptions{Part: 1}).Validate())
+		say((&StageOptions{PartSize: 1}).Validate())
 		s := newTestStage(b, 64<<20, nil)
 		var pool stages.ChunkPool
 		none := func(*stages.Uploaded) error { return nil }
 		first, second := testJob(), testJob()
 		second.Intent.K = 2
-		if err := s.Do(t.Context(), taken(&pool, first, []byte("x")), none); err != nil {
+		if err := s.Do(t.Context(), newChunk(&pool, first, []byte("x")), none); err != nil {
 			t.Fatal(err)
 		}
-		say(s.Do(t.Context(), taken(&pool, second, []byte("x")), none))
+		say(s.Do(t.Context(), newChunk(&pool, second, []byte("x")), none))
 		say(s.Drain(t.Context(), none))
-		b.s3.Unscript()
+		b.s3.ClearRules()
 		b.s3.Put("k", []byte("some bytes"))
 		b.s3.Script(fakes3.Rule{Op: "get", Trickle: 70 * time.Second})
 		say(readAll(t, b, "k"))
 		for _, rest := range []fakes3.Rule{
 			{Status: 412, Code: "PreconditionFailed"}, {Status: 200, Body: "some bytes"},
 		} {
-			b.s3.Unscript()
-			b.s3.Script(fakes3.Rule{Cut: fakes3.CutAnswer, Times: 1}, rest)
+			b.s3.ClearRules()
+			b.s3.Script(fakes3.Rule{Disconnect: fakes3.MidResponse, Times: 1}, rest)
 			say(readAll(t, b, "k"))
 		}
-		b.s3.Deaf(true)
+		b.s3.SetBlackhole(true)
 		b.Client.Close()
-		fresh := newBucket(t, fakes3.Options{}, nil)
-		fresh.s3.Deaf(true)
+		fresh := newTestBucket(t, fakes3.Options{}, nil)
+		fresh.s3.SetBlackhole(true)
 		_, err = fresh.Open(t.Context(), "k")
 		say(err)
 		say(fresh.Probe(t.Context(), "queen"))
@@ -430,10 +430,10 @@ func ownWords(t *testing.T) []string {
 	return out
 }
 
-func optionWords() []string {
+func optionErrors() []string {
 	var out []string
-	for _, o := range []ClientOptions{
-		{Endpoint: "minio:9000/x"}, {Endpoint: "http://a", Region: "r", Bucket: "b", Ambient: true, AccessKey: "a"},
+	for _, o := range []Options{
+		{Endpoint: "minio:9000/x"}, {Endpoint: "http://a", Region: "r", Bucket: "b", UseDefaultCredentials: true, AccessKey: "a"},
 		{Endpoint: "http://a", Region: "r", Bucket: "b", AccessKey: "a b", SecretKey: testSecret},
 	} {
 		out = append(out, strings.Split(o.Validate().Error(), "\n")...)

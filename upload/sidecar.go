@@ -17,7 +17,7 @@ const ManifestMemory = SidecarMemory
 // takes little memory. A short one is sent in one request, a long one in parts of MinPart, one at a
 // time. The object does not exist before Finish.
 type Sidecar struct {
-	out    *object
+	out    *objectWriter
 	chunks *stages.ChunkPool
 	buf    *stages.Buffer // being filled; nil = none yet
 	n      int            // bytes in it
@@ -25,27 +25,27 @@ type Sidecar struct {
 
 // NewSidecar starts an object. It sends nothing.
 func NewSidecar(o StageOptions, key, contentType string) *Sidecar {
-	o.defaults()
+	o.setDefaults()
 	s := &Sidecar{chunks: o.Chunks}
-	o.Part = MinPart
+	o.PartSize = MinPart
 	o.Threshold = MinPart
 	o.Hook = func(string) {}
-	s.out = newObject(o, key, contentType, true, func(context.Context) error { return nil })
-	s.out.alone = true
+	s.out = newObjectWriter(o, key, contentType, true, func(context.Context) error { return nil })
+	s.out.sequential = true
 	return s
 }
 
 // Write copies text into chunks and passes on the full ones.
-func (s *Sidecar) Write(ctx context.Context, text []byte) error {
-	for len(text) > 0 {
+func (s *Sidecar) Write(ctx context.Context, data []byte) error {
+	for len(data) > 0 {
 		if s.buf == nil {
 			s.buf = s.chunks.Get()
 		}
-		n := copy(s.buf.Bytes()[s.n:], text)
+		n := copy(s.buf.Bytes()[s.n:], data)
 		s.n += n
-		text = text[n:]
+		data = data[n:]
 		if s.n == stages.ChunkBytes {
-			if err := s.hand(ctx); err != nil {
+			if err := s.flushChunk(ctx); err != nil {
 				return err
 			}
 		}
@@ -53,8 +53,8 @@ func (s *Sidecar) Write(ctx context.Context, text []byte) error {
 	return nil
 }
 
-// hand passes on the chunk that is being filled.
-func (s *Sidecar) hand(ctx context.Context) error {
+// flushChunk passes on the chunk that is being filled.
+func (s *Sidecar) flushChunk(ctx context.Context) error {
 	if s.buf == nil {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (s *Sidecar) hand(ctx context.Context) error {
 
 // Finish sends the rest. When it returns nil, the store has the object.
 func (s *Sidecar) Finish(ctx context.Context) error {
-	if err := s.hand(ctx); err != nil {
+	if err := s.flushChunk(ctx); err != nil {
 		return err
 	}
 	_, err := s.out.finish(ctx)

@@ -21,9 +21,9 @@ type StageOptions struct {
 	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT;
 	// it is never more than three parts.
 	Threshold int64
-	// Part is the size in bytes of every part but the last, a whole number of chunks from MinPart
+	// PartSize is the size in bytes of every part but the last, a whole number of chunks from MinPart
 	// to MaxPart; 0 = MaxPart. With Threshold it decides what the stage holds (Memory).
-	Part int64
+	PartSize int64
 	// Chunks is where the memory for manifests comes from; nil = a pool of its own.
 	Chunks *stages.ChunkPool
 	// Describe returns the extension and the media type of a format. They come from the registry,
@@ -50,19 +50,19 @@ type StageOptions struct {
 // Close must be called when the pipeline has ended: a pipeline that is cancelled calls neither Do
 // nor Drain again.
 type Stage struct {
-	o     StageOptions
-	cur   *current
-	parts bool // the last object went up in parts: the next one probably does
+	opts             StageOptions
+	window           *windowUpload
+	lastWasMultipart bool // the last object went up in parts: the next one probably does
 }
 
 var _ stages.Stage[stages.Chunk, *stages.Uploaded] = (*Stage)(nil)
 
-func (o *StageOptions) defaults() {
+func (o *StageOptions) setDefaults() {
 	if o.Hook == nil {
 		o.Hook = func(string) {}
 	}
-	if o.Part == 0 {
-		o.Part = MaxPart
+	if o.PartSize == 0 {
+		o.PartSize = MaxPart
 	}
 	if o.Chunks == nil {
 		o.Chunks = &stages.ChunkPool{}
@@ -71,9 +71,9 @@ func (o *StageOptions) defaults() {
 
 // Validate reports a part size that no upload can have.
 func (o *StageOptions) Validate() error {
-	if o.Part != 0 && (o.Part < MinPart || o.Part > MaxPart || o.Part%stages.ChunkBytes != 0) {
+	if o.PartSize != 0 && (o.PartSize < MinPart || o.PartSize > MaxPart || o.PartSize%stages.ChunkBytes != 0) {
 		return fmt.Errorf("upload: parts of %d bytes: want a multiple of %d from %d to %d",
-			o.Part, stages.ChunkBytes, MinPart, MaxPart)
+			o.PartSize, stages.ChunkBytes, MinPart, MaxPart)
 	}
 	return nil
 }
@@ -81,8 +81,8 @@ func (o *StageOptions) Validate() error {
 // NewStage returns the stage; it does nothing yet. Options that are not valid fail its first
 // window.
 func NewStage(o StageOptions) *Stage {
-	o.defaults()
-	return &Stage{o: o}
+	o.setDefaults()
+	return &Stage{opts: o}
 }
 
 // Do takes one chunk. The ctx of all chunks of a window must be that of the pipeline.
@@ -93,38 +93,38 @@ func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploa
 		up.Job = in.Job
 		return emit(&up)
 	}
-	if s.cur == nil {
-		cur, err := s.start(ctx, in.Job)
+	if s.window == nil {
+		cur, err := s.startWindow(ctx, in.Job)
 		if err != nil {
 			in.Release()
 			return fmt.Errorf("upload queue %q: %w", in.Job.Queue.Name, err)
 		}
-		s.cur = cur
+		s.window = cur
 	}
-	if s.cur.job != in.Job {
+	if s.window.job != in.Job {
 		in.Release()
 		return fmt.Errorf("upload: a chunk of window %d in the middle of window %d",
-			in.Job.Intent.K, s.cur.job.Intent.K)
+			in.Job.Intent.K, s.window.job.Intent.K)
 	}
-	if err := s.cur.take(ctx, in); err != nil {
-		s.cur.abort(ctx)
-		s.cur = nil
+	if err := s.window.handleChunk(ctx, in); err != nil {
+		s.window.abort(ctx)
+		s.window = nil
 		return fmt.Errorf("upload window %d of queue %q: %w", in.Job.Intent.K, in.Job.Queue.Name, err)
 	}
 	if !in.EndOfJob {
 		return nil
 	}
-	up := s.cur.done
-	s.cur = nil
+	up := s.window.result
+	s.window = nil
 	return emit(up)
 }
 
 // Drain has nothing to emit; it gives up an unfinished window.
 func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error {
-	if s.cur == nil {
+	if s.window == nil {
 		return nil
 	}
-	k := s.cur.job.Intent.K
+	k := s.window.job.Intent.K
 	s.Close(ctx)
 	return fmt.Errorf("upload: window %d ended in the middle", k)
 }
@@ -133,8 +133,8 @@ func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error
 // aborts the upload it began, which takes at most some seconds, although ctx has ended. It is safe
 // to call twice.
 func (s *Stage) Close(ctx context.Context) {
-	if s.cur != nil {
-		s.cur.abort(ctx)
-		s.cur = nil
+	if s.window != nil {
+		s.window.abort(ctx)
+		s.window = nil
 	}
 }

@@ -35,7 +35,7 @@ func TestTranscripts(t *testing.T) {
 			if d.HasArg("script") {
 				d.ScanArgs(t, "script", &script)
 			}
-			b := newBucket(t, fakes3.Options{}, nil)
+			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(scripts(script)...)
 			job := testJob()
 			job.Redo = d.HasArg("redo")
@@ -49,7 +49,7 @@ func TestTranscripts(t *testing.T) {
 				fmt.Fprintf(&out, "point %s behind request %d\n", point, len(b.s3.Requests()))
 			})
 			start := time.Now()
-			up, err := send(t.Context(), s, job, pattern(size))
+			up, err := uploadWindow(t.Context(), s, job, pattern(size))
 			s.Close(t.Context())
 			out.WriteString(transcript(b.s3.Requests(), "Content-Type", "Content-Md5"))
 			fmt.Fprintf(&out, "after %v: ", time.Since(start))
@@ -59,13 +59,13 @@ func TestTranscripts(t *testing.T) {
 				fmt.Fprintf(&out, "records=%d bytes=%d lost=%d manifest=%s\n",
 					up.Records, up.Bytes, len(up.Lost), up.Manifest)
 			}
-			text, _ := b.s3.Object(testManifest)
+			text, _ := b.s3.Object(testManifestKey)
 			fmt.Fprintf(&out, "manifest %s\nopen uploads %d\n", text, b.s3.OpenUploads())
-			if data, ok := b.s3.Object(testData); err == nil && (!ok || !bytes.Equal(data, pattern(size))) {
+			if data, ok := b.s3.Object(testDataKey); err == nil && (!ok || !bytes.Equal(data, pattern(size))) {
 				t.Errorf("the object has %d bytes of %d", len(data), size)
 			}
 		})
-		return strings.NewReplacer(testData, "DATA", testManifest, "MANIFEST").Replace(out.String())
+		return strings.NewReplacer(testDataKey, "DATA", testManifestKey, "MANIFEST").Replace(out.String())
 	})
 }
 
@@ -89,10 +89,10 @@ func scripts(name string) []fakes3.Rule {
 	case "late-first-part":
 		return slowParts(5, 1, 2)
 	case "part-refused":
-		refused := fakes3.Rule{
+		denied := fakes3.Rule{
 			Op: "multipart_part", Part: 2, Delay: time.Second, Status: 403, Code: "AccessDenied", Body: "Access Denied",
 		}
-		return append([]fakes3.Rule{refused}, slowParts(2)...)
+		return append([]fakes3.Rule{denied}, slowParts(2)...)
 	case "put-busy":
 		return []fakes3.Rule{{Op: "put", Times: 2, Status: 503, Code: "SlowDown", Body: "slow down"}}
 	case "manifest-refused":
@@ -120,13 +120,13 @@ func TestP8CompleteAnswersErrorWith200(t *testing.T) {
 			{Op: "multipart_complete", Times: 1, Status: 200, Body: broken, Apply: true},
 		}, "",
 			"multipart_complete multipart_complete head put"},
-		{"the answer was lost", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Cut: fakes3.CutAfter}}, "",
+		{"the answer was lost", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Disconnect: fakes3.BeforeResponse}}, "",
 			"multipart_complete multipart_complete head put"},
 		{"an answer without a tag", []fakes3.Rule{
 			{Op: "multipart_complete", Times: 1, Status: 200, Body: "<CompleteMultipartUploadResult/>"},
 		}, "",
 			"multipart_complete multipart_complete put"},
-		{"half an answer", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Cut: fakes3.CutAnswer}}, "",
+		{"half an answer", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Disconnect: fakes3.MidResponse}}, "",
 			"multipart_complete multipart_complete head put"},
 		{"gone at once", []fakes3.Rule{{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}},
 			"404 NoSuchUpload",
@@ -139,16 +139,16 @@ func TestP8CompleteAnswersErrorWith200(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBucket(t, fakes3.Options{}, nil)
+				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Script(c.rules...)
 				data := pattern(17 << 20)
-				_, err := send(t.Context(), newTestStage(b, 5<<20, nil), testJob(), data)
-				_, manifest := b.s3.Object(testManifest)
+				_, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), data)
+				_, manifest := b.s3.Object(testManifestKey)
 				if c.fails != "" {
 					if err == nil || !strings.Contains(err.Error(), c.fails) || manifest {
 						t.Errorf("got %v, manifest %v", err, manifest)
 					}
-				} else if got, _ := b.s3.Object(testData); err != nil || !bytes.Equal(got, data) || !manifest {
+				} else if got, _ := b.s3.Object(testDataKey); err != nil || !bytes.Equal(got, data) || !manifest {
 					t.Errorf("got %v, %d bytes, manifest %v", err, len(got), manifest)
 				}
 				const before = "multipart_create multipart_part multipart_part "
@@ -164,8 +164,8 @@ func TestP8CompleteAnswersErrorWith200(t *testing.T) {
 // touched.
 func TestP34AbortOutlivesTheCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
-		foreign, err := b.create(t.Context(), testData, "application/zstd")
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		foreign, err := b.CreateMultipart(t.Context(), testDataKey, "application/zstd")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -173,7 +173,7 @@ func TestP34AbortOutlivesTheCancel(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cause := errors.New("fenced")
 		time.AfterFunc(time.Second, func() { cancel(cause) })
-		_, err = send(ctx, newTestStage(b, 5<<20, nil), testJob(), pattern(100<<20))
+		_, err = uploadWindow(ctx, newTestStage(b, 5<<20, nil), testJob(), pattern(100<<20))
 		if !errors.Is(err, cause) {
 			t.Errorf("got %v", err)
 		}
@@ -192,7 +192,7 @@ func TestP34AbortOutlivesTheCancel(t *testing.T) {
 // stages are not called again.
 func TestP34CloseAborts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		s := newTestStage(b, 5<<20, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		job := testJob()
@@ -215,7 +215,7 @@ func TestP34CloseAborts(t *testing.T) {
 
 func TestDrainRefusesHalfAWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		s := newTestStage(b, 5<<20, nil)
 		if err := s.Do(t.Context(), stages.Chunk{Job: testJob(), Data: []byte("x")}, nil); err != nil {
 			t.Fatal(err)
@@ -232,9 +232,9 @@ func TestDrainRefusesHalfAWindow(t *testing.T) {
 // A window that an earlier life has uploaded passes without a request.
 func TestFinishedJobPasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		job := testJob()
-		job.Finished = &stages.Uploaded{Manifest: testManifest, Records: 3, Bytes: 207}
+		job.Finished = &stages.Uploaded{Manifest: testManifestKey, Records: 3, Bytes: 207}
 		var got *stages.Uploaded
 		err := newTestStage(b, 5<<20, nil).Do(t.Context(), stages.Chunk{Job: job, EndOfJob: true},
 			func(u *stages.Uploaded) error { got = u; return nil })
@@ -249,18 +249,18 @@ func TestFinishedJobPasses(t *testing.T) {
 // runs.
 func TestRedoIsIdentical(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		data := pattern(18 << 20)
 		var first []byte
 		for i, threshold := range []int64{64 << 20, 5 << 20, 18 << 20} {
-			if _, err := send(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
+			if _, err := uploadWindow(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
 				t.Fatal(err)
 			}
-			manifest, _ := b.s3.Object(testManifest)
+			manifest, _ := b.s3.Object(testManifestKey)
 			if i == 0 {
 				first = manifest
 			}
-			object, _ := b.s3.Object(testData)
+			object, _ := b.s3.Object(testDataKey)
 			if !bytes.Equal(object, data) || !bytes.Equal(manifest, first) || len(b.s3.Keys()) != 2 {
 				t.Errorf("threshold %d: %q\n%s", threshold, b.s3.Keys(), manifest)
 			}
@@ -273,16 +273,16 @@ func TestRedoIsIdentical(t *testing.T) {
 func TestRedoFindsAFinishedUpload(t *testing.T) {
 	for _, threshold := range []int64{64 << 20, 5 << 20} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{}, nil)
+			b := newTestBucket(t, fakes3.Options{}, nil)
 			data := pattern(20 << 20)
-			if _, err := send(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
+			if _, err := uploadWindow(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
 				t.Fatal(err)
 			}
 			n := len(b.s3.Requests())
 			job := testJob()
 			job.Redo = true
 			points := 0
-			up, err := send(t.Context(), newTestStage(b, threshold, func(string) { points++ }), job, data)
+			up, err := uploadWindow(t.Context(), newTestStage(b, threshold, func(string) { points++ }), job, data)
 			if err != nil || up.Records != 3 || up.Bytes != 20<<20 || up.Job != job || points != 0 {
 				t.Errorf("%+v, %v, %d points", up, err, points)
 			}
@@ -297,21 +297,21 @@ func TestRedoFindsAFinishedUpload(t *testing.T) {
 func TestFinished(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
-		look := func(id Identity, in sinkapi.Intent) (bool, error) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		find := func(id Identity, in sinkapi.Intent) (bool, error) {
 			_, found, err := b.Finished(t.Context(), id, in)
 			return found, err
 		}
-		if found, err := look(id, testIntent()); found || err != nil {
+		if found, err := find(id, testIntent()); found || err != nil {
 			t.Errorf("nothing there: %v %v", found, err)
 		}
 		job := testJob()
 		job.Listing.Lost = []record.Range{{Partition: "p", From: 1, To: 2}}
-		if _, err := send(t.Context(), newTestStage(b, 5<<20, nil), job, pattern(1000)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), job, pattern(1000)); err != nil {
 			t.Fatal(err)
 		}
 		up, found, err := b.Finished(t.Context(), id, testIntent())
-		if err != nil || !found || up.Manifest != testManifest || up.Records != 3 || up.Bytes != 1000 ||
+		if err != nil || !found || up.Manifest != testManifestKey || up.Records != 3 || up.Bytes != 1000 ||
 			len(up.Lost) != 1 || up.Lost[0] != job.Listing.Lost[0] {
 			t.Fatalf("%+v %v %v", up, found, err)
 		}
@@ -335,15 +335,15 @@ func TestFinished(t *testing.T) {
 			other, in := id, testIntent()
 			change(&other, &in)
 			// The manifest found under that key is this one, whatever the difference
-			text, _ := b.s3.Object(testManifest)
+			text, _ := b.s3.Object(testManifestKey)
 			b.s3.Put(ManifestKey(in.Prefix, other.Tenant, other.Queue, in.K), text)
-			if found, err := look(other, in); found || err != nil {
+			if found, err := find(other, in); found || err != nil {
 				t.Errorf("another %s: %v %v", name, found, err)
 			}
 		}
-		text, _ := b.s3.Object(testManifest)
-		b.s3.Put(testManifest, append(text[:len(text):len(text)], '\n'))
-		if found, err := look(id, testIntent()); found || err != nil {
+		text, _ := b.s3.Object(testManifestKey)
+		b.s3.Put(testManifestKey, append(text[:len(text):len(text)], '\n'))
+		if found, err := find(id, testIntent()); found || err != nil {
 			t.Errorf("not our bytes: %v %v", found, err)
 		}
 	})
@@ -353,7 +353,7 @@ func TestFinished(t *testing.T) {
 func TestP36RefusedLookIsAbsent(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "get", Times: 1, Status: 403, Code: "AccessDenied"},
 			fakes3.Rule{Op: "get", Skip: 0, Times: 1, Status: 403, Code: "InvalidAccessKeyId"},
 			fakes3.Rule{Op: "get", Status: 503})
@@ -375,16 +375,16 @@ func TestP36RefusedLookIsAbsent(t *testing.T) {
 func TestOtherLife(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		in := testIntent()
-		look := func(id Identity, own *sinkapi.Intent) (bool, error) {
+		find := func(id Identity, own *sinkapi.Intent) (bool, error) {
 			_, other, err := b.FindConflictingManifest(t.Context(), id, in.Prefix, in.K, own)
 			return other, err
 		}
-		if other, err := look(id, nil); other || err != nil {
+		if other, err := find(id, nil); other || err != nil {
 			t.Errorf("nothing there: %v %v", other, err)
 		}
-		if _, err := send(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(1000)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(1000)); err != nil {
 			t.Fatal(err)
 		}
 		written, ended, started := in, in, in
@@ -401,7 +401,7 @@ func TestOtherLife(t *testing.T) {
 			{"end", id, &ended, true},
 			{"start", id, &started, true}, {"sink", Identity{"other", id.Tenant, id.Queue}, &in, true},
 		} {
-			if other, err := look(c.id, c.own); other != c.want || err != nil {
+			if other, err := find(c.id, c.own); other != c.want || err != nil {
 				t.Errorf("%s: %v %v", c.name, other, err)
 			}
 		}
@@ -409,16 +409,16 @@ func TestOtherLife(t *testing.T) {
 			fakes3.Rule{Op: "get", Times: 1, Status: 403},
 			fakes3.Rule{Op: "get", Times: 1, Status: 404, Code: "NoSuchBucket"},
 			fakes3.Rule{Op: "get", Times: 6, Status: 500})
-		if other, err := look(id, nil); other || err != nil {
+		if other, err := find(id, nil); other || err != nil {
 			t.Errorf("AccessDenied: %v %v", other, err)
 		}
 		for _, what := range []string{"403 without a code", "NoSuchBucket", "500"} {
-			if other, err := look(id, nil); other || err == nil {
+			if other, err := find(id, nil); other || err == nil {
 				t.Errorf("%s: %v %v", what, other, err)
 			}
 		}
-		b.s3.Put(testManifest, []byte("{}"))
-		if other, err := look(id, &in); !other || err != nil {
+		b.s3.Put(testManifestKey, []byte("{}"))
+		if other, err := find(id, &in); !other || err != nil {
 			t.Errorf("unreadable: %v %v", other, err)
 		}
 	})

@@ -15,9 +15,9 @@ import (
 
 // realStore returns a client of a running store, whose address and keys are in the environment.
 // test/e2e starts one and runs the tests of this file.
-func realStore(t *testing.T, change func(*ClientOptions)) *Client {
+func realStore(t *testing.T, change func(*Options)) *Client {
 	t.Helper()
-	o := ClientOptions{
+	o := Options{
 		Endpoint: os.Getenv("STORE_ENDPOINT"), Region: "us-east-1", Bucket: os.Getenv("STORE_BUCKET"),
 		AccessKey: os.Getenv("STORE_ACCESS_KEY"),
 		SecretKey: secret.String(os.Getenv("STORE_SECRET_KEY")), PathStyle: true, Attempts: 1,
@@ -95,22 +95,22 @@ func TestRealStoreAndResolvedKeys(t *testing.T) {
 
 // B8: errors also explain the cause with a real store.
 func TestRealStoreFaultsAreSaid(t *testing.T) {
-	for words, change := range map[string]func(*ClientOptions){
-		"there is no bucket \"other\"":          func(o *ClientOptions) { o.Bucket = "other" },
-		"the secret key is wrong":               func(o *ClientOptions) { o.SecretKey = "wrong" },
-		"the store does not know this access":   func(o *ClientOptions) { o.AccessKey = "nobody" },
-		"the bucket is not in region eu-west-9": func(o *ClientOptions) { o.Region = "eu-west-9" },
-		"can be reached from here":              func(o *ClientOptions) { o.Endpoint = "http://127.0.0.1:1" },
+	for wantText, change := range map[string]func(*Options){
+		"there is no bucket \"other\"":          func(o *Options) { o.Bucket = "other" },
+		"the secret key is wrong":               func(o *Options) { o.SecretKey = "wrong" },
+		"the store does not know this access":   func(o *Options) { o.AccessKey = "nobody" },
+		"the bucket is not in region eu-west-9": func(o *Options) { o.Region = "eu-west-9" },
+		"can be reached from here":              func(o *Options) { o.Endpoint = "http://127.0.0.1:1" },
 	} {
 		c := realStore(t, change)
 		if err := c.Put(t.Context(), "k", "text/plain", []byte("x")); err == nil ||
-			!strings.Contains(err.Error(), words) {
-			t.Errorf("put: %v, want %q", err, words)
+			!strings.Contains(err.Error(), wantText) {
+			t.Errorf("put: %v, want %q", err, wantText)
 		}
 		if err := c.Probe(t.Context(), "queen"); err == nil {
-			t.Errorf("the probe is content, want %q", words)
-		} else if !strings.Contains(err.Error(), words) {
-			t.Errorf("probe: %v, want %q", err, words)
+			t.Errorf("the probe is content, want %q", wantText)
+		} else if !strings.Contains(err.Error(), wantText) {
+			t.Errorf("probe: %v, want %q", err, wantText)
 		}
 	}
 	long := realStore(t, nil)
@@ -127,32 +127,32 @@ func TestRealStoreFaultsAreSaid(t *testing.T) {
 // missing uploads work as expected.
 func TestRealStoreWindows(t *testing.T) {
 	for i, sse := range []string{"", "AES256", "aws:kms"} {
-		c := realStore(t, func(o *ClientOptions) { o.SSE, o.Attempts = sse, 6 })
+		c := realStore(t, func(o *Options) { o.SSE, o.Attempts = sse, 6 })
 		job := testJob()
 		job.Intent.Prefix = "windows" + string(rune('a'+i))
 		data := pattern(23 << 20)
 		s := NewStage(StageOptions{
-			Client: c, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, Part: MinPart, Describe: describe,
+			Client: c, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, PartSize: MinPart, Describe: describe,
 		})
 		for range 2 { // the second one overwrites the first
-			up, err := send(t.Context(), s, job, data)
+			up, err := uploadWindow(t.Context(), s, job, data)
 			if err != nil || up == nil {
 				t.Fatalf("sse %q: %v", sse, err)
 			}
 		}
-		key, err := DataKey(job.Intent, Names{Tenant: testTenant, Queue: "orders", Ext: "jsonl.zst"})
+		key, err := DataKey(job.Intent, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl.zst"})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got, found, err := c.Get(t.Context(), key, 64<<20); err != nil || !found || !bytes.Equal(got, data) {
 			t.Errorf("sse %q: %d bytes, %v, %v", sse, len(got), found, err)
 		}
-		id, err := c.create(t.Context(), key, "text/plain")
+		id, err := c.CreateMultipart(t.Context(), key, "text/plain")
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.tryAbort(t.Context(), key, id)
-		_, err = c.part(t.Context(), key, id, 1, [][]byte{[]byte("x")}, sha([]byte("x")))
+		c.AbortMultipart(t.Context(), key, id)
+		_, err = c.UploadPart(t.Context(), key, id, 1, [][]byte{[]byte("x")}, sha([]byte("x")))
 		if e, ok := errors.AsType[*Error](err); !ok || e.Code != "NoSuchUpload" {
 			t.Errorf("a part of an upload that was given up: %v", err)
 		}

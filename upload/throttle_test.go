@@ -12,8 +12,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// forever puts as the sink does: it repeats what may succeed later, after at least a second.
-func (b *bucket) forever(t *testing.T, key string, data []byte) {
+// putUntilSuccess puts as the sink does: it repeats what may succeed later, after at least a second.
+func (b *testBucket) putUntilSuccess(t *testing.T, key string, data []byte) {
 	for {
 		err := b.Put(t.Context(), key, "text/plain", data)
 		if err == nil {
@@ -33,11 +33,11 @@ func (b *bucket) forever(t *testing.T, key string, data []byte) {
 // everything still arrives. Afterwards the client uses the whole bandwidth again.
 func TestP27NineOfTenAre503(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Random = func() float64 { return 0.5 } })
-		b.s3.Script(fakes3.Rule{Op: "put", Status: 503, Code: "SlowDown", Pass: 10, Delay: time.Second},
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Random = func() float64 { return 0.5 } })
+		b.s3.Script(fakes3.Rule{Op: "put", Status: 503, Code: "SlowDown", SkipEvery: 10, Delay: time.Second},
 			fakes3.Rule{Op: "put", Delay: time.Second})
 		time.AfterFunc(2*time.Minute, func() {
-			b.s3.Unscript()
+			b.s3.ClearRules()
 			b.s3.Script(fakes3.Rule{Op: "put", Delay: time.Second})
 		})
 		var rates []int // requests in each half minute
@@ -60,7 +60,7 @@ func TestP27NineOfTenAre503(t *testing.T) {
 		for i := range 40 {
 			group.Go(func() {
 				for n := range 10 {
-					b.forever(t, fmt.Sprintf("k%d-%d", i, n), []byte("x"))
+					b.putUntilSuccess(t, fmt.Sprintf("k%d-%d", i, n), []byte("x"))
 				}
 			})
 		}
@@ -74,14 +74,14 @@ func TestP27NineOfTenAre503(t *testing.T) {
 		if len(rates) < 4 || rates[0] > 100 || rates[1] > 50 || rates[3] > 50 {
 			t.Errorf("requests in each half minute: %v", rates)
 		}
-		if n := b.counted("put 503"); n == 0 || b.counted("put 200") != 400 {
-			t.Errorf("%d answered 503, %d answered 200", n, b.counted("put 200"))
+		if n := b.count("put 503"); n == 0 || b.count("put 200") != 400 {
+			t.Errorf("%d answered 503, %d answered 200", n, b.count("put 200"))
 		}
-		b.brake.mu.Lock()
-		defer b.brake.mu.Unlock()
-		if b.brake.limit != 0 || b.brake.busy != 0 || len(b.brake.waiting) != 0 {
+		b.limiter.mu.Lock()
+		defer b.limiter.mu.Unlock()
+		if b.limiter.limit != 0 || b.limiter.inFlight != 0 || len(b.limiter.waiters) != 0 {
 			t.Errorf("the bound is %d afterwards, %d are busy, %d wait",
-				b.brake.limit, b.brake.busy, len(b.brake.waiting))
+				b.limiter.limit, b.limiter.inFlight, len(b.limiter.waiters))
 		}
 	})
 }
@@ -90,12 +90,12 @@ func TestP27NineOfTenAre503(t *testing.T) {
 // time.
 func TestP27OneByOneAfter503(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Random = func() float64 { return 1 } })
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Random = func() float64 { return 1 } })
 		all := make(chan struct{})
 		b.s3.Script(fakes3.Rule{Times: 32, Hold: all, Status: 503}, fakes3.Rule{Delay: 500 * time.Millisecond})
 		var group sync.WaitGroup
 		for i := range 32 {
-			group.Go(func() { b.forever(t, fmt.Sprint(i), []byte("x")) })
+			group.Go(func() { b.putUntilSuccess(t, fmt.Sprint(i), []byte("x")) })
 		}
 		synctest.Wait()
 		close(all)
@@ -120,7 +120,7 @@ func TestP27OneByOneAfter503(t *testing.T) {
 // it would wait forever for a store that hangs.
 func TestTurnIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.Wanted = func() bool { return true } })
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Contended = func() bool { return true } })
 		b.s3.Script(fakes3.Rule{Times: 1, Status: 429})
 		if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil { // throttled once: the limit is 2 now
 			t.Fatal(err)
@@ -132,9 +132,9 @@ func TestTurnIsBounded(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		within(t, 60*time.Second, 60*time.Second, func() {
+		checkDuration(t, 60*time.Second, 60*time.Second, func() {
 			err := b.Put(t.Context(), "k2", "text/plain", []byte("x"))
-			if e, ok := errors.AsType[*Error](err); !ok || !e.Retryable || !errors.Is(err, errBusy) ||
+			if e, ok := errors.AsType[*Error](err); !ok || !e.Retryable || !errors.Is(err, errThrottled) ||
 				!strings.Contains(err.Error(), "did not get its turn") {
 				t.Errorf("got %v", err)
 			}

@@ -9,7 +9,7 @@ import (
 	"queen/stages"
 )
 
-// current is the window in progress: the object whose chunks are arriving, the objects in flight in
+// windowUpload is the window in progress: the object whose chunks are arriving, the objects in flight in
 // one request each, and the manifest.
 //
 // Outline:
@@ -18,86 +18,86 @@ import (
 //	close  -> its last one: send what is left of it, note it in the manifest
 //	finish -> the last chunk of the window: wait for all objects, complete the manifest
 //	abort  -> give up whatever is in progress
-type current struct {
-	s                *Stage
+type windowUpload struct {
+	stage            *Stage
 	job              *stages.Job
 	ext, contentType string
-	m                *Manifest       // without its objects
-	many             bool            // the layout may make several objects
-	obj              *object         // whose chunks come; nil = none
-	puts             *puts           // whole objects in flight
-	sheet            *manifestWriter // where the manifest goes
-	begun            bool            // a request may be sent
-	done             *stages.Uploaded
+	manifest         *Manifest       // without its objects
+	multiObject      bool            // the layout may make several objects
+	obj              *objectWriter   // whose chunks come; nil = none
+	puts             *putGroup       // whole objects in flight
+	manifestWriter   *manifestWriter // where the manifest goes
+	started          bool            // a request may be sent
+	result           *stages.Uploaded
 }
 
-// errFinished ends a window that turned out to be uploaded already.
-var errFinished = errors.New("the window is uploaded already")
+// errAlreadyUploaded ends a window that turned out to be uploaded already.
+var errAlreadyUploaded = errors.New("the window is uploaded already")
 
-// start prepares a window; it sends nothing.
-func (s *Stage) start(ctx context.Context, job *stages.Job) (*current, error) {
-	if err := s.o.Validate(); err != nil {
+// startWindow prepares a window; it sends nothing.
+func (s *Stage) startWindow(ctx context.Context, job *stages.Job) (*windowUpload, error) {
+	if err := s.opts.Validate(); err != nil {
 		return nil, err
 	}
 	in := job.Intent
-	ext, contentType, err := s.o.Describe(in.Format, in.Compression)
+	ext, contentType, err := s.opts.Describe(in.Format, in.Compression)
 	if err != nil {
 		return nil, err
 	}
-	w := &current{s: s, job: job, ext: ext, contentType: contentType, many: in.Layout != "merged",
-		m: &Manifest{Sink: s.o.Sink, Tenant: s.o.Tenant, Queue: job.Queue.Name, K: in.K, Start: in.Start, End: in.End,
+	w := &windowUpload{stage: s, job: job, ext: ext, contentType: contentType, multiObject: in.Layout != "merged",
+		manifest: &Manifest{Sink: s.opts.Sink, Tenant: s.opts.Tenant, Queue: job.Queue.Name, K: in.K, Start: in.Start, End: in.End,
 			Format: in.Format, Compression: in.Compression, Layout: in.Layout, Writer: in.Writer, CommittedAt: in.At}}
 	for _, l := range job.Listing.Lost {
-		w.m.Lost = append(w.m.Lost, Lost{Partition: l.Partition, From: l.From, To: l.To})
+		w.manifest.Lost = append(w.manifest.Lost, LostRange{Partition: l.Partition, From: l.From, To: l.To})
 	}
 	// the chunk that waits for room is held too
-	w.puts = newPuts(ctx, Memory(s.o.Part, s.o.Threshold)/stages.ChunkBytes-1, s.o.Hook)
-	w.sheet = newSheet(s.o, ManifestKey(in.Prefix, s.o.Tenant, job.Queue.Name, in.K), w.m)
+	w.puts = newPutGroup(ctx, Memory(s.opts.PartSize, s.opts.Threshold)/stages.ChunkBytes-1, s.opts.Hook)
+	w.manifestWriter = newManifestWriter(s.opts, ManifestKey(in.Prefix, s.opts.Tenant, job.Queue.Name, in.K), w.manifest)
 	return w, nil
 }
 
-// take handles one chunk and takes ownership of it. After the last one, done is set.
-func (w *current) take(ctx context.Context, in stages.Chunk) error {
-	if w.done != nil {
+// handleChunk handles one chunk and takes ownership of it. After the last one, done is set.
+func (w *windowUpload) handleChunk(ctx context.Context, in stages.Chunk) error {
+	if w.result != nil {
 		in.Release()
 		return nil
 	}
-	err := w.send(ctx, in)
-	if errors.Is(err, errFinished) {
+	err := w.writeChunk(ctx, in)
+	if errors.Is(err, errAlreadyUploaded) {
 		w.abort(ctx)
 		return nil
 	}
 	return err
 }
 
-func (w *current) send(ctx context.Context, in stages.Chunk) error {
-	if w.many && in.Object == nil { // the end of a window that holds nothing
+func (w *windowUpload) writeChunk(ctx context.Context, in stages.Chunk) error {
+	if w.multiObject && in.Object == nil { // the end of a window that holds nothing
 		in.Release()
 		return w.finish(ctx)
 	}
-	if err := w.open(in.Object); err != nil {
+	if err := w.openObject(in.Object); err != nil {
 		in.Release()
 		return err
 	}
-	if err := w.room(in); err != nil {
+	if err := w.waitForCapacity(in); err != nil {
 		in.Release()
 		return err
 	}
 	if err := w.obj.write(ctx, in); err != nil || !in.EndOfObject && !in.EndOfJob {
 		return err
 	}
-	if err := w.close(ctx, in.Object, in.Stats); err != nil || !in.EndOfJob {
+	if err := w.closeObject(ctx, in.Object, in.Stats); err != nil || !in.EndOfJob {
 		return err
 	}
 	return w.finish(ctx)
 }
 
-// open starts an object unless one is open.
-func (w *current) open(of *stages.Object) error {
+// openObject starts an object unless one is open.
+func (w *windowUpload) openObject(offsetRange *stages.Object) error {
 	if w.obj != nil {
 		return nil
 	}
-	n := Names{Tenant: w.s.o.Tenant, Queue: w.job.Queue.Name, Ext: w.ext, Object: of, First: record.Beginning}
+	n := KeyParams{Tenant: w.stage.opts.Tenant, Queue: w.job.Queue.Name, Ext: w.ext, Object: offsetRange, First: record.Beginning}
 	if w.job.Listing.Records > 0 {
 		n.First = w.job.Listing.MinTS
 	}
@@ -105,55 +105,55 @@ func (w *current) open(of *stages.Object) error {
 	if err != nil {
 		return err
 	}
-	w.obj = newObject(w.s.o, key, w.contentType, !w.s.parts, w.begin)
+	w.obj = newObjectWriter(w.stage.opts, key, w.contentType, !w.stage.lastWasMultipart, w.beforeSend)
 	return nil
 }
 
-// room waits until the chunk can be held beside what is in flight. An object that is sent in parts
+// waitForCapacity waits until the chunk can be held beside what is in flight. An object that is sent in parts
 // takes all the memory.
-func (w *current) room(in stages.Chunk) error {
-	if !w.many {
+func (w *windowUpload) waitForCapacity(in stages.Chunk) error {
+	if !w.multiObject {
 		return nil
 	}
-	if w.obj.upload != nil || w.obj.size+int64(len(in.Data)) > w.obj.limit {
-		return w.puts.idle()
+	if w.obj.upload != nil || w.obj.size+int64(len(in.Data)) > w.obj.putLimit {
+		return w.puts.waitIdle()
 	}
-	return w.puts.room(w.obj.chunks() + 1)
+	return w.puts.waitForCapacity(w.obj.pendingChunks() + 1)
 }
 
-// begin runs right before the first request of a window.
-func (w *current) begin(ctx context.Context) error {
-	if w.begun {
+// beforeSend runs right before the first request of a window.
+func (w *windowUpload) beforeSend(ctx context.Context) error {
+	if w.started {
 		return nil
 	}
 	if w.job.Redo {
-		up, found, err := w.s.o.Client.Finished(ctx, Identity{Sink: w.m.Sink, Tenant: w.m.Tenant, Queue: w.m.Queue},
+		up, found, err := w.stage.opts.Client.Finished(ctx, Identity{Sink: w.manifest.Sink, Tenant: w.manifest.Tenant, Queue: w.manifest.Queue},
 			w.job.Intent)
 		if err != nil {
 			return err
 		}
 		if found {
 			up.Job = w.job
-			w.done = up
-			return errFinished
+			w.result = up
+			return errAlreadyUploaded
 		}
 	}
-	w.begun = true
+	w.started = true
 	return nil
 }
 
-// close sends the rest of an object whose chunks have all come. If it is one of several and needs
+// closeObject sends the rest of an object whose chunks have all come. If it is one of several and needs
 // only one request, it is sent while the next ones come.
-func (w *current) close(ctx context.Context, of *stages.Object, st stages.Stats) error {
+func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Object, st stages.Stats) error {
 	obj := w.obj
-	s := obj.whole()
+	s := obj.summary()
 	if s.bytes == 0 && w.job.Listing.Records > 0 { // the uncompressed text of an empty window has none
-		return obj.c.named(OpPut, obj.key,
+		return obj.client.WrapError(OpPut, obj.key,
 			fmt.Errorf("the encoder made an object without a byte of a window with %d records: nothing is written",
 				w.job.Listing.Records))
 	}
-	if w.many && obj.upload == nil {
-		if err := w.begin(ctx); err != nil {
+	if w.multiObject && obj.upload == nil {
+		if err := w.beforeSend(ctx); err != nil {
 			return err
 		}
 		w.obj = nil
@@ -167,57 +167,57 @@ func (w *current) close(ctx context.Context, of *stages.Object, st stages.Stats)
 		}
 		w.obj = nil
 		if parts < 2 {
-			w.s.o.Hook(PointMidUpload)
+			w.stage.opts.Hook(PointMidUpload)
 		}
 	}
-	w.s.parts = s.bytes > obj.limit
-	w.count(s, st)
-	return w.sheet.object(ctx, Object{Key: obj.key, Bytes: s.bytes, Records: st.Records, SHA256: s.sha256, Of: of})
+	w.stage.lastWasMultipart = s.bytes > obj.putLimit
+	w.addToTotals(s, st)
+	return w.manifestWriter.addObject(ctx, Object{Key: obj.key, Bytes: s.bytes, Records: st.Records, SHA256: s.sha256, Range: offsetRange})
 }
 
-// count adds an object to the sums of the manifest.
-func (w *current) count(s sent, st stages.Stats) {
-	w.m.Bytes += s.bytes
-	w.m.Records += st.Records
-	w.m.Partitions += st.Partitions
+// addToTotals adds an object to the sums of the manifest.
+func (w *windowUpload) addToTotals(s objectSummary, st stages.Stats) {
+	w.manifest.Bytes += s.bytes
+	w.manifest.Records += st.Records
+	w.manifest.Partitions += st.Partitions
 	if st.Records == 0 {
 		return
 	}
-	if w.m.MinTS == nil {
-		w.m.MinTS, w.m.MaxTS = new(st.MinTS), new(st.MaxTS)
+	if w.manifest.MinTS == nil {
+		w.manifest.MinTS, w.manifest.MaxTS = new(st.MinTS), new(st.MaxTS)
 	}
-	*w.m.MinTS, *w.m.MaxTS = min(*w.m.MinTS, st.MinTS), max(*w.m.MaxTS, st.MaxTS)
+	*w.manifest.MinTS, *w.manifest.MaxTS = min(*w.manifest.MinTS, st.MinTS), max(*w.manifest.MaxTS, st.MaxTS)
 }
 
 // finish sends the manifest once the store has answered for every object.
-func (w *current) finish(ctx context.Context) error {
-	if err := w.puts.idle(); err != nil {
+func (w *windowUpload) finish(ctx context.Context) error {
+	if err := w.puts.waitIdle(); err != nil {
 		return err
 	}
-	if err := w.begin(ctx); err != nil {
+	if err := w.beforeSend(ctx); err != nil {
 		return err
 	}
-	if err := w.sheet.finish(ctx, w.m); err != nil {
+	if err := w.manifestWriter.finish(ctx, w.manifest); err != nil {
 		return err
 	}
 	w.puts.stop()
-	w.s.o.Hook(PointAfterUpload)
-	w.done = &stages.Uploaded{
+	w.stage.opts.Hook(PointAfterUpload)
+	w.result = &stages.Uploaded{
 		Job:      w.job,
-		Manifest: w.sheet.side.out.key,
-		Records:  w.m.Records,
-		Bytes:    w.m.Bytes,
+		Manifest: w.manifestWriter.sidecar.out.key,
+		Records:  w.manifest.Records,
+		Bytes:    w.manifest.Bytes,
 		Lost:     w.job.Listing.Lost,
 	}
 	return nil
 }
 
 // abort gives up what is in progress. It is safe at any time and works although ctx has ended.
-func (w *current) abort(ctx context.Context) {
+func (w *windowUpload) abort(ctx context.Context) {
 	w.puts.stop()
 	if w.obj != nil {
 		w.obj.abort(ctx)
 		w.obj = nil
 	}
-	w.sheet.abort(ctx)
+	w.manifestWriter.abort(ctx)
 }

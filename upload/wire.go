@@ -59,24 +59,24 @@ func opOf(r *http.Request) Op {
 	}
 }
 
-// observer counts requests by operation and status.
-type observer struct {
-	next http.RoundTripper
-	seen func(op Op, code int)
+// observingTransport counts requests by operation and status.
+type observingTransport struct {
+	next    http.RoundTripper
+	observe func(op Op, code int)
 }
 
-var _ http.RoundTripper = (*observer)(nil)
+var _ http.RoundTripper = (*observingTransport)(nil)
 
-func (o *observer) RoundTrip(r *http.Request) (*http.Response, error) {
+func (o *observingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := o.next.RoundTrip(r)
 	if err != nil {
-		o.seen(opOf(r), 0)
+		o.observe(opOf(r), 0)
 		return nil, err
 	}
 	op := opOf(r)
-	o.seen(op, resp.StatusCode)
+	o.observe(op, resp.StatusCode)
 	if op != OpGet || resp.StatusCode >= 300 {
-		resp.Body = &document{ReadCloser: resp.Body, left: maxDocument}
+		resp.Body = &limitedBody{ReadCloser: resp.Body, remaining: maxDocument}
 	}
 	return resp, nil
 }
@@ -86,22 +86,22 @@ func (o *observer) RoundTrip(r *http.Request) (*http.Response, error) {
 // KiB.
 const maxDocument = 16 << 20
 
-// document is the body of such an answer.
-type document struct {
+// limitedBody is the body of such an answer.
+type limitedBody struct {
 	io.ReadCloser
-	left int64
+	remaining int64
 }
 
-func (d *document) Read(p []byte) (int, error) {
-	if d.left <= 0 {
-		return 0, errLongAnswer
+func (d *limitedBody) Read(p []byte) (int, error) {
+	if d.remaining <= 0 {
+		return 0, errResponseTooLarge
 	}
-	n, err := d.ReadCloser.Read(p[:min(int64(len(p)), d.left)])
-	d.left -= int64(n)
+	n, err := d.ReadCloser.Read(p[:min(int64(len(p)), d.remaining)])
+	d.remaining -= int64(n)
 	return n, err
 }
 
-var errLongAnswer = fmt.Errorf("its answer is longer than %d MiB", maxDocument>>20)
+var errResponseTooLarge = fmt.Errorf("its answer is longer than %d MiB", maxDocument>>20)
 
 // apiOptions change the SDK's requests where stores differ from the one it was made for.
 func apiOptions() []func(*middleware.Stack) error {
@@ -110,7 +110,7 @@ func apiOptions() []func(*middleware.Stack) error {
 		// the SDK would. Without it nothing asks for a compressed answer, since the transport does
 		// not either.
 		func(s *middleware.Stack) error {
-			return s.Finalize.Insert(finalize("queenUnsignedHeaders",
+			return s.Finalize.Insert(finalizeMiddleware("queenUnsignedHeaders",
 				func(ctx context.Context, r *smithyhttp.Request) context.Context {
 					r.Header.Del("Accept-Encoding")
 					r.Header.Del("Amz-Sdk-Invocation-Id")
@@ -121,12 +121,12 @@ func apiOptions() []func(*middleware.Stack) error {
 	}
 }
 
-// signedHash makes a request carry and sign this hash of its body, over TLS too, and saves the SDK
+// withPayloadHash makes a request carry and sign this hash of its body, over TLS too, and saves the SDK
 // from hashing it again for each attempt.
-func signedHash(sha256Hex string) func(*s3.Options) {
+func withPayloadHash(sha256Hex string) func(*s3.Options) {
 	return func(o *s3.Options) {
 		o.APIOptions = append(o.APIOptions, func(s *middleware.Stack) error {
-			return s.Finalize.Add(finalize("queenPayloadHash",
+			return s.Finalize.Add(finalizeMiddleware("queenPayloadHash",
 				func(ctx context.Context, _ *smithyhttp.Request) context.Context {
 					return v4.SetPayloadHash(ctx, sha256Hex)
 				}), middleware.Before)
@@ -134,7 +134,7 @@ func signedHash(sha256Hex string) func(*s3.Options) {
 	}
 }
 
-func finalize(
+func finalizeMiddleware(
 	id string, change func(context.Context, *smithyhttp.Request) context.Context,
 ) middleware.FinalizeMiddleware {
 	return middleware.FinalizeMiddlewareFunc(id,
@@ -150,31 +150,31 @@ func finalize(
 		})
 }
 
-// body reads a list of chunks as one stream that can be rewound. So the chunks need not be joined,
+// chunkReader reads a list of chunks as one stream that can be rewound. So the chunks need not be joined,
 // and an attempt can start again from the first byte.
 //
 // An attempt can end while the transport still sends its body: the store answered early, or the
 // attempt was cancelled. So the caller detaches the body when the attempt returns, and from then on
 // no byte of the chunks is read: they may belong to another window by now. (This version of the SDK
 // closes its hold on a body too, but memory safety must not depend on that.)
-type body struct {
+type chunkReader struct {
 	size int64
 
-	mu     sync.Mutex
-	chunks [][]byte
-	gone   bool
-	at     int64 // position of the stream
-	chunk  int   // the chunk that at lies in
-	off    int   // and where in it
+	mu       sync.Mutex
+	chunks   [][]byte
+	detached bool
+	pos      int64 // position of the stream
+	chunk    int   // the chunk that at lies in
+	off      int   // and where in it
 }
 
-var _ io.ReadSeeker = (*body)(nil)
+var _ io.ReadSeeker = (*chunkReader)(nil)
 
 // errDetached is the error of reading the body of an attempt that has ended.
 var errDetached = errors.New("the attempt that this body belongs to is over")
 
-func newBody(chunks [][]byte) *body {
-	b := &body{chunks: chunks}
+func newChunkReader(chunks [][]byte) *chunkReader {
+	b := &chunkReader{chunks: chunks}
 	for _, c := range chunks {
 		b.size += int64(len(c))
 	}
@@ -182,17 +182,17 @@ func newBody(chunks [][]byte) *body {
 }
 
 // detach waits for a read in progress; later ones fail.
-func (b *body) detach() {
+func (b *chunkReader) detach() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.chunks = nil
-	b.gone = true
+	b.detached = true
 }
 
-func (b *body) Read(p []byte) (int, error) {
+func (b *chunkReader) Read(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.gone {
+	if b.detached {
 		return 0, errDetached
 	}
 	for b.chunk < len(b.chunks) && b.off == len(b.chunks[b.chunk]) {
@@ -204,23 +204,23 @@ func (b *body) Read(p []byte) (int, error) {
 	}
 	n := copy(p, b.chunks[b.chunk][b.off:])
 	b.off += n
-	b.at += int64(n)
+	b.pos += int64(n)
 	return n, nil
 }
 
-func (b *body) Seek(offset int64, whence int) (int64, error) {
+func (b *chunkReader) Seek(offset int64, whence int) (int64, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch whence {
 	case io.SeekCurrent:
-		offset += b.at
+		offset += b.pos
 	case io.SeekEnd:
 		offset += b.size
 	}
 	if offset < 0 || offset > b.size {
 		return 0, fmt.Errorf("seek to %d of %d bytes", offset, b.size)
 	}
-	b.at = offset
+	b.pos = offset
 	b.chunk = 0
 	b.off = 0
 	for left := offset; b.chunk < len(b.chunks); b.chunk++ {
@@ -230,5 +230,5 @@ func (b *body) Seek(offset int64, whence int) (int64, error) {
 		}
 		left -= int64(len(b.chunks[b.chunk]))
 	}
-	return b.at, nil
+	return b.pos, nil
 }

@@ -15,8 +15,8 @@ import (
 // refuse.
 func TestP6NoChecksumHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
-		if _, err := send(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(20<<20)); err != nil {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(20<<20)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -41,7 +41,7 @@ func TestP6NoChecksumHeaders(t *testing.T) {
 // P7: Accept-Encoding is not signed, because some front ends rewrite it on the way.
 func TestP7AcceptEncodingIsNotSigned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
+		b := newTestBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
 			r.Header.Set("Accept-Encoding", r.Header.Get("Accept-Encoding")+",gzip(gfe)")
 		}}, nil)
 		ctx := t.Context()
@@ -70,7 +70,7 @@ func TestP7AcceptEncodingIsNotSigned(t *testing.T) {
 // P14: a key is percent-encoded once more on the wire, including `=` and `%`.
 func TestP14KeyOnTheWire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		if err := b.Put(t.Context(), "queen/queue=a%2Fb/w", "text/plain", []byte("x")); err != nil {
 			t.Fatal(err)
 		}
@@ -87,12 +87,12 @@ func TestP14KeyOnTheWire(t *testing.T) {
 func TestP35OpaqueETags(t *testing.T) {
 	for _, tag := range []string{`"abc-2"`, "unquoted", `"` + strings.Repeat("f", 32) + `"`, `W/"x<&>'y"`} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBucket(t, fakes3.Options{ETag: func([]byte) string { return tag }}, nil)
+			b := newTestBucket(t, fakes3.Options{ETag: func([]byte) string { return tag }}, nil)
 			data := pattern(33 << 20)
-			if _, err := send(t.Context(), newTestStage(b, 5<<20, nil), testJob(), data); err != nil {
+			if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), data); err != nil {
 				t.Fatalf("tag %s: %v", tag, err)
 			}
-			if got, _ := b.s3.Object(testData); !bytes.Equal(got, data) {
+			if got, _ := b.s3.Object(testDataKey); !bytes.Equal(got, data) {
 				t.Errorf("tag %s: %d bytes stored", tag, len(got))
 			}
 		})
@@ -102,8 +102,8 @@ func TestP35OpaqueETags(t *testing.T) {
 // P37: encryption headers are sent with PUT and multipart create only.
 func TestP37EncryptionHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.SSE, o.KMSKeyID = "aws:kms", "key-1" })
-		if _, err := send(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.SSE, o.KMSKeyID = "aws:kms", "key-1" })
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -122,8 +122,8 @@ func TestP37EncryptionHeaders(t *testing.T) {
 // P38 and P39: objects have no Content-Encoding, and no request has an empty or unwanted header.
 func TestP38P39NoUnwantedHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
-		if _, err := send(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -144,21 +144,21 @@ func TestP38P39NoUnwantedHeaders(t *testing.T) {
 // Every request is counted under its operation and status code.
 func TestObserve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, nil)
+		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Times: 1, Status: 503},
-			fakes3.Rule{Op: "put", Times: 1, Cut: fakes3.CutBefore})
-		if _, err := send(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
+			fakes3.Rule{Op: "put", Times: 1, Disconnect: fakes3.BeforeBody})
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := b.Get(t.Context(), testManifest, 1<<20); err != nil {
+		if _, _, err := b.Get(t.Context(), testManifestKey, 1<<20); err != nil {
 			t.Fatal(err)
 		}
-		b.tryAbort(t.Context(), "k", "none")
+		b.AbortMultipart(t.Context(), "k", "none")
 		want := map[string]int{
 			"multipart_create 200": 1, "multipart_part 503": 1, "multipart_part 200": 2, "multipart_complete 200": 1,
 			"put 0": 1, "put 200": 1, "get 200": 1, "multipart_abort 404": 1,
 		}
-		if got := fmt.Sprint(b.seen); got != fmt.Sprint(want) {
+		if got := fmt.Sprint(b.counts); got != fmt.Sprint(want) {
 			t.Errorf("counted %s", got)
 		}
 	})
@@ -167,7 +167,7 @@ func TestObserve(t *testing.T) {
 // Without path style, the bucket is part of the host name.
 func TestVirtualHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBucket(t, fakes3.Options{}, func(o *ClientOptions) { o.PathStyle = false })
+		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.PathStyle = false })
 		if err := b.Put(t.Context(), "queen/k", "text/plain", []byte("x")); err != nil {
 			t.Fatal(err)
 		}

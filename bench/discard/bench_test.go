@@ -64,7 +64,7 @@ func far(b *testing.B) *upload.Client {
 	if err != nil {
 		b.Fatal(err)
 	}
-	client, err := upload.New(upload.ClientOptions{
+	client, err := upload.New(upload.Options{
 		Endpoint: strings.TrimSpace(url), Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true,
 	})
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 func TestUploads(t *testing.T) {
 	server := httptest.NewServer(&Server{})
 	defer server.Close()
-	client, err := upload.New(upload.ClientOptions{
+	client, err := upload.New(upload.Options{
 		Endpoint: server.URL, Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true, Attempts: 1,
 	})
 	if err != nil {

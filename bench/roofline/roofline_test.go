@@ -63,7 +63,7 @@ func send(t *testing.T, windows []*Window, m *upload.Manifest, f encode.Format) 
 	server := httptest.NewServer(&discard.Server{})
 	defer server.Close()
 	s := Settings{Format: "jsonl", Compression: "zstd", Readers: 4, Threshold: 64 << 20, Prefix: "r",
-		Client: upload.ClientOptions{
+		Client: upload.Options{
 			Endpoint: server.URL, Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true,
 		}}
 	b, err := Compress(t.Context(), windows, s)

@@ -21,7 +21,7 @@ type Settings struct {
 	Format, Compression string
 	Readers             int   // QUEEN_S3_FETCH_CONCURRENCY
 	Threshold           int64 // bytes up to which an object goes up in one PUT
-	Client              upload.ClientOptions
+	Client              upload.Options
 	Prefix              string // of keys
 }
 

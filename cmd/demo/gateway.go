@@ -20,16 +20,16 @@ type gateway struct {
 }
 
 // startGateway returns when the store accepts connections.
-func startGateway(ctx context.Context, f folders) (*gateway, error) {
+func startGateway(ctx context.Context, dirs directories) (*gateway, error) {
 	address, err := freeAddress()
 	if err != nil {
 		return nil, err
 	}
-	attributes, err := meta.NewSideCar(f.attributes)
+	attributes, err := meta.NewSideCar(dirs.attributes)
 	if err != nil {
 		return nil, fmt.Errorf("s3 store: %w", err)
 	}
-	backend, err := posix.New(f.buckets, attributes, posix.PosixOpts{SideCarDir: f.attributes})
+	backend, err := posix.New(dirs.buckets, attributes, posix.PosixOpts{SideCarDir: dirs.attributes})
 	if err != nil {
 		return nil, fmt.Errorf("s3 store: %w", err)
 	}

@@ -9,23 +9,23 @@ import (
 	"time"
 )
 
-// keep goes on after the tour: it pushes an order at each tick, and prints a line whenever a window
+// keepPushing goes on after the tour: it pushes an order at each tick, and prints a line whenever a window
 // reaches the bucket, until the user ends it.
-func keep(ctx context.Context, url string, tick <-chan time.Time, out io.Writer) error {
+func keepPushing(ctx context.Context, url string, tick <-chan time.Time, out io.Writer) error {
 	fmt.Fprintf(out, "\nOrders go on, two a second, until you press Ctrl-C. Look at %s/status, or at the lake.\n", url)
-	seen, err := status(ctx, url)
-	for pushed := len(records()); err == nil; { // they are of two orders, so the next one is the third
+	seen, err := fetchStatus(ctx, url)
+	for pushed := len(sampleRecords()); err == nil; { // they are of two orders, so the next one is the third
 		select {
 		case <-tick:
 		case <-ctx.Done():
 			return nil
 		}
-		if err = order(ctx, url, pushed); err != nil {
+		if err = pushOrder(ctx, url, pushed); err != nil {
 			break
 		}
 		pushed++
-		var now row
-		if now, err = status(ctx, url); err == nil && now.K > seen.K {
+		var now queueStatus
+		if now, err = fetchStatus(ctx, url); err == nil && now.K > seen.K {
 			seen = now
 			fmt.Fprintf(out, "    window %d is in the bucket: %d records pushed, %d mirrored\n",
 				now.K, pushed, now.Records)
@@ -37,8 +37,8 @@ func keep(ctx context.Context, url string, tick <-chan time.Time, out io.Writer)
 	return err
 }
 
-// order pushes one more order of one of seven customers.
-func order(ctx context.Context, url string, n int) error {
+// pushOrder pushes one more order of one of seven customers.
+func pushOrder(ctx context.Context, url string, n int) error {
 	body := fmt.Sprintf(`{"items":[{"queue":"orders","partition":"cust-%d","payload":{"order":%d,"status":"new","total":%d.50}}]}`, 1+n%7, n, n%90)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/api/v1/push", strings.NewReader(body))
 	if err != nil {

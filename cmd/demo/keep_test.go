@@ -19,7 +19,7 @@ import (
 // end is no error.
 func TestKeep(t *testing.T) {
 	var mu sync.Mutex
-	stored := len(records()) // all of it is mirrored at once, in one window per two records
+	stored := len(sampleRecords()) // all of it is mirrored at once, in one window per two records
 	broker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -43,7 +43,7 @@ func TestKeep(t *testing.T) {
 		tick <- time.Time{}
 	}
 	var out bytes.Buffer
-	if err := keep(t.Context(), broker.URL, tick, &out); err == nil ||
+	if err := keepPushing(t.Context(), broker.URL, tick, &out); err == nil ||
 		!strings.Contains(err.Error(), "the disk is full") {
 		t.Errorf("an order that is refused: %v", err)
 	}
@@ -54,7 +54,7 @@ func TestKeep(t *testing.T) {
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	time.AfterFunc(0, stop)
-	if err := keep(ctx, broker.URL, tick, io.Discard); err != nil {
+	if err := keepPushing(ctx, broker.URL, tick, io.Discard); err != nil {
 		t.Errorf("told to end: %v", err)
 	}
 }

@@ -25,16 +25,16 @@ import (
 	"queen/internal/node"
 )
 
-// patience is the time limit for the whole tour. The window of the demo is 10 s; the rest is guard,
+// timeout is the time limit for the whole tour. The window of the demo is 10 s; the rest is guard,
 // discovery and upload.
-const patience = 60 * time.Second
+const timeout = 60 * time.Second
 
 const bucket = "lake"
 
 func main() {
 	dir := flag.String("dir", "",
 		"folder for the data and the lake (default: a new one in the system's temporary folder)")
-	goOn := flag.Bool("keep", false, "go on with a trickle of orders until told to end")
+	keep := flag.Bool("keep", false, "go on with a trickle of orders until told to end")
 	verbose := flag.Bool("v", false, "show the log lines of broker and sink")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -43,52 +43,52 @@ func main() {
 	if quiet, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0); err == nil {
 		os.Stdout = quiet // the store prints to it as it starts
 	}
-	if err := tour(ctx, *dir, *verbose, *goOn, out); err != nil {
+	if err := runDemo(ctx, *dir, *verbose, *keep, out); err != nil {
 		fmt.Fprintln(os.Stderr, "demo:", err)
 		os.Exit(1)
 	}
 }
 
-// folders are the folders of the demo, with absolute paths: the store changes the working directory
+// directories are the folders of the demo, with absolute paths: the store changes the working directory
 // of the process.
-type folders struct{ root, data, buckets, attributes string }
+type directories struct{ root, data, buckets, attributes string }
 
-func makeFolders(dir string) (folders, error) {
+func makeDirectories(dir string) (directories, error) {
 	var err error
 	if dir == "" {
 		dir, err = os.MkdirTemp("", "queen-demo-")
 	} else {
 		dir, err = filepath.Abs(dir)
 	}
-	f := folders{
+	dirs := directories{
 		root:       dir,
 		data:       filepath.Join(dir, "queen-data"),
 		buckets:    filepath.Join(dir, "s3"),
 		attributes: filepath.Join(dir, "attributes"),
 	}
-	for _, d := range []string{filepath.Join(f.buckets, bucket), f.attributes} {
+	for _, d := range []string{filepath.Join(dirs.buckets, bucket), dirs.attributes} {
 		err = errors.Join(err, os.MkdirAll(d, 0o755))
 	}
-	return f, err
+	return dirs, err
 }
 
-// tour shows everything, in the order in which a newcomer would do it. With goOn it ends when its
+// runDemo shows everything, in the order in which a newcomer would do it. With goOn it ends when its
 // context does.
-func tour(whole context.Context, dir string, verbose, goOn bool, out io.Writer) (err error) {
-	ctx, cancel := context.WithTimeout(whole, patience)
+func runDemo(parent context.Context, dir string, verbose, keep bool, out io.Writer) (err error) {
+	ctx, cancel := context.WithTimeout(parent, timeout)
 	defer cancel()
-	f, err := makeFolders(dir)
+	dirs, err := makeDirectories(dir)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "Everything of this demo is in %s\n\n", f.root)
-	g, err := startGateway(ctx, f)
+	fmt.Fprintf(out, "Everything of this demo is in %s\n\n", dirs.root)
+	g, err := startGateway(ctx, dirs)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, g.stop()) }()
 
-	env := settings(g.address, f)
+	env := settings(g.address, dirs)
 	fmt.Fprintln(out, "An S3 store listens on http://"+g.address+". Queen starts with:")
 	for _, line := range env {
 		fmt.Fprintln(out, "    "+line)
@@ -109,21 +109,21 @@ func tour(whole context.Context, dir string, verbose, goOn bool, out io.Writer) 
 	if err := waitForWindows(ctx, n.URL(), out); err != nil {
 		return err
 	}
-	if err := show(f, out); err != nil {
+	if err := printBucket(dirs, out); err != nil {
 		return err
 	}
-	if err := audit(ctx, f, n.URL(), out); err != nil || !goOn {
+	if err := verifyLake(ctx, dirs, n.URL(), out); err != nil || !keep {
 		return err
 	}
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
-	return keep(whole, n.URL(), tick.C, out)
+	return keepPushing(parent, n.URL(), tick.C, out)
 }
 
 // settings returns the environment of Queen. Yours would look the same.
-func settings(store string, f folders) []string {
+func settings(store string, dirs directories) []string {
 	return []string{
-		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + f.data,
+		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + dirs.data,
 		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://" + store,
 		"QUEEN_S3_REGION=us-east-1",
 		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=" + bucket, "QUEEN_S3_ACCESS_KEY=queen",
@@ -153,16 +153,16 @@ func startQueen(ctx context.Context, env []string, logs io.Writer) (*node.Node, 
 	return n, n.Open(ctx)
 }
 
-// audit reads the lake back by rules of its own and compares every record with the broker's log.
-func audit(ctx context.Context, f folders, broker string, out io.Writer) error {
-	o := lake.Options{Prefix: "queen", Log: lake.HTTPLog{URL: broker, Client: client()}}
-	summary, err := lake.Verify(ctx, lake.Folder(filepath.Join(f.buckets, bucket)), o, func(fault lake.Fault) {
+// verifyLake reads the lake back by rules of its own and compares every record with the broker's log.
+func verifyLake(ctx context.Context, dirs directories, broker string, out io.Writer) error {
+	o := lake.Options{Prefix: "queen", Log: lake.HTTPLog{URL: broker, Client: newHTTPClient()}}
+	summary, err := lake.Verify(ctx, lake.Folder(filepath.Join(dirs.buckets, bucket)), o, func(fault lake.Fault) {
 		fmt.Fprintln(out, fault)
 	})
 	if err != nil {
 		return err
 	}
-	if summary.Faults > 0 || summary.Records != int64(len(records())) {
+	if summary.Faults > 0 || summary.Records != int64(len(sampleRecords())) {
 		return fmt.Errorf("the lake is not what it should be: %s", summary)
 	}
 	fmt.Fprintf(out, "\nqueen lake verify --broker: ok: %s\n", summary)

@@ -12,10 +12,10 @@ import (
 	"time"
 )
 
-func client() *http.Client { return &http.Client{Timeout: 10 * time.Second} }
+func newHTTPClient() *http.Client { return &http.Client{Timeout: 10 * time.Second} }
 
-// records are the three of the user guide. 42.00 must still be 42.00 in the bucket.
-func records() []string {
+// sampleRecords are the three of the user guide. 42.00 must still be 42.00 in the bucket.
+func sampleRecords() []string {
 	return []string{
 		`{"queue":"orders","partition":"cust-1","payload":{"order":1,"status":"new","total":42.00}}`,
 		`{"queue":"orders","partition":"cust-2","payload":{"order":2,"status":"new","total":17.50}}`,
@@ -24,25 +24,25 @@ func records() []string {
 }
 
 func push(ctx context.Context, url string, out io.Writer) error {
-	for _, r := range records() {
+	for _, r := range sampleRecords() {
 		fmt.Fprintln(out, "    "+r)
 	}
-	body := `{"items":[` + strings.Join(records(), ",") + `]}`
+	body := `{"items":[` + strings.Join(sampleRecords(), ",") + `]}`
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/api/v1/push", strings.NewReader(body))
 	if err != nil {
 		return err
 	}
 	req.Header.Set("Content-Type", "application/json")
-	answer, err := send(req)
+	response, err := send(req)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "Queen answered: %.200s…\n", answer)
+	fmt.Fprintf(out, "Queen answered: %.200s…\n", response)
 	return nil
 }
 
 func send(req *http.Request) ([]byte, error) {
-	resp, err := client().Do(req)
+	resp, err := newHTTPClient().Do(req)
 	if err != nil {
 		return nil, err
 	}
@@ -57,8 +57,8 @@ func send(req *http.Request) ([]byte, error) {
 	return bytes.TrimSpace(text), nil
 }
 
-// row is what the demo reads of a queue in /status.
-type row struct {
+// queueStatus is what the demo reads of a queue in /status.
+type queueStatus struct {
 	State            string
 	K                int
 	WindowsCommitted int
@@ -66,23 +66,25 @@ type row struct {
 	LastError        *struct{ Message string }
 }
 
-func status(ctx context.Context, url string) (row, error) {
+func fetchStatus(ctx context.Context, url string) (queueStatus, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/status", nil)
 	if err != nil {
-		return row{}, err
+		return queueStatus{}, err
 	}
 	text, err := send(req)
 	if err != nil {
-		return row{}, err
+		return queueStatus{}, err
 	}
 	var s struct {
-		S3 struct{ Sinks []struct{ Queues []row } }
+		S3 struct {
+			Sinks []struct{ Queues []queueStatus }
+		}
 	}
 	if err := json.Unmarshal(text, &s); err != nil {
-		return row{}, fmt.Errorf("GET /status: %w", err)
+		return queueStatus{}, fmt.Errorf("GET /status: %w", err)
 	}
 	if len(s.S3.Sinks) == 0 || len(s.S3.Sinks[0].Queues) == 0 {
-		return row{State: "starting"}, nil
+		return queueStatus{State: "starting"}, nil
 	}
 	return s.S3.Sinks[0].Queues[0], nil
 }
@@ -94,7 +96,7 @@ func waitForWindows(ctx context.Context, url string, out io.Writer) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
-		r, err := status(ctx, url)
+		r, err := fetchStatus(ctx, url)
 		if err != nil {
 			return err
 		}
@@ -104,7 +106,7 @@ func waitForWindows(ctx context.Context, url string, out io.Writer) error {
 			line += "  " + r.LastError.Message
 		}
 		fmt.Fprintln(out, line)
-		if r.Records >= len(records()) {
+		if r.Records >= len(sampleRecords()) {
 			return nil
 		}
 		select {
@@ -113,7 +115,7 @@ func waitForWindows(ctx context.Context, url string, out io.Writer) error {
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return errors.New("ended before the window was in the bucket")
 			}
-			return fmt.Errorf("the records did not reach the bucket in %s: %w", patience, ctx.Err())
+			return fmt.Errorf("the records did not reach the bucket in %s: %w", timeout, ctx.Err())
 		}
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// show prints the keys of the bucket, then its manifests as they are, then the lines of its data
+// printBucket prints the keys of the bucket, then its manifests as they are, then the lines of its data
 // objects.
-func show(f folders, out io.Writer) error {
-	root := filepath.Join(f.buckets, bucket)
+func printBucket(dirs directories, out io.Writer) error {
+	root := filepath.Join(dirs.buckets, bucket)
 	var data, manifests []string
 	fmt.Fprintf(out, "\nThe bucket %s holds:\n", bucket)
 	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
@@ -47,7 +47,7 @@ func show(f folders, out io.Writer) error {
 		fmt.Fprintf(out, "\nThe manifest %s:\n%s\n", filepath.Base(path), text)
 	}
 	for _, path := range data {
-		if err := lines(path, out); err != nil {
+		if err := printRecords(path, out); err != nil {
 			return err
 		}
 	}
@@ -59,7 +59,7 @@ The lake stays in %s. With DuckDB, for example:
 	return nil
 }
 
-func lines(path string, out io.Writer) error {
+func printRecords(path string, out io.Writer) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return err

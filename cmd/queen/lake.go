@@ -199,15 +199,15 @@ func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place,
 		}
 		return lake.Folder(a.target), opts, lake.Place{Folder: dir}, nil
 	}
-	client, err := upload.New(upload.ClientOptions{
-		Endpoint:     c.Sink.Endpoint,
-		Region:       c.Sink.Region,
-		Bucket:       c.Sink.Bucket,
-		AccessKey:    c.Sink.AccessKey,
-		SecretKey:    c.Sink.SecretKey,
-		SessionToken: c.Sink.SessionToken,
-		Ambient:      c.Sink.Ambient,
-		PathStyle:    c.Sink.PathStyle,
+	client, err := upload.New(upload.Options{
+		Endpoint:              c.Sink.Endpoint,
+		Region:                c.Sink.Region,
+		Bucket:                c.Sink.Bucket,
+		AccessKey:             c.Sink.AccessKey,
+		SecretKey:             c.Sink.SecretKey,
+		SessionToken:          c.Sink.SessionToken,
+		UseDefaultCredentials: c.Sink.Ambient,
+		PathStyle:             c.Sink.PathStyle,
 	})
 	if err != nil {
 		return nil, opts, lake.Place{}, fmt.Errorf("%s: %w", a.target, err)

@@ -17,7 +17,7 @@ func bucket(t *testing.T, m mem, rules ...fakes3.Rule) Bucket {
 		server.Put(key, data)
 	}
 	server.Script(rules...)
-	client, err := upload.New(upload.ClientOptions{
+	client, err := upload.New(upload.Options{
 		Endpoint: server.Endpoint(), Region: "us-east-1", Bucket: "lake", AccessKey: "k", SecretKey: "s",
 		PathStyle: true, Dial: server.Dial, Attempts: 1,
 	})

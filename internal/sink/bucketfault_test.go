@@ -26,14 +26,14 @@ func TestBucketFaults(t *testing.T) {
 		rule       fakes3.Rule
 	}{
 		{"down", "the connection was closed: EOF (check that http://fakes3.test can be reached from here)", 110,
-			fakes3.Rule{Cut: fakes3.CutBefore}},
+			fakes3.Rule{Disconnect: fakes3.BeforeBody}},
 		{"busy", "503 SlowDown: Please reduce your request rate (the store wants fewer requests; it is asked again, " +
 			"more slowly)", 20,
-			fakes3.Rule{Status: 503, Code: "SlowDown", Body: "Please reduce your request rate.", Pass: 10}},
+			fakes3.Rule{Status: 503, Code: "SlowDown", Body: "Please reduce your request rate.", SkipEvery: 10}},
 		{"hangs", "no answer began within 1m0s (check that http://fakes3.test can be reached from here)", 110,
 			fakes3.Rule{}},
 		{"half-read bodies", "(check that http://fakes3.test can be reached from here)", 110,
-			fakes3.Rule{Op: "put", Cut: fakes3.CutMid}},
+			fakes3.Rule{Op: "put", Disconnect: fakes3.MidBody}},
 		{"200 with an error",
 			"500 InternalError: We encountered an internal error (the store or a proxy before it is busy or broken; " +
 				"it is asked again)", 110,
@@ -80,7 +80,7 @@ func TestBucketFaults(t *testing.T) {
 					w.t.Errorf("lag up to %.0f s (want %v), reported: %v, memory released: %v; status: %s",
 						worst, f.lag, message, released, statusErrors(l))
 				}
-				w.s3.Unscript()
+				w.s3.ClearRules()
 				close(over)
 				stop()
 				w.waitFor(10*time.Minute, "the backlog", func() bool {

@@ -99,7 +99,7 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 				}
 				stopDead()
 				stopGood()
-				dead.s3.Unscript()
+				dead.s3.ClearRules()
 				close(open)
 				dead.waitFor(10*time.Minute, "the backlog", func() bool {
 					return dead.complete(d, queues...) && good.complete(h, "orders")
@@ -178,7 +178,7 @@ func TestBacklogsTakeTurns(t *testing.T) {
 		w.waitFor(30*time.Second, "a line", func() bool {
 			return l.s.pool.Workers() == maxWorkers && l.s.pool.Queued() == n-maxWorkers
 		})
-		w.s3.Unscript()
+		w.s3.ClearRules()
 		close(hold)
 		w.waitFor(5*time.Minute, "all", func() bool { return w.complete(l, names...) })
 		// A turn is two windows at most: the committed one, and the next one if it was cut already.
@@ -227,7 +227,7 @@ func TestDrainWaitsForUnresponsiveBucket(t *testing.T) {
 		})
 		go func() {
 			elapse(3 * time.Second)
-			w.s3.Unscript()
+			w.s3.ClearRules()
 			close(hold)
 		}()
 		start := time.Now()
@@ -293,7 +293,7 @@ func TestFailingQueueHoldsNoWorkerOrMemory(t *testing.T) {
 		if busy != 0 || l.s.shared.budget.Used() != 0 {
 			t.Errorf("%d goroutines, %d bytes are charged", busy, l.s.shared.budget.Used())
 		}
-		w.s3.Unscript()
+		w.s3.ClearRules()
 		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.checkExactlyOnce("orders")
 		l.stop()

@@ -32,14 +32,14 @@ func checkpointDue(cfg *config.Sink, k uint64) bool {
 
 // afterCommit writes the checkpoint of a window if one is due. It uses the window's memory, and
 // releases that between attempts. If it fails, the window stays committed.
-func (c checkpointer) afterCommit(ctx context.Context, w commit.Committed) {
+func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow) {
 	if !checkpointDue(c.out.cfg, w.Pointer.K) {
 		return
 	}
 	backoff := retry.Backoff{First: time.Second, Max: time.Minute}
 	positions, err := c.write(ctx, w)
 	for n := 0; n < checkpointAttempts-1 && err != nil && ctx.Err() == nil; n++ {
-		c.memory.Give()
+		c.memory.Release()
 		c.out.bucket.requestProbe()
 		if c.out.backoff.Wait(ctx, backoff.Delay(n)) != nil || c.memory.reacquire(ctx) != nil {
 			return // the runner reports why the pipeline was cancelled
@@ -55,7 +55,7 @@ func (c checkpointer) afterCommit(ctx context.Context, w commit.Committed) {
 }
 
 // write uploads the checkpoint of a window and returns the number of positions in it.
-func (c checkpointer) write(ctx context.Context, w commit.Committed) (int, error) {
+func (c checkpointer) write(ctx context.Context, w commit.CommittedWindow) (int, error) {
 	positions, err := c.out.log.Positions(ctx, c.queue, w.Pointer.End)
 	if err != nil {
 		return 0, err

@@ -246,7 +246,7 @@ func TestHandoffAbandonsWindowAfterGracePeriod(t *testing.T) {
 			})
 			w.waitFor(time.Second, "to be redone", func() bool { return b.queue("q1").Redo })
 			w.checkStable(3*ttl, a, b)
-			w.s3.Unscript()
+			w.s3.ClearRules()
 			w.waitFor(3*time.Minute, "the window", func() bool { return b.k("q1") > a.k("q1") })
 			if text := metricsText(t, a.s); !strings.Contains(text, "queen_s3_queues_given_back_total 1") {
 				t.Errorf("%s: %s", name, text)

@@ -66,7 +66,7 @@ func TestConflictIsDetectedDespiteBucketErrors(t *testing.T) {
 		"403 no code":    {Op: "get", Key: "0000000001.json", Times: 3, Status: 403},
 		"404 bucket":     {Op: "get", Key: "0000000001.json", Times: 3, Status: 404, Code: "NoSuchBucket"},
 		"503":            {Op: "get", Key: "0000000001.json", Times: 9, Status: 503},
-		"no response":    {Op: "get", Key: "0000000001.json", Times: 9, Cut: fakes3.CutBefore},
+		"no response":    {Op: "get", Key: "0000000001.json", Times: 9, Disconnect: fakes3.BeforeBody},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(w *fixture) {
@@ -124,7 +124,7 @@ func TestConflictIsDetectedBeforeRedo(t *testing.T) {
 						elapse(time.Second)
 					}
 					before := w.objects()
-					w.s3.Unscript()
+					w.s3.ClearRules()
 					w.checkRejectedAsConflict(l, before)
 					l.stop()
 				})

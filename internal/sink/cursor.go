@@ -98,7 +98,7 @@ func (c *cursor) invalidate() {
 	}
 }
 
-func (c *cursor) hasOpenIntent() bool { return c != nil && c.ledger.Open() }
+func (c *cursor) hasOpenIntent() bool { return c != nil && c.ledger.HasOpenIntent() }
 
 // mustFinish reports whether a shutdown or a handoff has to wait for a window: one with an intent,
 // or one that was forced to close.

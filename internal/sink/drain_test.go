@@ -154,7 +154,7 @@ func TestDrainIsAborted(t *testing.T) {
 // A drain ends at once if the bucket has never responded.
 func TestDrainBeforeTheBucketResponds(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		w.s3.Deaf(true)
+		w.s3.SetBlackhole(true)
 		l := w.start(nil)
 		elapse(10 * time.Second)
 		start := time.Now()

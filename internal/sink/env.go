@@ -33,7 +33,7 @@ type env struct {
 }
 
 // leaseTTL is the TTL of leases and presence entries as the KV store applies it.
-func (e *env) leaseTTL() time.Duration { return commit.WholeTTL(e.cfg.LeaseTTL) }
+func (e *env) leaseTTL() time.Duration { return commit.RoundTTL(e.cfg.LeaseTTL) }
 
 // renewInterval is how often leases and the presence entry are rewritten.
 func (e *env) renewInterval() time.Duration { return max(100*time.Millisecond, e.cfg.LeaseTTL/3) }

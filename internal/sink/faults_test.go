@@ -53,8 +53,8 @@ func TestWindowSurvivesFiftyFailedPuts(t *testing.T) {
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 500, Times: 15}, fakes3.Rule{
 			Op: "put", Status: 503, Code: "SlowDown", Times: 15,
 		},
-			fakes3.Rule{Op: "put", Cut: fakes3.CutMid, Times: 10},
-			fakes3.Rule{Op: "put", Cut: fakes3.CutBefore, Times: 10})
+			fakes3.Rule{Op: "put", Disconnect: fakes3.MidBody, Times: 10},
+			fakes3.Rule{Op: "put", Disconnect: fakes3.BeforeBody, Times: 10})
 		l := w.start(nil)
 		w.waitFor(time.Hour, "a red health", func() bool { return !l.report().OK })
 		w.waitFor(2*time.Hour, "window 1", func() bool { return l.k("orders") == 1 })
@@ -143,9 +143,9 @@ func TestUnknownOutcomesSkipNoWindow(t *testing.T) {
 			n++
 			switch n % 3 {
 			case 0:
-				return committest.UnclearApplied
+				return committest.UnknownApplied
 			case 1:
-				return committest.UnclearUnapplied
+				return committest.UnknownNotApplied
 			}
 			return committest.None
 		})

@@ -29,7 +29,7 @@ func TestNothingIsSentAfterTheDeadline(t *testing.T) {
 			t.Errorf("%d requests before the deadline, %d after", sent, n-sent)
 		}
 		w.broker.kv.Script(nil)
-		w.s3.Unscript()
+		w.s3.ClearRules()
 		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.audit("orders")
 		l.stop()
@@ -185,7 +185,7 @@ func TestStalledOwnerSendsNothing(t *testing.T) {
 			t.Errorf("%d requests, the second after the lease's TTL", n)
 		}
 		w.broker.kv.Script(nil)
-		w.s3.Unscript()
+		w.s3.ClearRules()
 		w.waitFor(5*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		w.checkExactlyOnce("orders")
 		l.stop()

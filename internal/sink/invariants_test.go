@@ -188,7 +188,7 @@ func TestPointerWithUnknownOutcomeIsReadBack(t *testing.T) {
 		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if ops[len(ops)-1].Key == committedKey {
 				if pointers++; pointers == 2 {
-					return committest.UnclearUnapplied
+					return committest.UnknownNotApplied
 				}
 			}
 			return committest.None
@@ -213,7 +213,7 @@ func (w *fixture) killWithDelayedBatch(key string) {
 	w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 		if !sent.Load() && ops[len(ops)-1].Key == key {
 			sent.Store(true)
-			return committest.Late
+			return committest.Delayed
 		}
 		return committest.None
 	})
@@ -232,7 +232,7 @@ func TestLatePointerOfAnOldOwner(t *testing.T) {
 		w.killWithDelayedBatch(committedKey)
 		w.broker.kv.Put(leaseKey, `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 30*time.Second)
 		w.redoWithOtherEncoder()
-		w.broker.kv.Land()
+		w.broker.kv.ApplyDelayed()
 		elapse(31 * time.Second)
 		l := w.start(nil)
 		w.drainAndAuditContent(l)
@@ -268,7 +268,7 @@ func TestLateIntentOfAnOldOwner(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		w.killWithDelayedBatch(intentKey)
 		w.broker.kv.Put(leaseKey, `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 30*time.Second)
-		w.broker.kv.Land()
+		w.broker.kv.ApplyDelayed()
 		if entry := w.broker.kv.Get(intentKey); entry.Version != 0 {
 			t.Errorf("node-2 holds the lease and node-1 moved the intent: %s", entry.Value)
 		}

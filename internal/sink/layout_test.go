@@ -41,8 +41,8 @@ func TestPerPartition(t *testing.T) {
 		}
 		for i, o := range m.Objects {
 			if !strings.HasSuffix(o.Key, fmt.Sprintf("-p-p%05d-000000000000-000000000003.jsonl", i)) ||
-				o.Of.Partition != fmt.Sprintf("p%05d", i) || o.Of.Last != 3 || o.Records != 4 {
-				t.Errorf("object %d is %+v of %+v", i, o, o.Of)
+				o.Range.Partition != fmt.Sprintf("p%05d", i) || o.Range.Last != 3 || o.Records != 4 {
+				t.Errorf("object %d is %+v of %+v", i, o, o.Range)
 			}
 		}
 		if st := l.report(); st.Layout != "per-partition" {
@@ -149,7 +149,7 @@ func TestCrashBetweenObjects(t *testing.T) {
 			l := w.start(perPartition)
 			w.waitFor(time.Minute, "the object", func() bool { return w.requests("put") > n })
 			l.killAndWait()
-			w.s3.Unscript()
+			w.s3.ClearRules()
 			elapse(time.Minute)
 			runtime.GOMAXPROCS(1)
 			l = w.start(func(c *config.Sink) {

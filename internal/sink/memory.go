@@ -123,8 +123,8 @@ type reservation struct {
 	needed atomic.Int64 // bytes that the last window asked for
 }
 
-// Take waits for the memory of a window.
-func (r *reservation) Take(ctx context.Context, w stages.Window) error {
+// Acquire waits for the memory of a window.
+func (r *reservation) Acquire(ctx context.Context, w stages.Window) error {
 	out := r.out
 	out.status.Enter(status.Intent)
 	appends := w.Appends
@@ -164,8 +164,8 @@ func (r *reservation) reacquire(ctx context.Context) error {
 	return nil
 }
 
-// Give returns the memory to the budget, if any is held.
-func (r *reservation) Give() { r.out.shared.budget.Release(r.held.Swap(0)) }
+// Release returns the memory to the budget, if any is held.
+func (r *reservation) Release() { r.out.shared.budget.Release(r.held.Swap(0)) }
 
 func (r *reservation) countAppends(ctx context.Context, w stages.Window) (n int64, err error) {
 	for _, err := range r.out.log.Headers(ctx, r.cursor.queue.ID, w.Start, w.End) {

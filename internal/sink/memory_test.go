@@ -135,7 +135,7 @@ func TestHungQueueSharesTheOnlySlot(t *testing.T) {
 				w.broker.push("q2", "p", 5)
 			}
 		}
-		w.s3.Unscript()
+		w.s3.ClearRules()
 		w.waitFor(10*time.Minute, "window 1 of q0", func() bool { return l.k("q0") == 1 })
 		w.checkExactlyOnce("q0")
 		w.checkExactlyOnce("q1")
@@ -241,7 +241,7 @@ func TestBucketErrorIsReportedSoon(t *testing.T) {
 				if n := w.requests("head") - probes; n > 100 {
 					t.Errorf("%d probes in five minutes", n)
 				}
-				w.s3.Unscript()
+				w.s3.ClearRules()
 				w.waitFor(5*time.Minute, "recovered", func() bool {
 					return l.k("orders") == 2 && l.report().OK
 				})

@@ -24,7 +24,7 @@ func TestQueueCountersByFormatAndResult(t *testing.T) {
 	}
 	st := s.queues.get("orders").status
 	window := func(format string, records, bytes int64, lost ...record.Range) {
-		st.WindowCommitted(commit.Committed{
+		st.WindowCommitted(commit.CommittedWindow{
 			Intent:  sinkapi.Intent{Format: format},
 			Pointer: sinkapi.Pointer{Records: records, Bytes: bytes},
 			Lost:    lost,

@@ -63,22 +63,22 @@ func newOutput(env *env, opts Options, reporter *status.Reporter, contended func
 		key:   opts.Key,
 		abort: opts.Abort,
 	}
-	o.client, err = upload.New(upload.ClientOptions{
-		Endpoint:     cfg.Endpoint,
-		Region:       cfg.Region,
-		Bucket:       cfg.Bucket,
-		AccessKey:    cfg.AccessKey,
-		SecretKey:    cfg.SecretKey,
-		SessionToken: cfg.SessionToken,
-		Ambient:      cfg.Ambient,
-		PathStyle:    cfg.PathStyle,
-		SSE:          cfg.SSE,
-		KMSKeyID:     cfg.SSEKMSKeyID,
-		Dial:         opts.Dial,
-		Random:       env.random,
-		Wanted:       contended,
-		AbortTimeout: o.abortTimeout,
-		Observe:      func(op upload.Op, code int) { reporter.CountRequest(string(op), code) },
+	o.client, err = upload.New(upload.Options{
+		Endpoint:              cfg.Endpoint,
+		Region:                cfg.Region,
+		Bucket:                cfg.Bucket,
+		AccessKey:             cfg.AccessKey,
+		SecretKey:             cfg.SecretKey,
+		SessionToken:          cfg.SessionToken,
+		UseDefaultCredentials: cfg.Ambient,
+		PathStyle:             cfg.PathStyle,
+		SSE:                   cfg.SSE,
+		KMSKeyID:              cfg.SSEKMSKeyID,
+		Dial:                  opts.Dial,
+		Random:                env.random,
+		Contended:             contended,
+		AbortTimeout:          o.abortTimeout,
+		Observe:               func(op upload.Op, code int) { reporter.CountRequest(string(op), code) },
 	})
 	if err != nil {
 		return nil, err
@@ -91,9 +91,9 @@ func newOutput(env *env, opts Options, reporter *status.Reporter, contended func
 // manifest) fit into half of the last tenth of the grace period; the other half is for the leases.
 func (o *output) abortTimeout() time.Duration {
 	if o.lifecycle.isStopping() {
-		return min(upload.LongestAbort, o.cfg.ShutdownGrace/40)
+		return min(upload.MaxAbortTimeout, o.cfg.ShutdownGrace/40)
 	}
-	return upload.LongestAbort
+	return upload.MaxAbortTimeout
 }
 
 // rules returns the rules that close the windows of a queue with the given number of partitions.
@@ -157,7 +157,7 @@ type queueOutput struct {
 }
 
 // leasedClient returns an S3 client that sends requests only while the lease is valid.
-func (o *queueOutput) leasedClient() *upload.Client { return o.client.Permitted(o.lease.Check) }
+func (o *queueOutput) leasedClient() *upload.Client { return o.client.WithPermit(o.lease.Check) }
 
 func (o *queueOutput) identity() upload.Identity {
 	return upload.Identity{Sink: o.cfg.Name, Tenant: o.cfg.Tenant, Queue: o.name}
@@ -185,7 +185,7 @@ func (o *queueOutput) uploadOptions() upload.StageOptions {
 		Chunks:    &o.shared.chunks,
 		Sink:      o.cfg.Name,
 		Tenant:    o.cfg.Tenant,
-		Part:      o.plan.part,
+		PartSize:  o.plan.part,
 		Threshold: o.plan.threshold,
 		Hook:      o.crashPoint,
 		Describe: func(format, compression string) (ext, contentType string, err error) {
@@ -200,23 +200,23 @@ func (o *queueOutput) uploadOptions() upload.StageOptions {
 
 func (o *queueOutput) commitOptions(cur *cursor, memory *reservation) commit.Options {
 	return commit.Options{
-		Ledger:   cur.ledger,
-		Turns:    commit.NewTurns(),
-		Pins:     o.spec,
-		Latency:  requestDeadline,
-		Finisher: o,
-		Known:    o.adaptIntent,
-		Crash:    o.crashPoint,
-		Slot:     memory,
-		Check: func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error) {
+		Ledger:             cur.ledger,
+		WindowLock:         commit.NewWindowLock(),
+		Output:             o.spec,
+		MaxRequestDuration: requestDeadline,
+		Uploads:            o,
+		ResolveIntent:      o.adaptIntent,
+		Crash:              o.crashPoint,
+		Memory:             memory,
+		BeforeIntent: func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error) {
 			return o.checkBeforeIntent(ctx, cur, w)
 		},
-		After: checkpointer{out: o, queue: cur.queue.ID, memory: memory}.afterCommit,
+		AfterCommit: checkpointer{out: o, queue: cur.queue.ID, memory: memory}.afterCommit,
 	}
 }
 
-// Finished implements commit.UploadFinder.
-func (o *queueOutput) Finished(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
+// FindUpload implements commit.UploadFinder.
+func (o *queueOutput) FindUpload(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
 	in := job.Intent
 	if in.Bucket != o.spec.Bucket || in.Endpoint != o.spec.Endpoint {
 		keys, _ := upload.DataPattern(in, o.cfg.Tenant, o.name) // adaptIntent has validated it
@@ -231,10 +231,10 @@ func (o *queueOutput) Finished(ctx context.Context, job *stages.Job) (*stages.Up
 
 // checkName rejects a queue name that is too long for object keys or KV keys (contract B9).
 func (o *queueOutput) checkName() error {
-	if err := upload.CheckNames(o.cfg.Prefix, o.cfg.Tenant, o.name, o.cfg.Layout); err != nil {
+	if err := upload.ValidateKeyLengths(o.cfg.Prefix, o.cfg.Tenant, o.name, o.cfg.Layout); err != nil {
 		return &blockedError{err: err}
 	}
-	if n := kvKeys(o.cfg, o.name).Longest(); n > maxKVKey {
+	if n := kvKeys(o.cfg, o.name).MaxLen(); n > maxKVKey {
 		err := fmt.Errorf("queue %q: its name is too long: its KV keys would have %d bytes, the limit is %d",
 			o.name, n, maxKVKey)
 		return &blockedError{err: err}

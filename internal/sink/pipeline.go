@@ -25,7 +25,7 @@ type pipeline struct {
 // run returns nil when every due window is committed, and otherwise the first error of any stage.
 func (p *pipeline) run(ctx context.Context) error {
 	memory := &reservation{out: p.queueOutput, cursor: p.cursor}
-	defer memory.Give()
+	defer memory.Release()
 	opts := p.commitOptions(p.cursor, memory)
 
 	headers := source.Headers{
@@ -36,13 +36,13 @@ func (p *pipeline) run(ctx context.Context) error {
 		Drain: p.readingDone,
 	}
 	cutter := observe(p.cursor.cutter, p.cursor.observeBatch)
-	intent := observe(commit.NewBegin(opts), p.status.WindowCut)
+	intent := observe(commit.NewIntentStage(opts), p.status.WindowCut)
 	encoder := observe(p.newEncoder(), func(*stages.Job) { p.status.Enter(status.Upload) })
 	uploader := upload.NewStage(p.uploadOptions())
 	defer uploader.Close(ctx)
 	committer := func(ctx context.Context, up *stages.Uploaded) error {
 		p.status.Enter(status.Commit)
-		return commit.NewFinish(opts).Do(ctx, up)
+		return commit.NewCommitStage(opts).Do(ctx, up)
 	}
 
 	run := stages.NewPipeline(ctx)

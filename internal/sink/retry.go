@@ -123,18 +123,18 @@ func (q *queueRunner) handleCommitError(
 	switch cause.Kind {
 	case commit.Fenced:
 		q.transition(leaseGone)
-		q.status.Fenced(err, cause.Holder, cause.Twin)
+		q.status.Fenced(err, cause.Holder, cause.SameInstance)
 		return suspend(q.leaseTTL())
 	case commit.Fatal:
 		return q.failAndRelease(ctx, err, failedDelay)
-	case commit.Data:
+	case commit.Corrupt:
 		return q.failAndRelease(ctx, err, q.nextCorruptionDelay())
 	}
 	q.status.Retrying("kv", err)
-	if cause.Wait >= 0 && failures == 0 {
-		return retryDecision{delay: cause.Wait}
+	if cause.Delay >= 0 && failures == 0 {
+		return retryDecision{delay: cause.Delay}
 	}
-	delay := max(cause.Wait, q.backoff.Delay(failures))
+	delay := max(cause.Delay, q.backoff.Delay(failures))
 	if !q.lease.Held() { // the claim failed, so the queue may have no owner at all
 		delay = min(delay, q.leaseTTL())
 	}

@@ -195,12 +195,12 @@ func (q *queueRunner) claim(ctx context.Context) error {
 		return nil
 	}
 	q.transition(leaseGone)
-	if result.Twin || before.isOwner() {
+	if result.SameInstance || before.isOwner() {
 		return &commit.Error{
-			Kind:   commit.Fenced,
-			Holder: result.Holder,
-			Twin:   result.Twin,
-			Err:    fmt.Errorf("lease of queue %q: held by %s", q.name, result.Holder),
+			Kind:         commit.Fenced,
+			Holder:       result.Holder,
+			SameInstance: result.SameInstance,
+			Err:          fmt.Errorf("lease of queue %q: held by %s", q.name, result.Holder),
 		}
 	}
 	q.placer.claimLost(q.name, result.Holder)
@@ -402,7 +402,7 @@ func (q *queueRunner) wake() {
 }
 
 // onCommitted resets the retry counts, because the pipeline of a busy queue may never end.
-func (q *queueRunner) onCommitted(c commit.Committed) {
+func (q *queueRunner) onCommitted(c commit.CommittedWindow) {
 	q.mu.Lock()
 	q.cursor.advance(commit.Position{K: c.Pointer.K, At: c.Pointer.End, Manifest: c.Pointer.Manifest})
 	q.retries = retryCounts{}
@@ -550,7 +550,7 @@ func (q *queueRunner) Progress() status.Progress {
 // ledgerListener implements commit.Listener.
 type ledgerListener struct{ q *queueRunner }
 
-func (l ledgerListener) PreconditionLost(string)           { l.q.status.PreconditionLost() }
-func (l ledgerListener) Waiting(_, step string, err error) { l.q.status.Retrying(step, err) }
-func (l ledgerListener) Ignored(_, key string)             { l.q.status.EntryIgnored(key) }
-func (l ledgerListener) Committed(c commit.Committed)      { l.q.onCommitted(c) }
+func (l ledgerListener) PreconditionLost(string)            { l.q.status.PreconditionLost() }
+func (l ledgerListener) Retrying(_, step string, err error) { l.q.status.Retrying(step, err) }
+func (l ledgerListener) EntryIgnored(_, key string)         { l.q.status.EntryIgnored(key) }
+func (l ledgerListener) Committed(c commit.CommittedWindow) { l.q.onCommitted(c) }

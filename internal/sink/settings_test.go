@@ -111,7 +111,7 @@ func TestEverySetting(t *testing.T) {
 // sent shows the request that carries the first data object.
 func sent(records int, inspect func(data fakes3.Request, all []fakes3.Request) string) observer {
 	return func(r *settingsFixture) string {
-		r.s3.Accept(fakes3.Credentials{
+		r.s3.SetCredentials(fakes3.Credentials{
 			Access: r.cfg.AccessKey, Secret: r.cfg.SecretKey.Reveal(), Token: r.cfg.SessionToken.Reveal(),
 		})
 		for range records {

@@ -107,7 +107,7 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 			now:       opts.Now,
 			random:    random,
 			shared:    opts.Shared,
-			backoff:   commit.Backoff{First: time.Second, Max: time.Minute, Jitter: random, Hurry: lifecycle.stopping},
+			backoff:   commit.Backoff{First: time.Second, Max: time.Minute, Random: random, Stopping: lifecycle.stopping},
 			lifecycle: lifecycle,
 		},
 		pool:   scheduler.NewPool(maxWorkers, lifecycle.abortOnPanic),
@@ -137,7 +137,7 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 		TTL:      cfg.LeaseTTL,
 		Backoff:  s.backoff,
 		// Retention waits as long as a sink that keeps up can need.
-		Wait: record.Micros(0).Add(2*cfg.MaxWindow + cfg.SafeGuard + time.Minute),
+		RetentionWait: record.Micros(0).Add(2*cfg.MaxWindow + cfg.SafeGuard + time.Minute),
 	}
 	incarnation, err := newIncarnation(opts.Rand)
 	if err != nil {

@@ -234,7 +234,7 @@ func TestPanicInAnyComponentRestartsSink(t *testing.T) {
 				l.hooks.set(point, nil)
 				w.broker.hooks.set(point, nil)
 				w.logs.hooks.set(point, nil)
-				w.s3.Unscript()
+				w.s3.ClearRules()
 				w.broker.push("orders", "p", 5)
 				w.waitFor(2*time.Minute, "window 2", func() bool { return l.committed() == 2 })
 				w.checkExactlyOnce("orders")

@@ -47,9 +47,9 @@ var faults = []fault{
 		w.bucket(w.between(500*time.Millisecond, 15*time.Second))
 	}},
 	{"deaf", func(w *world, _ context.Context, _ *machine) {
-		w.s3.Deaf(true)
+		w.s3.SetBlackhole(true)
 		time.Sleep(w.between(500*time.Millisecond, 10*time.Second))
-		w.s3.Deaf(false)
+		w.s3.SetBlackhole(false)
 		w.count("bucket deaf")
 	}},
 	{"blackout", func(w *world, _ context.Context, _ *machine) {
@@ -91,7 +91,7 @@ func (w *world) trouble(ctx context.Context, chosen []fault) {
 		m := w.node[w.pick(nodes)]
 		chosen[w.pick(len(chosen))].do(w, ctx, m)
 	}
-	w.s3.Unscript()
+	w.s3.ClearRules()
 	for _, m := range w.node {
 		m.step(0)
 	}
@@ -111,7 +111,7 @@ func (m *machine) restart(drain bool, least, most time.Duration) {
 func (w *world) outage(rule fakes3.Rule) {
 	w.s3.Script(rule)
 	time.Sleep(w.between(60*time.Second, 110*time.Second))
-	w.s3.Unscript()
+	w.s3.ClearRules()
 	w.count("bucket away for long")
 }
 
@@ -180,14 +180,14 @@ func (m *machine) step(offset time.Duration) {
 // bucket makes some requests fail for a while.
 func (w *world) bucket(during time.Duration) {
 	rules := []fakes3.Rule{
-		{Op: "put", Cut: fakes3.CutMid}, {Op: "put", Cut: fakes3.CutAfter}, {
-			Op: "put", Status: 503, Code: "SlowDown", Pass: 4,
+		{Op: "put", Disconnect: fakes3.MidBody}, {Op: "put", Disconnect: fakes3.BeforeResponse}, {
+			Op: "put", Status: 503, Code: "SlowDown", SkipEvery: 4,
 		},
-		{Op: "put", Status: 500, Code: "InternalError", Apply: true, Pass: 2}, {Op: "put", Delay: 4 * time.Second},
-		{Op: "put", Cut: fakes3.CutAfter, Pass: 2},
+		{Op: "put", Status: 500, Code: "InternalError", Apply: true, SkipEvery: 2}, {Op: "put", Delay: 4 * time.Second},
+		{Op: "put", Disconnect: fakes3.BeforeResponse, SkipEvery: 2},
 	}
 	w.s3.Script(rules[w.pick(len(rules))])
 	time.Sleep(during)
-	w.s3.Unscript()
+	w.s3.ClearRules()
 	w.count("bucket fault")
 }

@@ -68,7 +68,7 @@ func (w *testCluster) start(name string, jitter float64) *member {
 		return next.jitter
 	}})
 	store := &commit.Store{
-		KV: w.kv, Now: w.kv.Now, Sink: "s", Instance: name, TTL: w.ttl, Backoff: commit.Backoff{Jitter: func() float64 {
+		KV: w.kv, Now: w.kv.Now, Sink: "s", Instance: name, TTL: w.ttl, Backoff: commit.Backoff{Random: func() float64 {
 			return 0
 		}},
 	}

@@ -214,7 +214,7 @@ func (q *Queue) UploadFound(k uint64) {
 }
 
 // WindowCommitted reports a committed window.
-func (q *Queue) WindowCommitted(c commit.Committed) {
+func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 	p := c.Pointer
 	var lost int64
 	for _, r := range c.Lost {
@@ -467,7 +467,7 @@ type formatBytes struct {
 	n      int64
 }
 
-func (s *queueStats) addWindow(c commit.Committed, lost int64) {
+func (s *queueStats) addWindow(c commit.CommittedWindow, lost int64) {
 	s.windows++
 	s.records += c.Pointer.Records
 	s.lost += lost

@@ -24,17 +24,17 @@ type Fault uint8
 
 // The faults.
 const (
-	None             Fault = iota
-	UnclearApplied         // the batch is applied, the answer is lost
-	UnclearUnapplied       // the batch is not applied, the answer is lost
-	NotLeader              // the batch is not applied, and the answer says so
-	Late                   // the answer is lost, and the batch is applied only when the test calls KV.Land
+	None              Fault = iota
+	UnknownApplied          // the batch is applied, the answer is lost
+	UnknownNotApplied       // the batch is not applied, the answer is lost
+	NotLeader               // the batch is not applied, and the answer says so
+	Delayed                 // the answer is lost, and the batch is applied only when the test calls KV.ApplyDelayed
 )
 
 // ErrNoLeader is the answer of NotLeader.
 var ErrNoLeader = errors.New("no leader")
 
-type row struct {
+type storedEntry struct {
 	value   []byte
 	version uint64
 	expires time.Time // zero = never
@@ -45,11 +45,11 @@ type KV struct {
 	Now stages.Now // the clock of TTLs
 
 	mu      sync.Mutex
-	rows    map[string]row
+	entries map[string]storedEntry
 	version uint64
 	fault   func(ops []sinkapi.Op) Fault
 	trace   func(line string)
-	late    [][]sinkapi.Op
+	delayed [][]sinkapi.Op
 }
 
 var (
@@ -59,7 +59,7 @@ var (
 
 // New returns an empty store.
 func New(now stages.Now) *KV {
-	return &KV{Now: now, rows: map[string]row{}, version: 100}
+	return &KV{Now: now, entries: map[string]storedEntry{}, version: 100}
 }
 
 // Script sets the function that chooses the fault of each batch; nil = none.
@@ -88,39 +88,39 @@ func (k *KV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *si
 		fault = k.fault(ops)
 	}
 	var results []sinkapi.Result
-	var lost *sinkapi.Conflict
+	var conflict *sinkapi.Conflict
 	var err error
 	switch fault {
 	case NotLeader:
 		err = ErrNoLeader
-	case UnclearUnapplied:
+	case UnknownNotApplied:
 		err = fmt.Errorf("kv: %w", sinkapi.ErrOutcomeUnknown)
-	case Late:
-		k.late = append(k.late, ops)
+	case Delayed:
+		k.delayed = append(k.delayed, ops)
 		err = fmt.Errorf("kv: %w", sinkapi.ErrOutcomeUnknown)
 	default:
-		results, lost = k.apply(ops)
-		if fault == UnclearApplied {
-			results, lost, err = nil, nil, fmt.Errorf("kv: %w", sinkapi.ErrOutcomeUnknown)
+		results, conflict = k.apply(ops)
+		if fault == UnknownApplied {
+			results, conflict, err = nil, nil, fmt.Errorf("kv: %w", sinkapi.ErrOutcomeUnknown)
 		}
 	}
 	if k.trace != nil {
-		k.trace(render(ops, results, lost, err))
+		k.trace(render(ops, results, conflict, err))
 	}
-	return results, lost, err
+	return results, conflict, err
 }
 
-// Land applies the batches with the fault Late, in their order.
-func (k *KV) Land() {
+// ApplyDelayed applies the batches with the fault Late, in their order.
+func (k *KV) ApplyDelayed() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, ops := range k.late {
-		results, lost := k.apply(ops)
+	for _, ops := range k.delayed {
+		results, conflict := k.apply(ops)
 		if k.trace != nil {
-			k.trace("late " + render(ops, results, lost, nil))
+			k.trace("late " + render(ops, results, conflict, nil))
 		}
 	}
-	k.late = nil
+	k.delayed = nil
 }
 
 // Get returns a live row, with version 0 when there is none.
@@ -141,7 +141,7 @@ func (k *KV) Put(key, value string, ttl time.Duration) uint64 {
 func (k *KV) Delete(key string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	delete(k.rows, key)
+	delete(k.entries, key)
 }
 
 // Keys returns the keys of all live rows in byte order.
@@ -149,7 +149,7 @@ func (k *KV) Keys() []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var live []string
-	for _, key := range slices.Sorted(maps.Keys(k.rows)) {
+	for _, key := range slices.Sorted(maps.Keys(k.entries)) {
 		if k.get(key).Version != 0 {
 			live = append(live, key)
 		}
@@ -158,43 +158,43 @@ func (k *KV) Keys() []string {
 }
 
 // Entries implements sinkapi.LocalKV, for a node that has applied everything.
-func (k *KV) Entries(ctx context.Context, keys []string) (rows []sinkapi.LiveEntry, err error) {
+func (k *KV) Entries(ctx context.Context, keys []string) (entries []sinkapi.LiveEntry, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, key := range keys {
-		if row := k.get(key); row.Version != 0 {
-			rows = append(rows, k.live(row))
+		if entry := k.get(key); entry.Version != 0 {
+			entries = append(entries, k.withTTL(entry))
 		}
 	}
-	return rows, ctx.Err()
+	return entries, ctx.Err()
 }
 
 // Prefix implements sinkapi.LocalKV.
-func (k *KV) Prefix(ctx context.Context, prefix string) (rows []sinkapi.LiveEntry, err error) {
+func (k *KV) Prefix(ctx context.Context, prefix string) (entries []sinkapi.LiveEntry, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for key := range k.rows {
+	for key := range k.entries {
 		if !strings.HasPrefix(key, prefix) {
 			continue
 		}
-		if row := k.get(key); row.Version != 0 {
-			rows = append(rows, k.live(row))
+		if entry := k.get(key); entry.Version != 0 {
+			entries = append(entries, k.withTTL(entry))
 		}
 	}
-	slices.SortFunc(rows, func(a, b sinkapi.LiveEntry) int { return strings.Compare(a.Key, b.Key) })
-	return rows, ctx.Err()
+	slices.SortFunc(entries, func(a, b sinkapi.LiveEntry) int { return strings.Compare(a.Key, b.Key) })
+	return entries, ctx.Err()
 }
 
-func (k *KV) live(row sinkapi.Entry) sinkapi.LiveEntry {
-	expires := k.rows[row.Key].expires
+func (k *KV) withTTL(entry sinkapi.Entry) sinkapi.LiveEntry {
+	expires := k.entries[entry.Key].expires
 	if expires.IsZero() {
-		return sinkapi.LiveEntry{Entry: row, TTL: -1}
+		return sinkapi.LiveEntry{Entry: entry, TTL: -1}
 	}
-	return sinkapi.LiveEntry{Entry: row, TTL: expires.Sub(k.Now())}
+	return sinkapi.LiveEntry{Entry: entry, TTL: expires.Sub(k.Now())}
 }
 
 func (k *KV) get(key string) sinkapi.Entry {
-	r, ok := k.rows[key]
+	r, ok := k.entries[key]
 	if !ok || !r.expires.IsZero() && !r.expires.After(k.Now()) {
 		return sinkapi.Entry{Key: key}
 	}
@@ -203,31 +203,31 @@ func (k *KV) get(key string) sinkapi.Entry {
 
 func (k *KV) put(op sinkapi.Op) sinkapi.Entry {
 	k.version += 7 // opaque: nobody may count on +1
-	r := row{value: bytes.Clone(op.Value), version: k.version}
+	r := storedEntry{value: bytes.Clone(op.Value), version: k.version}
 	if !op.Forever {
 		r.expires = k.Now().Add(op.TTL)
 	}
-	k.rows[op.Key] = r
+	k.entries[op.Key] = r
 	return k.get(op.Key)
 }
 
 // apply runs a batch: single-key operations in the order of their keys, then the multi-key reads,
 // which see the writes.
 func (k *KV) apply(ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict) {
-	check(ops)
+	mustBeValid(ops)
 	order := make([]int, len(ops))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return strings.Compare(ops[a].Key, ops[b].Key) })
-	undo := map[string]row{}
+	undo := map[string]storedEntry{}
 	beforeVersion := k.version
 	for _, op := range ops {
-		undo[op.Key] = k.rows[op.Key]
+		undo[op.Key] = k.entries[op.Key]
 	}
 	results := make([]sinkapi.Result, len(ops))
 	for _, i := range order {
-		results[i] = k.single(ops[i])
+		results[i] = k.applySingleKey(ops[i])
 		if ops[i].Required && !results[i].Applied {
 			k.restore(undo)
 			k.version = beforeVersion
@@ -236,23 +236,23 @@ func (k *KV) apply(ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict) {
 		}
 	}
 	for i, op := range ops {
-		k.multi(op, &results[i])
+		k.applyMultiKey(op, &results[i])
 	}
 	return results, nil
 }
 
 // restore puts rows back; a row of version 0 was not there.
-func (k *KV) restore(undo map[string]row) {
+func (k *KV) restore(undo map[string]storedEntry) {
 	for key, r := range undo {
 		if r.version == 0 {
-			delete(k.rows, key)
+			delete(k.entries, key)
 		} else {
-			k.rows[key] = r
+			k.entries[key] = r
 		}
 	}
 }
 
-func (k *KV) single(op sinkapi.Op) (r sinkapi.Result) {
+func (k *KV) applySingleKey(op sinkapi.Op) (r sinkapi.Result) {
 	now := k.get(op.Key)
 	expect := op.Expect
 	switch op.Kind {
@@ -274,37 +274,37 @@ func (k *KV) single(op sinkapi.Op) (r sinkapi.Result) {
 		return sinkapi.Result{Reason: reason, Entry: now}
 	}
 	if op.Kind == sinkapi.OpDelete {
-		delete(k.rows, op.Key)
+		delete(k.entries, op.Key)
 		return sinkapi.Result{Applied: true, Entry: now}
 	}
 	return sinkapi.Result{Applied: true, Entry: k.put(op)}
 }
 
-func (k *KV) multi(op sinkapi.Op, r *sinkapi.Result) {
+func (k *KV) applyMultiKey(op sinkapi.Op, r *sinkapi.Result) {
 	switch op.Kind {
 	case sinkapi.OpGetMany:
 		keys := slices.Clone(op.Keys)
 		slices.Sort(keys)
 		for _, key := range keys {
-			if row := k.get(key); row.Version != 0 {
-				r.Entries = append(r.Entries, row)
+			if entry := k.get(key); entry.Version != 0 {
+				r.Entries = append(r.Entries, entry)
 			}
 		}
 	case sinkapi.OpGetPrefix:
-		for _, key := range slices.Sorted(maps.Keys(k.rows)) {
-			if row := k.get(key); strings.HasPrefix(key, op.Key) && key > op.After && row.Version != 0 {
+		for _, key := range slices.Sorted(maps.Keys(k.entries)) {
+			if entry := k.get(key); strings.HasPrefix(key, op.Key) && key > op.After && entry.Version != 0 {
 				if r.More = len(r.Entries) == op.Limit; r.More {
 					return
 				}
-				r.Entries = append(r.Entries, row)
+				r.Entries = append(r.Entries, entry)
 			}
 		}
 	}
 }
 
-// check panics on what the broker would refuse as a bad request: such a batch is a fault of the
+// mustBeValid panics on what the broker would refuse as a bad request: such a batch is a fault of the
 // code under test.
-func check(ops []sinkapi.Op) {
+func mustBeValid(ops []sinkapi.Op) {
 	written := map[string]bool{}
 	for _, op := range ops {
 		put := op.Kind == sinkapi.OpPut || op.Kind == sinkapi.OpPutIfAbsent

@@ -8,7 +8,7 @@ import (
 )
 
 // render shows a batch and its answer, one line per operation, keys by their last part.
-func render(ops []sinkapi.Op, results []sinkapi.Result, lost *sinkapi.Conflict, err error) string {
+func render(ops []sinkapi.Op, results []sinkapi.Result, conflict *sinkapi.Conflict, err error) string {
 	var b strings.Builder
 	for i, op := range ops {
 		if i > 0 {
@@ -24,24 +24,24 @@ func render(ops []sinkapi.Op, results []sinkapi.Result, lost *sinkapi.Conflict, 
 	switch {
 	case err != nil:
 		fmt.Fprintf(&b, "\n   => error: %v", err)
-	case lost != nil:
-		fmt.Fprintf(&b, "\n   => lost at %d: %s, version %d", lost.Index, lost.Reason, lost.Version)
+	case conflict != nil:
+		fmt.Fprintf(&b, "\n   => lost at %d: %s, version %d", conflict.Index, conflict.Reason, conflict.Version)
 	}
 	return b.String()
 }
 
-func short(key string) string { return key[strings.LastIndexByte(key, ':')+1:] }
+func lastSegment(key string) string { return key[strings.LastIndexByte(key, ':')+1:] }
 
 func renderOp(op sinkapi.Op) string {
 	var b strings.Builder
 	b.WriteString(string(op.Kind))
 	if op.Kind == sinkapi.OpGetMany {
 		for _, k := range op.Keys {
-			b.WriteString(" " + short(k))
+			b.WriteString(" " + lastSegment(k))
 		}
 		return b.String()
 	}
-	b.WriteString(" " + short(op.Key))
+	b.WriteString(" " + lastSegment(op.Key))
 	if op.Expect != nil {
 		fmt.Fprintf(&b, " expect=%d", *op.Expect)
 	}
@@ -67,8 +67,8 @@ func renderResult(op sinkapi.Op, r sinkapi.Result) string {
 	case sinkapi.OpGetMany, sinkapi.OpGetPrefix:
 		var b strings.Builder
 		b.WriteString(" ->")
-		for _, row := range r.Entries {
-			fmt.Fprintf(&b, " %s@%d", short(row.Key), row.Version)
+		for _, entry := range r.Entries {
+			fmt.Fprintf(&b, " %s@%d", lastSegment(entry.Key), entry.Version)
 		}
 		if len(r.Entries) == 0 {
 			b.WriteString(" none")

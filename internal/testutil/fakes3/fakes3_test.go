@@ -147,9 +147,9 @@ func TestRules(t *testing.T) {
 				Header: http.Header{"Retry-After": {"7"}},
 			},
 			Rule{Op: "put", Key: "dir/*", Skip: 1, Times: 1, Delay: time.Hour},
-			Rule{Op: "put", Skip: 1, Times: 1, Cut: CutAfter},
+			Rule{Op: "put", Skip: 1, Times: 1, Disconnect: BeforeResponse},
 			Rule{Op: "head", Times: 1, Hold: never},
-			Rule{Op: "get", Times: 1, Cut: CutAnswer},
+			Rule{Op: "get", Times: 1, Disconnect: MidResponse},
 		)
 		if code, _ := do(t, c, "PUT", url, []byte("1")); code != 200 {
 			t.Errorf("first put: %d", code)

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// answer is the answer of an operation.
-type answer struct {
+// response is the answer of an operation.
+type response struct {
 	status int
 	header http.Header
 	body   []byte
@@ -21,38 +21,38 @@ type answer struct {
 
 func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
-	if s.ended {
+	if s.isClosed {
 		s.mu.Unlock()
-		cut()
+		disconnect()
 	}
-	s.live.Add(1)
+	s.handlers.Add(1)
 	s.mu.Unlock()
-	defer s.live.Done()
+	defer s.handlers.Done()
 	rec, rule := s.record(r)
-	if !s.pause(r, rule.Delay) {
-		cut()
+	if !s.sleep(r, rule.Delay) {
+		disconnect()
 	}
-	if rule.Cut == CutBefore {
-		cut()
+	if rule.Disconnect == BeforeBody {
+		disconnect()
 	}
-	if rule.Cut == CutMid || rule.Stall != nil {
-		_, _ = s.read(rec, r, r.ContentLength/2)
+	if rule.Disconnect == MidBody || rule.Stall != nil {
+		_, _ = s.readBody(rec, r, r.ContentLength/2)
 		if rule.Stall == nil || !s.wait(r, rule.Stall) {
-			cut()
+			disconnect()
 		}
 	}
-	data, err := s.read(rec, r, -1)
+	data, err := s.readBody(rec, r, -1)
 	if err != nil {
-		cut()
+		disconnect()
 	}
 	if rule.Hold != nil && !s.wait(r, rule.Hold) {
-		cut()
+		disconnect()
 	}
-	s.reply(w, r, rec, s.decide(rec, rule, r, data), rule)
+	s.writeResponse(w, r, rec, s.respond(rec, rule, r, data), rule)
 }
 
-// pause waits for d and reports whether to go on.
-func (s *Server) pause(r *http.Request, d time.Duration) bool {
+// sleep waits for d and reports whether to go on.
+func (s *Server) sleep(r *http.Request, d time.Duration) bool {
 	if d <= 0 {
 		return true
 	}
@@ -67,11 +67,11 @@ func (s *Server) pause(r *http.Request, d time.Duration) bool {
 	return false
 }
 
-// cut closes the connection without an answer.
-func cut() { panic(http.ErrAbortHandler) }
+// disconnect closes the connection without an answer.
+func disconnect() { panic(http.ErrAbortHandler) }
 
 func (s *Server) record(r *http.Request) (*Request, Rule) {
-	key := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/"+s.o.Bucket), "/")
+	key := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/"+s.opts.Bucket), "/")
 	rec := &Request{
 		Op: opOf(r), Method: r.Method, Host: r.Host, Path: r.URL.EscapedPath(), Key: key,
 		Query: r.URL.Query(), Header: r.Header.Clone(),
@@ -80,7 +80,7 @@ func (s *Server) record(r *http.Request) (*Request, Rule) {
 	defer s.mu.Unlock()
 	rec.Seq = len(s.requests) + 1
 	s.requests = append(s.requests, rec)
-	return rec, s.rule(rec)
+	return rec, s.matchRule(rec)
 }
 
 func opOf(r *http.Request) string {
@@ -107,138 +107,138 @@ func opOf(r *http.Request) string {
 	}
 }
 
-// decide runs the operation, unless the rule puts another answer in its place.
-func (s *Server) decide(rec *Request, rule Rule, r *http.Request, data []byte) answer {
+// respond runs the operation, unless the rule puts another answer in its place.
+func (s *Server) respond(rec *Request, rule Rule, r *http.Request, data []byte) response {
 	if rule.Status != 0 {
 		if rule.Apply {
-			s.operate(rec, data)
+			s.execute(rec, data)
 		}
-		a := answer{status: rule.Status, header: rule.Header.Clone(), body: []byte(rule.Body)}
+		resp := response{status: rule.Status, header: rule.Header.Clone(), body: []byte(rule.Body)}
 		if rule.Code != "" {
-			a.body = errorDocument(rule.Code, rule.Body)
+			resp.body = errorDocument(rule.Code, rule.Body)
 		}
-		return a
+		return resp
 	}
-	if s.o.Proxy != nil {
-		s.o.Proxy(r)
+	if s.opts.Proxy != nil {
+		s.opts.Proxy(r)
 	}
-	if a, ok := s.admit(r, data); !ok {
-		return a
+	if resp, ok := s.authenticate(r, data); !ok {
+		return resp
 	}
-	a := s.operate(rec, data)
-	if rule.Then != nil {
-		rule.Then(a.header)
+	resp := s.execute(rec, data)
+	if rule.EditHeader != nil {
+		rule.EditHeader(resp.header)
 	}
-	return a
+	return resp
 }
 
-func (s *Server) reply(w http.ResponseWriter, r *http.Request, rec *Request, a answer, rule Rule) {
-	if rule.Cut == CutAfter {
-		cut()
+func (s *Server) writeResponse(w http.ResponseWriter, r *http.Request, rec *Request, resp response, rule Rule) {
+	if rule.Disconnect == BeforeResponse {
+		disconnect()
 	}
 	s.mu.Lock()
-	rec.Status = a.status
+	rec.Status = resp.status
 	s.mu.Unlock()
-	for k, v := range a.header {
+	for k, v := range resp.header {
 		w.Header()[k] = v
 	}
 	if w.Header().Get("Content-Length") == "" {
-		w.Header().Set("Content-Length", strconv.Itoa(len(a.body)))
+		w.Header().Set("Content-Length", strconv.Itoa(len(resp.body)))
 	}
-	if s.o.Now != nil {
-		w.Header().Set("Date", s.o.Now().UTC().Format(http.TimeFormat))
+	if s.opts.Now != nil {
+		w.Header().Set("Date", s.opts.Now().UTC().Format(http.TimeFormat))
 	}
-	w.WriteHeader(a.status)
+	w.WriteHeader(resp.status)
 	if rule.Trickle > 0 {
-		s.trickle(w, r, a.body, rule.Trickle)
+		s.trickle(w, r, resp.body, rule.Trickle)
 		return
 	}
-	if rule.Cut == CutAnswer {
-		_, _ = w.Write(a.body[:len(a.body)/2])
+	if rule.Disconnect == MidResponse {
+		_, _ = w.Write(resp.body[:len(resp.body)/2])
 		_ = http.NewResponseController(w).Flush()
-		cut()
+		disconnect()
 	}
-	_, _ = w.Write(a.body)
+	_, _ = w.Write(resp.body)
 }
 
-func (s *Server) trickle(w http.ResponseWriter, r *http.Request, body []byte, distance time.Duration) {
+func (s *Server) trickle(w http.ResponseWriter, r *http.Request, body []byte, interval time.Duration) {
 	// Wait a moment, so that the client finishes sending its request: if the answer begins before
 	// that, it may lose the connection.
-	if !s.pause(r, time.Millisecond) {
-		cut()
+	if !s.sleep(r, time.Millisecond) {
+		disconnect()
 	}
 	_ = http.NewResponseController(w).Flush()
 	for i := range body {
-		if !s.pause(r, distance) {
-			cut()
+		if !s.sleep(r, interval) {
+			disconnect()
 		}
 		if _, err := w.Write(body[i : i+1]); err != nil {
-			cut()
+			disconnect()
 		}
 		_ = http.NewResponseController(w).Flush()
 	}
 }
 
-func (s *Server) operate(rec *Request, data []byte) answer {
+func (s *Server) execute(rec *Request, data []byte) response {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch rec.Op {
 	case "put":
 		o := object{data: data, contentType: rec.Header.Get("Content-Type"), etag: s.etag(data)}
 		s.objects[rec.Key] = o
-		return answer{status: 200, header: http.Header{"Etag": {o.etag}}}
+		return response{status: 200, header: http.Header{"Etag": {o.etag}}}
 	case "get", "head":
 		return s.get(rec)
 	case "list":
 		return s.list(rec)
 	case "multipart_create":
-		return s.create(rec)
+		return s.createUpload(rec)
 	case "multipart_part":
-		return s.part(rec, data)
+		return s.uploadPart(rec, data)
 	case "multipart_complete":
-		return s.complete(rec, data)
+		return s.completeUpload(rec, data)
 	case "multipart_abort":
 		if _, ok := s.uploads[rec.Query.Get("uploadId")]; !ok {
-			return failure(404, "NoSuchUpload", "The specified upload does not exist.")
+			return errorResponse(404, "NoSuchUpload", "The specified upload does not exist.")
 		}
 		delete(s.uploads, rec.Query.Get("uploadId"))
-		return answer{status: 204}
+		return response{status: 204}
 	default:
-		return failure(405, "MethodNotAllowed", "not something the sink may ask for")
+		return errorResponse(405, "MethodNotAllowed", "not something the sink may ask for")
 	}
 }
 
-func (s *Server) get(rec *Request) answer {
+func (s *Server) get(rec *Request) response {
 	o, ok := s.objects[rec.Key]
 	switch {
-	case !ok && rec.Op == "head" && s.o.Hide:
-		return answer{status: 403}
+	case !ok && rec.Op == "head" && s.opts.DenyMissingKeys:
+		return response{status: 403}
 	case !ok && rec.Op == "head":
-		return answer{status: 404}
-	case !ok && s.o.Hide:
-		return failure(403, "AccessDenied", "Access Denied")
+		return response{status: 404}
+	case !ok && s.opts.DenyMissingKeys:
+		return errorResponse(403, "AccessDenied", "Access Denied")
 	case !ok:
-		return failure(404, "NoSuchKey", "The specified key does not exist.")
+		return errorResponse(404, "NoSuchKey", "The specified key does not exist.")
 	}
-	a := answer{status: 200, body: o.data, header: http.Header{"Etag": {o.etag}, "Content-Type": {o.contentType}}}
+	resp := response{status: 200, body: o.data, header: http.Header{"Etag": {o.etag}, "Content-Type": {o.contentType}}}
 	if rec.Op == "head" {
-		a.header.Set("Content-Length", strconv.Itoa(len(o.data)))
-		a.body = nil
-		return a
+		resp.header.Set("Content-Length", strconv.Itoa(len(o.data)))
+		resp.body = nil
+		return resp
 	}
 	if tag := rec.Header.Get("If-Match"); tag != "" && tag != o.etag {
-		return failure(412, "PreconditionFailed", "At least one of the pre-conditions you specified did not hold")
+		return errorResponse(412, "PreconditionFailed", "At least one of the pre-conditions you specified did not hold")
 	}
 	var from int
 	if n, _ := fmt.Sscanf(rec.Header.Get("Range"), "bytes=%d-", &from); n == 1 {
 		if from >= len(o.data) {
-			return failure(416, "InvalidRange", "The requested range is not satisfiable")
+			return errorResponse(416, "InvalidRange", "The requested range is not satisfiable")
 		}
-		a.status = 206
-		a.body = o.data[from:]
-		a.header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", from, len(o.data)-1, len(o.data)))
+		resp.status = 206
+		resp.body = o.data[from:]
+		resp.header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", from, len(o.data)-1, len(o.data)))
 	}
-	return a
+	return resp
 }
 
 type listResult struct {
@@ -256,7 +256,7 @@ type listEntry struct {
 	ETag string
 }
 
-func (s *Server) list(rec *Request) answer {
+func (s *Server) list(rec *Request) response {
 	limit, err := strconv.Atoi(rec.Query.Get("max-keys"))
 	if err != nil || limit < 1 || limit > 1000 {
 		limit = 1000
@@ -277,23 +277,23 @@ func (s *Server) list(rec *Request) answer {
 		})
 	}
 	out.KeyCount = len(out.Contents)
-	return document(out)
+	return xmlResponse(out)
 }
 
-func document(v any) answer {
+func xmlResponse(v any) response {
 	body, err := xml.Marshal(v)
 	if err != nil {
-		return failure(500, "InternalError", err.Error())
+		return errorResponse(500, "InternalError", err.Error())
 	}
-	return answer{
+	return response{
 		status: 200,
 		body:   append([]byte(xml.Header), body...),
 		header: http.Header{"Content-Type": {"application/xml"}},
 	}
 }
 
-func failure(status int, code, message string) answer {
-	return answer{
+func errorResponse(status int, code, message string) response {
+	return response{
 		status: status,
 		body:   errorDocument(code, message),
 		header: http.Header{"Content-Type": {"application/xml"}},
@@ -309,8 +309,8 @@ func errorDocument(code, message string) []byte {
 }
 
 func (s *Server) etag(data []byte) string {
-	if s.o.ETag != nil {
-		return s.o.ETag(data)
+	if s.opts.ETag != nil {
+		return s.opts.ETag(data)
 	}
 	sum := md5.Sum(data)
 	return fmt.Sprintf("%q", hex.EncodeToString(sum[:]))

@@ -29,32 +29,32 @@ type Request struct {
 	Status int    // what it was answered; 0 = nothing
 }
 
-// Cut says where a connection is closed.
-type Cut int
+// DisconnectPoint says where a connection is closed.
+type DisconnectPoint int
 
 // The places where a rule can cut.
 const (
-	NoCut     Cut = iota
-	CutBefore     // before the body is read
-	CutMid        // after half of the body
-	CutAfter      // after the request has taken effect, without an answer
-	CutAnswer     // after half of the answer's body
+	NoDisconnect   DisconnectPoint = iota
+	BeforeBody                     // before the body is read
+	MidBody                        // after half of the body
+	BeforeResponse                 // after the request has taken effect, without an answer
+	MidResponse                    // after half of the answer's body
 )
 
 // Rule changes the answers to some requests. The first rule that matches a request and is not used
 // up acts on it.
 type Rule struct {
-	Op    string // "" = any
-	Key   string // path.Match pattern over the whole key or its last segment; "" = any
-	Part  int    // number of a multipart_part; 0 = any
-	Skip  int    // this many matching requests pass first
-	Times int    // then it acts this many times; 0 = always
-	Pass  int    // one in this many of the requests on which it would act passes; 0 = none
+	Op        string // "" = any
+	Key       string // path.Match pattern over the whole key or its last segment; "" = any
+	Part      int    // number of a multipart_part; 0 = any
+	Skip      int    // this many matching requests pass first
+	Times     int    // then it acts this many times; 0 = always
+	SkipEvery int    // one in this many of the requests on which it would act passes; 0 = none
 
-	Delay time.Duration   // before anything else
-	Hold  <-chan struct{} // wait for it after the body was read; nil = do not wait
-	Stall <-chan struct{} // read half of the body, then wait for it; nil = do not
-	Cut   Cut
+	Delay      time.Duration   // before anything else
+	Hold       <-chan struct{} // wait for it after the body was read; nil = do not wait
+	Stall      <-chan struct{} // read half of the body, then wait for it; nil = do not
+	Disconnect DisconnectPoint
 	// Trickle sends the answer's body byte by byte, with so much time before each.
 	Trickle time.Duration
 	// Status other than 0 answers with it, Body and Header instead of the operation; with Apply the
@@ -64,8 +64,8 @@ type Rule struct {
 	Body   string
 	Header http.Header
 	Apply  bool
-	// Then changes the headers of an answer that the operation gave.
-	Then func(h http.Header)
+	// EditHeader changes the headers of an answer that the operation gave.
+	EditHeader func(h http.Header)
 
 	seen int
 }
@@ -79,16 +79,16 @@ func (s *Server) Script(rules ...Rule) {
 	}
 }
 
-// Unscript forgets all rules.
-func (s *Server) Unscript() {
+// ClearRules forgets all rules.
+func (s *Server) ClearRules() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.rules = nil
 }
 
-// rule finds the rule for a request; a copy, so that the handler needs no lock. The caller holds
+// matchRule finds the rule for a request; a copy, so that the handler needs no lock. The caller holds
 // the lock.
-func (s *Server) rule(rec *Request) Rule {
+func (s *Server) matchRule(rec *Request) Rule {
 	for _, r := range s.rules {
 		if r.Op != "" && r.Op != rec.Op || r.Key != "" && !matches(r.Key, rec.Key) ||
 			r.Part != 0 && rec.Query.Get("partNumber") != strconv.Itoa(r.Part) {
@@ -98,7 +98,7 @@ func (s *Server) rule(rec *Request) Rule {
 		if r.seen <= r.Skip || r.Times > 0 && r.seen > r.Skip+r.Times {
 			continue
 		}
-		if r.Pass > 0 && (r.seen-r.Skip)%r.Pass == 0 {
+		if r.SkipEvery > 0 && (r.seen-r.Skip)%r.SkipEvery == 0 {
 			continue
 		}
 		return *r
@@ -125,8 +125,8 @@ func (s *Server) wait(r *http.Request, c <-chan struct{}) bool {
 	return false
 }
 
-// read takes at most limit bytes of a body (all if negative) into the record.
-func (s *Server) read(rec *Request, r *http.Request, limit int64) ([]byte, error) {
+// readBody takes at most limit bytes of a body (all if negative) into the record.
+func (s *Server) readBody(rec *Request, r *http.Request, limit int64) ([]byte, error) {
 	src := io.Reader(r.Body)
 	if limit >= 0 {
 		src = io.LimitReader(src, limit)

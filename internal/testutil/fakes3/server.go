@@ -26,9 +26,9 @@ type Options struct {
 	Now func() time.Time
 	// Proxy changes a request before its signature is checked, as a front end in between would.
 	Proxy func(r *http.Request)
-	// Hide answers 403 for a key that is not there, as AWS does when the access key lacks
+	// DenyMissingKeys answers 403 for a key that is not there, as AWS does when the access key lacks
 	// s3:ListBucket.
-	Hide bool
+	DenyMissingKeys bool
 	// ETag makes the tag of an object or part; nil: its quoted MD5.
 	ETag func(data []byte) string
 }
@@ -39,22 +39,22 @@ type Options struct {
 // acts on it. A connection handed out by Dial is served until either side closes it. When Close has
 // returned, no goroutine of the server is left.
 type Server struct {
-	o      Options
-	pipes  *pipeListener
-	http   *http.Server
-	serve  sync.WaitGroup
-	live   sync.WaitGroup // handlers
-	closed chan struct{}
+	opts     Options
+	pipes    *pipeListener
+	http     *http.Server
+	serve    sync.WaitGroup
+	handlers sync.WaitGroup // handlers
+	closed   chan struct{}
 
-	mu       sync.Mutex
-	objects  map[string]object
-	uploads  map[string]*upload
-	nextID   int
-	requests []*Request
-	rules    []*Rule
-	accepted *Credentials // nil: whoever signs with Options.Secret
-	deaf     bool
-	ended    bool
+	mu        sync.Mutex
+	objects   map[string]object
+	uploads   map[string]*upload
+	nextID    int
+	requests  []*Request
+	rules     []*Rule
+	accepted  *Credentials // nil: whoever signs with Options.Secret
+	blackhole bool
+	isClosed  bool
 }
 
 type object struct {
@@ -66,7 +66,7 @@ type object struct {
 // New starts a server that is reached through Dial.
 func New(o Options) *Server {
 	s := &Server{
-		o: o, pipes: newPipeListener(), closed: make(chan struct{}),
+		opts: o, pipes: newPipeListener(), closed: make(chan struct{}),
 		objects: map[string]object{}, uploads: map[string]*upload{},
 	}
 	s.http = &http.Server{Handler: http.HandlerFunc(s.handle)}
@@ -91,9 +91,9 @@ func (s *Server) Endpoint() string { return "http://fakes3.test" }
 func (s *Server) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	client, server := net.Pipe()
 	s.mu.Lock()
-	deaf := s.deaf
+	blackhole := s.blackhole
 	s.mu.Unlock()
-	if deaf {
+	if blackhole {
 		return client, nil
 	}
 	select {
@@ -107,25 +107,25 @@ func (s *Server) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return nil, errors.New("connection refused")
 }
 
-// Deaf sets whether new connections are accepted but never read.
-func (s *Server) Deaf(on bool) {
+// SetBlackhole sets whether new connections are accepted but never read.
+func (s *Server) SetBlackhole(on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.deaf = on
+	s.blackhole = on
 }
 
 // Close ends all connections and waits for every goroutine of the server. It is safe to call twice.
 func (s *Server) Close() {
 	s.mu.Lock()
-	if !s.ended {
-		s.ended = true
+	if !s.isClosed {
+		s.isClosed = true
 		close(s.closed)
 	}
 	s.mu.Unlock()
 	_ = s.http.Close()
 	_ = s.pipes.Close()
 	s.serve.Wait()
-	s.live.Wait()
+	s.handlers.Wait()
 }
 
 // Put places an object as if it had been uploaded before.

@@ -16,8 +16,8 @@ import (
 // Credentials are the keys that a server accepts.
 type Credentials struct{ Access, Secret, Token string }
 
-// Accept makes these the only credentials that are taken from now on.
-func (s *Server) Accept(c Credentials) {
+// SetCredentials makes these the only credentials that are taken from now on.
+func (s *Server) SetCredentials(c Credentials) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.accepted = &c
@@ -26,37 +26,37 @@ func (s *Server) Accept(c Credentials) {
 // maxSkew is how far the date of a request may be from the server's clock.
 const maxSkew = 15 * time.Minute
 
-// admit checks the date, the keys and the signature of a request, as far as the server was given
+// authenticate checks the date, the keys and the signature of a request, as far as the server was given
 // any. ok = the request is accepted.
-func (s *Server) admit(r *http.Request, body []byte) (a answer, ok bool) {
-	if s.o.Now != nil {
+func (s *Server) authenticate(r *http.Request, body []byte) (resp response, ok bool) {
+	if s.opts.Now != nil {
 		date, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
-		if err != nil || date.Sub(s.o.Now()).Abs() > maxSkew {
-			return failure(http.StatusForbidden, "RequestTimeTooSkewed",
+		if err != nil || date.Sub(s.opts.Now()).Abs() > maxSkew {
+			return errorResponse(http.StatusForbidden, "RequestTimeTooSkewed",
 				"The difference between the request time and the current time is too large."), false
 		}
 	}
 	s.mu.Lock()
 	want := s.accepted
 	s.mu.Unlock()
-	secret := s.o.Secret
+	secret := s.opts.Secret
 	if want != nil {
 		secret = want.Secret
 		switch {
 		case !strings.Contains(r.Header.Get("Authorization"), "Credential="+want.Access+"/"):
-			return failure(http.StatusForbidden, "InvalidAccessKeyId",
+			return errorResponse(http.StatusForbidden, "InvalidAccessKeyId",
 				"The AWS Access Key Id you provided does not exist in our records."), false
 		case r.Header.Get("X-Amz-Security-Token") != want.Token:
-			return failure(http.StatusBadRequest, "ExpiredToken", "The provided token has expired."), false
+			return errorResponse(http.StatusBadRequest, "ExpiredToken", "The provided token has expired."), false
 		}
 	}
 	if secret == "" {
-		return a, true
+		return resp, true
 	}
 	if err := checkSignature(r, secret, body); err != nil {
-		return failure(http.StatusForbidden, "SignatureDoesNotMatch", err.Error()), false
+		return errorResponse(http.StatusForbidden, "SignatureDoesNotMatch", err.Error()), false
 	}
-	return a, true
+	return resp, true
 }
 
 // checkSignature computes the AWS Signature Version 4 of a request from what arrived and compares
