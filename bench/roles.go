@@ -25,6 +25,7 @@ import (
 	"queen/internal/logline"
 	"queen/internal/node"
 	"queen/upload"
+	"queen/upload/s3client"
 )
 
 // roles returns what this program can be when a measurement starts it. Each role prints one JSON
@@ -109,7 +110,7 @@ func asRoofline(ctx context.Context, f *flag.FlagSet, args []string) error {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	s.Client = upload.Options{
+	s.Client = s3client.Options{
 		Endpoint:  *endpoint,
 		Region:    "us-east-1",
 		Bucket:    "discard",

@@ -2,14 +2,11 @@ package upload
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -17,6 +14,7 @@ import (
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
+	"queen/upload/s3client"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -25,25 +23,25 @@ const testSecret = "the-secret-of-the-tests"
 
 // testBucket is a client with a scripted store. The real SDK runs in between.
 type testBucket struct {
-	*Client
+	*s3client.Client
 	s3     *fakes3.Server
 	mu     sync.Mutex
 	counts map[string]int // number of attempts, by "op code"
 }
 
-func newTestBucket(t *testing.T, server fakes3.Options, change func(*Options)) *testBucket {
+func newTestBucket(t *testing.T, server fakes3.Options, change func(*s3client.Options)) *testBucket {
 	t.Helper()
 	server.Bucket = "lake"
 	if server.Secret == "" {
 		server.Secret = testSecret
 	}
 	b := &testBucket{s3: fakes3.New(server), counts: map[string]int{}}
-	o := Options{
+	o := s3client.Options{
 		Endpoint: b.s3.Endpoint(), Region: "us-east-1", Bucket: "lake", AccessKey: "key", SecretKey: testSecret,
 		PathStyle: true,
 		Dial:      b.s3.Dial,
 		Random:    func() float64 { return 1 },
-		Observe: func(op Op, code int) {
+		Observe: func(op s3client.Op, code int) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			b.counts[fmt.Sprintf("%s %d", op, code)]++
@@ -52,7 +50,7 @@ func newTestBucket(t *testing.T, server fakes3.Options, change func(*Options)) *
 	if change != nil {
 		change(&o)
 	}
-	c, err := New(o)
+	c, err := s3client.New(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,56 +68,12 @@ func (b *testBucket) count(what string) int {
 	return b.counts[what]
 }
 
-// transcript lists requests as "op key status" with the named headers. Consecutive parts are sorted
-// by number.
-func transcript(reqs []fakes3.Request, headers ...string) string {
-	var out strings.Builder
-	slices.SortStableFunc(reqs, func(a, b fakes3.Request) int {
-		if a.Op != "multipart_part" || b.Op != "multipart_part" {
-			return 0
-		}
-		return strings.Compare(a.Query.Get("partNumber"), b.Query.Get("partNumber"))
-	})
-	for _, r := range reqs {
-		fmt.Fprintf(&out, "%s %s", r.Op, r.Key)
-		if n := r.Query.Get("partNumber"); n != "" {
-			fmt.Fprintf(&out, " part=%s", n)
-		}
-		if r.Bytes > 0 {
-			fmt.Fprintf(&out, " bytes=%d", r.Bytes)
-		}
-		for _, h := range headers {
-			if v := r.Header.Get(h); v != "" {
-				fmt.Fprintf(&out, " %s=%s", h, v)
-			}
-		}
-		fmt.Fprintf(&out, " -> %d\n", r.Status)
-	}
-	return out.String()
-}
-
 func ops(reqs []fakes3.Request) string {
 	var out []string
 	for _, r := range reqs {
 		out = append(out, r.Op)
 	}
 	return strings.Join(out, " ")
-}
-
-func sha(data []byte) string {
-	sum := sha256.Sum256(data)
-	return hex.EncodeToString(sum[:])
-}
-
-// pattern returns n bytes that differ from place to place.
-func pattern(n int) []byte {
-	out := make([]byte, n)
-	x := uint32(1)
-	for i := range out {
-		x = x*1664525 + 1013904223
-		out[i] = byte(x >> 24)
-	}
-	return out
 }
 
 func chunked(data []byte, size int) [][]byte {
@@ -192,15 +146,5 @@ func newChunk(pool *stages.ChunkPool, job *stages.Job, data []byte) stages.Chunk
 func mustBeReleased(pool *stages.ChunkPool) {
 	if n := pool.InUse(); n != 0 {
 		panic(fmt.Sprintf("%d bytes of chunks are out, and nothing is under way", n))
-	}
-}
-
-// checkDuration fails the test if fn took less than atLeast or more than d of simulated time.
-func checkDuration(t *testing.T, atLeast, d time.Duration, fn func()) {
-	t.Helper()
-	start := time.Now()
-	fn()
-	if took := time.Since(start); took > d || took < atLeast {
-		t.Errorf("took %v, want %v to %v", took, atLeast, d)
 	}
 }

@@ -1,17 +1,15 @@
 package upload
 
 import (
-	"bytes"
 	"errors"
-	"io"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
 	"queen/internal/record"
 	"queen/internal/sinkapi"
+	"queen/stages"
 )
 
 // Keys are those of the published example and its variants.
@@ -102,138 +100,94 @@ func TestP15LongNames(t *testing.T) {
 	}
 }
 
-func goldenManifest() *Manifest {
-	ts := record.Micros(1791009457501942)
-	return &Manifest{
-		Sink: "default", Tenant: testTenant, Queue: "orders", K: 1, Start: 1791007200000000, End: 1791009458377855,
-		Format: "jsonl", Compression: "zstd", Layout: "merged",
-		Objects: []Object{
-			{
-				Key: testDataKey, Bytes: 207, Records: 3,
-				SHA256: "5f2ac4baa20940c6c33a5e3c7207ef7d1087db6538fea0cce88cb16ff43def78",
-			},
-		},
-		Records: 3, Bytes: 207, Partitions: 2, MinTS: &ts, MaxTS: &ts, Lost: []LostRange{},
-		Writer: "queen-s3/2.0.0 jsonl+zstd", CommittedAt: "2026-10-03T06:37:44.741000Z",
+// The keys of partitions match testdata/partitions.golden and never collide, even for long names
+// and names that other encoders confuse.
+func TestPartitionKeys(t *testing.T) {
+	in := testIntent()
+	in.Layout = "per-partition"
+	var out strings.Builder
+	seen := map[string]bool{}
+	for _, name := range append([]string{"", "cust-1", "a b", "a%20b", "a/b", "a=b", "a:b", "a+b", "a~b", "50%",
+		".", "..", "../../etc", "a/../b", "ключ", "é", "e\u0301", "🛒",
+		"007", "null", "__HIVE_DEFAULT_PARTITION__", "\x00", "\n", `"`, "{}", "<script>", " ", "a+b@c.d", `{"id":1}`,
+		"https://x/y?z=1#f", "a-000000000000-000000000003"},
+		strings.Repeat("x", 120), strings.Repeat("x", 121), strings.Repeat("x", 122), strings.Repeat("ж", 20),
+		strings.Repeat("ж", 21), strings.Repeat("y", 411)) {
+		for _, offsets := range [][2]int64{{0, 3}, {999999999999, 1<<63 - 1}} {
+			key, err := DataKey(in, KeyParams{
+				Tenant: testTenant, Queue: "orders", Ext: "parquet", Object: &stages.Object{
+					Partition: name, First: offsets[0], Last: offsets[1],
+				},
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			last := key[strings.LastIndexByte(key, '/')+1:]
+			if seen[key] || len(last) > 255 || strings.Count(key, "/") != 5 {
+				t.Errorf("%q: %s, seen %v", name, key, seen[key])
+			}
+			seen[key] = true
+			if offsets[0] == 0 {
+				fmt.Fprintf(&out, "%q %s\n", name, last)
+			}
+		}
+	}
+	want, err := os.ReadFile("testdata/partitions.golden")
+	if err != nil || string(want) != out.String() {
+		t.Errorf("%v, got\n%s", err, out.String())
 	}
 }
 
-// The manifest of the published example is written byte for byte, and read back.
-func TestManifestGolden(t *testing.T) {
-	want, err := os.ReadFile("testdata/manifest.golden")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := goldenManifest().Append(nil); string(got) != string(want) {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
-	}
-	m, err := ParseManifest(want)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if d := cmp.Diff(goldenManifest(), m); d != "" {
-		t.Error(d)
-	}
-}
-
-// Every string in a manifest is read back unchanged, and escaped only where the format requires it.
-func TestManifestStrings(t *testing.T) {
-	m := goldenManifest()
-	m.Queue = "a\"\\/\b\f\n\r\t\x00\x1f\x7f<&>\u2028é😀"
-	m.MinTS, m.MaxTS = nil, nil
-	m.Lost = []LostRange{{Partition: m.Queue, From: 9007199254740993, To: 1<<63 - 1}, {Partition: "p", From: 0, To: 0}}
-	m.Objects = append(m.Objects, Object{Key: "z"})
-	text := m.Append(nil)
-	if want := `"queue":"a\"\\/\b\f\n\r\t\u0000\u001f` + "\x7f<&>\u2028é😀" + `","k":1`; !strings.Contains(string(text),
-		want) {
-		t.Errorf("no %s in\n%s", want, text)
-	}
-	got, err := ParseManifest(text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if d := cmp.Diff(m, got); d != "" {
-		t.Error(d)
-	}
-}
-
-// Only the exact bytes that the writer produces are accepted as a manifest.
-func TestManifestIsStrict(t *testing.T) {
-	good := string(goldenManifest().Append(nil))
-	for name, bad := range map[string]string{
-		"empty": "", "newline": good + "\n", "cut": good[:len(good)-1],
-		"space":    strings.Replace(good, ":1,", ": 1,", 1),
-		"more":     strings.Replace(good, `"k":1`, `"k":1,"x":2`, 1),
-		"order":    strings.Replace(good, `"k":1,"tStart":1791007200000000`, `"tStart":1791007200000000,"k":1`, 1),
-		"twice":    strings.Replace(good, `"k":1`, `"k":2,"k":1`, 1),
-		"fraction": strings.Replace(good, `"k":1`, `"k":1.0`, 1),
-		"null":     strings.Replace(good, `"lost":[]`, `"lost":null`, 1),
-		"escape":   strings.Replace(good, "orders", `\u006frders`, 1), "array": "[" + good + "]",
+// The date in a key follows the alignment. If an intent starts before every stamp, it is that of
+// the first record, or else of the window's end.
+func TestPathTime(t *testing.T) {
+	const first, end = 1791003600000000, 1791093600000000 // 2026-10-03T05:00, 2026-10-04T06:00
+	for _, c := range []struct {
+		start, first record.Micros
+		align, want  string
+	}{
+		{1791007200000000, first, "hour", "dt=2026-10-03/hour=06/w-0000000001-1791007200000000-"},
+		{1791007200000000, first, "day", "dt=2026-10-03/w-0000000001-1791007200000000-"},
+		{1791007200000000, first, "none", "dt=2026-10-03/hour=06/w-0000000001-1791007200000000-"},
+		{-5, first, "hour", "dt=1970-01-01/hour=00/w-0000000001-0000000000000000-"},
+		{record.Beginning, first, "hour", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"},
+		{record.Beginning, first, "day", "dt=2026-10-03/w-0000000001-0000000000000000-"},
+		{record.Beginning, first, "none", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"},
+		{record.Beginning, record.Beginning, "hour", "dt=2026-10-04/hour=06/w-0000000001-0000000000000000-"},
 	} {
-		if m, err := ParseManifest([]byte(bad)); err == nil {
-			t.Errorf("%s: accepted as %+v", name, m)
+		for _, layout := range []string{"merged", "per-partition"} {
+			in, names := testIntent(), KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl", First: c.first}
+			in.Start, in.End, in.Align, in.Layout = c.start, end, c.align, layout
+			want := "queen/tenant=" + testTenant + "/queue=orders/" + c.want + "1791093600000000"
+			if layout == "per-partition" {
+				names.Object = &stages.Object{Partition: "p"}
+				want += "-p-p-000000000000-000000000000"
+			}
+			if got, err := DataKey(in, names); err != nil || got != want+".jsonl" {
+				t.Errorf("%v %s: %s %v", c, layout, got, err)
+			}
+			if pattern, err := DataPattern(in, testTenant, "orders"); err != nil || !strings.HasSuffix(pattern, "*") ||
+				c.start != record.Beginning && !strings.HasPrefix(want, strings.TrimRight(pattern, ".*")) {
+				t.Errorf("%v: %s %v", c, pattern, err)
+			}
 		}
+	}
+	in := testIntent()
+	if key, err := DataKey(in, KeyParams{Object: &stages.Object{}}); err == nil {
+		t.Errorf("an object of a partition in a merged window: %s", key)
+	}
+	in.Layout = "per-partition"
+	if key, err := DataKey(in, KeyParams{}); err == nil {
+		t.Errorf("an object of no partition: %s", key)
 	}
 }
 
-// FuzzParseManifest checks that Append writes back exactly what ParseManifest accepts.
-func FuzzParseManifest(f *testing.F) {
-	f.Add(goldenManifest().Append(nil))
-	f.Add([]byte(`{"sink":""}`))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		m, err := ParseManifest(text)
-		if err != nil {
-			return
-		}
-		if got := m.Append(nil); string(got) != string(text) {
-			t.Errorf("%q became %q", text, got)
-		}
-	})
-}
-
-// FuzzBodySeeks checks that a body can be read again from any byte, given in any of the three ways,
-// however it is split into chunks. A position outside of the object is refused and changes nothing.
-func FuzzBodySeeks(f *testing.F) {
-	f.Add([]byte("hello world"), 3, 5)
-	f.Fuzz(func(t *testing.T, data []byte, size, at int) {
-		if size < 1 {
-			return
-		}
-		b := newChunkReader(chunked(data, size))
-		if at < 0 || at > len(data) {
-			if n, err := b.Seek(int64(at), io.SeekStart); err == nil {
-				t.Errorf("seek to %d of %d bytes: %d", at, len(data), n)
-			}
-			if rest := readRest(t, b); !bytes.Equal(rest, data) {
-				t.Errorf("after a seek that was refused: %q, want %q", rest, data)
-			}
-			return
-		}
-		// each read ends at the end
-		for whence, offset := range []int{
-			io.SeekStart: at, io.SeekCurrent: at - len(data), io.SeekEnd: at - len(data),
-		} {
-			if n, err := b.Seek(int64(offset), whence); err != nil || n != int64(at) {
-				t.Fatalf("seek %d by %d: %d, %v", whence, offset, n, err)
-			}
-			if rest := readRest(t, b); !bytes.Equal(rest, data[at:]) {
-				t.Errorf("from %d: %q, want %q", at, rest, data[at:])
-			}
-		}
-	})
-}
-
-// readRest reads a body to its end, three bytes at a time.
-func readRest(t *testing.T, b *chunkReader) (rest []byte) {
-	buf := make([]byte, 3)
-	for {
-		n, err := b.Read(buf)
-		rest = append(rest, buf[:n]...)
-		if errors.Is(err, io.EOF) {
-			return rest
-		}
-		if err != nil {
-			t.Fatal(err)
+// When a queue is adopted, the longest possible key is checked for the configured layout.
+func TestLongestPartitionKey(t *testing.T) {
+	prefix := strings.Repeat("pppppppppppp/", 40) + "p"
+	for layout, fits := range map[string]bool{"merged": true, "per-partition": false} {
+		if err := ValidateKeyLengths(prefix, testTenant, strings.Repeat("q", 240), layout); (err == nil) != fits {
+			t.Errorf("%s: %v", layout, err)
 		}
 	}
 }

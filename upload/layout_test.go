@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -96,7 +95,7 @@ func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.
 			t.Fatal(err)
 		}
 		want := Object{
-			Key: key, Bytes: int64(len(o.data)), Records: o.offsets.Last - o.offsets.First + 1, SHA256: sha(o.data), Range: &o.offsets,
+			Key: key, Bytes: int64(len(o.data)), Records: o.offsets.Last - o.offsets.First + 1, SHA256: fakes3.SHA256(o.data), Range: &o.offsets,
 		}
 		if got, _ := b.s3.Object(key); !bytes.Equal(got, o.data) {
 			t.Fatalf("%s has %d bytes of %d", key, len(got), len(o.data))
@@ -117,98 +116,6 @@ func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.
 	}
 }
 
-// The keys of partitions match testdata/partitions.golden and never collide, even for long names
-// and names that other encoders confuse.
-func TestPartitionKeys(t *testing.T) {
-	in := testIntent()
-	in.Layout = "per-partition"
-	var out strings.Builder
-	seen := map[string]bool{}
-	for _, name := range append([]string{"", "cust-1", "a b", "a%20b", "a/b", "a=b", "a:b", "a+b", "a~b", "50%",
-		".", "..", "../../etc", "a/../b", "ключ", "é", "e\u0301", "🛒",
-		"007", "null", "__HIVE_DEFAULT_PARTITION__", "\x00", "\n", `"`, "{}", "<script>", " ", "a+b@c.d", `{"id":1}`,
-		"https://x/y?z=1#f", "a-000000000000-000000000003"},
-		strings.Repeat("x", 120), strings.Repeat("x", 121), strings.Repeat("x", 122), strings.Repeat("ж", 20),
-		strings.Repeat("ж", 21), strings.Repeat("y", 411)) {
-		for _, offsets := range [][2]int64{{0, 3}, {999999999999, 1<<63 - 1}} {
-			key, err := DataKey(in, KeyParams{
-				Tenant: testTenant, Queue: "orders", Ext: "parquet", Object: &stages.Object{
-					Partition: name, First: offsets[0], Last: offsets[1],
-				},
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			last := key[strings.LastIndexByte(key, '/')+1:]
-			if seen[key] || len(last) > 255 || strings.Count(key, "/") != 5 {
-				t.Errorf("%q: %s, seen %v", name, key, seen[key])
-			}
-			seen[key] = true
-			if offsets[0] == 0 {
-				fmt.Fprintf(&out, "%q %s\n", name, last)
-			}
-		}
-	}
-	want, err := os.ReadFile("testdata/partitions.golden")
-	if err != nil || string(want) != out.String() {
-		t.Errorf("%v, got\n%s", err, out.String())
-	}
-}
-
-// The date in a key follows the alignment. If an intent starts before every stamp, it is that of
-// the first record, or else of the window's end.
-func TestPathTime(t *testing.T) {
-	const first, end = 1791003600000000, 1791093600000000 // 2026-10-03T05:00, 2026-10-04T06:00
-	for _, c := range []struct {
-		start, first record.Micros
-		align, want  string
-	}{
-		{1791007200000000, first, "hour", "dt=2026-10-03/hour=06/w-0000000001-1791007200000000-"},
-		{1791007200000000, first, "day", "dt=2026-10-03/w-0000000001-1791007200000000-"},
-		{1791007200000000, first, "none", "dt=2026-10-03/hour=06/w-0000000001-1791007200000000-"},
-		{-5, first, "hour", "dt=1970-01-01/hour=00/w-0000000001-0000000000000000-"},
-		{record.Beginning, first, "hour", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"},
-		{record.Beginning, first, "day", "dt=2026-10-03/w-0000000001-0000000000000000-"},
-		{record.Beginning, first, "none", "dt=2026-10-03/hour=05/w-0000000001-0000000000000000-"},
-		{record.Beginning, record.Beginning, "hour", "dt=2026-10-04/hour=06/w-0000000001-0000000000000000-"},
-	} {
-		for _, layout := range []string{"merged", "per-partition"} {
-			in, names := testIntent(), KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl", First: c.first}
-			in.Start, in.End, in.Align, in.Layout = c.start, end, c.align, layout
-			want := "queen/tenant=" + testTenant + "/queue=orders/" + c.want + "1791093600000000"
-			if layout == "per-partition" {
-				names.Object = &stages.Object{Partition: "p"}
-				want += "-p-p-000000000000-000000000000"
-			}
-			if got, err := DataKey(in, names); err != nil || got != want+".jsonl" {
-				t.Errorf("%v %s: %s %v", c, layout, got, err)
-			}
-			if pattern, err := DataPattern(in, testTenant, "orders"); err != nil || !strings.HasSuffix(pattern, "*") ||
-				c.start != record.Beginning && !strings.HasPrefix(want, strings.TrimRight(pattern, ".*")) {
-				t.Errorf("%v: %s %v", c, pattern, err)
-			}
-		}
-	}
-	in := testIntent()
-	if key, err := DataKey(in, KeyParams{Object: &stages.Object{}}); err == nil {
-		t.Errorf("an object of a partition in a merged window: %s", key)
-	}
-	in.Layout = "per-partition"
-	if key, err := DataKey(in, KeyParams{}); err == nil {
-		t.Errorf("an object of no partition: %s", key)
-	}
-}
-
-// When a queue is adopted, the longest possible key is checked for the configured layout.
-func TestLongestPartitionKey(t *testing.T) {
-	prefix := strings.Repeat("pppppppppppp/", 40) + "p"
-	for layout, fits := range map[string]bool{"merged": true, "per-partition": false} {
-		if err := ValidateKeyLengths(prefix, testTenant, strings.Repeat("q", 240), layout); (err == nil) != fits {
-			t.Errorf("%s: %v", layout, err)
-		}
-	}
-}
-
 // Small objects are uploaded concurrently, large ones in parts and alone. The manifest comes last
 // and lists them in the order of the partitions.
 func TestSpreadWindow(t *testing.T) {
@@ -222,7 +129,7 @@ func TestSpreadWindow(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, nil)
 				s := newPartitionedWindow()
 				for i, n := range sizes {
-					s.add(fmt.Sprintf("p%03d", i), int64(i), int64(2*i), pattern(n+1+i))
+					s.add(fmt.Sprintf("p%03d", i), int64(i), int64(2*i), fakes3.Pattern(n+1+i))
 				}
 				hooks := map[string]int{}
 				var pool stages.ChunkPool
@@ -259,7 +166,7 @@ func TestSpreadMemory(t *testing.T) {
 			b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: time.Second},
 				fakes3.Rule{Op: "put", Delay: time.Second})
 			s := newPartitionedWindow()
-			blocks := pattern(51 * mib)
+			blocks := fakes3.Pattern(51 * mib)
 			for i := range 450 { // 24 KB each in the manifest
 				size := 100 + i
 				if i == 37 {
@@ -432,40 +339,4 @@ func TestSpreadIsCut(t *testing.T) {
 			t.Errorf("%d requests", n)
 		}
 	})
-}
-
-// A very long manifest is read without keeping its objects in memory, and as strictly as a short
-// one.
-func TestLongManifestIsRead(t *testing.T) {
-	m := goldenManifest()
-	m.Layout, m.Objects = "per-partition", nil
-	for i := range 20_000 {
-		m.Objects = append(m.Objects, Object{
-			Key: fmt.Sprint("k", i), Bytes: int64(i), SHA256: "x", Range: &stages.Object{
-				Partition: fmt.Sprint("p\"", i), Last: int64(i),
-			},
-		})
-	}
-	text := m.Append(nil)
-	n := 0
-	got, err := readManifest(bytes.NewReader(text), func(o Object) {
-		if want := m.Objects[n]; o.Key != want.Key || *o.Range != *want.Range || o.Bytes != want.Bytes {
-			t.Fatalf("object %d is %+v", n, o)
-		}
-		n++
-	})
-	if err != nil || n != len(m.Objects) || got.Objects != nil || got.Writer != m.Writer {
-		t.Error(n, got, err)
-	}
-	for _, c := range [][2]string{
-		{`"lastOffset":7}`, `"lastOffset":07}`}, {`"lastOffset":7}`, `"lastOffset":7},`}, {`,"firstOffset":0`, ``},
-		{`"partition":"p\"7"`, `"partition":"p\u00227"`}, {`},{`, `}{`},
-	} {
-		if !bytes.Contains(text, []byte(c[0])) {
-			t.Fatal(c)
-		}
-		if _, err := ParseManifest(bytes.Replace(text, []byte(c[0]), []byte(c[1]), 1)); err == nil {
-			t.Errorf("taken: %s", c[1])
-		}
-	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"queen/internal/jsontext"
 	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
@@ -48,6 +49,19 @@ type LostRange struct {
 	Partition string `json:"partition"`
 	From      int64  `json:"from"`
 	To        int64  `json:"to"`
+}
+
+// describesWindow reports whether a manifest describes the window of an intent, in whatever format it was
+// written.
+func (m *Manifest) describesWindow(id Identity, in sinkapi.Intent) bool {
+	return m.Sink == id.Sink && m.Tenant == id.Tenant && m.Queue == id.Queue && m.K == in.K && m.Start == in.Start &&
+		m.End == in.End
+}
+
+func (m *Manifest) matchesIntent(id Identity, in sinkapi.Intent) bool {
+	return m.describesWindow(id, in) &&
+		m.Format == in.Format && m.Compression == in.Compression && m.Layout == in.Layout &&
+		m.Writer == in.Writer && m.CommittedAt == in.At
 }
 
 // Append writes the manifest as compact JSON, its fields in the order of docs/formats.md 7.3,

@@ -36,7 +36,7 @@ func TestMemoryIsKnown(t *testing.T) {
 				})
 				var pool stages.ChunkPool
 				job := testJob()
-				data := pattern(int(c.size * mib))
+				data := fakes3.Pattern(int(c.size * mib))
 				peak := int64(0)
 				for i, d := range chunked(data, stages.ChunkBytes) {
 					in := newChunk(&pool, job, d)
@@ -78,12 +78,12 @@ func TestPartSize(t *testing.T) {
 				Client: b.Client, Tenant: testTenant, PartSize: c.part * mib, Threshold: c.threshold * mib,
 				Describe: describe,
 			})
-			data := pattern(c.size)
+			data := fakes3.Pattern(c.size)
 			if _, err := uploadWindow(t.Context(), s, testJob(), data); err != nil {
 				t.Fatal(err)
 			}
 			reqs := b.s3.Requests()
-			transcript(reqs) // sorts the parts
+			fakes3.Transcript(reqs) // sorts the parts
 			var got []string
 			for _, r := range reqs {
 				switch {
@@ -112,7 +112,7 @@ func TestImpossibleParts(t *testing.T) {
 			s := NewStage(StageOptions{
 				Client: b.Client, Tenant: testTenant, PartSize: part, Threshold: 5 * mib, Describe: describe,
 			})
-			if _, err := uploadWindow(t.Context(), s, testJob(), pattern(7*mib)); err == nil ||
+			if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(7*mib)); err == nil ||
 				!strings.Contains(err.Error(), "from 5242880 to 16777216") {
 				t.Errorf("parts of %d bytes: %v", part, err)
 			}
@@ -131,7 +131,7 @@ func TestHashesAreReady(t *testing.T) {
 		o := newObjectWriter(StageOptions{Client: b.Client, PartSize: 5 * mib, Threshold: 5 * mib, Hook: func(string) {}}, "k",
 			"text/plain", true, func(context.Context) error { return nil })
 		var pool stages.ChunkPool
-		for i, d := range chunked(pattern(13*mib), stages.ChunkBytes) {
+		for i, d := range chunked(fakes3.Pattern(13*mib), stages.ChunkBytes) {
 			if err := o.write(t.Context(), newChunk(&pool, nil, d)); err != nil {
 				t.Fatal(err)
 			}
@@ -159,7 +159,7 @@ func TestMD5IsGuessed(t *testing.T) {
 			size  int
 			ahead bool
 		}{{3 * mib, true}, {7 * mib, true}, {8 * mib, false}, {4 * mib, false}, {2 * mib, true}} {
-			job, data := testJob(), pattern(c.size)
+			job, data := testJob(), fakes3.Pattern(c.size)
 			var pool stages.ChunkPool
 			for n, d := range chunked(data, stages.ChunkBytes) {
 				in := newChunk(&pool, job, d)

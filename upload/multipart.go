@@ -2,138 +2,170 @@ package upload
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 	"fmt"
-	"net/http"
-	"strconv"
-	"strings"
-	"time"
+	"hash"
+	"sync"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/s3"
-	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"queen/stages"
+	"queen/upload/s3client"
 )
 
-// MaxAbortTimeout is the time limit for aborting a failed upload. The abort must outlive the
-// cancellation that made the upload fail, and end soon.
-const MaxAbortTimeout = 10 * time.Second
+// Limits of multipart uploads.
+const (
+	// MinPart and MaxPart are the limits for the size of every part but the last, in bytes: the
+	// protocol allows no smaller ones, and larger ones make no upload faster. The size does not
+	// change the object's bytes, only how they are sent.
+	MinPart = 5 << 20
+	MaxPart = 16 << 20
+	// partsInFlight is how many parts of one object are sent at once.
+	partsInFlight = 2
+	// maxParts is the protocol's limit on parts of one upload.
+	maxParts = 10_000
+)
 
-// errNoETag is an answer without the tag that completing the upload needs.
-var errNoETag = errors.New("its answer has no ETag")
-
-// CreateMultipart begins a multipart upload. Encryption is requested here, and not again for its parts.
-func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (id string, err error) {
-	err = c.retry(ctx, OpMultipartCreate, key, func(ctx context.Context) error {
-		out, err := c.api.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
-			Bucket: aws.String(c.opts.Bucket), Key: aws.String(key),
-			ContentType:          aws.String(contentType),
-			ServerSideEncryption: types.ServerSideEncryption(c.opts.SSE),
-			SSEKMSKeyId:          c.kmsKey(),
-		})
-		if err != nil {
-			return err
-		}
-		if id = aws.ToString(out.UploadId); id == "" {
-			return &badResponseError{status: http.StatusOK, err: errors.New("its answer has no upload id")}
-		}
-		return nil
-	})
-	return id, err
+// partBuffer is one part: the chunks of it, and their hash as far as it is known.
+type partBuffer struct {
+	chunks []stages.Chunk
+	size   int64
+	first  bool      // the first part of the object: its hash is the object's so far, so no byte is hashed twice
+	sha    hash.Hash // of the first `hashed` chunks; nil = of none
+	hashed int
+	sum    string // of all of it, hex; "" = not known yet
 }
 
-// UploadPart sends part number n (from 1), whose hash is sha256Hex, and returns its tag as the store
-// wrote it: an opaque string, never a checksum. After it has returned, nothing reads the chunks.
-func (c *Client) UploadPart(
-	ctx context.Context, key, id string, n int32, chunks [][]byte, sha256Hex string,
-) (etag string, err error) {
-	err = c.retry(ctx, OpMultipartPart, key, func(ctx context.Context) error {
-		b := newChunkReader(chunks)
-		defer b.detach()
-		out, err := c.api.UploadPart(ctx, &s3.UploadPartInput{
-			Bucket: aws.String(c.opts.Bucket), Key: aws.String(key), UploadId: aws.String(id), PartNumber: aws.Int32(n),
-			ContentLength: aws.Int64(b.size), Body: b,
-		}, withPayloadHash(sha256Hex))
-		if err != nil {
-			return err
-		}
-		if etag = aws.ToString(out.ETag); etag == "" {
-			return &badResponseError{status: http.StatusOK, err: errNoETag}
-		}
-		return nil
-	})
-	return etag, err
+func (s *partBuffer) add(c stages.Chunk) {
+	s.chunks = append(s.chunks, c)
+	s.size += int64(len(c.Data))
 }
 
-// CompleteMultipart joins the parts. A good status proves nothing, since the answer can be an error
-// document. An earlier attempt may also have succeeded with its answer lost, so that the next one
-// finds no such upload. Then the object decides: either it is there with all its bytes, or it is
-// not.
-func (c *Client) CompleteMultipart(ctx context.Context, key, id string, etags []string, size int64) error {
-	parts := make([]types.CompletedPart, len(etags))
-	for i, tag := range etags {
-		parts[i] = types.CompletedPart{ETag: aws.String(tag), PartNumber: aws.Int32(int32(i + 1))}
+// updateHash hashes the chunks added since the last call.
+func (s *partBuffer) updateHash() {
+	if s.sha == nil {
+		s.sha = sha256.New()
 	}
-	attempts := 0
-	err := c.retry(ctx, OpMultipartComplete, key, func(ctx context.Context) error {
-		attempts++
-		out, err := c.api.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
-			Bucket: aws.String(c.opts.Bucket), Key: aws.String(key), UploadId: aws.String(id),
-			MultipartUpload: &types.CompletedMultipartUpload{Parts: parts},
-		})
-		if err == nil {
-			err = checkCompleted(aws.ToString(out.ETag), len(parts))
+	for ; s.hashed < len(s.chunks); s.hashed++ {
+		s.sha.Write(s.chunks[s.hashed].Data)
+	}
+}
+
+// sha256 returns the hash of the whole span.
+func (s *partBuffer) sha256() string {
+	if s.sum == "" {
+		s.updateHash()
+		s.sum = hex.EncodeToString(s.sha.Sum(nil))
+	}
+	return s.sum
+}
+
+func (s *partBuffer) data() [][]byte {
+	out := make([][]byte, len(s.chunks))
+	for i, c := range s.chunks {
+		out[i] = c.Data
+	}
+	return out
+}
+
+// release gives the chunks back: nothing reads them any more.
+func (s *partBuffer) release() {
+	for _, c := range s.chunks {
+		c.Release()
+	}
+	s.chunks = nil
+}
+
+// multipartUpload sends the parts of one upload in parallel.
+type multipartUpload struct {
+	client *s3client.Client
+	key    string
+	id     string
+	hook   func(point string)
+	ctx    context.Context // of this upload: it spans several calls and ends with the first failing part
+	cancel context.CancelCauseFunc
+	slots  chan struct{}
+	group  sync.WaitGroup
+
+	mu        sync.Mutex
+	etags     []string
+	completed int
+}
+
+func newMultipartUpload(ctx context.Context, c *s3client.Client, key, id string, hook func(string)) *multipartUpload {
+	p := &multipartUpload{client: c, key: key, id: id, hook: hook, slots: make(chan struct{}, partsInFlight)}
+	p.ctx, p.cancel = context.WithCancelCause(ctx)
+	return p
+}
+
+// send starts to send the next part, and waits only for room. It takes ownership of the span,
+// whether it fails or not.
+func (p *multipartUpload) send(s *partBuffer) error {
+	n, err := p.reservePart()
+	if err != nil {
+		s.release()
+		return err
+	}
+	goSafe(&p.group, p.cancel, func() {
+		etag, err := p.client.UploadPart(p.ctx, p.key, p.id, int32(n+1), s.data(), s.sha256())
+		s.release()
+		if err != nil {
+			p.cancel(err)
+			return
 		}
-		return err
+		p.mu.Lock()
+		p.etags[n] = etag
+		p.completed++
+		midUpload := p.completed < len(p.etags)
+		p.mu.Unlock()
+		if midUpload {
+			p.hook(PointMidUpload)
+		}
+		<-p.slots
 	})
-	var e *Error
-	if attempts < 2 || !errors.As(err, &e) || e.Code != "NoSuchUpload" {
-		return err
-	}
-	got, found, headErr := c.Head(ctx, key)
-	if h, ok := errors.AsType[*Error](headErr); ok && h.Status == http.StatusForbidden {
-		headErr = nil // without s3:ListBucket, an object that is not there is refused
-	}
-	switch {
-	case headErr != nil:
-		return headErr
-	case !found || got != size:
-		e.Retryable = true // a new upload of the same bytes settles it
-		e.Hint = fmt.Sprintf("the upload is gone and the object is not whole: it has %d of %d bytes; it is begun anew",
-			got, size)
-		return e
-	}
 	return nil
 }
 
-// checkCompleted checks the ETag of a completed upload. ETags are opaque, but most are a digest and
-// the number of parts. If that number is wrong, the store has not completed what was sent.
-func checkCompleted(etag string, parts int) error {
-	if etag == "" {
-		return &badResponseError{status: http.StatusOK, err: errNoETag}
-	}
-	digest, count, _ := strings.Cut(strings.Trim(etag, `"`), "-")
-	_, hexErr := hex.DecodeString(digest)
-	if n, err := strconv.Atoi(count); len(digest) == 32 && hexErr == nil && err == nil && n != parts {
-		return &badResponseError{
-			status: http.StatusOK,
-			err:    fmt.Errorf("its answer says that the object has %d parts, %d were sent", n, parts),
+// goSafe runs fn on its own goroutine. A panic there ends the upload and not the process; what fn
+// held is left to the garbage collector.
+func goSafe(group *sync.WaitGroup, fail context.CancelCauseFunc, fn func()) {
+	group.Go(func() {
+		if err := stages.CatchPanic(func() error { fn(); return nil }); err != nil {
+			fail(err)
 		}
-	}
-	return nil
+	})
 }
 
-// AbortMultipart aborts an upload that this process began, to free its parts. Its outcome does not
-// matter, since the bucket's lifecycle rule for incomplete uploads removes what is left. It works
-// although ctx has ended.
-func (c *Client) AbortMultipart(ctx context.Context, key, id string) {
-	abortTimeout := c.opts.AbortTimeout()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
-	defer cancel()
-	_ = c.retry(ctx, OpMultipartAbort, key, func(ctx context.Context) error {
-		_, err := c.api.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{
-			Bucket: aws.String(c.opts.Bucket), Key: aws.String(key), UploadId: aws.String(id),
-		})
-		return err
-	})
+// reservePart waits for room for one more part and returns its number, from 0.
+func (p *multipartUpload) reservePart() (n int, err error) {
+	select {
+	case p.slots <- struct{}{}:
+	case <-p.ctx.Done():
+	}
+	if p.ctx.Err() != nil {
+		return 0, context.Cause(p.ctx)
+	}
+	p.mu.Lock()
+	n = len(p.etags)
+	p.etags = append(p.etags, "")
+	midUpload := p.completed > 0
+	p.mu.Unlock()
+	if n >= maxParts {
+		return 0, p.client.WrapError(s3client.OpMultipartPart, p.key,
+			fmt.Errorf("the object has more than %d parts, and no store takes more: set a smaller QUEEN_S3_TARGET_MB",
+				maxParts))
+	}
+	if midUpload {
+		p.hook(PointMidUpload)
+	}
+	return n, nil
+}
+
+// wait returns the tags of all parts once they are there.
+func (p *multipartUpload) wait() ([]string, error) {
+	p.group.Wait()
+	if p.ctx.Err() != nil {
+		return nil, context.Cause(p.ctx)
+	}
+	p.cancel(nil)
+	return p.etags, nil
 }

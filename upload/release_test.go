@@ -12,6 +12,7 @@ import (
 
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
+	"queen/upload/s3client"
 )
 
 // fakeEncoder is a fake of the stage before: it makes a window of n chunks, and then fails if it has an
@@ -146,13 +147,13 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 			Client: b.Client, Sink: "default", Tenant: testTenant, PartSize: 5 << 20, Threshold: 5 << 20,
 			Describe: describe,
 		})
-		if _, err := uploadWindow(t.Context(), s, testJob(), pattern(7<<20)); err != nil {
+		if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(7<<20)); err != nil {
 			t.Fatal(err)
 		}
 		job := testJob()
 		job.Redo = true
 		var pool stages.ChunkPool
-		for i, d := range chunked(pattern(9<<20), stages.ChunkBytes) {
+		for i, d := range chunked(fakes3.Pattern(9<<20), stages.ChunkBytes) {
 			if err := s.Do(t.Context(), newChunk(&pool, job, d), nil); err != nil {
 				t.Fatal(err)
 			}
@@ -187,7 +188,7 @@ func TestChunksGoRound(t *testing.T) {
 		seen := map[string]bool{}
 		for range 3 {
 			job := testJob()
-			for i, d := range chunked(pattern(20<<20), stages.ChunkBytes) {
+			for i, d := range chunked(fakes3.Pattern(20<<20), stages.ChunkBytes) {
 				in := newChunk(&pool, job, d)
 				seen[fmt.Sprintf("%p", in.Data)] = true
 				in.EndOfJob = i == 19
@@ -205,13 +206,13 @@ func TestChunksGoRound(t *testing.T) {
 // A panic in a request ends its window, not the process, on whichever goroutine the request runs.
 func TestPanicBelowARequest(t *testing.T) {
 	for _, c := range []struct {
-		op     Op
+		op     s3client.Op
 		layout string
 		size   int
-	}{{OpMultipartPart, "merged", 20 << 20}, {OpPut, "merged", 1000}, {OpPut, "per-partition", 1000}} {
+	}{{s3client.OpMultipartPart, "merged", 20 << 20}, {s3client.OpPut, "merged", 1000}, {s3client.OpPut, "per-partition", 1000}} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
-				o.Observe = func(op Op, _ int) {
+			b := newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) {
+				o.Observe = func(op s3client.Op, _ int) {
 					if op == c.op {
 						panic("in the client")
 					}
@@ -221,7 +222,7 @@ func TestPanicBelowARequest(t *testing.T) {
 			job.Intent.Layout = c.layout
 			s := newTestStage(b, 5<<20, nil)
 			err := stages.CatchPanic(func() error { // as the pipeline does
-				for i, data := range chunked(pattern(c.size), stages.ChunkBytes) {
+				for i, data := range chunked(fakes3.Pattern(c.size), stages.ChunkBytes) {
 					in := stages.Chunk{Job: job, Data: data, EndOfJob: (i+1)*stages.ChunkBytes >= c.size}
 					if c.layout != "merged" {
 						in.Object = &stages.Object{Partition: "p"}

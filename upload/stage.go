@@ -1,3 +1,6 @@
+// Package upload is the pipeline stage that writes a window to a bucket: first its data objects, then its manifest. It also defines the object keys and the manifest format (docs/formats.md 7).
+//
+// Requests are sent through package s3client. An uploaded window is not committed until package commit has advanced the commit pointer.
 package upload
 
 import (
@@ -5,6 +8,7 @@ import (
 	"fmt"
 
 	"queen/stages"
+	"queen/upload/s3client"
 )
 
 // The crash points of this package (contract S15).
@@ -16,7 +20,7 @@ const (
 
 // StageOptions are what a sink knows about its uploads.
 type StageOptions struct {
-	Client       *Client
+	Client       *s3client.Client
 	Sink, Tenant string
 	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT;
 	// it is never more than three parts.

@@ -17,6 +17,7 @@ import (
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
+	"queen/upload/s3client"
 )
 
 // The transcripts in testdata/stage list every request of a window in order of arrival, and
@@ -49,9 +50,9 @@ func TestTranscripts(t *testing.T) {
 				fmt.Fprintf(&out, "point %s behind request %d\n", point, len(b.s3.Requests()))
 			})
 			start := time.Now()
-			up, err := uploadWindow(t.Context(), s, job, pattern(size))
+			up, err := uploadWindow(t.Context(), s, job, fakes3.Pattern(size))
 			s.Close(t.Context())
-			out.WriteString(transcript(b.s3.Requests(), "Content-Type", "Content-Md5"))
+			out.WriteString(fakes3.Transcript(b.s3.Requests(), "Content-Type", "Content-Md5"))
 			fmt.Fprintf(&out, "after %v: ", time.Since(start))
 			if err != nil {
 				fmt.Fprintf(&out, "error: %v\n", err)
@@ -61,7 +62,7 @@ func TestTranscripts(t *testing.T) {
 			}
 			text, _ := b.s3.Object(testManifestKey)
 			fmt.Fprintf(&out, "manifest %s\nopen uploads %d\n", text, b.s3.OpenUploads())
-			if data, ok := b.s3.Object(testDataKey); err == nil && (!ok || !bytes.Equal(data, pattern(size))) {
+			if data, ok := b.s3.Object(testDataKey); err == nil && (!ok || !bytes.Equal(data, fakes3.Pattern(size))) {
 				t.Errorf("the object has %d bytes of %d", len(data), size)
 			}
 		})
@@ -141,7 +142,7 @@ func TestP8CompleteAnswersErrorWith200(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Script(c.rules...)
-				data := pattern(17 << 20)
+				data := fakes3.Pattern(17 << 20)
 				_, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), data)
 				_, manifest := b.s3.Object(testManifestKey)
 				if c.fails != "" {
@@ -173,14 +174,14 @@ func TestP34AbortOutlivesTheCancel(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cause := errors.New("fenced")
 		time.AfterFunc(time.Second, func() { cancel(cause) })
-		_, err = uploadWindow(ctx, newTestStage(b, 5<<20, nil), testJob(), pattern(100<<20))
+		_, err = uploadWindow(ctx, newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(100<<20))
 		if !errors.Is(err, cause) {
 			t.Errorf("got %v", err)
 		}
 		reqs := b.s3.Requests()
 		last := reqs[len(reqs)-1]
 		if last.Op != "multipart_abort" || last.Status != 204 || last.Query.Get("uploadId") == foreign {
-			t.Errorf("requests: %s", transcript(reqs))
+			t.Errorf("requests: %s", fakes3.Transcript(reqs))
 		}
 		if b.s3.OpenUploads() != 1 {
 			t.Errorf("%d open uploads, want the foreign one", b.s3.OpenUploads())
@@ -196,7 +197,7 @@ func TestP34CloseAborts(t *testing.T) {
 		s := newTestStage(b, 5<<20, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		job := testJob()
-		for _, c := range chunked(pattern(20<<20), 1<<20) {
+		for _, c := range chunked(fakes3.Pattern(20<<20), 1<<20) {
 			if err := s.Do(ctx, stages.Chunk{Job: job, Data: c}, nil); err != nil {
 				t.Fatal(err)
 			}
@@ -205,7 +206,7 @@ func TestP34CloseAborts(t *testing.T) {
 		s.Close(ctx)
 		s.Close(ctx)
 		if b.s3.OpenUploads() != 0 {
-			t.Errorf("%d open uploads: %s", b.s3.OpenUploads(), transcript(b.s3.Requests()))
+			t.Errorf("%d open uploads: %s", b.s3.OpenUploads(), fakes3.Transcript(b.s3.Requests()))
 		}
 		if err := s.Drain(ctx, nil); err != nil {
 			t.Errorf("drain of nothing: %v", err)
@@ -250,7 +251,7 @@ func TestFinishedJobPasses(t *testing.T) {
 func TestRedoIsIdentical(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
-		data := pattern(18 << 20)
+		data := fakes3.Pattern(18 << 20)
 		var first []byte
 		for i, threshold := range []int64{64 << 20, 5 << 20, 18 << 20} {
 			if _, err := uploadWindow(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
@@ -274,7 +275,7 @@ func TestRedoFindsAFinishedUpload(t *testing.T) {
 	for _, threshold := range []int64{64 << 20, 5 << 20} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
-			data := pattern(20 << 20)
+			data := fakes3.Pattern(20 << 20)
 			if _, err := uploadWindow(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
 				t.Fatal(err)
 			}
@@ -299,7 +300,7 @@ func TestFinished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		find := func(id Identity, in sinkapi.Intent) (bool, error) {
-			_, found, err := b.Finished(t.Context(), id, in)
+			_, found, err := FindUploaded(t.Context(), b.Client, id, in)
 			return found, err
 		}
 		if found, err := find(id, testIntent()); found || err != nil {
@@ -307,10 +308,10 @@ func TestFinished(t *testing.T) {
 		}
 		job := testJob()
 		job.Listing.Lost = []record.Range{{Partition: "p", From: 1, To: 2}}
-		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), job, pattern(1000)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), job, fakes3.Pattern(1000)); err != nil {
 			t.Fatal(err)
 		}
-		up, found, err := b.Finished(t.Context(), id, testIntent())
+		up, found, err := FindUploaded(t.Context(), b.Client, id, testIntent())
 		if err != nil || !found || up.Manifest != testManifestKey || up.Records != 3 || up.Bytes != 1000 ||
 			len(up.Lost) != 1 || up.Lost[0] != job.Listing.Lost[0] {
 			t.Fatalf("%+v %v %v", up, found, err)
@@ -357,14 +358,14 @@ func TestP36RefusedLookIsAbsent(t *testing.T) {
 		b.s3.Script(fakes3.Rule{Op: "get", Times: 1, Status: 403, Code: "AccessDenied"},
 			fakes3.Rule{Op: "get", Skip: 0, Times: 1, Status: 403, Code: "InvalidAccessKeyId"},
 			fakes3.Rule{Op: "get", Status: 503})
-		if _, found, err := b.Finished(t.Context(), id, testIntent()); found || err != nil {
+		if _, found, err := FindUploaded(t.Context(), b.Client, id, testIntent()); found || err != nil {
 			t.Errorf("AccessDenied: %v %v", found, err)
 		}
-		if _, found, err := b.Finished(t.Context(), id, testIntent()); found || err == nil {
+		if _, found, err := FindUploaded(t.Context(), b.Client, id, testIntent()); found || err == nil {
 			t.Errorf("InvalidAccessKeyId: %v %v", found, err)
 		}
-		var e *Error
-		if _, found, err := b.Finished(t.Context(), id, testIntent()); found || !errors.As(err, &e) || !e.Retryable {
+		var e *s3client.Error
+		if _, found, err := FindUploaded(t.Context(), b.Client, id, testIntent()); found || !errors.As(err, &e) || !e.Retryable {
 			t.Errorf("503: %v %v", found, err)
 		}
 	})
@@ -378,13 +379,13 @@ func TestOtherLife(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		in := testIntent()
 		find := func(id Identity, own *sinkapi.Intent) (bool, error) {
-			_, other, err := b.FindConflictingManifest(t.Context(), id, in.Prefix, in.K, own)
+			_, other, err := FindConflictingManifest(t.Context(), b.Client, id, in.Prefix, in.K, own)
 			return other, err
 		}
 		if other, err := find(id, nil); other || err != nil {
 			t.Errorf("nothing there: %v %v", other, err)
 		}
-		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(1000)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(1000)); err != nil {
 			t.Fatal(err)
 		}
 		written, ended, started := in, in, in

@@ -11,13 +11,15 @@ import (
 	"testing"
 
 	"queen/internal/secret"
+	"queen/internal/testutil/fakes3"
+	"queen/upload/s3client"
 )
 
 // realStore returns a client of a running store, whose address and keys are in the environment.
 // test/e2e starts one and runs the tests of this file.
-func realStore(t *testing.T, change func(*Options)) *Client {
+func realStore(t *testing.T, change func(*s3client.Options)) *s3client.Client {
 	t.Helper()
-	o := Options{
+	o := s3client.Options{
 		Endpoint: os.Getenv("STORE_ENDPOINT"), Region: "us-east-1", Bucket: os.Getenv("STORE_BUCKET"),
 		AccessKey: os.Getenv("STORE_ACCESS_KEY"),
 		SecretKey: secret.String(os.Getenv("STORE_SECRET_KEY")), PathStyle: true, Attempts: 1,
@@ -25,7 +27,7 @@ func realStore(t *testing.T, change func(*Options)) *Client {
 	if change != nil {
 		change(&o)
 	}
-	c, err := New(o)
+	c, err := s3client.New(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +88,7 @@ func TestRealStoreAndResolvedKeys(t *testing.T) {
 	c := realStore(t, nil)
 	for _, key := range []string{"x/../y", "x//y", "./z", "..", "a/./b", "/lead"} {
 		err := c.Put(t.Context(), key, "text/plain", []byte("x"))
-		if e, ok := errors.AsType[*Error](err); ok && (e.Code == "SignatureDoesNotMatch" || e.Status == 0 ||
+		if e, ok := errors.AsType[*s3client.Error](err); ok && (e.Code == "SignatureDoesNotMatch" || e.Status == 0 ||
 			e.Status == 403) {
 			t.Errorf("%q: %v", key, err)
 		}
@@ -95,12 +97,12 @@ func TestRealStoreAndResolvedKeys(t *testing.T) {
 
 // B8: errors also explain the cause with a real store.
 func TestRealStoreFaultsAreSaid(t *testing.T) {
-	for wantText, change := range map[string]func(*Options){
-		"there is no bucket \"other\"":          func(o *Options) { o.Bucket = "other" },
-		"the secret key is wrong":               func(o *Options) { o.SecretKey = "wrong" },
-		"the store does not know this access":   func(o *Options) { o.AccessKey = "nobody" },
-		"the bucket is not in region eu-west-9": func(o *Options) { o.Region = "eu-west-9" },
-		"can be reached from here":              func(o *Options) { o.Endpoint = "http://127.0.0.1:1" },
+	for wantText, change := range map[string]func(*s3client.Options){
+		"there is no bucket \"other\"":          func(o *s3client.Options) { o.Bucket = "other" },
+		"the secret key is wrong":               func(o *s3client.Options) { o.SecretKey = "wrong" },
+		"the store does not know this access":   func(o *s3client.Options) { o.AccessKey = "nobody" },
+		"the bucket is not in region eu-west-9": func(o *s3client.Options) { o.Region = "eu-west-9" },
+		"can be reached from here":              func(o *s3client.Options) { o.Endpoint = "http://127.0.0.1:1" },
 	} {
 		c := realStore(t, change)
 		if err := c.Put(t.Context(), "k", "text/plain", []byte("x")); err == nil ||
@@ -127,10 +129,10 @@ func TestRealStoreFaultsAreSaid(t *testing.T) {
 // missing uploads work as expected.
 func TestRealStoreWindows(t *testing.T) {
 	for i, sse := range []string{"", "AES256", "aws:kms"} {
-		c := realStore(t, func(o *Options) { o.SSE, o.Attempts = sse, 6 })
+		c := realStore(t, func(o *s3client.Options) { o.SSE, o.Attempts = sse, 6 })
 		job := testJob()
 		job.Intent.Prefix = "windows" + string(rune('a'+i))
-		data := pattern(23 << 20)
+		data := fakes3.Pattern(23 << 20)
 		s := NewStage(StageOptions{
 			Client: c, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, PartSize: MinPart, Describe: describe,
 		})
@@ -152,8 +154,8 @@ func TestRealStoreWindows(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.AbortMultipart(t.Context(), key, id)
-		_, err = c.UploadPart(t.Context(), key, id, 1, [][]byte{[]byte("x")}, sha([]byte("x")))
-		if e, ok := errors.AsType[*Error](err); !ok || e.Code != "NoSuchUpload" {
+		_, err = c.UploadPart(t.Context(), key, id, 1, [][]byte{[]byte("x")}, fakes3.SHA256([]byte("x")))
+		if e, ok := errors.AsType[*s3client.Error](err); !ok || e.Code != "NoSuchUpload" {
 			t.Errorf("a part of an upload that was given up: %v", err)
 		}
 		if _, found, err := c.Get(t.Context(), "not-there", 10); found || err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"queen/internal/record"
 	"queen/stages"
+	"queen/upload/s3client"
 )
 
 // windowUpload is the window in progress: the object whose chunks are arriving, the objects in flight in
@@ -127,8 +128,8 @@ func (w *windowUpload) beforeSend(ctx context.Context) error {
 		return nil
 	}
 	if w.job.Redo {
-		up, found, err := w.stage.opts.Client.Finished(ctx, Identity{Sink: w.manifest.Sink, Tenant: w.manifest.Tenant, Queue: w.manifest.Queue},
-			w.job.Intent)
+		id := Identity{Sink: w.manifest.Sink, Tenant: w.manifest.Tenant, Queue: w.manifest.Queue}
+		up, found, err := FindUploaded(ctx, w.stage.opts.Client, id, w.job.Intent)
 		if err != nil {
 			return err
 		}
@@ -148,7 +149,7 @@ func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Obje
 	obj := w.obj
 	s := obj.summary()
 	if s.bytes == 0 && w.job.Listing.Records > 0 { // the uncompressed text of an empty window has none
-		return obj.client.WrapError(OpPut, obj.key,
+		return obj.client.WrapError(s3client.OpPut, obj.key,
 			fmt.Errorf("the encoder made an object without a byte of a window with %d records: nothing is written",
 				w.job.Listing.Records))
 	}

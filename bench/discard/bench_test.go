@@ -21,6 +21,7 @@ import (
 	"queen/internal/sinkapi"
 	"queen/stages"
 	"queen/upload"
+	"queen/upload/s3client"
 )
 
 // serving is the variable that makes this test binary the server, so that the server's work does
@@ -41,7 +42,7 @@ func TestMain(m *testing.M) {
 }
 
 // far starts the server in a process of its own.
-func far(b *testing.B) *upload.Client {
+func far(b *testing.B) *s3client.Client {
 	b.Helper()
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), serving+"=1")
@@ -64,7 +65,7 @@ func far(b *testing.B) *upload.Client {
 	if err != nil {
 		b.Fatal(err)
 	}
-	client, err := upload.New(upload.Options{
+	client, err := s3client.New(s3client.Options{
 		Endpoint: strings.TrimSpace(url), Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true,
 	})
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"queen/internal/sinkapi"
 	"queen/stages"
 	"queen/upload"
+	"queen/upload/s3client"
 )
 
 // The real client accepts the server as a store, for a window of one PUT and for one in several
@@ -22,7 +23,7 @@ import (
 func TestUploads(t *testing.T) {
 	server := httptest.NewServer(&Server{})
 	defer server.Close()
-	client, err := upload.New(upload.Options{
+	client, err := s3client.New(s3client.Options{
 		Endpoint: server.URL, Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true, Attempts: 1,
 	})
 	if err != nil {

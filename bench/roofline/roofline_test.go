@@ -12,6 +12,7 @@ import (
 	"queen/encode"
 	"queen/internal/record"
 	"queen/upload"
+	"queen/upload/s3client"
 )
 
 // The records of a folder are loaded as they are in the log, and pass through the stages as one
@@ -63,7 +64,7 @@ func send(t *testing.T, windows []*Window, m *upload.Manifest, f encode.Format) 
 	server := httptest.NewServer(&discard.Server{})
 	defer server.Close()
 	s := Settings{Format: "jsonl", Compression: "zstd", Readers: 4, Threshold: 64 << 20, Prefix: "r",
-		Client: upload.Options{
+		Client: s3client.Options{
 			Endpoint: server.URL, Region: "r", Bucket: "b", AccessKey: "a", SecretKey: "s", PathStyle: true,
 		}}
 	b, err := Compress(t.Context(), windows, s)

@@ -14,6 +14,7 @@ import (
 	"queen/internal/sinkapi"
 	"queen/stages"
 	"queen/upload"
+	"queen/upload/s3client"
 )
 
 // Settings are those of the sink that concern encoding and sending.
@@ -21,7 +22,7 @@ type Settings struct {
 	Format, Compression string
 	Readers             int   // QUEEN_S3_FETCH_CONCURRENCY
 	Threshold           int64 // bytes up to which an object goes up in one PUT
-	Client              upload.Options
+	Client              s3client.Options
 	Prefix              string // of keys
 }
 
@@ -82,7 +83,7 @@ func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 	if err != nil {
 		return Cost{}, err
 	}
-	client, err := upload.New(s.Client)
+	client, err := s3client.New(s.Client)
 	if err != nil {
 		return Cost{}, err
 	}

@@ -18,7 +18,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/lake"
-	"queen/upload"
+	"queen/upload/s3client"
 )
 
 // lakeArgs are the arguments of queen lake.
@@ -199,7 +199,7 @@ func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place,
 		}
 		return lake.Folder(a.target), opts, lake.Place{Folder: dir}, nil
 	}
-	client, err := upload.New(upload.Options{
+	client, err := s3client.New(s3client.Options{
 		Endpoint:              c.Sink.Endpoint,
 		Region:                c.Sink.Region,
 		Bucket:                c.Sink.Bucket,

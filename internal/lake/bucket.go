@@ -5,11 +5,11 @@ import (
 	"io"
 	"iter"
 
-	"queen/upload"
+	"queen/upload/s3client"
 )
 
 // Bucket is a lake in an S3 bucket. It needs the right to list, which the sink itself does not.
-type Bucket struct{ Client *upload.Client }
+type Bucket struct{ Client *s3client.Client }
 
 var _ Store = Bucket{}
 

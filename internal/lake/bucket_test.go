@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"queen/internal/testutil/fakes3"
-	"queen/upload"
+	"queen/upload/s3client"
 )
 
 // bucket returns a fake store with a lake. It first answers by these rules.
@@ -17,7 +17,7 @@ func bucket(t *testing.T, m mem, rules ...fakes3.Rule) Bucket {
 		server.Put(key, data)
 	}
 	server.Script(rules...)
-	client, err := upload.New(upload.Options{
+	client, err := s3client.New(s3client.Options{
 		Endpoint: server.Endpoint(), Region: "us-east-1", Bucket: "lake", AccessKey: "k", SecretKey: "s",
 		PathStyle: true, Dial: server.Dial, Attempts: 1,
 	})

@@ -8,7 +8,7 @@ import (
 
 	"queen/internal/retry"
 	"queen/internal/sink/status"
-	"queen/upload"
+	"queen/upload/s3client"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 // bucketMonitor probes the bucket and reports whether it is reachable.
 type bucketMonitor struct {
 	*env
-	client    *upload.Client
+	client    *s3client.Client
 	reporter  *status.Reporter
 	requested chan struct{}
 
@@ -73,7 +73,7 @@ func (m *bucketMonitor) probe(ctx context.Context) (reachable bool) {
 		return false
 	}
 	// After any response, even an error, an upload may still succeed.
-	s3Err, ok := errors.AsType[*upload.Error](err)
+	s3Err, ok := errors.AsType[*s3client.Error](err)
 	noResponse := ok && s3Err.Status == 0
 	m.mu.Lock()
 	switch {

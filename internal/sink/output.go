@@ -15,6 +15,7 @@ import (
 	"queen/internal/sinkapi"
 	"queen/stages"
 	"queen/upload"
+	"queen/upload/s3client"
 	"queen/window"
 )
 
@@ -28,7 +29,7 @@ const (
 // output is where and how a sink writes windows. Its fields never change.
 type output struct {
 	*env
-	client *upload.Client
+	client *s3client.Client
 	bucket *bucketMonitor
 	spec   commit.OutputSpec
 	plan   memoryPlan
@@ -63,7 +64,7 @@ func newOutput(env *env, opts Options, reporter *status.Reporter, contended func
 		key:   opts.Key,
 		abort: opts.Abort,
 	}
-	o.client, err = upload.New(upload.Options{
+	o.client, err = s3client.New(s3client.Options{
 		Endpoint:              cfg.Endpoint,
 		Region:                cfg.Region,
 		Bucket:                cfg.Bucket,
@@ -78,7 +79,7 @@ func newOutput(env *env, opts Options, reporter *status.Reporter, contended func
 		Random:                env.random,
 		Contended:             contended,
 		AbortTimeout:          o.abortTimeout,
-		Observe:               func(op upload.Op, code int) { reporter.CountRequest(string(op), code) },
+		Observe:               func(op s3client.Op, code int) { reporter.CountRequest(string(op), code) },
 	})
 	if err != nil {
 		return nil, err
@@ -91,9 +92,9 @@ func newOutput(env *env, opts Options, reporter *status.Reporter, contended func
 // manifest) fit into half of the last tenth of the grace period; the other half is for the leases.
 func (o *output) abortTimeout() time.Duration {
 	if o.lifecycle.isStopping() {
-		return min(upload.MaxAbortTimeout, o.cfg.ShutdownGrace/40)
+		return min(s3client.MaxAbortTimeout, o.cfg.ShutdownGrace/40)
 	}
-	return upload.MaxAbortTimeout
+	return s3client.MaxAbortTimeout
 }
 
 // rules returns the rules that close the windows of a queue with the given number of partitions.
@@ -157,7 +158,7 @@ type queueOutput struct {
 }
 
 // leasedClient returns an S3 client that sends requests only while the lease is valid.
-func (o *queueOutput) leasedClient() *upload.Client { return o.client.WithPermit(o.lease.Check) }
+func (o *queueOutput) leasedClient() *s3client.Client { return o.client.WithPermit(o.lease.Check) }
 
 func (o *queueOutput) identity() upload.Identity {
 	return upload.Identity{Sink: o.cfg.Name, Tenant: o.cfg.Tenant, Queue: o.name}
@@ -222,7 +223,7 @@ func (o *queueOutput) FindUpload(ctx context.Context, job *stages.Job) (*stages.
 		keys, _ := upload.DataPattern(in, o.cfg.Tenant, o.name) // adaptIntent has validated it
 		o.status.BucketChanged(in.K, in.Endpoint+"/"+in.Bucket, keys)
 	}
-	up, ok, err := o.leasedClient().Finished(ctx, o.identity(), in)
+	up, ok, err := upload.FindUploaded(ctx, o.leasedClient(), o.identity(), in)
 	if ok {
 		o.status.UploadFound(in.K)
 	}
@@ -277,7 +278,7 @@ func (o *queueOutput) checkNoConflict(ctx context.Context, k uint64, redo *sinka
 	if redo != nil {
 		prefix = redo.Prefix
 	}
-	key, found, err := o.leasedClient().FindConflictingManifest(ctx, o.identity(), prefix, k+1, redo)
+	key, found, err := upload.FindConflictingManifest(ctx, o.leasedClient(), o.identity(), prefix, k+1, redo)
 	if err != nil || !found {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 	"queen/internal/retry"
 	"queen/internal/sink/scheduler"
 	"queen/stages"
-	"queen/upload"
+	"queen/upload/s3client"
 )
 
 // Delays before the next attempt.
@@ -74,7 +74,7 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 		panicked  *stages.PanicError
 		unknown   *encode.UnknownError
 		commitErr *commit.Error
-		s3Err     *upload.Error
+		s3Err     *s3client.Error
 	)
 	switch {
 	case drained, ctx.Err() != nil, errors.Is(err, errAwaitingGrant):

@@ -1,4 +1,4 @@
-package upload
+package s3client
 
 import (
 	"context"
@@ -63,6 +63,18 @@ func (e *Error) Error() string {
 
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
+
+// IsNotFound reports whether err means that the key does not exist. Some stores also return 404 for an unknown bucket or access key, so the error code is checked too. A HEAD response has no body and therefore no code.
+func IsNotFound(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Status == http.StatusNotFound && (e.Code == "" || e.Code == "NoSuchKey" || e.Code == "NotFound")
+}
+
+// IsAccessDenied reports whether err is 403 AccessDenied. Stores also return it for a missing object if the access key lacks s3:ListBucket.
+func IsAccessDenied(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Status == http.StatusForbidden && e.Code == "AccessDenied"
+}
 
 // WrapError adds the request to an error that does not come from the store.
 func (c *Client) WrapError(op Op, key string, err error) error {

@@ -1,4 +1,4 @@
-package upload
+package s3client
 
 import (
 	"context"
@@ -77,7 +77,7 @@ func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte,
 		}
 		return nil
 	})
-	if absent(err) {
+	if IsNotFound(err) {
 		return nil, false, nil
 	}
 	if err == nil && int64(len(data)) > limit {
@@ -87,16 +87,39 @@ func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte,
 	return data, err == nil, err
 }
 
-// IsNotFound reports whether err says that an object does not exist.
-func IsNotFound(err error) bool { return absent(err) }
+// Stream reads an object with fn. When the answer breaks off, the whole object is requested again
+// and fn starts anew. An object that is not there is found=false and no error.
+func (c *Client) Stream(ctx context.Context, key string, fn func(body io.Reader)) (found bool, err error) {
+	err = c.retry(ctx, OpGet, key, func(ctx context.Context) error {
+		out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)})
+		if err != nil {
+			return err
+		}
+		defer out.Body.Close()
+		body := &errorRecorder{r: out.Body}
+		if fn(body); body.err != nil {
+			return &badResponseError{status: http.StatusOK, err: fmt.Errorf("its body ended early: %w", body.err)}
+		}
+		return nil
+	})
+	if IsNotFound(err) {
+		return false, nil
+	}
+	return err == nil, err
+}
 
-// absent reports whether the store says that the key does not exist. Some stores also answer 404
-// for an unknown bucket or access key, so the code counts too. The answer to a HEAD has no body, so
-// for that only the status counts.
-func absent(err error) bool {
-	var e *Error
-	return errors.As(err, &e) && e.Status == http.StatusNotFound && (e.Code == "" || e.Code == "NoSuchKey" ||
-		e.Code == "NotFound")
+// errorRecorder notes how a reader failed.
+type errorRecorder struct {
+	r   io.Reader
+	err error // other than the end
+}
+
+func (r *errorRecorder) Read(p []byte) (int, error) {
+	n, err := r.r.Read(p)
+	if err != nil && !errors.Is(err, io.EOF) {
+		r.err = err
+	}
+	return n, err
 }
 
 // Head returns the size of an object. One that is not there is found=false and no error.
@@ -108,7 +131,7 @@ func (c *Client) Head(ctx context.Context, key string) (size int64, found bool, 
 		}
 		return err
 	})
-	if absent(err) {
+	if IsNotFound(err) {
 		return 0, false, nil
 	}
 	return size, err == nil, err

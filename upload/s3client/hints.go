@@ -1,4 +1,4 @@
-package upload
+package s3client
 
 import (
 	"errors"

@@ -10,6 +10,7 @@ import (
 	"hash"
 
 	"queen/stages"
+	"queen/upload/s3client"
 )
 
 // objectWriter streams one data object to a bucket: in one PUT up to the limit, above it in parts that
@@ -33,7 +34,7 @@ import (
 //	finish  -> PUT everything, or send the last part, wait, complete
 //	abort   -> cancel, wait, abort the upload
 type objectWriter struct {
-	client      *Client
+	client      *s3client.Client
 	key         string
 	contentType string
 	partSize    int64                           // bytes of a part
@@ -208,7 +209,7 @@ func (o *objectWriter) putSingle(ctx context.Context, sha256Hex string) error {
 			o.md5.Write(data)
 		}
 	}
-	err := o.client.PutChunks(ctx, o.key, o.contentType, all, Digests{
+	err := o.client.PutChunks(ctx, o.key, o.contentType, all, s3client.Digests{
 		SHA256: sha256Hex,
 		MD5:    base64.StdEncoding.EncodeToString(o.md5.Sum(nil)),
 	})

@@ -1,4 +1,4 @@
-package upload
+package s3client
 
 import (
 	"errors"
@@ -128,7 +128,7 @@ func TestTurnIsBounded(t *testing.T) {
 		b.s3.Script(fakes3.Rule{Stall: make(chan struct{})}) // each holds its turn for the 120 s of an attempt
 		var group sync.WaitGroup
 		for range 2 {
-			group.Go(func() { _ = b.Put(t.Context(), "k", "text/plain", pattern(1<<20)) })
+			group.Go(func() { _ = b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(1<<20)) })
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()

@@ -1,7 +1,6 @@
-package upload
+package s3client
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -19,23 +18,6 @@ import (
 
 	"queen/internal/testutil/fakes3"
 )
-
-// alone removes all credentials from the test's environment: variables, files of the machine, and
-// the metadata service.
-func alone(t *testing.T) (dir string) {
-	t.Helper()
-	for _, line := range os.Environ() {
-		if name, _, _ := strings.Cut(line, "="); strings.HasPrefix(name, "AWS_") {
-			t.Setenv(name, "")
-		}
-	}
-	dir = t.TempDir()
-	t.Setenv("HOME", dir)
-	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", filepath.Join(dir, "credentials"))
-	t.Setenv("AWS_CONFIG_FILE", filepath.Join(dir, "config"))
-	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
-	return dir
-}
 
 // newDefaultCredentialsBucket returns a bucket whose client uses the credentials of the process. It runs in real time,
 // since some of them are fetched over TCP.
@@ -111,7 +93,7 @@ func TestB11Sources(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			prepare(t, alone(t))
+			prepare(t, fakes3.IsolateCredentials(t))
 			b := newDefaultCredentialsBucket(t, want)
 			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil {
 				t.Fatal(err)
@@ -152,7 +134,7 @@ func newFakeSTS(t *testing.T, issue func(n int) fakes3.Credentials, ttl time.Dur
 // B11: configured keys take precedence over all other credentials of the process, and temporary
 // ones include their token.
 func TestB11GivenKeysComeFirst(t *testing.T) {
-	alone(t)
+	fakes3.IsolateCredentials(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "other")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "other")
 	b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.SessionToken = "given-token" })
@@ -169,7 +151,7 @@ func TestB11GivenKeysComeFirst(t *testing.T) {
 // B11: without credentials, the error says what is missing and what to do. They are used as soon as
 // they exist.
 func TestB11None(t *testing.T) {
-	dir := alone(t)
+	dir := fakes3.IsolateCredentials(t)
 	b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A", Secret: "S"})
 	err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 	var e *Error
@@ -190,7 +172,7 @@ func TestB11None(t *testing.T) {
 // P26: temporary credentials are renewed before they expire, so that no request is refused, and not
 // for each request.
 func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
-	dir := alone(t)
+	dir := fakes3.IsolateCredentials(t)
 	var mu sync.Mutex
 	issued := 0
 	creds := func(n int) fakes3.Credentials {
@@ -221,35 +203,7 @@ func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
 	mu.Lock()
 	defer mu.Unlock()
 	if issued != 2 || len(b.s3.Requests()) != 2 || b.count("put 200") != 2 {
-		t.Errorf("%d fetched, %s", issued, transcript(b.s3.Requests()))
-	}
-}
-
-// P26: when the store refuses the credentials, all sources are read again. The current window
-// continues with the new ones, its parts and its manifest, and nothing is restarted.
-func TestP26RotatedWhileAWindowIsOnItsWay(t *testing.T) {
-	dir := alone(t)
-	file := func(n int) {
-		writeFile(t, dir, "credentials", fmt.Sprintf("[default]\naws_access_key_id=A%d\naws_secret_access_key=S%d\n", n, n))
-	}
-	file(1)
-	b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A1", Secret: "S1"})
-	var once sync.Once
-	s := newTestStage(b, 5<<20, func(string) { // between two parts
-		once.Do(func() {
-			file(2)
-			b.s3.SetCredentials(fakes3.Credentials{Access: "A2", Secret: "S2"})
-		})
-	})
-	data := pattern(40 << 20)
-	if _, err := uploadWindow(t.Context(), s, testJob(), data); err != nil {
-		t.Fatal(err)
-	}
-	if got, _ := b.s3.Object(testDataKey); !bytes.Equal(got, data) || b.s3.OpenUploads() != 0 {
-		t.Errorf("%d bytes stored, %d open uploads", len(got), b.s3.OpenUploads())
-	}
-	if b.count("multipart_create 200") != 1 {
-		t.Error("the upload was begun anew")
+		t.Errorf("%d fetched, %s", issued, fakes3.Transcript(b.s3.Requests()))
 	}
 }
 
@@ -261,7 +215,7 @@ func TestP26RefusedUntilRotated(t *testing.T) {
 		"expired token": {Access: "A1", Secret: "S1", Token: "T2"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := alone(t)
+			dir := fakes3.IsolateCredentials(t)
 			writeFile(t, dir, "credentials", "[default]\naws_access_key_id=A1\naws_secret_access_key=S1\n")
 			b := newDefaultCredentialsBucket(t, to)
 			err := b.Put(t.Context(), "k", "text/plain", []byte("x"))

@@ -3,12 +3,12 @@ package upload
 import (
 	"bytes"
 	"fmt"
-	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"queen/internal/testutil/fakes3"
+	"queen/upload/s3client"
 )
 
 // P6: requests have no default checksums, trailers or chunked bodies of the SDK, which some stores
@@ -16,7 +16,7 @@ import (
 func TestP6NoChecksumHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
-		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(20<<20)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(20<<20)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -38,57 +38,12 @@ func TestP6NoChecksumHeaders(t *testing.T) {
 	})
 }
 
-// P7: Accept-Encoding is not signed, because some front ends rewrite it on the way.
-func TestP7AcceptEncodingIsNotSigned(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newTestBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
-			r.Header.Set("Accept-Encoding", r.Header.Get("Accept-Encoding")+",gzip(gfe)")
-		}}, nil)
-		ctx := t.Context()
-		if err := b.Put(ctx, "queen/a=b/c%20d", "text/plain", []byte("x")); err != nil {
-			t.Fatal(err)
-		}
-		if _, found, err := b.Get(ctx, "queen/a=b/c%20d", 10); err != nil || !found {
-			t.Fatal(found, err)
-		}
-		if err := b.Probe(ctx, "queen"); err != nil {
-			t.Fatal(err)
-		}
-		for _, err := range b.List(ctx, "queen/", "") {
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		for _, r := range b.s3.Requests() {
-			if strings.Contains(strings.ToLower(r.Header.Get("Authorization")), "accept-encoding") {
-				t.Errorf("%s signs accept-encoding", r.Op)
-			}
-		}
-	})
-}
-
-// P14: a key is percent-encoded once more on the wire, including `=` and `%`.
-func TestP14KeyOnTheWire(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newTestBucket(t, fakes3.Options{}, nil)
-		if err := b.Put(t.Context(), "queen/queue=a%2Fb/w", "text/plain", []byte("x")); err != nil {
-			t.Fatal(err)
-		}
-		if got := b.s3.Requests()[0].Path; got != "/lake/queen/queue%3Da%252Fb/w" {
-			t.Errorf("path %s", got)
-		}
-		if keys := b.s3.Keys(); keys[0] != "queen/queue=a%2Fb/w" {
-			t.Errorf("key %s", keys[0])
-		}
-	})
-}
-
 // P35: an ETag is an opaque string, whatever it looks like.
 func TestP35OpaqueETags(t *testing.T) {
 	for _, tag := range []string{`"abc-2"`, "unquoted", `"` + strings.Repeat("f", 32) + `"`, `W/"x<&>'y"`} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{ETag: func([]byte) string { return tag }}, nil)
-			data := pattern(33 << 20)
+			data := fakes3.Pattern(33 << 20)
 			if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), data); err != nil {
 				t.Fatalf("tag %s: %v", tag, err)
 			}
@@ -102,8 +57,8 @@ func TestP35OpaqueETags(t *testing.T) {
 // P37: encryption headers are sent with PUT and multipart create only.
 func TestP37EncryptionHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.SSE, o.KMSKeyID = "aws:kms", "key-1" })
-		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
+		b := newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) { o.SSE, o.KMSKeyID = "aws:kms", "key-1" })
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(17<<20)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -123,7 +78,7 @@ func TestP37EncryptionHeaders(t *testing.T) {
 func TestP38P39NoUnwantedHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
-		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(17<<20)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -147,7 +102,7 @@ func TestObserve(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Times: 1, Status: 503},
 			fakes3.Rule{Op: "put", Times: 1, Disconnect: fakes3.BeforeBody})
-		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), pattern(17<<20)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(17<<20)); err != nil {
 			t.Fatal(err)
 		}
 		if _, _, err := b.Get(t.Context(), testManifestKey, 1<<20); err != nil {
@@ -160,19 +115,6 @@ func TestObserve(t *testing.T) {
 		}
 		if got := fmt.Sprint(b.counts); got != fmt.Sprint(want) {
 			t.Errorf("counted %s", got)
-		}
-	})
-}
-
-// Without path style, the bucket is part of the host name.
-func TestVirtualHost(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.PathStyle = false })
-		if err := b.Put(t.Context(), "queen/k", "text/plain", []byte("x")); err != nil {
-			t.Fatal(err)
-		}
-		if r := b.s3.Requests()[0]; r.Host != "lake.fakes3.test" || r.Path != "/queen/k" {
-			t.Errorf("%s %s", r.Host, r.Path)
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package upload
+package s3client
 
 import (
 	"context"
@@ -6,18 +6,13 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"go/ast"
-	"go/parser"
-	"go/token"
 	"io"
 	"log"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -28,17 +23,14 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"queen/internal/testutil/fakes3"
-	"queen/stages"
 )
 
 const testKey = "queen/k"
 
-var update = flag.Bool("update", false, "write testdata/sentences.golden")
+var update = flag.Bool("update", false, "write testdata/errors.golden")
 
-// TestSentences collects every text of this package that users can see: in a row's lastError, in
-// bucket.error, in a log line or from `queen lake`. Review testdata/sentences.golden as somebody on
-// call would read it. The test fails if a literal of the source is in none of them.
-func TestSentences(t *testing.T) {
+// TestErrorMessages triggers the errors that operators see in lastError, bucket.error, the log and `queen lake`, and compares them with testdata/errors.golden.
+func TestErrorMessages(t *testing.T) {
 	var b strings.Builder
 	section := func(title string, lines []string) {
 		fmt.Fprintf(&b, "# %s\n", title)
@@ -53,10 +45,10 @@ func TestSentences(t *testing.T) {
 	section("answers that are none", invalidResponseErrors(t))
 	section("no answer", transportErrors(t))
 	section("credentials", credentialErrors(t))
-	section("windows, names and manifests", ownWords(t))
+	section("reads", readErrors(t))
 	section("options", optionErrors())
 	got := b.String()
-	const name = "testdata/sentences.golden"
+	const name = "testdata/errors.golden"
 	if *update {
 		if err := os.WriteFile(name, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
@@ -72,7 +64,6 @@ func TestSentences(t *testing.T) {
 	if strings.Contains(got, testSecret) || strings.Contains(got, "operation error S3") {
 		t.Error("a sentence holds the secret, or the SDK's words")
 	}
-	complete(t, got)
 }
 
 var ports = regexp.MustCompile(`127\.0\.0\.1:\d+(->127\.0\.0\.1:\d+)?`)
@@ -177,7 +168,7 @@ func serverErrors(t *testing.T) []string {
 		for _, err := range b.List(t.Context(), "queen/", "") {
 			out = append(out, err.Error())
 		}
-		_, err := b.UploadPart(t.Context(), testKey, "gone", 1, [][]byte{[]byte("x")}, sha([]byte("x")))
+		_, err := b.UploadPart(t.Context(), testKey, "gone", 1, [][]byte{[]byte("x")}, fakes3.SHA256([]byte("x")))
 		out = append(out, err.Error())
 		b = newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "multipart_complete", Times: 1, Status: 500})
@@ -236,12 +227,12 @@ func invalidResponseErrors(t *testing.T) []string {
 			{fakes3.Rule{Op: "multipart_complete", Status: 200, Body: strings.Repeat(" ", 1000), Disconnect: fakes3.MidResponse},
 				completeMultipart},
 			{fakes3.Rule{Op: "get", Disconnect: fakes3.MidResponse}, func(b *testBucket) error {
-				b.s3.Put("k", pattern(1000))
+				b.s3.Put("k", fakes3.Pattern(1000))
 				_, _, err := b.Get(context.Background(), "k", 1<<20)
 				return err
 			}},
 			{fakes3.Rule{Op: "none"}, func(b *testBucket) error {
-				b.s3.Put("k", pattern(1000))
+				b.s3.Put("k", fakes3.Pattern(1000))
 				_, _, err := b.Get(context.Background(), "k", 10)
 				return err
 			}},
@@ -322,7 +313,7 @@ func transportErrors(t *testing.T) []string {
 		for _, rule := range []fakes3.Rule{{Hold: make(chan struct{})}, {Stall: make(chan struct{})}} {
 			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 			b.s3.Script(rule)
-			out = append(out, b.Put(t.Context(), testKey, "text/plain", pattern(1<<20)).Error())
+			out = append(out, b.Put(t.Context(), testKey, "text/plain", fakes3.Pattern(1<<20)).Error())
 		}
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 		b.s3.Script(fakes3.Rule{Disconnect: fakes3.BeforeBody})
@@ -340,7 +331,7 @@ func transportErrors(t *testing.T) []string {
 
 // credentialErrors returns the errors of a process without credentials.
 func credentialErrors(t *testing.T) []string {
-	alone(t)
+	fakes3.IsolateCredentials(t)
 	b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A", Secret: "S"})
 	return []string{
 		b.Put(t.Context(), testKey, "text/plain", []byte("x")).Error(), b.Probe(t.Context(), "queen").Error(),
@@ -358,78 +349,6 @@ func readAll(t *testing.T, b *testBucket, key string) error {
 	return err
 }
 
-// ownWords returns the errors that do not come from a store.
-func ownWords(t *testing.T) []string {
-	var out []string
-	say := func(err error) { out = append(out, err.Error()) }
-	in := testIntent()
-	in.Align = "week"
-	_, err := DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
-	say(err)
-	in = testIntent()
-	in.Layout = "split"
-	_, err = DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
-	say(err)
-	in.Layout = "per-partition"
-	_, err = DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl"})
-	say(err)
-	say(ValidateKeyLengths("queen", testTenant, strings.Repeat("ключ", 30), "merged"))
-	say(ValidateKeyLengths(strings.Repeat("p", 300), testTenant, "orders", "merged"))
-	say(ValidateKeyLengths(strings.Repeat("p/", 450), testTenant, "orders", "merged"))
-	_, err = ParseManifest([]byte("{"))
-	say(err)
-	_, err = ParseManifest([]byte(`{"sink":"x"}`))
-	say(err)
-	synctest.Test(t, func(t *testing.T) {
-		b := newTestBucket(t, fakes3.Options{}, nil)
-		b.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied", Body: "Access Denied"})
-		_, err := uploadWindow(t.Context(), newTestStage(b, 64<<20, nil), testJob(), []byte("x"))
-		say(err)
-		odd := testJob()
-		odd.Intent.Format = "csv"
-		_, err = uploadWindow(t.Context(), newTestStage(b, 64<<20, nil), odd, []byte("x"))
-		say(err)
-		nothing := testJob()
-		nothing.Listing.Records = 3
-		say(newTestStage(b, 64<<20, nil).Do(t.Context(), stages.Chunk{Job: nothing, EndOfJob: true}, nil))
-		p := newMultipartUpload(t.Context(), b.Client, testKey, "id", func(string) {})
-		p.etags = make([]string, maxParts)
-		_, err = p.reservePart()
-		say(err)
-		p.cancel(nil)
-		say((&StageOptions{PartSize: 1}).Validate())
-		s := newTestStage(b, 64<<20, nil)
-		var pool stages.ChunkPool
-		none := func(*stages.Uploaded) error { return nil }
-		first, second := testJob(), testJob()
-		second.Intent.K = 2
-		if err := s.Do(t.Context(), newChunk(&pool, first, []byte("x")), none); err != nil {
-			t.Fatal(err)
-		}
-		say(s.Do(t.Context(), newChunk(&pool, second, []byte("x")), none))
-		say(s.Drain(t.Context(), none))
-		b.s3.ClearRules()
-		b.s3.Put("k", []byte("some bytes"))
-		b.s3.Script(fakes3.Rule{Op: "get", Trickle: 70 * time.Second})
-		say(readAll(t, b, "k"))
-		for _, rest := range []fakes3.Rule{
-			{Status: 412, Code: "PreconditionFailed"}, {Status: 200, Body: "some bytes"},
-		} {
-			b.s3.ClearRules()
-			b.s3.Script(fakes3.Rule{Disconnect: fakes3.MidResponse, Times: 1}, rest)
-			say(readAll(t, b, "k"))
-		}
-		b.s3.SetBlackhole(true)
-		b.Client.Close()
-		fresh := newTestBucket(t, fakes3.Options{}, nil)
-		fresh.s3.SetBlackhole(true)
-		_, err = fresh.Open(t.Context(), "k")
-		say(err)
-		say(fresh.Probe(t.Context(), "queen"))
-	})
-	return out
-}
-
 func optionErrors() []string {
 	var out []string
 	for _, o := range []Options{
@@ -441,55 +360,29 @@ func optionErrors() []string {
 	return out
 }
 
-// unseen maps literals with spaces that users never see to the reason.
-var unseen = map[string]string{
-	"AWS4":                                          "protocol",
-	"%s: request is a %T":                           "a mistake in wiring the SDK",
-	"seek to %d of %d bytes":                        "a mistake in rewinding a body",
-	"failed to refresh cached credentials, ":        "taken off",
-	"timeout awaiting response headers":             "recognised, and said in other words",
-	"%d %s":                                         "status and code",
-	"the window is uploaded already":                "a signal between two functions",
-	"the upload was given up":                       "the cause of a cancel that is waited for",
-	"the attempt that this body belongs to is over": "what the transport sees, after the answer",
-}
-
-// complete fails the test for each literal of the source that is in no sentence.
-func complete(t *testing.T, golden string) {
-	t.Helper()
-	files, err := filepath.Glob("*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	verb := regexp.MustCompile(`%[-+#0-9.]*[a-zA-Z]`)
-	found := 0
-	for _, name := range files {
-		if strings.HasSuffix(name, "_test.go") {
-			continue
+// readErrors returns the errors of reads that stall or cannot be resumed.
+func readErrors(t *testing.T) []string {
+	var out []string
+	collect := func(err error) { out = append(out, err.Error()) }
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Put("k", []byte("some bytes"))
+		b.s3.Script(fakes3.Rule{Op: "get", Trickle: 70 * time.Second})
+		collect(readAll(t, b, "k"))
+		for _, rest := range []fakes3.Rule{
+			{Status: 412, Code: "PreconditionFailed"}, {Status: 200, Body: "some bytes"},
+		} {
+			b.s3.ClearRules()
+			b.s3.Script(fakes3.Rule{Disconnect: fakes3.MidResponse, Times: 1}, rest)
+			collect(readAll(t, b, "k"))
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), name, nil, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ast.Inspect(file, func(n ast.Node) bool {
-			lit, ok := n.(*ast.BasicLit)
-			if !ok || lit.Kind != token.STRING {
-				return true
-			}
-			text, err := strconv.Unquote(lit.Value)
-			if err != nil || !strings.Contains(strings.TrimSpace(text), " ") || unseen[text] != "" {
-				return true
-			}
-			found++
-			for _, piece := range verb.Split(text, -1) {
-				if piece = strings.TrimSpace(piece); len(piece) > 3 && !strings.Contains(golden, piece) {
-					t.Errorf("%s: no sentence has %q (of %q)", name, piece, text)
-				}
-			}
-			return true
-		})
-	}
-	if found < 40 {
-		t.Errorf("only %d literals found", found)
-	}
+		b.s3.SetBlackhole(true)
+		b.Close()
+		fresh := newTestBucket(t, fakes3.Options{}, nil)
+		fresh.s3.SetBlackhole(true)
+		_, err := fresh.Open(t.Context(), "k")
+		collect(err)
+		collect(fresh.Probe(t.Context(), "queen"))
+	})
+	return out
 }

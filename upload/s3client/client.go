@@ -1,11 +1,9 @@
-// Package upload writes to a bucket: object keys, the S3 client, multipart uploads and manifests.
+// Package s3client is a client for one bucket of an S3-compatible store. It is the only package that imports the AWS SDK.
 //
-// It is the only package that uses the AWS SDK. Client is one bucket with its retry policy;
-// object.go streams one object to it; stage.go is the step of the pipeline that uploads a window:
-// its objects, then its manifest. Nothing is ever deleted. The sink uses only PUT, GET, multipart
-// uploads, and HEAD as a check (contract S2); List and Open are for tools that read a lake. Package
-// commit moves the pointers and decides about windows. Formats: docs/formats.md 7.
-package upload
+// On top of the SDK it adds retries with a timeout per attempt, a concurrency limit that adapts to throttling, credential reloading, and errors that tell an operator what to do.
+//
+// The sink uses only PUT, GET, HEAD and multipart uploads (contract S2); List and Open are for tools that read a lake. The client cannot delete objects.
+package s3client
 
 import (
 	"context"

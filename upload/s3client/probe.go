@@ -1,4 +1,4 @@
-package upload
+package s3client
 
 import (
 	"context"
@@ -45,14 +45,14 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 		return head
 	}
 	get := c.probeGet(attemptCtx, key)
-	if absent(get) || head.Status == http.StatusNotFound && hidden(get) == nil {
+	if IsNotFound(get) || head.Status == http.StatusNotFound && IsAccessDenied(get) {
 		get = nil
 	}
 	if get, ok := errors.AsType[*Error](get); ok && isCredentialsRejected(get) && c.creds.renew(attemptCtx, gen) {
 		return c.Probe(ctx, prefix)
 	}
 	e, _ := errors.AsType[*Error](get)
-	if e != nil && head.Status == http.StatusForbidden && hidden(get) == nil {
+	if e != nil && head.Status == http.StatusForbidden && IsAccessDenied(get) {
 		return c.probeWithMarker(attemptCtx, key, e)
 	}
 	switch {

@@ -1,4 +1,4 @@
-package upload
+package s3client
 
 import (
 	"bytes"
@@ -6,12 +6,13 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"queen/stages"
+	"queen/internal/testutil/fakes3"
 )
 
 // earlyConn is a connection to a store that answers as soon as it has seen the start of a request.
@@ -78,6 +79,7 @@ func (*earlyConn) SetWriteDeadline(time.Time) error { return nil }
 // body, while the transport still sends it. The chunks are then reused for another window, whose
 // bytes must not go out under the first one's key.
 func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
+	const chunkSize = 1 << 20
 	const ok = "HTTP/1.1 200 OK\r\nETag: \"x\"\r\nContent-Length: 0\r\n\r\n"
 	const forbidden = "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n"
 	for name, c := range map[string]struct {
@@ -100,11 +102,11 @@ func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer client.Close()
-				chunk := bytes.Repeat([]byte("first "), stages.ChunkBytes/6)
+				chunk := bytes.Repeat([]byte("first "), chunkSize/6)
 				if c.part {
-					_, err = client.UploadPart(t.Context(), "k", "id", 1, [][]byte{chunk}, sha(chunk))
+					_, err = client.UploadPart(t.Context(), "k", "id", 1, [][]byte{chunk}, fakes3.SHA256(chunk))
 				} else {
-					err = client.PutChunks(t.Context(), "k", "text/plain", [][]byte{chunk}, Digests{sha(chunk), ""})
+					err = client.PutChunks(t.Context(), "k", "text/plain", [][]byte{chunk}, Digests{fakes3.SHA256(chunk), ""})
 				}
 				if (err != nil) != c.fails {
 					t.Fatal(err)
@@ -116,7 +118,7 @@ func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 				synctest.Wait()
 				conn.mu.Lock()
 				defer conn.mu.Unlock()
-				if conn.writes < 2 || conn.sent.Len() > stages.ChunkBytes {
+				if conn.writes < 2 || conn.sent.Len() > chunkSize {
 					t.Errorf("%d writes of %d bytes: the test does not test anything", conn.writes, conn.sent.Len())
 				}
 				if n := bytes.Count(conn.sent.Bytes(), []byte("!!!!")); n != 0 {
@@ -141,6 +143,53 @@ func TestDetachedBody(t *testing.T) {
 		}
 		if _, err := b.Seek(0, io.SeekStart); err != nil {
 			t.Error(err)
+		}
+	}
+}
+
+// FuzzChunkReaderSeek checks that a body can be read again from any byte, given in any of the three ways,
+// however it is split into chunks. A position outside of the object is refused and changes nothing.
+func FuzzChunkReaderSeek(f *testing.F) {
+	f.Add([]byte("hello world"), 3, 5)
+	f.Fuzz(func(t *testing.T, data []byte, size, at int) {
+		if size < 1 {
+			return
+		}
+		b := newChunkReader(slices.Collect(slices.Chunk(data, size)))
+		if at < 0 || at > len(data) {
+			if n, err := b.Seek(int64(at), io.SeekStart); err == nil {
+				t.Errorf("seek to %d of %d bytes: %d", at, len(data), n)
+			}
+			if rest := readRest(t, b); !bytes.Equal(rest, data) {
+				t.Errorf("after a seek that was refused: %q, want %q", rest, data)
+			}
+			return
+		}
+		// each read ends at the end
+		for whence, offset := range []int{
+			io.SeekStart: at, io.SeekCurrent: at - len(data), io.SeekEnd: at - len(data),
+		} {
+			if n, err := b.Seek(int64(offset), whence); err != nil || n != int64(at) {
+				t.Fatalf("seek %d by %d: %d, %v", whence, offset, n, err)
+			}
+			if rest := readRest(t, b); !bytes.Equal(rest, data[at:]) {
+				t.Errorf("from %d: %q, want %q", at, rest, data[at:])
+			}
+		}
+	})
+}
+
+// readRest reads a body to its end, three bytes at a time.
+func readRest(t *testing.T, b *chunkReader) (rest []byte) {
+	buf := make([]byte, 3)
+	for {
+		n, err := b.Read(buf)
+		rest = append(rest, buf[:n]...)
+		if errors.Is(err, io.EOF) {
+			return rest
+		}
+		if err != nil {
+			t.Fatal(err)
 		}
 	}
 }

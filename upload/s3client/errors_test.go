@@ -1,4 +1,4 @@
-package upload
+package s3client
 
 import (
 	"errors"
@@ -101,5 +101,37 @@ func TestOptions(t *testing.T) {
 	o := Options{SecretKey: testSecret}
 	if s := fmt.Sprintf("%v %+v %#v %s", o, o, o, o.SecretKey); strings.Contains(s, testSecret) {
 		t.Errorf("the secret shows: %s", s)
+	}
+}
+
+// A store's message is shown as one printable line of limited length.
+func TestStoresWordsAreTamed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Script(fakes3.Rule{
+			Status: 400, Code: "Bad\nCode" + strings.Repeat("c", 200),
+			Body:   "one\r\n2026-01-01 ERROR forged \u202e" + strings.Repeat("m", 1000),
+			Header: http.Header{"X-Amz-Request-Id": {"id" + strings.Repeat("i", 200)}},
+		})
+		err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
+		if text := err.Error(); strings.ContainsAny(text, "\r\n\x1b\u202e") || len(text) > 800 ||
+			!strings.Contains(text, "one 2026-01-01 ERROR forged") {
+			t.Errorf("%q", text)
+		}
+	})
+}
+
+// P36: hints name the IAM permission that the operation needs.
+func TestRequiredPermission(t *testing.T) {
+	for op, want := range map[Op]string{
+		OpPut:            "s3:PutObject",
+		OpGet:            "s3:GetObject",
+		OpHead:           "s3:GetObject",
+		OpList:           "s3:ListBucket",
+		OpMultipartAbort: "s3:AbortMultipartUpload",
+	} {
+		if got := requiredPermission(op); got != want {
+			t.Errorf("%s: got %s, want %s", op, got, want)
+		}
 	}
 }

@@ -1,0 +1,79 @@
+package s3client
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"queen/internal/testutil/fakes3"
+)
+
+// An access key or a bucket that the store does not know is an error, not an absent object.
+func TestAbsentIsTheKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		for _, code := range []string{"UnknownAccessKey", "NoSuchBucket"} {
+			b.s3.Script(fakes3.Rule{Op: "get", Status: 404, Code: code, Times: 1})
+			if _, found, err := b.Get(t.Context(), "k", 10); found || err == nil ||
+				!strings.Contains(err.Error(), code) {
+				t.Errorf("404 %s: found %v, %v", code, found, err)
+			}
+		}
+		if _, found, err := b.Get(t.Context(), "k", 10); found || err != nil {
+			t.Errorf("404 NoSuchKey: found %v, %v", found, err)
+		}
+	})
+}
+
+// A GET whose body breaks off is repeated as a whole.
+func TestHalfReadAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		data := fakes3.Pattern(100_000)
+		b.s3.Put("k", data)
+		b.s3.Script(fakes3.Rule{Op: "get", Times: 2, Disconnect: fakes3.MidResponse})
+		got, found, err := b.Get(t.Context(), "k", 1<<20)
+		if err != nil || !found || !bytes.Equal(got, data) {
+			t.Fatalf("%d bytes, %v, %v", len(got), found, err)
+		}
+		if _, _, err := b.Get(t.Context(), "k", 99_999); err == nil {
+			t.Error("an object over the limit was read")
+		}
+		if _, found, err := b.Get(t.Context(), "none", 10); found || err != nil {
+			t.Errorf("absent: %v %v", found, err)
+		}
+		if size, found, err := b.Head(t.Context(), "k"); size != 100_000 || !found || err != nil {
+			t.Errorf("head: %d %v %v", size, found, err)
+		}
+		if _, found, err := b.Head(t.Context(), "none"); found || err != nil {
+			t.Errorf("head of nothing: %v %v", found, err)
+		}
+		if _, err := b.Open(t.Context(), "none"); !IsNotFound(err) {
+			t.Errorf("open of nothing: %v", err)
+		}
+	})
+}
+
+func TestListWalksPages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		for i := range 2500 {
+			b.s3.Put(fmt.Sprintf("queen/<&> %04d", i), []byte("xy"))
+		}
+		n := 0
+		for o, err := range b.List(t.Context(), "queen/", "queen/<&> 0099") {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if want := fmt.Sprintf("queen/<&> %04d", n+100); o.Key != want || o.Size != 2 {
+				t.Fatalf("got %+v, want %s", o, want)
+			}
+			n++
+		}
+		if n != 2400 || len(b.s3.Requests()) != 3 {
+			t.Errorf("%d keys in %d pages", n, len(b.s3.Requests()))
+		}
+	})
+}

@@ -1,0 +1,95 @@
+package s3client
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"queen/internal/testutil/fakes3"
+)
+
+// P36: the probe needs no more rights than the sink, and tells a refused request from an absent
+// object.
+func TestP36Probe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		if err := b.Probe(t.Context(), "queen"); err != nil {
+			t.Fatalf("404: %v", err)
+		}
+		if r := b.s3.Requests(); len(r) != 2 || r[0].Op != "head" || r[0].Key != "queen/" || r[1].Op != "get" {
+			t.Errorf("requests: %s", fakes3.Transcript(r))
+		}
+		// a HEAD cannot tell them from a missing key
+		for _, code := range []string{"NoSuchBucket", "UnknownAccessKey"} {
+			b.s3.Script(fakes3.Rule{Op: "get", Status: 404, Code: code, Times: 1})
+			if err := b.Probe(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), code) {
+				t.Errorf("404 %s: %v", code, err)
+			}
+		}
+		// no right to list, which is not needed
+		b.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied", Times: 1})
+		if err := b.Probe(t.Context(), "queen"); err != nil {
+			t.Errorf("403 where the key is absent: %v", err)
+		}
+		b.s3.Script(fakes3.Rule{Op: "head", Status: 403, Times: 2}, fakes3.Rule{
+			Op: "get", Status: 403, Code: "InvalidAccessKeyId", Times: 1,
+		})
+		if err := b.Probe(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), "InvalidAccessKeyId") {
+			t.Errorf("403 without a reason: %v", err)
+		}
+		if err := b.Probe(t.Context(), "queen"); err == nil {
+			t.Error("a refused HEAD is good as soon as a GET finds nothing")
+		}
+		b.s3.Script(fakes3.Rule{Status: 403})
+		err := b.Probe(t.Context(), "queen")
+		var e *Error
+		if !errors.As(err, &e) || e.Status != 403 || !strings.Contains(err.Error(), "s3:GetObject") {
+			t.Fatalf("403: %v", err)
+		}
+	})
+}
+
+// P36: an access key that may not list gets 403 for every key that is not there. That is enough for
+// the sink. Without the right to read or to write it is not, and the probe names what is missing.
+func TestP36ProbeWithoutListing(t *testing.T) {
+	for op, permission := range map[string]string{"put": "s3:PutObject", "head": "s3:GetObject"} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{DenyMissingKeys: true}, nil)
+			b.s3.Script(fakes3.Rule{Op: op, Status: 403, Code: "AccessDenied", Body: "Access Denied"})
+			if err := b.Probe(t.Context(), "queen"); err == nil ||
+				!strings.Contains(err.Error(), permission+" on this bucket and prefix") {
+				t.Errorf("without %s: %v", permission, err)
+			}
+		})
+	}
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{DenyMissingKeys: true}, nil)
+		for range 2 {
+			if err := b.Probe(t.Context(), "queen"); err != nil {
+				t.Error(err)
+			}
+		}
+		if n := len(b.s3.Requests()); n != 5 || !slices.Equal(b.s3.Keys(), []string{"queen/"}) {
+			t.Errorf("%d requests, keys %q", n, b.s3.Keys())
+		}
+	})
+}
+
+// B8: the probe names the bucket's region, although the answer to its first request has no body.
+func TestProbeNamesTheRegion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Script(fakes3.Rule{Op: "head", Status: 301, Header: http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}}},
+			fakes3.Rule{
+				Op: "get", Status: 301, Code: "PermanentRedirect", Body: "use another endpoint",
+				Header: http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}},
+			})
+		if err := b.Probe(t.Context(), "queen"); err == nil ||
+			!strings.Contains(err.Error(), "the bucket is in region eu-west-1, requests are signed for us-east-1") {
+			t.Error(err)
+		}
+	})
+}

@@ -1,0 +1,285 @@
+package s3client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"queen/internal/testutil/fakes3"
+)
+
+// P18: an attempt has a time limit if the store accepts it and never answers, never reads, or stops
+// reading in the middle of a body.
+func TestP18SilenceIsBounded(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		rule fakes3.Rule
+		deaf bool
+		most time.Duration // for one attempt
+	}{
+		{name: "held", rule: fakes3.Rule{Hold: make(chan struct{})}, most: 60 * time.Second},
+		{name: "stalled body", rule: fakes3.Rule{Stall: make(chan struct{})}, most: 120 * time.Second},
+		{name: "deaf", deaf: true, most: 120 * time.Second},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				if c.rule.Hold != nil {
+					c.rule.Hold = make(chan struct{}) // a channel of this bubble
+				}
+				if c.rule.Stall != nil {
+					c.rule.Stall = make(chan struct{})
+				}
+				b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
+				b.s3.Script(c.rule)
+				b.s3.SetBlackhole(c.deaf)
+				var err error
+				checkDuration(t, c.most, c.most+time.Second, func() {
+					err = b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(1<<20))
+				})
+				var e *Error
+				if !errors.As(err, &e) || !e.Retryable || e.Status != 0 {
+					t.Fatalf("got %v", err)
+				}
+				if n := b.count("put 0"); n != 1 {
+					t.Errorf("counted %d attempts without an answer", n)
+				}
+			})
+		})
+	}
+}
+
+// P18: when its context ends, a hanging request ends at once.
+func TestP18CancelEndsAHungRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Script(fakes3.Rule{Hold: make(chan struct{})})
+		cause := errors.New("the sink stops")
+		ctx, cancel := context.WithCancelCause(t.Context())
+		time.AfterFunc(3*time.Second, func() { cancel(cause) })
+		checkDuration(t, 3*time.Second, 3*time.Second, func() {
+			if err := b.Put(ctx, "k", "text/plain", []byte("x")); !errors.Is(err, cause) {
+				t.Errorf("got %v", err)
+			}
+		})
+	})
+}
+
+// P27: a client gets through ten minutes of 503 with growing waits, and the SDK adds no retries of
+// its own.
+func TestP27TenMinutesOf503(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Script(fakes3.Rule{Status: 503, Code: "SlowDown", Body: "Please reduce your request rate."})
+		time.AfterFunc(10*time.Minute, b.s3.ClearRules)
+		start := time.Now()
+		rounds := 0
+		for {
+			err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
+			if err == nil {
+				break
+			}
+			var e *Error
+			if !errors.As(err, &e) || !e.Retryable || e.Code != "SlowDown" || e.Status != 503 {
+				t.Fatalf("got %v", err)
+			}
+			rounds++
+		}
+		// Each round: attempts at 0, 1, 3, 7, 15 and 31 s.
+		if took := time.Since(start); took < 10*time.Minute || took > 11*time.Minute || rounds != 19 {
+			t.Errorf("took %v in %d rounds", took, rounds)
+		}
+		if n := b.count("put 503"); n < 115 || n > 125 {
+			t.Errorf("%d attempts answered 503", n)
+		}
+		if n := b.count("put 200"); n != 1 {
+			t.Errorf("%d attempts answered 200", n)
+		}
+	})
+}
+
+// P27: waits are random in [step/10, step]. Retry-After is a lower limit, of at most a minute.
+func TestP27Waits(t *testing.T) {
+	for _, c := range []struct {
+		random     float64
+		retryAfter string
+		want       time.Duration // for six attempts
+	}{
+		{0, "", 3100 * time.Millisecond},
+		{1, "", 31 * time.Second},
+		{0, "3", 15100*time.Millisecond - 100*time.Millisecond},
+		{1, "20", 100 * time.Second},
+		{0, "86400", 300 * time.Second},
+		{0, "soon", 3100 * time.Millisecond},
+	} {
+		t.Run(fmt.Sprint(c.random, c.retryAfter), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
+					o.Random = func() float64 { return c.random }
+				})
+				rule := fakes3.Rule{Status: 429, Header: http.Header{}}
+				if c.retryAfter != "" {
+					rule.Header.Set("Retry-After", c.retryAfter)
+				}
+				b.s3.Script(rule)
+				checkDuration(t, c.want, c.want, func() {
+					var e *Error
+					if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); !errors.As(err, &e) ||
+						e.Status != 429 {
+						t.Errorf("got %v", err)
+					}
+				})
+				if n := len(b.s3.Requests()); n != 6 {
+					t.Errorf("%d attempts", n)
+				}
+			})
+		})
+	}
+}
+
+// P40: a retry sends the whole body again from its first byte, with its length.
+func TestP40BodyIsReplayed(t *testing.T) {
+	for _, cut := range []fakes3.DisconnectPoint{fakes3.BeforeBody, fakes3.MidBody, fakes3.BeforeResponse} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, nil)
+			b.s3.Script(fakes3.Rule{Op: "put", Times: 2, Disconnect: cut})
+			data := fakes3.Pattern(3 << 20)
+			checkDuration(t, 3*time.Second, 3*time.Second, func() {
+				if err := b.Put(t.Context(), "k", "text/plain", data); err != nil {
+					t.Fatalf("cut %d: %v", cut, err)
+				}
+			})
+			reqs := b.s3.Requests()
+			last := reqs[len(reqs)-1]
+			if len(reqs) != 3 || last.SHA256 != fakes3.SHA256(data) ||
+				last.Header.Get("Content-Length") != fmt.Sprint(len(data)) {
+				t.Errorf("cut %d: %s", cut, fakes3.Transcript(reqs, "Content-Length"))
+			}
+		})
+	}
+}
+
+// B8: if the clock is off by an hour, the client learns the store's time from the first refusal.
+// Later requests are signed with it and accepted.
+func TestWrongClockIsLearned(t *testing.T) {
+	for _, ahead := range []time.Duration{time.Hour, -time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{Now: func() time.Time { return time.Now().Add(ahead) }}, nil)
+			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil {
+				t.Fatal(err)
+			}
+			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil || b.count("put 403") != 1 ||
+				b.count("put 200") != 2 {
+				t.Errorf("%v: %s", err, fakes3.Transcript(b.s3.Requests()))
+			}
+			fresh := newTestBucket(t, fakes3.Options{Now: func() time.Time { return time.Now().Add(ahead) }}, nil)
+			if err := fresh.Probe(t.Context(), "queen"); err != nil {
+				t.Errorf("probe: %v", err)
+			}
+		})
+	}
+}
+
+// B8: if the store refuses even its own time, the client retries only once, and the error gives the
+// difference of the clocks.
+func TestWrongClockIsSaid(t *testing.T) {
+	for ahead, wantText := range map[time.Duration]string{
+		2 * time.Hour:     "this machine's clock is 2h0m0s behind the store's",
+		-90 * time.Minute: "this machine's clock is 1h30m0s ahead of the store's",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, nil)
+			date := time.Now().Add(ahead).UTC().Format(http.TimeFormat)
+			b.s3.Script(fakes3.Rule{Status: 403, Code: "RequestTimeTooSkewed", Header: http.Header{"Date": {date}}})
+			if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err == nil || len(b.s3.Requests()) != 2 ||
+				!strings.Contains(err.Error(), wantText) {
+				t.Errorf("%d requests, %v", len(b.s3.Requests()), err)
+			}
+		})
+	}
+}
+
+// P18: an answer that arrives byte by byte ends with the attempt, for every kind of request.
+func TestP18TrickledAnswers(t *testing.T) {
+	for name, c := range map[string]struct {
+		rule fakes3.Rule
+		do   func(ctx context.Context, b *testBucket) error
+	}{
+		"object": {fakes3.Rule{Op: "get", Trickle: time.Second}, func(ctx context.Context, b *testBucket) error {
+			_, _, err := b.Get(ctx, "big", 1<<20)
+			return err
+		}},
+		"completion": {fakes3.Rule{Op: "multipart_complete", Trickle: time.Second},
+			func(ctx context.Context, b *testBucket) error {
+				id, err := b.CreateMultipart(ctx, "k", "text/plain")
+				if err != nil {
+					return err
+				}
+				etag, err := b.UploadPart(ctx, "k", id, 1, [][]byte{[]byte("x")}, fakes3.SHA256([]byte("x")))
+				if err != nil {
+					return err
+				}
+				return b.CompleteMultipart(ctx, "k", id, []string{etag}, 1)
+			}},
+		"refusal": {fakes3.Rule{Op: "put", Status: 403, Body: strings.Repeat(" ", 1000), Trickle: time.Second},
+			func(ctx context.Context, b *testBucket) error {
+				return b.Put(ctx, "k", "text/plain", []byte("x"))
+			}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
+			b.s3.Put("big", fakes3.Pattern(10_000))
+			b.s3.Script(c.rule)
+			checkDuration(t, 120*time.Second, 121*time.Second, func() {
+				err := c.do(t.Context(), b)
+				if e, ok := errors.AsType[*Error](err); !ok ||
+					!strings.Contains(err.Error(), "the attempt took too long: over 2m0s") && e.Status < 300 {
+					t.Errorf("%s: %v", name, err)
+				}
+			})
+		})
+	}
+}
+
+// While somebody waits for the caller's memory, an attempt that reached a time limit is the last
+// one. One that fails fast is still retried.
+func TestSlowAttemptIsTheLastWhileWanted(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		rule   func() fakes3.Rule
+		wanted bool
+		sent   int
+		most   time.Duration
+	}{
+		{"no answer, wanted", func() fakes3.Rule { return fakes3.Rule{Hold: make(chan struct{})} }, true, 1,
+			61 * time.Second},
+		{"stalled, wanted", func() fakes3.Rule { return fakes3.Rule{Stall: make(chan struct{})} }, true, 1,
+			121 * time.Second},
+		{"no answer", func() fakes3.Rule { return fakes3.Rule{Hold: make(chan struct{})} }, false, 6,
+			391 * time.Second},
+		{"busy, wanted", func() fakes3.Rule { return fakes3.Rule{Status: 503} }, true, 6, 32 * time.Second},
+		{"cut, wanted", func() fakes3.Rule { return fakes3.Rule{Disconnect: fakes3.BeforeBody} }, true, 6, 32 * time.Second},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
+					o.Contended = func() bool { return c.wanted }
+				})
+				b.s3.Script(c.rule())
+				var err error
+				checkDuration(t, 0, c.most, func() { err = b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(1<<20)) })
+				var e *Error
+				if !errors.As(err, &e) || !e.Retryable {
+					t.Errorf("got %v", err)
+				}
+				if n := len(b.s3.Requests()); n != c.sent {
+					t.Errorf("%d attempts, want %d", n, c.sent)
+				}
+			})
+		})
+	}
+}
