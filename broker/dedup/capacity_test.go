@@ -6,12 +6,12 @@ import (
 	"queen/internal/record"
 )
 
-// TestCapacity checks the filters for 360 million ids an hour. With an eighth of the memory of a 16
-// GiB machine, each id gets at least 8 bits; with a quarter of that there are still some. Expired
-// filters return their memory, and unused ones take none.
-func TestCapacity(t *testing.T) {
+// TestFiltersFitMemoryBudget checks the filters for 360 million IDs an hour. With an eighth of the
+// memory of a 16 GiB machine, each ID gets at least 8 bits; with a quarter of that there are still
+// some. Expired filters return their memory, and unused ones take none.
+func TestFiltersFitMemoryBudget(t *testing.T) {
 	const hourly, batch = 360_000_000, 16 << 10
-	for memory, least := range map[int64]float64{2 << 30: 8, 512 << 20: 1.5} {
+	for memory, minBits := range map[int64]float64{2 << 30: 8, 512 << 20: 1.5} {
 		shared := &Shared{Left: memory}
 		x := NewIndex(1, shared)
 		for hour := range uint32(4) {
@@ -27,14 +27,14 @@ func TestCapacity(t *testing.T) {
 					t.Fatalf("%d MiB: in hour %d, from id %d on there is no filter", memory>>20, hour, b.stored)
 				}
 				last := l.filter[len(l.filter)-1]
-				last.room -= min(last.room, batch)
+				last.capacity -= min(last.capacity, batch)
 				b.stored += batch
 			}
-			if shared.heap > onHeap+4*smallFilter {
-				t.Errorf("%d MiB: %d bytes on the heap", memory>>20, shared.heap)
+			if shared.heapBytes > maxHeapBytes+4*minMappedBytes {
+				t.Errorf("%d MiB: %d bytes on the heap", memory>>20, shared.heapBytes)
 			}
-			if bits := float64(b.bytes()) * 8 / hourly; bits < least {
-				t.Errorf("%d MiB: %.1f bits an id in hour %d, want %.1f", memory>>20, bits, hour, least)
+			if bits := float64(b.bytes()) * 8 / hourly; bits < minBits {
+				t.Errorf("%d MiB: %.1f bits an id in hour %d, want %.1f", memory>>20, bits, hour, minBits)
 			}
 			for i := range b.levels {
 				if parts := len(b.levels[i].filter); parts > 4 {
@@ -45,8 +45,9 @@ func TestCapacity(t *testing.T) {
 		for i := range x.buckets {
 			x.buckets[i].release(shared)
 		}
-		if shared.Left != memory || shared.heap != 0 {
-			t.Errorf("%d MiB: %d bytes did not come back, %d on the heap", memory>>20, memory-shared.Left, shared.heap)
+		if shared.Left != memory || shared.heapBytes != 0 {
+			t.Errorf("%d MiB: %d bytes were not released, %d on the heap",
+				memory>>20, memory-shared.Left, shared.heapBytes)
 		}
 	}
 }
@@ -61,28 +62,29 @@ func (b *bucket) bytes() (n int64) {
 	return n
 }
 
-// TestOutside checks that a filter outside of Go's heap starts empty and keeps what is added.
-func TestOutside(t *testing.T) {
+// TestOffHeapFilterKeepsIDs checks that a filter outside of the Go heap starts empty and keeps what
+// is added.
+func TestOffHeapFilterKeepsIDs(t *testing.T) {
 	const ids = 1 << 20
-	shared := &Shared{heap: onHeap}
-	f := &bloom{set: 8}
+	shared := &Shared{heapBytes: maxHeapBytes}
+	f := &bloom{probes: 8}
 	if !f.allocate(shared, ids*8/blockBytes) {
 		t.Fatal("no memory")
 	}
-	at := func(i int) place { return shared.placeOf(record.PartitionID(i), Hash{}) }
+	at := func(i int) mixedHash { return shared.mixHash(record.PartitionID(i), Hash{}) }
 	for i := 0; i < ids; i += 2 {
 		f.add(at(i))
 	}
-	vain := 0
+	falsePositives := 0
 	for i := range ids {
 		switch found := f.has(at(i)); {
 		case i%2 == 0 && !found:
 			t.Fatalf("id %d is lost", i)
 		case i%2 == 1 && found:
-			vain++
+			falsePositives++
 		}
 	}
-	if vain > ids/10_000 {
-		t.Errorf("%d of %d look-ups in vain, in a filter that is nearly empty", vain, ids/2)
+	if falsePositives > ids/10_000 {
+		t.Errorf("%d of %d lookups were false positives, in a filter that is nearly empty", falsePositives, ids/2)
 	}
 }

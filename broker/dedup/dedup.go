@@ -1,18 +1,17 @@
-// Package dedup remembers transaction ids, so that a producer can safely repeat a push. It keeps
-// them per partition, for a time window on the log clock, in buckets of one hour that are dropped
+// Package dedup indexes transaction IDs so that a producer can safely retry a push. IDs are scoped
+// to a partition and kept for a time window on the log clock, in one-hour buckets that are dropped
 // as a whole (docs/formats.md section 5, tables I, U and D).
 //
-// The package is pure, over a small Tx. It decides nothing about a push: broker/state/push.go looks
-// up each record and stores the ones that are new. Read this file, then recent.go (ids that are
-// only in RAM), store.go (how they become rows), filter.go (Bloom filters, which avoid most
-// look-ups), memory.go (memory of the filters), load.go (boot) and refill.go (filters that are
-// rebuilt after the boot).
+// The package is deterministic and reaches storage only through Tx. Its caller,
+// broker/state/push.go, looks up each record and inserts the new ones. Read this file first, then
+// recent.go (in-memory IDs), store.go (writing them to storage), filter.go (Bloom filters), load.go
+// (startup) and rebuild.go (rebuilding filters in the background).
 //
-// One row per id would cost more than everything else that is done for a record. So the newest ids
-// of all queues, some thousands, are only in RAM; a boot reads them again from the frames in the
-// segments. From time to time they are all moved to rows. A row holds many ids: those whose hashes
-// begin with the same bits. As a bucket grows, later ids go to rows that share more bits. So a row
-// stays small however many ids there are (hundreds of millions per hour do not fit a map).
+// One storage entry per ID would dominate the cost of a record. The newest few thousand IDs are
+// therefore buffered in memory, recovered from the segments at startup, and periodically stored
+// together. An entry holds a group of IDs whose hashes share a prefix. As a bucket grows, new IDs
+// go to levels with longer prefixes, so entries stay small even at hundreds of millions of IDs per
+// hour.
 package dedup
 
 import (
@@ -26,83 +25,83 @@ import (
 )
 
 const (
-	span   = record.Micros(3600) * second // length of a bucket
-	second = record.Micros(1_000_000)
+	bucketDuration = record.Micros(3600) * second // length of a bucket
+	second         = record.Micros(1_000_000)
 
-	// minHorizon is the minimum time for which an id is kept, in seconds: an ack also uses it to
+	// minHorizon is the minimum time for which an ID is kept, in seconds: an ack also uses it to
 	// find its message.
 	minHorizon = 900
 )
 
-// Hash is the first half of SHA-256 of a transaction id.
+// Hash is the first half of SHA-256 of a transaction ID.
 type Hash [16]byte
 
-// HashOf returns the hash of a transaction id.
+// HashOf returns the hash of a transaction ID.
 func HashOf(txID []byte) Hash {
 	sum := sha256.Sum256(txID)
 	return Hash(sum[:16])
 }
 
-// Record is the message that was stored first under an id.
+// Record is the message that was stored first under an ID.
 type Record struct {
 	Offset int64
 	Stamp  record.Micros
-	ID     [16]byte // message id
+	ID     [16]byte // message ID
 }
 
 // Tx is the part of the state that this package needs.
 type Tx interface {
-	// Get calls read with the row of a key as it was before the current entry. It does not call
-	// read if there is no row.
-	Get(key []byte, read func(row []byte) error) error
-	// Append appends to the row of a key, or creates it.
+	// Get calls read with the value of key as it was before the current raft entry. It does not
+	// call read if the key does not exist.
+	Get(key []byte, read func(value []byte) error) error
+	// Append appends value to the value of key, creating the key if necessary.
 	Append(key, value []byte) error
-	// DeleteRange removes the rows with lower <= key < upper.
+	// DeleteRange removes the entries with lower <= key < upper.
 	DeleteRange(lower, upper []byte) error
 }
 
 // Shared is what the indexes of all queues have in common. Its fields must be set before the first
-// id is inserted.
+// ID is inserted.
 type Shared struct {
-	Seed [16]byte // of the cluster: producers choose the ids, but must not be able to choose their rows
-	Left int64    // bytes that filters may still take. Ids whose filter does not fit have none
+	Seed [16]byte // salts the hash so that producers cannot choose an ID's group
+	Left int64    // bytes still available for filters; a level whose filter does not fit has none
 
-	heap   int64 // bytes of filters on Go's heap
-	recent int   // ids that are only in RAM
+	heapBytes int64 // bytes of filters on the Go heap
+	recent    int   // IDs that are only in memory
 }
 
-// Recent returns how many ids of all queues are only in RAM.
+// Recent returns how many IDs of all queues are only in memory.
 func (s *Shared) Recent() int { return s.recent }
 
-// Index finds the ids of one queue.
+// Index finds the IDs of one queue.
 //
 // Invariants:
-//   - An id is either in recent or in a row, and everything in recent is newer than any row.
-//   - Between two entries, the ids in recent all belong to the newest bucket. They are the ids of
-//     the frames after the position in the queue's U row: broker/state stores them in the entry
-//     that begins a new bucket.
-//   - Only an insert begins or drops a bucket, so the buckets can be read from the rows.
-//   - Filters decide nothing: without them the same ids are found.
+//   - An ID is either in recent or in storage, and every recent ID is newer than any stored one.
+//   - Between raft entries, all recent IDs belong to the newest bucket. They are the IDs of the
+//     frames after the queue's dedup marker (table U): broker/state calls Store in the raft entry
+//     that starts a new bucket.
+//   - Only an insert starts or drops a bucket, so the buckets can be derived from storage.
+//   - Filters are only an optimization: the same IDs are found without them.
 type Index struct {
-	queue   record.QueueID
-	shared  *Shared
-	buckets []bucket // in rising order
-	recent  recent
-	begun   bool // a new bucket has begun since the last Store
+	queue     record.QueueID
+	shared    *Shared
+	buckets   []bucket // in ascending order
+	recent    recentIDs
+	newBucket bool // a bucket was started since the last Store
 }
 
 type bucket struct {
 	number uint32
-	stored uint64  // ids in its levels; only known for the newest bucket
-	levels []level // in rising order, the order in which they were filled
-	single *level  // rows with one id each, older than the levels; nil: there are none
+	stored uint64  // IDs in its levels; only known for the newest bucket
+	levels []level // in ascending order, the order in which they were filled
+	legacy *level  // entries with one ID each, older than the levels; nil if there are none
 }
 
-// level is a set of rows whose ids share the same number of bits.
+// level is a set of groups with the same hash prefix length.
 type level struct {
-	number uint8
-	filter filter  // nil: there is none
-	refill *Refill // rebuilds the filter, and is told of all ids that are stored meanwhile; nil: none is running
+	number  uint8
+	filter  filter  // nil if there is none
+	rebuild *Refill // receives the IDs stored during a rebuild; nil if none is running
 }
 
 // NewIndex returns an empty index for a queue.
@@ -110,111 +109,111 @@ func NewIndex(queue record.QueueID, shared *Shared) *Index {
 	return &Index{queue: queue, shared: shared}
 }
 
-// Find looks for an id that was stored less than window ago; a record exactly as old as the window
-// does not count. If an id has several records, the newest counts.
+// Find searches for an ID that was stored less than window ago; a record exactly as old as the
+// window does not count. If an ID has several records, the newest counts.
 func (x *Index) Find(tx Tx, p record.PartitionID, h Hash, now, window record.Micros) (Record, bool, error) {
-	at := x.shared.placeOf(p, h)
-	if r, found := x.recent.find(id{at: at, partition: p, hash: h}); found {
-		kept := BucketOf(r.Stamp) >= x.buckets[0].number // false if this entry has just dropped the bucket
+	mixed := x.shared.mixHash(p, h)
+	if r, found := x.recent.find(idKey{mixed: mixed, partition: p, hash: h}); found {
+		kept := BucketOf(r.Stamp) >= x.buckets[0].number // false if this raft entry has just dropped the bucket
 		return r, kept && now-r.Stamp < window, nil
 	}
 	oldest := BucketOf(max(now-window, 0))
 	for i := len(x.buckets) - 1; i >= 0 && x.buckets[i].number >= oldest; i-- {
-		r, found, err := x.inBucket(tx, &x.buckets[i], at, p, h)
+		r, found, err := x.findInBucket(tx, &x.buckets[i], mixed, p, h)
 		if err != nil || found {
-			return r, found && now-r.Stamp < window, err // older rows only hold older records
+			return r, found && now-r.Stamp < window, err // older entries only hold older records
 		}
 	}
 	return Record{}, false, nil
 }
 
-// inBucket looks for an id in the rows of a bucket. In most cases the filters rule it out without a
-// read.
-func (x *Index) inBucket(tx Tx, b *bucket, at place, p record.PartitionID, h Hash) (Record, bool, error) {
+// findInBucket searches for an ID in the entries of a bucket. In most cases the filters rule it out
+// without a read.
+func (x *Index) findInBucket(tx Tx, b *bucket, mixed mixedHash, p record.PartitionID, h Hash) (Record, bool, error) {
 	for i := len(b.levels) - 1; i >= 0; i-- {
 		l := &b.levels[i]
-		if l.filter != nil && !l.filter.has(at) {
+		if l.filter != nil && !l.filter.has(mixed) {
 			continue
 		}
-		if r, found, err := inRow(tx, groupKey(x.queue, b.number, l.number, at.group(l.number)), p, h); found ||
-			err != nil {
+		key := groupKey(x.queue, b.number, l.number, mixed.group(l.number))
+		if r, found, err := findInEntry(tx, key, p, h); found || err != nil {
 			return r, found, err
 		}
 	}
-	if b.single == nil || b.single.filter != nil && !b.single.filter.has(at) {
+	if b.legacy == nil || b.legacy.filter != nil && !b.legacy.filter.has(mixed) {
 		return Record{}, false, nil
 	}
-	return inRow(tx, singleKey(x.queue, b.number, p, h), p, h)
+	return findInEntry(tx, legacyKey(x.queue, b.number, p, h), p, h)
 }
 
-// inRow looks for an id in a row of table I or D.
-func inRow(tx Tx, key []byte, p record.PartitionID, h Hash) (r Record, found bool, err error) {
-	err = tx.Get(key, func(row []byte) (err error) {
+// findInEntry searches for an ID in an entry of table I or D.
+func findInEntry(tx Tx, key []byte, p record.PartitionID, h Hash) (r Record, found bool, err error) {
+	err = tx.Get(key, func(value []byte) (err error) {
 		if key[0] == tableGroup {
-			r, found, err = newestIn(row, p, h)
+			r, found, err = findNewest(value, p, h)
 			return err
 		}
-		r, err = decodeSingle(row)
+		r, err = decodeLegacy(value)
 		found = err == nil
 		return err
 	})
 	if err != nil {
-		return Record{}, false, fmt.Errorf("dedup row %x: %w", key, err)
+		return Record{}, false, fmt.Errorf("dedup entry %x: %w", key, err)
 	}
 	return r, found, nil
 }
 
-// Expect announces that this many ids are about to be inserted. It only saves memory while lists of
-// very many ids grow.
-func (x *Index) Expect(ids int) { x.recent.expect(ids) }
+// Reserve preallocates space for the given number of inserts, which lowers the peak memory of a
+// very large push.
+func (x *Index) Expect(ids int) { x.recent.reserve(ids) }
 
-// Insert remembers an id with its record, which must be the newest of the queue. If the record
-// begins a new bucket, buckets that ended at least a horizon ago are dropped.
+// Insert records an ID with its record, which must be the newest of the queue. If the record begins
+// a new bucket, buckets that ended at least a horizon ago are dropped.
 func (x *Index) Insert(tx Tx, p record.PartitionID, h Hash, r Record, horizon record.Micros) error {
-	if err := x.begin(tx, r.Stamp, horizon); err != nil {
+	if err := x.advanceBucket(tx, r.Stamp, horizon); err != nil {
 		return err
 	}
-	x.remember(p, h, r)
+	x.addRecent(p, h, r)
 	return nil
 }
 
-func (x *Index) remember(p record.PartitionID, h Hash, r Record) {
-	x.recent.add(entry{id: id{at: x.shared.placeOf(p, h), partition: p, hash: h}, record: r})
+func (x *Index) addRecent(p record.PartitionID, h Hash, r Record) {
+	x.recent.add(idRecord{idKey: idKey{mixed: x.shared.mixHash(p, h), partition: p, hash: h}, record: r})
 	x.shared.recent++
 }
 
-// Recall remembers an id from a frame that was stored before the boot and is not in a row yet. The
-// index must be loaded, and the id must belong to the newest bucket.
+// Restore adds an ID that was in memory only at shutdown and has been recovered from its frame. The
+// index must be loaded, and the ID must belong to the newest bucket.
 func (x *Index) Recall(p record.PartitionID, h Hash, r Record) error {
 	if n := len(x.buckets); n == 0 || x.buckets[n-1].number != BucketOf(r.Stamp) {
-		return fmt.Errorf("ids of a frame at %d are in no row, and their bucket is not the newest: %w",
+		return fmt.Errorf("unindexed transaction IDs at timestamp %d are not in the newest dedup bucket: %w",
 			r.Stamp, record.ErrCorrupt)
 	}
-	x.remember(p, h, r)
+	x.addRecent(p, h, r)
 	return nil
 }
 
-// begin makes sure that the newest bucket is the one of now.
-func (x *Index) begin(tx Tx, now, horizon record.Micros) error {
+// advanceBucket starts the bucket that contains now, if necessary, and drops expired buckets.
+func (x *Index) advanceBucket(tx Tx, now, horizon record.Micros) error {
 	current := BucketOf(now)
 	if n := len(x.buckets); n > 0 && x.buckets[n-1].number == current {
 		return nil
 	}
 	keep := BucketOf(max(now-horizon, 0))
-	gone := 0
-	for gone < len(x.buckets) && x.buckets[gone].number < keep {
-		x.buckets[gone].release(x.shared)
-		gone++
+	expired := 0
+	for expired < len(x.buckets) && x.buckets[expired].number < keep {
+		x.buckets[expired].release(x.shared)
+		expired++
 	}
-	if gone > 0 {
-		for _, table := range []byte{tableGroup, tableSingle} {
+	if expired > 0 {
+		for _, table := range []byte{tableGroup, tableLegacy} {
 			if err := tx.DeleteRange(bucketKey(table, x.queue, 0), bucketKey(table, x.queue, keep)); err != nil {
 				return fmt.Errorf("drop dedup buckets of queue %d: %w", x.queue, err)
 			}
 		}
 	}
-	x.buckets = append(slices.Clone(x.buckets[gone:]), bucket{number: current})
-	x.begun = true
+	x.buckets = append(slices.Clone(x.buckets[expired:]), bucket{number: current})
+	x.newBucket = true
 	return nil
 }
 
@@ -223,26 +222,27 @@ func (b *bucket) release(shared *Shared) {
 	for i := range b.levels {
 		l := &b.levels[i]
 		l.filter.release(shared)
-		if l.refill != nil {
-			l.refill.filter.release(shared)
+		if l.rebuild != nil {
+			l.rebuild.filter.release(shared)
 		}
 		l.filter = nil
-		l.refill = nil
+		l.rebuild = nil
 	}
-	if b.single != nil {
-		b.single.filter.release(shared)
+	if b.legacy != nil {
+		b.legacy.filter.release(shared)
 	}
 }
 
-// place says where an id is stored. high selects the row and the block of a filter, low the bits in
-// the block.
-type place struct{ high, low uint64 }
+// mixedHash determines where an ID is stored. high selects the group and the filter block, low the
+// bits within the block.
+type mixedHash struct{ high, low uint64 }
 
-// placeOf mixes a partition and a hash with the seed: 128-bit products, with both halves xored.
-func (s *Shared) placeOf(p record.PartitionID, h Hash) place {
+// mixHash mixes a partition and a hash with the cluster ID: 128-bit products, with both halves
+// xored.
+func (s *Shared) mixHash(p record.PartitionID, h Hash) mixedHash {
 	a := binary.BigEndian.Uint64(h[:8]) ^ binary.BigEndian.Uint64(s.Seed[:8])
 	b := binary.BigEndian.Uint64(h[8:]) ^ binary.BigEndian.Uint64(s.Seed[8:]) ^ uint64(p)*0x9e3779b97f4a7c15
-	return place{
+	return mixedHash{
 		high: fold(a^0x2d358dccaa6c78a5, b^0x8bb84b93962eacc9),
 		low:  fold(a^0x4b33a62ed433d4a3, b^0x4d5a2da51de1aa47),
 	}
@@ -253,18 +253,18 @@ func fold(a, b uint64) uint64 {
 	return high ^ low
 }
 
-// Horizon returns how long ids of a queue are kept. Its arguments are two options of the queue, in
+// Horizon returns how long IDs of a queue are kept. Its arguments are two options of the queue, in
 // seconds.
 func Horizon(dedupWindow, completedRetention int64) record.Micros {
 	return Seconds(max(dedupWindow, completedRetention, minHorizon))
 }
 
-// Seconds converts an option in seconds to a span. Negative values count as 0, and it never
-// overflows.
+// Seconds converts an option in seconds to microseconds. Negative values count as 0, and large ones
+// saturate.
 func Seconds(n int64) record.Micros {
-	const most = int64(1) << 62 / int64(second)
-	return record.Micros(min(max(n, 0), most)) * second
+	const limit = int64(1) << 62 / int64(second)
+	return record.Micros(min(max(n, 0), limit)) * second
 }
 
-// BucketOf returns the bucket of a stamp. The stamp must not be negative.
-func BucketOf(stamp record.Micros) uint32 { return uint32(stamp / span) }
+// BucketOf returns the bucket of a timestamp. The timestamp must not be negative.
+func BucketOf(ts record.Micros) uint32 { return uint32(ts / bucketDuration) }

@@ -9,11 +9,12 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// FuzzRow checks that a row of many ids that can be read gives the same bytes when its records are
-// written again, and that the last record of an id counts. A row of one id needs the right length
-// and version. Reading allocates nothing but errors.
-func FuzzRow(f *testing.F) {
-	e := entry{id: id{partition: 3, hash: HashOf([]byte("tx"))}, record: Record{Offset: 7, Stamp: 9, ID: [16]byte{1}}}
+// FuzzEntry checks that a valid group re-encodes to the same bytes and that the last record of an
+// ID wins. A legacy entry must have the right length and version. Decoding allocates only errors.
+func FuzzEntry(f *testing.F) {
+	e := idRecord{
+		idKey: idKey{partition: 3, hash: HashOf([]byte("tx"))}, record: Record{Offset: 7, Stamp: 9, ID: [16]byte{1}},
+	}
 	one := appendRecord(nil, &e)
 	e.record.Offset = 8
 	two := appendRecord(bytes.Clone(one), &e)
@@ -21,43 +22,44 @@ func FuzzRow(f *testing.F) {
 	f.Add(two)
 	f.Add(two[:len(two)-1])
 	f.Add(append(bytes.Clone(one), append([]byte{2}, one[1:]...)...))
-	f.Add(append([]byte{rowVersion}, make([]byte, singleValueSize-1)...))
-	f.Fuzz(func(t *testing.T, row []byte) {
+	f.Add(append([]byte{formatVersion}, make([]byte, legacyValueSize-1)...))
+	f.Fuzz(func(t *testing.T, value []byte) {
 		var bad error
-		hostile.Bounded(t, len(row), 0, func() { bad = checkGroup(row) })
-		if (bad == nil) != whole(row) {
-			t.Fatalf("%x: %v", row, bad)
+		hostile.Bounded(t, len(value), 0, func() { bad = checkGroup(value) })
+		if (bad == nil) != isWellFormed(value) {
+			t.Fatalf("%x: %v", value, bad)
 		}
-		for i := 0; bad == nil && i < len(row); i += recordSize {
-			p, h := recordAt(row[i:])
-			r, found, err := newestIn(row[:i+recordSize], p, h)
-			again := appendRecord(nil, &entry{id: id{partition: p, hash: h}, record: r})
-			if err != nil || !found || !bytes.Equal(again, row[i:i+recordSize]) {
+		for i := 0; bad == nil && i < len(value); i += recordSize {
+			p, h := recordAt(value[i:])
+			r, found, err := findNewest(value[:i+recordSize], p, h)
+			again := appendRecord(nil, &idRecord{idKey: idKey{partition: p, hash: h}, record: r})
+			if err != nil || !found || !bytes.Equal(again, value[i:i+recordSize]) {
 				t.Fatalf("record %d of %x is read as %+v %v, %v, and written as %x",
-					i/recordSize, row, r, found, err, again)
+					i/recordSize, value, r, found, err, again)
 			}
-			if _, found, _ := newestIn(row[i:i+recordSize], p+1, h); found {
-				t.Fatalf("record %d of %x is found in another partition", i/recordSize, row)
+			if _, found, _ := findNewest(value[i:i+recordSize], p+1, h); found {
+				t.Fatalf("record %d of %x is found in another partition", i/recordSize, value)
 			}
 		}
-		single, err := decodeSingle(row)
-		if (err == nil) != (len(row) == singleValueSize && row[0] == rowVersion) {
-			t.Fatalf("%x: %v", row, err)
+		single, err := decodeLegacy(value)
+		if (err == nil) != (len(value) == legacyValueSize && value[0] == formatVersion) {
+			t.Fatalf("%x: %v", value, err)
 		}
-		if err == nil && (uint64(single.Offset) != binary.BigEndian.Uint64(row[1:]) ||
-			single.Stamp != record.Micros(binary.BigEndian.Uint64(row[9:])) || !bytes.Equal(single.ID[:], row[17:])) {
-			t.Fatalf("%x is read as %+v", row, single)
+		if err == nil && (uint64(single.Offset) != binary.BigEndian.Uint64(value[1:]) ||
+			single.Stamp != record.Micros(binary.BigEndian.Uint64(value[9:])) ||
+			!bytes.Equal(single.ID[:], value[17:])) {
+			t.Fatalf("%x is read as %+v", value, single)
 		}
 	})
 }
 
-// whole reports whether a row of many ids is as docs/formats.md says: records of one size, each
-// with the version.
-func whole(row []byte) bool {
-	for i := range row {
-		if i%recordSize == 0 && row[i] != rowVersion {
+// isWellFormed reports whether an entry of many IDs is as docs/formats.md says: records of one
+// size, each with the version.
+func isWellFormed(value []byte) bool {
+	for i := range value {
+		if i%recordSize == 0 && value[i] != formatVersion {
 			return false
 		}
 	}
-	return len(row) > 0 && len(row)%recordSize == 0
+	return len(value) > 0 && len(value)%recordSize == 0
 }

@@ -7,91 +7,91 @@ import (
 	"queen/internal/record"
 )
 
-// id is a transaction id of a partition. at is computed from the other two fields.
-type id struct {
-	at        place
+// idKey identifies a transaction ID within a partition. mixed is derived from the other fields.
+type idKey struct {
+	mixed     mixedHash
 	partition record.PartitionID
 	hash      Hash
 }
 
-// entry is an id with its message.
-type entry struct {
-	id
+// idRecord is an ID together with its message.
+type idRecord struct {
+	idKey
 	record Record
 }
 
-// recent holds the ids of a queue that are only in RAM: a list of entries in order of arrival, and
-// an open hash table of positions in that list. A slot also holds some bits of the id, so that a
-// look-up rarely compares a wrong entry.
-type recent struct {
-	entries []entry
-	slots   []slot // length: a power of two, at least twice the number of entries
+// recentIDs holds the IDs of a queue that are not stored yet: a list in arrival order, indexed by
+// an open-addressing hash table. A slot also holds some hash bits, so a lookup rarely compares the
+// wrong record.
+type recentIDs struct {
+	records []idRecord
+	slots   []slot // length is a power of two, at least twice the number of records
 }
 
-// slot has 32 bits of an id's place, and 1 + the position of its entry in the list; 0: free.
+// slot packs 32 bits of the mixed hash with the record's index plus one. Zero marks a free slot.
 type slot uint64
 
-func slotOf(at place, n int) slot { return slot(at.high<<32) | slot(n) }
+func slotOf(mixed mixedHash, n int) slot { return slot(mixed.high<<32) | slot(n) }
 
-func (s slot) entry() int { return int(uint32(s)) - 1 }
+func (s slot) index() int { return int(uint32(s)) - 1 }
 
-const firstSlots = 16
+const minSlots = 16
 
-// find returns the newest record of an id.
-func (t *recent) find(wanted id) (Record, bool) {
-	if len(t.entries) == 0 {
+// find returns the newest record of an ID.
+func (t *recentIDs) find(key idKey) (Record, bool) {
+	if len(t.records) == 0 {
 		return Record{}, false
 	}
-	if s := t.slots[t.place(&wanted)]; s != 0 {
-		return t.entries[s.entry()].record, true
+	if s := t.slots[t.findSlot(&key)]; s != 0 {
+		return t.records[s.index()].record, true
 	}
 	return Record{}, false
 }
 
-// place returns the index of the slot that holds an id, or of the free slot where it belongs.
-func (t *recent) place(wanted *id) uint64 {
+// findSlot returns the index of the slot that holds an ID, or of the free slot where it belongs.
+func (t *recentIDs) findSlot(key *idKey) uint64 {
 	mask := uint64(len(t.slots) - 1)
-	bits := slotOf(wanted.at, 0)
-	for i := wanted.at.low & mask; ; i = (i + 1) & mask {
+	bits := slotOf(key.mixed, 0)
+	for i := key.mixed.low & mask; ; i = (i + 1) & mask {
 		s := t.slots[i]
-		if s == 0 || s>>32 == bits>>32 && t.entries[s.entry()].id == *wanted {
+		if s == 0 || s>>32 == bits>>32 && t.records[s.index()].idKey == *key {
 			return i
 		}
 	}
 }
 
-// add appends an entry. It hides an older entry with the same id.
-func (t *recent) add(e entry) {
-	t.entries = append(t.entries, e)
-	if 2*len(t.entries) <= len(t.slots) {
-		t.slots[t.place(&e.id)] = slotOf(e.at, len(t.entries))
+// add appends a record, which shadows any older record with the same ID.
+func (t *recentIDs) add(e idRecord) {
+	t.records = append(t.records, e)
+	if 2*len(t.records) <= len(t.slots) {
+		t.slots[t.findSlot(&e.idKey)] = slotOf(e.mixed, len(t.records))
 		return
 	}
-	t.spread(len(t.entries))
+	t.rehash(len(t.records))
 }
 
-// expect makes room for this many more entries at once.
-func (t *recent) expect(more int) {
-	t.entries = slices.Grow(t.entries, more)
-	if n := len(t.entries) + more; 2*n > len(t.slots) {
-		t.spread(n)
+// reserve preallocates space for more records.
+func (t *recentIDs) reserve(more int) {
+	t.records = slices.Grow(t.records, more)
+	if n := len(t.records) + more; 2*n > len(t.slots) {
+		t.rehash(n)
 	}
 }
 
-// spread rebuilds the table with room for this many entries.
-func (t *recent) spread(entries int) {
-	t.slots = make([]slot, max(firstSlots, 1<<bits.Len(uint(2*entries-1))))
-	for i := range t.entries {
-		t.slots[t.place(&t.entries[i].id)] = slotOf(t.entries[i].at, i+1)
+// rehash rebuilds the table with capacity for the given number of records.
+func (t *recentIDs) rehash(records int) {
+	t.slots = make([]slot, max(minSlots, 1<<bits.Len(uint(2*records-1))))
+	for i := range t.records {
+		t.slots[t.findSlot(&t.records[i].idKey)] = slotOf(t.records[i].mixed, i+1)
 	}
 }
 
-// clear removes all entries. With keep, their memory is kept for new ones.
-func (t *recent) clear(keep bool) {
+// clear removes all records. If keep is set, their memory is retained for reuse.
+func (t *recentIDs) clear(keep bool) {
 	if !keep {
-		*t = recent{}
+		*t = recentIDs{}
 		return
 	}
-	t.entries = t.entries[:0]
+	t.records = t.records[:0]
 	clear(t.slots)
 }

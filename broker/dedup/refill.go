@@ -2,26 +2,25 @@ package dedup
 
 import "fmt"
 
-// Refill rebuilds the filter of one level from its rows while everything else goes on. It is for
-// two cases: a boot reads only as many ids as it has time for, and a level may have begun when
-// there was no memory for its filter. Without a filter, each new id is looked up on disk until the
-// bucket is too old.
+// Rebuild reconstructs the filter of one level from storage in the background. A filter is missing
+// if startup skipped it or if there was no memory when the level was created. Without one, each new
+// ID is looked up on disk until the bucket expires.
 //
-// The owner of the index calls Refill, Grow, Wanted and Done under the same lock as inserts and
-// look-ups. Between them it reads the rows and calls Add without the lock, so pushes do not wait.
-// Store adds ids that are stored meanwhile to the new filter, so it does not matter whether the
-// reader sees their rows. The filter is not used before Done.
+// The owner of the index calls StartRebuild, Grow, Needed and Finish under the lock that guards
+// inserts and lookups. In between, it scans storage and calls Add without the lock, so pushes are
+// not blocked. Store adds concurrently stored IDs to the new filter, so the scan need not see them.
+// The filter is not used before Finish.
 type Refill struct {
-	index    *Index
-	filter   filter // has at least one element
-	level    uint8
-	ahead    uint64 // how many ids may still follow
-	From, To []byte // range of the rows to read: From <= key < To
+	index     *Index
+	filter    filter // has at least one element
+	level     uint8
+	remaining uint64 // how many IDs may still follow
+	From, To  []byte // range of the entries to read: From <= key < To
 }
 
 // Missing reports whether some level has no filter, in a bucket that is not older than since.
 func (x *Index) Missing(since uint32) bool {
-	_, l := x.unfiltered(since)
+	_, l := x.findUnfiltered(since)
 	return l != nil
 }
 
@@ -29,25 +28,25 @@ func (x *Index) Missing(since uint32) bool {
 // that has such a level and is not older than since. It returns nil if there is none, or no memory
 // for it.
 func (x *Index) Refill(since uint32) *Refill {
-	b, l := x.unfiltered(since)
+	b, l := x.findUnfiltered(since)
 	if l == nil {
 		return nil
 	}
-	r := &Refill{index: x, level: l.number, ahead: x.expected(b, l)}
+	r := &Refill{index: x, level: l.number, remaining: x.filterCapacity(b, l)}
 	if r.Grow(); r.filter == nil {
 		return nil
 	}
-	l.refill = r
-	r.From, r.To = levelRows(x.queue, b.number, l.number)
+	l.rebuild = r
+	r.From, r.To = levelBounds(x.queue, b.number, l.number)
 	return r
 }
 
-// unfiltered returns the level that Refill would start with, and its bucket.
-func (x *Index) unfiltered(since uint32) (*bucket, *level) {
+// findUnfiltered returns the level that StartRebuild would choose, and its bucket.
+func (x *Index) findUnfiltered(since uint32) (*bucket, *level) {
 	for i := len(x.buckets) - 1; i >= 0 && x.buckets[i].number >= since; i-- {
 		levels := x.buckets[i].levels
 		for k := range levels {
-			if levels[k].filter == nil && levels[k].refill == nil {
+			if levels[k].filter == nil && levels[k].rebuild == nil {
 				return &x.buckets[i], &levels[k]
 			}
 		}
@@ -56,52 +55,52 @@ func (x *Index) unfiltered(since uint32) (*bucket, *level) {
 }
 
 // Full reports whether Grow must be called. It needs no lock.
-func (r *Refill) Full() bool { return r.filter[len(r.filter)-1].room == 0 && r.ahead > 0 }
+func (r *Refill) Full() bool { return r.filter[len(r.filter)-1].capacity == 0 && r.remaining > 0 }
 
-// Grow makes room for more ids. If there is no memory for that, the last filter takes all remaining
-// ids.
+// Grow adds capacity for more IDs. If there is no memory for that, the last filter takes all
+// remaining IDs.
 func (r *Refill) Grow() {
 	n := len(r.filter)
-	if r.filter.grow(r.index.shared, r.level, 1, r.ahead); len(r.filter) == n {
-		r.ahead = 0
+	if r.filter.grow(r.index.shared, r.level, 1, r.remaining); len(r.filter) == n {
+		r.remaining = 0
 	}
 }
 
-// Add adds the ids of a row. It needs no lock.
-func (r *Refill) Add(key, row []byte) error {
-	if err := checkGroup(row); err != nil {
-		return fmt.Errorf("dedup row %x: %w", key, err)
+// Add adds the IDs of an entry. It needs no lock.
+func (r *Refill) Add(key, value []byte) error {
+	if err := checkGroup(value); err != nil {
+		return fmt.Errorf("dedup entry %x: %w", key, err)
 	}
 	b := r.filter[len(r.filter)-1]
-	n := uint64(len(row) / recordSize)
-	b.room -= min(b.room, n)
-	r.ahead -= min(r.ahead, n)
-	for ; len(row) > 0; row = row[recordSize:] {
-		b.addBeside(r.index.shared.placeOf(recordAt(row)))
+	n := uint64(len(value) / recordSize)
+	b.capacity -= min(b.capacity, n)
+	r.remaining -= min(r.remaining, n)
+	for ; len(value) > 0; value = value[recordSize:] {
+		b.addAtomic(r.index.shared.mixHash(recordAt(value)))
 	}
 	return nil
 }
 
-// beside adds an id that is stored meanwhile.
-func (r *Refill) beside(at place) { r.filter[len(r.filter)-1].addBeside(at) }
+// addConcurrent adds an ID that is stored while the rebuild is running.
+func (r *Refill) addConcurrent(mixed mixedHash) { r.filter[len(r.filter)-1].addAtomic(mixed) }
 
 // Wanted reports whether the filter is still needed. It is not if its bucket was dropped.
-func (r *Refill) Wanted() bool { return r.at() != nil }
+func (r *Refill) Wanted() bool { return r.targetLevel() != nil }
 
-// Done ends the refill after all rows were read. The filter is used from now on.
+// Done ends the rebuild after all entries were read. The filter is used from now on.
 func (r *Refill) Done() {
-	if l := r.at(); l != nil {
+	if l := r.targetLevel(); l != nil {
 		l.filter = r.filter
-		l.refill = nil
+		l.rebuild = nil
 	}
 }
 
-// at returns the level of this refill, or nil if it no longer exists.
-func (r *Refill) at() *level {
+// targetLevel returns the level of this rebuild, or nil if it no longer exists.
+func (r *Refill) targetLevel() *level {
 	for i := range r.index.buckets {
 		levels := r.index.buckets[i].levels
 		for k := range levels {
-			if levels[k].refill == r {
+			if levels[k].rebuild == r {
 				return &levels[k]
 			}
 		}

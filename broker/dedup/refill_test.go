@@ -7,18 +7,18 @@ import (
 	"queen/internal/record"
 )
 
-// many returns an index of n ids after a boot that had no time for filters.
-func many(t *testing.T, n int) *store {
-	s := newStore(t, inRAM, newTx(), 1)
+// newUnfilteredFixture returns an index of n IDs that was loaded without filters.
+func newUnfilteredFixture(t *testing.T, n int) *fixture {
+	s := newFixture(t, inMemory, newTx(), 1)
 	s.insertMany(0, n)
 	s.index = s.load(1, 0, 8<<20, 0)
 	return s
 }
 
-func (s *store) insertMany(from, end int) {
+func (s *fixture) insertMany(from, end int) {
 	s.t.Helper()
 	for i := from; i < end; i++ {
-		if err := s.index.Insert(s.tx, s.p, numbered(i), dedup.Record{Offset: int64(i), Stamp: 1}, hour); err != nil {
+		if err := s.index.Insert(s.tx, s.p, nthHash(i), dedup.Record{Offset: int64(i), Stamp: 1}, hour); err != nil {
 			s.t.Fatal(err)
 		}
 		if i%997 == 0 || i == end-1 {
@@ -27,51 +27,52 @@ func (s *store) insertMany(from, end int) {
 	}
 }
 
-// vain looks up n ids that exist and n that don't, and returns the number of rows read for the
-// latter.
-func (s *store) vain(n int) int {
+// countFalsePositives looks up n IDs that exist and n that don't, and returns the number of entries
+// read for the latter.
+func (s *fixture) countFalsePositives(n int) int {
 	s.t.Helper()
 	for i := range n {
-		if r, found, err := s.index.Find(s.tx, s.p, numbered(i), 1, hour); !found || err != nil ||
-			r.Offset != int64(i) {
+		r, found, err := s.index.Find(s.tx, s.p, nthHash(i), 1, hour)
+		if !found || err != nil || r.Offset != int64(i) {
 			s.t.Fatalf("id %d: %v %v %v", i, r, found, err)
 		}
 	}
 	s.tx.gets = 0
 	for i := range n {
-		if _, found, err := s.index.Find(s.tx, s.p+1, numbered(i), 1, hour); found || err != nil {
+		if _, found, err := s.index.Find(s.tx, s.p+1, nthHash(i), 1, hour); found || err != nil {
 			s.t.Fatalf("id %d was found in another partition: %v", i, err)
 		}
 	}
 	return s.tx.gets
 }
 
-// rows returns the rows that a refill has to read, as they are now.
-func (s *store) rows(r *dedup.Refill) (keys, rows []string) {
+// entriesToRead returns the entries that a rebuild must read, as they are now.
+func (s *fixture) entriesToRead(r *dedup.Refill) (keys, values []string) {
 	s.t.Helper()
-	err := s.tx.scan(r.From, r.To, func(key, row []byte) bool {
-		keys, rows = append(keys, string(key)), append(rows, string(row))
+	err := s.tx.scan(r.From, r.To, func(key, value []byte) bool {
+		keys, values = append(keys, string(key)), append(values, string(value))
 		return true
 	})
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return keys, rows
+	return keys, values
 }
 
-// TestRefill checks filters that are built in the background after a boot. They hold the ids stored
-// before and during that time, are used only once they are complete, and return their memory.
-func TestRefill(t *testing.T) {
+// TestRebuildIncludesConcurrentInserts checks filters that are built in the background after
+// startup. They hold the IDs stored before and during that time, are used only once they are
+// complete, and return their memory.
+func TestRebuildIncludesConcurrentInserts(t *testing.T) {
 	const before, step = 3000, 100
-	s := many(t, before)
+	s := newUnfilteredFixture(t, before)
 	if !s.index.Missing(0) {
-		t.Fatal("no filter is missing after a boot that read none")
+		t.Fatal("no filter is missing after startup that read none")
 	}
 	if s.index.Missing(1) {
 		t.Error("a bucket that is too old is filtered")
 	}
-	if got := s.vain(before); got < before {
-		t.Fatalf("%d look-ups without filters, for %d ids", got, before)
+	if got := s.countFalsePositives(before); got < before {
+		t.Fatalf("%d lookups without filters, for %d ids", got, before)
 	}
 	all := before
 	for {
@@ -79,14 +80,14 @@ func TestRefill(t *testing.T) {
 		if r == nil {
 			break
 		}
-		keys, rows := s.rows(r)
+		keys, values := s.entriesToRead(r)
 		s.insertMany(all, all+step) // into the last level, which is built last
 		all += step
-		if got := s.vain(all); got < all {
-			t.Fatalf("%d look-ups with half a filter, for %d ids", got, all)
+		if got := s.countFalsePositives(all); got < all {
+			t.Fatalf("%d lookups with half a filter, for %d ids", got, all)
 		}
 		for i := range keys {
-			if err := r.Add([]byte(keys[i]), []byte(rows[i])); err != nil || !r.Wanted() {
+			if err := r.Add([]byte(keys[i]), []byte(values[i])); err != nil || !r.Wanted() {
 				t.Fatalf("wanted %v, %v", r.Wanted(), err)
 			}
 		}
@@ -95,59 +96,60 @@ func TestRefill(t *testing.T) {
 	if s.index.Missing(0) || all == before {
 		t.Error("a filter is still missing")
 	}
-	if got := s.vain(all); got > all/100 {
-		t.Errorf("%d of %d look-ups in vain", got, all)
+	if got := s.countFalsePositives(all); got > all/100 {
+		t.Errorf("%d of %d lookups were false positives", got, all)
 	}
 }
 
-// TestRefillOfWhatGoes checks that a bucket that is dropped while its filter is being built takes
-// the filter with it.
-func TestRefillOfWhatGoes(t *testing.T) {
-	for _, whole := range []bool{false, true} {
-		s := many(t, 2000)
+// TestDroppedBucketCancelsRebuild checks that dropping a bucket releases a filter that is still
+// being rebuilt.
+func TestDroppedBucketCancelsRebuild(t *testing.T) {
+	for _, dropQueue := range []bool{false, true} {
+		s := newUnfilteredFixture(t, 2000)
 		left := s.shared.Left
 		r := s.index.Refill(0)
-		_, rows := s.rows(r)
-		err := r.Add(nil, []byte(rows[0]))
+		_, values := s.entriesToRead(r)
+		err := r.Add(nil, []byte(values[0]))
 		if err != nil || !r.Wanted() {
 			t.Fatalf("wanted %v, %v", r.Wanted(), err)
 		}
 		if s.shared.Left >= left {
 			t.Fatal("the filter takes no memory")
 		}
-		if whole { // the queue is deleted
+		if dropQueue { // the queue is deleted
 			err = s.index.Drop(s.tx)
 		} else {
-			err = s.index.Insert(s.tx, s.p, numbered(0), dedup.Record{Stamp: 100 * hour}, hour)
+			err = s.index.Insert(s.tx, s.p, nthHash(0), dedup.Record{Stamp: 100 * hour}, hour)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 		if r.Wanted() {
-			t.Error("a filter is wanted of a bucket that is gone")
+			t.Error("rebuild is still needed after its bucket was dropped")
 		}
 		r.Done()
 		if s.shared.Left != left {
-			t.Errorf("%d bytes did not come back", left-s.shared.Left)
+			t.Errorf("%d bytes were not released", left-s.shared.Left)
 		}
 		if s.index.Refill(uint32(100*hour/record.Micros(hour))) != nil {
-			t.Error("a bucket without rows is refilled")
+			t.Error("a bucket without entries is rebuilt")
 		}
 	}
 }
 
-// TestFilterDensities checks that less memory means more lookups in vain, but never all of them as
-// long as any filter fits.
-func TestFilterDensities(t *testing.T) {
+// TestFiltersDegradeWithLessMemory checks that less memory raises the false positive rate, but that
+// even the smallest filter avoids some lookups.
+func TestFiltersDegradeWithLessMemory(t *testing.T) {
 	const n = 5000
-	vain := map[int64]int{}
+	falsePositives := map[int64]int{}
 	for _, memory := range []int64{128 << 10, 46 << 10, 20 << 10, 12 << 10} {
-		s := many(t, n)
+		s := newUnfilteredFixture(t, n)
 		s.index = s.load(1, 0, memory, 2*n)
-		vain[memory] = s.vain(n)
+		falsePositives[memory] = s.countFalsePositives(n)
 	}
-	if a, b, c, d := vain[128<<10], vain[46<<10], vain[20<<10], vain[12<<10]; a > n/100 || b < a || c < b ||
+	if a, b, c, d := falsePositives[128<<10], falsePositives[46<<10], falsePositives[20<<10],
+		falsePositives[12<<10]; a > n/100 || b < a || c < b ||
 		d <= c || d > n/2 {
-		t.Errorf("look-ups in vain for %d ids by memory: %v", n, vain)
+		t.Errorf("false positives for %d IDs, by memory: %v", n, falsePositives)
 	}
 }

@@ -10,51 +10,52 @@ import (
 )
 
 const (
-	tableGroup  = 'I'
-	tableSingle = 'D' // written by earlier builds
-	rowVersion  = 1
+	tableGroup    = 'I'
+	tableLegacy   = 'D' // written by older versions
+	formatVersion = 1
 
 	recordSize      = 1 + 8 + 16 + 8 + 8 + 16
 	groupKeySize    = 1 + 8 + 4 + 1 + 4
-	singleKeySize   = 1 + 8 + 4 + 8 + 16
-	singleValueSize = 1 + 8 + 8 + 16
+	legacyKeySize   = 1 + 8 + 4 + 8 + 16
+	legacyValueSize = 1 + 8 + 8 + 16
 
-	// level 0 takes the first ids of a bucket, up to this number; each later level is four times as
-	// large
+	// firstLevelIDs is the capacity of level 0. Each later level is four times as large.
 	firstLevelIDs = 64
-	groupIDs      = 1024 // a level has one row for this many ids
+	groupIDs      = 1024 // a level has one entry for the given number of IDs
 )
 
-// levelOf returns the level for ids that fill a bucket up to this number.
+// levelOf returns the level that receives new IDs once a bucket holds the given number.
 func levelOf(ids uint64) (number uint8) {
-	for number < 18 && levelIDs(number) < ids {
+	for number < 18 && levelLimit(number) < ids {
 		number++
 	}
 	return number
 }
 
-// levelIDs returns the number of ids in a bucket up to which they go to this level or a lower one.
-func levelIDs(number uint8) uint64 { return firstLevelIDs << (2 * number) }
+// levelLimit returns the combined capacity of a level and all lower ones.
+func levelLimit(number uint8) uint64 { return firstLevelIDs << (2 * number) }
 
-// groupBits returns how many leading bits the ids in a row of this level share. That gives one row
-// per groupIDs ids.
+// groupBits returns how many leading bits the IDs in an entry of this level share. That gives one
+// entry per groupIDs IDs.
 func groupBits(number uint8) int { return max(0, 2*int(number)-4) }
 
-// group returns the row of a level that holds an id.
-func (at place) group(level uint8) uint32 { return uint32(at.high >> (64 - groupBits(level))) }
+// group returns the number of the ID's group within a level.
+func (mixed mixedHash) group(level uint8) uint32 {
+	return uint32(mixed.high >> (64 - groupBits(level)))
+}
 
-// Pending returns how many ids are only in RAM, and whether they must be stored before the entry
-// ends.
-func (x *Index) Pending() (ids int, begun bool) { return len(x.recent.entries), x.begun }
+// Pending returns how many IDs are only in memory, and whether they must be stored before the raft
+// entry ends.
+func (x *Index) Pending() (ids int, newBucket bool) { return len(x.recent.records), x.newBucket }
 
 // Bytes returns about how many bytes Store will write to the batch.
 func (x *Index) Bytes() int {
-	n := len(x.recent.entries)
-	rows := min(n, 1<<groupBits(levelOf(x.Stored()+uint64(n))))
-	return n*recordSize + rows*(groupKeySize+8)
+	n := len(x.recent.records)
+	groups := min(n, 1<<groupBits(levelOf(x.Stored()+uint64(n))))
+	return n*recordSize + groups*(groupKeySize+8)
 }
 
-// Stored returns how many ids of the newest bucket are in rows. Load needs this number.
+// Stored returns how many IDs of the newest bucket are in storage. Load needs this number.
 func (x *Index) Stored() uint64 {
 	if n := len(x.buckets); n > 0 {
 		return x.buckets[n-1].stored
@@ -62,33 +63,33 @@ func (x *Index) Stored() uint64 {
 	return 0
 }
 
-// Store moves the ids that are only in RAM to rows.
+// Store moves the IDs that are only in memory to storage.
 func (x *Index) Store(tx Tx) error {
-	entries := x.recent.entries
-	keep := len(entries) > keepEntries && len(entries) <= mostKept
-	if !keep { // nothing more is looked up, and encoding a large number of rows needs the memory
+	records := x.recent.records
+	keep := len(records) > minReuseRecords && len(records) <= maxReuseRecords
+	if !keep { // nothing more is looked up, and encoding a large number of entries needs the memory
 		x.recent.slots = nil
 	}
-	for i := range x.buckets { // this leaves out ids of dropped buckets
+	for i := range x.buckets { // this leaves out IDs of dropped buckets
 		b := &x.buckets[i]
-		from, _ := slices.BinarySearchFunc(entries, int64(b.number), compareBucket)
-		end, _ := slices.BinarySearchFunc(entries, int64(b.number)+1, compareBucket)
+		from, _ := slices.BinarySearchFunc(records, int64(b.number), compareBucket)
+		end, _ := slices.BinarySearchFunc(records, int64(b.number)+1, compareBucket)
 		if from == end {
 			continue
 		}
-		if err := x.storeIn(tx, b, entries[from:end]); err != nil {
+		if err := x.storeInBucket(tx, b, records[from:end]); err != nil {
 			return fmt.Errorf("store ids of queue %d: %w", x.queue, err)
 		}
 	}
-	x.shared.recent -= len(entries)
+	x.shared.recent -= len(records)
 	x.recent.clear(keep)
-	x.begun = false
+	x.newBucket = false
 	return nil
 }
 
-// Drop removes all ids of a deleted queue.
+// Drop removes all IDs of a deleted queue.
 func (x *Index) Drop(tx Tx) error {
-	for _, table := range []byte{tableGroup, tableSingle} {
+	for _, table := range []byte{tableGroup, tableLegacy} {
 		if err := tx.DeleteRange(bucketKey(table, x.queue, 0), bucketKey(table, x.queue+1, 0)); err != nil {
 			return fmt.Errorf("drop ids of queue %d: %w", x.queue, err)
 		}
@@ -96,74 +97,74 @@ func (x *Index) Drop(tx Tx) error {
 	for i := range x.buckets {
 		x.buckets[i].release(x.shared)
 	}
-	x.shared.recent -= len(x.recent.entries)
+	x.shared.recent -= len(x.recent.records)
 	x.buckets = nil
-	x.recent = recent{}
-	x.begun = false
+	x.recent = recentIDs{}
+	x.newBucket = false
 	return nil
 }
 
-// keepEntries is the number of ids in RAM above which a queue keeps their memory: it is so busy
-// that it needs it again at once. Only few queues can be.
-const keepEntries = 4 << 10
+// minReuseRecords is the size above which a queue keeps its buffer after Store, since it is busy
+// enough to need it again immediately. Only a few queues can be that busy.
+const minReuseRecords = 4 << 10
 
-// mostKept is the number of ids above which the memory is released anyway: a queue must not keep
-// the memory of one huge push and then fall silent.
-const mostKept = 32 << 10
+// maxReuseRecords is the size above which the buffer is released anyway, so that one huge push does
+// not pin memory in an otherwise idle queue.
+const maxReuseRecords = 32 << 10
 
-func compareBucket(e entry, number int64) int {
+func compareBucket(e idRecord, number int64) int {
 	return cmp.Compare(int64(BucketOf(e.record.Stamp)), number)
 }
 
-// storeIn writes ids to the rows of their bucket.
-func (x *Index) storeIn(tx Tx, b *bucket, entries []entry) error {
-	l := x.levelFor(b, uint64(len(entries)))
-	var row []byte
-	order := byGroup(entries, l.number)
+// storeInBucket writes IDs to the entries of their bucket.
+func (x *Index) storeInBucket(tx Tx, b *bucket, records []idRecord) error {
+	l := x.levelFor(b, uint64(len(records)))
+	var value []byte
+	order := sortByGroup(records, l.number)
 	for i, o := range order {
-		e := &entries[uint32(o)]
-		row = appendRecord(row, e)
+		e := &records[uint32(o)]
+		value = appendRecord(value, e)
 		if l.filter != nil {
-			l.filter.add(e.at)
+			l.filter.add(e.mixed)
 		}
-		if l.refill != nil {
-			l.refill.beside(e.at)
+		if l.rebuild != nil {
+			l.rebuild.addConcurrent(e.mixed)
 		}
 		if i+1 < len(order) && order[i+1]>>32 == o>>32 {
 			continue
 		}
-		if err := tx.Append(groupKey(x.queue, b.number, l.number, uint32(o>>32)), row); err != nil {
+		if err := tx.Append(groupKey(x.queue, b.number, l.number, uint32(o>>32)), value); err != nil {
 			return err
 		}
-		row = row[:0]
+		value = value[:0]
 	}
-	b.stored += uint64(len(entries))
+	b.stored += uint64(len(records))
 	return nil
 }
 
-// levelFor returns the level for this many more ids of a bucket, and adds the level if it does not
-// exist yet.
+// levelFor returns the level for the given number of additional IDs of a bucket, and adds the level
+// if it does not exist yet.
 func (x *Index) levelFor(b *bucket, more uint64) *level {
 	number := levelOf(b.stored + more)
 	n := len(b.levels)
-	begins := n == 0 || b.levels[n-1].number < number
-	if begins {
+	isNew := n == 0 || b.levels[n-1].number < number
+	if isNew {
 		b.levels = append(b.levels, level{number: number})
 	}
 	l := &b.levels[len(b.levels)-1]
-	if begins || l.filter != nil { // a filter that lacks some ids would be wrong
-		l.filter.grow(x.shared, l.number, more, levelIDs(l.number)-min(b.stored, levelIDs(l.number)))
+	if isNew || l.filter != nil { // a filter that lacks some IDs would be wrong
+		l.filter.grow(x.shared, l.number, more, levelLimit(l.number)-min(b.stored, levelLimit(l.number)))
 	}
 	return l
 }
 
-// byGroup sorts entries by their group. Each element has the group in the upper 32 bits and the
-// position of the entry in the lower 32 bits. Entries of the same group keep their order.
-func byGroup(entries []entry, level uint8) []uint64 {
-	order := make([]uint64, len(entries))
-	next := make([]uint64, len(entries))
-	for i := range entries {
-		order[i] = uint64(entries[i].at.group(level))<<32 | uint64(i)
+// sortByGroup returns a stable ordering of records by group. Each element has the group in its
+// upper 32 bits and the record's index in its lower 32 bits.
+func sortByGroup(records []idRecord, level uint8) []uint64 {
+	order := make([]uint64, len(records))
+	next := make([]uint64, len(records))
+	for i := range records {
+		order[i] = uint64(records[i].mixed.group(level))<<32 | uint64(i)
 	}
 	for done, bits := 0, groupBits(level); done < bits; done += 8 { // radix sort: one pass for each byte of the group
 		shift := 32 + done
@@ -183,8 +184,8 @@ func byGroup(entries []entry, level uint8) []uint64 {
 	return order
 }
 
-func appendRecord(dst []byte, e *entry) []byte {
-	dst = append(dst, rowVersion)
+func appendRecord(dst []byte, e *idRecord) []byte {
+	dst = append(dst, formatVersion)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(e.partition))
 	dst = append(dst, e.hash[:]...)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(e.record.Offset))
@@ -196,27 +197,27 @@ func recordAt(b []byte) (p record.PartitionID, h Hash) {
 	return record.PartitionID(binary.BigEndian.Uint64(b[1:])), Hash(b[9:25])
 }
 
-// checkGroup returns an error unless the row consists of records of the known version.
-func checkGroup(row []byte) error {
-	if len(row) == 0 || len(row)%recordSize != 0 {
-		return fmt.Errorf("%d bytes, not a multiple of %d", len(row), recordSize)
+// checkGroup returns an error unless the entry consists of records of the known version.
+func checkGroup(value []byte) error {
+	if len(value) == 0 || len(value)%recordSize != 0 {
+		return fmt.Errorf("%d bytes, not a multiple of %d", len(value), recordSize)
 	}
-	for i := 0; i < len(row); i += recordSize {
-		if row[i] != rowVersion {
-			return fmt.Errorf("version %d is unknown", row[i])
+	for i := 0; i < len(value); i += recordSize {
+		if value[i] != formatVersion {
+			return fmt.Errorf("version %d is unknown", value[i])
 		}
 	}
 	return nil
 }
 
-// newestIn returns the last record of an id in a row. It is the newest, because rows grow at their
-// end.
-func newestIn(row []byte, p record.PartitionID, h Hash) (r Record, found bool, err error) {
-	if err := checkGroup(row); err != nil {
+// findNewest returns the last record of an ID in an entry. It is the newest, because entries grow
+// at their end.
+func findNewest(value []byte, p record.PartitionID, h Hash) (r Record, found bool, err error) {
+	if err := checkGroup(value); err != nil {
 		return r, false, err
 	}
-	for i := len(row) - recordSize; i >= 0; i -= recordSize {
-		b := row[i : i+recordSize]
+	for i := len(value) - recordSize; i >= 0; i -= recordSize {
+		b := value[i : i+recordSize]
 		if q, g := recordAt(b); q != p || g != h {
 			continue
 		}
@@ -229,18 +230,18 @@ func newestIn(row []byte, p record.PartitionID, h Hash) (r Record, found bool, e
 	return r, false, nil
 }
 
-// decodeSingle decodes a row with a single id.
-func decodeSingle(row []byte) (Record, error) {
-	if len(row) != singleValueSize {
-		return Record{}, fmt.Errorf("%d bytes, not %d", len(row), singleValueSize)
+// decodeLegacy decodes an entry with a single ID.
+func decodeLegacy(value []byte) (Record, error) {
+	if len(value) != legacyValueSize {
+		return Record{}, fmt.Errorf("%d bytes, not %d", len(value), legacyValueSize)
 	}
-	if row[0] != rowVersion {
-		return Record{}, fmt.Errorf("version %d is unknown", row[0])
+	if value[0] != formatVersion {
+		return Record{}, fmt.Errorf("version %d is unknown", value[0])
 	}
 	return Record{
-		Offset: int64(binary.BigEndian.Uint64(row[1:])),
-		Stamp:  record.Micros(binary.BigEndian.Uint64(row[9:])),
-		ID:     [16]byte(row[17:]),
+		Offset: int64(binary.BigEndian.Uint64(value[1:])),
+		Stamp:  record.Micros(binary.BigEndian.Uint64(value[9:])),
+		ID:     [16]byte(value[17:]),
 	}, nil
 }
 
@@ -254,7 +255,7 @@ func groupKey(queue record.QueueID, bucket uint32, level uint8, group uint32) []
 	return binary.BigEndian.AppendUint32(append(key, level), group)
 }
 
-func singleKey(queue record.QueueID, bucket uint32, p record.PartitionID, h Hash) []byte {
-	key := append(make([]byte, 0, singleKeySize), bucketKey(tableSingle, queue, bucket)...)
+func legacyKey(queue record.QueueID, bucket uint32, p record.PartitionID, h Hash) []byte {
+	key := append(make([]byte, 0, legacyKeySize), bucketKey(tableLegacy, queue, bucket)...)
 	return append(binary.BigEndian.AppendUint64(key, uint64(p)), h[:]...)
 }

@@ -6,51 +6,52 @@ import (
 	"queen/internal/record"
 )
 
-// Opening wraps a reader of bodies, so that it sees payloads as the producer sent them. A payload
-// that this key cannot open is passed on as it is stored, and marked (record.Record.Encrypted). Use
-// one per goroutine, as for a call of sinkapi.Log.Bodies.
-func Opening(k *Key, into func(i int, body record.Body) error) func(i int, body record.Body) error {
-	o := &opened{key: k}
-	o.records = o.all
-	o.each = o.one
+// DecryptBodies wraps a body callback so that it sees payloads as the producer sent them. A payload
+// that k cannot decrypt is passed on as stored, with record.Record.Encrypted set. The result is not
+// safe for concurrent use: create one per call of sinkapi.Log.Bodies.
+func Opening(k *Key, fn func(i int, body record.Body) error) func(i int, body record.Body) error {
+	d := &decryptedBody{key: k}
+	d.records = d.iterate
+	d.visit = d.decryptRecord
 	return func(i int, body record.Body) error {
 		if body.Header().Flags&record.FlagEncrypted == 0 {
-			return into(i, body)
+			return fn(i, body)
 		}
-		o.Body = body
-		return into(i, o)
+		d.Body = body
+		return fn(i, d)
 	}
 }
 
-// opened is the body of an append with sealed payloads. It is reused for all appends of a call.
-type opened struct {
+// decryptedBody is the body of an append with encrypted payloads. It is reused for all appends of a
+// call.
+type decryptedBody struct {
 	record.Body
-	key  *Key
-	work Work
+	key     *Key
+	scratch Work
 
 	records iter.Seq2[record.Record, error]
-	each    func(record.Record, error) bool // the method one, bound once: a closure would be allocated for each append
+	visit   func(record.Record, error) bool // decryptRecord, bound once to avoid an allocation per append
 	yield   func(record.Record, error) bool
 }
 
-var _ record.Body = (*opened)(nil)
+var _ record.Body = (*decryptedBody)(nil)
 
-// Records yields the records with opened payloads. A payload is valid until the next record is
+// Records yields the records with decrypted payloads. A payload is valid until the next record is
 // read.
-func (o *opened) Records() iter.Seq2[record.Record, error] { return o.records }
+func (d *decryptedBody) Records() iter.Seq2[record.Record, error] { return d.records }
 
-func (o *opened) all(yield func(record.Record, error) bool) {
-	o.yield = yield
-	o.Body.Records()(o.each)
-	o.yield = nil
+func (d *decryptedBody) iterate(yield func(record.Record, error) bool) {
+	d.yield = yield
+	d.Body.Records()(d.visit)
+	d.yield = nil
 }
 
-func (o *opened) one(rec record.Record, err error) bool {
+func (d *decryptedBody) decryptRecord(rec record.Record, err error) bool {
 	if err == nil {
-		plain, ok := o.key.Open(rec.Payload, &o.work)
+		plain, ok := d.key.Open(rec.Payload, &d.scratch)
 		if rec.Encrypted = !ok; ok {
 			rec.Payload = plain
 		}
 	}
-	return o.yield(rec, err)
+	return d.yield(rec, err)
 }

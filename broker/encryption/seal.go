@@ -1,13 +1,13 @@
-// Package encryption is encryption at rest: AES-256-GCM in the envelope of the wire contract
-// (docs/formats.md section 10). All nodes of a cluster share one key.
+// Package encryption implements encryption at rest: AES-256-GCM in the envelope format of
+// docs/formats.md section 10. All nodes of a cluster share one key.
 //
-// A push is sealed when its command is prepared, before it is proposed. So the bytes of the command
-// decide what is stored, not the node that applies it. Sealing is random, so nothing that must be
-// reproducible (offsets, transaction ids, objects of the lake) depends on an envelope. Payloads are
-// opened where bodies leave the broker (opening.go), in one place for all readers.
+// A push is encrypted before it is proposed, so every node stores the same bytes. Encryption is
+// randomized, so nothing that must be reproducible (offsets, transaction IDs, lake objects) depends
+// on an envelope. Payloads are decrypted in one place for all readers, where bodies leave the
+// broker (DecryptBodies).
 //
 // The package stores no key except the one it is given, and reveals only its fingerprint. The state
-// decides which queues seal, and with which key: broker/state/push.go.
+// decides which queues encrypt, and with which key: broker/state/push.go.
 package encryption
 
 import (
@@ -33,16 +33,17 @@ const (
 	nonceBytes = 12
 	tagBytes   = 16
 
-	partText = `{"encrypted":"`
-	partIV   = `","iv":"`
-	partTag  = `","authTag":"`
-	partEnd  = `"}`
+	ciphertextPrefix = `{"encrypted":"`
+	ivPrefix         = `","iv":"`
+	tagPrefix        = `","authTag":"`
+	envelopeSuffix   = `"}`
 
-	shortText = (IVBytes + 2) / 3 * 4 // base64 length of 16 bytes: iv and tag
-	around    = len(partText) + len(partIV) + shortText + len(partTag) + shortText + len(partEnd)
+	encodedFieldLen  = (IVBytes + 2) / 3 * 4 // base64 length of 16 bytes: IV and tag
+	envelopeOverhead = len(ciphertextPrefix) + len(ivPrefix) + encodedFieldLen + len(tagPrefix) + encodedFieldLen +
+		len(envelopeSuffix)
 )
 
-// Fingerprint identifies a key without revealing it; 0: no key.
+// Fingerprint identifies a key without revealing it; 0 means no key.
 type Fingerprint uint64
 
 // String returns 16 hex digits, or "" for no key.
@@ -53,11 +54,11 @@ func (f Fingerprint) String() string {
 	return fmt.Sprintf("%016x", uint64(f))
 }
 
-// Key seals and opens payloads. A node without a key has a nil Key. A Key is safe for concurrent
+// Key encrypts and decrypts payloads. It is nil on a node without a key, and safe for concurrent
 // use.
 type Key struct {
-	aead  cipher.AEAD
-	print Fingerprint
+	aead        cipher.AEAD
+	fingerprint Fingerprint
 }
 
 // ErrKey is the error for a key that cannot be parsed. Its text never contains any part of the key.
@@ -79,7 +80,7 @@ func ParseKey(text string) (*Key, error) {
 	}
 	mac := hmac.New(sha256.New, raw)
 	mac.Write([]byte("queen key fingerprint 1"))
-	return &Key{aead: aead, print: Fingerprint(max(1, binary.BigEndian.Uint64(mac.Sum(nil))))}, nil
+	return &Key{aead: aead, fingerprint: Fingerprint(max(1, binary.BigEndian.Uint64(mac.Sum(nil))))}, nil
 }
 
 // Fingerprint returns the fingerprint of the key, or 0 for a nil Key.
@@ -87,10 +88,10 @@ func (k *Key) Fingerprint() Fingerprint {
 	if k == nil {
 		return 0
 	}
-	return k.print
+	return k.fingerprint
 }
 
-// String returns the fingerprint, so that a key that ends up in some text reveals nothing more.
+// String returns the fingerprint, so that printing a key never reveals it.
 func (k *Key) String() string { return k.Fingerprint().String() }
 
 // Format writes the result of String for every verb.
@@ -100,12 +101,12 @@ func (k *Key) Format(f fmt.State, _ rune) { fmt.Fprint(f, k.String()) }
 func (k *Key) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
 // SealedLen returns the length of the envelope for a payload of this length.
-func SealedLen(plain int) int { return around + base64.StdEncoding.EncodedLen(plain) }
+func SealedLen(plain int) int { return envelopeOverhead + base64.StdEncoding.EncodedLen(plain) }
 
 // PlainLen returns the length of the payload in an envelope. It needs no key. ok is false if the
 // bytes do not have the form of an envelope.
 func PlainLen(stored []byte) (n int, ok bool) {
-	text, _, _, ok := split(stored)
+	text, _, _, ok := splitEnvelope(stored)
 	if !ok {
 		return 0, false
 	}
@@ -121,71 +122,74 @@ func decodedLen(text []byte) int {
 	return n
 }
 
-// Work is scratch memory for successive calls on one goroutine. Its zero value is ready for use.
+// Scratch is a reusable buffer for successive calls on one goroutine. The zero value is ready to
+// use.
 type Work struct{ buf []byte }
 
-// Seal appends the envelope of a payload to dst. The iv must be random and must never be reused
+// Seal appends the envelope of a payload to dst. The IV must be random and must never be reused
 // with this key.
-func (k *Key) Seal(dst, plain []byte, iv [IVBytes]byte, w *Work) []byte {
-	w.buf = append(w.buf[:0], iv[:]...)
-	w.buf = k.aead.Seal(w.buf, w.buf[:nonceBytes], plain, nil)
-	sealed := w.buf[IVBytes : IVBytes+len(plain)]
-	tag := w.buf[IVBytes+len(plain):]
+func (k *Key) Seal(dst, plain []byte, iv [IVBytes]byte, scratch *Work) []byte {
+	scratch.buf = append(scratch.buf[:0], iv[:]...)
+	scratch.buf = k.aead.Seal(scratch.buf, scratch.buf[:nonceBytes], plain, nil)
+	ciphertext := scratch.buf[IVBytes : IVBytes+len(plain)]
+	tag := scratch.buf[IVBytes+len(plain):]
 	dst = slices.Grow(dst, SealedLen(len(plain)))
-	dst = base64.StdEncoding.AppendEncode(append(dst, partText...), sealed)
-	dst = base64.StdEncoding.AppendEncode(append(dst, partIV...), w.buf[:IVBytes])
-	dst = base64.StdEncoding.AppendEncode(append(dst, partTag...), tag)
-	return append(dst, partEnd...)
+	dst = base64.StdEncoding.AppendEncode(append(dst, ciphertextPrefix...), ciphertext)
+	dst = base64.StdEncoding.AppendEncode(append(dst, ivPrefix...), scratch.buf[:IVBytes])
+	dst = base64.StdEncoding.AppendEncode(append(dst, tagPrefix...), tag)
+	return append(dst, envelopeSuffix...)
 }
 
-// Open returns the payload of an envelope. The payload lies in w and is valid until w is used
-// again. ok is false if the bytes are not an envelope, or were not sealed with this key.
-func (k *Key) Open(stored []byte, w *Work) (plain []byte, ok bool) {
-	text, iv, tag, ok := split(stored)
+// Decrypt returns the payload of an envelope. The payload aliases scratch and is valid until its
+// next use. ok is false if stored is not an envelope or was encrypted with another key.
+func (k *Key) Open(stored []byte, scratch *Work) (plain []byte, ok bool) {
+	text, iv, tag, ok := splitEnvelope(stored)
 	if k == nil || !ok {
 		return nil, false
 	}
-	w.buf = w.buf[:0]
+	scratch.buf = scratch.buf[:0]
 	var err error
 	for _, part := range []struct {
 		text   []byte
 		length int
 	}{{iv, IVBytes}, {text, decodedLen(text)}, {tag, tagBytes}} {
-		end := len(w.buf) + part.length
-		// the length differs if the decoder skipped line breaks
-		if w.buf, err = strict.AppendDecode(w.buf, part.text); err != nil || len(w.buf) != end {
+		end := len(scratch.buf) + part.length
+		// The length differs if the decoder skipped line breaks.
+		if scratch.buf, err = strictBase64.AppendDecode(scratch.buf, part.text); err != nil || len(scratch.buf) != end {
 			return nil, false
 		}
 	}
-	sealed := w.buf[IVBytes:]
-	if plain, err = k.aead.Open(sealed[:0], w.buf[:nonceBytes], sealed, nil); err != nil {
+	ciphertext := scratch.buf[IVBytes:]
+	if plain, err = k.aead.Open(ciphertext[:0], scratch.buf[:nonceBytes], ciphertext, nil); err != nil {
 		return nil, false
 	}
 	return plain, true
 }
 
-// strict accepts only one encoding of each text.
-var strict = base64.StdEncoding.Strict()
+// strictBase64 accepts only one encoding of each text.
+var strictBase64 = base64.StdEncoding.Strict()
 
-// split splits an envelope into its three base64 texts: the sealed payload, the iv and the tag.
-func split(stored []byte) (text, iv, tag []byte, ok bool) {
-	n := len(stored) - around
+// splitEnvelope splits an envelope into its three base64 texts: the encrypted payload, the IV and
+// the tag.
+func splitEnvelope(stored []byte) (text, iv, tag []byte, ok bool) {
+	n := len(stored) - envelopeOverhead
 	if n < 0 || n%4 != 0 {
 		return nil, nil, nil, false
 	}
-	rest, ok := stored, true
+	rest := stored
+	ok = true
 	take := func(n int) (b []byte) {
 		b = rest[:n]
 		rest = rest[n:]
 		return b
 	}
-	is := func(want string) { ok = string(take(len(want))) == want && ok }
-	is(partText)
+	expect := func(want string) { ok = string(take(len(want))) == want && ok }
+	expect(ciphertextPrefix)
 	text = take(n)
-	is(partIV)
-	iv = take(shortText)
-	is(partTag)
-	tag = take(shortText)
-	is(partEnd)
+	expect(ivPrefix)
+	iv = take(encodedFieldLen)
+	expect(tagPrefix)
+	tag = take(encodedFieldLen)
+	expect(envelopeSuffix)
 	return text, iv, tag, ok
 }

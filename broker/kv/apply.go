@@ -9,21 +9,20 @@ import (
 	"queen/internal/record"
 )
 
-// MaxRead is the maximum size of the keys and values that all multi-key reads of a batch return
-// together. Anything above it is left out, and Truncated says so; but the first row is always
-// returned. In a getPrefix, expired documents and values that were not requested count too, because
-// nothing else is applied while they are read.
+// MaxRead limits the total size of the keys and values returned by the multi-key reads of a batch.
+// The excess is omitted and Truncated is set, but the first entry is always returned. A getPrefix
+// also counts expired documents and omitted values, because scanning them blocks the state machine.
 const MaxRead = 4 << 20
 
-// Tx is the part of the state that Apply needs: ordered rows, in which reads see earlier writes,
+// Tx is the part of the state that Apply needs: ordered entries, in which reads see earlier writes,
 // and the version counter.
 type Tx interface {
-	// Get returns a row, or nil if there is none. The caller may keep it but must not change it.
+	// Get returns an entry, or nil if there is none. The caller may keep it but must not change it.
 	Get(key []byte) ([]byte, error)
 	Set(key, value []byte) error
 	Delete(key []byte) error
-	// Scan calls fn for each row with lower <= key < upper, in byte order, until fn returns false.
-	// fn must copy what it keeps, and must not change rows.
+	// Scan calls fn for each entry with lower <= key < upper, in byte order, until fn returns
+	// false. fn must copy what it keeps, and must not change entries.
 	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 	// NextVersion returns the version for the next write. Versions are never reused.
 	NextVersion() uint64
@@ -45,45 +44,52 @@ type Tx interface {
 //  2. Write the staged changes to the Tx and move the version counter.
 //  3. Run getMany and getPrefix in batch order. They see all writes.
 type batch struct {
-	tx       Tx
-	tenant   [16]byte
-	now, led record.Micros
-	results  []Result
-	next     uint64             // version of the next write
-	order    []string           // keys of staged, in the order of evaluation
-	staged   map[string]*change // decided writes, by document key
-	budget   int                // bytes that multi-key reads may still return
-	begun    bool               // some multi-key read has returned a row
+	tx          Tx
+	tenant      [16]byte
+	now, ttlNow record.Micros
+	results     []Result
+	nextVersion uint64             // version of the next write
+	order       []string           // keys of staged, in the order of evaluation
+	staged      map[string]*change // decided writes, by document key
+	readBudget  int                // bytes that multi-key reads may still return
+	returnedAny bool               // some multi-key read has returned an entry
 }
 
-// change is a decided write: the stored document, live or expired, and its replacement; nil: none.
+// change is a decided write: the stored document, live or expired, and its replacement; nil means
+// none.
 type change struct{ old, next *document }
 
-// Apply runs a batch of operations of one tenant at these times of the log clock and the led clock.
-// An error means that the store or a stored row is at fault, never an operation.
-func Apply(tx Tx, tenant [16]byte, now, led record.Micros, ops []Op) (Outcome, error) {
+// Apply runs one tenant's batch at the given log clock and TTL clock times. An error indicates a
+// storage failure or corruption; failed operations are reported in the Outcome.
+func Apply(tx Tx, tenant [16]byte, now, ttlNow record.Micros, ops []Op) (Outcome, error) {
 	b := &batch{
-		tx: tx, tenant: tenant, now: now, led: led, budget: MaxRead,
-		results: make([]Result, len(ops)), next: tx.NextVersion(), staged: make(map[string]*change),
+		tx:          tx,
+		tenant:      tenant,
+		now:         now,
+		ttlNow:      ttlNow,
+		readBudget:  MaxRead,
+		results:     make([]Result, len(ops)),
+		nextVersion: tx.NextVersion(),
+		staged:      make(map[string]*change),
 	}
 	for _, i := range evaluationOrder(ops) {
-		lost, err := b.single(i, &ops[i])
+		conflict, err := b.evalSingleKey(i, &ops[i])
 		if err != nil {
 			return Outcome{}, fmt.Errorf("operation %d: %w", i, err)
 		}
-		if lost {
+		if conflict {
 			r := b.results[i]
 			return Outcome{Lost: &Lost{FailedIndex: i, Reason: r.Reason, Version: r.Version, Value: r.Value}}, nil
 		}
 	}
-	if err := b.write(); err != nil {
+	if err := b.writeStaged(); err != nil {
 		return Outcome{}, err
 	}
 	for i := range ops {
 		if !ops[i].Kind.Multi() {
 			continue
 		}
-		if err := b.multi(i, &ops[i]); err != nil {
+		if err := b.evalMultiKey(i, &ops[i]); err != nil {
 			return Outcome{}, fmt.Errorf("operation %d: %w", i, err)
 		}
 	}
@@ -105,15 +111,16 @@ func evaluationOrder(ops []Op) []int {
 	return order
 }
 
-// single decides one single-key operation. lost is true if it is required and was not applied.
-func (b *batch) single(i int, op *Op) (lost bool, err error) {
+// evalSingleKey evaluates a single-key operation. conflict is true if the operation is required and
+// was not applied.
+func (b *batch) evalSingleKey(i int, op *Op) (conflict bool, err error) {
 	key := string(documentKey(b.tenant, op.NS, op.Key))
-	stored, err := b.stored(key)
+	stored, err := b.lookup(key)
 	if err != nil {
 		return false, err
 	}
 	live := stored
-	if live != nil && !live.live(b.led) {
+	if live != nil && !live.isLive(b.ttlNow) {
 		live = nil
 	}
 	r := &b.results[i]
@@ -121,12 +128,13 @@ func (b *batch) single(i int, op *Op) (lost bool, err error) {
 	r.Key = op.Key
 	if op.Kind == Get {
 		if live != nil {
-			r.Found, r.Row = true, live.shown(op.Key, b.now, b.led)
+			r.Found = true
+			r.Row = live.toEntry(op.Key, b.now, b.ttlNow)
 		}
 		return false, nil
 	}
 	if live != nil {
-		r.Value = live.text
+		r.Value = live.value
 		r.Version = live.version
 	}
 	next, reason := b.decide(op, live)
@@ -135,40 +143,40 @@ func (b *batch) single(i int, op *Op) (lost bool, err error) {
 		return op.Required, nil
 	}
 	r.Applied = true
-	switch {
-	case op.Kind == Check:
-	case op.Kind == Delete:
+	switch op.Kind {
+	case Check:
+	case Delete:
 		if live != nil {
 			b.stage(key, stored, nil)
 		}
 	default:
-		next.version = b.next
+		next.version = b.nextVersion
 		next.updated = b.now
-		b.next++
+		b.nextVersion++
 		b.stage(key, stored, &next)
-		r.Value = next.text
+		r.Value = next.value
 		r.Version = next.version
 	}
 	return false, nil
 }
 
-// decide returns the document that the operation writes (version and time are set later), or the
-// reason why it fails.
+// decide returns the document that the operation writes (version and time are set later), or why it
+// fails.
 func (b *batch) decide(op *Op, live *document) (next document, reason string) {
-	if reason := precondition(op, live); reason != "" {
+	if reason := checkPrecondition(op, live); reason != "" {
 		return document{}, reason
 	}
 	switch op.Kind {
 	case Put, PutIfAbsent:
-		return document{expires: b.expiry(op), text: op.Value}, ""
+		return document{expires: b.expiry(op), value: op.Value}, ""
 	case Incr:
 		return b.incr(op, live)
 	}
 	return document{}, ""
 }
 
-// precondition returns the reason why an operation must not be applied to the live document, or "".
-func precondition(op *Op, live *document) string {
+// checkPrecondition returns why an operation must not be applied to the live document, or "".
+func checkPrecondition(op *Op, live *document) string {
 	expect := op.Expect
 	if op.Kind == PutIfAbsent {
 		expect = new(uint64)
@@ -196,7 +204,7 @@ func (b *batch) incr(op *Op, live *document) (next document, reason string) {
 	expires := b.expiry(op)
 	if live != nil {
 		var err error
-		if old, err = strconv.ParseInt(string(live.text), 10, 64); err != nil {
+		if old, err = strconv.ParseInt(string(live.value), 10, 64); err != nil {
 			return document{}, ReasonType
 		}
 		expires = live.expires
@@ -206,27 +214,28 @@ func (b *batch) incr(op *Op, live *document) (next document, reason string) {
 	if overflow || op.Min != nil && sum < *op.Min || op.Max != nil && sum > *op.Max {
 		return document{}, ReasonLimit
 	}
-	return document{expires: expires, text: strconv.AppendInt(nil, sum, 10)}, ""
+	return document{expires: expires, value: strconv.AppendInt(nil, sum, 10)}, ""
 }
 
-// expiry returns the time on the led clock at which a document written by this operation expires.
+// expiry returns the time on the TTL clock at which a document written by this operation expires.
 func (b *batch) expiry(op *Op) record.Micros {
 	if op.Forever {
 		return Never
 	}
-	return saturate(b.led, op.TTL)
+	return saturatingAdd(b.ttlNow, op.TTL)
 }
 
-// stored returns the document with this key, including staged changes. It may be live or expired;
-// nil: none.
-func (b *batch) stored(key string) (*document, error) {
+// lookup returns the document with this key, including staged changes. It may be live or expired;
+// nil means none.
+func (b *batch) lookup(key string) (*document, error) {
 	if c := b.staged[key]; c != nil {
 		return c.next, nil
 	}
-	return load(b.tx, []byte(key))
+	return loadDocument(b.tx, []byte(key))
 }
 
-// stage records a write that replaces the result of stored. A nil next deletes the document.
+// stage records a write that replaces stored, the result of lookup. A nil next deletes the
+// document.
 func (b *batch) stage(key string, stored, next *document) {
 	if c := b.staged[key]; c != nil {
 		c.next = next
@@ -236,15 +245,15 @@ func (b *batch) stage(key string, stored, next *document) {
 	b.staged[key] = &change{old: stored, next: next}
 }
 
-// write writes the staged changes, each with its expiry row.
-func (b *batch) write() error {
+// writeStaged writes the staged changes, each with its expiry entry.
+func (b *batch) writeStaged() error {
 	for _, key := range b.order {
-		if err := replace(b.tx, []byte(key), *b.staged[key]); err != nil {
+		if err := writeChange(b.tx, []byte(key), *b.staged[key]); err != nil {
 			return fmt.Errorf("write %q: %w", key, err)
 		}
 	}
-	if b.next != b.tx.NextVersion() {
-		b.tx.SetNextVersion(b.next)
+	if b.nextVersion != b.tx.NextVersion() {
+		b.tx.SetNextVersion(b.nextVersion)
 	}
 	return nil
 }

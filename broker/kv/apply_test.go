@@ -15,63 +15,63 @@ import (
 	"queen/internal/record"
 )
 
-// TestApply runs the transcripts. Commands: batch (arguments now and led in µs, tenant; the body is
-// the HTTP form), fill, sweep, find, list and dump.
-func TestApply(t *testing.T) {
+// TestApplyTranscripts runs the transcripts. Commands: batch (arguments now and ttlnow in µs,
+// tenant; the body is the HTTP form), fill, sweep, find, list and dump.
+func TestApplyTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		tx := newMemTx()
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
-			return run(t, tx, d)
+			return runCommand(t, tx, d)
 		})
 	})
 }
 
-func run(t *testing.T, tx *memTx, d *datadriven.TestData) string {
-	var now, led, count, size, limit int
+func runCommand(t *testing.T, tx *memTx, d *datadriven.TestData) string {
+	var now, ttlNow, count, size, limit int
 	tenant, ns, key := 1, "n", ""
 	d.MaybeScanArgs(t, "now", &now)
-	d.MaybeScanArgs(t, "led", &led)
+	d.MaybeScanArgs(t, "ttlnow", &ttlNow)
 	d.MaybeScanArgs(t, "tenant", &tenant)
 	d.MaybeScanArgs(t, "count", &count)
 	d.MaybeScanArgs(t, "size", &size)
 	d.MaybeScanArgs(t, "limit", &limit)
 	d.MaybeScanArgs(t, "key", &key)
-	id, at, life := [16]byte{byte(tenant)}, record.Micros(now), record.Micros(led)
+	id, at, ttlTime := [16]byte{byte(tenant)}, record.Micros(now), record.Micros(ttlNow)
 	switch d.Cmd {
 	case "batch":
 		ops, err := kv.ParseBatch([]byte(d.Input))
 		if err != nil {
 			t.Fatalf("%s: %v", d.Pos, err)
 		}
-		out, err := kv.Apply(tx, id, at, life, ops)
+		out, err := kv.Apply(tx, id, at, ttlTime, ops)
 		if err != nil {
 			return err.Error()
 		}
-		return show(out)
+		return formatOutcome(out)
 	case "fill":
 		for i := range count {
 			op := kv.Op{
 				Kind: kv.Put, NS: ns, Key: fmt.Sprintf("f%04d", i), Value: bytes.Repeat([]byte("1"), size), TTL: 1,
 			}
-			if _, err := kv.Apply(tx, id, at, life, []kv.Op{op}); err != nil {
+			if _, err := kv.Apply(tx, id, at, ttlTime, []kv.Op{op}); err != nil {
 				return err.Error()
 			}
 		}
 		return ""
 	case "sweep":
-		before := len(tx.rows)
-		if err := kv.Sweep(tx, life); err != nil {
+		before := len(tx.entries)
+		if err := kv.Sweep(tx, ttlTime); err != nil {
 			return err.Error()
 		}
 		next, err := kv.NextExpiry(tx)
-		return fmt.Sprintf("%d rows removed, next %d, %v\n", before-len(tx.rows), next, err)
+		return fmt.Sprintf("%d entries removed, next %d, %v\n", before-len(tx.entries), next, err)
 	case "find":
-		row, ok, err := kv.Find(tx, id, at, life, ns, key)
-		return fmt.Sprintf("%v %v %v\n", showRow(row), ok, err)
+		entry, ok, err := kv.Find(tx, id, at, ttlTime, ns, key)
+		return fmt.Sprintf("%v %v %v\n", formatEntry(entry), ok, err)
 	case "list":
-		rows, more, err := kv.List(tx, id, at, life, ns, key, limit)
+		entries, more, err := kv.List(tx, id, at, ttlTime, ns, key, limit)
 		return fmt.Sprintf("%s more=%v %v\n",
-			show(kv.Outcome{Results: []kv.Result{{Kind: kv.GetPrefix, Rows: rows}}}), more, err)
+			formatOutcome(kv.Outcome{Results: []kv.Result{{Kind: kv.GetPrefix, Rows: entries}}}), more, err)
 	case "dump":
 		return tx.dump()
 	}
@@ -80,7 +80,7 @@ func run(t *testing.T, tx *memTx, d *datadriven.TestData) string {
 }
 
 // TestReadsAreBounded checks that the multi-key reads of a batch return at most 4 MiB together, but
-// at least one row, and report that there is more.
+// at least one entry, and report that there is more.
 func TestReadsAreBounded(t *testing.T) {
 	tx := newMemTx()
 	var keys []string
@@ -102,37 +102,37 @@ func TestReadsAreBounded(t *testing.T) {
 	}
 	total := 0
 	for _, r := range out.Results {
-		for _, row := range r.Rows {
-			total += len(row.Key) + len(row.Value)
+		for _, entry := range r.Rows {
+			total += len(entry.Key) + len(entry.Value)
 		}
 	}
 	first, second, third := out.Results[0], out.Results[1], out.Results[2]
 	if len(first.Rows) != 40 || first.Truncated || len(second.Rows) == 0 || !second.Truncated || !third.Truncated {
-		t.Errorf("rows %d %d %d", len(first.Rows), len(second.Rows), len(third.Rows))
+		t.Errorf("entries %d %d %d", len(first.Rows), len(second.Rows), len(third.Rows))
 	}
 	if total > kv.MaxRead || total < kv.MaxRead-2*kv.MaxValue {
 		t.Errorf("%d bytes returned, want just under %d", total, kv.MaxRead)
 	}
 }
 
-// scanned is a Tx that counts the bytes of the rows it reads.
-type scanned struct {
+// countingTx is a Tx that counts the bytes of the entries it reads.
+type countingTx struct {
 	*memTx
 	bytes int
 }
 
-func (s *scanned) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {
+func (s *countingTx) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {
 	return s.memTx.Scan(lower, upper, func(key, value []byte) bool {
 		s.bytes += len(key) + len(value)
 		return fn(key, value)
 	})
 }
 
-// TestLooksAreBounded checks that the rows a batch reads are limited like those it returns, because
-// it runs under a lock. This also holds if only keys are requested, or if expired documents are not
-// swept yet. Following the cursor gives every key.
-func TestLooksAreBounded(t *testing.T) {
-	tx := &scanned{memTx: newMemTx()}
+// TestScansAreBounded checks that the entries a batch reads are limited like those it returns,
+// because it runs under a lock. This also holds if only keys are requested, or if expired documents
+// are not swept yet. Following the cursor gives every key.
+func TestScansAreBounded(t *testing.T) {
+	tx := &countingTx{memTx: newMemTx()}
 	put := func(key string, ttl record.Micros) {
 		op := kv.Op{
 			Kind: kv.Put, NS: "n", Key: key, Value: bytes.Repeat([]byte("1"), kv.MaxValue), TTL: ttl, Forever: ttl == 0,
@@ -156,7 +156,7 @@ func TestLooksAreBounded(t *testing.T) {
 		}
 		tx.bytes = 0
 		if _, err := kv.Apply(tx, [16]byte{}, 5, 5, ops); err != nil || tx.bytes > kv.MaxRead+11*(kv.MaxValue+100) {
-			t.Errorf("%s: %d bytes were looked at, %v", prefix, tx.bytes, err)
+			t.Errorf("%s: scanned %d bytes, %v", prefix, tx.bytes, err)
 		}
 	}
 	var got []string
@@ -167,8 +167,8 @@ func TestLooksAreBounded(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, row := range out.Results[0].Rows {
-				got = append(got, row.Key)
+			for _, entry := range out.Results[0].Rows {
+				got = append(got, entry.Key)
 			}
 			after, on := out.Results[0].NextAfter()
 			if more = out.Results[0].Truncated; more && (!on || op.After != nil && after <= *op.After) {
@@ -182,46 +182,47 @@ func TestLooksAreBounded(t *testing.T) {
 	}
 }
 
-// TestInvariants checks after each random batch: a lost batch changes nothing, expiry rows match
-// their documents, the versions of a key strictly rise even across deletes, and the same batch on
-// the same rows has the same outcome.
-func TestInvariants(t *testing.T) {
+// TestRandomBatchesKeepInvariants checks after each random batch: a conflicting batch changes
+// nothing, expiry entries match their documents, the versions of a key strictly increase even
+// across deletes, and the same batch on the same entries has the same outcome.
+func TestRandomBatchesKeepInvariants(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	tx, twin := newMemTx(), newMemTx()
 	newest := make(map[string]uint64)
-	now, led, lost := record.Micros(1), record.Micros(0), 0
+	now, ttlNow, conflicts := record.Micros(1), record.Micros(0), 0
 	for round := range 5000 {
 		now += record.Micros(rng.IntN(5) + 1)
-		led += record.Micros(rng.IntN(3))
+		ttlNow += record.Micros(rng.IntN(3))
 		ops := randomBatch(rng, newest)
-		before := maps.Clone(tx.rows)
-		out, err := kv.Apply(tx, [16]byte{1}, now, led, ops)
+		before := maps.Clone(tx.entries)
+		out, err := kv.Apply(tx, [16]byte{1}, now, ttlNow, ops)
 		if err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
-		again, err := kv.Apply(twin, [16]byte{1}, now, led, ops)
-		if err != nil || show(again) != show(out) || !maps.Equal(tx.rows, twin.rows) || tx.next != twin.next {
+		again, err := kv.Apply(twin, [16]byte{1}, now, ttlNow, ops)
+		if err != nil || formatOutcome(again) != formatOutcome(out) || !maps.Equal(tx.entries, twin.entries) ||
+			tx.next != twin.next {
 			t.Fatalf("round %d: a second run differs: %v", round, err)
 		}
 		if out.Lost != nil {
-			lost++
-			if !maps.Equal(before, tx.rows) {
-				t.Fatalf("round %d: a lost batch changed rows", round)
+			conflicts++
+			if !maps.Equal(before, tx.entries) {
+				t.Fatalf("round %d: a conflicting batch changed entries", round)
 			}
 		}
 		checkVersions(t, ops, out, newest)
 		if rng.IntN(10) == 0 {
-			if err := kv.Sweep(tx, led); err != nil {
+			if err := kv.Sweep(tx, ttlNow); err != nil {
 				t.Fatal(err)
 			}
-			if err := kv.Sweep(twin, led); err != nil {
+			if err := kv.Sweep(twin, ttlNow); err != nil {
 				t.Fatal(err)
 			}
 		}
-		checkExpiryRows(t, tx)
+		checkExpiryIndex(t, tx)
 	}
-	if lost < 100 || lost > 4900 {
-		t.Errorf("%d of 5000 batches lost: the test tells little", lost)
+	if conflicts < 100 || conflicts > 4900 {
+		t.Errorf("%d of 5000 batches conflicted, want a mix of outcomes", conflicts)
 	}
 }
 
@@ -263,43 +264,43 @@ func checkVersions(t *testing.T, ops []kv.Op, out kv.Outcome, newest map[string]
 	}
 }
 
-func checkExpiryRows(t *testing.T, tx *memTx) {
+func checkExpiryIndex(t *testing.T, tx *memTx) {
 	t.Helper()
 	want, got := 0, 0
-	for k, v := range tx.rows {
+	for k, v := range tx.entries {
 		switch {
 		case k[0] == 'X':
 			got++
 		case v[9:17] != "\x7f\xff\xff\xff\xff\xff\xff\xff":
 			want++
-			if _, ok := tx.rows["X"+v[9:17]+k[1:]]; !ok {
-				t.Fatalf("document %q has no expiry row", k)
+			if _, ok := tx.entries["X"+v[9:17]+k[1:]]; !ok {
+				t.Fatalf("document %q has no expiry entry", k)
 			}
 		}
 	}
 	if want != got {
-		t.Fatalf("%d expiry rows for %d documents that expire", got, want)
+		t.Fatalf("%d expiry entries for %d documents that expire", got, want)
 	}
 }
 
-func TestDamagedRow(t *testing.T) {
-	for _, row := range []string{"", "\x02" + strings.Repeat("x", 30), "\x01short"} {
+func TestCorruptEntryIsRejected(t *testing.T) {
+	for _, entry := range []string{"", "\x02" + strings.Repeat("x", 30), "\x01short"} {
 		tx := newMemTx()
 		if _, err := kv.Apply(tx, [16]byte{1}, 1, 1, []kv.Op{
 			{Kind: kv.Put, NS: "n", Key: "k", Value: []byte("1"), Forever: true},
 		}); err != nil {
 			t.Fatal(err)
 		}
-		for k := range tx.rows {
-			tx.rows[k] = row
+		for k := range tx.entries {
+			tx.entries[k] = entry
 		}
 		for _, op := range []kv.Op{
-			{Kind: kv.Get, NS: "n", Key: "k"}, {Kind: kv.GetMany, NS: "n", Keys: []string{"k"}}, {
-				Kind: kv.GetPrefix, NS: "n", Key: "k", Limit: 1,
-			},
+			{Kind: kv.Get, NS: "n", Key: "k"},
+			{Kind: kv.GetMany, NS: "n", Keys: []string{"k"}},
+			{Kind: kv.GetPrefix, NS: "n", Key: "k", Limit: 1},
 		} {
 			if _, err := kv.Apply(tx, [16]byte{1}, 1, 1, []kv.Op{op}); err == nil {
-				t.Errorf("%v of row %q: no error", op.Kind, row)
+				t.Errorf("%v of entry %q: no error", op.Kind, entry)
 			}
 		}
 	}

@@ -2,8 +2,9 @@
 // by conditional batches, which are applied completely or not at all. The sink's lease, fence and
 // pointer depend on it (contract S3, S4, S6).
 //
-// The package is pure: Apply is a function of a Tx, the two clocks and the operations, so the
-// outcome is the same on every node. broker/state owns the storage. The package knows no raft and
-// no HTTP, with one exception: ParseBatch parses the HTTP form of a batch, because Apply relies on
-// what it refuses. Read op.go for the terms, apply.go for the rules, parse.go for the refusals.
+// Apply is a pure function of a Tx, the two clocks and the operations, so its outcome is the same
+// on every node. broker/state owns the storage. The package is independent of raft and HTTP, except
+// that ParseBatch parses the HTTP form of a batch, because Apply relies on its validation. See
+// op.go for the types, apply.go for the semantics, and parse.go and validate.go for input
+// validation.
 package kv

@@ -9,7 +9,7 @@ const (
 	MaxNamespace = 64       // bytes
 	MaxOps       = 256      // operations of a batch
 	MaxKeys      = 1024     // keys of all getMany of a batch
-	MaxLimit     = 1000     // rows of a getPrefix
+	MaxLimit     = 1000     // entries of a getPrefix
 	DefaultLimit = 100
 
 	// MaxStoreKey limits the combined length of tenant (36 bytes of UUID text), namespace and key
@@ -20,13 +20,13 @@ const (
 	MaxTTL = 100 * 366 * 24 * 3600
 )
 
-// Codes of refused batches (member "error" of the answer).
+// Codes of rejected batches (member "error" of the response).
 const (
 	CodeBadRequest = "kv_bad_request"    // 400
 	CodeTooLarge   = "payload_too_large" // 413
 )
 
-// Detailed reasons of refused batches (member "reason" of the answer).
+// Detailed reasons of rejected batches (member "reason" of the response).
 const (
 	BadBody          = "kv_bad_body"
 	BadNamespace     = "kv_bad_namespace"
@@ -45,7 +45,7 @@ const (
 	ValueTooLarge    = "kv_value_too_large"
 )
 
-// Error is the refusal of a batch before it became a command. Nothing was stored.
+// Error describes a batch that was rejected before being proposed. Nothing was stored.
 type Error struct {
 	Status int    // HTTP status
 	Code   string // CodeBadRequest or CodeTooLarge
@@ -57,13 +57,13 @@ var _ error = (*Error)(nil)
 
 func (e *Error) Error() string { return e.Reason + ": " + e.Detail }
 
-// refuse returns an Error with status 400.
-func refuse(reason, format string, args ...any) *Error {
+// badRequest returns an Error with status 400.
+func badRequest(reason, format string, args ...any) *Error {
 	return &Error{Status: 400, Code: CodeBadRequest, Reason: reason, Detail: fmt.Sprintf(format, args...)}
 }
 
-// at adds the index of the operation to an error.
-func (e *Error) at(i int) *Error {
+// withIndex adds the index of the operation to an error.
+func (e *Error) withIndex(i int) *Error {
 	if e != nil {
 		e.Detail = fmt.Sprintf("operation %d: %s", i, e.Detail)
 	}

@@ -8,31 +8,31 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// FuzzDocumentRow checks that a document row that can be read gives the same bytes when written
-// again, and is shown as long as it lives.
-func FuzzDocumentRow(f *testing.F) {
-	row := document{version: 7, expires: 9, updated: 11, text: []byte(`{"n":42.00}`)}.append(nil)
-	f.Add(row, int64(8), int64(3))
-	f.Add(document{version: 1, expires: Never, text: []byte(`1`)}.append(nil), int64(1)<<62, int64(0))
-	f.Add(row[:rowHeader], int64(0), int64(0))
-	f.Add(append([]byte{2}, row[1:]...), int64(0), int64(0))
-	f.Fuzz(func(t *testing.T, row []byte, now, led int64) {
+// FuzzDocument checks that a valid document re-encodes to the same bytes and, while live, converts
+// to a consistent Entry.
+func FuzzDocument(f *testing.F) {
+	value := document{version: 7, expires: 9, updated: 11, value: []byte(`{"n":42.00}`)}.append(nil)
+	f.Add(value, int64(8), int64(3))
+	f.Add(document{version: 1, expires: Never, value: []byte(`1`)}.append(nil), int64(1)<<62, int64(0))
+	f.Add(value[:documentHeaderSize], int64(0), int64(0))
+	f.Add(append([]byte{2}, value[1:]...), int64(0), int64(0))
+	f.Fuzz(func(t *testing.T, value []byte, now, ttlNow int64) {
 		var d document
 		var err error
-		hostile.Bounded(t, len(row), 2, func() { d, err = decodeDocument(row) })
+		hostile.Bounded(t, len(value), 2, func() { d, err = decodeDocument(value) })
 		if err != nil {
 			return
 		}
-		if again := d.append(nil); !bytes.Equal(again, row) {
-			t.Errorf("%x is read, and written as %x", row, again)
+		if again := d.append(nil); !bytes.Equal(again, value) {
+			t.Errorf("%x is read, and written as %x", value, again)
 		}
-		at := record.Micros(led)
-		if now < 0 || led < 0 || !d.live(at) {
+		at := record.Micros(ttlNow)
+		if now < 0 || ttlNow < 0 || !d.isLive(at) {
 			return
 		}
-		if shown := d.shown("k", record.Micros(now), at); shown.Version != d.version ||
-			(shown.Expires == Never) != (d.expires == Never) || shown.Expires < record.Micros(now) {
-			t.Errorf("%+v at %d, led %d, is shown as %+v", d, now, led, shown)
+		if entry := d.toEntry("k", record.Micros(now), at); entry.Version != d.version ||
+			(entry.Expires == Never) != (d.expires == Never) || entry.Expires < record.Micros(now) {
+			t.Errorf("%+v at %d, TTL clock %d, converts to %+v", d, now, ttlNow, entry)
 		}
 	})
 }

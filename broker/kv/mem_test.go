@@ -12,37 +12,37 @@ import (
 
 // memTx is a Tx in a map.
 type memTx struct {
-	rows map[string]string
-	next uint64
+	entries map[string]string
+	next    uint64
 }
 
 var _ kv.Tx = (*memTx)(nil)
 
-func newMemTx() *memTx { return &memTx{rows: make(map[string]string), next: 1} }
+func newMemTx() *memTx { return &memTx{entries: make(map[string]string), next: 1} }
 
 func (m *memTx) Get(key []byte) ([]byte, error) {
-	if v, ok := m.rows[string(key)]; ok {
+	if v, ok := m.entries[string(key)]; ok {
 		return []byte(v), nil
 	}
 	return nil, nil
 }
 
 func (m *memTx) Set(key, value []byte) error {
-	m.rows[string(key)] = string(value)
+	m.entries[string(key)] = string(value)
 	return nil
 }
 
 func (m *memTx) Delete(key []byte) error {
-	if _, ok := m.rows[string(key)]; !ok {
+	if _, ok := m.entries[string(key)]; !ok {
 		return fmt.Errorf("delete of %q, which is not there", key)
 	}
-	delete(m.rows, string(key))
+	delete(m.entries, string(key))
 	return nil
 }
 
 func (m *memTx) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {
-	for _, k := range slices.Sorted(maps.Keys(m.rows)) {
-		if k >= string(lower) && k < string(upper) && !fn([]byte(k), []byte(m.rows[k])) {
+	for _, k := range slices.Sorted(maps.Keys(m.entries)) {
+		if k >= string(lower) && k < string(upper) && !fn([]byte(k), []byte(m.entries[k])) {
 			break
 		}
 	}
@@ -52,11 +52,11 @@ func (m *memTx) Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 func (m *memTx) NextVersion() uint64     { return m.next }
 func (m *memTx) SetNextVersion(v uint64) { m.next = v }
 
-// dump writes all rows in readable form.
+// dump writes all entries in readable form.
 func (m *memTx) dump() string {
 	var b strings.Builder
-	for _, k := range slices.Sorted(maps.Keys(m.rows)) {
-		v := m.rows[k]
+	for _, k := range slices.Sorted(maps.Keys(m.entries)) {
+		v := m.entries[k]
 		if k[0] == 'X' {
 			fmt.Fprintf(&b, "X %d %s\n", binary.BigEndian.Uint64([]byte(k[1:])), docName(k[9:]))
 			continue
@@ -78,11 +78,12 @@ func docName(k string) string {
 	return fmt.Sprintf("%d/%s/%s", k[0], k[17:17+n], k[17+n:])
 }
 
-// show writes an outcome in readable form.
-func show(out kv.Outcome) string {
+// formatOutcome writes an outcome in readable form.
+func formatOutcome(out kv.Outcome) string {
 	var b strings.Builder
 	if l := out.Lost; l != nil {
-		fmt.Fprintf(&b, "lost: operation %d, %s, version %d, %s\n", l.FailedIndex, l.Reason, l.Version, text(l.Value))
+		fmt.Fprintf(&b, "conflict: operation %d, %s, version %d, %s\n",
+			l.FailedIndex, l.Reason, l.Version, formatValue(l.Value))
 	}
 	for i, r := range out.Results {
 		fmt.Fprintf(&b, "%d %v", i, r.Kind)
@@ -93,34 +94,34 @@ func show(out kv.Outcome) string {
 				fmt.Fprintf(&b, " nextAfter=%s", after)
 			}
 			b.WriteString("\n")
-			for _, row := range r.Rows {
-				fmt.Fprintf(&b, "   %s\n", showRow(row))
+			for _, entry := range r.Rows {
+				fmt.Fprintf(&b, "   %s\n", formatEntry(entry))
 			}
 			continue
 		case r.Kind == kv.Get && r.Found:
-			fmt.Fprintf(&b, " %s", showRow(r.Row))
+			fmt.Fprintf(&b, " %s", formatEntry(r.Row))
 		case r.Kind == kv.Get:
 			fmt.Fprintf(&b, " %s: none", r.Key)
 		case r.Applied:
-			fmt.Fprintf(&b, " %s applied, version %d, %s", r.Key, r.Version, text(r.Value))
+			fmt.Fprintf(&b, " %s applied, version %d, %s", r.Key, r.Version, formatValue(r.Value))
 		default:
-			fmt.Fprintf(&b, " %s not applied: %s, version %d, %s", r.Key, r.Reason, r.Version, text(r.Value))
+			fmt.Fprintf(&b, " %s not applied: %s, version %d, %s", r.Key, r.Reason, r.Version, formatValue(r.Value))
 		}
 		b.WriteString("\n")
 	}
 	return b.String()
 }
 
-func showRow(r kv.Row) string {
+func formatEntry(r kv.Row) string {
 	expires := "never"
 	if r.Expires != kv.Never {
 		expires = kv.FormatTime(r.Expires)
 	}
 	return fmt.Sprintf("%s = %s, version %d, expires %s, updated %s",
-		r.Key, text(r.Value), r.Version, expires, kv.FormatTime(r.Updated))
+		r.Key, formatValue(r.Value), r.Version, expires, kv.FormatTime(r.Updated))
 }
 
-func text(v []byte) string {
+func formatValue(v []byte) string {
 	if v == nil {
 		return "-"
 	}

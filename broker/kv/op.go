@@ -31,13 +31,13 @@ type Op struct {
 	Key      string        // getPrefix: the prefix; getMany: empty
 	Keys     []string      // getMany
 	Value    []byte        // put, putIfAbsent: compact JSON
-	TTL      record.Micros // put, putIfAbsent, incr: time to live on the led clock, > 0; 0 with Forever
+	TTL      record.Micros // put, putIfAbsent, incr: time to live on the TTL clock, > 0; 0 with Forever
 	Forever  bool
-	Expect   *uint64 // put, delete, check: the expected version; 0: there must be no live document
+	Expect   *uint64 // put, delete, check: the expected version; 0 means there must be no live document
 	Required bool    // writes and check: if it fails, the whole batch writes nothing
-	Limit    int     // getPrefix: maximum number of rows
+	Limit    int     // getPrefix: maximum number of entries
 	After    *string // getPrefix: only keys above this one
-	KeysOnly bool    // getPrefix: rows without values
+	KeysOnly bool    // getPrefix: entries without values
 	Delta    int64   // incr
 	Min, Max *int64  // incr: inclusive bounds of the new value
 }
@@ -87,10 +87,10 @@ type Row struct {
 	Key     string
 	Value   []byte // compact JSON; nil if only keys were requested
 	Version uint64
-	// expected expiry on the log clock; later if the led clock falls behind; Never: it does not
-	// expire
+	// Expires is the estimated expiry on the log clock, or Never. The document expires later if the
+	// TTL clock falls behind.
 	Expires record.Micros
-	Updated record.Micros // stamp of the command that wrote the document
+	Updated record.Micros // timestamp of the command that wrote the document
 }
 
 // Result is the result of the operation at the same index.
@@ -98,8 +98,8 @@ type Result struct {
 	Kind Kind
 	Key  string // single-key operations
 
-	// Writes and check: the new value and version if applied, otherwise the current ones (nil and
-	// 0: no live document). An applied delete returns what it removed.
+	// Writes and check: the new value and version if applied, otherwise the current ones (nil and 0
+	// means no live document). An applied delete returns what it removed.
 	Applied bool
 	Reason  string // set if not applied
 	Value   []byte
@@ -108,16 +108,16 @@ type Result struct {
 	Found bool // get
 	Row   Row  // get, when found
 
-	Rows      []Row    // getMany, getPrefix: in byte order of their keys
-	Missing   []string // getMany: keys without a live document, in byte order
-	Truncated bool     // getMany, getPrefix: there are more rows than were returned
-	passed    string   // getPrefix: the expired document at which the scan stopped; "": it stopped at a live one
+	Rows        []Row    // getMany, getPrefix: in byte order of their keys
+	Missing     []string // getMany: keys without a live document, in byte order
+	Truncated   bool     // getMany, getPrefix: there are more entries than were returned
+	lastExpired string   // getPrefix: the expired document at which the scan stopped; "" means it stopped at a live one
 }
 
 // NextAfter returns the cursor for the page after a truncated getPrefix result.
 func (r Result) NextAfter() (after string, ok bool) {
-	if r.passed != "" {
-		return r.passed, true
+	if r.lastExpired != "" {
+		return r.lastExpired, true
 	}
 	if r.Kind != GetPrefix || !r.Truncated || len(r.Rows) == 0 {
 		return "", false
@@ -125,12 +125,12 @@ func (r Result) NextAfter() (after string, ok bool) {
 	return r.Rows[len(r.Rows)-1].Key, true
 }
 
-// Lost says that a required operation failed, so the batch wrote nothing.
+// Lost reports that a required operation failed, so the batch wrote nothing.
 type Lost struct {
 	FailedIndex int
 	Reason      string
-	Version     uint64 // of the live document; 0: there is none
-	Value       []byte // of the live document; nil: there is none
+	Version     uint64 // of the live document; 0 means there is none
+	Value       []byte // of the live document; nil if there is none
 }
 
 // Outcome is the outcome of a batch: one result per operation, or Lost.

@@ -54,13 +54,13 @@ func TestParseBatch(t *testing.T) {
 	}
 }
 
-// many returns a list with the same element n times.
-func many(n int, op string) string { return "[" + strings.Repeat(op+",", n-1) + op + "]" }
+// repeatedArray returns a list with the same element n times.
+func repeatedArray(n int, op string) string { return "[" + strings.Repeat(op+",", n-1) + op + "]" }
 
-// value returns the content of the longest string that a document may hold.
-func value() string { return strings.Repeat("a", kv.MaxValue-2) }
+// longestValue returns the content of the longest string that a document may hold.
+func longestValue() string { return strings.Repeat("a", kv.MaxValue-2) }
 
-func TestParseBatchRefuses(t *testing.T) {
+func TestParseBatchRejectsInvalidInput(t *testing.T) {
 	op := func(fields string) string {
 		return `[{"op":"put","ns":"n","key":"k","value":1,"forever":true` + fields + `}]`
 	}
@@ -103,16 +103,16 @@ func TestParseBatchRefuses(t *testing.T) {
 		{`[{"op":"incr","ns":"n","key":"k","forever":true,"delta":1.5}]`, kv.BadBody},
 		{`[{"op":"incr","ns":"n","key":"k","forever":true,"delta":1,"min":2,"max":1}]`, kv.BadBody},
 		{op(`,"tenant":"t"`), kv.TenantNotAnInput}, {op(`,"tenantId":null`), kv.TenantNotAnInput},
-		{many(257, `{"op":"get","ns":"n","key":"k"}`), kv.TooManyOps},
-		{`[{"op":"getMany","ns":"n","keys":` + many(1024, `"a"`) + `},{"op":"getMany","ns":"n","keys":["a"]}]`,
+		{repeatedArray(257, `{"op":"get","ns":"n","key":"k"}`), kv.TooManyOps},
+		{`[{"op":"getMany","ns":"n","keys":` + repeatedArray(1024, `"a"`) + `},{"op":"getMany","ns":"n","keys":["a"]}]`,
 			kv.TooManyKeys},
 		{`[{"op":"delete","ns":"n","key":"k"},{"op":"incr","ns":"n","key":"k","delta":1,"forever":true}]`,
 			kv.DuplicateKey},
-		{`[{"op":"put","ns":"n","key":"k","forever":true,"value":"` + value() + `x"}]`, kv.ValueTooLarge},
+		{`[{"op":"put","ns":"n","key":"k","forever":true,"value":"` + longestValue() + `x"}]`, kv.ValueTooLarge},
 	} {
 		ops, err := kv.ParseBatch([]byte(tc.body))
-		var refused *kv.Error
-		if !errors.As(err, &refused) || refused.Reason != tc.reason || refused.Detail == "" || ops != nil {
+		var rejected *kv.Error
+		if !errors.As(err, &rejected) || rejected.Reason != tc.reason || rejected.Detail == "" || ops != nil {
 			t.Errorf("%.120s: %v, want %s", tc.body, err, tc.reason)
 			continue
 		}
@@ -120,18 +120,18 @@ func TestParseBatchRefuses(t *testing.T) {
 		if tc.reason == kv.ValueTooLarge {
 			status, code = 413, kv.CodeTooLarge
 		}
-		if refused.Status != status || refused.Code != code {
-			t.Errorf("%.120s: status %d, code %s", tc.body, refused.Status, refused.Code)
+		if rejected.Status != status || rejected.Code != code {
+			t.Errorf("%.120s: status %d, code %s", tc.body, rejected.Status, rejected.Code)
 		}
 	}
 }
 
-// TestParseBatchEdges checks that values exactly at a limit are accepted.
-func TestParseBatchEdges(t *testing.T) {
+// TestParseBatchAcceptsLimits checks that values exactly at a limit are accepted.
+func TestParseBatchAcceptsLimits(t *testing.T) {
 	for _, body := range []string{
-		many(256, `{"op":"get","ns":"n","key":"k"}`),
-		`[{"op":"getMany","ns":"n","keys":` + many(1024, `"a"`) + `}]`,
-		`[{"op":"put","ns":"n","key":"k","forever":true,"value":   "` + value() + `"  }]`,
+		repeatedArray(256, `{"op":"get","ns":"n","key":"k"}`),
+		`[{"op":"getMany","ns":"n","keys":` + repeatedArray(1024, `"a"`) + `}]`,
+		`[{"op":"put","ns":"n","key":"k","forever":true,"value":   "` + longestValue() + `"  }]`,
 		`[{"op":"get","ns":"n","key":"` + strings.Repeat("k", 474) + `"}]`,
 		`[{"op":"delete","ns":"n","key":"k"},{"op":"delete","ns":"m","key":"k"},{"op":"get","ns":"n","key":"k"}]`,
 	} {
@@ -141,29 +141,30 @@ func TestParseBatchEdges(t *testing.T) {
 	}
 }
 
-// TestMillionsAreNotDecoded checks that elements that are refused or ignored, however many there
-// are, take no more memory than the body.
-func TestMillionsAreNotDecoded(t *testing.T) {
+// TestSkippedElementsAreNotDecoded checks that elements that are rejected or ignored, however many
+// there are, take no more memory than the body.
+func TestSkippedElementsAreNotDecoded(t *testing.T) {
 	const n = 1 << 20
 	var members strings.Builder
 	for i := range n / 8 {
 		fmt.Fprintf(&members, `"%x":0,"\u0061":0,`, i)
 	}
 	for _, body := range []string{
-		many(n, "0"), many(n, "{}"), `{` + members.String() + `"operations":[]}`,
+		repeatedArray(n, "0"), repeatedArray(n, "{}"), `{` + members.String() + `"operations":[]}`,
 		`[{` + members.String() + `"op":"get","ns":"n","key":"k"}]`,
-		`[{"op":"getMany","ns":"n","keys":` + many(n, `""`) + `}]`,
+		`[{"op":"getMany","ns":"n","keys":` + repeatedArray(n, `""`) + `}]`,
 	} {
-		// once for the copy, once for escaped names
+		// Once for the copy, once for escaped names.
 		hostile.Bounded(t, len(body), 2, func() { _, _ = kv.ParseBatch([]byte(body)) })
 	}
 }
 
-// TestOffsets checks that a refusal of invalid JSON gives the position of the error.
-func TestOffsets(t *testing.T) {
-	for body, place := range map[string]string{"[{\"op\":\xff}]": "byte 7", `[{"op":}]`: "byte 8"} {
-		if _, err := kv.ParseBatch([]byte(body)); err == nil || !strings.Contains(err.Error(), place) {
-			t.Errorf("%q: %v, want %s", body, err, place)
+// TestSyntaxErrorReportsOffset checks that a rejection of invalid JSON gives the position of the
+// error.
+func TestSyntaxErrorReportsOffset(t *testing.T) {
+	for body, position := range map[string]string{"[{\"op\":\xff}]": "byte 7", `[{"op":}]`: "byte 8"} {
+		if _, err := kv.ParseBatch([]byte(body)); err == nil || !strings.Contains(err.Error(), position) {
+			t.Errorf("%q: %v, want %s", body, err, position)
 		}
 	}
 }
@@ -213,9 +214,9 @@ func FuzzParseBatch(f *testing.F) {
 	})
 }
 
-// A key with half a surrogate pair is refused: it has no UTF-8 form, and as U+FFFD it would be the
+// A key with half a surrogate pair is rejected: it has no UTF-8 form, and as U+FFFD it would be the
 // same as another key.
-func TestHalfPair(t *testing.T) {
+func TestLoneSurrogateIsRejected(t *testing.T) {
 	for text, want := range map[string]bool{
 		`"a"`: false, `"\u0041"`: false, `"\ud83d\ude00"`: false, `"\\ud800"`: false, `"\\\ud800"`: true,
 		`"\ud83d\ude00\ud83d"`: true,
@@ -227,7 +228,7 @@ func TestHalfPair(t *testing.T) {
 			`"op":"getPrefix","prefix":"a","after":` + text,
 		} {
 			_, err := kv.ParseBatch([]byte(`[{"ns":"n",` + op + `}]`))
-			if refused := err != nil && strings.Contains(err.Error(), "half a surrogate pair"); refused != want ||
+			if rejected := err != nil && strings.Contains(err.Error(), "half a surrogate pair"); rejected != want ||
 				(err != nil) != want {
 				t.Errorf("%s: %v", op, err)
 			}

@@ -8,24 +8,24 @@ import (
 	"queen/internal/record"
 )
 
-// Table bytes of the state rows that this package owns (docs/formats.md section 5).
+// Table bytes of the state entries that this package owns (docs/formats.md section 5).
 const (
 	tableDocument = 'K'
 	tableExpiry   = 'X'
 
-	rowVersion = 1
-	rowHeader  = 1 + 8 + 8 + 8
+	formatVersion      = 1
+	documentHeaderSize = 1 + 8 + 8 + 8
 )
 
-// document is a stored document. Its text aliases the decoded row.
+// document is a stored document. Its value aliases the buffer it was decoded from.
 type document struct {
 	version uint64
-	expires record.Micros // on the led clock
+	expires record.Micros // on the TTL clock
 	updated record.Micros // on the log clock
-	text    []byte
+	value   []byte
 }
 
-// documentKey returns the key of a document row.
+// documentKey returns the key of a document entry.
 func documentKey(tenant [16]byte, ns, key string) []byte {
 	b := make([]byte, 0, 1+16+1+len(ns)+len(key))
 	b = append(b, tableDocument)
@@ -35,7 +35,7 @@ func documentKey(tenant [16]byte, ns, key string) []byte {
 	return append(b, key...)
 }
 
-// expiryKey returns the key of the expiry row of a document.
+// expiryKey returns the key of the expiry entry of a document.
 func expiryKey(expires record.Micros, docKey []byte) []byte {
 	b := make([]byte, 0, 8+len(docKey))
 	b = append(b, tableExpiry)
@@ -44,44 +44,44 @@ func expiryKey(expires record.Micros, docKey []byte) []byte {
 }
 
 func (d document) append(dst []byte) []byte {
-	dst = append(dst, rowVersion)
+	dst = append(dst, formatVersion)
 	dst = binary.BigEndian.AppendUint64(dst, d.version)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(d.expires))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(d.updated))
-	return append(dst, d.text...)
+	return append(dst, d.value...)
 }
 
-func decodeDocument(row []byte) (document, error) {
-	if len(row) <= rowHeader {
-		return document{}, fmt.Errorf("document row of %d bytes", len(row))
+func decodeDocument(value []byte) (document, error) {
+	if len(value) <= documentHeaderSize {
+		return document{}, fmt.Errorf("document entry too short: %d bytes", len(value))
 	}
-	if row[0] != rowVersion {
-		return document{}, fmt.Errorf("document row version %d is unknown", row[0])
+	if value[0] != formatVersion {
+		return document{}, fmt.Errorf("document entry version %d is unknown", value[0])
 	}
 	return document{
-		version: binary.BigEndian.Uint64(row[1:]),
-		expires: record.Micros(binary.BigEndian.Uint64(row[9:])),
-		updated: record.Micros(binary.BigEndian.Uint64(row[17:])),
-		text:    row[rowHeader:],
+		version: binary.BigEndian.Uint64(value[1:]),
+		expires: record.Micros(binary.BigEndian.Uint64(value[9:])),
+		updated: record.Micros(binary.BigEndian.Uint64(value[17:])),
+		value:   value[documentHeaderSize:],
 	}, nil
 }
 
-// live reports whether the document exists at this time of the led clock. At exactly its expiry it
-// no longer does.
-func (d document) live(led record.Micros) bool { return d.expires > led }
+// isLive reports whether the document exists at this time of the TTL clock. At exactly its expiry
+// it no longer does.
+func (d document) isLive(ttlNow record.Micros) bool { return d.expires > ttlNow }
 
-// shown returns the document as readers see it. Its expiry is converted to the log clock: now plus
-// the remaining time on the led clock.
-func (d document) shown(key string, now, led record.Micros) Row {
-	row := Row{Key: key, Value: d.text, Version: d.version, Expires: Never, Updated: d.updated}
+// toEntry returns the document as readers see it. Its expiry is converted to the log clock: now
+// plus the remaining time on the TTL clock.
+func (d document) toEntry(key string, now, ttlNow record.Micros) Row {
+	entry := Row{Key: key, Value: d.value, Version: d.version, Expires: Never, Updated: d.updated}
 	if d.expires != Never {
-		row.Expires = saturate(now, d.expires-led)
+		entry.Expires = saturatingAdd(now, d.expires-ttlNow)
 	}
-	return row
+	return entry
 }
 
-// saturate adds a positive span to a time. The result stays below Never.
-func saturate(at, span record.Micros) record.Micros {
+// saturatingAdd adds a positive span to a time. The result stays below Never.
+func saturatingAdd(at, span record.Micros) record.Micros {
 	if span >= Never-at {
 		return Never - 1
 	}

@@ -12,31 +12,31 @@ import (
 // MaxSweep is the maximum number of expired documents that one sweep removes (docs/formats.md 5.2).
 const MaxSweep = 512
 
-// getter is the part of a Tx that reads single rows.
+// getter is the part of a Tx that reads single entries.
 type getter interface {
 	Get(key []byte) ([]byte, error)
 }
 
-// scanner is the part of a Tx that reads rows in order.
+// scanner is the part of a Tx that reads entries in order.
 type scanner interface {
 	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 }
 
-// load returns the stored document with this document key, live or expired, or nil.
-func load(tx getter, key []byte) (*document, error) {
-	row, err := tx.Get(key)
-	if err != nil || row == nil {
+// loadDocument returns the stored document with this document key, live or expired, or nil.
+func loadDocument(tx getter, key []byte) (*document, error) {
+	value, err := tx.Get(key)
+	if err != nil || value == nil {
 		return nil, err
 	}
-	d, err := decodeDocument(row)
+	d, err := decodeDocument(value)
 	if err != nil {
-		return nil, fmt.Errorf("row %q: %w", key, err)
+		return nil, fmt.Errorf("entry %q: %w", key, err)
 	}
 	return &d, nil
 }
 
-// replace writes a change of a document and updates its expiry row.
-func replace(tx Tx, key []byte, c change) error {
+// writeChange writes a change of a document and updates its expiry entry.
+func writeChange(tx Tx, key []byte, c change) error {
 	old := c.old
 	next := c.next
 	if old != nil && old.expires != Never {
@@ -51,25 +51,25 @@ func replace(tx Tx, key []byte, c change) error {
 		return tx.Delete(key)
 	}
 	if next.expires != Never {
-		if err := tx.Set(expiryKey(next.expires, key), []byte{rowVersion}); err != nil {
+		if err := tx.Set(expiryKey(next.expires, key), []byte{formatVersion}); err != nil {
 			return err
 		}
 	}
 	return tx.Set(key, next.append(nil))
 }
 
-// multi runs an operation that reads several documents.
-func (b *batch) multi(i int, op *Op) error {
+// evalMultiKey runs an operation that reads several documents.
+func (b *batch) evalMultiKey(i int, op *Op) error {
 	r := &b.results[i]
 	r.Kind = op.Kind
 	if op.Kind == GetMany {
-		return b.many(op, r)
+		return b.getMany(op, r)
 	}
-	return b.prefix(b.tx, op, r)
+	return b.getPrefix(b.tx, op, r)
 }
 
-// prefix runs a getPrefix.
-func (b *batch) prefix(tx scanner, op *Op, r *Result) error {
+// getPrefix runs a getPrefix.
+func (b *batch) getPrefix(tx scanner, op *Op, r *Result) error {
 	lower := documentKey(b.tenant, op.NS, op.Key)
 	upper := prefixEnd(lower)
 	if op.After != nil {
@@ -78,49 +78,49 @@ func (b *batch) prefix(tx scanner, op *Op, r *Result) error {
 			lower = after
 		}
 	}
-	var fault error
-	cut := len(documentKey(b.tenant, op.NS, ""))
+	var decodeErr error
+	keyStart := len(documentKey(b.tenant, op.NS, ""))
 	err := tx.Scan(lower, upper, func(key, value []byte) bool {
 		d, err := decodeDocument(value)
 		if err != nil {
-			fault = fmt.Errorf("row %q: %w", key, err)
+			decodeErr = fmt.Errorf("entry %q: %w", key, err)
 			return false
 		}
-		if !d.live(b.led) { // expired but not swept yet: it must be skipped, and there may be millions of these
-			if b.budget -= len(key) + len(value); b.budget <= 0 {
+		if !d.isLive(b.ttlNow) { // expired but not swept yet: it must be skipped, and there may be millions of these
+			if b.readBudget -= len(key) + len(value); b.readBudget <= 0 {
 				r.Truncated = true
-				r.passed = string(key[cut:])
+				r.lastExpired = string(key[keyStart:])
 			}
 			return !r.Truncated
 		}
-		r.Truncated = len(r.Rows) == op.Limit || !b.fits(d.shown(string(key[cut:]), b.now, b.led), r)
+		r.Truncated = len(r.Rows) == op.Limit || !b.tryAppend(d.toEntry(string(key[keyStart:]), b.now, b.ttlNow), r)
 		if n := len(r.Rows); !r.Truncated && op.KeysOnly {
 			r.Rows[n-1].Value = nil
 		} else if !r.Truncated {
-			r.Rows[n-1].Value = bytes.Clone(d.text)
+			r.Rows[n-1].Value = bytes.Clone(d.value)
 		}
 		return !r.Truncated
 	})
 	if err == nil {
-		err = fault
+		err = decodeErr
 	}
 	return err
 }
 
-// many runs a getMany. It returns each key once, in byte order.
-func (b *batch) many(op *Op, r *Result) error {
+// getMany runs a getMany. It returns each key once, in byte order.
+func (b *batch) getMany(op *Op, r *Result) error {
 	keys := slices.Clone(op.Keys)
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
-		d, err := load(b.tx, documentKey(b.tenant, op.NS, key))
+		d, err := loadDocument(b.tx, documentKey(b.tenant, op.NS, key))
 		if err != nil {
 			return err
 		}
-		if d == nil || !d.live(b.led) {
+		if d == nil || !d.isLive(b.ttlNow) {
 			r.Missing = append(r.Missing, key)
 			continue
 		}
-		if !b.fits(d.shown(key, b.now, b.led), r) {
+		if !b.tryAppend(d.toEntry(key, b.now, b.ttlNow), r) {
 			r.Truncated = true
 			return nil
 		}
@@ -128,16 +128,16 @@ func (b *batch) many(op *Op, r *Result) error {
 	return nil
 }
 
-// fits adds a row to a result, unless the batch has reached its read limit. The first row always
-// fits.
-func (b *batch) fits(row Row, r *Result) bool {
-	size := len(row.Key) + len(row.Value)
-	if size > b.budget && b.begun {
+// tryAppend adds an entry to a result, unless the batch has reached its read limit. The first entry
+// always fits.
+func (b *batch) tryAppend(entry Row, r *Result) bool {
+	size := len(entry.Key) + len(entry.Value)
+	if size > b.readBudget && b.returnedAny {
 		return false
 	}
-	b.budget = b.budget - size
-	b.begun = true
-	r.Rows = append(r.Rows, row)
+	b.readBudget -= size
+	b.returnedAny = true
+	r.Rows = append(r.Rows, entry)
 	return true
 }
 
@@ -152,19 +152,19 @@ func prefixEnd(prefix []byte) []byte {
 	return end
 }
 
-// Sweep removes up to MaxSweep documents that have expired at this time of the led clock, earliest
+// Sweep removes up to MaxSweep documents that have expired at this time of the TTL clock, earliest
 // expiry first.
-func Sweep(tx Tx, led record.Micros) error {
-	var gone [][]byte
-	upper := binary.BigEndian.AppendUint64([]byte{tableExpiry}, uint64(led)+1)
+func Sweep(tx Tx, ttlNow record.Micros) error {
+	var expired [][]byte
+	upper := binary.BigEndian.AppendUint64([]byte{tableExpiry}, uint64(ttlNow)+1)
 	err := tx.Scan([]byte{tableExpiry}, upper, func(key, _ []byte) bool {
-		gone = append(gone, bytes.Clone(key))
-		return len(gone) < MaxSweep
+		expired = append(expired, bytes.Clone(key))
+		return len(expired) < MaxSweep
 	})
 	if err != nil {
 		return fmt.Errorf("sweep: %w", err)
 	}
-	for _, key := range gone {
+	for _, key := range expired {
 		document := append([]byte{tableDocument}, key[9:]...)
 		if err := tx.Delete(document); err != nil {
 			return fmt.Errorf("sweep: %w", err)
@@ -176,7 +176,7 @@ func Sweep(tx Tx, led record.Micros) error {
 	return nil
 }
 
-// NextExpiry returns the earliest stored expiry on the led clock, or Never if there is none.
+// NextExpiry returns the earliest stored expiry on the TTL clock, or Never if there is none.
 func NextExpiry(tx scanner) (record.Micros, error) {
 	next := Never
 	err := tx.Scan([]byte{tableExpiry}, []byte{tableExpiry + 1}, func(key, _ []byte) bool {
@@ -186,13 +186,13 @@ func NextExpiry(tx scanner) (record.Micros, error) {
 	return next, err
 }
 
-// Find returns a live document at these times of the log clock and the led clock.
-func Find(tx getter, tenant [16]byte, now, led record.Micros, ns, key string) (Row, bool, error) {
-	d, err := load(tx, documentKey(tenant, ns, key))
-	if err != nil || d == nil || !d.live(led) {
+// Find returns a live document at these times of the log clock and the TTL clock.
+func Find(tx getter, tenant [16]byte, now, ttlNow record.Micros, ns, key string) (Row, bool, error) {
+	d, err := loadDocument(tx, documentKey(tenant, ns, key))
+	if err != nil || d == nil || !d.isLive(ttlNow) {
 		return Row{}, false, err
 	}
-	return d.shown(key, now, led), true, nil
+	return d.toEntry(key, now, ttlNow), true, nil
 }
 
 // NextKey returns the first key of a namespace at or above from. The document may have expired.
@@ -207,12 +207,12 @@ func NextKey(tx scanner, tenant [16]byte, ns, from string) (next string, ok bool
 }
 
 // List returns up to limit live documents whose keys have this prefix, in byte order of the keys.
-// more says that there are others.
+// more reports whether the result was truncated.
 func List(
-	tx scanner, tenant [16]byte, now, led record.Micros, ns, prefix string, limit int,
-) (rows []Row, more bool, err error) {
+	tx scanner, tenant [16]byte, now, ttlNow record.Micros, ns, prefix string, limit int,
+) (entries []Row, more bool, err error) {
 	r := Result{}
-	b := batch{tenant: tenant, now: now, led: led, budget: MaxRead}
-	err = b.prefix(tx, &Op{NS: ns, Key: prefix, Limit: limit}, &r)
+	b := batch{tenant: tenant, now: now, ttlNow: ttlNow, readBudget: MaxRead}
+	err = b.getPrefix(tx, &Op{NS: ns, Key: prefix, Limit: limit}, &r)
 	return r.Rows, r.Truncated, err
 }

@@ -6,8 +6,8 @@ import (
 	"queen/internal/record"
 )
 
-// Validate returns the reason why a batch must not become a command, or nil. Values must be compact
-// JSON already.
+// Validate returns why a batch must not become a command, or nil. Values must be compact JSON
+// already.
 func Validate(ops []Op) error {
 	if err := validate(ops); err != nil {
 		return err
@@ -17,37 +17,37 @@ func Validate(ops []Op) error {
 
 func validate(ops []Op) *Error {
 	if len(ops) > MaxOps {
-		return refuse(TooManyOps, "%d operations, at most %d", len(ops), MaxOps)
+		return badRequest(TooManyOps, "%d operations, at most %d", len(ops), MaxOps)
 	}
-	type place struct{ ns, key string }
-	written := make(map[place]int)
+	type qualifiedKey struct{ ns, key string }
+	written := make(map[qualifiedKey]int)
 	keys := 0
 	for i := range ops {
 		op := &ops[i]
 		if err := validateOp(op); err != nil {
-			return err.at(i)
+			return err.withIndex(i)
 		}
 		if keys += len(op.Keys); keys > MaxKeys {
-			return refuse(TooManyKeys, "more than %d keys", MaxKeys).at(i)
+			return badRequest(TooManyKeys, "more than %d keys", MaxKeys).withIndex(i)
 		}
 		if !op.Kind.Writes() {
 			continue
 		}
-		at := place{ns: op.NS, key: op.Key}
-		if first, twice := written[at]; twice {
-			return refuse(DuplicateKey, "operation %d writes the same key", first).at(i)
+		key := qualifiedKey{ns: op.NS, key: op.Key}
+		if first, duplicate := written[key]; duplicate {
+			return badRequest(DuplicateKey, "operation %d writes the same key", first).withIndex(i)
 		}
-		written[at] = i
+		written[key] = i
 	}
 	return nil
 }
 
 func validateOp(op *Op) *Error {
 	if op.Kind < Get || op.Kind > Check {
-		return refuse(UnknownOp, "unknown operation %d", op.Kind)
+		return badRequest(UnknownOp, "unknown operation %d", op.Kind)
 	}
 	if !validNamespace(op.NS) {
-		return refuse(BadNamespace, "the namespace has to match ^[a-z0-9][a-z0-9._-]{0,63}$")
+		return badRequest(BadNamespace, "the namespace has to match ^[a-z0-9][a-z0-9._-]{0,63}$")
 	}
 	if err := validateKeys(op); err != nil {
 		return err
@@ -66,11 +66,11 @@ func validateOp(op *Op) *Error {
 				Detail: "the value is larger than 65536 bytes of compact JSON"}
 		}
 		if len(op.Value) == 0 {
-			return refuse(BadBody, "value is missing")
+			return badRequest(BadBody, "value is missing")
 		}
 	}
 	if op.Kind == Incr && op.Min != nil && op.Max != nil && *op.Min > *op.Max {
-		return refuse(BadBody, "min is above max")
+		return badRequest(BadBody, "min is above max")
 	}
 	return nil
 }
@@ -86,10 +86,10 @@ func validateKeys(op *Op) *Error {
 		return nil
 	case GetPrefix:
 		if op.Key == "" {
-			return refuse(PrefixRequired, "prefix is missing or empty")
+			return badRequest(PrefixRequired, "prefix is missing or empty")
 		}
 		if op.Limit < 1 || op.Limit > MaxLimit {
-			return refuse(BadBody, "limit is not 1 to %d", MaxLimit)
+			return badRequest(BadBody, "limit is not 1 to %d", MaxLimit)
 		}
 	}
 	return validateKey(op.Key)
@@ -98,11 +98,11 @@ func validateKeys(op *Op) *Error {
 func validateKey(key string) *Error {
 	switch {
 	case key == "":
-		return refuse(BadKey, "the key is missing or empty")
+		return badRequest(BadKey, "the key is missing or empty")
 	case len(key) > MaxKey:
-		return refuse(BadKey, "the key has %d bytes, at most %d", len(key), MaxKey)
+		return badRequest(BadKey, "the key has %d bytes, at most %d", len(key), MaxKey)
 	case strings.IndexByte(key, 0) >= 0:
-		return refuse(BadKey, "the key holds a NUL byte")
+		return badRequest(BadKey, "the key holds a NUL byte")
 	}
 	return nil
 }
@@ -110,23 +110,23 @@ func validateKey(key string) *Error {
 func validateExpect(op *Op) *Error {
 	switch {
 	case op.Kind == Check && op.Expect == nil:
-		return refuse(BadExpect, "check needs expect")
+		return badRequest(BadExpect, "check needs expect")
 	case op.Expect == nil, op.Kind == Put, op.Kind == Delete, op.Kind == Check:
 		return nil
 	}
-	return refuse(BadExpect, "%v takes no expect", op.Kind)
+	return badRequest(BadExpect, "%v takes no expect", op.Kind)
 }
 
 func validateExpiry(op *Op) *Error {
 	switch {
 	case op.Forever && op.TTL != 0:
-		return refuse(BadTTL, "ttlSeconds and forever exclude each other")
+		return badRequest(BadTTL, "ttlSeconds and forever exclude each other")
 	case op.Forever:
 		return nil
 	case op.TTL == 0:
-		return refuse(ExpiryNotGiven, "give ttlSeconds or forever:true")
+		return badRequest(ExpiryNotGiven, "give ttlSeconds or forever:true")
 	case op.TTL < 0 || op.TTL > MaxTTL*record.Micros(1_000_000):
-		return refuse(BadTTL, "ttlSeconds is not 1 to %d", MaxTTL)
+		return badRequest(BadTTL, "ttlSeconds is not 1 to %d", MaxTTL)
 	}
 	return nil
 }

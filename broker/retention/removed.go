@@ -1,14 +1,13 @@
-// Package retention decides which records of a queue may be removed, and remembers which were. It
-// is pure: it computes spans of stamps from options, positions of sinks and the log clock.
-// broker/state/retain.go applies the result to rows, broker/state/reclaim.go to files, and
-// broker/retain.go decides when to ask.
+// Package retention decides which records of a queue may be removed and tracks which have been. It
+// computes timestamp spans as a pure function of queue options, sink positions and the log clock.
+// The broker schedules retention, broker/state/retain.go applies the result to the state, and
+// broker/state/reclaim.go to the segment files.
 //
-// A queue's log is in stamp order and retention goes by age, so the removed records are those below
-// one stamp. There is one exception: a window whose intent is open does not change, whatever
-// retention or a delete demands (design invariant 2). When the stamp moves past such a window, the
-// window is kept as an island until its pointer has moved. Records may have been removed from the
-// window before its intent came. They are listed in its `lost`, and nothing is removed while it is
-// open, so every listing of it is the same.
+// A queue's log is ordered by timestamp and retention is by age, so the removed records are those
+// below a cutoff. The exception is a window with an open intent, which neither retention nor a
+// delete may change (design invariant 2). When the cutoff passes such a window, its span is kept
+// until the window is committed. Records removed before the intent was written are listed in the
+// window's `lost` field, so every listing of the window is the same.
 //
 // Read this file, then rules.go.
 package retention
@@ -20,21 +19,21 @@ import (
 	"queen/internal/record"
 )
 
-// Span is the range of stamps From <= ts < To.
+// Span is the range of timestamps From <= ts < To.
 type Span struct{ From, To record.Micros }
 
-// Empty says whether the span contains no stamp.
+// Empty reports whether the span contains no timestamp.
 func (s Span) Empty() bool { return s.From >= s.To }
 
-func (s Span) and(o Span) Span { return Span{From: max(s.From, o.From), To: min(s.To, o.To)} }
+func (s Span) intersect(o Span) Span { return Span{From: max(s.From, o.From), To: min(s.To, o.To)} }
 
-// Removed says what was removed from a queue: all stamps below Below, except those in the spans of
-// Kept.
+// Removed describes what was removed from a queue: all timestamps below Below, except those in the
+// spans of Kept.
 //
 // Invariant: the spans of Kept are not empty, are in order, do not touch, and end at or below
-// Below. Below only rises.
+// Below. Below only increases.
 type Removed struct {
-	Below record.Micros // 0: nothing was ever removed
+	Below record.Micros // 0 means nothing was ever removed
 	Kept  []Span
 }
 
@@ -43,54 +42,53 @@ func (r Removed) Live(from, before record.Micros) []Span {
 	var live []Span
 	wanted := Span{From: from, To: before}
 	for _, k := range r.Kept {
-		if x := k.and(wanted); !x.Empty() {
+		if x := k.intersect(wanted); !x.Empty() {
 			live = append(live, x)
 		}
 	}
-	if x := (Span{From: r.Below, To: before}).and(wanted); !x.Empty() {
+	if x := (Span{From: r.Below, To: before}).intersect(wanted); !x.Empty() {
 		live = append(live, x)
 	}
 	return live
 }
 
-// Has says whether records with this stamp still exist.
+// Has reports whether records with this timestamp still exist.
 func (r Removed) Has(ts record.Micros) bool {
-	return ts >= r.Below || holds(r.Kept, ts)
+	return ts >= r.Below || contains(r.Kept, ts)
 }
 
-func holds(spans []Span, ts record.Micros) bool {
+func contains(spans []Span, ts record.Micros) bool {
 	return slices.ContainsFunc(spans, func(s Span) bool { return s.From <= ts && ts < s.To })
 }
 
 // Go returns the spans that will be removed, in order, if everything below before is removed except
 // what is frozen.
 func (r Removed) Go(before record.Micros, frozen []Span) []Span {
-	return without(r.Live(record.Beginning, before), frozen)
+	return subtract(r.Live(record.Beginning, before), frozen)
 }
 
 // Remove returns the state after that removal.
 func (r Removed) Remove(before record.Micros, frozen []Span) Removed {
 	var kept []Span
 	for _, k := range r.Kept {
-		kept = append(kept, Span{From: max(k.From, before), To: k.To}) // the part of an island above the new cut-off
+		kept = append(kept, Span{From: max(k.From, before), To: k.To}) // the part at or above the new cutoff
 	}
 	for _, live := range r.Live(record.Beginning, before) {
 		for _, f := range frozen {
-			if x := live.and(f); !x.Empty() {
+			if x := live.intersect(f); !x.Empty() {
 				kept = append(kept, x)
 			}
 		}
 	}
-	out := Removed{Below: max(r.Below, before), Kept: union(kept)}
-	return out
+	return Removed{Below: max(r.Below, before), Kept: union(kept)}
 }
 
-// without returns the parts of spans that are in none of others. spans must be in order.
-func without(spans, others []Span) []Span {
+// subtract returns the parts of spans that are in none of others. spans must be in order.
+func subtract(spans, others []Span) []Span {
 	for _, o := range union(others) {
 		var rest []Span
 		for _, s := range spans {
-			for _, x := range []Span{{s.From, min(s.To, o.From)}, {max(s.From, o.To), s.To}} {
+			for _, x := range []Span{{From: s.From, To: min(s.To, o.From)}, {From: max(s.From, o.To), To: s.To}} {
 				if !x.Empty() {
 					rest = append(rest, x)
 				}

@@ -54,15 +54,16 @@ func TestCutoff(t *testing.T) {
 	}
 }
 
-// TestRemoved compares Removed with a plain set of stamps: what exists and what is removed.
-func TestRemoved(t *testing.T) {
+// TestRemovedMatchesModel compares Removed with a plain set of timestamps: what exists and what is
+// removed.
+func TestRemovedMatchesModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	const top = 60
 	for range 2000 {
 		var r retention.Removed
-		var there [top]bool
-		for i := range there {
-			there[i] = true
+		var exists [top]bool
+		for i := range exists {
+			exists[i] = true
 		}
 		for range 6 {
 			before := record.Micros(rng.IntN(top))
@@ -79,14 +80,15 @@ func TestRemoved(t *testing.T) {
 				}
 				return n
 			}
-			goes := r.Go(before, frozen)
+			removable := r.Go(before, frozen)
 			for ts := range top {
-				want := there[ts] && record.Micros(ts) < before && in(frozen, ts) == 0
-				if n := in(goes, ts); n > 1 || n == 1 != want {
-					t.Fatalf("%+v, before %d, frozen %v: %v go, %d of them at %d", r, before, frozen, goes, n, ts)
+				want := exists[ts] && record.Micros(ts) < before && in(frozen, ts) == 0
+				if n := in(removable, ts); n > 1 || n == 1 != want {
+					t.Fatalf("%+v, before %d, frozen %v: removable spans %v, %d of them contain %d",
+						r, before, frozen, removable, n, ts)
 				}
 				if want {
-					there[ts] = false
+					exists[ts] = false
 				}
 			}
 			below := r.Below
@@ -96,9 +98,9 @@ func TestRemoved(t *testing.T) {
 			from := record.Micros(rng.IntN(top))
 			live := r.Live(from, top)
 			for ts := range top {
-				if r.Has(record.Micros(ts)) != there[ts] ||
-					in(live, ts) == 1 != (there[ts] && record.Micros(ts) >= from) {
-					t.Fatalf("%+v: at %d there is %v, from %d on live is %v", r, ts, there[ts], from, live)
+				if r.Has(record.Micros(ts)) != exists[ts] ||
+					in(live, ts) == 1 != (exists[ts] && record.Micros(ts) >= from) {
+					t.Fatalf("%+v: at %d there is %v, from %d on live is %v", r, ts, exists[ts], from, live)
 				}
 			}
 			last := record.Micros(-1)
@@ -112,7 +114,7 @@ func TestRemoved(t *testing.T) {
 	}
 }
 
-func TestFrozen(t *testing.T) {
+func TestFrozenReturnsOpenWindows(t *testing.T) {
 	open := retention.Span{From: 3, To: 9}
 	if diff := cmp.Diff([]retention.Span{open},
 		retention.Frozen([]retention.Sink{{}, {Position: 3, Open: open}})); diff != "" {

@@ -9,37 +9,38 @@ import (
 	"queen/internal/record"
 )
 
-// maxLed is the most that one command adds to the led clock, on which leases and TTLs expire. So a
-// leap of the log clock cannot expire them all at once (contract R4, docs/formats.md section 2).
-const maxLed = record.Micros(1_000_000)
+// maxTTLStep limits how far one command advances the TTL clock, on which leases and documents
+// expire, so that a jump of the log clock cannot expire them all at once (contract R4,
+// docs/formats.md section 2).
+const maxTTLStep = record.Micros(1_000_000)
 
 // step is one decoded command: its proposed time and its effect.
 type step struct {
-	time record.Micros
-	do   effect
+	time   record.Micros
+	effect effect
 }
 
 // effect is what a command does to the state. As much as possible is decoded, checked and prepared
-// before the lock is taken. apply runs under the lock, with the command's stamp in tx.now. The
+// before the lock is taken. apply runs under the lock, with the command's timestamp in tx.now. The
 // proposer receives the result.
 type effect interface {
 	apply(tx *transaction) (result any, err error)
 }
 
-// Apply applies the raft entry with this index and returns one result for each of its commands:
-// *PushResult, *kv.Outcome, *QueueRow, Retained, *Deleted, or nil for kinds without a result. An
-// entry that was applied before a restart is skipped and has no results. Only one goroutine may
-// call Apply, with rising indexes. An error names the index and is final: the node has to stop.
+// Apply applies the raft entry with the given index and returns one result per command:
+// *PushResult, *kv.Outcome, *QueueConfig, RetainResult, *DeleteResult, or nil for kinds without a
+// result. An entry that was applied before a restart is skipped and has no results. Only one
+// goroutine may call Apply, with increasing indexes. Any error is fatal: the node must stop.
 func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	if index <= s.Applied() {
 		return nil, nil
 	}
-	// before taking the lock, so that readers do not wait; the error is handled under the lock
+	// Decode before locking so that readers are not blocked. The error is handled under the lock.
 	steps, err := decode(entry)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failed == nil && s.broken() {
-		s.fail(s.cause)
+	if s.failed == nil && s.hasSyncFailed() {
+		return nil, s.fail(s.syncErr)
 	}
 	if s.failed != nil {
 		return nil, s.failed
@@ -55,23 +56,23 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	return results, nil
 }
 
-// applySteps applies the commands of an entry and commits the rows that they change. Readers see
-// nothing of it until Apply releases the lock.
+// applySteps applies the commands of a raft entry and commits their writes. Readers see none of
+// them until Apply releases the lock.
 func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	tx := s.begin()
 	defer tx.close()
 	results := make([]any, len(steps))
 	for i, st := range steps {
-		if err := s.meta.step(st.time); err != nil {
+		if err := s.meta.advanceClocks(st.time); err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
 		var err error
-		if results[i], err = st.do.apply(tx); err != nil {
+		if results[i], err = st.effect.apply(tx); err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
 	}
 	s.meta.applied = index
-	if err := tx.sweep(); err != nil {
+	if err := tx.sweepExpired(); err != nil {
 		return nil, err
 	}
 	if err := tx.appendFrames(); err != nil {
@@ -83,20 +84,21 @@ func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	return results, tx.commit()
 }
 
-// step moves both clocks for one command. The log clock always rises, whatever time was proposed.
-func (m *meta) step(proposed record.Micros) error {
+// advanceClocks moves both clocks for one command. The log clock always increases, whatever time
+// was proposed.
+func (m *meta) advanceClocks(proposed record.Micros) error {
 	if m.now == math.MaxInt64 {
-		return errors.New("the log clock is at its end")
+		return errors.New("log clock overflow")
 	}
 	before := m.now
 	m.now = max(proposed, before+1)
-	if before != 0 { // the first command of a store does not move the led clock
-		m.led += min(m.now-before, maxLed)
+	if before != 0 { // the first command of a store does not move the TTL clock
+		m.ttlNow += min(m.now-before, maxTTLStep)
 	}
 	return nil
 }
 
-// decode turns an entry into steps. It uses only the bytes of the entry.
+// decode turns a raft entry into steps. It uses only the bytes of the raft entry.
 func decode(entry []byte) ([]step, error) {
 	commands, err := command.Decode(entry)
 	if err != nil {
@@ -104,17 +106,17 @@ func decode(entry []byte) ([]step, error) {
 	}
 	steps := make([]step, len(commands))
 	for i, c := range commands {
-		do, err := decodeEffect(c)
+		eff, err := decodeEffect(c)
 		if err != nil {
 			return nil, fmt.Errorf("command %d (%v): %w", i, c.Kind, err)
 		}
-		steps[i] = step{time: c.Time, do: do}
+		steps[i] = step{time: c.Time, effect: eff}
 	}
 	return steps, nil
 }
 
-// Check says whether a command can be applied. One that cannot would stop every node when its entry
-// is applied.
+// Check returns an error if a command cannot be applied. Committing such a command would stop every
+// node.
 func Check(kind command.Kind, body []byte) error {
 	if kind == command.KindPush {
 		return checkPush(body)
@@ -126,54 +128,55 @@ func Check(kind command.Kind, body []byte) error {
 func decodeEffect(c command.Command) (effect, error) {
 	switch c.Kind {
 	case command.KindFound:
-		seed, err := command.DecodeFound(c.Body)
-		return found{seed: seed}, err
+		clusterID, err := command.DecodeFound(c.Body)
+		return bootstrapEffect{clusterID: clusterID}, err
 	case command.KindTick:
 		if len(c.Body) > 0 {
 			return nil, fmt.Errorf("tick with a body of %d bytes", len(c.Body))
 		}
-		return tick{}, nil
+		return tickEffect{}, nil
 	case command.KindPush:
 		return decodePush(c.Body)
 	case command.KindKV:
 		body, err := command.DecodeKV(c.Body)
-		return documents{KV: body}, err
+		return kvEffect{KV: body}, err
 	case command.KindConfigure:
 		body, err := command.DecodeConfigure(c.Body)
-		return configure{Configure: body}, err
+		return configureEffect{Configure: body}, err
 	case command.KindRetain:
 		body, err := command.DecodeRetain(c.Body)
-		return retain{Retain: body}, err
+		return retainEffect{Retain: body}, err
 	case command.KindDelete:
 		body, err := command.DecodeDelete(c.Body)
-		return deletion{Delete: body}, err
+		return deleteEffect{Delete: body}, err
 	}
 	return nil, fmt.Errorf("%v: %w", c.Kind, command.ErrVersion)
 }
 
-// tick only moves the clock, so that safeTime rises while nothing is pushed.
-type tick struct{}
+// tickEffect only moves the clock, so that safeTime increases while nothing is pushed.
+type tickEffect struct{}
 
-func (tick) apply(*transaction) (any, error) { return nil, nil }
+func (tickEffect) apply(*transaction) (any, error) { return nil, nil }
 
-// found founds the cluster by giving it its seed. If two leaders have each proposed one, all nodes
-// use the first in the log.
-type found struct{ seed [16]byte }
+// bootstrapEffect sets the cluster ID. If two leaders have each proposed one, the first in the log
+// wins.
+type bootstrapEffect struct{ clusterID [16]byte }
 
-func (f found) apply(tx *transaction) (any, error) {
-	if m := &tx.s.meta; m.seed == [16]byte{} {
-		m.seed, tx.s.ids.Seed = f.seed, f.seed
+func (f bootstrapEffect) apply(tx *transaction) (any, error) {
+	if m := &tx.s.meta; m.clusterID == [16]byte{} {
+		m.clusterID = f.clusterID
+		tx.s.ids.Seed = f.clusterID
 	}
 	return nil, nil
 }
 
 // Static assertions: the effects of commands.
 var (
-	_ effect = tick{}
-	_ effect = found{}
-	_ effect = (*push)(nil)
-	_ effect = documents{}
-	_ effect = configure{}
-	_ effect = retain{}
-	_ effect = deletion{}
+	_ effect = tickEffect{}
+	_ effect = bootstrapEffect{}
+	_ effect = (*pushEffect)(nil)
+	_ effect = kvEffect{}
+	_ effect = configureEffect{}
+	_ effect = retainEffect{}
+	_ effect = deleteEffect{}
 )

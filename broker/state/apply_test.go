@@ -18,11 +18,11 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// TestDeterminism checks that the same entries give the same rows, whenever a node flushes and
-// however often it restarts.
-func TestDeterminism(t *testing.T) {
+// TestStateIsIndependentOfFlushesAndRestarts checks that the same log produces the same stored
+// state, however often a node flushes or restarts.
+func TestStateIsIndependentOfFlushesAndRestarts(t *testing.T) {
 	entries := workload(11, 200)
-	dump, rows := reference(t, entries, (*state.State).Dump)
+	dump, stored := referenceDumps(t, entries, (*state.State).Dump)
 	n := openNode(t, crashdisk.New(), 1)
 	rng := rand.New(rand.NewPCG(3, 3))
 	for i, e := range entries {
@@ -43,19 +43,19 @@ func TestDeterminism(t *testing.T) {
 	if got := n.dump(); got != dump {
 		t.Errorf("readers see\n%s\nwant\n%s", got, dump)
 	}
-	if got, err := n.Dump(); got != rows || err != nil {
-		t.Errorf("%v, rows\n%s\nwant\n%s", err, got, rows)
+	if got, err := n.Dump(); got != stored || err != nil {
+		t.Errorf("%v, entries\n%s\nwant\n%s", err, got, stored)
 	}
 }
 
-// TestClockRises checks that stamps strictly rise and are never below the proposed time, whatever
-// times are proposed. The led clock advances by at most a second per command, and never faster than
-// the log clock.
-func TestClockRises(t *testing.T) {
+// TestTimestampsStrictlyIncrease checks that timestamps strictly increase and are never below the
+// proposed time, whatever times are proposed. The TTL clock advances by at most a second per
+// command, and never faster than the log clock.
+func TestTimestampsStrictlyIncrease(t *testing.T) {
 	n := newNode(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	next := uint32(0)
-	var now, led record.Micros
+	var now, ttlNow record.Micros
 	for i := range 500 {
 		proposed := record.Micros(rng.Int64N(int64(i+1) * 1_000_000))
 		switch rng.IntN(20) {
@@ -64,45 +64,45 @@ func TestClockRises(t *testing.T) {
 		case 1:
 			proposed = now + record.Micros(rng.Int64N(1<<40))
 		}
-		r := n.apply(proposed, pushOf(&next, 0, item{"q", "p", 0, []string{"=x"}}))[0].(*state.PushResult)
+		r := n.apply(proposed, pushCmd(&next, 0, item{"q", "p", 0, []string{"=x"}}))[0].(*state.PushResult)
 		if r.Stamp <= now || r.Stamp < proposed || proposed <= now && r.Stamp != now+1 {
-			t.Fatalf("stamp %d after %d, proposed %d", r.Stamp, now, proposed)
+			t.Fatalf("timestamp %d after %d, proposed %d", r.Stamp, now, proposed)
 		}
 		n.read(func(r *state.Reader) {
 			want := min(r.Safe()-now, 1_000_000)
 			if i == 0 {
 				want = 0
 			}
-			if step := r.Led() - led; step != want {
-				t.Fatalf("led clock moved by %d while the log clock moved by %d, want %d", step, r.Safe()-now, want)
+			if step := r.Led() - ttlNow; step != want {
+				t.Fatalf("TTL clock moved by %d while the log clock moved by %d, want %d", step, r.Safe()-now, want)
 			}
-			led = r.Led()
+			ttlNow = r.Led()
 		})
 		if now = r.Stamp; n.Now() != now {
-			t.Fatalf("safe time %d, stamp %d", n.Now(), now)
+			t.Fatalf("safe time %d, timestamp %d", n.Now(), now)
 		}
 	}
 }
 
-func TestClockEnds(t *testing.T) {
+func TestClockOverflowFails(t *testing.T) {
 	n := newNode(t)
-	n.apply(math.MaxInt64, tick())
-	if _, err := n.Apply(2, entry(1, tick())); err == nil {
-		t.Error("the clock went past its end")
+	n.apply(math.MaxInt64, tickCmd())
+	if _, err := n.Apply(2, entry(1, tickCmd())); err == nil {
+		t.Error("Apply succeeded despite clock overflow")
 	}
 }
 
-// TestCommandsOfOneEntry checks that each command of an entry has its own stamp and sees the
-// effects of those before it.
-func TestCommandsOfOneEntry(t *testing.T) {
+// TestCommandsSeeEarlierOnesInSameEntry checks that each command of a raft entry has its own
+// timestamp and sees the effects of those before it.
+func TestCommandsSeeEarlierOnesInSameEntry(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	expect := uint64(1)
 	guarded := put("k", "2", 0)
 	guarded.Expect = &expect
 	out := n.apply(100,
-		pushOf(&next, 0, item{"q", "p", 0, []string{"a=1", "b=2"}}),
-		pushOf(&next, 0, item{"q", "p", 0, []string{"b=3", "c=4"}}),
-		ops(put("k", "1", 0)), ops(guarded))
+		pushCmd(&next, 0, item{"q", "p", 0, []string{"a=1", "b=2"}}),
+		pushCmd(&next, 0, item{"q", "p", 0, []string{"b=3", "c=4"}}),
+		kvCmd(put("k", "1", 0)), kvCmd(guarded))
 	first, second := out[0].(*state.PushResult), out[1].(*state.PushResult)
 	if first.Stamp != 100 || second.Stamp != 101 || second.Appends[0].Base != 2 || len(second.Appends[0].Dups) != 1 {
 		t.Errorf("%+v %+v", first, second)
@@ -111,17 +111,17 @@ func TestCommandsOfOneEntry(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	n.read(func(r *state.Reader) {
-		if row, ok, err := r.Document(tenantOne, "n", "k"); !ok || string(row.Value) != "2" || err != nil {
-			t.Errorf("%+v %v %v", row, ok, err)
+		if doc, ok, err := r.Document(tenantOne, "n", "k"); !ok || string(doc.Value) != "2" || err != nil {
+			t.Errorf("%+v %v %v", doc, ok, err)
 		}
 	})
 }
 
-// TestOldIndex checks that an entry whose index is already applied does nothing and returns no
-// results.
-func TestOldIndex(t *testing.T) {
+// TestAppliedIndexIsSkipped checks that a raft entry whose index is already applied does nothing
+// and returns no results.
+func TestAppliedIndexIsSkipped(t *testing.T) {
 	n, next := newNode(t), uint32(0)
-	if _, err := n.Apply(7, entry(5, pushOf(&next, 0, item{"q", "p", 0, []string{"=1"}}))); err != nil {
+	if _, err := n.Apply(7, entry(5, pushCmd(&next, 0, item{"q", "p", 0, []string{"=1"}}))); err != nil {
 		t.Fatal(err)
 	}
 	before := n.dump()
@@ -135,13 +135,13 @@ func TestOldIndex(t *testing.T) {
 	}
 }
 
-// TestErrorsAreFinal checks that an entry that can't be applied gives an error with its index.
+// TestErrorsAreFinal checks that a raft entry that can't be applied gives an error with its index.
 // After it nothing is applied, read or flushed.
 func TestErrorsAreFinal(t *testing.T) {
 	next := uint32(0)
 	short := command.Push{Queues: []command.PushQueue{{Name: "q"}},
 		Appends: []command.PushAppend{{Partition: "p", Count: 1, Block: []byte("not a record")}}}
-	two := pushOf(&next, 0, item{"q", "p", 0, []string{"=1", "=2"}})
+	two := pushCmd(&next, 0, item{"q", "p", 0, []string{"=1", "=2"}})
 	p, err := command.DecodePush(two.Body)
 	if err != nil {
 		t.Fatal(err)
@@ -151,27 +151,27 @@ func TestErrorsAreFinal(t *testing.T) {
 		"not an entry":    []byte("x"),
 		"version":         {2},
 		"tick with body":  entry(1, command.Command{Kind: command.KindTick, Body: []byte{1}}),
-		"found body":      entry(1, command.Command{Kind: command.KindFound}),
+		"bootstrap body":  entry(1, command.Command{Kind: command.KindFound}),
 		"push body":       entry(1, command.Command{Kind: command.KindPush}),
 		"push block":      entry(1, command.Command{Kind: command.KindPush, Body: short.Append(nil)}),
 		"push count":      entry(1, command.Command{Kind: command.KindPush, Body: p.Append(nil)}),
 		"kv body":         entry(1, command.Command{Kind: command.KindKV}),
 		"configure body":  entry(1, command.Command{Kind: command.KindConfigure}),
-		"second is wrong": entry(1, tick(), command.Command{Kind: command.KindKV}),
+		"second is wrong": entry(1, tickCmd(), command.Command{Kind: command.KindKV}),
 	} {
 		n := openNode(t, crashdisk.New(), 1)
-		n.apply(1, found([16]byte{1}))
-		n.apply(2, found([16]byte{1}))
+		n.apply(1, bootstrapCmd([16]byte{1}))
+		n.apply(2, bootstrapCmd([16]byte{1}))
 		_, err := n.Apply(41, bad)
 		if err == nil || !strings.HasPrefix(err.Error(), "state: apply raft entry 41: ") ||
 			strings.Count(err.Error(), "41") != 1 {
 			t.Errorf("%s: %v", name, err)
 		}
-		if _, again := n.Apply(42, entry(9, tick())); !errors.Is(again, err) {
+		if _, again := n.Apply(42, entry(9, tickCmd())); !errors.Is(again, err) {
 			t.Errorf("%s: the next entry: %v", name, again)
 		}
 		if n.Read(func(*state.Reader) error { return nil }) == nil || n.Flush() == nil {
-			t.Errorf("%s: reads and flushes go on", name)
+			t.Errorf("%s: Read or Flush succeeded after a fatal error", name)
 		}
 		if n.Applied() != 2 || n.Now() != 2 {
 			t.Errorf("%s: applied %d, now %d", name, n.Applied(), n.Now())
@@ -180,19 +180,19 @@ func TestErrorsAreFinal(t *testing.T) {
 	}
 }
 
-func TestSeed(t *testing.T) {
+func TestFirstClusterIDWins(t *testing.T) {
 	n := newNode(t)
 	if _, ok := n.Seed(); ok {
-		t.Error("founded before it was")
+		t.Error("cluster ID is set before bootstrap")
 	}
-	n.apply(1, found([16]byte{1, 2}))
-	n.apply(2, found([16]byte{3})) // of another leader, which did not know of the first
-	if seed, ok := n.Seed(); !ok || seed != [16]byte{1, 2} {
-		t.Errorf("%x %v", seed, ok)
+	n.apply(1, bootstrapCmd([16]byte{1, 2}))
+	n.apply(2, bootstrapCmd([16]byte{3})) // of another leader, which did not know of the first
+	if id, ok := n.Seed(); !ok || id != [16]byte{1, 2} {
+		t.Errorf("%x %v", id, ok)
 	}
 }
 
-func TestChanged(t *testing.T) {
+func TestChangedFiresOnNextApply(t *testing.T) {
 	n := newNode(t)
 	first := n.Changed()
 	if n.Changed() != first {
@@ -203,7 +203,7 @@ func TestChanged(t *testing.T) {
 		t.Error("closed before anything was applied")
 	default:
 	}
-	n.apply(1, tick())
+	n.apply(1, tickCmd())
 	<-first
 	select {
 	case <-n.Changed():
@@ -212,9 +212,9 @@ func TestChanged(t *testing.T) {
 	}
 }
 
-// TestSweep checks that expired documents are removed from disk, at most 512 per entry, and never
-// early.
-func TestSweep(t *testing.T) {
+// TestSweepIsBoundedAndNeverEarly checks that expired documents are removed from disk, at most 512
+// per raft entry, and never early.
+func TestSweepIsBoundedAndNeverEarly(t *testing.T) {
 	n := newNode(t)
 	at := record.Micros(1_000_000)
 	for i := range 4 {
@@ -222,48 +222,48 @@ func TestSweep(t *testing.T) {
 		for j := range 200 {
 			batch = append(batch, put(fmt.Sprintf("k%d-%d", i, j), "1", 1_000_000))
 		}
-		n.apply(at, ops(batch...))
+		n.apply(at, kvCmd(batch...))
 	}
-	n.apply(at, ops(put("stays", "1", 60_000_000)))
+	n.apply(at, kvCmd(put("stays", "1", 60_000_000)))
 	documents := func() int {
-		rows, err := n.Dump()
+		stored, err := n.Dump()
 		if err != nil {
 			t.Fatal(err)
 		}
-		return strings.Count("\n"+rows, "\nK ")
+		return strings.Count("\n"+stored, "\nK ")
 	}
 	if got := documents(); got != 801 {
 		t.Fatalf("%d documents", got)
 	}
-	n.apply(at+999_990, tick())
+	n.apply(at+999_990, tickCmd())
 	if got := documents(); got != 801 {
-		t.Errorf("%d documents before their time is over", got)
+		t.Errorf("%d documents before expiry, want 801", got)
 	}
 	for _, want := range []int{801 - 512, 1, 1} {
-		n.apply(at+2_000_000, tick())
+		n.apply(at+2_000_000, tickCmd())
 		if got := documents(); got != want {
 			t.Errorf("%d documents, want %d", got, want)
 		}
 	}
 }
 
-// TestSweepAtTheEdge checks that a document is removed by the entry at which the led clock reaches
-// its expiry, not by the next one.
-func TestSweepAtTheEdge(t *testing.T) {
+// TestSweepAtExactExpiry checks that a document is removed by the raft entry at which the TTL clock
+// reaches its expiry, not by the next one.
+func TestSweepAtExactExpiry(t *testing.T) {
 	n := newNode(t)
-	n.apply(1_000_000, ops(put("k", "1", 10)))
+	n.apply(1_000_000, kvCmd(put("k", "1", 10)))
 	for i, at := range []record.Micros{1_000_009, 1_000_010} {
-		n.apply(at, tick())
-		rows, err := n.Dump()
-		if gone := !strings.Contains(rows, "K "); gone != (i == 1) || err != nil {
+		n.apply(at, tickCmd())
+		stored, err := n.Dump()
+		if gone := !strings.Contains(stored, "K "); gone != (i == 1) || err != nil {
 			t.Errorf("at %d: gone %v, %v", at, gone, err)
 		}
 	}
 }
 
-// TestSyncFails checks that a failed sync of the segments fails the flush, reports a fatal error,
-// and stops the state.
-func TestSyncFails(t *testing.T) {
+// TestFailedSyncStopsState checks that a failed sync of the segments fails the flush, reports a
+// fatal error, and stops the state.
+func TestFailedSyncStopsState(t *testing.T) {
 	mem := crashdisk.New()
 	broken := false
 	inject := errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -286,7 +286,7 @@ func TestSyncFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	next := uint32(0)
-	if _, err := s.Apply(1, entry(1, pushOf(&next, 0, item{"q", "p", 0, []string{"=1"}}))); err != nil {
+	if _, err := s.Apply(1, entry(1, pushCmd(&next, 0, item{"q", "p", 0, []string{"=1"}}))); err != nil {
 		t.Fatal(err)
 	}
 	broken = true
@@ -294,19 +294,20 @@ func TestSyncFails(t *testing.T) {
 		t.Errorf("flush: %v", err)
 	}
 	if len(fatal) != 1 || !strings.HasPrefix(fatal[0].Error(), "state: sync segments: ") {
-		t.Errorf("the process was told to end: %v", fatal)
+		t.Errorf("Fatal was called with %v, want one sync error", fatal)
 	}
-	if _, err := s.Apply(2, entry(2, tick())); err == nil {
-		t.Error("goes on after a failed sync")
+	if _, err := s.Apply(2, entry(2, tickCmd())); err == nil {
+		t.Error("Apply succeeded after a failed sync")
 	}
 	_ = s.Close() // the disk is dead
 	_ = segments.Close()
 }
 
-// TestUnflushed checks that Unflushed counts the bytes of entries since the last flush.
-func TestUnflushed(t *testing.T) {
+// TestUnflushedResetsOnFlush checks that Unflushed counts the bytes of raft entries since the last
+// flush.
+func TestUnflushedResetsOnFlush(t *testing.T) {
 	n := newNode(t)
-	e := entry(1, tick(), tick())
+	e := entry(1, tickCmd(), tickCmd())
 	for i := range uint64(3) {
 		if _, err := n.Apply(i+1, e); err != nil {
 			t.Fatal(err)
@@ -324,35 +325,35 @@ func TestUnflushed(t *testing.T) {
 }
 
 // TestDuplicatesOpenNoBucket checks that a push of only duplicates leaves no trace that a restart
-// would lose. A node that restarted has the same rows as one that did not, even if the dedup window
-// changed meanwhile.
+// would lose. A node that restarted has the same entries as one that did not, even if the dedup
+// window changed meanwhile.
 func TestDuplicatesOpenNoBucket(t *testing.T) {
 	const hour = record.Micros(3_600_000_000)
 	run := func(restart bool) string {
 		n, next := openNode(t, crashdisk.New(), 1), uint32(0)
 		window := func(seconds int64) command.Command {
-			return configure(command.Configure{Queue: "q",
+			return configureCmd(command.Configure{Queue: "q",
 				Options: []command.Option{
 					{Number: command.OptDedupWindowSeconds, Type: command.TypeInt, Int: seconds},
 				}})
 		}
 		n.apply(1, window(100*3600))
-		n.apply(hour, pushOf(&next, 1, item{"q", "p", 0, []string{"a=1"}}))
-		n.apply(5*hour, pushOf(&next, 1, item{"q", "p", 0, []string{"a=2"}}))
+		n.apply(hour, pushCmd(&next, 1, item{"q", "p", 0, []string{"a=1"}}))
+		n.apply(5*hour, pushCmd(&next, 1, item{"q", "p", 0, []string{"a=2"}}))
 		if restart {
 			n.close()
 			n = openNode(t, n.fs, 2)
 		}
 		n.apply(5*hour+1, window(0))
-		n.apply(5*hour+2, pushOf(&next, 2, item{"q", "p", 0, []string{"b=3"}}))
+		n.apply(5*hour+2, pushCmd(&next, 2, item{"q", "p", 0, []string{"b=3"}}))
 		defer n.close()
-		rows, err := n.Dump()
+		stored, err := n.Dump()
 		if err != nil {
 			t.Fatal(err)
 		}
-		return rows
+		return stored
 	}
 	if a, b := run(false), run(true); a != b {
-		t.Errorf("rows\n%s\nafter a restart\n%s", a, b)
+		t.Errorf("entries\n%s\nafter a restart\n%s", a, b)
 	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // BenchmarkApplyPush applies pushes of 100 records of 256 bytes to 1 or 100 partitions, eight per
-// entry, on a real disk. One operation is one record.
+// raft entry, on a real disk. One operation is one record.
 func BenchmarkApplyPush(b *testing.B) {
 	for _, partitions := range []int{1, 100} {
 		for _, sent := range []bool{false, true} {
@@ -78,8 +78,8 @@ func openOnDisk(b *testing.B) *state.State {
 	return s
 }
 
-// pushEntries returns entries with at least this many records. Each push is spread over the
-// partitions; sent says whether it has transaction ids.
+// pushEntries returns raft entries with at least the given number of records. Each push is spread
+// over the partitions; sent reports whether it has transaction IDs.
 func pushEntries(records, partitions int, sent bool) (entries [][]byte) {
 	payload := `{"x":"` + strings.Repeat("a", 248) + `"}`
 	n := uint32(0)
@@ -96,7 +96,7 @@ func pushEntries(records, partitions int, sent bool) (entries [][]byte) {
 				}
 				it.messages = append(it.messages, tx+"="+payload)
 			}
-			commands = append(commands, pushOf(&n, 0, items...))
+			commands = append(commands, pushCmd(&n, 0, items...))
 		}
 		entries = append(entries, entry(record.Micros(1_760_000_000_000_000)+record.Micros(n), commands...))
 	}
@@ -111,8 +111,8 @@ func applyAll(b *testing.B, s *state.State, entries [][]byte) {
 	}
 }
 
-// timeApply measures applying the entries, which hold b.N records. The CPU time includes pebble's
-// work in the background.
+// timeApply measures applying the raft entries, which hold b.N records. The CPU time includes
+// pebble's work in the background.
 func timeApply(b *testing.B, s *state.State, entries [][]byte) {
 	b.SetBytes(256)
 	b.ReportAllocs()
@@ -130,13 +130,13 @@ func BenchmarkDelete(b *testing.B) {
 	for _, partitions := range []int{1, 1000, 100_000} {
 		b.Run(fmt.Sprint("partitions=", partitions), func(b *testing.B) {
 			n, next := &node{t: b, State: openOnDisk(b)}, uint32(0)
-			n.apply(1, sinkRow("q", "start", `{"start":"earliest","wait":0}`))
+			n.apply(1, putSinkDoc("q", "start", `{"start":"earliest","wait":0}`))
 			for b.Loop() {
 				b.StopTimer()
 				for i := 0; i < appends; {
 					var pushes []command.Command
 					for range inEntry {
-						pushes = append(pushes, pushOf(&next, 1, item{
+						pushes = append(pushes, pushCmd(&next, 1, item{
 							queue: "q", partition: fmt.Sprint(i % partitions), messages: []string{"=x"},
 						}))
 						i++
@@ -144,7 +144,7 @@ func BenchmarkDelete(b *testing.B) {
 					n.apply(1, pushes...)
 				}
 				b.StartTimer()
-				n.apply(1, deleteOf("q"))
+				n.apply(1, deleteCmd("q"))
 			}
 		})
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// bare returns a state that has only pebble, in memory, and does nothing in the background that
-// reads blocks or holds an older memtable.
-func bare(t *testing.T) *State {
+// newBareState returns a state that has only pebble, in memory, and does nothing in the background
+// that reads blocks or holds an older memtable.
+func newBareState(t *testing.T) *State {
 	s := &State{cache: pebble.NewCache(cacheBytes)}
 	defer s.cache.Unref()
 	o := s.pebbleOptions()
@@ -28,12 +28,12 @@ func bare(t *testing.T) *State {
 	return s
 }
 
-// fill writes large rows of this many bytes in all, and the row "small", and flushes them. Each
-// memtable that gets full is followed by one of twice the size.
+// fill writes large entries of the given number of bytes in all, and the entry "small", and flushes
+// them. Each memtable that gets full is followed by one of twice the size.
 func fill(t *testing.T, db *pebble.DB, bytes int) {
-	row := make([]byte, 64<<10)
-	for i := range uint32(bytes / len(row)) {
-		if err := db.Set(binary.BigEndian.AppendUint32(nil, i), row, pebble.NoSync); err != nil {
+	value := make([]byte, 64<<10)
+	for i := range uint32(bytes / len(value)) {
+		if err := db.Set(binary.BigEndian.AppendUint32(nil, i), value, pebble.NoSync); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -42,9 +42,9 @@ func fill(t *testing.T, db *pebble.DB, bytes int) {
 	}
 }
 
-// The cache still has room for blocks when the memtables have grown to their full size.
-func TestCacheBesideFullMemtables(t *testing.T) {
-	db := bare(t).db
+// The cache still has capacity for blocks when the memtables have grown to their full size.
+func TestBlockCacheWorksWithFullMemtables(t *testing.T) {
+	db := newBareState(t).db
 	fill(t, db, memTableBytes*7/4)
 	before := db.Metrics()
 	if before.MemTable.Size < memTableBytes {
@@ -56,18 +56,18 @@ func TestCacheBesideFullMemtables(t *testing.T) {
 		}
 	}
 	if db.Metrics().BlockCache.Hits == before.BlockCache.Hits {
-		t.Error("a row was read twice, and none of its blocks came from the cache")
+		t.Error("an entry was read twice, and none of its blocks came from the cache")
 	}
 }
 
-// Reading all ids does not fill the room that small memtables leave in the cache.
-func TestCacheAfterReadingAllIDs(t *testing.T) {
-	s := bare(t)
-	fill(t, s.db, blockBytes*3/2)
-	if err := s.rows(nil, nil, func(_, _ []byte) bool { return true }); err != nil {
+// Reading all IDs does not fill the capacity that small memtables leave in the cache.
+func TestScanningIDsDoesNotFillCache(t *testing.T) {
+	s := newBareState(t)
+	fill(t, s.db, blockCacheBytes*3/2)
+	if err := s.scanIDs(nil, nil, func(_, _ []byte) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
-	if size := s.cache.Size(); size > blockBytes {
-		t.Errorf("%d bytes of blocks, want at most %d", size, blockBytes)
+	if size := s.cache.Size(); size > blockCacheBytes {
+		t.Errorf("%d bytes of blocks, want at most %d", size, blockCacheBytes)
 	}
 }

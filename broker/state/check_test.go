@@ -22,11 +22,11 @@ func pushOfRecords(counts ...int) []byte {
 	return p.Append(nil)
 }
 
-// TestCheckPush checks that the leader accepts a forwarded push exactly if every node can apply it.
-// The check allocates almost nothing.
-func TestCheckPush(t *testing.T) {
+// TestCheckAgreesWithDecode checks that the leader accepts a forwarded push exactly if every node
+// can apply it. The check allocates almost nothing.
+func TestCheckAgreesWithDecode(t *testing.T) {
 	push := pushOfRecords(2, 1)
-	refused := 0
+	rejected := 0
 	for bit := range uint32(8 * len(push)) {
 		changed := hostile.Flip(push, bit)
 		_, want := decodePush(changed)
@@ -34,11 +34,11 @@ func TestCheckPush(t *testing.T) {
 			t.Errorf("bit %d changed: checked %v, decoded %v", bit, got, want)
 		}
 		if want != nil {
-			refused++
+			rejected++
 		}
 	}
-	if refused == 0 || Check(command.KindPush, push) != nil {
-		t.Errorf("%d changes are refused, without one: %v", refused, Check(command.KindPush, push))
+	if rejected == 0 || Check(command.KindPush, push) != nil {
+		t.Errorf("%d corrupted pushes rejected; Check of the intact push: %v", rejected, Check(command.KindPush, push))
 	}
 	push = pushOfRecords(1 << 16)
 	hostile.Bounded(t, 0, 1, func() {

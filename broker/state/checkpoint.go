@@ -13,10 +13,10 @@ import (
 	"queen/internal/record"
 )
 
-// Point describes how far the state in a folder is.
+// Position describes the progress of the state stored in a directory.
 type Point struct {
-	Applied uint64   // raft index of the last applied entry, 0 if the state is empty
-	Seed    [16]byte // of the cluster; zeros until it is founded
+	Applied uint64   // raft index of the last applied raft entry, 0 if the state is empty
+	Seed    [16]byte // zero until the cluster is bootstrapped
 	Tails   []QueueTail
 }
 
@@ -27,80 +27,84 @@ type QueueTail struct {
 	Dropped segment.DroppedSet // segments below the tail that the state no longer needs
 }
 
-// Checkpoint makes everything durable that was applied when it was called. Then it copies the rows
-// on disk to a new folder, as hard links and small files. The segments durably hold every frame
-// that those rows name. Checkpoint may run concurrently with Apply, and delays it no longer than a
-// flush does. The rows are those of some applied index; ReadPoint returns it.
+// Checkpoint flushes everything applied so far and writes a pebble checkpoint (hard links and small
+// files) to a new directory. Every frame that the checkpoint references is durable. It may run
+// concurrently with Apply and delays it no longer than a flush does. ReadPosition returns the
+// applied index of the checkpoint.
 func (s *State) Checkpoint(dir string) error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
 	if s.closed {
-		return errors.New("checkpoint of the state: closed")
+		return errors.New("checkpoint state: closed")
 	}
-	if err := s.flush(); err != nil { // pebble leaves out rows that are not flushed
+	if err := s.flush(); err != nil { // pebble leaves out entries that are not flushed
 		return err
 	}
 	if err := s.db.Checkpoint(dir); err != nil {
-		return fmt.Errorf("checkpoint of the state: %w", err)
+		return fmt.Errorf("checkpoint state: %w", err)
 	}
 	return nil
 }
 
-// ReadPoint says how far the state in a folder is. It changes nothing there except a lock file. A
-// folder without a state counts as empty.
+// ReadPosition returns the position of the state in dir, modifying nothing but a lock file. A
+// directory without a state counts as empty.
 func ReadPoint(disk vfs.FS, dir string) (p Point, err error) {
 	found, err := pebble.Peek(dir, disk)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !found.Exists {
 		return p, nil
 	}
 	if err != nil {
-		return p, fmt.Errorf("read state %s: %w", dir, damage(err))
+		return p, fmt.Errorf("read state %s: %w", dir, wrapCorruption(err))
 	}
-	db, err := pebble.Open(dir, &pebble.Options{FS: disk, ReadOnly: true, Logger: quiet{fatal: func(error) {}},
-		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}}})
+	db, err := pebble.Open(dir, &pebble.Options{
+		FS:            disk,
+		ReadOnly:      true,
+		Logger:        quietLogger{fatal: func(error) {}},
+		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
+	})
 	if err != nil {
-		return p, fmt.Errorf("read state %s: %w", dir, damage(err))
+		return p, fmt.Errorf("read state %s: %w", dir, wrapCorruption(err))
 	}
-	if err = errors.Join(readPoint(db, &p), db.Close()); err != nil {
+	if err = errors.Join(readPosition(db, &p), db.Close()); err != nil {
 		return p, fmt.Errorf("read state %s: %w", dir, err)
 	}
 	return p, nil
 }
 
-func readPoint(db *pebble.DB, p *Point) error {
-	row, err := get(db, []byte{tableMeta})
-	if err != nil || row == nil {
+func readPosition(db *pebble.DB, p *Point) error {
+	value, err := get(db, []byte{tableMeta})
+	if err != nil || value == nil {
 		return err
 	}
-	m, err := decodeMeta(row)
+	m, err := decodeMeta(value)
 	if err != nil {
-		return fmt.Errorf("meta row: %w", err)
+		return fmt.Errorf("meta entry: %w", err)
 	}
 	p.Applied = m.applied
-	p.Seed = m.seed
-	var fault error
-	err = scan(db, []byte{tableTail}, []byte{tableTail + 1}, func(key, row []byte) bool {
+	p.Seed = m.clusterID
+	var visitErr error
+	err = scan(db, []byte{tableTail}, []byte{tableTail + 1}, func(key, value []byte) bool {
 		if len(key) != 9 {
-			fault = fmt.Errorf("row %q: bad key", key)
+			visitErr = fmt.Errorf("entry %q: bad key", key)
 			return false
 		}
-		tail, _, err := decodeTail(row)
+		tail, _, err := decodeTail(value)
 		if err != nil {
-			fault = fmt.Errorf("row %q: %w", key, err)
+			visitErr = fmt.Errorf("entry %q: %w", key, err)
 			return false
 		}
 		t := QueueTail{Queue: record.QueueID(binary.BigEndian.Uint64(key[1:])), Tail: tail}
-		t.Dropped, fault = readDropped(db, t.Queue)
+		t.Dropped, visitErr = readDropped(db, t.Queue)
 		p.Tails = append(p.Tails, t)
-		return fault == nil
+		return visitErr == nil
 	})
-	return errors.Join(err, fault)
+	return errors.Join(err, visitErr)
 }
 
 func readDropped(db *pebble.DB, id record.QueueID) (segment.DroppedSet, error) {
-	row, err := get(db, queueKey(tableDropped, id))
-	if err != nil || row == nil {
+	value, err := get(db, queueKey(tableDropped, id))
+	if err != nil || value == nil {
 		return nil, err
 	}
-	return decodeDropped(row)
+	return decodeDropped(value)
 }

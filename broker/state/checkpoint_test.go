@@ -9,17 +9,18 @@ import (
 	"queen/broker/state"
 )
 
-// TestCheckpoint checks a checkpoint that is taken while entries are applied. It holds the state at
-// one entry, no older than when it began, and the segments have all that it refers to. With the
-// rest of the log it becomes the same state as that of a node that never stopped.
-func TestCheckpoint(t *testing.T) {
+// TestCheckpointDuringApplyIsConsistent checks a checkpoint that is taken while raft entries are
+// applied. It holds the state at one raft entry, no older than when it began, and the segments have
+// all that it refers to. With the rest of the log it becomes the same state as that of a node that
+// never stopped.
+func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 	entries := workload(3, 200)
-	wantDump, wantRows := reference(t, entries, (*state.State).Dump)
+	wantDump, wantStored := referenceDumps(t, entries, (*state.State).Dump)
 	n := newNode(t)
 	var begin sync.WaitGroup
 	begin.Add(1)
 	taken := make(chan error, 1)
-	least := uint64(60)
+	minIndex := uint64(60)
 	go func() {
 		begin.Wait()
 		taken <- n.Checkpoint("copy")
@@ -28,7 +29,7 @@ func TestCheckpoint(t *testing.T) {
 		if _, err := n.Apply(uint64(i+1), e); err != nil {
 			t.Fatal(err)
 		}
-		if uint64(i+1) == least {
+		if uint64(i+1) == minIndex {
 			begin.Done()
 		}
 	}
@@ -39,7 +40,7 @@ func TestCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	at, err := state.ReadPoint(n.fs, "copy")
-	if err != nil || at.Applied < least || at.Applied > uint64(len(entries)) || at.Seed != [16]byte{1, 2, 3} ||
+	if err != nil || at.Applied < minIndex || at.Applied > uint64(len(entries)) || at.Seed != [16]byte{1, 2, 3} ||
 		len(at.Tails) == 0 {
 		t.Fatalf("%+v, %v", at, err)
 	}
@@ -53,14 +54,14 @@ func TestCheckpoint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.MaxRecent(maxRecent, maxRecentBytes)
+	s.SetMaxRecent(maxRecent, maxRecentBytes)
 	again := &node{t: t, fs: n.fs, segments: segments, State: s}
 	if s.Applied() != at.Applied {
-		t.Errorf("opened at entry %d, ReadPoint said %d", s.Applied(), at.Applied)
+		t.Errorf("opened at entry %d, ReadPoint returned %d", s.Applied(), at.Applied)
 	}
 	for _, q := range at.Tails {
 		if got := segments.View(q.Queue).Tail(); got != q.Tail {
-			t.Errorf("queue %d ends at %+v, ReadPoint said %+v", q.Queue, got, q.Tail)
+			t.Errorf("queue %d ends at %+v, ReadPoint returned %+v", q.Queue, got, q.Tail)
 		}
 	}
 	for i := at.Applied; i < uint64(len(entries)); i++ {
@@ -71,13 +72,13 @@ func TestCheckpoint(t *testing.T) {
 	if got := again.dump(); got != wantDump {
 		t.Errorf("readers see\n%s\nwant\n%s", got, wantDump)
 	}
-	if got, err := s.Dump(); got != wantRows || err != nil {
-		t.Errorf("%v, rows\n%s\nwant\n%s", err, got, wantRows)
+	if got, err := s.Dump(); got != wantStored || err != nil {
+		t.Errorf("%v, entries\n%s\nwant\n%s", err, got, wantStored)
 	}
 	if err := errors.Join(s.Close(), segments.Close()); err != nil {
 		t.Error(err)
 	}
 	if empty, err := state.ReadPoint(n.fs, "nothing"); err != nil || empty.Applied != 0 {
-		t.Errorf("a folder without a state: %+v, %v", empty, err)
+		t.Errorf("a directory without a state: %+v, %v", empty, err)
 	}
 }

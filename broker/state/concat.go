@@ -7,63 +7,63 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// keepConcat is the size up to which the buffer of a concatenation is reused, in bytes. A full row
-// of transaction ids has about 44 KB.
-const keepConcat = 256 << 10
+// maxPooledBytes is the size of the largest merge buffer that is reused. A full group of
+// transaction IDs takes about 44 KB.
+const maxPooledBytes = 256 << 10
 
-// newMerger returns the merge operator for rows that grow at their end (ids.go). It has the name
-// and the results of pebble's default, so either opens the folders of the other. But the default
-// allocates and copies the whole row again for each part of it, and a row is read for every
-// duplicate that is pushed, while all other pushes wait.
+// newMerger returns the merge operator for append-only values (dedup.go). It has the same name and
+// results as pebble's default, so the two are interchangeable on disk. The default, however, copies
+// the whole value for each operand, and a value is read under the write lock for every duplicate
+// that is pushed.
 func newMerger() *pebble.Merger {
 	pool := new(sync.Pool)
 	return &pebble.Merger{
 		Name: pebble.DefaultMerger.Name,
 		Merge: func(_, value []byte) (pebble.ValueMerger, error) {
-			c, ok := pool.Get().(*concat)
+			c, ok := pool.Get().(*concatMerger)
 			if !ok {
-				c = &concat{pool: pool}
+				c = &concatMerger{pool: pool}
 			}
 			return c, c.MergeOlder(value)
 		},
 	}
 }
 
-// concat joins the parts of one row. pebble usually passes the newest first, so the buffer is
-// filled from its end.
-type concat struct {
+// concatMerger concatenates the operands of one key. pebble usually passes the newest first, so the
+// buffer is filled from its end.
+type concatMerger struct {
 	buf   []byte
-	start int // the row is buf[start:]
+	start int // the value is buf[start:]
 	pool  *sync.Pool
 }
 
-var _ pebble.ValueMerger = (*concat)(nil)
+var _ pebble.ValueMerger = (*concatMerger)(nil)
 
-// MergeOlder puts a part in front of the row.
-func (c *concat) MergeOlder(part []byte) error {
+// MergeOlder prepends an operand.
+func (c *concatMerger) MergeOlder(part []byte) error {
 	if len(part) > c.start {
-		row := c.buf[c.start:]
-		c.buf = make([]byte, 2*(len(part)+len(row)))
-		c.start = len(c.buf) - len(row)
-		copy(c.buf[c.start:], row)
+		value := c.buf[c.start:]
+		c.buf = make([]byte, 2*(len(part)+len(value)))
+		c.start = len(c.buf) - len(value)
+		copy(c.buf[c.start:], value)
 	}
 	c.start -= len(part)
 	copy(c.buf[c.start:], part)
 	return nil
 }
 
-// MergeNewer puts a part behind the row.
-func (c *concat) MergeNewer(part []byte) error {
+// MergeNewer appends an operand.
+func (c *concatMerger) MergeNewer(part []byte) error {
 	c.buf = append(c.buf, part...)
 	return nil
 }
 
-// Finish returns the row, which is valid until Close.
-func (c *concat) Finish(bool) ([]byte, io.Closer, error) { return c.buf[c.start:], c, nil }
+// Finish returns the merged value, which is valid until Close.
+func (c *concatMerger) Finish(bool) ([]byte, io.Closer, error) { return c.buf[c.start:], c, nil }
 
-// Close makes the buffer available for another row.
-func (c *concat) Close() error {
-	if cap(c.buf) <= keepConcat {
+// Close returns the buffer to the pool.
+func (c *concatMerger) Close() error {
+	if cap(c.buf) <= maxPooledBytes {
 		c.start = len(c.buf)
 		c.pool.Put(c)
 	}

@@ -9,56 +9,56 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// merged joins the parts in one direction. Like pebble, it overwrites each part after it has passed
-// it.
-func merged(
+// mergeParts joins the parts in one direction. Like pebble, it overwrites each part after it has
+// passed it.
+func mergeParts(
 	t *testing.T, m *pebble.Merger, parts [][]byte, add func(pebble.ValueMerger, []byte) error,
 ) ([]byte, io.Closer) {
 	t.Helper()
-	lent := bytes.Clone(parts[0])
-	v, err := m.Merge(nil, lent)
+	buf := bytes.Clone(parts[0])
+	v, err := m.Merge(nil, buf)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range parts[1:] {
-		clear(lent)
-		lent = bytes.Clone(p)
-		if err := add(v, lent); err != nil {
+		clear(buf)
+		buf = bytes.Clone(p)
+		if err := add(v, buf); err != nil {
 			t.Fatal(err)
 		}
 	}
-	clear(lent)
-	row, done, err := v.Finish(true)
+	clear(buf)
+	value, done, err := v.Finish(true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return row, done
+	return value, done
 }
 
-// Rows are those of pebble's default merger, in both directions, with reused buffers, and while
-// other rows are open.
+// The merger produces the same values as pebble's default in both directions, with reused buffers,
+// and while other merges are open.
 func TestMergerAgreesWithTheDefault(t *testing.T) {
 	noise := rand.NewChaCha8([32]byte{})
 	random, ours := rand.New(noise), newMerger()
 	directions := []func(pebble.ValueMerger, []byte) error{pebble.ValueMerger.MergeOlder, pebble.ValueMerger.MergeNewer}
 	for round := range 300 {
-		var rows [3]struct {
+		var values [3]struct {
 			got, want []byte
 			done      io.Closer
 		}
-		for i := range rows {
+		for i := range values {
 			parts := make([][]byte, 1+random.IntN(20))
 			for j := range parts {
 				parts[j] = make([]byte, random.IntN(1<<random.IntN(16)))
-				noise.Read(parts[j])
+				_, _ = noise.Read(parts[j]) // never fails
 			}
 			add := directions[random.IntN(2)]
-			rows[i].want, _ = merged(t, pebble.DefaultMerger, parts, add)
-			rows[i].got, rows[i].done = merged(t, ours, parts, add)
+			values[i].want, _ = mergeParts(t, pebble.DefaultMerger, parts, add)
+			values[i].got, values[i].done = mergeParts(t, ours, parts, add)
 		}
-		for i, r := range rows {
+		for i, r := range values {
 			if !bytes.Equal(r.got, r.want) {
-				t.Fatalf("round %d, row %d: %d bytes differ from the %d of the default",
+				t.Fatalf("round %d, entry %d: %d bytes differ from the %d of the default",
 					round, i, len(r.got), len(r.want))
 			}
 			if err := r.done.Close(); err != nil {

@@ -13,22 +13,22 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// TestReadersSeeWholeEntries checks that readers see whole entries while Apply and Flush run: the
-// document, the two queues and the clock that one entry changes. A view does not change, and it
-// covers a safe time that was read before it.
+// TestReadersSeeWholeEntries checks that readers see whole raft entries while Apply and Flush run:
+// the document, the two queues and the clock that one raft entry changes. A view does not change,
+// and it covers a safe time that was read before it.
 func TestReadersSeeWholeEntries(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	const entries = 400
 	n, next := openNode(t, crashdisk.New(), 1), uint32(0)
 	defer n.close()
 	one, two := item{"q1", "p", 0, []string{"=a"}}, item{"q2", "p", 0, []string{"=b"}}
-	n.apply(10, ops(put("k", "1", 0)), pushOf(&next, 0, one, two))
+	n.apply(10, kvCmd(put("k", "1", 0)), pushCmd(&next, 0, one, two))
 	var g errgroup.Group
 	done := make(chan struct{})
 	g.Go(func() error {
 		defer close(done)
 		for i := 2; i <= entries; i++ {
-			e := entry(record.Micros(10*i), ops(put("k", fmt.Sprint(i), 0)), pushOf(&next, 0, one, two))
+			e := entry(record.Micros(10*i), kvCmd(put("k", fmt.Sprint(i), 0)), pushCmd(&next, 0, one, two))
 			if _, err := n.Apply(uint64(i), e); err != nil {
 				return err
 			}
@@ -51,7 +51,7 @@ func TestReadersSeeWholeEntries(t *testing.T) {
 		g.Go(func() error {
 			for last := int64(0); last < entries; {
 				changed, safe := n.Changed(), n.Now()
-				seen, err := n.oneView(safe)
+				seen, err := n.checkView(safe)
 				if err != nil {
 					return err
 				}
@@ -70,16 +70,17 @@ func TestReadersSeeWholeEntries(t *testing.T) {
 	}
 }
 
-// oneView returns the entry that a view shows, or an error if its parts are of different entries.
-func (n *node) oneView(safe record.Micros) (seen int64, err error) {
+// checkView returns the raft entry that a view shows, or an error if its parts are of different
+// raft entries.
+func (n *node) checkView(safe record.Micros) (seen int64, err error) {
 	var now record.Micros
 	var views [2]segment.View
 	err = n.Read(func(r *state.Reader) error {
-		row, _, err := r.Document(tenantOne, "n", "k")
+		doc, _, err := r.Document(tenantOne, "n", "k")
 		if err != nil {
 			return err
 		}
-		_, _ = fmt.Sscan(string(row.Value), &seen)
+		_, _ = fmt.Sscan(string(doc.Value), &seen)
 		now = r.Safe()
 		for i := range views {
 			id := record.QueueID(i + 1)

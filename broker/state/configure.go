@@ -7,38 +7,38 @@ import (
 	"queen/broker/command"
 )
 
-// configure changes the options of a queue, and creates the queue if it does not exist.
-type configure struct{ command.Configure }
+// configureEffect changes the options of a queue, and creates the queue if it does not exist.
+type configureEffect struct{ command.Configure }
 
-// apply returns the new *QueueRow.
-func (c configure) apply(tx *transaction) (any, error) {
-	q := tx.s.queue(c.Tenant, c.Queue)
+// apply returns the new *QueueConfig.
+func (c configureEffect) apply(tx *transaction) (any, error) {
+	q := tx.s.findQueue(c.Tenant, c.Queue)
 	if q == nil {
-		row := tx.s.newQueueRow(c.Tenant, c.Queue)
-		c.change(row)
-		_, err := tx.createQueue(row)
-		return row, err
+		config := tx.s.newQueueConfig(c.Tenant, c.Queue)
+		c.applyTo(config)
+		_, err := tx.createQueue(config)
+		return config, err
 	}
-	row := *q.row
+	config := *q.config
 	if c.Mode == command.Replace {
-		row.Options = nil
-		row.Namespace, row.Task = nameParts(row.Name)
+		config.Options = nil
+		config.Namespace, config.Task = nameParts(config.Name)
 	}
-	c.change(&row)
-	row.Config++
-	q.row = &row
-	return &row, tx.set(queueKey(tableQueue, row.ID), row.append(nil))
+	c.applyTo(&config)
+	config.Config++
+	q.config = &config
+	return &config, tx.set(queueKey(tableQueue, config.ID), config.append(nil))
 }
 
-// change applies the settings in the command to a row.
-func (c configure) change(row *QueueRow) {
+// applyTo applies the command's settings to config.
+func (c configureEffect) applyTo(config *QueueRow) {
 	if c.Namespace != nil {
-		row.Namespace = *c.Namespace
+		config.Namespace = *c.Namespace
 	}
 	if c.Task != nil {
-		row.Task = *c.Task
+		config.Task = *c.Task
 	}
-	options := slices.Clone(row.Options)
+	options := slices.Clone(config.Options)
 	for _, o := range c.Options {
 		options = slices.DeleteFunc(options, func(old command.Option) bool { return old.Number == o.Number })
 		if o.Type != command.TypeDefault {
@@ -46,5 +46,5 @@ func (c configure) change(row *QueueRow) {
 		}
 	}
 	slices.SortFunc(options, func(a, b command.Option) int { return cmp.Compare(a.Number, b.Number) })
-	row.Options = options
+	config.Options = options
 }

@@ -18,26 +18,26 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// crash is a disk after a crash.
-type crash struct {
+// crashImage is a disk after a crash.
+type crashImage struct {
 	fs      *crashdisk.FS
 	durable uint64 // last index that a completed flush had made durable
 	applied uint64 // last index that may have been applied
 }
 
-// crashes clones a disk at random moments during its operations.
-type crashes struct {
+// crashRecorder clones a disk at random moments during its operations.
+type crashRecorder struct {
 	fs               *crashdisk.FS
 	durable, applied atomic.Uint64
 
 	mu    sync.Mutex
 	rng   *rand.Rand
-	every int // about one clone per this many operations
-	taken []crash
+	every int // about one clone per the given number of operations
+	taken []crashImage
 }
 
 // MaybeError is called before every operation on the disk.
-func (c *crashes) MaybeError(errorfs.Op) error {
+func (c *crashRecorder) MaybeError(errorfs.Op) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.rng.IntN(c.every) == 0 {
@@ -46,36 +46,39 @@ func (c *crashes) MaybeError(errorfs.Op) error {
 	return nil
 }
 
-func (c *crashes) String() string { return "crashes" }
+func (c *crashRecorder) String() string { return "crashes" }
 
 // clone clones the disk with all, half or none of the unsynced data.
-func (c *crashes) clone() {
-	taken := crash{durable: c.durable.Load(), applied: c.applied.Load()}
+func (c *crashRecorder) clone() {
+	taken := crashImage{durable: c.durable.Load(), applied: c.applied.Load()}
 	cfg := vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 0, 50, 100}[c.rng.IntN(4)], RNG: c.rng}
 	taken.fs = c.fs.CrashClone(cfg)
 	c.taken = append(c.taken, taken)
 }
 
-// TestCrash checks that no flushed entry is lost, whenever the process dies and whatever part of
-// the unsynced bytes the disk keeps. The state opens at some index, and after the rest of the log
-// it equals that of a node that never died, even after another crash on the way.
-func TestCrash(t *testing.T) {
+// TestCrashLosesNothingFlushed checks that no flushed raft entry is lost, whenever the process dies
+// and whatever part of the unsynced bytes the disk keeps. The state opens at some index, and after
+// the rest of the log it equals that of a node that never died, even after another crash on the
+// way.
+func TestCrashLosesNothingFlushed(t *testing.T) {
 	for seed := range uint64(rounds.Of(4, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			crash1(t, seed, workload(seed, 120), (*state.State).Dump, 20, nil)
+			runCrashTest(t, seed, workload(seed, 120), (*state.State).Dump, 20, nil)
 		})
 	}
 }
 
-// crash1 runs one log with crashes. aside runs now and then between entries.
-func crash1(
-	t *testing.T, seed uint64, entries [][]byte, dump func(*state.State) (string, error), least int, aside func(*node),
+// runCrashTest applies a log and checks recovery from crashes at random points. maintain, if not
+// nil, is called occasionally between raft entries.
+func runCrashTest(
+	t *testing.T, seed uint64, entries [][]byte, dump func(*state.State) (string, error), minCrashes int,
+	maintain func(*node),
 ) {
-	wantDump, wantRows := reference(t, entries, dump)
+	wantDump, wantStored := referenceDumps(t, entries, dump)
 	rng := rand.New(rand.NewPCG(seed, 99))
-	c := &crashes{fs: crashdisk.New(), rng: rand.New(rand.NewPCG(seed, 5)), every: 25}
-	runWithFlushes(t, c, entries, rng, aside)
-	if len(c.taken) < least {
+	c := &crashRecorder{fs: crashdisk.New(), rng: rand.New(rand.NewPCG(seed, 5)), every: 25}
+	runWithFlushes(t, c, entries, rng, maintain)
+	if len(c.taken) < minCrashes {
 		t.Fatalf("only %d crashes", len(c.taken))
 	}
 	for i, crashed := range c.taken {
@@ -83,20 +86,22 @@ func crash1(
 			continue
 		}
 		t.Logf("crash %d of %d: durable %d, applied %d", i, len(c.taken), crashed.durable, crashed.applied)
-		last := recovered(t, crashed, entries, rng, aside)
+		last := recoverNode(t, crashed, entries, rng, maintain)
 		if got := last.dump(); got != wantDump {
 			t.Fatalf("readers see something else:\n%s",
 				cmp.Diff(strings.Split(wantDump, "\n"), strings.Split(got, "\n")))
 		}
-		if got, err := dump(last.State); got != wantRows || err != nil {
-			t.Fatalf("%v, other rows:\n%s", err, cmp.Diff(strings.Split(wantRows, "\n"), strings.Split(got, "\n")))
+		if got, err := dump(last.State); got != wantStored || err != nil {
+			t.Fatalf("%v, other entries:\n%s", err, cmp.Diff(strings.Split(wantStored, "\n"), strings.Split(got, "\n")))
 		}
 		last.close()
 	}
 }
 
-// reference returns the dumps of a node that applies all entries and never stops.
-func reference(t *testing.T, entries [][]byte, dumpRows func(*state.State) (string, error)) (dump, rows string) {
+// referenceDumps returns the dumps of a node that applies all raft entries and never stops.
+func referenceDumps(
+	t *testing.T, entries [][]byte, dumpStored func(*state.State) (string, error),
+) (dump, stored string) {
 	t.Helper()
 	n := newNode(t)
 	for i, e := range entries {
@@ -105,16 +110,16 @@ func reference(t *testing.T, entries [][]byte, dumpRows func(*state.State) (stri
 		}
 	}
 	dump = n.dump()
-	rows, err := dumpRows(n.State)
+	stored, err := dumpStored(n.State)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return dump, rows
+	return dump, stored
 }
 
-// runWithFlushes applies all entries on a disk that takes clones. Now and then it flushes
-// everything, or only the rows, as pebble does by itself.
-func runWithFlushes(t *testing.T, c *crashes, entries [][]byte, rng *rand.Rand, aside func(*node)) {
+// runWithFlushes applies the log while c records crash images. It occasionally flushes everything,
+// or only pebble, as pebble does on its own.
+func runWithFlushes(t *testing.T, c *crashRecorder, entries [][]byte, rng *rand.Rand, maintain func(*node)) {
 	t.Helper()
 	fs := errorfs.Wrap(c.fs, c)
 	segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", SealBytes: sealBytes, Generation: 1})
@@ -127,7 +132,7 @@ func runWithFlushes(t *testing.T, c *crashes, entries [][]byte, rng *rand.Rand, 
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.MaxRecent(maxRecent, maxRecentBytes)
+	s.SetMaxRecent(maxRecent, maxRecentBytes)
 	for i, e := range entries {
 		c.applied.Store(uint64(i + 1))
 		if _, err := s.Apply(uint64(i+1), e); err != nil {
@@ -138,10 +143,10 @@ func runWithFlushes(t *testing.T, c *crashes, entries [][]byte, rng *rand.Rand, 
 			c.clone()
 		}
 		c.mu.Unlock()
-		if aside != nil && rng.IntN(8) == 0 {
-			aside(&node{t: t, segments: segments, State: s})
+		if maintain != nil && rng.IntN(8) == 0 {
+			maintain(&node{t: t, segments: segments, State: s})
 		}
-		flush := [24]func() error{s.Flush, s.FlushRows, s.FlushRows}[rng.IntN(24)]
+		flush := [24]func() error{s.Flush, s.FlushDB, s.FlushDB}[rng.IntN(24)]
 		if flush == nil {
 			continue
 		}
@@ -159,9 +164,9 @@ func runWithFlushes(t *testing.T, c *crashes, entries [][]byte, rng *rand.Rand, 
 	}
 }
 
-// recovered opens a disk after a crash and applies the rest of the log. Half of the time the node
+// recoverNode opens a disk after a crash and applies the rest of the log. Half of the time the node
 // crashes once more on the way.
-func recovered(t *testing.T, crashed crash, entries [][]byte, rng *rand.Rand, aside func(*node)) *node {
+func recoverNode(t *testing.T, crashed crashImage, entries [][]byte, rng *rand.Rand, maintain func(*node)) *node {
 	t.Helper()
 	fs, durable, applied := crashed.fs, crashed.durable, crashed.applied
 	for gen := uint32(2); ; gen++ {
@@ -178,14 +183,14 @@ func recovered(t *testing.T, crashed crash, entries [][]byte, rng *rand.Rand, as
 			if _, err := n.Apply(i+1, entries[i]); err != nil {
 				t.Fatal(err)
 			}
-			if aside != nil && rng.IntN(8) == 0 {
-				aside(n)
+			if maintain != nil && rng.IntN(8) == 0 {
+				maintain(n)
 			}
 		}
 		if !again {
 			return n
 		}
-		if flush := [4]func() error{n.Flush, n.FlushRows}[rng.IntN(4)]; flush != nil {
+		if flush := [4]func() error{n.Flush, n.FlushDB}[rng.IntN(4)]; flush != nil {
 			if err := flush(); err != nil {
 				t.Fatal(err)
 			}

@@ -7,74 +7,77 @@ import (
 	"queen/internal/record"
 )
 
-// queue returns a queue by name, or nil.
-func (s *State) queue(tenant [16]byte, name string) *queue {
+// findQueue returns a queue by name, or nil.
+func (s *State) findQueue(tenant [16]byte, name string) *queue {
 	if t := s.tenants[tenant]; t != nil {
 		return t.byName[name]
 	}
 	return nil
 }
 
-// newQueueRow returns the row for a new queue, without options.
-func (s *State) newQueueRow(tenant [16]byte, name string) *QueueRow {
-	row := &QueueRow{
-		ID: record.QueueID(s.meta.nextQueue), Tenant: tenant, Name: name, Created: s.meta.now,
-		// never used by another queue: a push that was prepared for an earlier queue of this name
-		// is stale
+// newQueueConfig returns the configuration of a new queue, without options.
+func (s *State) newQueueConfig(tenant [16]byte, name string) *QueueRow {
+	config := &QueueRow{
+		ID:      record.QueueID(s.meta.nextQueue),
+		Tenant:  tenant,
+		Name:    name,
+		Created: s.meta.now,
+		// Versions are unique across queues, so a push prepared for an earlier queue of the same
+		// name is detected as stale.
 		Config: s.meta.nextQueue<<32 | 1,
 	}
-	row.Namespace, row.Task = nameParts(name)
-	return row
+	config.Namespace, config.Task = nameParts(name)
+	return config
 }
 
-// createQueue creates a queue from a row of newQueueRow.
-func (tx *transaction) createQueue(row *QueueRow) (*queue, error) {
+// createQueue creates a queue from a configuration returned by newQueueConfig.
+func (tx *transaction) createQueue(config *QueueRow) (*queue, error) {
 	tx.s.meta.nextQueue++
-	q := tx.s.addQueue(row)
-	if err := tx.set(queueNameKey(row.Tenant, row.Name), appendID(uint64(row.ID))); err != nil {
+	q := tx.s.addQueue(config)
+	if err := tx.set(queueNameKey(config.Tenant, config.Name), appendID(uint64(config.ID))); err != nil {
 		return nil, err
 	}
-	return q, tx.set(queueKey(tableQueue, row.ID), row.append(nil))
+	return q, tx.set(queueKey(tableQueue, config.ID), config.append(nil))
 }
 
-// partition returns a partition of a queue by name, and creates it if there is none.
-func (tx *transaction) partition(q *queue, name string) (*partition, error) {
+// ensurePartition returns a partition of a queue by name, and creates it if there is none.
+func (tx *transaction) ensurePartition(q *queue, name string) (*partition, error) {
 	if p := q.byName[name]; p != nil {
 		return p, nil
 	}
 	m := &tx.s.meta
 	p := q.addPartition(Partition{ID: record.PartitionID(m.nextPartition), Name: name, Created: m.now})
 	m.nextPartition++
-	if err := tx.set(partitionNameKey(q.row.ID, name), appendID(uint64(p.ID))); err != nil {
+	if err := tx.set(partitionNameKey(q.config.ID, name), appendID(uint64(p.ID))); err != nil {
 		return nil, err
 	}
-	return p, tx.set(partitionKey(q.row.ID, p.ID), p.append(nil))
+	return p, tx.set(partitionKey(q.config.ID, p.ID), p.append(nil))
 }
 
-// addQueue adds a queue to RAM. Queues must be added in id order.
-func (s *State) addQueue(row *QueueRow) *queue {
-	q := &queue{row: row, byName: make(map[string]*partition), ids: dedup.NewIndex(row.ID, &s.ids)}
-	t := s.tenants[row.Tenant]
+// addQueue adds a queue to memory. Queues must be added in ID order.
+func (s *State) addQueue(config *QueueRow) *queue {
+	q := &queue{config: config, byName: make(map[string]*partition), ids: dedup.NewIndex(config.ID, &s.ids)}
+	t := s.tenants[config.Tenant]
 	if t == nil {
 		t = &tenant{byName: make(map[string]*queue)}
-		s.tenants[row.Tenant] = t
+		s.tenants[config.Tenant] = t
 	}
-	t.byName[row.Name] = q
+	t.byName[config.Name] = q
 	t.queues = append(t.queues, q)
-	s.queues[row.ID] = q
+	s.queues[config.ID] = q
 	return q
 }
 
-// addPartition adds a partition to RAM. Partitions of a queue must be added in id order.
-func (q *queue) addPartition(row Partition) *partition {
-	p := &partition{Partition: row}
-	q.byName[row.Name] = p
+// addPartition adds a partition to memory. Partitions of a queue must be added in ID order.
+func (q *queue) addPartition(info Partition) *partition {
+	p := &partition{Partition: info}
+	q.byName[info.Name] = p
 	q.partitions = append(q.partitions, p)
 	return p
 }
 
-// from returns the index of the first partition with this id or a higher one.
-func (q *queue) from(id record.PartitionID) int {
+// searchPartition returns the index of the first partition with this ID or a higher one.
+func (q *queue) searchPartition(id record.PartitionID) int {
 	i, _ := slices.BinarySearchFunc(q.partitions, id, func(p *partition, id record.PartitionID) int {
 		switch {
 		case p.ID < id:
@@ -87,9 +90,9 @@ func (q *queue) from(id record.PartitionID) int {
 	return i
 }
 
-// byID returns a partition by id, or nil.
-func (q *queue) byID(id record.PartitionID) *partition {
-	if i := q.from(id); i < len(q.partitions) && q.partitions[i].ID == id {
+// partitionByID returns a partition by ID, or nil.
+func (q *queue) partitionByID(id record.PartitionID) *partition {
+	if i := q.searchPartition(id); i < len(q.partitions) && q.partitions[i].ID == id {
 		return q.partitions[i]
 	}
 	return nil

@@ -15,85 +15,85 @@ type Deleted struct {
 	Retained
 }
 
-// deletion removes a queue. Its name is free at once. Records that a sink had not read are lost;
-// the next queue of that name reports them. Records in an open window stay readable under the
-// queue's id until the window is committed (design invariant 2).
-type deletion struct{ command.Delete }
+// deleteEffect removes a queue. Its name is free at once. Records that a sink had not read are
+// lost; the next queue of that name reports them. Records in an open window stay readable under the
+// queue's ID until the window is committed (design invariant 2).
+type deleteEffect struct{ command.Delete }
 
-// holder is a sink that had a window open when a queue was deleted.
-type holder struct {
+// windowHold is a window that a sink had open when the queue was deleted.
+type windowHold struct {
 	sink   string
 	window retention.Span
 }
 
-// apply returns a *Deleted.
-func (d deletion) apply(tx *transaction) (any, error) {
-	q := tx.s.queue(d.Tenant, d.Queue)
+// apply returns a *DeleteResult.
+func (d deleteEffect) apply(tx *transaction) (any, error) {
+	q := tx.s.findQueue(d.Tenant, d.Queue)
 	if q == nil {
 		return &Deleted{}, nil
 	}
-	if err := tx.appendFrames(); err != nil { // frames of this entry are deleted like the others
+	if err := tx.appendFrames(); err != nil { // frames of this raft entry are deleted like the others
 		return nil, err
 	}
 	out := &Deleted{Existed: true}
-	sinks, err := tx.sinkRows(d.Tenant).of(d.Queue)
+	sinks, err := tx.sinkReader(d.Tenant).sinksOf(d.Queue)
 	if err != nil {
 		return nil, err
 	}
-	most := Unbounded
-	r := tx.remover(q, plan{before: tx.now() + 1, sinks: sinks, frozen: retention.Frozen(sinks)}, &most)
+	budget := Unbounded
+	r := tx.newRemover(q, removalPlan{before: tx.now() + 1, sinks: sinks, frozen: retention.Frozen(sinks)}, &budget)
 	defer r.close()
 	r.deleting = true
 	for _, span := range q.removed.Kept {
-		if err := r.walk(r.wanted(span), false); err != nil {
+		if err := r.walk(r.unreadPart(span), false); err != nil {
 			return nil, err
 		}
 	}
-	if err := r.rest(q.removed.Below); err != nil {
+	if err := r.removeFrom(q.removed.Below); err != nil {
 		return nil, err
 	}
-	if err := tx.rows.Delete(queueNameKey(d.Tenant, d.Queue), nil); err != nil {
+	if err := tx.batch.Delete(queueNameKey(d.Tenant, d.Queue), nil); err != nil {
 		return nil, err
 	}
 	for _, sink := range sinks {
 		if !sink.Open.Empty() {
-			q.holders = append(q.holders, holder{sink: sink.Name, window: sink.Open})
+			q.holds = append(q.holds, windowHold{sink: sink.Name, window: sink.Open})
 		}
 	}
-	tx.s.hide(q)
-	one, err := r.finish()
+	tx.s.hideQueue(q)
+	result, err := r.finish()
 	if err != nil {
 		return nil, err
 	}
-	if one.Records > 0 {
-		out.Retained = Retained{one}
+	if result.Records > 0 {
+		out.Retained = Retained{result}
 	}
-	if tx.s.queues[q.row.ID] == nil {
+	if tx.s.queues[q.config.ID] == nil {
 		return out, nil
 	}
-	tx.s.passAll(q)
-	return out, tx.set(queueKey(tableHidden, q.row.ID), appendHidden(tx.now(), q.holders))
+	tx.s.advanceStartsToEnd(q)
+	return out, tx.set(queueKey(tableHidden, q.config.ID), appendHidden(tx.now(), q.holds))
 }
 
-// wanted returns the part of a span that some sink has not read: the rest of a deleted queue need
-// not be looked at.
-func (r *remover) wanted(span retention.Span) retention.Span {
+// unreadPart returns the part of span that some sink has not read. The rest of a deleted queue need
+// not be scanned.
+func (r *remover) unreadPart(span retention.Span) retention.Span {
 	from := span.To
-	for _, s := range r.p.sinks {
+	for _, s := range r.plan.sinks {
 		from = min(from, s.Position)
 	}
 	span.From = max(span.From, from)
 	return span
 }
 
-// rest removes everything of a queue that is stamped at or above from. A sink then loses, of each
-// partition, everything from some append on, so only that first append is looked up. There may be a
-// hundred million others, and every push waits for this.
-func (r *remover) rest(from record.Micros) error {
+// removeFrom removes all records with a timestamp at or after from. A sink then loses a suffix of
+// each partition, so only the first append of that suffix is looked up. There may be a hundred
+// million others, and pushes are blocked meanwhile.
+func (r *remover) removeFrom(from record.Micros) error {
 	for i := range r.lost {
-		s := &r.p.sinks[i]
+		s := &r.plan.sinks[i]
 		l := &r.lost[i]
-		parts, firsts, err := r.firsts(max(from, s.Position, s.Open.To))
+		parts, firsts, err := r.firstAppends(max(from, s.Position, s.Open.To))
 		if err != nil {
 			return err
 		}
@@ -103,14 +103,14 @@ func (r *remover) rest(from record.Micros) error {
 				return err
 			}
 		}
-		r.record = max(r.record, l.count-before)
+		r.records = max(r.records, l.count-before)
 	}
 	return nil
 }
 
-// firsts returns the partitions that have an append stamped at or above from, in id order, with the
-// first such append of each.
-func (r *remover) firsts(from record.Micros) (parts []*partition, firsts []segment.FirstAppend, err error) {
+// firstAppends returns the partitions that have an append with a timestamp at or after from, in ID
+// order, with the first such append of each.
+func (r *remover) firstAppends(from record.Micros) (parts []*partition, firsts []segment.FirstAppend, err error) {
 	var older []int // indexes into parts: partitions that were created before from
 	for _, p := range r.q.partitions {
 		switch {
@@ -120,7 +120,7 @@ func (r *remover) firsts(from record.Micros) (parts []*partition, firsts []segme
 			older = append(older, len(parts))
 		}
 		parts = append(parts, p)
-		// the first record of a partition is stamped at its creation
+		// A partition's first record has the timestamp of the partition's creation.
 		firsts = append(firsts, segment.FirstAppend{Partition: p.ID, TS: p.Created})
 	}
 	wanted := make([]segment.FirstAppend, len(older))
@@ -134,49 +134,51 @@ func (r *remover) firsts(from record.Micros) (parts []*partition, firsts []segme
 	return parts, firsts, err
 }
 
-// hide removes a queue from its name and keeps it among the hidden ones.
-func (s *State) hide(q *queue) {
-	t := s.tenants[q.row.Tenant]
-	if t.byName[q.row.Name] == q {
-		delete(t.byName, q.row.Name)
+// hideQueue frees the name of a deleted queue. The queue remains reachable by ID.
+func (s *State) hideQueue(q *queue) {
+	t := s.tenants[q.config.Tenant]
+	if t.byName[q.config.Name] == q {
+		delete(t.byName, q.config.Name)
 	}
 	t.queues = slices.DeleteFunc(t.queues, func(x *queue) bool { return x == q })
 	t.hidden = append(t.hidden, q)
 	q.hidden = true
 }
 
-// passAll moves the lowest offsets of a hidden queue to its end, because it has no readers.
-func (s *State) passAll(q *queue) {
+// advanceStartsToEnd moves the start offsets of a hidden queue to its end, because it has no
+// readers.
+func (s *State) advanceStartsToEnd(q *queue) {
 	for _, p := range q.partitions {
 		if p.Start != p.Next {
 			p.Start = p.Next
-			s.markPartition(q, p)
+			s.markPartitionDirty(q, p)
 		}
 	}
 }
 
-// purge removes everything that is left of a hidden queue except its files.
-func (tx *transaction) purge(q *queue) error {
+// purgeQueue removes everything that is left of a hidden queue except its files.
+func (tx *transaction) purgeQueue(q *queue) error {
 	s := tx.s
-	id := q.row.ID
-	s.goneMu.Lock()
-	s.gone[id] = true
-	s.goneMu.Unlock()
-	if err := q.ids.Drop(idTx{transaction: tx}); err != nil {
+	id := q.config.ID
+	s.skipHeadsMu.Lock()
+	s.skipHeads[id] = true
+	s.skipHeadsMu.Unlock()
+	if err := q.ids.Drop(dedupTx{transaction: tx}); err != nil {
 		return err
 	}
 	for _, table := range []byte{
 		tableQueue, tablePartitionByName, tablePartition, tableTail, tableHeads, tableIDs, tableRemoved, tableHidden,
 		tableDropped,
 	} {
-		if err := tx.rows.DeleteRange(queueKey(table, id), queueKey(table, id+1), nil); err != nil {
+		if err := tx.batch.DeleteRange(queueKey(table, id), queueKey(table, id+1), nil); err != nil {
 			return err
 		}
 	}
-	t := s.tenants[q.row.Tenant]
-	is := func(x *queue) bool { return x == q }
-	t.hidden = slices.DeleteFunc(t.hidden, is)
-	s.dirty, s.unstored = slices.DeleteFunc(s.dirty, is), slices.DeleteFunc(s.unstored, is)
+	t := s.tenants[q.config.Tenant]
+	isPurged := func(x *queue) bool { return x == q }
+	t.hidden = slices.DeleteFunc(t.hidden, isPurged)
+	s.dirty = slices.DeleteFunc(s.dirty, isPurged)
+	s.unstored = slices.DeleteFunc(s.unstored, isPurged)
 	s.recentBytes -= q.recentBytes
 	delete(s.queues, id)
 	s.purged = append(s.purged, id)
@@ -190,38 +192,38 @@ func (r *Reader) Hidden(tenant [16]byte, sink, name string) (*QueueRow, bool, er
 	if t == nil || len(t.hidden) == 0 {
 		return nil, false, nil
 	}
-	s, _, err := (sinkRows{tx: rowReader{s: r.s}, tenant: tenant, now: r.s.meta.now, led: r.s.meta.led}).sink(sink,
-		name)
+	reader := sinkReader{tx: dbReader{s: r.s}, tenant: tenant, now: r.s.meta.now, ttlNow: r.s.meta.ttlNow}
+	s, _, err := reader.readSink(sink, name)
 	if err != nil {
 		return nil, false, err
 	}
 	for _, q := range t.hidden {
-		if q.row.Name == name && slices.Contains(q.holders, holder{sink: sink, window: s.Open}) {
-			return q.row, true, nil
+		if q.config.Name == name && slices.Contains(q.holds, windowHold{sink: sink, window: s.Open}) {
+			return q.config, true, nil
 		}
 	}
 	return nil, false, nil
 }
 
-// HiddenQueues returns all queues that Hidden finds for a sink, one for each name.
-func (r *Reader) HiddenQueues(tenant [16]byte, sink string) (rows []*QueueRow, err error) {
+// HiddenQueues returns all queues that HiddenQueue finds for a sink, one per name.
+func (r *Reader) HiddenQueues(tenant [16]byte, sink string) (configs []*QueueRow, err error) {
 	t := r.s.tenants[tenant]
 	if t == nil {
 		return nil, nil
 	}
 	for _, q := range t.hidden {
-		row, ok, err := r.Hidden(tenant, sink, q.row.Name)
+		config, ok, err := r.Hidden(tenant, sink, q.config.Name)
 		if err != nil {
 			return nil, err
 		}
-		if ok && row == q.row {
-			rows = append(rows, row)
+		if ok && config == q.config {
+			configs = append(configs, config)
 		}
 	}
-	return rows, nil
+	return configs, nil
 }
 
-// IsHidden says whether a queue was deleted but is still kept.
+// IsHidden reports whether a queue was deleted but is still kept.
 func (r *Reader) IsHidden(id record.QueueID) bool {
 	q := r.s.queues[id]
 	return q != nil && q.hidden

@@ -16,48 +16,48 @@ import (
 	"queen/internal/record"
 )
 
-func deleteOf(queue string) command.Command {
+func deleteCmd(queue string) command.Command {
 	return command.Command{Kind: command.KindDelete, Body: command.Delete{Tenant: tenantOne, Queue: queue}.Append(nil)}
 }
 
-func sinkRow(queue, row, value string) command.Command {
-	return ops(kv.Op{
-		Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:s:" + queue + ":" + row, Value: []byte(value), Forever: true,
+func putSinkDoc(queue, name, value string) command.Command {
+	return kvCmd(kv.Op{
+		Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:s:" + queue + ":" + name, Value: []byte(value), Forever: true,
 	})
 }
 
-// counted is a disk that counts the bytes read from index files.
-type counted struct {
+// countingFS is a disk that counts the bytes read from index files.
+type countingFS struct {
 	vfs.FS
 	read *atomic.Int64
 }
 
-type countedFile struct {
+type countingFile struct {
 	vfs.File
 	read *atomic.Int64
 }
 
-func (c counted) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+func (c countingFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	f, err := c.FS.Open(name, opts...)
 	if err != nil || path.Ext(name) != ".idx" {
 		return f, err
 	}
-	return countedFile{f, c.read}, nil
+	return countingFile{f, c.read}, nil
 }
 
-func (f countedFile) ReadAt(b []byte, at int64) (int, error) {
+func (f countingFile) ReadAt(b []byte, at int64) (int, error) {
 	f.read.Add(int64(len(b)))
 	return f.File.ReadAt(b, at)
 }
 
-// TestDeleteUnread checks the deletion of a queue of which a sink has read almost nothing. The lost
-// records are reported exactly, without reading most of the index, because every push waits
-// meanwhile.
-func TestDeleteUnread(t *testing.T) {
+// TestDeleteReportsUnreadRecordsCheaply checks the deletion of a queue of which a sink has read
+// almost nothing. The lost records are reported exactly, without reading most of the index, because
+// every push waits meanwhile.
+func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
 	const appends, inEntry = 40_000, 1000
 	var read atomic.Int64
 	segments, err := segment.Open(segment.Options{
-		FS: counted{vfs.NewMem(), &read}, Dir: "segments", SealBytes: 1 << 20, Generation: 1,
+		FS: countingFS{vfs.NewMem(), &read}, Dir: "segments", SealBytes: 1 << 20, Generation: 1,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -71,11 +71,11 @@ func TestDeleteUnread(t *testing.T) {
 	n, next := &node{t: t, segments: segments, State: s}, uint32(0)
 	defer n.close()
 	push := func(partition string) command.Command {
-		return pushOf(&next, 1, item{queue: "q", partition: partition, messages: []string{"=x"}})
+		return pushCmd(&next, 1, item{queue: "q", partition: partition, messages: []string{"=x"}})
 	}
-	n.apply(1, found([16]byte{1}))
+	n.apply(1, bootstrapCmd([16]byte{1}))
 	n.apply(1, push("busy"), push("seldom"), push("silent"))
-	n.apply(1, sinkRow("q", "start", fmt.Sprintf(`{"start":"latest","t":%d,"wait":0}`, n.Now()+1)))
+	n.apply(1, putSinkDoc("q", "start", fmt.Sprintf(`{"start":"latest","t":%d,"wait":0}`, n.Now()+1)))
 	for range appends / inEntry {
 		var pushes []command.Command
 		for range inEntry {
@@ -85,7 +85,7 @@ func TestDeleteUnread(t *testing.T) {
 	}
 	n.apply(1, push("seldom"), push("new"))
 	read.Store(0)
-	out := n.apply(1, deleteOf("q"))[0].(*state.Deleted)
+	out := n.apply(1, deleteCmd("q"))[0].(*state.Deleted)
 	if got := read.Load(); got > appends*48/4 {
 		t.Errorf("%d bytes of index files were read for %d appends", got, appends)
 	}
@@ -107,22 +107,22 @@ func TestDeleteUnread(t *testing.T) {
 	})
 }
 
-// TestDeleteManyPartitions checks that a deletion doesn't read the rows of earlier losses again for
-// each partition.
-func TestDeleteManyPartitions(t *testing.T) {
+// TestDeleteOfManyPartitionsReadsFewBlocks checks that a deletion doesn't read the entries of
+// earlier losses again for each partition.
+func TestDeleteOfManyPartitionsReadsFewBlocks(t *testing.T) {
 	const partitions = 20_000
 	n, next := newNode(t), uint32(0)
-	n.apply(1, found([16]byte{1}), sinkRow("q", "start", `{"start":"earliest","wait":0}`))
+	n.apply(1, bootstrapCmd([16]byte{1}), putSinkDoc("q", "start", `{"start":"earliest","wait":0}`))
 	var items []item
 	for p := range partitions {
 		items = append(items, item{queue: "q", partition: fmt.Sprint(p), messages: []string{"=x"}})
 	}
-	n.apply(1, pushOf(&next, 1, items...))
+	n.apply(1, pushCmd(&next, 1, items...))
 	if err := n.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	before := n.BlocksRead()
-	out := n.apply(1, deleteOf("q"))[0].(*state.Deleted)
+	out := n.apply(1, deleteCmd("q"))[0].(*state.Deleted)
 	if len(out.Retained) != 1 || len(out.Retained[0].Lost) != 1 || out.Retained[0].Lost[0].Records != partitions {
 		t.Errorf("lost %+v, want a record of each partition", out.Retained)
 	}

@@ -7,43 +7,42 @@ import (
 	"queen/broker/kv"
 )
 
-// documents is a batch of operations on documents.
-type documents struct{ command.KV }
+// kvEffect is a batch of operations on documents.
+type kvEffect struct{ command.KV }
 
 // apply returns a *kv.Outcome.
-func (d documents) apply(tx *transaction) (any, error) {
+func (d kvEffect) apply(tx *transaction) (any, error) {
 	m := &tx.s.meta
 	docs := tx.documents()
 	docs.ordered = true
-	out, err := kv.Apply(docs, d.Tenant, m.now, m.led, d.Ops)
-	if err := errors.Join(err, docs.leave()); err != nil {
+	out, err := kv.Apply(docs, d.Tenant, m.now, m.ttlNow, d.Ops)
+	if err := errors.Join(err, docs.closeIter()); err != nil {
 		return nil, err
 	}
 	if out.Lost == nil {
-		if err := tx.pointersMoved(d.Tenant, d.Ops); err != nil {
+		if err := tx.handleCommits(d.Tenant, d.Ops); err != nil {
 			return nil, err
 		}
 		for i := range d.Ops {
-			if op := &d.Ops[i]; op.Kind.Expires() && !op.Forever && op.TTL < kv.Never-m.led {
-				// a lower bound: the operation may have failed, or the document may live longer
-				tx.s.expiry = min(tx.s.expiry, m.led+op.TTL)
+			if op := &d.Ops[i]; op.Kind.Expires() && !op.Forever && op.TTL < kv.Never-m.ttlNow {
+				// A lower bound: the operation may have failed, or the document may live longer.
+				tx.s.nextExpiry = min(tx.s.nextExpiry, m.ttlNow+op.TTL)
 			}
 		}
 	}
 	return &out, nil
 }
 
-// sweep removes expired documents. State.expiry lets entries skip this when nothing can have
-// expired.
-func (tx *transaction) sweep() error {
+// sweepExpired removes expired documents. It does nothing before State.nextExpiry.
+func (tx *transaction) sweepExpired() error {
 	s := tx.s
-	if s.meta.led < s.expiry {
+	if s.meta.ttlNow < s.nextExpiry {
 		return nil
 	}
-	if err := kv.Sweep(tx.documents(), s.meta.led); err != nil {
+	if err := kv.Sweep(tx.documents(), s.meta.ttlNow); err != nil {
 		return err
 	}
 	next, err := kv.NextExpiry(tx.documents())
-	s.expiry = next
+	s.nextExpiry = next
 	return err
 }

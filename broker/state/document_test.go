@@ -11,10 +11,10 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// TestLargeBatchOfDocuments checks that a batch with many keys, which reads them with an iterator,
-// gives the same results as one batch per key. The rows are on disk, in memory, or changed by
-// earlier commands of the same entry.
-func TestLargeBatchOfDocuments(t *testing.T) {
+// TestLargeBatchMatchesSingleOperations checks that a batch with many keys, which reads them with
+// an iterator, gives the same results as one batch per key. The entries are on disk, in memory, or
+// changed by earlier commands of the same raft entry.
+func TestLargeBatchMatchesSingleOperations(t *testing.T) {
 	var first, second, third []kv.Op
 	version := uint64(7)
 	for i := range 60 {
@@ -39,12 +39,12 @@ func TestLargeBatchOfDocuments(t *testing.T) {
 	third = append(third, kv.Op{Kind: kv.Get, NS: "m", Key: "k01"}, kv.Op{Kind: kv.Get, NS: "n", Key: "k"},
 		kv.Op{Kind: kv.Get, NS: "n", Key: "kz"})
 	many, one := newNode(t), newNode(t)
-	many.apply(1, ops(first...))
-	one.apply(1, ops(first...))
+	many.apply(1, kvCmd(first...))
+	one.apply(1, kvCmd(first...))
 	if err := many.Flush(); err != nil { // one keeps all in memory
 		t.Fatal(err)
 	}
-	got := many.apply(2, ops(second...), ops(third...))[1].(*kv.Outcome).Results
+	got := many.apply(2, kvCmd(second...), kvCmd(third...))[1].(*kv.Outcome).Results
 	single := func(all []kv.Op) (results []kv.Result) {
 		var commands []command.Command
 		order := make([]int, len(all))
@@ -55,7 +55,7 @@ func TestLargeBatchOfDocuments(t *testing.T) {
 			return slices.Compare([]string{all[a].NS, all[a].Key}, []string{all[b].NS, all[b].Key})
 		})
 		for _, i := range order {
-			commands = append(commands, ops(all[i]))
+			commands = append(commands, kvCmd(all[i]))
 		}
 		results = make([]kv.Result, len(all))
 		for i, o := range one.apply(2, commands...) {
@@ -69,14 +69,14 @@ func TestLargeBatchOfDocuments(t *testing.T) {
 		g, w := got[i], want[i]
 		g.Row.Updated, w.Row.Updated = 0, 0 // each command has its own time
 		if !reflect.DeepEqual(g, w) {
-			t.Errorf("operation %d, %v %s: %+v, alone %+v", i, third[i].Kind, third[i].Key, g, w)
+			t.Errorf("operation %d, %v %s: %+v, individually %+v", i, third[i].Kind, third[i].Key, g, w)
 		}
 	}
 }
 
-// TestReadsBehindALargeBatch checks that a read of many keys at the end of a batch sees the writes
-// of that batch.
-func TestReadsBehindALargeBatch(t *testing.T) {
+// TestLargeBatchReadsItsOwnWrites checks that a read of many keys at the end of a batch sees the
+// writes of that batch.
+func TestLargeBatchReadsItsOwnWrites(t *testing.T) {
 	n := newNode(t)
 	for _, value := range []string{"1", "2"} {
 		var all []kv.Op
@@ -86,11 +86,11 @@ func TestReadsBehindALargeBatch(t *testing.T) {
 			all = append(all, put(keys[i], value, 0))
 		}
 		all = append(all, kv.Op{Kind: kv.GetMany, NS: "n", Keys: keys})
-		rows := n.apply(1, ops(all...))[0].(*kv.Outcome).Results[20].Rows
-		if len(rows) != 20 {
-			t.Fatalf("%d rows", len(rows))
+		entries := n.apply(1, kvCmd(all...))[0].(*kv.Outcome).Results[20].Rows
+		if len(entries) != 20 {
+			t.Fatalf("%d entries", len(entries))
 		}
-		for _, r := range rows {
+		for _, r := range entries {
 			if string(r.Value) != value {
 				t.Errorf("%s is %s, want %s", r.Key, r.Value, value)
 			}
@@ -98,9 +98,9 @@ func TestReadsBehindALargeBatch(t *testing.T) {
 	}
 }
 
-// TestLargeBatchThatLoses checks that a required operation that fails late in a large batch leaves
-// no iterator open. The state could not close otherwise.
-func TestLargeBatchThatLoses(t *testing.T) {
+// TestConflictInLargeBatchClosesIterator checks that a required operation that fails late in a
+// large batch leaves no iterator open. The state could not close otherwise.
+func TestConflictInLargeBatchClosesIterator(t *testing.T) {
 	n := openNode(t, crashdisk.New(), 1)
 	never := uint64(99)
 	var all []kv.Op
@@ -110,7 +110,7 @@ func TestLargeBatchThatLoses(t *testing.T) {
 	all = append(all, kv.Op{
 		Kind: kv.Put, NS: "n", Key: "z", Value: []byte("1"), Forever: true, Expect: &never, Required: true,
 	})
-	if out := n.apply(1, ops(all...))[0].(*kv.Outcome); out.Lost == nil || out.Lost.FailedIndex != 30 {
+	if out := n.apply(1, kvCmd(all...))[0].(*kv.Outcome); out.Lost == nil || out.Lost.FailedIndex != 30 {
 		t.Errorf("%+v", out)
 	}
 	n.close()

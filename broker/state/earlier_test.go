@@ -14,16 +14,16 @@ import (
 	"queen/internal/record"
 )
 
-// earlier is a folder written by an earlier build, which kept each transaction id in a row of its
-// own (docs/formats.md section 5, table D). At 7201 s it got a, b and a message without an id in p,
-// and a in o; at 7202 s c in p.
-const earlier = "../testdata/ids-1"
+// legacyDir is a directory written by an older version, which kept each transaction ID in an entry
+// of its own (docs/formats.md section 5, table D). At 7201 s it got a, b and a message without an
+// ID in p, and a in o; at 7202 s c in p.
+const legacyDir = "../testdata/ids-1"
 
-// openEarlier opens a copy of the folder.
-func openEarlier(t *testing.T) *node {
+// openLegacy opens a copy of the directory.
+func openLegacy(t *testing.T) *node {
 	t.Helper()
 	dir := t.TempDir()
-	if err := os.CopyFS(dir, os.DirFS(earlier)); err != nil {
+	if err := os.CopyFS(dir, os.DirFS(legacyDir)); err != nil {
 		t.Fatal(err)
 	}
 	segments, err := segment.Open(segment.Options{FS: vfs.Default, Dir: filepath.Join(dir, "segments"), Generation: 2})
@@ -39,11 +39,11 @@ func openEarlier(t *testing.T) *node {
 	return &node{t: t, segments: segments, State: s}
 }
 
-// TestEarlierIDs checks that ids stored by an earlier build are duplicates within the dedup window
-// and not after it, also once this build has stored ids.
-func TestEarlierIDs(t *testing.T) {
+// TestLegacyIDsAreDeduplicated checks that IDs stored by an older version are duplicates within the
+// dedup window and not after it, also once this build has stored IDs.
+func TestLegacyIDsAreDeduplicated(t *testing.T) {
 	const second, hour = record.Micros(1_000_000), record.Micros(3_600_000_000)
-	n, next := openEarlier(t), uint32(100)
+	n, next := openLegacy(t), uint32(100)
 	defer n.close()
 	before, err := n.Dump()
 	if err != nil {
@@ -51,10 +51,10 @@ func TestEarlierIDs(t *testing.T) {
 	}
 	tail := before[strings.Index(before, "\nT ")+len("\nT "):][:16+len(" = 01")+24]
 	if !strings.Contains(before, "\nU "+tail+strings.Repeat("0", 16)+"\n") {
-		t.Errorf("no id of this build is there, and the U row does not name the tail: rows\n%s", before)
+		t.Errorf("dedup marker of a legacy queue is not at its tail; entries:\n%s", before)
 	}
 	push := func(at record.Micros, partition string, messages ...string) string {
-		return showPush(n.apply(at, pushOf(&next, 1, item{"q", partition, 0, messages}))[0].(*state.PushResult))
+		return formatPush(n.apply(at, pushCmd(&next, 1, item{"q", partition, 0, messages}))[0].(*state.PushResult))
 	}
 	want := func(got, want string) {
 		t.Helper()
@@ -67,32 +67,32 @@ func TestEarlierIDs(t *testing.T) {
 		"0 base=4 [0 is a duplicate of offset 0, message 1] [2 is a duplicate of offset 3, "+
 			"message 6] [3 is a duplicate of offset 1, message 2]")
 	want(push(at, "o", "a=x", "b=x"), "0 base=1 [0 is a duplicate of offset 0, message 4]")
-	for i := range 3 * maxRecent { // the ids of this build become rows of the same bucket
-		n.MaxRecent(maxRecent, maxRecentBytes)
+	for i := range 3 * maxRecent { // stores new IDs in the same bucket
+		n.SetMaxRecent(maxRecent, maxRecentBytes)
 		push(at, "p", fmt.Sprintf("t%d=x", i))
 	}
 	want(push(at, "p", "a=x", "new=x"),
 		"0 base=-1 [0 is a duplicate of offset 0, message 1] [1 is a duplicate of offset 4, message 102]")
 	want(push(3*hour+second, "p", "a=x", "c=x"), "0 base=65 [1 is a duplicate of offset 3, message 6]")
-	rows, err := n.Dump()
-	if err != nil || strings.Count("\n"+rows, "\nD ") != 5 || !strings.Contains(rows, "\nU ") {
-		t.Errorf("%v, rows\n%s", err, rows)
+	stored, err := n.Dump()
+	if err != nil || strings.Count("\n"+stored, "\nD ") != 5 || !strings.Contains(stored, "\nU ") {
+		t.Errorf("%v, entries\n%s", err, stored)
 	}
 	push(9*hour, "p", "z=x")
-	if rows, err := n.Dump(); err != nil || strings.Contains(rows, "\nD ") || strings.Count(rows, "\nI ") != 1 {
-		t.Errorf("%v, rows\n%s", err, rows)
+	if stored, err := n.Dump(); err != nil || strings.Contains(stored, "\nD ") || strings.Count(stored, "\nI ") != 1 {
+		t.Errorf("%v, entries\n%s", err, stored)
 	}
 }
 
-// TestIDsBecomeRows checks when ids become rows: with the first record of a bucket, and when too
-// many are only in RAM or a boot would have to read too much.
-func TestIDsBecomeRows(t *testing.T) {
+// TestIDsAreStoredAtNewBucketOrLimit checks when IDs are stored: with the first record of a bucket,
+// and when too many are only in memory or startup would have to read too much.
+func TestIDsAreStoredAtNewBucketOrLimit(t *testing.T) {
 	n, next := newNode(t), uint32(0)
-	n.MaxRecent(10, 2000)
+	n.SetMaxRecent(10, 2000)
 	for i, tc := range []struct {
 		queue    string
 		messages []string
-		stored   int // records in rows, in all queues
+		stored   int // records in pebble, in all queues
 	}{
 		{"q", []string{"a=1"}, 1},
 		{"q", []string{"b=1", "c=1", "d=1", "e=1", "f=1"}, 1},
@@ -104,19 +104,19 @@ func TestIDsBecomeRows(t *testing.T) {
 		{"q", []string{"=" + strings.Repeat("x", 2000)}, 15},
 		{"q", []string{"=1"}, 15},
 	} {
-		n.apply(record.Micros(i), pushOf(&next, 0, item{tc.queue, "p", 0, tc.messages}))
-		rows, err := n.Dump()
+		n.apply(record.Micros(i), pushCmd(&next, 0, item{tc.queue, "p", 0, tc.messages}))
+		stored, err := n.Dump()
 		if err != nil {
 			t.Fatal(err)
 		}
 		bytes := 0
-		for line := range strings.Lines(rows) {
+		for line := range strings.Lines(stored) {
 			if strings.HasPrefix(line, "I ") {
 				bytes += len(line[strings.Index(line, "= ")+2:]) / 2
 			}
 		}
 		if bytes != 57*tc.stored {
-			t.Errorf("push %d: rows of %d bytes, want %d records", i, bytes, tc.stored)
+			t.Errorf("push %d: entries of %d bytes, want %d records", i, bytes, tc.stored)
 		}
 	}
 }

@@ -11,26 +11,25 @@ import (
 	"queen/internal/record"
 )
 
-// Crash order. pebble runs without its own write-ahead log, so after a crash it has only what was
-// flushed. T rows name positions in segments, so the frames below those positions must be on disk
-// before the rows are:
+// Write ordering. pebble runs without its own write-ahead log, so a crash loses whatever was not
+// flushed. Tail entries reference positions in segments, so the frames below those positions must
+// reach the disk first:
 //
-//	Flush:                           sync segments -> put R and H rows -> flush pebble
+//	Flush:                           sync segments -> write heads -> flush pebble
 //	the first file after FlushBegin: sync segments -> create the file
 //
-// pebble calls FlushBegin when the content of a flush is fixed and nothing of it is written, also
-// for flushes that it starts itself. Frames are written before the rows that name them are
-// committed, so a sync after FlushBegin covers every row of the flush. The sync does not run in
-// FlushBegin itself, because pebble holds its lock there: pushes waited tens of ms for it, every 5
-// s. It runs when pebble creates the next file of rows.
+// pebble calls FlushBegin once the contents of a flush are fixed and before any is written,
+// including for flushes that it starts itself. Frames are written before the entries that reference
+// them are committed, so a sync after FlushBegin covers the whole flush. Syncing inside FlushBegin,
+// where pebble holds its lock, would stall pushes for tens of milliseconds, so the sync runs when
+// pebble creates its next table file.
 //
-// A failed sync ends the process, but not at once. A flush has to write its rows into a new file,
-// so from that moment on pebble gets none. It waits until the process ends, or until Close. Rows
-// that were not flushed are lost then, and raft replays them.
+// A failed sync terminates the process, but not immediately. Until then, or until Close, file
+// creation blocks, so no flush can complete. Unflushed writes are lost and replayed from the raft
+// log.
 
-// Flush makes everything durable that was applied when it was called. Entries that are applied
-// meanwhile may be durable or not: after a crash, the state is at some applied index at or above
-// the one at the call. Flush may run concurrently with Apply.
+// Flush makes everything applied before the call durable. It may run concurrently with Apply: after
+// a crash, the state is at or beyond the index that was applied at the time of the call.
 func (s *State) Flush() error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
@@ -42,37 +41,37 @@ func (s *State) Flush() error {
 
 func (s *State) flush() error {
 	if err := s.segments.Sync(); err != nil {
-		return s.stop(fmt.Errorf("sync segments: %w", err))
+		return s.abort(fmt.Errorf("sync segments: %w", err))
 	}
 	heads, err := s.takeDirty()
 	if err != nil {
 		return err
 	}
 	if err := s.writeHeads(heads); err != nil {
-		return s.stop(fmt.Errorf("write heads: %w", err))
+		return s.abort(fmt.Errorf("write heads: %w", err))
 	}
-	return s.flushRows()
+	return s.flushDB()
 }
 
-// flushRows flushes pebble and waits for it.
-func (s *State) flushRows() error {
+// flushDB flushes pebble and waits for it.
+func (s *State) flushDB() error {
 	flushed, err := s.db.AsyncFlush()
 	if err != nil {
-		return s.stop(fmt.Errorf("flush rows: %w", err))
+		return s.abort(fmt.Errorf("flush pebble: %w", err))
 	}
 	select {
 	case <-flushed:
 		return nil
-	case <-s.unsynced:
-		return s.stop(s.cause)
+	case <-s.syncFailed:
+		return s.abort(s.syncErr)
 	}
 }
 
-// queueHeads are the heads of a queue at one point of its log: they count every frame below it.
+// queueHeads holds the changed partition heads of a queue as of the log position in marker.
 type queueHeads struct {
-	queue record.QueueID
-	row   heads
-	heads []Partition
+	queue  record.QueueID
+	marker headsMarker
+	heads  []Partition
 }
 
 // takeDirty returns the heads that changed since the last flush and marks them clean.
@@ -86,100 +85,100 @@ func (s *State) takeDirty() ([]queueHeads, error) {
 	taken := make([]queueHeads, 0, len(s.dirty))
 	for _, q := range s.dirty {
 		t := queueHeads{
-			queue: q.row.ID,
-			row:   heads{below: q.tail, removed: q.removed.Below},
-			heads: make([]Partition, len(q.dirty)),
+			queue:  q.config.ID,
+			marker: headsMarker{below: q.tail, removed: q.removed.Below},
+			heads:  make([]Partition, len(q.dirty)),
 		}
 		for i, p := range q.dirty {
-			t.heads[i], p.dirty = p.Partition, false
+			t.heads[i] = p.Partition
+			p.dirty = false
 		}
-		q.heads = t.row
+		q.heads = t.marker
 		q.dirty = nil
-		q.listed = false
+		q.inDirtyList = false
 		taken = append(taken, t)
 	}
 	s.dirty = nil
-	s.goneMu.Lock()
-	defer s.goneMu.Unlock()
-	clear(s.gone)
+	s.skipHeadsMu.Lock()
+	defer s.skipHeadsMu.Unlock()
+	clear(s.skipHeads)
 	return taken, nil
 }
 
-// writeHeads puts the R rows into one batch, together with the H rows that say which frames they
-// count.
+// writeHeads writes the partition entries and their heads markers in one batch.
 func (s *State) writeHeads(taken []queueHeads) error {
 	if len(taken) == 0 {
 		return nil
 	}
-	rows := s.db.NewBatch()
-	defer rows.Close()
-	s.goneMu.Lock() // held until the commit: a queue that is purged meanwhile removes these rows again
-	defer s.goneMu.Unlock()
+	batch := s.db.NewBatch()
+	defer batch.Close()
+	s.skipHeadsMu.Lock() // held until the commit: a queue that is purged meanwhile removes these entries again
+	defer s.skipHeadsMu.Unlock()
 	for _, t := range taken {
-		if s.gone[t.queue] {
+		if s.skipHeads[t.queue] {
 			continue
 		}
 		for i := range t.heads {
-			if err := rows.Set(partitionKey(t.queue, t.heads[i].ID), t.heads[i].append(nil), nil); err != nil {
+			if err := batch.Set(partitionKey(t.queue, t.heads[i].ID), t.heads[i].append(nil), nil); err != nil {
 				return err
 			}
 		}
-		if err := rows.Set(queueKey(tableHeads, t.queue), t.row.append(), nil); err != nil {
+		if err := batch.Set(queueKey(tableHeads, t.queue), t.marker.append(), nil); err != nil {
 			return err
 		}
 	}
-	return rows.Commit(pebble.NoSync)
+	return batch.Commit(pebble.NoSync)
 }
 
-// syncBeforeFlush runs before pebble creates a file of rows. Other creations wait for the sync too,
-// because theirs may be the file of the flush.
+// syncBeforeFlush runs before pebble creates a table file. Concurrent callers also wait for the
+// sync, because any of them may be creating the file for the flush.
 func (s *State) syncBeforeFlush() {
-	s.begunMu.Lock()
-	defer s.begunMu.Unlock()
-	if !s.flushBegun.Swap(false) {
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
+	if !s.syncPending.Swap(false) {
 		return
 	}
 	err := s.segments.Sync()
 	if err == nil {
 		return
 	}
-	s.unsyncOnce.Do(func() {
-		s.cause = fmt.Errorf("sync segments before a flush: %w", err)
-		close(s.unsynced)
+	s.syncFailOnce.Do(func() {
+		s.syncErr = fmt.Errorf("sync segments before a flush: %w", err)
+		close(s.syncFailed)
 	})
-	s.fatal(failure{error: s.cause})
+	s.fatal(failedError{error: s.syncErr})
 }
 
-// gate is the file system that pebble sees. It syncs the segments before the first file of a flush
-// is created. Once that sync has failed, it creates no more files.
-type gate struct {
+// syncingFS is the file system that pebble sees. It syncs the segments before the first file of a
+// flush is created. Once that sync has failed, it creates no more files.
+type syncingFS struct {
 	vfs.FS
-	sync              func()
-	unsynced, closing <-chan struct{}
+	sync                func()
+	syncFailed, closing <-chan struct{}
 }
 
-var _ vfs.FS = gate{}
+var _ vfs.FS = syncingFS{}
 
 // Create creates a file. After a failed sync it blocks until the state closes, and then fails.
 // pebble holds no lock while it creates the file of a flush.
-func (g gate) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (g syncingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if ext := path.Ext(name); ext == ".sst" || ext == ".blob" {
 		g.sync()
 	}
 	select {
-	case <-g.unsynced:
+	case <-g.syncFailed:
 		<-g.closing
-		return nil, errors.New("the segments could not be synced")
+		return nil, errors.New("segment sync failed")
 	default:
 		return g.FS.Create(name, category)
 	}
 }
 
 // Unwrap returns the underlying file system.
-func (g gate) Unwrap() vfs.FS { return g.FS }
+func (g syncingFS) Unwrap() vfs.FS { return g.FS }
 
-// stop stops the state and ends the process.
-func (s *State) stop(err error) error {
+// abort marks the state as failed and calls Options.Fatal.
+func (s *State) abort(err error) error {
 	s.mu.Lock()
 	err = s.fail(err)
 	s.mu.Unlock()
@@ -187,11 +186,11 @@ func (s *State) stop(err error) error {
 	return err
 }
 
-// Close flushes and closes the state; a second call does nothing. Nobody may apply or read during
-// the call or afterwards. The segment store stays open.
+// Close flushes and closes the state; a second call does nothing. The caller must not apply or read
+// during the call or afterwards. The segment store stays open.
 func (s *State) Close() error {
-	if s.broken() {
-		// first: a flush may be blocked in gate.Create, and an Apply may wait for that flush
+	if s.hasSyncFailed() {
+		// Do this first: a flush may be blocked in syncingFS.Create, with an Apply waiting for it.
 		s.closeOnce.Do(func() { close(s.closing) })
 	}
 	s.flushMu.Lock()
@@ -204,14 +203,14 @@ func (s *State) Close() error {
 	failed := s.failed
 	s.mu.RUnlock()
 	var err error
-	if s.begun && failed == nil && !s.broken() {
+	if s.recovered && failed == nil && !s.hasSyncFailed() {
 		err = s.flush()
 	}
 	s.closeOnce.Do(func() { close(s.closing) })
 	s.mu.Lock()
-	s.fail(errors.New("closed")) // from now on no Apply starts a refill
+	_ = s.fail(errors.New("closed")) // prevents Apply from starting another rebuild
 	s.mu.Unlock()
-	s.refills.Wait()
+	s.rebuilds.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.db != nil {

@@ -16,10 +16,10 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// deadSegments makes syncs of segment files fail with EIO once it is on.
-type deadSegments struct{ on atomic.Bool }
+// segmentSyncInjector makes syncs of segment files fail with EIO once it is on.
+type segmentSyncInjector struct{ on atomic.Bool }
 
-func (d *deadSegments) MaybeError(op errorfs.Op) error {
+func (d *segmentSyncInjector) MaybeError(op errorfs.Op) error {
 	sync := op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileSyncTo
 	if d.on.Load() && sync && strings.HasSuffix(op.Path, ".seg") {
 		return syscall.EIO
@@ -27,29 +27,29 @@ func (d *deadSegments) MaybeError(op errorfs.Op) error {
 	return nil
 }
 
-func (d *deadSegments) String() string { return "dead segments" }
+func (d *segmentSyncInjector) String() string { return "segment sync errors" }
 
 // TestFailedSyncStopsPebble checks that after a failed sync of the segments, pebble persists no
-// rows that refer to the lost frames, even if the process does not end at once. After a power cut
-// the state is that of the last good flush (design section 4, crash order).
+// entries that refer to the lost frames, even if the process does not end at once. After a power
+// cut the state is that of the last good flush (design section 4, crash order).
 func TestFailedSyncStopsPebble(t *testing.T) {
 	for name, flush := range map[string]func(*state.State) error{
-		"pebble's own flush": (*state.State).FlushRows,
+		"pebble's own flush": (*state.State).FlushDB,
 		"our flush":          (*state.State).Flush,
 		"our flush, then pebble's": func(s *state.State) error {
-			return errors.Join(s.Flush(), s.FlushRows())
+			return errors.Join(s.Flush(), s.FlushDB())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			disk, dead := crashdisk.New(), &deadSegments{}
+			disk, dead := crashdisk.New(), &segmentSyncInjector{}
 			fs := errorfs.Wrap(disk, dead)
 			segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", SealBytes: sealBytes, Generation: 1})
 			if err != nil {
 				t.Fatal(err)
 			}
-			var told atomic.Int64
+			var fatalCalls atomic.Int64
 			s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(error) {
-				told.Add(1)
+				fatalCalls.Add(1)
 			}})
 			if err != nil {
 				t.Fatal(err)
@@ -57,7 +57,7 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 			next := uint32(0)
 			apply := func(index uint64) error {
 				_, err := s.Apply(index, entry(record.Micros(index)*1000,
-					pushOf(&next, 0, item{"q", "p", 0, []string{"=" + strings.Repeat("x", 3000)}})))
+					pushCmd(&next, 0, item{"q", "p", 0, []string{"=" + strings.Repeat("x", 3000)}})))
 				return err
 			}
 			for i := uint64(1); i <= 5; i++ {
@@ -77,15 +77,15 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 			if err := flush(s); !errors.Is(err, syscall.EIO) {
 				t.Errorf("flush: %v", err)
 			}
-			if told.Load() != 1 {
-				t.Errorf("told %d times", told.Load())
+			if fatalCalls.Load() != 1 {
+				t.Errorf("Fatal was called %d times, want 1", fatalCalls.Load())
 			}
 			if err := apply(11); err == nil || strings.Count(err.Error(), "state: ") != 1 {
-				t.Errorf("an entry was applied after a failed sync, or the reason repeats itself: %v", err)
+				t.Errorf("Apply after a failed sync = %v, want an error with one state prefix", err)
 			}
 			if err := s.Read(func(*state.Reader) error { return nil }); err == nil ||
 				strings.Count(err.Error(), "state: ") != 1 {
-				t.Errorf("the state is read after a failed sync, or the reason repeats itself: %v", err)
+				t.Errorf("Read after a failed sync = %v, want an error with one state prefix", err)
 			}
 			before := disk.CrashClone(vfs.CrashCloneCfg{})
 			if err := s.Close(); err != nil { // nothing is flushed, and nothing waits for pebble

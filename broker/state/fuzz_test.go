@@ -9,10 +9,9 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// FuzzRows checks that a row that can be read gives the same bytes when written again, so none is
-// read with a byte too few or too many. A meta row of an earlier version may differ in its version.
-// Reading a row allocates at most a few times its size.
-func FuzzRows(f *testing.F) {
+// FuzzEntries checks that every value that decodes re-encodes to the same bytes, except for the
+// version byte of an older meta entry. Decoding allocates at most a fixed multiple of the input.
+func FuzzEntries(f *testing.F) {
 	q := &QueueRow{
 		ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Config: 3,
 		Options: append(PushDefaults(),
@@ -20,75 +19,75 @@ func FuzzRows(f *testing.F) {
 			command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: "lake"}),
 	}
 	p := Partition{ID: 8, Name: "ключ/%", Created: 1, Next: 1 << 40, Start: 7, Last: 3}
-	m := meta{applied: 1, now: 2, led: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, seed: [16]byte{7}}
-	for kind, row := range [][]byte{
+	m := meta{applied: 1, now: 2, ttlNow: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, clusterID: [16]byte{7}}
+	for kind, value := range [][]byte{
 		m.append(nil), q.append(nil), p.append(nil), appendTail(segment.Tail{Seg: 1, Len: 2}, 3),
-		heads{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
+		headsMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
 		appendRemoved(exampleRemoved()), appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
-		appendHidden(7, exampleHolders()), exampleLost().append(),
-		idPlace{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
+		appendHidden(7, exampleHolds()), exampleLost().append(),
+		dedupMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(),
 	} {
-		f.Add(byte(kind), row)
-		f.Add(byte(kind), append([]byte{2}, row[1:]...))
-		f.Add(byte(kind), row[:len(row)-1])
+		f.Add(byte(kind), value)
+		f.Add(byte(kind), append([]byte{2}, value[1:]...))
+		f.Add(byte(kind), value[:len(value)-1])
 	}
-	f.Add(byte(0), append([]byte{1}, m.append(nil)[1:]...)) // as an earlier build wrote it
+	f.Add(byte(0), append([]byte{1}, m.append(nil)[1:]...)) // as an older version wrote it
 	f.Add(byte(1), append(append([]byte{1}, make([]byte, 16)...), 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f))
-	f.Fuzz(func(t *testing.T, kind byte, row []byte) {
-		again := row
-		hostile.Bounded(t, len(row), 64, func() {
+	f.Fuzz(func(t *testing.T, kind byte, value []byte) {
+		again := value
+		hostile.Bounded(t, len(value), 64, func() {
 			switch kind % 10 {
 			case 0:
-				if m, err := decodeMeta(row); err == nil {
-					again = append(row[:1:1], m.append(nil)[1:]...)
+				if m, err := decodeMeta(value); err == nil {
+					again = append(value[:1:1], m.append(nil)[1:]...)
 				}
 			case 1:
-				if q, err := decodeQueue(9, row); err == nil {
+				if q, err := decodeQueue(9, value); err == nil {
 					again = q.append(nil)
 				}
 			case 2:
-				if p, err := decodePartition(8, row); err == nil {
+				if p, err := decodePartition(8, value); err == nil {
 					again = p.append(nil)
 				}
 			case 3:
-				if tail, last, err := decodeTail(row); err == nil {
+				if tail, last, err := decodeTail(value); err == nil {
 					again = appendTail(tail, last)
 				}
 			case 4:
-				if h, err := decodeHeads(row); err == nil {
-					if again = h.append(); row[0] == 1 { // of an earlier build
-						again = appendPlace(h.below)
+				if h, err := decodeHeads(value); err == nil {
+					if again = h.append(); value[0] == 1 { // of an older version
+						again = appendPosition(h.below)
 					}
 				}
 			case 5:
-				if r, err := decodeRemoved(row); err == nil {
+				if r, err := decodeRemoved(value); err == nil {
 					again = appendRemoved(r)
 				}
 			case 6:
-				if d, err := decodeDropped(row); err == nil {
+				if d, err := decodeDropped(value); err == nil {
 					again = appendDropped(d)
 				}
 			case 7:
-				if at, holders, err := decodeHidden(row); err == nil {
-					again = appendHidden(at, holders)
+				if at, holds, err := decodeHidden(value); err == nil {
+					again = appendHidden(at, holds)
 				}
 			case 8:
-				if l, err := decodeLost(nil, make([]byte, 16), row); err == nil {
+				if l, err := decodeLost(nil, make([]byte, 16), value); err == nil {
 					again = l.append()
 				}
 			case 9:
-				if p, err := decodeIDPlace(row); err == nil {
+				if p, err := decodeDedupMarker(value); err == nil {
 					again = p.append()
 				}
 			}
 		})
-		if !bytes.Equal(again, row) {
-			t.Errorf("kind %d: %x is read, and written as %x", kind%10, row, again)
+		if !bytes.Equal(again, value) {
+			t.Errorf("kind %d: %x is read, and written as %x", kind%10, value, again)
 		}
 	})
 }
 
-const leastRecord = 1 + 16 + 1 + 1 // flags, message id, lengths of an empty transaction id and payload
+const minRecordBytes = 1 + 16 + 1 + 1 // flags, message ID, lengths of an empty transaction ID and payload
 
 // FuzzPushRecords checks that reading a push counts and weighs every record, and allocates little.
 // A body with a valid checksum comes from the log, so it must do no harm whatever it contains.
@@ -107,14 +106,14 @@ func FuzzPushRecords(f *testing.F) {
 	good.Appends[0].Count, good.Appends[0].Block = 1<<16, bytes.Repeat([]byte{0xff}, 1<<16)
 	f.Add(good.Append(nil))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		var p *push
+		var p *pushEffect
 		var err error
 		hostile.Bounded(t, len(body), 128, func() { p, err = decodePush(body) })
 		if err != nil {
 			return
 		}
 		for i, a := range p.appends {
-			if len(a.records) != a.Count || a.Count > len(a.Block)/leastRecord {
+			if len(a.records) != a.Count || a.Count > len(a.Block)/minRecordBytes {
 				t.Errorf("append %d: %d records of %d in %d bytes", i, len(a.records), a.Count, len(a.Block))
 			}
 			for k, r := range a.records {

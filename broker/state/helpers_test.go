@@ -28,7 +28,7 @@ type node struct {
 // sealBytes is small, so that tests have several segments.
 const sealBytes = 4096
 
-// These are small, so that transaction ids sometimes become rows.
+// These are small, so that transaction IDs sometimes are stored.
 const (
 	maxRecent      = 20
 	maxRecentBytes = 3000
@@ -59,7 +59,7 @@ func tryOpen(t testing.TB, fs *crashdisk.FS, gen uint32) (*node, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.MaxRecent(maxRecent, maxRecentBytes)
+	s.SetMaxRecent(maxRecent, maxRecentBytes)
 	return &node{t: t, fs: fs, segments: segments, State: s}, nil
 }
 
@@ -72,7 +72,7 @@ func newNode(t testing.TB) *node {
 
 func (n *node) close() {
 	n.t.Helper()
-	if err := n.State.Close(); err != nil {
+	if err := n.Close(); err != nil {
 		n.t.Error(err)
 	}
 	if err := n.segments.Close(); err != nil {
@@ -80,7 +80,7 @@ func (n *node) close() {
 	}
 }
 
-// entry puts commands into one entry, all with the same proposed time.
+// entry puts commands into one raft entry, all with the same proposed time.
 func entry(at record.Micros, commands ...command.Command) []byte {
 	e := command.AppendEntry(nil)
 	for _, c := range commands {
@@ -90,7 +90,7 @@ func entry(at record.Micros, commands ...command.Command) []byte {
 	return e
 }
 
-// apply applies an entry at the next index.
+// apply applies a raft entry at the next index.
 func (n *node) apply(at record.Micros, commands ...command.Command) []any {
 	n.t.Helper()
 	results, err := n.Apply(n.Applied()+1, entry(at, commands...))
@@ -103,13 +103,13 @@ func (n *node) apply(at record.Micros, commands ...command.Command) []any {
 	return results
 }
 
-func tick() command.Command { return command.Command{Kind: command.KindTick} }
+func tickCmd() command.Command { return command.Command{Kind: command.KindTick} }
 
-func found(seed [16]byte) command.Command {
-	return command.Command{Kind: command.KindFound, Body: seed[:]}
+func bootstrapCmd(clusterID [16]byte) command.Command {
+	return command.Command{Kind: command.KindFound, Body: clusterID[:]}
 }
 
-func ops(ops ...kv.Op) command.Command {
+func kvCmd(ops ...kv.Op) command.Command {
 	return command.Command{Kind: command.KindKV, Body: command.KV{Tenant: tenantOne, Ops: ops}.Append(nil)}
 }
 
@@ -117,7 +117,7 @@ func put(key, value string, ttl record.Micros) kv.Op {
 	return kv.Op{Kind: kv.Put, NS: "n", Key: key, Value: []byte(value), TTL: ttl, Forever: ttl == 0}
 }
 
-func configure(c command.Configure) command.Command {
+func configureCmd(c command.Configure) command.Command {
 	c.Tenant = tenantOne
 	return command.Command{Kind: command.KindConfigure, Body: c.Append(nil)}
 }
@@ -130,8 +130,8 @@ type item struct {
 	messages         []string
 }
 
-// pushOf builds a push. Message ids count up from *next.
-func pushOf(next *uint32, config uint64, items ...item) command.Command {
+// pushCmd builds a push. Message IDs count up from *next.
+func pushCmd(next *uint32, config uint64, items ...item) command.Command {
 	p := command.Push{Tenant: tenantOne}
 	queues := make(map[string]int)
 	for _, it := range items {
@@ -212,14 +212,14 @@ func (n *node) log(id record.QueueID) string {
 	return b.String()
 }
 
-// dump returns everything that readers can see: clock, queues, partitions, records. For the rows in
-// pebble, see state.Dump.
+// dump returns everything that readers can see: clock, queues, partitions, records. For the entries
+// in pebble, see state.Dump.
 func (n *node) dump() string {
 	n.t.Helper()
 	var b strings.Builder
 	var queues []*state.QueueRow
 	n.read(func(r *state.Reader) {
-		fmt.Fprintf(&b, "applied %d, now %d, led %d\n", n.Applied(), r.Safe(), r.Led())
+		fmt.Fprintf(&b, "applied %d, now %d, ttlnow %d\n", n.Applied(), r.Safe(), r.Led())
 		for _, id := range r.QueueIDs() {
 			q, _ := r.QueueByID(id)
 			queues = append(queues, q)
@@ -229,11 +229,11 @@ func (n *node) dump() string {
 		fmt.Fprintf(&b, "queue %d %s ns=%q task=%q created=%d config=%d options=%v\n",
 			q.ID, q.Name, q.Namespace, q.Task, q.Created, q.Config, q.Options)
 		if q.Key != 0 {
-			fmt.Fprintf(&b, "  sealed with %d\n", uint64(q.Key))
+			fmt.Fprintf(&b, "  encrypted with %d\n", uint64(q.Key))
 		}
 		n.read(func(r *state.Reader) {
 			last, ok := r.LastStamp(q.ID)
-			fmt.Fprintf(&b, "  last stamp %d %v\n", last, ok)
+			fmt.Fprintf(&b, "  last timestamp %d %v\n", last, ok)
 			if removed := r.Removed(q.ID); removed.Below > 0 {
 				fmt.Fprintf(&b, "  removed %v\n", removed)
 			}

@@ -12,10 +12,10 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// TestAHugePush checks the memory for a push of the smallest records, of which more than a million
-// fit one push. Each record takes some 230 bytes (300 with the race detector), once: no list is
-// copied while it grows.
-func TestAHugePush(t *testing.T) {
+// TestHugePushHasBoundedMemory checks the memory for a push of the smallest records, of which more
+// than a million fit one push. Each record takes some 230 bytes (300 with the race detector), once:
+// no list is copied while it grows.
+func TestHugePushHasBoundedMemory(t *testing.T) {
 	segments, err := segment.Open(segment.Options{FS: vfs.Default, Dir: t.TempDir(), Generation: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -28,7 +28,7 @@ func TestAHugePush(t *testing.T) {
 	}
 	const records = 1 << 17
 	n := uint32(0)
-	push := entry(record.Micros(1_760_000_000_000_000), pushOf(&n, 0, item{
+	push := entry(record.Micros(1_760_000_000_000_000), pushCmd(&n, 0, item{
 		queue: "q", partition: "p", messages: strings.Split(strings.Repeat("=1 ", records-1)+"=1", " "),
 	}))
 	hostile.Bounded(t, records, 350, func() {

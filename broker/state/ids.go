@@ -13,64 +13,66 @@ import (
 	"queen/internal/record"
 )
 
-// Transaction ids. The newest ids of all queues are only in RAM (package dedup). The U row of a
-// queue says up to which position of its log the ids are in rows. A boot reads the frames after
-// that position, so that the same ids are in RAM again. The entries alone decide when ids are moved
-// to rows, so every node has the same rows at the same index:
+// The newest transaction IDs are buffered in memory (package dedup). A queue's dedup marker records
+// the log position up to which its IDs are in pebble, and startup restores the rest from the frames
+// after it. Only the raft log determines when IDs are stored, so all nodes have the same data at
+// the same index:
 //
-//   - The ids of one queue are moved at the end of an entry that begins a new bucket for it, or
-//     that removes its last record: the frames that hold the ids may then be deleted (reclaim.go).
-//   - The ids of all queues are moved at the end of an entry that exceeds a limit: more than
-//     maxRecent ids in RAM, or more than maxRecentBytes of frames to read at boot.
+//   - The IDs of one queue are moved at the end of a raft entry that begins a new bucket for it, or
+//     that removes its last record: the frames that hold the IDs may then be deleted (reclaim.go).
+//   - The IDs of all queues are moved at the end of a raft entry that exceeds a limit: more than
+//     maxRecent IDs in memory, or more than maxRecentBytes of frames to read at startup.
 
-// Limits for ids that are only in RAM at the end of an entry.
+// Limits for IDs that are only in memory at the end of a raft entry.
 const (
-	maxRecent      = 16 << 10 // ids, 1 MB: pushes wait some milliseconds while they are moved to rows
+	maxRecent      = 16 << 10 // IDs, 1 MB: pushes wait some milliseconds while they are moved to pebble
 	maxRecentBytes = 64 << 20 // bytes of the frames that hold them
 )
 
-// idPlace says which ids of a queue are in rows.
-type idPlace struct {
-	below  segment.Tail // all ids in frames below this position
-	stored uint64       // how many of them are in the newest bucket; 0 if an earlier build wrote them
+// dedupMarker records which transaction IDs of a queue are in pebble.
+type dedupMarker struct {
+	below  segment.Tail // all IDs in frames below this position
+	stored uint64       // how many of them are in the newest bucket; 0 if an older version wrote them
 }
 
-func (p idPlace) append() []byte {
-	return binary.BigEndian.AppendUint64(appendPlace(p.below), p.stored)
+func (p dedupMarker) append() []byte {
+	return binary.BigEndian.AppendUint64(appendPosition(p.below), p.stored)
 }
 
-func decodeIDPlace(row []byte) (p idPlace, err error) {
-	r, err := versioned(row)
+func decodeDedupMarker(value []byte) (p dedupMarker, err error) {
+	r, err := newValueReader(value)
 	if err != nil {
 		return p, err
 	}
-	p = idPlace{below: segment.Tail{Seg: r.U32(), Len: r.I64()}, stored: r.U64()}
+	p = dedupMarker{below: segment.Tail{Seg: r.U32(), Len: r.I64()}, stored: r.U64()}
 	return p, r.End()
 }
 
-// idTx adapts the transaction to dedup.Tx.
-type idTx struct{ *transaction }
+// dedupTx adapts the transaction to dedup.Tx.
+type dedupTx struct{ *transaction }
 
-var _ dedup.Tx = idTx{}
+var _ dedup.Tx = dedupTx{}
 
-func (t idTx) Get(key []byte, read func(row []byte) error) error {
+func (t dedupTx) Get(key []byte, read func(value []byte) error) error {
 	v, done, err := t.s.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
 	}
 	if err != nil {
-		return damage(err)
+		return wrapCorruption(err)
 	}
 	return errors.Join(read(v), done.Close())
 }
 
 // Append relies on the merger, which concatenates values (concat.go).
-func (t idTx) Append(key, value []byte) error { return t.rows.Merge(key, value, nil) }
+func (t dedupTx) Append(key, value []byte) error { return t.batch.Merge(key, value, nil) }
 
-func (t idTx) DeleteRange(lower, upper []byte) error { return t.rows.DeleteRange(lower, upper, nil) }
+func (t dedupTx) DeleteRange(lower, upper []byte) error {
+	return t.batch.DeleteRange(lower, upper, nil)
+}
 
-// noteRecent counts the bytes of frames whose ids are only in RAM.
-func (s *State) noteRecent(q *queue, bytes int64) {
+// addRecentBytes counts the bytes of frames whose IDs are only in memory.
+func (s *State) addRecentBytes(q *queue, bytes int64) {
 	q.recentBytes += bytes
 	s.recentBytes += bytes
 	if !q.unstored {
@@ -79,21 +81,21 @@ func (s *State) noteRecent(q *queue, bytes int64) {
 	}
 }
 
-// storeIDs moves ids from RAM to rows where that is due. The frames of the entry must be in the
-// segments.
+// storeIDs moves IDs from memory to pebble where that is due. The frames of the raft entry must be
+// in the segments.
 func (tx *transaction) storeIDs() error {
 	s := tx.s
 	if s.ids.Recent() > s.maxRecent || s.recentBytes > s.maxRecentBytes {
-		bytes := 512 // the meta row
+		bytes := 512 // the meta entry
 		for _, q := range s.unstored {
-			bytes += q.ids.Bytes() + 64 // and its U row
+			bytes += q.ids.Bytes() + 64 // and its dedup marker
 		}
-		if err := tx.expect(bytes); err != nil {
+		if err := tx.reserve(bytes); err != nil {
 			return err
 		}
 		for _, q := range s.unstored {
 			q.unstored = false
-			if err := tx.storeIDsOf(q); err != nil {
+			if err := tx.storeQueueIDs(q); err != nil {
 				return err
 			}
 		}
@@ -101,8 +103,8 @@ func (tx *transaction) storeIDs() error {
 		return nil
 	}
 	for _, q := range tx.touched {
-		if _, begun := q.ids.Pending(); (begun || q.dead()) && s.queues[q.row.ID] == q {
-			if err := tx.storeIDsOf(q); err != nil {
+		if _, newBucket := q.ids.Pending(); (newBucket || q.fullyRemoved()) && s.queues[q.config.ID] == q {
+			if err := tx.storeQueueIDs(q); err != nil {
 				return err
 			}
 		}
@@ -110,59 +112,60 @@ func (tx *transaction) storeIDs() error {
 	return nil
 }
 
-func (tx *transaction) storeIDsOf(q *queue) error {
-	n, begun := q.ids.Pending()
+func (tx *transaction) storeQueueIDs(q *queue) error {
+	n, newBucket := q.ids.Pending()
 	if n == 0 {
 		return nil
 	}
-	if err := q.ids.Store(idTx{transaction: tx}); err != nil {
+	if err := q.ids.Store(dedupTx{transaction: tx}); err != nil {
 		return err
 	}
-	if begun { // an hour of ids may have expired and freed memory for missing filters
-		tx.s.startRefill([]record.QueueID{q.row.ID})
+	if newBucket { // an hour of IDs may have expired and freed memory for missing filters
+		tx.s.startRebuild([]record.QueueID{q.config.ID})
 	}
 	tx.s.recentBytes -= q.recentBytes
 	q.recentBytes = 0
-	q.idsBelow = &idPlace{below: q.tail, stored: q.ids.Stored()}
-	return tx.set(queueKey(tableIDs, q.row.ID), q.idsBelow.append())
+	q.dedupMarker = &dedupMarker{below: q.tail, stored: q.ids.Stored()}
+	return tx.set(queueKey(tableIDs, q.config.ID), q.dedupMarker.append())
 }
 
-func (s *State) loadIDPlace(key, row []byte) error {
-	q, err := s.owner(key)
+func (s *State) loadDedupMarker(key, value []byte) error {
+	q, err := s.queueForKey(key)
 	if err == nil {
-		q.idsBelow = new(idPlace)
-		*q.idsBelow, err = decodeIDPlace(row)
+		q.dedupMarker = new(dedupMarker)
+		*q.dedupMarker, err = decodeDedupMarker(value)
 	}
 	return err
 }
 
-// storedIDs returns how many ids of the newest bucket are in rows. It is used at boot.
+// storedIDs returns how many IDs of the newest bucket are in pebble. It is used at startup.
 func (q *queue) storedIDs() uint64 {
-	if q.idsBelow == nil {
+	if q.dedupMarker == nil {
 		return 0
 	}
-	return q.idsBelow.stored
+	return q.dedupMarker.stored
 }
 
-// loadIDs loads the remembered ids of a queue. budget is the number of ids that may still be read,
+// loadIDs loads the stored IDs of a queue. budget is the number of IDs that may still be read,
 // shared by all queues.
 func (s *State) loadIDs(q *queue, budget *int) error {
-	id := q.row.ID
-	if q.idsBelow == nil {
-		q.idsBelow = &idPlace{below: q.tail}
-		if q.tail != (segment.Tail{}) { // an earlier build wrote one row per id
-			if err := s.db.Set(queueKey(tableIDs, id), q.idsBelow.append(), pebble.NoSync); err != nil {
+	id := q.config.ID
+	if q.dedupMarker == nil {
+		q.dedupMarker = &dedupMarker{below: q.tail}
+		if q.tail != (segment.Tail{}) { // an older version wrote one entry per ID
+			if err := s.db.Set(queueKey(tableIDs, id), q.dedupMarker.append(), pebble.NoSync); err != nil {
 				return err
 			}
 		}
 	}
-	place := *q.idsBelow
+	marker := *q.dedupMarker
 	var err error
-	if q.ids, err = dedup.Load(id, &s.ids, s.rows, s.meta.now-q.idTimes().window, budget, place.stored); err != nil {
+	if q.ids, err = dedup.Load(id, &s.ids, s.scanIDs, s.meta.now-q.dedupTimes().window, budget,
+		marker.stored); err != nil {
 		return err
 	}
 	var frames []record.Header
-	for h, err := range s.segments.View(id).After(place.below) {
+	for h, err := range s.segments.View(id).After(marker.below) {
 		if err != nil {
 			return err
 		}
@@ -170,13 +173,13 @@ func (s *State) loadIDs(q *queue, budget *int) error {
 	}
 	list := segment.NewListing(id, frames)
 	return s.segments.Bodies(context.Background(), &list, list.Appends, func(i int, b record.Body) error {
-		s.noteRecent(q, int64(frames[i].Ref.Len))
-		return recall(q, frames[i], b)
+		s.addRecentBytes(q, int64(frames[i].Ref.Len))
+		return restoreIDs(q, frames[i], b)
 	})
 }
 
-// recall puts the ids of a frame back into RAM.
-func recall(q *queue, h record.Header, b record.Body) error {
+// restoreIDs puts the IDs of a frame back into memory.
+func restoreIDs(q *queue, h record.Header, b record.Body) error {
 	offset := h.Base
 	var scratch [36]byte
 	for m, err := range segment.MessagesOf(b) {
@@ -192,11 +195,11 @@ func recall(q *queue, h record.Header, b record.Body) error {
 	return nil
 }
 
-// rows passes rows of ids to fn until it returns false. They are many, and are read once to build
-// filters. So they are kept out of the part of the cache that is meant for the memtables, which are
-// still small after a start.
-func (s *State) rows(lower, upper []byte, fn func(key, value []byte) bool) error {
-	release := s.cache.Reserve(cacheBytes - blockBytes)
+// scanIDs scans stored transaction IDs until fn returns false. They are numerous and read only
+// once, so the scan is kept out of the share of the cache meant for the memtables, which are still
+// small after startup.
+func (s *State) scanIDs(lower, upper []byte, fn func(key, value []byte) bool) error {
+	release := s.cache.Reserve(cacheBytes - blockCacheBytes)
 	defer release()
 	return scan(s.db, lower, upper, fn)
 }

@@ -11,28 +11,28 @@ import (
 // OptionSpec describes one option of a queue. It is the only place that defines its name, type,
 // default and range.
 type OptionSpec struct {
-	Number   uint64 // as used in commands and rows
+	Number   uint64 // as used in commands and entries
 	Name     string // as users write it
 	Alias    string // another accepted name, or ""
 	Type     command.OptionType
 	Default  command.Option
 	Min, Max int64 // range of an integer
-	Clamp    bool  // an integer out of range is set to the nearest limit; otherwise it is refused
+	Clamp    bool  // an integer out of range is set to the nearest limit; otherwise it is rejected
 	Works    bool  // this version acts on the option; the others are only stored
 }
 
-// OptionSpecs returns all options, sorted by number. Nobody may change them.
+// OptionSpecs returns all options, sorted by number. The caller must not modify them.
 func OptionSpecs() []OptionSpec { return specs }
 
 var specs = allSpecs()
 
 func allSpecs() []OptionSpec {
 	any64 := func(number uint64, name string, def int64) OptionSpec {
-		return integer(number, name, def, math.MinInt64, math.MaxInt64)
+		return intOption(number, name, def, math.MinInt64, math.MaxInt64)
 	}
 	maxSize := any64(command.OptMaxSize, "maxSize", 0)
 	maxSize.Alias = "maxQueueSize"
-	minPop := integer(command.OptMinPopWaitTime, "minPopWaitTime", 0, 0, 60_000) // milliseconds
+	minPop := intOption(command.OptMinPopWaitTime, "minPopWaitTime", 0, 0, 60_000) // milliseconds
 	minPop.Clamp = true
 	all := []OptionSpec{
 		any64(command.OptLeaseTime, "leaseTime", 300),    // seconds
@@ -42,19 +42,19 @@ func allSpecs() []OptionSpec {
 		maxSize,
 		any64(command.OptTTL, "ttl", 3600), // seconds
 		minPop,
-		boolean(command.OptDeadLetterQueue, "deadLetterQueue", true),
-		boolean(command.OptDLQAfterMaxRetries, "dlqAfterMaxRetries", true),
+		boolOption(command.OptDeadLetterQueue, "deadLetterQueue", true),
+		boolOption(command.OptDLQAfterMaxRetries, "dlqAfterMaxRetries", true),
 		any64(command.OptDelayedProcessing, "delayedProcessing", 0), // seconds before a message is delivered
-		any64(command.OptWindowBuffer, "windowBuffer", 0),           // seconds for which a partition is left to gather
-		boolean(command.OptRetentionEnabled, "retentionEnabled", false),
+		any64(command.OptWindowBuffer, "windowBuffer", 0),           // seconds to accumulate messages
+		boolOption(command.OptRetentionEnabled, "retentionEnabled", false),
 		any64(command.OptRetentionSeconds, "retentionSeconds", 0),
 		any64(command.OptCompletedRetentionSeconds, "completedRetentionSeconds", 0), // for what every cursor has passed
 		any64(command.OptMaxWaitTimeSeconds, "maxWaitTimeSeconds", 0),
-		integer(command.OptDedupWindowSeconds, "dedupWindowSeconds", 3600, 0, math.MaxInt64),
-		boolean(command.OptEncryptionEnabled, "encryptionEnabled", false),
+		intOption(command.OptDedupWindowSeconds, "dedupWindowSeconds", 3600, 0, math.MaxInt64),
+		boolOption(command.OptEncryptionEnabled, "encryptionEnabled", false),
 		{Number: command.OptRetentionSinkHold, Name: "retentionSinkHold", Type: command.TypeString,
 			Default: command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString}},
-		integer(command.OptRetentionSinkHoldMaxSeconds, "retentionSinkHoldMaxSeconds", 604_800, 60, 31_536_000),
+		intOption(command.OptRetentionSinkHoldMaxSeconds, "retentionSinkHoldMaxSeconds", 604_800, 60, 31_536_000),
 	}
 	for _, number := range []uint64{
 		command.OptRetentionEnabled, command.OptRetentionSeconds, command.OptMaxWaitTimeSeconds,
@@ -72,12 +72,12 @@ func PushDefaults() []command.Option {
 	return []command.Option{{Number: command.OptLeaseTime, Type: command.TypeInt, Int: 60}}
 }
 
-func integer(number uint64, name string, def, lowest, highest int64) OptionSpec {
+func intOption(number uint64, name string, def, lowest, highest int64) OptionSpec {
 	return OptionSpec{Number: number, Name: name, Type: command.TypeInt, Min: lowest, Max: highest,
 		Default: command.Option{Number: number, Type: command.TypeInt, Int: def}}
 }
 
-func boolean(number uint64, name string, def bool) OptionSpec {
+func boolOption(number uint64, name string, def bool) OptionSpec {
 	return OptionSpec{Number: number, Name: name, Type: command.TypeBool,
 		Default: command.Option{Number: number, Type: command.TypeBool, Bool: def}}
 }
@@ -85,8 +85,8 @@ func boolean(number uint64, name string, def bool) OptionSpec {
 // sinkName matches the values that a string option may have. The only one holds the name of a sink.
 var sinkName = regexp.MustCompile(`^[A-Za-z0-9._-]{0,64}$`)
 
-// Check returns the reason why a value is refused for this option, or nil. Values that get clamped
-// are not refused.
+// Check returns why a value is rejected for this option, or nil. Values that get clamped are not
+// rejected.
 func (s OptionSpec) Check(o command.Option) error {
 	switch {
 	case o.Type == command.TypeDefault:
@@ -134,7 +134,7 @@ func (q *QueueRow) Option(number uint64) command.Option {
 	return command.Option{}
 }
 
-// Seals says whether payloads of the queue are to be encrypted at rest.
+// Seals reports whether payloads of the queue are to be encrypted at rest.
 func (q *QueueRow) Seals() bool { return q.Bool(command.OptEncryptionEnabled) }
 
 // Int returns the value of an integer option.

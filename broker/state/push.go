@@ -15,9 +15,8 @@ import (
 // PushResult is the result of a push.
 type PushResult struct {
 	Stamp record.Micros // of all records that were stored
-	// Stale says that nothing was stored and the push has to be prepared again. Since it was
-	// prepared, encryption was switched on for one of its queues, so its payloads must be sealed;
-	// or one of its queues is sealed with another key.
+	// Stale means that nothing was stored and the push must be prepared again: one of its queues
+	// has since enabled encryption, or uses a different key.
 	Stale   bool
 	Appends []AppendResult // one per append of the push; nil when Stale
 }
@@ -29,15 +28,15 @@ type AppendResult struct {
 	Dups []Dup
 }
 
-// Dup is a record that was not stored because its transaction id is known already.
+// Dup is a record that was not stored because its transaction ID is known already.
 type Dup struct {
 	Index  int      // position of the record in its append
-	Offset int64    // offset of the message that was stored under this transaction id
-	ID     [16]byte // id of that message
+	Offset int64    // offset of the message that was stored under this transaction ID
+	ID     [16]byte // ID of that message
 }
 
-// push is a decoded push.
-type push struct {
+// pushEffect is a decoded push.
+type pushEffect struct {
 	command.Push
 	appends []preparedAppend
 }
@@ -49,29 +48,28 @@ type preparedAppend struct {
 }
 
 type preparedRecord struct {
-	id     [16]byte
-	hash   dedup.Hash // of the transaction id, or of the message id's text if the producer sent none
-	weight uint32
-	sent   bool // the producer sent a transaction id
+	id      [16]byte
+	hash    dedup.Hash // of the transaction ID, or of the message ID's text if the producer sent none
+	weight  uint32
+	hasTxID bool // the producer sent a transaction ID
 }
 
 // decodePush decodes a push and every record in it.
-func decodePush(body []byte) (*push, error) {
+func decodePush(body []byte) (*pushEffect, error) {
 	decoded, err := command.DecodePush(body)
 	if err != nil {
 		return nil, err
 	}
-	p := &push{Push: decoded, appends: make([]preparedAppend, len(decoded.Appends))}
+	p := &pushEffect{Push: decoded, appends: make([]preparedAppend, len(decoded.Appends))}
 	for i := range p.Appends {
-		if p.appends[i], err = prepare(&p.Appends[i]); err != nil {
+		if p.appends[i], err = prepareAppend(&p.Appends[i]); err != nil {
 			return nil, fmt.Errorf("append %d: %w", i, err)
 		}
 	}
 	return p, nil
 }
 
-// checkPush says whether decodePush could decode a push. It does not prepare the records: that
-// happens when the push is applied.
+// checkPush returns an error if decodePush would, without the cost of preparing the records.
 func checkPush(body []byte) error {
 	p, err := command.DecodePush(body)
 	if err != nil {
@@ -92,7 +90,7 @@ func checkPush(body []byte) error {
 	return nil
 }
 
-func prepare(a *command.PushAppend) (preparedAppend, error) {
+func prepareAppend(a *command.PushAppend) (preparedAppend, error) {
 	prepared := preparedAppend{PushAppend: a, records: make([]preparedRecord, 0, a.Count)}
 	var scratch [36]byte
 	for m, err := range segment.Messages(a.Block) {
@@ -101,8 +99,10 @@ func prepare(a *command.PushAppend) (preparedAppend, error) {
 		}
 		text := segment.TxText(m, scratch[:0])
 		prepared.records = append(prepared.records, preparedRecord{
-			id: m.ID, hash: dedup.HashOf(text), sent: len(m.TxID) > 0,
-			weight: uint32(record.Weight(len(text), len(a.Partition), payloadLen(a, m.Payload))),
+			id:      m.ID,
+			hash:    dedup.HashOf(text),
+			hasTxID: len(m.TxID) > 0,
+			weight:  uint32(record.Weight(len(text), len(a.Partition), payloadLen(a, m.Payload))),
 		})
 	}
 	if len(prepared.records) != a.Count {
@@ -124,10 +124,10 @@ func payloadLen(a *command.PushAppend, stored []byte) int {
 
 // apply stores a push and returns a *PushResult. It creates queues and partitions that do not exist
 // yet.
-func (p *push) apply(tx *transaction) (any, error) {
+func (p *pushEffect) apply(tx *transaction) (any, error) {
 	tx.s.pushes.Add(1)
 	result := &PushResult{Stamp: tx.now()}
-	if p.stale(tx.s) {
+	if p.isStale(tx.s) {
 		result.Stale = true
 		return result, nil
 	}
@@ -136,66 +136,65 @@ func (p *push) apply(tx *transaction) (any, error) {
 	for i := range p.appends {
 		a := &p.appends[i]
 		if queues[a.Queue] == nil {
-			q, err := tx.pushQueue(p.Tenant, p.Queues[a.Queue].Name)
+			q, err := tx.ensureQueue(p.Tenant, p.Queues[a.Queue].Name)
 			if err != nil {
 				return nil, err
 			}
 			queues[a.Queue] = q
 		}
 		if a.Flags&record.FlagEncrypted != 0 {
-			if err := tx.sealed(queues[a.Queue], encryption.Fingerprint(p.Key)); err != nil {
+			if err := tx.recordKeyFingerprint(queues[a.Queue], encryption.Fingerprint(p.Key)); err != nil {
 				return nil, err
 			}
 		}
 		var err error
-		if result.Appends[i], err = tx.push(queues[a.Queue], a); err != nil {
+		if result.Appends[i], err = tx.storeAppend(queues[a.Queue], a); err != nil {
 			return nil, fmt.Errorf("append %d: %w", i, err)
 		}
-		a.records = nil // free memory early: there may be a million, and their ids become rows before the entry ends
+		a.records = nil // free early: there may be a million, and storing their IDs needs memory too
 	}
 	return result, nil
 }
 
-// stale reports whether the push was prepared for another encryption state of its queues. This is
-// so in three cases: it has plain payloads for a queue that was told to seal since then; it has
-// plain payloads for a queue that seals and has a key (a node without that key must not continue in
-// plain text); or its payloads are sealed with a key other than the queue's. Other changes of the
-// configuration do not matter.
-func (p *push) stale(s *State) bool {
+// isStale reports whether the push was prepared for different encryption settings. That is the case
+// if it has plaintext for a queue that has since enabled encryption, plaintext for an encrypted
+// queue that already has a key (a node without the key must not fall back to plaintext), or
+// payloads encrypted with a key other than the queue's. Other configuration changes are irrelevant.
+func (p *pushEffect) isStale(s *State) bool {
 	for i := range p.appends {
 		named := p.Queues[p.appends[i].Queue]
-		q := s.queue(p.Tenant, named.Name)
+		q := s.findQueue(p.Tenant, named.Name)
 		switch {
 		case q == nil:
 		case p.appends[i].Flags&record.FlagEncrypted != 0:
-			if q.row.Key != 0 && q.row.Key != encryption.Fingerprint(p.Key) {
+			if q.config.Key != 0 && q.config.Key != encryption.Fingerprint(p.Key) {
 				return true
 			}
-		case (q.row.Config != named.Config || q.row.Key != 0) && q.row.Seals():
+		case (q.config.Config != named.Config || q.config.Key != 0) && q.config.Seals():
 			return true
 		}
 	}
 	return false
 }
 
-// sealed records the key when the first sealed payload of a queue is stored.
-func (tx *transaction) sealed(q *queue, key encryption.Fingerprint) error {
-	if q.row.Key != 0 {
+// recordKeyFingerprint records the key when the first encrypted payload of a queue is stored.
+func (tx *transaction) recordKeyFingerprint(q *queue, key encryption.Fingerprint) error {
+	if q.config.Key != 0 {
 		return nil
 	}
-	row := *q.row
-	row.Key = key
-	q.row = &row
-	return tx.set(queueKey(tableQueue, row.ID), row.append(nil))
+	config := *q.config
+	config.Key = key
+	q.config = &config
+	return tx.set(queueKey(tableQueue, config.ID), config.append(nil))
 }
 
-// push stores the new records of one append.
-func (tx *transaction) push(q *queue, a *preparedAppend) (AppendResult, error) {
-	p, err := tx.partition(q, a.Partition)
+// storeAppend stores the new records of one append.
+func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, error) {
+	p, err := tx.ensurePartition(q, a.Partition)
 	if err != nil {
 		return AppendResult{}, err
 	}
-	dups, weight, err := tx.dedup(q, p, a)
+	dups, weight, err := tx.deduplicate(q, p, a)
 	if err != nil {
 		return AppendResult{}, err
 	}
@@ -205,7 +204,7 @@ func (tx *transaction) push(q *queue, a *preparedAppend) (AppendResult, error) {
 	}
 	body := a.Block
 	if len(dups) > 0 {
-		if body, err = without(a.Block, dups); err != nil {
+		if body, err = removeDuplicates(a.Block, dups); err != nil {
 			return AppendResult{}, err
 		}
 	}
@@ -214,19 +213,19 @@ func (tx *transaction) push(q *queue, a *preparedAppend) (AppendResult, error) {
 		Partition: p.ID, TS: tx.now(), Base: base, Count: int32(kept),
 		Weight: int32(min(weight, math.MaxInt32)), Flags: a.Flags, Body: body,
 	})
-	tx.s.grow(q, p, base+kept, tx.now())
+	tx.s.advanceHead(q, p, base+kept, tx.now())
 	return AppendResult{Base: base, Dups: dups}, nil
 }
 
-// dedup finds the records of an append that are duplicates. It remembers the others with the
+// deduplicate finds the records of an append that are duplicates. It records the others with the
 // offsets that they will get, and adds up their weight.
-func (tx *transaction) dedup(q *queue, p *partition, a *preparedAppend) (dups []Dup, weight int64, err error) {
-	ids := idTx{transaction: tx}
+func (tx *transaction) deduplicate(q *queue, p *partition, a *preparedAppend) (dups []Dup, weight int64, err error) {
+	ids := dedupTx{transaction: tx}
 	now := tx.now()
-	times := q.idTimes()
+	times := q.dedupTimes()
 	next := p.Next
 	for i, r := range a.records {
-		if r.sent && times.window > 0 {
+		if r.hasTxID && times.window > 0 {
 			first, found, err := q.ids.Find(ids, p.ID, r.hash, now, times.window)
 			if err != nil {
 				return nil, 0, err
@@ -249,8 +248,8 @@ func (tx *transaction) dedup(q *queue, p *partition, a *preparedAppend) (dups []
 	return dups, weight, nil
 }
 
-// without returns a record block without the duplicates. dups is in rising order.
-func without(block []byte, dups []Dup) ([]byte, error) {
+// removeDuplicates returns a record block without the duplicates. dups is in ascending order.
+func removeDuplicates(block []byte, dups []Dup) ([]byte, error) {
 	kept := make([]byte, 0, len(block))
 	i := 0
 	for m, err := range segment.Messages(block) {
@@ -267,40 +266,40 @@ func without(block []byte, dups []Dup) ([]byte, error) {
 	return kept, nil
 }
 
-// grow moves the head of a partition. The next flush writes its row.
-func (s *State) grow(q *queue, p *partition, next int64, stamp record.Micros) {
+// advanceHead moves the head of a partition. The next flush writes its entry.
+func (s *State) advanceHead(q *queue, p *partition, next int64, ts record.Micros) {
 	p.Next = next
-	p.Last = stamp
-	s.markPartition(q, p)
+	p.Last = ts
+	s.markPartitionDirty(q, p)
 }
 
-// markPartition marks the R row of a partition as out of date.
-func (s *State) markPartition(q *queue, p *partition) {
+// markPartitionDirty marks the partition entry of a partition as out of date.
+func (s *State) markPartitionDirty(q *queue, p *partition) {
 	if p.dirty {
 		return
 	}
 	p.dirty = true
 	q.dirty = append(q.dirty, p)
-	s.markQueue(q)
+	s.markQueueDirty(q)
 }
 
-// markQueue marks the R rows or the H row of a queue as out of date.
-func (s *State) markQueue(q *queue) {
-	if !q.listed {
-		q.listed = true
+// markQueueDirty marks the partition entries or the heads marker of a queue as out of date.
+func (s *State) markQueueDirty(q *queue) {
+	if !q.inDirtyList {
+		q.inDirtyList = true
 		s.dirty = append(s.dirty, q)
 	}
 }
 
-// pushQueue returns a queue by name, and creates it with the defaults of a push if it does not
+// ensureQueue returns a queue by name, and creates it with the defaults of a push if it does not
 // exist.
-func (tx *transaction) pushQueue(tenant [16]byte, name string) (*queue, error) {
-	if q := tx.s.queue(tenant, name); q != nil {
+func (tx *transaction) ensureQueue(tenant [16]byte, name string) (*queue, error) {
+	if q := tx.s.findQueue(tenant, name); q != nil {
 		return q, nil
 	}
-	row := tx.s.newQueueRow(tenant, name)
-	row.Options = PushDefaults()
-	return tx.createQueue(row)
+	config := tx.s.newQueueConfig(tenant, name)
+	config.Options = PushDefaults()
+	return tx.createQueue(config)
 }
 
 // nameParts returns the namespace and the task in a queue's name: its first two parts, separated by

@@ -8,32 +8,32 @@ import (
 	"queen/internal/record"
 )
 
-// Reader is a consistent view of the state: everything that was applied up to Safe, and nothing
-// else. It is valid only inside the function that Read calls; the values that it returns stay
-// valid. An unknown queue has no partitions and empty segments.
+// Reader is a consistent view of the state: exactly what was applied up to SafeTime. It is valid
+// only inside the Read callback, but the values it returns remain valid. An unknown queue has no
+// partitions and empty segments.
 type Reader struct{ s *State }
 
 // Safe returns the log clock of the view.
 func (r *Reader) Safe() record.Micros { return r.s.meta.now }
 
-// Seed returns the cluster seed.
-func (r *Reader) Seed() [16]byte { return r.s.meta.seed }
+// Seed returns the cluster ID.
+func (r *Reader) Seed() [16]byte { return r.s.meta.clusterID }
 
-// Led returns the led clock of the view.
-func (r *Reader) Led() record.Micros { return r.s.meta.led }
+// Led returns the TTL clock of the view.
+func (r *Reader) Led() record.Micros { return r.s.meta.ttlNow }
 
 // Queue returns a queue by name.
 func (r *Reader) Queue(tenant [16]byte, name string) (*QueueRow, bool) {
-	if q := r.s.queue(tenant, name); q != nil {
-		return q.row, true
+	if q := r.s.findQueue(tenant, name); q != nil {
+		return q.config, true
 	}
 	return nil, false
 }
 
-// QueueByID returns a queue by id.
+// QueueByID returns a queue by ID.
 func (r *Reader) QueueByID(id record.QueueID) (*QueueRow, bool) {
 	if q := r.s.queues[id]; q != nil {
-		return q.row, true
+		return q.config, true
 	}
 	return nil, false
 }
@@ -44,15 +44,15 @@ func (r *Reader) Queues(tenant [16]byte) []*QueueRow {
 	if t == nil {
 		return nil
 	}
-	rows := make([]*QueueRow, len(t.queues))
+	configs := make([]*QueueRow, len(t.queues))
 	for i, q := range t.queues {
-		rows[i] = q.row
+		configs[i] = q.config
 	}
-	return rows
+	return configs
 }
 
-// Moved returns the queues of a tenant that have an append stamped at or after since, in creation
-// order.
+// Moved returns the queues of a tenant that have an append with a timestamp at or after since, in
+// creation order.
 func (r *Reader) Moved(tenant [16]byte, since record.Micros) []record.QueueID {
 	t := r.s.tenants[tenant]
 	if t == nil {
@@ -61,15 +61,15 @@ func (r *Reader) Moved(tenant [16]byte, since record.Micros) []record.QueueID {
 	var moved []record.QueueID
 	for _, q := range t.queues {
 		if q.last != 0 && q.last >= since {
-			moved = append(moved, q.row.ID)
+			moved = append(moved, q.config.ID)
 		}
 	}
 	return moved
 }
 
-// LastStamp returns the stamp of the newest append of a queue; ok is false if nothing was ever
+// LastStamp returns the timestamp of the newest append of a queue; ok is false if nothing was ever
 // pushed to it.
-func (r *Reader) LastStamp(id record.QueueID) (stamp record.Micros, ok bool) {
+func (r *Reader) LastStamp(id record.QueueID) (ts record.Micros, ok bool) {
 	if q := r.s.queues[id]; q != nil {
 		return q.last, q.last != 0
 	}
@@ -86,10 +86,10 @@ func (r *Reader) Partition(id record.QueueID, name string) (Partition, bool) {
 	return Partition{}, false
 }
 
-// PartitionByID returns a partition of a queue by id.
+// PartitionByID returns a partition of a queue by ID.
 func (r *Reader) PartitionByID(id record.QueueID, p record.PartitionID) (Partition, bool) {
 	if q := r.s.queues[id]; q != nil {
-		if p := q.byID(p); p != nil {
+		if p := q.partitionByID(p); p != nil {
 			return p.Partition, true
 		}
 	}
@@ -110,9 +110,9 @@ func (r *Reader) PartitionCount(id record.QueueID) int {
 	return 0
 }
 
-// Partitions returns up to limit partitions of a queue in creation order: those with an id above
-// after and an append stamped at or after since. record.Beginning also includes partitions that
-// were never written. more says that there are others.
+// Partitions returns up to limit partitions of a queue in creation order: those with an ID above
+// after and an append with a timestamp at or after since. record.Beginning also includes partitions
+// that were never written. more reports whether the result was truncated.
 func (r *Reader) Partitions(
 	id record.QueueID, after record.PartitionID, since record.Micros, limit int,
 ) (page []Partition, more bool) {
@@ -120,7 +120,7 @@ func (r *Reader) Partitions(
 	if q == nil {
 		return nil, false
 	}
-	for _, p := range q.partitions[q.from(after+1):] {
+	for _, p := range q.partitions[q.searchPartition(after+1):] {
 		if since != record.Beginning && (p.Last == 0 || p.Last < since) {
 			continue
 		}
@@ -134,21 +134,21 @@ func (r *Reader) Partitions(
 
 // Document returns a document that has not expired.
 func (r *Reader) Document(tenant [16]byte, ns, key string) (kv.Row, bool, error) {
-	return kv.Find(rowReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.led, ns, key)
+	return kv.Find(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, ns, key)
 }
 
 // Documents returns up to limit (at most kv.MaxLimit) live documents whose keys have this prefix,
-// in byte order of the keys. more says that there are others.
-func (r *Reader) Documents(tenant [16]byte, ns, prefix string, limit int) (rows []kv.Row, more bool, err error) {
-	rows, more, err = kv.List(rowReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.led, ns, prefix, limit)
-	return rows, more, err
+// in byte order of the keys. more reports whether the result was truncated.
+func (r *Reader) Documents(tenant [16]byte, ns, prefix string, limit int) (entries []kv.Row, more bool, err error) {
+	entries, more, err = kv.List(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, ns, prefix, limit)
+	return entries, more, err
 }
 
 // Segments returns the log of a queue as of this view. It may be used after the Reader has become
 // invalid.
 func (r *Reader) Segments(id record.QueueID) segment.View { return r.s.segments.View(id) }
 
-// QueueIDs returns the ids of all queues of all tenants, in creation order.
+// QueueIDs returns the IDs of all queues of all tenants, in creation order.
 func (r *Reader) QueueIDs() []record.QueueID {
 	ids := make([]record.QueueID, 0, len(r.s.queues))
 	for id := range r.s.queues {
@@ -158,11 +158,11 @@ func (r *Reader) QueueIDs() []record.QueueID {
 	return ids
 }
 
-// rowReader reads committed rows.
-type rowReader struct{ s *State }
+// dbReader reads committed entries.
+type dbReader struct{ s *State }
 
-func (r rowReader) Get(key []byte) ([]byte, error) { return get(r.s.db, key) }
+func (r dbReader) Get(key []byte) ([]byte, error) { return get(r.s.db, key) }
 
-func (r rowReader) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {
+func (r dbReader) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {
 	return scan(r.s.db, lower, upper, fn)
 }

@@ -9,23 +9,23 @@ import (
 	"queen/internal/record"
 )
 
-// Removing files. What is removed is decided by rows, the same on every node; each node deletes its
-// files later, when it can. A segment may be deleted when nobody needs anything in it any more and
-// no boot would read it: the heads count its frames, and its transaction ids are in rows.
+// File removal. The replicated state determines which records are removed; each node deletes its
+// files later, independently. A segment may be deleted once it has no live records and startup
+// would not read it, that is, its frames are covered by the stored heads and its transaction IDs
+// are in pebble.
 //
-//	Reclaim:  note its number in the F row -> take it out of the log in RAM -> flush the rows
+//	Reclaim:  add the segment to the dropped set -> remove it from the in-memory log -> flush pebble
 //	Remove:   (package segment) delete the files, a while later
 //
-// A crash before the flush leaves the files, and a state that knows them. After a later crash the
-// next boot deletes the files, because the F row names them; rows that were committed before the F
-// row (W, H, U) are on disk with it. Segments are deleted only as a whole. Removed data is a
-// contiguous stretch of the log, so at most one segment at each end of it, and at each end of an
-// open window, is partly dead.
+// A crash before the flush leaves both the files and a state that references them. After a later
+// crash, startup deletes the files in the dropped set; everything committed before it (removed
+// spans, heads and dedup markers) is durable too. Only whole segments are deleted. Removed data is
+// contiguous, so at most one segment at each end of it, and of each open window, is partly dead.
 
-// reclaimable notes that a queue may have files to delete.
-func (s *State) reclaimable(q *queue) {
-	if !q.reclaim {
-		q.reclaim = true
+// markReclaimable notes that a queue may have files to delete.
+func (s *State) markReclaimable(q *queue) {
+	if !q.inReclaimList {
+		q.inReclaimList = true
 		s.reclaim = append(s.reclaim, q)
 	}
 }
@@ -46,65 +46,65 @@ func (s *State) Reclaim() ([]segment.Removal, error) {
 	if s.closed {
 		return nil, errors.New("reclaim: closed")
 	}
-	gone, err := s.drop()
-	if err != nil || len(gone) == 0 {
+	removals, err := s.dropDeadSegments()
+	if err != nil || len(removals) == 0 {
 		return nil, err
 	}
-	if err := s.flushRows(); err != nil {
+	if err := s.flushDB(); err != nil {
 		return nil, err
 	}
-	for _, g := range gone {
+	for _, g := range removals {
 		if g.Segments == nil {
 			s.segments.Detach(g.Queue)
 		}
 	}
-	return gone, nil
+	return removals, nil
 }
 
-// drop takes dead segments out of the logs.
-func (s *State) drop() (gone []segment.Removal, err error) {
+// dropDeadSegments takes dead segments out of the logs.
+func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failed != nil {
 		return nil, s.failed
 	}
 	for _, id := range s.purged {
-		gone = append(gone, segment.Removal{Queue: id})
+		removals = append(removals, segment.Removal{Queue: id})
 	}
 	s.purged = nil
-	rows := s.db.NewBatch()
-	defer rows.Close()
-	wait := s.reclaim[:0]
+	batch := s.db.NewBatch()
+	defer batch.Close()
+	remaining := s.reclaim[:0]
 	for _, q := range s.reclaim {
-		if s.queues[q.row.ID] != q { // the queue was deleted
+		if s.queues[q.config.ID] != q { // the queue was deleted
 			continue
 		}
-		segs, more := q.deadSegments(s.segments.View(q.row.ID))
-		if q.reclaim = more; more {
-			wait = append(wait, q)
+		segs, more := q.deadSegments(s.segments.View(q.config.ID))
+		if q.inReclaimList = more; more {
+			remaining = append(remaining, q)
 		}
 		if len(segs) == 0 {
 			continue
 		}
 		q.dropped = q.dropped.With(segs...)
-		if err := rows.Set(queueKey(tableDropped, q.row.ID), appendDropped(q.dropped), nil); err != nil {
+		if err := batch.Set(queueKey(tableDropped, q.config.ID), appendDropped(q.dropped), nil); err != nil {
 			return nil, err
 		}
-		s.segments.Drop(q.row.ID, segs)
-		gone = append(gone, segment.Removal{Queue: q.row.ID, Segments: segs})
+		s.segments.Drop(q.config.ID, segs)
+		removals = append(removals, segment.Removal{Queue: q.config.ID, Segments: segs})
 	}
-	s.reclaim = wait
-	return gone, rows.Commit(pebble.NoSync)
+	s.reclaim = remaining
+	return removals, batch.Commit(pebble.NoSync)
 }
 
-// deadSegments returns the segments that can be deleted now. more says that there are other dead
-// ones, which a boot would still read.
+// segmentSyncInjector returns the segments that can be deleted now. more reports whether there are
+// other dead ones, which startup would still read.
 func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
 	below := q.heads.below
 	if n, _ := q.ids.Pending(); n > 0 {
 		ids := segment.Tail{}
-		if q.idsBelow != nil {
-			ids = q.idsBelow.below
+		if q.dedupMarker != nil {
+			ids = q.dedupMarker.below
 		}
 		if ids.Seg < below.Seg || ids.Seg == below.Seg && ids.Len < below.Len {
 			below = ids
@@ -112,6 +112,8 @@ func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
 	}
 	live := func(first, last record.Micros) bool { return len(q.removed.Live(first, last+1)) > 0 }
 	all := v.DeadSegments(q.tail, live)
-	segs = v.DeadSegments(below, func(first, last record.Micros) bool { return last >= q.heads.removed || live(first, last) })
+	segs = v.DeadSegments(below, func(first, last record.Micros) bool {
+		return last >= q.heads.removed || live(first, last)
+	})
 	return segs, len(segs) < len(all)
 }

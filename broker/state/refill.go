@@ -7,32 +7,32 @@ import (
 	"queen/internal/record"
 )
 
-// A boot reads only as many transaction ids as it has time for (loadFilters). One goroutine then
-// rebuilds the missing filters. It reads rows without the lock: ids that are pushed meanwhile are
-// looked up on disk, and should not wait for the lock as well. Filters for which there was no
-// memory are rebuilt in the same way, once an hour of ids has expired.
+// Startup reads at most maxStartupIDs transaction IDs, and a goroutine then rebuilds the missing
+// filters. It scans without the lock, since concurrent pushes are already slowed by disk lookups.
+// Filters that did not fit in memory are rebuilt the same way once a bucket has expired.
 
-// wantedEvery is how many bytes of rows are read between two checks whether the filter is still
-// needed.
-const wantedEvery = 4 << 20
+// rebuildCheckBytes is how many bytes of entries are read between two checks whether the filter is
+// still needed.
+const rebuildCheckBytes = 4 << 20
 
-// startRefill rebuilds the missing filters of ids that may still be looked up, queue by queue.
-func (s *State) startRefill(ids []record.QueueID) {
+// startRebuild rebuilds the missing filters of IDs that may still be looked up, queue by queue.
+func (s *State) startRebuild(ids []record.QueueID) {
 	var missing []record.QueueID
 	for _, id := range ids {
-		if q := s.queues[id]; q.ids.Missing(s.oldestIDs(q)) {
+		if q := s.queues[id]; q.ids.Missing(s.oldestDedupBucket(q)) {
 			missing = append(missing, id)
 		}
 	}
 	if len(missing) == 0 {
 		return
 	}
-	s.refills.Go(func() {
+	s.rebuilds.Go(func() {
 		for _, id := range missing {
 			for more := true; more; {
 				var err error
-				if more, err = s.refill(id); err != nil {
-					_ = s.stop(fmt.Errorf("transaction ids of queue %d: %w", id, err)) // stop also tells the owner
+				if more, err = s.rebuildFilter(id); err != nil {
+					// reported through Options.Fatal
+					_ = s.abort(fmt.Errorf("transaction ids of queue %d: %w", id, err))
 					return
 				}
 			}
@@ -40,42 +40,42 @@ func (s *State) startRefill(ids []record.QueueID) {
 	})
 }
 
-// oldestIDs returns the oldest bucket of ids that pushes to a queue still look into.
-func (s *State) oldestIDs(q *queue) uint32 {
-	return dedup.BucketOf(max(s.meta.now-q.idTimes().window, 0))
+// oldestDedupBucket returns the oldest bucket of IDs that pushes to a queue still look into.
+func (s *State) oldestDedupBucket(q *queue) uint32 {
+	return dedup.BucketOf(max(s.meta.now-q.dedupTimes().window, 0))
 }
 
-// refill rebuilds one filter of a queue. more says that there may be another one to rebuild.
-func (s *State) refill(id record.QueueID) (more bool, err error) {
+// rebuildFilter rebuilds one filter of a queue. more reports whether there may be another one to
+// rebuild.
+func (s *State) rebuildFilter(id record.QueueID) (more bool, err error) {
 	s.mu.Lock()
 	var r *dedup.Refill
 	if q := s.queues[id]; q != nil && s.failed == nil {
-		r = q.ids.Refill(s.oldestIDs(q))
+		r = q.ids.Refill(s.oldestDedupBucket(q))
 	}
 	s.mu.Unlock()
 	if r == nil {
 		return false, nil
 	}
-	var fault error
-	wanted := true
-	left := 0
-	err = s.rows(r.From, r.To, func(key, row []byte) bool {
-		// checked rarely, because it needs the lock, and entries take long to apply while a filter
-		// is missing
-		if left -= len(row); left <= 0 {
-			wanted = s.wanted(r)
-			left = wantedEvery
+	var visitErr error
+	needed := true
+	untilCheck := 0
+	err = s.scanIDs(r.From, r.To, func(key, value []byte) bool {
+		// Check rarely: it takes the lock, which Apply holds for long while a filter is missing.
+		if untilCheck -= len(value); untilCheck <= 0 {
+			needed = s.rebuildNeeded(r)
+			untilCheck = rebuildCheckBytes
 		}
 		if r.Full() {
 			s.growFilter(r)
 		}
-		fault = r.Add(key, row)
-		return fault == nil && wanted
+		visitErr = r.Add(key, value)
+		return visitErr == nil && needed
 	})
-	if err == nil && fault != nil {
-		err = fmt.Errorf("%w: %w", record.ErrCorrupt, fault)
+	if err == nil && visitErr != nil {
+		err = fmt.Errorf("%w: %w", record.ErrCorrupt, visitErr)
 	}
-	if err != nil || !wanted {
+	if err != nil || !needed {
 		return false, err
 	}
 	s.mu.Lock()
@@ -93,8 +93,8 @@ func (s *State) growFilter(r *dedup.Refill) {
 	}
 }
 
-// wanted reports whether the filter is still needed and the state still runs.
-func (s *State) wanted(r *dedup.Refill) bool {
+// rebuildNeeded reports whether the filter is still needed and the state still runs.
+func (s *State) rebuildNeeded(r *dedup.Refill) bool {
 	select {
 	case <-s.closing:
 		return false

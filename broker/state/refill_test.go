@@ -13,7 +13,7 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// openUnfiltered opens a state whose boot reads no transaction ids.
+// openUnfiltered opens a state without loading any filters at startup.
 func openUnfiltered(t *testing.T, fs *crashdisk.FS, gen uint32, fatal func(error)) *node {
 	t.Helper()
 	segments, err := openSegments(fs, gen)
@@ -24,23 +24,23 @@ func openUnfiltered(t *testing.T, fs *crashdisk.FS, gen uint32, fatal func(error
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.LoadFilters(0)
+	s.SetMaxStartupIDs(0)
 	if err := s.Begin(); err != nil {
 		t.Fatal(err)
 	}
-	s.MaxRecent(maxRecent, maxRecentBytes)
+	s.SetMaxRecent(maxRecent, maxRecentBytes)
 	return &node{t: t, fs: fs, segments: segments, State: s}
 }
 
-// pushIDs pushes the ids from..end-1, 100 at a time.
+// pushIDs pushes the IDs from..end-1, 100 at a time.
 func (n *node) pushIDs(at record.Micros, next *uint32, from, end int) {
 	n.t.Helper()
 	for ; from < end; from += 100 {
-		n.apply(at, pushOf(next, 0, item{"q", "p", 0, messages(from, 100)}))
+		n.apply(at, pushCmd(next, 0, item{"q", "p", 0, messages(from, 100)}))
 	}
 }
 
-// messages returns n messages with consecutive ids.
+// messages returns n messages with consecutive IDs.
 func messages(from, n int) (all []string) {
 	for k := from; k < from+n; k++ {
 		all = append(all, fmt.Sprintf("id-%d=x", k))
@@ -48,18 +48,18 @@ func messages(from, n int) (all []string) {
 	return all
 }
 
-// pushID pushes one id and checks whether it is a duplicate.
+// pushID pushes one ID and checks whether it is a duplicate.
 func (n *node) pushID(at record.Micros, next *uint32, i int, wantDup bool) {
 	n.t.Helper()
-	got := n.apply(at, pushOf(next, 0, item{"q", "p", 0, []string{fmt.Sprintf("id-%d=x", i)}}))[0].(*state.PushResult)
+	got := n.apply(at, pushCmd(next, 0, item{"q", "p", 0, []string{fmt.Sprintf("id-%d=x", i)}}))[0].(*state.PushResult)
 	if dup := len(got.Appends[0].Dups) == 1; dup != wantDup {
 		n.t.Fatalf("id %d: duplicate %v, want %v", i, dup, wantDup)
 	}
 }
 
-// TestFiltersBehindABoot checks that deduplication is exact while filters are built in the
-// background after a boot, and afterwards.
-func TestFiltersBehindABoot(t *testing.T) {
+// TestDedupIsExactDuringFilterRebuild checks that deduplication is exact while filters are built in
+// the background after startup, and afterwards.
+func TestDedupIsExactDuringFilterRebuild(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	fatal := func(err error) { t.Errorf("fatal: %v", err) }
 	const ids, more = 6000, 400
@@ -73,7 +73,7 @@ func TestFiltersBehindABoot(t *testing.T) {
 		push(n, ids+i, false)
 		push(n, i*ids/more, true)
 	}
-	if n.Refilled() {
+	if n.MissingFilterAfterRebuild() {
 		t.Error("a filter is missing after all were made")
 	}
 	for i := range ids + more {
@@ -83,41 +83,41 @@ func TestFiltersBehindABoot(t *testing.T) {
 	n.close()
 
 	n = openUnfiltered(t, disk, 3, fatal) // and a state that closes while they are built
-	if err := errors.Join(n.State.Close(), n.segments.Close()); err != nil {
+	if err := errors.Join(n.Close(), n.segments.Close()); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestDamageBehindABoot checks that a damaged row found in the background after a boot stops the
-// node, just as it would have stopped the boot.
-func TestDamageBehindABoot(t *testing.T) {
+// TestCorruptionDuringRebuildIsFatal checks that corruption found by the background rebuild stops
+// the node, as it would at startup.
+func TestCorruptionDuringRebuildIsFatal(t *testing.T) {
 	disk, next := crashdisk.New(), uint32(0)
 	n := openNode(t, disk, 1)
-	n.apply(10, pushOf(&next, 0, item{"q", "p", 0, []string{"a=x"}}))
-	if err := n.Spoil('I', []byte("spoiled")); err != nil {
+	n.apply(10, pushCmd(&next, 0, item{"q", "p", 0, []string{"a=x"}}))
+	if err := n.CorruptLastEntry('I', []byte("spoiled")); err != nil {
 		t.Fatal(err)
 	}
 	n.close()
-	told := make(chan error, 1)
-	n = openUnfiltered(t, disk, 2, func(err error) { told <- err })
-	err := <-told
+	fatalErr := make(chan error, 1)
+	n = openUnfiltered(t, disk, 2, func(err error) { fatalErr <- err })
+	err := <-fatalErr
 	if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), "transaction ids of queue 1") {
 		t.Errorf("the node ended with %v", err)
 	}
-	if _, again := n.Apply(n.Applied()+1, entry(20, tick())); !errors.Is(again, err) {
-		t.Errorf("a state that met damage applies: %v", again)
+	if _, again := n.Apply(n.Applied()+1, entry(20, tickCmd())); !errors.Is(again, err) {
+		t.Errorf("Apply after corruption = %v, want the fatal error", again)
 	}
-	if err := errors.Join(n.State.Close(), n.segments.Close()); err != nil {
+	if err := errors.Join(n.Close(), n.segments.Close()); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestFiltersAfterAnHour checks that ids that had no memory for their filters get them when an hour
-// of ids expires, without a restart. The number of ids in the push that starts the next hour does
-// not matter.
-func TestFiltersAfterAnHour(t *testing.T) {
+// TestFiltersAreRebuiltWhenMemoryIsFreed checks that IDs that had no memory for their filters get
+// them when an hour of IDs expires, without a restart. The number of IDs in the push that starts
+// the next hour does not matter.
+func TestFiltersAreRebuiltWhenMemoryIsFreed(t *testing.T) {
 	const hour, ids = record.Micros(3_600_000_000), 2000
-	for _, turning := range []int{1, maxRecent + 1} {
+	for _, pushSize := range []int{1, maxRecent + 1} {
 		disk, next := crashdisk.New(), uint32(0)
 		segments, err := openSegments(disk, 1)
 		if err != nil {
@@ -131,17 +131,17 @@ func TestFiltersAfterAnHour(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.MaxRecent(maxRecent, maxRecentBytes)
+		s.SetMaxRecent(maxRecent, maxRecentBytes)
 		n := &node{t: t, fs: disk, segments: segments, State: s}
 		n.pushIDs(hour, &next, 0, ids)
 		n.pushIDs(2*hour, &next, ids, ids+1000)
-		if !n.Refilled() {
+		if !n.MissingFilterAfterRebuild() {
 			t.Fatal("all ids have filters, this test needs some that have none")
 		}
 		n.pushID(3*hour-1, &next, ids+999, true)
-		n.apply(3*hour, pushOf(&next, 0, item{"q", "p", 0, messages(ids+1000, turning)})) // the first hour expires
-		if n.Refilled() {
-			t.Errorf("a push of %d: a filter is missing, and there is memory for it", turning)
+		n.apply(3*hour, pushCmd(&next, 0, item{"q", "p", 0, messages(ids+1000, pushSize)})) // the first hour expires
+		if n.MissingFilterAfterRebuild() {
+			t.Errorf("a push of %d: a filter is missing, and there is memory for it", pushSize)
 		}
 		for i := ids + 100; i <= ids+1000; i++ {
 			n.pushID(3*hour-1+hour/2, &next, i, i >= ids+1000)

@@ -9,10 +9,10 @@ import (
 	"queen/internal/record"
 )
 
-// Rows about removed data (docs/formats.md section 5): W, Z and F.
+// Encoding of tableRemoved, tableHidden and tableDropped (docs/formats.md section 5).
 
 func appendRemoved(r retention.Removed) []byte {
-	b := binary.BigEndian.AppendUint64([]byte{rowVersion}, uint64(r.Below))
+	b := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(r.Below))
 	b = binary.AppendUvarint(b, uint64(len(r.Kept)))
 	for _, k := range r.Kept {
 		b = binary.BigEndian.AppendUint64(b, uint64(k.From))
@@ -21,8 +21,8 @@ func appendRemoved(r retention.Removed) []byte {
 	return b
 }
 
-func decodeRemoved(row []byte) (removed retention.Removed, err error) {
-	r, err := versioned(row)
+func decodeRemoved(value []byte) (removed retention.Removed, err error) {
+	r, err := newValueReader(value)
 	if err != nil {
 		return removed, err
 	}
@@ -31,7 +31,7 @@ func decodeRemoved(row []byte) (removed retention.Removed, err error) {
 	for range r.Count(16) {
 		k := retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())}
 		if k.Empty() || k.From < last || k.To > removed.Below {
-			r.Failf("the span %d to %d is out of place", k.From, k.To)
+			r.Failf("invalid kept span %d to %d", k.From, k.To)
 		}
 		last = k.To
 		removed.Kept = append(removed.Kept, k)
@@ -40,7 +40,7 @@ func decodeRemoved(row []byte) (removed retention.Removed, err error) {
 }
 
 func appendDropped(d segment.DroppedSet) []byte {
-	b := binary.AppendUvarint([]byte{rowVersion}, uint64(len(d)))
+	b := binary.AppendUvarint([]byte{formatVersion}, uint64(len(d)))
 	for _, r := range d {
 		b = binary.BigEndian.AppendUint32(b, r.From)
 		b = binary.BigEndian.AppendUint32(b, r.To)
@@ -48,8 +48,8 @@ func appendDropped(d segment.DroppedSet) []byte {
 	return b
 }
 
-func decodeDropped(row []byte) (dropped segment.DroppedSet, err error) {
-	r, err := versioned(row)
+func decodeDropped(value []byte) (dropped segment.DroppedSet, err error) {
+	r, err := newValueReader(value)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func decodeDropped(row []byte) (dropped segment.DroppedSet, err error) {
 	for range r.Count(8) {
 		run := segment.Range{From: r.U32(), To: r.U32()}
 		if run.From <= last || run.To < run.From {
-			r.Failf("the run %d to %d is out of place", run.From, run.To)
+			r.Failf("invalid dropped segment range %d to %d", run.From, run.To)
 		}
 		last = run.To
 		dropped = append(dropped, run)
@@ -65,12 +65,12 @@ func decodeDropped(row []byte) (dropped segment.DroppedSet, err error) {
 	return dropped, r.End()
 }
 
-// appendHidden encodes the row of a queue that was deleted at this stamp and is kept for open
+// appendHidden encodes the entry of a queue that was deleted at this timestamp and is kept for open
 // windows.
-func appendHidden(at record.Micros, holders []holder) []byte {
-	b := binary.BigEndian.AppendUint64([]byte{rowVersion}, uint64(at))
-	b = binary.AppendUvarint(b, uint64(len(holders)))
-	for _, h := range holders {
+func appendHidden(at record.Micros, holds []windowHold) []byte {
+	b := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(at))
+	b = binary.AppendUvarint(b, uint64(len(holds)))
+	for _, h := range holds {
 		b = wire.AppendString(b, h.sink)
 		b = binary.BigEndian.AppendUint64(b, uint64(h.window.From))
 		b = binary.BigEndian.AppendUint64(b, uint64(h.window.To))
@@ -78,56 +78,56 @@ func appendHidden(at record.Micros, holders []holder) []byte {
 	return b
 }
 
-func decodeHidden(row []byte) (at record.Micros, holders []holder, err error) {
-	r, err := versioned(row)
+func decodeHidden(value []byte) (at record.Micros, holds []windowHold, err error) {
+	r, err := newValueReader(value)
 	if err != nil {
 		return 0, nil, err
 	}
 	at = record.Micros(r.I64())
 	for range r.Count(17) {
-		holders = append(holders, holder{
+		holds = append(holds, windowHold{
 			sink:   r.String(),
 			window: retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())},
 		})
 	}
-	return at, holders, r.End()
+	return at, holds, r.End()
 }
 
-func (s *State) loadRemoved(key, row []byte) error {
-	q, err := s.owner(key)
+func (s *State) loadRemoved(key, value []byte) error {
+	q, err := s.queueForKey(key)
 	if err == nil {
-		q.removed, err = decodeRemoved(row)
+		q.removed, err = decodeRemoved(value)
 	}
 	return err
 }
 
-func (s *State) loadDropped(key, row []byte) error {
-	q, err := s.owner(key)
+func (s *State) loadDropped(key, value []byte) error {
+	q, err := s.queueForKey(key)
 	if err == nil {
-		q.dropped, err = decodeDropped(row)
+		q.dropped, err = decodeDropped(value)
 	}
 	return err
 }
 
-func (s *State) loadHidden(key, row []byte) error {
-	q, err := s.owner(key)
+func (s *State) loadHidden(key, value []byte) error {
+	q, err := s.queueForKey(key)
 	if err == nil {
-		_, q.holders, err = decodeHidden(row)
+		_, q.holds, err = decodeHidden(value)
 	}
 	if err == nil {
-		s.hide(q)
+		s.hideQueue(q)
 	}
 	return err
 }
 
-// passed moves the lowest offset of a partition past an append that was removed or that readers may
-// no longer see.
-func (s *State) passed(q *queue, p *partition, h record.Header) {
+// advanceStart moves the start offset of a partition past an append that was removed or that
+// readers may no longer see.
+func (s *State) advanceStart(q *queue, p *partition, h record.Header) {
 	if next := h.Base + int64(h.Count); next > p.Start {
 		p.Start = next
-		s.markPartition(q, p)
+		s.markPartitionDirty(q, p)
 	}
 }
 
-// dead says whether no record of a queue is left, neither for readers nor for sinks.
-func (q *queue) dead() bool { return q.last < q.removed.Below && len(q.removed.Kept) == 0 }
+// fullyRemoved reports whether no record of a queue is left, neither for readers nor for sinks.
+func (q *queue) fullyRemoved() bool { return q.last < q.removed.Below && len(q.removed.Kept) == 0 }

@@ -13,11 +13,11 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// removals returns n random entries with many removals: pushes, retention options, rows of two
-// sinks, retention in small steps, and queues that are deleted and recreated.
-func removals(seed uint64, n int) [][]byte {
+// removalWorkload returns n random raft entries with many removals: pushes, retention options,
+// entries of two sinks, retention in small steps, and queues that are deleted and recreated.
+func removalWorkload(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 8))
-	entries := [][]byte{entry(1_000_000, found([16]byte{1, 2, 3}))}
+	entries := [][]byte{entry(1_000_000, bootstrapCmd([16]byte{1, 2, 3}))}
 	at, next := record.Micros(1_000_000), uint32(0)
 	k := make(map[string]uint64)
 	for len(entries) < n {
@@ -40,7 +40,7 @@ func randomRemoval(rng *rand.Rand, next *uint32, at record.Micros, k map[string]
 		seconds := func(number uint64) command.Option {
 			return command.Option{Number: number, Type: command.TypeInt, Int: int64(rng.IntN(20))}
 		}
-		return configure(command.Configure{Queue: queue, Options: []command.Option{
+		return configureCmd(command.Configure{Queue: queue, Options: []command.Option{
 			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: rng.IntN(4) > 0},
 			seconds(command.OptRetentionSeconds), seconds(command.OptMaxWaitTimeSeconds),
 		}})
@@ -67,7 +67,7 @@ func randomRemoval(rng *rand.Rand, next *uint32, at record.Micros, k map[string]
 		}
 		items = append(items, it)
 	}
-	return pushOf(next, 1, items...)
+	return pushCmd(next, 1, items...)
 }
 
 func someQueues(rng *rand.Rand) (ids []record.QueueID) {
@@ -82,45 +82,46 @@ func someQueues(rng *rand.Rand) (ids []record.QueueID) {
 	return ids
 }
 
-// sinkStep writes the next row of a sink: start, intent, pointer, intent, ...
+// sinkStep writes the next entry of a sink: start, intent, pointer, intent, ...
 func sinkStep(rng *rand.Rand, sink, queue string, at record.Micros, k map[string]uint64) command.Command {
 	name := sink + ":" + queue
 	end := at - record.Micros(rng.IntN(4_000_000))
 	k[name]++
-	row, value := "start", `{"start":"earliest","wait":2000000}`
+	suffix, value := "start", `{"start":"earliest","wait":2000000}`
 	if n := k[name] / 2; n > 0 && k[name]%2 == 0 {
-		row, value = "intent", fmt.Sprintf(`{"k":%d,"tStart":0,"tEnd":%d}`, n, end)
+		suffix, value = "intent", fmt.Sprintf(`{"k":%d,"tStart":0,"tEnd":%d}`, n, end)
 	} else if n > 0 {
-		row, value = "committed", fmt.Sprintf(`{"k":%d,"tEnd":%d}`, n, end)
+		suffix, value = "committed", fmt.Sprintf(`{"k":%d,"tEnd":%d}`, n, end)
 	}
-	return ops(kv.Op{
-		Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:" + name + ":" + row, Value: []byte(value), Forever: true,
+	return kvCmd(kv.Op{
+		Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:" + name + ":" + suffix, Value: []byte(value), Forever: true,
 	})
 }
 
-// TestCrashRemoved is TestCrash for removed records, while segment files are deleted. It compares
-// only shared rows, because each node places its frames by itself.
-func TestCrashRemoved(t *testing.T) {
+// TestCrashDuringReclaimRecovers is TestCrashLosesNothingFlushed for removed records, while segment
+// files are deleted. It compares only replicated entries, because each node places its frames by
+// itself.
+func TestCrashDuringReclaimRecovers(t *testing.T) {
 	for seed := range uint64(rounds.Of(6, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			var gone []segment.Removal
-			removed, of := 0, (*node)(nil)
-			aside := func(n *node) {
-				if of == nil || of.State != n.State {
-					of, gone = n, nil // another life: the boot deletes the remaining files
+			var pending []segment.Removal
+			removed, current := 0, (*node)(nil)
+			maintain := func(n *node) {
+				if current == nil || current.State != n.State {
+					current, pending = n, nil // restarted: startup deletes the remaining files
 				}
-				if err := n.segments.Remove(gone); err != nil {
+				if err := n.segments.Remove(pending); err != nil {
 					t.Fatal(err)
 				}
 				var err error
-				if gone, err = n.Reclaim(); err != nil {
+				if pending, err = n.Reclaim(); err != nil {
 					t.Fatal(err)
 				}
-				removed += len(gone)
+				removed += len(pending)
 			}
-			crash1(t, seed, removals(seed, 150), (*state.State).DumpShared, 10, aside)
+			runCrashTest(t, seed, removalWorkload(seed, 150), (*state.State).DumpReplicated, 10, maintain)
 			if removed < 5 {
-				t.Errorf("files went %d times", removed)
+				t.Errorf("%d file removals, want at least 5", removed)
 			}
 		})
 	}

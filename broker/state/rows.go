@@ -14,8 +14,8 @@ import (
 	"queen/internal/record"
 )
 
-// Table bytes of the rows that this package owns (docs/formats.md section 5). `K` and `X` belong to
-// broker/kv, `I` and `D` to broker/dedup.
+// Table bytes of the entries that this package owns (docs/formats.md section 5). `K` and `X` belong
+// to broker/kv, `I` and `D` to broker/dedup.
 const (
 	tableMeta            = 'M'
 	tableQueueByName     = 'N'
@@ -30,13 +30,13 @@ const (
 	tableDropped         = 'F'
 	tableLost            = 'L'
 
-	rowVersion = 1
+	formatVersion = 1
 
-	// sealedVersion is the version of a Q row that names a key.
-	sealedVersion = 2
+	// encryptedQueueVersion is the version of a queue entry that has a key.
+	encryptedQueueVersion = 2
 
-	// headsVersion is the version of H rows. An H row of version 1 was written before anything was
-	// ever removed.
+	// headsVersion is the version of heads markers. A heads marker of version 1 was written before
+	// anything was ever removed.
 	headsVersion = 2
 
 	// metaVersion keeps out builds that do not know all tables: version 2 added table I, version 3
@@ -44,59 +44,68 @@ const (
 	metaVersion = 3
 )
 
-// meta is the only row of table M: the applied index, the clocks and the counters.
+// meta is the only entry of table M: the applied index, the clocks and the counters.
 type meta struct {
 	applied       uint64        // raft index
-	now, led      record.Micros // log clock, led clock
+	now, ttlNow   record.Micros // log clock, TTL clock
 	nextQueue     uint64
 	nextPartition uint64
 	nextVersion   uint64   // of the next change of a document
-	seed          [16]byte // zero until the cluster is founded
+	clusterID     [16]byte // zero until the cluster is bootstrapped
 }
 
 func (m *meta) append(dst []byte) []byte {
 	dst = append(dst, metaVersion)
-	for _, n := range []uint64{m.applied, uint64(m.now), uint64(m.led), m.nextQueue, m.nextPartition, m.nextVersion} {
+	for _, n := range []uint64{
+		m.applied, uint64(m.now), uint64(m.ttlNow), m.nextQueue, m.nextPartition, m.nextVersion,
+	} {
 		dst = binary.BigEndian.AppendUint64(dst, n)
 	}
-	return append(dst, m.seed[:]...)
+	return append(dst, m.clusterID[:]...)
 }
 
-func decodeMeta(row []byte) (m meta, err error) {
-	if len(row) > 0 && (row[0] == 2 || row[0] == metaVersion) {
-		row = append([]byte{rowVersion}, row[1:]...) // version 2 and 3 have the same fields as version 1
+func decodeMeta(value []byte) (m meta, err error) {
+	if len(value) > 0 && (value[0] == 2 || value[0] == metaVersion) {
+		value = append([]byte{formatVersion}, value[1:]...) // version 2 and 3 have the same fields as version 1
 	}
-	r, err := versioned(row)
+	r, err := newValueReader(value)
 	if err != nil {
 		return m, err
 	}
-	m = meta{applied: r.U64(), now: record.Micros(r.I64()), led: record.Micros(r.I64()),
-		nextQueue: r.U64(), nextPartition: r.U64(), nextVersion: r.U64(), seed: r.ID()}
+	m = meta{
+		applied:       r.U64(),
+		now:           record.Micros(r.I64()),
+		ttlNow:        record.Micros(r.I64()),
+		nextQueue:     r.U64(),
+		nextPartition: r.U64(),
+		nextVersion:   r.U64(),
+		clusterID:     r.ID(),
+	}
 	return m, r.End()
 }
 
-// QueueRow holds the configuration of a queue, and the key of its sealed payloads. It is replaced
-// as a whole, never modified.
+// QueueRow holds the configuration of a queue, and the key of its encrypted payloads. It is
+// replaced as a whole, never modified.
 type QueueRow struct {
 	ID              record.QueueID
 	Tenant          [16]byte
 	Name            string
 	Namespace, Task string
 	Created         record.Micros
-	// version: the queue's id in the upper 32 bits, below it a counter that each configure command
-	// raises; builds before 0.1 began at 1
+	// Version has the queue ID in its upper 32 bits and a counter, incremented by each configure
+	// command, in the lower 32. Builds before 0.1 started at 1.
 	Config  uint64
 	Options []command.Option // only those that were given a value, sorted by number; see Option for the others
-	// Key is the fingerprint of the key with which all sealed payloads of the queue are sealed. The
-	// first sealed payload sets it; 0: none yet.
+	// Key is the fingerprint of the queue's encryption key. It is 0 until the first encrypted
+	// payload is stored.
 	Key encryption.Fingerprint
 }
 
 func (q *QueueRow) append(dst []byte) []byte {
 	if q.Key == 0 {
-		dst = append(dst, rowVersion)
+		dst = append(dst, formatVersion)
 	} else {
-		dst = binary.BigEndian.AppendUint64(append(dst, sealedVersion), uint64(q.Key))
+		dst = binary.BigEndian.AppendUint64(append(dst, encryptedQueueVersion), uint64(q.Key))
 	}
 	dst = append(dst, q.Tenant[:]...)
 	dst = wire.AppendString(dst, q.Name)
@@ -107,33 +116,42 @@ func (q *QueueRow) append(dst []byte) []byte {
 	return command.AppendOptions(dst, q.Options)
 }
 
-func decodeQueue(id record.QueueID, row []byte) (*QueueRow, error) {
+func decodeQueue(id record.QueueID, value []byte) (*QueueRow, error) {
 	var key encryption.Fingerprint
-	if len(row) > 8 && row[0] == sealedVersion {
-		key = encryption.Fingerprint(binary.BigEndian.Uint64(row[1:]))
-		row = append([]byte{rowVersion}, row[9:]...)
+	if len(value) > 8 && value[0] == encryptedQueueVersion {
+		key = encryption.Fingerprint(binary.BigEndian.Uint64(value[1:]))
+		value = append([]byte{formatVersion}, value[9:]...)
 	}
-	r, err := versioned(row)
+	r, err := newValueReader(value)
 	if err != nil {
 		return nil, err
 	}
-	q := &QueueRow{ID: id, Key: key, Tenant: r.ID(), Name: r.String(), Namespace: r.String(), Task: r.String(),
-		Created: record.Micros(r.I64()), Config: r.U64(), Options: command.ReadOptions(r)}
+	q := &QueueRow{
+		ID:        id,
+		Key:       key,
+		Tenant:    r.ID(),
+		Name:      r.String(),
+		Namespace: r.String(),
+		Task:      r.String(),
+		Created:   record.Micros(r.I64()),
+		Config:    r.U64(),
+		Options:   command.ReadOptions(r),
+	}
 	return q, r.End()
 }
 
-// Partition is one incarnation of a partition: a deleted and recreated one has a new id.
+// Partition is one incarnation of a partition: a deleted and recreated one has a new ID.
 type Partition struct {
 	ID      record.PartitionID
 	Name    string
 	Created record.Micros
 	Next    int64         // offset of the next record: the high watermark
 	Start   int64         // lowest offset that still exists
-	Last    record.Micros // stamp of the last append; 0: never written
+	Last    record.Micros // timestamp of the last append; 0 means never written
 }
 
 func (p *Partition) append(dst []byte) []byte {
-	dst = append(dst, rowVersion)
+	dst = append(dst, formatVersion)
 	dst = wire.AppendString(dst, p.Name)
 	for _, n := range []int64{int64(p.Created), p.Next, p.Start, int64(p.Last)} {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(n))
@@ -141,54 +159,61 @@ func (p *Partition) append(dst []byte) []byte {
 	return dst
 }
 
-func decodePartition(id record.PartitionID, row []byte) (p Partition, err error) {
-	r, err := versioned(row)
+func decodePartition(id record.PartitionID, value []byte) (p Partition, err error) {
+	r, err := newValueReader(value)
 	if err != nil {
 		return p, err
 	}
-	p = Partition{ID: id, Name: r.String(), Created: record.Micros(r.I64()),
-		Next: r.I64(), Start: r.I64(), Last: record.Micros(r.I64())}
+	p = Partition{
+		ID:      id,
+		Name:    r.String(),
+		Created: record.Micros(r.I64()),
+		Next:    r.I64(),
+		Start:   r.I64(),
+		Last:    record.Micros(r.I64()),
+	}
 	return p, r.End()
 }
 
 func appendTail(t segment.Tail, last record.Micros) []byte {
-	return binary.BigEndian.AppendUint64(appendPlace(t), uint64(last))
+	return binary.BigEndian.AppendUint64(appendPosition(t), uint64(last))
 }
 
-func decodeTail(row []byte) (t segment.Tail, last record.Micros, err error) {
-	r, err := versioned(row)
+func decodeTail(value []byte) (t segment.Tail, last record.Micros, err error) {
+	r, err := newValueReader(value)
 	if err != nil {
 		return t, 0, err
 	}
-	t, last = segment.Tail{Seg: r.U32(), Len: r.I64()}, record.Micros(r.I64())
+	t = segment.Tail{Seg: r.U32(), Len: r.I64()}
+	last = record.Micros(r.I64())
 	return t, last, r.End()
 }
 
-// appendPlace encodes the version byte and a position in a queue's log.
-func appendPlace(t segment.Tail) []byte {
-	b := binary.BigEndian.AppendUint32([]byte{rowVersion}, t.Seg)
+// appendPosition encodes the version byte and a position in a queue's log.
+func appendPosition(t segment.Tail) []byte {
+	b := binary.BigEndian.AppendUint32([]byte{formatVersion}, t.Seg)
 	return binary.BigEndian.AppendUint64(b, uint64(t.Len))
 }
 
-// heads says what the R rows of a queue cover.
-type heads struct {
+// headsMarker records how current the stored partition entries of a queue are.
+type headsMarker struct {
 	below   segment.Tail  // they count every frame below this position
-	removed record.Micros // their lowest offsets account for everything removed below this stamp
+	removed record.Micros // their start offsets account for everything removed below this timestamp
 }
 
-func (h heads) append() []byte {
-	b := appendPlace(h.below)
+func (h headsMarker) append() []byte {
+	b := appendPosition(h.below)
 	b[0] = headsVersion
 	return binary.BigEndian.AppendUint64(b, uint64(h.removed))
 }
 
-func decodeHeads(row []byte) (h heads, err error) {
-	if len(row) > 0 && row[0] == headsVersion {
-		r := wire.NewReader(row[1:])
-		h = heads{below: segment.Tail{Seg: r.U32(), Len: r.I64()}, removed: record.Micros(r.I64())}
+func decodeHeads(value []byte) (h headsMarker, err error) {
+	if len(value) > 0 && value[0] == headsVersion {
+		r := wire.NewReader(value[1:])
+		h = headsMarker{below: segment.Tail{Seg: r.U32(), Len: r.I64()}, removed: record.Micros(r.I64())}
 		return h, r.End()
 	}
-	r, err := versioned(row)
+	r, err := newValueReader(value)
 	if err != nil {
 		return h, err
 	}
@@ -196,15 +221,15 @@ func decodeHeads(row []byte) (h heads, err error) {
 	return h, r.End()
 }
 
-// versioned checks the version byte of a row and returns a reader of the rest.
-func versioned(row []byte) (*wire.Reader, error) {
-	if len(row) == 0 || row[0] != rowVersion {
-		return nil, fmt.Errorf("unknown row version in %x", row[:min(len(row), 1)])
+// newValueReader checks the version byte of an entry and returns a reader of the rest.
+func newValueReader(value []byte) (*wire.Reader, error) {
+	if len(value) == 0 || value[0] != formatVersion {
+		return nil, fmt.Errorf("unknown entry version in %x", value[:min(len(value), 1)])
 	}
-	return wire.NewReader(row[1:]), nil
+	return wire.NewReader(value[1:]), nil
 }
 
-// queueKey is the key of a queue's row in a table with one row per queue.
+// queueKey is the key of a queue's entry in a table with one entry per queue.
 func queueKey(table byte, q record.QueueID) []byte {
 	return binary.BigEndian.AppendUint64([]byte{table}, uint64(q))
 }
@@ -221,45 +246,47 @@ func partitionNameKey(q record.QueueID, name string) []byte {
 	return append(queueKey(tablePartitionByName, q), name...)
 }
 
-// appendID encodes the value of a row that maps a name to an id.
+// appendID encodes the value of an entry that maps a name to an ID.
 func appendID(id uint64) []byte {
-	return binary.BigEndian.AppendUint64([]byte{rowVersion}, id)
+	return binary.BigEndian.AppendUint64([]byte{formatVersion}, id)
 }
 
-// get returns a copy of a row, or nil if there is none.
+// get returns a copy of the value of key, or nil if the key does not exist.
 func get(r pebble.Reader, key []byte) ([]byte, error) {
 	v, done, err := r.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, damage(err)
+		return nil, wrapCorruption(err)
 	}
-	row := append([]byte{}, v...)
-	return row, done.Close()
+	value := append([]byte{}, v...)
+	return value, done.Close()
 }
 
-// scan calls fn for each row with lower <= key < upper, in byte order, until it returns false.
+// scan calls fn for each entry with lower <= key < upper, in byte order, until it returns false.
 func scan(r pebble.Reader, lower, upper []byte, fn func(key, value []byte) bool) error {
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
-		return damage(err)
+		return wrapCorruption(err)
 	}
 	for ok := it.First(); ok && fn(it.Key(), it.Value()); ok = it.Next() {
 	}
 	err = it.Error()
-	if closing := it.Close(); err == nil { // Close repeats the error that ended the loop
-		err = closing
+	if closeErr := it.Close(); err == nil { // Close repeats the error that ended the loop
+		err = closeErr
 	}
-	return damage(err)
+	return wrapCorruption(err)
 }
 
-// damage adds the file name to an error of a damaged file: pebble's own text does not have it.
-func damage(err error) error {
+// wrapCorruption marks a pebble corruption error as record.ErrCorrupt and adds the file name, which
+// pebble's message lacks.
+func wrapCorruption(err error) error {
 	if err == nil { // a fast path: the check below is slow
 		return nil
 	}
 	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
+		//nolint:errorlint // The cause must not match other sentinels, such as fs.ErrNotExist.
 		return fmt.Errorf("%s: %w: %v", info.Path, record.ErrCorrupt, info.Details)
 	}
 	return err

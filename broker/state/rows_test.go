@@ -12,13 +12,14 @@ import (
 	"queen/broker/segment"
 )
 
-// TestRows compares rows with the bytes of docs/formats.md section 5, spelled out by hand.
-func TestRows(t *testing.T) {
-	m := meta{applied: 1, now: 2, led: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, seed: [16]byte{7}}
+// TestEncodingMatchesSpec compares entries with the bytes of docs/formats.md section 5, spelled out
+// by hand.
+func TestEncodingMatchesSpec(t *testing.T) {
+	m := meta{applied: 1, now: 2, ttlNow: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, clusterID: [16]byte{7}}
 	for _, version := range []byte{1, 2} {
 		earlier := append([]byte{version}, m.append(nil)[1:]...)
 		if got, err := decodeMeta(earlier); got != m || err != nil {
-			t.Errorf("of an earlier build: %+v, %v", got, err)
+			t.Errorf("of an older version: %+v, %v", got, err)
 		}
 	}
 	q := &QueueRow{
@@ -37,15 +38,15 @@ func TestRows(t *testing.T) {
 			u64(3) + "010101" + u64(60)},
 		"partition": {p.append(nil), "01" + "0170" + u64(1) + u64(2) + u64(0) + u64(3)},
 		"tail":      {appendTail(segment.Tail{Seg: 1, Len: 2}, 3), "01" + "00000001" + u64(2) + u64(3)},
-		"heads":     {heads{segment.Tail{Seg: 1, Len: 2}, 3}.append(), "02" + "00000001" + u64(2) + u64(3)},
+		"heads":     {headsMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(), "02" + "00000001" + u64(2) + u64(3)},
 		"removed":   {appendRemoved(exampleRemoved()), "01" + u64(90) + "02" + u64(10) + u64(20) + u64(30) + u64(90)},
-		"hidden":    {appendHidden(7, exampleHolders()), "01" + u64(7) + "01" + "046c616b65" + u64(3) + u64(9)},
+		"hidden":    {appendHidden(7, exampleHolds()), "01" + u64(7) + "01" + "046c616b65" + u64(3) + u64(9)},
 		"dropped": {appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
 			"0102" + "00000001" + "00000002" + "00000005" + "00000009"},
 		"lost": {exampleLost().append(), "01" + "0170" + u64(3) + u64(9)},
 		"lost key": {exampleLost().key(lostPrefix([16]byte{1}, "lake", "a%2Fb")),
 			"4c01" + strings.Repeat("00", 15) + "046c616b65" + "000561253246" + "62" + u64(4) + u64(5)},
-		"ids up to": {idPlace{segment.Tail{Seg: 1, Len: 2}, 3}.append(), "01" + "00000001" + u64(2) + u64(3)},
+		"ids up to": {dedupMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(), "01" + "00000001" + u64(2) + u64(3)},
 		"id":        {appendID(5), "01" + u64(5)},
 		"keys": {
 			append(append(append(queueNameKey([16]byte{1}, "n"), partitionKey(2, 3)...), partitionNameKey(2, "n")...),
@@ -70,12 +71,14 @@ func TestRows(t *testing.T) {
 	if tail != (segment.Tail{Seg: 1, Len: 2}) || last != 3 || err != nil {
 		t.Errorf("%+v %d %v", tail, last, err)
 	}
-	place := idPlace{tail, 3}
-	if got, err := decodeIDPlace(place.append()); got != place || err != nil {
+	marker := dedupMarker{tail, 3}
+	if got, err := decodeDedupMarker(marker.append()); got != marker || err != nil {
 		t.Errorf("%+v %v", got, err)
 	}
-	for want, row := range map[heads][]byte{{tail, 3}: heads{tail, 3}.append(), {tail, 0}: appendPlace(tail)} {
-		if got, err := decodeHeads(row); got != want || err != nil {
+	for want, value := range map[headsMarker][]byte{
+		{tail, 3}: headsMarker{tail, 3}.append(), {tail, 0}: appendPosition(tail),
+	} {
+		if got, err := decodeHeads(value); got != want || err != nil {
 			t.Errorf("%+v %v", got, err)
 		}
 	}
@@ -88,13 +91,12 @@ func exampleRemoved() retention.Removed {
 	return retention.Removed{Below: 90, Kept: []retention.Span{{From: 10, To: 20}, {From: 30, To: 90}}}
 }
 
-func exampleHolders() []holder { return []holder{{"lake", retention.Span{From: 3, To: 9}}} }
+func exampleHolds() []windowHold { return []windowHold{{"lake", retention.Span{From: 3, To: 9}}} }
 
-func exampleLost() *lostRow { return &lostRow{id: 4, first: 5, name: "p", from: 3, to: 9} }
+func exampleLost() *lostRange { return &lostRange{id: 4, first: 5, name: "p", from: 3, to: 9} }
 
-// TestRowsOutOfPlace checks that spans that are empty, overlap or lie out of range are read as
-// damage.
-func TestRowsOutOfPlace(t *testing.T) {
+// TestInvalidSpansAreRejected checks that empty, overlapping and out-of-range spans fail to decode.
+func TestInvalidSpansAreRejected(t *testing.T) {
 	for _, r := range []retention.Removed{
 		{Below: 9, Kept: []retention.Span{{From: 3, To: 3}}},
 		{Below: 9, Kept: []retention.Span{{From: 3, To: 10}}},
@@ -104,20 +106,22 @@ func TestRowsOutOfPlace(t *testing.T) {
 			t.Errorf("%+v was read", r)
 		}
 	}
-	for _, d := range []segment.DroppedSet{{{From: 0, To: 1}}, {{From: 3, To: 2}}, {{From: 1, To: 4}, {From: 4, To: 5}}} {
+	for _, d := range []segment.DroppedSet{
+		{{From: 0, To: 1}}, {{From: 3, To: 2}}, {{From: 1, To: 4}, {From: 4, To: 5}},
+	} {
 		if _, err := decodeDropped(appendDropped(d)); err == nil {
 			t.Errorf("%+v was read", d)
 		}
 	}
 }
 
-// TestStrictRows checks that a row of an unknown version, a truncated row and one with an extra
-// byte are refused.
-func TestStrictRows(t *testing.T) {
+// TestMalformedValuesAreRejected checks that an entry of an unknown version, a truncated entry and
+// one with an extra byte are rejected.
+func TestMalformedValuesAreRejected(t *testing.T) {
 	m, q, p := meta{}, &QueueRow{Name: "q"}, Partition{Name: "p"}
 	for name, tc := range map[string]struct {
-		row  []byte
-		read func([]byte) error
+		value []byte
+		read  func([]byte) error
 	}{
 		"meta":      {m.append(nil), func(b []byte) error { _, err := decodeMeta(b); return err }},
 		"queue":     {q.append(nil), func(b []byte) error { _, err := decodeQueue(1, b); return err }},
@@ -129,18 +133,19 @@ func TestStrictRows(t *testing.T) {
 		}},
 		"dropped": {appendDropped(nil), func(b []byte) error { _, err := decodeDropped(b); return err }},
 		"hidden":  {appendHidden(0, nil), func(b []byte) error { _, _, err := decodeHidden(b); return err }},
-		"lost": {new(lostRow).append(), func(b []byte) error {
+		"lost": {new(lostRange).append(), func(b []byte) error {
 			_, err := decodeLost(nil, make([]byte, 16), b)
 			return err
 		}},
-		"heads":     {heads{}.append(), func(b []byte) error { _, err := decodeHeads(b); return err }},
-		"ids up to": {idPlace{}.append(), func(b []byte) error { _, err := decodeIDPlace(b); return err }},
+		"heads":     {headsMarker{}.append(), func(b []byte) error { _, err := decodeHeads(b); return err }},
+		"ids up to": {dedupMarker{}.append(), func(b []byte) error { _, err := decodeDedupMarker(b); return err }},
 	} {
-		if err := tc.read(tc.row); err != nil {
+		if err := tc.read(tc.value); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		other := append([]byte{4}, tc.row[1:]...)
-		for _, bad := range [][]byte{nil, other, tc.row[:len(tc.row)-1], append(tc.row[:len(tc.row):len(tc.row)], 0)} {
+		other := append([]byte{4}, tc.value[1:]...)
+		n := len(tc.value)
+		for _, bad := range [][]byte{nil, other, tc.value[:n-1], append(tc.value[:n:n], 0)} {
 			if tc.read(bad) == nil {
 				t.Errorf("%s: %x was read", name, bad)
 			}
@@ -181,7 +186,7 @@ func TestOptionTable(t *testing.T) {
 	}
 	if !empty.Bool(command.OptDeadLetterQueue) || empty.Bool(command.OptEncryptionEnabled) ||
 		empty.Option(99) != (command.Option{}) {
-		t.Error("defaults of booleans, or of an option that is none")
+		t.Error("wrong default for a boolean or unknown option")
 	}
 }
 
@@ -222,10 +227,10 @@ func TestOptionCheck(t *testing.T) {
 
 // TestUUID compares UUIDs with docs/formats.md 5.3.
 func TestUUID(t *testing.T) {
-	seed := [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
+	clusterID := [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
 	seen := make(map[string]bool)
 	for _, u := range []string{
-		UUID(seed, KindQueue, 1), UUID(seed, KindPartition, 1), UUID(seed, KindQueue, 2),
+		UUID(clusterID, KindQueue, 1), UUID(clusterID, KindPartition, 1), UUID(clusterID, KindQueue, 2),
 		UUID([16]byte{}, KindQueue, 1),
 	} {
 		if seen[u] || len(u) != 36 || u[14] != '8' || !strings.ContainsRune("89ab", rune(u[19])) {
@@ -233,7 +238,7 @@ func TestUUID(t *testing.T) {
 		}
 		seen[u] = true
 	}
-	if got, want := UUID(seed, KindQueue, 1), "7f89e553-23d1-81c5-948a-7e0683f6c3ca"; got != want {
+	if got, want := UUID(clusterID, KindQueue, 1), "7f89e553-23d1-81c5-948a-7e0683f6c3ca"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// TestShared checks that the shared rows at an index are the same on every node, whenever it
-// flushed, deleted files or restarted.
-func TestShared(t *testing.T) {
-	entries := removals(7, 300)
+// TestReplicatedEntriesMatchAcrossNodes checks that the replicated entries at an index are the same
+// on every node, whenever it flushed, deleted files or restarted.
+func TestReplicatedEntriesMatchAcrossNodes(t *testing.T) {
+	entries := removalWorkload(7, 300)
 	one, other := newNode(t), openNode(t, crashdisk.New(), 1)
 	rng := rand.New(rand.NewPCG(5, 5))
 	for i, e := range entries {
@@ -37,27 +37,27 @@ func TestShared(t *testing.T) {
 			other.close()
 			other = openNode(t, other.fs, uint32(i+2))
 		}
-		want, err := one.DumpShared()
+		want, err := one.DumpReplicated()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := other.DumpShared(); got != want || err != nil {
+		if got, err := other.DumpReplicated(); got != want || err != nil {
 			t.Fatalf("%v, after entry %d:\n%s\nwant\n%s", err, i+1, got, want)
 		}
 	}
 	all, err := one.Dump()
 	rest, err2 := other.Dump()
 	if all == rest || err != nil || err2 != nil {
-		t.Errorf("the nodes decided nothing for themselves, so nothing was seen: %v, %v", err, err2)
+		t.Errorf("node-local data does not differ, so the test is vacuous: %v, %v", err, err2)
 	}
 	other.close()
-	shared, err := one.DumpShared()
+	shared, err := one.DumpReplicated()
 	if got, want := linesOf(shared, "PQR"), linesOf(all, "PQR"); got == "" || got != want || err != nil {
 		t.Errorf("%v, queues and partitions are\n%s\nand after a flush\n%s", err, got, want)
 	}
 }
 
-// linesOf returns the rows of some tables.
+// linesOf returns the entries of some tables.
 func linesOf(dump, tables string) string {
 	var b strings.Builder
 	for line := range strings.Lines(dump) {

@@ -15,24 +15,23 @@ import (
 	"queen/internal/record"
 )
 
-// mirror reads a node as the sink does: it asks which queues moved since its last look, and reads
-// up to the safe time of the look. It never goes back, so a record that it misses would never be
-// shipped.
-type mirror struct {
+// tailer reads a node as the sink does: it polls for changed queues and reads up to the safe time
+// of each poll. It never rereads, so a record that it misses would be lost.
+type tailer struct {
 	n     *node
 	since record.Micros
-	due   map[record.QueueID]record.Micros // safe time of the look that reported the queue
+	due   map[record.QueueID]record.Micros // safe time of the poll that reported the queue
 	read  map[record.QueueID]record.Micros // all below it has been read
 	seen  map[string]int                   // number of reads of each append, by queue and offset
 }
 
-func newMirror(n *node) *mirror {
-	return &mirror{
+func newTailer(n *node) *tailer {
+	return &tailer{
 		n: n, due: map[record.QueueID]record.Micros{}, read: map[record.QueueID]record.Micros{}, seen: map[string]int{},
 	}
 }
 
-func (m *mirror) look() error {
+func (m *tailer) poll() error {
 	var safe record.Micros
 	err := m.n.Read(func(r *state.Reader) error {
 		safe = r.Safe()
@@ -53,25 +52,25 @@ func (m *mirror) look() error {
 	return err
 }
 
-// readUpTo reads what is stamped below the ceiling and has not been read yet.
-func (m *mirror) readUpTo(q record.QueueID, ceiling record.Micros) error {
-	return m.n.Read(func(r *state.Reader) error { return m.readIn(r, q, ceiling) })
+// readUpTo reads the unread appends with timestamps below watermark.
+func (m *tailer) readUpTo(q record.QueueID, watermark record.Micros) error {
+	return m.n.Read(func(r *state.Reader) error { return m.readIn(r, q, watermark) })
 }
 
-func (m *mirror) readIn(r *state.Reader, q record.QueueID, ceiling record.Micros) error {
-	for h, err := range r.Segments(q).Headers(m.read[q], ceiling) {
+func (m *tailer) readIn(r *state.Reader, q record.QueueID, watermark record.Micros) error {
+	for h, err := range r.Segments(q).Headers(m.read[q], watermark) {
 		if err != nil {
 			return err
 		}
 		m.seen[fmt.Sprintf("queue %d offset %d", q, h.Base)]++
 	}
-	m.read[q] = max(m.read[q], ceiling)
+	m.read[q] = max(m.read[q], watermark)
 	return nil
 }
 
-// whileApplying starts to apply an entry while a reader is open, which the entry has to wait for,
-// and reads up to the safe time shown by then.
-func (m *mirror) whileApplying(apply func() error) error {
+// whileApplying starts to apply a raft entry while a reader is open, which the raft entry must wait
+// for, and reads up to the safe time shown by then.
+func (m *tailer) whileApplying(apply func() error) error {
 	applied := make(chan error, 1)
 	err := m.n.Read(func(r *state.Reader) error {
 		safe := m.n.Now()
@@ -85,9 +84,9 @@ func (m *mirror) whileApplying(apply func() error) error {
 }
 
 // audit checks that each append in the log was read exactly once.
-func (m *mirror) audit(t *testing.T, queues int) {
+func (m *tailer) audit(t *testing.T, queues int) {
 	t.Helper()
-	lost, doubled, first := 0, 0, ""
+	lost, duplicated, first := 0, 0, ""
 	for q := range record.QueueID(queues) {
 		for line := range strings.Lines(m.n.log(q + 1)) {
 			var ts, base, count int64
@@ -98,24 +97,23 @@ func (m *mirror) audit(t *testing.T, queues int) {
 			id := fmt.Sprintf("queue %d offset %d", q+1, base)
 			if n := m.seen[id]; n != 1 {
 				if first == "" {
-					first = fmt.Sprintf("%s, stamped %d, was handed on %d times", id, ts, n)
+					first = fmt.Sprintf("%s at timestamp %d was read %d times", id, ts, n)
 				}
-				lost, doubled = lost+max(0, 1-n), doubled+max(0, n-1)
+				lost, duplicated = lost+max(0, 1-n), duplicated+max(0, n-1)
 			}
 		}
 	}
-	if lost+doubled > 0 {
-		t.Errorf("%d appends lost, %d doubled; first: %s", lost, doubled, first)
+	if lost+duplicated > 0 {
+		t.Errorf("%d appends lost, %d duplicated; first: %s", lost, duplicated, first)
 	}
 }
 
-// TestNothingIsStampedBelowASafeTime checks that no push is stamped below a safe time that a mirror
-// has seen, even if the clocks of proposers stop, jump or go back. The mirror would miss such a
-// record.
-func TestNothingIsStampedBelowASafeTime(t *testing.T) {
+// TestNoTimestampFallsBelowSafeTime checks that no push gets a timestamp below an observed safe
+// time, even if proposers' clocks stop, jump or go back. A tailer would miss such a record.
+func TestNoTimestampFallsBelowSafeTime(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	rng := rand.New(rand.NewPCG(5, 5))
-	m := newMirror(n)
+	m := newTailer(n)
 	clock := record.Micros(1_000_000)
 	for range 300 {
 		switch rng.IntN(4) {
@@ -126,35 +124,37 @@ func TestNothingIsStampedBelowASafeTime(t *testing.T) {
 			clock += record.Micros(rng.Int64N(1000))
 		}
 		// Each push goes to a queue that is new or was quiet for a while, so only the state can
-		// prevent a stamp in the past.
-		n.apply(clock, pushOf(&next, 0, item{fmt.Sprintf("q%d", 1+next%100), "p", 0, []string{"=x"}}))
+		// prevent a timestamp in the past.
+		n.apply(clock, pushCmd(&next, 0, item{fmt.Sprintf("q%d", 1+next%100), "p", 0, []string{"=x"}}))
 		if rng.IntN(2) == 0 {
-			if err := m.look(); err != nil {
+			if err := m.poll(); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	for range 3 {
-		n.apply(clock+10_000_000, tick())
-		if err := m.look(); err != nil {
+		n.apply(clock+10_000_000, tickCmd())
+		if err := m.poll(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	m.audit(t, 100)
 }
 
-// TestSafeTimeComesLast checks that the safe time never covers an entry whose effects are not
-// visible yet, while a mirror reads during Apply.
-func TestSafeTimeComesLast(t *testing.T) {
+// TestSafeTimeIsPublishedLast checks that the safe time never covers a raft entry whose effects are
+// not visible yet, while a tailer reads during Apply.
+func TestSafeTimeIsPublishedLast(t *testing.T) {
 	n, next := newNode(t), uint32(0)
-	many := make([]string, 250) // an entry that takes a while to apply
+	many := make([]string, 250) // a raft entry that takes a while to apply
 	for i := range many {
 		many[i] = "=x"
 	}
-	push := func() error { // an entry of two pushes: the stamp of the first is below the clock after the entry
+	// a raft entry of two pushes: the timestamp of the first is below the clock after the raft
+	// entry
+	push := func() error {
 		e := command.AppendEntry(nil)
 		for range 2 {
-			c := pushOf(&next, 0, item{"q", "p", 0, many})
+			c := pushCmd(&next, 0, item{"q", "p", 0, many})
 			c.Time = record.Micros(next)
 			e = command.AppendCommand(e, c)
 		}
@@ -164,12 +164,12 @@ func TestSafeTimeComesLast(t *testing.T) {
 	if err := push(); err != nil {
 		t.Fatal(err)
 	}
-	m, beside := newMirror(n), newMirror(n)
+	m, concurrent := newTailer(n), newTailer(n)
 	done := make(chan struct{})
 	var g sync.WaitGroup
 	g.Go(func() {
 		for {
-			if err := beside.readUpTo(1, n.Now()); err != nil {
+			if err := concurrent.readUpTo(1, n.Now()); err != nil {
 				t.Error(err)
 				return
 			}
@@ -186,8 +186,8 @@ func TestSafeTimeComesLast(t *testing.T) {
 	}
 	close(done)
 	g.Wait()
-	n.apply(1<<50, tick())
-	for _, m := range []*mirror{m, beside} {
+	n.apply(1<<50, tickCmd())
+	for _, m := range []*tailer{m, concurrent} {
 		err = errors.Join(err, m.readUpTo(1, n.Now()))
 		m.audit(t, 1)
 	}

@@ -12,43 +12,42 @@ import (
 	"queen/internal/record"
 )
 
-// transaction collects the effects of one entry: rows for one pebble batch, and frames for the
-// segments. RAM is changed in place, under the write lock. There is no rollback, because any error
-// stops the state.
+// transaction collects the effects of one raft entry: a pebble batch and frames for the segments.
+// In-memory state is changed in place under the write lock. There is no rollback, because any error
+// is fatal.
 type transaction struct {
 	s      *State
-	rows   *pebble.Batch
-	docs   *pebble.Batch              // document rows; indexed, so that they can be read back; nil until needed
-	frames map[*queue][]segment.Frame // appended to the segments at the end of the entry
+	batch  *pebble.Batch
+	docs   *pebble.Batch              // document entries; indexed, so that they can be read back; nil until needed
+	frames map[*queue][]segment.Frame // appended to the segments at the end of the raft entry
 	order  []*queue                   // keys of frames, in order of first use
 
-	touched []*queue // queues whose ids may have to be moved to rows
+	touched []*queue // queues whose IDs may have to be moved to pebble
 }
 
 func (s *State) begin() *transaction {
-	return &transaction{s: s, rows: s.db.NewBatch()}
+	return &transaction{s: s, batch: s.db.NewBatch()}
 }
 
-// now returns the stamp of the current command.
+// now returns the timestamp of the current command.
 func (tx *transaction) now() record.Micros { return tx.s.meta.now }
 
-// set puts a row into the batch.
-func (tx *transaction) set(key, value []byte) error { return tx.rows.Set(key, value, nil) }
+// set puts an entry into the batch.
+func (tx *transaction) set(key, value []byte) error { return tx.batch.Set(key, value, nil) }
 
-// expect reserves room in the batch for this many more bytes. A batch that grows by itself takes
-// three times the memory.
-func (tx *transaction) expect(bytes int) error {
-	larger := tx.s.db.NewBatchWithSize(tx.rows.Len() + bytes)
-	if err := larger.Apply(tx.rows, nil); err != nil {
+// reserve reserves capacity in the batch for the given number of additional bytes. A batch that
+// grows by itself takes three times the memory.
+func (tx *transaction) reserve(bytes int) error {
+	larger := tx.s.db.NewBatchWithSize(tx.batch.Len() + bytes)
+	if err := larger.Apply(tx.batch, nil); err != nil {
 		return err
 	}
-	_ = tx.rows.Close() // cannot fail: the batch was not committed
-	tx.rows = larger
+	_ = tx.batch.Close() // cannot fail: the batch was not committed
+	tx.batch = larger
 	return nil
 }
 
-// addFrame adds a frame to the log of a queue. The stamps of a queue never fall from frame to
-// frame.
+// addFrame queues a frame for a queue's log. Frame timestamps never decrease within a queue.
 func (tx *transaction) addFrame(q *queue, f segment.Frame) {
 	if tx.frames == nil {
 		tx.frames = make(map[*queue][]segment.Frame)
@@ -64,16 +63,16 @@ func (tx *transaction) addFrame(q *queue, f segment.Frame) {
 func (tx *transaction) appendFrames() error {
 	for _, q := range tx.order {
 		frames := tx.frames[q]
-		refs, tail, err := tx.s.segments.Append(q.row.ID, frames)
+		refs, tail, err := tx.s.segments.Append(q.config.ID, frames)
 		if err != nil {
-			return fmt.Errorf("append to queue %d: %w", q.row.ID, err)
+			return fmt.Errorf("append to queue %d: %w", q.config.ID, err)
 		}
 		q.tail = tail
 		q.last = frames[len(frames)-1].TS
 		for _, r := range refs {
-			tx.s.noteRecent(q, int64(r.Len))
+			tx.s.addRecentBytes(q, int64(r.Len))
 		}
-		if err := tx.set(queueKey(tableTail, q.row.ID), appendTail(q.tail, q.last)); err != nil {
+		if err := tx.set(queueKey(tableTail, q.config.ID), appendTail(q.tail, q.last)); err != nil {
 			return err
 		}
 	}
@@ -83,23 +82,22 @@ func (tx *transaction) appendFrames() error {
 	return nil
 }
 
-// commit writes all rows of the entry as one batch, without a sync: raft replays what a crash
-// loses.
+// commit commits all writes as one batch, without a sync: raft replays whatever a crash loses.
 func (tx *transaction) commit() error {
 	if tx.docs != nil {
-		if err := tx.rows.Apply(tx.docs, nil); err != nil {
+		if err := tx.batch.Apply(tx.docs, nil); err != nil {
 			return err
 		}
 	}
 	if err := tx.set([]byte{tableMeta}, tx.s.meta.append(nil)); err != nil {
 		return err
 	}
-	return tx.rows.Commit(pebble.NoSync)
+	return tx.batch.Commit(pebble.NoSync)
 }
 
 // close releases the batches, committed or not.
 func (tx *transaction) close() {
-	_ = tx.rows.Close() // a closed or committed batch cannot fail here
+	_ = tx.batch.Close() // a closed or committed batch cannot fail here
 	if tx.docs != nil {
 		_ = tx.docs.Close()
 	}
@@ -108,17 +106,17 @@ func (tx *transaction) close() {
 // documentTx adapts the transaction to kv.Tx, for one command.
 type documentTx struct {
 	*transaction
-	ordered bool             // many rows may be looked up, in key order; the user has to call leave
-	gets    int              // look-ups since the last write
-	reader  *pebble.Iterator // the rows as of the last write; nil until there were many look-ups
+	ordered bool             // expect many lookups in key order; the caller must call closeIter
+	gets    int              // lookups since the last write
+	iter    *pebble.Iterator // the entries as of the last write; nil until there were many lookups
 }
 
 var _ kv.Tx = (*documentTx)(nil)
 
-// manyGets is how many rows are looked up one by one before an iterator pays off. A batch looks up
-// its keys in order, so each is only a few rows after the one before. Stepping there is cheaper
-// than a search in every level.
-const manyGets = 8
+// maxPointGets is how many entries are looked up one by one before an iterator pays off. A batch
+// looks up its keys in order, so each is only a few entries after the one before. Stepping there is
+// cheaper than a search in every level.
+const maxPointGets = 8
 
 // documents returns the transaction for changes of documents.
 func (tx *transaction) documents() *documentTx {
@@ -128,43 +126,45 @@ func (tx *transaction) documents() *documentTx {
 	return &documentTx{transaction: tx}
 }
 
-// leave closes the iterator that Get may have opened.
-func (t *documentTx) leave() (err error) {
-	if t.reader != nil {
-		err = damage(t.reader.Close())
+// closeIter closes the iterator that Get may have opened.
+func (t *documentTx) closeIter() (err error) {
+	if t.iter != nil {
+		err = wrapCorruption(t.iter.Close())
 	}
 	t.gets = 0
-	t.reader = nil
+	t.iter = nil
 	return err
 }
 
 // Get implements kv.Tx.
-func (t *documentTx) Get(key []byte) (row []byte, err error) {
-	if t.gets++; !t.ordered || t.gets <= manyGets {
+func (t *documentTx) Get(key []byte) (value []byte, err error) {
+	if t.gets++; !t.ordered || t.gets <= maxPointGets {
 		return get(t.docs, key)
 	}
-	if t.reader == nil {
-		if t.reader, err = t.docs.NewIter(nil); err != nil {
-			return nil, damage(err)
+	if t.iter == nil {
+		if t.iter, err = t.docs.NewIter(nil); err != nil {
+			return nil, wrapCorruption(err)
 		}
 	}
-	if !t.reader.SeekGE(key) || !bytes.Equal(t.reader.Key(), key) {
-		return nil, damage(t.reader.Error())
+	if !t.iter.SeekGE(key) || !bytes.Equal(t.iter.Key(), key) {
+		return nil, wrapCorruption(t.iter.Error())
 	}
-	v, err := t.reader.ValueAndErr()
+	v, err := t.iter.ValueAndErr()
 	if err != nil {
-		return nil, damage(err)
+		return nil, wrapCorruption(err)
 	}
 	return append([]byte{}, v...), nil
 }
 
 // Set implements kv.Tx.
 func (t *documentTx) Set(key, value []byte) error {
-	return errors.Join(t.leave(), t.docs.Set(key, value, nil))
+	return errors.Join(t.closeIter(), t.docs.Set(key, value, nil))
 }
 
 // Delete implements kv.Tx.
-func (t *documentTx) Delete(key []byte) error { return errors.Join(t.leave(), t.docs.Delete(key, nil)) }
+func (t *documentTx) Delete(key []byte) error {
+	return errors.Join(t.closeIter(), t.docs.Delete(key, nil))
+}
 
 func (t *documentTx) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {
 	return scan(t.docs, lower, upper, fn)

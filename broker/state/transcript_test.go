@@ -13,11 +13,21 @@ import (
 	"queen/internal/record"
 )
 
-// TestTranscripts runs testdata/transcripts. Every command is one entry at the next index:
+// TestTranscripts runs testdata/transcripts. Every command is one raft entry at the next index:
 //
-//	push at=<µs> [config=<version>] [flags=<n>] [sealkey=<n>]   lines "queue partition tx=payload ...", no tx = none sent
-//	tick at=<µs> | configure at=<µs> queue=<q> [mode=replace] with lines "name value" | put at=<µs> key= value= ttl=<µs>
-//	moved since=<µs> | partitions queue=<id> after=<id> since=<µs> limit=<n> | get key= | dump
+//	push at=<µs> [config=<version>] [flags=<n>] [enckey=<n>]
+//		with input lines "queue partition [tx]=payload ..."
+//	configure at=<µs> queue=<q> [mode=replace]
+//		with input lines "name value"
+//	tick at=<µs>
+//	put at=<µs> key= value= ttl=<µs>
+//
+// These commands only read:
+//
+//	changed since=<µs>
+//	partitions id=<queue> after=<id> since=<µs> limit=<n>
+//	get key=
+//	dump
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		n, next := newNode(t), uint32(0)
@@ -30,14 +40,14 @@ func TestTranscripts(t *testing.T) {
 
 // args are the arguments of a transcript command.
 type args struct {
-	at, config, flags, sealKey, ttl, since, after, limit, queueID int
-	queue, mode, key, value                                       string
+	at, config, flags, encKey, ttl, since, after, limit, queueID int
+	queue, mode, key, value                                      string
 }
 
 func scanArgs(t *testing.T, d *datadriven.TestData) (a args) {
 	a.limit = 1000
 	for name, v := range map[string]any{
-		"at": &a.at, "config": &a.config, "flags": &a.flags, "sealkey": &a.sealKey, "ttl": &a.ttl, "since": &a.since,
+		"at": &a.at, "config": &a.config, "flags": &a.flags, "enckey": &a.encKey, "ttl": &a.ttl, "since": &a.since,
 		"after": &a.after, "limit": &a.limit,
 		"id": &a.queueID, "queue": &a.queue, "mode": &a.mode, "key": &a.key, "value": &a.value,
 	} {
@@ -54,37 +64,37 @@ func (n *node) run(d *datadriven.TestData, next *uint32) string {
 		var items []item
 		for line := range strings.Lines(d.Input) {
 			words := strings.Fields(line)
-			items = append(items, item{words[0], words[1], uint32(a.flags | a.sealKey<<8), words[2:]})
+			items = append(items, item{words[0], words[1], uint32(a.flags | a.encKey<<8), words[2:]})
 		}
-		return showPush(n.apply(at, pushOf(next, uint64(a.config), items...))[0].(*state.PushResult))
+		return formatPush(n.apply(at, pushCmd(next, uint64(a.config), items...))[0].(*state.PushResult))
 	case "tick":
-		n.apply(at, tick())
+		n.apply(at, tickCmd())
 		return n.clock()
 	case "configure":
 		c := command.Configure{Queue: a.queue, Options: parseOptions(d.Input)}
 		if a.mode == "replace" {
 			c.Mode = command.Replace
 		}
-		row := n.apply(at, configure(c))[0].(*state.QueueRow)
-		return fmt.Sprintf("queue %d config=%d options=%v\n", row.ID, row.Config, row.Options)
+		config := n.apply(at, configureCmd(c))[0].(*state.QueueRow)
+		return fmt.Sprintf("queue %d config=%d options=%v\n", config.ID, config.Config, config.Options)
 	case "put":
-		out := n.apply(at, ops(put(a.key, a.value, record.Micros(a.ttl))))[0].(*kv.Outcome)
+		out := n.apply(at, kvCmd(put(a.key, a.value, record.Micros(a.ttl))))[0].(*kv.Outcome)
 		return fmt.Sprintf("applied=%v version=%d\n%s", out.Results[0].Applied, out.Results[0].Version, n.clock())
 	case "dump":
 		return n.dump()
 	}
-	return n.look(d, a)
+	return n.runQuery(d, a)
 }
 
-// look runs the transcript commands that read.
-func (n *node) look(d *datadriven.TestData, a args) (out string) {
+// runQuery runs the transcript commands that read.
+func (n *node) runQuery(d *datadriven.TestData, a args) (out string) {
 	n.read(func(r *state.Reader) {
 		switch d.Cmd {
-		case "moved":
+		case "changed":
 			out = fmt.Sprintln(r.Moved(tenantOne, record.Micros(a.since)))
 		case "get":
-			row, ok, err := r.Document(tenantOne, "n", a.key)
-			out = fmt.Sprintf("%v %s version=%d expires=%d %v\n", ok, row.Value, row.Version, row.Expires, err)
+			doc, ok, err := r.Document(tenantOne, "n", a.key)
+			out = fmt.Sprintf("%v %s version=%d expires=%d %v\n", ok, doc.Value, doc.Version, doc.Expires, err)
 		case "partitions":
 			since := record.Micros(a.since)
 			if since == 0 {
@@ -100,13 +110,13 @@ func (n *node) look(d *datadriven.TestData, a args) (out string) {
 }
 
 func (n *node) clock() (out string) {
-	n.read(func(r *state.Reader) { out = fmt.Sprintf("now %d, led %d\n", r.Safe(), r.Led()) })
+	n.read(func(r *state.Reader) { out = fmt.Sprintf("now %d, ttlnow %d\n", r.Safe(), r.Led()) })
 	return out
 }
 
-func showPush(r *state.PushResult) string {
+func formatPush(r *state.PushResult) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "stamp %d", r.Stamp)
+	fmt.Fprintf(&b, "timestamp %d", r.Stamp)
 	if r.Stale {
 		b.WriteString(" stale")
 	}
@@ -134,7 +144,7 @@ func parseOptions(text string) (options []command.Option) {
 			case value == "null":
 				o.Type = command.TypeDefault
 			case spec.Type == command.TypeInt:
-				fmt.Sscan(value, &o.Int)
+				_, _ = fmt.Sscan(value, &o.Int) // a bad number shows up as 0 in the transcript
 			case spec.Type == command.TypeBool:
 				o.Bool = value == "true"
 			default:

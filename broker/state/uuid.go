@@ -7,21 +7,21 @@ import (
 	"github.com/google/uuid"
 )
 
-// Kinds of ids that users see as UUIDs.
+// Kinds of IDs that users see as UUIDs.
 const (
 	KindQueue     byte = 'q'
 	KindPartition byte = 'p'
 )
 
 // UUID returns the UUID that users see for a queue or partition of a cluster (docs/formats.md 5.3):
-// version 8, from the first half of SHA-256 of (seed, kind, id).
-func UUID(seed [16]byte, kind byte, id uint64) string {
-	return uuid.UUID(UUIDBytes(seed, kind, id)).String()
+// version 8, from the first half of SHA-256 of (cluster ID, kind, ID).
+func UUID(clusterID [16]byte, kind byte, id uint64) string {
+	return uuid.UUID(UUIDBytes(clusterID, kind, id)).String()
 }
 
 // UUIDBytes returns the 16 bytes of UUID.
-func UUIDBytes(seed [16]byte, kind byte, id uint64) [16]byte {
-	in := append(seed[:], kind)
+func UUIDBytes(clusterID [16]byte, kind byte, id uint64) [16]byte {
+	in := append(clusterID[:], kind)
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(in, id))
 	u := [16]byte(sum[:16])
 	u[6] = u[6]&0x0f | 0x80

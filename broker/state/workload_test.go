@@ -9,11 +9,11 @@ import (
 	"queen/internal/record"
 )
 
-// workload returns n random entries of one to three commands each: pushes with repeated ids,
+// workload returns n random raft entries of one to three commands each: pushes with repeated IDs,
 // documents that expire, options, ticks, and jumps of the clock past the edges of dedup buckets.
 func workload(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 7))
-	entries := [][]byte{entry(1_000_000, found([16]byte{1, 2, 3}))}
+	entries := [][]byte{entry(1_000_000, bootstrapCmd([16]byte{1, 2, 3}))}
 	at, next := record.Micros(1_000_000), uint32(0)
 	for len(entries) < n {
 		switch rng.IntN(10) {
@@ -36,9 +36,9 @@ func workload(seed uint64, n int) [][]byte {
 func randomCommand(rng *rand.Rand, next *uint32) command.Command {
 	switch rng.IntN(10) {
 	case 0:
-		return tick()
+		return tickCmd()
 	case 1:
-		return configure(command.Configure{
+		return configureCmd(command.Configure{
 			Queue: fmt.Sprintf("q%d", rng.IntN(4)), Mode: command.Mode(rng.IntN(2)),
 			Options: []command.Option{
 				{Number: command.OptDedupWindowSeconds, Type: command.TypeInt, Int: int64(rng.IntN(3) * 3600)},
@@ -57,7 +57,7 @@ func randomCommand(rng *rand.Rand, next *uint32) command.Command {
 			}
 			batch = append(batch, op)
 		}
-		return ops(batch...)
+		return kvCmd(batch...)
 	}
 	var items []item
 	for _, place := range rng.Perm(12)[:1+rng.IntN(4)] {
@@ -71,5 +71,5 @@ func randomCommand(rng *rand.Rand, next *uint32) command.Command {
 		}
 		items = append(items, it)
 	}
-	return pushOf(next, 1, items...)
+	return pushCmd(next, 1, items...)
 }

@@ -27,179 +27,180 @@ import (
 )
 
 const (
-	secret  = "never-to-be-seen"
-	walFile = 64 << 10
+	secret       = "never-to-be-seen"
+	walFileBytes = 64 << 10
 )
 
-// life is one process of a node, from its start to its end.
-type life struct {
-	m       *machine
+// process is one run of a node, from start to shutdown or crash.
+type process struct {
+	machine *machine
 	wal     *crashwal.FS
 	broker  *broker.Broker
 	handler http.Handler
-	ready   atomic.Bool // it answers and its sink runs
+	ready   atomic.Bool // the node is serving and its sink is running
 
-	armed   atomic.Int64 // disk events until the power goes; 0: it does not
-	percent int          // of the data not synced by then that the disks keep
-	once    sync.Once
-	hit     chan struct{} // closed when the power is gone
-	dark    atomic.Bool   // the power is gone: nobody sees what it does and says now
+	eventsUntilCrash atomic.Int64 // disk events until power loss; 0 if none is scheduled
+	unsyncedPercent  int          // share of unsynced data that survives the crash
+	once             sync.Once
+	crashed          chan struct{} // closed after power loss
+	poweredOff       atomic.Bool   // once set, nothing the process does is observable
 
-	mu    sync.Mutex
-	conns map[net.Conn]bool // to the bucket
-	sink  *sink.Sink
-	still chan struct{} // see stall
+	mu     sync.Mutex
+	conns  map[net.Conn]bool // to the bucket
+	sink   *sink.Sink
+	resume chan struct{} // see stall
 
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 }
 
-// start begins a life on the machine's disks.
+// start starts a process on the machine's disks.
 func (m *machine) start() {
-	l := &life{m: m, wal: m.wal, hit: make(chan struct{}), conns: map[net.Conn]bool{}}
-	m.hook.Store(l)
-	b, err := broker.New(l.options())
+	proc := &process{machine: m, wal: m.wal, crashed: make(chan struct{}), conns: map[net.Conn]bool{}}
+	m.hook.Store(proc)
+	b, err := broker.New(proc.options())
 	if err == nil {
-		err = b.Open(m.w.t.Context())
+		err = b.Open(m.sim.t.Context())
 	}
 	if err != nil {
-		m.w.fail("node %d does not start: %v", m.id, err)
+		m.sim.fail("node %d failed to start: %v", m.id, err)
 		return
 	}
-	l.broker = b
-	l.handler, err = api.New(api.Options{
+	proc.broker = b
+	proc.handler, err = api.New(api.Options{
 		Broker:  b,
 		Members: b.Node(),
 		MaxBody: 1 << 20,
 		Now:     m.now,
-		Rand:    randomness{},
+		Rand:    randomReader{},
 		Log:     zerolog.Nop(),
 		Ready:   b.Ready(),
 	})
 	if err != nil {
-		m.w.fail("node %d: %v", m.id, err)
+		m.sim.fail("node %d: %v", m.id, err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	l.cancel = cancel
+	proc.cancel = cancel
 	m.mu.Lock()
-	m.life = l
+	m.proc = proc
 	m.mu.Unlock()
-	l.done.Go(func() { l.mirror(ctx) })
+	proc.done.Go(func() { proc.runSink(ctx) })
 }
 
-func (l *life) options() broker.Options {
-	m := l.m
-	listener, err := m.w.net.Listen(memberOf(m.id).Raft)
+func (proc *process) options() broker.Options {
+	m := proc.machine
+	listener, err := m.sim.net.Listen(memberOf(m.id).Raft)
 	if err != nil {
-		m.w.fail("node %d: %v", m.id, err)
+		m.sim.fail("node %d: %v", m.id, err)
 	}
 	var first []peer.Member
 	for i := range nodes {
 		first = append(first, memberOf(i+1))
 	}
 	return broker.Options{
-		Dir: "/data", NodeID: m.id, Now: m.now, Elapsed: since(), Log: zerolog.Nop(), FS: errorfs.Wrap(m.disk, l),
+		Dir: "/data", NodeID: m.id, Now: m.now, Elapsed: newMonotonicClock(), Log: zerolog.Nop(),
+		FS:        errorfs.Wrap(m.disk, proc),
 		SealBytes: 32 << 10, SnapshotBytes: 128 << 10,
 		Cluster: &broker.Cluster{
 			Self:          memberOf(m.id),
 			InitialVoters: first,
 			Token:         "secret",
 			Listener:      listener,
-			Dial:          l.dialPeer,
+			Dial:          proc.dialPeer,
 		},
 		OpenStore: func(string) (raftnode.Store, error) {
-			return raftnode.OpenWAL(crashwal.Dir, l.wal, l.wal.Meta(), walFile, zerolog.Nop())
+			return raftnode.OpenWAL(crashwal.Dir, proc.wal, proc.wal.Meta(), walFileBytes, zerolog.Nop())
 		},
 		Fatal: func(err error) {
-			if !l.dark.Load() {
-				m.w.fail("node %d: fatal: %v", m.id, err)
+			if !proc.poweredOff.Load() {
+				m.sim.fail("node %d: fatal: %v", m.id, err)
 			}
 		},
 		Restart: func() {
-			m.w.count("snapshot to a node")
-			go m.alone(func() { m.again(l) })
+			m.sim.count("snapshot to a node")
+			go m.withLifecycleLock(func() { m.restartForSnapshot(proc) })
 		},
 	}
 }
 
-// since is a monotonic clock: steps of the wall clock do not move it.
-func since() func() time.Duration {
+// newMonotonicClock is a monotonic clock: steps of the wall clock do not move it.
+func newMonotonicClock() func() time.Duration {
 	start := time.Now()
 	return func() time.Duration { return time.Since(start) }
 }
 
-// MaybeError sees each operation on the disk.
-func (l *life) MaybeError(op errorfs.Op) error {
+// MaybeError implements errorfs.Injector. It counts writes and syncs, and never fails.
+func (proc *process) MaybeError(op errorfs.Op) error {
 	if op.Kind.ReadOrWrite() == errorfs.OpIsWrite || op.Kind == errorfs.OpFileSync ||
 		op.Kind == errorfs.OpFileSyncData {
-		l.event()
+		proc.onDiskEvent()
 	}
 	return nil
 }
 
-func (l *life) String() string { return "power" }
+func (proc *process) String() string { return "power" }
 
-// event is a moment at which the power may go.
-func (l *life) event() {
-	if l.armed.Load() > 0 && l.armed.Add(-1) == 0 {
-		l.cut()
+// onDiskEvent counts down to a scheduled power loss.
+func (proc *process) onDiskEvent() {
+	if proc.eventsUntilCrash.Load() > 0 && proc.eventsUntilCrash.Add(-1) == 0 {
+		proc.cutPower()
 	}
 }
 
-// cut cuts the power. First nothing leaves the machine any more, then the disks are copied as they
-// are. So what the node said before that was durable before that.
-func (l *life) cut() {
-	l.once.Do(func() {
-		m := l.m
-		l.dark.Store(true)
-		m.w.net.Kill(memberOf(m.id).Raft)
-		l.mu.Lock()
-		for c := range l.conns {
+// cutPower simulates power loss. It disconnects the network before cloning the disks, so the clones
+// contain everything that was synced before the node's last message.
+func (proc *process) cutPower() {
+	proc.once.Do(func() {
+		m := proc.machine
+		proc.poweredOff.Store(true)
+		m.sim.net.Kill(memberOf(m.id).Raft)
+		proc.mu.Lock()
+		for c := range proc.conns {
 			_ = c.Close() // the machine is off
 		}
-		l.mu.Unlock()
-		disk := m.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: l.percent, RNG: m.w.dice()})
-		hook := &holder{}
-		wal := m.wal.CrashClone(l.percent, m.w.dice(), hook.event)
+		proc.mu.Unlock()
+		disk := m.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: proc.unsyncedPercent, RNG: m.sim.newRand()})
+		hook := &diskHook{}
+		wal := m.wal.CrashClone(proc.unsyncedPercent, m.sim.newRand(), hook.event)
 		m.disk = disk
 		m.wal = wal
 		m.hook = hook
-		close(l.hit)
+		close(proc.crashed)
 	})
 }
 
-// mirror runs the sink once the node has applied what was in its log.
-func (l *life) mirror(ctx context.Context) {
+// runSink runs the sink once the node has applied what was in its log.
+func (proc *process) runSink(ctx context.Context) {
 	select {
-	case <-l.broker.Ready():
+	case <-proc.broker.Ready():
 	case <-ctx.Done():
 		return
 	}
 	s, err := sink.New(sink.Options{
-		Config:  settings(l.m.id),
-		Log:     l.broker.Log(record.DefaultTenant),
-		KV:      rows{KV: l.broker.KV(record.DefaultTenant), l: l},
-		Applied: l.broker.LocalKV(record.DefaultTenant),
-		Queues:  l.broker.Queues(record.DefaultTenant, "default"),
+		Config:  sinkConfig(proc.machine.id),
+		Log:     proc.broker.Log(record.DefaultTenant),
+		KV:      faultyKV{KV: proc.broker.KV(record.DefaultTenant), proc: proc},
+		Applied: proc.broker.LocalKV(record.DefaultTenant),
+		Queues:  proc.broker.Queues(record.DefaultTenant, "default"),
 		Now:     stages.Now(time.Now),
 		Logger:  zerolog.Nop(),
-		Dial:    l.dial,
+		Dial:    proc.dialBucket,
 	})
 	if err != nil {
-		l.m.w.fail("node %d: sink: %v", l.m.id, err)
+		proc.machine.sim.fail("node %d: sink: %v", proc.machine.id, err)
 		return
 	}
-	l.mu.Lock()
-	l.sink = s
-	l.mu.Unlock()
-	l.ready.Store(true)
-	// one that is stopped may be cut short
-	if err := s.Run(ctx); err != nil && ctx.Err() == nil && !l.dark.Load() && l.ready.Load() {
-		l.m.w.fail("node %d: the sink ended: %v", l.m.id, err)
+	proc.mu.Lock()
+	proc.sink = s
+	proc.mu.Unlock()
+	proc.ready.Store(true)
+	// An error is expected if the sink is being stopped.
+	if err := s.Run(ctx); err != nil && ctx.Err() == nil && !proc.poweredOff.Load() && proc.ready.Load() {
+		proc.machine.sim.fail("node %d: the sink ended: %v", proc.machine.id, err)
 	}
 }
 
-func settings(id int) *config.Sink {
+func sinkConfig(id int) *config.Sink {
 	return &config.Sink{
 		Tenant:             record.DefaultTenant,
 		Name:               "default",
@@ -225,119 +226,117 @@ func settings(id int) *config.Sink {
 		LeaseTTL:           3 * time.Second,
 		MultipartThreshold: 64 << 20,
 		CheckpointEvery:    20,
-		Instance: fmt.Sprintf("node-%d@sim/node-%d",
-			id, id),
-		CrashAt:       "never",
-		Threads:       1,
-		ShutdownGrace: 10 * time.Second,
+		Instance:           fmt.Sprintf("node-%d@sim/node-%d", id, id),
+		CrashAt:            "never",
+		Threads:            1,
+		ShutdownGrace:      10 * time.Second,
 	}
 }
 
 // dialPeer opens a connection to another node, unless the power is gone.
-func (l *life) dialPeer(ctx context.Context, to string) (net.Conn, error) {
-	c, err := l.m.w.net.Dialer(memberOf(l.m.id).Raft)(ctx, to)
-	if err == nil && l.dark.Load() {
+func (proc *process) dialPeer(ctx context.Context, to string) (net.Conn, error) {
+	c, err := proc.machine.sim.net.Dialer(memberOf(proc.machine.id).Raft)(ctx, to)
+	if err == nil && proc.poweredOff.Load() {
 		return nil, errors.Join(net.ErrClosed, c.Close())
 	}
 	return c, err
 }
 
-// dial opens a connection to the bucket, which ends with the life.
-func (l *life) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	if l.dark.Load() {
+// dialBucket opens a connection to the bucket. It is closed on power loss.
+func (proc *process) dialBucket(ctx context.Context, network, address string) (net.Conn, error) {
+	if proc.poweredOff.Load() {
 		return nil, net.ErrClosed
 	}
-	c, err := l.m.w.s3.Dial(ctx, network, address)
+	c, err := proc.machine.sim.s3.Dial(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.dark.Load() {
+	proc.mu.Lock()
+	defer proc.mu.Unlock()
+	if proc.poweredOff.Load() {
 		return nil, errors.Join(net.ErrClosed, c.Close())
 	}
-	l.conns[c] = true
+	proc.conns[c] = true
 	return c, nil
 }
 
-// crash cuts the node's power in the middle of its work, and leaves the disks as a machine would
-// find them.
+// crash cuts the power at a random disk operation. The given percentage of unsynced data survives.
 func (m *machine) crash(percent int) {
-	l := m.runs()
-	if l == nil {
+	proc := m.running()
+	if proc == nil {
 		return
 	}
-	l.percent = percent
-	l.armed.Store(int64(1 + m.w.pick(60)))
+	proc.unsyncedPercent = percent
+	proc.eventsUntilCrash.Store(int64(1 + m.sim.randInt(60)))
 	select {
-	case <-l.hit:
-	case <-time.After(2 * time.Second): // it does nothing with its disks
-		l.cut()
-		<-l.hit
+	case <-proc.crashed:
+	case <-time.After(2 * time.Second): // the disks are idle
+		proc.cutPower()
+		<-proc.crashed
 	}
-	m.off(l)
-	l.ready.Store(false)
-	l.cancel()
-	l.done.Wait()
-	_ = l.broker.Close() // on disks that nobody looks at any more
-	m.w.count(fmt.Sprintf("power loss, %d %% of what was not synced", percent))
+	m.detach(proc)
+	proc.ready.Store(false)
+	proc.cancel()
+	proc.done.Wait()
+	_ = proc.broker.Close() // writes only to the discarded disks
+	m.sim.count(fmt.Sprintf("power loss, %d %% of unsynced data kept", percent))
 }
 
-func (m *machine) off(l *life) {
+func (m *machine) detach(proc *process) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.life == l {
-		m.life = nil
+	if m.proc == proc {
+		m.proc = nil
 	}
 }
 
-// stop ends the process as SIGTERM would.
+// stop terminates the process as SIGTERM would.
 func (m *machine) stop(drain bool) {
-	l := m.runs()
-	if l == nil {
+	proc := m.running()
+	if proc == nil {
 		return
 	}
-	m.off(l)
-	l.end(drain)
-	m.w.count("stop")
+	m.detach(proc)
+	proc.shutdown(drain)
+	m.sim.count("stop")
 }
 
-func (l *life) end(drain bool) {
-	l.ready.Store(false)
-	l.mu.Lock()
-	s := l.sink
-	l.mu.Unlock()
+func (proc *process) shutdown(drain bool) {
+	proc.ready.Store(false)
+	proc.mu.Lock()
+	s := proc.sink
+	proc.mu.Unlock()
 	if s != nil && drain {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		_ = s.Drain(ctx) // one that is cut short loses nothing
+		_ = s.Drain(ctx) // an interrupted drain loses no data
 		cancel()
 	}
-	l.cancel()
-	l.done.Wait()
-	if err := l.broker.Close(); err != nil {
-		l.m.w.fail("node %d: close: %v", l.m.id, err)
+	proc.cancel()
+	proc.done.Wait()
+	if err := proc.broker.Close(); err != nil {
+		proc.machine.sim.fail("node %d: close: %v", proc.machine.id, err)
 	}
 }
 
-// again restarts the node because a snapshot came in.
-func (m *machine) again(l *life) {
+// restartForSnapshot restarts the node because a snapshot came in.
+func (m *machine) restartForSnapshot(proc *process) {
 	m.mu.Lock()
-	mine := m.life == l
-	if mine {
-		m.life = nil
+	current := m.proc == proc
+	if current {
+		m.proc = nil
 	}
 	m.mu.Unlock()
-	if !mine {
+	if !current {
 		return // the power was cut before
 	}
-	l.end(false)
+	proc.shutdown(false)
 	m.start()
 }
 
-// randomness is not part of the seed.
-type randomness struct{}
+// randomReader supplies random bytes that do not depend on the simulation's seed.
+type randomReader struct{}
 
-func (randomness) Read(b []byte) (int, error) {
+func (randomReader) Read(b []byte) (int, error) {
 	for i := range b {
 		b[i] = byte(rand.Uint32())
 	}

@@ -13,44 +13,44 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// rows is the KV of one node's sink. Now and then a batch is delayed before it is sent, for longer
-// than the TTL of a lease, as if its process stood still. Or the batch is lost, or its answer. All
-// writes are recorded.
-type rows struct {
+// faultyKV wraps the KV store of one node's sink. It occasionally drops a batch or its response, or
+// delays a batch beyond the lease TTL as if the process had paused. It records all writes for the
+// ownership check.
+type faultyKV struct {
 	sinkapi.KV
-	l *life
+	proc *process
 }
 
-func (r rows) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
-	w := r.l.m.w
-	odds := w.pick(120)
-	if odds < 3 {
-		w.count("KV batch lost")
+func (r faultyKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
+	sim := r.proc.machine.sim
+	roll := sim.randInt(120)
+	if roll < 3 {
+		sim.count("KV batch lost")
 		return nil, nil, fmt.Errorf("the batch was lost: %w", sinkapi.ErrOutcomeUnknown)
 	}
-	if odds < 5 {
-		w.count("KV batch held up")
-		if err := wait(ctx, time.After(w.between(0, 9*time.Second))); err != nil {
+	if roll < 5 {
+		sim.count("KV batch delayed")
+		if err := wait(ctx, time.After(sim.randDuration(0, 9*time.Second))); err != nil {
 			return nil, nil, err
 		}
 	}
-	if err := wait(ctx, r.l.stalled()); err != nil {
+	if err := wait(ctx, r.proc.resumed()); err != nil {
 		return nil, nil, err
 	}
-	results, lost, err := r.KV.Batch(ctx, ops)
-	if err == nil && lost == nil {
-		w.owners.note(w, r.l.m.id, ops, results)
+	results, conflict, err := r.KV.Batch(ctx, ops)
+	if err == nil && conflict == nil {
+		sim.owners.record(sim, r.proc.machine.id, ops, results)
 	}
-	if err == nil && odds < 8 && odds >= 5 {
-		w.count("KV answer lost")
-		return nil, nil, fmt.Errorf("the answer was lost: %w", sinkapi.ErrOutcomeUnknown)
+	if err == nil && roll < 8 && roll >= 5 {
+		sim.count("KV response lost")
+		return nil, nil, fmt.Errorf("the response was lost: %w", sinkapi.ErrOutcomeUnknown)
 	}
-	return results, lost, err
+	return results, conflict, err
 }
 
-func wait[T any](ctx context.Context, over <-chan T) error {
+func wait[T any](ctx context.Context, done <-chan T) error {
 	select {
-	case <-over:
+	case <-done:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -59,50 +59,51 @@ func wait[T any](ctx context.Context, over <-chan T) error {
 
 // stall delays the sink's batches for a while. After that they are sent, whatever has become of
 // their leases.
-func (l *life) stall(during time.Duration) {
-	over := make(chan struct{})
-	l.mu.Lock()
-	l.still = over
-	l.mu.Unlock()
-	time.Sleep(during)
-	close(over)
-	l.m.w.count("sink stood still")
+func (proc *process) stall(duration time.Duration) {
+	done := make(chan struct{})
+	proc.mu.Lock()
+	proc.resume = done
+	proc.mu.Unlock()
+	time.Sleep(duration)
+	close(done)
+	proc.machine.sim.count("sink stalled")
 }
 
-// stalled is closed while the sink goes on.
-func (l *life) stalled() <-chan struct{} {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.still == nil {
-		l.still = make(chan struct{})
-		close(l.still)
+// resumed returns a channel that is closed unless the sink is stalled.
+func (proc *process) resumed() <-chan struct{} {
+	proc.mu.Lock()
+	defer proc.mu.Unlock()
+	if proc.resume == nil {
+		proc.resume = make(chan struct{})
+		close(proc.resume)
 	}
-	return l.still
+	return proc.resume
 }
 
-// owners records who wrote the lease row of each queue, and what was written with it. Versions come
-// from the log, so they give the order of the writes, no matter when the answers came.
+// ownershipChecker records who wrote the lease entry of each queue, and what was written with it.
+// Versions come from the log, so they give the order of the writes, no matter when the responses
+// came.
 //
-// A batch that moves a row of a queue also rewrites the lease row; a refresh rewrites only lease
-// rows. If the write of the lease row right before was another owner's, the queue belonged to that
-// owner by then, and nobody else may move it (contract S4). Writes whose answers never came are
-// missing here. That excuses nothing, since an owner has had an answer to its claim.
-type owners struct {
+// A batch that writes a queue's start, intent or commit pointer also rewrites its lease; a refresh
+// rewrites only leases. Either is valid only if the preceding lease write was by the same owner
+// (contract S4). Writes without a response are not recorded, which causes no false alarms, because
+// an owner has always received the response to its claim.
+type ownershipChecker struct {
 	mu     sync.Mutex
 	writes map[string][]leaseWrite // by lease key
 }
 
-// leaseWrite is one write of a lease row.
+// leaseWrite is one write of a lease entry.
 type leaseWrite struct {
 	version uint64
 	owner   string // node and incarnation
-	// key of the row that the same batch wrote, or of the lease that it refreshed; "" = it may be a
-	// claim
-	moved string
+	// fencedKey is the other key written by the batch, or the lease key for a refresh. It is empty
+	// if the write may be a claim.
+	fencedKey string
 }
 
-// note records what a batch wrote.
-func (o *owners) note(w *world, id int, ops []sinkapi.Op, results []sinkapi.Result) {
+// record records what a batch wrote.
+func (o *ownershipChecker) record(sim *simulation, id int, ops []sinkapi.Op, results []sinkapi.Result) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i, op := range ops {
@@ -115,37 +116,38 @@ func (o *owners) note(w *world, id int, ops []sinkapi.Op, results []sinkapi.Resu
 		case "lease":
 			var doc struct{ Instance, Incarnation string }
 			if err := json.Unmarshal(op.Value, &doc); err != nil {
-				w.fail("node %d wrote %s: %v", id, op.Key, err)
+				sim.fail("node %d wrote %s: %v", id, op.Key, err)
 			}
-			one := leaseWrite{version: results[i].Entry.Version, owner: doc.Instance + "/" + doc.Incarnation}
-			if len(ops) > 1 { // a claim is alone; this is a refresh, or moves a row of the queue
-				one.moved = op.Key
+			write := leaseWrite{version: results[i].Entry.Version, owner: doc.Instance + "/" + doc.Incarnation}
+			if len(ops) > 1 { // a claim is a single operation, so this is a refresh or a fenced write
+				write.fencedKey = op.Key
 			}
 			if len(ops) == 2 && i == 0 && strings.HasPrefix(ops[1].Key, base) {
-				one.moved = ops[1].Key
+				write.fencedKey = ops[1].Key
 			}
-			o.writes[op.Key] = append(o.writes[op.Key], one)
+			o.writes[op.Key] = append(o.writes[op.Key], write)
 		case "start", "intent", "committed":
 			if i != 1 || ops[0].Key != base+"lease" || !results[0].Applied {
-				w.fail("node %d moved %s in a batch that does not write the lease", id, op.Key)
+				sim.fail("node %d wrote %s in a batch that does not write the lease", id, op.Key)
 			}
 		}
 	}
 }
 
-// check reports the rows that were moved by somebody who did not own their queue.
-func (o *owners) check(w *world) {
+// check reports writes by a node that did not hold the queue's lease.
+func (o *ownershipChecker) check(sim *simulation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, writes := range o.writes {
 		slices.SortFunc(writes, func(a, b leaseWrite) int { return cmp.Compare(a.version, b.version) })
-		for i, one := range writes {
+		for i, write := range writes {
 			switch {
-			case one.moved == "":
+			case write.fencedKey == "":
 			case i == 0:
-				w.fail("%s was moved by %s, who never claimed it", one.moved, one.owner)
-			case writes[i-1].owner != one.owner:
-				w.fail("%s was moved by %s, and the queue was %s's", one.moved, one.owner, writes[i-1].owner)
+				sim.fail("%s was written by %s, which never claimed the lease", write.fencedKey, write.owner)
+			case writes[i-1].owner != write.owner:
+				sim.fail("%s was written by %s while the lease was held by %s",
+					write.fencedKey, write.owner, writes[i-1].owner)
 			}
 		}
 	}

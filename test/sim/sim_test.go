@@ -20,7 +20,7 @@ var fixedSeeds = []uint64{1, 2, 3, 4, 5, 1796047441712697917}
 // seed, and SIM, a duration, tries new seeds for that long. SIM_FAULTS lists the kinds of faults to
 // inject (see faults.go); a kind that is listed twice is twice as likely.
 func TestSim(t *testing.T) {
-	chosen, err := mix(cmp.Or(os.Getenv("SIM_FAULTS"), often))
+	chosen, err := parseFaultMix(cmp.Or(os.Getenv("SIM_FAULTS"), defaultFaultMix))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,30 +60,30 @@ func TestSim(t *testing.T) {
 func run(t *testing.T, seed uint64, chosen []fault) (counts map[string]int) {
 	t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, seed)
-			defer w.s3.Close()
-			for _, m := range w.node {
+			sim := newSimulation(t, seed)
+			defer sim.s3.Close()
+			for _, m := range sim.machines {
 				m.start()
 			}
-			w.hist.configure()
+			sim.history.configureQueues()
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 			defer cancel()
 			var work sync.WaitGroup
 			for id := range clients {
-				work.Go(func() { w.hist.client(ctx, id) })
+				work.Go(func() { sim.history.runClient(ctx, id) })
 			}
-			looking, enough := context.WithCancel(t.Context())
-			defer enough()
-			work.Go(func() { w.states.watch(looking, w) })
-			w.trouble(ctx, chosen)
-			enough()
+			watchCtx, stopWatching := context.WithCancel(t.Context())
+			defer stopWatching()
+			work.Go(func() { sim.states.watch(watchCtx, sim) })
+			sim.injectFaults(ctx, chosen)
+			stopWatching()
 			work.Wait()
-			w.hist.goodbye()
-			w.check()
-			for _, m := range w.node {
-				m.alone(func() { m.stop(true) })
+			sim.history.pushFinalBatches()
+			sim.check()
+			for _, m := range sim.machines {
+				m.withLifecycleLock(func() { m.stop(true) })
 			}
-			counts = w.counts
+			counts = sim.counts
 		})
 	})
 	return counts

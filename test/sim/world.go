@@ -1,12 +1,15 @@
 package sim
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"queen/broker/peer"
 	"queen/internal/testutil/crashdisk"
@@ -17,17 +20,17 @@ import (
 
 const nodes = 3
 
-// world is three nodes, a network, a bucket, and clients.
-type world struct {
-	t    *testing.T
-	seed uint64
-	net  pipenet.Net
-	s3   *fakes3.Server
-	node [nodes]*machine
-	hist *history
+// simulation is three nodes, a network, a bucket, and clients.
+type simulation struct {
+	t        *testing.T
+	seed     uint64
+	net      pipenet.Net
+	s3       *fakes3.Server
+	machines [nodes]*machine
+	history  *history
 
-	owners owners
-	states states
+	owners ownershipChecker
+	states stateChecker
 
 	rngMu sync.Mutex
 	rng   *rand.Rand // every choice of a fault
@@ -38,92 +41,98 @@ type world struct {
 
 // machine is the part of a node that outlives its process: disks and a clock.
 type machine struct {
-	w    *world
+	sim  *simulation
 	id   int
 	disk *crashdisk.FS
 	wal  *crashwal.FS
-	hook *holder // of wal
+	hook *diskHook // of wal
 
-	// has a value while nobody starts or stops it; not a mutex, since simulated time must go on for
-	// those that wait
-	turn chan struct{}
+	// lifecycle serializes starts and stops. It is not a mutex, because simulated time does not
+	// advance while a goroutine waits for one.
+	lifecycle *semaphore.Weighted
 
-	mu     sync.Mutex
-	offset time.Duration // of its wall clock
-	life   *life         // nil: it is off
+	mu          sync.Mutex
+	clockOffset time.Duration // of its wall clock
+	proc        *process      // nil while the machine is off
 }
 
-func newWorld(t *testing.T, seed uint64) *world {
-	w := &world{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 7)), counts: map[string]int{},
-		owners: owners{writes: map[string][]leaseWrite{}}, states: states{sum: map[uint64]seen{}}}
-	w.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})
-	w.hist = newHistory(w)
-	for i := range w.node {
-		hook := &holder{}
-		w.node[i] = &machine{
-			w:    w,
-			id:   i + 1,
-			disk: crashdisk.New(),
-			wal:  crashwal.New(hook.event),
-			hook: hook,
-			turn: make(chan struct{}, 1),
+func newSimulation(t *testing.T, seed uint64) *simulation {
+	sim := &simulation{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 7)), counts: map[string]int{},
+		owners: ownershipChecker{writes: map[string][]leaseWrite{}},
+		states: stateChecker{digests: map[uint64]stateDigest{}}}
+	sim.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})
+	sim.history = newHistory(sim)
+	for i := range sim.machines {
+		hook := &diskHook{}
+		sim.machines[i] = &machine{
+			sim:       sim,
+			id:        i + 1,
+			disk:      crashdisk.New(),
+			wal:       crashwal.New(hook.event),
+			hook:      hook,
+			lifecycle: semaphore.NewWeighted(1),
 		}
-		w.node[i].turn <- struct{}{}
 	}
-	return w
+	return sim
 }
 
-// holder passes the events of a disk to the life that uses it.
-type holder struct{ atomic.Pointer[life] }
+// diskHook forwards disk events to the process that is using the disk.
+type diskHook struct{ atomic.Pointer[process] }
 
-func (h *holder) event(crashwal.Event) {
-	if l := h.Load(); l != nil {
-		l.event()
+func (h *diskHook) event(crashwal.Event) {
+	if proc := h.Load(); proc != nil {
+		proc.onDiskEvent()
 	}
 }
 
-// dice returns the random source of one fault.
-func (w *world) dice() *rand.Rand { return rand.New(rand.NewPCG(w.seed, uint64(w.pick(1<<30)))) }
-
-// pick returns a number from 0 to n-1.
-func (w *world) pick(n int) int {
-	w.rngMu.Lock()
-	defer w.rngMu.Unlock()
-	return w.rng.IntN(n)
+// newRand returns the random source of one fault.
+func (sim *simulation) newRand() *rand.Rand {
+	return rand.New(rand.NewPCG(sim.seed, uint64(sim.randInt(1<<30))))
 }
 
-// between returns a duration from a to b.
-func (w *world) between(a, b time.Duration) time.Duration {
-	return a + time.Duration(w.pick(int((b-a)/time.Millisecond)+1))*time.Millisecond
+// randInt returns a number from 0 to n-1.
+func (sim *simulation) randInt(n int) int {
+	sim.rngMu.Lock()
+	defer sim.rngMu.Unlock()
+	return sim.rng.IntN(n)
 }
 
-func (w *world) count(kind string) {
-	w.countMu.Lock()
-	defer w.countMu.Unlock()
-	w.counts[kind]++
+// randDuration returns a duration from a to b.
+func (sim *simulation) randDuration(a, b time.Duration) time.Duration {
+	return a + time.Duration(sim.randInt(int((b-a)/time.Millisecond)+1))*time.Millisecond
 }
 
-func (w *world) fail(format string, args ...any) {
-	w.t.Errorf("seed %d: "+format, append([]any{w.seed}, args...)...)
+func (sim *simulation) count(kind string) {
+	sim.countMu.Lock()
+	defer sim.countMu.Unlock()
+	sim.counts[kind]++
 }
 
-// alone runs do while nothing else starts or stops the machine.
-func (m *machine) alone(do func()) {
-	<-m.turn
-	defer func() { m.turn <- struct{}{} }()
+func (sim *simulation) fail(format string, args ...any) {
+	sim.t.Errorf("seed %d: "+format, append([]any{sim.seed}, args...)...)
+}
+
+// withLifecycleLock runs do while nothing else starts or stops the machine.
+func (m *machine) withLifecycleLock(do func()) {
+	m.lockLifecycle()
+	defer m.lifecycle.Release(1)
 	do()
+}
+
+func (m *machine) lockLifecycle() {
+	_ = m.lifecycle.Acquire(context.Background(), 1) // fails only if the context ends
 }
 
 func (m *machine) now() time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return time.Now().Add(m.offset)
+	return time.Now().Add(m.clockOffset)
 }
 
-func (m *machine) runs() *life {
+func (m *machine) running() *process {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.life
+	return m.proc
 }
 
 func memberOf(id int) peer.Member {

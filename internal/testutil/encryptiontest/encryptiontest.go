@@ -1,4 +1,4 @@
-// Package encryptiontest has keys for tests of sealed queues. It is only for tests.
+// Package encryptiontest provides encryption keys for tests.
 package encryptiontest
 
 import (
@@ -7,12 +7,12 @@ import (
 	"queen/broker/encryption"
 )
 
-// Text is a key as in a setting, Other is a different one.
+// KeyHex and OtherKeyHex are two different keys, in the form used by the configuration.
 const (
-	Text  = "00" + rest
-	Other = "ff" + rest
+	Text  = "00" + keySuffix
+	Other = "ff" + keySuffix
 
-	rest = "0102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
+	keySuffix = "0102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
 )
 
 // Key parses a key.
