@@ -77,7 +77,7 @@ func TestVoterWithUnflushedStateDoesNotBootstrapAgain(t *testing.T) {
 		delete(c.disks, 2)
 		delete(c.wals, 2)
 		c.start(3, false)
-		if _, known := c.nodes[3].State().Seed(); known {
+		if _, known := c.nodes[3].State().ClusterID(); known {
 			t.Fatal("setup: the state was already flushed")
 		}
 		c.start(2, false)
@@ -167,7 +167,7 @@ func TestWipedSoleInitialVoterRejoins(t *testing.T) {
 				c.push(1+n%3, "p", uint64(n), 1, 10)
 			}
 			c.waitSameAppends(10, 1, 2, 3)
-			clusterID, _ := c.nodes[2].State().Seed()
+			clusterID, _ := c.nodes[2].State().ClusterID()
 			c.stop(1)
 			delete(c.disks, 1)
 			delete(c.wals, 1)
@@ -181,7 +181,7 @@ func TestWipedSoleInitialVoterRejoins(t *testing.T) {
 			}
 			c.start(1, false)
 			c.waitReady(1)
-			if got, _ := c.nodes[1].State().Seed(); got != clusterID {
+			if got, _ := c.nodes[1].State().ClusterID(); got != clusterID {
 				t.Fatalf("node 1 bootstrapped cluster %x, the others are in %x", got, clusterID)
 			}
 			c.push(2, "p", 100, 1, 10)
@@ -209,7 +209,7 @@ func TestVoterWithoutClusterIDDoesNotBootstrapAgain(t *testing.T) {
 		delete(c.disks, wiped)
 		delete(c.wals, wiped)
 		c.start(stopped, false)
-		if _, known := c.nodes[stopped].State().Seed(); known {
+		if _, known := c.nodes[stopped].State().ClusterID(); known {
 			t.Fatal("setup: the stopped node already knows the cluster ID")
 		}
 		c.start(wiped, false)

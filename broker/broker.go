@@ -183,7 +183,7 @@ func (b *Broker) open(ctx context.Context) error {
 
 // bootstrapSingleNode proposes the cluster ID if the state has none, and marks the broker ready.
 func (b *Broker) bootstrapSingleNode(ctx context.Context, clusterID [16]byte) error {
-	if _, known := b.state.Seed(); !known {
+	if _, known := b.state.ClusterID(); !known {
 		if _, err := b.node.Propose(ctx, command.KindFound, clusterID[:]); err != nil {
 			return fmt.Errorf("bootstrap cluster: %w", err)
 		}
@@ -195,7 +195,7 @@ func (b *Broker) bootstrapSingleNode(ctx context.Context, clusterID [16]byte) er
 // checkStateClusterID rejects the state of another cluster. The zero ID, of a node that has not
 // joined yet, matches any state.
 func (b *Broker) checkStateClusterID(clusterID [16]byte) error {
-	if appliedID, known := b.state.Seed(); known && appliedID != clusterID && clusterID != [16]byte{} {
+	if appliedID, known := b.state.ClusterID(); known && appliedID != clusterID && clusterID != [16]byte{} {
 		return clusterMismatchError(b.opts.Dir, stateDir, appliedID, clusterID)
 	}
 	return nil

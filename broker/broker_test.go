@@ -22,10 +22,10 @@ func TestRestartKeepsEverything(t *testing.T) {
 	b := startBroker(t, diskOptions(t, dir))
 	first := mustPush(t, b, "orders", "a", 0, 3)
 	second := mustPush(t, b, "orders", "b", 3, 2)
-	if second.Stamp <= first.Stamp {
-		t.Errorf("timestamps %d, %d do not increase", first.Stamp, second.Stamp)
+	if second.TS <= first.TS {
+		t.Errorf("timestamps %d, %d do not increase", first.TS, second.TS)
 	}
-	clusterID, known := b.State().Seed()
+	clusterID, known := b.State().ClusterID()
 	if !known {
 		t.Fatal("cluster has no ID")
 	}
@@ -36,15 +36,15 @@ func TestRestartKeepsEverything(t *testing.T) {
 		t.Errorf("second close: %v", err)
 	}
 	b = startBroker(t, diskOptions(t, dir))
-	if again, _ := b.State().Seed(); again != clusterID {
+	if again, _ := b.State().ClusterID(); again != clusterID {
 		t.Errorf("cluster ID changed from %x to %x", clusterID, again)
 	}
 	dup := mustPush(t, b, "orders", "a", 0, 3)
-	if dup.Appends[0].Base != -1 || len(dup.Appends[0].Dups) != 3 {
+	if dup.Appends[0].Base != -1 || len(dup.Appends[0].Duplicates) != 3 {
 		t.Errorf("the same records again: %+v", dup.Appends[0])
 	}
-	if third := mustPush(t, b, "orders", "a", 5, 1); third.Appends[0].Base != 3 || third.Stamp <= second.Stamp {
-		t.Errorf("offset %d, timestamp %d", third.Appends[0].Base, third.Stamp)
+	if third := mustPush(t, b, "orders", "a", 5, 1); third.Appends[0].Base != 3 || third.TS <= second.TS {
+		t.Errorf("offset %d, timestamp %d", third.Appends[0].Base, third.TS)
 	}
 }
 
@@ -121,7 +121,7 @@ func newLogFixture(t *testing.T) logFixture {
 		t.Error("found a queue that does not exist")
 	}
 	for n := range 5 {
-		f.timestamps = append(f.timestamps, mustPush(t, b, "a/b", "p"+strconv.Itoa(n%2), uint64(10*n), 2).Stamp)
+		f.timestamps = append(f.timestamps, mustPush(t, b, "a/b", "p"+strconv.Itoa(n%2), uint64(10*n), 2).TS)
 	}
 	mustPush(t, b, "other", "p", 1000, 1)
 	q, ok := queues.Find("a/b")

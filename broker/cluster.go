@@ -52,7 +52,7 @@ func (b *Broker) openPeerPort(storedID [16]byte) (*raftnode.Cluster, error) {
 		return nil, nil
 	}
 	clusterID := func() [16]byte {
-		if clusterID, known := b.state.Seed(); known {
+		if clusterID, known := b.state.ClusterID(); known {
 			return clusterID
 		}
 		return storedID
@@ -100,7 +100,7 @@ func (b *Broker) awaitCluster(ctx context.Context, clusterID [16]byte) {
 	tick := time.NewTicker(readyPollInterval)
 	defer tick.Stop()
 	for {
-		appliedID, known := b.state.Seed()
+		appliedID, known := b.state.ClusterID()
 		select {
 		case <-b.node.CaughtUp():
 			if known {

@@ -53,10 +53,10 @@ func testReplication(t *testing.T, configure func(id int, opts *Options)) {
 					t.Errorf("node %d has %q, node 1 %q", id, got, want)
 				}
 			}
-			clusterID, known := c.nodes[1].State().Seed()
+			clusterID, known := c.nodes[1].State().ClusterID()
 			for id := 1; id <= 3; id++ {
 				text, err := readSmallFile(c.disks[id], "/data/"+formatFile)
-				other, _ := c.nodes[id].State().Seed()
+				other, _ := c.nodes[id].State().ClusterID()
 				got, parseErr := parseFormat("/data", text)
 				if err != nil || parseErr != nil || !known || got != clusterID || other != clusterID {
 					t.Errorf("node %d: %v %v, cluster ID %x in FORMAT, %x in the state, %x on node 1",

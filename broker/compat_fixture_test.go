@@ -189,7 +189,7 @@ func pushEach(t *testing.T, b *Broker, serial *int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a := response.(*state.PushResult).Appends[0]; a.Base < 0 || len(a.Dups) != want {
+		if a := response.(*state.PushResult).Appends[0]; a.Base < 0 || len(a.Duplicates) != want {
 			t.Fatalf("push to %q: %+v", p[0], a)
 		}
 	}
@@ -269,7 +269,7 @@ type brokerDump struct {
 	text       string
 	records    []listedRecord
 	partitions []listedPartition
-	entries    map[string]kv.Row // by namespace, a space, and key
+	entries    map[string]kv.Entry // by namespace, a space, and key
 }
 
 // dumpBroker reads all data of the default tenant. It omits the positions of frames in segments,
@@ -278,9 +278,9 @@ func dumpBroker(t *testing.T, b *Broker) *brokerDump {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	dump := &brokerDump{entries: make(map[string]kv.Row)}
+	dump := &brokerDump{entries: make(map[string]kv.Entry)}
 	var text strings.Builder
-	clusterID, _ := b.State().Seed()
+	clusterID, _ := b.State().ClusterID()
 	fmt.Fprintf(&text, "seed %x\n", clusterID)
 	for _, info := range b.Queues(record.DefaultTenant, "lake").List() {
 		if err := dump.addQueue(ctx, &text, b, clusterID, info.ID); err != nil {
@@ -298,13 +298,13 @@ func dumpBroker(t *testing.T, b *Broker) *brokerDump {
 func (dump *brokerDump) addQueue(
 	ctx context.Context, text *strings.Builder, b *Broker, clusterID [16]byte, id record.QueueID,
 ) error {
-	var meta *state.QueueRow
+	var meta *state.QueueConfig
 	names := make(map[record.PartitionID]string)
 	err := b.State().Read(func(r *state.Reader) error {
 		meta, _ = r.QueueByID(id)
 		fmt.Fprintf(text, "\nqueue %d %q %s created %s config %d namespace %q task %q\n",
 			id, meta.Name, state.UUID(clusterID, state.KindQueue, uint64(id)),
-			meta.Created.ISO(), meta.Config, meta.Namespace, meta.Task)
+			meta.Created.ISO(), meta.Version, meta.Namespace, meta.Task)
 		for _, option := range meta.Options {
 			fmt.Fprintf(text, "option %+v\n", option)
 		}

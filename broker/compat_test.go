@@ -152,10 +152,10 @@ func checkAllDuplicates(t *testing.T, b *Broker, dump *brokerDump) {
 	t.Helper()
 	for _, p := range dump.partitions {
 		var messages []segment.Message
-		var want []state.Dup
+		var want []state.Duplicate
 		for _, r := range dump.records {
 			if r.queue == p.queue && r.partition == p.name {
-				want = append(want, state.Dup{Index: len(want), Offset: r.offset, ID: fixtureMessageID(r.tx)})
+				want = append(want, state.Duplicate{Index: len(want), Offset: r.offset, ID: fixtureMessageID(r.tx)})
 				messages = append(messages, segment.Message{
 					ID: [16]byte{99}, TxID: []byte(r.tx), Payload: []byte(`"again"`),
 				})
@@ -165,7 +165,7 @@ func checkAllDuplicates(t *testing.T, b *Broker, dump *brokerDump) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a := response.(*state.PushResult).Appends[0]; a.Base != -1 || !slices.Equal(a.Dups, want) {
+		if a := response.(*state.PushResult).Appends[0]; a.Base != -1 || !slices.Equal(a.Duplicates, want) {
 			t.Errorf("the records of %q/%q again: %+v, want duplicates of %+v", p.queue, p.name, a, want)
 		}
 	}
@@ -208,7 +208,7 @@ func checkWritable(t *testing.T, b *Broker, dump *brokerDump) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r := response.(*state.PushResult); r.Appends[0].Base != p.next || len(r.Appends[0].Dups) != 0 {
+		if r := response.(*state.PushResult); r.Appends[0].Base != p.next || len(r.Appends[0].Duplicates) != 0 {
 			t.Errorf("a new record of %q/%q: %+v, want offset %d", p.queue, p.name, r.Appends[0], p.next)
 		}
 	}

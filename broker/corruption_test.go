@@ -87,7 +87,7 @@ func buildDataDirs(t *testing.T) map[string]dataDir {
 					if err != nil {
 						return err
 					}
-					a.ts, a.base = r.Stamp, r.Appends[0].Base
+					a.ts, a.base = r.TS, r.Appends[0].Base
 					mu.Lock()
 					want.pushes[a.first] = a
 					mu.Unlock()
@@ -456,10 +456,10 @@ func verifyDedup(ctx context.Context, b *Broker, want map[uint64]ackedPush) erro
 				return err
 			}
 			got := r.Appends[0]
-			if got.Base != -1 || len(got.Dups) != a.count {
+			if got.Base != -1 || len(got.Duplicates) != a.count {
 				return wrongDataf("repeated push of %+v returned %+v", a, got)
 			}
-			for i, d := range got.Dups {
+			for i, d := range got.Duplicates {
 				if d.Index != i || d.Offset != a.base+int64(i) || d.ID != testMessage(a.first+uint64(i), 10).ID {
 					return wrongDataf("a repeated push of %+v has duplicate %+v at %d", a, d, i)
 				}

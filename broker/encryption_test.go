@@ -25,7 +25,7 @@ func pushEncrypted(t testing.TB, b *Broker, k *encryption.Key, queue string, pay
 	}
 	a := command.PushAppend{Partition: "p", Flags: record.FlagEncrypted, Count: len(payloads)}
 	for i, p := range payloads {
-		stored := k.Seal(nil, []byte(p), [encryption.IVBytes]byte{byte(i)}, new(encryption.Work))
+		stored := k.Encrypt(nil, []byte(p), [encryption.IVBytes]byte{byte(i)}, new(encryption.Scratch))
 		a.Block = segment.AppendMessage(a.Block, segment.Message{ID: [16]byte{15: byte(i)}, Payload: stored})
 	}
 	p := command.Push{
@@ -73,7 +73,7 @@ func readPayloads(t testing.TB, b *Broker, queue string) (out []string) {
 // plaintext.
 func TestEncryptedPayloadsNeedTheKeyAfterRestart(t *testing.T) {
 	dir := t.TempDir()
-	key := encryptiontest.Key(t, encryptiontest.Text)
+	key := encryptiontest.Key(t, encryptiontest.KeyHex)
 	with := func(k *encryption.Key) Options {
 		opts := diskOptions(t, dir)
 		opts.Key = k
@@ -81,14 +81,14 @@ func TestEncryptedPayloadsNeedTheKeyAfterRestart(t *testing.T) {
 	}
 	b := startBroker(t, with(key))
 	pushEncrypted(t, b, key, "orders", `{"secret":"hunter2"}`, `"hunter2"`)
-	if r := pushEncrypted(t, b, encryptiontest.Key(t, encryptiontest.Other), "orders", `"of another"`); !r.Stale {
+	if r := pushEncrypted(t, b, encryptiontest.Key(t, encryptiontest.OtherKeyHex), "orders", `"of another"`); !r.Stale {
 		t.Errorf("push with another key was accepted: %+v", r)
 	}
 	mustPush(t, b, "plain", "p", 0, 1)
 	if err := b.state.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	for _, k := range []*encryption.Key{key, nil, encryptiontest.Key(t, encryptiontest.Other), key} {
+	for _, k := range []*encryption.Key{key, nil, encryptiontest.Key(t, encryptiontest.OtherKeyHex), key} {
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
 		}

@@ -54,7 +54,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 			return
 		case <-tick.C:
 			ticks++
-			due = flushDue(b.state.Unflushed(), ticks, b.state.Reclaiming())
+			due = flushDue(b.state.Unflushed(), ticks, b.state.ReclaimPending())
 			ticked = true
 		case <-b.wakeFlush:
 			due = b.state.Unflushed() >= flushBytes

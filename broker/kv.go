@@ -41,10 +41,10 @@ func (s *replicatedKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.R
 		return nil, nil, fmt.Errorf("kv batch: %w", err)
 	}
 	out, ok := response.(*kv.Outcome)
-	if !ok || out.Lost == nil && len(out.Results) != len(ops) {
+	if !ok || out.Conflict == nil && len(out.Results) != len(ops) {
 		return nil, nil, fmt.Errorf("kv batch: %w: unexpected result of type %T", sinkapi.ErrOutcomeUnknown, response)
 	}
-	if l := out.Lost; l != nil {
+	if l := out.Conflict; l != nil {
 		return nil, &sinkapi.Conflict{Index: l.FailedIndex, Reason: l.Reason, Version: l.Version, Value: l.Value}, nil
 	}
 	results := make([]sinkapi.Result, len(ops))
@@ -103,10 +103,10 @@ func toSinkResult(op sinkapi.Op, r kv.Result) sinkapi.Result {
 	switch op.Kind {
 	case sinkapi.OpGet:
 		if r.Found {
-			out.Entry = toSinkEntry(r.Row)
+			out.Entry = toSinkEntry(r.Entry)
 		}
 	case sinkapi.OpGetMany, sinkapi.OpGetPrefix:
-		for _, entry := range r.Rows {
+		for _, entry := range r.Entries {
 			out.Entries = append(out.Entries, toSinkEntry(entry))
 		}
 	case sinkapi.OpDelete:
@@ -119,6 +119,6 @@ func toSinkResult(op sinkapi.Op, r kv.Result) sinkapi.Result {
 	return out
 }
 
-func toSinkEntry(r kv.Row) sinkapi.Entry {
+func toSinkEntry(r kv.Entry) sinkapi.Entry {
 	return sinkapi.Entry{Key: r.Key, Value: r.Value, Version: r.Version}
 }

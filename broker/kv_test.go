@@ -46,9 +46,9 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 		{Kind: kv.Put, Key: "lease", Applied: true, Value: []byte(`{}`), Version: 9},
 		{Kind: kv.PutIfAbsent, Key: "start", Reason: "exists", Value: []byte(`1`), Version: 3},
 		{Kind: kv.Delete, Key: "old", Applied: true, Value: []byte(`2`), Version: 5},
-		{Kind: kv.Get, Key: "one", Found: true, Row: kv.Row{Key: "one", Value: []byte(`3`), Version: 4}},
-		{Kind: kv.GetMany, Rows: []kv.Row{{Key: "a", Value: []byte(`4`), Version: 6}}, Missing: []string{"b"}},
-		{Kind: kv.GetPrefix, Rows: []kv.Row{{Key: "s3:x", Value: []byte(`5`), Version: 7}}, Truncated: true},
+		{Kind: kv.Get, Key: "one", Found: true, Entry: kv.Entry{Key: "one", Value: []byte(`3`), Version: 4}},
+		{Kind: kv.GetMany, Entries: []kv.Entry{{Key: "a", Value: []byte(`4`), Version: 6}}, Missing: []string{"b"}},
+		{Kind: kv.GetPrefix, Entries: []kv.Entry{{Key: "s3:x", Value: []byte(`5`), Version: 7}}, Truncated: true},
 	}}
 	var seen command.KV
 	got, conflict, err := stubKV(&seen, out, nil).Batch(t.Context(), ops)
@@ -78,7 +78,7 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 
 func TestBatchReportsConflict(t *testing.T) {
 	var seen command.KV
-	out := &kv.Outcome{Lost: &kv.Lost{FailedIndex: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}}
+	out := &kv.Outcome{Conflict: &kv.Conflict{FailedIndex: 1, Reason: "version", Version: 8, Value: []byte(`{}`)}}
 	got, conflict, err := stubKV(&seen, out, nil).Batch(t.Context(), []sinkapi.Op{
 		{Kind: sinkapi.OpGet, Key: "a"}, {Kind: sinkapi.OpGet, Key: "b"},
 	})

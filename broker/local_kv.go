@@ -49,7 +49,7 @@ func (l *localKV) Entries(ctx context.Context, keys []string) ([]sinkapi.LiveEnt
 					return err
 				}
 				if ok {
-					out = append(out, toLiveEntry(entry, r.Safe()))
+					out = append(out, toLiveEntry(entry, r.SafeTime()))
 				}
 			}
 			return nil
@@ -73,7 +73,7 @@ func (l *localKV) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveEntry,
 			err = fmt.Errorf("more than %d entries have prefix %q", kv.MaxLimit, prefix)
 		}
 		for _, entry := range entries {
-			out = append(out, toLiveEntry(entry, r.Safe()))
+			out = append(out, toLiveEntry(entry, r.SafeTime()))
 		}
 		return err
 	})
@@ -83,7 +83,7 @@ func (l *localKV) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveEntry,
 	return out, nil
 }
 
-func toLiveEntry(entry kv.Row, now record.Micros) sinkapi.LiveEntry {
+func toLiveEntry(entry kv.Entry, now record.Micros) sinkapi.LiveEntry {
 	ttl := time.Duration(-1)
 	if entry.Expires != kv.Never {
 		ttl = time.Duration(max(0, entry.Expires-now)) * time.Microsecond

@@ -53,8 +53,8 @@ func (l *tenantLog) ChangedQueues(
 		return nil, 0, err
 	}
 	err = l.state.Read(func(r *state.Reader) error {
-		safe = r.Safe()
-		changed = r.Moved(l.tenant, since)
+		safe = r.SafeTime()
+		changed = r.ChangedQueues(l.tenant, since)
 		return nil
 	})
 	return changed, safe, err
@@ -96,7 +96,7 @@ func (l *tenantLog) Headers(
 }
 
 // lookupQueue returns the metadata of a queue if it belongs to this tenant.
-func (l *tenantLog) lookupQueue(r *state.Reader, id record.QueueID) (*state.QueueRow, error) {
+func (l *tenantLog) lookupQueue(r *state.Reader, id record.QueueID) (*state.QueueConfig, error) {
 	if l.tenantErr != nil {
 		return nil, l.tenantErr
 	}
@@ -140,7 +140,7 @@ func (l *tenantLog) listWindow(
 		}
 		view = r.Segments(queue)
 		live = r.Removed(queue).Live(start, end)
-		lost, err = r.Lost(l.tenant, sink, meta.Name, start, end)
+		lost, err = r.LostRanges(l.tenant, sink, meta.Name, start, end)
 		return err
 	})
 	if err != nil {
@@ -159,11 +159,11 @@ func (l *tenantLog) listWindow(
 
 // checkListable rejects a deleted queue that is kept only for the windows of other sinks. The
 // records that this sink had not read count as lost.
-func (l *tenantLog) checkListable(r *state.Reader, meta *state.QueueRow, sink string) error {
+func (l *tenantLog) checkListable(r *state.Reader, meta *state.QueueConfig, sink string) error {
 	if !r.IsHidden(meta.ID) {
 		return nil
 	}
-	kept, ok, err := r.Hidden(l.tenant, sink, meta.Name)
+	kept, ok, err := r.HiddenQueue(l.tenant, sink, meta.Name)
 	if err == nil && (!ok || kept.ID != meta.ID) {
 		err = errNoQueue
 	}
@@ -207,7 +207,7 @@ func (l *tenantLog) Bodies(
 		return err
 	}
 	if encrypted {
-		visit = encryption.Opening(l.key, visit)
+		visit = encryption.DecryptBodies(l.key, visit)
 	}
 	return l.segments.Bodies(ctx, list, appends, visit)
 }
@@ -234,7 +234,7 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 			}
 			page, more = r.Partitions(queue, after, record.Beginning, partitionsPerLock)
 			view = r.Segments(queue)
-			clusterID = r.Seed()
+			clusterID = r.ClusterID()
 			return nil
 		})
 		if err != nil {

@@ -45,12 +45,12 @@ func TestPositionsAreStable(t *testing.T) {
 	var last record.Micros
 	for i := range 40 {
 		r := push([]string{"b", "a", fmt.Sprintf("p%d", i)}[i%3], 1+i%4)
-		last = r.Stamp
-		for _, at := range []record.Micros{r.Stamp, r.Stamp + 1} {
+		last = r.TS
+		for _, at := range []record.Micros{r.TS, r.TS + 1} {
 			positionsAt[at] = read(at)
 		}
 	}
-	clusterID, _ := b.State().Seed()
+	clusterID, _ := b.State().ClusterID()
 	final := positionsAt[last+1]
 	if want := fmt.Sprintf("a 32 %x|b 38 %x|p", state.UUIDBytes(clusterID, state.KindPartition, 2),
 		state.UUIDBytes(clusterID, state.KindPartition, 1)); !strings.HasPrefix(final, want) {

@@ -183,7 +183,7 @@ func pushWorker(ctx context.Context, b *Broker, c *crashRecorder, w, pushes int)
 		if err != nil {
 			return err
 		}
-		a.ts, a.base = r.Stamp, r.Appends[0].Base
+		a.ts, a.base = r.TS, r.Appends[0].Base
 		c.recordAck(a)
 		if w == 0 && i%6 == 5 {
 			if err := []func() error{b.flush, b.takeSnapshot}[i/6%2](); err != nil {

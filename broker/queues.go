@@ -23,7 +23,7 @@ func (q *tenantQueues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 		return found, false
 	}
 	err := q.state.Read(func(r *state.Reader) error {
-		meta, exists, err := r.Hidden(q.tenant, q.sink, name)
+		meta, exists, err := r.HiddenQueue(q.tenant, q.sink, name)
 		if err != nil {
 			return err
 		}
@@ -39,7 +39,7 @@ func (q *tenantQueues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 	return found, ok && err == nil
 }
 
-func toQueueInfo(r *state.Reader, meta *state.QueueRow) sinkapi.QueueInfo {
+func toQueueInfo(r *state.Reader, meta *state.QueueConfig) sinkapi.QueueInfo {
 	return sinkapi.QueueInfo{
 		ID:         meta.ID,
 		Name:       meta.Name,

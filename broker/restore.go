@@ -65,7 +65,7 @@ func (b *Broker) restore(snap *snapshot.Found, reason error, clusterID [16]byte)
 	if err != nil {
 		return cannotRestore(err)
 	}
-	old, err := state.ReadPoint(b.disk, filepath.Join(b.opts.Dir, stateDir))
+	old, err := state.ReadPosition(b.disk, filepath.Join(b.opts.Dir, stateDir))
 	if err == nil && old.Applied > last {
 		return cannotRestore(fmt.Errorf("the raft log ends at entry %d but the state had applied entry %d: "+
 			"restore the directory from a backup", last, old.Applied))

@@ -52,7 +52,7 @@ func (b *Broker) enforceRetention(ctx context.Context) error {
 		var due []record.QueueID
 		var next record.QueueID
 		err := b.state.Read(func(r *state.Reader) (err error) {
-			due, next, err = r.Due(from, command.MaxRetain)
+			due, next, err = r.DueForRetention(from, command.MaxRetain)
 			return err
 		})
 		if err != nil || len(due) == 0 && next == 0 {
@@ -83,13 +83,13 @@ func isRetriable(err error) bool {
 // logLostRecords logs, once, the records that a command removed before a sink had read them. The
 // window that reports them may come much later, or never.
 func (b *Broker) logLostRecords(response any) {
-	var removed state.Retained
+	var removed state.RetainResult
 	cause := "retention"
 	switch a := response.(type) {
-	case state.Retained:
+	case state.RetainResult:
 		removed = a
-	case *state.Deleted:
-		removed = a.Retained
+	case *state.DeleteResult:
+		removed = a.RetainResult
 		cause = "delete"
 	}
 	for _, q := range removed {

@@ -100,15 +100,15 @@ func (a *retentionAudit) apply(kind command.Kind, body []byte) any {
 		a.t.Fatal(err)
 	}
 	switch r := results[0].(type) {
-	case state.Retained:
+	case state.RetainResult:
 		a.countReportedLoss(r)
-	case *state.Deleted:
-		a.countReportedLoss(r.Retained)
+	case *state.DeleteResult:
+		a.countReportedLoss(r.RetainResult)
 	}
 	return results[0]
 }
 
-func (a *retentionAudit) countReportedLoss(removed state.Retained) {
+func (a *retentionAudit) countReportedLoss(removed state.RetainResult) {
 	for _, q := range removed {
 		for _, lost := range q.Lost {
 			for _, l := range a.sinks {
@@ -211,7 +211,7 @@ func (a *retentionAudit) configure() {
 func (a *retentionAudit) retain() bool {
 	var due []record.QueueID
 	err := a.run.Read(func(r *state.Reader) (err error) {
-		due, _, err = r.Due(0, 3)
+		due, _, err = r.DueForRetention(0, 3)
 		return err
 	})
 	if err != nil {
@@ -244,7 +244,7 @@ func (a *retentionAudit) push(queue string) {
 	p.Appends = []command.PushAppend{{Partition: partition, Count: count, Block: block}}
 	r := a.apply(command.KindPush, p.Append(nil)).(*state.PushResult)
 	for _, l := range a.sinks {
-		if l.queue != queue || l.started && r.Stamp < l.start {
+		if l.queue != queue || l.started && r.TS < l.start {
 			continue
 		}
 		for i := range int64(count) {

@@ -31,7 +31,7 @@ func pushAndRecord(ctx context.Context, b *Broker, c *crashRecorder, from, to in
 		if err != nil {
 			return err
 		}
-		a.ts, a.base = r.Stamp, r.Appends[0].Base
+		a.ts, a.base = r.TS, r.Appends[0].Base
 		c.recordAck(a)
 	}
 	return nil

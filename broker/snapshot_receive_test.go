@@ -212,7 +212,7 @@ func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 		c.requireSameState("with a snapshot", 1, 2, 3)
 		c.requireSameListing(id, 5)
 		again, err := push(t.Context(), c.nodes[3], "orders", "many", 1<<20, 1000, 1)
-		if err != nil || len(again.Appends[0].Dups) != 1000 {
+		if err != nil || len(again.Appends[0].Duplicates) != 1000 {
 			t.Errorf("pushed again: %+v, %v", again, err)
 		}
 		c.pushRange(5, 15) // the newest IDs are only in memory

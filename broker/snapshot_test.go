@@ -42,7 +42,7 @@ func pushWorkload(t *testing.T, b *Broker, want expectedData, from, to int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.ts, a.base = r.Stamp, r.Appends[0].Base
+		a.ts, a.base = r.TS, r.Appends[0].Base
 		want.pushes[a.first] = a
 	}
 }

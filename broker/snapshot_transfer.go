@@ -76,7 +76,7 @@ func (s *outgoingSnapshot) Close() error {
 // own until the restart.
 func (t snapshotTransfer) Receive(index uint64, p raftnode.Point) (raftnode.Arrival, error) {
 	b := t.broker
-	clusterID, _ := b.state.Seed()
+	clusterID, _ := b.state.ClusterID()
 	b.snapshots.mu.Lock()
 	have := max(b.state.Applied(), b.snapshots.pendingIndex)
 	b.snapshots.mu.Unlock()

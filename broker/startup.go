@@ -66,11 +66,11 @@ func (b *Broker) load(clusterID [16]byte) error {
 	dir := filepath.Join(b.opts.Dir, stateDir)
 	err = guardStateOpen(dir, func() error {
 		b.state, err = state.Load(state.Options{
-			FS:       b.disk,
-			Dir:      dir,
-			Segments: b.segments,
-			Filters:  b.opts.FilterBytes,
-			Fatal:    b.fatal,
+			FS:          b.disk,
+			Dir:         dir,
+			Segments:    b.segments,
+			FilterBytes: b.opts.FilterBytes,
+			Fatal:       b.fatal,
 		})
 		return err
 	})
@@ -150,7 +150,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 			return err
 		}
 	}
-	if err := guardStateOpen(filepath.Join(b.opts.Dir, stateDir), b.state.Begin); err != nil {
+	if err := guardStateOpen(filepath.Join(b.opts.Dir, stateDir), b.state.Recover); err != nil {
 		return err
 	}
 	if err := snapshot.Clean(b.disk, b.snapshotsPath(), ""); err != nil {

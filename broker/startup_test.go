@@ -38,7 +38,7 @@ func buildTwoClusters(t *testing.T) map[string][2]dataDir {
 		for n := range 40 {
 			a := ackedPush{queue: fmt.Sprint("q", n%2), partition: "p", first: uint64(n) * 1000, count: recordsPerPush}
 			r := mustPush(t, b, a.queue, a.partition, a.first, a.count)
-			a.ts, a.base = r.Stamp, r.Appends[0].Base
+			a.ts, a.base = r.TS, r.Appends[0].Base
 			want.pushes[a.first] = a
 			if n%13 == 12 {
 				if err := b.flush(); err != nil {

@@ -252,7 +252,7 @@ func (c *testCluster) findFollowerWithoutID() int {
 	for range 5000 {
 		all := true
 		for id, n := range c.nodes {
-			_, known := n.State().Seed()
+			_, known := n.State().ClusterID()
 			if at := n.Status(); at.LastLog > raftnode.FreshEntries && !known && at.Role == "follower" {
 				return id
 			}
@@ -288,7 +288,7 @@ func (c *testCluster) requireSameState(stage string, ids ...int) {
 		synctest.Wait()
 		entries, applied := map[int][]string{}, map[uint64]bool{}
 		for _, id := range ids {
-			at, err := c.nodes[id].State().Shared(func(key, value []byte) {
+			at, err := c.nodes[id].State().ScanReplicated(func(key, value []byte) {
 				entries[id] = append(entries[id], fmt.Sprintf("%c %x = %x", key[0], key[1:], value))
 			})
 			if err != nil {

@@ -16,7 +16,7 @@ func TestConsecutiveWindowsListEachAppendOnce(t *testing.T) {
 	b := startBroker(t, diskOptions(t, t.TempDir()))
 	f := logFixture{Broker: b, log: b.Log(record.DefaultTenant)}
 	for n := range 12 {
-		f.timestamps = append(f.timestamps, mustPush(t, b, "a/b", "p", uint64(n), 1).Stamp)
+		f.timestamps = append(f.timestamps, mustPush(t, b, "a/b", "p", uint64(n), 1).TS)
 	}
 	f.queue, _ = b.Queues(record.DefaultTenant, "lake").Find("a/b")
 	f.put(t, "start", `{"start":"earliest"}`)

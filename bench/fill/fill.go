@@ -173,7 +173,7 @@ func (f *filler) propose(ctx context.Context, p command.Push) error {
 		return fmt.Errorf("the push was answered %T", answer)
 	}
 	for _, a := range result.Appends {
-		if len(a.Dups) > 0 {
+		if len(a.Duplicates) > 0 {
 			return errors.New("a record is a duplicate")
 		}
 	}

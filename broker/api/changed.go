@@ -51,10 +51,10 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 	}
 	st := s.opts.Broker.State()
 	var safe record.Micros
-	if err := st.Read(func(rd *state.Reader) error { safe = rd.Safe(); return nil }); err != nil {
+	if err := st.Read(func(rd *state.Reader) error { safe = rd.SafeTime(); return nil }); err != nil {
 		return err
 	}
-	clusterID, _ := st.Seed()
+	clusterID, _ := st.ClusterID()
 	out := &stream{w: w, status: http.StatusOK}
 	out.buf = append(appendTimestamp(append(out.buf, `{"safeTime":`...), safe),
 		`,"safeTimeDegraded":false,"entries":[`...)

@@ -35,7 +35,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	if err != nil {
 		return err
 	}
-	meta, ok := applied.(*state.QueueRow)
+	meta, ok := applied.(*state.QueueConfig)
 	if !ok {
 		return fmt.Errorf("configure: unexpected result type %T", applied)
 	}
@@ -57,7 +57,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 
 // warnIneffectiveOptions warns about options that were set but have no effect, in this version or
 // without an encryption key, because the user may rely on them.
-func (s *server) warnIneffectiveOptions(meta *state.QueueRow, set []command.Option) {
+func (s *server) warnIneffectiveOptions(meta *state.QueueConfig, set []command.Option) {
 	specs := state.OptionSpecs()
 	for _, o := range set {
 		spec := specs[o.Number-1]
@@ -67,7 +67,7 @@ func (s *server) warnIneffectiveOptions(meta *state.QueueRow, set []command.Opti
 			continue
 		case o.Number == command.OptEncryptionEnabled && s.opts.Key == nil:
 			text = plaintextWarning
-		case spec.Works:
+		case spec.Implemented:
 			continue
 		}
 		s.opts.Log.Warn().Str("queue", meta.Name).Str("option", spec.Name).Msg(text)
@@ -75,8 +75,8 @@ func (s *server) warnIneffectiveOptions(meta *state.QueueRow, set []command.Opti
 }
 
 // queueUUID returns the id of a queue as users see it.
-func (s *server) queueUUID(meta *state.QueueRow) string {
-	clusterID, _ := s.opts.Broker.State().Seed() // set before any queue can exist
+func (s *server) queueUUID(meta *state.QueueConfig) string {
+	clusterID, _ := s.opts.Broker.State().ClusterID() // set before any queue can exist
 	return state.UUID(clusterID, state.KindQueue, uint64(meta.ID))
 }
 
@@ -263,7 +263,7 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 }
 
 // encodeOptions returns all options of a queue with their current values.
-func encodeOptions(meta *state.QueueRow) QueueOptions {
+func encodeOptions(meta *state.QueueConfig) QueueOptions {
 	b := []byte{'{'}
 	for _, spec := range state.OptionSpecs() {
 		b = append(jsontext.AppendQuoted(b, spec.Name), ':')

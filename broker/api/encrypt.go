@@ -15,15 +15,15 @@ import (
 type pushEncryptor struct {
 	enabled   bool
 	encrypted []bool // by index of pushRequest.queues
-	queues    []*state.QueueRow
+	queues    []*state.QueueConfig
 	key       *encryption.Key
 	ivs       []byte // for all items
 	envelope  []byte
-	work      encryption.Work
+	work      encryption.Scratch
 }
 
 // addQueue marks a queue whose payloads must be encrypted.
-func (e *pushEncryptor) addQueue(i, queues int, meta *state.QueueRow) {
+func (e *pushEncryptor) addQueue(i, queues int, meta *state.QueueConfig) {
 	if e.encrypted == nil {
 		e.encrypted = make([]bool, queues)
 	}
@@ -100,7 +100,7 @@ func (e *pushEncryptor) blockSizes(p *pushRequest) []int {
 	if e.enabled {
 		for i := range p.items {
 			if it := &p.items[i]; e.flag(p.groups[it.group].queue) != 0 {
-				sizes[it.group] += recordSize(it, encryption.SealedLen(int(it.payload.size)))
+				sizes[it.group] += recordSize(it, encryption.EnvelopeLen(int(it.payload.size)))
 			}
 		}
 	}
@@ -114,6 +114,6 @@ func (e *pushEncryptor) encrypt(m *segment.Message, queue, i int) {
 		return
 	}
 	iv := [encryption.IVBytes]byte(e.ivs[i*encryption.IVBytes:])
-	e.envelope = e.key.Seal(e.envelope[:0], m.Payload, iv, &e.work)
+	e.envelope = e.key.Encrypt(e.envelope[:0], m.Payload, iv, &e.work)
 	m.Payload = e.envelope
 }

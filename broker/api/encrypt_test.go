@@ -76,7 +76,7 @@ func (f *fixture) storedPayloads(t testing.TB, queue string) (payloads []string,
 	return payloads, flags
 }
 
-func (f *fixture) queueMeta(t testing.TB, queue string) (meta state.QueueRow) {
+func (f *fixture) queueMeta(t testing.TB, queue string) (meta state.QueueConfig) {
 	t.Helper()
 	err := f.st.Read(func(r *state.Reader) error {
 		found, ok := r.Queue([16]byte{15: 1}, queue)
@@ -100,7 +100,7 @@ func TestEncryptedPayloadsRoundTrip(t *testing.T) {
 			continue
 		}
 		t.Run(c.name, func(t *testing.T) {
-			f := newFixture(t, withKey(t, encryptiontest.Text))
+			f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 			f.setEncryption(t, "q", true)
 			if w := f.do("POST", "/api/v1/push", pushBody([]byte(c.payload))); w.Code != http.StatusCreated {
 				t.Fatalf("%d %.200s", w.Code, w.Body)
@@ -132,7 +132,7 @@ func TestEncryptedPayloadsRoundTrip(t *testing.T) {
 // One push can go to a queue with encryption and to one without. Equal payloads get different
 // ciphertexts, and a repeated push is still a duplicate.
 func TestPushToEncryptedAndPlaintextQueues(t *testing.T) {
-	f := newFixture(t, withKey(t, encryptiontest.Text))
+	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	f.setEncryption(t, "secret", true)
 	body := `{"items":[{"queue":"open","transactionId":"a","payload":[1]},` +
 		`{"queue":"secret","transactionId":"a","payload":[1]},` +
@@ -156,7 +156,7 @@ func TestPushToEncryptedAndPlaintextQueues(t *testing.T) {
 // Each payload is stored as the queue was configured at the time of its push, even if encryption is
 // turned on, off and on again. All of them can be read.
 func TestEncryptionFollowsQueueOption(t *testing.T) {
-	f := newFixture(t, withKey(t, encryptiontest.Text))
+	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	push := func(n int) {
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody(fmt.Append(nil, n))))
 	}
@@ -181,12 +181,12 @@ func TestEncryptionFollowsQueueOption(t *testing.T) {
 // A node without the right key returns encrypted payloads as they are stored, rejects pushes to the
 // queue, and says what to do. When encryption is turned off, it accepts them again.
 func TestWrongAndMissingKey(t *testing.T) {
-	f := newFixture(t, withKey(t, encryptiontest.Text))
+	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	f.setEncryption(t, "q", true)
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`{"secret":"hunter2"}`))))
 	stored, _ := f.storedPayloads(t, "q")
 	right := f.key.String()
-	other := encryptiontest.Key(t, encryptiontest.Other)
+	other := encryptiontest.Key(t, encryptiontest.OtherKeyHex)
 	for _, c := range []struct {
 		key  *encryption.Key
 		hint string
@@ -204,7 +204,7 @@ func TestWrongAndMissingKey(t *testing.T) {
 				t.Errorf("with key %v: %s does not contain %s", c.key, resp, want)
 			}
 		}
-		if shown := resp + logs.String(); strings.Contains(shown, encryptiontest.Text) ||
+		if shown := resp + logs.String(); strings.Contains(shown, encryptiontest.KeyHex) ||
 			strings.Contains(shown, "hunter2") {
 			t.Errorf("a secret is shown: %s", shown)
 		}
@@ -212,7 +212,7 @@ func TestWrongAndMissingKey(t *testing.T) {
 	g := f.nodeWithKey(t, nil, new(bytes.Buffer))
 	g.setEncryption(t, "q", false)
 	g.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`1`))))
-	back := f.nodeWithKey(t, encryptiontest.Key(t, encryptiontest.Text), new(bytes.Buffer))
+	back := f.nodeWithKey(t, encryptiontest.Key(t, encryptiontest.KeyHex), new(bytes.Buffer))
 	for n, want := range []string{`{"secret":"hunter2"}`, `1`} {
 		if got := fetchOne(t, back, "q", "Default", int64(n)); string(got) != want {
 			t.Errorf("with the key again: %s, want %s", got, want)
@@ -233,7 +233,7 @@ func TestKeyAddedLaterEncryptsNewPayloads(t *testing.T) {
 	if want := `{"level":"warn","queue":"q","message":"` + plaintextWarning + `"}` + "\n"; logs.String() != want {
 		t.Errorf("log %q, want %q", logs.String(), want)
 	}
-	g := f.nodeWithKey(t, encryptiontest.Key(t, encryptiontest.Text), &logs)
+	g := f.nodeWithKey(t, encryptiontest.Key(t, encryptiontest.KeyHex), &logs)
 	g.expect(t, http.StatusCreated, "POST", "/api/v1/push", string(pushBody([]byte(`"secret"`))))
 	_, flags := g.storedPayloads(t, "q")
 	if fmt.Sprint(flags) != fmt.Sprint([]uint32{0, 0, 0, record.FlagEncrypted}) {
@@ -263,7 +263,7 @@ func (c *racingBroker) Propose(ctx context.Context, kind command.Kind, body []by
 // H10: a push is prepared in plain text, and encryption is turned on and acknowledged before its
 // command arrives. Nothing of it may be stored in plain text.
 func TestEnablingEncryptionDuringPushStoresNoPlaintext(t *testing.T) {
-	f := newFixture(t, withKey(t, encryptiontest.Text))
+	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	f.setEncryption(t, "q", false)
 	race := &racingBroker{fakeBroker: f.fakeBroker, beforePropose: func() { f.setEncryption(t, "q", true) }}
 	h, err := New(Options{
@@ -284,7 +284,7 @@ func TestEnablingEncryptionDuringPushStoresNoPlaintext(t *testing.T) {
 
 // A push that is too large once encrypted gets a 413, like any other that is too large.
 func TestPushTooLargeAfterEncryption(t *testing.T) {
-	f := newFixture(t, withKey(t, encryptiontest.Text))
+	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	f.setEncryption(t, "q", true)
 	var body strings.Builder
 	body.WriteString(`{"items":[{"queue":"q","payload":1}`)
@@ -319,7 +319,7 @@ func TestKeyAddsNoAllocationsToPlaintextPush(t *testing.T) {
 			s.buffers.put(cmd)
 		})
 	}
-	if with, without := push(withKey(t, encryptiontest.Text)), push(nil); with != without {
+	if with, without := push(withKey(t, encryptiontest.KeyHex)), push(nil); with != without {
 		t.Errorf("%v allocations with a key, %v without", with, without)
 	}
 }

@@ -101,7 +101,7 @@ func (b fakeLog) Bodies(
 	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
 ) error {
 	return b.broker.segments.Bodies(ctx, list, appends,
-		encryption.Opening(b.broker.key, func(i int, body record.Body) error {
+		encryption.DecryptBodies(b.broker.key, func(i int, body record.Body) error {
 			if i > 0 && b.broker.readErr != nil {
 				return b.broker.readErr
 			}

@@ -38,8 +38,8 @@ func (s *server) handleKVBatch(w http.ResponseWriter, r *http.Request, _ []strin
 		if err != nil {
 			return err
 		}
-		if out.Lost != nil {
-			writeRawJSON(w, http.StatusOK, appendConflict(nil, out.Lost))
+		if out.Conflict != nil {
+			writeRawJSON(w, http.StatusOK, appendConflict(nil, out.Conflict))
 			return nil
 		}
 		for i := range out.Results {
@@ -74,7 +74,7 @@ func (s *server) runKV(ctx context.Context, ops []kv.Op) (*kv.Outcome, error) {
 		return nil, err
 	}
 	out, ok := applied.(*kv.Outcome)
-	if !ok || out.Lost == nil && len(out.Results) != len(ops) {
+	if !ok || out.Conflict == nil && len(out.Results) != len(ops) {
 		return nil, fmt.Errorf("kv: unexpected result type %T", applied)
 	}
 	return out, nil
@@ -132,12 +132,12 @@ func (s *server) serveSingleKV(w http.ResponseWriter, r *http.Request, op string
 	if err != nil {
 		return err
 	}
-	if out.Lost != nil {
-		writeRawJSON(w, http.StatusOK, appendConflict(nil, out.Lost))
+	if out.Conflict != nil {
+		writeRawJSON(w, http.StatusOK, appendConflict(nil, out.Conflict))
 		return nil
 	}
 	if res := &out.Results[0]; res.Found {
-		w.Header().Set("ETag", `"`+strconv.FormatUint(res.Row.Version, 10)+`"`)
+		w.Header().Set("ETag", `"`+strconv.FormatUint(res.Entry.Version, 10)+`"`)
 	}
 	writeRawJSON(w, http.StatusOK, appendResult(nil, 0, &out.Results[0]))
 	return nil

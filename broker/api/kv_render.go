@@ -34,16 +34,16 @@ func appendGet(b []byte, r *kv.Result) []byte {
 	if !r.Found {
 		return appendMember(b, "key", r.Key)
 	}
-	return appendKVEntry(b, &r.Row)
+	return appendKVEntry(b, &r.Entry)
 }
 
 func appendKVEntries(b []byte, r *kv.Result) []byte {
 	b = append(b, `,"rows":[`...)
-	for i := range r.Rows {
+	for i := range r.Entries {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		b = append(appendKVEntry(append(b, '{'), &r.Rows[i]), '}')
+		b = append(appendKVEntry(append(b, '{'), &r.Entries[i]), '}')
 	}
 	b = append(b, ']')
 	if r.Kind == kv.GetMany {
@@ -70,7 +70,7 @@ func appendKVEntries(b []byte, r *kv.Result) []byte {
 
 // appendKVEntry appends the members of a KV entry, without braces. The value is omitted if it was
 // not read.
-func appendKVEntry(b []byte, entry *kv.Row) []byte {
+func appendKVEntry(b []byte, entry *kv.Entry) []byte {
 	b = appendMember(b, "key", entry.Key)
 	if entry.Value != nil {
 		b = append(append(b, `,"value":`...), entry.Value...)
@@ -87,7 +87,7 @@ func appendKVEntry(b []byte, entry *kv.Row) []byte {
 
 // appendConflict appends the response to a batch that wrote nothing because a required operation
 // failed.
-func appendConflict(b []byte, conflict *kv.Lost) []byte {
+func appendConflict(b []byte, conflict *kv.Conflict) []byte {
 	b = appendInt(append(b, `{"ok":false,"reason":"kv_precondition","failedIndex":`...), int64(conflict.FailedIndex))
 	b = appendMember(append(b, ','), "kvReason", conflict.Reason)
 	b = strconv.AppendUint(append(b, `,"version":`...), conflict.Version, 10)

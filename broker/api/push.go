@@ -52,7 +52,7 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 	}
 	stored := len(p.items)
 	for _, a := range result.Appends {
-		stored -= len(a.Dups)
+		stored -= len(a.Duplicates)
 	}
 	s.messages.Add(int64(stored)) // a single update: Prometheus treats any decrease as a reset
 	return p.render(out, &s.buffers, ids, result)
@@ -115,8 +115,8 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 		for i, name := range p.queues {
 			q := command.PushQueue{Name: name}
 			if meta, ok := rd.Queue(s.tenant, name); ok {
-				q.Config = meta.Config
-				if meta.Seals() {
+				q.Config = meta.Version
+				if meta.EncryptionEnabled() {
 					enc.addQueue(i, len(p.queues), meta)
 				}
 			}
@@ -181,7 +181,7 @@ func pushTooLarge(n int) error {
 // appendProgress tracks the records of one append while its items are rendered.
 type appendProgress struct {
 	index int // position of the next record in the append
-	dups  []state.Dup
+	dups  []state.Duplicate
 	next  int64 // offset of the next stored record
 }
 
@@ -190,7 +190,7 @@ type appendProgress struct {
 func (p *pushRequest) render(out *stream, buffers *bufferPool, ids idBatch, result *state.PushResult) error {
 	progress := make([]appendProgress, len(p.groups))
 	for i, a := range result.Appends {
-		progress[i] = appendProgress{dups: a.Dups, next: a.Base}
+		progress[i] = appendProgress{dups: a.Duplicates, next: a.Base}
 	}
 	names := make([][]byte, len(p.queues))
 	for i, q := range p.queues {

@@ -18,7 +18,7 @@ const countPageSize = 4096
 // ?stats=lanes only partitions are counted.
 func (s *server) handleListQueues(w http.ResponseWriter, r *http.Request, _ []string) error {
 	summaryOnly := r.URL.Query().Get("stats") == "lanes"
-	var queues []*state.QueueRow
+	var queues []*state.QueueConfig
 	var counts []int
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		queues = rd.Queues(s.tenant)
@@ -76,7 +76,7 @@ func (s *server) countMessages(id record.QueueID) (messages, segments int64, err
 	return messages, segments, err
 }
 
-func (s *server) queueSummary(meta *state.QueueRow, partitions int) QueueSummary {
+func (s *server) queueSummary(meta *state.QueueConfig, partitions int) QueueSummary {
 	return QueueSummary{
 		ID:         s.queueUUID(meta),
 		Name:       Text(meta.Name),
@@ -86,7 +86,7 @@ func (s *server) queueSummary(meta *state.QueueRow, partitions int) QueueSummary
 	}
 }
 
-func (s *server) queueInfo(meta *state.QueueRow, partitions int) (QueueInfo, error) {
+func (s *server) queueInfo(meta *state.QueueConfig, partitions int) (QueueInfo, error) {
 	messages, segments, err := s.countMessages(meta.ID)
 	if err != nil {
 		return QueueInfo{}, err
@@ -113,7 +113,7 @@ const detailPageSize = 1024
 // handleQueueDetail serves GET /api/v1/resources/queues/:queue: one queue with all its partitions,
 // in creation order.
 func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, params []string) error {
-	var meta *state.QueueRow
+	var meta *state.QueueConfig
 	var segments int64
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		var ok bool
@@ -152,7 +152,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 
 // writePartitions writes the partitions of a queue and returns how many messages they hold.
 func (s *server) writePartitions(ctx context.Context, list *listStream, id record.QueueID) (messages int64, err error) {
-	clusterID, _ := s.opts.Broker.State().Seed()
+	clusterID, _ := s.opts.Broker.State().ClusterID()
 	after := record.PartitionID(0)
 	more := true
 	for more {
@@ -224,7 +224,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	if err != nil {
 		return err
 	}
-	out, ok := applied.(*state.Deleted)
+	out, ok := applied.(*state.DeleteResult)
 	if !ok {
 		return fmt.Errorf("delete queue: unexpected result type %T", applied)
 	}

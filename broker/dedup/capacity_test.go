@@ -12,7 +12,7 @@ import (
 func TestFiltersFitMemoryBudget(t *testing.T) {
 	const hourly, batch = 360_000_000, 16 << 10
 	for memory, minBits := range map[int64]float64{2 << 30: 8, 512 << 20: 1.5} {
-		shared := &Shared{Left: memory}
+		shared := &Shared{FilterBudget: memory}
 		x := NewIndex(1, shared)
 		for hour := range uint32(4) {
 			x.buckets = append(x.buckets, bucket{number: hour})
@@ -45,9 +45,9 @@ func TestFiltersFitMemoryBudget(t *testing.T) {
 		for i := range x.buckets {
 			x.buckets[i].release(shared)
 		}
-		if shared.Left != memory || shared.heapBytes != 0 {
+		if shared.FilterBudget != memory || shared.heapBytes != 0 {
 			t.Errorf("%d MiB: %d bytes were not released, %d on the heap",
-				memory>>20, memory-shared.Left, shared.heapBytes)
+				memory>>20, memory-shared.FilterBudget, shared.heapBytes)
 		}
 	}
 }

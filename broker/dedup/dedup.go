@@ -45,7 +45,7 @@ func HashOf(txID []byte) Hash {
 // Record is the message that was stored first under an ID.
 type Record struct {
 	Offset int64
-	Stamp  record.Micros
+	TS     record.Micros
 	ID     [16]byte // message ID
 }
 
@@ -63,15 +63,15 @@ type Tx interface {
 // Shared is what the indexes of all queues have in common. Its fields must be set before the first
 // ID is inserted.
 type Shared struct {
-	Seed [16]byte // salts the hash so that producers cannot choose an ID's group
-	Left int64    // bytes still available for filters; a level whose filter does not fit has none
+	ClusterID    [16]byte // salts the hash so that producers cannot choose an ID's group
+	FilterBudget int64    // bytes still available for filters; a level whose filter does not fit has none
 
 	heapBytes int64 // bytes of filters on the Go heap
 	recent    int   // IDs that are only in memory
 }
 
-// Recent returns how many IDs of all queues are only in memory.
-func (s *Shared) Recent() int { return s.recent }
+// RecentCount returns how many IDs of all queues are only in memory.
+func (s *Shared) RecentCount() int { return s.recent }
 
 // Index finds the IDs of one queue.
 //
@@ -100,8 +100,8 @@ type bucket struct {
 // level is a set of groups with the same hash prefix length.
 type level struct {
 	number  uint8
-	filter  filter  // nil if there is none
-	rebuild *Refill // receives the IDs stored during a rebuild; nil if none is running
+	filter  filter   // nil if there is none
+	rebuild *Rebuild // receives the IDs stored during a rebuild; nil if none is running
 }
 
 // NewIndex returns an empty index for a queue.
@@ -114,14 +114,14 @@ func NewIndex(queue record.QueueID, shared *Shared) *Index {
 func (x *Index) Find(tx Tx, p record.PartitionID, h Hash, now, window record.Micros) (Record, bool, error) {
 	mixed := x.shared.mixHash(p, h)
 	if r, found := x.recent.find(idKey{mixed: mixed, partition: p, hash: h}); found {
-		kept := BucketOf(r.Stamp) >= x.buckets[0].number // false if this raft entry has just dropped the bucket
-		return r, kept && now-r.Stamp < window, nil
+		kept := BucketOf(r.TS) >= x.buckets[0].number // false if this raft entry has just dropped the bucket
+		return r, kept && now-r.TS < window, nil
 	}
 	oldest := BucketOf(max(now-window, 0))
 	for i := len(x.buckets) - 1; i >= 0 && x.buckets[i].number >= oldest; i-- {
 		r, found, err := x.findInBucket(tx, &x.buckets[i], mixed, p, h)
 		if err != nil || found {
-			return r, found && now-r.Stamp < window, err // older entries only hold older records
+			return r, found && now-r.TS < window, err // older entries only hold older records
 		}
 	}
 	return Record{}, false, nil
@@ -165,12 +165,12 @@ func findInEntry(tx Tx, key []byte, p record.PartitionID, h Hash) (r Record, fou
 
 // Reserve preallocates space for the given number of inserts, which lowers the peak memory of a
 // very large push.
-func (x *Index) Expect(ids int) { x.recent.reserve(ids) }
+func (x *Index) Reserve(ids int) { x.recent.reserve(ids) }
 
 // Insert records an ID with its record, which must be the newest of the queue. If the record begins
 // a new bucket, buckets that ended at least a horizon ago are dropped.
 func (x *Index) Insert(tx Tx, p record.PartitionID, h Hash, r Record, horizon record.Micros) error {
-	if err := x.advanceBucket(tx, r.Stamp, horizon); err != nil {
+	if err := x.advanceBucket(tx, r.TS, horizon); err != nil {
 		return err
 	}
 	x.addRecent(p, h, r)
@@ -184,10 +184,10 @@ func (x *Index) addRecent(p record.PartitionID, h Hash, r Record) {
 
 // Restore adds an ID that was in memory only at shutdown and has been recovered from its frame. The
 // index must be loaded, and the ID must belong to the newest bucket.
-func (x *Index) Recall(p record.PartitionID, h Hash, r Record) error {
-	if n := len(x.buckets); n == 0 || x.buckets[n-1].number != BucketOf(r.Stamp) {
+func (x *Index) Restore(p record.PartitionID, h Hash, r Record) error {
+	if n := len(x.buckets); n == 0 || x.buckets[n-1].number != BucketOf(r.TS) {
 		return fmt.Errorf("unindexed transaction IDs at timestamp %d are not in the newest dedup bucket: %w",
-			r.Stamp, record.ErrCorrupt)
+			r.TS, record.ErrCorrupt)
 	}
 	x.addRecent(p, h, r)
 	return nil
@@ -240,8 +240,8 @@ type mixedHash struct{ high, low uint64 }
 // mixHash mixes a partition and a hash with the cluster ID: 128-bit products, with both halves
 // xored.
 func (s *Shared) mixHash(p record.PartitionID, h Hash) mixedHash {
-	a := binary.BigEndian.Uint64(h[:8]) ^ binary.BigEndian.Uint64(s.Seed[:8])
-	b := binary.BigEndian.Uint64(h[8:]) ^ binary.BigEndian.Uint64(s.Seed[8:]) ^ uint64(p)*0x9e3779b97f4a7c15
+	a := binary.BigEndian.Uint64(h[:8]) ^ binary.BigEndian.Uint64(s.ClusterID[:8])
+	b := binary.BigEndian.Uint64(h[8:]) ^ binary.BigEndian.Uint64(s.ClusterID[8:]) ^ uint64(p)*0x9e3779b97f4a7c15
 	return mixedHash{
 		high: fold(a^0x2d358dccaa6c78a5, b^0x8bb84b93962eacc9),
 		low:  fold(a^0x4b33a62ed433d4a3, b^0x4d5a2da51de1aa47),

@@ -124,10 +124,10 @@ func TestRecentIDsAreDroppedWithBucket(t *testing.T) {
 		if tc.then == 90*hour {
 			at = 2
 		}
-		if err := s.index.Insert(s.tx, s.p, h, dedup.Record{Offset: 1, Stamp: at, ID: [16]byte{1}}, hour); err != nil {
+		if err := s.index.Insert(s.tx, s.p, h, dedup.Record{Offset: 1, TS: at, ID: [16]byte{1}}, hour); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.index.Insert(s.tx, s.p, dedup.HashOf([]byte("b")), dedup.Record{Offset: 2, Stamp: tc.then},
+		if err := s.index.Insert(s.tx, s.p, dedup.HashOf([]byte("b")), dedup.Record{Offset: 2, TS: tc.then},
 			tc.horizon); err != nil {
 			t.Fatal(err)
 		}
@@ -138,8 +138,9 @@ func TestRecentIDsAreDroppedWithBucket(t *testing.T) {
 		s.wantOffset("a", tc.then, 100*hour, want)
 		s.store()
 		s.wantOffset("a", tc.then, 100*hour, want)
-		if ids, newBucket := s.index.Pending(); ids != 0 || newBucket || s.shared.Recent() != 0 {
-			t.Errorf("%d IDs pending, new bucket %v, %d recent in total; want none", ids, newBucket, s.shared.Recent())
+		if ids, newBucket := s.index.Pending(); ids != 0 || newBucket || s.shared.RecentCount() != 0 {
+			t.Errorf("%d IDs pending, new bucket %v, %d recent in total; want none",
+				ids, newBucket, s.shared.RecentCount())
 		}
 	}
 }
@@ -185,18 +186,18 @@ func TestRestoreAcceptsOnlyNewestBucket(t *testing.T) {
 	s := newFixture(t, inMemory, newTx(), 1)
 	s.insert("first", 0, 5*hour, hour)
 	s.index = s.load(1, 0, 1<<20, 100)
-	r := dedup.Record{Offset: 3, Stamp: 5*hour + 1, ID: [16]byte{3}}
-	if err := s.index.Recall(s.p, dedup.HashOf([]byte("a")), r); err != nil {
+	r := dedup.Record{Offset: 3, TS: 5*hour + 1, ID: [16]byte{3}}
+	if err := s.index.Restore(s.p, dedup.HashOf([]byte("a")), r); err != nil {
 		t.Fatal(err)
 	}
 	s.wantOffset("a", 5*hour+2, hour, 3)
 	for _, at := range []record.Micros{4 * hour, 6 * hour} {
-		r.Stamp = at
-		if err := s.index.Recall(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, record.ErrCorrupt) {
+		r.TS = at
+		if err := s.index.Restore(s.p, dedup.HashOf([]byte("a")), r); !errors.Is(err, record.ErrCorrupt) {
 			t.Errorf("a frame at %d: %v", at, err)
 		}
 	}
-	err := dedup.NewIndex(1, s.shared).Recall(s.p, dedup.HashOf([]byte("a")), r)
+	err := dedup.NewIndex(1, s.shared).Restore(s.p, dedup.HashOf([]byte("a")), r)
 	if !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("without a bucket: %v", err)
 	}
@@ -208,11 +209,11 @@ func TestRestoreAcceptsOnlyNewestBucket(t *testing.T) {
 func TestLargeBucketStaysWithinBounds(t *testing.T) {
 	const n = 30_000
 	s := newFixture(t, inMemory, newTx(), 1)
-	s.shared.Left = 8 << 20
+	s.shared.FilterBudget = 8 << 20
 	insert := func(from, end int) {
 		for i := from; i < end; i++ {
 			if err := s.index.Insert(s.tx, record.PartitionID(i%7), nthHash(i),
-				dedup.Record{Offset: int64(i), Stamp: 1}, hour); err != nil {
+				dedup.Record{Offset: int64(i), TS: 1}, hour); err != nil {
 				t.Fatal(err)
 			}
 			if i%997 == 0 || i == end-1 {
@@ -235,7 +236,7 @@ func TestLargeBucketStaysWithinBounds(t *testing.T) {
 		if falsePositives := s.tx.gets - n; falsePositives > n/100 {
 			t.Errorf("%d of %d lookups were false positives", falsePositives, n)
 		}
-		if used := int64(8<<20) - s.shared.Left; used > 12*n {
+		if used := int64(8<<20) - s.shared.FilterBudget; used > 12*n {
 			t.Errorf("%d bytes for %d ids", used, n)
 		}
 	}
@@ -251,18 +252,18 @@ func TestLargeBucketStaysWithinBounds(t *testing.T) {
 	entries, old := s.tx.count('I'), s.index
 	s.index = s.load(1, 0, 8<<20, 2*n)
 	check()
-	if s.index.Stored() != n || old.Stored() != n {
-		t.Errorf("%d stored, %d before", s.index.Stored(), old.Stored())
+	if s.index.StoredCount() != n || old.StoredCount() != n {
+		t.Errorf("%d stored, %d before", s.index.StoredCount(), old.StoredCount())
 	}
 	insert(n, n+2000)
 	if got := s.tx.count('I'); got != entries {
 		t.Errorf("%d entries after startup, %d before", got, entries)
 	}
-	if err := s.index.Insert(s.tx, 1, nthHash(0), dedup.Record{Stamp: 100 * hour}, hour); err != nil {
+	if err := s.index.Insert(s.tx, 1, nthHash(0), dedup.Record{TS: 100 * hour}, hour); err != nil {
 		t.Fatal(err)
 	}
 	s.store()
-	if used := int64(8<<20) - s.shared.Left; used > 1024 {
+	if used := int64(8<<20) - s.shared.FilterBudget; used > 1024 {
 		t.Errorf("%d bytes were not released", used)
 	}
 }
@@ -270,7 +271,7 @@ func TestLargeBucketStaysWithinBounds(t *testing.T) {
 // TestEncodingMatchesSpec compares entries with docs/formats.md section 5, spelled out by hand.
 func TestEncodingMatchesSpec(t *testing.T) {
 	s := newFixture(t, inStorage, newTx(), 0x0102030405060708)
-	s.shared.Seed = [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
+	s.shared.ClusterID = [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
 	s.insert("o-1", 5, hour+1, hour)
 	sum := sha256.Sum256([]byte("o-1"))
 	record := "01" + "0000000000000002" + hex.EncodeToString(sum[:16]) + "0000000000000005" + "00000000d693a401" +
@@ -292,7 +293,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 			t.Errorf("entry %d has %d bytes", group, len(value))
 		}
 		for ; len(value) > 0; value = value[57:] {
-			if got := referenceGroup(s.shared.Seed, value); got != group {
+			if got := referenceGroup(s.shared.ClusterID, value); got != group {
 				t.Fatalf("entry %d holds an id of entry %d", group, got)
 			}
 		}

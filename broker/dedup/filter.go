@@ -84,9 +84,9 @@ var densities = []struct {
 func newBloom(shared *Shared, ids uint64) *bloom {
 	for i, d := range densities {
 		n := max(ids*d.bits/8/blockBytes, 1)
-		limit := shared.Left / 8
+		limit := shared.FilterBudget / 8
 		if i == len(densities)-1 {
-			limit = shared.Left
+			limit = shared.FilterBudget
 		}
 		if int64(n)*blockBytes > limit {
 			continue
@@ -95,7 +95,7 @@ func newBloom(shared *Shared, ids uint64) *bloom {
 		if !b.allocate(shared, n) {
 			return nil
 		}
-		shared.Left -= int64(n) * blockBytes
+		shared.FilterBudget -= int64(n) * blockBytes
 		return b
 	}
 	return nil
@@ -147,7 +147,7 @@ func (b *bloom) release(shared *Shared) {
 		return
 	}
 	n := int64(len(b.blocks)) * blockBytes
-	shared.Left += n
+	shared.FilterBudget += n
 	if b.onHeap {
 		shared.heapBytes -= n
 	}

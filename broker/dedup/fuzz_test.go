@@ -13,7 +13,7 @@ import (
 // ID wins. A legacy entry must have the right length and version. Decoding allocates only errors.
 func FuzzEntry(f *testing.F) {
 	e := idRecord{
-		idKey: idKey{partition: 3, hash: HashOf([]byte("tx"))}, record: Record{Offset: 7, Stamp: 9, ID: [16]byte{1}},
+		idKey: idKey{partition: 3, hash: HashOf([]byte("tx"))}, record: Record{Offset: 7, TS: 9, ID: [16]byte{1}},
 	}
 	one := appendRecord(nil, &e)
 	e.record.Offset = 8
@@ -46,7 +46,7 @@ func FuzzEntry(f *testing.F) {
 			t.Fatalf("%x: %v", value, err)
 		}
 		if err == nil && (uint64(single.Offset) != binary.BigEndian.Uint64(value[1:]) ||
-			single.Stamp != record.Micros(binary.BigEndian.Uint64(value[9:])) ||
+			single.TS != record.Micros(binary.BigEndian.Uint64(value[9:])) ||
 			!bytes.Equal(single.ID[:], value[17:])) {
 			t.Fatalf("%x is read as %+v", value, single)
 		}

@@ -78,13 +78,13 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T, m mode, tx *memTx, queue record.QueueID) *fixture {
-	shared := &dedup.Shared{Left: 1 << 20, Seed: [16]byte{7, 15: 9}}
+	shared := &dedup.Shared{FilterBudget: 1 << 20, ClusterID: [16]byte{7, 15: 9}}
 	return &fixture{t: t, mode: m, tx: tx, queue: queue, shared: shared, index: dedup.NewIndex(queue, shared), p: 2}
 }
 
 func (s *fixture) insert(tx string, offset int64, now, horizon record.Micros) {
 	s.t.Helper()
-	r := dedup.Record{Offset: offset, Stamp: now, ID: [16]byte{byte(offset)}}
+	r := dedup.Record{Offset: offset, TS: now, ID: [16]byte{byte(offset)}}
 	if s.mode == inLegacy {
 		s.insertLegacy(tx, r)
 		return
@@ -108,10 +108,10 @@ func (s *fixture) store() {
 func (s *fixture) insertLegacy(tx string, r dedup.Record) {
 	h := dedup.HashOf([]byte(tx))
 	key := binary.BigEndian.AppendUint64([]byte{'D'}, uint64(s.queue))
-	key = binary.BigEndian.AppendUint32(key, uint32(r.Stamp/hour))
+	key = binary.BigEndian.AppendUint32(key, uint32(r.TS/hour))
 	key = append(binary.BigEndian.AppendUint64(key, uint64(s.p)), h[:]...)
 	value := binary.BigEndian.AppendUint64([]byte{1}, uint64(r.Offset))
-	value = append(binary.BigEndian.AppendUint64(value, uint64(r.Stamp)), r.ID[:]...)
+	value = append(binary.BigEndian.AppendUint64(value, uint64(r.TS)), r.ID[:]...)
 	s.tx.n[string(key)] = string(value)
 	s.index = s.load(s.queue, 0, 1<<20, 1000)
 }
@@ -131,8 +131,8 @@ func (s *fixture) wantOffset(tx string, now, window record.Micros, offset int64)
 // load returns the index that startup builds from storage.
 func (s *fixture) load(queue record.QueueID, since record.Micros, memory int64, budget int) *dedup.Index {
 	s.t.Helper()
-	s.shared = &dedup.Shared{Left: memory, Seed: s.shared.Seed}
-	x, err := dedup.Load(queue, s.shared, s.tx.scan, since, &budget, s.index.Stored())
+	s.shared = &dedup.Shared{FilterBudget: memory, ClusterID: s.shared.ClusterID}
+	x, err := dedup.Load(queue, s.shared, s.tx.scan, since, &budget, s.index.StoredCount())
 	if err != nil {
 		s.t.Fatal(err)
 	}

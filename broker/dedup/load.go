@@ -8,15 +8,15 @@ import (
 	"queen/internal/record"
 )
 
-// Rows reads the state at startup. It calls fn for the entries with lower <= key < upper, in byte
-// order, until fn returns false. Keys and values are only valid until fn returns.
-type Rows func(lower, upper []byte, fn func(key, value []byte) bool) error
+// ScanFunc reads the state at startup. It calls fn for the entries with lower <= key < upper, in
+// byte order, until fn returns false. Keys and values are only valid until fn returns.
+type ScanFunc func(lower, upper []byte, fn func(key, value []byte) bool) error
 
 // Load reads the index of a queue from storage. stored is the value of StoredCount after the last
 // Store. Filters are rebuilt for the buckets from since onward until budget, a number of IDs shared
 // by all queues, is exhausted.
 func Load(
-	queue record.QueueID, shared *Shared, scan Rows, since record.Micros, budget *int, stored uint64,
+	queue record.QueueID, shared *Shared, scan ScanFunc, since record.Micros, budget *int, stored uint64,
 ) (*Index, error) {
 	x := NewIndex(queue, shared)
 	for next := uint64(0); next <= math.MaxUint32; {
@@ -42,7 +42,7 @@ func Load(
 }
 
 // nextBucket returns the first bucket at or after a number, without filters.
-func (x *Index) nextBucket(scan Rows, from uint32) (b bucket, found bool, err error) {
+func (x *Index) nextBucket(scan ScanFunc, from uint32) (b bucket, found bool, err error) {
 	for _, table := range []byte{tableLegacy, tableGroup} {
 		err := scan(bucketKey(table, x.queue, from), bucketKey(table, x.queue+1, 0), func(key, _ []byte) bool {
 			if number, ok := bucketOfKey(key); ok && (!found || number < b.number) {
@@ -86,7 +86,7 @@ func bucketOfKey(key []byte) (uint32, bool) {
 }
 
 // loadFilters rebuilds the filters of a bucket from storage.
-func (x *Index) loadFilters(b *bucket, scan Rows, budget *int) error {
+func (x *Index) loadFilters(b *bucket, scan ScanFunc, budget *int) error {
 	// Load small levels first: every lookup checks each level, and a large one could exhaust the
 	// budget.
 	for i := range b.levels {
@@ -124,7 +124,7 @@ func (x *Index) loadFilters(b *bucket, scan Rows, budget *int) error {
 const legacyReadCost = 8
 
 // loadFilter rebuilds the filter of a level.
-func (x *Index) loadFilter(b *bucket, l *level, scan Rows, budget *int) error {
+func (x *Index) loadFilter(b *bucket, l *level, scan ScanFunc, budget *int) error {
 	if x.estimateIDs(b, l) > max(*budget, 0) {
 		return nil // the budget would end halfway, and an incomplete filter is useless
 	}

@@ -10,7 +10,7 @@ import "fmt"
 // inserts and lookups. In between, it scans storage and calls Add without the lock, so pushes are
 // not blocked. Store adds concurrently stored IDs to the new filter, so the scan need not see them.
 // The filter is not used before Finish.
-type Refill struct {
+type Rebuild struct {
 	index     *Index
 	filter    filter // has at least one element
 	level     uint8
@@ -18,21 +18,22 @@ type Refill struct {
 	From, To  []byte // range of the entries to read: From <= key < To
 }
 
-// Missing reports whether some level has no filter, in a bucket that is not older than since.
-func (x *Index) Missing(since uint32) bool {
+// HasMissingFilter reports whether some level has no filter, in a bucket that is not older than
+// since.
+func (x *Index) HasMissingFilter(since uint32) bool {
 	_, l := x.findUnfiltered(since)
 	return l != nil
 }
 
-// Refill starts to rebuild one filter: that of the smallest level without one, in the newest bucket
-// that has such a level and is not older than since. It returns nil if there is none, or no memory
-// for it.
-func (x *Index) Refill(since uint32) *Refill {
+// StartRebuild starts to rebuild one filter: that of the smallest level without one, in the newest
+// bucket that has such a level and is not older than since. It returns nil if there is none, or no
+// memory for it.
+func (x *Index) StartRebuild(since uint32) *Rebuild {
 	b, l := x.findUnfiltered(since)
 	if l == nil {
 		return nil
 	}
-	r := &Refill{index: x, level: l.number, remaining: x.filterCapacity(b, l)}
+	r := &Rebuild{index: x, level: l.number, remaining: x.filterCapacity(b, l)}
 	if r.Grow(); r.filter == nil {
 		return nil
 	}
@@ -55,11 +56,11 @@ func (x *Index) findUnfiltered(since uint32) (*bucket, *level) {
 }
 
 // Full reports whether Grow must be called. It needs no lock.
-func (r *Refill) Full() bool { return r.filter[len(r.filter)-1].capacity == 0 && r.remaining > 0 }
+func (r *Rebuild) Full() bool { return r.filter[len(r.filter)-1].capacity == 0 && r.remaining > 0 }
 
 // Grow adds capacity for more IDs. If there is no memory for that, the last filter takes all
 // remaining IDs.
-func (r *Refill) Grow() {
+func (r *Rebuild) Grow() {
 	n := len(r.filter)
 	if r.filter.grow(r.index.shared, r.level, 1, r.remaining); len(r.filter) == n {
 		r.remaining = 0
@@ -67,7 +68,7 @@ func (r *Refill) Grow() {
 }
 
 // Add adds the IDs of an entry. It needs no lock.
-func (r *Refill) Add(key, value []byte) error {
+func (r *Rebuild) Add(key, value []byte) error {
 	if err := checkGroup(value); err != nil {
 		return fmt.Errorf("dedup entry %x: %w", key, err)
 	}
@@ -82,13 +83,13 @@ func (r *Refill) Add(key, value []byte) error {
 }
 
 // addConcurrent adds an ID that is stored while the rebuild is running.
-func (r *Refill) addConcurrent(mixed mixedHash) { r.filter[len(r.filter)-1].addAtomic(mixed) }
+func (r *Rebuild) addConcurrent(mixed mixedHash) { r.filter[len(r.filter)-1].addAtomic(mixed) }
 
-// Wanted reports whether the filter is still needed. It is not if its bucket was dropped.
-func (r *Refill) Wanted() bool { return r.targetLevel() != nil }
+// Needed reports whether the filter is still needed. It is not if its bucket was dropped.
+func (r *Rebuild) Needed() bool { return r.targetLevel() != nil }
 
-// Done ends the rebuild after all entries were read. The filter is used from now on.
-func (r *Refill) Done() {
+// Finish ends the rebuild after all entries were read. The filter is used from now on.
+func (r *Rebuild) Finish() {
 	if l := r.targetLevel(); l != nil {
 		l.filter = r.filter
 		l.rebuild = nil
@@ -96,7 +97,7 @@ func (r *Refill) Done() {
 }
 
 // targetLevel returns the level of this rebuild, or nil if it no longer exists.
-func (r *Refill) targetLevel() *level {
+func (r *Rebuild) targetLevel() *level {
 	for i := range r.index.buckets {
 		levels := r.index.buckets[i].levels
 		for k := range levels {

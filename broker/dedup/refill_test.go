@@ -18,7 +18,7 @@ func newUnfilteredFixture(t *testing.T, n int) *fixture {
 func (s *fixture) insertMany(from, end int) {
 	s.t.Helper()
 	for i := from; i < end; i++ {
-		if err := s.index.Insert(s.tx, s.p, nthHash(i), dedup.Record{Offset: int64(i), Stamp: 1}, hour); err != nil {
+		if err := s.index.Insert(s.tx, s.p, nthHash(i), dedup.Record{Offset: int64(i), TS: 1}, hour); err != nil {
 			s.t.Fatal(err)
 		}
 		if i%997 == 0 || i == end-1 {
@@ -47,7 +47,7 @@ func (s *fixture) countFalsePositives(n int) int {
 }
 
 // entriesToRead returns the entries that a rebuild must read, as they are now.
-func (s *fixture) entriesToRead(r *dedup.Refill) (keys, values []string) {
+func (s *fixture) entriesToRead(r *dedup.Rebuild) (keys, values []string) {
 	s.t.Helper()
 	err := s.tx.scan(r.From, r.To, func(key, value []byte) bool {
 		keys, values = append(keys, string(key)), append(values, string(value))
@@ -65,10 +65,10 @@ func (s *fixture) entriesToRead(r *dedup.Refill) (keys, values []string) {
 func TestRebuildIncludesConcurrentInserts(t *testing.T) {
 	const before, step = 3000, 100
 	s := newUnfilteredFixture(t, before)
-	if !s.index.Missing(0) {
+	if !s.index.HasMissingFilter(0) {
 		t.Fatal("no filter is missing after startup that read none")
 	}
-	if s.index.Missing(1) {
+	if s.index.HasMissingFilter(1) {
 		t.Error("a bucket that is too old is filtered")
 	}
 	if got := s.countFalsePositives(before); got < before {
@@ -76,7 +76,7 @@ func TestRebuildIncludesConcurrentInserts(t *testing.T) {
 	}
 	all := before
 	for {
-		r := s.index.Refill(0)
+		r := s.index.StartRebuild(0)
 		if r == nil {
 			break
 		}
@@ -87,13 +87,13 @@ func TestRebuildIncludesConcurrentInserts(t *testing.T) {
 			t.Fatalf("%d lookups with half a filter, for %d ids", got, all)
 		}
 		for i := range keys {
-			if err := r.Add([]byte(keys[i]), []byte(values[i])); err != nil || !r.Wanted() {
-				t.Fatalf("wanted %v, %v", r.Wanted(), err)
+			if err := r.Add([]byte(keys[i]), []byte(values[i])); err != nil || !r.Needed() {
+				t.Fatalf("wanted %v, %v", r.Needed(), err)
 			}
 		}
-		r.Done()
+		r.Finish()
 	}
-	if s.index.Missing(0) || all == before {
+	if s.index.HasMissingFilter(0) || all == before {
 		t.Error("a filter is still missing")
 	}
 	if got := s.countFalsePositives(all); got > all/100 {
@@ -106,32 +106,32 @@ func TestRebuildIncludesConcurrentInserts(t *testing.T) {
 func TestDroppedBucketCancelsRebuild(t *testing.T) {
 	for _, dropQueue := range []bool{false, true} {
 		s := newUnfilteredFixture(t, 2000)
-		left := s.shared.Left
-		r := s.index.Refill(0)
+		left := s.shared.FilterBudget
+		r := s.index.StartRebuild(0)
 		_, values := s.entriesToRead(r)
 		err := r.Add(nil, []byte(values[0]))
-		if err != nil || !r.Wanted() {
-			t.Fatalf("wanted %v, %v", r.Wanted(), err)
+		if err != nil || !r.Needed() {
+			t.Fatalf("wanted %v, %v", r.Needed(), err)
 		}
-		if s.shared.Left >= left {
+		if s.shared.FilterBudget >= left {
 			t.Fatal("the filter takes no memory")
 		}
 		if dropQueue { // the queue is deleted
 			err = s.index.Drop(s.tx)
 		} else {
-			err = s.index.Insert(s.tx, s.p, nthHash(0), dedup.Record{Stamp: 100 * hour}, hour)
+			err = s.index.Insert(s.tx, s.p, nthHash(0), dedup.Record{TS: 100 * hour}, hour)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.Wanted() {
+		if r.Needed() {
 			t.Error("rebuild is still needed after its bucket was dropped")
 		}
-		r.Done()
-		if s.shared.Left != left {
-			t.Errorf("%d bytes were not released", left-s.shared.Left)
+		r.Finish()
+		if s.shared.FilterBudget != left {
+			t.Errorf("%d bytes were not released", left-s.shared.FilterBudget)
 		}
-		if s.index.Refill(uint32(100*hour/record.Micros(hour))) != nil {
+		if s.index.StartRebuild(uint32(100*hour/record.Micros(hour))) != nil {
 			t.Error("a bucket without entries is rebuilt")
 		}
 	}

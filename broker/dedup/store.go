@@ -48,15 +48,15 @@ func (mixed mixedHash) group(level uint8) uint32 {
 // entry ends.
 func (x *Index) Pending() (ids int, newBucket bool) { return len(x.recent.records), x.newBucket }
 
-// Bytes returns about how many bytes Store will write to the batch.
-func (x *Index) Bytes() int {
+// PendingBytes returns about how many bytes Store will write to the batch.
+func (x *Index) PendingBytes() int {
 	n := len(x.recent.records)
-	groups := min(n, 1<<groupBits(levelOf(x.Stored()+uint64(n))))
+	groups := min(n, 1<<groupBits(levelOf(x.StoredCount()+uint64(n))))
 	return n*recordSize + groups*(groupKeySize+8)
 }
 
-// Stored returns how many IDs of the newest bucket are in storage. Load needs this number.
-func (x *Index) Stored() uint64 {
+// StoredCount returns how many IDs of the newest bucket are in storage. Load needs this number.
+func (x *Index) StoredCount() uint64 {
 	if n := len(x.buckets); n > 0 {
 		return x.buckets[n-1].stored
 	}
@@ -113,7 +113,7 @@ const minReuseRecords = 4 << 10
 const maxReuseRecords = 32 << 10
 
 func compareBucket(e idRecord, number int64) int {
-	return cmp.Compare(int64(BucketOf(e.record.Stamp)), number)
+	return cmp.Compare(int64(BucketOf(e.record.TS)), number)
 }
 
 // storeInBucket writes IDs to the entries of their bucket.
@@ -189,7 +189,7 @@ func appendRecord(dst []byte, e *idRecord) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(e.partition))
 	dst = append(dst, e.hash[:]...)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(e.record.Offset))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(e.record.Stamp))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(e.record.TS))
 	return append(dst, e.record.ID[:]...)
 }
 
@@ -223,7 +223,7 @@ func findNewest(value []byte, p record.PartitionID, h Hash) (r Record, found boo
 		}
 		return Record{
 			Offset: int64(binary.BigEndian.Uint64(b[25:])),
-			Stamp:  record.Micros(binary.BigEndian.Uint64(b[33:])),
+			TS:     record.Micros(binary.BigEndian.Uint64(b[33:])),
 			ID:     [16]byte(b[41:]),
 		}, true, nil
 	}
@@ -240,7 +240,7 @@ func decodeLegacy(value []byte) (Record, error) {
 	}
 	return Record{
 		Offset: int64(binary.BigEndian.Uint64(value[1:])),
-		Stamp:  record.Micros(binary.BigEndian.Uint64(value[9:])),
+		TS:     record.Micros(binary.BigEndian.Uint64(value[9:])),
 		ID:     [16]byte(value[17:]),
 	}, nil
 }

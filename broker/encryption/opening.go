@@ -9,7 +9,7 @@ import (
 // DecryptBodies wraps a body callback so that it sees payloads as the producer sent them. A payload
 // that k cannot decrypt is passed on as stored, with record.Record.Encrypted set. The result is not
 // safe for concurrent use: create one per call of sinkapi.Log.Bodies.
-func Opening(k *Key, fn func(i int, body record.Body) error) func(i int, body record.Body) error {
+func DecryptBodies(k *Key, fn func(i int, body record.Body) error) func(i int, body record.Body) error {
 	d := &decryptedBody{key: k}
 	d.records = d.iterate
 	d.visit = d.decryptRecord
@@ -27,7 +27,7 @@ func Opening(k *Key, fn func(i int, body record.Body) error) func(i int, body re
 type decryptedBody struct {
 	record.Body
 	key     *Key
-	scratch Work
+	scratch Scratch
 
 	records iter.Seq2[record.Record, error]
 	visit   func(record.Record, error) bool // decryptRecord, bound once to avoid an allocation per append
@@ -48,7 +48,7 @@ func (d *decryptedBody) iterate(yield func(record.Record, error) bool) {
 
 func (d *decryptedBody) decryptRecord(rec record.Record, err error) bool {
 	if err == nil {
-		plain, ok := d.key.Open(rec.Payload, &d.scratch)
+		plain, ok := d.key.Decrypt(rec.Payload, &d.scratch)
 		if rec.Encrypted = !ok; ok {
 			rec.Payload = plain
 		}

@@ -61,14 +61,15 @@ type Key struct {
 	fingerprint Fingerprint
 }
 
-// ErrKey is the error for a key that cannot be parsed. Its text never contains any part of the key.
-var ErrKey = errors.New("is not 64 hex digits")
+// ErrInvalidKey is the error for a key that cannot be parsed. Its text never contains any part of
+// the key.
+var ErrInvalidKey = errors.New("is not 64 hex digits")
 
 // ParseKey parses a key from its 64 hex digits.
 func ParseKey(text string) (*Key, error) {
 	raw, err := hex.DecodeString(text)
 	if err != nil || len(raw) != KeyBytes {
-		return nil, ErrKey
+		return nil, ErrInvalidKey
 	}
 	block, err := aes.NewCipher(raw)
 	if err != nil {
@@ -100,8 +101,8 @@ func (k *Key) Format(f fmt.State, _ rune) { fmt.Fprint(f, k.String()) }
 // MarshalText returns the result of String. encoding/json uses it too.
 func (k *Key) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
-// SealedLen returns the length of the envelope for a payload of this length.
-func SealedLen(plain int) int { return envelopeOverhead + base64.StdEncoding.EncodedLen(plain) }
+// EnvelopeLen returns the length of the envelope for a payload of this length.
+func EnvelopeLen(plain int) int { return envelopeOverhead + base64.StdEncoding.EncodedLen(plain) }
 
 // PlainLen returns the length of the payload in an envelope. It needs no key. ok is false if the
 // bytes do not have the form of an envelope.
@@ -124,16 +125,16 @@ func decodedLen(text []byte) int {
 
 // Scratch is a reusable buffer for successive calls on one goroutine. The zero value is ready to
 // use.
-type Work struct{ buf []byte }
+type Scratch struct{ buf []byte }
 
-// Seal appends the envelope of a payload to dst. The IV must be random and must never be reused
+// Encrypt appends the envelope of a payload to dst. The IV must be random and must never be reused
 // with this key.
-func (k *Key) Seal(dst, plain []byte, iv [IVBytes]byte, scratch *Work) []byte {
+func (k *Key) Encrypt(dst, plain []byte, iv [IVBytes]byte, scratch *Scratch) []byte {
 	scratch.buf = append(scratch.buf[:0], iv[:]...)
 	scratch.buf = k.aead.Seal(scratch.buf, scratch.buf[:nonceBytes], plain, nil)
 	ciphertext := scratch.buf[IVBytes : IVBytes+len(plain)]
 	tag := scratch.buf[IVBytes+len(plain):]
-	dst = slices.Grow(dst, SealedLen(len(plain)))
+	dst = slices.Grow(dst, EnvelopeLen(len(plain)))
 	dst = base64.StdEncoding.AppendEncode(append(dst, ciphertextPrefix...), ciphertext)
 	dst = base64.StdEncoding.AppendEncode(append(dst, ivPrefix...), scratch.buf[:IVBytes])
 	dst = base64.StdEncoding.AppendEncode(append(dst, tagPrefix...), tag)
@@ -142,7 +143,7 @@ func (k *Key) Seal(dst, plain []byte, iv [IVBytes]byte, scratch *Work) []byte {
 
 // Decrypt returns the payload of an envelope. The payload aliases scratch and is valid until its
 // next use. ok is false if stored is not an envelope or was encrypted with another key.
-func (k *Key) Open(stored []byte, scratch *Work) (plain []byte, ok bool) {
+func (k *Key) Decrypt(stored []byte, scratch *Scratch) (plain []byte, ok bool) {
 	text, iv, tag, ok := splitEnvelope(stored)
 	if k == nil || !ok {
 		return nil, false

@@ -39,7 +39,7 @@ func TestEnvelopeMatchesSpec(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := k.Seal(nil, []byte(`{"total":42.00}`), testIV(0xa0), new(Work))
+	got := k.Encrypt(nil, []byte(`{"total":42.00}`), testIV(0xa0), new(Scratch))
 	if example := "envelope     " + string(got) + "\n"; !strings.Contains(string(doc), example) {
 		t.Errorf("the document does not hold %s", example)
 	}
@@ -52,35 +52,36 @@ func TestEnvelopeMatchesSpec(t *testing.T) {
 // modified envelope.
 func TestRoundTrip(t *testing.T) {
 	k, other := mustParseKey(t, keyHex), mustParseKey(t, "ff"+keyHex[2:])
-	var encryptBuf, decryptBuf, failBuf Work
+	var encryptBuf, decryptBuf, failBuf Scratch
 	for _, plain := range []string{
 		"", "1", "12", `{ "total" : 42.00 }`, "{\r\n\"a\":\t1}", `"\ud800"`, "\"é🛒\u2028\x7f\"", `1e400`,
 		`{"a":1,"a":2}`,
 		`{"encrypted":"AA==","iv":"AA==","authTag":"AA=="}`, `"` + strings.Repeat("x", 1<<20) + `"`,
 		strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000),
 	} {
-		stored := k.Seal([]byte("before "), []byte(plain), testIV(7), &encryptBuf)[len("before "):]
-		if !json.Valid(stored) || len(stored) != SealedLen(len(plain)) {
-			t.Fatalf("%.40q: %d bytes of %.80s, want %d", plain, len(stored), stored, SealedLen(len(plain)))
+		stored := k.Encrypt([]byte("before "), []byte(plain), testIV(7), &encryptBuf)[len("before "):]
+		if !json.Valid(stored) || len(stored) != EnvelopeLen(len(plain)) {
+			t.Fatalf("%.40q: %d bytes of %.80s, want %d", plain, len(stored), stored, EnvelopeLen(len(plain)))
 		}
 		if n, ok := PlainLen(stored); !ok || n != len(plain) {
 			t.Errorf("%.40q: its length is %d, %v", plain, n, ok)
 		}
-		if got, ok := k.Open(stored, &decryptBuf); !ok || string(got) != plain {
+		if got, ok := k.Decrypt(stored, &decryptBuf); !ok || string(got) != plain {
 			t.Errorf("%.40q came back as %.40q, %v", plain, got, ok)
 		}
 		for _, wrongKey := range []*Key{other, nil} {
-			if got, ok := wrongKey.Open(stored, &failBuf); ok || got != nil {
+			if got, ok := wrongKey.Decrypt(stored, &failBuf); ok || got != nil {
 				t.Errorf("%.40q: key %v decrypted it: %.40q", plain, wrongKey, got)
 			}
 		}
 		for bit := 0; bit < 8*len(stored); bit += 1 + len(stored)/rounds.Of(50, 5) {
-			if got, ok := k.Open(hostile.Flip(stored, uint32(bit)), &failBuf); ok && !inUnusedIVBytes(stored, bit/8) {
+			if got, ok := k.Decrypt(hostile.Flip(stored, uint32(bit)), &failBuf); ok &&
+				!inUnusedIVBytes(stored, bit/8) {
 				t.Fatalf("%.40q: decrypted with bit %d changed: %.40q", plain, bit, got)
 			}
 		}
 		for _, n := range []int{0, 1, len(stored) - 1} {
-			if _, ok := k.Open(stored[:n], &failBuf); ok {
+			if _, ok := k.Decrypt(stored[:n], &failBuf); ok {
 				t.Errorf("%.40q: %d bytes of the envelope decrypted", plain, n)
 			}
 		}
@@ -97,7 +98,7 @@ func inUnusedIVBytes(stored []byte, at int) bool {
 // Two envelopes of the same payload differ, because their IVs do.
 func TestDifferentIVsGiveDifferentEnvelopes(t *testing.T) {
 	k := mustParseKey(t, keyHex)
-	a, b := k.Seal(nil, []byte("1"), testIV(1), new(Work)), k.Seal(nil, []byte("1"), testIV(2), new(Work))
+	a, b := k.Encrypt(nil, []byte("1"), testIV(1), new(Scratch)), k.Encrypt(nil, []byte("1"), testIV(2), new(Scratch))
 	if bytes.Equal(a, b) {
 		t.Errorf("both envelopes are %s", a)
 	}
@@ -161,15 +162,15 @@ func (b memBody) Records() iter.Seq2[record.Record, error] {
 // stored, and marked. Payloads that were never encrypted are not touched, whatever they contain.
 func TestDecryptBodiesReturnsOriginalPayloads(t *testing.T) {
 	k := mustParseKey(t, keyHex)
-	envelope := k.Seal(nil, []byte(`{"a":1}`), testIV(1), new(Work))
-	other := mustParseKey(t, "ff"+keyHex[2:]).Seal(nil, []byte(`2`), testIV(1), new(Work))
+	envelope := k.Encrypt(nil, []byte(`{"a":1}`), testIV(1), new(Scratch))
+	other := mustParseKey(t, "ff"+keyHex[2:]).Encrypt(nil, []byte(`2`), testIV(1), new(Scratch))
 	records := []record.Record{
 		{Offset: 0, TxID: []byte("t"), Payload: envelope}, {Offset: 1, Payload: other},
 		{Offset: 2, Payload: []byte("junk")}, {Offset: 3, Payload: envelope},
 	}
 	broken := fmt.Errorf("broken")
 	var got []string
-	fn := Opening(k, func(i int, b record.Body) error {
+	fn := DecryptBodies(k, func(i int, b record.Body) error {
 		for r, err := range b.Records() {
 			got = append(got, fmt.Sprintf("%d %d %s %s %v %v", i, r.Offset, r.TxID, r.Payload, r.Encrypted, err))
 		}
@@ -188,7 +189,7 @@ func TestDecryptBodiesReturnsOriginalPayloads(t *testing.T) {
 	if strings.Join(got, "|") != want {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "|"), want)
 	}
-	first := Opening(k, func(_ int, b record.Body) error { // a reader that stops is not called again
+	first := DecryptBodies(k, func(_ int, b record.Body) error { // a reader that stops is not called again
 		for _, err := range b.Records() {
 			if err != nil {
 				return err
@@ -208,30 +209,30 @@ func TestDecryptBodiesReturnsOriginalPayloads(t *testing.T) {
 func FuzzDecrypt(f *testing.F) {
 	k, other := mustParseKey(f, keyHex), mustParseKey(f, "ff"+keyHex[2:])
 	f.Add([]byte(`{"a":1}`), uint32(3))
-	f.Add(k.Seal(nil, []byte("1"), testIV(1), new(Work)), uint32(0))
+	f.Add(k.Encrypt(nil, []byte("1"), testIV(1), new(Scratch)), uint32(0))
 	f.Fuzz(func(t *testing.T, b []byte, bit uint32) {
 		var plain, envelope []byte
 		var ok bool
-		hostile.Bounded(t, len(b), 8, func() { plain, ok = k.Open(b, new(Work)) })
+		hostile.Bounded(t, len(b), 8, func() { plain, ok = k.Decrypt(b, new(Scratch)) })
 		if ok {
 			_, ivText, _, _ := splitEnvelope(b)
 			raw, err := strictBase64.AppendDecode(nil, ivText)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if again := k.Seal(nil, plain, [IVBytes]byte(raw), new(Work)); !bytes.Equal(again, b) {
+			if again := k.Encrypt(nil, plain, [IVBytes]byte(raw), new(Scratch)); !bytes.Equal(again, b) {
 				t.Errorf("%q decrypts, and would be encrypted as %q", b, again)
 			}
 		}
-		hostile.Bounded(t, len(b), 8, func() { envelope = k.Seal(nil, b, testIV(byte(bit)), new(Work)) })
-		if got, ok := k.Open(envelope, new(Work)); !ok || !bytes.Equal(got, b) {
+		hostile.Bounded(t, len(b), 8, func() { envelope = k.Encrypt(nil, b, testIV(byte(bit)), new(Scratch)) })
+		if got, ok := k.Decrypt(envelope, new(Scratch)); !ok || !bytes.Equal(got, b) {
 			t.Errorf("%q came back as %q, %v", b, got, ok)
 		}
-		if _, ok := other.Open(envelope, new(Work)); ok {
+		if _, ok := other.Decrypt(envelope, new(Scratch)); ok {
 			t.Errorf("another key decrypts %q", envelope)
 		}
 		if at := int(uint64(bit) % (8 * uint64(len(envelope))) / 8); !inUnusedIVBytes(envelope, at) {
-			if _, ok := k.Open(hostile.Flip(envelope, bit), new(Work)); ok {
+			if _, ok := k.Decrypt(hostile.Flip(envelope, bit), new(Scratch)); ok {
 				t.Errorf("%q decrypts with a bit of byte %d changed", envelope, at)
 			}
 		}

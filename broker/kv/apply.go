@@ -79,14 +79,16 @@ func Apply(tx Tx, tenant [16]byte, now, ttlNow record.Micros, ops []Op) (Outcome
 		}
 		if conflict {
 			r := b.results[i]
-			return Outcome{Lost: &Lost{FailedIndex: i, Reason: r.Reason, Version: r.Version, Value: r.Value}}, nil
+			return Outcome{
+				Conflict: &Conflict{FailedIndex: i, Reason: r.Reason, Version: r.Version, Value: r.Value},
+			}, nil
 		}
 	}
 	if err := b.writeStaged(); err != nil {
 		return Outcome{}, err
 	}
 	for i := range ops {
-		if !ops[i].Kind.Multi() {
+		if !ops[i].Kind.MultiKey() {
 			continue
 		}
 		if err := b.evalMultiKey(i, &ops[i]); err != nil {
@@ -101,7 +103,7 @@ func Apply(tx Tx, tenant [16]byte, now, ttlNow record.Micros, ops []Op) (Outcome
 func evaluationOrder(ops []Op) []int {
 	var order []int
 	for i := range ops {
-		if !ops[i].Kind.Multi() {
+		if !ops[i].Kind.MultiKey() {
 			order = append(order, i)
 		}
 	}
@@ -129,7 +131,7 @@ func (b *batch) evalSingleKey(i int, op *Op) (conflict bool, err error) {
 	if op.Kind == Get {
 		if live != nil {
 			r.Found = true
-			r.Row = live.toEntry(op.Key, b.now, b.ttlNow)
+			r.Entry = live.toEntry(op.Key, b.now, b.ttlNow)
 		}
 		return false, nil
 	}

@@ -71,7 +71,7 @@ func runCommand(t *testing.T, tx *memTx, d *datadriven.TestData) string {
 	case "list":
 		entries, more, err := kv.List(tx, id, at, ttlTime, ns, key, limit)
 		return fmt.Sprintf("%s more=%v %v\n",
-			formatOutcome(kv.Outcome{Results: []kv.Result{{Kind: kv.GetPrefix, Rows: entries}}}), more, err)
+			formatOutcome(kv.Outcome{Results: []kv.Result{{Kind: kv.GetPrefix, Entries: entries}}}), more, err)
 	case "dump":
 		return tx.dump()
 	}
@@ -102,13 +102,14 @@ func TestReadsAreBounded(t *testing.T) {
 	}
 	total := 0
 	for _, r := range out.Results {
-		for _, entry := range r.Rows {
+		for _, entry := range r.Entries {
 			total += len(entry.Key) + len(entry.Value)
 		}
 	}
 	first, second, third := out.Results[0], out.Results[1], out.Results[2]
-	if len(first.Rows) != 40 || first.Truncated || len(second.Rows) == 0 || !second.Truncated || !third.Truncated {
-		t.Errorf("entries %d %d %d", len(first.Rows), len(second.Rows), len(third.Rows))
+	if len(first.Entries) != 40 || first.Truncated || len(second.Entries) == 0 || !second.Truncated ||
+		!third.Truncated {
+		t.Errorf("entries %d %d %d", len(first.Entries), len(second.Entries), len(third.Entries))
 	}
 	if total > kv.MaxRead || total < kv.MaxRead-2*kv.MaxValue {
 		t.Errorf("%d bytes returned, want just under %d", total, kv.MaxRead)
@@ -167,7 +168,7 @@ func TestScansAreBounded(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, entry := range out.Results[0].Rows {
+			for _, entry := range out.Results[0].Entries {
 				got = append(got, entry.Key)
 			}
 			after, on := out.Results[0].NextAfter()
@@ -204,7 +205,7 @@ func TestRandomBatchesKeepInvariants(t *testing.T) {
 			tx.next != twin.next {
 			t.Fatalf("round %d: a second run differs: %v", round, err)
 		}
-		if out.Lost != nil {
+		if out.Conflict != nil {
 			conflicts++
 			if !maps.Equal(before, tx.entries) {
 				t.Fatalf("round %d: a conflicting batch changed entries", round)

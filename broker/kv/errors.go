@@ -28,21 +28,21 @@ const (
 
 // Detailed reasons of rejected batches (member "reason" of the response).
 const (
-	BadBody          = "kv_bad_body"
-	BadNamespace     = "kv_bad_namespace"
-	BadKey           = "kv_bad_key"
-	ExpiryNotGiven   = "kv_expiry_not_specified"
-	BadTTL           = "kv_bad_ttl"
-	BadExpect        = "kv_bad_expect"
-	UnknownOp        = "kv_unknown_op"
-	PrefixRequired   = "kv_prefix_required"
-	TooManyOps       = "kv_too_many_ops"
-	TooManyKeys      = "kv_too_many_keys"
-	DuplicateKey     = "kv_duplicate_key_in_call"
-	TenantNotAnInput = "kv_tenant_not_an_input"
-	NoQueryString    = "kv_no_query_string" // only for requests with the key in the path
-	FieldInPath      = "kv_field_in_path"   // only for requests with the key in the path
-	ValueTooLarge    = "kv_value_too_large"
+	BadBody            = "kv_bad_body"
+	BadNamespace       = "kv_bad_namespace"
+	BadKey             = "kv_bad_key"
+	ExpiryNotSpecified = "kv_expiry_not_specified"
+	BadTTL             = "kv_bad_ttl"
+	BadExpect          = "kv_bad_expect"
+	UnknownOp          = "kv_unknown_op"
+	PrefixRequired     = "kv_prefix_required"
+	TooManyOps         = "kv_too_many_ops"
+	TooManyKeys        = "kv_too_many_keys"
+	DuplicateKey       = "kv_duplicate_key_in_call"
+	TenantNotAnInput   = "kv_tenant_not_an_input"
+	NoQueryString      = "kv_no_query_string" // only for requests with the key in the path
+	FieldInPath        = "kv_field_in_path"   // only for requests with the key in the path
+	ValueTooLarge      = "kv_value_too_large"
 )
 
 // Error describes a batch that was rejected before being proposed. Nothing was stored.

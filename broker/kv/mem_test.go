@@ -81,25 +81,25 @@ func docName(k string) string {
 // formatOutcome writes an outcome in readable form.
 func formatOutcome(out kv.Outcome) string {
 	var b strings.Builder
-	if l := out.Lost; l != nil {
+	if l := out.Conflict; l != nil {
 		fmt.Fprintf(&b, "conflict: operation %d, %s, version %d, %s\n",
 			l.FailedIndex, l.Reason, l.Version, formatValue(l.Value))
 	}
 	for i, r := range out.Results {
 		fmt.Fprintf(&b, "%d %v", i, r.Kind)
 		switch {
-		case r.Kind.Multi():
+		case r.Kind.MultiKey():
 			fmt.Fprintf(&b, " missing=%v truncated=%v", r.Missing, r.Truncated)
 			if after, ok := r.NextAfter(); ok {
 				fmt.Fprintf(&b, " nextAfter=%s", after)
 			}
 			b.WriteString("\n")
-			for _, entry := range r.Rows {
+			for _, entry := range r.Entries {
 				fmt.Fprintf(&b, "   %s\n", formatEntry(entry))
 			}
 			continue
 		case r.Kind == kv.Get && r.Found:
-			fmt.Fprintf(&b, " %s", formatEntry(r.Row))
+			fmt.Fprintf(&b, " %s", formatEntry(r.Entry))
 		case r.Kind == kv.Get:
 			fmt.Fprintf(&b, " %s: none", r.Key)
 		case r.Applied:
@@ -112,7 +112,7 @@ func formatOutcome(out kv.Outcome) string {
 	return b.String()
 }
 
-func formatEntry(r kv.Row) string {
+func formatEntry(r kv.Entry) string {
 	expires := "never"
 	if r.Expires != kv.Never {
 		expires = kv.FormatTime(r.Expires)

@@ -67,8 +67,8 @@ func KindOf(name string) (Kind, bool) {
 // Writes reports whether operations of this kind can change a document.
 func (k Kind) Writes() bool { return k >= Put && k <= Incr }
 
-// Multi reports whether operations of this kind read several documents.
-func (k Kind) Multi() bool { return k == GetMany || k == GetPrefix }
+// MultiKey reports whether operations of this kind read several documents.
+func (k Kind) MultiKey() bool { return k == GetMany || k == GetPrefix }
 
 // Expires reports whether operations of this kind carry an expiry.
 func (k Kind) Expires() bool { return k == Put || k == PutIfAbsent || k == Incr }
@@ -82,8 +82,8 @@ const (
 	ReasonType    = "type"    // incr: the live value is not an integer
 )
 
-// Row is a live document as readers see it.
-type Row struct {
+// Entry is a live document as readers see it.
+type Entry struct {
 	Key     string
 	Value   []byte // compact JSON; nil if only keys were requested
 	Version uint64
@@ -105,10 +105,10 @@ type Result struct {
 	Value   []byte
 	Version uint64
 
-	Found bool // get
-	Row   Row  // get, when found
+	Found bool  // get
+	Entry Entry // get, when found
 
-	Rows        []Row    // getMany, getPrefix: in byte order of their keys
+	Entries     []Entry  // getMany, getPrefix: in byte order of their keys
 	Missing     []string // getMany: keys without a live document, in byte order
 	Truncated   bool     // getMany, getPrefix: there are more entries than were returned
 	lastExpired string   // getPrefix: the expired document at which the scan stopped; "" means it stopped at a live one
@@ -119,14 +119,14 @@ func (r Result) NextAfter() (after string, ok bool) {
 	if r.lastExpired != "" {
 		return r.lastExpired, true
 	}
-	if r.Kind != GetPrefix || !r.Truncated || len(r.Rows) == 0 {
+	if r.Kind != GetPrefix || !r.Truncated || len(r.Entries) == 0 {
 		return "", false
 	}
-	return r.Rows[len(r.Rows)-1].Key, true
+	return r.Entries[len(r.Entries)-1].Key, true
 }
 
-// Lost reports that a required operation failed, so the batch wrote nothing.
-type Lost struct {
+// Conflict reports that a required operation failed, so the batch wrote nothing.
+type Conflict struct {
 	FailedIndex int
 	Reason      string
 	Version     uint64 // of the live document; 0 means there is none
@@ -135,6 +135,6 @@ type Lost struct {
 
 // Outcome is the outcome of a batch: one result per operation, or Lost.
 type Outcome struct {
-	Results []Result
-	Lost    *Lost
+	Results  []Result
+	Conflict *Conflict
 }

@@ -173,7 +173,7 @@ func parseOp(raw json.RawMessage, op *Op) *Error {
 
 // parseWriteFields parses the members that only writes and checks have.
 func (p *opParser) parseWriteFields(op *Op) {
-	if op.Kind == Get || op.Kind.Multi() {
+	if op.Kind == Get || op.Kind.MultiKey() {
 		return
 	}
 	p.decodeField("required", BadBody, "a boolean", &op.Required)

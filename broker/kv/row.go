@@ -72,8 +72,8 @@ func (d document) isLive(ttlNow record.Micros) bool { return d.expires > ttlNow 
 
 // toEntry returns the document as readers see it. Its expiry is converted to the log clock: now
 // plus the remaining time on the TTL clock.
-func (d document) toEntry(key string, now, ttlNow record.Micros) Row {
-	entry := Row{Key: key, Value: d.value, Version: d.version, Expires: Never, Updated: d.updated}
+func (d document) toEntry(key string, now, ttlNow record.Micros) Entry {
+	entry := Entry{Key: key, Value: d.value, Version: d.version, Expires: Never, Updated: d.updated}
 	if d.expires != Never {
 		entry.Expires = saturatingAdd(now, d.expires-ttlNow)
 	}

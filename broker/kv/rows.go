@@ -93,11 +93,11 @@ func (b *batch) getPrefix(tx scanner, op *Op, r *Result) error {
 			}
 			return !r.Truncated
 		}
-		r.Truncated = len(r.Rows) == op.Limit || !b.tryAppend(d.toEntry(string(key[keyStart:]), b.now, b.ttlNow), r)
-		if n := len(r.Rows); !r.Truncated && op.KeysOnly {
-			r.Rows[n-1].Value = nil
+		r.Truncated = len(r.Entries) == op.Limit || !b.tryAppend(d.toEntry(string(key[keyStart:]), b.now, b.ttlNow), r)
+		if n := len(r.Entries); !r.Truncated && op.KeysOnly {
+			r.Entries[n-1].Value = nil
 		} else if !r.Truncated {
-			r.Rows[n-1].Value = bytes.Clone(d.value)
+			r.Entries[n-1].Value = bytes.Clone(d.value)
 		}
 		return !r.Truncated
 	})
@@ -130,14 +130,14 @@ func (b *batch) getMany(op *Op, r *Result) error {
 
 // tryAppend adds an entry to a result, unless the batch has reached its read limit. The first entry
 // always fits.
-func (b *batch) tryAppend(entry Row, r *Result) bool {
+func (b *batch) tryAppend(entry Entry, r *Result) bool {
 	size := len(entry.Key) + len(entry.Value)
 	if size > b.readBudget && b.returnedAny {
 		return false
 	}
 	b.readBudget -= size
 	b.returnedAny = true
-	r.Rows = append(r.Rows, entry)
+	r.Entries = append(r.Entries, entry)
 	return true
 }
 
@@ -187,10 +187,10 @@ func NextExpiry(tx scanner) (record.Micros, error) {
 }
 
 // Find returns a live document at these times of the log clock and the TTL clock.
-func Find(tx getter, tenant [16]byte, now, ttlNow record.Micros, ns, key string) (Row, bool, error) {
+func Find(tx getter, tenant [16]byte, now, ttlNow record.Micros, ns, key string) (Entry, bool, error) {
 	d, err := loadDocument(tx, documentKey(tenant, ns, key))
 	if err != nil || d == nil || !d.isLive(ttlNow) {
-		return Row{}, false, err
+		return Entry{}, false, err
 	}
 	return d.toEntry(key, now, ttlNow), true, nil
 }
@@ -210,9 +210,9 @@ func NextKey(tx scanner, tenant [16]byte, ns, from string) (next string, ok bool
 // more reports whether the result was truncated.
 func List(
 	tx scanner, tenant [16]byte, now, ttlNow record.Micros, ns, prefix string, limit int,
-) (entries []Row, more bool, err error) {
+) (entries []Entry, more bool, err error) {
 	r := Result{}
 	b := batch{tenant: tenant, now: now, ttlNow: ttlNow, readBudget: MaxRead}
 	err = b.getPrefix(tx, &Op{NS: ns, Key: prefix, Limit: limit}, &r)
-	return r.Rows, r.Truncated, err
+	return r.Entries, r.Truncated, err
 }

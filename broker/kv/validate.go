@@ -124,7 +124,7 @@ func validateExpiry(op *Op) *Error {
 	case op.Forever:
 		return nil
 	case op.TTL == 0:
-		return badRequest(ExpiryNotGiven, "give ttlSeconds or forever:true")
+		return badRequest(ExpiryNotSpecified, "give ttlSeconds or forever:true")
 	case op.TTL < 0 || op.TTL > MaxTTL*record.Micros(1_000_000):
 		return badRequest(BadTTL, "ttlSeconds is not 1 to %d", MaxTTL)
 	}

@@ -52,8 +52,8 @@ func (r Removed) Live(from, before record.Micros) []Span {
 	return live
 }
 
-// Has reports whether records with this timestamp still exist.
-func (r Removed) Has(ts record.Micros) bool {
+// IsLive reports whether records with this timestamp still exist.
+func (r Removed) IsLive(ts record.Micros) bool {
 	return ts >= r.Below || contains(r.Kept, ts)
 }
 
@@ -61,9 +61,9 @@ func contains(spans []Span, ts record.Micros) bool {
 	return slices.ContainsFunc(spans, func(s Span) bool { return s.From <= ts && ts < s.To })
 }
 
-// Go returns the spans that will be removed, in order, if everything below before is removed except
-// what is frozen.
-func (r Removed) Go(before record.Micros, frozen []Span) []Span {
+// Removable returns the spans that will be removed, in order, if everything below before is removed
+// except what is frozen.
+func (r Removed) Removable(before record.Micros, frozen []Span) []Span {
 	return subtract(r.Live(record.Beginning, before), frozen)
 }
 

@@ -80,7 +80,7 @@ func TestRemovedMatchesModel(t *testing.T) {
 				}
 				return n
 			}
-			removable := r.Go(before, frozen)
+			removable := r.Removable(before, frozen)
 			for ts := range top {
 				want := exists[ts] && record.Micros(ts) < before && in(frozen, ts) == 0
 				if n := in(removable, ts); n > 1 || n == 1 != want {
@@ -98,7 +98,7 @@ func TestRemovedMatchesModel(t *testing.T) {
 			from := record.Micros(rng.IntN(top))
 			live := r.Live(from, top)
 			for ts := range top {
-				if r.Has(record.Micros(ts)) != exists[ts] ||
+				if r.IsLive(record.Micros(ts)) != exists[ts] ||
 					in(live, ts) == 1 != (exists[ts] && record.Micros(ts) >= from) {
 					t.Fatalf("%+v: at %d there is %v, from %d on live is %v", r, ts, exists[ts], from, live)
 				}

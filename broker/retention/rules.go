@@ -25,8 +25,8 @@ type Rules struct {
 	HoldMax int64  // how long it waits at most, in seconds
 }
 
-// Any reports whether the rules ever remove anything.
-func (r Rules) Any() bool { return r.Seconds > 0 || r.MaxWait > 0 }
+// Enabled reports whether the rules ever remove anything.
+func (r Rules) Enabled() bool { return r.Seconds > 0 || r.MaxWait > 0 }
 
 // Sink is the progress of a sink on one queue, as recorded in the KV store.
 type Sink struct {

@@ -52,7 +52,7 @@ func (s Source) take() (*Manifest, error) {
 	if err := s.State.Checkpoint(s.FS.PathJoin(dir, stateName)); err != nil {
 		return nil, err
 	}
-	at, err := state.ReadPoint(s.FS, s.FS.PathJoin(dir, stateName))
+	at, err := state.ReadPosition(s.FS, s.FS.PathJoin(dir, stateName))
 	if err != nil || at.Applied == s.Newest {
 		return nil, err
 	}
@@ -60,7 +60,13 @@ func (s Source) take() (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Manifest{Seed: at.Seed, Applied: at.Applied, Term: log.Term, MembersAt: log.MembersAt, Members: log.Members}
+	m := &Manifest{
+		Seed:      at.ClusterID,
+		Applied:   at.Applied,
+		Term:      log.Term,
+		MembersAt: log.MembersAt,
+		Members:   log.Members,
+	}
 	if err := s.linkSegments(dir, at.Tails, m); err != nil {
 		return nil, err
 	}

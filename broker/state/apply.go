@@ -165,7 +165,7 @@ type bootstrapEffect struct{ clusterID [16]byte }
 func (f bootstrapEffect) apply(tx *transaction) (any, error) {
 	if m := &tx.s.meta; m.clusterID == [16]byte{} {
 		m.clusterID = f.clusterID
-		tx.s.ids.Seed = f.clusterID
+		tx.s.ids.ClusterID = f.clusterID
 	}
 	return nil, nil
 }

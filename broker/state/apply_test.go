@@ -65,20 +65,20 @@ func TestTimestampsStrictlyIncrease(t *testing.T) {
 			proposed = now + record.Micros(rng.Int64N(1<<40))
 		}
 		r := n.apply(proposed, pushCmd(&next, 0, item{"q", "p", 0, []string{"=x"}}))[0].(*state.PushResult)
-		if r.Stamp <= now || r.Stamp < proposed || proposed <= now && r.Stamp != now+1 {
-			t.Fatalf("timestamp %d after %d, proposed %d", r.Stamp, now, proposed)
+		if r.TS <= now || r.TS < proposed || proposed <= now && r.TS != now+1 {
+			t.Fatalf("timestamp %d after %d, proposed %d", r.TS, now, proposed)
 		}
 		n.read(func(r *state.Reader) {
-			want := min(r.Safe()-now, 1_000_000)
+			want := min(r.SafeTime()-now, 1_000_000)
 			if i == 0 {
 				want = 0
 			}
-			if step := r.Led() - ttlNow; step != want {
-				t.Fatalf("TTL clock moved by %d while the log clock moved by %d, want %d", step, r.Safe()-now, want)
+			if step := r.TTLClock() - ttlNow; step != want {
+				t.Fatalf("TTL clock moved by %d while the log clock moved by %d, want %d", step, r.SafeTime()-now, want)
 			}
-			ttlNow = r.Led()
+			ttlNow = r.TTLClock()
 		})
-		if now = r.Stamp; n.Now() != now {
+		if now = r.TS; n.Now() != now {
 			t.Fatalf("safe time %d, timestamp %d", n.Now(), now)
 		}
 	}
@@ -104,7 +104,7 @@ func TestCommandsSeeEarlierOnesInSameEntry(t *testing.T) {
 		pushCmd(&next, 0, item{"q", "p", 0, []string{"b=3", "c=4"}}),
 		kvCmd(put("k", "1", 0)), kvCmd(guarded))
 	first, second := out[0].(*state.PushResult), out[1].(*state.PushResult)
-	if first.Stamp != 100 || second.Stamp != 101 || second.Appends[0].Base != 2 || len(second.Appends[0].Dups) != 1 {
+	if first.TS != 100 || second.TS != 101 || second.Appends[0].Base != 2 || len(second.Appends[0].Duplicates) != 1 {
 		t.Errorf("%+v %+v", first, second)
 	}
 	if r := out[3].(*kv.Outcome).Results[0]; !r.Applied || r.Version != 2 {
@@ -182,12 +182,12 @@ func TestErrorsAreFinal(t *testing.T) {
 
 func TestFirstClusterIDWins(t *testing.T) {
 	n := newNode(t)
-	if _, ok := n.Seed(); ok {
+	if _, ok := n.ClusterID(); ok {
 		t.Error("cluster ID is set before bootstrap")
 	}
 	n.apply(1, bootstrapCmd([16]byte{1, 2}))
 	n.apply(2, bootstrapCmd([16]byte{3})) // of another leader, which did not know of the first
-	if id, ok := n.Seed(); !ok || id != [16]byte{1, 2} {
+	if id, ok := n.ClusterID(); !ok || id != [16]byte{1, 2} {
 		t.Errorf("%x %v", id, ok)
 	}
 }

@@ -14,10 +14,10 @@ import (
 )
 
 // Position describes the progress of the state stored in a directory.
-type Point struct {
-	Applied uint64   // raft index of the last applied raft entry, 0 if the state is empty
-	Seed    [16]byte // zero until the cluster is bootstrapped
-	Tails   []QueueTail
+type Position struct {
+	Applied   uint64   // raft index of the last applied raft entry, 0 if the state is empty
+	ClusterID [16]byte // zero until the cluster is bootstrapped
+	Tails     []QueueTail
 }
 
 // QueueTail is the end of a queue's log according to a state.
@@ -48,7 +48,7 @@ func (s *State) Checkpoint(dir string) error {
 
 // ReadPosition returns the position of the state in dir, modifying nothing but a lock file. A
 // directory without a state counts as empty.
-func ReadPoint(disk vfs.FS, dir string) (p Point, err error) {
+func ReadPosition(disk vfs.FS, dir string) (p Position, err error) {
 	found, err := pebble.Peek(dir, disk)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !found.Exists {
 		return p, nil
@@ -71,7 +71,7 @@ func ReadPoint(disk vfs.FS, dir string) (p Point, err error) {
 	return p, nil
 }
 
-func readPosition(db *pebble.DB, p *Point) error {
+func readPosition(db *pebble.DB, p *Position) error {
 	value, err := get(db, []byte{tableMeta})
 	if err != nil || value == nil {
 		return err
@@ -81,7 +81,7 @@ func readPosition(db *pebble.DB, p *Point) error {
 		return fmt.Errorf("meta entry: %w", err)
 	}
 	p.Applied = m.applied
-	p.Seed = m.clusterID
+	p.ClusterID = m.clusterID
 	var visitErr error
 	err = scan(db, []byte{tableTail}, []byte{tableTail + 1}, func(key, value []byte) bool {
 		if len(key) != 9 {

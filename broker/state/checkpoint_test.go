@@ -39,8 +39,8 @@ func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 	if err := n.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	at, err := state.ReadPoint(n.fs, "copy")
-	if err != nil || at.Applied < minIndex || at.Applied > uint64(len(entries)) || at.Seed != [16]byte{1, 2, 3} ||
+	at, err := state.ReadPosition(n.fs, "copy")
+	if err != nil || at.Applied < minIndex || at.Applied > uint64(len(entries)) || at.ClusterID != [16]byte{1, 2, 3} ||
 		len(at.Tails) == 0 {
 		t.Fatalf("%+v, %v", at, err)
 	}
@@ -78,7 +78,7 @@ func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 	if err := errors.Join(s.Close(), segments.Close()); err != nil {
 		t.Error(err)
 	}
-	if empty, err := state.ReadPoint(n.fs, "nothing"); err != nil || empty.Applied != 0 {
+	if empty, err := state.ReadPosition(n.fs, "nothing"); err != nil || empty.Applied != 0 {
 		t.Errorf("a directory without a state: %+v, %v", empty, err)
 	}
 }

@@ -81,7 +81,7 @@ func (n *node) checkView(safe record.Micros) (seen int64, err error) {
 			return err
 		}
 		_, _ = fmt.Sscan(string(doc.Value), &seen)
-		now = r.Safe()
+		now = r.SafeTime()
 		for i := range views {
 			id := record.QueueID(i + 1)
 			p, _ := r.Partition(id, "p")

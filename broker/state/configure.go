@@ -25,13 +25,13 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 		config.Namespace, config.Task = nameParts(config.Name)
 	}
 	c.applyTo(&config)
-	config.Config++
+	config.Version++
 	q.config = &config
 	return &config, tx.set(queueKey(tableQueue, config.ID), config.append(nil))
 }
 
 // applyTo applies the command's settings to config.
-func (c configureEffect) applyTo(config *QueueRow) {
+func (c configureEffect) applyTo(config *QueueConfig) {
 	if c.Namespace != nil {
 		config.Namespace = *c.Namespace
 	}

@@ -16,22 +16,22 @@ func (s *State) findQueue(tenant [16]byte, name string) *queue {
 }
 
 // newQueueConfig returns the configuration of a new queue, without options.
-func (s *State) newQueueConfig(tenant [16]byte, name string) *QueueRow {
-	config := &QueueRow{
+func (s *State) newQueueConfig(tenant [16]byte, name string) *QueueConfig {
+	config := &QueueConfig{
 		ID:      record.QueueID(s.meta.nextQueue),
 		Tenant:  tenant,
 		Name:    name,
 		Created: s.meta.now,
 		// Versions are unique across queues, so a push prepared for an earlier queue of the same
 		// name is detected as stale.
-		Config: s.meta.nextQueue<<32 | 1,
+		Version: s.meta.nextQueue<<32 | 1,
 	}
 	config.Namespace, config.Task = nameParts(name)
 	return config
 }
 
 // createQueue creates a queue from a configuration returned by newQueueConfig.
-func (tx *transaction) createQueue(config *QueueRow) (*queue, error) {
+func (tx *transaction) createQueue(config *QueueConfig) (*queue, error) {
 	tx.s.meta.nextQueue++
 	q := tx.s.addQueue(config)
 	if err := tx.set(queueNameKey(config.Tenant, config.Name), appendID(uint64(config.ID))); err != nil {
@@ -55,7 +55,7 @@ func (tx *transaction) ensurePartition(q *queue, name string) (*partition, error
 }
 
 // addQueue adds a queue to memory. Queues must be added in ID order.
-func (s *State) addQueue(config *QueueRow) *queue {
+func (s *State) addQueue(config *QueueConfig) *queue {
 	q := &queue{config: config, byName: make(map[string]*partition), ids: dedup.NewIndex(config.ID, &s.ids)}
 	t := s.tenants[config.Tenant]
 	if t == nil {

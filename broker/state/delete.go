@@ -9,10 +9,10 @@ import (
 	"queen/internal/record"
 )
 
-// Deleted is the result of a delete command.
-type Deleted struct {
+// DeleteResult is the result of a delete command.
+type DeleteResult struct {
 	Existed bool
-	Retained
+	RetainResult
 }
 
 // deleteEffect removes a queue. Its name is free at once. Records that a sink had not read are
@@ -30,12 +30,12 @@ type windowHold struct {
 func (d deleteEffect) apply(tx *transaction) (any, error) {
 	q := tx.s.findQueue(d.Tenant, d.Queue)
 	if q == nil {
-		return &Deleted{}, nil
+		return &DeleteResult{}, nil
 	}
 	if err := tx.appendFrames(); err != nil { // frames of this raft entry are deleted like the others
 		return nil, err
 	}
-	out := &Deleted{Existed: true}
+	out := &DeleteResult{Existed: true}
 	sinks, err := tx.sinkReader(d.Tenant).sinksOf(d.Queue)
 	if err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		return nil, err
 	}
 	if result.Records > 0 {
-		out.Retained = Retained{result}
+		out.RetainResult = RetainResult{result}
 	}
 	if tx.s.queues[q.config.ID] == nil {
 		return out, nil
@@ -185,9 +185,9 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	return nil
 }
 
-// Hidden returns the deleted queue of this name that holds the sink's open window: the window was
-// open when the queue was deleted, and its records exist nowhere else.
-func (r *Reader) Hidden(tenant [16]byte, sink, name string) (*QueueRow, bool, error) {
+// HiddenQueue returns the deleted queue of this name that holds the sink's open window: the window
+// was open when the queue was deleted, and its records exist nowhere else.
+func (r *Reader) HiddenQueue(tenant [16]byte, sink, name string) (*QueueConfig, bool, error) {
 	t := r.s.tenants[tenant]
 	if t == nil || len(t.hidden) == 0 {
 		return nil, false, nil
@@ -206,13 +206,13 @@ func (r *Reader) Hidden(tenant [16]byte, sink, name string) (*QueueRow, bool, er
 }
 
 // HiddenQueues returns all queues that HiddenQueue finds for a sink, one per name.
-func (r *Reader) HiddenQueues(tenant [16]byte, sink string) (configs []*QueueRow, err error) {
+func (r *Reader) HiddenQueues(tenant [16]byte, sink string) (configs []*QueueConfig, err error) {
 	t := r.s.tenants[tenant]
 	if t == nil {
 		return nil, nil
 	}
 	for _, q := range t.hidden {
-		config, ok, err := r.Hidden(tenant, sink, q.config.Name)
+		config, ok, err := r.HiddenQueue(tenant, sink, q.config.Name)
 		if err != nil {
 			return nil, err
 		}

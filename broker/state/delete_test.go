@@ -85,18 +85,18 @@ func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
 	}
 	n.apply(1, push("seldom"), push("new"))
 	read.Store(0)
-	out := n.apply(1, deleteCmd("q"))[0].(*state.Deleted)
+	out := n.apply(1, deleteCmd("q"))[0].(*state.DeleteResult)
 	if got := read.Load(); got > appends*48/4 {
 		t.Errorf("%d bytes of index files were read for %d appends", got, appends)
 	}
-	want := state.Retained{
+	want := state.RetainResult{
 		{Queue: "q", Records: appends + 2, Lost: []state.LostCount{{Sink: "s", Records: appends + 2}}},
 	}
-	if diff := cmp.Diff(want, out.Retained); diff != "" {
+	if diff := cmp.Diff(want, out.RetainResult); diff != "" {
 		t.Error(diff)
 	}
 	n.read(func(r *state.Reader) {
-		lost, err := r.Lost(tenantOne, "s", "q", 0, 1<<60)
+		lost, err := r.LostRanges(tenantOne, "s", "q", 0, 1<<60)
 		want := []record.Range{
 			{Partition: "busy", From: 1, To: appends}, {Partition: "new", From: 0, To: 0},
 			{Partition: "seldom", From: 1, To: 1},
@@ -122,9 +122,10 @@ func TestDeleteOfManyPartitionsReadsFewBlocks(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := n.BlocksRead()
-	out := n.apply(1, deleteCmd("q"))[0].(*state.Deleted)
-	if len(out.Retained) != 1 || len(out.Retained[0].Lost) != 1 || out.Retained[0].Lost[0].Records != partitions {
-		t.Errorf("lost %+v, want a record of each partition", out.Retained)
+	out := n.apply(1, deleteCmd("q"))[0].(*state.DeleteResult)
+	if len(out.RetainResult) != 1 || len(out.RetainResult[0].Lost) != 1 ||
+		out.RetainResult[0].Lost[0].Records != partitions {
+		t.Errorf("lost %+v, want a record of each partition", out.RetainResult)
 	}
 	if got := n.BlocksRead() - before; got > partitions/4 {
 		t.Errorf("%d blocks were read for %d partitions", got, partitions)

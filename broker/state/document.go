@@ -19,7 +19,7 @@ func (d kvEffect) apply(tx *transaction) (any, error) {
 	if err := errors.Join(err, docs.closeIter()); err != nil {
 		return nil, err
 	}
-	if out.Lost == nil {
+	if out.Conflict == nil {
 		if err := tx.handleCommits(d.Tenant, d.Ops); err != nil {
 			return nil, err
 		}

@@ -67,7 +67,7 @@ func TestLargeBatchMatchesSingleOperations(t *testing.T) {
 	want := single(third)
 	for i := range want {
 		g, w := got[i], want[i]
-		g.Row.Updated, w.Row.Updated = 0, 0 // each command has its own time
+		g.Entry.Updated, w.Entry.Updated = 0, 0 // each command has its own time
 		if !reflect.DeepEqual(g, w) {
 			t.Errorf("operation %d, %v %s: %+v, individually %+v", i, third[i].Kind, third[i].Key, g, w)
 		}
@@ -86,7 +86,7 @@ func TestLargeBatchReadsItsOwnWrites(t *testing.T) {
 			all = append(all, put(keys[i], value, 0))
 		}
 		all = append(all, kv.Op{Kind: kv.GetMany, NS: "n", Keys: keys})
-		entries := n.apply(1, kvCmd(all...))[0].(*kv.Outcome).Results[20].Rows
+		entries := n.apply(1, kvCmd(all...))[0].(*kv.Outcome).Results[20].Entries
 		if len(entries) != 20 {
 			t.Fatalf("%d entries", len(entries))
 		}
@@ -110,7 +110,7 @@ func TestConflictInLargeBatchClosesIterator(t *testing.T) {
 	all = append(all, kv.Op{
 		Kind: kv.Put, NS: "n", Key: "z", Value: []byte("1"), Forever: true, Expect: &never, Required: true,
 	})
-	if out := n.apply(1, kvCmd(all...))[0].(*kv.Outcome); out.Lost == nil || out.Lost.FailedIndex != 30 {
+	if out := n.apply(1, kvCmd(all...))[0].(*kv.Outcome); out.Conflict == nil || out.Conflict.FailedIndex != 30 {
 		t.Errorf("%+v", out)
 	}
 	n.close()

@@ -28,7 +28,7 @@ func (s *State) Dump() (string, error) {
 // DumpReplicated is like Dump but omits node-local data.
 func (s *State) DumpReplicated() (string, error) {
 	var b strings.Builder
-	_, err := s.Shared(func(key, value []byte) { fmt.Fprintf(&b, "%c %x = %x\n", key[0], key[1:], value) })
+	_, err := s.ScanReplicated(func(key, value []byte) { fmt.Fprintf(&b, "%c %x = %x\n", key[0], key[1:], value) })
 	return b.String(), err
 }
 
@@ -54,7 +54,7 @@ func (s *State) MissingFilterAfterRebuild() (lacks bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, q := range s.queues {
-		lacks = lacks || q.ids.Missing(s.oldestDedupBucket(q))
+		lacks = lacks || q.ids.HasMissingFilter(s.oldestDedupBucket(q))
 	}
 	return lacks
 }

@@ -12,8 +12,8 @@ import (
 // FuzzEntries checks that every value that decodes re-encodes to the same bytes, except for the
 // version byte of an older meta entry. Decoding allocates at most a fixed multiple of the input.
 func FuzzEntries(f *testing.F) {
-	q := &QueueRow{
-		ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Config: 3,
+	q := &QueueConfig{
+		ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Version: 3,
 		Options: append(PushDefaults(),
 			command.Option{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
 			command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString, Str: "lake"}),

@@ -217,9 +217,9 @@ func (n *node) log(id record.QueueID) string {
 func (n *node) dump() string {
 	n.t.Helper()
 	var b strings.Builder
-	var queues []*state.QueueRow
+	var queues []*state.QueueConfig
 	n.read(func(r *state.Reader) {
-		fmt.Fprintf(&b, "applied %d, now %d, ttlnow %d\n", n.Applied(), r.Safe(), r.Led())
+		fmt.Fprintf(&b, "applied %d, now %d, ttlnow %d\n", n.Applied(), r.SafeTime(), r.TTLClock())
 		for _, id := range r.QueueIDs() {
 			q, _ := r.QueueByID(id)
 			queues = append(queues, q)
@@ -227,12 +227,12 @@ func (n *node) dump() string {
 	})
 	for _, q := range queues {
 		fmt.Fprintf(&b, "queue %d %s ns=%q task=%q created=%d config=%d options=%v\n",
-			q.ID, q.Name, q.Namespace, q.Task, q.Created, q.Config, q.Options)
+			q.ID, q.Name, q.Namespace, q.Task, q.Created, q.Version, q.Options)
 		if q.Key != 0 {
 			fmt.Fprintf(&b, "  encrypted with %d\n", uint64(q.Key))
 		}
 		n.read(func(r *state.Reader) {
-			last, ok := r.LastStamp(q.ID)
+			last, ok := r.LastTimestamp(q.ID)
 			fmt.Fprintf(&b, "  last timestamp %d %v\n", last, ok)
 			if removed := r.Removed(q.ID); removed.Below > 0 {
 				fmt.Fprintf(&b, "  removed %v\n", removed)

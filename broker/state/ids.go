@@ -85,10 +85,10 @@ func (s *State) addRecentBytes(q *queue, bytes int64) {
 // in the segments.
 func (tx *transaction) storeIDs() error {
 	s := tx.s
-	if s.ids.Recent() > s.maxRecent || s.recentBytes > s.maxRecentBytes {
+	if s.ids.RecentCount() > s.maxRecent || s.recentBytes > s.maxRecentBytes {
 		bytes := 512 // the meta entry
 		for _, q := range s.unstored {
-			bytes += q.ids.Bytes() + 64 // and its dedup marker
+			bytes += q.ids.PendingBytes() + 64 // and its dedup marker
 		}
 		if err := tx.reserve(bytes); err != nil {
 			return err
@@ -125,7 +125,7 @@ func (tx *transaction) storeQueueIDs(q *queue) error {
 	}
 	tx.s.recentBytes -= q.recentBytes
 	q.recentBytes = 0
-	q.dedupMarker = &dedupMarker{below: q.tail, stored: q.ids.Stored()}
+	q.dedupMarker = &dedupMarker{below: q.tail, stored: q.ids.StoredCount()}
 	return tx.set(queueKey(tableIDs, q.config.ID), q.dedupMarker.append())
 }
 
@@ -186,8 +186,8 @@ func restoreIDs(q *queue, h record.Header, b record.Body) error {
 		if err != nil {
 			return err
 		}
-		r := dedup.Record{Offset: offset, Stamp: h.TS, ID: m.ID}
-		if err := q.ids.Recall(h.Partition, dedup.HashOf(segment.TxText(m, scratch[:0])), r); err != nil {
+		r := dedup.Record{Offset: offset, TS: h.TS, ID: m.ID}
+		if err := q.ids.Restore(h.Partition, dedup.HashOf(segment.TxText(m, scratch[:0])), r); err != nil {
 			return fmt.Errorf("partition %d, offset %d: %w", h.Partition, offset, err)
 		}
 		offset++

@@ -205,9 +205,9 @@ func (l *lossRecorder) store() error {
 	return nil
 }
 
-// Lost returns the records of a queue that a sink has lost and reports in the window from <=
+// LostRanges returns the records of a queue that a sink has lost and reports in the window from <=
 // timestamp < before. They are sorted by partition name, then by time.
-func (r *Reader) Lost(tenant [16]byte, sink, queue string, from, before record.Micros) ([]record.Range, error) {
+func (r *Reader) LostRanges(tenant [16]byte, sink, queue string, from, before record.Micros) ([]record.Range, error) {
 	prefix := lostPrefix(tenant, sink, record.EscapeName(queue))
 	var ranges []lostRange
 	err := scanLost(dbReader{s: r.s}, prefix, prefix, prefixEnd(prefix), func(l lostRange) error {

@@ -43,7 +43,7 @@ func TestReportedLossesDoNotSlowRetention(t *testing.T) {
 			}.Append(nil),
 		})
 		took = append(took, time.Since(start))
-		if r := out[0].(state.Retained); len(r) != 1 || len(r[0].Lost) != 1 || r[0].Lost[0].Records != partitions {
+		if r := out[0].(state.RetainResult); len(r) != 1 || len(r[0].Lost) != 1 || r[0].Lost[0].Records != partitions {
 			t.Fatalf("lost %+v, want a record of each partition", r)
 		}
 		at += 1000

@@ -45,7 +45,7 @@ func Open(opts Options) (*State, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.Begin(); err != nil {
+	if err := s.Recover(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
@@ -62,14 +62,14 @@ func Load(opts Options) (*State, error) {
 	if opts.FS == nil {
 		opts.FS = vfs.Default
 	}
-	if opts.Filters == 0 {
-		opts.Filters = defaultFilterBytes
+	if opts.FilterBytes == 0 {
+		opts.FilterBytes = defaultFilterBytes
 	}
 	s := &State{
 		opts:           opts,
 		segments:       opts.Segments,
 		meta:           meta{nextQueue: 1, nextPartition: 1, nextVersion: 1},
-		ids:            dedup.Shared{Left: opts.Filters},
+		ids:            dedup.Shared{FilterBudget: opts.FilterBytes},
 		maxRecent:      maxRecent,
 		maxRecentBytes: maxRecentBytes,
 		maxStartupIDs:  maxStartupIDs,
@@ -95,7 +95,7 @@ func Load(opts Options) (*State, error) {
 // Recover truncates the segments to the stored tails and brings the partition heads up to date from
 // the frames appended since they were last written. The state is then ready to apply the raft entry
 // after Applied.
-func (s *State) Begin() error {
+func (s *State) Recover() error {
 	if s.db != nil {
 		err := s.db.Close()
 		s.db = nil
@@ -192,7 +192,7 @@ func (s *State) load() error {
 		if s.meta, err = decodeMeta(value); err != nil {
 			return fmt.Errorf("meta entry: %w", err)
 		}
-		s.ids.Seed = s.meta.clusterID
+		s.ids.ClusterID = s.meta.clusterID
 	}
 	for _, t := range []struct {
 		table byte

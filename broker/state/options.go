@@ -11,14 +11,14 @@ import (
 // OptionSpec describes one option of a queue. It is the only place that defines its name, type,
 // default and range.
 type OptionSpec struct {
-	Number   uint64 // as used in commands and entries
-	Name     string // as users write it
-	Alias    string // another accepted name, or ""
-	Type     command.OptionType
-	Default  command.Option
-	Min, Max int64 // range of an integer
-	Clamp    bool  // an integer out of range is set to the nearest limit; otherwise it is rejected
-	Works    bool  // this version acts on the option; the others are only stored
+	Number      uint64 // as used in commands and entries
+	Name        string // as users write it
+	Alias       string // another accepted name, or ""
+	Type        command.OptionType
+	Default     command.Option
+	Min, Max    int64 // range of an integer
+	Clamp       bool  // an integer out of range is set to the nearest limit; otherwise it is rejected
+	Implemented bool  // this version acts on the option; the others are only stored
 }
 
 // OptionSpecs returns all options, sorted by number. The caller must not modify them.
@@ -61,7 +61,7 @@ func allSpecs() []OptionSpec {
 		command.OptDedupWindowSeconds,
 		command.OptEncryptionEnabled, command.OptRetentionSinkHold, command.OptRetentionSinkHoldMaxSeconds,
 	} {
-		all[number-1].Works = true
+		all[number-1].Implemented = true
 	}
 	return all
 }
@@ -122,7 +122,7 @@ func specOf(number uint64) *OptionSpec {
 
 // Option returns the value of an option of the queue: its own or the default. Unknown numbers have
 // no value.
-func (q *QueueRow) Option(number uint64) command.Option {
+func (q *QueueConfig) Option(number uint64) command.Option {
 	for i := range q.Options { // few are set
 		if q.Options[i].Number == number {
 			return q.Options[i]
@@ -134,11 +134,11 @@ func (q *QueueRow) Option(number uint64) command.Option {
 	return command.Option{}
 }
 
-// Seals reports whether payloads of the queue are to be encrypted at rest.
-func (q *QueueRow) Seals() bool { return q.Bool(command.OptEncryptionEnabled) }
+// EncryptionEnabled reports whether payloads of the queue are to be encrypted at rest.
+func (q *QueueConfig) EncryptionEnabled() bool { return q.Bool(command.OptEncryptionEnabled) }
 
 // Int returns the value of an integer option.
-func (q *QueueRow) Int(number uint64) int64 { return q.Option(number).Int }
+func (q *QueueConfig) Int(number uint64) int64 { return q.Option(number).Int }
 
 // Bool returns the value of a boolean option.
-func (q *QueueRow) Bool(number uint64) bool { return q.Option(number).Bool }
+func (q *QueueConfig) Bool(number uint64) bool { return q.Option(number).Bool }

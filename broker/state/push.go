@@ -14,7 +14,7 @@ import (
 
 // PushResult is the result of a push.
 type PushResult struct {
-	Stamp record.Micros // of all records that were stored
+	TS record.Micros // of all records that were stored
 	// Stale means that nothing was stored and the push must be prepared again: one of its queues
 	// has since enabled encryption, or uses a different key.
 	Stale   bool
@@ -24,12 +24,12 @@ type PushResult struct {
 // AppendResult is the result of one append of a push. Records that are not duplicates get the
 // offsets Base, Base+1, ... in input order.
 type AppendResult struct {
-	Base int64 // offset of the first stored record; -1: all are duplicates
-	Dups []Dup
+	Base       int64 // offset of the first stored record; -1: all are duplicates
+	Duplicates []Duplicate
 }
 
-// Dup is a record that was not stored because its transaction ID is known already.
-type Dup struct {
+// Duplicate is a record that was not stored because its transaction ID is known already.
+type Duplicate struct {
 	Index  int      // position of the record in its append
 	Offset int64    // offset of the message that was stored under this transaction ID
 	ID     [16]byte // ID of that message
@@ -126,7 +126,7 @@ func payloadLen(a *command.PushAppend, stored []byte) int {
 // yet.
 func (p *pushEffect) apply(tx *transaction) (any, error) {
 	tx.s.pushes.Add(1)
-	result := &PushResult{Stamp: tx.now()}
+	result := &PushResult{TS: tx.now()}
 	if p.isStale(tx.s) {
 		result.Stale = true
 		return result, nil
@@ -170,7 +170,7 @@ func (p *pushEffect) isStale(s *State) bool {
 			if q.config.Key != 0 && q.config.Key != encryption.Fingerprint(p.Key) {
 				return true
 			}
-		case (q.config.Config != named.Config || q.config.Key != 0) && q.config.Seals():
+		case (q.config.Version != named.Config || q.config.Key != 0) && q.config.EncryptionEnabled():
 			return true
 		}
 	}
@@ -200,7 +200,7 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 	}
 	kept := int64(len(a.records) - len(dups))
 	if kept == 0 {
-		return AppendResult{Base: -1, Dups: dups}, nil
+		return AppendResult{Base: -1, Duplicates: dups}, nil
 	}
 	body := a.Block
 	if len(dups) > 0 {
@@ -214,12 +214,14 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 		Weight: int32(min(weight, math.MaxInt32)), Flags: a.Flags, Body: body,
 	})
 	tx.s.advanceHead(q, p, base+kept, tx.now())
-	return AppendResult{Base: base, Dups: dups}, nil
+	return AppendResult{Base: base, Duplicates: dups}, nil
 }
 
 // deduplicate finds the records of an append that are duplicates. It records the others with the
 // offsets that they will get, and adds up their weight.
-func (tx *transaction) deduplicate(q *queue, p *partition, a *preparedAppend) (dups []Dup, weight int64, err error) {
+func (tx *transaction) deduplicate(
+	q *queue, p *partition, a *preparedAppend,
+) (dups []Duplicate, weight int64, err error) {
 	ids := dedupTx{transaction: tx}
 	now := tx.now()
 	times := q.dedupTimes()
@@ -231,14 +233,14 @@ func (tx *transaction) deduplicate(q *queue, p *partition, a *preparedAppend) (d
 				return nil, 0, err
 			}
 			if found {
-				dups = append(dups, Dup{Index: i, Offset: first.Offset, ID: first.ID})
+				dups = append(dups, Duplicate{Index: i, Offset: first.Offset, ID: first.ID})
 				continue
 			}
 		}
 		if next == p.Next { // the first new record: most likely the rest is new too
-			q.ids.Expect(len(a.records) - i)
+			q.ids.Reserve(len(a.records) - i)
 		}
-		record := dedup.Record{Offset: next, Stamp: now, ID: r.id}
+		record := dedup.Record{Offset: next, TS: now, ID: r.id}
 		if err := q.ids.Insert(ids, p.ID, r.hash, record, times.horizon); err != nil {
 			return nil, 0, err
 		}
@@ -249,7 +251,7 @@ func (tx *transaction) deduplicate(q *queue, p *partition, a *preparedAppend) (d
 }
 
 // removeDuplicates returns a record block without the duplicates. dups is in ascending order.
-func removeDuplicates(block []byte, dups []Dup) ([]byte, error) {
+func removeDuplicates(block []byte, dups []Duplicate) ([]byte, error) {
 	kept := make([]byte, 0, len(block))
 	i := 0
 	for m, err := range segment.Messages(block) {

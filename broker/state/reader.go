@@ -13,17 +13,17 @@ import (
 // partitions and empty segments.
 type Reader struct{ s *State }
 
-// Safe returns the log clock of the view.
-func (r *Reader) Safe() record.Micros { return r.s.meta.now }
+// SafeTime returns the log clock of the view.
+func (r *Reader) SafeTime() record.Micros { return r.s.meta.now }
 
-// Seed returns the cluster ID.
-func (r *Reader) Seed() [16]byte { return r.s.meta.clusterID }
+// ClusterID returns the cluster ID.
+func (r *Reader) ClusterID() [16]byte { return r.s.meta.clusterID }
 
-// Led returns the TTL clock of the view.
-func (r *Reader) Led() record.Micros { return r.s.meta.ttlNow }
+// TTLClock returns the TTL clock of the view.
+func (r *Reader) TTLClock() record.Micros { return r.s.meta.ttlNow }
 
 // Queue returns a queue by name.
-func (r *Reader) Queue(tenant [16]byte, name string) (*QueueRow, bool) {
+func (r *Reader) Queue(tenant [16]byte, name string) (*QueueConfig, bool) {
 	if q := r.s.findQueue(tenant, name); q != nil {
 		return q.config, true
 	}
@@ -31,7 +31,7 @@ func (r *Reader) Queue(tenant [16]byte, name string) (*QueueRow, bool) {
 }
 
 // QueueByID returns a queue by ID.
-func (r *Reader) QueueByID(id record.QueueID) (*QueueRow, bool) {
+func (r *Reader) QueueByID(id record.QueueID) (*QueueConfig, bool) {
 	if q := r.s.queues[id]; q != nil {
 		return q.config, true
 	}
@@ -39,21 +39,21 @@ func (r *Reader) QueueByID(id record.QueueID) (*QueueRow, bool) {
 }
 
 // Queues returns the queues of a tenant in creation order.
-func (r *Reader) Queues(tenant [16]byte) []*QueueRow {
+func (r *Reader) Queues(tenant [16]byte) []*QueueConfig {
 	t := r.s.tenants[tenant]
 	if t == nil {
 		return nil
 	}
-	configs := make([]*QueueRow, len(t.queues))
+	configs := make([]*QueueConfig, len(t.queues))
 	for i, q := range t.queues {
 		configs[i] = q.config
 	}
 	return configs
 }
 
-// Moved returns the queues of a tenant that have an append with a timestamp at or after since, in
-// creation order.
-func (r *Reader) Moved(tenant [16]byte, since record.Micros) []record.QueueID {
+// ChangedQueues returns the queues of a tenant that have an append with a timestamp at or after
+// since, in creation order.
+func (r *Reader) ChangedQueues(tenant [16]byte, since record.Micros) []record.QueueID {
 	t := r.s.tenants[tenant]
 	if t == nil {
 		return nil
@@ -67,9 +67,9 @@ func (r *Reader) Moved(tenant [16]byte, since record.Micros) []record.QueueID {
 	return moved
 }
 
-// LastStamp returns the timestamp of the newest append of a queue; ok is false if nothing was ever
-// pushed to it.
-func (r *Reader) LastStamp(id record.QueueID) (ts record.Micros, ok bool) {
+// LastTimestamp returns the timestamp of the newest append of a queue; ok is false if nothing was
+// ever pushed to it.
+func (r *Reader) LastTimestamp(id record.QueueID) (ts record.Micros, ok bool) {
 	if q := r.s.queues[id]; q != nil {
 		return q.last, q.last != 0
 	}
@@ -133,13 +133,13 @@ func (r *Reader) Partitions(
 }
 
 // Document returns a document that has not expired.
-func (r *Reader) Document(tenant [16]byte, ns, key string) (kv.Row, bool, error) {
+func (r *Reader) Document(tenant [16]byte, ns, key string) (kv.Entry, bool, error) {
 	return kv.Find(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, ns, key)
 }
 
 // Documents returns up to limit (at most kv.MaxLimit) live documents whose keys have this prefix,
 // in byte order of the keys. more reports whether the result was truncated.
-func (r *Reader) Documents(tenant [16]byte, ns, prefix string, limit int) (entries []kv.Row, more bool, err error) {
+func (r *Reader) Documents(tenant [16]byte, ns, prefix string, limit int) (entries []kv.Entry, more bool, err error) {
 	entries, more, err = kv.List(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, ns, prefix, limit)
 	return entries, more, err
 }

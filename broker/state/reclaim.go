@@ -30,8 +30,9 @@ func (s *State) markReclaimable(q *queue) {
 	}
 }
 
-// Reclaiming reports whether files may be waiting for deletion. Reclaim may have to flush for them.
-func (s *State) Reclaiming() bool {
+// ReclaimPending reports whether files may be waiting for deletion. Reclaim may have to flush for
+// them.
+func (s *State) ReclaimPending() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return len(s.reclaim)+len(s.purged) > 0

@@ -19,7 +19,7 @@ const rebuildCheckBytes = 4 << 20
 func (s *State) startRebuild(ids []record.QueueID) {
 	var missing []record.QueueID
 	for _, id := range ids {
-		if q := s.queues[id]; q.ids.Missing(s.oldestDedupBucket(q)) {
+		if q := s.queues[id]; q.ids.HasMissingFilter(s.oldestDedupBucket(q)) {
 			missing = append(missing, id)
 		}
 	}
@@ -49,9 +49,9 @@ func (s *State) oldestDedupBucket(q *queue) uint32 {
 // rebuild.
 func (s *State) rebuildFilter(id record.QueueID) (more bool, err error) {
 	s.mu.Lock()
-	var r *dedup.Refill
+	var r *dedup.Rebuild
 	if q := s.queues[id]; q != nil && s.failed == nil {
-		r = q.ids.Refill(s.oldestDedupBucket(q))
+		r = q.ids.StartRebuild(s.oldestDedupBucket(q))
 	}
 	s.mu.Unlock()
 	if r == nil {
@@ -80,21 +80,21 @@ func (s *State) rebuildFilter(id record.QueueID) (more bool, err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r.Done()
+	r.Finish()
 	return true, nil
 }
 
 // growFilter enlarges a filter.
-func (s *State) growFilter(r *dedup.Refill) {
+func (s *State) growFilter(r *dedup.Rebuild) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.Wanted() { // otherwise its memory was released
+	if r.Needed() { // otherwise its memory was released
 		r.Grow()
 	}
 }
 
 // rebuildNeeded reports whether the filter is still needed and the state still runs.
-func (s *State) rebuildNeeded(r *dedup.Refill) bool {
+func (s *State) rebuildNeeded(r *dedup.Rebuild) bool {
 	select {
 	case <-s.closing:
 		return false
@@ -102,5 +102,5 @@ func (s *State) rebuildNeeded(r *dedup.Refill) bool {
 	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.failed == nil && r.Wanted()
+	return s.failed == nil && r.Needed()
 }

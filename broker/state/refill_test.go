@@ -25,7 +25,7 @@ func openUnfiltered(t *testing.T, fs *crashdisk.FS, gen uint32, fatal func(error
 		t.Fatal(err)
 	}
 	s.SetMaxStartupIDs(0)
-	if err := s.Begin(); err != nil {
+	if err := s.Recover(); err != nil {
 		t.Fatal(err)
 	}
 	s.SetMaxRecent(maxRecent, maxRecentBytes)
@@ -52,7 +52,7 @@ func messages(from, n int) (all []string) {
 func (n *node) pushID(at record.Micros, next *uint32, i int, wantDup bool) {
 	n.t.Helper()
 	got := n.apply(at, pushCmd(next, 0, item{"q", "p", 0, []string{fmt.Sprintf("id-%d=x", i)}}))[0].(*state.PushResult)
-	if dup := len(got.Appends[0].Dups) == 1; dup != wantDup {
+	if dup := len(got.Appends[0].Duplicates) == 1; dup != wantDup {
 		n.t.Fatalf("id %d: duplicate %v, want %v", i, dup, wantDup)
 	}
 }
@@ -124,7 +124,7 @@ func TestFiltersAreRebuiltWhenMemoryIsFreed(t *testing.T) {
 			t.Fatal(err)
 		}
 		s, err := state.Open(state.Options{
-			FS: disk, Dir: "state", Segments: segments, Filters: 500, Fatal: func(err error) {
+			FS: disk, Dir: "state", Segments: segments, FilterBytes: 500, Fatal: func(err error) {
 				t.Errorf("fatal: %v", err)
 			},
 		})

@@ -14,11 +14,11 @@ import (
 // Unbounded puts no limit on the number of appends.
 const Unbounded = uint64(math.MaxUint64)
 
-// Retained is the result of a retain command: one element for each queue that lost records.
-type Retained []RetainedQueue
+// RetainResult is the result of a retain command: one element for each queue that lost records.
+type RetainResult []QueueRemoval
 
-// RetainedQueue describes how much was removed from a queue.
-type RetainedQueue struct {
+// QueueRemoval describes how much was removed from a queue.
+type QueueRemoval struct {
 	Queue   string
 	Records int64       // for a deleted queue, only records that a sink had not read
 	Lost    []LostCount // one for each sink that had not read all of it
@@ -37,7 +37,7 @@ type retainEffect struct{ command.Retain }
 
 // apply returns a RetainResult.
 func (r retainEffect) apply(tx *transaction) (any, error) {
-	var out Retained
+	var out RetainResult
 	budget := r.Most
 	for _, id := range r.Queues {
 		q := tx.s.queues[id]
@@ -63,7 +63,7 @@ type removalPlan struct {
 }
 
 // retentionRules returns the retention rules in a queue's options.
-func (q *QueueRow) retentionRules() retention.Rules {
+func (q *QueueConfig) retentionRules() retention.Rules {
 	r := retention.Rules{MaxWait: q.Int(command.OptMaxWaitTimeSeconds)}
 	if q.Bool(command.OptRetentionEnabled) {
 		r.Seconds = q.Int(command.OptRetentionSeconds)
@@ -80,7 +80,7 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 		return q.planHidden(reader)
 	}
 	rules := q.config.retentionRules()
-	if !rules.Any() && len(q.removed.Kept) == 0 {
+	if !rules.Enabled() && len(q.removed.Kept) == 0 {
 		return p, nil
 	}
 	if p.sinks, err = reader.sinksOf(q.config.Name); err != nil {
@@ -113,15 +113,15 @@ func (q *queue) planHidden(reader sinkReader) (p removalPlan, err error) {
 
 // applyRetention removes expired records from a queue until budget, a number of appends, is
 // exhausted.
-func (tx *transaction) applyRetention(q *queue, budget *uint64) (out RetainedQueue, err error) {
+func (tx *transaction) applyRetention(q *queue, budget *uint64) (out QueueRemoval, err error) {
 	p, err := q.planRemoval(tx.sinkReader(q.config.Tenant))
-	if err != nil || len(q.removed.Go(p.before, p.frozen)) == 0 {
+	if err != nil || len(q.removed.Removable(p.before, p.frozen)) == 0 {
 		return out, err
 	}
 	r := tx.newRemover(q, p, budget)
 	defer r.close()
 	// Remove kept windows that have since been committed. The start offsets are already past them.
-	for _, span := range q.removed.Go(q.removed.Below, p.frozen) {
+	for _, span := range q.removed.Removable(q.removed.Below, p.frozen) {
 		if !r.hasUnread(span) {
 			continue
 		}
@@ -210,7 +210,7 @@ func (r *remover) walk(span retention.Span, advanceStart bool) error {
 		if advanceStart {
 			r.tx.s.advanceStart(r.q, p, h)
 		}
-		if frozen.Has(h.TS) && !r.deleting {
+		if frozen.IsLive(h.TS) && !r.deleting {
 			continue
 		}
 		if err := r.recordRemoval(p, h); err != nil {
@@ -237,9 +237,9 @@ func (r *remover) recordRemoval(p *partition, h record.Header) error {
 
 // finish writes the result. If nothing of a deleted queue is kept any more, it removes the rest of
 // it.
-func (r *remover) finish() (RetainedQueue, error) {
+func (r *remover) finish() (QueueRemoval, error) {
 	q := r.q
-	out := RetainedQueue{Queue: q.config.Name, Records: r.records}
+	out := QueueRemoval{Queue: q.config.Name, Records: r.records}
 	for i := range r.lost {
 		if err := r.lost[i].store(); err != nil {
 			return out, err
@@ -271,10 +271,12 @@ func (r *Reader) Removed(id record.QueueID) retention.Removed {
 // sink documents while blocking Apply.
 const maxDueChecks = 64
 
-// Due returns up to limit queues from which a retain command would remove something now, with IDs
-// at or above from, in ascending order. next is the ID to continue with; 0 means all queues were
-// examined.
-func (r *Reader) Due(from record.QueueID, limit int) (due []record.QueueID, next record.QueueID, err error) {
+// DueForRetention returns up to limit queues from which a retain command would remove something
+// now, with IDs at or above from, in ascending order. next is the ID to continue with; 0 means all
+// queues were examined.
+func (r *Reader) DueForRetention(
+	from record.QueueID, limit int,
+) (due []record.QueueID, next record.QueueID, err error) {
 	checked := 0
 	for _, id := range r.QueueIDs() {
 		if id < from {
@@ -307,7 +309,7 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 		return true, nil
 	}
 	rules := q.config.retentionRules()
-	if !rules.Any() || q.last < q.removed.Below {
+	if !rules.Enabled() || q.last < q.removed.Below {
 		return false, nil
 	}
 	rules.Hold = ""
@@ -325,10 +327,10 @@ func (r *Reader) isDue(q *queue) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if len(q.removed.Go(q.removed.Below, p.frozen)) > 0 {
+	if len(q.removed.Removable(q.removed.Below, p.frozen)) > 0 {
 		return true, nil
 	}
-	for _, span := range q.removed.Go(p.before, p.frozen) {
+	for _, span := range q.removed.Removable(p.before, p.frozen) {
 		if q.last < span.From {
 			continue
 		}

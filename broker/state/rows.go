@@ -84,9 +84,9 @@ func decodeMeta(value []byte) (m meta, err error) {
 	return m, r.End()
 }
 
-// QueueRow holds the configuration of a queue, and the key of its encrypted payloads. It is
+// QueueConfig holds the configuration of a queue, and the key of its encrypted payloads. It is
 // replaced as a whole, never modified.
-type QueueRow struct {
+type QueueConfig struct {
 	ID              record.QueueID
 	Tenant          [16]byte
 	Name            string
@@ -94,14 +94,14 @@ type QueueRow struct {
 	Created         record.Micros
 	// Version has the queue ID in its upper 32 bits and a counter, incremented by each configure
 	// command, in the lower 32. Builds before 0.1 started at 1.
-	Config  uint64
+	Version uint64
 	Options []command.Option // only those that were given a value, sorted by number; see Option for the others
 	// Key is the fingerprint of the queue's encryption key. It is 0 until the first encrypted
 	// payload is stored.
 	Key encryption.Fingerprint
 }
 
-func (q *QueueRow) append(dst []byte) []byte {
+func (q *QueueConfig) append(dst []byte) []byte {
 	if q.Key == 0 {
 		dst = append(dst, formatVersion)
 	} else {
@@ -112,11 +112,11 @@ func (q *QueueRow) append(dst []byte) []byte {
 	dst = wire.AppendString(dst, q.Namespace)
 	dst = wire.AppendString(dst, q.Task)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(q.Created))
-	dst = binary.BigEndian.AppendUint64(dst, q.Config)
+	dst = binary.BigEndian.AppendUint64(dst, q.Version)
 	return command.AppendOptions(dst, q.Options)
 }
 
-func decodeQueue(id record.QueueID, value []byte) (*QueueRow, error) {
+func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 	var key encryption.Fingerprint
 	if len(value) > 8 && value[0] == encryptedQueueVersion {
 		key = encryption.Fingerprint(binary.BigEndian.Uint64(value[1:]))
@@ -126,7 +126,7 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := &QueueRow{
+	q := &QueueConfig{
 		ID:        id,
 		Key:       key,
 		Tenant:    r.ID(),
@@ -134,7 +134,7 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueRow, error) {
 		Namespace: r.String(),
 		Task:      r.String(),
 		Created:   record.Micros(r.I64()),
-		Config:    r.U64(),
+		Version:   r.U64(),
 		Options:   command.ReadOptions(r),
 	}
 	return q, r.End()

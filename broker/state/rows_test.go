@@ -22,8 +22,8 @@ func TestEncodingMatchesSpec(t *testing.T) {
 			t.Errorf("of an older version: %+v, %v", got, err)
 		}
 	}
-	q := &QueueRow{
-		ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Config: 3,
+	q := &QueueConfig{
+		ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Version: 3,
 		Options: PushDefaults(),
 	}
 	p := Partition{ID: 8, Name: "p", Created: 1, Next: 2, Start: 0, Last: 3}
@@ -118,7 +118,7 @@ func TestInvalidSpansAreRejected(t *testing.T) {
 // TestMalformedValuesAreRejected checks that an entry of an unknown version, a truncated entry and
 // one with an extra byte are rejected.
 func TestMalformedValuesAreRejected(t *testing.T) {
-	m, q, p := meta{}, &QueueRow{Name: "q"}, Partition{Name: "p"}
+	m, q, p := meta{}, &QueueConfig{Name: "q"}, Partition{Name: "p"}
 	for name, tc := range map[string]struct {
 		value []byte
 		read  func([]byte) error
@@ -174,7 +174,7 @@ func TestOptionTable(t *testing.T) {
 	if _, known := command.OptionTypeOf(uint64(len(names) + 1)); known || len(names) != 19 {
 		t.Errorf("%d options", len(names))
 	}
-	empty := &QueueRow{}
+	empty := &QueueConfig{}
 	for number, want := range map[uint64]int64{
 		command.OptLeaseTime: 300, command.OptRetryLimit: 3, command.OptRetryDelay: 1000, command.OptTTL: 3600,
 		command.OptDedupWindowSeconds: 3600, command.OptRetentionSinkHoldMaxSeconds: 604800,

@@ -12,7 +12,7 @@ import (
 //
 // Node-local data is omitted: the dropped segments, the frame positions in tails and dedup markers,
 // and the heads markers. Partition entries are reported as they would be after a flush.
-func (s *State) Shared(fn func(key, value []byte)) (applied uint64, err error) {
+func (s *State) ScanReplicated(fn func(key, value []byte)) (applied uint64, err error) {
 	err = s.Read(func(r *Reader) error {
 		applied = s.meta.applied
 		heads := s.partitionEntries()

@@ -34,8 +34,8 @@ func newTailer(n *node) *tailer {
 func (m *tailer) poll() error {
 	var safe record.Micros
 	err := m.n.Read(func(r *state.Reader) error {
-		safe = r.Safe()
-		for _, q := range r.Moved(tenantOne, m.since) {
+		safe = r.SafeTime()
+		for _, q := range r.ChangedQueues(tenantOne, m.since) {
 			m.due[q] = safe
 		}
 		return nil

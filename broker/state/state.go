@@ -17,10 +17,10 @@ import (
 
 // Options configures a State.
 type Options struct {
-	FS       vfs.FS         // nil means the real file system
-	Dir      string         // pebble directory, created if missing
-	Segments *segment.Store // record bodies; the caller closes it after the State
-	Filters  int64          // memory for deduplication filters; 0 means 512 MiB
+	FS          vfs.FS         // nil means the real file system
+	Dir         string         // pebble directory, created if missing
+	Segments    *segment.Store // record bodies; the caller closes it after the State
+	FilterBytes int64          // memory for deduplication filters; 0 means 512 MiB
 	// Fatal is called once, when the state cannot continue. After a failed sync, written data may
 	// be lost, and only a restart from the raft log is safe. Fatal must end the process, but may
 	// return before that: nothing is applied, read or written any more. It is called while pebble
@@ -121,7 +121,7 @@ type tenant struct {
 
 // queue is the part of a queue that is held in memory.
 type queue struct {
-	config        *QueueRow // replaced as a whole, never modified
+	config        *QueueConfig // replaced as a whole, never modified
 	byName        map[string]*partition
 	partitions    []*partition  // in creation order, which is the order of their IDs
 	last          record.Micros // timestamp of the newest append
@@ -144,7 +144,7 @@ type queue struct {
 
 // dedupTimes caches the deduplication window and horizon of one queue configuration.
 type dedupTimes struct {
-	config          *QueueRow
+	config          *QueueConfig
 	window, horizon record.Micros
 }
 
@@ -178,8 +178,8 @@ func (s *State) Pushes() uint64 { return s.pushes.Load() }
 // be read.
 func (s *State) Now() record.Micros { return record.Micros(s.now.Load()) }
 
-// Seed returns the cluster ID; ok is false before the cluster was bootstrapped.
-func (s *State) Seed() (id [16]byte, ok bool) {
+// ClusterID returns the cluster ID; ok is false before the cluster was bootstrapped.
+func (s *State) ClusterID() (id [16]byte, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.meta.clusterID, s.meta.clusterID != [16]byte{}

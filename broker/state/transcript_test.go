@@ -75,8 +75,8 @@ func (n *node) run(d *datadriven.TestData, next *uint32) string {
 		if a.mode == "replace" {
 			c.Mode = command.Replace
 		}
-		config := n.apply(at, configureCmd(c))[0].(*state.QueueRow)
-		return fmt.Sprintf("queue %d config=%d options=%v\n", config.ID, config.Config, config.Options)
+		config := n.apply(at, configureCmd(c))[0].(*state.QueueConfig)
+		return fmt.Sprintf("queue %d config=%d options=%v\n", config.ID, config.Version, config.Options)
 	case "put":
 		out := n.apply(at, kvCmd(put(a.key, a.value, record.Micros(a.ttl))))[0].(*kv.Outcome)
 		return fmt.Sprintf("applied=%v version=%d\n%s", out.Results[0].Applied, out.Results[0].Version, n.clock())
@@ -91,7 +91,7 @@ func (n *node) runQuery(d *datadriven.TestData, a args) (out string) {
 	n.read(func(r *state.Reader) {
 		switch d.Cmd {
 		case "changed":
-			out = fmt.Sprintln(r.Moved(tenantOne, record.Micros(a.since)))
+			out = fmt.Sprintln(r.ChangedQueues(tenantOne, record.Micros(a.since)))
 		case "get":
 			doc, ok, err := r.Document(tenantOne, "n", a.key)
 			out = fmt.Sprintf("%v %s version=%d expires=%d %v\n", ok, doc.Value, doc.Version, doc.Expires, err)
@@ -110,20 +110,20 @@ func (n *node) runQuery(d *datadriven.TestData, a args) (out string) {
 }
 
 func (n *node) clock() (out string) {
-	n.read(func(r *state.Reader) { out = fmt.Sprintf("now %d, ttlnow %d\n", r.Safe(), r.Led()) })
+	n.read(func(r *state.Reader) { out = fmt.Sprintf("now %d, ttlnow %d\n", r.SafeTime(), r.TTLClock()) })
 	return out
 }
 
 func formatPush(r *state.PushResult) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "timestamp %d", r.Stamp)
+	fmt.Fprintf(&b, "timestamp %d", r.TS)
 	if r.Stale {
 		b.WriteString(" stale")
 	}
 	b.WriteString("\n")
 	for i, a := range r.Appends {
 		fmt.Fprintf(&b, "%d base=%d", i, a.Base)
-		for _, d := range a.Dups {
+		for _, d := range a.Duplicates {
 			fmt.Fprintf(&b, " [%d is a duplicate of offset %d, message %d]", d.Index, d.Offset, d.ID[15])
 		}
 		b.WriteString("\n")

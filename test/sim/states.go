@@ -39,7 +39,9 @@ func (s *stateChecker) watch(ctx context.Context, sim *simulation) {
 // compare compares a node with what was seen at its index before. It skips a node that is stopping.
 func (s *stateChecker) compare(sim *simulation, proc *process) {
 	hash := sha256.New()
-	applied, err := proc.broker.State().Shared(func(key, value []byte) { fmt.Fprintf(hash, "%x %x\n", key, value) })
+	applied, err := proc.broker.State().ScanReplicated(func(key, value []byte) {
+		fmt.Fprintf(hash, "%x %x\n", key, value)
+	})
 	if err != nil {
 		return
 	}
@@ -65,7 +67,7 @@ func (sim *simulation) checkFinalStates() {
 		for i, m := range sim.machines {
 			text[i] = nil
 			var err error
-			if applied[i], err = m.running().broker.State().Shared(func(key, value []byte) {
+			if applied[i], err = m.running().broker.State().ScanReplicated(func(key, value []byte) {
 				text[i] = append(text[i], fmt.Sprintf("%c %x = %x", key[0], key[1:], value))
 			}); err != nil {
 				sim.fail("node %d: %v", m.id, err)

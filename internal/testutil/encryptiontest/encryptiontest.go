@@ -9,8 +9,8 @@ import (
 
 // KeyHex and OtherKeyHex are two different keys, in the form used by the configuration.
 const (
-	Text  = "00" + keySuffix
-	Other = "ff" + keySuffix
+	KeyHex      = "00" + keySuffix
+	OtherKeyHex = "ff" + keySuffix
 
 	keySuffix = "0102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
 )
