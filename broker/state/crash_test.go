@@ -201,3 +201,32 @@ func recoverNode(t *testing.T, crashed crashImage, entries [][]byte, rng *rand.R
 		n.close()
 	}
 }
+
+// TestCrashDuringReclaimRecovers is TestCrashLosesNothingFlushed for removed records, while segment
+// files are deleted. It compares only replicated entries, because each node places its frames by
+// itself.
+func TestCrashDuringReclaimRecovers(t *testing.T) {
+	for seed := range uint64(rounds.Of(6, 1)) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			var pending []segment.Removal
+			removed, current := 0, (*node)(nil)
+			maintain := func(n *node) {
+				if current == nil || current.State != n.State {
+					current, pending = n, nil // restarted: startup deletes the remaining files
+				}
+				if err := n.segments.Remove(pending); err != nil {
+					t.Fatal(err)
+				}
+				var err error
+				if pending, err = n.Reclaim(); err != nil {
+					t.Fatal(err)
+				}
+				removed += len(pending)
+			}
+			runCrashTest(t, seed, removalWorkload(seed, 150), (*state.State).DumpReplicated, 10, maintain)
+			if removed < 5 {
+				t.Errorf("%d file removals, want at least 5", removed)
+			}
+		})
+	}
+}

@@ -5,8 +5,6 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/retention"
-	"queen/broker/segment"
-	"queen/internal/record"
 )
 
 // DeleteResult is the result of a delete command.
@@ -75,65 +73,6 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	return out, tx.set(queueKey(tableHidden, q.config.ID), appendHidden(tx.now(), q.holds))
 }
 
-// unreadPart returns the part of span that some sink has not read. The rest of a deleted queue need
-// not be scanned.
-func (r *remover) unreadPart(span retention.Span) retention.Span {
-	from := span.To
-	for _, s := range r.plan.sinks {
-		from = min(from, s.Position)
-	}
-	span.From = max(span.From, from)
-	return span
-}
-
-// removeFrom removes all records with a timestamp at or after from. A sink then loses a suffix of
-// each partition, so only the first append of that suffix is looked up. There may be a hundred
-// million others, and pushes are blocked meanwhile.
-func (r *remover) removeFrom(from record.Micros) error {
-	for i := range r.lost {
-		s := &r.plan.sinks[i]
-		l := &r.lost[i]
-		parts, firsts, err := r.firstAppends(max(from, s.Position, s.Open.To))
-		if err != nil {
-			return err
-		}
-		before := l.count
-		for i, p := range parts {
-			if err := l.add(p, firsts[i].TS, firsts[i].Base, p.Next-1); err != nil {
-				return err
-			}
-		}
-		r.records = max(r.records, l.count-before)
-	}
-	return nil
-}
-
-// firstAppends returns the partitions that have an append with a timestamp at or after from, in ID
-// order, with the first such append of each.
-func (r *remover) firstAppends(from record.Micros) (parts []*partition, firsts []segment.FirstAppend, err error) {
-	var older []int // indexes into parts: partitions that were created before from
-	for _, p := range r.q.partitions {
-		switch {
-		case p.Last < from || p.Last == 0:
-			continue
-		case p.Created < from:
-			older = append(older, len(parts))
-		}
-		parts = append(parts, p)
-		// A partition's first record has the timestamp of the partition's creation.
-		firsts = append(firsts, segment.FirstAppend{Partition: p.ID, TS: p.Created})
-	}
-	wanted := make([]segment.FirstAppend, len(older))
-	for i, at := range older {
-		wanted[i] = firsts[at]
-	}
-	err = r.view.FirstAppends(wanted, from)
-	for i, at := range older {
-		firsts[at] = wanted[i]
-	}
-	return parts, firsts, err
-}
-
 // hideQueue frees the name of a deleted queue. The queue remains reachable by ID.
 func (s *State) hideQueue(q *queue) {
 	t := s.tenants[q.config.Tenant]
@@ -183,48 +122,4 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	delete(s.queues, id)
 	s.purged = append(s.purged, id)
 	return nil
-}
-
-// HiddenQueue returns the deleted queue of this name that holds the sink's open window: the window
-// was open when the queue was deleted, and its records exist nowhere else.
-func (r *Reader) HiddenQueue(tenant [16]byte, sink, name string) (*QueueConfig, bool, error) {
-	t := r.s.tenants[tenant]
-	if t == nil || len(t.hidden) == 0 {
-		return nil, false, nil
-	}
-	reader := sinkReader{tx: dbReader{s: r.s}, tenant: tenant, now: r.s.meta.now, ttlNow: r.s.meta.ttlNow}
-	s, _, err := reader.readSink(sink, name)
-	if err != nil {
-		return nil, false, err
-	}
-	for _, q := range t.hidden {
-		if q.config.Name == name && slices.Contains(q.holds, windowHold{sink: sink, window: s.Open}) {
-			return q.config, true, nil
-		}
-	}
-	return nil, false, nil
-}
-
-// HiddenQueues returns all queues that HiddenQueue finds for a sink, one per name.
-func (r *Reader) HiddenQueues(tenant [16]byte, sink string) (configs []*QueueConfig, err error) {
-	t := r.s.tenants[tenant]
-	if t == nil {
-		return nil, nil
-	}
-	for _, q := range t.hidden {
-		config, ok, err := r.HiddenQueue(tenant, sink, q.config.Name)
-		if err != nil {
-			return nil, err
-		}
-		if ok && config == q.config {
-			configs = append(configs, config)
-		}
-	}
-	return configs, nil
-}
-
-// IsHidden reports whether a queue was deleted but is still kept.
-func (r *Reader) IsHidden(id record.QueueID) bool {
-	q := r.s.queues[id]
-	return q != nil && q.hidden
 }

@@ -204,24 +204,3 @@ func (l *lossRecorder) store() error {
 	}
 	return nil
 }
-
-// LostRanges returns the records of a queue that a sink has lost and reports in the window from <=
-// timestamp < before. They are sorted by partition name, then by time.
-func (r *Reader) LostRanges(tenant [16]byte, sink, queue string, from, before record.Micros) ([]record.Range, error) {
-	prefix := lostPrefix(tenant, sink, record.EscapeName(queue))
-	var ranges []lostRange
-	err := scanLost(dbReader{s: r.s}, prefix, prefix, prefixEnd(prefix), func(l lostRange) error {
-		if l.first >= from && l.first < before {
-			ranges = append(ranges, l)
-		}
-		return nil
-	})
-	slices.SortFunc(ranges, func(a, b lostRange) int {
-		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.first, b.first), cmp.Compare(a.id, b.id))
-	})
-	var lost []record.Range
-	for _, l := range ranges {
-		lost = append(lost, record.Range{Partition: l.name, From: l.from, To: l.to})
-	}
-	return lost, err
-}

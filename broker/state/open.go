@@ -364,3 +364,30 @@ func (s *State) recoverStartOffsets(q *queue, view segment.View) error {
 	s.markQueueDirty(q)
 	return nil
 }
+
+func (s *State) loadRemoved(key, value []byte) error {
+	q, err := s.queueForKey(key)
+	if err == nil {
+		q.removed, err = decodeRemoved(value)
+	}
+	return err
+}
+
+func (s *State) loadDropped(key, value []byte) error {
+	q, err := s.queueForKey(key)
+	if err == nil {
+		q.dropped, err = decodeDropped(value)
+	}
+	return err
+}
+
+func (s *State) loadHidden(key, value []byte) error {
+	q, err := s.queueForKey(key)
+	if err == nil {
+		_, q.holds, err = decodeHidden(value)
+	}
+	if err == nil {
+		s.hideQueue(q)
+	}
+	return err
+}

@@ -6,6 +6,7 @@ import (
 	"regexp"
 
 	"queen/broker/command"
+	"queen/broker/retention"
 )
 
 // OptionSpec describes one option of a queue. It is the only place that defines its name, type,
@@ -142,3 +143,14 @@ func (q *QueueConfig) Int(number uint64) int64 { return q.Option(number).Int }
 
 // Bool returns the value of a boolean option.
 func (q *QueueConfig) Bool(number uint64) bool { return q.Option(number).Bool }
+
+// retentionRules returns the retention rules in a queue's options.
+func (q *QueueConfig) retentionRules() retention.Rules {
+	r := retention.Rules{MaxWait: q.Int(command.OptMaxWaitTimeSeconds)}
+	if q.Bool(command.OptRetentionEnabled) {
+		r.Seconds = q.Int(command.OptRetentionSeconds)
+		r.Hold = q.Option(command.OptRetentionSinkHold).Str
+		r.HoldMax = q.Int(command.OptRetentionSinkHoldMaxSeconds)
+	}
+	return r
+}

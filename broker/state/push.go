@@ -268,31 +268,6 @@ func removeDuplicates(block []byte, dups []Duplicate) ([]byte, error) {
 	return kept, nil
 }
 
-// advanceHead moves the head of a partition. The next flush writes its entry.
-func (s *State) advanceHead(q *queue, p *partition, next int64, ts record.Micros) {
-	p.Next = next
-	p.Last = ts
-	s.markPartitionDirty(q, p)
-}
-
-// markPartitionDirty marks the partition entry of a partition as out of date.
-func (s *State) markPartitionDirty(q *queue, p *partition) {
-	if p.dirty {
-		return
-	}
-	p.dirty = true
-	q.dirty = append(q.dirty, p)
-	s.markQueueDirty(q)
-}
-
-// markQueueDirty marks the partition entries or the heads marker of a queue as out of date.
-func (s *State) markQueueDirty(q *queue) {
-	if !q.inDirtyList {
-		q.inDirtyList = true
-		s.dirty = append(s.dirty, q)
-	}
-}
-
 // ensureQueue returns a queue by name, and creates it with the defaults of a push if it does not
 // exist.
 func (tx *transaction) ensureQueue(tenant [16]byte, name string) (*queue, error) {

@@ -1,9 +1,12 @@
 package state
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 
 	"queen/broker/kv"
+	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/internal/record"
 )
@@ -165,4 +168,153 @@ func (r dbReader) Get(key []byte) ([]byte, error) { return get(r.s.db, key) }
 
 func (r dbReader) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {
 	return scan(r.s.db, lower, upper, fn)
+}
+
+// HiddenQueue returns the deleted queue of this name that holds the sink's open window: the window
+// was open when the queue was deleted, and its records exist nowhere else.
+func (r *Reader) HiddenQueue(tenant [16]byte, sink, name string) (*QueueConfig, bool, error) {
+	t := r.s.tenants[tenant]
+	if t == nil || len(t.hidden) == 0 {
+		return nil, false, nil
+	}
+	reader := sinkReader{tx: dbReader{s: r.s}, tenant: tenant, now: r.s.meta.now, ttlNow: r.s.meta.ttlNow}
+	s, _, err := reader.readSink(sink, name)
+	if err != nil {
+		return nil, false, err
+	}
+	for _, q := range t.hidden {
+		if q.config.Name == name && slices.Contains(q.holds, windowHold{sink: sink, window: s.Open}) {
+			return q.config, true, nil
+		}
+	}
+	return nil, false, nil
+}
+
+// HiddenQueues returns all queues that HiddenQueue finds for a sink, one per name.
+func (r *Reader) HiddenQueues(tenant [16]byte, sink string) (configs []*QueueConfig, err error) {
+	t := r.s.tenants[tenant]
+	if t == nil {
+		return nil, nil
+	}
+	for _, q := range t.hidden {
+		config, ok, err := r.HiddenQueue(tenant, sink, q.config.Name)
+		if err != nil {
+			return nil, err
+		}
+		if ok && config == q.config {
+			configs = append(configs, config)
+		}
+	}
+	return configs, nil
+}
+
+// IsHidden reports whether a queue was deleted but is still kept.
+func (r *Reader) IsHidden(id record.QueueID) bool {
+	q := r.s.queues[id]
+	return q != nil && q.hidden
+}
+
+// LostRanges returns the records of a queue that a sink has lost and reports in the window from <=
+// timestamp < before. They are sorted by partition name, then by time.
+func (r *Reader) LostRanges(tenant [16]byte, sink, queue string, from, before record.Micros) ([]record.Range, error) {
+	prefix := lostPrefix(tenant, sink, record.EscapeName(queue))
+	var ranges []lostRange
+	err := scanLost(dbReader{s: r.s}, prefix, prefix, prefixEnd(prefix), func(l lostRange) error {
+		if l.first >= from && l.first < before {
+			ranges = append(ranges, l)
+		}
+		return nil
+	})
+	slices.SortFunc(ranges, func(a, b lostRange) int {
+		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.first, b.first), cmp.Compare(a.id, b.id))
+	})
+	var lost []record.Range
+	for _, l := range ranges {
+		lost = append(lost, record.Range{Partition: l.name, From: l.from, To: l.to})
+	}
+	return lost, err
+}
+
+// Removed returns what was removed from a queue. Such records must not be served, even if the
+// segments still contain them.
+func (r *Reader) Removed(id record.QueueID) retention.Removed {
+	if q := r.s.queues[id]; q != nil {
+		return q.removed
+	}
+	return retention.Removed{}
+}
+
+// maxDueChecks limits the queues that one DueForRetention call checks in full. Each check reads
+// sink documents while blocking Apply.
+const maxDueChecks = 64
+
+// DueForRetention returns up to limit queues from which a retain command would remove something
+// now, with IDs at or above from, in ascending order. next is the ID to continue with; 0 means all
+// queues were examined.
+func (r *Reader) DueForRetention(
+	from record.QueueID, limit int,
+) (due []record.QueueID, next record.QueueID, err error) {
+	checked := 0
+	for _, id := range r.QueueIDs() {
+		if id < from {
+			continue
+		}
+		q := r.s.queues[id]
+		maybe, err := r.mayBeDue(q)
+		isDue := false
+		if err == nil && maybe {
+			if len(due) == limit || checked == maxDueChecks {
+				return due, id, nil
+			}
+			checked++
+			isDue, err = r.isDue(q)
+		}
+		if err != nil {
+			return nil, 0, fmt.Errorf("retention of queue %d: %w", id, err)
+		}
+		if isDue {
+			due = append(due, id)
+		}
+	}
+	return due, 0, nil
+}
+
+// mayBeDue is a cheap precheck that ignores sinks, which can only lower the cutoff. It runs for
+// every queue every few seconds.
+func (r *Reader) mayBeDue(q *queue) (bool, error) {
+	if q.hidden || len(q.removed.Kept) > 0 {
+		return true, nil
+	}
+	rules := q.config.retentionRules()
+	if !rules.Enabled() || q.last < q.removed.Below {
+		return false, nil
+	}
+	rules.Hold = ""
+	oldest, ok, err := r.s.segments.View(q.config.ID).OldestTimestamp(q.removed.Below)
+	return ok && oldest < rules.Cutoff(r.s.meta.now, nil, 0, false), err
+}
+
+func (r *Reader) isDue(q *queue) (bool, error) {
+	p, err := q.planRemoval(sinkReader{
+		tx:     dbReader{s: r.s},
+		tenant: q.config.Tenant,
+		now:    r.s.meta.now,
+		ttlNow: r.s.meta.ttlNow,
+	})
+	if err != nil {
+		return false, err
+	}
+	if len(q.removed.Removable(q.removed.Below, p.frozen)) > 0 {
+		return true, nil
+	}
+	for _, span := range q.removed.Removable(p.before, p.frozen) {
+		if q.last < span.From {
+			continue
+		}
+		oldest, ok, err := r.s.segments.View(q.config.ID).OldestTimestamp(span.From)
+		if err != nil || ok && oldest < span.To {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }

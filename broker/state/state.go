@@ -8,9 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/broker/command"
 	"queen/broker/dedup"
-	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/internal/record"
 )
@@ -110,61 +108,6 @@ type State struct {
 	closeOnce sync.Once
 	rebuilds  sync.WaitGroup // goroutines that rebuild filters (rebuild.go); Close waits for them
 	fatalOnce sync.Once
-}
-
-// tenant holds the queues of one tenant.
-type tenant struct {
-	byName map[string]*queue
-	queues []*queue // in creation order
-	hidden []*queue // deleted, but kept for open windows (delete.go)
-}
-
-// queue is the part of a queue that is held in memory.
-type queue struct {
-	config        *QueueConfig // replaced as a whole, never modified
-	byName        map[string]*partition
-	partitions    []*partition  // in creation order, which is the order of their IDs
-	last          record.Micros // timestamp of the newest append
-	tail          segment.Tail  // end of its log
-	heads         headsMarker   // what its partition entries cover
-	dirty         []*partition  // partitions whose partition entry is out of date
-	inDirtyList   bool          // in State.dirty
-	removed       retention.Removed
-	dropped       segment.DroppedSet // segments that are removed or about to be
-	hidden        bool               // deleted, but kept for open windows
-	holds         []windowHold       // the sinks that have these windows open
-	inReclaimList bool               // in State.reclaim
-	times         dedupTimes
-
-	ids         *dedup.Index
-	dedupMarker *dedupMarker // from the dedup marker, at startup; nil if there is none
-	unstored    bool         // in State.unstored
-	recentBytes int64        // bytes of the frames whose IDs are only in memory
-}
-
-// dedupTimes caches the deduplication window and horizon of one queue configuration.
-type dedupTimes struct {
-	config          *QueueConfig
-	window, horizon record.Micros
-}
-
-// dedupTimes returns the times for the queue's current configuration.
-func (q *queue) dedupTimes() dedupTimes {
-	if q.times.config != q.config {
-		window := q.config.Int(command.OptDedupWindowSeconds)
-		q.times = dedupTimes{
-			config:  q.config,
-			window:  dedup.Seconds(window),
-			horizon: dedup.Horizon(window, q.config.Int(command.OptCompletedRetentionSeconds)),
-		}
-	}
-	return q.times
-}
-
-// partition is the part of a partition that is held in memory.
-type partition struct {
-	Partition
-	dirty bool // its partition entry is out of date
 }
 
 // Applied returns the raft index of the last raft entry whose effects can be read, or 0 if there is

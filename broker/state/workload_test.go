@@ -6,6 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
+	"queen/broker/state"
 	"queen/internal/record"
 )
 
@@ -72,4 +73,89 @@ func randomCommand(rng *rand.Rand, next *uint32) command.Command {
 		items = append(items, it)
 	}
 	return pushCmd(next, 1, items...)
+}
+
+// removalWorkload returns n random raft entries with many removals: pushes, retention options,
+// entries of two sinks, retention in small steps, and queues that are deleted and recreated.
+func removalWorkload(seed uint64, n int) [][]byte {
+	rng := rand.New(rand.NewPCG(seed, 8))
+	entries := [][]byte{entry(1_000_000, bootstrapCmd([16]byte{1, 2, 3}))}
+	at, next := record.Micros(1_000_000), uint32(0)
+	k := make(map[string]uint64)
+	for len(entries) < n {
+		if at += record.Micros(rng.IntN(3_000_000)); rng.IntN(40) == 0 {
+			at += 3600_000_000
+		}
+		var commands []command.Command
+		for range 1 + rng.IntN(3) {
+			commands = append(commands, randomRemoval(rng, &next, at, k))
+		}
+		entries = append(entries, entry(at, commands...))
+	}
+	return entries
+}
+
+func randomRemoval(rng *rand.Rand, next *uint32, at record.Micros, k map[string]uint64) command.Command {
+	queue := fmt.Sprintf("q%d", rng.IntN(3))
+	switch rng.IntN(12) {
+	case 0:
+		seconds := func(number uint64) command.Option {
+			return command.Option{Number: number, Type: command.TypeInt, Int: int64(rng.IntN(20))}
+		}
+		return configureCmd(command.Configure{Queue: queue, Options: []command.Option{
+			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: rng.IntN(4) > 0},
+			seconds(command.OptRetentionSeconds), seconds(command.OptMaxWaitTimeSeconds),
+		}})
+	case 1, 2:
+		return sinkStep(rng, fmt.Sprintf("s%d", rng.IntN(2)), queue, at, k)
+	case 3, 4, 5:
+		return command.Command{
+			Kind: command.KindRetain, Body: command.Retain{
+				Most: 1 + rng.Uint64N(6), Queues: someQueues(rng),
+			}.Append(nil),
+		}
+	case 6:
+		if rng.IntN(4) == 0 {
+			return command.Command{
+				Kind: command.KindDelete, Body: command.Delete{Tenant: tenantOne, Queue: queue}.Append(nil),
+			}
+		}
+	}
+	var items []item
+	for _, place := range rng.Perm(6)[:1+rng.IntN(4)] {
+		it := item{queue: fmt.Sprintf("q%d", place%3), partition: fmt.Sprintf("p%d", place/3)}
+		for range 1 + rng.IntN(5) {
+			it.messages = append(it.messages, fmt.Sprintf("t%d=%d-%0*d", rng.IntN(300), *next, rng.IntN(300), 0))
+		}
+		items = append(items, it)
+	}
+	return pushCmd(next, 1, items...)
+}
+
+func someQueues(rng *rand.Rand) (ids []record.QueueID) {
+	for id := range record.QueueID(12) {
+		if rng.IntN(2) == 0 {
+			ids = append(ids, id+1)
+		}
+	}
+	if ids == nil {
+		return []record.QueueID{1}
+	}
+	return ids
+}
+
+// sinkStep writes the next entry of a sink: start, intent, pointer, intent, ...
+func sinkStep(rng *rand.Rand, sink, queue string, at record.Micros, k map[string]uint64) command.Command {
+	name := sink + ":" + queue
+	end := at - record.Micros(rng.IntN(4_000_000))
+	k[name]++
+	suffix, value := "start", `{"start":"earliest","wait":2000000}`
+	if n := k[name] / 2; n > 0 && k[name]%2 == 0 {
+		suffix, value = "intent", fmt.Sprintf(`{"k":%d,"tStart":0,"tEnd":%d}`, n, end)
+	} else if n > 0 {
+		suffix, value = "committed", fmt.Sprintf(`{"k":%d,"tEnd":%d}`, n, end)
+	}
+	return kvCmd(kv.Op{
+		Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:" + name + ":" + suffix, Value: []byte(value), Forever: true,
+	})
 }

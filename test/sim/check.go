@@ -3,12 +3,10 @@ package sim
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"iter"
-	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -118,20 +116,6 @@ func (sim *simulation) waitForConvergence() {
 	}
 }
 
-// sinkStatus returns the sink's own status, one line for each queue.
-func (proc *process) sinkStatus() string {
-	proc.mu.Lock()
-	defer proc.mu.Unlock()
-	if proc.sink == nil {
-		return "no sink"
-	}
-	text, err := json.Marshal(proc.sink.Status())
-	if err != nil {
-		return err.Error()
-	}
-	return strings.ReplaceAll(string(text), `{"bufferedBytes"`, "\n"+`{"bufferedBytes"`)
-}
-
 func (sim *simulation) converged(last uint64) bool {
 	for _, m := range sim.machines {
 		proc := m.running()
@@ -165,29 +149,6 @@ func (sim *simulation) readLogs() [nodes]string {
 		out[i] = b.String()
 	}
 	return out
-}
-
-func (proc *process) readPartition(sim *simulation, queue, partition string) []lake.Row {
-	log := lake.HTTPLog{URL: "http://node", Client: &http.Client{Transport: proc}}
-	var out []lake.Row
-	for offset := int64(0); ; {
-		rows, low, high, err := log.Fetch(sim.t.Context(), queue, partition, offset, math.MaxInt64)
-		if err != nil {
-			sim.fail("node %d: read %s/%s: %v", proc.machine.id, queue, partition, err)
-			return out
-		}
-		out = append(out, rows...)
-		if len(rows) > 0 {
-			offset = rows[len(rows)-1].Offset + 1
-		}
-		if len(rows) == 0 && offset < low {
-			offset = low
-			continue
-		}
-		if len(rows) == 0 || offset >= high {
-			return out
-		}
-	}
 }
 
 // checkHistory checks that each acknowledged record is in the log exactly once, in its client's

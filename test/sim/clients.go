@@ -1,12 +1,10 @@
 package sim
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"sync"
 	"time"
 )
@@ -150,19 +148,4 @@ func (h *history) push(batch []pushedRecord) bool {
 		h.total[r.Queue]++
 	}
 	return true
-}
-
-// request calls the node's HTTP API.
-func (proc *process) request(ctx context.Context, method, path string, body []byte) (int, []byte) {
-	r := httptest.NewRequestWithContext(ctx, method, path, bytes.NewReader(body))
-	w := httptest.NewRecorder()
-	proc.handler.ServeHTTP(w, r)
-	return w.Code, w.Body.Bytes()
-}
-
-// RoundTrip lets an HTTP client reach the node's API.
-func (proc *process) RoundTrip(r *http.Request) (*http.Response, error) {
-	w := httptest.NewRecorder()
-	proc.handler.ServeHTTP(w, r)
-	return w.Result(), nil
 }

@@ -105,15 +105,6 @@ func (sim *simulation) injectFaults(ctx context.Context, chosen []fault) {
 	}
 }
 
-// restart stops a node, and starts it after a while.
-func (m *machine) restart(drain bool, minDowntime, maxDowntime time.Duration) {
-	m.withLifecycleLock(func() {
-		m.stop(drain)
-		time.Sleep(m.sim.randDuration(minDowntime, maxDowntime))
-		m.start()
-	})
-}
-
 // outage breaks the bucket for longer than retention waits for a sink: a minute and two windows, on
 // top of the retention time.
 func (sim *simulation) outage(rule fakes3.Rule) {
@@ -172,16 +163,6 @@ func (sim *simulation) partition(id int, oneWay bool, duration time.Duration) {
 		sim.count("partition one way")
 	} else {
 		sim.count("partition")
-	}
-}
-
-// setClockOffset sets how far a node's wall clock is from the true time.
-func (m *machine) setClockOffset(offset time.Duration) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.clockOffset != offset {
-		m.clockOffset = offset
-		m.sim.count("clock step")
 	}
 }
 

@@ -1,11 +1,9 @@
 package sim
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,23 +37,6 @@ type simulation struct {
 	counts  map[string]int
 }
 
-// machine is the part of a node that outlives its process: disks and a clock.
-type machine struct {
-	sim  *simulation
-	id   int
-	disk *crashdisk.FS
-	wal  *crashwal.FS
-	hook *diskHook // of wal
-
-	// lifecycle serializes starts and stops. It is not a mutex, because simulated time does not
-	// advance while a goroutine waits for one.
-	lifecycle *semaphore.Weighted
-
-	mu          sync.Mutex
-	clockOffset time.Duration // of its wall clock
-	proc        *process      // nil while the machine is off
-}
-
 func newSimulation(t *testing.T, seed uint64) *simulation {
 	sim := &simulation{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 7)), counts: map[string]int{},
 		owners: ownershipChecker{writes: map[string][]leaseWrite{}},
@@ -74,15 +55,6 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 		}
 	}
 	return sim
-}
-
-// diskHook forwards disk events to the process that is using the disk.
-type diskHook struct{ atomic.Pointer[process] }
-
-func (h *diskHook) event(crashwal.Event) {
-	if proc := h.Load(); proc != nil {
-		proc.onDiskEvent()
-	}
 }
 
 // newRand returns the random source of one fault.
@@ -110,29 +82,6 @@ func (sim *simulation) count(kind string) {
 
 func (sim *simulation) fail(format string, args ...any) {
 	sim.t.Errorf("seed %d: "+format, append([]any{sim.seed}, args...)...)
-}
-
-// withLifecycleLock runs do while nothing else starts or stops the machine.
-func (m *machine) withLifecycleLock(do func()) {
-	m.lockLifecycle()
-	defer m.lifecycle.Release(1)
-	do()
-}
-
-func (m *machine) lockLifecycle() {
-	_ = m.lifecycle.Acquire(context.Background(), 1) // fails only if the context ends
-}
-
-func (m *machine) now() time.Time {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return time.Now().Add(m.clockOffset)
-}
-
-func (m *machine) running() *process {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.proc
 }
 
 func memberOf(id int) peer.Member {

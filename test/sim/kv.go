@@ -57,29 +57,6 @@ func wait[T any](ctx context.Context, done <-chan T) error {
 	}
 }
 
-// stall delays the sink's batches for a while. After that they are sent, whatever has become of
-// their leases.
-func (proc *process) stall(duration time.Duration) {
-	done := make(chan struct{})
-	proc.mu.Lock()
-	proc.resume = done
-	proc.mu.Unlock()
-	time.Sleep(duration)
-	close(done)
-	proc.machine.sim.count("sink stalled")
-}
-
-// resumed returns a channel that is closed unless the sink is stalled.
-func (proc *process) resumed() <-chan struct{} {
-	proc.mu.Lock()
-	defer proc.mu.Unlock()
-	if proc.resume == nil {
-		proc.resume = make(chan struct{})
-		close(proc.resume)
-	}
-	return proc.resume
-}
-
 // ownershipChecker records who wrote the lease entry of each queue, and what was written with it.
 // Versions come from the log, so they give the order of the writes, no matter when the responses
 // came.

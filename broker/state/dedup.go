@@ -138,14 +138,6 @@ func (s *State) loadDedupMarker(key, value []byte) error {
 	return err
 }
 
-// storedIDs returns how many IDs of the newest bucket are in pebble. It is used at startup.
-func (q *queue) storedIDs() uint64 {
-	if q.dedupMarker == nil {
-		return 0
-	}
-	return q.dedupMarker.stored
-}
-
 // loadIDs loads the stored IDs of a queue. budget is the number of IDs that may still be read,
 // shared by all queues.
 func (s *State) loadIDs(q *queue, budget *int) error {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"slices"
 
 	"queen/internal/record"
 )
@@ -56,89 +55,6 @@ func writeChange(tx Tx, key []byte, c change) error {
 		}
 	}
 	return tx.Set(key, next.append(nil))
-}
-
-// evalMultiKey runs an operation that reads several documents.
-func (b *batch) evalMultiKey(i int, op *Op) error {
-	r := &b.results[i]
-	r.Kind = op.Kind
-	if op.Kind == GetMany {
-		return b.getMany(op, r)
-	}
-	return b.getPrefix(b.tx, op, r)
-}
-
-// getPrefix runs a getPrefix.
-func (b *batch) getPrefix(tx scanner, op *Op, r *Result) error {
-	lower := documentKey(b.tenant, op.NS, op.Key)
-	upper := prefixEnd(lower)
-	if op.After != nil {
-		after := append(documentKey(b.tenant, op.NS, *op.After), 0)
-		if bytes.Compare(after, lower) > 0 {
-			lower = after
-		}
-	}
-	var decodeErr error
-	keyStart := len(documentKey(b.tenant, op.NS, ""))
-	err := tx.Scan(lower, upper, func(key, value []byte) bool {
-		d, err := decodeDocument(value)
-		if err != nil {
-			decodeErr = fmt.Errorf("entry %q: %w", key, err)
-			return false
-		}
-		if !d.isLive(b.ttlNow) { // expired but not swept yet: it must be skipped, and there may be millions of these
-			if b.readBudget -= len(key) + len(value); b.readBudget <= 0 {
-				r.Truncated = true
-				r.lastExpired = string(key[keyStart:])
-			}
-			return !r.Truncated
-		}
-		r.Truncated = len(r.Entries) == op.Limit || !b.tryAppend(d.toEntry(string(key[keyStart:]), b.now, b.ttlNow), r)
-		if n := len(r.Entries); !r.Truncated && op.KeysOnly {
-			r.Entries[n-1].Value = nil
-		} else if !r.Truncated {
-			r.Entries[n-1].Value = bytes.Clone(d.value)
-		}
-		return !r.Truncated
-	})
-	if err == nil {
-		err = decodeErr
-	}
-	return err
-}
-
-// getMany runs a getMany. It returns each key once, in byte order.
-func (b *batch) getMany(op *Op, r *Result) error {
-	keys := slices.Clone(op.Keys)
-	slices.Sort(keys)
-	for _, key := range slices.Compact(keys) {
-		d, err := loadDocument(b.tx, documentKey(b.tenant, op.NS, key))
-		if err != nil {
-			return err
-		}
-		if d == nil || !d.isLive(b.ttlNow) {
-			r.Missing = append(r.Missing, key)
-			continue
-		}
-		if !b.tryAppend(d.toEntry(key, b.now, b.ttlNow), r) {
-			r.Truncated = true
-			return nil
-		}
-	}
-	return nil
-}
-
-// tryAppend adds an entry to a result, unless the batch has reached its read limit. The first entry
-// always fits.
-func (b *batch) tryAppend(entry Entry, r *Result) bool {
-	size := len(entry.Key) + len(entry.Value)
-	if size > b.readBudget && b.returnedAny {
-		return false
-	}
-	b.readBudget -= size
-	b.returnedAny = true
-	r.Entries = append(r.Entries, entry)
-	return true
 }
 
 // prefixEnd returns the first key above all keys with this prefix. There always is one, because a

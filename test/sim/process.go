@@ -1,12 +1,17 @@
 package sim
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,10 +21,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker"
-	"queen/broker/api"
 	"queen/broker/peer"
 	"queen/broker/raftnode"
 	"queen/internal/config"
+	"queen/internal/lake"
 	"queen/internal/record"
 	"queen/internal/sink"
 	"queen/internal/testutil/crashwal"
@@ -52,39 +57,6 @@ type process struct {
 
 	cancel context.CancelFunc
 	done   sync.WaitGroup
-}
-
-// start starts a process on the machine's disks.
-func (m *machine) start() {
-	proc := &process{machine: m, wal: m.wal, crashed: make(chan struct{}), conns: map[net.Conn]bool{}}
-	m.hook.Store(proc)
-	b, err := broker.New(proc.options())
-	if err == nil {
-		err = b.Open(m.sim.t.Context())
-	}
-	if err != nil {
-		m.sim.fail("node %d failed to start: %v", m.id, err)
-		return
-	}
-	proc.broker = b
-	proc.handler, err = api.New(api.Options{
-		Broker:  b,
-		Members: b.Node(),
-		MaxBody: 1 << 20,
-		Now:     m.now,
-		Rand:    randomReader{},
-		Log:     zerolog.Nop(),
-		Ready:   b.Ready(),
-	})
-	if err != nil {
-		m.sim.fail("node %d: %v", m.id, err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	proc.cancel = cancel
-	m.mu.Lock()
-	m.proc = proc
-	m.mu.Unlock()
-	proc.done.Go(func() { proc.runSink(ctx) })
 }
 
 func (proc *process) options() broker.Options {
@@ -260,47 +232,6 @@ func (proc *process) dialBucket(ctx context.Context, network, address string) (n
 	return c, nil
 }
 
-// crash cuts the power at a random disk operation. The given percentage of unsynced data survives.
-func (m *machine) crash(percent int) {
-	proc := m.running()
-	if proc == nil {
-		return
-	}
-	proc.unsyncedPercent = percent
-	proc.eventsUntilCrash.Store(int64(1 + m.sim.randInt(60)))
-	select {
-	case <-proc.crashed:
-	case <-time.After(2 * time.Second): // the disks are idle
-		proc.cutPower()
-		<-proc.crashed
-	}
-	m.detach(proc)
-	proc.ready.Store(false)
-	proc.cancel()
-	proc.done.Wait()
-	_ = proc.broker.Close() // writes only to the discarded disks
-	m.sim.count(fmt.Sprintf("power loss, %d %% of unsynced data kept", percent))
-}
-
-func (m *machine) detach(proc *process) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.proc == proc {
-		m.proc = nil
-	}
-}
-
-// stop terminates the process as SIGTERM would.
-func (m *machine) stop(drain bool) {
-	proc := m.running()
-	if proc == nil {
-		return
-	}
-	m.detach(proc)
-	proc.shutdown(drain)
-	m.sim.count("stop")
-}
-
 func (proc *process) shutdown(drain bool) {
 	proc.ready.Store(false)
 	proc.mu.Lock()
@@ -318,21 +249,6 @@ func (proc *process) shutdown(drain bool) {
 	}
 }
 
-// restartForSnapshot restarts the node because a snapshot came in.
-func (m *machine) restartForSnapshot(proc *process) {
-	m.mu.Lock()
-	current := m.proc == proc
-	if current {
-		m.proc = nil
-	}
-	m.mu.Unlock()
-	if !current {
-		return // the power was cut before
-	}
-	proc.shutdown(false)
-	m.start()
-}
-
 // randomReader supplies random bytes that do not depend on the simulation's seed.
 type randomReader struct{}
 
@@ -341,4 +257,79 @@ func (randomReader) Read(b []byte) (int, error) {
 		b[i] = byte(rand.Uint32())
 	}
 	return len(b), nil
+}
+
+// request calls the node's HTTP API.
+func (proc *process) request(ctx context.Context, method, path string, body []byte) (int, []byte) {
+	r := httptest.NewRequestWithContext(ctx, method, path, bytes.NewReader(body))
+	w := httptest.NewRecorder()
+	proc.handler.ServeHTTP(w, r)
+	return w.Code, w.Body.Bytes()
+}
+
+// RoundTrip lets an HTTP client reach the node's API.
+func (proc *process) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	proc.handler.ServeHTTP(w, r)
+	return w.Result(), nil
+}
+
+// stall delays the sink's batches for a while. After that they are sent, whatever has become of
+// their leases.
+func (proc *process) stall(duration time.Duration) {
+	done := make(chan struct{})
+	proc.mu.Lock()
+	proc.resume = done
+	proc.mu.Unlock()
+	time.Sleep(duration)
+	close(done)
+	proc.machine.sim.count("sink stalled")
+}
+
+// resumed returns a channel that is closed unless the sink is stalled.
+func (proc *process) resumed() <-chan struct{} {
+	proc.mu.Lock()
+	defer proc.mu.Unlock()
+	if proc.resume == nil {
+		proc.resume = make(chan struct{})
+		close(proc.resume)
+	}
+	return proc.resume
+}
+
+// sinkStatus returns the sink's own status, one line for each queue.
+func (proc *process) sinkStatus() string {
+	proc.mu.Lock()
+	defer proc.mu.Unlock()
+	if proc.sink == nil {
+		return "no sink"
+	}
+	text, err := json.Marshal(proc.sink.Status())
+	if err != nil {
+		return err.Error()
+	}
+	return strings.ReplaceAll(string(text), `{"bufferedBytes"`, "\n"+`{"bufferedBytes"`)
+}
+
+func (proc *process) readPartition(sim *simulation, queue, partition string) []lake.Row {
+	log := lake.HTTPLog{URL: "http://node", Client: &http.Client{Transport: proc}}
+	var out []lake.Row
+	for offset := int64(0); ; {
+		rows, low, high, err := log.Fetch(sim.t.Context(), queue, partition, offset, math.MaxInt64)
+		if err != nil {
+			sim.fail("node %d: read %s/%s: %v", proc.machine.id, queue, partition, err)
+			return out
+		}
+		out = append(out, rows...)
+		if len(rows) > 0 {
+			offset = rows[len(rows)-1].Offset + 1
+		}
+		if len(rows) == 0 && offset < low {
+			offset = low
+			continue
+		}
+		if len(rows) == 0 || offset >= high {
+			return out
+		}
+	}
 }

@@ -1,0 +1,202 @@
+package state
+
+import (
+	"slices"
+
+	"queen/broker/command"
+	"queen/broker/dedup"
+	"queen/broker/retention"
+	"queen/broker/segment"
+	"queen/internal/record"
+)
+
+// tenant holds the queues of one tenant.
+type tenant struct {
+	byName map[string]*queue
+	queues []*queue // in creation order
+	hidden []*queue // deleted, but kept for open windows (delete.go)
+}
+
+// queue is the part of a queue that is held in memory.
+type queue struct {
+	config        *QueueConfig // replaced as a whole, never modified
+	byName        map[string]*partition
+	partitions    []*partition  // in creation order, which is the order of their IDs
+	last          record.Micros // timestamp of the newest append
+	tail          segment.Tail  // end of its log
+	heads         headsMarker   // what its partition entries cover
+	dirty         []*partition  // partitions whose partition entry is out of date
+	inDirtyList   bool          // in State.dirty
+	removed       retention.Removed
+	dropped       segment.DroppedSet // segments that are removed or about to be
+	hidden        bool               // deleted, but kept for open windows
+	holds         []windowHold       // the sinks that have these windows open
+	inReclaimList bool               // in State.reclaim
+	times         dedupTimes
+
+	ids         *dedup.Index
+	dedupMarker *dedupMarker // from the dedup marker, at startup; nil if there is none
+	unstored    bool         // in State.unstored
+	recentBytes int64        // bytes of the frames whose IDs are only in memory
+}
+
+// dedupTimes caches the deduplication window and horizon of one queue configuration.
+type dedupTimes struct {
+	config          *QueueConfig
+	window, horizon record.Micros
+}
+
+// dedupTimes returns the times for the queue's current configuration.
+func (q *queue) dedupTimes() dedupTimes {
+	if q.times.config != q.config {
+		window := q.config.Int(command.OptDedupWindowSeconds)
+		q.times = dedupTimes{
+			config:  q.config,
+			window:  dedup.Seconds(window),
+			horizon: dedup.Horizon(window, q.config.Int(command.OptCompletedRetentionSeconds)),
+		}
+	}
+	return q.times
+}
+
+// partition is the part of a partition that is held in memory.
+type partition struct {
+	Partition
+	dirty bool // its partition entry is out of date
+}
+
+// addPartition adds a partition to memory. Partitions of a queue must be added in ID order.
+func (q *queue) addPartition(info Partition) *partition {
+	p := &partition{Partition: info}
+	q.byName[info.Name] = p
+	q.partitions = append(q.partitions, p)
+	return p
+}
+
+// searchPartition returns the index of the first partition with this ID or a higher one.
+func (q *queue) searchPartition(id record.PartitionID) int {
+	i, _ := slices.BinarySearchFunc(q.partitions, id, func(p *partition, id record.PartitionID) int {
+		switch {
+		case p.ID < id:
+			return -1
+		case p.ID > id:
+			return 1
+		}
+		return 0
+	})
+	return i
+}
+
+// partitionByID returns a partition by ID, or nil.
+func (q *queue) partitionByID(id record.PartitionID) *partition {
+	if i := q.searchPartition(id); i < len(q.partitions) && q.partitions[i].ID == id {
+		return q.partitions[i]
+	}
+	return nil
+}
+
+// storedIDs returns how many IDs of the newest bucket are in pebble. It is used at startup.
+func (q *queue) storedIDs() uint64 {
+	if q.dedupMarker == nil {
+		return 0
+	}
+	return q.dedupMarker.stored
+}
+
+// fullyRemoved reports whether no record of a queue is left, neither for readers nor for sinks.
+func (q *queue) fullyRemoved() bool { return q.last < q.removed.Below && len(q.removed.Kept) == 0 }
+
+// findQueue returns a queue by name, or nil.
+func (s *State) findQueue(tenant [16]byte, name string) *queue {
+	if t := s.tenants[tenant]; t != nil {
+		return t.byName[name]
+	}
+	return nil
+}
+
+// newQueueConfig returns the configuration of a new queue, without options.
+func (s *State) newQueueConfig(tenant [16]byte, name string) *QueueConfig {
+	config := &QueueConfig{
+		ID:      record.QueueID(s.meta.nextQueue),
+		Tenant:  tenant,
+		Name:    name,
+		Created: s.meta.now,
+		// Versions are unique across queues, so a push prepared for an earlier queue of the same
+		// name is detected as stale.
+		Version: s.meta.nextQueue<<32 | 1,
+	}
+	config.Namespace, config.Task = nameParts(name)
+	return config
+}
+
+// createQueue creates a queue from a configuration returned by newQueueConfig.
+func (tx *transaction) createQueue(config *QueueConfig) (*queue, error) {
+	tx.s.meta.nextQueue++
+	q := tx.s.addQueue(config)
+	if err := tx.set(queueNameKey(config.Tenant, config.Name), appendID(uint64(config.ID))); err != nil {
+		return nil, err
+	}
+	return q, tx.set(queueKey(tableQueue, config.ID), config.append(nil))
+}
+
+// ensurePartition returns a partition of a queue by name, and creates it if there is none.
+func (tx *transaction) ensurePartition(q *queue, name string) (*partition, error) {
+	if p := q.byName[name]; p != nil {
+		return p, nil
+	}
+	m := &tx.s.meta
+	p := q.addPartition(Partition{ID: record.PartitionID(m.nextPartition), Name: name, Created: m.now})
+	m.nextPartition++
+	if err := tx.set(partitionNameKey(q.config.ID, name), appendID(uint64(p.ID))); err != nil {
+		return nil, err
+	}
+	return p, tx.set(partitionKey(q.config.ID, p.ID), p.append(nil))
+}
+
+// addQueue adds a queue to memory. Queues must be added in ID order.
+func (s *State) addQueue(config *QueueConfig) *queue {
+	q := &queue{config: config, byName: make(map[string]*partition), ids: dedup.NewIndex(config.ID, &s.ids)}
+	t := s.tenants[config.Tenant]
+	if t == nil {
+		t = &tenant{byName: make(map[string]*queue)}
+		s.tenants[config.Tenant] = t
+	}
+	t.byName[config.Name] = q
+	t.queues = append(t.queues, q)
+	s.queues[config.ID] = q
+	return q
+}
+
+// advanceHead moves the head of a partition. The next flush writes its entry.
+func (s *State) advanceHead(q *queue, p *partition, next int64, ts record.Micros) {
+	p.Next = next
+	p.Last = ts
+	s.markPartitionDirty(q, p)
+}
+
+// markPartitionDirty marks the partition entry of a partition as out of date.
+func (s *State) markPartitionDirty(q *queue, p *partition) {
+	if p.dirty {
+		return
+	}
+	p.dirty = true
+	q.dirty = append(q.dirty, p)
+	s.markQueueDirty(q)
+}
+
+// markQueueDirty marks the partition entries or the heads marker of a queue as out of date.
+func (s *State) markQueueDirty(q *queue) {
+	if !q.inDirtyList {
+		q.inDirtyList = true
+		s.dirty = append(s.dirty, q)
+	}
+}
+
+// advanceStart moves the start offset of a partition past an append that was removed or that
+// readers may no longer see.
+func (s *State) advanceStart(q *queue, p *partition, h record.Header) {
+	if next := h.Base + int64(h.Count); next > p.Start {
+		p.Start = next
+		s.markPartitionDirty(q, p)
+	}
+}
