@@ -17,6 +17,7 @@ func nthHash(i int) dedup.Hash { return dedup.HashOf([]byte{byte(i), byte(i >> 8
 type memTx struct {
 	n    map[string]string
 	gets int
+	buf  []byte // reused by Get
 }
 
 var _ dedup.Tx = (*memTx)(nil)
@@ -26,7 +27,8 @@ func newTx() *memTx { return &memTx{n: make(map[string]string)} }
 func (m *memTx) Get(key []byte, read func(value []byte) error) error {
 	m.gets++
 	if v, ok := m.n[string(key)]; ok {
-		return read([]byte(v))
+		m.buf = append(m.buf[:0], v...)
+		return read(m.buf)
 	}
 	return nil
 }

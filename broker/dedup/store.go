@@ -21,7 +21,7 @@ const (
 
 	// firstLevelIDs is the capacity of level 0. Each later level is four times as large.
 	firstLevelIDs = 64
-	groupIDs      = 1024 // a level has one entry for the given number of IDs
+	groupIDs      = 1024 // target number of IDs per group
 )
 
 // levelOf returns the level that receives new IDs once a bucket holds the given number.

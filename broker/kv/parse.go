@@ -83,7 +83,7 @@ func objectMembers(text []byte, names ...string) map[string]json.RawMessage {
 	return out
 }
 
-// arrayElements returns the first elements of a list, at most the given number of, and the length
+// arrayElements returns up to limit leading elements of a list and the length
 // of the list. ok is false if the text, which must be valid JSON, is not a list. The other elements
 // are skipped as in objectMembers.
 func arrayElements(text []byte, limit int) (list []json.RawMessage, n int, ok bool) {

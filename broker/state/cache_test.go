@@ -28,7 +28,7 @@ func newBareState(t *testing.T) *State {
 	return s
 }
 
-// fill writes large entries of the given number of bytes in all, and the entry "small", and flushes
+// fill writes large entries of the given total size, and the entry "small", and flushes
 // them. Each memtable that gets full is followed by one of twice the size.
 func fill(t *testing.T, db *pebble.DB, bytes int) {
 	value := make([]byte, 64<<10)

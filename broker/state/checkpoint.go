@@ -15,7 +15,7 @@ import (
 
 // Position describes the progress of the state stored in a directory.
 type Position struct {
-	Applied   uint64   // raft index of the last applied raft entry, 0 if the state is empty
+	Applied   uint64   // index of the last applied raft entry, 0 if the state is empty
 	ClusterID [16]byte // zero until the cluster is bootstrapped
 	Tails     []QueueTail
 }

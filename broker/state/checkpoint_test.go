@@ -57,11 +57,11 @@ func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 	s.SetMaxRecent(maxRecent, maxRecentBytes)
 	again := &node{t: t, fs: n.fs, segments: segments, State: s}
 	if s.Applied() != at.Applied {
-		t.Errorf("opened at entry %d, ReadPoint returned %d", s.Applied(), at.Applied)
+		t.Errorf("opened at entry %d, ReadPosition returned %d", s.Applied(), at.Applied)
 	}
 	for _, q := range at.Tails {
 		if got := segments.View(q.Queue).Tail(); got != q.Tail {
-			t.Errorf("queue %d ends at %+v, ReadPoint returned %+v", q.Queue, got, q.Tail)
+			t.Errorf("queue %d ends at %+v, ReadPosition returned %+v", q.Queue, got, q.Tail)
 		}
 	}
 	for i := at.Applied; i < uint64(len(entries)); i++ {

@@ -32,7 +32,7 @@ type crashRecorder struct {
 
 	mu    sync.Mutex
 	rng   *rand.Rand
-	every int // about one clone per the given number of operations
+	every int // average number of operations between clones
 	taken []crashImage
 }
 
@@ -63,6 +63,7 @@ func (c *crashRecorder) clone() {
 func TestCrashLosesNothingFlushed(t *testing.T) {
 	for seed := range uint64(rounds.Of(4, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			t.Parallel()
 			runCrashTest(t, seed, workload(seed, 120), (*state.State).Dump, 20, nil)
 		})
 	}
@@ -208,6 +209,7 @@ func recoverNode(t *testing.T, crashed crashImage, entries [][]byte, rng *rand.R
 func TestCrashDuringReclaimRecovers(t *testing.T) {
 	for seed := range uint64(rounds.Of(6, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			t.Parallel()
 			var pending []segment.Removal
 			removed, current := 0, (*node)(nil)
 			maintain := func(n *node) {

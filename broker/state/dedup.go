@@ -152,8 +152,8 @@ func (s *State) loadIDs(q *queue, budget *int) error {
 	}
 	marker := *q.dedupMarker
 	var err error
-	if q.ids, err = dedup.Load(id, &s.ids, s.scanIDs, s.meta.now-q.dedupTimes().window, budget,
-		marker.stored); err != nil {
+	since := s.meta.now - q.dedupTimes().window
+	if q.ids, err = dedup.Load(id, &s.ids, s.scanIDs, since, budget, marker.stored); err != nil {
 		return err
 	}
 	var frames []record.Header

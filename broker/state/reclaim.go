@@ -14,7 +14,7 @@ import (
 // would not read it, that is, its frames are covered by the stored heads and its transaction IDs
 // are in pebble.
 //
-//	Reclaim:  add the segment to the dropped set -> remove it from the in-memory log -> flush pebble
+//	Reclaim:  add the segment to the dropped set -> drop it from memory -> flush pebble
 //	Remove:   (package segment) delete the files, a while later
 //
 // A crash before the flush leaves both the files and a state that references them. After a later

@@ -149,7 +149,7 @@ func TestSafeTimeIsPublishedLast(t *testing.T) {
 	for i := range many {
 		many[i] = "=x"
 	}
-	// a raft entry of two pushes: the timestamp of the first is below the clock after the raft
+	// A raft entry of two pushes: the timestamp of the first is below the clock after the raft
 	// entry
 	push := func() error {
 		e := command.AppendEntry(nil)

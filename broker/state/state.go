@@ -110,7 +110,7 @@ type State struct {
 	fatalOnce sync.Once
 }
 
-// Applied returns the raft index of the last raft entry whose effects can be read, or 0 if there is
+// Applied returns the index of the last raft entry whose effects can be read, or 0 if there is
 // none.
 func (s *State) Applied() uint64 { return s.applied.Load() }
 

@@ -35,7 +35,7 @@ func (tx *transaction) now() record.Micros { return tx.s.meta.now }
 // set puts an entry into the batch.
 func (tx *transaction) set(key, value []byte) error { return tx.batch.Set(key, value, nil) }
 
-// reserve reserves capacity in the batch for the given number of additional bytes. A batch that
+// reserve preallocates space in the batch for the given number of additional bytes. A batch that
 // grows by itself takes three times the memory.
 func (tx *transaction) reserve(bytes int) error {
 	larger := tx.s.db.NewBatchWithSize(tx.batch.Len() + bytes)

@@ -141,8 +141,8 @@ func (sim *simulation) readLogs() [nodes]string {
 		proc := m.running()
 		for _, queue := range queueNames() {
 			for c := range clients {
-				for _, row := range proc.readPartition(sim, queue, fmt.Sprintf("c%d", c)) {
-					fmt.Fprintf(&b, "%s/c%d %d %d %s %s\n", queue, c, row.Offset, row.TS, row.TxID, row.Payload)
+				for _, rec := range proc.readPartition(sim, queue, fmt.Sprintf("c%d", c)) {
+					fmt.Fprintf(&b, "%s/c%d %d %d %s %s\n", queue, c, rec.Offset, rec.TS, rec.TxID, rec.Payload)
 				}
 			}
 		}
@@ -159,8 +159,8 @@ func (sim *simulation) checkHistory() {
 		for c := range clients {
 			at := fmt.Sprintf("%s/c%d", queue, c)
 			var got []string
-			for _, row := range proc.readPartition(sim, queue, fmt.Sprintf("c%d", c)) {
-				got = append(got, string(row.Payload))
+			for _, rec := range proc.readPartition(sim, queue, fmt.Sprintf("c%d", c)) {
+				got = append(got, string(rec.Payload))
 			}
 			want := sim.history.acked[at]
 			if queue == shortRetentionQueue && len(got) < len(want) {
@@ -183,17 +183,17 @@ func (sim *simulation) checkTimestamps() {
 		for c := range clients {
 			last := record.Beginning
 			lastPush := ""
-			for _, row := range proc.readPartition(sim, queue, fmt.Sprintf("c%d", c)) {
-				push := row.TxID[:strings.LastIndex(row.TxID, "-")] // client and number
-				if prev, ok := pushes[row.TS]; ok && prev != push {
-					sim.fail("pushes %s and %s share timestamp %d", prev, push, row.TS)
+			for _, rec := range proc.readPartition(sim, queue, fmt.Sprintf("c%d", c)) {
+				push := rec.TxID[:strings.LastIndex(rec.TxID, "-")] // client and number
+				if prev, ok := pushes[rec.TS]; ok && prev != push {
+					sim.fail("pushes %s and %s share timestamp %d", prev, push, rec.TS)
 				}
-				if row.TS < last || push != lastPush && row.TS == last {
+				if rec.TS < last || push != lastPush && rec.TS == last {
 					sim.fail("%s/c%d: offset %d of push %s has timestamp %d, after %d of push %s",
-						queue, c, row.Offset, push, row.TS, last, lastPush)
+						queue, c, rec.Offset, push, rec.TS, last, lastPush)
 				}
-				pushes[row.TS] = push
-				last = row.TS
+				pushes[rec.TS] = push
+				last = rec.TS
 				lastPush = push
 			}
 		}

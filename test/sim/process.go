@@ -315,20 +315,20 @@ func (proc *process) readPartition(sim *simulation, queue, partition string) []l
 	log := lake.HTTPLog{URL: "http://node", Client: &http.Client{Transport: proc}}
 	var out []lake.Row
 	for offset := int64(0); ; {
-		rows, low, high, err := log.Fetch(sim.t.Context(), queue, partition, offset, math.MaxInt64)
+		records, low, high, err := log.Fetch(sim.t.Context(), queue, partition, offset, math.MaxInt64)
 		if err != nil {
 			sim.fail("node %d: read %s/%s: %v", proc.machine.id, queue, partition, err)
 			return out
 		}
-		out = append(out, rows...)
-		if len(rows) > 0 {
-			offset = rows[len(rows)-1].Offset + 1
+		out = append(out, records...)
+		if len(records) > 0 {
+			offset = records[len(records)-1].Offset + 1
 		}
-		if len(rows) == 0 && offset < low {
+		if len(records) == 0 && offset < low {
 			offset = low
 			continue
 		}
-		if len(rows) == 0 || offset >= high {
+		if len(records) == 0 || offset >= high {
 			return out
 		}
 	}
