@@ -1,5 +1,5 @@
 // Command bench measures Queen: `go run ./bench`, or `make bench`. It prints every number of the
-// contract, with its target, its ratio and how to make it again, or what it needs before it can be
+// contract, with its target, its ratio and how to reproduce it, or what it needs before it can be
 // measured.
 //
 // It also runs as the other processes that a measurement needs besides the broker (roles.go), so
@@ -28,8 +28,8 @@ import (
 	"queen/bench/report"
 )
 
-// wholeLimit is the time limit for a run, in case it hangs.
-const wholeLimit = 3 * time.Hour
+// runTimeout is the time limit for a run, in case it hangs.
+const runTimeout = 3 * time.Hour
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
@@ -44,14 +44,14 @@ func main() {
 func run(ctx context.Context, args []string) error {
 	if len(args) > 0 {
 		if role := roles()[args[0]]; role != nil {
-			return asRole(ctx, args[0], role, args[1:])
+			return runRole(ctx, args[0], role, args[1:])
 		}
 	}
 	o, err := parse(args)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, wholeLimit)
+	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 	return bench(ctx, o)
 }
@@ -114,45 +114,47 @@ func parse(args []string) (options, error) {
 	s := &o.sizes
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.Bool("full", false, "the sizes that the targets are stated for: 2 GB of backfill, 10 GB of log")
-	only := f.String("only", strings.Join(measure.Kinds(), ","), "what to measure, with commas between")
-	f.Func("records", "records an append of a backfill, with commas between", ints(&s.Records))
-	f.Func("partitions", "partitions of a backfill, with commas between", ints(&s.Partitions))
-	f.Func("appends", "records an append of the log of the memory measurements, with commas between", ints(&s.Appends))
-	f.Func("budgets", "QUEEN_S3_MEMORY_MB of the memory measurements, with commas between", ints(&s.Budgets))
-	f.Func("targets", "QUEEN_S3_TARGET_MB of the memory measurements, with commas between", ints(&s.Targets))
+	only := f.String("only", strings.Join(measure.Kinds(), ","), "what to measure, comma-separated")
+	f.Func("records", "records per append of a backfill, comma-separated", parseInts(&s.Records))
+	f.Func("partitions", "partitions of a backfill, comma-separated", parseInts(&s.Partitions))
+	f.Func("appends", "records per append of the log of the memory measurements, comma-separated",
+		parseInts(&s.Appends))
+	f.Func("budgets", "QUEEN_S3_MEMORY_MB of the memory measurements, comma-separated", parseInts(&s.Budgets))
+	f.Func("targets", "QUEEN_S3_TARGET_MB of the memory measurements, comma-separated", parseInts(&s.Targets))
 	f.IntVar(&s.Runs, "runs", s.Runs, "how often each is measured; the median counts")
 	f.IntVar(&s.BackfillMB, "mb", s.BackfillMB, "payload of a backfill, MB")
 	f.IntVar(&s.TargetMB, "target-mb", s.TargetMB, "QUEEN_S3_TARGET_MB of a backfill")
 	f.DurationVar(&s.Push, "push", s.Push, "how long pushes are measured")
 	f.IntVar(&s.Connections, "connections", s.Connections, "of a load of pushes")
-	f.IntVar(&s.Rate, "rate", s.Rate, "messages a second where something else is measured under pushes")
+	f.IntVar(&s.Rate, "rate", s.Rate, "messages per second where something else is measured under pushes")
 	f.IntVar(&s.BusyMB, "busy-mb", s.BusyMB, "payload of the backlog that is mirrored while pushes are timed, MB")
 	f.IntVar(&s.MemoryMB, "memory-mb", s.MemoryMB, "payload of the log of the memory measurements, MB")
 	f.IntVar(&s.IdleQueues, "queues", s.IdleQueues, "idle queues")
-	f.DurationVar(&s.MemoryPush, "memory-push", s.MemoryPush, "how long pushes go on while memory is measured")
+	f.DurationVar(&s.MemoryPush, "memory-push", s.MemoryPush, "how long pushes continue while memory is measured")
 	f.DurationVar(&s.IdleInterval, "idle", s.IdleInterval, "how long idle queues are watched")
 	f.DurationVar(&s.Lag, "lag", s.Lag, "how long lags are watched")
 	f.IntVar(&s.RestartMB, "restart-mb", s.RestartMB, "payload of the log of a restart, MB")
-	f.StringVar(&o.work, "work", os.TempDir(), "a folder on the disk to measure on")
-	f.StringVar(&o.results, "results", "", "a folder to keep the results in, as bench/results; none are kept without")
+	f.StringVar(&o.work, "work", os.TempDir(), "a directory on the disk to measure on")
+	f.StringVar(&o.results, "results", "",
+		"a directory to keep the results in, as bench/results; by default none are kept")
 	f.StringVar(&o.profile, "profile", "",
-		"take processor profiles of backfills and pushes into this folder, and say where the time went")
+		"take CPU profiles of backfills and pushes into this directory, and say where the time went")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
 	if f.NArg() > 0 {
-		return o, fmt.Errorf("no argument %q", f.Arg(0))
+		return o, fmt.Errorf("unexpected argument %q", f.Arg(0))
 	}
 	o.only = strings.Split(*only, ",")
 	for _, kind := range o.only {
 		if !slices.Contains(measure.Kinds(), kind) {
-			return o, fmt.Errorf("-only %s: there are %s", kind, strings.Join(measure.Kinds(), ", "))
+			return o, fmt.Errorf("-only %s: must be one of %s", kind, strings.Join(measure.Kinds(), ", "))
 		}
 	}
-	return o, check(o)
+	return o, validateOptions(o)
 }
 
-func check(o options) error {
+func validateOptions(o options) error {
 	s := o.sizes
 	for _, n := range []int{
 		s.Runs, s.BackfillMB, s.TargetMB, s.Connections, s.Rate, s.BusyMB, s.MemoryMB, s.IdleQueues, s.RestartMB,
@@ -165,14 +167,14 @@ func check(o options) error {
 	return nil
 }
 
-// ints reads numbers with commas between.
-func ints(into *[]int) func(string) error {
+// parseInts reads comma-separated numbers.
+func parseInts(into *[]int) func(string) error {
 	return func(text string) error {
 		var out []int
 		for _, part := range strings.Split(text, ",") {
 			n, err := strconv.Atoi(part)
 			if err != nil || n < 1 {
-				return fmt.Errorf("%q is no number above 0", part)
+				return fmt.Errorf("%q is not a positive integer", part)
 			}
 			out = append(out, n)
 		}
@@ -204,7 +206,7 @@ func bench(ctx context.Context, o options) (err error) {
 		CombinedOutput(); err != nil {
 		return fmt.Errorf("build queen: %w\n%s", err, out)
 	}
-	r := &report.Report{Machine: m, Began: time.Now(), Title: o.title, Load: load, Taken: o.only}
+	r := &report.Report{Machine: m, Started: time.Now(), Title: o.title, Load: load, Requested: o.only}
 	say := func(format string, args ...any) {
 		fmt.Fprintf(os.Stderr, "%s %s\n", time.Now().Format("15:04:05"), fmt.Sprintf(format, args...))
 	}
@@ -212,28 +214,28 @@ func bench(ctx context.Context, o options) (err error) {
 	if warning := r.Warning(); warning != "" {
 		say("%s", warning)
 	}
-	b := &measure.Bench{Self: self, Queen: queen, Work: work, Sizes: o.sizes, Report: r, Say: say, Profile: o.profile}
+	b := &measure.Bench{Self: self, Queen: queen, Work: work, Sizes: o.sizes, Report: r, Logf: say, Profile: o.profile}
 	if o.profile != "" {
 		if err := os.MkdirAll(o.profile, 0o755); err != nil {
 			return err
 		}
 	}
-	return errors.Join(take(ctx, b, o.only), finish(r, o))
+	return errors.Join(runMeasurements(ctx, b, o.only), finish(r, o))
 }
 
-// take takes the measurements one after the other. When one fails, the others are still taken and
-// reported.
-func take(ctx context.Context, b *measure.Bench, kinds []string) (failed error) {
+// runMeasurements takes the measurements one after the other. When one fails, the others are still
+// taken and reported.
+func runMeasurements(ctx context.Context, b *measure.Bench, kinds []string) (failed error) {
 	for _, kind := range kinds {
-		began := time.Now()
-		used := procfs.Ended()
+		start := time.Now()
+		used := procfs.ChildrenCPU()
 		if err := b.Run(ctx, kind); err != nil {
 			failed = errors.Join(failed, err)
 			b.Report.Failed = append(b.Report.Failed, kind)
-			b.Say("%v", err)
+			b.Logf("%v", err)
 		}
-		b.Say("%s took %.0f s, and %.0f s of processor time of all its processes",
-			kind, time.Since(began).Seconds(), (procfs.Ended() - used).Seconds())
+		b.Logf("%s took %.0f s, and %.0f s of CPU time of all its processes",
+			kind, time.Since(start).Seconds(), (procfs.ChildrenCPU() - used).Seconds())
 		if ctx.Err() != nil {
 			break
 		}

@@ -32,13 +32,13 @@ import (
 // value at its end, except for the two servers.
 func roles() map[string]func(ctx context.Context, f *flag.FlagSet, args []string) error {
 	return map[string]func(context.Context, *flag.FlagSet, []string) error{
-		"fill": asFill, "load": asLoad, "roofline": asRoofline, "alone": asAlone, "discard": asDiscard,
-		"serve": asServe,
+		"fill": runFill, "load": runLoad, "roofline": runRoofline, "alone": runEncoder, "discard": runDiscard,
+		"serve": runServe,
 	}
 }
 
-// asRole runs a role until it is done, a signal comes, or the measurement that started it is gone.
-func asRole(
+// runRole runs a role until it is done, a signal comes, or the measurement that started it is gone.
+func runRole(
 	ctx context.Context, name string, role func(context.Context, *flag.FlagSet, []string) error, args []string,
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -57,37 +57,37 @@ func asRole(
 	return role(ctx, flag.NewFlagSet(name, flag.ContinueOnError), args)
 }
 
-func printed(v any, err error) error {
+func printResult(v any, err error) error {
 	if err != nil {
 		return err
 	}
 	return json.NewEncoder(os.Stdout).Encode(v)
 }
 
-func asFill(ctx context.Context, f *flag.FlagSet, args []string) error {
-	var s fill.Shape
-	f.StringVar(&s.Dir, "dir", "", "data folder")
-	f.Int64Var(&s.Records, "records", 0, "records in all")
-	f.IntVar(&s.Append, "append", 1, "records an append")
+func runFill(ctx context.Context, f *flag.FlagSet, args []string) error {
+	var s fill.Spec
+	f.StringVar(&s.Dir, "dir", "", "data directory")
+	f.Int64Var(&s.Records, "records", 0, "records in total")
+	f.IntVar(&s.Append, "append", 1, "records per append")
 	f.IntVar(&s.Partitions, "partitions", 1, "partitions")
 	f.IntVar(&s.Payload, "payload", 300, "bytes of a payload")
-	f.IntVar(&s.Queues, "queues", 0, "instead: so many queues with a record each")
+	f.IntVar(&s.Queues, "queues", 0, "instead: this many queues with a record each")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	return printed(struct{}{}, fill.Make(ctx, s))
+	return printResult(struct{}{}, fill.Make(ctx, s))
 }
 
-func asLoad(ctx context.Context, f *flag.FlagSet, args []string) error {
+func runLoad(ctx context.Context, f *flag.FlagSet, args []string) error {
 	var o load.Options
 	f.StringVar(&o.Address, "address", "", "host:port of the broker")
 	f.IntVar(&o.Pid, "pid", 0, "process id of the broker")
 	f.IntVar(&o.Connections, "connections", 1, "")
-	f.IntVar(&o.Batch, "batch", 1, "messages a push")
-	f.IntVar(&o.Spread, "spread", 1, "partitions a push")
-	f.IntVar(&o.Partitions, "partitions", 1, "partitions in all")
+	f.IntVar(&o.Batch, "batch", 1, "messages per push")
+	f.IntVar(&o.Spread, "spread", 1, "partitions per push")
+	f.IntVar(&o.Partitions, "partitions", 1, "partitions in total")
 	f.IntVar(&o.Payload, "payload", 256, "bytes of a payload")
-	f.IntVar(&o.Rate, "rate", 0, "messages a second; 0 = as many as are answered")
+	f.IntVar(&o.Rate, "rate", 0, "messages per second; 0 = unlimited")
 	f.DurationVar(&o.Warm, "warm", 0, "")
 	f.DurationVar(&o.Duration, "duration", time.Second, "")
 	f.Uint64Var(&o.Run, "run", 0, "")
@@ -96,16 +96,16 @@ func asLoad(ctx context.Context, f *flag.FlagSet, args []string) error {
 		return err
 	}
 	r, err := load.Run(ctx, o)
-	return printed(r, err)
+	return printResult(r, err)
 }
 
-func asRoofline(ctx context.Context, f *flag.FlagSet, args []string) error {
-	dir := f.String("dir", "", "data folder")
+func runRoofline(ctx context.Context, f *flag.FlagSet, args []string) error {
+	dir := f.String("dir", "", "data directory")
 	list := f.String("manifests", "", "file with the manifests of the backfill")
 	endpoint := f.String("endpoint", "", "the discarding store")
 	s := roofline.Settings{Format: "jsonl", Compression: "zstd", Prefix: "roofline"}
 	f.StringVar(&s.Format, "format", s.Format, "of the objects: jsonl or parquet, with zstd")
-	f.Int64Var(&s.Threshold, "threshold", 64<<20, "bytes up to which an object goes up in one PUT")
+	f.Int64Var(&s.Threshold, "threshold", 64<<20, "bytes up to which an object is uploaded in one PUT")
 	f.IntVar(&s.Readers, "readers", 4, "QUEEN_S3_FETCH_CONCURRENCY")
 	if err := f.Parse(args); err != nil {
 		return err
@@ -118,20 +118,20 @@ func asRoofline(ctx context.Context, f *flag.FlagSet, args []string) error {
 		SecretKey: "bench-secret",
 		PathStyle: true,
 	}
-	windows, err := inMemory(ctx, *dir, *list)
+	windows, err := loadWindows(ctx, *dir, *list)
 	if err != nil {
 		return err
 	}
-	var c measure.Ceiling
+	var c measure.RooflineResult
 	if c.Send, err = roofline.Send(ctx, windows, s); err != nil {
 		return err
 	}
 	c.Bare, err = roofline.Compress(ctx, windows, s)
-	return printed(c, err)
+	return printResult(c, err)
 }
 
-// inMemory reads the windows that a file of manifests names.
-func inMemory(ctx context.Context, dir, list string) ([]*roofline.Window, error) {
+// loadWindows reads the windows that a file of manifests names.
+func loadWindows(ctx context.Context, dir, list string) ([]*roofline.Window, error) {
 	text, err := os.ReadFile(list)
 	if err != nil {
 		return nil, err
@@ -141,32 +141,32 @@ func inMemory(ctx context.Context, dir, list string) ([]*roofline.Window, error)
 		return nil, err
 	}
 	windows, err := roofline.Load(ctx, dir, manifests)
-	debug.FreeOSMemory() // the folder is closed: its memory must not count in what follows
+	debug.FreeOSMemory() // the directory is closed: its memory must not count in what follows
 	return windows, err
 }
 
-// asAlone measures an encoder alone. It writes the records to a file, for the writer that it is
+// runEncoder measures an encoder alone. It writes the records to a file, for the writer that it is
 // compared with.
-func asAlone(ctx context.Context, f *flag.FlagSet, args []string) error {
-	dir := f.String("dir", "", "data folder")
+func runEncoder(ctx context.Context, f *flag.FlagSet, args []string) error {
+	dir := f.String("dir", "", "data directory")
 	list := f.String("manifests", "", "file with the manifests of the backfill")
 	file := f.String("records", "", "file that the records are written into")
-	rounds := f.Int("rounds", 1, "how often they are encoded while it is measured; once more before")
+	rounds := f.Int("rounds", 1, "how often they are encoded while it is measured, after one warm-up round")
 	s := roofline.Settings{Compression: "zstd"}
 	f.StringVar(&s.Format, "format", "parquet", "jsonl or parquet, with zstd")
 	f.IntVar(&s.Readers, "readers", 4, "QUEEN_S3_FETCH_CONCURRENCY")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	windows, err := inMemory(ctx, *dir, *list)
+	windows, err := loadWindows(ctx, *dir, *list)
 	if err != nil {
 		return err
 	}
 	a, err := roofline.Encode(ctx, windows, s, *rounds)
-	return printed(a, errors.Join(err, roofline.Dump(ctx, *file, windows)))
+	return printResult(a, errors.Join(err, roofline.Dump(ctx, *file, windows)))
 }
 
-func asDiscard(ctx context.Context, f *flag.FlagSet, args []string) error {
+func runDiscard(ctx context.Context, f *flag.FlagSet, args []string) error {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
@@ -194,12 +194,12 @@ func startProfile(file string) error {
 	return pprof.StartCPUProfile(out)
 }
 
-// goroutinesEvery is how often goroutines are counted, which costs nothing.
-const goroutinesEvery = 5 * time.Millisecond
+// goroutineSampleInterval is how often goroutines are counted, which costs nothing.
+const goroutineSampleInterval = 5 * time.Millisecond
 
-// asServe is the broker inside this program: the same node from the same settings, with a processor
+// runServe is the broker inside this program: the same node from the same settings, with a CPU
 // profile between SIGUSR1 and SIGUSR2. At its end it prints the highest number of its goroutines.
-func asServe(ctx context.Context, f *flag.FlagSet, args []string) error {
+func runServe(ctx context.Context, f *flag.FlagSet, args []string) error {
 	file := f.String("profile", "", "where the profile goes; it is made when the first is taken")
 	if err := f.Parse(args); err != nil {
 		return err
@@ -231,14 +231,14 @@ func asServe(ctx context.Context, f *flag.FlagSet, args []string) error {
 	if err := n.Open(ctx); err != nil {
 		return err
 	}
-	most := 0
-	defer func() { fmt.Printf("%s%d\n", measure.LineGoroutines, most) }()
-	look := time.NewTicker(goroutinesEvery)
-	defer look.Stop()
+	peak := 0
+	defer func() { fmt.Printf("%s%d\n", measure.LineGoroutines, peak) }()
+	sample := time.NewTicker(goroutineSampleInterval)
+	defer sample.Stop()
 	for {
 		select {
-		case <-look.C:
-			most = max(most, runtime.NumGoroutine())
+		case <-sample.C:
+			peak = max(peak, runtime.NumGoroutine())
 		case s := <-signals:
 			if s == syscall.SIGUSR1 {
 				err = startProfile(*file)

@@ -33,21 +33,21 @@ type Process struct {
 	done chan struct{}
 	err  error // of Wait, once done is closed
 
-	mu    sync.Mutex
-	lines []Line
-	grew  chan struct{} // closed and replaced when a line arrives
-	hear  func(Line)
+	mu      sync.Mutex
+	lines   []Line
+	newLine chan struct{} // closed and replaced when a line arrives
+	onLine  func(Line)
 }
 
-// Start starts a process whose two outputs are read line by line. It is killed when ctx ends. hear,
-// if not nil, is called for each line as it comes.
-func Start(ctx context.Context, name string, args, env []string, hear func(Line)) (*Process, error) {
+// Start starts a process whose two outputs are read line by line. It is killed when ctx ends.
+// onLine, if not nil, is called for each line as it comes.
+func Start(ctx context.Context, name string, args, env []string, onLine func(Line)) (*Process, error) {
 	p := &Process{
-		cmd:  exec.CommandContext(ctx, name, args...),
-		name: name,
-		done: make(chan struct{}),
-		grew: make(chan struct{}),
-		hear: hear,
+		cmd:     exec.CommandContext(ctx, name, args...),
+		name:    name,
+		done:    make(chan struct{}),
+		newLine: make(chan struct{}),
+		onLine:  onLine,
 	}
 	p.cmd.Env = env
 	p.cmd.WaitDelay = 5 * time.Second
@@ -76,14 +76,14 @@ func Start(ctx context.Context, name string, args, env []string, hear func(Line)
 }
 
 func (p *Process) add(l Line) {
-	if p.hear != nil {
-		p.hear(l)
+	if p.onLine != nil {
+		p.onLine(l)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.lines = append(p.lines, l)
-	close(p.grew)
-	p.grew = make(chan struct{})
+	close(p.newLine)
+	p.newLine = make(chan struct{})
 }
 
 // Pid is the process id.
@@ -107,7 +107,7 @@ func (p *Process) Lines() []string {
 func (p *Process) WaitLine(ctx context.Context, text string) (Line, error) {
 	for at := 0; ; {
 		p.mu.Lock()
-		grew := p.grew
+		newLine := p.newLine
 		for ; at < len(p.lines); at++ {
 			if strings.Contains(p.lines[at].Text, text) {
 				l := p.lines[at]
@@ -117,10 +117,10 @@ func (p *Process) WaitLine(ctx context.Context, text string) (Line, error) {
 		}
 		p.mu.Unlock()
 		select {
-		case <-grew:
+		case <-newLine:
 		case <-p.done:
 			select {
-			case <-grew: // the last lines came with the end
+			case <-newLine: // the last lines came with the end
 			default:
 				return Line{}, p.failure(fmt.Errorf("ended before it printed %q", text))
 			}

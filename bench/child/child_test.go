@@ -29,21 +29,21 @@ func TestLines(t *testing.T) {
 }
 
 func TestStop(t *testing.T) {
-	polite := shell(t, "trap 'exit 0' TERM; echo ready; while :; do sleep 0.01; done")
-	if _, err := polite.WaitLine(t.Context(), "ready"); err != nil {
+	obeys := shell(t, "trap 'exit 0' TERM; echo ready; while :; do sleep 0.01; done")
+	if _, err := obeys.WaitLine(t.Context(), "ready"); err != nil {
 		t.Fatal(err)
 	}
-	if err := polite.Stop(10 * time.Second); err != nil {
+	if err := obeys.Stop(10 * time.Second); err != nil {
 		t.Error(err)
 	}
-	stubborn := shell(t, "trap '' TERM; echo ready; exec tail -f /dev/null")
-	if _, err := stubborn.WaitLine(t.Context(), "ready"); err != nil {
+	ignores := shell(t, "trap '' TERM; echo ready; exec tail -f /dev/null")
+	if _, err := ignores.WaitLine(t.Context(), "ready"); err != nil {
 		t.Fatal(err)
 	}
-	if err := stubborn.Stop(10 * time.Millisecond); err == nil || !strings.Contains(err.Error(), "did not end") {
+	if err := ignores.Stop(10 * time.Millisecond); err == nil || !strings.Contains(err.Error(), "did not end") {
 		t.Errorf("%v", err)
 	}
-	if syscall.Kill(stubborn.Pid(), 0) == nil {
+	if syscall.Kill(ignores.Pid(), 0) == nil {
 		t.Error("it still runs")
 	}
 }

@@ -7,7 +7,7 @@ import (
 
 // Every row of the table in section 4 is in the list, in order, with the right number of figures:
 // none is missing or counted twice.
-func TestEveryRowOnce(t *testing.T) {
+func TestEveryTargetIsListedOnce(t *testing.T) {
 	want := []struct {
 		part    string
 		numbers int
@@ -18,7 +18,7 @@ func TestEveryRowOnce(t *testing.T) {
 	}
 	got, names, whats := map[string]int{}, map[string]bool{}, map[string]bool{}
 	var order []string
-	for _, r := range Rows() {
+	for _, r := range Targets() {
 		if got[r.Part]++; got[r.Part] == 1 {
 			order = append(order, r.Part)
 		}
@@ -26,7 +26,7 @@ func TestEveryRowOnce(t *testing.T) {
 			t.Errorf("%s, %q: twice", r.ID, r.What)
 		}
 		names[r.ID], whats[r.What] = true, true
-		if r.What == "" || r.Must == "" || r.Kind == "" {
+		if r.What == "" || r.Requirement == "" || r.Kind == "" {
 			t.Errorf("%+v: a row has a measurement", r)
 		}
 	}
@@ -41,7 +41,7 @@ func TestEveryRowOnce(t *testing.T) {
 }
 
 func TestFind(t *testing.T) {
-	if r, ok := Find("push.p99"); !ok || r.Kind != "latency" || !slices.Contains(Rows(), r) {
+	if r, ok := Find("push.p99"); !ok || r.Kind != "latency" || !slices.Contains(Targets(), r) {
 		t.Errorf("%+v %v", r, ok)
 	}
 	if r, ok := Find("push"); ok {

@@ -41,8 +41,8 @@ func TestMain(m *testing.M) {
 	_, _ = os.Stdin.Read(make([]byte, 1)) // until the parent has ended
 }
 
-// far starts the server in a process of its own.
-func far(b *testing.B) *s3client.Client {
+// startServerProcess starts the server in a process of its own.
+func startServerProcess(b *testing.B) *s3client.Client {
 	b.Helper()
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), serving+"=1")
@@ -75,7 +75,7 @@ func far(b *testing.B) *s3client.Client {
 	return client
 }
 
-// cpu returns the processor time of this process so far.
+// cpu returns the CPU time of this process so far.
 func cpu() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
@@ -165,7 +165,7 @@ func incompressible(r *rand.Rand) []byte {
 // BenchmarkWindow measures the cost of encoding and sending a window: processor seconds of this
 // process per GB of records, and allocations.
 func BenchmarkWindow(b *testing.B) {
-	client := far(b)
+	client := startServerProcess(b)
 	formats := encode.NewRegistry(nil)
 	for _, c := range []struct {
 		name, compression string

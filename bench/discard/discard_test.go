@@ -63,7 +63,7 @@ func TestUploads(t *testing.T) {
 			t.Error("not uploaded")
 		}
 	}
-	seen := ask(t, server.URL, http.MethodGet)
+	seen := getStats(t, server.URL, http.MethodGet)
 	if len(seen.Manifests) != 2 || seen.Bytes < 2*size {
 		t.Errorf("%d bytes, %d manifests", seen.Bytes, len(seen.Manifests))
 	}
@@ -73,13 +73,13 @@ func TestUploads(t *testing.T) {
 	if len(seen.Spans) != 2 || seen.Spans[0] <= 0 || seen.Spans[1] <= 0 {
 		t.Errorf("uploads took %v", seen.Spans)
 	}
-	ask(t, server.URL, http.MethodDelete)
-	if again := ask(t, server.URL, http.MethodGet); again.Requests != 0 || len(again.Manifests) != 0 {
+	getStats(t, server.URL, http.MethodDelete)
+	if again := getStats(t, server.URL, http.MethodGet); again.Requests != 0 || len(again.Manifests) != 0 {
 		t.Errorf("%+v", again)
 	}
 }
 
-func ask(t *testing.T, url, method string) (seen Seen) {
+func getStats(t *testing.T, url, method string) (seen Stats) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, url+Control, nil)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package fill makes the data folder that a benchmark starts from: one queue with a given number of
-// records in appends of a given size over a given number of partitions, or many queues with a
+// Package fill makes the data directory that a benchmark starts from: one queue with a given number
+// of records in appends of a given size over a given number of partitions, or many queues with a
 // record each.
 //
 // It writes through the broker itself, as commands of its log, and leaves out only HTTP and JSON.
@@ -30,11 +30,11 @@ import (
 // Queue is the name of the one queue.
 const Queue = "backlog"
 
-// Shape is what a folder holds.
-type Shape struct {
+// Spec is what a directory holds.
+type Spec struct {
 	Dir        string
 	Records    int64
-	Append     int // records an append
+	Append     int // records per append
 	Partitions int
 	Payload    int    // bytes
 	Run        uint64 // numbers the transaction ids
@@ -47,10 +47,10 @@ const (
 	stride    = 2654435761 // odd and large: visits partitions in a scattered order
 )
 
-// Make fills the folder and closes it in order.
-func Make(ctx context.Context, s Shape) (err error) {
+// Make fills the directory and closes it in order.
+func Make(ctx context.Context, s Spec) (err error) {
 	if s.Append < 1 || s.Partitions < 1 || s.Payload < records.MinPayload {
-		return fmt.Errorf("fill: %+v makes no folder", s)
+		return fmt.Errorf("fill: %+v is not a valid spec", s)
 	}
 	failed := make(chan error, 1)
 	b, err := broker.New(broker.Options{
@@ -76,7 +76,7 @@ func Make(ctx context.Context, s Shape) (err error) {
 	if err != nil {
 		return err
 	}
-	f := &filler{shape: s, broker: b, tenant: tenant}
+	f := &filler{spec: s, broker: b, tenant: tenant}
 	if s.Queues > 0 {
 		return f.queues(ctx)
 	}
@@ -96,7 +96,7 @@ func Make(ctx context.Context, s Shape) (err error) {
 }
 
 type filler struct {
-	shape  Shape
+	spec   Spec
 	broker *broker.Broker
 	tenant [16]byte
 
@@ -108,7 +108,7 @@ type filler struct {
 
 // claim takes the next push: its first record, its first append, and how many records it has.
 func (f *filler) claim() (record, at, count int64) {
-	s := f.shape
+	s := f.spec
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	appends := min(max(1, int64(pushBytes/s.Payload/s.Append)), int64(s.Partitions))
@@ -135,7 +135,7 @@ func (f *filler) write(ctx context.Context) error {
 }
 
 func (f *filler) push(ctx context.Context, ids *rand.ChaCha8, record, at, count int64) error {
-	s := f.shape
+	s := f.spec
 	p := command.Push{Tenant: f.tenant, Queues: []command.PushQueue{{Name: Queue}}}
 	for ; count > 0; at++ {
 		n := min(count, int64(s.Append))
@@ -156,21 +156,21 @@ func (f *filler) push(ctx context.Context, ids *rand.ChaCha8, record, at, count 
 
 func (f *filler) message(dst []byte, ids *rand.ChaCha8, i uint64) []byte {
 	m := segment.Message{
-		TxID:    records.AppendTxID(nil, f.shape.Run, i),
-		Payload: records.AppendPayload(nil, i, f.shape.Payload),
+		TxID:    records.AppendTxID(nil, f.spec.Run, i),
+		Payload: records.AppendPayload(nil, i, f.spec.Payload),
 	}
 	_, _ = ids.Read(m.ID[:]) // never fails
 	return segment.AppendMessage(dst, m)
 }
 
 func (f *filler) propose(ctx context.Context, p command.Push) error {
-	answer, err := f.broker.Propose(ctx, command.KindPush, p.Append(nil))
+	response, err := f.broker.Propose(ctx, command.KindPush, p.Append(nil))
 	if err != nil {
 		return err
 	}
-	result, ok := answer.(*state.PushResult)
+	result, ok := response.(*state.PushResult)
 	if !ok || result.Stale {
-		return fmt.Errorf("the push was answered %T", answer)
+		return fmt.Errorf("the push returned %T", response)
 	}
 	for _, a := range result.Appends {
 		if len(a.Duplicates) > 0 {
@@ -184,9 +184,9 @@ func (f *filler) propose(ctx context.Context, p command.Push) error {
 func (f *filler) queues(ctx context.Context) error {
 	ids := rand.NewChaCha8([32]byte{})
 	const together = 500
-	for first := 0; first < f.shape.Queues; first += together {
+	for first := 0; first < f.spec.Queues; first += together {
 		p := command.Push{Tenant: f.tenant}
-		for i := first; i < min(first+together, f.shape.Queues); i++ {
+		for i := first; i < min(first+together, f.spec.Queues); i++ {
 			p.Queues = append(p.Queues, command.PushQueue{Name: fmt.Sprintf("idle-%d", i)})
 			p.Appends = append(p.Appends, command.PushAppend{
 				Queue:     i - first,
@@ -196,7 +196,7 @@ func (f *filler) queues(ctx context.Context) error {
 			})
 		}
 		if err := f.propose(ctx, p); err != nil {
-			return fmt.Errorf("fill %s: %w", f.shape.Dir, err)
+			return fmt.Errorf("fill %s: %w", f.spec.Dir, err)
 		}
 	}
 	return nil

@@ -13,8 +13,8 @@ import (
 	"queen/bench/records"
 )
 
-// pushLimit is how long one push may take before the load is an error.
-const pushLimit = 30 * time.Second
+// pushTimeout is how long one push may take before the load is an error.
+const pushTimeout = 30 * time.Second
 
 // body is the request of one connection, head and all. Only ids and partitions change from push to
 // push.
@@ -70,8 +70,8 @@ func (b *body) set(o Options, connection int, n uint64) {
 	}
 }
 
-// connection pushes one push after the other until ctx ends.
-func connection(ctx context.Context, o Options, number int, began time.Time, p *phase) error {
+// runConnection pushes one push after the other until ctx ends.
+func runConnection(ctx context.Context, o Options, number int, start time.Time, p *phase) error {
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "tcp", o.Address)
 	if err != nil {
@@ -85,31 +85,31 @@ func connection(ctx context.Context, o Options, number int, began time.Time, p *
 	r := bufio.NewReaderSize(c, 64<<10)
 	var answer bytes.Buffer
 	for n := uint64(0); ctx.Err() == nil; n++ {
-		due, ok := turn(ctx, o, number, n, began)
+		due, ok := waitUntilDue(ctx, o, number, n, start)
 		if !ok {
 			return nil
 		}
 		b.set(o, number, n)
-		if err := c.SetDeadline(time.Now().Add(pushLimit)); err != nil {
+		if err := c.SetDeadline(time.Now().Add(pushTimeout)); err != nil {
 			return fmt.Errorf("load: %w", err)
 		}
 		if err := push(c, r, b.bytes, o.Batch, &answer); err != nil {
 			return fmt.Errorf("load: push %d of connection %d: %w", n, number, err)
 		}
-		p.note(due, time.Now())
+		p.record(due, time.Now())
 	}
 	return nil
 }
 
-// turn waits until push n of a connection is due and says when that was. A push that is late
-// because the one before took long is counted from when it was due. Otherwise a slow broker would
-// get fewer pushes and look fast.
-func turn(ctx context.Context, o Options, number int, n uint64, began time.Time) (time.Time, bool) {
+// waitUntilDue waits until push n of a connection is due and says when that was. A push that is
+// late because the one before took long is counted from when it was due. Otherwise a slow broker
+// would get fewer pushes and look fast.
+func waitUntilDue(ctx context.Context, o Options, number int, n uint64, start time.Time) (time.Time, bool) {
 	if o.Rate == 0 {
 		return time.Now(), true
 	}
 	every := time.Duration(float64(time.Second) * float64(o.Batch) * float64(o.Connections) / float64(o.Rate))
-	due := began.Add(every*time.Duration(n) + every*time.Duration(number)/time.Duration(o.Connections))
+	due := start.Add(every*time.Duration(n) + every*time.Duration(number)/time.Duration(o.Connections))
 	timer := time.NewTimer(time.Until(due))
 	defer timer.Stop()
 	select {
@@ -122,7 +122,7 @@ func turn(ctx context.Context, o Options, number int, n uint64, began time.Time)
 
 var queued = []byte(`"status":"queued"`)
 
-// push sends one request and reads its answer.
+// push sends one request and reads its response.
 func push(c io.Writer, r *bufio.Reader, request []byte, batch int, answer *bytes.Buffer) error {
 	if _, err := c.Write(request); err != nil {
 		return err

@@ -3,7 +3,7 @@
 // broker's figures.
 //
 // Bodies are made once, and only ids and partitions are written into them, since the client takes
-// its processor time from the broker's cores. Every answer is read and counted: a push that was not
+// its CPU time from the broker's cores. Every response is read and counted: a push that was not
 // stored completely is an error, never a fast push.
 package load
 
@@ -24,13 +24,14 @@ import (
 // Options of a load.
 type Options struct {
 	Address     string // host:port of the broker
-	Pid         int    // of the broker, for its processor time; 0 = not measured
+	Pid         int    // of the broker, for its CPU time; 0 = not measured
 	Connections int
-	Batch       int // messages a push
-	Spread      int // partitions a push, a divisor of Batch: 1 or as many as messages
-	Partitions  int // in all
+	Batch       int // messages per push
+	Spread      int // partitions per push, a divisor of Batch: 1 or as many as messages
+	Partitions  int // in total
 	Payload     int // bytes
-	// messages a second over all connections; 0 = each connection pushes as soon as it is answered
+	// messages per second over all connections; 0 = each connection pushes as soon as it has a
+	// response
 	Rate     int
 	Warm     time.Duration // pushed before anything is measured
 	Duration time.Duration // measured; ctx may end it earlier
@@ -65,26 +66,26 @@ type Result struct {
 	Pushes   int           `json:"pushes"`
 }
 
-// PerCPU is messages a second of the broker's processor time.
+// PerCPU is messages per second of the broker's CPU time.
 func (r Result) PerCPU() float64 { return numbers.Ratio(float64(r.Messages), r.CPU.Seconds()) }
 
-// PerSecond is messages a second.
+// PerSecond is messages per second.
 func (r Result) PerSecond() float64 { return numbers.Ratio(float64(r.Messages), r.Wall.Seconds()) }
 
 // phase tells the connections whether what they do is measured.
 type phase struct {
-	mu       sync.Mutex
-	from, to time.Time // zero = not yet
-	took     []time.Duration
+	mu        sync.Mutex
+	from, to  time.Time // zero = not yet
+	latencies []time.Duration
 }
 
-// note takes a push that was due at one time and answered at another. Only pushes completely inside
-// the measured time count.
-func (p *phase) note(due, answered time.Time) {
+// record takes a push that was due at one time and completed at another. Only pushes completely
+// inside the measured time count.
+func (p *phase) record(due, answered time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.from.IsZero() && !due.Before(p.from) && p.to.IsZero() {
-		p.took = append(p.took, answered.Sub(due))
+		p.latencies = append(p.latencies, answered.Sub(due))
 	}
 }
 
@@ -121,9 +122,9 @@ func Run(ctx context.Context, o Options) (Result, error) {
 			return Result{}, err
 		}
 	}
-	began := time.Now()
+	start := time.Now()
 	for n := range o.Connections {
-		group.Go(func() error { return connection(pushing, o, n, began, &p) })
+		group.Go(func() error { return runConnection(pushing, o, n, start, &p) })
 	}
 	if o.Warm > 0 {
 		wait(ctx, pushing, o.Warm)
@@ -138,14 +139,15 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	if err := errors.Join(err, group.Wait()); err != nil {
 		return r, err
 	}
-	slices.Sort(p.took)
+	slices.Sort(p.latencies)
 	r.CPU = after - before
-	r.Pushes = len(p.took)
+	r.Pushes = len(p.latencies)
 	r.Messages = int64(r.Pushes) * int64(o.Batch)
 	if r.Pushes == 0 {
 		return r, fmt.Errorf("load: nothing was pushed within %s", r.Wall)
 	}
-	r.P50, r.P99, r.Max = numbers.Percentile(p.took, 0.5), numbers.Percentile(p.took, 0.99), p.took[len(p.took)-1]
+	r.P50, r.P99, r.Max = numbers.Percentile(p.latencies, 0.5), numbers.Percentile(p.latencies, 0.99),
+		p.latencies[len(p.latencies)-1]
 	return r, nil
 }
 

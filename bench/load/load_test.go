@@ -21,13 +21,13 @@ type request struct {
 	}
 }
 
-// stub answers like a broker and records what it gets.
+// stub responds like a broker and records what it gets.
 type stub struct {
-	mu     sync.Mutex
-	bodies []request
-	enough func()
-	want   int
-	answer string
+	mu       sync.Mutex
+	bodies   []request
+	enough   func()
+	want     int
+	response string
 }
 
 func (s *stub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -44,14 +44,14 @@ func (s *stub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.enough()
 	}
 	w.WriteHeader(http.StatusCreated)
-	fmt.Fprint(w, "["+strings.Repeat(s.answer+",", len(q.Items)-1)+s.answer+"]")
+	fmt.Fprint(w, "["+strings.Repeat(s.response+",", len(q.Items)-1)+s.response+"]")
 }
 
 func run(t *testing.T, o Options, answer string, pushes int) ([]request, Result, error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	s := &stub{want: pushes, enough: cancel, answer: answer}
+	s := &stub{want: pushes, enough: cancel, response: answer}
 	server := httptest.NewServer(s)
 	defer server.Close()
 	o.Address = strings.TrimPrefix(server.URL, "http://")
@@ -99,10 +99,10 @@ func TestDuplicatesAreAnError(t *testing.T) {
 // The latency of a push is measured from the time at which it was due.
 func TestRate(t *testing.T) {
 	o := Options{Queue: "q-7", Connections: 2, Batch: 10, Rate: 1000}
-	began := time.Now().Add(-time.Hour)
+	start := time.Now().Add(-time.Hour)
 	for n, want := range []time.Duration{10 * time.Millisecond, 30 * time.Millisecond} {
-		if due, ok := turn(t.Context(), o, 1, uint64(n), began); !ok || due.Sub(began) != want {
-			t.Errorf("push %d is due after %s", n, due.Sub(began))
+		if due, ok := waitUntilDue(t.Context(), o, 1, uint64(n), start); !ok || due.Sub(start) != want {
+			t.Errorf("push %d is due after %s", n, due.Sub(start))
 		}
 	}
 }

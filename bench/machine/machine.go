@@ -26,7 +26,7 @@ type Machine struct {
 	Commit string `json:"commit"` // short hash, with -dirty when the tree differs from it
 }
 
-// Read asks the system and, in the folder dir, git.
+// Read asks the system and, in the directory dir, git.
 func Read(ctx context.Context, dir string) (Machine, error) {
 	m := Machine{Cores: runtime.NumCPU(), Go: runtime.Version()}
 	cpu, err := os.ReadFile("/proc/cpuinfo")
@@ -102,7 +102,7 @@ func Load() string {
 
 const tmpfs = 0x01021994
 
-// OnDisk refuses a folder in memory: fsync costs nothing there, so the number would say nothing
+// OnDisk rejects a directory in memory: fsync costs nothing there, so the number would say nothing
 // about a real broker.
 func OnDisk(dir string) error {
 	var s syscall.Statfs_t
@@ -110,7 +110,8 @@ func OnDisk(dir string) error {
 		return fmt.Errorf("%s: %w", dir, err)
 	}
 	if int64(s.Type) == tmpfs {
-		return fmt.Errorf("%s is in memory (tmpfs), where fsync costs nothing: name a folder on a disk with -work", dir)
+		return fmt.Errorf("%s is in memory (tmpfs), where fsync costs nothing: name a directory on a disk with -work",
+			dir)
 	}
 	return nil
 }

@@ -16,7 +16,8 @@ import (
 	"queen/upload"
 )
 
-// backfillTarget is the least share of the roofline (contract 4), by format and records an append.
+// backfillTarget is the minimum share of the roofline (contract 4), by format and records per
+// append.
 func backfillTarget(format string, perAppend int) float64 {
 	switch {
 	case format == "parquet" && perAppend >= 100:
@@ -36,23 +37,23 @@ func backfillTarget(format string, perAppend int) float64 {
 // statedMB is the payload that the targets of backfill and memory are stated for, MB.
 const statedMB = 2000
 
-// encoderTarget is the least share of the bare compressor, scaleTarget the most that a record may
+// encoderTarget is the minimum share of the bare compressor, scaleTarget the most that a record may
 // cost with many partitions.
 const (
 	encoderTarget = 0.90
 	scaleTarget   = 1.5
 )
 
-// Ceiling is what the roofline's process prints.
-type Ceiling struct {
+// RooflineResult is what the roofline's process prints.
+type RooflineResult struct {
 	Send roofline.Cost `json:"send"`
 	Bare roofline.Bare `json:"bare"`
 }
 
 // sample is one backfill and the rooflines right before and right after it.
 type sample struct {
-	fill          mirrored
-	before, after Ceiling
+	fill          mirrorResult
+	before, after RooflineResult
 }
 
 // roof is what the sample's backfill is compared with: the mean of the two, since a machine that
@@ -79,11 +80,11 @@ func (b *Bench) backfills(ctx context.Context) error {
 	}
 	defer s.Kill()
 	for _, perAppend := range b.Sizes.Records {
-		var walls []float64 // seconds a record, by number of partitions
+		var walls []float64 // seconds per record, by number of partitions
 		for _, partitions := range b.Sizes.Partitions {
 			wall, err := b.backfill(ctx, s, perAppend, partitions)
 			if err != nil {
-				return fmt.Errorf("%d records an append, %d partitions: %w", perAppend, partitions, err)
+				return fmt.Errorf("%d records per append, %d partitions: %w", perAppend, partitions, err)
 			}
 			walls = append(walls, wall)
 		}
@@ -103,19 +104,19 @@ func (b *Bench) scaleLine(walls []float64, perAppend int) error {
 	few := b.Sizes.Partitions[0]
 	many := b.Sizes.Partitions[len(walls)-1]
 	records := float64(b.Sizes.BackfillMB) * 1e6 / backfillPayload
-	least := walls[0]
-	most := walls[len(walls)-1]
-	ratio := numbers.Ratio(most, least)
+	smallest := walls[0]
+	largest := walls[len(walls)-1]
+	ratio := numbers.Ratio(largest, smallest)
 	return b.add(report.Line{
 		Row:    "scale.partitions",
-		What:   fmt.Sprintf("time a record, appends of %d, %d against %d partitions", perAppend, many, few),
+		What:   fmt.Sprintf("time per record, appends of %d, %d against %d partitions", perAppend, many, few),
 		Target: fmt.Sprintf("<= %.2f", scaleTarget),
 		Measured: fmt.Sprintf("%.0f ns against %.0f ns",
-			1e9*most/records, 1e9*least/records),
+			1e9*largest/records, 1e9*smallest/records),
 		Ratio: fmt.Sprintf("%.2f", ratio),
 		Result: report.AtMost(ratio, scaleTarget, b.Sizes.BackfillMB >= statedMB &&
 			many >= 100_000),
-		Notes: []string{fmt.Sprintf("wall time of the two backfills: %.2f s against %.2f s", most, least)},
+		Notes: []string{fmt.Sprintf("wall time of the two backfills: %.2f s against %.2f s", largest, smallest)},
 	},
 		"-only backfill -mb", strconv.Itoa(b.Sizes.BackfillMB), "-records", strconv.Itoa(perAppend), "-partitions",
 		fmt.Sprintf("%d,%d", few, many))
@@ -125,18 +126,18 @@ func (b *Bench) scaleLine(walls []float64, perAppend int) error {
 // and is not counted: it fills the page cache, and its manifests are what the first roofline sends.
 // From then on rooflines and backfills take turns.
 func (b *Bench) backfill(ctx context.Context, s *store, perAppend, partitions int) (wall float64, err error) {
-	dir, records, err := b.log(ctx, b.Sizes.BackfillMB, perAppend, partitions)
+	dir, records, err := b.fillLog(ctx, b.Sizes.BackfillMB, perAppend, partitions)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	var all []sample
 	var last []*upload.Manifest
-	var before Ceiling
+	var before RooflineResult
 	var settings map[string]string
 	var notes []string
 	for run := range 1 + b.Sizes.Runs {
-		settings = with(sinkOn(s, "run"+strconv.Itoa(run)), "QUEEN_S3_TARGET_MB", strconv.Itoa(b.Sizes.TargetMB),
+		settings = with(sinkSettings(s, "run"+strconv.Itoa(run)), "QUEEN_S3_TARGET_MB", strconv.Itoa(b.Sizes.TargetMB),
 			"QUEEN_S3_FORMAT", b.format)
 		one, profile, err := b.backfillOnce(ctx, s, dir, settings, records)
 		if err != nil {
@@ -162,7 +163,7 @@ func (b *Bench) backfill(ctx context.Context, s *store, perAppend, partitions in
 
 func (b *Bench) backfillOnce(
 	ctx context.Context, s *store, dir string, settings map[string]string, records int64,
-) (m mirrored, profile string, err error) {
+) (m mirrorResult, profile string, err error) {
 	if _, err := s.manifests(ctx); err != nil { // what was sent before is forgotten
 		return m, "", err
 	}
@@ -171,21 +172,23 @@ func (b *Bench) backfillOnce(
 		return m, "", err
 	}
 	defer q.Kill()
-	if m, err = mirror(ctx, q, fill.Queue, records, b.backfillLimit()); err != nil {
+	if m, err = waitMirrored(ctx, q, fill.Queue, records, b.backfillLimit()); err != nil {
 		return m, "", err
 	}
-	return m, q.file, q.Stop(stopLimit)
+	return m, q.file, q.Stop(stopTimeout)
 }
 
-// backfillLimit is far above what a backfill takes: 2 MB a second, and a minute.
+// backfillLimit is far above what a backfill takes: 2 MB per second, and a minute.
 func (b *Bench) backfillLimit() time.Duration {
 	return time.Minute + time.Duration(max(b.Sizes.BackfillMB, b.Sizes.BusyMB, b.Sizes.MemoryMB))*time.Second/2
 }
 
 // roofline sends the same windows from memory and makes sure that the objects are the same.
-func (b *Bench) roofline(ctx context.Context, s *store, dir string, manifests []*upload.Manifest) (Ceiling, error) {
-	var c Ceiling
-	list, err := b.listed(manifests)
+func (b *Bench) roofline(
+	ctx context.Context, s *store, dir string, manifests []*upload.Manifest,
+) (RooflineResult, error) {
+	var c RooflineResult
+	list, err := b.writeManifests(manifests)
 	if err != nil {
 		return c, err
 	}
@@ -211,9 +214,9 @@ func (b *Bench) roofline(ctx context.Context, s *store, dir string, manifests []
 	return c, nil
 }
 
-// listed writes manifests into a new file, for a process that reads their windows.
-func (b *Bench) listed(manifests []*upload.Manifest) (string, error) {
-	file := b.folder("manifests") + ".json"
+// writeManifests writes manifests into a new file, for a process that reads their windows.
+func (b *Bench) writeManifests(manifests []*upload.Manifest) (string, error) {
+	file := b.newDir("manifests") + ".json"
 	text, err := json.Marshal(manifests)
 	if err != nil {
 		return "", err
@@ -230,8 +233,8 @@ func column[T any](all []T, of func(T) float64) []float64 {
 	return out
 }
 
-// around is one number of each roofline in the order in which they were taken.
-func around(all []sample, of func(Ceiling) float64) []float64 {
+// rooflineColumn is one number of each roofline in the order in which they were taken.
+func rooflineColumn(all []sample, of func(RooflineResult) float64) []float64 {
 	return append([]float64{of(all[0].before)}, column(all, func(s sample) float64 { return of(s.after) })...)
 }
 
@@ -240,9 +243,9 @@ func (b *Bench) backfillLines(
 ) (float64, error) {
 	gb := float64(b.Sizes.BackfillMB) / 1000
 	walls := column(all, func(s sample) float64 { return s.fill.cost.Wall.Seconds() })
-	roofs := around(all, func(c Ceiling) float64 { return c.Send.Wall.Seconds() })
+	roofs := rooflineColumn(all, func(c RooflineResult) float64 { return c.Send.Wall.Seconds() })
 	cpus := column(all, func(s sample) float64 { return s.fill.cost.CPU.Seconds() / gb })
-	roofCPUs := around(all, func(c Ceiling) float64 { return c.Send.CPU.Seconds() / gb })
+	roofCPUs := rooflineColumn(all, func(c RooflineResult) float64 { return c.Send.CPU.Seconds() / gb })
 	ratios := column(all, sample.ratio)
 	byCPU := column(all, sample.byCPU)
 	readies := column(all, func(s sample) float64 { return s.fill.ready.Seconds() })
@@ -274,15 +277,15 @@ func (b *Bench) backfillLines(
 		Result:   report.AtLeast(ratio, target, b.Sizes.BackfillMB >= statedMB),
 		Notes: append([]string{
 			size,
-			"counted from the line that the queue's rows are read, before its first record is, " +
+			"counted from the log line 'queue restored', " +
 				"to the line of its last pointer; roofline, backfill and roofline take turns",
 			fmt.Sprintf("wall s: %s; rooflines around them: %s; ratios: %s",
 				numbers.List(walls, 2), numbers.List(roofs, 2), numbers.List(ratios, 2)),
 			fmt.Sprintf("CPU-s/GB of payload: %s; rooflines around them: %s; ratios by CPU: %s (median %.2f)",
 				numbers.List(cpus, 2), numbers.List(roofCPUs, 2), numbers.List(byCPU, 2), numbers.Median(byCPU)),
-			fmt.Sprintf("s until the first pointer: %s; not counted: from the sink's start until the queue's rows "+
-				"were read: %s", numbers.List(firsts, 2), numbers.List(readies, 2)),
-			shown(settings)}, notes...),
+			fmt.Sprintf("s until the first pointer: %s; not counted: from the sink's start until the queue "+
+				"was restored: %s", numbers.List(firsts, 2), numbers.List(readies, 2)),
+			formatSettings(settings)}, notes...),
 	}, flags...)
 	if err != nil {
 		return 0, err
@@ -293,8 +296,8 @@ func (b *Bench) backfillLines(
 	return wall, b.encoderLine(all, shape, flags)
 }
 
-// encoderLine reports the encoder alone, from records in memory to nowhere, against the library on
-// the finished lines.
+// encoderLine reports the encoder alone, from records in memory to io.Discard, against the library
+// on the finished lines.
 func (b *Bench) encoderLine(all []sample, shape string, flags []string) error {
 	lines := float64(all[0].after.Bare.Lines)
 	walls := column(all, func(s sample) float64 { return s.after.Bare.Encode.Wall.Seconds() })

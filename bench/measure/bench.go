@@ -31,13 +31,13 @@ type Sizes struct {
 	TargetMB     int // QUEEN_S3_TARGET_MB of a backfill
 	Push         time.Duration
 	Connections  int
-	Rate         int           // messages a second where pushing is not what is measured
+	Rate         int           // messages per second where pushing is not what is measured
 	BusyMB       int           // payload of the backlog that keeps the sink busy while pushes are timed
 	MemoryMB     int           // payload of the log whose mirroring is measured for memory
-	Appends      []int         // records an append of that log
+	Appends      []int         // records per append of that log
 	Budgets      []int         // QUEEN_S3_MEMORY_MB
 	Targets      []int         // QUEEN_S3_TARGET_MB, of the memory measurements
-	MemoryPush   time.Duration // how long pushes go on where memory is measured under them
+	MemoryPush   time.Duration // how long pushes continue where memory is measured under them
 	IdleQueues   int
 	IdleInterval time.Duration
 	Lag          time.Duration // how long lags are watched
@@ -50,22 +50,22 @@ const (
 	pushPayload     = 256
 )
 
-// pushBatch is how many messages a push has.
+// pushBatch is how many messages per push has.
 const pushBatch = 100
 
 // Bench is one run of the benchmarks.
 type Bench struct {
 	Self  string // this program: it is also the load, the store and the roofline
 	Queen string // the broker's binary
-	Work  string // a folder on a disk, emptied bit by bit
+	Work  string // a directory on a disk, emptied bit by bit
 	Sizes Sizes
-	// a folder: run the broker inside this program and keep processor profiles there; "" = the
+	// a directory: run the broker inside this program and keep CPU profiles there; "" = the
 	// binary, and none
 	Profile string
 	Report  *report.Report
-	Say     func(format string, args ...any) // progress
+	Logf    func(format string, args ...any) // progress
 	kind    string                           // what is being measured: names profiles
-	folders int
+	dirs    int
 	format  string // of the objects: jsonl or parquet
 }
 
@@ -81,11 +81,11 @@ func Kinds() []string {
 func (b *Bench) Run(ctx context.Context, kind string) error {
 	run := map[string]func(context.Context) error{
 		"backfill": b.backfills, "parquet": b.backfills, "parquet-memory": b.memory, "parquet-encoder": b.encoders,
-		"push": b.pushes, "latency": b.busy, "memory": b.memory,
+		"push": b.pushes, "latency": b.measureLatency, "memory": b.memory,
 		"idle": b.idle, "lag": b.lag, "restart": b.restarts, "takeover": b.takeovers,
 	}[kind]
 	if run == nil {
-		return fmt.Errorf("no measurement %q: there are %s", kind, strings.Join(Kinds(), ", "))
+		return fmt.Errorf("unknown measurement %q: use one of %s", kind, strings.Join(Kinds(), ", "))
 	}
 	b.kind = kind
 	b.format = "jsonl"
@@ -102,19 +102,19 @@ func (b *Bench) Run(ctx context.Context, kind string) error {
 func (b *Bench) add(l report.Line, flags ...string) error {
 	l.Command = strings.Join(append([]string{"go run ./bench -runs", strconv.Itoa(b.Sizes.Runs)}, flags...), " ")
 	l.Load = machine.Load()
-	b.Say("%s: %s, target %s, ratio %s: %s", l.What, l.Measured, l.Target, l.Ratio, l.Result)
+	b.Logf("%s: %s, target %s, ratio %s: %s", l.What, l.Measured, l.Target, l.Ratio, l.Result)
 	return b.Report.Add(l)
 }
 
-// folder returns the path of a folder that does not exist yet.
-func (b *Bench) folder(name string) string {
-	b.folders++
-	return filepath.Join(b.Work, fmt.Sprintf("%s-%d", name, b.folders))
+// newDir returns the path of a directory that does not exist yet.
+func (b *Bench) newDir(name string) string {
+	b.dirs++
+	return filepath.Join(b.Work, fmt.Sprintf("%s-%d", name, b.dirs))
 }
 
-// helperLimit is the time limit for a process, in case it hangs; making 10 GB of log on a slow disk
-// must fit.
-const helperLimit = 30 * time.Minute
+// helperTimeout is the time limit for a process, in case it hangs; making 10 GB of log on a slow
+// disk must fit.
+const helperTimeout = 30 * time.Minute
 
 // helper runs this program in another role to its end and reads its result.
 func (b *Bench) helper(ctx context.Context, into any, args ...string) error {
@@ -123,7 +123,7 @@ func (b *Bench) helper(ctx context.Context, into any, args ...string) error {
 
 // result runs a program to its end and reads its result.
 func result(ctx context.Context, into any, program string, args ...string) error {
-	ctx, cancel := context.WithTimeout(ctx, helperLimit)
+	ctx, cancel := context.WithTimeout(ctx, helperTimeout)
 	defer cancel()
 	p, err := child.Start(ctx, program, args, environ(nil), nil)
 	if err != nil {
@@ -133,22 +133,24 @@ func result(ctx context.Context, into any, program string, args ...string) error
 	return p.Result(into)
 }
 
-// fill makes a data folder and returns it.
+// fill makes a data directory and returns it.
 func (b *Bench) fill(ctx context.Context, what string, args ...string) (string, error) {
-	dir := b.folder("data")
-	began := time.Now()
+	dir := b.newDir("data")
+	start := time.Now()
 	var done struct{}
 	if err := b.helper(ctx, &done, append([]string{"fill", "-dir", dir}, args...)...); err != nil {
 		return "", errors.Join(err, os.RemoveAll(dir))
 	}
-	b.Say("made %s in %.1f s", what, time.Since(began).Seconds())
+	b.Logf("made %s in %.1f s", what, time.Since(start).Seconds())
 	return dir, nil
 }
 
-// log makes a data folder of one queue.
-func (b *Bench) log(ctx context.Context, megabytes, perAppend, partitions int) (dir string, records int64, err error) {
+// fillLog makes a data directory of one queue.
+func (b *Bench) fillLog(
+	ctx context.Context, megabytes, perAppend, partitions int,
+) (dir string, records int64, err error) {
 	records = int64(megabytes) * 1_000_000 / backfillPayload
-	dir, err = b.fill(ctx, fmt.Sprintf("a log of %d MB, %d records an append, %d partitions",
+	dir, err = b.fill(ctx, fmt.Sprintf("a log of %d MB, %d records per append, %d partitions",
 		megabytes, perAppend, partitions),
 		"-records", strconv.FormatInt(records, 10), "-append", strconv.Itoa(perAppend), "-partitions",
 		strconv.Itoa(partitions),
@@ -173,16 +175,4 @@ func environ(settings map[string]string) []string {
 		out = append(out, k+"="+v)
 	}
 	return out
-}
-
-// sleep waits, or less when ctx ends.
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

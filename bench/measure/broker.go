@@ -21,9 +21,9 @@ import (
 
 // Limits of waiting. A benchmark that hangs must end by itself.
 const (
-	startLimit = 3 * time.Minute // a broker's start: 10 GB of log may be replayed
-	stopLimit  = 90 * time.Second
-	askLimit   = 30 * time.Second
+	startTimeout   = 3 * time.Minute // a broker's start: 10 GB of log may be replayed
+	stopTimeout    = 90 * time.Second
+	requestTimeout = 30 * time.Second
 )
 
 // broker is a running queen.
@@ -37,14 +37,14 @@ type broker struct {
 // address is host:port.
 func (q *broker) address() string { return strings.TrimPrefix(q.url, "http://") }
 
-// manyLines is room for what a broker logs while nobody reads: ten thousand queues log several
+// lineBuffer is room for what a broker logs while nobody reads: ten thousand queues log several
 // lines each.
-const manyLines = 1 << 17
+const lineBuffer = 1 << 17
 
-// start runs a broker on a folder. It returns as soon as the process runs; see ready.
+// start runs a broker on a directory. It returns as soon as the process runs; see ready.
 func (b *Bench) start(ctx context.Context, dir string, settings map[string]string) (*broker, error) {
 	if b.Profile != "" {
-		return b.startInside(ctx, dir, settings)
+		return b.startEmbedded(ctx, dir, settings)
 	}
 	return b.launch(ctx, dir, settings, "", b.Queen)
 }
@@ -62,20 +62,20 @@ func (b *Bench) startReady(ctx context.Context, dir string, settings map[string]
 	return q, nil
 }
 
-// startInside runs the same broker inside this program (role serve), which can be profiled and
+// startEmbedded runs the same broker inside this program (role serve), which can be profiled and
 // counts its goroutines.
-func (b *Bench) startInside(ctx context.Context, dir string, settings map[string]string) (*broker, error) {
+func (b *Bench) startEmbedded(ctx context.Context, dir string, settings map[string]string) (*broker, error) {
 	if b.Profile == "" {
 		return b.launch(ctx, dir, settings, "", b.Self, "serve")
 	}
-	file := filepath.Join(b.Profile, filepath.Base(b.folder(b.kind))+".pprof")
+	file := filepath.Join(b.Profile, filepath.Base(b.newDir(b.kind))+".pprof")
 	return b.launch(ctx, dir, settings, file, b.Self, "serve", "-profile", file)
 }
 
 func (b *Bench) launch(
 	ctx context.Context, dir string, settings map[string]string, profile, program string, args ...string,
 ) (*broker, error) {
-	q := &broker{lines: make(chan child.Line, manyLines), file: profile}
+	q := &broker{lines: make(chan child.Line, lineBuffer), file: profile}
 	all := map[string]string{"PORT": "0", "QUEEN_BIND_ADDR": "127.0.0.1", "QUEEN_RAFT_DIR": dir}
 	for k, v := range settings {
 		all[k] = v
@@ -92,7 +92,7 @@ func (b *Bench) launch(
 
 // ready waits until the broker says where it listens.
 func (q *broker) ready(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	l, err := q.WaitLine(ctx, " listening url=")
 	if err != nil {
@@ -103,7 +103,7 @@ func (q *broker) ready(ctx context.Context) error {
 	return nil
 }
 
-// profiling starts or stops the processor profile, if one is wanted.
+// profiling starts or stops the CPU profile, if one is wanted.
 func (q *broker) profiling(on bool) {
 	switch {
 	case q.file == "":
@@ -116,11 +116,11 @@ func (q *broker) profiling(on bool) {
 
 // get reads one of the broker's JSON pages.
 func (q *broker) get(ctx context.Context, path string, into any) error {
-	return ask(ctx, http.MethodGet, q.url+path, into)
+	return requestJSON(ctx, http.MethodGet, q.url+path, into)
 }
 
-func ask(ctx context.Context, method, url string, into any) error {
-	ctx, cancel := context.WithTimeout(ctx, askLimit)
+func requestJSON(ctx context.Context, method, url string, into any) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
@@ -187,7 +187,7 @@ func (b *Bench) store(ctx context.Context) (*store, error) {
 	if err != nil {
 		return nil, err
 	}
-	wait, cancel := context.WithTimeout(ctx, askLimit)
+	wait, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	l, err := p.WaitLine(wait, "listening ")
 	if err != nil {
@@ -198,8 +198,8 @@ func (b *Bench) store(ctx context.Context) (*store, error) {
 }
 
 // seen returns what the store was sent since it was asked last.
-func (s *store) seen(ctx context.Context) (seen discard.Seen, err error) {
-	err = ask(ctx, http.MethodDelete, s.url+discard.Control, &seen)
+func (s *store) seen(ctx context.Context) (seen discard.Stats, err error) {
+	err = requestJSON(ctx, http.MethodDelete, s.url+discard.Control, &seen)
 	return seen, err
 }
 
@@ -229,10 +229,10 @@ const (
 	secretKey = "bench-secret"
 )
 
-// sinkOn are the settings of a broker that mirrors the backlog into a store. Each name has rows of
-// its own, so that one folder can be mirrored from its beginning as often as wanted. Guard and
-// discovery are waits, not work: they are set short.
-func sinkOn(s *store, name string) map[string]string {
+// sinkSettings are the settings of a broker that mirrors the backlog into a store. Each name has KV
+// entries of its own, so that one directory can be mirrored from its beginning as often as wanted.
+// Guard and discovery are waits, not work: they are set short.
+func sinkSettings(s *store, name string) map[string]string {
 	return map[string]string{
 		"QUEEN_S3_EMBEDDED": "true", "QUEEN_S3_QUEUES": fill.Queue, "QUEEN_S3_START": "earliest", "QUEEN_S3_SINK": name,
 		"QUEEN_S3_PREFIX":   name,
@@ -254,9 +254,9 @@ func with(settings map[string]string, pairs ...string) map[string]string {
 	return out
 }
 
-// shown prints settings as a command line, without the address of the store, which differs in each
-// run.
-func shown(settings map[string]string) string {
+// formatSettings prints settings as a command line, without the address of the store, which differs
+// in each run.
+func formatSettings(settings map[string]string) string {
 	var out []string
 	for k, v := range settings {
 		switch k {

@@ -14,21 +14,21 @@ import (
 	"queen/bench/roofline"
 )
 
-// otherTarget is the least share of another library's records a second of processor time (contract
+// otherTarget is the minimum share of another library's records per second of CPU time (contract
 // 4).
 const otherTarget = 0.90
 
 const (
-	aloneMB     = 100 // payload that is encoded; both work group by group, so more of it says nothing new
-	aloneRounds = 3   // of each process
-	aloneTurns  = 3   // processes of each writer in a run, in turn
+	encoderMB        = 100 // payload that is encoded; both work group by group, so more of it says nothing new
+	encoderRounds    = 3   // of each process
+	encoderProcesses = 3   // processes of each writer in a run, in turn
 )
 
 // pair is our encoder and the other one, the best of each in some turns.
-type pair struct{ ours, other roofline.Alone }
+type pair struct{ ours, other roofline.EncoderCost }
 
-// best keeps what took less processor time.
-func best(a, b roofline.Alone) roofline.Alone {
+// best keeps what took less CPU time.
+func best(a, b roofline.EncoderCost) roofline.EncoderCost {
 	if a.Records > 0 && a.Cost.CPU <= b.Cost.CPU {
 		return a
 	}
@@ -38,7 +38,7 @@ func best(a, b roofline.Alone) roofline.Alone {
 // encoders compares the Parquet encoder with that of parquet-go, which is in another module, since
 // the broker must not depend on it.
 func (b *Bench) encoders(ctx context.Context) (err error) {
-	other, err := filepath.Abs(filepath.Join(b.Work, "parquetgo")) // it is built from another folder
+	other, err := filepath.Abs(filepath.Join(b.Work, "parquetgo")) // it is built from another directory
 	if err != nil {
 		return err
 	}
@@ -51,14 +51,14 @@ func (b *Bench) encoders(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	file := b.folder("records")
+	file := b.newDir("records")
 	defer func() { err = errors.Join(err, os.RemoveAll(dir), os.RemoveAll(file)) }()
 	var all []pair
 	for range b.Sizes.Runs {
 		var p pair
-		for range aloneTurns {
+		for range encoderProcesses {
 			var now pair
-			rounds := strconv.Itoa(aloneRounds)
+			rounds := strconv.Itoa(encoderRounds)
 			if err := b.helper(ctx, &now.ours, "alone", "-format", b.format, "-dir", dir, "-manifests", list,
 				"-records", file, "-rounds", rounds); err != nil {
 				return err
@@ -83,27 +83,27 @@ func (b *Bench) windows(ctx context.Context) (dir, list string, err error) {
 		return "", "", err
 	}
 	defer s.Kill()
-	dir, records, err := b.log(ctx, aloneMB, 100, 10)
+	dir, records, err := b.fillLog(ctx, encoderMB, 100, 10)
 	if err != nil {
 		return "", "", err
 	}
-	if _, _, err := b.backfillOnce(ctx, s, dir, with(sinkOn(s, "alone"), "QUEEN_S3_FORMAT", b.format),
+	if _, _, err := b.backfillOnce(ctx, s, dir, with(sinkSettings(s, "alone"), "QUEEN_S3_FORMAT", b.format),
 		records); err != nil {
 		return "", "", errors.Join(err, os.RemoveAll(dir))
 	}
 	manifests, err := s.manifests(ctx)
 	if err == nil {
-		list, err = b.listed(manifests)
+		list, err = b.writeManifests(manifests)
 	}
 	return dir, list, err
 }
 
-// perCPU is records a second of processor time.
-func perCPU(a roofline.Alone) float64 {
+// perCPU is records per second of CPU time.
+func perCPU(a roofline.EncoderCost) float64 {
 	return numbers.Ratio(float64(a.Records), a.Cost.CPU.Seconds())
 }
 
-// encodersLine reports the ratio by processor time, which is that of one core: how many cores an
+// encodersLine reports the ratio by CPU time, which is that of one core: how many cores an
 // encoder keeps busy is another matter.
 func (b *Bench) encodersLine(all []pair) error {
 	ours := column(all, func(p pair) float64 { return perCPU(p.ours) })
@@ -111,7 +111,7 @@ func (b *Bench) encodersLine(all []pair) error {
 	ratios := column(all, func(p pair) float64 { return numbers.Ratio(perCPU(p.ours), perCPU(p.other)) })
 	ratio := numbers.Median(ratios)
 	last := all[len(all)-1]
-	perRecord := func(a roofline.Alone) float64 { return numbers.Ratio(float64(a.Bytes), float64(a.Records)) }
+	perRecord := func(a roofline.EncoderCost) float64 { return numbers.Ratio(float64(a.Bytes), float64(a.Records)) }
 	return b.add(report.Line{
 		Row: "encoder.parquet", What: "encoder alone, Parquet, against parquet-go",
 		Target: fmt.Sprintf(">= %.2f a core", otherTarget),
@@ -125,8 +125,9 @@ func (b *Bench) encodersLine(all []pair) error {
 				numbers.List(column(all, func(p pair) float64 { return p.ours.Cost.Wall.Seconds() }), 2),
 				numbers.List(column(all, func(p pair) float64 { return p.other.Cost.Wall.Seconds() }), 2)),
 			fmt.Sprintf("%d records of %d bytes in memory; a run is the best of %d rounds of each, in %d turns; "+
-				"stored in %.1f bytes a record, by parquet-go in %.1f",
-				last.ours.Records, backfillPayload, aloneRounds*aloneTurns, aloneTurns, perRecord(last.ours),
+				"stored in %.1f bytes per record, by parquet-go in %.1f",
+				last.ours.Records, backfillPayload, encoderRounds*encoderProcesses, encoderProcesses,
+				perRecord(last.ours),
 				perRecord(last.other))},
 	}, "-only parquet-encoder")
 }
@@ -135,6 +136,6 @@ func (b *Bench) encodersLine(all []pair) error {
 func (b *Bench) noEncoderLine(why string) error {
 	return b.add(report.Line{Row: "encoder.parquet", What: "encoder alone, Parquet: the other writer cannot be built",
 		Target:   fmt.Sprintf(">= %.2f a core", otherTarget),
-		Measured: "-", Ratio: "-", Result: report.Nothing, Notes: []string{"go build in test/parquetgo: " + why}},
+		Measured: "-", Ratio: "-", Result: report.NoResult, Notes: []string{"go build in test/parquetgo: " + why}},
 		"-only parquet-encoder")
 }

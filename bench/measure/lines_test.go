@@ -19,7 +19,7 @@ import (
 func newBench() *Bench {
 	kinds := Kinds()
 	return &Bench{
-		kind: "backfill", format: "jsonl", Report: &report.Report{Taken: kinds}, Say: func(string, ...any) {},
+		kind: "backfill", format: "jsonl", Report: &report.Report{Requested: kinds}, Logf: func(string, ...any) {},
 		Sizes: Sizes{Runs: 1, BackfillMB: 2000, Records: []int{100},
 			Partitions: []int{10, 100_000}, TargetMB: 128, Push: time.Second, Connections: 1, Rate: 1000, BusyMB: 2000,
 			MemoryMB: 2000, Appends: []int{100},
@@ -37,18 +37,18 @@ func cost(s float64) roofline.Cost { return roofline.Cost{Wall: seconds(s), CPU:
 func filled(t *testing.T) *Bench {
 	t.Helper()
 	b := newBench()
-	ceiling := func(s float64) Ceiling {
-		return Ceiling{Send: cost(s), Bare: roofline.Bare{Lines: 3e9, Encode: cost(5), Bare: cost(4)}}
+	best := func(s float64) RooflineResult {
+		return RooflineResult{Send: cost(s), Bare: roofline.Bare{Lines: 3e9, Encode: cost(5), Bare: cost(4)}}
 	}
 	samples := []sample{
-		{mirrored{cost: cost(10)}, ceiling(8), ceiling(12)}, {mirrored{cost: cost(20)}, ceiling(12), ceiling(14)},
-		{mirrored{cost: cost(12)}, ceiling(14), ceiling(10)},
+		{mirrorResult{cost: cost(10)}, best(8), best(12)}, {mirrorResult{cost: cost(20)}, best(12), best(14)},
+		{mirrorResult{cost: cost(12)}, best(14), best(10)},
 	}
 	s := &store{}
 	pushed := func(n int64, p99 float64) []load.Result {
 		return []load.Result{{Messages: n, Wall: time.Second, CPU: time.Second, P99: seconds(p99), Pushes: 10}}
 	}
-	mem := func(mib int64) []watched { return []watched{{high: procfs.Memory{Anon: mib << 20}}} }
+	mem := func(mib int64) []memoryUsage { return []memoryUsage{{high: procfs.Memory{Anon: mib << 20}}} }
 	steps := []func() error{
 		func() error {
 			wall, err := b.backfillLines(samples, []*upload.Manifest{{Bytes: 1e9}}, nil, 100, 10, nil)
@@ -66,17 +66,17 @@ func filled(t *testing.T) *Bench {
 			return b.memoryLine(m, mem(200), mem(40), m.settings(s, 1))
 		},
 		func() error {
-			return b.idleLines([]quiet{{0.05, 90, 60, make([]float64, 10_000)}}, []quiet{{0.03, 50, 20, nil}},
+			return b.idleLines([]idleCost{{0.05, 90, 60, make([]float64, 10_000)}}, []idleCost{{0.03, 50, 20, nil}},
 				burst{time.Second, 300, 100, 4000}, nil)
 		},
 		func() error { return b.lagLines([]lags{{6.5, 9, 1.5}}, nil) },
 		func() error { return b.restartLines([]float64{4}, []float64{6}) },
 		func() error {
-			return b.takeoverLines([]taken{{2, 10, 11}, {1, 15, 16}, {1, 8, 9}}, []taken{{0, 10, 15}})
+			return b.takeoverLines([]takeoverResult{{2, 10, 11}, {1, 15, 16}, {1, 8, 9}}, []takeoverResult{{0, 10, 15}})
 		},
 		func() error {
 			return b.encodersLine([]pair{
-				{roofline.Alone{Records: 1000, Bytes: 80_000, Cost: cost(1)}, roofline.Alone{
+				{roofline.EncoderCost{Records: 1000, Bytes: 80_000, Cost: cost(1)}, roofline.EncoderCost{
 					Records: 1000, Bytes: 90_000, Cost: cost(0.8),
 				}},
 			})
@@ -103,23 +103,23 @@ func filled(t *testing.T) *Bench {
 func TestEveryRowHasALine(t *testing.T) {
 	b := filled(t)
 	for _, gap := range b.Report.Gaps() {
-		t.Errorf("%s: %s", gap.Row.ID, gap.Why)
+		t.Errorf("%s: %s", gap.Row.ID, gap.Reason)
 	}
 	have := map[string]bool{}
 	for _, l := range b.Report.Lines() {
 		have[l.Row] = true
 		if !strings.Contains(l.Command, "-only ") {
-			t.Errorf("%s: %q does not make it again", l.What, l.Command)
+			t.Errorf("%s: %q does not reproduce it", l.What, l.Command)
 		}
 	}
-	for _, row := range contract.Rows() {
+	for _, row := range contract.Targets() {
 		if !have[row.ID] || !slices.Contains(Kinds(), row.Kind) {
 			t.Errorf("%+v: has a line: %v", row, have[row.ID])
 		}
 	}
 }
 
-func TestFigures(t *testing.T) {
+func TestReportedValues(t *testing.T) {
 	lines := filled(t).Report.Lines()
 	for _, want := range []struct {
 		what, measured, ratio string
@@ -127,22 +127,22 @@ func TestFigures(t *testing.T) {
 	}{
 		{"backfill, appends of 100, 10 partitions", "167 MB/s, 12.0 CPU-s/GB", "1.00, by CPU 1.00", report.Pass},
 		{"encoder alone, appends of 100, 10 partitions", "600 MB/s of lines", "0.80", "short by 11.1 %"},
-		{"time a record, appends of 100, 100000 against 10 partitions", "2400 ns against 1500 ns", "1.60",
+		{"time per record, appends of 100, 100000 against 10 partitions", "2400 ns against 1500 ns", "1.60",
 			"short by 6.7 %"},
 		{"push, batches of 100 to one partition", "240,000 msg/CPU-s", "0.96", "short by 4.0 %"},
-		{"push, batches of 100 to 100 partitions", "100,000 msg/CPU-s", "-", report.Shown},
+		{"push, batches of 100 to 100 partitions", "100,000 msg/CPU-s", "-", report.Reported},
 		{"push p99, sink at full speed against none", "12.0 ms against 10.0 ms", "1.20", report.Pass},
 		{"memory, appends of 100, MEMORY_MB=64 TARGET_MB=128, under pushes", "160 MiB", "1.25", "short by 25.0 %"},
-		{"10,000 idle queues, processor", "2.00 %", "0.67", report.Pass},
+		{"10,000 idle queues, CPU", "2.00 %", "0.67", report.Pass},
 		{"10,000 idle queues, memory", "40 MB", "0.80", report.Pass},
-		{"10,000 idle queues, goroutines", "60", "-", report.Shown},
-		{"10,000 queues with work at once", "4000 goroutines, 250 MB", "-", report.Shown},
+		{"10,000 idle queues, goroutines", "60", "-", report.Reported},
+		{"10,000 queues with work at once", "4000 goroutines, 250 MB", "-", report.Reported},
 		{"lag of an idle queue", "6.50 s", "0.93", report.Pass},
 		{"lag of a busy queue", "9.00 s", "0.95", report.Pass},
 		{"restart with 10.0 GB of log, after a stop", "4.00 s", "0.80", report.Pass},
 		{"restart with 10.0 GB of log, after kill -9 3s into full pushes", "6.00 s", "1.20", "short by 20.0 %"},
-		{"a killed leader's queues are taken", "11.00 s", "0.92", report.Pass},
-		{"a killed follower's queues are taken", "15.00 s", "1.25", "short by 25.0 %"},
+		{"a killed leader's queues are taken over", "11.00 s", "0.92", report.Pass},
+		{"a killed follower's queues are taken over", "15.00 s", "1.25", "short by 25.0 %"},
 		{"encoder alone, Parquet, against parquet-go", "500 against 625 records/CPU-s", "0.80", "short by 11.1 %"},
 	} {
 		i := slices.IndexFunc(lines, func(l report.Line) bool { return l.What == want.what })
@@ -174,7 +174,7 @@ func TestNoOtherWriter(t *testing.T) {
 	if err := b.noEncoderLine("no such module"); err != nil {
 		t.Fatal(err)
 	}
-	if l := b.Report.Lines()[0]; l.Result != report.Nothing || !strings.Contains(l.Notes[0], "no such module") {
+	if l := b.Report.Lines()[0]; l.Result != report.NoResult || !strings.Contains(l.Notes[0], "no such module") {
 		t.Errorf("%+v", l)
 	}
 }
@@ -182,19 +182,19 @@ func TestNoOtherWriter(t *testing.T) {
 // A queue without a lag does not count as one with a small lag.
 func TestQueueWithoutLag(t *testing.T) {
 	b := newBench()
-	if err := b.idleLines([]quiet{{lags: make([]float64, 9_999)}}, []quiet{{}}, burst{}, nil); err != nil {
+	if err := b.idleLines([]idleCost{{lags: make([]float64, 9_999)}}, []idleCost{{}}, burst{}, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, l := range b.Report.Lines() {
-		if l.Row == "scale.idle.lag" && l.Result != report.Nothing {
+		if l.Row == "scale.idle.lag" && l.Result != report.NoResult {
 			t.Errorf("%+v", l)
 		}
 	}
 }
 
-// The time is measured from when the queue's rows are read. Earlier lines and those of other queues
+// The time is measured from when the queue is restored. Earlier lines and those of other queues
 // do not count.
-func TestMirror(t *testing.T) {
+func TestBackfillIsTimedFromRestore(t *testing.T) {
 	p, err := child.Start(t.Context(), "/bin/sh", []string{"-c", "exec tail -f /dev/null"}, nil, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -214,13 +214,13 @@ func TestMirror(t *testing.T) {
 	} {
 		q.lines <- child.Line{Text: "INFO queen-s3: " + l.text, At: t0.Add(seconds(l.after))}
 	}
-	m, err := mirror(t.Context(), q, "backlog", 100, time.Minute)
+	m, err := waitMirrored(t.Context(), q, "backlog", 100, time.Minute)
 	if err != nil || m.cost.Wall != 7*time.Second || m.ready != 2*time.Second || m.first != 3*time.Second ||
 		m.windows != 2 || m.pressure != 1 {
 		t.Errorf("%+v %v", m, err)
 	}
 	p.Kill()
-	if _, err := mirror(t.Context(), q, "backlog", 100, time.Minute); err == nil ||
+	if _, err := waitMirrored(t.Context(), q, "backlog", 100, time.Minute); err == nil ||
 		!strings.Contains(err.Error(), "ended") {
 		t.Errorf("%v", err)
 	}
@@ -228,7 +228,7 @@ func TestMirror(t *testing.T) {
 
 // The time ends with the last queue. Lines from before the kill and those of other queues do not
 // count.
-func TestFollow(t *testing.T) {
+func TestTakeoverEndsWithLastQueue(t *testing.T) {
 	killed := time.Unix(1000, 0)
 	nodes := []*broker{{lines: make(chan child.Line, 10)}, {lines: make(chan child.Line, 10)}}
 	for _, l := range []struct {
@@ -243,7 +243,8 @@ func TestFollow(t *testing.T) {
 	} {
 		nodes[l.node].lines <- child.Line{Text: l.text, At: killed.Add(seconds(l.after))}
 	}
-	if got, err := follow(t.Context(), nodes, []string{"q1", "q2"}, killed); err != nil || got != (taken{1.5, 3, 5}) {
+	if got, err := waitTakenOver(t.Context(), nodes, []string{"q1", "q2"}, killed); err != nil ||
+		got != (takeoverResult{1.5, 3, 5}) {
 		t.Errorf("%+v %v", got, err)
 	}
 }
@@ -259,12 +260,12 @@ func TestLagsOfStatus(t *testing.T) {
 	}
 }
 
-func TestMostGoroutines(t *testing.T) {
-	if n, err := mostGoroutines([]string{"x", LineGoroutines + "17"}); err != nil || n != 17 {
+func TestPeakGoroutines(t *testing.T) {
+	if n, err := peakGoroutines([]string{"x", LineGoroutines + "17"}); err != nil || n != 17 {
 		t.Errorf("%d %v", n, err)
 	}
 	for _, bad := range [][]string{nil, {"x"}, {LineGoroutines + "x"}} {
-		if n, err := mostGoroutines(bad); err == nil {
+		if n, err := peakGoroutines(bad); err == nil {
 			t.Errorf("%q: %d", bad, n)
 		}
 	}

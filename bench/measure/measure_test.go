@@ -22,12 +22,12 @@ func TestField(t *testing.T) {
 }
 
 func TestSettings(t *testing.T) {
-	s := sinkOn(&store{url: "http://h:1"}, "x")
+	s := sinkSettings(&store{url: "http://h:1"}, "x")
 	changed := with(s, "QUEEN_S3_SINK", "y", "QUEEN_S3_TARGET_MB", "5")
 	if s["QUEEN_S3_SINK"] != "x" || changed["QUEEN_S3_SINK"] != "y" || changed["QUEEN_S3_START"] != "earliest" {
 		t.Errorf("%v %v", s, changed)
 	}
-	text := shown(changed)
+	text := formatSettings(changed)
 	if !strings.HasSuffix(text, " QUEEN_S3_TARGET_MB=5 queen") || strings.Contains(text, "SECRET") ||
 		strings.Contains(text, "ENDPOINT") {
 		t.Error(text)

@@ -14,6 +14,7 @@ import (
 	"queen/bench/numbers"
 	"queen/bench/procfs"
 	"queen/bench/report"
+	"queen/internal/retry"
 )
 
 // memorySlack is what the sink may take on top of its budget (contract 4): 64 MB, and some times
@@ -34,8 +35,8 @@ const (
 // sampleEvery is the interval between two samples of a process's memory.
 const sampleEvery = 10 * time.Millisecond
 
-// restWait is how long a process is still watched after its work is done.
-const restWait = 500 * time.Millisecond
+// settleTime is how long a process is still watched after its work is done.
+const settleTime = 500 * time.Millisecond
 
 // memoryShape is one memory measurement.
 type memoryShape struct {
@@ -84,16 +85,16 @@ func (b *Bench) memory(ctx context.Context) error {
 	return nil
 }
 
-// watched is the memory of one process.
-type watched struct {
+// memoryUsage is the memory of one process.
+type memoryUsage struct {
 	high    procfs.Memory
-	windows mirrored
+	windows mirrorResult
 }
 
 // memoryOf takes all measurements on one log. The broker without a sink is the same for all budgets
 // and window sizes: it is measured as often as each of them, once.
 func (b *Bench) memoryOf(ctx context.Context, s *store, perAppend int) (err error) {
-	dir, records, err := b.log(ctx, b.Sizes.MemoryMB, perAppend, partitionsOf(perAppend))
+	dir, records, err := b.fillLog(ctx, b.Sizes.MemoryMB, perAppend, partitionsOf(perAppend))
 	if err != nil {
 		return err
 	}
@@ -104,8 +105,8 @@ func (b *Bench) memoryOf(ctx context.Context, s *store, perAppend int) (err erro
 	run := 0
 	for _, pushing := range []bool{false, true} {
 		shapes := b.memoryShapes(perAppend, pushing)
-		on := make([][]watched, len(shapes))
-		off := []watched(nil)
+		on := make([][]memoryUsage, len(shapes))
+		off := []memoryUsage(nil)
 		for range b.Sizes.Runs {
 			run++
 			one, err := b.watch(ctx, dir, nil, 0, pushing, run)
@@ -131,36 +132,36 @@ func (b *Bench) memoryOf(ctx context.Context, s *store, perAppend int) (err erro
 	return nil
 }
 
-// warmLog opens and closes a folder once: the first start after a log was made has work that later
-// ones do not.
+// warmLog opens and closes a directory once: the first start after a log was made has work that
+// later ones do not.
 func (b *Bench) warmLog(ctx context.Context, dir string) error {
 	q, err := b.startReady(ctx, dir, nil)
 	if err != nil {
 		return err
 	}
 	defer q.Kill()
-	return q.Stop(stopLimit)
+	return q.Stop(stopTimeout)
 }
 
 // settings are those of one run. Each has its own sink and, under pushes, its own pushed queue, so
 // that what earlier runs pushed does not matter.
 func (m memoryShape) settings(s *store, run int) map[string]string {
 	name := fmt.Sprintf("memory%d", run)
-	out := with(sinkOn(s, name), "QUEEN_S3_TARGET_MB", strconv.Itoa(m.target), "QUEEN_S3_MEMORY_MB",
+	out := with(sinkSettings(s, name), "QUEEN_S3_TARGET_MB", strconv.Itoa(m.target), "QUEEN_S3_MEMORY_MB",
 		strconv.Itoa(m.budget))
 	if m.pushing {
-		out["QUEEN_S3_QUEUES"], out["QUEEN_S3_MAX_WINDOW_MS"] = fill.Queue+","+pushedIn(run), "3000"
+		out["QUEEN_S3_QUEUES"], out["QUEEN_S3_MAX_WINDOW_MS"] = fill.Queue+","+pushedQueue(run), "3000"
 	}
 	return out
 }
 
-// pushedIn is the queue that is pushed to in a run.
-func pushedIn(run int) string { return fmt.Sprintf("%s-%d", load.Queue, run) }
+// pushedQueue is the queue that is pushed to in a run.
+func pushedQueue(run int) string { return fmt.Sprintf("%s-%d", load.Queue, run) }
 
-// watch starts a broker on a folder, lets it do its work, and returns the most memory it had.
+// watch starts a broker on a directory, lets it do its work, and returns its peak memory.
 func (b *Bench) watch(
 	ctx context.Context, dir string, settings map[string]string, records int64, pushing bool, run int,
-) (w watched, err error) {
+) (w memoryUsage, err error) {
 	q, err := b.start(ctx, dir, settings)
 	if err != nil {
 		return w, err
@@ -176,13 +177,13 @@ func (b *Bench) watch(
 	var p *child.Process
 	if pushing {
 		if p, err = child.Start(ctx, b.Self, append(b.loadArgs(q, 1, b.Sizes.Rate, run, 0, b.Sizes.MemoryPush),
-			"-queue", pushedIn(run)), environ(nil), nil); err != nil {
+			"-queue", pushedQueue(run)), environ(nil), nil); err != nil {
 			return w, err
 		}
 		defer p.Kill()
 	}
 	if records > 0 {
-		if w.windows, err = mirror(ctx, q, fill.Queue, records, b.backfillLimit()); err != nil {
+		if w.windows, err = waitMirrored(ctx, q, fill.Queue, records, b.backfillLimit()); err != nil {
 			return w, err
 		}
 	}
@@ -192,19 +193,19 @@ func (b *Bench) watch(
 			return w, err
 		}
 	}
-	if err := sleep(ctx, restWait); err != nil {
+	if err := retry.Sleep(ctx, settleTime); err != nil {
 		return w, err
 	}
 	stop()
 	w.high = <-done
-	return w, q.Stop(stopLimit)
+	return w, q.Stop(stopTimeout)
 }
 
-func (b *Bench) memoryLine(m memoryShape, on, off []watched, settings map[string]string) error {
-	anon := func(w watched) float64 { return float64(w.high.Anon) / (1 << 20) }
-	high := func(w watched) float64 { return float64(w.high.High) / (1 << 20) }
+func (b *Bench) memoryLine(m memoryShape, on, off []memoryUsage, settings map[string]string) error {
+	anon := func(w memoryUsage) float64 { return float64(w.high.Anon) / (1 << 20) }
+	high := func(w memoryUsage) float64 { return float64(w.high.High) / (1 << 20) }
 	extra := numbers.Median(column(on, anon)) - numbers.Median(column(off, anon))
-	most := float64(m.budget<<20+memorySlack(b.format)) / (1 << 20)
+	largest := float64(m.budget<<20+memorySlack(b.format)) / (1 << 20)
 	what := map[string]string{"jsonl": "memory, ", "parquet": "memory, Parquet, "}[b.format] +
 		fmt.Sprintf("appends of %d, MEMORY_MB=%d TARGET_MB=%d", m.perAppend, m.budget, m.target)
 	var notes []string
@@ -219,19 +220,19 @@ func (b *Bench) memoryLine(m memoryShape, on, off []watched, settings map[string
 			0)+"; without "+numbers.List(column(off, anon), 0),
 		"VmHWM (mapped files too), MiB: with "+numbers.List(column(on, high),
 			0)+"; without "+numbers.List(column(off, high), 0),
-		"windows: "+numbers.List(column(on, func(w watched) float64 { return float64(w.windows.windows) }),
+		"windows: "+numbers.List(column(on, func(w memoryUsage) float64 { return float64(w.windows.windows) }),
 			0)+"; closed by memory: "+
-			numbers.List(column(on, func(w watched) float64 { return float64(w.windows.pressure) }), 0),
-		fmt.Sprintf("log of %d MB of payload over %d partitions, a fresh process each, looked at every %s; "+
+			numbers.List(column(on, func(w memoryUsage) float64 { return float64(w.windows.pressure) }), 0),
+		fmt.Sprintf("log of %d MB of payload over %d partitions, a fresh process each, sampled every %s; "+
 			"the product's defaults are MEMORY_MB=%d TARGET_MB=%d",
-			b.Sizes.MemoryMB, m.partitions, sampleEvery, defaultMemory, defaultTarget), shown(settings))
+			b.Sizes.MemoryMB, m.partitions, sampleEvery, defaultMemory, defaultTarget), formatSettings(settings))
 	return b.add(report.Line{
 		Row:      "memory." + b.format,
 		What:     what,
-		Target:   fmt.Sprintf("<= %.0f MiB", most),
+		Target:   fmt.Sprintf("<= %.0f MiB", largest),
 		Measured: fmt.Sprintf("%.0f MiB", extra),
-		Ratio:    fmt.Sprintf("%.2f", extra/most),
-		Result:   report.AtMost(extra, most, b.Sizes.MemoryMB >= statedMB),
+		Ratio:    fmt.Sprintf("%.2f", extra/largest),
+		Result:   report.AtMost(extra, largest, b.Sizes.MemoryMB >= statedMB),
 		Notes:    notes,
 	},
 		"-only", b.kind, "-memory-mb", strconv.Itoa(b.Sizes.MemoryMB), "-appends", strconv.Itoa(m.perAppend),

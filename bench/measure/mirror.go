@@ -19,9 +19,9 @@ const (
 	linePressure  = "memory budget reached"
 )
 
-// mirrored is one mirroring of a backlog, from when the queue's rows are read, right before its
+// mirrorResult is one mirroring of a backlog, from when the queue is restored, right before its
 // first record, to its last pointer.
-type mirrored struct {
+type mirrorResult struct {
 	cost     roofline.Cost
 	ready    time.Duration // from the sink's start to that moment: not in cost
 	first    time.Duration // from that moment to the first pointer
@@ -29,12 +29,14 @@ type mirrored struct {
 	pressure int // windows that memory closed
 }
 
-// mirror waits until a broker that was just started has mirrored this many records of a queue, or
-// of all queues if it is "".
-func mirror(ctx context.Context, q *broker, queue string, records int64, limit time.Duration) (mirrored, error) {
+// waitMirrored waits until a broker that was just started has mirrored this many records of a
+// queue, or of all queues if it is "".
+func waitMirrored(
+	ctx context.Context, q *broker, queue string, records int64, limit time.Duration,
+) (mirrorResult, error) {
 	var (
-		m              mirrored
-		started, began time.Time
+		m              mirrorResult
+		started, start time.Time
 		cpu            time.Duration
 	)
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -45,29 +47,29 @@ func mirror(ctx context.Context, q *broker, queue string, records int64, limit t
 			switch {
 			case strings.Contains(l.Text, lineStart):
 				started = l.At
-			case strings.Contains(l.Text, lineRestored) && of(l.Text, queue) && began.IsZero():
+			case strings.Contains(l.Text, lineRestored) && isOfQueue(l.Text, queue) && start.IsZero():
 				var err error
 				if cpu, err = procfs.CPU(q.Pid()); err != nil {
 					return m, err
 				}
-				began = l.At
-				m.ready = began.Sub(started)
+				start = l.At
+				m.ready = start.Sub(started)
 				q.profiling(true)
-			case strings.Contains(l.Text, lineCommitted) && of(l.Text, queue):
+			case strings.Contains(l.Text, lineCommitted) && isOfQueue(l.Text, queue):
 				n, ok := field(l.Text, "records")
 				if !ok {
 					return m, fmt.Errorf("no records in %q", l.Text)
 				}
 				left -= n
 				if m.windows++; m.windows == 1 {
-					m.first = l.At.Sub(began)
+					m.first = l.At.Sub(start)
 				}
-				m.cost.Wall = l.At.Sub(began)
+				m.cost.Wall = l.At.Sub(start)
 			case strings.Contains(l.Text, linePressure):
 				m.pressure++
 			}
 		case <-q.Done():
-			return m, errors.New("the broker ended:\n  " + strings.Join(tail(q.Lines(), 15), "\n  "))
+			return m, errors.New("the broker exited:\n  " + strings.Join(tail(q.Lines(), 15), "\n  "))
 		case <-ctx.Done():
 			return m, fmt.Errorf("%d of %d records are not mirrored: %w:\n  %s",
 				left, records, context.Cause(ctx), strings.Join(tail(q.Lines(), 15), "\n  "))
@@ -79,8 +81,8 @@ func mirror(ctx context.Context, q *broker, queue string, records int64, limit t
 	return m, err
 }
 
-// of reports whether a log line is of a queue; "" is any.
-func of(line, queue string) bool {
+// isOfQueue reports whether a log line is of a queue; "" is any.
+func isOfQueue(line, queue string) bool {
 	return queue == "" || strings.Contains(line+" ", " queue="+queue+" ")
 }
 

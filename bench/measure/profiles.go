@@ -24,7 +24,7 @@ func (b *Bench) summary(ctx context.Context, file string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	notes := []string{"processor time by package, of the last run (the broker ran inside the benchmark's program):"}
+	notes := []string{"CPU time by package, of the last run (the broker ran inside the benchmark's program):"}
 	for _, e := range packages {
 		notes = append(notes, fmt.Sprintf("  %5.1f %%  %s", 100*e.Share, e.Name))
 	}

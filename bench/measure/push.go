@@ -16,14 +16,14 @@ import (
 	"queen/bench/report"
 )
 
-// pushTarget is messages a second of the broker's processor time (contract 4); busyTarget is how
+// pushTarget is messages per second of the broker's CPU time (contract 4); busyTarget is how
 // much slower a push may be at the 99th percentile with the sink at full speed.
 const (
 	pushTarget = 250_000
 	busyTarget = 1.5
 )
 
-// manyPartitions is how many partitions are pushed to in all.
+// manyPartitions is how many partitions are pushed to in total.
 const manyPartitions = 1000
 
 // pushWarm is pushed before anything is measured.
@@ -63,7 +63,7 @@ func (b *Bench) loadArgs(q *broker, spread, rate, run int, warm, duration time.D
 
 // pushOnce measures a fresh broker without a sink.
 func (b *Bench) pushOnce(ctx context.Context, spread, run int) (r load.Result, profile string, err error) {
-	dir := b.folder("data")
+	dir := b.newDir("data")
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	q, err := b.startReady(ctx, dir, nil)
 	if err != nil {
@@ -75,7 +75,7 @@ func (b *Bench) pushOnce(ctx context.Context, spread, run int) (r load.Result, p
 		return r, "", errors.Join(err, fmt.Errorf("the broker's last lines: %q", tail(q.Lines(), 5)))
 	}
 	q.profiling(false)
-	return r, q.file, q.Stop(stopLimit)
+	return r, q.file, q.Stop(stopTimeout)
 }
 
 func (b *Bench) pushLine(all []load.Result, spread int, notes []string) error {
@@ -86,7 +86,7 @@ func (b *Bench) pushLine(all []load.Result, spread int, notes []string) error {
 		Target:   "-",
 		Measured: numbers.Count(median) + " msg/CPU-s",
 		Ratio:    "-",
-		Result:   report.Shown,
+		Result:   report.Reported,
 	}
 	if spread == 1 {
 		l.Row, l.Target, l.Ratio = "push.cpu", ">= "+numbers.Count(pushTarget)+" msg/CPU-s", fmt.Sprintf("%.2f",
@@ -96,8 +96,8 @@ func (b *Bench) pushLine(all []load.Result, spread int, notes []string) error {
 		l.Row, l.What = "push.spread", fmt.Sprintf("push, batches of 100 to %d partitions", spread)
 	}
 	l.Notes = append([]string{
-		fmt.Sprintf("%d bytes a message, transaction ids (dedup on), fsync on, %d connections, %s measured, "+
-			"%d partitions in all", pushPayload,
+		fmt.Sprintf("%d bytes per message, transaction ids (dedup on), fsync on, %d connections, %s measured, "+
+			"%d partitions in total", pushPayload,
 			b.Sizes.Connections, b.Sizes.Push, manyPartitions),
 		"msg/CPU-s of the broker: " + numbers.List(per, 0),
 		"msg/s: " + numbers.List(column(all, load.Result.PerSecond), 0),
@@ -111,27 +111,27 @@ func millisOf(of func(load.Result) time.Duration) func(load.Result) float64 {
 	return func(r load.Result) float64 { return float64(of(r).Microseconds()) / 1000 }
 }
 
-// busy times pushes at a fixed rate while the sink mirrors a backlog as fast as it can, and without
-// a sink.
-func (b *Bench) busy(ctx context.Context) (err error) {
+// measureLatency times pushes at a fixed rate while the sink mirrors a backlog as fast as it can,
+// and without a sink.
+func (b *Bench) measureLatency(ctx context.Context) (err error) {
 	s, err := b.store(ctx)
 	if err != nil {
 		return err
 	}
 	defer s.Kill()
-	dir, records, err := b.log(ctx, b.Sizes.BusyMB, 100, 10)
+	dir, records, err := b.fillLog(ctx, b.Sizes.BusyMB, 100, 10)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	var with, without []load.Result
 	for run := range b.Sizes.Runs {
-		r, err := b.besideSink(ctx, s, dir, records, run)
+		r, err := b.pushWithSink(ctx, s, dir, records, run)
 		if err != nil {
 			return err
 		}
 		with = append(with, r)
-		if r, err = b.alone(ctx, dir, run, r.Wall); err != nil {
+		if r, err = b.pushWithoutSink(ctx, dir, run, r.Wall); err != nil {
 			return err
 		}
 		without = append(without, r)
@@ -174,11 +174,11 @@ func pushesOf(r load.Result) float64 { return float64(r.Pushes) }
 // busyWarm is short: the backlog does not wait.
 const busyWarm = 200 * time.Millisecond
 
-// besideSink pushes from the sink's start until the backlog is mirrored.
-func (b *Bench) besideSink(
+// pushWithSink pushes from the sink's start until the backlog is mirrored.
+func (b *Bench) pushWithSink(
 	ctx context.Context, s *store, dir string, records int64, run int,
 ) (r load.Result, err error) {
-	settings := with(sinkOn(s, "busy"+strconv.Itoa(run)), "QUEEN_S3_TARGET_MB", strconv.Itoa(b.Sizes.TargetMB))
+	settings := with(sinkSettings(s, "busy"+strconv.Itoa(run)), "QUEEN_S3_TARGET_MB", strconv.Itoa(b.Sizes.TargetMB))
 	q, err := b.startReady(ctx, dir, settings)
 	if err != nil {
 		return r, err
@@ -190,18 +190,20 @@ func (b *Bench) besideSink(
 		return r, err
 	}
 	defer p.Kill()
-	if _, err := mirror(ctx, q, fill.Queue, records, b.backfillLimit()); err != nil {
+	if _, err := waitMirrored(ctx, q, fill.Queue, records, b.backfillLimit()); err != nil {
 		return r, err
 	}
 	p.Signal(syscall.SIGTERM)
 	if err := p.Result(&r); err != nil {
 		return r, err
 	}
-	return r, q.Stop(stopLimit)
+	return r, q.Stop(stopTimeout)
 }
 
-// alone pushes the same to the same folder without a sink, for as long.
-func (b *Bench) alone(ctx context.Context, dir string, run int, duration time.Duration) (r load.Result, err error) {
+// pushWithoutSink pushes the same to the same directory without a sink, for as long.
+func (b *Bench) pushWithoutSink(
+	ctx context.Context, dir string, run int, duration time.Duration,
+) (r load.Result, err error) {
 	q, err := b.startReady(ctx, dir, nil)
 	if err != nil {
 		return r, err
@@ -210,5 +212,5 @@ func (b *Bench) alone(ctx context.Context, dir string, run int, duration time.Du
 	if err := b.helper(ctx, &r, b.loadArgs(q, 1, b.Sizes.Rate, 2*run+2, busyWarm, duration)...); err != nil {
 		return r, err
 	}
-	return r, q.Stop(stopLimit)
+	return r, q.Stop(stopTimeout)
 }

@@ -25,7 +25,7 @@ const healthEvery = 2 * time.Millisecond
 const killAfter = 3 * time.Second
 
 func (b *Bench) restarts(ctx context.Context) (err error) {
-	dir, _, err := b.log(ctx, b.Sizes.RestartMB, 100, 1000)
+	dir, _, err := b.fillLog(ctx, b.Sizes.RestartMB, 100, 1000)
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (b *Bench) restarts(ctx context.Context) (err error) {
 		}
 		defer q.Kill()
 		killed = append(killed, t.Seconds())
-		if err := q.Stop(stopLimit); err != nil {
+		if err := q.Stop(stopTimeout); err != nil {
 			return err
 		}
 	}
@@ -76,31 +76,31 @@ func (b *Bench) restartLines(clean, killed []float64) error {
 	return nil
 }
 
-// restart starts a broker on a folder and measures how long it takes to be healthy.
+// restart starts a broker on a directory and measures how long it takes to be healthy.
 func (b *Bench) restart(ctx context.Context, dir string) (time.Duration, *broker, error) {
 	ports, err := freePorts(1)
 	if err != nil {
 		return 0, nil, err
 	}
 	port := ports[0]
-	began := time.Now()
+	start := time.Now()
 	q, err := b.start(ctx, dir, map[string]string{"PORT": strconv.Itoa(port)})
 	if err != nil {
 		return 0, nil, err
 	}
 	q.url = fmt.Sprintf("http://127.0.0.1:%d", port)
-	limit := time.NewTimer(startLimit)
+	limit := time.NewTimer(startTimeout)
 	defer limit.Stop()
 	for {
 		if healthy(ctx, q.url) {
-			return time.Since(began), q, nil
+			return time.Since(start), q, nil
 		}
 		select {
 		case <-q.Done():
-			return 0, nil, fmt.Errorf("the broker ended: %q", tail(q.Lines(), 10))
+			return 0, nil, fmt.Errorf("the broker exited: %q", tail(q.Lines(), 10))
 		case <-limit.C:
 			q.Kill()
-			return 0, nil, fmt.Errorf("not healthy within %s: %q", startLimit, tail(q.Lines(), 10))
+			return 0, nil, fmt.Errorf("not healthy within %s: %q", startTimeout, tail(q.Lines(), 10))
 		case <-time.After(healthEvery):
 		}
 	}
@@ -119,7 +119,7 @@ func healthy(ctx context.Context, url string) bool {
 	return resp.StatusCode == http.StatusOK
 }
 
-// freePorts returns so many ports that nothing listens on, all different.
+// freePorts returns this many ports that nothing listens on, all different.
 func freePorts(n int) ([]int, error) {
 	var out []int
 	for range n {

@@ -16,17 +16,18 @@ import (
 	"queen/bench/child"
 	"queen/bench/numbers"
 	"queen/bench/report"
+	"queen/internal/retry"
 )
 
-// After its owner was killed, a queue goes on at another node within the TTL of its lease and 2 s
+// After its owner was killed, a queue continues at another node within the TTL of its lease and 2 s
 // (contract 4).
 const (
-	takeoverTTL    = 10 * time.Second // QUEEN_S3_LEASE_TTL_MS
-	takeoverTarget = takeoverTTL + 2*time.Second
-	takeoverNodes  = 3
-	takeoverQueues = 12
-	takeoverLimit  = 2 * time.Minute // of each wait
-	takeoverLook   = 10 * time.Millisecond
+	takeoverTTL          = 10 * time.Second // QUEEN_S3_LEASE_TTL_MS
+	takeoverTarget       = takeoverTTL + 2*time.Second
+	takeoverNodes        = 3
+	takeoverQueues       = 12
+	takeoverTimeout      = 2 * time.Minute // of each wait
+	takeoverPollInterval = 10 * time.Millisecond
 )
 
 // Log lines of a node that has taken the lease of a queue, and of one that was elected.
@@ -35,10 +36,10 @@ const (
 	lineLeads = "this node leads the cluster"
 )
 
-// taken has the times after the kill, in s: until another node led the cluster (0: the killed one
-// did not lead), until other nodes owned all of its queues, and until each of these had its next
-// window in the lake.
-type taken struct{ led, owned, moved float64 }
+// takeoverResult has the times after the kill, in s: until another node led the cluster (0: the
+// killed one did not lead), until other nodes owned all of its queues, and until each of these had
+// its next window in the lake.
+type takeoverResult struct{ led, owned, moved float64 }
 
 func (b *Bench) takeovers(ctx context.Context) error {
 	s, err := b.store(ctx)
@@ -46,7 +47,7 @@ func (b *Bench) takeovers(ctx context.Context) error {
 		return err
 	}
 	defer s.Kill()
-	var leaders, followers []taken
+	var leaders, followers []takeoverResult
 	for run := range b.Sizes.Runs {
 		for _, leads := range []bool{true, false} {
 			one, err := b.takeover(ctx, s, fmt.Sprintf("takeover%d-%t", run, leads), leads)
@@ -66,16 +67,16 @@ func (b *Bench) takeovers(ctx context.Context) error {
 // takeover kills one node of a fresh cluster at the worst moment, which is right after it has
 // refreshed its leases, and with records that it has not mirrored yet, so that the others have
 // something to continue.
-func (b *Bench) takeover(ctx context.Context, s *store, name string, leads bool) (t taken, err error) {
+func (b *Bench) takeover(ctx context.Context, s *store, name string, leads bool) (t takeoverResult, err error) {
 	c, err := b.cluster(ctx, s, name)
-	defer func() { err = errors.Join(err, c.end()) }()
+	defer func() { err = errors.Join(err, c.close()) }()
 	if err != nil {
 		return t, err
 	}
 	if err := c.push(ctx, c.nodes[0]); err != nil {
 		return t, err
 	}
-	if err := c.settled(ctx); err != nil {
+	if err := c.waitBalanced(ctx); err != nil {
 		return t, err
 	}
 	victim, others, err := c.choose(ctx, leads)
@@ -86,7 +87,7 @@ func (b *Bench) takeover(ctx context.Context, s *store, name string, leads bool)
 	if err != nil {
 		return t, err
 	}
-	if err := c.refreshed(ctx, others[0], queues[0]); err != nil {
+	if err := c.waitRefreshed(ctx, others[0], queues[0]); err != nil {
 		return t, err
 	}
 	if err := c.push(ctx, others[0]); err != nil {
@@ -94,7 +95,7 @@ func (b *Bench) takeover(ctx context.Context, s *store, name string, leads bool)
 	}
 	killed := time.Now()
 	victim.Kill()
-	return follow(ctx, others, queues, killed)
+	return waitTakenOver(ctx, others, queues, killed)
 }
 
 // cluster is three brokers on this machine whose sinks share some queues.
@@ -121,7 +122,7 @@ func (b *Bench) cluster(ctx context.Context, s *store, name string) (*cluster, e
 		peers = append(peers, fmt.Sprintf("%d=127.0.0.1:%d/127.0.0.1:%d", i+1, ports[2*i], ports[2*i+1]))
 	}
 	for i := range takeoverNodes {
-		dir := b.folder("node")
+		dir := b.newDir("node")
 		port := strconv.Itoa(ports[2*i+1])
 		q, err := b.start(ctx, dir, with(clusterSettings(s, c), "PORT", port, "QUEEN_RAFT_NODE_ID", strconv.Itoa(i+1),
 			"QUEEN_RAFT_PEERS", strings.Join(peers, ",")))
@@ -132,14 +133,14 @@ func (b *Bench) cluster(ctx context.Context, s *store, name string) (*cluster, e
 		c.nodes = append(c.nodes, q)
 		c.dirs = append(c.dirs, dir)
 	}
-	return c, until(ctx, "all nodes are healthy", func(ctx context.Context) (bool, error) {
+	return c, pollUntil(ctx, "all nodes are healthy", func(ctx context.Context) (bool, error) {
 		return !slices.ContainsFunc(c.nodes, func(q *broker) bool { return !healthy(ctx, q.url) }), nil
 	})
 }
 
 // clusterSettings are those that all nodes share. Guard and discovery are the product's defaults.
 func clusterSettings(s *store, c *cluster) map[string]string {
-	settings := with(sinkOn(s, c.name), "QUEEN_S3_QUEUES", strings.Join(c.queues, ","), "QUEEN_S3_LEASE_TTL_MS",
+	settings := with(sinkSettings(s, c.name), "QUEEN_S3_QUEUES", strings.Join(c.queues, ","), "QUEEN_S3_LEASE_TTL_MS",
 		strconv.FormatInt(takeoverTTL.Milliseconds(), 10),
 		"QUEEN_RAFT_TOKEN", "bench-token")
 	delete(settings, "QUEEN_S3_SAFE_GUARD_MS")
@@ -147,8 +148,8 @@ func clusterSettings(s *store, c *cluster) map[string]string {
 	return settings
 }
 
-// end kills what still runs and removes what it wrote.
-func (c *cluster) end() error {
+// close kills what still runs and removes what it wrote.
+func (c *cluster) close() error {
 	var errs []error
 	for _, q := range c.nodes {
 		q.Kill()
@@ -159,16 +160,16 @@ func (c *cluster) end() error {
 	return errors.Join(errs...)
 }
 
-// until asks again and again until the answer is yes.
-func until(ctx context.Context, what string, yes func(ctx context.Context) (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, takeoverLimit)
+// pollUntil polls until the condition holds.
+func pollUntil(ctx context.Context, what string, yes func(ctx context.Context) (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, takeoverTimeout)
 	defer cancel()
 	for {
 		if ok, err := yes(ctx); ok || err != nil {
 			return err
 		}
-		if err := sleep(ctx, takeoverLook); err != nil {
-			return fmt.Errorf("waited until %s: %w", what, err)
+		if err := retry.Sleep(ctx, takeoverPollInterval); err != nil {
+			return fmt.Errorf("timed out waiting until %s: %w", what, err)
 		}
 	}
 }
@@ -194,15 +195,15 @@ func (c *cluster) push(ctx context.Context, q *broker) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusCreated {
-		return fmt.Errorf("a push was answered %s", resp.Status)
+		return fmt.Errorf("a push returned %s", resp.Status)
 	}
 	return nil
 }
 
-// settled waits until each node runs as many queues as the others, and each queue's first record is
-// in the lake.
-func (c *cluster) settled(ctx context.Context) error {
-	return until(ctx, "the queues are shared evenly", func(ctx context.Context) (bool, error) {
+// waitBalanced waits until each node runs as many queues as the others, and each queue's first
+// record is in the lake.
+func (c *cluster) waitBalanced(ctx context.Context) error {
+	return pollUntil(ctx, "the queues are shared evenly", func(ctx context.Context) (bool, error) {
 		for _, q := range c.nodes {
 			names, err := q.owned(ctx)
 			if err != nil || len(names) != takeoverQueues/takeoverNodes {
@@ -249,17 +250,17 @@ func (c *cluster) choose(ctx context.Context, leads bool) (victim *broker, other
 	return victim, others, nil
 }
 
-// refreshed waits until the lease row of a queue is written again. A node writes all of its leases
+// waitRefreshed waits until the lease of a queue is written again. A node writes all of its leases
 // at once.
-func (c *cluster) refreshed(ctx context.Context, q *broker, queue string) error {
+func (c *cluster) waitRefreshed(ctx context.Context, q *broker, queue string) error {
 	first := uint64(0)
-	return until(ctx, "the leases are refreshed", func(ctx context.Context) (bool, error) {
+	return pollUntil(ctx, "the leases are refreshed", func(ctx context.Context) (bool, error) {
 		var row struct{ Version uint64 }
 		if err := q.get(ctx, "/api/v1/kv/queen-s3/s3:"+c.name+":"+queue+":lease", &row); err != nil {
 			return false, err
 		}
 		if row.Version == 0 {
-			return false, fmt.Errorf("there is no lease row of %s", queue)
+			return false, fmt.Errorf("there is no lease of %s", queue)
 		}
 		if first == 0 {
 			first = row.Version
@@ -268,9 +269,11 @@ func (c *cluster) refreshed(ctx context.Context, q *broker, queue string) error 
 	})
 }
 
-// follow reads what two nodes log until they have committed a window of each queue.
-func follow(ctx context.Context, nodes []*broker, queues []string, killed time.Time) (t taken, err error) {
-	ctx, cancel := context.WithTimeout(ctx, takeoverLimit)
+// waitTakenOver reads what two nodes log until they have committed a window of each queue.
+func waitTakenOver(
+	ctx context.Context, nodes []*broker, queues []string, killed time.Time,
+) (t takeoverResult, err error) {
+	ctx, cancel := context.WithTimeout(ctx, takeoverTimeout)
 	defer cancel()
 	left := slices.Clone(queues)
 	for len(left) > 0 {
@@ -279,10 +282,10 @@ func follow(ctx context.Context, nodes []*broker, queues []string, killed time.T
 		case l = <-nodes[0].lines:
 		case l = <-nodes[1].lines:
 		case <-ctx.Done():
-			return t, fmt.Errorf("nobody goes on with %v: %w", left, context.Cause(ctx))
+			return t, fmt.Errorf("no node took over %v: %w", left, context.Cause(ctx))
 		}
 		after := l.At.Sub(killed).Seconds()
-		i := slices.IndexFunc(left, func(queue string) bool { return of(l.Text, queue) })
+		i := slices.IndexFunc(left, func(queue string) bool { return isOfQueue(l.Text, queue) })
 		switch {
 		case after < 0:
 		case strings.Contains(l.Text, lineLeads):
@@ -298,27 +301,28 @@ func follow(ctx context.Context, nodes []*broker, queues []string, killed time.T
 	return t, nil
 }
 
-func (b *Bench) takeoverLines(leaders, followers []taken) error {
-	most := takeoverTarget.Seconds()
+func (b *Bench) takeoverLines(leaders, followers []takeoverResult) error {
+	largest := takeoverTarget.Seconds()
 	for _, l := range []struct {
 		who string
-		all []taken
-	}{{"a killed leader's queues are taken", leaders}, {"a killed follower's queues are taken", followers}} {
-		owned := column(l.all, func(t taken) float64 { return t.owned })
-		moved := column(l.all, func(t taken) float64 { return t.moved })
+		all []takeoverResult
+	}{{"a killed leader's queues are taken over", leaders}, {"a killed follower's queues are taken over", followers}} {
+		owned := column(l.all, func(t takeoverResult) float64 { return t.owned })
+		moved := column(l.all, func(t takeoverResult) float64 { return t.moved })
 		t := numbers.Median(moved)
 		notes := []string{
 			"s from kill -9 until the last of its queues had its next window in the lake: " + numbers.List(moved,
 				2) + "; until another node owned it: " + numbers.List(owned, 2),
-			fmt.Sprintf("%d nodes, %d queues, a time to live of %s; killed right after it refreshed its leases, "+
+			fmt.Sprintf("%d nodes, %d queues, a TTL of %s; killed right after it refreshed its leases, "+
 				"so this is the longest that it takes", takeoverNodes,
 				takeoverQueues, takeoverTTL)}
-		if led := column(l.all, func(t taken) float64 { return t.led }); slices.Max(led) > 0 {
+		if led := column(l.all, func(t takeoverResult) float64 { return t.led }); slices.Max(led) > 0 {
 			notes = append(notes, "s until another node led the cluster: "+numbers.List(led, 2))
 		}
 		err := b.add(report.Line{Row: "restart.takeover", What: l.who, Target: fmt.Sprintf("<= %.0f s",
-			most), Measured: fmt.Sprintf("%.2f s", t),
-			Ratio: fmt.Sprintf("%.2f", t/most), Result: report.AtMost(t, most, true), Notes: notes}, "-only takeover")
+			largest), Measured: fmt.Sprintf("%.2f s", t),
+			Ratio: fmt.Sprintf("%.2f", t/largest), Result: report.AtMost(t, largest, true), Notes: notes},
+			"-only takeover")
 		if err != nil {
 			return err
 		}

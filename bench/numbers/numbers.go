@@ -59,7 +59,7 @@ func List(values []float64, decimals int) string {
 // Millis prints a duration in milliseconds.
 func Millis(d time.Duration) string { return fmt.Sprintf("%.1f ms", float64(d.Microseconds())/1000) }
 
-// Count prints a whole number with commas between thousands.
+// Count prints a whole number with thousands separators.
 func Count(v float64) string {
 	if math.IsNaN(v) || math.IsInf(v, 0) {
 		return fmt.Sprint(v)

@@ -1,4 +1,4 @@
-// Package procfs reads what Linux says about a process: processor time, anonymous memory, and the
+// Package procfs reads what Linux says about a process: CPU time, anonymous memory, and the
 // goroutines of a stack dump.
 //
 // It only reads, and only files of one pid. Parsing is separate from reading, so that it can be
@@ -20,7 +20,7 @@ import (
 // runs on.
 const ticks = 100
 
-// CPU returns the processor time that a process has used, all of its threads, user and system. Its
+// CPU returns the CPU time that a process has used, all of its threads, user and system. Its
 // resolution is 10 ms.
 func CPU(pid int) (time.Duration, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
@@ -30,8 +30,8 @@ func CPU(pid int) (time.Duration, error) {
 	return ParseStat(string(text))
 }
 
-// Ended returns the processor time of all processes that this one started and that have ended.
-func Ended() time.Duration {
+// ChildrenCPU returns the CPU time of all processes that this one started and that have ended.
+func ChildrenCPU() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_CHILDREN, &u) != nil {
 		return 0
@@ -48,7 +48,7 @@ func ParseStat(text string) (time.Duration, error) {
 	}
 	fields := strings.Fields(text[end+1:]) // from field 3, the state
 	if len(fields) < 13 {
-		return 0, fmt.Errorf("stat: %d fields behind the command name", len(fields))
+		return 0, fmt.Errorf("stat: %d fields after the command name", len(fields))
 	}
 	var sum int64
 	for _, f := range fields[11:13] {
@@ -65,7 +65,7 @@ func ParseStat(text string) (time.Duration, error) {
 type Memory struct {
 	Anon int64 // RssAnon: what the process itself has allocated and touched, without mapped files
 	RSS  int64 // VmRSS
-	High int64 // VmHWM: the most that VmRSS ever was, mapped files included
+	High int64 // VmHWM: the peak of VmRSS, mapped files included
 }
 
 // ReadMemory reads the memory of a process.

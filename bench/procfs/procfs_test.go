@@ -70,13 +70,13 @@ x.y()
 	}
 }
 
-func TestEnded(t *testing.T) {
-	before := Ended()
+func TestChildrenCPU(t *testing.T) {
+	before := ChildrenCPU()
 	if out, err := exec.CommandContext(t.Context(), "/bin/sh", "-c",
 		"i=0; while [ $i -lt 200000 ]; do i=$((i+1)); done").CombinedOutput(); err != nil {
 		t.Fatalf("%v %s", err, out)
 	}
-	if after := Ended(); after <= before {
+	if after := ChildrenCPU(); after <= before {
 		t.Errorf("%s after, %s before", after, before)
 	}
 }

@@ -1,4 +1,4 @@
-// Package profile summarizes a processor profile: how much time each package took, and under which
+// Package profile summarizes a CPU profile: how much time each package took, and under which
 // lines of Queen's code it was spent.
 //
 // It reads the text that `go tool pprof -top` prints, so it needs the go tool and no library. The
@@ -25,7 +25,7 @@ type Entry struct {
 type Row struct {
 	Flat float64 // percent
 	Cum  float64 // percent
-	Name string  // function, and with -lines file:line behind it
+	Name string  // function, and with -lines file:line after it
 }
 
 // ParseTop reads the table of `go tool pprof -top`.
@@ -44,7 +44,7 @@ func ParseTop(text string) ([]Row, error) {
 		flat, err1 := strconv.ParseFloat(strings.TrimSuffix(f[1], "%"), 64)
 		cum, err2 := strconv.ParseFloat(strings.TrimSuffix(f[4], "%"), 64)
 		if err1 != nil || err2 != nil {
-			return nil, fmt.Errorf("pprof: %q is no row", strings.TrimSpace(line))
+			return nil, fmt.Errorf("pprof: %q is not a table row", strings.TrimSpace(line))
 		}
 		rows = append(rows, Row{Flat: flat, Cum: cum, Name: strings.Join(f[5:], " ")})
 	}
@@ -74,7 +74,7 @@ func ByPackage(rows []Row, n int) []Entry {
 	for _, r := range rows {
 		name := Package(r.Name)
 		if name == "runtime" {
-			name += ": " + work(r.Name)
+			name += ": " + runtimeCategory(r.Name)
 		}
 		sums[name] += r.Flat / 100
 	}
@@ -88,8 +88,8 @@ func ByPackage(rows []Row, n int) []Entry {
 	return out[:min(n, len(out))]
 }
 
-// work says what a function of the runtime is for, as far as its name tells.
-func work(function string) string {
+// runtimeCategory says what a function of the runtime is for, as far as its name tells.
+func runtimeCategory(function string) string {
 	name := strings.ToLower(strings.TrimPrefix(function, "runtime."))
 	for _, kind := range []struct{ what, parts string }{
 		{"copying and clearing", "memmove memclr memequal"},

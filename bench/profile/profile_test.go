@@ -66,7 +66,7 @@ func TestRuntime(t *testing.T) {
 		"runtime.futex":               "scheduling",
 		"runtime.mallocgcSmallNoscan": "allocation", "runtime.nanotime": "other",
 	} {
-		if got := work(in); got != want {
+		if got := runtimeCategory(in); got != want {
 			t.Errorf("%s is %s, not %s", in, got, want)
 		}
 	}

@@ -29,27 +29,27 @@ type Verdict string
 
 // The verdicts. A line that falls short says "short by 4.2 %", at whatever size it was measured.
 const (
-	Pass    Verdict = "PASS"
-	Small   Verdict = "PASS, small" // at a size below the one that the target is stated for: it says little
-	Shown   Verdict = "reported"    // there is no target
-	Nothing Verdict = "NO FIGURE"   // the measurement gives no number
+	Pass     Verdict = "PASS"
+	Small    Verdict = "PASS, small" // at a size below the one that the target is stated for: it says little
+	Reported Verdict = "reported"    // there is no target
+	NoResult Verdict = "NO FIGURE"   // the measurement gives no number
 )
 
-// AtLeast judges a value that must reach a limit above 0; stated says that it was measured at the
+// AtLeast rates a value that must reach a limit above 0; stated says that it was measured at the
 // size that the target is stated for, or at a larger one.
 func AtLeast(value, limit float64, stated bool) Verdict {
-	return judge(value >= limit, (limit-value)/limit, stated)
+	return verdictFor(value >= limit, (limit-value)/limit, stated)
 }
 
-// AtMost judges a value that must not be above a limit above 0.
+// AtMost rates a value that must not be above a limit above 0.
 func AtMost(value, limit float64, stated bool) Verdict {
-	return judge(value <= limit, (value-limit)/limit, stated)
+	return verdictFor(value <= limit, (value-limit)/limit, stated)
 }
 
-func judge(met bool, short float64, stated bool) Verdict {
+func verdictFor(met bool, short float64, stated bool) Verdict {
 	switch {
 	case math.IsNaN(short) || math.IsInf(short, 0):
-		return Nothing
+		return NoResult
 	case !met:
 		return Verdict(fmt.Sprintf("short by %.1f %%", 100*short))
 	case !stated:
@@ -61,25 +61,25 @@ func judge(met bool, short float64, stated bool) Verdict {
 // Line is one result.
 type Line struct {
 	Row      string   `json:"row"`      // the number of the contract that it is of
-	What     string   `json:"what"`     // backfill, 100 records an append, 10 partitions
+	What     string   `json:"what"`     // backfill, 100 records per append, 10 partitions
 	Target   string   `json:"target"`   // as the contract states it; "-" when there is none
 	Measured string   `json:"measured"` // the median, with its unit
 	Ratio    string   `json:"ratio"`    // to what the target compares with; "-" when there is nothing to compare
 	Result   Verdict  `json:"result"`
 	Notes    []string `json:"notes"`   // the single runs, and what else is worth knowing
-	Command  string   `json:"command"` // makes this line again
+	Command  string   `json:"command"` // reproduces this line
 	Load     string   `json:"load"`    // load averages when the line was done
 }
 
 // Report is all lines of one run.
 type Report struct {
-	Machine machine.Machine
-	Began   time.Time
-	Title   string   // the sizes of this run
-	Load    string   // load averages when it began
-	Taken   []string // the measurements that were asked for
-	Failed  []string // those of them that ended with an error
-	lines   []Line
+	Machine   machine.Machine
+	Started   time.Time
+	Title     string   // the sizes of this run
+	Load      string   // load averages when it began
+	Requested []string // the measurements that were asked for
+	Failed    []string // those of them that ended with an error
+	lines     []Line
 }
 
 // Add takes a line. One without a command, or of no number that the contract asks for, is a mistake
@@ -100,28 +100,28 @@ func (r *Report) Lines() []Line { return r.lines }
 
 // Gap is a number of the contract that is not in the report, and why.
 type Gap struct {
-	Row contract.Row
-	Why string
+	Row    contract.Target
+	Reason string
 }
 
-// Gaps returns the rows of the contract without a judged line (or a reported one, where the
+// Gaps returns the rows of the contract without a rated line (or a reported one, where the
 // contract asks for no more), and why each is missing. No row is left out silently.
 func (r *Report) Gaps() []Gap {
 	have := map[string]bool{}
 	for _, l := range r.lines {
 		row, _ := contract.Find(l.Row)
-		have[l.Row] = have[l.Row] || l.Result != Shown || row.Must == "reported"
+		have[l.Row] = have[l.Row] || l.Result != Reported || row.Requirement == "reported"
 	}
 	var out []Gap
-	for _, row := range contract.Rows() {
+	for _, row := range contract.Targets() {
 		switch {
 		case have[row.ID]:
-		case !slices.Contains(r.Taken, row.Kind):
-			out = append(out, Gap{Row: row, Why: "not in this run: -only " + row.Kind})
+		case !slices.Contains(r.Requested, row.Kind):
+			out = append(out, Gap{Row: row, Reason: "not in this run: -only " + row.Kind})
 		case slices.Contains(r.Failed, row.Kind):
-			out = append(out, Gap{Row: row, Why: "FAILED: the measurement ended before it"})
+			out = append(out, Gap{Row: row, Reason: "FAILED: the measurement ended before it"})
 		default:
-			out = append(out, Gap{Row: row, Why: "not in this run: the flags leave it out"})
+			out = append(out, Gap{Row: row, Reason: "not in this run: the flags leave it out"})
 		}
 	}
 	return out
@@ -137,14 +137,14 @@ func (r *Report) Warning() string {
 		return ""
 	}
 	return fmt.Sprintf("WARNING: the load average was %s at the start: something else runs here, "+
-		"and no figure below is worth quoting", first)
+		"and the results below are unreliable", first)
 }
 
 // Write prints the table, then each line with its runs, its command and where it was measured.
 func (r *Report) Write(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "queen bench, %s, %s\n%s, load average at start %s\n",
-		r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Title, r.Machine, r.Load)
+		r.Started.UTC().Format("2006-01-02 15:04 UTC"), r.Title, r.Machine, r.Load)
 	if warning := r.Warning(); warning != "" {
 		b.WriteString(warning + "\n")
 	}
@@ -155,7 +155,7 @@ func (r *Report) Write(w io.Writer) error {
 		rows = append(rows, []string{l.What, l.Target, l.Measured, l.Ratio, string(l.Result)})
 	}
 	for _, a := range r.Gaps() {
-		rows = append(rows, []string{a.Row.What, a.Row.Must, "-", "-", a.Why})
+		rows = append(rows, []string{a.Row.What, a.Row.Requirement, "-", "-", a.Reason})
 	}
 	table(&b, rows)
 	b.WriteString("\nEach line again, with its runs, its command and its machine\n")
@@ -173,7 +173,7 @@ func (r *Report) Write(w io.Writer) error {
 // sorted returns the lines in the order of the contract; those of one row keep their order.
 func (r *Report) sorted() []Line {
 	order := map[string]int{}
-	for i, row := range contract.Rows() {
+	for i, row := range contract.Targets() {
 		order[row.ID] = i
 	}
 	return slices.SortedStableFunc(slices.Values(r.lines), func(a, b Line) int { return order[a.Row] - order[b.Row] })
@@ -216,14 +216,14 @@ type record struct {
 	AtStart string          `json:"loadAtStart"`
 }
 
-// WriteJSON prints one JSON object a line.
+// WriteJSON prints one JSON object per line.
 func (r *Report) WriteJSON(w io.Writer) error {
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)
 	for _, l := range r.lines {
 		if err := e.Encode(record{
 			Line:    l,
-			Began:   r.Began.UTC().Format(time.RFC3339),
+			Began:   r.Started.UTC().Format(time.RFC3339),
 			Machine: r.Machine,
 			AtStart: r.Load,
 		}); err != nil {
@@ -239,7 +239,7 @@ func (r *Report) Save(dir string) (string, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
-	name := r.Began.UTC().Format("2006-01-02") + "-" + r.Machine.Slug() + "-" + r.Machine.Commit
+	name := r.Started.UTC().Format("2006-01-02") + "-" + r.Machine.Slug() + "-" + r.Machine.Commit
 	for n := 1; ; n++ {
 		path := filepath.Join(dir, name)
 		if n > 1 {

@@ -15,11 +15,11 @@ import (
 func sample(t *testing.T) *Report {
 	t.Helper()
 	r := &Report{Machine: machine.Machine{CPU: "X", Cores: 2, RAM: 1 << 30, Kernel: "6", Go: "go1", Commit: "abc"},
-		Began: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Title: "quick", Load: "0.50 2 3",
-		Taken: []string{"push", "memory"}, Failed: []string{"push"}}
+		Started: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Title: "quick", Load: "0.50 2 3",
+		Requested: []string{"push", "memory"}, Failed: []string{"push"}}
 	for _, l := range []Line{
 		{
-			Row: "restart.ready", What: "longer", Target: "-", Measured: "5 s", Ratio: "-", Result: Shown,
+			Row: "restart.ready", What: "longer", Target: "-", Measured: "5 s", Ratio: "-", Result: Reported,
 			Command: "go run ./bench -only b",
 		},
 		{
@@ -82,9 +82,9 @@ func TestGaps(t *testing.T) {
 	r := sample(t)
 	why := map[string]string{}
 	for _, a := range r.Gaps() {
-		why[a.Row.ID] = a.Why
+		why[a.Row.ID] = a.Reason
 	}
-	if len(why) != len(contract.Rows())-1 {
+	if len(why) != len(contract.Targets())-1 {
 		t.Errorf("%d rows are absent: %v", len(why), why)
 	}
 	for id, part := range map[string]string{
@@ -94,7 +94,9 @@ func TestGaps(t *testing.T) {
 			t.Errorf("%s: %q", id, got)
 		}
 	}
-	spread := Line{Row: "push.spread", What: "s", Target: "-", Measured: "1", Ratio: "-", Result: Shown, Command: "c"}
+	spread := Line{
+		Row: "push.spread", What: "s", Target: "-", Measured: "1", Ratio: "-", Result: Reported, Command: "c",
+	}
 	if err := r.Add(spread); err != nil || len(r.Gaps()) != len(why)-1 {
 		t.Errorf("%v, %d absent", err, len(r.Gaps()))
 	}
@@ -136,7 +138,7 @@ func TestSave(t *testing.T) {
 	lines := strings.Split(strings.TrimSpace(string(data)), "\n")
 	var got record
 	if err := json.Unmarshal([]byte(lines[0]), &got); err != nil || len(lines) != 2 || got.Machine.Commit != "abc" ||
-		got.Result != Shown || got.Row != "restart.ready" || got.AtStart != "0.50 2 3" {
+		got.Result != Reported || got.Row != "restart.ready" || got.AtStart != "0.50 2 3" {
 		t.Errorf("%v %d %+v", err, len(lines), got)
 	}
 }
@@ -147,9 +149,9 @@ func TestVerdict(t *testing.T) {
 		{AtLeast(0.9, 1, true), "short by 10.0 %"},
 		{AtLeast(0.9, 1, false), "short by 10.0 %"}, {AtMost(1.5, 1.5, true), "PASS"},
 		{AtMost(1, 1.5, false), "PASS, small"},
-		{AtMost(3, 1.5, true), "short by 100.0 %"}, {AtLeast(math.NaN(), 1, true), Nothing},
-		{AtMost(math.NaN(), 1, true), Nothing},
-		{AtMost(math.Inf(1), 1, true), Nothing}, {AtLeast(math.Inf(1), 1, true), Nothing},
+		{AtMost(3, 1.5, true), "short by 100.0 %"}, {AtLeast(math.NaN(), 1, true), NoResult},
+		{AtMost(math.NaN(), 1, true), NoResult},
+		{AtMost(math.Inf(1), 1, true), NoResult}, {AtLeast(math.Inf(1), 1, true), NoResult},
 	} {
 		if c.got != c.want {
 			t.Errorf("%q, not %q", c.got, c.want)

@@ -17,7 +17,7 @@ import (
 )
 
 // Load reads the windows that these manifests name, which are all of one queue and follow each
-// other, out of a data folder into memory. The folder is open meanwhile and closed when Load
+// other, out of a data directory into memory. The directory is open meanwhile and closed when Load
 // returns.
 func Load(ctx context.Context, dir string, manifests []*upload.Manifest) (windows []*Window, err error) {
 	b, err := broker.New(broker.Options{Dir: dir, NodeID: 1, Now: time.Now, Log: zerolog.Nop(), Fatal: func(error) {}})
@@ -31,7 +31,7 @@ func Load(ctx context.Context, dir string, manifests []*upload.Manifest) (window
 	from := record.Beginning
 	for i, m := range manifests {
 		if m.K != uint64(i+1) {
-			return nil, fmt.Errorf("load %s: window %d where %d is due", dir, m.K, i+1)
+			return nil, fmt.Errorf("load %s: window %d found, expected %d", dir, m.K, i+1)
 		}
 		w, err := load(ctx, b, m, from)
 		if err != nil {
@@ -54,7 +54,7 @@ func load(ctx context.Context, b *broker.Broker, m *upload.Manifest, from record
 	}
 	sorted := window.Sort(list)
 	size := int(list.Weight) + len(sorted)*headerLen // a record takes less than its weight here
-	room, err := memory(size)
+	capacity, err := allocOffHeap(size)
 	if err != nil {
 		return nil, fmt.Errorf("%d bytes for records: %w", size, err)
 	}
@@ -63,7 +63,7 @@ func load(ctx context.Context, b *broker.Broker, m *upload.Manifest, from record
 	if w.appends, err = appendSpace(len(sorted)); err != nil {
 		return nil, fmt.Errorf("%d appends: %w", len(sorted), err)
 	}
-	at := room[:0]
+	at := capacity[:0]
 	err = b.Log(m.Tenant).Bodies(ctx, &list, sorted, func(i int, body record.Body) error {
 		start := len(at)
 		at = appendHeader(at, body.Header())
@@ -73,13 +73,13 @@ func load(ctx context.Context, b *broker.Broker, m *upload.Manifest, from record
 			}
 			at = appendRecord(at, r)
 		}
-		w.appends[i] = place(sorted[i].Partition, start, len(at)-start)
+		w.appends[i] = setPosition(sorted[i].Partition, start, len(at)-start)
 		return nil
 	})
-	if err == nil && len(at) > len(room) {
-		err = fmt.Errorf("records take %d bytes, %d were expected", len(at), len(room))
+	if err == nil && len(at) > len(capacity) {
+		err = fmt.Errorf("records take %d bytes, %d were expected", len(at), len(capacity))
 	}
-	w.data = room
+	w.data = capacity
 	return w, err
 }
 
@@ -102,11 +102,11 @@ func list(
 	l.K = m.K
 	l.Start = from
 	l.End = m.End
-	return l, name(b, queue, l.Partitions)
+	return l, resolveNames(b, queue, l.Partitions)
 }
 
-// name fills in the names of partitions.
-func name(b *broker.Broker, queue record.QueueID, parts []record.Partition) error {
+// resolveNames fills in the names of partitions.
+func resolveNames(b *broker.Broker, queue record.QueueID, parts []record.Partition) error {
 	return b.State().Read(func(r *state.Reader) error {
 		for i := range parts {
 			n, ok := r.PartitionName(queue, parts[i].ID)

@@ -1,10 +1,10 @@
 // Package roofline measures the best that a backfill could be: the same windows, with their records
 // in memory in the order of the object, through the same encode and upload stages to the same
-// server. No log is read, nothing is listed or sorted, no row is written.
+// server. No log is read, nothing is listed or sorted, no KV entry is written.
 //
-// load.go takes the records out of a data folder into memory, before any clock runs; run.go sends
-// them, and compresses the same bytes with the bare library. The manifests of a backfill say which
-// windows there are, so that both make the same objects; their hashes are compared. See
+// load.go takes the records out of a data directory into memory, before any clock runs; run.go
+// sends them, and compresses the same bytes with the bare library. The manifests of a backfill say
+// which windows there are, so that both make the same objects; their hashes are compared. See
 // bench/README.md for what the numbers mean.
 package roofline
 
@@ -25,14 +25,14 @@ import (
 // Window is one window in memory.
 type Window struct {
 	Manifest *upload.Manifest
-	list     record.Listing  // its Parts are sorted; it has no Appends
+	list     record.Listing  // its Partitions are sorted; it has no Appends
 	appends  []record.Append // in the order of the object; the place is that in data
 	data     []byte          // all appends in the same order: header, then records
 }
 
-// memory allocates outside of the collector's heap. With the records on the heap, the collector
+// allocOffHeap allocates outside of the Go heap. With the records on the heap, the collector
 // would run far less often than in the process that is compared with this roofline.
-func memory(size int) ([]byte, error) {
+func allocOffHeap(size int) ([]byte, error) {
 	if size == 0 {
 		return nil, nil
 	}
@@ -41,14 +41,14 @@ func memory(size int) ([]byte, error) {
 
 // appendSpace allocates n appends outside of the heap. An Append holds no pointer.
 func appendSpace(n int) ([]record.Append, error) {
-	raw, err := memory(n * int(unsafe.Sizeof(record.Append{})))
+	raw, err := allocOffHeap(n * int(unsafe.Sizeof(record.Append{})))
 	if err != nil || n == 0 {
 		return nil, err
 	}
 	return unsafe.Slice((*record.Append)(unsafe.Pointer(unsafe.SliceData(raw))), n), nil
 }
 
-// free gives the window's memory back.
+// free releases the window's memory.
 func (w *Window) free() error {
 	var errs []error
 	if len(w.data) > 0 {
@@ -93,12 +93,12 @@ func appendRecord(dst []byte, r record.Record) []byte {
 	return append(append(dst, r.TxID...), r.Payload...)
 }
 
-// place and spot keep a position of up to 2^64 bytes in an Append.
-func place(part uint32, at, size int) record.Append {
+// setPosition and spot keep a position of up to 2^64 bytes in an Append.
+func setPosition(part uint32, at, size int) record.Append {
 	return record.Append{Partition: part, Seg: uint32(uint64(at) >> 32), Off: uint32(at), Len: uint32(size)}
 }
 
-func spot(a record.Append) (from, to uint64) {
+func position(a record.Append) (from, to uint64) {
 	from = uint64(a.Seg)<<32 | uint64(a.Off)
 	return from, from + uint64(a.Len)
 }
@@ -136,7 +136,7 @@ func (w *Window) read(ctx context.Context, appends []record.Append, into func(in
 	b := &body{}
 	b.seq = b.each
 	for i, a := range appends {
-		from, to := spot(a)
+		from, to := position(a)
 		frame := w.data[from:to]
 		b.header = readHeader(frame)
 		b.block = frame[headerLen:]

@@ -15,11 +15,11 @@ import (
 	"queen/upload/s3client"
 )
 
-// The records of a folder are loaded as they are in the log, and pass through the stages as one
+// The records of a directory are loaded as they are in the log, and pass through the stages as one
 // window each.
 func TestLoadAndSend(t *testing.T) {
 	dir := t.TempDir()
-	shape := fill.Shape{Dir: dir, Records: 2500, Append: 10, Partitions: 7, Payload: 300}
+	shape := fill.Spec{Dir: dir, Records: 2500, Append: 10, Partitions: 7, Payload: 300}
 	if err := fill.Make(t.Context(), shape); err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func TestLoadAndSend(t *testing.T) {
 		t.Errorf("%d records, %v", records, err)
 	}
 	send(t, windows, m, f)
-	alone(t, windows)
+	checkEncoderOnly(t, windows)
 	if err := w.free(); err != nil {
 		t.Error(err)
 	}
@@ -89,9 +89,9 @@ func size(t *testing.T, w *Window, f encode.Format) int64 {
 	return int64(n)
 }
 
-// alone checks that the encoder writes the same without a bucket, and that the other writer gets
-// all records.
-func alone(t *testing.T, windows []*Window) {
+// checkEncoderOnly checks that the encoder writes the same without a bucket, and that the other
+// writer gets all records.
+func checkEncoderOnly(t *testing.T, windows []*Window) {
 	t.Helper()
 	f, err := encode.Lookup("parquet", "zstd")
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 type Settings struct {
 	Format, Compression string
 	Readers             int   // QUEEN_S3_FETCH_CONCURRENCY
-	Threshold           int64 // bytes up to which an object goes up in one PUT
+	Threshold           int64 // bytes up to which an object is uploaded in one PUT
 	Client              s3client.Options
 	Prefix              string // of keys
 }
@@ -34,18 +34,18 @@ type Cost struct {
 
 func (c Cost) plus(d Cost) Cost { return Cost{Wall: c.Wall + d.Wall, CPU: c.CPU + d.CPU} }
 
-// clock measures from its creation on.
-type clock struct {
+// stopwatch measures from its creation on.
+type stopwatch struct {
 	wall time.Time
 	cpu  time.Duration
 }
 
-func begin() clock { return clock{wall: time.Now(), cpu: used()} }
+func startStopwatch() stopwatch { return stopwatch{wall: time.Now(), cpu: cpuTime()} }
 
-func (c clock) stop() Cost { return Cost{Wall: time.Since(c.wall), CPU: used() - c.cpu} }
+func (c stopwatch) stop() Cost { return Cost{Wall: time.Since(c.wall), CPU: cpuTime() - c.cpu} }
 
-// used returns the processor time of this process so far.
-func used() time.Duration {
+// cpuTime returns the CPU time of this process so far.
+func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
 		return 0
@@ -107,7 +107,7 @@ func Send(ctx context.Context, windows []*Window, s Settings) (Cost, error) {
 	}
 
 	var done []*stages.Uploaded
-	watch := begin()
+	watch := startStopwatch()
 	r := stages.NewPipeline(ctx)
 	stages.Source(r, "memory", func(_ context.Context, emit func(*stages.Job) error) error {
 		for _, w := range windows {
@@ -185,13 +185,13 @@ func Compress(ctx context.Context, windows []*Window, s Settings) (Bare, error) 
 		}
 		b.Lines += int64(lines.Len())
 
-		watch := begin()
+		watch := startStopwatch()
 		if _, err := f.Encode(ctx, io.Discard, rows); err != nil {
 			return b, err
 		}
 		b.Encode = b.Encode.plus(watch.stop())
 
-		watch = begin()
+		watch = startStopwatch()
 		if err := bare(library, lines.Bytes()); err != nil {
 			return b, err
 		}

@@ -156,13 +156,13 @@ func startQueen(ctx context.Context, env []string, logs io.Writer) (*node.Node, 
 // verifyLake reads the lake back by rules of its own and compares every record with the broker's log.
 func verifyLake(ctx context.Context, dirs directories, broker string, out io.Writer) error {
 	o := lake.Options{Prefix: "queen", Log: lake.HTTPLog{URL: broker, Client: newHTTPClient()}}
-	summary, err := lake.Verify(ctx, lake.Folder(filepath.Join(dirs.buckets, bucket)), o, func(fault lake.Fault) {
-		fmt.Fprintln(out, fault)
+	summary, err := lake.Verify(ctx, lake.Dir(filepath.Join(dirs.buckets, bucket)), o, func(problem lake.Problem) {
+		fmt.Fprintln(out, problem)
 	})
 	if err != nil {
 		return err
 	}
-	if summary.Faults > 0 || summary.Records != int64(len(sampleRecords())) {
+	if summary.Problems > 0 || summary.Records != int64(len(sampleRecords())) {
 		return fmt.Errorf("the lake is not what it should be: %s", summary)
 	}
 	fmt.Fprintf(out, "\nqueen lake verify --broker: ok: %s\n", summary)

@@ -137,7 +137,7 @@ func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 		summaryOut = stderr
 		summary, err = lake.DDL(ctx, store, options, a.engine, location, stdout)
 	default:
-		summary, err = lake.Verify(ctx, store, options, func(f lake.Fault) { fmt.Fprintln(stdout, f) })
+		summary, err = lake.Verify(ctx, store, options, func(f lake.Problem) { fmt.Fprintln(stdout, f) })
 	}
 	switch {
 	case err != nil:
@@ -150,11 +150,11 @@ func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stderr, "queen: no lake under %s/ in %s: use --prefix to select another key prefix\n",
 			options.Prefix, a.target)
 		return exitFailed
-	case summary.Faults > 0:
+	case summary.Problems > 0:
 		if a.verb != "verify" {
 			fmt.Fprintln(stderr, "queen: the lake has errors: run queen lake verify for details")
 		}
-		fmt.Fprintf(summaryOut, "FAULTS: %d in %s\n", summary.Faults, summary)
+		fmt.Fprintf(summaryOut, "FAULTS: %d in %s\n", summary.Problems, summary)
 		return exitFailed
 	}
 	fmt.Fprintf(summaryOut, "ok: %s\n", summary)
@@ -163,7 +163,7 @@ func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 
 // open returns the store for the target. A directory needs no settings; a bucket's settings come
 // from the environment.
-func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place, error) {
+func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Location, error) {
 	opts := lake.Options{Prefix: a.prefix, Queue: a.queue, Align: lake.Align(a.align), Moved: a.moved}
 	if a.broker != "" {
 		opts.Log = lake.HTTPLog{URL: a.broker, Client: &http.Client{Timeout: time.Minute}}
@@ -187,17 +187,17 @@ func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place,
 	if err != nil {
 		var configErr *config.Error
 		if errors.As(err, &configErr) {
-			return nil, opts, lake.Place{}, errors.New(configErr.Message)
+			return nil, opts, lake.Location{}, errors.New(configErr.Message)
 		}
-		return nil, opts, lake.Place{}, err
+		return nil, opts, lake.Location{}, err
 	}
 	opts.Prefix = c.Sink.Prefix
 	if !remote {
 		dir, err := filepath.Abs(a.target)
 		if err != nil {
-			return nil, opts, lake.Place{}, err
+			return nil, opts, lake.Location{}, err
 		}
-		return lake.Folder(a.target), opts, lake.Place{Folder: dir}, nil
+		return lake.Dir(a.target), opts, lake.Location{Dir: dir}, nil
 	}
 	client, err := s3client.New(s3client.Options{
 		Endpoint:              c.Sink.Endpoint,
@@ -210,9 +210,9 @@ func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Place,
 		PathStyle:             c.Sink.PathStyle,
 	})
 	if err != nil {
-		return nil, opts, lake.Place{}, fmt.Errorf("%s: %w", a.target, err)
+		return nil, opts, lake.Location{}, fmt.Errorf("%s: %w", a.target, err)
 	}
-	return lake.Bucket{Client: client}, opts, lake.Place{
+	return lake.Bucket{Client: client}, opts, lake.Location{
 		Bucket:   bucket,
 		Endpoint: c.Sink.Endpoint,
 		Region:   c.Sink.Region,

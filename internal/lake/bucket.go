@@ -8,7 +8,7 @@ import (
 	"queen/upload/s3client"
 )
 
-// Bucket is a lake in an S3 bucket. It needs the right to list, which the sink itself does not.
+// Bucket is a lake in an S3 bucket. It needs permission to list, which the sink itself does not.
 type Bucket struct{ Client *s3client.Client }
 
 var _ Store = Bucket{}

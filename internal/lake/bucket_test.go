@@ -8,8 +8,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// bucket returns a fake store with a lake. It first answers by these rules.
-func bucket(t *testing.T, m mem, rules ...fakes3.Rule) Bucket {
+// bucket returns a fake store with a lake. It first responds by these rules.
+func bucket(t *testing.T, m memStore, rules ...fakes3.Rule) Bucket {
 	t.Helper()
 	server := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "s"})
 	t.Cleanup(server.Close)
@@ -28,28 +28,30 @@ func bucket(t *testing.T, m mem, rules ...fakes3.Rule) Bucket {
 	return Bucket{client}
 }
 
-func TestBucket(t *testing.T) {
-	m := whole(t)
-	s, faults := verify(t, bucket(t, m), Options{})
-	if len(faults) > 0 || s.Records != 7 || s.Windows != 3 {
-		t.Errorf("%s %q", s, faults)
+func TestVerifiesLakeInBucket(t *testing.T) {
+	m := validLake(t)
+	s, problems := verify(t, bucket(t, m), Options{})
+	if len(problems) > 0 || s.Records != 7 || s.Windows != 3 {
+		t.Errorf("%s %q", s, problems)
 	}
 	delete(m, key2)
-	if _, faults := verify(t, bucket(t, m), Options{}); len(faults) != 1 ||
-		!strings.Contains(faults[0], "is not there") {
-		t.Errorf("%q", faults)
+	if _, problems := verify(t, bucket(t, m), Options{}); len(problems) != 1 ||
+		!strings.Contains(problems[0], "does not exist") {
+		t.Errorf("%q", problems)
 	}
 }
 
-// A store that refuses a request gives an error: neither a fault of the lake nor a clean result.
-func TestBucketRefuses(t *testing.T) {
+// A store that rejects a request gives an error: neither a problem of the lake nor a clean result.
+func TestStoreErrorIsNotALakeProblem(t *testing.T) {
 	for name, rule := range map[string]fakes3.Rule{
 		"no bucket":       {Op: "list", Status: 404, Code: "NoSuchBucket"},
 		"not allowed":     {Op: "list", Status: 403, Code: "AccessDenied"},
 		"manifest denied": {Op: "get", Key: "0000000002.json", Status: 403, Code: "AccessDenied"},
 		"object denied":   {Op: "get", Key: "*.jsonl.gz", Status: 403, Code: "AccessDenied"},
 	} {
-		_, err := Verify(t.Context(), bucket(t, whole(t), rule), Options{Prefix: "queen"}, func(f Fault) { t.Log(f) })
+		_, err := Verify(t.Context(), bucket(t, validLake(t), rule), Options{Prefix: "queen"}, func(f Problem) {
+			t.Log(f)
+		})
 		if err == nil {
 			t.Errorf("%s: no error", name)
 		}

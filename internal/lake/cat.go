@@ -11,12 +11,12 @@ import (
 )
 
 // Cat writes the records of every committed window as JSON lines, queue by queue and in window
-// order. It does for a whole lake, whatever its compression, what `zstd -dc` and the like do for
-// one object; a row of a Parquet file is printed as the equivalent line. An object that is damaged,
+// order. It does for a complete lake, whatever its compression, what `zstd -dc` and the like do for
+// one object; a row of a Parquet file is printed as the equivalent line. An object that is corrupt,
 // or does not match its manifest, is an error: what came before it has been written. A missing
-// manifest between two windows is a fault.
+// manifest between two windows is a problem.
 func Cat(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
-	a := &audit{store: store, options: o, report: func(Fault) {}}
+	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)
 	if err != nil {
 		return a.summary, err
@@ -27,7 +27,7 @@ func Cat(ctx context.Context, store Store, o Options, to io.Writer) (Summary, er
 		ks := slices.Sorted(maps.Keys(q.manifests))
 		for i, k := range ks {
 			if i > 0 {
-				a.summary.Faults += int(k - ks[i-1] - 1)
+				a.summary.Problems += int(k - ks[i-1] - 1)
 			}
 			if err := a.cat(ctx, q.manifests[k], out); err != nil {
 				return a.summary, errors.Join(err, out.Flush())
@@ -38,7 +38,7 @@ func Cat(ctx context.Context, store Store, o Options, to io.Writer) (Summary, er
 }
 
 // catObject writes the lines of one object.
-func (a *audit) catObject(ctx context.Context, key string, m *Manifest, out *bufio.Writer) (seen, error) {
+func (a *audit) catObject(ctx context.Context, key string, m *Manifest, out *bufio.Writer) (objectStats, error) {
 	if m.Format == "parquet" {
 		var line []byte
 		return readParquet(ctx, a.store, key, m, func(_ int64, row Row) error {

@@ -18,16 +18,17 @@ const maxCheckpoint = 512 << 20
 // position takes 16 times as much memory and more.
 const maxPosition = 64 << 10
 
-// checkpoint audits the checkpoint of a window (docs/formats.md 7.5); end is that of its manifest.
-// Nothing in a lake depends on a checkpoint, so a fault in one concerns that object and no record.
-func (a *audit) checkpoint(ctx context.Context, key string, k uint64, end record.Micros) error {
+// checkCheckpoint audits the checkpoint of a window (docs/formats.md 7.5); end is that of its
+// manifest. Nothing in a lake depends on a checkpoint, so a problem in one concerns that object and
+// no record.
+func (a *audit) checkCheckpoint(ctx context.Context, key string, k uint64, end record.Micros) error {
 	a.summary.Checkpoints++
 	body, err := a.store.Open(ctx, key)
 	if err != nil {
 		return fmt.Errorf("read %s: %w", key, err)
 	}
 	defer body.Close()
-	stored := &meter{from: body, sum: sha256.New()}
+	stored := &hashingReader{from: body, sum: sha256.New()}
 	c, err := readCheckpoint(stored)
 	switch {
 	case stored.err != nil:
@@ -35,47 +36,47 @@ func (a *audit) checkpoint(ctx context.Context, key string, k uint64, end record
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
-		a.fault(key, "cannot be read: %v", err)
+		a.reportf(key, "cannot be read: %v", err)
 	case c.k != k:
-		a.fault(key, "is of window %d", c.k)
+		a.reportf(key, "belongs to window %d", c.k)
 	case c.end != end:
-		a.fault(key, "ends at %d, its window at %d", c.end, end)
+		a.reportf(key, "ends at %d, its window at %d", c.end, end)
 	}
 	return nil
 }
 
-// checkpointHead is what a checkpoint says besides its positions.
-type checkpointHead struct {
+// checkpointHeader is what a checkpoint says besides its positions.
+type checkpointHeader struct {
 	k   uint64
 	end record.Micros
 }
 
-func readCheckpoint(stored *meter) (c checkpointHead, err error) {
+func readCheckpoint(stored *hashingReader) (c checkpointHeader, err error) {
 	plain, done, err := decompress(stored, "zstd")
 	if err != nil {
 		return c, err
 	}
 	defer done()
 	d := json.NewDecoder(io.LimitReader(plain, maxCheckpoint))
-	if err := c.object(d); err != nil {
+	if err := c.parse(d); err != nil {
 		return c, err
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return c, fmt.Errorf("something follows its object: %w", err)
+		return c, fmt.Errorf("trailing data after the JSON object: %w", err)
 	}
 	if _, err := io.Copy(io.Discard, stored); err != nil {
 		return c, err
 	}
-	if stored.zstd.behind > 0 {
-		return c, fmt.Errorf("zstd object has %s behind its one frame", count64(stored.zstd.behind, "byte"))
+	if stored.zstd.trailing > 0 {
+		return c, fmt.Errorf("zstd object has %s after its only frame", count64(stored.zstd.trailing, "byte"))
 	}
 	return c, nil
 }
 
-// object reads {"k":...,"tEnd":...,"positions":[...]} member by member: there may be millions of
+// parse reads {"k":...,"tEnd":...,"positions":[...]} member by member: there may be millions of
 // positions.
-func (c *checkpointHead) object(d *json.Decoder) error {
-	if err := delim(d, '{'); err != nil {
+func (c *checkpointHeader) parse(d *json.Decoder) error {
+	if err := expectDelim(d, '{'); err != nil {
 		return err
 	}
 	seen := map[string]bool{}
@@ -92,7 +93,7 @@ func (c *checkpointHead) object(d *json.Decoder) error {
 		case "tEnd":
 			err = d.Decode(&c.end)
 		case "positions":
-			err = positions(d)
+			err = checkPositions(d)
 		default:
 			var other json.RawMessage
 			err = d.Decode(&other)
@@ -106,12 +107,12 @@ func (c *checkpointHead) object(d *json.Decoder) error {
 			return fmt.Errorf("it has no %s", name)
 		}
 	}
-	return delim(d, '}')
+	return expectDelim(d, '}')
 }
 
-// positions reads [["name",offset,"id"],...], sorted by name.
-func positions(d *json.Decoder) error {
-	if err := delim(d, '['); err != nil {
+// checkPositions reads [["name",offset,"id"],...], sorted by name.
+func checkPositions(d *json.Decoder) error {
+	if err := expectDelim(d, '['); err != nil {
 		return err
 	}
 	last := ""
@@ -136,17 +137,17 @@ func positions(d *json.Decoder) error {
 			return fmt.Errorf("position %d: %w", n, err)
 		}
 		if offset < 0 || n > 0 && name < last {
-			return fmt.Errorf("position %d, %q at %d, stands behind %q", n, name, offset, last)
+			return fmt.Errorf("position %d, %q at %d, comes after %q", n, name, offset, last)
 		}
 		last = name
 	}
-	return delim(d, ']')
+	return expectDelim(d, ']')
 }
 
-func delim(d *json.Decoder, want json.Delim) error {
+func expectDelim(d *json.Decoder, want json.Delim) error {
 	got, err := d.Token()
 	if err == nil && got != want {
-		err = fmt.Errorf("%v where %v is due", got, want)
+		err = fmt.Errorf("found %v, expected %v", got, want)
 	}
 	return err
 }

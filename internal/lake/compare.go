@@ -12,7 +12,7 @@ import (
 )
 
 // The size of pages of the log, bytes of payload. Each window visits each of its partitions once,
-// and what a page holds beyond the window is read in vain: so the first page of a visit is small,
+// and what a page holds beyond the window is wasted: so the first page of a visit is small,
 // and each further one larger.
 const (
 	firstPage   = 32 << 10
@@ -25,8 +25,8 @@ const (
 type comparison struct {
 	log       Log
 	queue     string
-	safe      record.Micros // up to here the log was complete when it was asked last
-	born      record.Micros // when the queue that the log has under this name was created
+	safeTime  record.Micros // up to here the log was complete when it was asked last
+	createdAt record.Micros // when the queue that the log has under this name was created
 	partition string
 	page      []Row
 	last      int64 // offset of the row before, in this partition
@@ -35,26 +35,26 @@ type comparison struct {
 	low map[string]int64
 }
 
-// reach makes sure that the broker's log has all that a window can hold. A node that has not caught
-// up would make good records look foreign.
-func (c *comparison) reach(ctx context.Context, m *Manifest) (err error) {
-	if c == nil || m.End <= c.safe {
+// checkCaughtUp makes sure that the broker's log has all that a window can hold. A node that has
+// not caught up would make good records look foreign.
+func (c *comparison) checkCaughtUp(ctx context.Context, m *Manifest) (err error) {
+	if c == nil || m.End <= c.safeTime {
 		return nil
 	}
-	if c.safe, err = c.log.Safe(ctx, c.queue); err != nil {
+	if c.safeTime, err = c.log.SafeTime(ctx, c.queue); err != nil {
 		return err
 	}
-	if m.End > c.safe {
-		return fmt.Errorf("%w: this node has it up to %s, and window %d of queue %q ends at %s: "+
-			"ask again when the node has caught up, or ask another one",
-			errLog, iso(c.safe), m.K, c.queue, iso(m.End))
+	if m.End > c.safeTime {
+		return fmt.Errorf("%w: the node has applied the log only up to %s, and window %d of queue %q ends at %s: "+
+			"retry when it has caught up, or use another node",
+			errLog, iso(c.safeTime), m.K, c.queue, iso(m.End))
 	}
-	c.born, err = c.log.Born(ctx, c.queue)
+	c.createdAt, err = c.log.CreatedAt(ctx, c.queue)
 	return err
 }
 
-// read gets the page that begins at a row of the lake.
-func (c *comparison) read(ctx context.Context, row Row) (low int64, err error) {
+// fetchPage gets the page that begins at a row of the lake.
+func (c *comparison) fetchPage(ctx context.Context, row Row) (low int64, err error) {
 	if row.Partition == c.partition && row.Offset == c.last+1 {
 		c.size = min(c.size*pageGrowth, largestPage)
 	} else {
@@ -71,18 +71,18 @@ func (c *comparison) read(ctx context.Context, row Row) (low int64, err error) {
 	return low, err
 }
 
-// row compares one record of the lake with the log. Records that retention has removed from the log
-// since, or that belong to a deleted queue, cannot be compared.
-func (c *comparison) row(ctx context.Context, r *reader, n int64, row Row) error {
-	if row.TS < c.born {
-		r.audit.summary.Earlier++
+// compareRow compares one record of the lake with the log. Records that retention has removed from
+// the log since, or that belong to a deleted queue, cannot be compared.
+func (c *comparison) compareRow(ctx context.Context, r *objectChecker, n int64, row Row) error {
+	if row.TS < c.createdAt {
+		r.audit.summary.FromDeleted++
 		return nil
 	}
 	if row.Offset < c.low[row.Partition] {
 		return nil
 	}
 	if row.Partition != c.partition || len(c.page) == 0 || c.page[0].Offset != row.Offset {
-		low, err := c.read(ctx, row)
+		low, err := c.fetchPage(ctx, row)
 		if err != nil {
 			return err
 		}
@@ -93,7 +93,7 @@ func (c *comparison) row(ctx context.Context, r *reader, n int64, row Row) error
 	}
 	c.last = row.Offset
 	if len(c.page) == 0 || c.page[0].Offset != row.Offset {
-		r.fault(n, "has offset %d of partition %q, which the log does not have", row.Offset, row.Partition)
+		r.reportf(n, "has offset %d of partition %q, which the log does not have", row.Offset, row.Partition)
 		return nil
 	}
 	want := c.page[0]
@@ -101,28 +101,28 @@ func (c *comparison) row(ctx context.Context, r *reader, n int64, row Row) error
 	r.audit.summary.Compared++
 	switch {
 	case want.TxID != row.TxID:
-		r.fault(n, "has transactionId %q, the log has %q", row.TxID, want.TxID)
+		r.reportf(n, "has transactionId %q, the log has %q", row.TxID, want.TxID)
 	case want.TS != row.TS:
-		r.fault(n, "has ts %s, the log has %s", iso(row.TS), iso(want.TS))
-	case !r.manifest.holds(want.Payload, row.Payload):
-		r.fault(n, "has payload %.60q, the log has %.60q", row.Payload, want.Payload)
+		r.reportf(n, "has ts %s, the log has %s", iso(row.TS), iso(want.TS))
+	case !r.manifest.payloadMatches(want.Payload, row.Payload):
+		r.reportf(n, "has payload %.60q, the log has %.60q", row.Payload, want.Payload)
 	}
 	return nil
 }
 
-// holds reports whether an object of this format has a payload of the log in the right form. The
-// log's API has one spelling, null, for no payload and for the payload null; a Parquet file tells
-// them apart.
-func (m *Manifest) holds(want, got []byte) bool {
+// payloadMatches reports whether an object of this format has a payload of the log in the right
+// form. The log's API has one spelling, null, for no payload and for the payload null; a Parquet
+// file tells them apart.
+func (m *Manifest) payloadMatches(want, got []byte) bool {
 	if m.Format == "parquet" {
 		return bytes.Equal(want, got) || got == nil && (len(want) == 0 || string(want) == "null")
 	}
-	return bytes.Equal(flat(want), got)
+	return bytes.Equal(singleLine(want), got)
 }
 
-// flat returns a payload as it is in a line: each raw line break is one space, and no payload is
-// null (contract S9).
-func flat(payload []byte) []byte {
+// singleLine returns a payload as it is in a line: each raw line break is one space, and no payload
+// is null (contract S9).
+func singleLine(payload []byte) []byte {
 	if len(payload) == 0 {
 		return []byte("null")
 	}
@@ -134,50 +134,50 @@ func flat(payload []byte) []byte {
 	}, payload)
 }
 
-// rest looks for records of the log that should be in the lake and are not: stamped between the
-// start of the first window and the end of the last one, before the first offset or after the last
-// one that the lake has of their partition.
-func (a *audit) rest(ctx context.Context, q *queueKeys, h *history) error {
+// checkRemainingLog looks for records of the log that should be in the lake and are not:
+// timestamped between the start of the first window and the end of the last one, before the first
+// offset or after the last one that the lake has of their partition.
+func (a *audit) checkRemainingLog(ctx context.Context, q *queueKeys, h *history) error {
 	c := h.compare
 	if c == nil || h.end == record.Beginning {
 		return nil
 	}
 	names, known, err := c.log.Partitions(ctx, c.queue)
 	if errors.Is(err, ErrNoPartitions) {
-		names = slices.Sorted(maps.Keys(h.places))
+		names = slices.Sorted(maps.Keys(h.partitions))
 		known = true
 		err = nil
-		names = slices.DeleteFunc(names, func(name string) bool { return h.places[name].ts < c.born })
+		names = slices.DeleteFunc(names, func(name string) bool { return h.partitions[name].ts < c.createdAt })
 	}
 	if err != nil {
 		return err
 	}
 	if !known {
-		a.fault(q.String(),
-			"is a queue that the broker does not have: it was deleted, or this is not the broker whose lake it is")
+		a.reportf(q.String(),
+			"the broker has no such queue: it was deleted, or the lake belongs to another broker")
 		return nil
 	}
 	for _, name := range names {
-		at := h.places[name]
-		if at == nil || at.ts < c.born {
-			if err := a.missing(ctx, q, h, name, 0, -1); err != nil {
+		at := h.partitions[name]
+		if at == nil || at.ts < c.createdAt {
+			if err := a.reportMissing(ctx, q, h, name, 0, -1); err != nil {
 				return err
 			}
 			continue
 		}
-		if err := a.missing(ctx, q, h, name, 0, at.first); err != nil {
+		if err := a.reportMissing(ctx, q, h, name, 0, at.first); err != nil {
 			return err
 		}
-		if err := a.missing(ctx, q, h, name, at.next, -1); err != nil {
+		if err := a.reportMissing(ctx, q, h, name, at.next, -1); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// missing reads offsets from..to-1 of a partition (to = -1: all there are) and reports the first
-// and the number of those that the lake should hold.
-func (a *audit) missing(ctx context.Context, q *queueKeys, h *history, partition string, from, to int64) error {
+// reportMissing reads offsets from..to-1 of a partition (to = -1: all there are) and reports the
+// first and the number of those that the lake should hold.
+func (a *audit) reportMissing(ctx context.Context, q *queueKeys, h *history, partition string, from, to int64) error {
 	var first Row
 	n := 0
 	for size := int64(firstPage); to < 0 || from < to; size = min(size*pageGrowth, largestPage) {
@@ -205,7 +205,7 @@ func (a *audit) missing(ctx context.Context, q *queueKeys, h *history, partition
 		}
 	}
 	if n > 0 {
-		a.fault(q.String(), "lacks %s of partition %q that the log has, from offset %d, %s",
+		a.reportf(q.String(), "lacks %s of partition %q that the log has, from offset %d, %s",
 			count(n, "record"), partition, first.Offset, iso(first.TS))
 	}
 	return nil

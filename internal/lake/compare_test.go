@@ -11,25 +11,27 @@ import (
 
 // longLog is a log with partitions of the same length. It counts the records that it returns.
 type longLog struct {
-	rows  int64
-	low   int64 // retention has removed what is below it
-	given int64
-	pages int
+	rows     int64
+	low      int64 // retention has removed what is below it
+	returned int64
+	pages    int
 }
 
 const longPayload = 100
 
 func (l *longLog) Partitions(context.Context, string) ([]string, bool, error) { return nil, true, nil }
-func (l *longLog) Safe(context.Context, string) (record.Micros, error)        { return math.MaxInt64, nil }
-func (l *longLog) Born(context.Context, string) (record.Micros, error)        { return record.Beginning, nil }
+func (l *longLog) SafeTime(context.Context, string) (record.Micros, error)    { return math.MaxInt64, nil }
+func (l *longLog) CreatedAt(context.Context, string) (record.Micros, error) {
+	return record.Beginning, nil
+}
 func (l *longLog) Fetch(
-	_ context.Context, _, partition string, offset, most int64,
+	_ context.Context, _, partition string, offset, maxBytes int64,
 ) (page []Row, low, high int64, err error) {
-	for size := int64(0); offset >= l.low && offset < l.rows && (size == 0 || size+longPayload <= most); offset++ {
+	for size := int64(0); offset >= l.low && offset < l.rows && (size == 0 || size+longPayload <= maxBytes); offset++ {
 		page = append(page, longRow(partition, offset))
 		size += longPayload
 	}
-	l.given += int64(len(page))
+	l.returned += int64(len(page))
 	l.pages++
 	return page, l.low, l.rows, nil
 }
@@ -47,11 +49,11 @@ func TestCompareReadsInProportion(t *testing.T) {
 		log := &longLog{rows: c.windows * c.each}
 		cmp := &comparison{log: log, queue: "q"}
 		a := &audit{}
-		r := &reader{audit: a, manifest: &Manifest{Format: "jsonl"}, limit: 10}
+		r := &objectChecker{audit: a, manifest: &Manifest{Format: "jsonl"}, limit: 10}
 		for w := range c.windows {
 			for p := range partitions {
 				for i := range c.each {
-					if err := cmp.row(t.Context(), r, i, longRow(string(rune('a'+p)), w*c.each+i)); err != nil {
+					if err := cmp.compareRow(t.Context(), r, i, longRow(string(rune('a'+p)), w*c.each+i)); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -59,33 +61,34 @@ func TestCompareReadsInProportion(t *testing.T) {
 		}
 		all := partitions * log.rows
 		if a.summary.Compared != all || r.limit != 10 {
-			t.Errorf("%d of %d records compared, room for %d faults", a.summary.Compared, all, r.limit)
+			t.Errorf("%d of %d records compared, budget for %d problems", a.summary.Compared, all, r.limit)
 		}
-		if visits := int(c.windows) * partitions; log.given > 6*all || log.pages > 8*visits {
+		if visits := int(c.windows) * partitions; log.returned > 6*all || log.pages > 8*visits {
 			t.Errorf("%d windows of %d: %d records read for %d, %d pages for %d visits",
-				c.windows, c.each, log.given, all, log.pages, visits)
+				c.windows, c.each, log.returned, all, log.pages, visits)
 		}
 	}
 }
 
-// TestTakenFromTheLog checks that records that retention has removed are not requested one by one:
-// a lake may have years of them.
-func TestTakenFromTheLog(t *testing.T) {
+// TestRemovedRecordsAreNotFetched checks that records that retention has removed are not requested
+// one by one: a lake may have years of them.
+func TestRemovedRecordsAreNotFetched(t *testing.T) {
 	const windows, each, partitions = 20, 100, 4
 	log := &longLog{rows: windows * each, low: windows*each - 10}
 	cmp := &comparison{log: log, queue: "q"}
 	a := &audit{}
-	r := &reader{audit: a, manifest: &Manifest{Format: "jsonl"}, limit: 10}
+	r := &objectChecker{audit: a, manifest: &Manifest{Format: "jsonl"}, limit: 10}
 	for w := range int64(windows) {
 		for p := range partitions {
 			for i := range int64(each) {
-				if err := cmp.row(t.Context(), r, i, longRow(string(rune('a'+p)), w*each+i)); err != nil {
+				if err := cmp.compareRow(t.Context(), r, i, longRow(string(rune('a'+p)), w*each+i)); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
 	}
 	if a.summary.Compared != 10*partitions || r.limit != 10 || log.pages > 2*partitions {
-		t.Errorf("%d records compared, room for %d faults, %d pages of the log", a.summary.Compared, r.limit, log.pages)
+		t.Errorf("%d records compared, budget for %d problems, %d pages of the log",
+			a.summary.Compared, r.limit, log.pages)
 	}
 }

@@ -11,12 +11,12 @@ import (
 	"queen/internal/record"
 )
 
-// Place is where a reader finds a lake.
-type Place struct {
-	Bucket   string // "" = a folder
+// Location is where a reader finds a lake.
+type Location struct {
+	Bucket   string // "" = a directory
 	Endpoint string // of the store, https://...; "" = AWS
 	Region   string
-	Folder   string // path of the folder, where Bucket is ""
+	Dir      string // path of the directory, where Bucket is ""
 }
 
 // Engines returns the engines that DDL supports, by the names that --for takes.
@@ -36,12 +36,12 @@ func dialects() map[string]func(t *table) string {
 // DDL prints the statements that make each queue of a lake a view or a table of the engine. They
 // follow from the manifests, so a queue whose format or alignment was changed is read completely.
 // The columns are those of docs/formats.md section 7, and dt and hour from the path.
-func DDL(ctx context.Context, store Store, o Options, engine string, at Place, to io.Writer) (Summary, error) {
+func DDL(ctx context.Context, store Store, o Options, engine string, at Location, to io.Writer) (Summary, error) {
 	write := dialects()[engine]
 	if write == nil {
-		return Summary{}, fmt.Errorf("no statements for %q: there are %s", engine, strings.Join(Engines(), ", "))
+		return Summary{}, fmt.Errorf("unknown engine %q: use one of %s", engine, strings.Join(Engines(), ", "))
 	}
-	a := &audit{store: store, options: o, report: func(Fault) {}}
+	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)
 	if err != nil {
 		return a.summary, err
@@ -56,11 +56,11 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Place, t
 			continue
 		}
 		t := &table{
-			place:  at,
-			path:   o.Prefix + "/" + q.String(),
-			name:   identifier(unescapeName(q.queue)),
-			first:  dayOf(s.first, false),
-			shapes: s.shapes,
+			location: at,
+			path:     o.Prefix + "/" + q.String(),
+			name:     identifier(unescapeName(q.queue)),
+			first:    dayOf(s.first, false),
+			shapes:   s.shapes,
 		}
 		if s.first == record.Beginning {
 			t.first = "2000-01-01"
@@ -81,11 +81,11 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Place, t
 
 // table is a queue that gets its statements.
 type table struct {
-	place  Place
-	path   string             // key prefix, without a slash at its end
-	name   string             // a plain identifier
-	first  string             // day of the first window
-	shapes map[shape][]string // the extensions of each, sorted
+	location Location
+	path     string             // key prefix, without a slash at its end
+	name     string             // a plain identifier
+	first    string             // day of the first window
+	shapes   map[shape][]string // the extensions of each, sorted
 }
 
 // identifier turns a queue's name into one that every engine takes without quotes, unless it is an
@@ -109,12 +109,12 @@ func identifier(name string) string {
 // quoted returns a text as an SQL string.
 func quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 
-// url returns the path with a scheme of S3 (s3, s3a), or in the folder.
+// url returns the path with a scheme of S3 (s3, s3a), or in the directory.
 func (t *table) url(scheme string) string {
-	if t.place.Bucket == "" {
-		return strings.TrimSuffix(t.place.Folder, "/") + "/" + t.path
+	if t.location.Bucket == "" {
+		return strings.TrimSuffix(t.location.Dir, "/") + "/" + t.path
 	}
-	return scheme + "://" + t.place.Bucket + "/" + t.path
+	return scheme + "://" + t.location.Bucket + "/" + t.path
 }
 
 // glob matches the objects of a shape with an extension, and nothing under _queen. It needs the
@@ -126,8 +126,8 @@ func (s shape) glob(ext string) string {
 	return "/dt=*/w-*." + ext
 }
 
-// any is glob for all extensions of a shape, where an engine takes a list in braces.
-func (t *table) any(s shape) string {
+// globAll is glob for all extensions of a shape, where an engine takes a list in braces.
+func (t *table) globAll(s shape) string {
 	if exts := t.shapes[s]; len(exts) > 1 {
 		return s.glob("{" + strings.Join(exts, ",") + "}")
 	}
@@ -148,10 +148,10 @@ func (t *table) suffix(s shape) string {
 
 // names returns all names that the queue may get, whatever the engine.
 func (t *table) names() []string {
-	return append(t.each(func(s shape) string { return t.name + t.suffix(s) }), t.name)
+	return append(t.eachShape(func(s shape) string { return t.name + t.suffix(s) }), t.name)
 }
 
-func (t *table) each(write func(s shape) string) []string {
+func (t *table) eachShape(write func(s shape) string) []string {
 	var out []string
 	for _, s := range slices.SortedFunc(maps.Keys(t.shapes), func(x, y shape) int {
 		return strings.Compare(fmt.Sprint(x), fmt.Sprint(y))
@@ -161,14 +161,14 @@ func (t *table) each(write func(s shape) string) []string {
 	return out
 }
 
-// one writes a table for an engine that reads every object below a location as part of the table.
-// Such an engine cannot have two tables for one queue.
-func (t *table) one(engine string, write func(s shape) string) string {
+// singleTable writes a table for an engine that reads every object below a location as part of the
+// table. Such an engine cannot have two tables for one queue.
+func (t *table) singleTable(engine string, write func(s shape) string) string {
 	if len(t.shapes) > 1 {
 		return "-- no table: its objects differ in format or alignment, and " + engine +
-			" reads all that lie under one location alike\n"
+			" needs all objects under one location to be alike\n"
 	}
-	return strings.Join(t.each(write), "")
+	return strings.Join(t.eachShape(write), "")
 }
 
 // idColumn returns the column of the transaction id in a format.
@@ -179,19 +179,19 @@ func (s shape) idColumn() string {
 	return "transactionId"
 }
 
-// types are an engine's names for the kinds of columns that there are.
-type types struct{ text, whole, stamp, json, before, between, after string }
+// typeNames are an engine's names for the kinds of columns that there are.
+type typeNames struct{ text, whole, stamp, json, before, between, after string }
 
 // columns lists the columns of an object, each as the engine writes it: before, name, between,
 // type, after.
-func (s shape) columns(y types) string {
-	stamp := y.stamp
-	if s.format == "jsonl" && stamp == "" {
-		stamp = y.text
+func (s shape) columns(y typeNames) string {
+	timestamp := y.stamp
+	if s.format == "jsonl" && timestamp == "" {
+		timestamp = y.text
 	}
 	var out []string
 	for _, c := range [][2]string{
-		{"partition", y.text}, {"offset", y.whole}, {s.idColumn(), y.text}, {"ts", stamp}, {"payload", y.json},
+		{"partition", y.text}, {"offset", y.whole}, {s.idColumn(), y.text}, {"ts", timestamp}, {"payload", y.json},
 	} {
 		out = append(out, y.before+c[0]+y.between+c[1]+y.after)
 	}
@@ -211,7 +211,7 @@ func view(t *table, selects []string) string {
 }
 
 func duckDB(t *table) string {
-	return view(t, t.each(func(s shape) string {
+	return view(t, t.eachShape(func(s shape) string {
 		hour := "NULL::VARCHAR AS hour"
 		hive := "hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE"
 		if s.hour {
@@ -226,7 +226,7 @@ func duckDB(t *table) string {
 		if s.format == "jsonl" {
 			read = "read_json([" + strings.Join(globs,
 				", ") + "], format = 'newline_delimited', maximum_object_size = 134217728,\n    columns = {" +
-				s.columns(types{
+				s.columns(typeNames{
 					text:    "VARCHAR",
 					whole:   "BIGINT",
 					stamp:   "TIMESTAMPTZ",
@@ -242,17 +242,17 @@ func duckDB(t *table) string {
 }
 
 func clickHouse(t *table) string {
-	return view(t, t.each(func(s shape) string {
-		source := "file(" + quoted(t.url("")+t.any(s))
+	return view(t, t.eachShape(func(s shape) string {
+		source := "file(" + quoted(t.url("")+t.globAll(s))
 		format := "JSONEachRow"
-		if t.place.Bucket != "" {
+		if t.location.Bucket != "" {
 			// a key is part of a URL there
-			source = "s3(" + quoted(t.place.address()+"/"+strings.ReplaceAll(t.path, "%", "%25")+t.any(s))
+			source = "s3(" + quoted(t.location.address()+"/"+strings.ReplaceAll(t.path, "%", "%25")+t.globAll(s))
 		}
 		if s.format == "parquet" {
 			format = "Parquet"
 		}
-		columns := s.columns(types{
+		columns := s.columns(typeNames{
 			text:    "String",
 			whole:   "Int64",
 			stamp:   "DateTime64(6, 'UTC')",
@@ -269,7 +269,7 @@ func clickHouse(t *table) string {
 }
 
 // address returns where ClickHouse finds the bucket.
-func (p Place) address() string {
+func (p Location) address() string {
 	if p.Endpoint == "" {
 		return "https://" + p.Bucket + ".s3." + p.Region + ".amazonaws.com"
 	}
@@ -277,9 +277,9 @@ func (p Place) address() string {
 }
 
 func spark(t *table) string {
-	return strings.Join(t.each(func(s shape) string {
+	return strings.Join(t.eachShape(func(s shape) string {
 		using := map[string]string{"jsonl": "json", "parquet": "parquet"}[s.format]
-		columns := s.columns(types{
+		columns := s.columns(typeNames{
 			text:    "STRING",
 			whole:   "BIGINT",
 			stamp:   "TIMESTAMP",
@@ -289,14 +289,22 @@ func spark(t *table) string {
 			after:   "",
 		})
 		return fmt.Sprintf("CREATE OR REPLACE TEMPORARY VIEW `%s` (%s)\nUSING %s\nOPTIONS (path %s,\n  basePath %s);\n",
-			t.name+t.suffix(s), columns, using, quoted(t.url("s3a")+t.any(s)), quoted(t.url("s3a")))
+			t.name+t.suffix(s), columns, using, quoted(t.url("s3a")+t.globAll(s)), quoted(t.url("s3a")))
 	}), "")
 }
 
 func athena(t *table) string {
-	return t.one("Athena", func(s shape) string {
+	return t.singleTable("Athena", func(s shape) string {
 		kind := "ROW FORMAT SERDE 'org.openx.data.jsonserde.JsonSerDe'"
-		y := types{text: "string", whole: "bigint", stamp: "", json: "string", before: "`", between: "` ", after: ""}
+		y := typeNames{
+			text:    "string",
+			whole:   "bigint",
+			stamp:   "",
+			json:    "string",
+			before:  "`",
+			between: "` ",
+			after:   "",
+		}
 		if s.format == "parquet" {
 			kind = "STORED AS PARQUET"
 			y.stamp = "timestamp"
@@ -317,9 +325,9 @@ func athena(t *table) string {
 }
 
 func trino(t *table) string {
-	return t.one("Trino", func(s shape) string {
+	return t.singleTable("Trino", func(s shape) string {
 		format := "OPENX_JSON"
-		y := types{
+		y := typeNames{
 			text:    "varchar",
 			whole:   "bigint",
 			stamp:   "",

@@ -2,25 +2,26 @@ package lake
 
 import "github.com/klauspost/compress/zstd"
 
-// frame follows the first zstd frame of what is written to it, block by block, and counts the bytes
-// after it: a decoder reads frames one after another, but an object of the lake has only one.
-type frame struct {
+// frameScanner follows the first zstd frame of what is written to it, block by block, and counts
+// the bytes after it: a decoder reads frames one after another, but an object of the lake has only
+// one.
+type frameScanner struct {
 	head     []byte // of the frame, or of a block, as far as it has come
 	inBlocks bool   // the frame's header is read
 	last     bool   // the block that is skipped is the last one
 	checksum bool
 	skip     int64 // bytes of a block, and of the checksum, still to come
 	done     bool
-	behind   int64
+	trailing int64
 }
 
-// Write implements io.Writer. It never fails, because the decoder reports damage.
-func (f *frame) Write(p []byte) (int, error) {
+// Write implements io.Writer. It never fails, because the decoder reports corruption.
+func (f *frameScanner) Write(p []byte) (int, error) {
 	n := len(p)
 	for len(p) > 0 {
 		switch {
 		case f.done:
-			f.behind += int64(len(p))
+			f.trailing += int64(len(p))
 			return n, nil
 		case f.skip > 0:
 			step := min(f.skip, int64(len(p)))
@@ -30,14 +31,14 @@ func (f *frame) Write(p []byte) (int, error) {
 		default:
 			f.head = append(f.head, p[0])
 			p = p[1:]
-			f.look()
+			f.parseHeader()
 		}
 	}
 	return n, nil
 }
 
-// look reads the header that head holds, once it is whole.
-func (f *frame) look() {
+// parseHeader reads the header that head holds, once it is whole.
+func (f *frameScanner) parseHeader() {
 	if !f.inBlocks {
 		var h zstd.Header
 		if h.Decode(f.head) == nil {

@@ -12,19 +12,19 @@ import (
 	"queen/internal/record"
 )
 
-// kind is the kind of an object, according to its key.
-type kind uint8
+// keyKind is the kind of an object, according to its key.
+type keyKind uint8
 
 const (
-	unknownKey kind = iota
+	unknownKey keyKind = iota
 	dataKey
 	manifestKey
 	checkpointKey
 )
 
-// parsed is a key taken apart.
-type parsed struct {
-	kind          kind
+// parsedKey is a key split into its parts.
+type parsedKey struct {
+	kind          keyKind
 	tenant, queue string // as in the key, percent-encoded
 	k             uint64
 	start, end    record.Micros // data
@@ -36,54 +36,55 @@ type parsed struct {
 
 // Names are compared encoded; the patterns hold the whole alphabet of keys (docs/formats.md 7.1).
 var (
-	name        = `((?:[A-Za-z0-9._-]|%[0-9A-F]{2})+)`
-	dataPattern = regexp.MustCompile(`^tenant=` + name + `/queue=` + name +
+	namePattern = `((?:[A-Za-z0-9._-]|%[0-9A-F]{2})+)`
+	dataPattern = regexp.MustCompile(`^tenant=` + namePattern + `/queue=` + namePattern +
 		`/dt=(\d{4}-\d\d-\d\d)(?:/hour=(\d\d))?/w-(\d{10,20})-(\d{16})-(\d{16})(?:-p-([A-Za-z0-9._%-]*(?:~[0-9a-f]{16})?-\d{12,19}-\d{12,19}))?\.(jsonl|jsonl\.gz|jsonl\.zst|parquet)$`)
-	sidePattern  = regexp.MustCompile(`^_queen/tenant=` + name + `/queue=` + name + `/windows/(\d{10,20})\.json$`)
-	pointPattern = regexp.MustCompile(`^_queen/tenant=` + name + `/queue=` + name +
+	manifestPattern = regexp.MustCompile(`^_queen/tenant=` + namePattern + `/queue=` + namePattern +
+		`/windows/(\d{10,20})\.json$`)
+	checkpointPattern = regexp.MustCompile(`^_queen/tenant=` + namePattern + `/queue=` + namePattern +
 		`/checkpoint/(\d{10,20})\.json\.zst$`)
 )
 
 // parseKey reads a key below prefix (which ends in a slash). A key that the sink does not write is
 // of kind unknownKey. So is one whose names are spelled differently, such as %41 for A: it would be
 // a second queue of one name.
-func parseKey(prefix, key string) parsed {
-	p := split(strings.TrimPrefix(key, prefix))
+func parseKey(prefix, key string) parsedKey {
+	p := splitKey(strings.TrimPrefix(key, prefix))
 	if record.EscapeName(unescapeName(p.tenant)) != p.tenant || record.EscapeName(unescapeName(p.queue)) != p.queue {
-		return parsed{}
+		return parsedKey{}
 	}
 	return p
 }
 
-// split takes a key without its prefix apart.
-func split(rest string) parsed {
+// splitKey takes a key without its prefix apart.
+func splitKey(rest string) parsedKey {
 	if m := dataPattern.FindStringSubmatch(rest); m != nil {
-		p := parsed{kind: dataKey, tenant: m[1], queue: m[2], day: m[3], hour: m[4] != "", part: m[8], ext: m[9]}
+		p := parsedKey{kind: dataKey, tenant: m[1], queue: m[2], day: m[3], hour: m[4] != "", part: m[8], ext: m[9]}
 		if p.hour {
 			p.day += "/" + m[4]
 		}
 		k, err := strconv.ParseUint(m[5], 10, 64)
 		if err != nil {
-			return parsed{} // more than any window has
+			return parsedKey{} // more than any window has
 		}
 		p.k, p.start, p.end = k, micros(m[6]), micros(m[7])
 		return p
 	}
-	if m := sidePattern.FindStringSubmatch(rest); m != nil {
+	if m := manifestPattern.FindStringSubmatch(rest); m != nil {
 		k, err := strconv.ParseUint(m[3], 10, 64)
 		if err != nil {
-			return parsed{}
+			return parsedKey{}
 		}
-		return parsed{kind: manifestKey, tenant: m[1], queue: m[2], k: k}
+		return parsedKey{kind: manifestKey, tenant: m[1], queue: m[2], k: k}
 	}
-	if m := pointPattern.FindStringSubmatch(rest); m != nil {
+	if m := checkpointPattern.FindStringSubmatch(rest); m != nil {
 		k, err := strconv.ParseUint(m[3], 10, 64)
 		if err != nil {
-			return parsed{}
+			return parsedKey{}
 		}
-		return parsed{kind: checkpointKey, tenant: m[1], queue: m[2], k: k}
+		return parsedKey{kind: checkpointKey, tenant: m[1], queue: m[2], k: k}
 	}
-	return parsed{}
+	return parsedKey{}
 }
 
 // partOf returns how a key names the object of a partition, after -p- (docs/formats.md 7.1).
@@ -130,14 +131,14 @@ func unescapeName(text string) string {
 
 const isoLayout = "2006-01-02T15:04:05.000000Z"
 
-// iso renders a stamp as the lake does.
+// iso renders a timestamp as the lake does.
 func iso(t record.Micros) string { return time.UnixMicro(int64(t)).UTC().Format(isoLayout) }
 
-// parseISO reads exactly the 27 bytes of a stamp.
+// parseISO reads exactly the 27 bytes of a timestamp.
 func parseISO(text string) (record.Micros, error) {
 	at, err := time.Parse(isoLayout, text)
 	if err != nil || at.Format(isoLayout) != text {
-		return 0, fmt.Errorf("%q is not a stamp YYYY-MM-DDTHH:MM:SS.ffffffZ", text)
+		return 0, fmt.Errorf("%q is not a timestamp YYYY-MM-DDTHH:MM:SS.ffffffZ", text)
 	}
 	return record.Micros(at.UnixMicro()), nil
 }

@@ -1,6 +1,6 @@
 // Package lake reads a lake: the data objects and manifests that the sink writes, in a bucket or in
-// a folder (docs/formats.md section 7). List says what is there; Verify audits all of it, and can
-// compare each record with the broker's log (contract B12).
+// a directory (docs/formats.md section 7). List says what is there; Verify audits all of it, and
+// can compare each record with the broker's log (contract B12).
 //
 // It writes nothing, and on purpose shares no code with the writer but the escaping of names
 // (record.EscapeName): it has its own rules for keys, manifests and lines, so that a mistake of the
@@ -28,13 +28,13 @@ type Store interface {
 	Open(ctx context.Context, key string) (io.ReadCloser, error)
 }
 
-// Fault is one thing that is wrong in a lake.
-type Fault struct {
+// Problem is one thing that is wrong in a lake.
+type Problem struct {
 	Where string // object key, or tenant and queue
 	What  string
 }
 
-func (f Fault) String() string { return f.Where + ": " + f.What }
+func (f Problem) String() string { return f.Where + ": " + f.What }
 
 // Summary counts what an audit or a listing saw.
 type Summary struct {
@@ -42,8 +42,8 @@ type Summary struct {
 	Checkpoints              int
 	Records, Bytes, Lost     int64 // Bytes: stored, after compression
 	Compared                 int64 // records that were compared with the log
-	Earlier                  int64 // and those that were not: of a queue that was deleted and created again since
-	Faults                   int
+	FromDeleted              int64 // and those that were not: of a queue that was deleted and created again since
+	Problems                 int
 }
 
 func (s Summary) String() string {
@@ -55,8 +55,8 @@ func (s Summary) String() string {
 	if s.Compared > 0 {
 		text += fmt.Sprintf(", %d compared with the log", s.Compared)
 	}
-	if s.Earlier > 0 {
-		text += fmt.Sprintf(", %d of a queue that was deleted since, which no log has", s.Earlier)
+	if s.FromDeleted > 0 {
+		text += fmt.Sprintf(", %d of a deleted queue, not compared", s.FromDeleted)
 	}
 	return text
 }

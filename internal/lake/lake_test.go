@@ -21,12 +21,12 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// mem is an in-memory lake.
-type mem map[string][]byte
+// memStore is an in-memory lake.
+type memStore map[string][]byte
 
-var _ Store = mem(nil)
+var _ Store = memStore(nil)
 
-func (m mem) List(_ context.Context, prefix string) iter.Seq2[Object, error] {
+func (m memStore) List(_ context.Context, prefix string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		for _, key := range slices.Sorted(maps.Keys(m)) {
 			if strings.HasPrefix(key, prefix) && !yield(Object{Key: key, Size: int64(len(m[key]))}, nil) {
@@ -36,7 +36,7 @@ func (m mem) List(_ context.Context, prefix string) iter.Seq2[Object, error] {
 	}
 }
 
-func (m mem) Open(_ context.Context, key string) (io.ReadCloser, error) {
+func (m memStore) Open(_ context.Context, key string) (io.ReadCloser, error) {
 	if data, ok := m[key]; ok {
 		return io.NopCloser(bytes.NewReader(data)), nil
 	}
@@ -44,9 +44,9 @@ func (m mem) Open(_ context.Context, key string) (io.ReadCloser, error) {
 }
 
 const (
-	tenant = "00000000-0000-0000-0000-000000000001"
-	orders = "queen/tenant=" + tenant + "/queue=orders/dt=2026-10-03/"
-	sides  = "queen/_queen/tenant=" + tenant + "/queue=orders/windows/"
+	tenant      = "00000000-0000-0000-0000-000000000001"
+	orders      = "queen/tenant=" + tenant + "/queue=orders/dt=2026-10-03/"
+	manifestDir = "queen/_queen/tenant=" + tenant + "/queue=orders/windows/"
 	// Window 1 is 06:00:00 to 06:37:38.377855, window 2 continues to 07:00:00, and window 3 starts
 	// there.
 	key1 = orders + "hour=06/w-0000000001-1791007200000000-1791009458377855.jsonl.zst"
@@ -105,7 +105,7 @@ func manifest(
 }
 
 // put adds a window whose object has these bytes.
-func (m mem) put(t testing.TB, k int, text string) {
+func (m memStore) put(t testing.TB, k int, text string) {
 	t.Helper()
 	switch k {
 	case 1:
@@ -118,31 +118,31 @@ func (m mem) put(t testing.TB, k int, text string) {
 	m.describe(k)
 }
 
-// describe writes the manifest that matches the object of window k in a whole lake.
-func (m mem) describe(k int) {
-	side := fmt.Sprintf("%s%010d.json", sides, k)
+// describe writes the manifest that matches the object of window k in a complete lake.
+func (m memStore) describe(k int) {
+	metaKey := fmt.Sprintf("%s%010d.json", manifestDir, k)
 	switch k {
 	case 1:
-		m[side] = []byte(manifest(1, "1791007200000000", "1791009458377855", "zstd", key1, m[key1], 3, 2,
+		m[metaKey] = []byte(manifest(1, "1791007200000000", "1791009458377855", "zstd", key1, m[key1], 3, 2,
 			"1791009457501942", "1791009457501942", ""))
 	case 2:
-		m[side] = []byte(manifest(2, "1791009458377855", "1791010800000000", "gzip", key2, m[key2], 3, 2,
+		m[metaKey] = []byte(manifest(2, "1791009458377855", "1791010800000000", "gzip", key2, m[key2], 3, 2,
 			"1791009600000000", "1791010799999999",
 			`{"partition":"cust-2","from":1,"to":2},{"partition":"cust-2","from":3,"to":3}`))
 	case 3:
-		m[side] = []byte(manifest(3, "1791010800000000", "1791010801000000", "none", key3, m[key3], 1, 1,
+		m[metaKey] = []byte(manifest(3, "1791010800000000", "1791010801000000", "none", key3, m[key3], 1, 1,
 			"1791010800000000", "1791010800000000", ""))
 	}
 }
 
 // The checkpoint of window 1.
 const (
-	point       = "queen/_queen/tenant=" + tenant + "/queue=orders/checkpoint/0000000001.json.zst"
-	checkpoint1 = `{"k":1,"tEnd":1791009458377855,"positions":[["cust-1",2,"5f0c1122-3344-8a55-9b66-778899aabbcc"],["cust-2",1]]}`
+	checkpointKey1 = "queen/_queen/tenant=" + tenant + "/queue=orders/checkpoint/0000000001.json.zst"
+	checkpoint1    = `{"k":1,"tEnd":1791009458377855,"positions":[["cust-1",2,"5f0c1122-3344-8a55-9b66-778899aabbcc"],["cust-2",1]]}`
 )
 
-func whole(t testing.TB) mem {
-	m := mem{point: packZstd(t, checkpoint1), "other/object": nil}
+func validLake(t testing.TB) memStore {
+	m := memStore{checkpointKey1: packZstd(t, checkpoint1), "other/object": nil}
 	m.put(t, 1, lines1)
 	m.put(t, 2, lines2)
 	m.put(t, 3, lines3)
@@ -154,18 +154,18 @@ func verify(t testing.TB, store Store, o Options) (Summary, []string) {
 	if o.Prefix == "" {
 		o.Prefix = "queen"
 	}
-	var faults []string
-	s, err := Verify(t.Context(), store, o, func(f Fault) { faults = append(faults, f.String()) })
+	var problems []string
+	s, err := Verify(t.Context(), store, o, func(f Problem) { problems = append(problems, f.String()) })
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.Faults != len(faults) {
-		t.Errorf("%d faults counted, %d reported", s.Faults, len(faults))
+	if s.Problems != len(problems) {
+		t.Errorf("%d problems counted, %d reported", s.Problems, len(problems))
 	}
-	return s, faults
+	return s, problems
 }
 
-func stores(t *testing.T, m mem) map[string]Store {
+func stores(t *testing.T, m memStore) map[string]Store {
 	dir := t.TempDir()
 	for key, data := range m {
 		path := filepath.Join(dir, filepath.FromSlash(key))
@@ -176,16 +176,16 @@ func stores(t *testing.T, m mem) map[string]Store {
 			t.Fatal(err)
 		}
 	}
-	return map[string]Store{"memory": m, "folder": Folder(dir)}
+	return map[string]Store{"memory": m, "folder": Dir(dir)}
 }
 
-func TestWholeLake(t *testing.T) {
-	m := whole(t)
+func TestValidLakePasses(t *testing.T) {
+	m := validLake(t)
 	size := len(m[key1]) + len(m[key2]) + len(m[key3])
 	for name, store := range stores(t, m) {
-		s, faults := verify(t, store, Options{})
-		if len(faults) > 0 {
-			t.Errorf("%s: %s", name, strings.Join(faults, "\n"))
+		s, problems := verify(t, store, Options{})
+		if len(problems) > 0 {
+			t.Errorf("%s: %s", name, strings.Join(problems, "\n"))
 		}
 		if want := fmt.Sprintf("1 queue, 3 windows, 3 data objects, 7 records, %d bytes, 3 lost, 1 checkpoint",
 			size); s.String() != want {
@@ -197,7 +197,7 @@ func TestWholeLake(t *testing.T) {
 // TestCat checks that cat prints the lines of all windows in order, whatever their compression, and
 // reports a changed object.
 func TestCat(t *testing.T) {
-	m := whole(t)
+	m := validLake(t)
 	var out strings.Builder
 	s, err := Cat(t.Context(), m, Options{Prefix: "queen", Queue: "orders"}, &out)
 	if err != nil || out.String() != lines1+lines2+lines3 || s.Records != 7 || s.Windows != 3 {
@@ -215,7 +215,7 @@ func TestCat(t *testing.T) {
 }
 
 func TestList(t *testing.T) {
-	m := whole(t)
+	m := validLake(t)
 	var out strings.Builder
 	s, err := List(t.Context(), m, Options{Prefix: "queen", Queue: "orders"}, &out)
 	if err != nil || s.Records != 7 || s.Windows != 3 || s.Lost != 3 {
@@ -224,7 +224,7 @@ func TestList(t *testing.T) {
 	want := fmt.Sprintf("tenant=%s/queue=orders\n           1  2026-10-03T06:00:00.000000Z  "+
 		"2026-10-03T06:37:38.377855Z          3 records  %12d bytes  %s\n",
 		tenant, len(m[key1]), key1)
-	want += fmt.Sprintf("           1  checkpoint  %d bytes  %s\n", len(m[point]), point)
+	want += fmt.Sprintf("           1  checkpoint  %d bytes  %s\n", len(m[checkpointKey1]), checkpointKey1)
 	if !strings.HasPrefix(out.String(), want) || strings.Count(out.String(), "\n") != 5 || s.Checkpoints != 1 {
 		t.Errorf("got\n%swant\n%s", out.String(), want)
 	}
@@ -236,61 +236,61 @@ func TestList(t *testing.T) {
 
 // If the manifest of a window between others is gone, cat and ls lack its records and say so. An
 // incomplete export is no success.
-func TestGapIsSaid(t *testing.T) {
-	m := whole(t)
-	delete(m, sides+"0000000002.json")
+func TestGapIsReported(t *testing.T) {
+	m := validLake(t)
+	delete(m, manifestDir+"0000000002.json")
 	var out strings.Builder
-	if s, err := List(t.Context(), m, Options{Prefix: "queen"}, &out); err != nil || s.Faults != 1 ||
+	if s, err := List(t.Context(), m, Options{Prefix: "queen"}, &out); err != nil || s.Problems != 1 ||
 		!strings.Contains(out.String(), "\n           2  to 2 have no manifest\n") {
 		t.Errorf("ls: %v %+v\n%s", err, s, out.String())
 	}
-	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Faults != 1 {
+	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Problems != 1 {
 		t.Errorf("cat: %v %+v", err, s)
 	}
-	delete(m, sides+"0000000001.json") // the first ones may be under another prefix
-	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Faults != 0 ||
+	delete(m, manifestDir+"0000000001.json") // the first ones may be under another prefix
+	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Problems != 0 ||
 		s.Records != 1 {
 		t.Errorf("cat of the last window: %v %+v", err, s)
 	}
 }
 
-// After a change of prefix or bucket, the new place starts with a later window, which is no fault.
-// A gap after that one is.
-func TestMoved(t *testing.T) {
-	m := whole(t)
-	for _, key := range []string{key1, point, sides + "0000000001.json"} {
+// After a change of prefix or bucket, the new place starts with a later window, which is no
+// problem. A gap after that one is.
+func TestMovedLakeMayStartAtAnyWindow(t *testing.T) {
+	m := validLake(t)
+	for _, key := range []string{key1, checkpointKey1, manifestDir + "0000000001.json"} {
 		delete(m, key)
 	}
-	if _, faults := verify(t, m, Options{}); len(faults) != 1 || !strings.Contains(faults[0],
-		"windows 1 to 1 have no manifest: somebody removed them, or they lie under another prefix") {
-		t.Errorf("%q", faults)
+	if _, problems := verify(t, m, Options{}); len(problems) != 1 || !strings.Contains(problems[0],
+		"windows 1 to 1 have no manifest: they were deleted, or they are under another prefix") {
+		t.Errorf("%q", problems)
 	}
-	if _, faults := verify(t, m, Options{Moved: true}); len(faults) > 0 {
-		t.Errorf("%q", faults)
+	if _, problems := verify(t, m, Options{Moved: true}); len(problems) > 0 {
+		t.Errorf("%q", problems)
 	}
 	if s, err := Stats(t.Context(), m, Options{Prefix: "queen", Moved: true}, time.Now(), io.Discard); err != nil ||
-		s.Faults > 0 {
+		s.Problems > 0 {
 		t.Errorf("%v %+v", err, s)
 	}
-	m = whole(t)
-	delete(m, sides+"0000000002.json")
-	if _, faults := verify(t, m, Options{Moved: true}); len(faults) == 0 ||
-		!strings.Contains(faults[0], "windows 2 to 2 have no manifest") {
-		t.Errorf("%q", faults)
+	m = validLake(t)
+	delete(m, manifestDir+"0000000002.json")
+	if _, problems := verify(t, m, Options{Moved: true}); len(problems) == 0 ||
+		!strings.Contains(problems[0], "windows 2 to 2 have no manifest") {
+		t.Errorf("%q", problems)
 	}
 }
 
 func TestEmptyAndAbsent(t *testing.T) {
-	if s, faults := verify(t, mem{}, Options{}); len(faults) > 0 || s.Queues != 0 {
-		t.Errorf("empty: %v %v", s, faults)
+	if s, problems := verify(t, memStore{}, Options{}); len(problems) > 0 || s.Queues != 0 {
+		t.Errorf("empty: %v %v", s, problems)
 	}
-	if _, err := Verify(t.Context(), Folder(filepath.Join(t.TempDir(), "nothing")), Options{Prefix: "queen"},
-		func(Fault) {}); err == nil {
-		t.Error("a folder that is not there is not an error")
+	if _, err := Verify(t.Context(), Dir(filepath.Join(t.TempDir(), "nothing")), Options{Prefix: "queen"},
+		func(Problem) {}); err == nil {
+		t.Error("a directory that is not there is not an error")
 	}
-	if s, err := Verify(t.Context(), Folder(t.TempDir()), Options{Prefix: "queen"}, func(Fault) {}); err != nil ||
+	if s, err := Verify(t.Context(), Dir(t.TempDir()), Options{Prefix: "queen"}, func(Problem) {}); err != nil ||
 		s.Queues != 0 {
-		t.Errorf("a folder without the prefix is not an empty lake, as a bucket is: %v %v", s, err)
+		t.Errorf("a directory without the prefix is not an empty lake, as a bucket is: %v %v", s, err)
 	}
 }
 
@@ -298,12 +298,12 @@ func TestEmptyAndAbsent(t *testing.T) {
 // the first lost record would have been. That window may have no record of the partition, or none
 // at all. The next record, windows later, continues after the loss.
 func TestLostInAnEarlierWindow(t *testing.T) {
-	move := func(first, second string) mem {
-		m := whole(t)
-		for side, lost := range map[string][2]string{"1": {`"lost":[]`, `"lost":[` + first + `]`},
+	move := func(first, second string) memStore {
+		m := validLake(t)
+		for metaKey, lost := range map[string][2]string{"1": {`"lost":[]`, `"lost":[` + first + `]`},
 			"2": {`"lost":[{"partition":"cust-2","from":1,"to":2},{"partition":"cust-2","from":3,"to":3}]`,
 				`"lost":[` + second + `]`}} {
-			key := sides + "000000000" + side + ".json"
+			key := manifestDir + "000000000" + metaKey + ".json"
 			changed := bytes.Replace(m[key], []byte(lost[0]), []byte(lost[1]), 1)
 			if bytes.Equal(changed, m[key]) && lost[0] != lost[1] {
 				t.Fatalf("%s has no %s", key, lost[0])
@@ -312,20 +312,21 @@ func TestLostInAnEarlierWindow(t *testing.T) {
 		}
 		return m
 	}
-	if _, faults := verify(t, move(`{"partition":"cust-2","from":1,"to":3}`, ""), Options{}); len(faults) > 0 {
-		t.Error(faults)
+	if _, problems := verify(t, move(`{"partition":"cust-2","from":1,"to":3}`, ""), Options{}); len(problems) > 0 {
+		t.Error(problems)
 	}
-	if _, faults := verify(t, move(`{"partition":"cust-2","from":1,"to":1}`, `{"partition":"cust-2","from":2,"to":3}`),
-		Options{}); len(faults) > 0 {
-		t.Error(faults)
+	if _, problems := verify(t,
+		move(`{"partition":"cust-2","from":1,"to":1}`, `{"partition":"cust-2","from":2,"to":3}`),
+		Options{}); len(problems) > 0 {
+		t.Error(problems)
 	}
-	for name, m := range map[string]mem{
+	for name, m := range map[string]memStore{
 		"too little": move(`{"partition":"cust-2","from":1,"to":2}`, ""),
 		"another's":  move(`{"partition":"cust-1","from":1,"to":3}`, ""),
 	} {
-		if _, faults := verify(t, m, Options{}); len(faults) != 1 ||
-			!strings.Contains(faults[0], `partition "cust-2": 1 to 3 are neither here nor in lost`) {
-			t.Errorf("%s: %q", name, faults)
+		if _, problems := verify(t, m, Options{}); len(problems) != 1 ||
+			!strings.Contains(problems[0], `partition "cust-2": 1 to 3 are neither here nor in lost`) {
+			t.Errorf("%s: %q", name, problems)
 		}
 	}
 }

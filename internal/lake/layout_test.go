@@ -34,8 +34,8 @@ const (
 
 // partitioned returns a lake of two windows in the per-partition layout. The second one only has
 // losses.
-func partitioned(t testing.TB) mem {
-	m := mem{}
+func partitioned(t testing.TB) memStore {
+	m := memStore{}
 	var entries []string
 	size := 0
 	for _, p := range parts {
@@ -50,18 +50,18 @@ func partitioned(t testing.TB) mem {
 	head := `{"sink":"default","tenant":"` + tenant +
 		`","queue":"orders","k":%d,"tStart":%s,"tEnd":%s,"format":"jsonl","compression":"zstd",`
 	tail := `,"writer":"queen-s3/2.0.0 jsonl+zstd","committedAt":"2026-10-03T06:37:44.741000Z"}`
-	m[sides+"0000000001.json"] = fmt.Appendf(nil,
+	m[manifestDir+"0000000001.json"] = fmt.Appendf(nil,
 		head+`"layout":"per-partition","objects":[%s],"records":6,"bytes":%d,"partitions":3,"minTs":1791007200000000,"maxTs":1791007980000000,"lost":[]`+tail,
 		1, "1791007200000000", "1791009458377855", strings.Join(entries, ","), size)
-	m[sides+"0000000002.json"] = fmt.Appendf(nil, head+emptyMark+tail, 2, "1791009458377855", "1791009500000000")
+	m[manifestDir+"0000000002.json"] = fmt.Appendf(nil, head+emptyMark+tail, 2, "1791009458377855", "1791009500000000")
 	return m
 }
 
 func TestPartitionedLake(t *testing.T) {
 	for name, store := range stores(t, partitioned(t)) {
-		s, faults := verify(t, store, Options{})
-		if len(faults) > 0 || s.Windows != 2 || s.Objects != 3 || s.Records != 6 || s.Lost != 4 {
-			t.Errorf("%s: %v\n%s", name, s, strings.Join(faults, "\n"))
+		s, problems := verify(t, store, Options{})
+		if len(problems) > 0 || s.Windows != 2 || s.Objects != 3 || s.Records != 6 || s.Lost != 4 {
+			t.Errorf("%s: %v\n%s", name, s, strings.Join(problems, "\n"))
 		}
 	}
 	var out, list strings.Builder
@@ -81,14 +81,14 @@ func TestDDLWithoutObjects(t *testing.T) {
 		m := partitioned(t)
 		if !read {
 			for key := range m {
-				if !strings.HasPrefix(key, sides+"0000000002") {
+				if !strings.HasPrefix(key, manifestDir+"0000000002") {
 					delete(m, key)
 				}
 			}
 		}
 		for _, engine := range Engines() {
 			var out strings.Builder
-			if _, err := DDL(t.Context(), m, Options{Prefix: "queen"}, engine, Place{Bucket: "lake"},
+			if _, err := DDL(t.Context(), m, Options{Prefix: "queen"}, engine, Location{Bucket: "lake"},
 				&out); err != nil {
 				t.Fatal(err)
 			}
@@ -99,19 +99,19 @@ func TestDDLWithoutObjects(t *testing.T) {
 	}
 }
 
-// Each kind of damage that only this layout can have is found and named.
-func TestPartitionedDamage(t *testing.T) {
-	const side = sides + "0000000001.json"
-	swap := func(from, to string) func(m mem) {
-		return func(m mem) {
-			if !bytes.Contains(m[side], []byte(from)) {
-				panic("nothing to damage: " + from)
+// Each kind of corruption that only this layout can have is found and named.
+func TestPerPartitionCorruptionIsReported(t *testing.T) {
+	const metaKey = manifestDir + "0000000001.json"
+	swap := func(from, to string) func(m memStore) {
+		return func(m memStore) {
+			if !bytes.Contains(m[metaKey], []byte(from)) {
+				panic("nothing to corruption: " + from)
 			}
-			m[side] = bytes.Replace(m[side], []byte(from), []byte(to), 1)
+			m[metaKey] = bytes.Replace(m[metaKey], []byte(from), []byte(to), 1)
 		}
 	}
-	rename := func(from, to string) func(m mem) {
-		return func(m mem) {
+	rename := func(from, to string) func(m memStore) {
+		return func(m memStore) {
 			key := stem1 + "-p-" + from + ".jsonl.zst"
 			m[stem1+"-p-"+to+".jsonl.zst"] = m[key]
 			delete(m, key)
@@ -119,16 +119,16 @@ func TestPartitionedDamage(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		do   func(m mem)
+		do   func(m memStore)
 		want string
 	}{
-		"object missing": {func(m mem) { delete(m, stem1+"-p-"+parts[1].key+".jsonl.zst") },
-			"is named by the manifest of window 1 and is not there"},
-		"object more": {func(m mem) { m[stem1+"-p-c-000000000000-000000000000.jsonl.zst"] = nil },
-			"is named by no manifest"},
-		"merged object beside": {func(m mem) { m[stem1+".jsonl.zst"] = nil }, "is named by no manifest"},
-		"stale range": {func(m mem) { m[stem1+"-p-b-000000000004-000000000009.jsonl.zst"] = nil },
-			"is named by no manifest"},
+		"object missing": {func(m memStore) { delete(m, stem1+"-p-"+parts[1].key+".jsonl.zst") },
+			"is named by the manifest of window 1 but does not exist"},
+		"object more": {func(m memStore) { m[stem1+"-p-c-000000000000-000000000000.jsonl.zst"] = nil },
+			"is not listed in any manifest"},
+		"merged object beside": {func(m memStore) { m[stem1+".jsonl.zst"] = nil }, "is not listed in any manifest"},
+		"stale range": {func(m memStore) { m[stem1+"-p-b-000000000004-000000000009.jsonl.zst"] = nil },
+			"is not listed in any manifest"},
 		"other partition": {swap(`"partition":"b"`, `"partition":"c"`),
 			`line 1 is of partition "b", its object of "c"`},
 		"first offset": {swap(`"firstOffset":0,"lastOffset":9`, `"firstOffset":1,"lastOffset":9`),
@@ -150,14 +150,14 @@ func TestPartitionedDamage(t *testing.T) {
 		"half a partition": {swap(`"firstOffset":0,"lastOffset":9`, `"firstOffset":0`),
 			"is not a manifest: object 1"},
 		"other order of fields": {swap(`"firstOffset":0,"lastOffset":9`, `"lastOffset":9,"firstOffset":0`),
-			"is not written as a manifest is"},
+			"is not in canonical manifest form"},
 		"layout says merged": {swap("per-partition", "merged"), "a merged window has one"},
 		"partitions":         {swap(`"partitions":3`, `"partitions":2`), "has 3 partitions, its manifest says 2"},
 		"minTs": {swap(`"minTs":1791007200000000`, `"minTs":1791007200000001`),
 			"its manifest says otherwise"},
-		"objects in other order": {func(m mem) { swapEntries(m, side) },
-			`object 1 of partition "a b" stands behind that of "b"`},
-		"record in another": {func(m mem) {
+		"objects in other order": {func(m memStore) { swapEntries(m, metaKey) },
+			`object 1 of partition "a b" comes after that of "b"`},
+		"record in another": {func(m memStore) {
 			m[stem1+"-p-"+parts[0].key+".jsonl.zst"] = packZstd(t, parts[0].lines+parts[1].lines)
 		}, `is of partition "b", its object of "a b"`},
 		"offset twice in windows": {swap(`"lost":[]`, `"lost":[{"partition":"b","from":4,"to":1}]`),
@@ -166,9 +166,9 @@ func TestPartitionedDamage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := partitioned(t)
 			c.do(m)
-			_, faults := verify(t, m, Options{})
-			if !strings.Contains(strings.Join(faults, "\n"), c.want) {
-				t.Errorf("want a fault with %q, got\n%s", c.want, strings.Join(faults, "\n"))
+			_, problems := verify(t, m, Options{})
+			if !strings.Contains(strings.Join(problems, "\n"), c.want) {
+				t.Errorf("want a problem with %q, got\n%s", c.want, strings.Join(problems, "\n"))
 			}
 		})
 	}
@@ -180,9 +180,9 @@ func TestPartitionedDamage(t *testing.T) {
 }
 
 // swapEntries swaps the first two objects of a manifest.
-func swapEntries(m mem, side string) {
-	text := string(m[side])
+func swapEntries(m memStore, metaKey string) {
+	text := string(m[metaKey])
 	begin := strings.Index(text, `"objects":[`) + len(`"objects":[`)
 	entries := strings.SplitAfterN(text[begin:], "},", 3)
-	m[side] = []byte(text[:begin] + entries[1] + entries[0] + entries[2])
+	m[metaKey] = []byte(text[:begin] + entries[1] + entries[0] + entries[2])
 }

@@ -36,12 +36,12 @@ func parseLine(line []byte) (Row, error) {
 	p.literal(`,"transactionId":`)
 	r.TxID = p.text()
 	p.literal(`,"ts":`)
-	stamp := p.text()
+	timestamp := p.text()
 	p.literal(`,"payload":`)
 	if p.err != nil {
 		return r, p.err
 	}
-	ts, err := parseISO(stamp)
+	ts, err := parseISO(timestamp)
 	if err != nil {
 		return r, fmt.Errorf("ts %w", err)
 	}
@@ -71,7 +71,7 @@ func (c *cursor) literal(want string) {
 	}
 	rest, ok := bytes.CutPrefix(c.rest, []byte(want))
 	if !ok {
-		c.err = fmt.Errorf("has %.40q where %q belongs", c.rest, want)
+		c.err = fmt.Errorf("has %.40q instead of %q", c.rest, want)
 		return
 	}
 	c.rest = rest
@@ -89,14 +89,14 @@ func (c *cursor) integer() int64 {
 		i++
 	}
 	if i == 0 || i > 1 && c.rest[0] == '0' || n < 0 {
-		c.err = fmt.Errorf("has %.40q where a whole number belongs", c.rest)
+		c.err = fmt.Errorf("has %.40q instead of an integer", c.rest)
 		return 0
 	}
 	c.rest = c.rest[i:]
 	return n
 }
 
-// text reads a JSON string in the one spelling that the lake uses.
+// text reads a JSON string in the canonical encoding that the lake uses.
 func (c *cursor) text() string {
 	if c.literal(`"`); c.err != nil {
 		return ""
@@ -123,7 +123,7 @@ func (c *cursor) text() string {
 			i += n
 		}
 	}
-	c.err = errors.New("has a string without an end")
+	c.err = errors.New("has an unterminated string")
 	return ""
 }
 
@@ -147,7 +147,7 @@ func unescape(text []byte) (byte, int) {
 	return b, 6
 }
 
-// quote writes a string in the one spelling that the lake uses.
+// quote writes a string in the canonical encoding that the lake uses.
 func quote(dst []byte, text string) []byte {
 	dst = append(dst, '"')
 	for i := range len(text) {

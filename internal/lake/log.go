@@ -20,23 +20,23 @@ type Log interface {
 	// Partitions returns the names of all partitions of a queue; known is false when the broker has
 	// no such queue. The error wraps ErrNoPartitions where the broker cannot list them.
 	Partitions(ctx context.Context, queue string) (names []string, known bool, err error)
-	// Safe returns up to when the broker has applied its log: records stamped at or before it can
-	// be read. If the broker does not tell, it is the largest stamp.
-	Safe(ctx context.Context, queue string) (record.Micros, error)
-	// Born returns when the queue was created, on the clock of the stamps: earlier stamps belong to
-	// a deleted queue of that name. It is record.Beginning when there is no such queue, or the
-	// broker does not tell.
-	Born(ctx context.Context, queue string) (record.Micros, error)
-	// Fetch returns records from offset on, about `most` bytes of them and at least one, and the
+	// SafeTime returns up to when the broker has applied its log: records timestamped at or before
+	// it can be read. If the broker does not report it, it is the largest timestamp.
+	SafeTime(ctx context.Context, queue string) (record.Micros, error)
+	// CreatedAt returns when the queue was created, on the clock of the timestamps: earlier
+	// timestamps belong to a deleted queue of that name. It is record.Beginning when there is no
+	// such queue, or the broker does not report it.
+	CreatedAt(ctx context.Context, queue string) (record.Micros, error)
+	// Fetch returns records from offset on, about maxBytes bytes of them and at least one, and the
 	// bounds of what the log has: low <= offset < high can be read.
-	Fetch(ctx context.Context, queue, partition string, offset, most int64) (rows []Row, low, high int64, err error)
+	Fetch(ctx context.Context, queue, partition string, offset, maxBytes int64) (rows []Row, low, high int64, err error)
 }
 
 // ErrNoPartitions says that a broker has no route that lists the partitions of a queue. Partitions
-// that the lake has are compared all the same; one that never reached the lake goes unnoticed.
+// that the lake has are compared anyway; one that never reached the lake goes unnoticed.
 var ErrNoPartitions = errors.New("the broker does not list partitions")
 
-// errLog wraps every failure to read the log, so that it is not taken for a fault of the lake.
+// errLog wraps every failure to read the log, so that it is not taken for a problem of the lake.
 var errLog = errors.New("read the broker's log")
 
 // HTTPLog reads the log of a broker over its API (the reads by offset). It sees the default tenant.
@@ -53,7 +53,7 @@ const changedPath = "/api/v1/partitions/changed"
 func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]string, bool, error) {
 	var names []string
 	for after := ""; ; {
-		var answer struct {
+		var response struct {
 			Entries []struct {
 				Error      string
 				Partitions []struct{ Name string }
@@ -65,14 +65,14 @@ func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]string, bool, 
 			entry["after"] = after
 		}
 		if err := l.post(ctx, changedPath, entry, func(d *json.Decoder) error {
-			return d.Decode(&answer)
+			return d.Decode(&response)
 		}); err != nil {
 			return nil, false, err
 		}
-		if len(answer.Entries) != 1 {
-			return nil, false, fmt.Errorf("%w: %d entries in the answer for one", errLog, len(answer.Entries))
+		if len(response.Entries) != 1 {
+			return nil, false, fmt.Errorf("%w: the response has %d entries, expected 1", errLog, len(response.Entries))
 		}
-		e := answer.Entries[0]
+		e := response.Entries[0]
 		if e.Error == "UNKNOWN_TOPIC_OR_PARTITION" {
 			return nil, false, nil
 		}
@@ -89,27 +89,27 @@ func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]string, bool, 
 	}
 }
 
-// Safe implements Log.
-func (l HTTPLog) Safe(ctx context.Context, queue string) (record.Micros, error) {
-	var answer struct{ SafeTime string }
+// SafeTime implements Log.
+func (l HTTPLog) SafeTime(ctx context.Context, queue string) (record.Micros, error) {
+	var response struct{ SafeTime string }
 	err := l.post(ctx, changedPath, map[string]any{"queue": queue, "limit": 1}, func(d *json.Decoder) error {
-		return d.Decode(&answer)
+		return d.Decode(&response)
 	})
-	if errors.Is(err, ErrNoPartitions) || err == nil && answer.SafeTime == "" {
+	if errors.Is(err, ErrNoPartitions) || err == nil && response.SafeTime == "" {
 		return math.MaxInt64, nil
 	}
 	if err != nil {
 		return 0, err
 	}
-	at, err := parseISO(answer.SafeTime)
+	at, err := parseISO(response.SafeTime)
 	if err != nil {
 		return 0, fmt.Errorf("%w: %s: %w", errLog, changedPath, err)
 	}
 	return at, nil
 }
 
-// Born implements Log.
-func (l HTTPLog) Born(ctx context.Context, queue string) (record.Micros, error) {
+// CreatedAt implements Log.
+func (l HTTPLog) CreatedAt(ctx context.Context, queue string) (record.Micros, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet,
 		strings.TrimSuffix(l.URL, "/")+"/api/v1/resources/queues/"+url.PathEscape(queue), nil)
 	if err != nil {
@@ -124,19 +124,19 @@ func (l HTTPLog) Born(ctx context.Context, queue string) (record.Micros, error) 
 		return record.Beginning, nil
 	}
 	if resp.StatusCode != http.StatusOK {
-		return 0, refusal(req.URL.Path, resp)
+		return 0, statusError(req.URL.Path, resp)
 	}
-	at, err := born(json.NewDecoder(resp.Body))
+	at, err := readCreatedAt(json.NewDecoder(resp.Body))
 	if err != nil {
 		return 0, fmt.Errorf("%w: %s: %w", errLog, req.URL.Path, err)
 	}
 	return at, nil
 }
 
-// born reads the answer up to the time when the queue was created. It does not wait for the
-// partitions, which come after that.
-func born(d *json.Decoder) (record.Micros, error) {
-	if err := delim(d, '{'); err != nil {
+// readCreatedAt reads the response up to the time when the queue was created. It does not wait for
+// the partitions, which come after that.
+func readCreatedAt(d *json.Decoder) (record.Micros, error) {
+	if err := expectDelim(d, '{'); err != nil {
 		return 0, err
 	}
 	for d.More() {
@@ -160,32 +160,34 @@ func born(d *json.Decoder) (record.Micros, error) {
 	return record.Beginning, nil
 }
 
-// refusal is the error for an answer other than 200.
-func refusal(path string, resp *http.Response) error {
+// statusError is the error for a response other than 200.
+func statusError(path string, resp *http.Response) error {
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 300))
-	return fmt.Errorf("%w: %s answered %s: %s", errLog, path, resp.Status, text)
+	return fmt.Errorf("%w: %s returned %s: %s", errLog, path, resp.Status, text)
 }
 
-// fetched is the one entry of an answer to a fetch.
-type fetched struct {
+// fetchResult is the one entry of a response to a fetch.
+type fetchResult struct {
 	entries   int
-	fault     string
+	errorCode string
 	low, high int64
 	rows      []Row
 }
 
 // Fetch implements Log.
-func (l HTTPLog) Fetch(ctx context.Context, queue, partition string, offset, most int64) ([]Row, int64, int64, error) {
-	var e fetched
-	entry := map[string]any{"queue": queue, "partition": partition, "offset": offset, "maxBytes": most}
+func (l HTTPLog) Fetch(
+	ctx context.Context, queue, partition string, offset, maxBytes int64,
+) ([]Row, int64, int64, error) {
+	var e fetchResult
+	entry := map[string]any{"queue": queue, "partition": partition, "offset": offset, "maxBytes": maxBytes}
 	if err := l.post(ctx, "/api/v1/fetch", entry, e.read); err != nil {
 		return nil, 0, 0, err
 	}
 	if e.entries != 1 {
-		return nil, 0, 0, fmt.Errorf("%w: %d entries in the answer for one", errLog, e.entries)
+		return nil, 0, 0, fmt.Errorf("%w: the response has %d entries, expected 1", errLog, e.entries)
 	}
-	if e.fault != "" && e.fault != "OFFSET_OUT_OF_RANGE" {
-		return nil, 0, 0, fmt.Errorf("%w: %s of %s: %s", errLog, partition, queue, e.fault)
+	if e.errorCode != "" && e.errorCode != "OFFSET_OUT_OF_RANGE" {
+		return nil, 0, 0, fmt.Errorf("%w: %s of %s: %s", errLog, partition, queue, e.errorCode)
 	}
 	for i := range e.rows {
 		e.rows[i].Partition = partition
@@ -193,37 +195,37 @@ func (l HTTPLog) Fetch(ctx context.Context, queue, partition string, offset, mos
 	return e.rows, e.low, e.high, nil
 }
 
-// read reads an answer member by member: a payload may be as deeply nested as encoding/json allows,
-// and would be too deep inside of the answer.
-func (e *fetched) read(d *json.Decoder) error {
+// read reads a response member by member: a payload may be as deeply nested as encoding/json
+// allows, and would be too deep inside of the response.
+func (e *fetchResult) read(d *json.Decoder) error {
 	entry := func(name string) error {
 		switch name {
 		case "error":
-			return d.Decode(&e.fault)
+			return d.Decode(&e.errorCode)
 		case "highWatermark":
 			return d.Decode(&e.high)
 		case "logStartOffset":
 			return d.Decode(&e.low)
 		case "records":
-			return elements(d, func() error { return e.record(d) })
+			return eachElement(d, func() error { return e.record(d) })
 		}
 		return d.Decode(new(json.RawMessage))
 	}
-	return members(d, func(name string) error {
+	return eachMember(d, func(name string) error {
 		if name != "entries" {
 			return d.Decode(new(json.RawMessage))
 		}
-		return elements(d, func() error {
+		return eachElement(d, func() error {
 			e.entries++
-			return members(d, entry)
+			return eachMember(d, entry)
 		})
 	})
 }
 
-func (e *fetched) record(d *json.Decoder) error {
+func (e *fetchResult) record(d *json.Decoder) error {
 	var r Row
 	var ts string
-	err := members(d, func(name string) error {
+	err := eachMember(d, func(name string) error {
 		switch name {
 		case "offset":
 			return d.Decode(&r.Offset)
@@ -243,10 +245,10 @@ func (e *fetched) record(d *json.Decoder) error {
 	return err
 }
 
-// members calls member for each member of the object that comes next, with the decoder before its
-// value.
-func members(d *json.Decoder, member func(name string) error) error {
-	if err := delim(d, '{'); err != nil {
+// eachMember calls member for each member of the object that comes next, with the decoder before
+// its value.
+func eachMember(d *json.Decoder, member func(name string) error) error {
+	if err := expectDelim(d, '{'); err != nil {
 		return err
 	}
 	for d.More() {
@@ -258,12 +260,13 @@ func members(d *json.Decoder, member func(name string) error) error {
 			return err
 		}
 	}
-	return delim(d, '}')
+	return expectDelim(d, '}')
 }
 
-// elements calls element for each element of the array that comes next, with the decoder before it.
-func elements(d *json.Decoder, element func() error) error {
-	if err := delim(d, '['); err != nil {
+// eachElement calls element for each element of the array that comes next, with the decoder before
+// it.
+func eachElement(d *json.Decoder, element func() error) error {
+	if err := expectDelim(d, '['); err != nil {
 		return err
 	}
 	for d.More() {
@@ -271,7 +274,7 @@ func elements(d *json.Decoder, element func() error) error {
 			return err
 		}
 	}
-	return delim(d, ']')
+	return expectDelim(d, ']')
 }
 
 func (l HTTPLog) post(ctx context.Context, path string, entry any, read func(*json.Decoder) error) error {
@@ -294,7 +297,7 @@ func (l HTTPLog) post(ctx context.Context, path string, entry any, read func(*js
 		return ErrNoPartitions
 	}
 	if resp.StatusCode != http.StatusOK {
-		return refusal(path, resp)
+		return statusError(path, resp)
 	}
 	if err := read(json.NewDecoder(resp.Body)); err != nil {
 		return fmt.Errorf("%w: %s: %w", errLog, path, err)

@@ -12,14 +12,14 @@ import (
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 
-// broker answers reads by offset from the lines of a lake, with two records per page.
+// broker serves reads by offset from the lines of a lake, with two records per page.
 type broker map[string][]string // partition -> lines, offset i at i
 
 func (b broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet { // of the queue itself, which is older than its records
 		fmt.Fprint(w,
 			`{"id":"x","name":"orders","options":{"a":[1]},"createdAt":"2026-10-03T06:37:37.501942Z","partitions":[`)
-		return // the answer need not be read to its end
+		return // the response need not be read to its end
 	}
 	var ask struct {
 		Entries []struct {
@@ -53,13 +53,13 @@ func (b broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		e.Queue, e.Partition, strings.Join(page, ","), len(all), low)
 }
 
-// logOf returns the log that a whole lake without its window 2 mirrors.
-func logOf() (mem, broker) {
+// logOf returns the log that a complete lake without its window 2 mirrors.
+func logOf() (memStore, broker) {
 	l := strings.Split(lines1, "\n")
-	return mem{}, broker{"cust-1": {l[0], l[1]}, "cust-2": {l[2]}}
+	return memStore{}, broker{"cust-1": {l[0], l[1]}, "cust-2": {l[2]}}
 }
 
-func TestLog(t *testing.T) {
+func TestDifferencesFromLogAreReported(t *testing.T) {
 	young := `{"partition":"cust-1","offset":2,"transactionId":"t","ts":"2026-10-03T06:37:38.377855Z","payload":1}`
 	late := strings.Replace(young, "38.377855", "38.377854", 1)
 	cases := map[string]struct {
@@ -82,7 +82,7 @@ func TestLog(t *testing.T) {
 		"other transaction": {func(b broker) {
 			b["cust-1"][1] = strings.Replace(b["cust-1"][1], "7003", "7004", 1)
 		}, 3, "line 2 has transactionId"},
-		"other stamp": {func(b broker) {
+		"other timestamp": {func(b broker) {
 			b["cust-2"][0] = strings.Replace(b["cust-2"][0], "501942", "501943", 1)
 		}, 3, "line 3 has ts"},
 		"not in the log": {func(b broker) { b["cust-1"] = b["cust-1"][:1] }, 2, "which the log does not have"},
@@ -98,10 +98,10 @@ func TestLog(t *testing.T) {
 			c.change(b)
 			server := httptest.NewServer(b)
 			defer server.Close()
-			s, faults := verify(t, m, Options{Log: HTTPLog{URL: server.URL + "/", Client: server.Client()}})
-			if s.Compared != c.compared || strings.Contains(strings.Join(faults, "\n"), c.want) != true ||
-				(c.want == "") != (len(faults) == 0) {
-				t.Errorf("compared %d, faults %q", s.Compared, faults)
+			s, problems := verify(t, m, Options{Log: HTTPLog{URL: server.URL + "/", Client: server.Client()}})
+			if s.Compared != c.compared || strings.Contains(strings.Join(problems, "\n"), c.want) != true ||
+				(c.want == "") != (len(problems) == 0) {
+				t.Errorf("compared %d, problems %q", s.Compared, problems)
 			}
 		})
 	}
@@ -109,7 +109,7 @@ func TestLog(t *testing.T) {
 
 // If the node is behind, good records would look foreign. The audit reports that it is behind, and
 // stops.
-func TestLogBehind(t *testing.T) {
+func TestLaggingBrokerStopsAudit(t *testing.T) {
 	m, b := logOf()
 	m.put(t, 1, lines1)
 	safe := "2026-10-03T06:37:38.000000Z"
@@ -123,18 +123,20 @@ func TestLogBehind(t *testing.T) {
 	}))
 	defer server.Close()
 	o := Options{Prefix: "queen", Log: HTTPLog{URL: server.URL, Client: server.Client()}}
-	_, err := Verify(t.Context(), m, o, func(f Fault) { t.Errorf("fault %v", f) })
+	_, err := Verify(t.Context(), m, o, func(f Problem) { t.Errorf("problem %v", f) })
 	if err == nil ||
-		!strings.Contains(err.Error(), "this node has it up to "+safe+", and window 1 of queue \"orders\" ends at") {
+		!strings.Contains(err.Error(),
+			"the node has applied the log only up to "+safe+", and window 1 of queue \"orders\" ends at") {
 		t.Errorf("behind: %v", err)
 	}
 	safe = "2026-10-03T06:40:00.000000Z"
-	if s, err := Verify(t.Context(), m, o, func(f Fault) { t.Errorf("fault %v", f) }); err != nil || s.Compared != 3 {
+	if s, err := Verify(t.Context(), m, o, func(f Problem) { t.Errorf("problem %v", f) }); err != nil ||
+		s.Compared != 3 {
 		t.Errorf("caught up: %d compared, %v", s.Compared, err)
 	}
 }
 
-// A payload may have the full depth that a push allows, 10,000 levels. The levels of the answer
+// A payload may have the full depth that a push allows, 10,000 levels. The levels of the response
 // around it do not count.
 func TestDeepPayload(t *testing.T) {
 	deep := strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000)
@@ -144,9 +146,9 @@ func TestDeepPayload(t *testing.T) {
 	m.put(t, 1, lines)
 	server := httptest.NewServer(b)
 	defer server.Close()
-	s, faults := verify(t, m, Options{Log: HTTPLog{URL: server.URL, Client: server.Client()}})
-	if s.Compared != 3 || len(faults) > 0 {
-		t.Errorf("%d compared, %.300q", s.Compared, faults)
+	s, problems := verify(t, m, Options{Log: HTTPLog{URL: server.URL, Client: server.Client()}})
+	if s.Compared != 3 || len(problems) > 0 {
+		t.Errorf("%d compared, %.300q", s.Compared, problems)
 	}
 }
 
@@ -164,19 +166,19 @@ func TestLogWithoutPartitions(t *testing.T) {
 		b.ServeHTTP(w, r)
 	}))
 	defer server.Close()
-	s, faults := verify(t, m, Options{Log: HTTPLog{URL: server.URL, Client: server.Client()}})
-	if s.Compared != 3 || len(faults) != 1 || !strings.Contains(faults[0], `lacks 1 record of partition "cust-1"`) {
-		t.Errorf("%d compared, %q", s.Compared, faults)
+	s, problems := verify(t, m, Options{Log: HTTPLog{URL: server.URL, Client: server.Client()}})
+	if s.Compared != 3 || len(problems) != 1 || !strings.Contains(problems[0], `lacks 1 record of partition "cust-1"`) {
+		t.Errorf("%d compared, %q", s.Compared, problems)
 	}
 }
 
 func TestLogUnreachable(t *testing.T) {
-	m := whole(t)
+	m := validLake(t)
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
 	_, err := Verify(t.Context(), m, Options{Prefix: "queen", Log: HTTPLog{URL: server.URL, Client: server.Client()}},
-		func(Fault) {})
-	if err == nil || !strings.Contains(err.Error(), "answered 404") {
+		func(Problem) {})
+	if err == nil || !strings.Contains(err.Error(), "returned 404") {
 		t.Errorf("%v", err)
 	}
 }

@@ -10,9 +10,9 @@ import (
 
 // List prints one line for each object: number and bounds of its window, records, bytes and its
 // key. A window without an object has a line too, and so has a checkpoint. The summary counts them,
-// and counts missing windows between others as faults. Only manifests are read.
+// and counts missing windows between others as problems. Only manifests are read.
 func List(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
-	a := &audit{store: store, options: o, report: func(Fault) {}}
+	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)
 	if err != nil {
 		return a.summary, err
@@ -23,13 +23,13 @@ func List(ctx context.Context, store Store, o Options, to io.Writer) (Summary, e
 		ks := slices.Sorted(maps.Keys(q.manifests))
 		for i, k := range ks {
 			if i > 0 && k != ks[i-1]+1 {
-				a.summary.Faults += int(k - ks[i-1] - 1)
+				a.summary.Problems += int(k - ks[i-1] - 1)
 				fmt.Fprintf(to, "  %10d  to %d have no manifest\n", ks[i-1]+1, k-1)
 			}
-			if err := a.show(ctx, q.manifests[k], k, to); err != nil {
+			if err := a.printWindow(ctx, q.manifests[k], k, to); err != nil {
 				return a.summary, err
 			}
-			if point, ok := q.points[k]; ok {
+			if point, ok := q.checkpoints[k]; ok {
 				a.summary.Checkpoints++
 				fmt.Fprintf(to, "  %10d  checkpoint  %d bytes  %s\n", k, point.Size, point.Key)
 			}
@@ -38,14 +38,14 @@ func List(ctx context.Context, store Store, o Options, to io.Writer) (Summary, e
 	return a.summary, nil
 }
 
-func (a *audit) show(ctx context.Context, key string, k uint64, to io.Writer) error {
+func (a *audit) printWindow(ctx context.Context, key string, k uint64, to io.Writer) error {
 	text, err := a.read(ctx, key)
 	if err != nil {
 		return err
 	}
 	m, err := parseManifest(text)
 	if err != nil {
-		a.summary.Faults++
+		a.summary.Problems++
 		_, err = fmt.Fprintf(to, "  %10d  %s %v\n", k, key, err)
 		return err
 	}

@@ -74,7 +74,7 @@ func parseManifest(text []byte) (Manifest, error) {
 		for at < min(len(want), len(text)) && want[at] == text[at] {
 			at++
 		}
-		return m, fmt.Errorf("is not written as a manifest is: byte %d begins %.30q, not %.30q",
+		return m, fmt.Errorf("is not in canonical manifest form: byte %d begins %.30q, not %.30q",
 			at, text[at:], want[at:])
 	}
 	return m, nil
@@ -134,7 +134,7 @@ func (m *Manifest) bytes() []byte {
 }
 
 // check compares a manifest with its key and with itself, and returns everything that is wrong.
-func (m *Manifest) check(at parsed) []string {
+func (m *Manifest) check(at parsedKey) []string {
 	var bad []string
 	want := func(ok bool, format string, args ...any) {
 		if !ok {
@@ -164,7 +164,7 @@ func (m *Manifest) check(at parsed) []string {
 			want(0 <= *o.First && *o.First <= *o.Last, "object %d has offsets %d to %d", i, *o.First, *o.Last)
 			want(o.Records > 0, "object %d of partition %q has no record", i, *o.Partition)
 			if i > 0 && m.Objects[i-1].Partition != nil {
-				want(*m.Objects[i-1].Partition < *o.Partition, "object %d of partition %q stands behind that of %q",
+				want(*m.Objects[i-1].Partition < *o.Partition, "object %d of partition %q comes after that of %q",
 					i, *o.Partition, *m.Objects[i-1].Partition)
 			}
 		}

@@ -15,9 +15,9 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// maxLineFaults is how many faults of the lines of one object are listed before the rest is only
-// counted.
-const maxLineFaults = 10
+// maxLineProblems is how many problems of the lines of one object are listed before the rest is
+// only counted.
+const maxLineProblems = 10
 
 // maxLine is the limit for one line, in bytes: a record is at most a push (48 MiB). A few KB in a
 // bucket may decompress to an endless line.
@@ -26,8 +26,8 @@ const maxLine = 64 << 20
 // errStore wraps an error of the store, which says nothing about the lake.
 var errStore = errors.New("store")
 
-// seen is what reading one data object found.
-type seen struct {
+// objectStats is what reading one data object found.
+type objectStats struct {
 	records int64
 	bytes   int64 // stored
 	sum     string
@@ -36,13 +36,13 @@ type seen struct {
 // readObject streams one data object, decompresses it, and passes each line to row, without its LF.
 func readObject(
 	ctx context.Context, store Store, key, compression string, row func(n int64, line []byte) error,
-) (seen, error) {
+) (objectStats, error) {
 	body, err := store.Open(ctx, key)
 	if err != nil {
-		return seen{}, fmt.Errorf("%w: %w", errStore, err)
+		return objectStats{}, fmt.Errorf("%w: %w", errStore, err)
 	}
 	defer body.Close()
-	stored := &meter{from: body, sum: sha256.New()}
+	stored := &hashingReader{from: body, sum: sha256.New()}
 	s, err := readBody(stored, compression, row)
 	if stored.err != nil {
 		return s, fmt.Errorf("%w: read %s: %w", errStore, key, stored.err)
@@ -50,28 +50,28 @@ func readObject(
 	return s, err
 }
 
-func readBody(stored *meter, compression string, row func(n int64, line []byte) error) (seen, error) {
+func readBody(stored *hashingReader, compression string, row func(n int64, line []byte) error) (objectStats, error) {
 	plain, done, err := decompress(stored, compression)
 	if err != nil {
-		return seen{}, err
+		return objectStats{}, err
 	}
 	defer done()
-	s := seen{}
-	s.records, err = lines(plain, row)
+	s := objectStats{}
+	s.records, err = readLines(plain, row)
 	if err != nil {
 		return s, err
 	}
 	if _, err := io.Copy(io.Discard, stored); err != nil {
 		return s, err
 	}
-	if stored.zstd != nil && stored.zstd.behind > 0 {
-		return s, fmt.Errorf("zstd object has %s behind its one frame", count64(stored.zstd.behind, "byte"))
+	if stored.zstd != nil && stored.zstd.trailing > 0 {
+		return s, fmt.Errorf("zstd object has %s after its only frame", count64(stored.zstd.trailing, "byte"))
 	}
 	s.bytes, s.sum = stored.n, hex.EncodeToString(stored.sum.Sum(nil))
 	return s, nil
 }
 
-func lines(from io.Reader, row func(n int64, line []byte) error) (int64, error) {
+func readLines(from io.Reader, row func(n int64, line []byte) error) (int64, error) {
 	in := bufio.NewReaderSize(from, 1<<16)
 	var long []byte
 	for n := int64(0); ; {
@@ -104,7 +104,7 @@ func lines(from io.Reader, row func(n int64, line []byte) error) (int64, error) 
 
 // decompress unwraps a stored object. It is stricter than the codec, and accepts only what the sink
 // writes: a zstd frame has a checksum, a gzip member has neither name nor time and is the only one.
-func decompress(stored *meter, compression string) (io.Reader, func() error, error) {
+func decompress(stored *hashingReader, compression string) (io.Reader, func() error, error) {
 	nothing := func() error { return nil }
 	switch compression {
 	case "none":
@@ -116,12 +116,12 @@ func decompress(stored *meter, compression string) (io.Reader, func() error, err
 			return nil, nil, err
 		}
 		if z.Name != "" || z.Comment != "" || !z.ModTime.IsZero() || len(z.Extra) > 0 {
-			return nil, nil, errors.New("gzip member carries a name, a time or more")
+			return nil, nil, errors.New("gzip member carries a name, a time or other header fields")
 		}
 		z.Multistream(false)
-		return &single{member: z, after: in}, z.Close, nil
+		return &singleGzipMember{member: z, after: in}, z.Close, nil
 	}
-	stored.zstd = &frame{}
+	stored.zstd = &frameScanner{}
 	in := bufio.NewReader(stored)
 	head, err := in.Peek(zstd.HeaderMaxSize)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -141,13 +141,13 @@ func decompress(stored *meter, compression string) (io.Reader, func() error, err
 	return z, func() error { z.Close(); return nil }, nil
 }
 
-// single is one gzip member with nothing after it.
-type single struct {
+// singleGzipMember is one gzip member with nothing after it.
+type singleGzipMember struct {
 	member io.Reader
 	after  *bufio.Reader
 }
 
-func (s *single) Read(p []byte) (int, error) {
+func (s *singleGzipMember) Read(p []byte) (int, error) {
 	n, err := s.member.Read(p)
 	if errors.Is(err, io.EOF) {
 		if _, more := s.after.ReadByte(); !errors.Is(more, io.EOF) {
@@ -157,16 +157,16 @@ func (s *single) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// meter counts and hashes what is read through it.
-type meter struct {
+// hashingReader counts and hashes what is read through it.
+type hashingReader struct {
 	from io.Reader
 	sum  hash.Hash
 	n    int64
-	err  error  // of the store, other than the end
-	zstd *frame // nil: not a zstd object
+	err  error         // of the store, other than the end
+	zstd *frameScanner // nil: not a zstd object
 }
 
-func (m *meter) Read(p []byte) (int, error) {
+func (m *hashingReader) Read(p []byte) (int, error) {
 	n, err := m.from.Read(p)
 	m.n += int64(n)
 	m.sum.Write(p[:n])

@@ -13,19 +13,19 @@ import (
 // everything is, comes last. It passes each row to row, counted from 1.
 func readParquet(
 	ctx context.Context, store Store, key string, m *Manifest, row func(n int64, row Row) error,
-) (seen, error) {
+) (objectStats, error) {
 	body, err := store.Open(ctx, key)
 	if err != nil {
-		return seen{}, fmt.Errorf("%w: %w", errStore, err)
+		return objectStats{}, fmt.Errorf("%w: %w", errStore, err)
 	}
 	defer body.Close()
-	stored := &meter{from: body, sum: sha256.New()}
+	stored := &hashingReader{from: body, sum: sha256.New()}
 	object, err := parquetfile.Spool(stored)
-	if err != nil { // an error of the store or of this machine's disk, not a fault of the lake
-		return seen{}, fmt.Errorf("%w: read %s: %w", errStore, key, err)
+	if err != nil { // an error of the store or of this machine's disk, not a problem of the lake
+		return objectStats{}, fmt.Errorf("%w: read %s: %w", errStore, key, err)
 	}
 	defer object.Close()
-	s := seen{bytes: stored.n, sum: hex.EncodeToString(stored.sum.Sum(nil))}
+	s := objectStats{bytes: stored.n, sum: hex.EncodeToString(stored.sum.Sum(nil))}
 	f, err := parquetfile.Open(object, object.Size, m.Compression)
 	if err != nil {
 		return s, err
@@ -60,6 +60,6 @@ func appendLine(dst []byte, row Row) []byte {
 	dst = fmt.Appendf(dst, `,"offset":%d,"transactionId":`, row.Offset)
 	dst = quote(dst, row.TxID)
 	dst = fmt.Appendf(dst, `,"ts":"%s","payload":`, iso(row.TS))
-	dst = append(dst, flat(row.Payload)...)
+	dst = append(dst, singleLine(row.Payload)...)
 	return append(dst, "}\n"...)
 }

@@ -51,16 +51,16 @@ func packParquet(t testing.TB, codec, queue string, all []Row) []byte {
 var parquetKey = strings.Replace(key1, "jsonl.zst", "parquet", 1)
 
 // parquetLake returns a lake of one window in a Parquet file, with a matching manifest.
-func parquetLake(t testing.TB, codec string, object []byte) mem {
+func parquetLake(t testing.TB, codec string, object []byte) memStore {
 	t.Helper()
-	m := mem{parquetKey: object}
+	m := memStore{parquetKey: object}
 	text := manifest(1, "1791007200000000", "1791009458377855", codec, parquetKey, object, 4, 3, "1791009457501942",
 		"1791009457501943", "")
 	text = strings.Replace(text, `"format":"jsonl"`, `"format":"parquet"`, 1)
 	i := strings.Index(text, `"writer":"queen-s3/2.0.0 `)
 	text = text[:i] +
 		fmt.Sprintf(`"writer":"queen-s3/2.0.0 parquet/18 %s","committedAt":"2026-10-03T06:37:44.741000Z"}`, codec)
-	m[sides+"0000000001.json"] = []byte(text)
+	m[manifestDir+"0000000001.json"] = []byte(text)
 	return m
 }
 
@@ -79,10 +79,10 @@ func TestParquetLake(t *testing.T) {
 	for _, codec := range []string{"zstd", "snappy"} {
 		m := parquetLake(t, codec, packParquet(t, codec, "orders", parquetRows()))
 		for name, store := range stores(t, m) {
-			s, faults := verify(t, store, Options{})
+			s, problems := verify(t, store, Options{})
 			if want := fmt.Sprintf("1 queue, 1 window, 1 data object, 4 records, %d bytes, 0 lost",
-				len(m[parquetKey])); len(faults) > 0 || s.String() != want {
-				t.Errorf("%s, %s: %s, %s", codec, name, s, strings.Join(faults, "\n"))
+				len(m[parquetKey])); len(problems) > 0 || s.String() != want {
+				t.Errorf("%s, %s: %s, %s", codec, name, s, strings.Join(problems, "\n"))
 			}
 		}
 		var out strings.Builder
@@ -97,8 +97,8 @@ func TestParquetLake(t *testing.T) {
 	}
 }
 
-// Each fault of a Parquet object is found, and named with its row if there is one.
-func TestParquetDamage(t *testing.T) {
+// Each problem of a Parquet object is found, and named with its row if there is one.
+func TestParquetCorruptionIsReported(t *testing.T) {
 	good := packParquet(t, "zstd", "orders", parquetRows())
 	changed := func(change func(rows []Row)) []byte {
 		rows := parquetRows()
@@ -119,8 +119,8 @@ func TestParquetDamage(t *testing.T) {
 		"more behind it": {"zstd", append(slices.Clone(good), 0), "cannot be read"},
 		"a hole": {"zstd", changed(func(r []Row) { r[2].Offset = 9 }),
 			"row 3 has offset 9 of partition \"cust-1\": 6 to 8 are neither here nor in lost"},
-		"a stamp": {"zstd", changed(func(r []Row) { r[3].TS = 1791009458377855 }),
-			"row 4 is stamped 2026-10-03T06:37:38.377855Z, outside its window"},
+		"a timestamp": {"zstd", changed(func(r []Row) { r[3].TS = 1791009458377855 }),
+			"row 4 has timestamp 2026-10-03T06:37:38.377855Z, outside its window"},
 		"a partition": {"zstd", changed(func(r []Row) { r[0].Partition = "cust-1" }),
 			"has 2 partitions, its manifest says 3"},
 		"no JSON": {"zstd", changed(func(r []Row) { r[3].Payload = []byte("{") }),
@@ -133,15 +133,15 @@ func TestParquetDamage(t *testing.T) {
 			"has 3 records, its manifest says 4"},
 		"a byte of a row": {"zstd", flip(good, len(good)/4), "cannot be read"},
 	} {
-		if _, faults := verify(t, parquetLake(t, c.codec, c.object),
-			Options{}); !strings.Contains(strings.Join(faults, "\n"), c.want) {
-			t.Errorf("%s: %q is not among\n%s", name, c.want, strings.Join(faults, "\n"))
+		if _, problems := verify(t, parquetLake(t, c.codec, c.object),
+			Options{}); !strings.Contains(strings.Join(problems, "\n"), c.want) {
+			t.Errorf("%s: %q is not among\n%s", name, c.want, strings.Join(problems, "\n"))
 		}
 	}
 	m := parquetLake(t, "zstd", good)
 	m[parquetKey] = packParquet(t, "snappy", "orders", parquetRows())
-	if _, faults := verify(t, m, Options{}); len(faults) < 2 {
-		t.Errorf("another object under the key: %q", faults)
+	if _, problems := verify(t, m, Options{}); len(problems) < 2 {
+		t.Errorf("another object under the key: %q", problems)
 	}
 }
 
@@ -159,9 +159,9 @@ func TestParquetManifest(t *testing.T) {
 		{`"format":"parquet"`, `"format":"jsonl"`},
 	} {
 		m := parquetLake(t, "zstd", packParquet(t, "zstd", "orders", parquetRows()))
-		side := sides + "0000000001.json"
-		m[side] = bytes.Replace(m[side], []byte(change[0]), []byte(change[1]), 1)
-		if _, faults := verify(t, m, Options{}); len(faults) == 0 {
+		metaKey := manifestDir + "0000000001.json"
+		m[metaKey] = bytes.Replace(m[metaKey], []byte(change[0]), []byte(change[1]), 1)
+		if _, problems := verify(t, m, Options{}); len(problems) == 0 {
 			t.Errorf("%s is fine", change[1])
 		}
 	}
@@ -183,7 +183,7 @@ func TestParquetAgainstTheLog(t *testing.T) {
 		want string
 	}{
 		"as it is":    {func([]Row) {}, ""},
-		"flattened":   {func(r []Row) { r[0].Payload = flat(r[0].Payload) }, "row 1 has payload"},
+		"flattened":   {func(r []Row) { r[0].Payload = singleLine(r[0].Payload) }, "row 1 has payload"},
 		"not null":    {func(r []Row) { r[1].Payload = []byte("1") }, "row 2 has payload"},
 		"null at all": {func(r []Row) { r[3].Payload = nil }, "row 4 has payload"},
 	} {
@@ -191,11 +191,11 @@ func TestParquetAgainstTheLog(t *testing.T) {
 		change.do(rows)
 		object := packParquet(t, "zstd", "orders", rows)
 		server := httptest.NewServer(log)
-		s, faults := verify(t, parquetLake(t, "zstd", object), Options{
+		s, problems := verify(t, parquetLake(t, "zstd", object), Options{
 			Log: HTTPLog{URL: server.URL, Client: http.DefaultClient},
 		})
 		server.Close()
-		if text := strings.Join(faults, "\n"); s.Compared != 4 || (change.want == "") != (text == "") ||
+		if text := strings.Join(problems, "\n"); s.Compared != 4 || (change.want == "") != (text == "") ||
 			!strings.Contains(text, change.want) {
 			t.Errorf("%s: %d compared, %s", name, s.Compared, text)
 		}

@@ -30,7 +30,7 @@ type shape struct {
 // stored bytes, lost records, the end of the last window, and how long before now that was. Only
 // manifests are read.
 func Stats(ctx context.Context, store Store, o Options, now time.Time, to io.Writer) (Summary, error) {
-	a := &audit{store: store, options: o, report: func(Fault) {}}
+	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)
 	if err != nil {
 		return a.summary, err
@@ -55,11 +55,11 @@ func Stats(ctx context.Context, store Store, o Options, now time.Time, to io.Wri
 }
 
 // stats reads the manifests of a queue and counts them in the summary. A window without a valid
-// manifest is a fault.
+// manifest is a problem.
 func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 	a.summary.Queues++
 	s := queueStats{shapes: map[shape][]string{}}
-	next := a.first(q)
+	next := a.firstWindow(q)
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		s.gaps += int(k - next)
 		next = k + 1
@@ -68,7 +68,8 @@ func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 			return s, err
 		}
 		m, err := parseManifest(text)
-		if err != nil || len(m.check(parsed{tenant: q.tenant, queue: q.queue, k: k})) > 0 { // its content becomes SQL
+		// its content becomes SQL
+		if err != nil || len(m.check(parsedKey{tenant: q.tenant, queue: q.queue, k: k})) > 0 {
 			s.gaps++
 			continue
 		}
@@ -79,7 +80,7 @@ func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 	a.summary.Records += s.records
 	a.summary.Bytes += s.bytes
 	a.summary.Lost += s.lost
-	a.summary.Faults += s.gaps
+	a.summary.Problems += s.gaps
 	return s, nil
 }
 

@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-var update = flag.Bool("update", false, "write the statements of testdata/ddl anew")
+var update = flag.Bool("update", false, "write the statements of testdata/ddl again")
 
 // TestStats checks the sums over the manifests, also with a missing manifest and with one that
 // cannot be read.
 func TestStats(t *testing.T) {
 	now := time.UnixMicro(1791010801000000).Add(90 * time.Second)
-	m := whole(t)
+	m := validLake(t)
 	size := len(m[key1]) + len(m[key2]) + len(m[key3])
 	for _, c := range []struct {
 		spoil func()
@@ -25,9 +25,9 @@ func TestStats(t *testing.T) {
 	}{
 		{func() {}, fmt.Sprintf("3 0 7 %d 3 2026-10-03T07:00:01.000000Z 1m30s tenant=%s/queue=orders",
 			size, tenant), true},
-		{func() { m[sides+"0000000003.json"] = []byte("{}") }, "2 1 6 ", false},
-		{func() { delete(m, sides+"0000000001.json") }, "1 2 3 ", false},
-		{func() { delete(m, sides+"0000000002.json"); delete(m, sides+"0000000003.json") },
+		{func() { m[manifestDir+"0000000003.json"] = []byte("{}") }, "2 1 6 ", false},
+		{func() { delete(m, manifestDir+"0000000001.json") }, "1 2 3 ", false},
+		{func() { delete(m, manifestDir+"0000000002.json"); delete(m, manifestDir+"0000000003.json") },
 			"0 0 0 0 0 - - tenant=", true},
 	} {
 		c.spoil()
@@ -37,7 +37,7 @@ func TestStats(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, row, _ := strings.Cut(strings.Join(strings.Fields(out.String()), " "), " queue ")
-		if !strings.HasPrefix(row, c.row) || (s.Faults == 0) != c.ok {
+		if !strings.HasPrefix(row, c.row) || (s.Problems == 0) != c.ok {
 			t.Errorf("%+v, want %s\n%s", s, c.row, out.String())
 		}
 	}
@@ -46,8 +46,8 @@ func TestStats(t *testing.T) {
 // TestDDL checks the statements for every engine, for a lake with several queues, formats and
 // alignments. test/compat runs those for DuckDB and ClickHouse.
 func TestDDL(t *testing.T) {
-	m := whole(t)
-	for key, data := range whole(t) { // more queues whose names give the same identifier; one has no hours
+	m := validLake(t)
+	for key, data := range validLake(t) { // more queues whose names give the same identifier; one has no hours
 		if strings.Contains(key, "queue=orders") {
 			m[asQueue(key, "a%2Fb.c")] = []byte(asQueue(string(data), "a%2Fb.c"))
 			m[asQueue(key, "order")] = []byte(asQueue(string(data), "order")) // a reserved word of SQL
@@ -64,43 +64,44 @@ func TestDDL(t *testing.T) {
 		// the name of one half of it for Spark
 		m[asQueue(key, "mixed_parquet")] = []byte(asQueue(string(data), "mixed_parquet"))
 	}
-	for _, key := range []string{key2, sides + "0000000002.json"} {
+	for _, key := range []string{key2, manifestDir + "0000000002.json"} {
 		m[asQueue(key, "mixed")] = []byte(asQueue(string(m[key]), "mixed"))
 	}
-	for place, at := range map[string]Place{
+	for location, at := range map[string]Location{
 		"s3":     {Bucket: "lake", Region: "eu-west-1"},
 		"minio":  {Bucket: "lake", Endpoint: "http://127.0.0.1:9000/"},
-		"folder": {Folder: "/data/it's a lake/"},
+		"folder": {Dir: "/data/it's a lake/"},
 	} {
 		for _, engine := range Engines() {
 			if at.Bucket == "" && engine != "duckdb" && engine != "clickhouse" ||
-				place == "minio" && engine != "clickhouse" {
+				location == "minio" && engine != "clickhouse" {
 				continue
 			}
 			var out strings.Builder
 			if _, err := DDL(t.Context(), m, Options{Prefix: "queen"}, engine, at, &out); err != nil {
 				t.Fatal(err)
 			}
-			golden(t, engine+"-"+place+".sql", out.String())
+			golden(t, engine+"-"+location+".sql", out.String())
 		}
 	}
-	if _, err := DDL(t.Context(), m, Options{}, "oracle", Place{}, &strings.Builder{}); err == nil ||
+	if _, err := DDL(t.Context(), m, Options{}, "oracle", Location{}, &strings.Builder{}); err == nil ||
 		!strings.Contains(err.Error(), "athena, clickhouse, duckdb, spark, trino") {
 		t.Errorf("an engine that nobody knows: %v", err)
 	}
 }
 
-// TestHostileManifest checks that whoever can write to a lake cannot inject SQL into the statements
-// for its tables.
-func TestHostileManifest(t *testing.T) {
-	m := whole(t)
-	side := sides + "0000000002.json"
-	m[side] = []byte(strings.Replace(string(m[side]), `"format":"jsonl"`, `"format":"x (a INT); DROP TABLE orders; --"`,
+// TestManifestCannotInjectSQL checks that whoever can write to a lake cannot inject SQL into the
+// statements for its tables.
+func TestManifestCannotInjectSQL(t *testing.T) {
+	m := validLake(t)
+	metaKey := manifestDir + "0000000002.json"
+	m[metaKey] = []byte(strings.Replace(string(m[metaKey]), `"format":"jsonl"`,
+		`"format":"x (a INT); DROP TABLE orders; --"`,
 		1))
 	for _, engine := range Engines() {
 		var out strings.Builder
-		s, err := DDL(t.Context(), m, Options{Prefix: "queen"}, engine, Place{Bucket: "lake", Region: "r"}, &out)
-		if err != nil || s.Faults != 1 || strings.Contains(out.String(), "DROP") {
+		s, err := DDL(t.Context(), m, Options{Prefix: "queen"}, engine, Location{Bucket: "lake", Region: "r"}, &out)
+		if err != nil || s.Problems != 1 || strings.Contains(out.String(), "DROP") {
 			t.Errorf("%v, %s\n%s", err, s, out.String())
 		}
 	}

@@ -33,11 +33,12 @@ type Options struct {
 	Log   Log // nil: the records are not compared with the log
 }
 
-// maxManifest bounds what is read of a manifest: one that is larger is a fault, not an allocation.
+// maxManifest bounds what is read of a manifest: one that is larger is a problem, not an
+// allocation.
 const maxManifest = 512 << 20
 
-// Verify audits a lake and passes every fault to report, each once. The error is about reading the
-// store itself; faults are not errors.
+// Verify audits a lake and passes every problem to report, each once. The error is about reading
+// the store itself; problems are not errors.
 //
 // In order, for each queue (contract S2, S8, B12): every key is one that the sink writes; windows
 // count from 1 without a gap and tile; each manifest parses strictly, fits its key and its sums;
@@ -47,14 +48,14 @@ const maxManifest = 512 << 20
 // names; checkpoints can be read and belong to their windows. With a log, every record equals the
 // log's, and what the log has below the last end is in the lake. Records of a queue that was
 // deleted and created again since are only in the lake, and are counted.
-func Verify(ctx context.Context, store Store, o Options, report func(Fault)) (Summary, error) {
+func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (Summary, error) {
 	a := &audit{store: store, options: o, report: report}
 	queues, err := a.list(ctx)
 	if err != nil {
 		return a.summary, err
 	}
 	for _, q := range queues {
-		if err := a.queue(ctx, q); err != nil {
+		if err := a.checkQueue(ctx, q); err != nil {
 			return a.summary, err
 		}
 	}
@@ -64,7 +65,7 @@ func Verify(ctx context.Context, store Store, o Options, report func(Fault)) (Su
 type audit struct {
 	store   Store
 	options Options
-	report  func(Fault)
+	report  func(Problem)
 	summary Summary
 }
 
@@ -73,14 +74,14 @@ type queueKeys struct {
 	tenant, queue string // percent-encoded
 	manifests     map[uint64]string
 	data          map[string]Object
-	points        map[uint64]Object // checkpoints
+	checkpoints   map[uint64]Object // checkpoints
 }
 
 func (q *queueKeys) String() string { return "tenant=" + q.tenant + "/queue=" + q.queue }
 
-func (a *audit) fault(where, format string, args ...any) {
-	a.summary.Faults++
-	a.report(Fault{Where: where, What: fmt.Sprintf(format, args...)})
+func (a *audit) reportf(where, format string, args ...any) {
+	a.summary.Problems++
+	a.report(Problem{Where: where, What: fmt.Sprintf(format, args...)})
 }
 
 func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
@@ -91,11 +92,11 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 			return nil, err
 		}
 		if object.Key == prefix && object.Size == 0 {
-			continue // a folder, as S3 consoles and the probe of the sink create it
+			continue // a directory, as S3 consoles and the probe of the sink create it
 		}
 		p := parseKey(prefix, object.Key)
 		if p.kind == unknownKey {
-			a.fault(object.Key, "is not a key of a lake: something else than queen wrote it, give it another prefix")
+			a.reportf(object.Key, "is not a key of a lake: another program wrote it; use a separate prefix")
 			continue
 		}
 		if a.options.Queue != "" && p.queue != record.EscapeName(a.options.Queue) {
@@ -104,11 +105,11 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 		q := found[p.tenant+"/"+p.queue]
 		if q == nil {
 			q = &queueKeys{
-				tenant:    p.tenant,
-				queue:     p.queue,
-				manifests: map[uint64]string{},
-				data:      map[string]Object{},
-				points:    map[uint64]Object{},
+				tenant:      p.tenant,
+				queue:       p.queue,
+				manifests:   map[uint64]string{},
+				data:        map[string]Object{},
+				checkpoints: map[uint64]Object{},
 			}
 			found[p.tenant+"/"+p.queue] = q
 		}
@@ -117,14 +118,14 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 			q.data[object.Key] = object
 		case manifestKey:
 			if want := fmt.Sprintf("/%010d.json", p.k); !strings.HasSuffix(object.Key, want) {
-				a.fault(object.Key, "is not how window %d is written", p.k)
+				a.reportf(object.Key, "is not the canonical key of manifest %d", p.k)
 			}
 			q.manifests[p.k] = object.Key
 		case checkpointKey:
 			if want := fmt.Sprintf("/%010d.json.zst", p.k); !strings.HasSuffix(object.Key, want) {
-				a.fault(object.Key, "is not how the checkpoint of window %d is written", p.k)
+				a.reportf(object.Key, "is not the canonical key of checkpoint %d", p.k)
 			}
-			q.points[p.k] = object
+			q.checkpoints[p.k] = object
 		}
 	}
 	names := slices.Sorted(maps.Keys(found))
@@ -135,8 +136,8 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 	return out, nil
 }
 
-// place is how far a partition has been read.
-type place struct {
+// partitionProgress is how far a partition has been read.
+type partitionProgress struct {
 	next int64 // offset that comes next
 	ts   record.Micros
 	// first is the first offset that the lake has of it, for the comparison with the log.
@@ -146,61 +147,62 @@ type place struct {
 // history is what the windows of a queue say together, as far as they were read.
 type history struct {
 	end, begin record.Micros // end of the last window; start of the first
-	places     map[string]*place
+	partitions map[string]*partitionProgress
 	// lost has the ranges, by partition, after which no record has come yet. A range is in the
 	// manifest of the window of its first record, which may have no other records.
 	lost    map[string][]LostRange
 	compare *comparison // nil without a log
 }
 
-func (a *audit) queue(ctx context.Context, q *queueKeys) error {
+func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	a.summary.Queues++
-	h := &history{end: record.Beginning, places: map[string]*place{}, lost: map[string][]LostRange{}}
+	h := &history{end: record.Beginning, partitions: map[string]*partitionProgress{}, lost: map[string][]LostRange{}}
 	if a.options.Log != nil {
-		h.compare = &comparison{log: a.options.Log, queue: unescapeName(q.queue), safe: record.Beginning}
+		h.compare = &comparison{log: a.options.Log, queue: unescapeName(q.queue), safeTime: record.Beginning}
 	}
 	named := map[string]bool{}
-	next := a.first(q)
+	next := a.firstWindow(q)
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		switch {
 		case k != next && next == 1:
-			a.fault(q.String(),
-				"windows 1 to %d have no manifest: somebody removed them, "+
-					"or they lie under another prefix or in another bucket (then use --moved)", k-1)
+			a.reportf(q.String(),
+				"windows 1 to %d have no manifest: they were deleted, "+
+					"or they are under another prefix or in another bucket (then use --moved)", k-1)
 		case k != next:
-			a.fault(q.String(),
-				"windows %d to %d have no manifest: somebody removed them, and what they held is not part of the lake",
+			a.reportf(q.String(),
+				"windows %d to %d have no manifest: they were deleted, and their records are not part of the lake",
 				next, k-1)
 		}
 		next = k + 1
-		if err := a.window(ctx, q, k, h, named); err != nil {
+		if err := a.checkWindow(ctx, q, k, h, named); err != nil {
 			return err
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(q.data)) {
 		if !named[key] {
-			a.fault(key,
-				"is named by no manifest (while the sink runs, an upload may be under way: look again when it is idle)")
+			a.reportf(key,
+				"is not listed in any manifest (while the sink runs, an upload may be in progress: "+
+					"verify again when it is idle)")
 		}
 	}
-	for _, k := range slices.Sorted(maps.Keys(q.points)) {
+	for _, k := range slices.Sorted(maps.Keys(q.checkpoints)) {
 		if _, ok := q.manifests[k]; !ok {
-			a.fault(q.points[k].Key, "is a checkpoint of a window that has no manifest")
+			a.reportf(q.checkpoints[k].Key, "is a checkpoint of a window that has no manifest")
 		}
 	}
-	return a.rest(ctx, q, h)
+	return a.checkRemainingLog(ctx, q, h)
 }
 
-// first returns the first window in the lake of a queue.
-func (a *audit) first(q *queueKeys) uint64 {
+// firstWindow returns the first window in the lake of a queue.
+func (a *audit) firstWindow(q *queueKeys) uint64 {
 	if a.options.Moved && len(q.manifests) > 0 {
 		return slices.Min(slices.Collect(maps.Keys(q.manifests)))
 	}
 	return 1
 }
 
-// window reads one manifest and its objects.
-func (a *audit) window(ctx context.Context, q *queueKeys, k uint64, h *history, named map[string]bool) error {
+// checkWindow reads one manifest and its objects.
+func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *history, named map[string]bool) error {
 	a.summary.Windows++
 	key := q.manifests[k]
 	text, err := a.read(ctx, key)
@@ -209,7 +211,7 @@ func (a *audit) window(ctx context.Context, q *queueKeys, k uint64, h *history, 
 	}
 	m, err := parseManifest(text)
 	if err != nil {
-		a.fault(key, "%v", err)
+		a.reportf(key, "%v", err)
 	}
 	for _, o := range m.Objects {
 		named[o.Key] = true
@@ -217,11 +219,11 @@ func (a *audit) window(ctx context.Context, q *queueKeys, k uint64, h *history, 
 	if err != nil {
 		return nil
 	}
-	for _, bad := range m.check(parsed{tenant: q.tenant, queue: q.queue, k: k}) {
-		a.fault(key, "%s", bad)
+	for _, bad := range m.check(parsedKey{tenant: q.tenant, queue: q.queue, k: k}) {
+		a.reportf(key, "%s", bad)
 	}
 	if m.Start < h.end {
-		a.fault(key, "begins at %d, before window %d ends at %d", m.Start, k-1, h.end)
+		a.reportf(key, "begins at %d, before window %d ends at %d", m.Start, k-1, h.end)
 	}
 	if h.end == record.Beginning {
 		h.begin = m.Start
@@ -231,24 +233,24 @@ func (a *audit) window(ctx context.Context, q *queueKeys, k uint64, h *history, 
 		a.summary.Lost += l.To - l.From + 1
 		h.lost[l.Partition] = append(h.lost[l.Partition], l)
 	}
-	if err := h.compare.reach(ctx, &m); err != nil {
+	if err := h.compare.checkCaughtUp(ctx, &m); err != nil {
 		return err
 	}
-	if err := a.objects(ctx, q, key, &m, h); err != nil {
+	if err := a.checkObjects(ctx, q, key, &m, h); err != nil {
 		return err
 	}
-	if point, ok := q.points[k]; ok {
-		return a.checkpoint(ctx, point.Key, k, m.End)
+	if point, ok := q.checkpoints[k]; ok {
+		return a.checkCheckpoint(ctx, point.Key, k, m.End)
 	}
 	return nil
 }
 
-// objects checks every object of a window, and what they hold together.
-func (a *audit) objects(ctx context.Context, q *queueKeys, key string, m *Manifest, h *history) error {
-	sum := reader{manifest: m}
+// checkObjects checks every object of a window, and what they hold together.
+func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *Manifest, h *history) error {
+	sum := objectChecker{manifest: m}
 	whole := true
 	for _, o := range m.Objects {
-		r, err := a.object(ctx, q, m, o, h)
+		r, err := a.checkObject(ctx, q, m, o, h)
 		if err != nil {
 			return err
 		}
@@ -262,10 +264,10 @@ func (a *audit) objects(ctx context.Context, q *queueKeys, key string, m *Manife
 		return nil
 	}
 	if sum.partitions != m.Partitions {
-		a.fault(key, "has %s, its manifest says %d", count(sum.partitions, "partition"), m.Partitions)
+		a.reportf(key, "has %s, its manifest says %d", count(sum.partitions, "partition"), m.Partitions)
 	}
-	if sum.any && (m.MinTS == nil || m.MaxTS == nil || *m.MinTS != sum.minTS || *m.MaxTS != sum.maxTS) {
-		a.fault(key, "has stamps from %d to %d, its manifest says otherwise", sum.minTS, sum.maxTS)
+	if sum.hasRecords && (m.MinTS == nil || m.MaxTS == nil || *m.MinTS != sum.minTS || *m.MaxTS != sum.maxTS) {
+		a.reportf(key, "has timestamps from %d to %d, its manifest says otherwise", sum.minTS, sum.maxTS)
 	}
 	return nil
 }
@@ -283,33 +285,35 @@ func (a *audit) read(ctx context.Context, key string) ([]byte, error) {
 	return text, nil
 }
 
-// object checks the key and the size of a data object, and then its content. The reader is nil when
-// it could not be read.
-func (a *audit) object(ctx context.Context, q *queueKeys, m *Manifest, o DataObject, h *history) (*reader, error) {
+// checkObject checks the key and the size of a data object, and then its content. The reader is nil
+// when it could not be read.
+func (a *audit) checkObject(
+	ctx context.Context, q *queueKeys, m *Manifest, o DataObject, h *history,
+) (*objectChecker, error) {
 	found, ok := q.data[o.Key]
 	if !ok {
-		a.fault(o.Key, "is named by the manifest of window %d and is not there", m.K)
+		a.reportf(o.Key, "is named by the manifest of window %d but does not exist", m.K)
 		return nil, nil
 	}
 	a.summary.Objects++
 	at := parseKey(a.options.Prefix+"/", o.Key)
 	if want := m.key(a.options.Prefix, o, at.hour); o.Key != want {
-		a.fault(o.Key, "is not the key of window %d, which is %s", m.K, want)
+		a.reportf(o.Key, "is not the key of window %d, which is %s", m.K, want)
 	}
 	if limit := dayEnd(m.Start, at.hour); m.End > limit && a.options.Align == AlignByPath {
-		a.fault(o.Key, "ends at %s, outside its path (a lake written with QUEEN_S3_ALIGN=none needs --align none)",
+		a.reportf(o.Key, "ends at %s, outside its path (a lake written with QUEEN_S3_ALIGN=none needs --align none)",
 			iso(m.End))
 	}
 	if found.Size != o.Bytes {
-		a.fault(o.Key, "has %d bytes, its manifest says %d", found.Size, o.Bytes)
+		a.reportf(o.Key, "has %d bytes, its manifest says %d", found.Size, o.Bytes)
 	}
-	r := &reader{audit: a, manifest: m, object: o, key: o.Key, history: h, limit: maxLineFaults}
+	r := &objectChecker{audit: a, manifest: m, object: o, key: o.Key, history: h, limit: maxLineProblems}
 	s, err := r.read(ctx)
 	if err != nil {
 		if ctx.Err() != nil || errors.Is(err, errLog) || errors.Is(err, errStore) {
 			return nil, err
 		}
-		a.fault(o.Key, "cannot be read: %v", err)
+		a.reportf(o.Key, "cannot be read: %v", err)
 		return nil, nil
 	}
 	r.finish(s)

@@ -94,7 +94,7 @@ func verifyLake(t *testing.T, n *Node, store *fakes3.Server, records int64) {
 	var problems []string
 	opts := lake.Options{Prefix: "queen", Log: lake.HTTPLog{URL: n.URL(), Client: newClient()}}
 	summary, err := lake.Verify(t.Context(), fakeLakeStore{store}, opts,
-		func(f lake.Fault) { problems = append(problems, f.String()) })
+		func(f lake.Problem) { problems = append(problems, f.String()) })
 	if err != nil || len(problems) > 0 || summary.Records != records || summary.Compared != records {
 		t.Errorf("%s, %v %q", summary, err, problems)
 	}

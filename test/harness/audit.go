@@ -56,7 +56,7 @@ func runAudit(t testing.TB, name, program string, args []string) AuditResult {
 func (v AuditResult) uploadInProgress() bool {
 	lines := strings.Split(strings.TrimSpace(v.Output), "\n")
 	for _, finding := range lines[:len(lines)-1] { // the last line is the count
-		if !strings.Contains(finding, "is named by no manifest") &&
+		if !strings.Contains(finding, "is not listed in any manifest") &&
 			!strings.Contains(finding, "no manifest names this object") {
 			return false
 		}

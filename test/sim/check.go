@@ -71,7 +71,7 @@ func (sim *simulation) check() {
 				Client: &http.Client{Transport: sim.machines[sim.randInt(nodes)].running()},
 			},
 		}
-		sum, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, o, func(f lake.Fault) { sim.fail("%s", f) })
+		sum, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, o, func(f lake.Problem) { sim.fail("%s", f) })
 		if err != nil {
 			sim.fail("audit: %v", err)
 		}
@@ -125,7 +125,7 @@ func (sim *simulation) converged(last uint64) bool {
 	}
 	for _, queue := range queueNames() {
 		sum, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, lake.Options{Prefix: "queen", Queue: queue},
-			func(lake.Fault) {})
+			func(lake.Problem) {})
 		if err != nil || int(sum.Records+sum.Lost) < sim.history.total[queue] {
 			return false
 		}

@@ -9,7 +9,7 @@ TBLPROPERTIES (
   'storage.location.template' = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=${dt}/hour=${hour}/');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
--- no table: its objects differ in format or alignment, and Athena reads all that lie under one location alike
+-- no table: its objects differ in format or alignment, and Athena needs all objects under one location to be alike
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE EXTERNAL TABLE `a_b_c_2_2` (`partition` string, `offset` bigint, `transactionId` string, `ts` string, `payload` string)
@@ -32,7 +32,7 @@ TBLPROPERTIES (
   'storage.location.template' = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=${dt}/hour=${hour}/');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
--- no table: its objects differ in format or alignment, and Athena reads all that lie under one location alike
+-- no table: its objects differ in format or alignment, and Athena needs all objects under one location to be alike
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed_parquet
 CREATE EXTERNAL TABLE `mixed_parquet_2` (`partition` string, `offset` bigint, `transaction_id` string, `ts` timestamp, `payload` string)

@@ -4,7 +4,7 @@ WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000
 CALL hive.system.sync_partition_metadata('default', 'a_b_c', 'ADD');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
--- no table: its objects differ in format or alignment, and Trino reads all that lie under one location alike
+-- no table: its objects differ in format or alignment, and Trino needs all objects under one location to be alike
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE TABLE hive.default."a_b_c_2_2" ("partition" varchar, "offset" bigint, "transactionId" varchar, "ts" varchar, "payload" varchar, dt varchar, hour varchar)
@@ -17,7 +17,7 @@ WITH (external_location = 's3://lake/queen/tenant=00000000-0000-0000-0000-000000
 CALL hive.system.sync_partition_metadata('default', 'events', 'ADD');
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
--- no table: its objects differ in format or alignment, and Trino reads all that lie under one location alike
+-- no table: its objects differ in format or alignment, and Trino needs all objects under one location to be alike
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed_parquet
 CREATE TABLE hive.default."mixed_parquet_2" ("partition" varchar, "offset" bigint, "transaction_id" varchar, "ts" timestamp(6), "payload" varchar, dt varchar, hour varchar)

@@ -12,13 +12,13 @@ import (
 	"strings"
 )
 
-// Folder is a lake in a folder: the root stands for the bucket, keys are paths below it.
-type Folder string
+// Dir is a lake in a directory: the root stands for the bucket, keys are paths below it.
+type Dir string
 
-var _ Store = Folder("")
+var _ Store = Dir("")
 
 // List implements Store. Symbolic links are not followed.
-func (f Folder) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
+func (f Dir) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		if _, err := os.Stat(string(f)); err != nil {
 			yield(Object{}, err)
@@ -50,7 +50,7 @@ func (f Folder) List(ctx context.Context, prefix string) iter.Seq2[Object, error
 	}
 }
 
-func (f Folder) object(path string, entry fs.DirEntry) (Object, error) {
+func (f Dir) object(path string, entry fs.DirEntry) (Object, error) {
 	key, err := filepath.Rel(string(f), path)
 	if err != nil {
 		return Object{}, err
@@ -63,6 +63,6 @@ func (f Folder) object(path string, entry fs.DirEntry) (Object, error) {
 }
 
 // Open implements Store.
-func (f Folder) Open(_ context.Context, key string) (io.ReadCloser, error) {
+func (f Dir) Open(_ context.Context, key string) (io.ReadCloser, error) {
 	return os.Open(filepath.Join(string(f), filepath.FromSlash(key)))
 }

@@ -12,19 +12,19 @@ import (
 	"queen/internal/record"
 )
 
-// Alone is the cost of an encoder alone.
-type Alone struct {
+// EncoderCost is the cost of an encoder alone.
+type EncoderCost struct {
 	Records int64 `json:"records"`
 	Bytes   int64 `json:"bytes"` // of the objects
-	// of the round that took the least processor time: what else runs on a machine only adds to
+	// of the round that took the least CPU time: what else runs on a machine only adds to
 	// that
 	Cost Cost `json:"cost"`
 }
 
 // Encode encodes each window in a number of rounds and discards the result. One round before them
 // is not counted: it fills the pools, which a running sink has filled long ago.
-func Encode(ctx context.Context, windows []*Window, s Settings, rounds int) (Alone, error) {
-	var a Alone
+func Encode(ctx context.Context, windows []*Window, s Settings, rounds int) (EncoderCost, error) {
+	var a EncoderCost
 	f, err := encode.Lookup(s.Format, s.Compression)
 	if err != nil {
 		return a, err
@@ -32,7 +32,7 @@ func Encode(ctx context.Context, windows []*Window, s Settings, rounds int) (Alo
 	for round := range 1 + rounds {
 		out := counter(0)
 		a.Records = 0
-		watch := begin()
+		watch := startStopwatch()
 		for _, w := range windows {
 			stats, err := f.Encode(ctx, &out, w.rows(s.Readers))
 			if err != nil {
@@ -58,7 +58,7 @@ func (c *counter) Write(p []byte) (int, error) {
 
 // Dump writes the records of windows into a file, in the order of their objects, for a program that
 // uses none of our packages. The file has the number of records, then for each its offset, its
-// stamp, and the partition's name, the transaction id and the payload with their lengths before
+// timestamp, and the partition's name, the transaction id and the payload with their lengths before
 // them. Numbers are 8 bytes, little endian.
 func Dump(ctx context.Context, file string, windows []*Window) (err error) {
 	f, err := os.Create(file)

@@ -1,0 +1,207 @@
+package lake
+
+import (
+	"context"
+
+	"queen/internal/record"
+)
+
+// objectChecker checks the records of one data object, which are lines or rows.
+type objectChecker struct {
+	audit      *audit
+	manifest   *Manifest
+	object     DataObject
+	key        string
+	history    *history
+	limit      int // problems of lines that may still be listed
+	suppressed int // and those that were not listed
+
+	last       Row // payload not kept
+	hasRecords bool
+	partitions int
+	minTS      record.Micros
+	maxTS      record.Micros
+	low, high  int64 // offsets
+}
+
+// add counts the records of another object of the same window.
+func (r *objectChecker) add(o *objectChecker) {
+	r.partitions += o.partitions
+	if !o.hasRecords {
+		return
+	}
+	if !r.hasRecords {
+		r.minTS = o.minTS
+		r.maxTS = o.maxTS
+	}
+	r.hasRecords = true
+	r.minTS = min(r.minTS, o.minTS)
+	r.maxTS = max(r.maxTS, o.maxTS)
+}
+
+func (r *objectChecker) reportf(n int64, format string, args ...any) {
+	if r.limit == 0 {
+		r.suppressed++
+		return
+	}
+	r.limit--
+	noun := "line"
+	if r.manifest.Format == "parquet" {
+		noun = "row"
+	}
+	r.audit.reportf(r.key, noun+" %d "+format, append([]any{n}, args...)...)
+}
+
+// read reads the object and checks each record of it.
+func (r *objectChecker) read(ctx context.Context) (objectStats, error) {
+	if r.manifest.Format == "parquet" {
+		return readParquet(ctx, r.audit.store, r.key, r.manifest, func(n int64, row Row) error {
+			return r.checkRow(ctx, n, row)
+		})
+	}
+	return readObject(ctx, r.audit.store, r.key, r.manifest.Compression, func(n int64, line []byte) error {
+		return r.checkLine(ctx, n, line)
+	})
+}
+
+func (r *objectChecker) checkLine(ctx context.Context, n int64, text []byte) error {
+	row, err := parseLine(text)
+	if err != nil {
+		r.audit.summary.Records++
+		r.reportf(n, "%v", err)
+		return nil
+	}
+	return r.checkRow(ctx, n, row)
+}
+
+func (r *objectChecker) checkRow(ctx context.Context, n int64, row Row) error {
+	r.audit.summary.Records++
+	if row.TS < r.manifest.Start || row.TS >= r.manifest.End {
+		r.reportf(n, "has timestamp %s, outside its window", iso(row.TS))
+	}
+	r.checkOrder(n, row)
+	r.checkOffset(n, row)
+	if !r.hasRecords {
+		r.minTS = row.TS
+		r.maxTS = row.TS
+		r.low = row.Offset
+		r.high = row.Offset
+	}
+	r.minTS = min(r.minTS, row.TS)
+	r.maxTS = max(r.maxTS, row.TS)
+	r.low = min(r.low, row.Offset)
+	r.high = max(r.high, row.Offset)
+	if p := r.object.Partition; p != nil && *p != row.Partition {
+		r.reportf(n, "is of partition %q, its object of %q", row.Partition, *p)
+	}
+	if !r.hasRecords || row.Partition != r.last.Partition {
+		r.partitions++
+	}
+	r.hasRecords = true
+	r.last = row
+	r.last.Payload = nil
+	if c := r.history.compare; c != nil {
+		return c.compareRow(ctx, r, n, row)
+	}
+	return nil
+}
+
+// checkOrder: partition name as bytes, then ts, then offset.
+func (r *objectChecker) checkOrder(n int64, row Row) {
+	if !r.hasRecords {
+		return
+	}
+	last := r.last
+	switch {
+	case row.Partition < last.Partition:
+		r.reportf(n, "has partition %q after %q", row.Partition, last.Partition)
+	case row.Partition == last.Partition && row.TS < last.TS:
+		r.reportf(n, "has timestamp %s, after %s in its partition", iso(row.TS), iso(last.TS))
+	case row.Partition == last.Partition && row.TS == last.TS && row.Offset <= last.Offset:
+		r.reportf(n, "has offset %d after %d", row.Offset, last.Offset)
+	}
+}
+
+// checkOffset: each record is in the lake once, and none is left out. A partition that was deleted
+// and created again begins at 0.
+func (r *objectChecker) checkOffset(n int64, row Row) {
+	at := r.history.partitions[row.Partition]
+	if at == nil {
+		at = &partitionProgress{next: row.Offset, first: row.Offset, ts: record.Beginning}
+		r.history.partitions[row.Partition] = at
+	}
+	switch {
+	case row.Offset == at.next && row.TS >= at.ts:
+	case row.Offset > at.next && r.isLost(row.Partition, at.next, row.Offset-1):
+	case row.Offset < at.next && row.TS > at.ts && (row.Offset == 0 || r.isLost(row.Partition, 0, row.Offset-1)):
+		at.first = row.Offset
+	case row.Offset < at.next:
+		r.reportf(n, "has offset %d of partition %q once more: %d comes next", row.Offset, row.Partition, at.next)
+		return
+	case row.Offset > at.next:
+		r.reportf(n, "has offset %d of partition %q: %d to %d are neither here nor in lost",
+			row.Offset, row.Partition, at.next, row.Offset-1)
+	default:
+		r.reportf(n, "has offset %d of partition %q with a timestamp before that of the offset before it",
+			row.Offset, row.Partition)
+	}
+	if len(r.history.lost[row.Partition]) > 0 {
+		r.dropLostBefore(row, row.Offset < at.next)
+	}
+	at.next = row.Offset + 1
+	at.ts = row.TS
+}
+
+// dropLostBefore drops the lost ranges before a record. When offsets begin again, it also drops
+// what an earlier partition of that name lost.
+func (r *objectChecker) dropLostBefore(row Row, again bool) {
+	from := r.history.lost[row.Partition]
+	if again {
+		from = r.manifest.Lost
+	}
+	var left []LostRange
+	for _, l := range from {
+		if l.Partition == row.Partition && l.To > row.Offset {
+			left = append(left, l)
+		}
+	}
+	if r.history.lost[row.Partition] = left; left == nil {
+		delete(r.history.lost, row.Partition)
+	}
+}
+
+// isLost reports whether, according to manifests, all of from..to of a partition is lost.
+func (r *objectChecker) isLost(partition string, from, to int64) bool {
+	for from <= to {
+		moved := false
+		for _, l := range r.history.lost[partition] {
+			if l.From <= from && l.To >= from {
+				from = l.To + 1
+				moved = true
+			}
+		}
+		if !moved {
+			return false
+		}
+	}
+	return true
+}
+
+// finish compares what was read with what the manifest says of the object.
+func (r *objectChecker) finish(s objectStats) {
+	a := r.audit
+	o := r.object
+	a.summary.Bytes += s.bytes
+	if r.suppressed > 0 {
+		a.reportf(r.key, "has %s more of this kind", count(r.suppressed, "problem"))
+	}
+	if s.sum != o.SHA256 {
+		a.reportf(r.key, "has sha256 %s, its manifest says %s", s.sum, o.SHA256)
+	}
+	if s.records != o.Records {
+		a.reportf(r.key, "has %s, its manifest says %d", count64(s.records, "record"), o.Records)
+	}
+	if o.Partition != nil && r.hasRecords && (*o.First != r.low || *o.Last != r.high) {
+		a.reportf(r.key, "has offsets from %d to %d, its manifest says %d to %d", r.low, r.high, *o.First, *o.Last)
+	}
+}

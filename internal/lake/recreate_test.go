@@ -1,0 +1,89 @@
+package lake
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+)
+
+// The second incarnation of the queue: window 2 of the lake has a record of its partition cust-1,
+// which starts at 0 again.
+const (
+	secondCreatedAt = "2026-10-03T06:50:00.000000Z"
+	second0         = `{"partition":"cust-1","offset":0,"transactionId":"n0","ts":"2026-10-03T06:50:00.000000Z","payload":10}`
+	second1         = `{"partition":"cust-1","offset":1,"transactionId":"n1","ts":"2026-10-03T06:51:00.000000Z","payload":11}`
+	secondTwo       = `{"partition":"cust-2","offset":0,"transactionId":"n2","ts":"2026-10-03T06:52:00.000000Z","payload":12}`
+)
+
+// recreatedLake returns a lake with two incarnations of one queue, as two windows.
+func recreatedLake(t *testing.T, lines ...string) memStore {
+	t.Helper()
+	m := memStore{}
+	m.put(t, 1, lines1)
+	text := strings.Join(lines, "\n") + "\n"
+	m[key2] = packGzip(t, text, "")
+	m[manifestDir+"0000000002.json"] = []byte(manifest(2, "1791009458377855", "1791010800000000", "gzip", key2, m[key2],
+		len(lines), 1, "1791010200000000", "1791010260000000", ""))
+	return m
+}
+
+// After a queue was deleted and recreated, the log has only its last incarnation. Records of
+// earlier incarnations in the lake are counted, and are no problem. The last incarnation is
+// compared as usual: missing and different records are reported, even if an earlier incarnation had
+// more records.
+func TestRecreatedQueueComparesLastIncarnation(t *testing.T) {
+	for name, c := range map[string]struct {
+		lake     []string
+		log      broker
+		born     string
+		compared int64
+		earlier  int64
+		want     string
+	}{
+		"same": {[]string{second0, second1}, broker{"cust-1": {second0, second1}},
+			secondCreatedAt, 2, 3, ""},
+		"other payload": {[]string{second0, second1}, broker{"cust-1": {second0,
+			strings.Replace(second1, ":11", ":12", 1)}}, secondCreatedAt, 2, 3, "line 2 has payload"},
+		"lacks a partition": {[]string{second0, second1},
+			broker{"cust-1": {second0, second1}, "cust-2": {secondTwo}}, secondCreatedAt, 2, 3,
+			`lacks 1 record of partition "cust-2" that the log has, from offset 0`},
+		"lacks the end": {[]string{second0, second1},
+			broker{"cust-1": {second0, second1, strings.Replace(second1, `"offset":1`, `"offset":2`, 1)}},
+			secondCreatedAt,
+			2, 3, `lacks 1 record of partition "cust-1" that the log has, from offset 2`},
+		"not made again": {[]string{second0, second1}, broker{"cust-1": {second0, second1}},
+			"2026-10-03T06:00:00.000000Z", 4, 0, "line 1 has transactionId"},
+		"a broker that does not report it": {[]string{second0, second1}, broker{"cust-1": {second0, second1}}, "", 4, 0,
+			"line 1 has transactionId"},
+		"only earlier incarnations in a lake": {nil, broker{"cust-1": {second0}}, secondCreatedAt, 0, 3, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := memStore{}
+			m.put(t, 1, lines1)
+			if c.lake != nil {
+				m = recreatedLake(t, c.lake...)
+			}
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				switch {
+				case r.Method != http.MethodGet:
+					c.log.ServeHTTP(w, r)
+				case c.born == "" || r.URL.EscapedPath() != "/api/v1/resources/queues/orders":
+					http.NotFound(w, r)
+				default:
+					fmt.Fprintf(w, `{"name":"orders","createdAt":%q}`, c.born)
+				}
+			}))
+			defer server.Close()
+			s, problems := verify(t, m, Options{Log: HTTPLog{URL: server.URL, Client: server.Client()}})
+			if s.Compared != c.compared || s.FromDeleted != c.earlier ||
+				!strings.Contains(strings.Join(problems, "\n"), c.want) || (c.want == "") != (len(problems) == 0) {
+				t.Errorf("compared %d, %d of earlier incarnations, problems %q", s.Compared, s.FromDeleted, problems)
+			}
+			if c.earlier > 0 && !strings.Contains(s.String(), "3 of a deleted queue") {
+				t.Errorf("the summary does not say it: %s", s)
+			}
+		})
+	}
+}
