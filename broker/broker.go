@@ -18,6 +18,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/encryption"
 	"queen/broker/peer"
+	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/state"
@@ -40,9 +41,9 @@ type Options struct {
 	// FS holds everything except the raft log. If it is nil, the OS file system is used and the
 	// directory is locked against other processes.
 	FS        vfs.FS
-	OpenStore func(dir string) (raftnode.Store, error) // the raft log; nil: on disk
-	Rand      io.Reader                                // cluster and request IDs; nil: crypto/rand
-	SealBytes int64                                    // length at which a segment is sealed; 0: 64 MiB
+	OpenStore func(dir string) (raftlog.Store, error) // the raft log; nil: on disk
+	Rand      io.Reader                               // cluster and request IDs; nil: crypto/rand
+	SealBytes int64                                   // length at which a segment is sealed; 0: 64 MiB
 	// SnapshotBytes is the total size of full raft log files that triggers a snapshot; 0 means 512
 	// MiB.
 	SnapshotBytes int64
@@ -95,8 +96,8 @@ type Broker struct {
 	lock            *dirLock
 	segments        *segment.Store
 	state           *state.State
-	logStore        raftnode.Store // the raft log; nil once node owns it
-	base            raftnode.Base  // the entry that the newest complete snapshot covers
+	logStore        raftlog.Store // the raft log; nil once node owns it
+	base            raftlog.Base  // the entry that the newest complete snapshot covers
 	node            *raftnode.Node
 	mux             *peer.Mux // nil in single-node mode
 	snapshots       snapshotState
@@ -237,7 +238,7 @@ func (b *Broker) Close() error {
 
 // Propose makes one command durable, applies it, and returns the state's result
 // (raftnode.Node.Propose). While the disk has less than its reserve free, a push fails with
-// raftnode.ErrDiskFull.
+// raftlog.ErrDiskFull.
 func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	if err := b.admit(kind); err != nil {
 		return nil, err
@@ -272,7 +273,7 @@ func (b *Broker) admit(kind command.Kind) error {
 	case b.failure.Load() != nil:
 		return raftnode.ErrNoLeader
 	case kind == command.KindPush && b.diskFull.Load():
-		return raftnode.ErrDiskFull
+		return raftlog.ErrDiskFull
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
+	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/internal/record"
 	"queen/internal/sinkapi"
@@ -280,7 +281,7 @@ func TestFatalStopsProposals(t *testing.T) {
 func TestFullDiskRejectsPushes(t *testing.T) {
 	b := startBroker(t, diskOptions(t, t.TempDir()))
 	b.diskFull.Store(true)
-	if _, err := push(t.Context(), b, "q", "p", 0, 1, 10); !errors.Is(err, raftnode.ErrDiskFull) {
+	if _, err := push(t.Context(), b, "q", "p", 0, 1, 10); !errors.Is(err, raftlog.ErrDiskFull) {
 		t.Errorf("push: %v", err)
 	}
 	if _, err := b.Propose(t.Context(), command.KindTick, nil); err != nil {

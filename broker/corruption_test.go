@@ -21,7 +21,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
 
-	"queen/broker/raftnode"
+	"queen/broker/raftlog"
 	"queen/broker/state"
 	"queen/internal/record"
 	"queen/internal/sinkapi"
@@ -61,7 +61,7 @@ type dataDir struct {
 func smallFileOptions(dir string, log zerolog.Logger, fatal func(error)) Options {
 	return Options{
 		Dir: dir, NodeID: 1, Now: time.Now, Log: log, Fatal: fatal, SealBytes: smallSegmentBytes,
-		OpenStore: func(dir string) (raftnode.Store, error) { return raftnode.OpenDisk(dir, smallWALFileBytes, log) },
+		OpenStore: func(dir string) (raftlog.Store, error) { return raftlog.OpenDisk(dir, smallWALFileBytes, log) },
 	}
 }
 

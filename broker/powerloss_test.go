@@ -16,7 +16,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
 
-	"queen/broker/raftnode"
+	"queen/broker/raftlog"
 	"queen/broker/segment"
 	"queen/internal/record"
 	"queen/internal/testutil/crashdisk"
@@ -125,8 +125,8 @@ func (c *crashRecorder) recordAck(a ackedPush) {
 func memoryOptions(disk vfs.FS, wal *crashwal.FS, fatal func(error)) Options {
 	return Options{
 		Dir: "/data", NodeID: 1, Now: time.Now, Log: zerolog.Nop(), FS: disk, Fatal: fatal, SealBytes: 8 << 10,
-		OpenStore: func(string) (raftnode.Store, error) {
-			return raftnode.OpenWAL(crashwal.Dir, wal, wal.Meta(), crashWALFileBytes, zerolog.Nop())
+		OpenStore: func(string) (raftlog.Store, error) {
+			return raftlog.OpenWAL(crashwal.Dir, wal, wal.Meta(), crashWALFileBytes, zerolog.Nop())
 		},
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/snapshot"
@@ -26,7 +27,7 @@ func (b *Broker) findSnapshots(clusterID [16]byte) (snap *snapshot.Found, snapsh
 		f := &found[i]
 		if f.Fault == nil {
 			b.snapshots.newest = f.Manifest
-			b.base = raftnode.Base{Index: f.Index, Term: f.Manifest.Term}
+			b.base = raftlog.Base{Index: f.Index, Term: f.Manifest.Term}
 			return f, snapshotErrs, nil
 		}
 		b.snapshots.forced = true
@@ -61,7 +62,7 @@ func (b *Broker) restore(snap *snapshot.Found, reason error, clusterID [16]byte)
 	cannotRestore := func(err error) error {
 		return fmt.Errorf("%w; cannot restore snapshot %s: %w", reason, snap.Dir, err)
 	}
-	last, err := raftnode.Check(filepath.Join(b.opts.Dir, raftDir), b.logStore, snap.Index, b.base)
+	last, err := raftlog.Check(filepath.Join(b.opts.Dir, raftDir), b.logStore, snap.Index, b.base)
 	if err != nil {
 		return cannotRestore(err)
 	}

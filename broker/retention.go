@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/record"
@@ -76,7 +77,7 @@ func (b *Broker) enforceRetention(ctx context.Context) error {
 // isRetriable reports whether a background proposal that failed with err should be retried later.
 // Any other error is fatal.
 func isRetriable(err error) bool {
-	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, raftnode.ErrDiskFull) ||
+	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, raftlog.ErrDiskFull) ||
 		errors.Is(err, sinkapi.ErrOutcomeUnknown)
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/record"
@@ -17,7 +18,7 @@ import (
 // A full disk, a missing leader or an unknown outcome is not fatal for a retention command. The
 // next round tries again.
 func TestRetentionRetriesTransientErrors(t *testing.T) {
-	for _, err := range []error{raftnode.ErrDiskFull, raftnode.ErrNoLeader, raftnode.ErrUnclear} {
+	for _, err := range []error{raftlog.ErrDiskFull, raftnode.ErrNoLeader, raftnode.ErrUnclear} {
 		if !isRetriable(fmt.Errorf("propose: %w", err)) {
 			t.Errorf("%v is fatal, want a retry", err)
 		}

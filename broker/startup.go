@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/snapshot"
@@ -108,7 +109,7 @@ func (b *Broker) openLogIfExists() error {
 
 // validateLog rejects a log that does not match the state and the segments.
 func (b *Broker) validateLog() error {
-	last, err := raftnode.Check(filepath.Join(b.opts.Dir, raftDir), b.logStore, b.state.Applied(), b.base)
+	last, err := raftlog.Check(filepath.Join(b.opts.Dir, raftDir), b.logStore, b.state.Applied(), b.base)
 	if err != nil || last > 0 {
 		return err
 	}
@@ -129,7 +130,7 @@ func (b *Broker) validateLog() error {
 func (b *Broker) openLog() (err error) {
 	open := b.opts.OpenStore
 	if open == nil {
-		open = func(dir string) (raftnode.Store, error) { return raftnode.OpenDisk(dir, 0, b.opts.Log) }
+		open = func(dir string) (raftlog.Store, error) { return raftlog.OpenDisk(dir, 0, b.opts.Log) }
 	}
 	b.logStore, err = open(filepath.Join(b.opts.Dir, raftDir))
 	return err
@@ -178,7 +179,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 		Now:       b.opts.Now,
 		Elapsed:   b.opts.Elapsed,
 		Log:       b.opts.Log,
-		OpenStore: func(string) (raftnode.Store, error) {
+		OpenStore: func(string) (raftlog.Store, error) {
 			store := b.logStore
 			b.logStore = nil // the node closes the store, even if it does not start
 			return store, nil

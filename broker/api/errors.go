@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/jsontext"
@@ -117,7 +118,7 @@ func asError(err error) *Error {
 	switch {
 	case errors.As(err, &e):
 		return e
-	case errors.Is(err, raftnode.ErrDiskFull): // may also match ErrOutcomeUnknown, so check it first
+	case errors.Is(err, raftlog.ErrDiskFull): // may also match ErrOutcomeUnknown, so check it first
 		return newError(codeStorageFull, "")
 	case errors.Is(err, sinkapi.ErrOutcomeUnknown), errors.Is(err, state.ErrFailed):
 		// The client can retry on another node, or on this one after a restart.

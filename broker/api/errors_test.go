@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
+	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/internal/sinkapi"
 )
@@ -198,7 +199,7 @@ func TestBrokerErrors(t *testing.T) {
 		{fmt.Errorf("%w (%w)", raftnode.ErrUnclear, context.DeadlineExceeded), 503, "outcome_unknown", "kv_unavailable",
 			"kv_timeout"},
 		{fmt.Errorf("x: %w", sinkapi.ErrOutcomeUnknown), 503, "outcome_unknown", "kv_unavailable", "kv_timeout"},
-		{fmt.Errorf("%w (%w)", raftnode.ErrUnclear, raftnode.ErrDiskFull), 507, "storage_full", "storage_full",
+		{fmt.Errorf("%w (%w)", raftnode.ErrUnclear, raftlog.ErrDiskFull), 507, "storage_full", "storage_full",
 			"storage_full"},
 		{raftnode.ErrTooLarge, 413, "payload_too_large", "payload_too_large", ""},
 		{errors.New("secret path /x"), 500, "internal", "kv_error", "kv_error"},

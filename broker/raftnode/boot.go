@@ -6,66 +6,12 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
+
+	"queen/broker/raftlog"
 )
 
-// Check verifies that a log continues a state that has applied this index, and that every entry
-// after it can be read. It returns the index of the last entry, and changes nothing. Call it before
-// removing something that the state does not know: from then on only the log has it. A nil store
-// stands for a log that does not exist; dir is for the error.
-//
-// base is the entry that a complete snapshot covers, if there is one: the log may begin right after
-// it.
-func Check(dir string, s Store, applied uint64, base Base) (last uint64, err error) {
-	if s == nil {
-		return 0, ends(dir, 0, applied, base)
-	}
-	if last, err = bounds(dir, s, applied, base); err != nil {
-		return 0, err
-	}
-	l := &logs{store: s}
-	for index := applied + 1; index <= last; index++ {
-		var e raft.Log
-		if err := l.GetLog(index, &e); err != nil {
-			return 0, fmt.Errorf("the raft log in %s is damaged, restore the folder from a copy: %w", dir, err)
-		}
-	}
-	return last, nil
-}
-
-// Base is the last entry that a snapshot covers. Zeros: there is no snapshot.
-type Base struct{ Index, Term uint64 }
-
-// bounds refuses a log that does not continue the state: raft would silently skip the entries
-// between them.
-func bounds(dir string, s Store, applied uint64, base Base) (last uint64, err error) {
-	first, err := s.FirstIndex()
-	if err != nil {
-		return 0, fmt.Errorf("read the raft log in %s: %w", dir, err)
-	}
-	if last, err = s.LastIndex(); err != nil {
-		return 0, fmt.Errorf("read the raft log in %s: %w", dir, err)
-	}
-	// raft also needs the term of the last applied entry, from the log or from base
-	if first > 1 && first > applied && (first > applied+1 || base.Index != applied) {
-		return 0, fmt.Errorf("the raft log in %s begins at entry %d but the state ends at entry %d: "+
-			"what lies between is missing, restore the folder from a copy", dir, first, applied)
-	}
-	return last, ends(dir, last, applied, base)
-}
-
-// ends refuses a log that ends before the state. An empty log may continue from a snapshot.
-func ends(dir string, last, applied uint64, base Base) error {
-	if last < applied && (last > 0 || base.Index != applied) {
-		return fmt.Errorf("the raft log in %s ends at entry %d but the state has applied entry %d: "+
-			"the end of the log is lost, restore the folder from a copy", dir, last, applied)
-	}
-	return nil
-}
-
-const (
-	currentTerm = "CurrentTerm" // raft's name for the term in its stable store
-	notFound    = "not found"   // raft's error text for a missing value
-)
+// notFound is the error text of raft's stable stores for a missing key.
+const notFound = "not found"
 
 // begin founds a cluster in an empty log: entry 1, of term 1, names its members.
 // raft.BootstrapCluster does the same, but a power loss between its two writes leaves a term
@@ -78,14 +24,14 @@ func (n *Node) begin() error {
 		return err
 	}
 	members := n.o.founders()
-	switch term, err := n.store.GetUint64([]byte(currentTerm)); {
+	switch term, err := n.store.GetUint64([]byte(raftlog.CurrentTermKey)); {
 	case err != nil && err.Error() != notFound:
 		return err
 	case term > 1:
 		return fmt.Errorf("the raft log is empty but this node has been in term %d: the log is lost, "+
 			"restore the folder from a copy", term)
 	}
-	if err := n.store.SetUint64([]byte(currentTerm), 1); err != nil {
+	if err := n.store.SetUint64([]byte(raftlog.CurrentTermKey), 1); err != nil {
 		return err
 	}
 	return n.logs.StoreLog(&raft.Log{
@@ -125,8 +71,8 @@ func (n *Node) checkMembership(id raft.ServerID) (err error) {
 // Continue prepares a log to go on from a snapshot that a leader sent. It removes entries of the
 // history that the snapshot replaces, and stores the members that the snapshot names. It is safe to
 // call again.
-func Continue(dir string, s Store, index uint64, p Point) error {
-	l := &logs{store: s, shared: true, applied: func() uint64 { return 0 }}
+func Continue(dir string, s raftlog.Store, index uint64, p Point) error {
+	l := raftlog.New(s, raftlog.Options{Clustered: true, Applied: func() uint64 { return 0 }})
 	first, err := l.FirstIndex()
 	if err != nil {
 		return fmt.Errorf("raft log in %s: %w", dir, err)

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"queen/broker/raftlog"
 )
 
 // lookEvery is the poll interval of the loops that wait for this node to catch up.
@@ -12,7 +14,7 @@ const lookEvery = 10 * time.Millisecond
 
 // lastCommand returns the index of the last command in the log after applied, or applied if there
 // is none.
-func lastCommand(l *logs, applied, last uint64) (uint64, error) {
+func lastCommand(l *raftlog.Log, applied, last uint64) (uint64, error) {
 	for index := last; index > applied; index-- {
 		var e raft.Log
 		if err := l.GetLog(index, &e); err != nil {

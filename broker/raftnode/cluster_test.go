@@ -15,6 +15,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/peer"
+	"queen/broker/raftlog"
 	"queen/internal/record"
 	"queen/internal/testutil/pipenet"
 )
@@ -70,7 +71,7 @@ func (c *cluster) start(id string, join bool) {
 	p := peer.Options{Self: member(id), Token: "secret", Listener: l, Dial: c.net.Dialer(member(id).Raft),
 		Seed: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop()}
 	o := Options{
-		Dir: "node-" + id, NodeID: id, Now: time.Now, OpenStore: func(string) (Store, error) {
+		Dir: "node-" + id, NodeID: id, Now: time.Now, OpenStore: func(string) (raftlog.Store, error) {
 			return c.stores[id], nil
 		}, Log: zerolog.Nop(), Fatal: func(err error) { c.t.Errorf("node %s: fatal: %v", id, err) },
 		Cluster: &Cluster{Self: member(id), First: c.first, Join: join}, Snapshots: noSnapshots{}, Restart: func() {

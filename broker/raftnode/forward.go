@@ -18,6 +18,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/peer"
+	"queen/broker/raftlog"
 	"queen/internal/sinkapi"
 )
 
@@ -142,7 +143,7 @@ func statusOf(err error) int {
 	switch {
 	case errors.Is(err, sinkapi.ErrOutcomeUnknown):
 		return statusUnclear
-	case errors.Is(err, ErrDiskFull):
+	case errors.Is(err, raftlog.ErrDiskFull):
 		return statusFull
 	case errors.Is(err, ErrTooLarge):
 		return statusTooLarge
@@ -201,7 +202,7 @@ func (c *forwarder) send(ctx context.Context, leader string, kind command.Kind, 
 	case statusNoLeader:
 		return fmt.Errorf("%w (%s)", ErrNoLeader, why)
 	case statusFull:
-		return fmt.Errorf("%w (%s)", ErrDiskFull, why)
+		return fmt.Errorf("%w (%s)", raftlog.ErrDiskFull, why)
 	case statusTooLarge:
 		return ErrTooLarge
 	case statusUnknown:

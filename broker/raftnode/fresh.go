@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"queen/broker/raftlog"
 )
 
 // A node with an empty log is either new or has lost its disk. In the second case it has voted, and
@@ -96,11 +98,11 @@ func (n *Node) readFresh(applied uint64) error {
 // leaves: term 1 without entry 1. raft would take that for a cluster, and no node would ever lead.
 // This is safe because no vote is given in term 1: the first election is for term 2.
 func (n *Node) forgetHalfBeginning() error {
-	switch term, err := n.store.GetUint64([]byte(currentTerm)); {
+	switch term, err := n.store.GetUint64([]byte(raftlog.CurrentTermKey)); {
 	case err != nil && err.Error() != notFound:
 		return err
 	case term == 1:
-		return n.store.SetUint64([]byte(currentTerm), 0)
+		return n.store.SetUint64([]byte(raftlog.CurrentTermKey), 0)
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package raftnode
 
 import (
 	"errors"
-	"io"
 	"net"
 	"slices"
 	"sync"
@@ -11,6 +10,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
+
+	"queen/broker/raftlog"
 )
 
 // expected matches warnings and errors that raft logs when nothing is wrong: on a lone node at
@@ -57,14 +58,13 @@ const voteless = "heartbeat timeout reached, not part of a stable configuration 
 // absentEvery is how often a node that does not answer is reported.
 const absentEvery = 30 * time.Second
 
-// logger returns raft's logger. It writes to log: warnings and errors at their own level,
-// everything else at debug.
+// logger returns the logger for raft.
 func logger(log zerolog.Logger, now func() time.Time) hclog.Logger {
-	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Output: io.Discard, Level: hclog.Off})
-	l.RegisterSink(&logSink{log: log, now: now}) // a pointer, because sinks are map keys
-	return l
+	filter := &logSink{log: log, now: now}
+	return raftlog.NewLogger(log, filter.demote)
 }
 
+// logSink keeps raft's routine and repetitive messages out of the operator's log.
 type logSink struct {
 	log zerolog.Logger
 	now func() time.Time
@@ -73,11 +73,8 @@ type logSink struct {
 	said map[string]time.Time // by peer
 }
 
-var _ hclog.SinkAdapter = (*logSink)(nil)
-
-// Accept writes one line.
-func (s *logSink) Accept(_ string, level hclog.Level, message string, args ...any) {
-	at := zerolog.DebugLevel
+// demote reports whether a message belongs at debug level. For some it logs a clearer replacement.
+func (s *logSink) demote(message string, args []any) bool {
 	switch {
 	case expected(message, args):
 	case absentPeer(message):
@@ -86,30 +83,10 @@ func (s *logSink) Accept(_ string, level hclog.Level, message string, args ...an
 		s.log.Warn().
 			Msg("this node hears from no leader and has no vote in the cluster: " +
 				"if it was removed from the cluster, stop it")
-	case level >= hclog.Error:
-		at = zerolog.ErrorLevel
-	case level == hclog.Warn:
-		at = zerolog.WarnLevel
+	default:
+		return false
 	}
-	e := s.log.WithLevel(at)
-	if e == nil || s.log.GetLevel() > at {
-		return
-	}
-	for i := 0; i+1 < len(args); i += 2 {
-		key, ok := args[i].(string)
-		if !ok {
-			continue
-		}
-		switch v := args[i+1].(type) {
-		case error:
-			e = e.AnErr(key, v)
-		case hclog.Format:
-			e = e.Interface(key, v[1:])
-		default:
-			e = e.Interface(key, v)
-		}
-	}
-	e.Msg(message)
+	return true
 }
 
 // sayAbsent reports a node that does not answer, at most once per absentEvery.

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/broker/command"
+	"queen/broker/raftlog"
 	"queen/internal/record"
 )
 
@@ -133,7 +134,7 @@ func tryOpen(m StateMachine, change func(*Options)) (*rig, error) {
 }
 
 func on(s *memStore) func(*Options) {
-	return func(o *Options) { o.OpenStore = func(string) (Store, error) { return s, nil } }
+	return func(o *Options) { o.OpenStore = func(string) (raftlog.Store, error) { return s, nil } }
 }
 
 // waitFor polls a condition that has no channel. The deadline of the test limits it.

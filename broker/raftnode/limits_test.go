@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
+	"queen/broker/raftlog"
 	"queen/internal/sinkapi"
 )
 
@@ -71,12 +72,12 @@ func TestFullDiskHeals(t *testing.T) {
 	n := open(t, m, on(s))
 	full := fmt.Errorf("write: %w", error(syscall.ENOSPC))
 	s.fail.Store(&full)
-	if _, err := n.Propose(t.Context(), command.KindPush, []byte("first")); !errors.Is(err, ErrDiskFull) ||
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("first")); !errors.Is(err, raftlog.ErrDiskFull) ||
 		!errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("the command that met the full disk: %v", err)
 	}
 	waitFor(t, func() bool { return !n.Leads() })
-	if _, err := n.Propose(t.Context(), command.KindPush, []byte("second")); !errors.Is(err, ErrDiskFull) ||
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("second")); !errors.Is(err, raftlog.ErrDiskFull) ||
 		errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("the next one: %v", err)
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/raft"
+
+	"queen/broker/raftlog"
 )
 
 // membersKey stores the members of the cluster in the stable store: u64 raft index of the entry
@@ -26,7 +28,7 @@ type members struct {
 // readMembers reads the members of the cluster: those of the newest applied entry that named them,
 // or else those of entry 1. raft itself reads the entries that are not applied yet. A node that
 // waits to be added has neither.
-func readMembers(l *logs, s Store) (members, error) {
+func readMembers(l *raftlog.Log, s raftlog.Store) (members, error) {
 	first, err := l.FirstIndex()
 	if err != nil {
 		return members{}, err
@@ -46,7 +48,8 @@ func readMembers(l *logs, s Store) (members, error) {
 		return members{}, err
 	}
 	if e.Type != raft.LogConfiguration {
-		return members{}, fmt.Errorf("raft log entry 1 does not name the members of the cluster: %w", errEntryDamaged)
+		return members{}, fmt.Errorf("raft log entry 1 does not name the members of the cluster: %w",
+			raftlog.ErrCorruptEntry)
 	}
 	list, err := decodeMembers(e.Data)
 	return members{index: 1, data: e.Data, list: list}, err
@@ -92,7 +95,7 @@ func (m members) encode() []byte {
 func decodeMembers(data []byte) (list raft.Configuration, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("the members of the cluster cannot be read: %v: %w", p, errEntryDamaged)
+			err = fmt.Errorf("the members of the cluster cannot be read: %v: %w", p, raftlog.ErrCorruptEntry)
 		}
 	}()
 	return raft.DecodeConfiguration(data), nil

@@ -16,6 +16,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/peer"
+	"queen/broker/raftlog"
 	"queen/internal/record"
 )
 
@@ -36,7 +37,7 @@ type Options struct {
 	// with Cluster. Base is the entry that the newest snapshot covers: the log may begin right
 	// after it.
 	Snapshots Snapshots
-	Base      Base
+	Base      raftlog.Base
 	// Restart is called once, when a complete snapshot was received: the owner then closes
 	// everything and starts again. It must not wait for Close.
 	Restart func()
@@ -49,8 +50,8 @@ type Options struct {
 	// Now.
 	Elapsed   func() time.Duration
 	Log       zerolog.Logger
-	OpenStore func(dir string) (Store, error) // nil: raft-wal on disk
-	Rand      io.Reader                       // request ids; nil: crypto/rand
+	OpenStore func(dir string) (raftlog.Store, error) // nil: raft-wal on disk
+	Rand      io.Reader                               // request ids; nil: crypto/rand
 	// memory for the newest entries, which followers read back; 0: 64 MiB, below 0: none
 	CacheBytes int64
 	// Fatal is called once, with the error after which the node cannot go on: the state refused an
@@ -84,7 +85,7 @@ func (o Options) defaults() Options {
 	}
 	if o.OpenStore == nil {
 		log := o.Log
-		o.OpenStore = func(dir string) (Store, error) { return OpenDisk(dir, 0, log) }
+		o.OpenStore = func(dir string) (raftlog.Store, error) { return raftlog.OpenDisk(dir, 0, log) }
 	}
 	if o.Rand == nil {
 		o.Rand = rand.Reader
@@ -100,8 +101,8 @@ func (o Options) defaults() Options {
 // commands (forward.go), watchLeader and ripen. Close waits for all of them.
 type Node struct {
 	o         Options
-	store     Store
-	logs      *logs
+	store     raftlog.Store
+	logs      *raftlog.Log
 	machine   *machine
 	raft      *raft.Raft
 	prop      *proposer
@@ -157,15 +158,19 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 		return nil, err
 	}
 	n.store = store
-	n.logs = &logs{store: store, limit: o.CacheBytes, fatal: n.fail, shared: o.Cluster != nil}
-	n.logs.base.Store(&o.Base)
-	n.logs.applied = func() uint64 {
-		if n.machine.replaced.Load() { // the next start replaces the current state, so it does not count
-			return 0
-		}
-		return m.Applied()
-	}
-	n.logs.leads = func() bool { return n.runs.Load() && n.raft.State() == raft.Leader }
+	n.logs = raftlog.New(store, raftlog.Options{
+		CacheBytes: o.CacheBytes,
+		Fatal:      n.fail,
+		Clustered:  o.Cluster != nil,
+		Applied: func() uint64 {
+			if n.machine.replaced.Load() { // the next start replaces the current state, so it does not count
+				return 0
+			}
+			return m.Applied()
+		},
+		IsLeader: func() bool { return n.runs.Load() && n.raft.State() == raft.Leader },
+	})
+	n.logs.SetBase(o.Base)
 	n.machine = &machine{to: m, applied: n.noteTime, members: n.noteMembers, fatal: n.fail}
 	n.noteTime()
 	if err := n.start(m.Applied()); err != nil {
@@ -186,7 +191,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 
 // start checks that the log continues the state, and starts raft.
 func (n *Node) start(applied uint64) error {
-	last, err := bounds(n.o.Dir, n.store, applied, n.o.Base)
+	last, err := raftlog.CheckBounds(n.o.Dir, n.store, applied, n.o.Base)
 	if err != nil {
 		return err
 	}
@@ -239,8 +244,8 @@ func (n *Node) run(state snapshotStore) (err error) {
 			err = fmt.Errorf("the raft log is damaged, restore the folder from a copy: %v", p)
 		}
 	}()
-	n.raft, err = raft.NewRaft(n.config(), n.machine, n.logs, &terms{StableStore: n.store, fatal: n.fail}, state,
-		n.transport())
+	stable := raftlog.NewStableStore(n.store, n.fail)
+	n.raft, err = raft.NewRaft(n.config(), n.machine, n.logs, stable, state, n.transport())
 	n.runs.Store(err == nil)
 	return err
 }
@@ -264,9 +269,9 @@ func (n *Node) config() *raft.Config {
 
 // Propose makes one command durable, applies it, and returns the machine's result. It waits for at
 // most 30 s. ErrTooLarge, ErrNoLeader and the end of ctx mean that nothing happened. ErrUnclear
-// means that the command may have happened, or may still happen. A full disk is ErrDiskFull; for
-// the command that meets it first the outcome is unclear as well. The caller must not change the
-// body before Propose returns.
+// means that the command may have happened, or may still happen. A full disk is
+// raftlog.ErrDiskFull; for the command that meets it first the outcome is unclear as well. The
+// caller must not change the body before Propose returns.
 func (n *Node) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	if n.calls != nil && !n.Leads() {
 		return n.forward(ctx, kind, body)
@@ -281,8 +286,8 @@ func (n *Node) Propose(ctx context.Context, kind command.Kind, body []byte) (any
 // own proposes a command on this node.
 func (n *Node) own(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (any, error) {
 	result, err := n.prop.propose(ctx, kind, request, body)
-	if errors.Is(err, ErrNoLeader) && n.logs.full.Load() {
-		return nil, ErrDiskFull // a leader that cannot write its log steps down
+	if errors.Is(err, ErrNoLeader) && n.logs.DiskFull() {
+		return nil, raftlog.ErrDiskFull // a leader that cannot write its log steps down
 	}
 	return result, err
 }
@@ -330,11 +335,10 @@ func (n *Node) fail(err error) {
 // Flush makes the mark durable, which is not synced with each entry (mark.go). A disk failure is
 // fatal.
 func (n *Node) Flush() error {
-	s, ok := n.store.(syncer)
-	if !ok || n.dead() {
+	if n.dead() {
 		return nil
 	}
-	if err := s.Sync(); err != nil {
+	if err := n.logs.Sync(); err != nil {
 		err = fmt.Errorf("raft log: %w", err)
 		n.fail(err)
 		return err
@@ -371,3 +375,6 @@ func (n *Node) Close() error {
 	})
 	return n.closing
 }
+
+// defaultCacheBytes is how much of the newest entries stays in memory for followers.
+const defaultCacheBytes = 64 << 20

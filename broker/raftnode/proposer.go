@@ -33,7 +33,6 @@ var (
 	ErrTooLarge = fmt.Errorf("command is larger than a raft entry may be (%d bytes)", command.MaxEntry)
 	ErrUnknown  = errors.New(
 		"the leader does not know this command: its node may be of an older version, bring all to one")
-	ErrDiskFull = errors.New("the disk of the raft log is full")
 )
 
 // applier is the part of raft that the proposer needs.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"queen/broker/raftlog"
 )
 
 // Snapshots stores the owner's snapshots. Only followers that are too far behind for the log need
@@ -49,7 +51,7 @@ type snapshotStore struct {
 	at   *raft.SnapshotMeta // nil: the state is empty
 	of   Snapshots          // nil: a cluster of one
 	runs *atomic.Bool       // raft has started
-	kept func(Base)         // called when a snapshot was received completely
+	kept func(raftlog.Base) // called when a snapshot was received completely
 }
 
 var _ raft.SnapshotStore = snapshotStore{}
@@ -58,7 +60,7 @@ const stateID = "state"
 
 // standingAt describes a state that has applied this index. The log still holds that entry, or a
 // snapshot covers it.
-func standingAt(l *logs, m members, applied uint64) (snapshotStore, error) {
+func standingAt(l *raftlog.Log, m members, applied uint64) (snapshotStore, error) {
 	if applied == 0 {
 		return snapshotStore{}, nil
 	}
@@ -84,7 +86,7 @@ func (s snapshotStore) Create(
 		return nil, err
 	}
 	return &snapshotSink{Arrival: a, id: fmt.Sprint(index), kept: func() {
-		s.kept(Base{Index: index, Term: term})
+		s.kept(raftlog.Base{Index: index, Term: term})
 	}}, nil
 }
 
@@ -172,8 +174,8 @@ func (a *snapshotSink) Cancel() error {
 }
 
 // arrived stops the machine: the snapshot replaces the state at the next start.
-func (n *Node) arrived(at Base) {
-	n.logs.base.Store(&at)
+func (n *Node) arrived(at raftlog.Base) {
+	n.logs.SetBase(at)
 	n.machine.replaced.Store(true)
 	n.leads.Store(false)
 	n.restart.Store(time.AfterFunc(restartDelay, n.o.Restart))

@@ -33,7 +33,7 @@ func (n *Node) Status() Status {
 		Commit:   n.raft.CommitIndex(),
 		Applied:  n.machine.to.Applied(),
 		Waiting:  n.prop.busy.Load(),
-		Full:     n.logs.full.Load(),
+		Full:     n.logs.DiskFull(),
 	}
 	if n.dead() {
 		s.Failure = n.cause.Error()

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+
+	"queen/broker/raftlog"
 )
 
 // sickStore fails to store one of raft's values.
@@ -42,7 +44,7 @@ func elect(t *testing.T, s *sickStore) (*rig, error) {
 	if err := before.Close(); err != nil {
 		t.Fatal(err)
 	}
-	return tryOpen(m, func(o *Options) { o.OpenStore = func(string) (Store, error) { return s, nil } })
+	return tryOpen(m, func(o *Options) { o.OpenStore = func(string) (raftlog.Store, error) { return s, nil } })
 }
 
 // TestTermNotStored checks that a node ends with an error if the disk fails to store a term or a
@@ -78,19 +80,5 @@ func TestTermNotStored(t *testing.T) {
 				t.Errorf("fatal: %v", told)
 			}
 		})
-	}
-}
-
-// TestSameTermIsNotWritten checks that a boot does not write the term again. It needs no room on a
-// full disk then, and cannot fail where nobody waits for it.
-func TestSameTermIsNotWritten(t *testing.T) {
-	s := &sickStore{memStore: newMemStore(), key: currentTerm, err: syscall.EIO}
-	if err := s.memStore.SetUint64([]byte(currentTerm), 7); err != nil {
-		t.Fatal(err)
-	}
-	s.times.Store(1)
-	stable := &terms{s, func(err error) { t.Error(err) }}
-	if err := stable.SetUint64([]byte(currentTerm), 7); err != nil {
-		t.Error(err)
 	}
 }

@@ -3,11 +3,9 @@ package raftnode
 import (
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft-wal/types"
 )
 
 // The broker takes the snapshots and cuts the log, not raft. raft could do both (raft.Snapshot),
@@ -17,9 +15,9 @@ import (
 // snapshot exists, before older ones are removed.
 //
 // Everything here depends on the index that the state has applied: which entries may be removed
-// (Truncate), what a start reads (standing), and whether a log continues a state (Check). raft does
-// not need to know: it never reads entries below the applied index, except for a follower that is
-// behind; to that one it sends a snapshot instead.
+// (Truncate), what a start reads (standing), and whether a log continues a state (raftlog.Check).
+// raft does not need to know: it never reads entries below the applied index, except for a follower
+// that is behind; to that one it sends a snapshot instead.
 
 // Point is what a snapshot at an index must store about the log.
 type Point struct {
@@ -87,49 +85,6 @@ func (n *Node) holdFor(index uint64) uint64 {
 
 // LogBytes returns the size of the full log files: about what a snapshot could free, to within one
 // file. It is 0 if the store does not know its size.
-func (n *Node) LogBytes() int64 {
-	if s, ok := n.store.(measured); ok {
-		return s.Bytes()
-	}
-	return 0
-}
-
-// measured is a Store that knows its size.
-type measured interface{ Bytes() int64 }
-
-// sizing is a meta store of raft-wal that records the total size of the full log files.
-type sizing struct {
-	types.MetaStore
-	bytes *atomic.Int64
-}
-
-var _ types.MetaStore = sizing{}
-
-// Load reads the meta data.
-func (z sizing) Load(dir string) (types.PersistentState, error) {
-	s, err := z.MetaStore.Load(dir)
-	z.note(s)
-	return s, err
-}
-
-// CommitState replaces the list of log files.
-func (z sizing) CommitState(s types.PersistentState) error {
-	err := z.MetaStore.CommitState(s)
-	if err == nil {
-		z.note(s)
-	}
-	return err
-}
-
-// note adds up the sealed files. Each counts up to its index, which is at its end.
-func (z sizing) note(s types.PersistentState) {
-	n := int64(0)
-	for _, f := range s.Segments {
-		if !f.SealTime.IsZero() {
-			n += int64(f.IndexStart)
-		}
-	}
-	z.bytes.Store(n)
-}
+func (n *Node) LogBytes() int64 { return n.logs.Size() }
 
 var errNoStream = errors.New("this node has no follower: no snapshot is sent or received")

@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/command"
+	"queen/broker/raftlog"
 )
 
 // TestTruncate checks that a truncated log opens only for a state that has the removed entries. The
@@ -18,7 +19,7 @@ func TestTruncate(t *testing.T) {
 	dir, m := t.TempDir(), &tape{}
 	disk := func(o *Options) {
 		o.Dir = dir
-		o.OpenStore = func(dir string) (Store, error) { return OpenDisk(dir, 64<<10, zerolog.Nop()) }
+		o.OpenStore = func(dir string) (raftlog.Store, error) { return raftlog.OpenDisk(dir, 64<<10, zerolog.Nop()) }
 	}
 	n := open(t, m, disk)
 	for i := range 40 {
@@ -89,7 +90,7 @@ func TestMembersLost(t *testing.T) {
 	if err := s.Set([]byte(membersKey), []byte("12345678 what raft cannot read")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tryOpen(&tape{applied: m.applied, now: m.now}, on(s)); !errors.Is(err, errEntryDamaged) {
+	if _, err := tryOpen(&tape{applied: m.applied, now: m.now}, on(s)); !errors.Is(err, raftlog.ErrCorruptEntry) {
 		t.Errorf("%v", err)
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/peer"
+	"queen/broker/raftlog"
 )
 
 // nameless makes nodes without an address of their own, like those that wait to be added.
@@ -209,7 +210,7 @@ func TestAReplacedNodeDoesNotLead(t *testing.T) {
 		time.Sleep(time.Second)
 		id := c.others(leader)[0]
 		n := c.nodes[id]
-		n.arrived(Base{Index: n.machine.to.Applied() + 100, Term: 1})
+		n.arrived(raftlog.Base{Index: n.machine.to.Applied() + 100, Term: 1})
 		had := c.tapes[id].seen()
 		if err := c.nodes[leader].raft.LeadershipTransferToServer(raft.ServerID(id),
 			raft.ServerAddress(member(id).Address())).Error(); err != nil {
@@ -245,7 +246,7 @@ func TestPowerLossAtTheBeginning(t *testing.T) {
 					c.stores[m.ID], c.tapes[m.ID] = newMemStore(), &tape{}
 					if i < half {
 						if err := errors.Join(c.stores[m.ID].SetUint64([]byte(freshKey), 1),
-							c.stores[m.ID].SetUint64([]byte(currentTerm), 1)); err != nil {
+							c.stores[m.ID].SetUint64([]byte(raftlog.CurrentTermKey), 1)); err != nil {
 							t.Fatal(err)
 						}
 					}

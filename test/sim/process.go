@@ -22,7 +22,7 @@ import (
 
 	"queen/broker"
 	"queen/broker/peer"
-	"queen/broker/raftnode"
+	"queen/broker/raftlog"
 	"queen/internal/config"
 	"queen/internal/lake"
 	"queen/internal/record"
@@ -80,8 +80,8 @@ func (proc *process) options() broker.Options {
 			Listener:      listener,
 			Dial:          proc.dialPeer,
 		},
-		OpenStore: func(string) (raftnode.Store, error) {
-			return raftnode.OpenWAL(crashwal.Dir, proc.wal, proc.wal.Meta(), walFileBytes, zerolog.Nop())
+		OpenStore: func(string) (raftlog.Store, error) {
+			return raftlog.OpenWAL(crashwal.Dir, proc.wal, proc.wal.Meta(), walFileBytes, zerolog.Nop())
 		},
 		Fatal: func(err error) {
 			if !proc.poweredOff.Load() {

@@ -1,4 +1,4 @@
-package raftnode
+package raftlog
 
 import (
 	"errors"
@@ -12,13 +12,15 @@ import (
 // fullDisk fails its writes with err while it is set.
 type fullDisk struct {
 	raft.LogStore
-	err error
+	err    error
+	writes int
 }
 
 func (f *fullDisk) StoreLogs(l []*raft.Log) error {
 	if f.err != nil {
 		return f.err
 	}
+	f.writes++
 	return f.LogStore.StoreLogs(l)
 }
 
@@ -32,7 +34,7 @@ func entries(from, n, size int) []*raft.Log {
 
 func TestCacheIsBoundedInBytes(t *testing.T) {
 	const size, limit = 1000, 10_000
-	l := &logs{store: raft.NewInmemStore(), limit: limit, fatal: func(err error) { t.Fatal(err) }}
+	l := New(raft.NewInmemStore(), Options{CacheBytes: limit, Fatal: func(err error) { t.Fatal(err) }})
 	for i := 1; i <= 100; i += 2 {
 		if err := l.StoreLogs(entries(i, 2, size)); err != nil {
 			t.Fatal(err)
@@ -56,7 +58,7 @@ func TestCacheIsBoundedInBytes(t *testing.T) {
 }
 
 func TestCacheHoldsARunOrNothing(t *testing.T) {
-	l := &logs{store: raft.NewInmemStore(), limit: 1 << 20, fatal: func(err error) { t.Fatal(err) }}
+	l := New(raft.NewInmemStore(), Options{CacheBytes: 1 << 20, Fatal: func(err error) { t.Fatal(err) }})
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -80,7 +82,7 @@ func TestCacheHoldsARunOrNothing(t *testing.T) {
 	if l.cached(9) != nil || l.cached(19) != nil || l.cached(20) == nil {
 		t.Error("the run has a gap")
 	}
-	one := &logs{store: raft.NewInmemStore(), limit: -1}
+	one := New(raft.NewInmemStore(), Options{CacheBytes: -1})
 	must(one.StoreLogs(entries(1, 3, 8)))
 	if one.cached(3) != nil {
 		t.Error("a cache without room kept an entry")
@@ -90,17 +92,40 @@ func TestCacheHoldsARunOrNothing(t *testing.T) {
 func TestFullDiskIsNotFatal(t *testing.T) {
 	var fatal error
 	disk := &fullDisk{LogStore: raft.NewInmemStore()}
-	l := &logs{store: disk, limit: 1 << 20, fatal: func(err error) { fatal = err }}
+	l := New(disk, Options{CacheBytes: 1 << 20, Fatal: func(err error) { fatal = err }})
 	disk.err = fmt.Errorf("write: %w", syscall.ENOSPC)
-	if err := l.StoreLogs(entries(1, 1, 8)); !errors.Is(err, ErrDiskFull) || !l.full.Load() || fatal != nil {
-		t.Errorf("full disk: %v, full %v, fatal %v", err, l.full.Load(), fatal)
+	if err := l.StoreLogs(entries(1, 1, 8)); !errors.Is(err, ErrDiskFull) || !l.DiskFull() || fatal != nil {
+		t.Errorf("full disk: %v, full %v, fatal %v", err, l.DiskFull(), fatal)
 	}
 	disk.err = nil
-	if err := l.StoreLogs(entries(1, 1, 8)); err != nil || l.full.Load() {
-		t.Errorf("with room again: %v, full %v", err, l.full.Load())
+	if err := l.StoreLogs(entries(1, 1, 8)); err != nil || l.DiskFull() {
+		t.Errorf("with room again: %v, full %v", err, l.DiskFull())
 	}
 	disk.err = errors.New("input/output error")
 	if err := l.StoreLogs(entries(2, 1, 8)); err == nil || !errors.Is(fatal, disk.err) {
 		t.Errorf("broken disk: %v, fatal %v", err, fatal)
+	}
+}
+
+// TestNothingIsWrittenAfterAFailure checks that nothing is written after a failed write. raft would
+// hold another election and go on writing, to a disk whose content nobody knows.
+func TestNothingIsWrittenAfterAFailure(t *testing.T) {
+	s := &fullDisk{LogStore: raft.NewInmemStore()}
+	told := 0
+	l := New(s, Options{Fatal: func(error) { told++ }})
+	entry := &raft.Log{Index: 1, Term: 1, Data: []byte("x")}
+	if err := l.StoreLog(entry); err != nil {
+		t.Fatal(err)
+	}
+	s.err = syscall.EIO
+	if err := l.StoreLog(&raft.Log{Index: 2, Term: 1}); !errors.Is(err, syscall.EIO) {
+		t.Errorf("%v", err)
+	}
+	s.err = nil
+	if err := l.StoreLog(&raft.Log{Index: 2, Term: 2}); err == nil || s.writes != 1 || told != 1 {
+		t.Errorf("%v, %d writes, told %d times", err, s.writes, told)
+	}
+	if err := l.DeleteRange(1, 1); err == nil {
+		t.Error("entries were removed after a failure")
 	}
 }

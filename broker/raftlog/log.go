@@ -1,4 +1,4 @@
-package raftnode
+package raftlog
 
 import (
 	"errors"
@@ -11,15 +11,31 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// defaultCacheBytes is how much of the newest entries stays in memory for followers.
-const defaultCacheBytes = 64 << 20
-
 // entryOverhead is the memory that a cached entry takes beside its data, in bytes.
 const entryOverhead = 160
 
+// ErrDiskFull reports that a write stored nothing because the disk is full. It may be retried.
+var ErrDiskFull = errors.New("the disk of the raft log is full")
+
 var errLogBroken = errors.New("the raft log has failed before")
 
-// logs is the raft.LogStore that raft sees. It adds three things to the store on disk:
+// Options configures a Log. The zero value is enough for reading.
+type Options struct {
+	// CacheBytes limits the cache of recent entries. Zero or less disables it.
+	CacheBytes int64
+	// Fatal is called when a failed write leaves the disk in an unknown state. It is required for
+	// storing entries.
+	Fatal func(error)
+	// Clustered allows truncating the tail, which a new leader may overwrite.
+	Clustered bool
+	// Applied returns the last applied index; truncating it from the tail is fatal. It is required
+	// if Clustered is set.
+	Applied func() uint64
+	// IsLeader reports whether this node is the raft leader. Nil means that it is not.
+	IsLeader func() bool
+}
+
+// Log is the raft.LogStore that raft sees. It adds three things to the store on disk:
 //
 //   - a cache of the newest entries, bounded in bytes (raft.LogCache counts entries, and one entry
 //     may have 48 MiB);
@@ -29,17 +45,10 @@ var errLogBroken = errors.New("the raft log has failed before")
 //
 // The cache is either empty or holds a contiguous run of entries that ends with the newest one
 // stored here.
-type logs struct {
+type Log struct {
 	store raft.LogStore
-	limit int64       // bytes; below 1 nothing is kept
-	fatal func(error) // called when a write failed and the disk can no longer be trusted
-
-	shared  bool          // other nodes may lead: uncommitted entries at the end may be removed
-	applied func() uint64 // last index that the machine applied: it must never be removed
-	// the entry that a snapshot covers: its term is known even if the log begins after it; nil:
-	// none
-	base  atomic.Pointer[Base]
-	leads func() bool // says whether raft leads here; nil: it does not
+	opts  Options
+	base  atomic.Pointer[Base] // see SetBase; may be nil
 
 	full   atomic.Bool // the last write found the disk full
 	cut    atomic.Bool // the end was removed and nothing stored since: raft thinks that it is still there
@@ -51,24 +60,53 @@ type logs struct {
 }
 
 var (
-	_ raft.LogStore          = (*logs)(nil)
-	_ raft.MonotonicLogStore = (*logs)(nil)
+	_ raft.LogStore          = (*Log)(nil)
+	_ raft.MonotonicLogStore = (*Log)(nil)
 )
 
+// New returns a Log on top of store. The caller remains responsible for closing store.
+func New(store raft.LogStore, opts Options) *Log {
+	return &Log{store: store, opts: opts}
+}
+
+// SetBase records the last entry of the latest snapshot, so that GetLog can return its term even if
+// the log starts after it.
+func (l *Log) SetBase(base Base) { l.base.Store(&base) }
+
+// DiskFull reports whether the last write failed with ErrDiskFull.
+func (l *Log) DiskFull() bool { return l.full.Load() }
+
+// Size returns the total size of the sealed log files in bytes, or 0 if the store does not track
+// it.
+func (l *Log) Size() int64 {
+	if s, ok := l.store.(measured); ok {
+		return s.Bytes()
+	}
+	return 0
+}
+
+// Sync makes the store's tail marker durable. Entries are durable without it.
+func (l *Log) Sync() error {
+	if s, ok := l.store.(syncer); ok {
+		return s.Sync()
+	}
+	return nil
+}
+
 // FirstIndex returns the lowest index kept, 0 when the log is empty.
-func (l *logs) FirstIndex() (uint64, error) { return l.store.FirstIndex() }
+func (l *Log) FirstIndex() (uint64, error) { return l.store.FirstIndex() }
 
 // LastIndex returns the highest index stored, 0 when the log is empty.
-func (l *logs) LastIndex() (uint64, error) { return l.store.LastIndex() }
+func (l *Log) LastIndex() (uint64, error) { return l.store.LastIndex() }
 
 // IsMonotonic says whether the store below refuses gaps.
-func (l *logs) IsMonotonic() bool {
+func (l *Log) IsMonotonic() bool {
 	m, ok := l.store.(raft.MonotonicLogStore)
 	return ok && m.IsMonotonic()
 }
 
 // GetLog reads one entry, from memory if it is cached.
-func (l *logs) GetLog(index uint64, into *raft.Log) error {
+func (l *Log) GetLog(index uint64, into *raft.Log) error {
 	if e := l.cached(index); e != nil {
 		*into = *e
 		return nil
@@ -91,7 +129,7 @@ func (l *logs) GetLog(index uint64, into *raft.Log) error {
 	return nil
 }
 
-func (l *logs) cached(index uint64) *raft.Log {
+func (l *Log) cached(index uint64) *raft.Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.run) == 0 || index < l.run[0].Index || index-l.run[0].Index >= uint64(len(l.run)) {
@@ -101,12 +139,12 @@ func (l *logs) cached(index uint64) *raft.Log {
 }
 
 // StoreLog makes one entry durable.
-func (l *logs) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
+func (l *Log) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
 // StoreLogs makes entries durable with one fsync. A full disk is ErrDiskFull and can be retried,
 // except where raft already assumes a different log. After any other error it is unknown what the
 // disk holds, so the node stops (design section 4).
-func (l *logs) StoreLogs(entries []*raft.Log) error {
+func (l *Log) StoreLogs(entries []*raft.Log) error {
 	if l.broken.Load() { // raft itself would go on, as the leader of another term
 		return errLogBroken
 	}
@@ -122,7 +160,7 @@ func (l *logs) StoreLogs(entries []*raft.Log) error {
 		}
 		err = fmt.Errorf("write the raft log: %w", err)
 		l.broken.Store(true)
-		l.fatal(err)
+		l.opts.Fatal(err)
 		return err
 	}
 	l.full.Store(false)
@@ -133,24 +171,24 @@ func (l *logs) StoreLogs(entries []*raft.Log) error {
 
 // changesMembers says whether a leader stores a membership change. raft uses the new members even
 // if storing fails, and would go on with members that no log names.
-func (l *logs) changesMembers(entries []*raft.Log) bool {
-	return l.leads != nil && l.leads() && slices.ContainsFunc(entries, func(e *raft.Log) bool {
+func (l *Log) changesMembers(entries []*raft.Log) bool {
+	return l.opts.IsLeader != nil && l.opts.IsLeader() && slices.ContainsFunc(entries, func(e *raft.Log) bool {
 		return e.Type == raft.LogConfiguration
 	})
 }
 
 // DeleteRange removes a prefix or a suffix of the log. A suffix is removed when another leader
 // overrules it; nothing in it was applied.
-func (l *logs) DeleteRange(from, to uint64) error {
+func (l *Log) DeleteRange(from, to uint64) error {
 	if l.broken.Load() {
 		return errLogBroken
 	}
 	l.forget()
 	last, err := l.store.LastIndex()
-	if err != nil || !l.shared || to < last {
+	if err != nil || !l.opts.Clustered || to < last {
 		return errors.Join(err, l.store.DeleteRange(from, to))
 	}
-	if applied := l.applied(); from <= applied {
+	if applied := l.opts.Applied(); from <= applied {
 		err := fmt.Errorf("raft log: entries %d to %d may not be taken back, entry %d is applied: "+
 			"the leader lacks what was acknowledged, a member has lost its disk", from, to, applied)
 		return l.stopAt(err)
@@ -168,10 +206,10 @@ func (l *logs) DeleteRange(from, to uint64) error {
 }
 
 // stopAt stops the node: raft would go on with a wrong idea of the log.
-func (l *logs) stopAt(err error) error {
+func (l *Log) stopAt(err error) error {
 	l.broken.Store(true)
-	if l.fatal != nil {
-		l.fatal(err)
+	if l.opts.Fatal != nil {
+		l.opts.Fatal(err)
 	}
 	return err
 }
@@ -180,8 +218,8 @@ func (l *logs) stopAt(err error) error {
 // removed.
 type tailCutter interface{ CutTail(from uint64) error }
 
-func (l *logs) keep(entries []*raft.Log) {
-	if l.limit < 1 || len(entries) == 0 {
+func (l *Log) keep(entries []*raft.Log) {
+	if l.opts.CacheBytes < 1 || len(entries) == 0 {
 		return
 	}
 	l.mu.Lock()
@@ -195,7 +233,7 @@ func (l *logs) keep(entries []*raft.Log) {
 		l.bytes += cost(e)
 	}
 	drop := 0
-	for l.bytes > l.limit && drop < len(l.run) {
+	for l.bytes > l.opts.CacheBytes && drop < len(l.run) {
 		l.bytes -= cost(l.run[drop])
 		l.run[drop] = nil // the array may outlive the slice
 		drop++
@@ -203,7 +241,7 @@ func (l *logs) keep(entries []*raft.Log) {
 	l.run = l.run[drop:]
 }
 
-func (l *logs) forget() {
+func (l *Log) forget() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.run = nil

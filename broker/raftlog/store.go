@@ -1,4 +1,4 @@
-package raftnode
+package raftlog
 
 import (
 	"errors"
@@ -73,7 +73,7 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 	s := &store{mark: m, removed: newRemover(files, disk, log)}
 	meta = sizing{MetaStore: repairing{MetaStore: meta, files: files, mark: m}, bytes: &s.bytes}
 	w, err := unpanicked(func() (*wal.WAL, error) {
-		return wal.Open(dir, wal.WithLogger(logger(log, nil).Named("wal")), wal.WithSegmentSize(fileBytes),
+		return wal.Open(dir, wal.WithLogger(NewLogger(log, nil).Named("wal")), wal.WithSegmentSize(fileBytes),
 			wal.WithSegmentFiler(segment.NewFiler(dir, s.removed)), wal.WithMetaStore(meta))
 	})
 	if err != nil {
@@ -168,4 +168,42 @@ func (s *store) Close() error {
 // logFile names a file of the log.
 func logFile(dir string, info types.SegmentInfo) string {
 	return filepath.Join(dir, segment.FileName(info))
+}
+
+// measured is a Store that knows its size.
+type measured interface{ Bytes() int64 }
+
+// sizing is a meta store of raft-wal that records the total size of the full log files.
+type sizing struct {
+	types.MetaStore
+	bytes *atomic.Int64
+}
+
+var _ types.MetaStore = sizing{}
+
+// Load reads the meta data.
+func (z sizing) Load(dir string) (types.PersistentState, error) {
+	s, err := z.MetaStore.Load(dir)
+	z.note(s)
+	return s, err
+}
+
+// CommitState replaces the list of log files.
+func (z sizing) CommitState(s types.PersistentState) error {
+	err := z.MetaStore.CommitState(s)
+	if err == nil {
+		z.note(s)
+	}
+	return err
+}
+
+// note adds up the sealed files. Each counts up to its index, which is at its end.
+func (z sizing) note(s types.PersistentState) {
+	n := int64(0)
+	for _, f := range s.Segments {
+		if !f.SealTime.IsZero() {
+			n += int64(f.IndexStart)
+		}
+	}
+	z.bytes.Store(n)
 }

@@ -1,4 +1,4 @@
-package raftnode
+package raftlog
 
 import (
 	"encoding/binary"
@@ -18,7 +18,8 @@ const (
 	sumLen     = 1 + 4
 )
 
-var errEntryDamaged = errors.New("checksum differs, the entry is damaged")
+// ErrCorruptEntry reports an entry that differs from what was stored.
+var ErrCorruptEntry = errors.New("checksum differs, the entry is damaged")
 
 // entrySum is the CRC32C of an entry whose extensions are ext.
 func entrySum(e *raft.Log, ext []byte) uint32 {
@@ -45,11 +46,11 @@ func summed(e *raft.Log) *raft.Log {
 func verifyChecksum(index uint64, e *raft.Log) error {
 	switch x := e.Extensions; {
 	case e.Index != index:
-		return fmt.Errorf("entry %d is in its place: %w", e.Index, errEntryDamaged)
+		return fmt.Errorf("entry %d is in its place: %w", e.Index, ErrCorruptEntry)
 	case len(x) < sumLen:
-		return fmt.Errorf("it carries no checksum: %w", errEntryDamaged)
+		return fmt.Errorf("it carries no checksum: %w", ErrCorruptEntry)
 	case binary.BigEndian.Uint32(x[1:]) != entrySum(e, x[sumLen:]):
-		return errEntryDamaged
+		return ErrCorruptEntry
 	case x[0] != sumVersion:
 		return fmt.Errorf("its checksum has version %d, this binary reads %d", x[0], sumVersion)
 	}

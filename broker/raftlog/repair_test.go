@@ -1,4 +1,4 @@
-package raftnode
+package raftlog
 
 import (
 	"bytes"
@@ -223,41 +223,4 @@ func FuzzScanTail(f *testing.F) {
 			t.Fatal(fmt.Sprintf("%+v of %d bytes", tail, len(file)))
 		}
 	})
-}
-
-func TestLostLogIsRefused(t *testing.T) {
-	s := newMemStore()
-	// the power failed between the first two writes of a new log
-	if err := s.SetUint64([]byte(currentTerm), 1); err != nil {
-		t.Fatal(err)
-	}
-	n := open(t, &tape{}, on(s))
-	if err := n.Close(); err != nil {
-		t.Fatal(err)
-	}
-	last, err := s.LastIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := s.DeleteRange(1, last); err != nil {
-		t.Fatal(err)
-	}
-	s.InmemStore = withTerm(t, s)
-	if _, err := tryOpen(&tape{}, on(s)); err == nil || !strings.Contains(err.Error(), "the log is lost") {
-		t.Errorf("an empty log in a later term: %v", err)
-	}
-}
-
-// withTerm returns a store with only the term of another.
-func withTerm(t *testing.T, of *memStore) *raft.InmemStore {
-	t.Helper()
-	term, err := of.GetUint64([]byte(currentTerm))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := raft.NewInmemStore()
-	if err := s.SetUint64([]byte(currentTerm), term); err != nil {
-		t.Fatal(err)
-	}
-	return s
 }

@@ -1,4 +1,4 @@
-package raftnode
+package raftlog
 
 import (
 	"errors"
@@ -9,6 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// CurrentTermKey is the key under which raft stores its term.
+const CurrentTermKey = "CurrentTerm"
+
 // terms is the stable store that raft sees: term and vote. raft panics when it can't store a term,
 // and only logs when it can't store a vote. After such an error it is unknown what the disk holds,
 // so raft must not go on in either case: terms stops the node in order.
@@ -17,11 +20,17 @@ type terms struct {
 	fatal func(error)
 }
 
+// NewStableStore wraps the store of raft's term and vote. If a write fails in a way that raft
+// cannot handle, the wrapper calls fatal and exits the calling goroutine.
+func NewStableStore(store raft.StableStore, fatal func(error)) raft.StableStore {
+	return &terms{StableStore: store, fatal: fatal}
+}
+
 // SetUint64 stores the term, or the term of a vote. It does not write a term again that is stored
 // already: at boot raft sets the term that it has just read, and the booting goroutine has to
 // return from here (see stored).
 func (t *terms) SetUint64(key []byte, value uint64) error {
-	if have, err := t.GetUint64(key); err == nil && have == value && string(key) == currentTerm {
+	if have, err := t.GetUint64(key); err == nil && have == value && string(key) == CurrentTermKey {
 		return nil
 	}
 	return t.stored(key, t.StableStore.SetUint64(key, value))
@@ -34,7 +43,7 @@ func (t *terms) Set(key, value []byte) error { return t.stored(key, t.StableStor
 // is not given. Any other error ends the calling goroutine, because raft would panic or go on as if
 // nothing had happened. Its deferred calls still run, so raft can be shut down.
 func (t *terms) stored(key []byte, err error) error {
-	if err == nil || errors.Is(err, syscall.ENOSPC) && string(key) != currentTerm {
+	if err == nil || errors.Is(err, syscall.ENOSPC) && string(key) != CurrentTermKey {
 		return err
 	}
 	t.fatal(fmt.Errorf("raft log: store %s: %w", key, err))

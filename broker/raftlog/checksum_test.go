@@ -1,4 +1,4 @@
-package raftnode
+package raftlog
 
 import (
 	"bytes"
@@ -31,8 +31,6 @@ func TestChecksumRoundTrip(t *testing.T) {
 // A flipped bit in a stored entry, where raft-wal does not check a checksum, is either detected or
 // changes nothing that raft uses.
 func TestEveryBitOfAnEntry(t *testing.T) {
-	s := newMemStore()
-	l := &logs{store: s, limit: -1}
 	e := &raft.Log{
 		Index: 300, Term: 2, Type: raft.LogCommand, Data: []byte("forty-two"), AppendedAt: time.Unix(1_700_000_000, 5),
 	}
@@ -41,8 +39,8 @@ func TestEveryBitOfAnEntry(t *testing.T) {
 	if err := codec.Encode(summed(e), &stored); err != nil {
 		t.Fatal(err)
 	}
-	decode := &decoding{memStore: s, codec: codec}
-	l.store = decode
+	decode := &decoding{codec: codec}
+	l := New(decode, Options{})
 	passed := 0
 	for bit := range 8 * stored.Len() {
 		decode.text = bytes.Clone(stored.Bytes())
@@ -68,7 +66,7 @@ func TestEveryBitOfAnEntry(t *testing.T) {
 
 // decoding reads every entry from one text, as raft-wal does.
 type decoding struct {
-	*memStore
+	raft.LogStore
 	codec *wal.BinaryCodec
 	text  []byte
 }
@@ -80,7 +78,7 @@ func TestEntryWithoutChecksum(t *testing.T) {
 	if err := s.StoreLog(&raft.Log{Index: 1, Data: []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
-	l := &logs{store: s, limit: -1}
+	l := New(s, Options{CacheBytes: -1})
 	var e raft.Log
 	if err := l.GetLog(1, &e); err == nil ||
 		!strings.Contains(err.Error(), "raft log entry 1: it carries no checksum") {
