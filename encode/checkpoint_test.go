@@ -12,9 +12,9 @@ import (
 	"strings"
 	"testing"
 
-	"queen/encode/codec"
 	"queen/internal/record"
 	"queen/internal/sinkapi"
+	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rounds"
 )
 
@@ -24,7 +24,7 @@ func checkpoint(t testing.TB, k uint64, end record.Micros, positions ...sinkapi.
 	if err := NewRegistry(nil).Checkpoint(&out, k, end, positions); err != nil {
 		t.Fatal(err)
 	}
-	z, err := codec.List(nil)[0].Reader(bytes.NewReader(out.Bytes()))
+	z, err := decodetest.NewReader("zstd", bytes.NewReader(out.Bytes()))
 	if err != nil {
 		t.Fatal(err)
 	}

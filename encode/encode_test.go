@@ -18,6 +18,7 @@ import (
 
 	"queen/encode/rows"
 	"queen/internal/record"
+	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rounds"
 	"queen/stages"
 )
@@ -170,7 +171,7 @@ func TestRoundTrip(t *testing.T) {
 	for _, f := range formats(t) {
 		for _, l := range []*log{odd(), large(3, rounds.Of(3000, 300)), {}} {
 			data, stats := encode(t, f, l, 2)
-			got := collect(t, f.Decode(bytes.NewReader(data)))
+			got := collect(t, decodetest.Decode(f, bytes.NewReader(data)))
 			if int64(len(got)) != stats.Records {
 				t.Fatalf("%s: %d rows of %d", f.Ext(), len(got), stats.Records)
 			}
@@ -182,7 +183,7 @@ func TestRoundTrip(t *testing.T) {
 						payload = strings.NewReplacer("\r", " ", "\n", " ").Replace(payload)
 						payload = cmp.Or(payload, "null")
 					}
-					want := Row{
+					want := decodetest.Row{
 						Partition: l.names[b.H.Partition], Offset: r.Offset, TxID: string(r.TxID), TS: b.H.TS,
 						Payload: []byte(payload),
 					}
@@ -442,7 +443,7 @@ func TestSealedPayloads(t *testing.T) {
 		}
 		got, _ := encode(t, f, l, 1)
 		var payloads []string
-		for _, row := range collect(t, f.Decode(bytes.NewReader(got))) {
+		for _, row := range collect(t, decodetest.Decode(f, bytes.NewReader(got))) {
 			payloads = append(payloads, string(row.Payload))
 		}
 		want := `{"a":1}|"` + "\uFFFD" + `\"\u0001é"|"` + strings.ReplaceAll(envelope, `"`,

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"queen/internal/record"
+	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rowstest"
 	"queen/stages"
 )
@@ -117,12 +118,12 @@ func compareLayouts(t *testing.T, what string, f Format, merged, spread []object
 	if len(merged) != 1 || merged[0].of != nil {
 		t.Fatalf("%s: merged into %d objects", what, len(merged))
 	}
-	want := collect(t, f.Decode(bytes.NewReader(merged[0].data)))
-	var got []Row
+	want := collect(t, decodetest.Decode(f, bytes.NewReader(merged[0].data)))
+	var got []decodetest.Row
 	sum := stages.Stats{}
 	last := ""
 	for i, o := range spread {
-		rows := collect(t, f.Decode(bytes.NewReader(o.data)))
+		rows := collect(t, decodetest.Decode(f, bytes.NewReader(o.data)))
 		got = append(got, rows...)
 		if i > 0 && o.of.Partition <= last {
 			t.Errorf("%s: partition %q behind %q", what, o.of.Partition, last)
@@ -149,7 +150,7 @@ func compareLayouts(t *testing.T, what string, f Format, merged, spread []object
 	if len(want) > 0 && sum != merged[0].stats || len(want) == 0 && len(spread) != 0 {
 		t.Errorf("%s: sums %+v, merged %+v, %d objects", what, sum, merged[0].stats, len(spread))
 	}
-	if !slices.EqualFunc(got, want, func(a, b Row) bool {
+	if !slices.EqualFunc(got, want, func(a, b decodetest.Row) bool {
 		return a.Partition == b.Partition && a.Offset == b.Offset && a.TxID == b.TxID && a.TS == b.TS &&
 			bytes.Equal(a.Payload, b.Payload)
 	}) {

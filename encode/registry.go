@@ -10,7 +10,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"iter"
 
 	"queen/encode/codec"
 	"queen/encode/jsonl"
@@ -19,11 +18,8 @@ import (
 	"queen/stages"
 )
 
-// Rows is what a format encodes and Row what it decodes.
-type (
-	Rows = rows.Rows
-	Row  = rows.Row
-)
+// Rows is the input of a Format.
+type Rows = rows.Rows
 
 // Format writes and reads one kind of object. What it writes is a pure function of the rows'
 // content: the same bytes on every node, for any number of readers and cores (contract B1).
@@ -38,8 +34,6 @@ type Format interface {
 	Memory() int64   // what encoding one object takes at most besides the rows that are read ahead, bytes
 	// Encode writes one object. Rows out of order are refused before the first byte.
 	Encode(ctx context.Context, w io.Writer, r Rows) (stages.Stats, error)
-	// Decode reads one object back strictly; the first error ends the sequence.
-	Decode(r io.Reader) iter.Seq2[Row, error]
 }
 
 var (

@@ -46,8 +46,8 @@ var _ stages.Stage[*stages.Job, stages.Chunk] = (*Stage)(nil)
 
 // New returns the stage for the queues of a tenant. readers is called before each object and
 // returns how many body reads may be in flight, at least
-//  1. The memory of emitted chunks comes from chunks, and emit takes ownership of a chunk whether it
-//     fails or not.
+//  1. The memory of emitted chunks comes from chunks, and emit takes ownership of a chunk whether
+//     it fails or not.
 func New(
 	lookup func(format, compression string) (Format, error), read ReadFunc, readers func() int,
 	chunks *stages.ChunkPool, tenant string,

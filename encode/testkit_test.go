@@ -11,6 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/internal/record"
+	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rowstest"
 )
 
@@ -121,9 +122,9 @@ func formats(t *testing.T) []Format {
 	return all
 }
 
-func collect(t *testing.T, seq iter.Seq2[Row, error]) []Row {
+func collect(t *testing.T, seq iter.Seq2[decodetest.Row, error]) []decodetest.Row {
 	t.Helper()
-	var out []Row
+	var out []decodetest.Row
 	for row, err := range seq {
 		if err != nil {
 			t.Fatal(err)

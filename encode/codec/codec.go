@@ -29,8 +29,6 @@ type Codec interface {
 	Memory() int64
 	// Writer starts an object. Nothing else may write to w until Close or Abort has returned.
 	Writer(w io.Writer) (Writer, error)
-	// Reader decodes one object strictly: bytes after its one frame or member are an error.
-	Reader(r io.Reader) (io.ReadCloser, error)
 }
 
 // Writer compresses one object. Its goroutines have ended when Close or Abort returned.

@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rounds"
 	"queen/stages"
 )
@@ -47,7 +48,7 @@ func compress(t testing.TB, c Codec, data []byte, write func(w io.Writer) error)
 }
 
 func decompress(c Codec, data []byte) ([]byte, error) {
-	r, err := c.Reader(bytes.NewReader(data))
+	r, err := decodetest.NewReader(c.Name(), bytes.NewReader(data))
 	if err != nil {
 		return nil, err
 	}
@@ -102,10 +103,10 @@ func TestStrictReaders(t *testing.T) {
 			continue
 		}
 		whole := compress(t, c, data, nil)
-		if _, err := decompress(c, append(bytes.Clone(whole), whole...)); !errors.Is(err, errTrailing) {
+		if _, err := decompress(c, append(bytes.Clone(whole), whole...)); !errors.Is(err, decodetest.ErrTrailingData) {
 			t.Errorf("%s twice: %v", c.Name(), err)
 		}
-		if _, err := decompress(c, append(bytes.Clone(whole), 0)); !errors.Is(err, errTrailing) {
+		if _, err := decompress(c, append(bytes.Clone(whole), 0)); !errors.Is(err, decodetest.ErrTrailingData) {
 			t.Errorf("%s and a byte: %v", c.Name(), err)
 		}
 		for _, n := range []int{0, 3, 10, len(whole) / 2, len(whole) - 1} {
@@ -212,7 +213,7 @@ func FuzzReaders(f *testing.F) {
 	f.Fuzz(func(t *testing.T, which int, data []byte) {
 		all := List(nil)
 		c := all[uint(which)%uint(len(all))]
-		r, err := c.Reader(bytes.NewReader(data))
+		r, err := decodetest.NewReader(c.Name(), bytes.NewReader(data))
 		if err != nil {
 			return
 		}

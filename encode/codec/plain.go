@@ -18,8 +18,6 @@ func (plain) Writer(w io.Writer) (Writer, error) {
 	return &through{gate: gate{w: w}}, nil
 }
 
-func (plain) Reader(r io.Reader) (io.ReadCloser, error) { return io.NopCloser(r), nil }
-
 // through is the Writer of an object that is stored as it is.
 type through struct{ gate }
 

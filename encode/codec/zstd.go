@@ -1,8 +1,6 @@
 package codec
 
 import (
-	"bufio"
-	"errors"
 	"fmt"
 	"io"
 
@@ -18,10 +16,6 @@ const (
 	zstdWindow      = 512 << 10
 	zstdID          = "klauspost/compress " + libVersion + " zstd default w512k jobs"
 )
-
-// zstdReadWindow bounds what a decoder may allocate for the window of an object that somebody else
-// wrote.
-const zstdReadWindow = 128 << 20
 
 // zstdMemory is what an encoder holds: three of the library's encoders (7 MiB), five jobs' input
 // (10 MiB), and four jobs' output (10 MiB when nothing can be saved).
@@ -67,28 +61,4 @@ func (c zstdCodec) frame(w io.Writer) (Writer, error) {
 		}
 		return e, nil
 	})
-}
-
-func (zstdCodec) Reader(r io.Reader) (io.ReadCloser, error) {
-	d, err := zstd.NewReader(&oneFrame{r: bufio.NewReaderSize(r, 64<<10)}, zstd.WithDecoderConcurrency(1),
-		zstd.WithDecoderMaxWindow(zstdReadWindow))
-	if err != nil {
-		return nil, fmt.Errorf("zstd decoder: %w", err)
-	}
-	return &zstdReader{d: d}, nil
-}
-
-type zstdReader struct{ d *zstd.Decoder }
-
-func (z *zstdReader) Read(p []byte) (int, error) {
-	n, err := z.d.Read(p)
-	if err != nil && !errors.Is(err, io.EOF) {
-		err = fmt.Errorf("zstd: %w", err)
-	}
-	return n, err
-}
-
-func (z *zstdReader) Close() error {
-	z.d.Close()
-	return nil
 }

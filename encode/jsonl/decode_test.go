@@ -11,9 +11,9 @@ import (
 	"testing"
 
 	"queen/encode/codec"
-	"queen/encode/rows"
 	"queen/internal/jsontext"
 	"queen/internal/record"
+	"queen/internal/testutil/decodetest"
 )
 
 func plain(t testing.TB) Format {
@@ -27,8 +27,8 @@ func plain(t testing.TB) Format {
 
 const goodLine = `{"partition":"p","offset":0,"transactionId":"t","ts":"2026-10-03T06:37:37.501942Z","payload":{"a":1}}`
 
-func decode(f Format, text string) (out []rows.Row, err error) {
-	for row, err := range f.Decode(strings.NewReader(text)) {
+func decode(f Format, text string) (out []decodetest.Row, err error) {
+	for row, err := range decodetest.Decode(f, strings.NewReader(text)) {
 		if err != nil {
 			return out, err
 		}
@@ -81,7 +81,7 @@ func TestLongLines(t *testing.T) {
 	if err != nil || len(got) != 3 || len(got[1].Payload) != 3<<20+2 {
 		t.Fatalf("%d rows, %v", len(got), err)
 	}
-	if _, err := decode(f, `{"partition":"`+strings.Repeat("x", MaxLine+1<<20)); err == nil ||
+	if _, err := decode(f, `{"partition":"`+strings.Repeat("x", decodetest.MaxLine+1<<20)); err == nil ||
 		!strings.Contains(err.Error(), "longer than") {
 		t.Errorf("an endless line: %v", err)
 	}

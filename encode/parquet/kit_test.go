@@ -13,6 +13,7 @@ import (
 
 	"queen/encode/rows"
 	"queen/internal/record"
+	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rowstest"
 )
 
@@ -96,7 +97,7 @@ func groupsOf(t testing.TB, object []byte) (out []int64) {
 // roundTrip reads an object back and reports where it differs from its window.
 func roundTrip(t testing.TB, f Format, w *window, object []byte) {
 	t.Helper()
-	next, stop := iter.Pull2(f.Decode(bytes.NewReader(object)))
+	next, stop := iter.Pull2(decodetest.Decode(f, bytes.NewReader(object)))
 	defer stop()
 	for _, b := range w.bodies {
 		for _, want := range b.All {

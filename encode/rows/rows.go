@@ -31,16 +31,6 @@ type Rows struct {
 	Queue, Tenant string
 }
 
-// Row is one record read back from an object. Its Payload is the raw text in the object (null for
-// "no payload"), valid until the next row is read.
-type Row struct {
-	Partition string
-	Offset    int64
-	TxID      string
-	TS        record.Micros
-	Payload   []byte
-}
-
 // ErrOrder is wrapped by the errors for appends out of order: a bug in the sorting, not in the
 // data.
 var ErrOrder = errors.New("appends out of order")

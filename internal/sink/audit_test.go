@@ -12,6 +12,7 @@ import (
 	"queen/encode"
 	"queen/internal/record"
 	"queen/internal/sinkapi"
+	"queen/internal/testutil/decodetest"
 	"queen/upload"
 )
 
@@ -129,7 +130,7 @@ func (w *fixture) recordProblems(queue string, keys []string) []string {
 		if err != nil {
 			return []string{err.Error()}
 		}
-		for row, err := range format.Decode(bytes.NewReader(data)) {
+		for row, err := range decodetest.Decode(format, bytes.NewReader(data)) {
 			if err != nil {
 				problems = append(problems, fmt.Sprintf("%s cannot be read: %v", key, err))
 				break

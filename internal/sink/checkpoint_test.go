@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"queen/encode/codec"
 	"queen/internal/config"
 	"queen/internal/record"
 	"queen/internal/sinkapi"
+	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/fakes3"
 	"queen/upload"
 )
@@ -27,7 +27,7 @@ func (w *fixture) checkpoint(queue string, k uint64) string {
 	if !ok {
 		return ""
 	}
-	z, err := codec.List(nil)[0].Reader(bytes.NewReader(data))
+	z, err := decodetest.NewReader("zstd", bytes.NewReader(data))
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -26,6 +26,7 @@ import (
 	"queen/internal/sink/status"
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
+	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
 	"queen/upload"
@@ -312,7 +313,7 @@ func (w *fixture) audit(queue string) int {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		for row, err := range format.Decode(bytes.NewReader(data)) {
+		for row, err := range decodetest.Decode(format, bytes.NewReader(data)) {
 			if err != nil {
 				w.t.Fatalf("%s: %v", key, err)
 			}

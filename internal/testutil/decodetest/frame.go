@@ -1,4 +1,4 @@
-package codec
+package decodetest
 
 import (
 	"bufio"
@@ -8,7 +8,7 @@ import (
 	"io"
 )
 
-// oneFrame passes the bytes of the first zstd frame on and fails with errTrailing when anything
+// oneFrame passes the bytes of the first zstd frame on and fails with ErrTrailingData when anything
 // follows it. Decoders join frames silently, but several readers of data lakes stop at the end of
 // the first one, so an object must hold just one.
 //
@@ -68,7 +68,7 @@ func (f *oneFrame) next() error {
 		return nil
 	default:
 		if _, err := f.r.Peek(1); err == nil {
-			return errTrailing
+			return ErrTrailingData
 		}
 		return io.EOF
 	}

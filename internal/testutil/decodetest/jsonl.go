@@ -1,4 +1,4 @@
-package jsonl
+package decodetest
 
 import (
 	"bufio"
@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"queen/encode/rows"
 	"queen/internal/record"
 )
 
@@ -19,14 +18,14 @@ import (
 // escaping the rest of the line adds less than what is left.
 const MaxLine = 64 << 20
 
-// Decode reads an object back, line by line. It accepts only what Encode can have written: the five
-// fields in order, no other space or escape, a payload that is JSON, a last line that ends. The
-// first error ends the sequence and names the line.
-func (f Format) Decode(r io.Reader) iter.Seq2[rows.Row, error] {
-	return func(yield func(rows.Row, error) bool) {
-		z, err := f.codec.Reader(r)
+// decodeJSONL reads an object back, line by line. It accepts only what Encode can have written: the
+// five fields in order, no other space or escape, a payload that is JSON, a last line that ends.
+// The first error ends the sequence and names the line.
+func decodeJSONL(compression string, r io.Reader) iter.Seq2[Row, error] {
+	return func(yield func(Row, error) bool) {
+		z, err := NewReader(compression, r)
 		if err != nil {
-			yield(rows.Row{}, err)
+			yield(Row{}, err)
 			return
 		}
 		defer z.Close()
@@ -38,12 +37,12 @@ func (f Format) Decode(r io.Reader) iter.Seq2[rows.Row, error] {
 			if errors.Is(err, io.EOF) {
 				return
 			}
-			var row rows.Row
+			var row Row
 			if err == nil {
 				row, err = parseLine(line)
 			}
 			if err != nil {
-				yield(rows.Row{}, fmt.Errorf("line %d: %w", n, err))
+				yield(Row{}, fmt.Errorf("line %d: %w", n, err))
 				return
 			}
 			if !yield(row, nil) {
@@ -76,30 +75,30 @@ func readLine(in *bufio.Reader, buf []byte) (line, scratch []byte, err error) {
 	}
 }
 
-func parseLine(line []byte) (row rows.Row, err error) {
+func parseLine(line []byte) (row Row, err error) {
 	if !utf8.Valid(line) {
 		return row, errors.New("not UTF-8")
 	}
 	p := parser{rest: line}
-	p.skip(partPartition)
+	p.skip(`{"partition":"`)
 	row.Partition = p.str()
-	p.skip(partOffset)
+	p.skip(`","offset":`)
 	row.Offset = p.integer()
-	p.skip(partTxID)
+	p.skip(`,"transactionId":"`)
 	row.TxID = p.str()
-	p.skip(partTS)
+	p.skip(`","ts":"`)
 	row.TS = p.stamp()
-	p.skip(partPayload)
+	p.skip(`","payload":`)
 	if p.err != nil {
-		return rows.Row{}, fmt.Errorf("byte %d: %w", len(line)-len(p.rest), p.err)
+		return Row{}, fmt.Errorf("byte %d: %w", len(line)-len(p.rest), p.err)
 	}
 	n := len(p.rest) - 1
 	if n < 1 || p.rest[n] != '}' {
-		return rows.Row{}, errors.New("the line does not end")
+		return Row{}, errors.New("the line does not end")
 	}
 	row.Payload = p.rest[:n:n]
 	if bytes.IndexByte(row.Payload, '\r') >= 0 || !json.Valid(row.Payload) {
-		return rows.Row{}, errors.New("the payload is not one line of JSON")
+		return Row{}, errors.New("the payload is not one line of JSON")
 	}
 	return row, nil
 }
