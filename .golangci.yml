@@ -23,10 +23,10 @@ linters:
       - path: _test\.go$
         linters: [errorlint]
         text: comparing with
-      # Fixtures in raw strings cannot be wrapped.
+      # Fixtures in raw strings, and long keys, cannot be wrapped.
       - path: _test\.go$
         linters: [lll]
-        source: "`"
+        source: '`|\S{70}'
 
   settings:
     lll:

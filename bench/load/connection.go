@@ -46,7 +46,8 @@ func newBody(o Options, connection int) *body {
 		text = append(text, '}')
 	}
 	text = append(text, "]}"...)
-	head := fmt.Sprintf("POST /api/v1/push HTTP/1.1\r\nHost: %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n", o.Address, len(text))
+	head := fmt.Sprintf("POST /api/v1/push HTTP/1.1\r\nHost: %s\r\nContent-Type: application/json\r\n"+
+		"Content-Length: %d\r\n\r\n", o.Address, len(text))
 	for i := range o.Batch {
 		b.partitions[i] += len(head)
 		b.ids[i] += len(head)

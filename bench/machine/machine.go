@@ -59,7 +59,7 @@ func (m Machine) String() string {
 // Slug names the machine in the name of a file: the processor and how many cores, in lower case.
 func (m Machine) Slug() string {
 	words := strings.FieldsFunc(strings.ToLower(m.CPU), func(r rune) bool {
-		return !('a' <= r && r <= 'z' || '0' <= r && r <= '9')
+		return (r < 'a' || r > 'z') && (r < '0' || r > '9')
 	})
 	return strings.Join(append(words, strconv.Itoa(m.Cores), "cores"), "-")
 }

@@ -221,7 +221,7 @@ func TestBackfillIsTimedFromRestore(t *testing.T) {
 	}
 	p.Kill()
 	if _, err := waitMirrored(t.Context(), q, "backlog", 100, time.Minute); err == nil ||
-		!strings.Contains(err.Error(), "ended") {
+		!strings.Contains(err.Error(), "exited") {
 		t.Errorf("%v", err)
 	}
 }

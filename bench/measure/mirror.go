@@ -35,9 +35,9 @@ func waitMirrored(
 	ctx context.Context, q *broker, queue string, records int64, limit time.Duration,
 ) (mirrorResult, error) {
 	var (
-		m              mirrorResult
-		started, start time.Time
-		cpu            time.Duration
+		m                 mirrorResult
+		started, restored time.Time
+		cpu               time.Duration
 	)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -47,13 +47,13 @@ func waitMirrored(
 			switch {
 			case strings.Contains(l.Text, lineStart):
 				started = l.At
-			case strings.Contains(l.Text, lineRestored) && isOfQueue(l.Text, queue) && start.IsZero():
+			case strings.Contains(l.Text, lineRestored) && isOfQueue(l.Text, queue) && restored.IsZero():
 				var err error
 				if cpu, err = procfs.CPU(q.Pid()); err != nil {
 					return m, err
 				}
-				start = l.At
-				m.ready = start.Sub(started)
+				restored = l.At
+				m.ready = restored.Sub(started)
 				q.profiling(true)
 			case strings.Contains(l.Text, lineCommitted) && isOfQueue(l.Text, queue):
 				n, ok := field(l.Text, "records")
@@ -62,9 +62,9 @@ func waitMirrored(
 				}
 				left -= n
 				if m.windows++; m.windows == 1 {
-					m.first = l.At.Sub(start)
+					m.first = l.At.Sub(restored)
 				}
-				m.cost.Wall = l.At.Sub(start)
+				m.cost.Wall = l.At.Sub(restored)
 			case strings.Contains(l.Text, linePressure):
 				m.pressure++
 			}

@@ -56,7 +56,7 @@ func readCheckpoint(stored *hashingReader) (c checkpointHeader, err error) {
 	if err != nil {
 		return c, err
 	}
-	defer done()
+	defer func() { _ = done() }()
 	d := json.NewDecoder(io.LimitReader(plain, maxCheckpoint))
 	if err := c.parse(d); err != nil {
 		return c, err

@@ -202,12 +202,12 @@ func TestFrameScannerFindsEndOfFrame(t *testing.T) {
 		for _, step := range []int{1, 7, 1 << 20} {
 			var f frameScanner
 			for rest := packed; len(rest) > 0; rest = rest[min(step, len(rest)):] {
-				f.Write(rest[:min(step, len(rest))])
+				_, _ = f.Write(rest[:min(step, len(rest))])
 			}
 			if !f.done || f.trailing != 0 {
 				t.Errorf("%d bytes of text in steps of %d: done %v, %d behind", len(text), step, f.done, f.trailing)
 			}
-			f.Write([]byte("xy"))
+			_, _ = f.Write([]byte("xy"))
 			if f.trailing != 2 {
 				t.Errorf("%d behind, not 2", f.trailing)
 			}

@@ -38,7 +38,9 @@ type parsedKey struct {
 var (
 	namePattern = `((?:[A-Za-z0-9._-]|%[0-9A-F]{2})+)`
 	dataPattern = regexp.MustCompile(`^tenant=` + namePattern + `/queue=` + namePattern +
-		`/dt=(\d{4}-\d\d-\d\d)(?:/hour=(\d\d))?/w-(\d{10,20})-(\d{16})-(\d{16})(?:-p-([A-Za-z0-9._%-]*(?:~[0-9a-f]{16})?-\d{12,19}-\d{12,19}))?\.(jsonl|jsonl\.gz|jsonl\.zst|parquet)$`)
+		`/dt=(\d{4}-\d\d-\d\d)(?:/hour=(\d\d))?/w-(\d{10,20})-(\d{16})-(\d{16})` +
+		`(?:-p-([A-Za-z0-9._%-]*(?:~[0-9a-f]{16})?-\d{12,19}-\d{12,19}))?` +
+		`\.(jsonl|jsonl\.gz|jsonl\.zst|parquet)$`)
 	manifestPattern = regexp.MustCompile(`^_queen/tenant=` + namePattern + `/queue=` + namePattern +
 		`/windows/(\d{10,20})\.json$`)
 	checkpointPattern = regexp.MustCompile(`^_queen/tenant=` + namePattern + `/queue=` + namePattern +

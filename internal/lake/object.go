@@ -55,7 +55,7 @@ func readBody(stored *hashingReader, compression string, row func(n int64, line 
 	if err != nil {
 		return objectStats{}, err
 	}
-	defer done()
+	defer func() { _ = done() }()
 	s := objectStats{}
 	s.records, err = readLines(plain, row)
 	if err != nil {
@@ -171,7 +171,7 @@ func (m *hashingReader) Read(p []byte) (int, error) {
 	m.n += int64(n)
 	m.sum.Write(p[:n])
 	if m.zstd != nil {
-		m.zstd.Write(p[:n])
+		_, _ = m.zstd.Write(p[:n]) // never fails
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		m.err = err

@@ -156,7 +156,11 @@ func parts(_ fakes3.Request, all []fakes3.Request) string {
 
 // requestCases returns the settings that show in requests to the bucket.
 func requestCases() map[string][]settingCase {
-	const token, sse, kms = "X-Amz-Security-Token", "X-Amz-Server-Side-Encryption", "X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"
+	const (
+		token = "X-Amz-Security-Token"
+		sse   = "X-Amz-Server-Side-Encryption"
+		kms   = sse + "-Aws-Kms-Key-Id"
+	)
 	big := []string{"QUEEN_S3_COMPRESSION=none"}
 	small := append(big, "QUEEN_S3_MULTIPART_THRESHOLD_MB=5")
 	return map[string][]settingCase{

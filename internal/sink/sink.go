@@ -100,14 +100,19 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 	lifecycle.origin = previous.origin
 	s := &Sink{
 		env: &env{
-			cfg:       cfg,
-			log:       opts.Log,
-			kv:        timeoutKV{KV: opts.KV},
-			catalog:   opts.Queues,
-			now:       opts.Now,
-			random:    random,
-			shared:    opts.Shared,
-			backoff:   commit.Backoff{First: time.Second, Max: time.Minute, Random: random, Stopping: lifecycle.stopping},
+			cfg:     cfg,
+			log:     opts.Log,
+			kv:      timeoutKV{KV: opts.KV},
+			catalog: opts.Queues,
+			now:     opts.Now,
+			random:  random,
+			shared:  opts.Shared,
+			backoff: commit.Backoff{
+				First:    time.Second,
+				Max:      time.Minute,
+				Random:   random,
+				Stopping: lifecycle.stopping,
+			},
 			lifecycle: lifecycle,
 		},
 		pool:   scheduler.NewPool(maxWorkers, lifecycle.abortOnPanic),

@@ -239,7 +239,8 @@ func bucketStates() []stateCase {
 		},
 		{
 			name: "no response at startup", state: "claiming", wantText: "check that http://fakes3.test can be reached",
-			prepare: func(w *fixture) { w.broker.push("orders", "p", 5); w.s3.SetBlackhole(true) }, until: failingBucket,
+			prepare: func(w *fixture) { w.broker.push("orders", "p", 5); w.s3.SetBlackhole(true) },
+			until:   failingBucket,
 		},
 		{
 			name: "permission is revoked", state: "filling", wantText: "the access key needs s3:GetObject",

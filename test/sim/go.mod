@@ -19,7 +19,7 @@ require (
 	github.com/prometheus/common v0.72.0 // indirect
 	github.com/reugn/go-streams v0.13.0 // indirect
 	github.com/rs/zerolog v1.35.1
-	golang.org/x/sync v0.25.0 // indirect
+	golang.org/x/sync v0.25.0
 )
 
 require (

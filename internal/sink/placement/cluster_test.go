@@ -41,7 +41,6 @@ type member struct {
 	nextHeartbeat placement.Instant // when the next heartbeat is due
 	handoffs      int
 	claims        int
-	decisions     bool // print what Next returns
 }
 
 func newTestCluster(t *testing.T, ttl time.Duration, queues int) *testCluster {
