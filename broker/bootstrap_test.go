@@ -123,7 +123,7 @@ func TestUndecodableForwardedCommandIsRejected(t *testing.T) {
 		c.waitReady(1, 2, 3)
 		body := pushBody("orders", "p", 0, 1, 10)
 		for id := 1; id <= 3; id++ {
-			if c.nodes[id].Node().Leads() {
+			if c.nodes[id].Node().IsLeader() {
 				continue
 			}
 			for stage, send := range map[string]func() (any, error){
@@ -134,7 +134,7 @@ func TestUndecodableForwardedCommandIsRejected(t *testing.T) {
 					return c.nodes[id].Node().Propose(t.Context(), command.KindPush, body[:len(body)/2])
 				},
 			} {
-				if _, err := send(); !errors.Is(err, raftnode.ErrUnknown) {
+				if _, err := send(); !errors.Is(err, raftnode.ErrUnknownCommand) {
 					t.Errorf("node %d forwards %s: %v", id, stage, err)
 				}
 			}

@@ -185,7 +185,7 @@ func (b *Broker) open(ctx context.Context) error {
 // bootstrapSingleNode proposes the cluster ID if the state has none, and marks the broker ready.
 func (b *Broker) bootstrapSingleNode(ctx context.Context, clusterID [16]byte) error {
 	if _, known := b.state.ClusterID(); !known {
-		if _, err := b.node.Propose(ctx, command.KindFound, clusterID[:]); err != nil {
+		if _, err := b.node.Propose(ctx, command.KindBootstrap, clusterID[:]); err != nil {
 			return fmt.Errorf("bootstrap cluster: %w", err)
 		}
 	}
@@ -262,7 +262,7 @@ func (b *Broker) admitForwarded(kind command.Kind, body []byte) error {
 		return err
 	}
 	if err := state.Check(kind, body); err != nil {
-		return fmt.Errorf("%w: %w", raftnode.ErrUnknown, err)
+		return fmt.Errorf("%w: %w", raftnode.ErrUnknownCommand, err)
 	}
 	return nil
 }
@@ -287,7 +287,7 @@ func (b *Broker) Node() *raftnode.Node { return b.node }
 // Status describes this node's replication.
 func (b *Broker) Status() raftnode.Status {
 	s := b.node.Status()
-	s.Full = s.Full || b.diskFull.Load()
+	s.DiskFull = s.DiskFull || b.diskFull.Load()
 	if f := b.failure.Load(); f != nil {
 		s.Ready = false
 		s.Failure = (*f).Error()

@@ -62,21 +62,21 @@ func (b *Broker) openPeerPort(storedID [16]byte) (*raftnode.Cluster, error) {
 		return nil, fmt.Errorf("raft log: %w", err)
 	}
 	mux, err := peer.New(peer.Options{
-		Self:     c.Self,
-		Token:    c.Token,
-		Listener: c.Listener,
-		Dial:     c.Dial,
-		TLS:      c.TLS,
-		Seed:     clusterID,
-		Begun:    storedID == [16]byte{} && last > raftnode.FreshEntries,
-		Now:      b.opts.Now,
-		Log:      b.opts.Log,
+		Self:         c.Self,
+		Token:        c.Token,
+		Listener:     c.Listener,
+		Dial:         c.Dial,
+		TLS:          c.TLS,
+		ClusterID:    clusterID,
+		Bootstrapped: storedID == [16]byte{} && last > raftnode.BootstrapEntries,
+		Now:          b.opts.Now,
+		Log:          b.opts.Log,
 	})
 	if err != nil {
 		return nil, err
 	}
 	b.mux = mux
-	return &raftnode.Cluster{Port: mux, Self: c.Self, First: c.InitialVoters, Join: c.Join}, nil
+	return &raftnode.Cluster{Mux: mux, Self: c.Self, InitialVoters: c.InitialVoters, Join: c.Join}, nil
 }
 
 // closePeerPort closes the raft port, which the raft node has already done if it was started.
@@ -125,7 +125,7 @@ func (b *Broker) awaitCluster(ctx context.Context, clusterID [16]byte) {
 // tryBootstrap proposes a cluster ID if this node is the leader. If the proposal is not applied,
 // the next poll or the next leader tries again.
 func (b *Broker) tryBootstrap(ctx context.Context) {
-	if !b.node.Leads() {
+	if !b.node.IsLeader() {
 		return
 	}
 	var clusterID [16]byte
@@ -133,7 +133,7 @@ func (b *Broker) tryBootstrap(ctx context.Context) {
 		b.fatal(fmt.Errorf("generate cluster ID: %w", err))
 		return
 	}
-	_, err := b.node.Propose(ctx, command.KindFound, clusterID[:])
+	_, err := b.node.Propose(ctx, command.KindBootstrap, clusterID[:])
 	if err != nil && !isRetriable(err) && ctx.Err() == nil {
 		b.fatal(fmt.Errorf("bootstrap cluster: %w", err))
 	}

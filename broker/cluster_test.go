@@ -24,7 +24,7 @@ func TestClusterReplicatesOverTLS(t *testing.T) {
 	testReplication(t, func(id int, opts *Options) {
 		cert, key := ca.Node(t, fmt.Sprintf("raft-%d", id))
 		var err error
-		if opts.Cluster.TLS, err = (peer.Files{Cert: cert, Key: key, CA: ca.CA}).Load(); err != nil {
+		if opts.Cluster.TLS, err = (peer.TLSFiles{Cert: cert, Key: key, CA: ca.CA}).Load(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -183,7 +183,7 @@ func TestSingleNodeGrowsIntoCluster(t *testing.T) {
 		c.waitReady(1)
 		change := func(by int, want string, ch raftnode.Change) {
 			t.Helper()
-			m, err := c.nodes[by].Node().Change(t.Context(), ch)
+			m, err := c.nodes[by].Node().ChangeMembership(t.Context(), ch)
 			var changeErr *raftnode.ChangeError
 			for range 100 { // the leadership may move, also after a change of the voters
 				if !errors.As(err, &changeErr) ||
@@ -191,7 +191,7 @@ func TestSingleNodeGrowsIntoCluster(t *testing.T) {
 					break
 				}
 				time.Sleep(100 * time.Millisecond)
-				m, err = c.nodes[by].Node().Change(t.Context(), ch)
+				m, err = c.nodes[by].Node().ChangeMembership(t.Context(), ch)
 			}
 			switch {
 			case err == nil && want == "":

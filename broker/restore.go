@@ -18,22 +18,22 @@ import (
 // findSnapshots returns the newest valid snapshot, if any, and the errors of newer corrupt ones,
 // which it also logs. They are not needed while state and log are intact, and a new snapshot will
 // replace them.
-func (b *Broker) findSnapshots(clusterID [16]byte) (snap *snapshot.Found, snapshotErrs error, err error) {
+func (b *Broker) findSnapshots(clusterID [16]byte) (snap *snapshot.Info, snapshotErrs error, err error) {
 	found, err := snapshot.Find(b.disk, filepath.Join(b.opts.Dir, snapshotsDir), clusterID)
 	if err != nil {
 		return nil, nil, err
 	}
 	for i := range found {
 		f := &found[i]
-		if f.Fault == nil {
+		if f.Err == nil {
 			b.snapshots.newest = f.Manifest
 			b.base = raftlog.Base{Index: f.Index, Term: f.Manifest.Term}
 			return f, snapshotErrs, nil
 		}
 		b.snapshots.forced = true
-		b.opts.Log.Error().Err(f.Fault).Str("snapshot", f.Dir).
+		b.opts.Log.Error().Err(f.Err).Str("snapshot", f.Dir).
 			Msg("ignoring corrupt snapshot; a new one will be taken")
-		snapshotErrs = errors.Join(snapshotErrs, f.Fault)
+		snapshotErrs = errors.Join(snapshotErrs, f.Err)
 	}
 	return nil, snapshotErrs, nil
 }
@@ -52,7 +52,7 @@ func withSnapshotErrors(err, snapshotErrs error) error {
 // from loading the old ones; nil means that the state is merely older than the snapshot. Before it
 // changes anything, restore checks that the snapshot opens and that the log covers the range from
 // the snapshot to the old state's last entry.
-func (b *Broker) restore(snap *snapshot.Found, reason error, clusterID [16]byte) error {
+func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) error {
 	if reason == nil {
 		reason = fmt.Errorf("state at entry %d is older than the snapshot", b.state.Applied())
 	}
@@ -87,8 +87,8 @@ func (b *Broker) restore(snap *snapshot.Found, reason error, clusterID [16]byte)
 
 // verifySnapshot opens the snapshot in a temporary directory. This verifies what the manifest
 // cannot: pebble's data, the indexes and the segment tails.
-func (b *Broker) verifySnapshot(snap *snapshot.Found) (err error) {
-	tempDir := filepath.Join(b.opts.Dir, snapshotsDir, snapshot.TrialName)
+func (b *Broker) verifySnapshot(snap *snapshot.Info) (err error) {
+	tempDir := filepath.Join(b.opts.Dir, snapshotsDir, snapshot.VerifyDir)
 	defer func() { err = errors.Join(err, b.disk.RemoveAll(tempDir)) }()
 	statePath := filepath.Join(tempDir, stateDir)
 	segmentsPath := filepath.Join(tempDir, segmentsDir)
@@ -122,7 +122,7 @@ func (b *Broker) verifySnapshot(snap *snapshot.Found) (err error) {
 }
 
 // unpackSnapshot replaces the two directories with the contents of the snapshot.
-func (b *Broker) unpackSnapshot(snap *snapshot.Found, statePath, segmentsPath string) error {
+func (b *Broker) unpackSnapshot(snap *snapshot.Info, statePath, segmentsPath string) error {
 	for _, dir := range []string{statePath, segmentsPath} {
 		if err := b.disk.RemoveAll(dir); err != nil {
 			return fmt.Errorf("prepare directory for snapshot: %w", err)
@@ -137,7 +137,7 @@ func (b *Broker) unpackSnapshot(snap *snapshot.Found, statePath, segmentsPath st
 // installSnapshot performs the restore recorded in the RESTORE file. It always starts over,
 // regardless of how far an earlier process got, which is safe because it never modifies the
 // snapshot.
-func (b *Broker) installSnapshot(snap *snapshot.Found) error {
+func (b *Broker) installSnapshot(snap *snapshot.Info) error {
 	segmentsPath := filepath.Join(b.opts.Dir, segmentsDir)
 	if err := b.unpackSnapshot(snap, filepath.Join(b.opts.Dir, stateDir), segmentsPath); err != nil {
 		return err
@@ -163,10 +163,10 @@ func (b *Broker) continueLog(m *snapshot.Manifest) error {
 	if err := b.openLog(); err != nil {
 		return err
 	}
-	err := raftnode.Continue(filepath.Join(b.opts.Dir, raftDir), b.logStore, m.Applied, raftnode.Point{
-		Term:      m.Term,
-		MembersAt: m.MembersAt,
-		Members:   m.Members,
+	err := raftnode.ResumeFromSnapshot(filepath.Join(b.opts.Dir, raftDir), b.logStore, m.Applied, raftnode.SnapshotMeta{
+		Term:         m.Term,
+		MembersIndex: m.MembersIndex,
+		Members:      m.Members,
 	})
 	err = errors.Join(err, b.logStore.Close())
 	b.logStore = nil
@@ -193,7 +193,7 @@ func (b *Broker) finishRestore(clusterID [16]byte) error {
 		if text != local && text != received {
 			continue
 		}
-		if err := found[i].Fault; err != nil {
+		if err := found[i].Err; err != nil {
 			return fmt.Errorf("%s: cannot resume restore because the snapshot is corrupt, "+
 				"restore the directory from a backup: %w", path, err)
 		}

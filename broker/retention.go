@@ -35,7 +35,7 @@ func (b *Broker) retentionLoop(ctx context.Context) {
 		if b.failure.Load() != nil {
 			return
 		}
-		if !b.node.Leads() { // only the leader does this, for all nodes
+		if !b.node.IsLeader() { // only the leader does this, for all nodes
 			continue
 		}
 		if err := b.enforceRetention(ctx); err != nil && ctx.Err() == nil {
@@ -53,7 +53,7 @@ func (b *Broker) enforceRetention(ctx context.Context) error {
 		var due []record.QueueID
 		var next record.QueueID
 		err := b.state.Read(func(r *state.Reader) (err error) {
-			due, next, err = r.DueForRetention(from, command.MaxRetain)
+			due, next, err = r.DueForRetention(from, command.MaxRetainQueues)
 			return err
 		})
 		if err != nil || len(due) == 0 && next == 0 {
@@ -63,7 +63,8 @@ func (b *Broker) enforceRetention(ctx context.Context) error {
 		if len(due) == 0 {
 			continue
 		}
-		_, err = b.Propose(ctx, command.KindRetain, command.Retain{Most: retentionMaxAppends, Queues: due}.Append(nil))
+		_, err = b.Propose(ctx, command.KindRetain,
+			command.Retain{MaxAppends: retentionMaxAppends, Queues: due}.Append(nil))
 		if err != nil && (isRetriable(err) || ctx.Err() != nil) {
 			return nil
 		}

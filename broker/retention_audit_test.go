@@ -54,7 +54,7 @@ func newRetentionAudit(t *testing.T, seed uint64) *retentionAudit {
 	}
 	a.open(crashdisk.New())
 	clusterID := [16]byte{1, 2, 3}
-	a.apply(command.KindFound, clusterID[:])
+	a.apply(command.KindBootstrap, clusterID[:])
 	return a
 }
 
@@ -218,7 +218,7 @@ func (a *retentionAudit) retain() bool {
 		a.t.Fatal(err)
 	}
 	if len(due) > 0 {
-		a.apply(command.KindRetain, command.Retain{Most: 1 + a.rng.Uint64N(12), Queues: due}.Append(nil))
+		a.apply(command.KindRetain, command.Retain{MaxAppends: 1 + a.rng.Uint64N(12), Queues: due}.Append(nil))
 	}
 	return len(due) > 0
 }

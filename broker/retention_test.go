@@ -18,7 +18,7 @@ import (
 // A full disk, a missing leader or an unknown outcome is not fatal for a retention command. The
 // next round tries again.
 func TestRetentionRetriesTransientErrors(t *testing.T) {
-	for _, err := range []error{raftlog.ErrDiskFull, raftnode.ErrNoLeader, raftnode.ErrUnclear} {
+	for _, err := range []error{raftlog.ErrDiskFull, raftnode.ErrNoLeader, raftnode.ErrOutcomeUnknown} {
 		if !isRetriable(fmt.Errorf("propose: %w", err)) {
 			t.Errorf("%v is fatal, want a retry", err)
 		}

@@ -55,7 +55,7 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	if b.snapshots.newest == nil || !tick {
 		return false, nil
 	}
-	pinned, err := b.snapshots.newest.Pinned(b.disk, filepath.Join(b.opts.Dir, stateDir), b.segments.IsDropped)
+	pinned, err := b.snapshots.newest.PinnedBytes(b.disk, filepath.Join(b.opts.Dir, stateDir), b.segments.IsDropped)
 	return pinned >= maxPinnedBytes, err
 }
 
@@ -90,10 +90,10 @@ func (b *Broker) takeSnapshot() error {
 		Root:     filepath.Join(b.opts.Dir, snapshotsDir),
 		State:    b.state,
 		Segments: b.segments,
-		Point:    b.node.Point,
+		Meta:     b.node.SnapshotMeta,
 	}
 	if b.snapshots.newest != nil {
-		source.Newest = b.snapshots.newest.Applied
+		source.Latest = b.snapshots.newest.Applied
 	}
 	m, err := snapshot.Take(source)
 	if err != nil {
@@ -113,7 +113,7 @@ func (b *Broker) takeSnapshot() error {
 // compactLog removes the older snapshots and the part of the raft log that the snapshot at this
 // index replaces.
 func (b *Broker) compactLog(index uint64) error {
-	if err := snapshot.Keep(b.disk, filepath.Join(b.opts.Dir, snapshotsDir), index); err != nil {
+	if err := snapshot.Prune(b.disk, filepath.Join(b.opts.Dir, snapshotsDir), index); err != nil {
 		return err
 	}
 	if err := markLogTruncated(b.disk, b.opts.Dir); err != nil {

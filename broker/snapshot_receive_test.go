@@ -145,7 +145,7 @@ func TestStaleSnapshotIsRejectedWhileOneIsPending(t *testing.T) {
 		for _, m := range []*snapshot.Manifest{older, newer} {
 			if in, err := (snapshotTransfer{broker: c.nodes[3]}).Receive(m.Applied, pointOf(m)); err == nil {
 				t.Errorf("snapshot at entry %d was accepted while %d is pending: %v",
-					m.Applied, newer.Applied, in.Drop())
+					m.Applied, newer.Applied, in.Abort())
 			}
 		}
 		c.stop(3)

@@ -19,15 +19,15 @@ type snapshotTransfer struct{ broker *Broker }
 
 var _ raftnode.Snapshots = snapshotTransfer{}
 
-// Newest describes the newest snapshot.
-func (t snapshotTransfer) Newest() (uint64, raftnode.Point, int64, bool) {
+// Latest describes the newest snapshot.
+func (t snapshotTransfer) Latest() (uint64, raftnode.SnapshotMeta, int64, bool) {
 	t.broker.snapshots.mu.Lock()
 	defer t.broker.snapshots.mu.Unlock()
 	m := t.broker.snapshots.newest
 	if m == nil {
-		return 0, raftnode.Point{}, 0, false
+		return 0, raftnode.SnapshotMeta{}, 0, false
 	}
-	point := raftnode.Point{Term: m.Term, MembersAt: m.MembersAt, Members: m.Members}
+	point := raftnode.SnapshotMeta{Term: m.Term, MembersIndex: m.MembersIndex, Members: m.Members}
 	return m.Applied, point, snapshot.StreamSize(m), true
 }
 
@@ -40,7 +40,7 @@ func (t snapshotTransfer) Send(index uint64) (io.ReadCloser, error) {
 	if s.newest == nil || s.newest.Applied != index {
 		return nil, fmt.Errorf("snapshot at entry %d no longer exists", index)
 	}
-	r, err := snapshot.Send(t.broker.disk, snapshot.At(t.broker.disk, t.broker.snapshotsPath(), s.newest))
+	r, err := snapshot.Send(t.broker.disk, snapshot.Describe(t.broker.disk, t.broker.snapshotsPath(), s.newest))
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (s *outgoingSnapshot) Close() error {
 
 // Receive begins to receive a snapshot. Once it is complete, this node takes no snapshots of its
 // own until the restart.
-func (t snapshotTransfer) Receive(index uint64, p raftnode.Point) (raftnode.Arrival, error) {
+func (t snapshotTransfer) Receive(index uint64, p raftnode.SnapshotMeta) (raftnode.IncomingSnapshot, error) {
 	b := t.broker
 	clusterID, _ := b.state.ClusterID()
 	b.snapshots.mu.Lock()
@@ -89,34 +89,34 @@ func (t snapshotTransfer) Receive(index uint64, p raftnode.Point) (raftnode.Arri
 	}
 	b.opts.Log.Info().Uint64("entry", index).Uint64("applied", b.state.Applied()).
 		Msg("receiving snapshot from leader")
-	return &incomingSnapshot{Incoming: in, broker: b}, nil
+	return &incomingSnapshot{Receiver: in, broker: b}, nil
 }
 
 // incomingSnapshot is a snapshot that is being received from the leader.
 type incomingSnapshot struct {
-	*snapshot.Incoming
+	*snapshot.Receiver
 	broker *Broker
 }
 
-// Keep verifies that the received snapshot opens and makes it the newest one, to be installed at
+// Commit verifies that the received snapshot opens and makes it the newest one, to be installed at
 // the next startup. It writes RESTORE before renaming the snapshot into place: otherwise startup
 // would mistake it for a local snapshot and expect the log to continue from it.
-func (r *incomingSnapshot) Keep() error {
+func (r *incomingSnapshot) Commit() error {
 	s := &r.broker.snapshots
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	snap, err := r.Whole()
+	snap, err := r.Finish()
 	if err != nil {
 		return err
 	}
 	if err := r.broker.verifySnapshot(&snap); err != nil { // keep the old state if the new one does not open
-		return errors.Join(err, r.Drop())
+		return errors.Join(err, r.Abort())
 	}
 	marker := []byte(snap.Name + "\n" + fromLeader + "\n")
 	if err := durable.WriteFile(r.broker.disk, r.broker.opts.Dir, restoreFile, marker); err != nil {
-		return errors.Join(err, r.Drop())
+		return errors.Join(err, r.Abort())
 	}
-	if err := r.Incoming.Keep(); err != nil { // startup ignores a RESTORE whose snapshot is missing
+	if err := r.Receiver.Commit(); err != nil { // startup ignores a RESTORE whose snapshot is missing
 		return err
 	}
 	s.pendingIndex = snap.Index

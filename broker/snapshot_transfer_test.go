@@ -87,7 +87,7 @@ func TestFileRemovalDoesNotBlockSnapshotStream(t *testing.T) {
 	b := startBroker(t, diskOptions(t, t.TempDir()))
 	mustPush(t, b, "q", "p", 0, 1)
 	must(t, b.takeSnapshot())
-	index, _, size, _ := snapshotTransfer{broker: b}.Newest()
+	index, _, size, _ := snapshotTransfer{broker: b}.Latest()
 	r, err := snapshotTransfer{broker: b}.Send(index)
 	must(t, err)
 	b.snapshots.mu.Lock() // as reclaim does
@@ -223,12 +223,12 @@ func TestHungReceiverDoesNotBlockNewSnapshots(t *testing.T) {
 			t.Fatal("node 3 received no snapshot")
 		}
 		for _, id := range []int{1, 2} {
-			before, _, _, _ := snapshotTransfer{broker: c.nodes[id]}.Newest()
+			before, _, _, _ := snapshotTransfer{broker: c.nodes[id]}.Latest()
 			c.push(id, "p", uint64(1000+id), 1, 10)
 			if err := c.nodes[id].takeSnapshot(); err != nil {
 				t.Fatal(err)
 			}
-			if after, _, _, _ := (snapshotTransfer{broker: c.nodes[id]}).Newest(); after == before {
+			if after, _, _, _ := (snapshotTransfer{broker: c.nodes[id]}).Latest(); after == before {
 				t.Errorf("node %d takes no snapshot while it waits for node 3", id)
 			}
 		}

@@ -209,7 +209,7 @@ func (c *testCluster) requireNoLeader(ids ...int) {
 	for range 600 {
 		time.Sleep(50 * time.Millisecond)
 		for _, id := range ids {
-			if c.nodes[id].Node().Leads() {
+			if c.nodes[id].Node().IsLeader() {
 				c.t.Fatalf("node %d became leader without the acknowledged entries", id)
 			}
 		}
@@ -232,7 +232,7 @@ func (c *testCluster) addVoter(id int) {
 func (c *testCluster) changeMembers(by int, ch raftnode.Change) {
 	c.t.Helper()
 	for range 100 {
-		_, err := c.nodes[by].Node().Change(c.t.Context(), ch)
+		_, err := c.nodes[by].Node().ChangeMembership(c.t.Context(), ch)
 		var changeErr *raftnode.ChangeError
 		if err == nil {
 			return
@@ -253,7 +253,7 @@ func (c *testCluster) findFollowerWithoutID() int {
 		all := true
 		for id, n := range c.nodes {
 			_, known := n.State().ClusterID()
-			if at := n.Status(); at.LastLog > raftnode.FreshEntries && !known && at.Role == "follower" {
+			if at := n.Status(); at.LastLog > raftnode.BootstrapEntries && !known && at.Role == "follower" {
 				return id
 			}
 			all = all && known
@@ -419,7 +419,7 @@ func (c *testCluster) readSnapshot(id int) (*snapshot.Manifest, []byte) {
 	c.t.Helper()
 	from := c.nodes[id]
 	m := from.snapshots.newest
-	r, err := snapshot.Send(from.disk, snapshot.At(from.disk, from.snapshotsPath(), m))
+	r, err := snapshot.Send(from.disk, snapshot.Describe(from.disk, from.snapshotsPath(), m))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -433,8 +433,8 @@ func (c *testCluster) readSnapshot(id int) (*snapshot.Manifest, []byte) {
 	return m, stream
 }
 
-func pointOf(m *snapshot.Manifest) raftnode.Point {
-	return raftnode.Point{Term: m.Term, MembersAt: m.MembersAt, Members: m.Members}
+func pointOf(m *snapshot.Manifest) raftnode.SnapshotMeta {
+	return raftnode.SnapshotMeta{Term: m.Term, MembersIndex: m.MembersIndex, Members: m.Members}
 }
 
 // receiveSnapshot delivers a snapshot to a running node.
@@ -445,7 +445,7 @@ func (c *testCluster) receiveSnapshot(id int, m *snapshot.Manifest, stream []byt
 		_, err = io.Copy(in, bytes.NewReader(stream))
 	}
 	if err == nil {
-		err = in.Keep()
+		err = in.Commit()
 	}
 	if err != nil {
 		c.t.Fatal(err)

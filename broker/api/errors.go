@@ -125,7 +125,7 @@ func asError(err error) *Error {
 		return newError(codeOutcomeUnknown, "")
 	case errors.Is(err, raftnode.ErrNoLeader):
 		return newError(codeNoLeader, "")
-	case errors.Is(err, raftnode.ErrUnknown):
+	case errors.Is(err, raftnode.ErrUnknownCommand):
 		return newError(codeInternal, err.Error())
 	case errors.Is(err, raftnode.ErrTooLarge):
 		return newError(codeTooLarge, err.Error())

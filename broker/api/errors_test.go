@@ -196,10 +196,11 @@ func TestBrokerErrors(t *testing.T) {
 	}{
 		{raftnode.ErrNoLeader, 503, "no_leader", "kv_unavailable", "kv_no_leader"},
 		{fmt.Errorf("propose: %w", context.DeadlineExceeded), 503, "timeout", "kv_unavailable", "kv_timeout"},
-		{fmt.Errorf("%w (%w)", raftnode.ErrUnclear, context.DeadlineExceeded), 503, "outcome_unknown", "kv_unavailable",
+		{fmt.Errorf("%w (%w)", raftnode.ErrOutcomeUnknown, context.DeadlineExceeded), 503, "outcome_unknown",
+			"kv_unavailable",
 			"kv_timeout"},
 		{fmt.Errorf("x: %w", sinkapi.ErrOutcomeUnknown), 503, "outcome_unknown", "kv_unavailable", "kv_timeout"},
-		{fmt.Errorf("%w (%w)", raftnode.ErrUnclear, raftlog.ErrDiskFull), 507, "storage_full", "storage_full",
+		{fmt.Errorf("%w (%w)", raftnode.ErrOutcomeUnknown, raftlog.ErrDiskFull), 507, "storage_full", "storage_full",
 			"storage_full"},
 		{raftnode.ErrTooLarge, 413, "payload_too_large", "payload_too_large", ""},
 		{errors.New("secret path /x"), 500, "internal", "kv_error", "kv_error"},

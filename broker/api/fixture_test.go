@@ -152,9 +152,9 @@ func newFixture(t testing.TB, change func(*Options)) *fixture {
 	})
 	d := &fakeBroker{st: st, segments: segments, clock: record.Micros(start.UnixMicro()) - 1_000_000}
 	d.status = raftnode.Status{
-		ID: "1", Role: "leader", Leader: "1", Ready: true, Term: 2, LastLog: 9, Commit: 8, Applied: 7, Waiting: 3,
+		ID: "1", Role: "leader", Leader: "1", Ready: true, Term: 2, LastLog: 9, Commit: 8, Applied: 7, Pending: 3,
 	}
-	if _, err := d.apply(command.KindFound, []byte("0123456789abcdef")); err != nil {
+	if _, err := d.apply(command.KindBootstrap, []byte("0123456789abcdef")); err != nil {
 		t.Fatal(err)
 	}
 	o := Options{

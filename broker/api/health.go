@@ -55,7 +55,7 @@ func newRaftStatus(st raftnode.Status) RaftStatus {
 		Applied:      st.Applied,
 		Commit:       st.Commit,
 		Lag:          st.Commit - min(st.Applied, st.Commit),
-		StorageReady: st.Failure == "" && !st.Full,
+		StorageReady: st.Failure == "" && !st.DiskFull,
 		Apply:        apply,
 	}
 }

@@ -14,8 +14,8 @@ import (
 // Members is what the membership routes need from a node.
 type Members interface {
 	Membership() raftnode.Membership
-	// Change changes the membership. A rejected change returns a *raftnode.ChangeError.
-	Change(ctx context.Context, c raftnode.Change) (raftnode.Membership, error)
+	// ChangeMembership changes the membership. A rejected change returns a *raftnode.ChangeError.
+	ChangeMembership(ctx context.Context, c raftnode.Change) (raftnode.Membership, error)
 }
 
 // Limits of a membership change. Timeouts (`?timeoutMs=`) are in milliseconds.
@@ -150,11 +150,11 @@ func (s *server) changeMembership(
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), time.Duration(timeoutMs)*time.Millisecond)
 	defer cancel()
-	m, err := s.opts.Members.Change(ctx, c)
+	m, err := s.opts.Members.ChangeMembership(ctx, c)
 	var changeErr *raftnode.ChangeError
 	switch {
 	case errors.As(err, &changeErr):
-		writeChangeError(w, changeErr.Code, changeErr.Text)
+		writeChangeError(w, changeErr.Code, changeErr.Message)
 		return nil
 	case err != nil:
 		return err

@@ -44,10 +44,10 @@ func (s *server) firstMetrics() collector {
 		index("committed", func(st raftnode.Status) uint64 { return st.Commit }),
 		index("applied", func(st raftnode.Status) uint64 { return st.Applied }),
 		newMetric(prometheus.GaugeValue, "queen_raft_inflight", "Commands that wait for raft or are in flight.",
-			func(st raftnode.Status) float64 { return float64(st.Waiting) }),
+			func(st raftnode.Status) float64 { return float64(st.Pending) }),
 		newMetric(prometheus.GaugeValue, "queen_raft_storage_full",
 			"1 while pushes are rejected because the disk is nearly full.",
-			func(st raftnode.Status) float64 { return boolToFloat(st.Full) }),
+			func(st raftnode.Status) float64 { return boolToFloat(st.DiskFull) }),
 	}}
 }
 

@@ -39,7 +39,7 @@ func TestMetricsReportProcessStats(t *testing.T) {
 // A nearly full disk only rejects pushes. The node stays healthy, and reports that it cannot store.
 func TestFullDiskIsReported(t *testing.T) {
 	f := newFixture(t, nil)
-	f.status.Full = true
+	f.status.DiskFull = true
 	if text := f.expect(t, http.StatusOK, "GET", "/health", ""); !strings.Contains(text, `"status":"healthy"`) ||
 		!strings.Contains(text, `"storageReady":false`) {
 		t.Error(text)
@@ -48,7 +48,7 @@ func TestFullDiskIsReported(t *testing.T) {
 		"queen_raft_storage_full 1\n") {
 		t.Error(text)
 	}
-	f.status.Full = false
+	f.status.DiskFull = false
 	if text := f.expect(t, http.StatusOK, "GET", "/health", ""); !strings.Contains(text, `"storageReady":true`) {
 		t.Error(text)
 	}

@@ -145,7 +145,7 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 	if total > command.MaxEntry {
 		return nil, pushTooLarge(total)
 	}
-	out, blocks := cmd.AppendRoom(s.buffers.get(total+overhead), sizes)
+	out, blocks := cmd.AppendReserved(s.buffers.get(total+overhead), sizes)
 	if 1+command.HeaderSize+len(out) > command.MaxEntry {
 		return nil, pushTooLarge(len(out))
 	}

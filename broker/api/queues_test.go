@@ -19,7 +19,7 @@ func TestRetentionAdvancesLogStart(t *testing.T) {
 			`{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`)
 	}
 	if _, err := f.Propose(t.Context(), command.KindRetain,
-		command.Retain{Most: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
+		command.Retain{MaxAppends: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
 		t.Fatal(err)
 	}
 	const low = `"highWatermark":16,"logStartOffset":8`
@@ -58,7 +58,7 @@ func TestSegmentCountExcludesRemovedSegments(t *testing.T) {
 		check("1")
 		for range 2 { // a second each; the second one removes all
 			if _, err := f.Propose(t.Context(), command.KindRetain,
-				command.Retain{Most: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
+				command.Retain{MaxAppends: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
 				t.Fatal(err)
 			}
 		}

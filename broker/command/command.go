@@ -21,7 +21,7 @@ type Kind uint8
 
 // The kinds of commands.
 const (
-	KindFound     Kind = 1 // body: 16 bytes cluster seed
+	KindBootstrap Kind = 1 // body: 16 bytes cluster seed
 	KindTick      Kind = 2 // no body: moves the clock and nothing else
 	KindPush      Kind = 3 // body: Push
 	KindKV        Kind = 4 // body: KV
@@ -52,16 +52,16 @@ var ErrChecksum = errors.New("checksum differs")
 
 // Command is one command. Body aliases the entry it was decoded from.
 type Command struct {
-	Kind    Kind
-	Time    record.Micros // proposed time; the actual stamp is set when the command is applied
-	Request [16]byte      // random, made by the proposer
-	Body    []byte
+	Kind      Kind
+	Time      record.Micros // proposed time; the actual stamp is set when the command is applied
+	RequestID [16]byte      // random, made by the proposer
+	Body      []byte
 }
 
 // String returns the name of the kind as docs/formats.md has it.
 func (k Kind) String() string {
 	switch k {
-	case KindFound:
+	case KindBootstrap:
 		return "found"
 	case KindTick:
 		return "tick"
@@ -88,7 +88,7 @@ func AppendCommand(dst []byte, c Command) []byte {
 	dst = append(dst, commandVersion, byte(c.Kind), 0, 0)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(c.Body)))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(c.Time))
-	dst = append(dst, c.Request[:]...)
+	dst = append(dst, c.RequestID[:]...)
 	dst = binary.BigEndian.AppendUint32(dst, checksum(dst[start:], c.Body))
 	return append(dst, c.Body...)
 }
@@ -117,9 +117,9 @@ func Decode(entry []byte) ([]Command, error) {
 	return commands, nil
 }
 
-// Requests returns the request ids of an entry's commands. The entry must have been decoded before:
-// it is not verified again.
-func Requests(entry []byte) [][16]byte {
+// RequestIDs returns the request ids of an entry's commands. The entry must have been decoded
+// before: it is not verified again.
+func RequestIDs(entry []byte) [][16]byte {
 	var ids [][16]byte
 	for rest := entry[min(1, len(entry)):]; len(rest) >= HeaderSize; {
 		size := HeaderSize + int(binary.BigEndian.Uint32(rest[4:]))
@@ -147,8 +147,8 @@ func decodeOne(b []byte) (Command, int, error) {
 		return Command{}, 0, ErrChecksum
 	}
 	c := Command{Kind: Kind(b[1]), Time: record.Micros(binary.BigEndian.Uint64(b[8:])), Body: body}
-	copy(c.Request[:], b[16:])
-	if c.Kind < KindFound || c.Kind > KindDelete {
+	copy(c.RequestID[:], b[16:])
+	if c.Kind < KindBootstrap || c.Kind > KindDelete {
 		return Command{}, 0, fmt.Errorf("%v: %w", c.Kind, ErrVersion)
 	}
 	if flags := binary.BigEndian.Uint16(b[2:]); flags != 0 {
@@ -163,15 +163,15 @@ func checksum(header, body []byte) uint32 {
 	return crc32.Update(crc32.Checksum(header[:crcOffset], table), table, body)
 }
 
-// DecodeFound returns the cluster seed of a found command. A seed of zeros is refused, because the
-// state uses it for "none".
-func DecodeFound(body []byte) (seed [16]byte, err error) {
-	if len(body) != len(seed) {
-		return seed, fmt.Errorf("found body of %d bytes, not %d", len(body), len(seed))
+// DecodeBootstrap returns the cluster seed of a found command. A seed of zeros is refused, because
+// the state uses it for "none".
+func DecodeBootstrap(body []byte) (clusterID [16]byte, err error) {
+	if len(body) != len(clusterID) {
+		return clusterID, fmt.Errorf("found body of %d bytes, not %d", len(body), len(clusterID))
 	}
-	copy(seed[:], body)
-	if seed == ([16]byte{}) {
-		return seed, errors.New("found body: the seed is zero")
+	copy(clusterID[:], body)
+	if clusterID == ([16]byte{}) {
+		return clusterID, errors.New("found body: the seed is zero")
 	}
-	return seed, nil
+	return clusterID, nil
 }

@@ -72,7 +72,7 @@ func exampleConfigure() command.Configure {
 }
 
 func exampleRetain() command.Retain {
-	return command.Retain{Most: 300, Queues: []record.QueueID{7, 1 << 40}}
+	return command.Retain{MaxAppends: 300, Queues: []record.QueueID{7, 1 << 40}}
 }
 
 func queueIDs(n int) (ids []record.QueueID) {
@@ -86,9 +86,9 @@ func exampleDelete() command.Delete { return command.Delete{Tenant: id(4), Queue
 
 func exampleEntry() []byte {
 	entry := command.AppendEntry(nil)
-	seed := id(9)
+	clusterID := id(9)
 	for i, c := range []command.Command{
-		{Kind: command.KindFound, Body: seed[:]},
+		{Kind: command.KindBootstrap, Body: clusterID[:]},
 		{Kind: command.KindTick},
 		{Kind: command.KindPush, Body: examplePush().Append(nil)},
 		{Kind: command.KindKV, Body: exampleKV().Append(nil)},
@@ -96,14 +96,14 @@ func exampleEntry() []byte {
 		{Kind: command.KindRetain, Body: exampleRetain().Append(nil)},
 		{Kind: command.KindDelete, Body: exampleDelete().Append(nil)},
 	} {
-		c.Time, c.Request = record.Micros(1_760_000_000_000_000+i), id(byte(i))
+		c.Time, c.RequestID = record.Micros(1_760_000_000_000_000+i), id(byte(i))
 		entry = command.AppendCommand(entry, c)
 	}
 	return entry
 }
 
-// TestGolden compares an entry with the bytes of docs/formats.md section 2.
-func TestGolden(t *testing.T) {
+// TestEntryMatchesGoldenFile compares an entry with the bytes of docs/formats.md section 2.
+func TestEntryMatchesGoldenFile(t *testing.T) {
 	entry := exampleEntry()
 	var text strings.Builder
 	for rest := entry; len(rest) > 0; {
@@ -126,11 +126,11 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestFirstBytes spells out the header of a command by hand, so that a wrong golden file would be
+// TestHeaderLayout spells out the header of a command by hand, so that a wrong golden file would be
 // noticed.
-func TestFirstBytes(t *testing.T) {
+func TestHeaderLayout(t *testing.T) {
 	got := command.AppendCommand(command.AppendEntry(nil), command.Command{
-		Kind: command.KindTick, Time: 0x0102, Request: id(0),
+		Kind: command.KindTick, Time: 0x0102, RequestID: id(0),
 	})
 	want := "01" + "01" + "02" + "0000" + "00000000" + "0000000000000102" + "000102030405060708090a0b0c0d0e0f"
 	if h := hex.EncodeToString(got); h[:len(want)] != want || len(got) != 1+command.HeaderSize {
@@ -143,12 +143,12 @@ func TestRoundTrip(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(commands) != 7 || commands[4].Time != 1_760_000_000_000_004 || commands[4].Request != id(4) {
+	if len(commands) != 7 || commands[4].Time != 1_760_000_000_000_004 || commands[4].RequestID != id(4) {
 		t.Fatalf("commands %+v", commands)
 	}
-	seed, err := command.DecodeFound(commands[0].Body)
-	if err != nil || seed != id(9) {
-		t.Errorf("found: %x, %v", seed, err)
+	clusterID, err := command.DecodeBootstrap(commands[0].Body)
+	if err != nil || clusterID != id(9) {
+		t.Errorf("found: %x, %v", clusterID, err)
 	}
 	push, err := command.DecodePush(commands[2].Body)
 	if diff := cmp.Diff(examplePush(), push); diff != "" || err != nil {
@@ -171,9 +171,9 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestDamage checks that an entry with a flipped bit or a truncated one is refused, except if it
-// ends between two commands.
-func TestDamage(t *testing.T) {
+// TestCorruptEntryIsRejected checks that an entry with a flipped bit or a truncated one is refused,
+// except if it ends between two commands.
+func TestCorruptEntryIsRejected(t *testing.T) {
 	entry := exampleEntry()
 	ends := map[int]bool{1: true}
 	for at := 1; at < len(entry); {
@@ -183,9 +183,9 @@ func TestDamage(t *testing.T) {
 	}
 	for i := range entry {
 		for bit := range 8 {
-			damaged := bytes.Clone(entry)
-			damaged[i] ^= 1 << bit
-			if _, err := command.Decode(damaged); err == nil {
+			corrupt := bytes.Clone(entry)
+			corrupt[i] ^= 1 << bit
+			if _, err := command.Decode(corrupt); err == nil {
 				t.Fatalf("bit %d of byte %d flipped: accepted", bit, i)
 			}
 		}
@@ -195,27 +195,27 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// reseal returns an entry of one command with a changed header and a correct checksum.
-func reseal(change func(header []byte)) []byte {
+// entryWithHeader returns an entry of one command with a changed header and a correct checksum.
+func entryWithHeader(change func(header []byte)) []byte {
 	entry := command.AppendCommand(command.AppendEntry(nil), command.Command{Kind: command.KindTick})
 	change(entry[1:])
 	copy(entry[1+32:], checksum(entry[1:33]))
 	return entry
 }
 
-func TestUnknown(t *testing.T) {
+func TestUnknownVersionOrKindIsRejected(t *testing.T) {
 	for name, entry := range map[string][]byte{
 		"entry version":   {2},
-		"command version": reseal(func(h []byte) { h[0] = 2 }),
-		"kind 0":          reseal(func(h []byte) { h[1] = 0 }),
-		"kind 8":          reseal(func(h []byte) { h[1] = 8 }),
-		"flags":           reseal(func(h []byte) { h[3] = 1 }),
+		"command version": entryWithHeader(func(h []byte) { h[0] = 2 }),
+		"kind 0":          entryWithHeader(func(h []byte) { h[1] = 0 }),
+		"kind 8":          entryWithHeader(func(h []byte) { h[1] = 8 }),
+		"flags":           entryWithHeader(func(h []byte) { h[3] = 1 }),
 	} {
 		if _, err := command.Decode(entry); !errors.Is(err, command.ErrVersion) {
 			t.Errorf("%s: %v, want ErrVersion", name, err)
 		}
 	}
-	if _, err := command.Decode(reseal(func([]byte) {})); err != nil {
+	if _, err := command.Decode(entryWithHeader(func([]byte) {})); err != nil {
 		t.Errorf("unchanged: %v", err)
 	}
 	if _, err := command.Decode(nil); err == nil {
@@ -226,7 +226,7 @@ func TestUnknown(t *testing.T) {
 	}
 }
 
-func TestRefusedBodies(t *testing.T) {
+func TestMalformedBodiesAreRejected(t *testing.T) {
 	push := func(change func(*command.Push)) []byte {
 		p := examplePush()
 		change(&p)
@@ -272,12 +272,12 @@ func TestRefusedBodies(t *testing.T) {
 		"configure: type":             {decodeConfigure, configure(command.Option{Number: 1, Type: command.TypeBool})},
 		"configure: mode":             {decodeConfigure, command.Configure{Mode: 2}.Append(nil)},
 		"configure: left over":        {decodeConfigure, append(exampleConfigure().Append(nil), 0)},
-		"retain: no queue":            {decodeRetain, command.Retain{Most: 1}.Append(nil)},
+		"retain: no queue":            {decodeRetain, command.Retain{MaxAppends: 1}.Append(nil)},
 		"retain: nothing":             {decodeRetain, command.Retain{Queues: []record.QueueID{1}}.Append(nil)},
 		"retain: order": {decodeRetain,
-			command.Retain{Most: 1, Queues: []record.QueueID{2, 2}}.Append(nil)},
+			command.Retain{MaxAppends: 1, Queues: []record.QueueID{2, 2}}.Append(nil)},
 		"retain: too many": {decodeRetain,
-			command.Retain{Most: 1, Queues: queueIDs(command.MaxRetain + 1)}.Append(nil)},
+			command.Retain{MaxAppends: 1, Queues: queueIDs(command.MaxRetainQueues + 1)}.Append(nil)},
 		"retain: left over": {decodeRetain, append(exampleRetain().Append(nil), 0)},
 		"delete: left over": {decodeDelete, append(exampleDelete().Append(nil), 0)},
 		"delete: short":     {decodeDelete, make([]byte, 15)},
@@ -286,16 +286,16 @@ func TestRefusedBodies(t *testing.T) {
 			t.Errorf("%s: %v, want ErrMalformed", name, err)
 		}
 	}
-	for _, seed := range [][]byte{nil, make([]byte, 15), make([]byte, 16), make([]byte, 17)} {
-		if _, err := command.DecodeFound(seed); err == nil {
-			t.Errorf("a seed of %d zeros was accepted", len(seed))
+	for _, clusterID := range [][]byte{nil, make([]byte, 15), make([]byte, 16), make([]byte, 17)} {
+		if _, err := command.DecodeBootstrap(clusterID); err == nil {
+			t.Errorf("a seed of %d zeros was accepted", len(clusterID))
 		}
 	}
 }
 
-// TestForeignFields checks that fields which a kind of operation does not have are never encoded,
-// whatever a caller sets.
-func TestForeignFields(t *testing.T) {
+// TestInapplicableFieldsAreNotEncoded checks that fields which a kind of operation does not have
+// are never encoded, whatever a caller sets.
+func TestInapplicableFieldsAreNotEncoded(t *testing.T) {
 	body := command.KV{
 		Ops: []kv.Op{
 			{Kind: kv.Get, NS: "n", Key: "k", Required: true, Expect: ptr(uint64(1)), Forever: true, Limit: 3},

@@ -16,9 +16,9 @@ func checksum(b []byte) []byte {
 
 const commandHead = 36 // bytes before the body
 
-// sealed corrects the checksums of an entry's commands, as far as their lengths make sense, because
-// the fuzzer would not guess them.
-func sealed(entry []byte) []byte {
+// fixChecksums corrects the checksums of an entry's commands, as far as their lengths make sense,
+// because the fuzzer would not guess them.
+func fixChecksums(entry []byte) []byte {
 	out := bytes.Clone(entry)
 	for at := 1; len(out)-at >= commandHead; {
 		n := int(binary.BigEndian.Uint32(out[at+4:]))
@@ -39,16 +39,16 @@ func FuzzDecode(f *testing.F) {
 	f.Add([]byte{1}, uint32(3))
 	f.Fuzz(func(t *testing.T, entry []byte, bit uint32) {
 		if commands, err := command.Decode(entry); err == nil {
-			same(t, commands, entry)
+			checkEncodesTo(t, commands, entry)
 		}
-		entry = sealed(entry)
+		entry = fixChecksums(entry)
 		var commands []command.Command
 		var err error
 		hostile.Bounded(t, len(entry), 8, func() { commands, err = command.Decode(entry) })
 		if err != nil {
 			return
 		}
-		same(t, commands, entry)
+		checkEncodesTo(t, commands, entry)
 		bad := hostile.Flip(entry, bit)
 		if len(commands) > 0 || bad[0] != entry[0] { // an entry without commands consists of its version byte
 			if c, err := command.Decode(bad); err == nil {
@@ -58,7 +58,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-func same(t *testing.T, commands []command.Command, entry []byte) {
+func checkEncodesTo(t *testing.T, commands []command.Command, entry []byte) {
 	t.Helper()
 	again := command.AppendEntry(nil)
 	for _, c := range commands {

@@ -47,24 +47,24 @@ func (p Push) Append(dst []byte) []byte {
 	for i, a := range p.Appends {
 		sizes[i] = len(a.Block)
 	}
-	dst, blocks := p.AppendRoom(dst, sizes)
+	dst, blocks := p.AppendReserved(dst, sizes)
 	for i, a := range p.Appends {
 		copy(blocks[i][:sizes[i]], a.Block)
 	}
 	return dst
 }
 
-// AppendRoom is like Append, but only reserves room for blocks of these sizes. The caller must
+// AppendReserved is like Append, but only reserves room for blocks of these sizes. The caller must
 // append exactly that many bytes to each of the returned empty blocks: otherwise old content of
 // dst's memory ends up in the body.
-func (p Push) AppendRoom(dst []byte, sizes []int) (body []byte, blocks [][]byte) {
+func (p Push) AppendReserved(dst []byte, sizes []int) (body []byte, blocks [][]byte) {
 	start := make([]int, len(sizes))
 	total := 0
 	for _, n := range sizes {
 		total += n
 	}
 	dst = slices.Grow(dst, total)
-	sealed := false
+	encrypted := false
 	dst = append(dst, p.Tenant[:]...)
 	dst = binary.AppendUvarint(dst, uint64(len(p.Queues)))
 	for _, q := range p.Queues {
@@ -76,13 +76,13 @@ func (p Push) AppendRoom(dst []byte, sizes []int) (body []byte, blocks [][]byte)
 		dst = binary.AppendUvarint(dst, uint64(a.Queue))
 		dst = wire.AppendString(dst, a.Partition)
 		dst = binary.BigEndian.AppendUint32(dst, a.Flags)
-		sealed = sealed || a.Flags&record.FlagEncrypted != 0
+		encrypted = encrypted || a.Flags&record.FlagEncrypted != 0
 		dst = binary.AppendUvarint(dst, uint64(a.Count))
 		dst = binary.AppendUvarint(dst, uint64(sizes[i]))
 		start[i] = len(dst)
 		dst = slices.Grow(dst, sizes[i])[:len(dst)+sizes[i]]
 	}
-	if sealed {
+	if encrypted {
 		dst = binary.BigEndian.AppendUint64(dst, p.Key)
 	}
 	blocks = make([][]byte, len(sizes))
@@ -99,7 +99,7 @@ func DecodePush(body []byte) (Push, error) {
 	names := make(map[string]struct{})
 	for range r.Count(2) {
 		q := PushQueue{Name: r.String(), Config: r.Uvarint()}
-		if _, twice := names[q.Name]; twice {
+		if _, dup := names[q.Name]; dup {
 			r.Failf("queue %q is named twice", q.Name)
 		}
 		names[q.Name] = struct{}{}
@@ -111,12 +111,12 @@ func DecodePush(body []byte) (Push, error) {
 		n = 0
 	}
 	p.Appends = make([]PushAppend, 0, n)
-	sealed := false
+	encrypted := false
 	for range n {
 		p.Appends = append(p.Appends, decodeAppend(r, len(p.Queues)))
-		sealed = sealed || p.Appends[len(p.Appends)-1].Flags&record.FlagEncrypted != 0
+		encrypted = encrypted || p.Appends[len(p.Appends)-1].Flags&record.FlagEncrypted != 0
 	}
-	if sealed {
+	if encrypted {
 		if p.Key = r.U64(); r.Err() == nil && p.Key == 0 {
 			r.Failf("payloads are sealed and no key is named")
 		}
@@ -124,7 +124,7 @@ func DecodePush(body []byte) (Push, error) {
 	if err := r.End(); err != nil {
 		return Push{}, fmt.Errorf("push body: %w", err)
 	}
-	if err := p.checkOnce(); err != nil {
+	if err := p.checkUniquePartitions(); err != nil {
 		return Push{}, fmt.Errorf("push body: %w", err)
 	}
 	return p, nil
@@ -149,23 +149,23 @@ func decodeAppend(r *wire.Reader, queues int) PushAppend {
 	return a
 }
 
-// checkOnce refuses a push with two appends to one partition.
-func (p Push) checkOnce() error {
+// checkUniquePartitions refuses a push with two appends to one partition.
+func (p Push) checkUniquePartitions() error {
 	if len(p.Appends) < 2 {
 		return nil
 	}
-	type place struct {
+	type partitionKey struct {
 		queue     int
 		partition string
 	}
-	seen := make(map[place]struct{}, len(p.Appends))
+	seen := make(map[partitionKey]struct{}, len(p.Appends))
 	for _, a := range p.Appends {
-		at := place{queue: a.Queue, partition: a.Partition}
-		if _, twice := seen[at]; twice {
+		key := partitionKey{queue: a.Queue, partition: a.Partition}
+		if _, dup := seen[key]; dup {
 			return fmt.Errorf("queue %q, partition %q: two appends: %w",
 				p.Queues[a.Queue].Name, a.Partition, wire.ErrMalformed)
 		}
-		seen[at] = struct{}{}
+		seen[key] = struct{}{}
 	}
 	return nil
 }

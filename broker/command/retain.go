@@ -8,21 +8,21 @@ import (
 	"queen/internal/record"
 )
 
-// MaxRetain is how many queues one retain command may name.
-const MaxRetain = 256
+// MaxRetainQueues is how many queues one retain command may name.
+const MaxRetainQueues = 256
 
 // Retain asks to remove what the retention rules of some queues allow. The state decides what that
 // is when the command is applied.
 type Retain struct {
 	// limit of appends to look at, but those with the same stamp stay together; the rest is left to
 	// the next command
-	Most   uint64
-	Queues []record.QueueID
+	MaxAppends uint64
+	Queues     []record.QueueID
 }
 
 // Append appends the encoded body.
 func (r Retain) Append(dst []byte) []byte {
-	dst = binary.AppendUvarint(dst, r.Most)
+	dst = binary.AppendUvarint(dst, r.MaxAppends)
 	dst = binary.AppendUvarint(dst, uint64(len(r.Queues)))
 	for _, q := range r.Queues {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(q))
@@ -30,13 +30,13 @@ func (r Retain) Append(dst []byte) []byte {
 	return dst
 }
 
-// DecodeRetain decodes a body: 1 to MaxRetain queues, in rising order.
+// DecodeRetain decodes a body: 1 to MaxRetainQueues queues, in rising order.
 func DecodeRetain(body []byte) (Retain, error) {
 	in := wire.NewReader(body)
-	r := Retain{Most: in.Uvarint()}
+	r := Retain{MaxAppends: in.Uvarint()}
 	n := in.Count(8)
-	if r.Most == 0 || n < 1 || n > MaxRetain {
-		in.Failf("%d queues and %d appends", n, r.Most)
+	if r.MaxAppends == 0 || n < 1 || n > MaxRetainQueues {
+		in.Failf("%d queues and %d appends", n, r.MaxAppends)
 	}
 	for range n {
 		q := record.QueueID(in.U64())

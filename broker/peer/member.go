@@ -16,9 +16,9 @@ type Member struct {
 // QUEEN_RAFT_PEERS.
 func (m Member) Address() string { return m.Raft + "/" + m.HTTP }
 
-// Parse parses an address from raft's configuration. A node that was founded alone has its id as
-// address: no other node can reach it, and both parts are empty.
-func Parse(id, address string) Member {
+// ParseMember parses an address from raft's configuration. A node that was founded alone has its id
+// as address: no other node can reach it, and both parts are empty.
+func ParseMember(id, address string) Member {
 	raft, http, found := strings.Cut(address, "/")
 	if !found {
 		return Member{ID: id}
@@ -26,8 +26,8 @@ func Parse(id, address string) Member {
 	return Member{ID: id, Raft: raft, HTTP: http}
 }
 
-// errUnreachable reports that no address of a member is known.
-func errUnreachable(id, address string) error {
+// noAddressError reports that no address of a member is known.
+func noAddressError(id, address string) error {
 	return fmt.Errorf("node %s: no address of it is known (%q): it was founded alone, "+
 		"and has to be started with QUEEN_RAFT_PEERS that name it", id, address)
 }

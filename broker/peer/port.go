@@ -15,17 +15,18 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// greetingLimit is the time limit of a greeting, dialLimit that of connecting and greeting
+// handshakeTimeout is the time limit of a greeting, dialTimeout that of connecting and greeting
 // together.
 const (
-	greetingLimit = 5 * time.Second
-	dialLimit     = 5 * time.Second
-	saysEvery     = time.Minute // minimum time between two log lines about refused streams
-	maxGreetings  = 64          // at the same time; above this, the oldest greeting is cancelled
+	handshakeTimeout  = 5 * time.Second
+	dialTimeout       = 5 * time.Second
+	rejectLogInterval = time.Minute // minimum time between two log lines about refused streams
+	maxHandshakes     = 64          // at the same time; above this, the oldest greeting is cancelled
 )
 
-var errSilent = fmt.Errorf("it did not greet within %s: it is overloaded or stopped, or something else answers there",
-	dialLimit)
+var errDialTimeout = fmt.Errorf(
+	"it did not greet within %s: it is overloaded or stopped, or something else answers there",
+	dialTimeout)
 
 // Options of a Port. All but Dial and TLS are required.
 type Options struct {
@@ -35,270 +36,277 @@ type Options struct {
 	// Dial opens a connection to host:port. Nil: TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	TLS  *tls.Config // both ends must show certificates; nil: streams are not encrypted
-	// Seed returns the seed of the cluster, or zeros while it is not known.
-	Seed func() [16]byte
-	// Begun says that the node's log belongs to a cluster, even if its seed is not known.
-	Begun bool
-	Now   func() time.Time
-	Log   zerolog.Logger
+	// ClusterID returns the seed of the cluster, or zeros while it is not known.
+	ClusterID func() [16]byte
+	// Bootstrapped says that the node's log belongs to a cluster, even if its seed is not known.
+	Bootstrapped bool
+	Now          func() time.Time
+	Log          zerolog.Logger
 }
 
 // Mux accepts streams from the other nodes of a cluster and opens streams to them.
 type Mux struct {
-	o       Options
-	raft    *kindListener
-	forward *kindListener
-	heard   atomic.Bool // another node has reported the seed of its cluster
-	begun   atomic.Bool // there is a cluster, even if its seed is not known
-	stop    chan struct{}
-	once    sync.Once
-	done    sync.WaitGroup
+	opts         Options
+	raft         *kindListener
+	forward      *kindListener
+	sawClusterID atomic.Bool // another node has reported the seed of its cluster
+	bootstrapped atomic.Bool // there is a cluster, even if its seed is not known
+	stop         chan struct{}
+	once         sync.Once
+	wg           sync.WaitGroup
 
-	mu    sync.Mutex
-	open  map[net.Conn]Kind // accepted connections; 0 during the greeting
-	fresh []net.Conn        // those still in the greeting, oldest first
-	said  time.Time
-	quiet int
+	mu          sync.Mutex
+	accepted    map[net.Conn]Kind // accepted connections; 0 during the greeting
+	handshaking []net.Conn        // those still in the greeting, oldest first
+	lastLogged  time.Time
+	suppressed  int
 }
 
 // New returns a port that is accepting streams.
 func New(o Options) (*Mux, error) {
-	if o.Self.ID == "" || o.Token == "" || o.Listener == nil || o.Seed == nil || o.Now == nil {
+	if o.Self.ID == "" || o.Token == "" || o.Listener == nil || o.ClusterID == nil || o.Now == nil {
 		return nil, errors.New("peer port: id, token, listener, seed and clock are needed")
 	}
 	if o.Dial == nil {
-		dialer := &net.Dialer{Timeout: dialLimit}
+		dialer := &net.Dialer{Timeout: dialTimeout}
 		o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "tcp", address)
 		}
 	}
-	o.secure()
-	p := &Mux{o: o, stop: make(chan struct{}), open: map[net.Conn]Kind{}}
-	p.begun.Store(o.Begun)
-	address := named(o.Self.Address())
+	o.wrapTLS()
+	m := &Mux{opts: o, stop: make(chan struct{}), accepted: map[net.Conn]Kind{}}
+	m.bootstrapped.Store(o.Bootstrapped)
+	address := raftAddr(o.Self.Address())
 	if o.Self.Raft == "" { // its address is not known yet: the cluster that adds this node will tell
-		address = named(o.Self.ID)
+		address = raftAddr(o.Self.ID)
 	}
-	p.raft = &kindListener{port: p, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
-	p.forward = &kindListener{port: p, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
-	p.done.Go(p.accept)
-	return p, nil
+	m.raft = &kindListener{mux: m, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
+	m.forward = &kindListener{mux: m, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
+	m.wg.Go(m.acceptLoop)
+	return m, nil
 }
 
-// Lane returns a listener for the streams of one kind. Closing it does not close the port.
-func (p *Mux) Lane(k Kind) net.Listener {
+// Listener returns a listener for the streams of one kind. Closing it does not close the port.
+func (m *Mux) Listener(k Kind) net.Listener {
 	if k == Raft {
-		return p.raft
+		return m.raft
 	}
-	return p.forward
+	return m.forward
 }
 
-// Seed asks a member for the seed of its cluster. Zeros mean that it has heard of none. If the
-// member knows of a cluster but not its seed, that is an error.
-func (p *Mux) Seed(ctx context.Context, to, address string) ([16]byte, error) {
-	c, seed, err := p.dial(ctx, to, address, Ask)
+// ProbeClusterID asks a member for the seed of its cluster. Zeros mean that it has heard of none.
+// If the member knows of a cluster but not its seed, that is an error.
+func (m *Mux) ProbeClusterID(ctx context.Context, to, address string) ([16]byte, error) {
+	c, clusterID, err := m.dial(ctx, to, address, Probe)
 	if err != nil {
-		return seed, err
+		return clusterID, err
 	}
-	return seed, ignoreClosed(c.Close())
+	return clusterID, ignoreClosed(c.Close())
 }
 
-// Begin records that there is a cluster, because a leader has called.
-func (p *Mux) Begin() { p.begun.Store(true) }
+// MarkBootstrapped records that there is a cluster, because a leader has called.
+func (m *Mux) MarkBootstrapped() { m.bootstrapped.Store(true) }
 
-// Heard says whether this node has heard of a cluster: a leader has called, or another node
+// ClusterExists says whether this node has heard of a cluster: a leader has called, or another node
 // reported a seed in a greeting.
-func (p *Mux) Heard() bool { return p.heard.Load() || p.begun.Load() }
+func (m *Mux) ClusterExists() bool { return m.sawClusterID.Load() || m.bootstrapped.Load() }
 
-// hear records the seed of another node, after its proof was verified.
-func (p *Mux) hear(seed [16]byte) {
-	if seed != [16]byte{} {
-		p.heard.Store(true)
+// observeClusterID records the seed of another node, after its proof was verified.
+func (m *Mux) observeClusterID(clusterID [16]byte) {
+	if clusterID != [16]byte{} {
+		m.sawClusterID.Store(true)
 	}
 }
 
 // Dial opens a stream of one kind to a member. address is the one in raft's configuration.
-func (p *Mux) Dial(ctx context.Context, to, address string, k Kind) (net.Conn, error) {
-	c, _, err := p.dial(ctx, to, address, k)
+func (m *Mux) Dial(ctx context.Context, to, address string, k Kind) (net.Conn, error) {
+	c, _, err := m.dial(ctx, to, address, k)
 	return c, err
 }
 
-func (p *Mux) dial(ctx context.Context, to, address string, k Kind) (net.Conn, [seedLen]byte, error) {
-	var seed [seedLen]byte
-	m := Parse(to, address)
-	if m.Raft == "" {
-		return nil, seed, errUnreachable(to, address)
+func (m *Mux) dial(ctx context.Context, to, address string, k Kind) (net.Conn, [clusterIDLen]byte, error) {
+	var clusterID [clusterIDLen]byte
+	member := ParseMember(to, address)
+	if member.Raft == "" {
+		return nil, clusterID, noAddressError(to, address)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, dialLimit, errSilent)
+	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, errDialTimeout)
 	defer cancel()
-	c, err := p.o.Dial(ctx, m.Raft)
+	c, err := m.opts.Dial(ctx, member.Raft)
 	if err != nil {
-		return nil, seed, err
+		return nil, clusterID, err
 	}
-	stop := context.AfterFunc(ctx, func() { drop(c) }) // c must not be reassigned: this may still run after the return
-	seed, err = greet(c, p.o.Token, hello{kind: k, seed: p.o.Seed(), from: p.o.Self.ID, to: to})
+	// c must not be reassigned: this may still run after the return
+	stop := context.AfterFunc(ctx, func() { closeConn(c) })
+	clusterID, err = clientHandshake(c, m.opts.Token, hello{
+		kind:      k,
+		clusterID: m.opts.ClusterID(),
+		from:      m.opts.Self.ID,
+		to:        to,
+	})
 	if !stop() { // the deadline closed the stream, which is all that greet noticed
 		err = context.Cause(ctx)
 	}
 	if err != nil {
-		return nil, seed, errors.Join(fmt.Errorf("node %s at %s: %w", to, m.Raft, err), ignoreClosed(c.Close()))
+		return nil, clusterID, errors.Join(fmt.Errorf("node %s at %s: %w", to, member.Raft, err),
+			ignoreClosed(c.Close()))
 	}
-	p.hear(seed)
-	return c, seed, nil
+	m.observeClusterID(clusterID)
+	return c, clusterID, nil
 }
 
-func (p *Mux) accept() {
+func (m *Mux) acceptLoop() {
 	for {
-		c, err := p.o.Listener.Accept()
+		c, err := m.opts.Listener.Accept()
 		if err != nil {
 			select {
-			case <-p.stop:
+			case <-m.stop:
 				return
 			default:
 			}
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
-			p.o.Log.Error().Err(err).Msg("a connection of another node was not accepted")
+			m.opts.Log.Error().Err(err).Msg("a connection of another node was not accepted")
 			select {
 			case <-time.After(time.Second): // out of file descriptors: some will be released meanwhile
 				continue
-			case <-p.stop:
+			case <-m.stop:
 				return
 			}
 		}
-		p.done.Go(func() { p.receive(c) })
+		m.wg.Go(func() { m.handleConn(c) })
 	}
 }
 
-func (p *Mux) receive(c net.Conn) {
-	if !p.note(c, true) {
+func (m *Mux) handleConn(c net.Conn) {
+	if !m.trackConn(c, true) {
 		return
 	}
-	limit := time.AfterFunc(greetingLimit, func() { drop(c) })
-	h, err := answer(c, p.o.Token, p.o.Self.ID, p.o.Seed(), p.begun.Load())
-	if !limit.Stop() && err == nil {
+	timeout := time.AfterFunc(handshakeTimeout, func() { closeConn(c) })
+	h, err := serverHandshake(c, m.opts.Token, m.opts.Self.ID, m.opts.ClusterID(), m.bootstrapped.Load())
+	if !timeout.Stop() && err == nil {
 		err = errors.New("the greeting took too long")
 	}
-	p.greeted(c, h.kind)
+	m.finishHandshake(c, h.kind)
 	if err == nil {
-		p.hear(h.seed)
+		m.observeClusterID(h.clusterID)
 	}
-	if err == nil && h.kind != Ask {
-		lane := p.Lane(h.kind).(*kindListener)
+	if err == nil && h.kind != Probe {
+		l := m.Listener(h.kind).(*kindListener)
 		select {
-		case lane.conns <- &stream{Conn: c, port: p}:
+		case l.conns <- &acceptedConn{Conn: c, mux: m}:
 			return
-		case <-lane.stop:
-		case <-p.stop:
+		case <-l.stop:
+		case <-m.stop:
 		}
 	} else if err != nil {
-		p.say(c, h, err)
+		m.logRejected(c, h, err)
 	}
-	p.note(c, false)
-	drop(c)
+	m.trackConn(c, false)
+	closeConn(c)
 }
 
-// greeted records the end of a greeting.
-func (p *Mux) greeted(c net.Conn, k Kind) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.open[c] = k
-	p.fresh = slices.DeleteFunc(p.fresh, func(one net.Conn) bool { return one == c })
+// finishHandshake records the end of a greeting.
+func (m *Mux) finishHandshake(c net.Conn, k Kind) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.accepted[c] = k
+	m.handshaking = slices.DeleteFunc(m.handshaking, func(other net.Conn) bool { return other == c })
 }
 
-// stream is an accepted connection. Its user or the port closes it.
-type stream struct {
+// acceptedConn is an accepted connection. Its user or the port closes it.
+type acceptedConn struct {
 	net.Conn
-	port *Mux
+	mux *Mux
 }
 
 // Close closes it.
-func (s *stream) Close() error {
-	s.port.note(s.Conn, false)
+func (s *acceptedConn) Close() error {
+	s.mux.trackConn(s.Conn, false)
 	return s.Conn.Close()
 }
 
-// note adds or removes an accepted connection. It returns false if the port is closed; then it has
-// closed the connection.
-func (p *Mux) note(c net.Conn, add bool) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// trackConn adds or removes an accepted connection. It returns false if the port is closed; then it
+// has closed the connection.
+func (m *Mux) trackConn(c net.Conn, add bool) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if !add {
-		delete(p.open, c)
+		delete(m.accepted, c)
 		return true
 	}
 	select {
-	case <-p.stop:
-		drop(c)
+	case <-m.stop:
+		closeConn(c)
 		return false
 	default:
 	}
 	// strangers must not use up the file descriptors; a real node greets at once, so it is never
 	// the oldest
-	if len(p.fresh) == maxGreetings {
-		drop(p.fresh[0])
-		p.fresh = p.fresh[1:]
+	if len(m.handshaking) == maxHandshakes {
+		closeConn(m.handshaking[0])
+		m.handshaking = m.handshaking[1:]
 	}
-	p.fresh = append(p.fresh, c)
-	p.open[c] = 0
+	m.handshaking = append(m.handshaking, c)
+	m.accepted[c] = 0
 	return true
 }
 
 // CloseAccepted closes all accepted streams of one kind. The other ends will open new ones.
-func (p *Mux) CloseAccepted(k Kind) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for c, kind := range p.open {
+func (m *Mux) CloseAccepted(k Kind) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for c, kind := range m.accepted {
 		if kind == k {
-			drop(c)
+			closeConn(c)
 		}
 	}
 }
 
-// say logs a refused stream, at most once a minute, so that strangers cannot fill the log.
-func (p *Mux) say(c net.Conn, h hello, err error) {
+// logRejected logs a refused stream, at most once a minute, so that strangers cannot fill the log.
+func (m *Mux) logRejected(c net.Conn, h hello, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return // a port scan, or a node that stops
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	now := p.o.Now()
-	if !p.said.IsZero() && now.Sub(p.said) < saysEvery {
-		p.quiet++
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := m.opts.Now()
+	if !m.lastLogged.IsZero() && now.Sub(m.lastLogged) < rejectLogInterval {
+		m.suppressed++
 		return
 	}
-	e := p.o.Log.Warn().AnErr("why", err).Str("from", c.RemoteAddr().String())
+	e := m.opts.Log.Warn().AnErr("why", err).Str("from", c.RemoteAddr().String())
 	if h.from != "" {
 		e = e.Str("node", h.from)
 	}
-	if p.quiet > 0 {
-		e = e.Int("more", p.quiet)
+	if m.suppressed > 0 {
+		e = e.Int("more", m.suppressed)
 	}
-	p.said = now
-	p.quiet = 0
+	m.lastLogged = now
+	m.suppressed = 0
 	e.Msg("a stream of another node was refused")
 }
 
 // Close stops accepting and closes the accepted streams, because raft leaves them open. Dialled
 // streams belong to their users.
-func (p *Mux) Close() error {
+func (m *Mux) Close() error {
 	var err error
-	p.once.Do(func() {
-		p.mu.Lock()
-		close(p.stop)
-		for c := range p.open {
-			drop(c)
+	m.once.Do(func() {
+		m.mu.Lock()
+		close(m.stop)
+		for c := range m.accepted {
+			closeConn(c)
 		}
-		p.mu.Unlock()
-		err = ignoreClosed(p.o.Listener.Close())
+		m.mu.Unlock()
+		err = ignoreClosed(m.opts.Listener.Close())
 	})
-	p.done.Wait()
+	m.wg.Wait()
 	return err
 }
 
-// drop closes a connection that nobody uses. The other end notices, and nothing can be lost.
-func drop(c net.Conn) { _ = c.Close() }
+// closeConn closes a connection that nobody uses. The other end notices, and nothing can be lost.
+func closeConn(c net.Conn) { _ = c.Close() }
 
 func ignoreClosed(err error) error {
 	if errors.Is(err, net.ErrClosed) {
@@ -309,8 +317,8 @@ func ignoreClosed(err error) error {
 
 // kindListener is the listener for streams of one kind.
 type kindListener struct {
-	port    *Mux
-	address named
+	mux     *Mux
+	address raftAddr
 	conns   chan net.Conn
 	stop    chan struct{}
 	once    sync.Once
@@ -324,7 +332,7 @@ func (l *kindListener) Accept() (net.Conn, error) {
 	case c := <-l.conns:
 		return c, nil
 	case <-l.stop:
-	case <-l.port.stop:
+	case <-l.mux.stop:
 	}
 	return nil, net.ErrClosed
 }
@@ -338,10 +346,10 @@ func (l *kindListener) Close() error {
 // Addr returns the node's address as in raft's configuration.
 func (l *kindListener) Addr() net.Addr { return l.address }
 
-// named is an address of raft's configuration.
-type named string
+// raftAddr is an address of raft's configuration.
+type raftAddr string
 
 // Network is always the same.
-func (named) Network() string { return "queen" }
+func (raftAddr) Network() string { return "queen" }
 
-func (n named) String() string { return string(n) }
+func (n raftAddr) String() string { return string(n) }

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func open(t *testing.T, id, token string, seed byte) (*Mux, string) {
+func openMux(t *testing.T, id, token string, clusterID byte) (*Mux, string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -22,7 +22,7 @@ func open(t *testing.T, id, token string, seed byte) (*Mux, string) {
 	}
 	self := Member{ID: id, Raft: l.Addr().String(), HTTP: "127.0.0.1:1"}
 	p, err := New(Options{
-		Self: self, Token: token, Listener: l, Seed: func() [16]byte { return [16]byte{seed} }, Now: time.Now,
+		Self: self, Token: token, Listener: l, ClusterID: func() [16]byte { return [16]byte{clusterID} }, Now: time.Now,
 		Log: zerolog.Nop(),
 	})
 	if err != nil {
@@ -36,15 +36,15 @@ func open(t *testing.T, id, token string, seed byte) (*Mux, string) {
 	return p, self.Address()
 }
 
-// TestStream checks that a stream of each kind reaches the listener of its kind and carries bytes
-// both ways.
-func TestStream(t *testing.T) {
-	a, _ := open(t, "1", "secret", 7)
-	b, address := open(t, "2", "secret", 0)
+// TestStreamsAreRoutedByKind checks that a stream of each kind reaches the listener of its kind and
+// carries bytes both ways.
+func TestStreamsAreRoutedByKind(t *testing.T) {
+	a, _ := openMux(t, "1", "secret", 7)
+	b, address := openMux(t, "2", "secret", 0)
 	for _, kind := range []Kind{Raft, Forward} {
 		got := make(chan string, 1)
 		go func() {
-			c, err := b.Lane(kind).Accept()
+			c, err := b.Listener(kind).Accept()
 			if err != nil {
 				got <- err.Error()
 				return
@@ -54,7 +54,7 @@ func TestStream(t *testing.T) {
 			if err == nil {
 				_, err = c.Write(text)
 			}
-			drop(c)
+			closeConn(c)
 			got <- string(text)
 		}()
 		c, err := a.Dial(t.Context(), "2", address, kind)
@@ -68,22 +68,22 @@ func TestStream(t *testing.T) {
 		if err != nil || string(back) != "hello" || <-got != "hello" {
 			t.Errorf("kind %d: %q, %v", kind, back, err)
 		}
-		drop(c)
+		closeConn(c)
 	}
 }
 
-// TestRefused checks that a node with a wrong token, of another cluster, or that looks for another
-// node gets no stream, and is told why.
-func TestRefused(t *testing.T) {
-	b, address := open(t, "2", "secret", 7)
+// TestHandshakeReportsRejectionReason checks that a node with a wrong token, of another cluster, or
+// that looks for another node gets no stream, and is told why.
+func TestHandshakeReportsRejectionReason(t *testing.T) {
+	b, address := openMux(t, "2", "secret", 7)
 	go func() {
 		for {
-			c, err := b.Lane(Raft).Accept()
+			c, err := b.Listener(Raft).Accept()
 			if err != nil {
 				return
 			}
 			t.Error("a stream was let in")
-			drop(c)
+			closeConn(c)
 		}
 	}()
 	for _, c := range []struct {
@@ -96,7 +96,7 @@ func TestRefused(t *testing.T) {
 		{"1", "secret", 7, "3", "another node answers"},
 		{"1", "secret", 8, "2", "another cluster"},
 	} {
-		a, _ := open(t, c.id, c.token, c.seed)
+		a, _ := openMux(t, c.id, c.token, c.seed)
 		_, err := a.Dial(t.Context(), c.to, address, Raft)
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v", c, err)
@@ -107,9 +107,10 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestImpostor checks that an acceptor without the token is detected, whatever it answers.
-func TestImpostor(t *testing.T) {
-	for _, say := range []func(c net.Conn, h hello){
+// TestServerWithoutTokenIsRejected checks that an acceptor without the token is detected, whatever
+// it answers.
+func TestServerWithoutTokenIsRejected(t *testing.T) {
+	for _, respond := range []func(c net.Conn, h hello){
 		func(c net.Conn, h hello) { io.WriteString(c, strings.Repeat("\x00", 1+16+32)) },
 		func(c net.Conn, h hello) {
 			c.Write(append(make([]byte, 17), h.proof("guess", "acceptor", [32]byte{}, [16]byte{})...))
@@ -118,72 +119,73 @@ func TestImpostor(t *testing.T) {
 			c.Write(append(make([]byte, 17), h.proof("secret", "dialler", [32]byte{}, [16]byte{})...))
 		},
 	} {
-		here, there := net.Pipe()
+		local, remote := net.Pipe()
 		go func() {
-			if _, err := there.Write(append([]byte(greetingMagic+"\x01"), make([]byte, nonceLen)...)); err == nil {
-				if h, _, err := readHello(there); err == nil {
-					say(there, h)
+			if _, err := remote.Write(append([]byte(handshakeMagic+"\x01"), make([]byte, nonceLen)...)); err == nil {
+				if h, _, err := readHello(remote); err == nil {
+					respond(remote, h)
 				}
 			}
-			drop(there)
+			closeConn(remote)
 		}()
-		if _, err := greet(here, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil {
+		if _, err := clientHandshake(local, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil {
 			t.Error("an impostor is believed")
 		}
-		drop(here)
+		closeConn(local)
 	}
 }
 
-// TestReplay checks that a recorded greeting is refused when it is sent again.
-func TestReplay(t *testing.T) {
+// TestReplayedHandshakeIsRejected checks that a recorded greeting is refused when it is sent again.
+func TestReplayedHandshakeIsRejected(t *testing.T) {
 	record := func() []byte {
-		here, there := net.Pipe()
-		said := make(chan []byte, 1)
+		local, remote := net.Pipe()
+		sent := make(chan []byte, 1)
 		go func() {
-			if _, err := there.Write(append([]byte(greetingMagic+"\x01"), make([]byte, nonceLen)...)); err != nil {
+			if _, err := remote.Write(append([]byte(handshakeMagic+"\x01"), make([]byte, nonceLen)...)); err != nil {
 				t.Error(err)
 			}
-			text := make([]byte, 1+nonceLen+seedLen+2+2+32)
-			if _, err := io.ReadFull(there, text); err != nil {
+			text := make([]byte, 1+nonceLen+clusterIDLen+2+2+32)
+			if _, err := io.ReadFull(remote, text); err != nil {
 				t.Error(err)
 			}
-			drop(there)
-			said <- text
+			closeConn(remote)
+			sent <- text
 		}()
-		if _, err := greet(here, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil {
+		if _, err := clientHandshake(local, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil {
 			t.Error("greeted by nobody")
 		}
-		drop(here)
-		return <-said
+		closeConn(local)
+		return <-sent
 	}
 	text := record()
-	here, there := net.Pipe()
+	local, remote := net.Pipe()
 	go func() {
-		first := make([]byte, len(greetingMagic)+1+nonceLen)
-		if _, err := io.ReadFull(here, first); err == nil {
-			here.Write(text)
-			io.Copy(io.Discard, here)
+		challenge := make([]byte, len(handshakeMagic)+1+nonceLen)
+		if _, err := io.ReadFull(local, challenge); err == nil {
+			local.Write(text)
+			io.Copy(io.Discard, local)
 		}
 	}()
-	if _, err := answer(there, "secret", "2", [16]byte{}, false); err == nil {
+	if _, err := serverHandshake(remote, "secret", "2", [16]byte{}, false); err == nil {
 		t.Error("a replay is let in")
 	}
-	drop(there)
-	drop(here)
+	closeConn(remote)
+	closeConn(local)
 }
 
-// TestSilent checks that a silent connection delays neither other connections nor a close.
-func TestSilent(t *testing.T) {
-	b, address := open(t, "2", "secret", 7)
-	silent, err := net.Dial("tcp", Parse("2", address).Raft)
+// TestIdleConnectionDoesNotBlockOthers checks that a silent connection delays neither other
+// connections nor a close.
+func TestIdleConnectionDoesNotBlockOthers(t *testing.T) {
+	b, address := openMux(t, "2", "secret", 7)
+	silent, err := net.Dial("tcp", ParseMember("2", address).Raft)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer drop(silent)
-	a, _ := open(t, "1", "secret", 7)
+	defer closeConn(silent)
+	a, _ := openMux(t, "1", "secret", 7)
 	go func() {
-		if c, err := b.Lane(Forward).Accept(); err == nil {
-			drop(c)
+		if c, err := b.Listener(Forward).Accept(); err == nil {
+			closeConn(c)
 		}
 	}()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
@@ -192,5 +194,5 @@ func TestSilent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	drop(c)
+	closeConn(c)
 }

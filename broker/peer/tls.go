@@ -10,9 +10,9 @@ import (
 	"os"
 )
 
-// Files names the PEM files that a node needs to use TLS with the others. Either all nodes of a
+// TLSFiles names the PEM files that a node needs to use TLS with the others. Either all nodes of a
 // cluster use TLS, or none.
-type Files struct {
+type TLSFiles struct {
 	// this node's certificate, issued for the host of its raft address, followed by its chain; and
 	// its key
 	Cert, Key string
@@ -21,8 +21,8 @@ type Files struct {
 
 // Load reads the files. Both ends of a stream must show a certificate signed by the CA. The
 // greeting then follows as it does without TLS.
-func (f Files) Load() (*tls.Config, error) {
-	own, err := tls.LoadX509KeyPair(f.Cert, f.Key)
+func (f TLSFiles) Load() (*tls.Config, error) {
+	cert, err := tls.LoadX509KeyPair(f.Cert, f.Key)
 	if err != nil {
 		return nil, fmt.Errorf("certificate %s with key %s: %w", f.Cert, f.Key, err)
 	}
@@ -36,19 +36,19 @@ func (f Files) Load() (*tls.Config, error) {
 	}
 	return &tls.Config{
 		MinVersion:   tls.VersionTLS13,
-		Certificates: []tls.Certificate{own},
+		Certificates: []tls.Certificate{cert},
 		RootCAs:      pool,
 		ClientCAs:    pool,
 		ClientAuth:   tls.RequireAndVerifyClientCert,
 	}, nil
 }
 
-// secure adds TLS to accepted and dialled connections.
-func (o *Options) secure() {
+// wrapTLS adds TLS to accepted and dialled connections.
+func (o *Options) wrapTLS() {
 	if o.TLS == nil {
 		return
 	}
-	o.Listener = listener{Listener: o.Listener, config: o.TLS}
+	o.Listener = tlsListener{Listener: o.Listener, config: o.TLS}
 	plain := o.Dial
 	o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		host, _, err := net.SplitHostPort(address)
@@ -61,33 +61,33 @@ func (o *Options) secure() {
 		}
 		config := o.TLS.Clone()
 		config.ServerName = host
-		over := tls.Client(c, config)
-		if err := over.HandshakeContext(ctx); err != nil {
+		client := tls.Client(c, config)
+		if err := client.HandshakeContext(ctx); err != nil {
 			return nil, errors.Join(fmt.Errorf("TLS with the node at %s: %w", address, err), ignoreClosed(c.Close()))
 		}
-		return encrypted{Conn: over}, nil
+		return tlsConn{Conn: client}, nil
 	}
 }
 
-// listener adds TLS to accepted connections. The handshake counts towards the time limit of the
+// tlsListener adds TLS to accepted connections. The handshake counts towards the time limit of the
 // greeting.
-type listener struct {
+type tlsListener struct {
 	net.Listener
 	config *tls.Config
 }
 
 // Accept waits for a connection.
-func (l listener) Accept() (net.Conn, error) {
+func (l tlsListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return encrypted{Conn: tls.Server(c, l.config)}, nil
+	return tlsConn{Conn: tls.Server(c, l.config)}, nil
 }
 
-// encrypted is a TLS stream that closes at once. TLS would wait until the other end accepts its
+// tlsConn is a TLS stream that closes at once. TLS would wait until the other end accepts its
 // closing message, which is not needed: every protocol here marks its own end.
-type encrypted struct{ *tls.Conn }
+type tlsConn struct{ *tls.Conn }
 
 // Close closes the connection.
-func (c encrypted) Close() error { return c.NetConn().Close() }
+func (c tlsConn) Close() error { return c.NetConn().Close() }

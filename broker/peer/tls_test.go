@@ -19,30 +19,30 @@ import (
 	"queen/internal/testutil/pipenet"
 )
 
-// node returns the TLS configuration of a node at an IP address.
-func node(t *testing.T, a *certtest.Authority, ip string) *tls.Config {
+// nodeTLSConfig returns the TLS configuration of a node at an IP address.
+func nodeTLSConfig(t *testing.T, a *certtest.Authority, ip string) *tls.Config {
 	t.Helper()
 	cert, key := a.Node(t, ip)
-	c, err := Files{Cert: cert, Key: key, CA: a.CA}.Load()
+	c, err := TLSFiles{Cert: cert, Key: key, CA: a.CA}.Load()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return c
 }
 
-// TestTLS checks that a stream with TLS carries bytes both ways, and that nothing of them is
-// readable on the wire.
-func TestTLS(t *testing.T) {
+// TestTLSEncryptsStreams checks that a stream with TLS carries bytes both ways, and that nothing of
+// them is readable on the wire.
+func TestTLSEncryptsStreams(t *testing.T) {
 	ca := certtest.New(t)
-	a, _, _ := openTLS(t, nil, "1", node(t, ca, "127.0.0.1"))
-	b, address, seen := openTLS(t, nil, "2", node(t, ca, "127.0.0.1"))
+	a, _, _ := openTLS(t, nil, "1", nodeTLSConfig(t, ca, "127.0.0.1"))
+	b, address, seen := openTLS(t, nil, "2", nodeTLSConfig(t, ca, "127.0.0.1"))
 	go func() {
-		c, err := b.Lane(Raft).Accept()
+		c, err := b.Listener(Raft).Accept()
 		if err != nil {
 			return
 		}
 		_, _ = io.Copy(c, c)
-		drop(c)
+		closeConn(c)
 	}()
 	c, err := a.Dial(t.Context(), "2", address, Raft)
 	if err != nil {
@@ -56,73 +56,74 @@ func TestTLS(t *testing.T) {
 	if _, err := io.ReadFull(c, back); err != nil || string(back) != text {
 		t.Errorf("%q, %v", back, err)
 	}
-	drop(c)
+	closeConn(c)
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if got := seen(); len(got) < len(text) || strings.Contains(got, "somebody") ||
-		strings.Contains(got, greetingMagic) {
+		strings.Contains(got, handshakeMagic) {
 		t.Errorf("on the wire: %q", got)
 	}
 }
 
-// TestTLSRefused checks that a node gets no stream without TLS, with a certificate of another
-// authority, or with that of another host.
-func TestTLSRefused(t *testing.T) {
+// TestTLSRejectsInvalidPeers checks that a node gets no stream without TLS, with a certificate of
+// another authority, or with that of another host.
+func TestTLSRejectsInvalidPeers(t *testing.T) {
 	ca, other := certtest.New(t), certtest.New(t)
-	good := node(t, ca, "127.0.0.1")
-	strangerTrusts := node(t, other, "127.0.0.1") // it trusts the cluster's authority, but has no certificate from it
-	strangerTrusts.RootCAs = good.RootCAs
+	good := nodeTLSConfig(t, ca, "127.0.0.1")
+	// it trusts the cluster's authority, but has no certificate from it
+	foreignCert := nodeTLSConfig(t, other, "127.0.0.1")
+	foreignCert.RootCAs = good.RootCAs
 	for _, c := range []struct {
 		name         string
 		dials, takes *tls.Config
 		want         string
 	}{
 		{"the other has none", good, nil, "first record does not look like a TLS handshake"},
-		{"the dialler's is signed by another", strangerTrusts, good, "unknown certificate authority"},
-		{"the other's is signed by another", good, node(t, other, "127.0.0.1"),
+		{"the dialler's is signed by another", foreignCert, good, "unknown certificate authority"},
+		{"the other's is signed by another", good, nodeTLSConfig(t, other, "127.0.0.1"),
 			"certificate signed by unknown authority"},
-		{"the other's is that of another host", good, node(t, ca, "127.0.0.9"), "127.0.0.9, not 127.0.0.1"},
+		{"the other's is that of another host", good, nodeTLSConfig(t, ca, "127.0.0.9"), "127.0.0.9, not 127.0.0.1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a, _, _ := openTLS(t, nil, "1", c.dials)
 			b, address, _ := openTLS(t, nil, "2", c.takes)
-			refused(t, a, b, address, c.want)
+			mustReject(t, a, b, address, c.want)
 		})
 	}
 }
 
-// TestTLSWanted checks that a node without TLS is refused, and that its error names the likely
-// reason after the other side gives up.
-func TestTLSWanted(t *testing.T) {
+// TestPlaintextClientIsRejected checks that a node without TLS is refused, and that its error names
+// the likely reason after the other side gives up.
+func TestPlaintextClientIsRejected(t *testing.T) {
 	ca := certtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		var n pipenet.Net
 		a, _, _ := openTLS(t, &n, "1", nil)
-		b, address, _ := openTLS(t, &n, "2", node(t, ca, "127.0.0.1"))
-		refused(t, a, b, address, "")
+		b, address, _ := openTLS(t, &n, "2", nodeTLSConfig(t, ca, "127.0.0.1"))
+		mustReject(t, a, b, address, "")
 	})
-	here, there := net.Pipe()
-	drop(there)
-	if _, err := greet(here, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil ||
+	local, remote := net.Pipe()
+	closeConn(remote)
+	if _, err := clientHandshake(local, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil ||
 		!strings.Contains(err.Error(), "QUEEN_RAFT_TLS_CERT") {
 		t.Error(err)
 	}
-	drop(here)
+	closeConn(local)
 }
 
-// refused checks that b accepts no stream from a.
-func refused(t *testing.T, a, b *Mux, address, want string) {
+// mustReject checks that b accepts no stream from a.
+func mustReject(t *testing.T, a, b *Mux, address, want string) {
 	t.Helper()
 	go func() {
-		if c, err := b.Lane(Raft).Accept(); err == nil {
+		if c, err := b.Listener(Raft).Accept(); err == nil {
 			t.Error("a stream was let in")
-			drop(c)
+			closeConn(c)
 		}
 	}()
 	s, err := a.Dial(t.Context(), "2", address, Raft)
 	if err == nil {
-		drop(s)
+		closeConn(s)
 		t.Fatal("a stream")
 	}
 	if !strings.Contains(err.Error(), want) {
@@ -130,15 +131,15 @@ func refused(t *testing.T, a, b *Mux, address, want string) {
 	}
 }
 
-// TestTLSFiles checks that an error about a file names the file.
-func TestTLSFiles(t *testing.T) {
+// TestTLSLoadErrorNamesFile checks that an error about a file names the file.
+func TestTLSLoadErrorNamesFile(t *testing.T) {
 	ca, dir := certtest.New(t), t.TempDir()
 	cert, key := ca.Node(t, "127.0.0.1")
 	at := func(name string) string { return filepath.Join(dir, name) }
 	if err := os.WriteFile(at("empty"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range []Files{
+	for _, f := range []TLSFiles{
 		{at("none"), key, ca.CA}, {cert, at("none"), ca.CA}, {cert, key, at("none")},
 		{at("empty"), key, ca.CA}, {cert, at("empty"), ca.CA}, {cert, key, at("empty")},
 	} {
@@ -164,9 +165,11 @@ func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Mux, stri
 		t.Fatal(err)
 	}
 	self := Member{ID: id, Raft: l.Addr().String(), HTTP: "127.0.0.1:1"}
-	tap := &tapped{Listener: l}
+	tap := &recordingListener{Listener: l}
 	p, err := New(Options{
-		Self: self, Token: "secret", Listener: tap, Dial: dial, TLS: c, Seed: func() [16]byte { return [16]byte{} },
+		Self: self, Token: "secret", Listener: tap, Dial: dial, TLS: c, ClusterID: func() [16]byte {
+			return [16]byte{}
+		},
 		Now: time.Now, Log: zerolog.Nop(),
 	})
 	if err != nil {
@@ -180,33 +183,33 @@ func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Mux, stri
 	return p, self.Address(), tap.text
 }
 
-// tapped records what its connections read.
-type tapped struct {
+// recordingListener records what its connections read.
+type recordingListener struct {
 	net.Listener
 	mu   sync.Mutex
 	read []byte
 }
 
-func (l *tapped) Accept() (net.Conn, error) {
+func (l *recordingListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
-	return &tap{c, l}, err
+	return &recordingConn{c, l}, err
 }
 
-func (l *tapped) text() string {
+func (l *recordingListener) text() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return string(l.read)
 }
 
-type tap struct {
+type recordingConn struct {
 	net.Conn
-	to *tapped
+	listener *recordingListener
 }
 
-func (c *tap) Read(b []byte) (int, error) {
+func (c *recordingConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	c.to.mu.Lock()
-	defer c.to.mu.Unlock()
-	c.to.read = append(c.to.read, b[:n]...)
+	c.listener.mu.Lock()
+	defer c.listener.mu.Unlock()
+	c.listener.read = append(c.listener.read, b[:n]...)
 	return n, err
 }

@@ -18,7 +18,7 @@ type Base struct{ Index, Term uint64 }
 // it.
 func Check(dir string, s raft.LogStore, applied uint64, base Base) (last uint64, err error) {
 	if s == nil {
-		return 0, ends(dir, 0, applied, base)
+		return 0, checkEnd(dir, 0, applied, base)
 	}
 	if last, err = CheckBounds(dir, s, applied, base); err != nil {
 		return 0, err
@@ -48,11 +48,11 @@ func CheckBounds(dir string, s raft.LogStore, applied uint64, base Base) (last u
 		return 0, fmt.Errorf("the raft log in %s begins at entry %d but the state ends at entry %d: "+
 			"what lies between is missing, restore the folder from a copy", dir, first, applied)
 	}
-	return last, ends(dir, last, applied, base)
+	return last, checkEnd(dir, last, applied, base)
 }
 
-// ends refuses a log that ends before the state. An empty log may continue from a snapshot.
-func ends(dir string, last, applied uint64, base Base) error {
+// checkEnd refuses a log that ends before the state. An empty log may continue from a snapshot.
+func checkEnd(dir string, last, applied uint64, base Base) error {
 	if last < applied && (last > 0 || base.Index != applied) {
 		return fmt.Errorf("the raft log in %s ends at entry %d but the state has applied entry %d: "+
 			"the end of the log is lost, restore the folder from a copy", dir, last, applied)

@@ -9,10 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestCheck(t *testing.T) {
+func TestCheckVerifiesUnappliedEntries(t *testing.T) {
 	const last = 20
 	s := raft.NewInmemStore()
-	if err := New(s, Options{}).StoreLogs(entries(1, last, 8)); err != nil {
+	if err := New(s, Options{}).StoreLogs(makeEntries(1, last, 8)); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := Check("d", s, last-3, Base{}); got != last || err != nil {

@@ -14,15 +14,15 @@ import (
 // 2.1): a version byte, a CRC32C of the entry, then the original extensions. It covers everything
 // that raft acts on. AppendedAt is left out, because raft only uses it for metrics.
 const (
-	sumVersion = 1
-	sumLen     = 1 + 4
+	checksumVersion = 1
+	checksumLen     = 1 + 4
 )
 
 // ErrCorruptEntry reports an entry that differs from what was stored.
 var ErrCorruptEntry = errors.New("checksum differs, the entry is damaged")
 
-// entrySum is the CRC32C of an entry whose extensions are ext.
-func entrySum(e *raft.Log, ext []byte) uint32 {
+// entryChecksum is the CRC32C of an entry whose extensions are ext.
+func entryChecksum(e *raft.Log, ext []byte) uint32 {
 	var head [17]byte
 	binary.BigEndian.PutUint64(head[0:], e.Index)
 	binary.BigEndian.PutUint64(head[8:], e.Term)
@@ -31,12 +31,13 @@ func entrySum(e *raft.Log, ext []byte) uint32 {
 	return crc32.Update(crc32.Update(crc32.Update(0, table, head[:]), table, e.Data), table, ext)
 }
 
-// summed returns a copy of an entry with its checksum added. It is a copy because raft still uses
-// the entry itself.
-func summed(e *raft.Log) *raft.Log {
+// withChecksum returns a copy of an entry with its checksum added. It is a copy because raft still
+// uses the entry itself.
+func withChecksum(e *raft.Log) *raft.Log {
 	c := *e
-	c.Extensions = binary.BigEndian.AppendUint32(append(make([]byte, 0, sumLen+len(e.Extensions)), sumVersion),
-		entrySum(e, e.Extensions))
+	c.Extensions = binary.BigEndian.AppendUint32(append(make([]byte, 0, checksumLen+len(e.Extensions)),
+		checksumVersion),
+		entryChecksum(e, e.Extensions))
 	c.Extensions = append(c.Extensions, e.Extensions...)
 	return &c
 }
@@ -47,14 +48,14 @@ func verifyChecksum(index uint64, e *raft.Log) error {
 	switch x := e.Extensions; {
 	case e.Index != index:
 		return fmt.Errorf("entry %d is in its place: %w", e.Index, ErrCorruptEntry)
-	case len(x) < sumLen:
+	case len(x) < checksumLen:
 		return fmt.Errorf("it carries no checksum: %w", ErrCorruptEntry)
-	case binary.BigEndian.Uint32(x[1:]) != entrySum(e, x[sumLen:]):
+	case binary.BigEndian.Uint32(x[1:]) != entryChecksum(e, x[checksumLen:]):
 		return ErrCorruptEntry
-	case x[0] != sumVersion:
-		return fmt.Errorf("its checksum has version %d, this binary reads %d", x[0], sumVersion)
+	case x[0] != checksumVersion:
+		return fmt.Errorf("its checksum has version %d, this binary reads %d", x[0], checksumVersion)
 	}
-	if e.Extensions = e.Extensions[sumLen:]; len(e.Extensions) == 0 {
+	if e.Extensions = e.Extensions[checksumLen:]; len(e.Extensions) == 0 {
 		e.Extensions = nil
 	}
 	return nil

@@ -18,7 +18,7 @@ func TestChecksumRoundTrip(t *testing.T) {
 			AppendedAt: time.Unix(1, 2),
 		}
 		before := *e
-		s := summed(e)
+		s := withChecksum(e)
 		if !reflect.DeepEqual(*e, before) || bytes.Equal(s.Extensions, ext) {
 			t.Fatal("the entry that raft uses was changed")
 		}
@@ -30,21 +30,21 @@ func TestChecksumRoundTrip(t *testing.T) {
 
 // A flipped bit in a stored entry, where raft-wal does not check a checksum, is either detected or
 // changes nothing that raft uses.
-func TestEveryBitOfAnEntry(t *testing.T) {
+func TestBitFlipInEntryIsDetected(t *testing.T) {
 	e := &raft.Log{
 		Index: 300, Term: 2, Type: raft.LogCommand, Data: []byte("forty-two"), AppendedAt: time.Unix(1_700_000_000, 5),
 	}
 	var stored bytes.Buffer
 	codec := &wal.BinaryCodec{}
-	if err := codec.Encode(summed(e), &stored); err != nil {
+	if err := codec.Encode(withChecksum(e), &stored); err != nil {
 		t.Fatal(err)
 	}
-	decode := &decoding{codec: codec}
+	decode := &encodedStore{codec: codec}
 	l := New(decode, Options{})
 	passed := 0
 	for bit := range 8 * stored.Len() {
-		decode.text = bytes.Clone(stored.Bytes())
-		decode.text[bit/8] ^= 1 << (bit % 8)
+		decode.data = bytes.Clone(stored.Bytes())
+		decode.data[bit/8] ^= 1 << (bit % 8)
 		var got raft.Log
 		err := l.GetLog(300, &got)
 		if err != nil {
@@ -64,16 +64,16 @@ func TestEveryBitOfAnEntry(t *testing.T) {
 	}
 }
 
-// decoding reads every entry from one text, as raft-wal does.
-type decoding struct {
+// encodedStore reads every entry from one text, as raft-wal does.
+type encodedStore struct {
 	raft.LogStore
 	codec *wal.BinaryCodec
-	text  []byte
+	data  []byte
 }
 
-func (d *decoding) GetLog(_ uint64, into *raft.Log) error { return d.codec.Decode(d.text, into) }
+func (d *encodedStore) GetLog(_ uint64, dst *raft.Log) error { return d.codec.Decode(d.data, dst) }
 
-func TestEntryWithoutChecksum(t *testing.T) {
+func TestEntryWithoutChecksumIsRejected(t *testing.T) {
 	s := raft.NewInmemStore()
 	if err := s.StoreLog(&raft.Log{Index: 1, Data: []byte("x")}); err != nil {
 		t.Fatal(err)

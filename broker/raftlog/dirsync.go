@@ -28,33 +28,33 @@ type dirSyncFS struct {
 var _ types.VFS = (*dirSyncFS)(nil)
 
 // Create makes a file.
-func (n *dirSyncFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
-	f, err := n.VFS.Create(dir, name, size)
+func (d *dirSyncFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
+	f, err := d.VFS.Create(dir, name, size)
 	if err != nil {
 		return nil, err
 	}
-	made := &namedFile{WritableFile: f, files: n, dir: dir}
-	made.done.Store(true) // raft-wal syncs the folder at the first Sync of a file that it created
-	return made, nil
+	file := &dirSyncFile{WritableFile: f, files: d, dir: dir}
+	file.dirSynced.Store(true) // raft-wal syncs the folder at the first Sync of a file that it created
+	return file, nil
 }
 
 // OpenWriter opens a file whose first WriteAt makes its name durable.
-func (n *dirSyncFS) OpenWriter(dir, name string) (types.WritableFile, error) {
-	f, err := n.VFS.OpenWriter(dir, name)
+func (d *dirSyncFS) OpenWriter(dir, name string) (types.WritableFile, error) {
+	f, err := d.VFS.OpenWriter(dir, name)
 	if err != nil {
 		return nil, err
 	}
-	return &namedFile{WritableFile: f, files: n, dir: dir}, nil
+	return &dirSyncFile{WritableFile: f, files: d, dir: dir}, nil
 }
 
-// folderTemp is created and removed to sync a folder: Delete is the only operation of types.VFS
+// syncTempFile is created and removed to sync a folder: Delete is the only operation of types.VFS
 // that always syncs it.
-const folderTemp = "sync.tmp"
+const syncTempFile = "sync.tmp"
 
-func (n *dirSyncFS) syncFolder(dir string) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	f, err := n.VFS.Create(dir, folderTemp, 0)
+func (d *dirSyncFS) syncDir(dir string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	f, err := d.VFS.Create(dir, syncTempFile, 0)
 	if err == nil {
 		err = f.Close()
 	} else if errors.Is(err, fs.ErrExist) { // left by a process that stopped between the two steps
@@ -63,29 +63,29 @@ func (n *dirSyncFS) syncFolder(dir string) error {
 	if err != nil {
 		return err
 	}
-	return n.Delete(dir, folderTemp)
+	return d.Delete(dir, syncTempFile)
 }
 
-type namedFile struct {
+type dirSyncFile struct {
 	types.WritableFile
-	files *dirSyncFS
-	dir   string
-	done  atomic.Bool
+	files     *dirSyncFS
+	dir       string
+	dirSynced atomic.Bool
 }
 
 // WriteAt makes the name durable first, then writes.
-func (f *namedFile) WriteAt(p []byte, off int64) (int, error) {
-	if !f.done.Load() {
-		if err := f.files.syncFolder(f.dir); err != nil {
+func (f *dirSyncFile) WriteAt(p []byte, off int64) (int, error) {
+	if !f.dirSynced.Load() {
+		if err := f.files.syncDir(f.dir); err != nil {
 			return 0, err
 		}
-		f.done.Store(true)
+		f.dirSynced.Store(true)
 	}
 	return f.WritableFile.WriteAt(p, off)
 }
 
 // Sync makes the bytes durable.
-func (f *namedFile) Sync() error {
+func (f *dirSyncFile) Sync() error {
 	if err := f.WritableFile.Sync(); err != nil {
 		// %v: hides ENOSPC, because this must not be retried even if the disk is full
 		return fmt.Errorf("after the bytes were written: %v", err)

@@ -18,7 +18,7 @@ import (
 // A process stops after it has created a log file and before it has synced the folder. The next
 // process stores entries in that file, and then the power fails. raft-wal alone syncs only the
 // content and loses the file with its acknowledged entries.
-func TestAnOpenedFileKeepsItsName(t *testing.T) {
+func TestReopenedFileSurvivesPowerLoss(t *testing.T) {
 	ours := func(disk *crashwal.FS) (Store, error) {
 		return OpenWAL(crashwal.Dir, disk, disk.Meta(), smallFile, zerolog.Nop())
 	}
@@ -27,7 +27,7 @@ func TestAnOpenedFileKeepsItsName(t *testing.T) {
 		name string
 		open func(*crashwal.FS) (Store, error)
 		want uint64
-	}{{"raft-wal alone", bare, filling}, {"as we open it", ours, filling + 1}} {
+	}{{"raft-wal alone", bare, entriesPerFile}, {"as we open it", ours, entriesPerFile + 1}} {
 		t.Run(tt.name, func(t *testing.T) {
 			made := make(chan struct{})
 			files := 0
@@ -42,7 +42,7 @@ func TestAnOpenedFileKeepsItsName(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for i := uint64(1); i <= filling; i++ {
+			for i := uint64(1); i <= entriesPerFile; i++ {
 				if err := s.StoreLog(walEntry(i)); err != nil {
 					t.Fatal(err)
 				}
@@ -54,7 +54,7 @@ func TestAnOpenedFileKeepsItsName(t *testing.T) {
 			if s, err = tt.open(disk); err != nil {
 				t.Fatal(err)
 			}
-			if err := s.StoreLog(walEntry(filling + 1)); err != nil {
+			if err := s.StoreLog(walEntry(entriesPerFile + 1)); err != nil {
 				t.Fatal(err)
 			}
 			after := disk.CrashClone(0, nil, nil)
@@ -79,14 +79,14 @@ func TestAnOpenedFileKeepsItsName(t *testing.T) {
 }
 
 // A temporary file that is left by a process that stopped during a folder sync does no harm.
-func TestFolderSyncAfterAStop(t *testing.T) {
+func TestSyncDirToleratesLeftoverTempFile(t *testing.T) {
 	disk := crashwal.New(nil)
 	n := &dirSyncFS{VFS: disk}
-	if _, err := disk.Create(crashwal.Dir, folderTemp, 0); err != nil {
+	if _, err := disk.Create(crashwal.Dir, syncTempFile, 0); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := n.syncFolder(crashwal.Dir); err != nil {
+		if err := n.syncDir(crashwal.Dir); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -95,47 +95,47 @@ func TestFolderSyncAfterAStop(t *testing.T) {
 	}
 }
 
-// full is a disk that, once on is set, has no room for a new file (names), or reports that it is
+// fullFS is a disk that, once on is set, has no room for a new file (names), or reports that it is
 // full at a sync.
-type full struct {
+type fullFS struct {
 	types.VFS
-	names bool
-	on    *bool
+	failCreate bool
+	enabled    *bool
 }
 
-func (d full) Create(dir, name string, size uint64) (types.WritableFile, error) {
-	if d.names && *d.on {
+func (d fullFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
+	if d.failCreate && *d.enabled {
 		return nil, syscall.ENOSPC
 	}
 	f, err := d.VFS.Create(dir, name, size)
 	return fullFile{f, d}, err
 }
 
-func (d full) OpenWriter(dir, name string) (types.WritableFile, error) {
+func (d fullFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	f, err := d.VFS.OpenWriter(dir, name)
 	return fullFile{f, d}, err
 }
 
 type fullFile struct {
 	types.WritableFile
-	of full
+	disk fullFS
 }
 
 func (f fullFile) Sync() error {
-	if *f.of.on && !f.of.names {
+	if *f.disk.enabled && !f.disk.failCreate {
 		return syscall.ENOSPC
 	}
 	return f.WritableFile.Sync()
 }
 
-// TestAFullDiskTookNothing checks when a full disk is reported as such. The caller may then push
-// the entry again, so it must not be in the log after a restart. An entry that was written and
-// could not be synced may be there, so that is another error, and the node ends.
-func TestAFullDiskTookNothing(t *testing.T) {
-	for _, names := range []bool{true, false} {
+// TestDiskFullMeansNothingWasStored checks when a full disk is reported as such. The caller may
+// then push the entry again, so it must not be in the log after a restart. An entry that was
+// written and could not be synced may be there, so that is another error, and the node ends.
+func TestDiskFullMeansNothingWasStored(t *testing.T) {
+	for _, failCreate := range []bool{true, false} {
 		dir, on := t.TempDir(), false
-		fullLog(t, dir, 1)
-		s, err := OpenWAL(dir, full{fs.New(), names, &on}, &metaFile{fs: vfs.Default}, smallFile, zerolog.Nop())
+		writeLog(t, dir, 1)
+		s, err := OpenWAL(dir, fullFS{fs.New(), failCreate, &on}, &metaFile{fs: vfs.Default}, smallFile, zerolog.Nop())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -144,7 +144,7 @@ func TestAFullDiskTookNothing(t *testing.T) {
 		if err == nil {
 			t.Error("it is stored")
 		}
-		took := errors.Is(err, syscall.ENOSPC)
+		diskFull := errors.Is(err, syscall.ENOSPC)
 		on = false
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
@@ -152,11 +152,12 @@ func TestAFullDiskTookNothing(t *testing.T) {
 		if s, err = OpenDisk(dir, smallFile, zerolog.Nop()); err != nil {
 			t.Fatal(err)
 		}
-		if last, err := s.LastIndex(); err != nil || last > 1 && took {
-			t.Errorf("no file can be made: %v: the disk was full, and the log ends with entry %d: %v", names, last, err)
+		if last, err := s.LastIndex(); err != nil || last > 1 && diskFull {
+			t.Errorf("no file can be made: %v: the disk was full, and the log ends with entry %d: %v",
+				failCreate, last, err)
 		}
-		if names != took {
-			t.Errorf("no file can be made: %v, so the disk is full: %v", names, took)
+		if failCreate != diskFull {
+			t.Errorf("no file can be made: %v, so the disk is full: %v", failCreate, diskFull)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)

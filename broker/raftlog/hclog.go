@@ -25,16 +25,16 @@ var _ hclog.SinkAdapter = (*logSink)(nil)
 
 // Accept writes one line.
 func (s *logSink) Accept(_ string, level hclog.Level, message string, args ...any) {
-	at := zerolog.DebugLevel
+	outLevel := zerolog.DebugLevel
 	switch {
 	case s.demote != nil && s.demote(message, args):
 	case level >= hclog.Error:
-		at = zerolog.ErrorLevel
+		outLevel = zerolog.ErrorLevel
 	case level == hclog.Warn:
-		at = zerolog.WarnLevel
+		outLevel = zerolog.WarnLevel
 	}
-	e := s.log.WithLevel(at)
-	if e == nil || s.log.GetLevel() > at {
+	e := s.log.WithLevel(outLevel)
+	if e == nil || s.log.GetLevel() > outLevel {
 		return
 	}
 	for i := 0; i+1 < len(args); i += 2 {

@@ -17,7 +17,7 @@ const entryOverhead = 160
 // ErrDiskFull reports that a write stored nothing because the disk is full. It may be retried.
 var ErrDiskFull = errors.New("the disk of the raft log is full")
 
-var errLogBroken = errors.New("the raft log has failed before")
+var errLogFailed = errors.New("the raft log has failed before")
 
 // Options configures a Log. The zero value is enough for reading.
 type Options struct {
@@ -50,13 +50,13 @@ type Log struct {
 	opts  Options
 	base  atomic.Pointer[Base] // see SetBase; may be nil
 
-	full   atomic.Bool // the last write found the disk full
-	cut    atomic.Bool // the end was removed and nothing stored since: raft thinks that it is still there
-	broken atomic.Bool // a write failed and it is unknown what the disk holds: no more writes
+	full          atomic.Bool // the last write found the disk full
+	tailTruncated atomic.Bool // the end was removed and nothing stored since: raft thinks that it is still there
+	failed        atomic.Bool // a write failed and it is unknown what the disk holds: no more writes
 
-	mu    sync.Mutex
-	run   []*raft.Log
-	bytes int64
+	mu         sync.Mutex
+	cache      []*raft.Log
+	cacheBytes int64
 }
 
 var (
@@ -79,7 +79,7 @@ func (l *Log) DiskFull() bool { return l.full.Load() }
 // Size returns the total size of the sealed log files in bytes, or 0 if the store does not track
 // it.
 func (l *Log) Size() int64 {
-	if s, ok := l.store.(measured); ok {
+	if s, ok := l.store.(sizer); ok {
 		return s.Bytes()
 	}
 	return 0
@@ -106,15 +106,15 @@ func (l *Log) IsMonotonic() bool {
 }
 
 // GetLog reads one entry, from memory if it is cached.
-func (l *Log) GetLog(index uint64, into *raft.Log) error {
+func (l *Log) GetLog(index uint64, dst *raft.Log) error {
 	if e := l.cached(index); e != nil {
-		*into = *e
+		*dst = *e
 		return nil
 	}
-	e, err := unpanicked(func() (e raft.Log, err error) { err = l.store.GetLog(index, &e); return e, err })
+	e, err := catchPanic(func() (e raft.Log, err error) { err = l.store.GetLog(index, &e); return e, err })
 	if errors.Is(err, raft.ErrLogNotFound) {
 		if base := l.base.Load(); base != nil && index == base.Index && index > 0 { // nobody needs more than its term
-			*into = raft.Log{Index: index, Term: base.Term, Type: raft.LogNoop}
+			*dst = raft.Log{Index: index, Term: base.Term, Type: raft.LogNoop}
 			return nil
 		}
 		return err // unwrapped: raft compares it with ==
@@ -125,17 +125,17 @@ func (l *Log) GetLog(index uint64, into *raft.Log) error {
 	if err != nil {
 		return fmt.Errorf("raft log entry %d: %w", index, err)
 	}
-	*into = e
+	*dst = e
 	return nil
 }
 
 func (l *Log) cached(index uint64) *raft.Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.run) == 0 || index < l.run[0].Index || index-l.run[0].Index >= uint64(len(l.run)) {
+	if len(l.cache) == 0 || index < l.cache[0].Index || index-l.cache[0].Index >= uint64(len(l.cache)) {
 		return nil
 	}
-	return l.run[index-l.run[0].Index]
+	return l.cache[index-l.cache[0].Index]
 }
 
 // StoreLog makes one entry durable.
@@ -145,27 +145,27 @@ func (l *Log) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{e
 // except where raft already assumes a different log. After any other error it is unknown what the
 // disk holds, so the node stops (design section 4).
 func (l *Log) StoreLogs(entries []*raft.Log) error {
-	if l.broken.Load() { // raft itself would go on, as the leader of another term
-		return errLogBroken
+	if l.failed.Load() { // raft itself would go on, as the leader of another term
+		return errLogFailed
 	}
 	stored := make([]*raft.Log, len(entries))
 	for i, e := range entries {
-		stored[i] = summed(e)
+		stored[i] = withChecksum(e)
 	}
 	if err := l.store.StoreLogs(stored); err != nil {
-		l.forget()
-		if errors.Is(err, syscall.ENOSPC) && !l.cut.Load() && !l.changesMembers(entries) {
+		l.clearCache()
+		if errors.Is(err, syscall.ENOSPC) && !l.tailTruncated.Load() && !l.changesMembers(entries) {
 			l.full.Store(true)
 			return fmt.Errorf("%w: %w", ErrDiskFull, err)
 		}
 		err = fmt.Errorf("write the raft log: %w", err)
-		l.broken.Store(true)
+		l.failed.Store(true)
 		l.opts.Fatal(err)
 		return err
 	}
 	l.full.Store(false)
-	l.cut.Store(false)
-	l.keep(entries)
+	l.tailTruncated.Store(false)
+	l.addToCache(entries)
 	return nil
 }
 
@@ -180,10 +180,10 @@ func (l *Log) changesMembers(entries []*raft.Log) bool {
 // DeleteRange removes a prefix or a suffix of the log. A suffix is removed when another leader
 // overrules it; nothing in it was applied.
 func (l *Log) DeleteRange(from, to uint64) error {
-	if l.broken.Load() {
-		return errLogBroken
+	if l.failed.Load() {
+		return errLogFailed
 	}
-	l.forget()
+	l.clearCache()
 	last, err := l.store.LastIndex()
 	if err != nil || !l.opts.Clustered || to < last {
 		return errors.Join(err, l.store.DeleteRange(from, to))
@@ -191,61 +191,63 @@ func (l *Log) DeleteRange(from, to uint64) error {
 	if applied := l.opts.Applied(); from <= applied {
 		err := fmt.Errorf("raft log: entries %d to %d may not be taken back, entry %d is applied: "+
 			"the leader lacks what was acknowledged, a member has lost its disk", from, to, applied)
-		return l.stopAt(err)
+		return l.fail(err)
 	}
-	l.cut.Store(true)
-	if c, ok := l.store.(tailCutter); ok {
-		err = c.CutTail(from)
+	l.tailTruncated.Store(true)
+	if c, ok := l.store.(tailTruncater); ok {
+		err = c.TruncateTail(from)
 	} else {
 		err = l.store.DeleteRange(from, to)
 	}
 	if err != nil {
-		return l.stopAt(fmt.Errorf("raft log: take back entries %d to %d: %w", from, to, err))
+		return l.fail(fmt.Errorf("raft log: take back entries %d to %d: %w", from, to, err))
 	}
 	return nil
 }
 
-// stopAt stops the node: raft would go on with a wrong idea of the log.
-func (l *Log) stopAt(err error) error {
-	l.broken.Store(true)
+// fail stops the node: raft would go on with a wrong idea of the log.
+func (l *Log) fail(err error) error {
+	l.failed.Store(true)
 	if l.opts.Fatal != nil {
 		l.opts.Fatal(err)
 	}
 	return err
 }
 
-// tailCutter is a store that keeps a mark of its end, which has to be lowered before the end is
+// tailTruncater is a store that keeps a mark of its end, which has to be lowered before the end is
 // removed.
-type tailCutter interface{ CutTail(from uint64) error }
+type tailTruncater interface{ TruncateTail(from uint64) error }
 
-func (l *Log) keep(entries []*raft.Log) {
+func (l *Log) addToCache(entries []*raft.Log) {
 	if l.opts.CacheBytes < 1 || len(entries) == 0 {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if n := len(l.run); n > 0 && entries[0].Index != l.run[n-1].Index+1 {
-		l.run = nil
-		l.bytes = 0
+	if n := len(l.cache); n > 0 && entries[0].Index != l.cache[n-1].Index+1 {
+		l.cache = nil
+		l.cacheBytes = 0
 	}
 	for _, e := range entries {
-		l.run = append(l.run, e)
-		l.bytes += cost(e)
+		l.cache = append(l.cache, e)
+		l.cacheBytes += cacheCost(e)
 	}
 	drop := 0
-	for l.bytes > l.opts.CacheBytes && drop < len(l.run) {
-		l.bytes -= cost(l.run[drop])
-		l.run[drop] = nil // the array may outlive the slice
+	for l.cacheBytes > l.opts.CacheBytes && drop < len(l.cache) {
+		l.cacheBytes -= cacheCost(l.cache[drop])
+		l.cache[drop] = nil // the array may outlive the slice
 		drop++
 	}
-	l.run = l.run[drop:]
+	l.cache = l.cache[drop:]
 }
 
-func (l *Log) forget() {
+func (l *Log) clearCache() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.run = nil
-	l.bytes = 0
+	l.cache = nil
+	l.cacheBytes = 0
 }
 
-func cost(e *raft.Log) int64 { return int64(len(e.Data)) + int64(len(e.Extensions)) + entryOverhead }
+func cacheCost(e *raft.Log) int64 {
+	return int64(len(e.Data)) + int64(len(e.Extensions)) + entryOverhead
+}

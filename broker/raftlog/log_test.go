@@ -9,14 +9,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fullDisk fails its writes with err while it is set.
-type fullDisk struct {
+// failingStore fails its writes with err while it is set.
+type failingStore struct {
 	raft.LogStore
 	err    error
 	writes int
 }
 
-func (f *fullDisk) StoreLogs(l []*raft.Log) error {
+func (f *failingStore) StoreLogs(l []*raft.Log) error {
 	if f.err != nil {
 		return f.err
 	}
@@ -24,7 +24,7 @@ func (f *fullDisk) StoreLogs(l []*raft.Log) error {
 	return f.LogStore.StoreLogs(l)
 }
 
-func entries(from, n, size int) []*raft.Log {
+func makeEntries(from, n, size int) []*raft.Log {
 	out := make([]*raft.Log, n)
 	for i := range out {
 		out[i] = &raft.Log{Index: uint64(from + i), Data: make([]byte, size)}
@@ -36,15 +36,15 @@ func TestCacheIsBoundedInBytes(t *testing.T) {
 	const size, limit = 1000, 10_000
 	l := New(raft.NewInmemStore(), Options{CacheBytes: limit, Fatal: func(err error) { t.Fatal(err) }})
 	for i := 1; i <= 100; i += 2 {
-		if err := l.StoreLogs(entries(i, 2, size)); err != nil {
+		if err := l.StoreLogs(makeEntries(i, 2, size)); err != nil {
 			t.Fatal(err)
 		}
-		if l.bytes > limit {
-			t.Fatalf("after entry %d the cache holds %d bytes, limit %d", i+1, l.bytes, limit)
+		if l.cacheBytes > limit {
+			t.Fatalf("after entry %d the cache holds %d bytes, limit %d", i+1, l.cacheBytes, limit)
 		}
 	}
-	if len(l.run) != limit/(size+entryOverhead) {
-		t.Fatalf("the cache holds %d entries", len(l.run))
+	if len(l.cache) != limit/(size+entryOverhead) {
+		t.Fatalf("the cache holds %d entries", len(l.cache))
 	}
 	for i := uint64(1); i <= 100; i++ {
 		if hit := l.cached(i) != nil; hit != (i > 92) {
@@ -57,7 +57,7 @@ func TestCacheIsBoundedInBytes(t *testing.T) {
 	}
 }
 
-func TestCacheHoldsARunOrNothing(t *testing.T) {
+func TestCacheIsContiguous(t *testing.T) {
 	l := New(raft.NewInmemStore(), Options{CacheBytes: 1 << 20, Fatal: func(err error) { t.Fatal(err) }})
 	must := func(err error) {
 		t.Helper()
@@ -65,12 +65,12 @@ func TestCacheHoldsARunOrNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	must(l.StoreLogs(entries(1, 10, 8)))
+	must(l.StoreLogs(makeEntries(1, 10, 8)))
 	must(l.DeleteRange(8, 10)) // a conflict on a follower: 8..10 come again with other content
 	if l.cached(5) != nil || l.cached(9) != nil {
 		t.Error("entries survived a deletion")
 	}
-	again := entries(8, 2, 8)
+	again := makeEntries(8, 2, 8)
 	again[0].Term = 7
 	must(l.StoreLogs(again))
 	var e raft.Log
@@ -78,12 +78,12 @@ func TestCacheHoldsARunOrNothing(t *testing.T) {
 	if e.Term != 7 {
 		t.Errorf("entry 8 is the deleted one: term %d", e.Term)
 	}
-	must(l.StoreLogs(entries(20, 1, 8))) // a gap: the entries before it no longer belong to the run
+	must(l.StoreLogs(makeEntries(20, 1, 8))) // a gap: the entries before it no longer belong to the run
 	if l.cached(9) != nil || l.cached(19) != nil || l.cached(20) == nil {
 		t.Error("the run has a gap")
 	}
 	one := New(raft.NewInmemStore(), Options{CacheBytes: -1})
-	must(one.StoreLogs(entries(1, 3, 8)))
+	must(one.StoreLogs(makeEntries(1, 3, 8)))
 	if one.cached(3) != nil {
 		t.Error("a cache without room kept an entry")
 	}
@@ -91,18 +91,18 @@ func TestCacheHoldsARunOrNothing(t *testing.T) {
 
 func TestFullDiskIsNotFatal(t *testing.T) {
 	var fatal error
-	disk := &fullDisk{LogStore: raft.NewInmemStore()}
+	disk := &failingStore{LogStore: raft.NewInmemStore()}
 	l := New(disk, Options{CacheBytes: 1 << 20, Fatal: func(err error) { fatal = err }})
 	disk.err = fmt.Errorf("write: %w", syscall.ENOSPC)
-	if err := l.StoreLogs(entries(1, 1, 8)); !errors.Is(err, ErrDiskFull) || !l.DiskFull() || fatal != nil {
+	if err := l.StoreLogs(makeEntries(1, 1, 8)); !errors.Is(err, ErrDiskFull) || !l.DiskFull() || fatal != nil {
 		t.Errorf("full disk: %v, full %v, fatal %v", err, l.DiskFull(), fatal)
 	}
 	disk.err = nil
-	if err := l.StoreLogs(entries(1, 1, 8)); err != nil || l.DiskFull() {
+	if err := l.StoreLogs(makeEntries(1, 1, 8)); err != nil || l.DiskFull() {
 		t.Errorf("with room again: %v, full %v", err, l.DiskFull())
 	}
 	disk.err = errors.New("input/output error")
-	if err := l.StoreLogs(entries(2, 1, 8)); err == nil || !errors.Is(fatal, disk.err) {
+	if err := l.StoreLogs(makeEntries(2, 1, 8)); err == nil || !errors.Is(fatal, disk.err) {
 		t.Errorf("broken disk: %v, fatal %v", err, fatal)
 	}
 }
@@ -110,9 +110,9 @@ func TestFullDiskIsNotFatal(t *testing.T) {
 // TestNothingIsWrittenAfterAFailure checks that nothing is written after a failed write. raft would
 // hold another election and go on writing, to a disk whose content nobody knows.
 func TestNothingIsWrittenAfterAFailure(t *testing.T) {
-	s := &fullDisk{LogStore: raft.NewInmemStore()}
-	told := 0
-	l := New(s, Options{Fatal: func(error) { told++ }})
+	s := &failingStore{LogStore: raft.NewInmemStore()}
+	fatals := 0
+	l := New(s, Options{Fatal: func(error) { fatals++ }})
 	entry := &raft.Log{Index: 1, Term: 1, Data: []byte("x")}
 	if err := l.StoreLog(entry); err != nil {
 		t.Fatal(err)
@@ -122,8 +122,8 @@ func TestNothingIsWrittenAfterAFailure(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	s.err = nil
-	if err := l.StoreLog(&raft.Log{Index: 2, Term: 2}); err == nil || s.writes != 1 || told != 1 {
-		t.Errorf("%v, %d writes, told %d times", err, s.writes, told)
+	if err := l.StoreLog(&raft.Log{Index: 2, Term: 2}); err == nil || s.writes != 1 || fatals != 1 {
+		t.Errorf("%v, %d writes, told %d times", err, s.writes, fatals)
 	}
 	if err := l.DeleteRange(1, 1); err == nil {
 		t.Error("entries were removed after a failure")

@@ -16,12 +16,12 @@ import (
 
 // The file of the mark (docs/formats.md section 1.1).
 const (
-	markFile    = "acked"
-	markSlots   = 2
-	markSpacing = 512 // bytes between slots, so that a torn sector damages only one of them
-	markLen     = 20
-	markMagic   = "QACK"
-	markVersion = 1
+	markerFile    = "acked"
+	markerSlots   = 2
+	markerSpacing = 512 // bytes between slots, so that a torn sector damages only one of them
+	markerLen     = 20
+	markerMagic   = "QACK"
+	markerVersion = 1
 )
 
 // tailMarker is a side file that tells a damaged end of the raft log from a torn write. When the
@@ -47,18 +47,18 @@ const (
 type tailMarker struct {
 	path  string
 	file  types.WritableFile
-	index atomic.Uint64   // the highest index noted
-	slots [markSlots]bool // which slots hold a valid record
-	next  int             // slot for the next write
-	blank bool            // neither slot was ever written
+	index atomic.Uint64     // the highest index noted
+	valid [markerSlots]bool // which slots hold a valid record
+	next  int               // slot for the next write
+	blank bool              // neither slot was ever written
 }
 
-// openMark reads the mark. It changes nothing on the disk, so a refusal leaves everything as it
+// openMarker reads the mark. It changes nothing on the disk, so a refusal leaves everything as it
 // was.
-func openMark(dir string, files types.VFS, log zerolog.Logger) (*tailMarker, error) {
-	m := &tailMarker{path: filepath.Join(dir, markFile)}
+func openMarker(dir string, files types.VFS, log zerolog.Logger) (*tailMarker, error) {
+	m := &tailMarker{path: filepath.Join(dir, markerFile)}
 	var err error
-	m.file, err = files.OpenWriter(dir, markFile)
+	m.file, err = files.OpenWriter(dir, markerFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		m.blank = true
 		return m, nil
@@ -73,62 +73,62 @@ func openMark(dir string, files types.VFS, log zerolog.Logger) (*tailMarker, err
 }
 
 func (m *tailMarker) read(log zerolog.Logger) error {
-	text := make([]byte, markSlots*markSpacing)
+	data := make([]byte, markerSlots*markerSpacing)
 	// in a short file the missing slots are blank
-	if _, err := m.file.ReadAt(text, 0); err != nil && !errors.Is(err, io.EOF) {
+	if _, err := m.file.ReadAt(data, 0); err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("read %s: %w", m.path, err)
 	}
 	m.blank = true
-	whole := 0
+	validSlots := 0
 	newest := 0
-	var faults []error
-	for i := range markSlots {
-		slot := text[i*markSpacing:][:markLen]
-		if string(slot) == string(make([]byte, markLen)) {
+	var errs []error
+	for i := range markerSlots {
+		slot := data[i*markerSpacing:][:markerLen]
+		if string(slot) == string(make([]byte, markerLen)) {
 			continue
 		}
 		m.blank = false
-		index, err := decodeMark(slot)
+		index, err := decodeMarker(slot)
 		if err != nil {
-			faults = append(faults, fmt.Errorf("%s, slot %d: %w", m.path, i, err))
+			errs = append(errs, fmt.Errorf("%s, slot %d: %w", m.path, i, err))
 			continue
 		}
-		m.slots[i] = true
-		if whole++; whole == 1 || index > m.index.Load() {
+		m.valid[i] = true
+		if validSlots++; validSlots == 1 || index > m.index.Load() {
 			m.index.Store(index)
 			newest = i
 		}
 	}
 	switch {
-	case len(faults) == 0:
-	case whole == 0:
+	case len(errs) == 0:
+	case validSlots == 0:
 		return fmt.Errorf("%w (and no other record: %d damaged): it cannot be told whether the raft log is whole, "+
 			"restore the folder from a copy",
-			faults[0], len(faults))
+			errs[0], len(errs))
 	default:
-		log.Warn().Str("file", m.path).Uint64("index", m.index.Load()).AnErr("fault", faults[0]).
+		log.Warn().Str("file", m.path).Uint64("index", m.index.Load()).AnErr("fault", errs[0]).
 			Msg("one of two records of the last acknowledged entry is damaged: the other one is used, " +
 				"and it is written again")
 	}
-	m.next = (newest + 1) % markSlots
+	m.next = (newest + 1) % markerSlots
 	return nil
 }
 
-func encodeMark(index uint64) []byte {
-	b := append(make([]byte, 0, markLen), markMagic...)
-	b = binary.BigEndian.AppendUint16(b, markVersion)
+func encodeMarker(index uint64) []byte {
+	b := append(make([]byte, 0, markerLen), markerMagic...)
+	b = binary.BigEndian.AppendUint16(b, markerVersion)
 	b = binary.BigEndian.AppendUint16(b, 0)
 	b = binary.BigEndian.AppendUint64(b, index)
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
 }
 
-func decodeMark(b []byte) (uint64, error) {
-	const body = markLen - 4
-	if string(b[:4]) != markMagic ||
+func decodeMarker(b []byte) (uint64, error) {
+	const body = markerLen - 4
+	if string(b[:4]) != markerMagic ||
 		crc32.Checksum(b[:body], crc32.MakeTable(crc32.Castagnoli)) != binary.BigEndian.Uint32(b[body:]) {
 		return 0, errors.New("checksum differs, the record is damaged")
 	}
-	if v := binary.BigEndian.Uint16(b[4:]); v != markVersion {
+	if v := binary.BigEndian.Uint16(b[4:]); v != markerVersion {
 		return 0, fmt.Errorf("version %d is not known", v)
 	}
 	if binary.BigEndian.Uint16(b[6:]) != 0 {
@@ -152,17 +152,17 @@ func (m *tailMarker) check(where string, last uint64) error {
 	return nil
 }
 
-// begin prepares the file for note: both slots hold a durable record before anything is
+// prepare prepares the file for note: both slots hold a durable record before anything is
 // acknowledged.
-func (m *tailMarker) begin(dir string, files types.VFS) (err error) {
+func (m *tailMarker) prepare(dir string, files types.VFS) (err error) {
 	if m.file == nil {
-		if m.file, err = files.Create(dir, markFile, markSlots*markSpacing); err != nil {
+		if m.file, err = files.Create(dir, markerFile, markerSlots*markerSpacing); err != nil {
 			return fmt.Errorf("create %s: %w", m.path, err)
 		}
 	}
 	written := false
-	for i := range markSlots {
-		if m.slots[i] {
+	for i := range markerSlots {
+		if m.valid[i] {
 			continue
 		}
 		m.next = i
@@ -178,8 +178,8 @@ func (m *tailMarker) begin(dir string, files types.VFS) (err error) {
 	return m.sync()
 }
 
-// note records that all entries up to index are durable. Only one goroutine may call it.
-func (m *tailMarker) note(index uint64) error {
+// advance records that all entries up to index are durable. Only one goroutine may call it.
+func (m *tailMarker) advance(index uint64) error {
 	if index <= m.index.Load() {
 		return nil
 	}
@@ -187,13 +187,13 @@ func (m *tailMarker) note(index uint64) error {
 	return m.write(index)
 }
 
-// lower takes the mark back to index, durably, before the entries after it are removed. It runs on
+// rewind takes the mark back to index, durably, before the entries after it are removed. It runs on
 // the goroutine that calls note.
-func (m *tailMarker) lower(index uint64) error {
+func (m *tailMarker) rewind(index uint64) error {
 	if index >= m.index.Load() {
 		return nil
 	}
-	for range markSlots {
+	for range markerSlots {
 		if err := m.write(index); err != nil {
 			return err
 		}
@@ -206,11 +206,11 @@ func (m *tailMarker) lower(index uint64) error {
 }
 
 func (m *tailMarker) write(index uint64) error {
-	if _, err := m.file.WriteAt(encodeMark(index), int64(m.next*markSpacing)); err != nil {
+	if _, err := m.file.WriteAt(encodeMarker(index), int64(m.next*markerSpacing)); err != nil {
 		return fmt.Errorf("write %s: %w", m.path, err)
 	}
-	m.slots[m.next] = true
-	m.next = (m.next + 1) % markSlots
+	m.valid[m.next] = true
+	m.next = (m.next + 1) % markerSlots
 	return nil
 }
 

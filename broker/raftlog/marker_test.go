@@ -16,21 +16,21 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// setMark makes the mark of a folder say that nothing above index was acknowledged, like an older
+// setMarker makes the mark of a folder say that nothing above index was acknowledged, like an older
 // mark after a power loss.
-func setMark(t *testing.T, dir string, index uint64) {
+func setMarker(t *testing.T, dir string, index uint64) {
 	t.Helper()
-	text := make([]byte, markSlots*markSpacing)
-	for i := range markSlots {
-		copy(text[i*markSpacing:], encodeMark(index))
+	data := make([]byte, markerSlots*markerSpacing)
+	for i := range markerSlots {
+		copy(data[i*markerSpacing:], encodeMarker(index))
 	}
-	if err := os.WriteFile(filepath.Join(dir, markFile), text, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, markerFile), data, 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// content returns every file of a folder.
-func content(t *testing.T, dir string) map[string]string {
+// readFiles returns every file of a folder.
+func readFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := make(map[string]string)
 	names, err := filepath.Glob(filepath.Join(dir, "*"))
@@ -38,20 +38,20 @@ func content(t *testing.T, dir string) map[string]string {
 		t.Fatal(err)
 	}
 	for _, name := range names {
-		text, err := os.ReadFile(name)
+		data, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		all[name] = string(text)
+		all[name] = string(data)
 	}
 	return all
 }
 
-// mustRefuse checks that a folder is refused with a one-line error that contains all words, and
+// mustReject checks that a folder is refused with a one-line error that contains all words, and
 // that its files stay as they were.
-func mustRefuse(t *testing.T, dir string, words ...string) {
+func mustReject(t *testing.T, dir string, words ...string) {
 	t.Helper()
-	before := content(t, dir)
+	before := readFiles(t, dir)
 	s, err := reopen(dir)
 	if err == nil {
 		t.Fatal("opened", s.Close())
@@ -64,18 +64,18 @@ func mustRefuse(t *testing.T, dir string, words ...string) {
 	if strings.Contains(err.Error(), "\n") {
 		t.Errorf("more than one line: %q", err)
 	}
-	after := content(t, dir)
+	after := readFiles(t, dir)
 	if len(after) != len(before) {
 		t.Errorf("the refusal left %d files of %d", len(after), len(before))
 	}
-	for name, text := range before {
-		if after[name] != text {
+	for name, data := range before {
+		if after[name] != data {
 			t.Errorf("the refusal changed %s", name)
 		}
 	}
 }
 
-func TestTheMarkFollowsTheLog(t *testing.T) {
+func TestMarkerTracksLastIndex(t *testing.T) {
 	dir := t.TempDir()
 	s, err := reopen(dir)
 	if err != nil {
@@ -85,13 +85,13 @@ func TestTheMarkFollowsTheLog(t *testing.T) {
 		if err := s.StoreLog(walEntry(i)); err != nil {
 			t.Fatal(err)
 		}
-		text, err := os.ReadFile(filepath.Join(dir, markFile)) // not closed, not synced: as a kill leaves it
+		data, err := os.ReadFile(filepath.Join(dir, markerFile)) // not closed, not synced: as a kill leaves it
 		if err != nil {
 			t.Fatal(err)
 		}
-		var got [markSlots]uint64
+		var got [markerSlots]uint64
 		for k := range got {
-			if got[k], err = decodeMark(text[k*markSpacing:][:markLen]); err != nil {
+			if got[k], err = decodeMarker(data[k*markerSpacing:][:markerLen]); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -106,20 +106,20 @@ func TestTheMarkFollowsTheLog(t *testing.T) {
 }
 
 // A flipped bit in the last batch is either detected, so that the log is refused, or does no harm.
-func TestEveryBitOfTheLastBatch(t *testing.T) {
+func TestBitFlipInLastBatchIsDetected(t *testing.T) {
 	dir := t.TempDir()
-	name := fullLog(t, dir, 3)
-	from, to := wholeEnd(t, fullLog(t, t.TempDir(), 2)), wholeEnd(t, name)
-	whole, err := os.ReadFile(name)
+	name := writeLog(t, dir, 3)
+	from, to := validEnd(t, writeLog(t, t.TempDir(), 2)), validEnd(t, name)
+	intact, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	refused := 0
+	rejected := 0
 	for at := from; at < to; at++ {
 		if at > from+40 && at < to-40 && at%16 != 0 {
 			continue // data
 		}
-		bad := bytes.Clone(whole)
+		bad := bytes.Clone(intact)
 		bad[at] ^= 1 << (at % 8)
 		if err := os.WriteFile(name, bad, 0o600); err != nil {
 			t.Fatal(err)
@@ -130,7 +130,7 @@ func TestEveryBitOfTheLastBatch(t *testing.T) {
 				!strings.Contains(err.Error(), "ends with entry 2 but entry 3 was acknowledged") {
 				t.Fatalf("byte %d: %v", at, err)
 			}
-			refused++
+			rejected++
 			continue
 		}
 		var e raft.Log
@@ -141,16 +141,16 @@ func TestEveryBitOfTheLastBatch(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if refused < 50 {
-		t.Errorf("only %d places refused", refused)
+	if rejected < 50 {
+		t.Errorf("only %d places refused", rejected)
 	}
 }
 
-func TestLostFilesAreRefused(t *testing.T) {
-	for _, lost := range []string{markFile, metaName, "*.wal"} {
+func TestMissingFilesAreDetected(t *testing.T) {
+	for _, lost := range []string{markerFile, metaName, "*.wal"} {
 		t.Run(lost, func(t *testing.T) {
 			dir := t.TempDir()
-			fullLog(t, dir, 3)
+			writeLog(t, dir, 3)
 			names, err := filepath.Glob(filepath.Join(dir, lost))
 			if err != nil || len(names) != 1 {
 				t.Fatal(names, err)
@@ -158,33 +158,33 @@ func TestLostFilesAreRefused(t *testing.T) {
 			if err := os.Remove(names[0]); err != nil {
 				t.Fatal(err)
 			}
-			mustRefuse(t, dir, names[0], " missing")
+			mustReject(t, dir, names[0], " missing")
 		})
 	}
 }
 
-func TestHeadOfAFullFile(t *testing.T) {
+func TestCorruptSegmentHeaderIsDetected(t *testing.T) {
 	dir := t.TempDir()
-	fullLog(t, dir, filling)
-	checkLog(t, dir, filling) // creates the next files
+	writeLog(t, dir, entriesPerFile)
+	checkLog(t, dir, entriesPerFile) // creates the next files
 	names, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 	if err != nil || len(names) < 2 {
 		t.Fatal(names, err)
 	}
-	for at := range int64(walHeader) {
-		flip(t, names[0], at)
-		mustRefuse(t, dir, names[0], "its header is not the one it was made with")
-		flip(t, names[0], at)
+	for at := range int64(walHeaderLen) {
+		flipBit(t, names[0], at)
+		mustReject(t, dir, names[0], "its header is not the one it was made with")
+		flipBit(t, names[0], at)
 	}
 }
 
-func TestDamagedMark(t *testing.T) {
+func TestMarkerToleratesOneCorruptSlot(t *testing.T) {
 	dir := t.TempDir()
-	fullLog(t, dir, 3)
-	name := filepath.Join(dir, markFile)
-	for slot := range int64(markSlots) {
-		for at := range int64(markLen) {
-			flip(t, name, slot*markSpacing+at)
+	writeLog(t, dir, 3)
+	name := filepath.Join(dir, markerFile)
+	for slot := range int64(markerSlots) {
+		for at := range int64(markerLen) {
+			flipBit(t, name, slot*markerSpacing+at)
 			var lines bytes.Buffer
 			s, err := OpenWAL(dir, fs.New(), &metaFile{fs: vfs.Default}, smallFile, zerolog.New(&lines))
 			if err != nil {
@@ -196,30 +196,30 @@ func TestDamagedMark(t *testing.T) {
 			if !strings.Contains(lines.String(), name) || !strings.Contains(lines.String(), "is damaged") {
 				t.Fatalf("slot %d, byte %d: not named in %q", slot, at, lines.String())
 			}
-			text, err := os.ReadFile(name)
+			data, err := os.ReadFile(name)
 			if err != nil {
 				t.Fatal(err)
 			}
-			for k := range markSlots {
-				if _, err := decodeMark(text[k*markSpacing:][:markLen]); err != nil {
+			for k := range markerSlots {
+				if _, err := decodeMarker(data[k*markerSpacing:][:markerLen]); err != nil {
 					t.Fatalf("slot %d was not mended: %v", k, err)
 				}
 			}
 		}
 	}
-	flip(t, name, 9)
-	flip(t, name, markSpacing+9)
-	mustRefuse(t, dir, name, "slot 0", "2 damaged", "restore the folder from a copy")
-	checkLog(t, func() string { d := t.TempDir(); fullLog(t, d, 3); return d }(), 3)
+	flipBit(t, name, 9)
+	flipBit(t, name, markerSpacing+9)
+	mustReject(t, dir, name, "slot 0", "2 damaged", "restore the folder from a copy")
+	checkLog(t, func() string { d := t.TempDir(); writeLog(t, d, 3); return d }(), 3)
 }
 
 // A power loss while the folder is created leaves an empty mark beside an empty log. That counts as
 // a new log, not as damage.
-func TestBlankMarkOfAnEmptyLog(t *testing.T) {
-	for _, size := range []int{0, markSlots * markSpacing} {
+func TestEmptyLogOpensWithBlankMarker(t *testing.T) {
+	for _, size := range []int{0, markerSlots * markerSpacing} {
 		dir := t.TempDir()
-		fullLog(t, dir, 0)
-		if err := os.WriteFile(filepath.Join(dir, markFile), make([]byte, size), 0o600); err != nil {
+		writeLog(t, dir, 0)
+		if err := os.WriteFile(filepath.Join(dir, markerFile), make([]byte, size), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		checkLog(t, dir, 0)
@@ -250,32 +250,32 @@ func TestAcknowledgedEntriesAreNotRemoved(t *testing.T) {
 	}
 }
 
-// noMark is a file system on which the mark cannot be written.
-type noMark struct{ types.VFS }
+// readOnlyMarkerFS is a file system on which the mark cannot be written.
+type readOnlyMarkerFS struct{ types.VFS }
 
-func (n noMark) OpenWriter(dir, name string) (types.WritableFile, error) {
+func (n readOnlyMarkerFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	f, err := n.VFS.OpenWriter(dir, name)
-	if err == nil && name == markFile {
-		f = noWrite{f}
+	if err == nil && name == markerFile {
+		f = readOnlyFile{f}
 	}
 	return f, err
 }
 
-type noWrite struct{ types.WritableFile }
+type readOnlyFile struct{ types.WritableFile }
 
-func (noWrite) WriteAt([]byte, int64) (int, error) { return 0, syscall.ENOSPC }
+func (readOnlyFile) WriteAt([]byte, int64) (int, error) { return 0, syscall.ENOSPC }
 
 // If entries are stored but the mark cannot be written, they are not acknowledged. The error does
 // not invite a retry, because the entries are in the log.
-func TestAMarkThatCannotBeWritten(t *testing.T) {
+func TestMarkerWriteFailureIsNotRetryable(t *testing.T) {
 	dir := t.TempDir()
-	fullLog(t, dir, 1)
-	s, err := OpenWAL(dir, noMark{fs.New()}, &metaFile{fs: vfs.Default}, smallFile, zerolog.Nop())
+	writeLog(t, dir, 1)
+	s, err := OpenWAL(dir, readOnlyMarkerFS{fs.New()}, &metaFile{fs: vfs.Default}, smallFile, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := s.StoreLog(walEntry(2)); err == nil || errors.Is(err, syscall.ENOSPC) ||
-		!strings.Contains(err.Error(), markFile) {
+		!strings.Contains(err.Error(), markerFile) {
 		t.Errorf("stored with %v", err)
 	}
 	if err := s.Close(); err != nil {

@@ -22,11 +22,11 @@ import (
 
 // The meta file (docs/formats.md section 1.2).
 const (
-	metaName    = "meta"
-	metaMagic   = "QUEENMET"
-	metaVersion = 1
-	metaHeader  = 16
-	metaSegment = 68 // bytes of one log file's record
+	metaName       = "meta"
+	metaMagic      = "QUEENMET"
+	metaVersion    = 1
+	metaHeaderLen  = 16
+	metaSegmentLen = 68 // bytes of one log file's record
 )
 
 // metaFile is the meta store of raft-wal. It holds the list of log files, and raft's term and vote.
@@ -57,14 +57,14 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 	m.dir, m.path = dir, m.fs.PathJoin(dir, metaName)
 	m.state = types.PersistentState{}
 	m.stable = make(map[string][]byte)
-	text, err := m.read()
+	data, err := m.read()
 	if errors.Is(err, fs.ErrNotExist) {
-		return m.state, m.make()
+		return m.state, m.create()
 	}
 	if err != nil {
 		return m.state, fmt.Errorf("read %s: %w", m.path, err)
 	}
-	if m.state, m.stable, err = decodeMeta(text); err != nil {
+	if m.state, m.stable, err = decodeMeta(data); err != nil {
 		return m.state, fmt.Errorf("%s: %w: restore the folder from a copy", m.path, err)
 	}
 	return cloneState(m.state), nil
@@ -75,19 +75,19 @@ func (m *metaFile) read() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := io.ReadAll(f)
-	return text, errors.Join(err, f.Close())
+	data, err := io.ReadAll(f)
+	return data, errors.Join(err, f.Close())
 }
 
-// make writes the first, empty file. If the folder holds a log, its meta file was lost: make
+// create writes the first, empty file. If the folder holds a log, its meta file was lost: make
 // refuses, because going on would remove that log.
-func (m *metaFile) make() error {
+func (m *metaFile) create() error {
 	names, err := m.fs.List(m.dir)
 	if err != nil {
 		return fmt.Errorf("list %s: %w", m.dir, err)
 	}
 	for _, name := range names {
-		if name == markFile || strings.HasSuffix(name, ".wal") || strings.HasSuffix(name, ".db") {
+		if name == markerFile || strings.HasSuffix(name, ".wal") || strings.HasSuffix(name, ".db") {
 			return fmt.Errorf("%s is missing but the folder holds %s: restore the folder from a copy", m.path, name)
 		}
 	}
@@ -159,7 +159,8 @@ func encodeMeta(s types.PersistentState, stable map[string][]byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(s.Segments)))
 	for _, f := range s.Segments {
 		for _, n := range []uint64{
-			f.ID, f.BaseIndex, f.MinIndex, f.MaxIndex, f.Codec, f.IndexStart, nanos(f.CreateTime), nanos(f.SealTime),
+			f.ID, f.BaseIndex, f.MinIndex, f.MaxIndex, f.Codec, f.IndexStart, toNanos(f.CreateTime),
+			toNanos(f.SealTime),
 		} {
 			b = binary.BigEndian.AppendUint64(b, n)
 		}
@@ -169,18 +170,19 @@ func encodeMeta(s types.PersistentState, stable map[string][]byte) []byte {
 	for _, key := range slices.Sorted(maps.Keys(stable)) {
 		b = wire.AppendBytes(wire.AppendString(b, key), stable[key])
 	}
-	binary.BigEndian.PutUint32(b[metaHeader-4:], metaSum(b))
+	binary.BigEndian.PutUint32(b[metaHeaderLen-4:], metaChecksum(b))
 	return b
 }
 
-// metaSum is the CRC32C of all bytes except the checksum field.
-func metaSum(b []byte) uint32 {
+// metaChecksum is the CRC32C of all bytes except the checksum field.
+func metaChecksum(b []byte) uint32 {
 	table := crc32.MakeTable(crc32.Castagnoli)
-	return crc32.Update(crc32.Checksum(b[:metaHeader-4], table), table, b[metaHeader:])
+	return crc32.Update(crc32.Checksum(b[:metaHeaderLen-4], table), table, b[metaHeaderLen:])
 }
 
 func decodeMeta(b []byte) (s types.PersistentState, stable map[string][]byte, err error) {
-	if len(b) < metaHeader || string(b[:8]) != metaMagic || metaSum(b) != binary.BigEndian.Uint32(b[metaHeader-4:]) {
+	if len(b) < metaHeaderLen || string(b[:8]) != metaMagic ||
+		metaChecksum(b) != binary.BigEndian.Uint32(b[metaHeaderLen-4:]) {
 		return s, nil, errors.New("checksum differs, the file is damaged")
 	}
 	if v := binary.BigEndian.Uint16(b[8:]); v != metaVersion {
@@ -189,9 +191,9 @@ func decodeMeta(b []byte) (s types.PersistentState, stable map[string][]byte, er
 	if binary.BigEndian.Uint16(b[10:]) != 0 {
 		return s, nil, errors.New("reserved bytes are set")
 	}
-	r := wire.NewReader(b[metaHeader:])
+	r := wire.NewReader(b[metaHeaderLen:])
 	s.NextSegmentID = r.U64()
-	for range r.Count(metaSegment) {
+	for range r.Count(metaSegmentLen) {
 		f := types.SegmentInfo{
 			ID:         r.U64(),
 			BaseIndex:  r.U64(),
@@ -217,8 +219,8 @@ func decodeMeta(b []byte) (s types.PersistentState, stable map[string][]byte, er
 	return s, stable, r.End()
 }
 
-// nanos encodes the zero time, which means "not yet" to raft-wal, as 0.
-func nanos(t time.Time) uint64 {
+// toNanos encodes the zero time, which means "not yet" to raft-wal, as 0.
+func toNanos(t time.Time) uint64 {
 	if t.IsZero() {
 		return 0
 	}

@@ -48,7 +48,7 @@ func metaState(n uint64) types.PersistentState {
 	return s
 }
 
-func TestMetaFileKeeps(t *testing.T) {
+func TestMetaFileRoundTrip(t *testing.T) {
 	disk := metaDisk(t)
 	m := &metaFile{fs: disk}
 	if s, err := m.Load(metaDir); err != nil || !reflect.DeepEqual(s, types.PersistentState{}) {
@@ -92,20 +92,20 @@ func TestMetaFileKeeps(t *testing.T) {
 
 // Every flipped bit of the meta file and every truncation is detected, and the error names the
 // file.
-func TestEveryBitOfTheMetaFile(t *testing.T) {
-	whole := encodeMeta(metaState(3), map[string][]byte{"CurrentTerm": {1, 2, 3}, "LastVoteCand": []byte("1")})
-	if _, _, err := decodeMeta(whole); err != nil {
+func TestCorruptMetaFileIsDetected(t *testing.T) {
+	intact := encodeMeta(metaState(3), map[string][]byte{"CurrentTerm": {1, 2, 3}, "LastVoteCand": []byte("1")})
+	if _, _, err := decodeMeta(intact); err != nil {
 		t.Fatal(err)
 	}
-	for bit := range 8 * len(whole) {
-		bad := bytes.Clone(whole)
+	for bit := range 8 * len(intact) {
+		bad := bytes.Clone(intact)
 		bad[bit/8] ^= 1 << (bit % 8)
 		if _, _, err := decodeMeta(bad); err == nil {
 			t.Fatalf("bit %d is not found", bit)
 		}
 	}
-	for n := range whole {
-		if _, _, err := decodeMeta(whole[:n]); err == nil {
+	for n := range intact {
+		if _, _, err := decodeMeta(intact[:n]); err == nil {
 			t.Fatalf("the first %d bytes are taken for the file", n)
 		}
 	}
@@ -114,7 +114,7 @@ func TestEveryBitOfTheMetaFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := f.Write(whole[:20]); err != nil {
+	if _, err := f.Write(intact[:20]); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.Close(); err != nil {
@@ -131,10 +131,10 @@ func TestEveryBitOfTheMetaFile(t *testing.T) {
 func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 	disk, rng := metaDisk(t), rand.New(rand.NewPCG(3, 4))
 	committed := -1 // nothing, not even the empty file
-	cuts := 0
+	crashes := 0
 	check := func(name string) {
 		for _, percent := range []int{0, 50, 100} {
-			cuts++
+			crashes++
 			after := disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})
 			m := &metaFile{fs: after}
 			s, err := m.Load(metaDir)
@@ -163,14 +163,14 @@ func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 		committed = n
 		check("after a commit")
 	}
-	if cuts < 100 {
-		t.Errorf("only %d cuts", cuts)
+	if crashes < 100 {
+		t.Errorf("only %d cuts", crashes)
 	}
 }
 
 // A failed write changes nothing in memory either. Otherwise a later write would bring the change
 // to disk.
-func TestMetaFileThatCannotBeWritten(t *testing.T) {
+func TestFailedMetaWriteChangesNothing(t *testing.T) {
 	broken := errors.New("input/output error")
 	var fail bool
 	m := &metaFile{fs: errorfs.Wrap(metaDisk(t), errorfs.InjectorFunc(func(op errorfs.Op) error {

@@ -22,25 +22,25 @@ import (
 // Files that can't be truncated, such as those in memory, are removed at once.
 type remover struct {
 	types.VFS
-	disk    types.VFS // the same files, without the wrapper: real ones can be truncated
-	log     zerolog.Logger
-	one     sync.Mutex // one file at a time
-	work    sync.WaitGroup
-	closing chan struct{} // closed by close: no more pauses
-	ending  sync.Once
+	disk      types.VFS // the same files, without the wrapper: real ones can be truncated
+	log       zerolog.Logger
+	mu        sync.Mutex // one file at a time
+	wg        sync.WaitGroup
+	closing   chan struct{} // closed by close: no more pauses
+	closeOnce sync.Once
 }
 
 const (
-	cutBytes = 4 << 20
-	cutPause = 10 * time.Millisecond
+	shrinkStep  = 4 << 20
+	shrinkPause = 10 * time.Millisecond
 )
 
 func newRemover(files, disk types.VFS, log zerolog.Logger) *remover {
 	return &remover{VFS: files, disk: disk, log: log, closing: make(chan struct{})}
 }
 
-// onDisk is a file of the operating system.
-type onDisk interface {
+// truncatableFile is a file of the operating system.
+type truncatableFile interface {
 	Stat() (os.FileInfo, error)
 	Truncate(size int64) error
 }
@@ -51,17 +51,17 @@ func (r *remover) Delete(dir, name string) error {
 	if err != nil {
 		return r.VFS.Delete(dir, name)
 	}
-	disk, ok := f.(onDisk)
+	disk, ok := f.(truncatableFile)
 	if !ok {
 		if err := f.Close(); err != nil {
 			return err
 		}
 		return r.VFS.Delete(dir, name)
 	}
-	r.work.Go(func() {
-		r.one.Lock()
-		defer r.one.Unlock()
-		r.tryShorten(disk)
+	r.wg.Go(func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.tryShrink(disk)
 		_ = f.Close() // the content does not matter any more
 		if err := r.VFS.Delete(dir, name); err != nil {
 			r.log.Error().Err(err).Str("file", filepath.Join(dir, name)).
@@ -72,19 +72,19 @@ func (r *remover) Delete(dir, name string) error {
 	return nil
 }
 
-// tryShorten truncates a file in steps, down to at most cutBytes. If that fails, the file is
+// tryShrink truncates a file in steps, down to at most shrinkStep. If that fails, the file is
 // removed as it is.
-func (r *remover) tryShorten(f onDisk) {
+func (r *remover) tryShrink(f truncatableFile) {
 	info, err := f.Stat()
 	if err != nil {
 		return
 	}
-	for size := info.Size() - cutBytes; size > 0; size -= cutBytes {
+	for size := info.Size() - shrinkStep; size > 0; size -= shrinkStep {
 		if f.Truncate(size) != nil {
 			return
 		}
 		select {
-		case <-time.After(cutPause):
+		case <-time.After(shrinkPause):
 		case <-r.closing:
 			return
 		}
@@ -93,6 +93,6 @@ func (r *remover) tryShorten(f onDisk) {
 
 // close removes the remaining files without pauses. Delete must not be called any more.
 func (r *remover) close() {
-	r.ending.Do(func() { close(r.closing) })
-	r.work.Wait()
+	r.closeOnce.Do(func() { close(r.closing) })
+	r.wg.Wait()
 }

@@ -15,23 +15,23 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// slowRemoval is a disk that removes no log file until free is closed.
-type slowRemoval struct {
+// blockedDeleteFS is a disk that removes no log file until free is closed.
+type blockedDeleteFS struct {
 	types.VFS
-	free chan struct{}
+	unblock chan struct{}
 }
 
-func (s slowRemoval) Delete(dir, name string) error {
+func (s blockedDeleteFS) Delete(dir, name string) error {
 	if filepath.Ext(name) == ".wal" {
-		<-s.free
+		<-s.unblock
 	}
 	return s.VFS.Delete(dir, name)
 }
 
-// TestRemovalInTheBackground checks that entries can be stored while files that are no longer
-// needed are removed, and that a close waits for the removal.
-func TestRemovalInTheBackground(t *testing.T) {
-	dir, disk := t.TempDir(), slowRemoval{fs.New(), make(chan struct{})}
+// TestFileRemovalDoesNotBlockAppends checks that entries can be stored while files that are no
+// longer needed are removed, and that a close waits for the removal.
+func TestFileRemovalDoesNotBlockAppends(t *testing.T) {
+	dir, disk := t.TempDir(), blockedDeleteFS{fs.New(), make(chan struct{})}
 	s, err := OpenWAL(dir, disk, &metaFile{fs: vfs.Default}, 64<<10, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
@@ -45,19 +45,19 @@ func TestRemovalInTheBackground(t *testing.T) {
 		}
 	}
 	store(1, 40)
-	cut := make(chan error, 1)
-	go func() { cut <- s.DeleteRange(1, 38) }()
+	done := make(chan error, 1)
+	go func() { done <- s.DeleteRange(1, 38) }()
 	select {
-	case err = <-cut:
+	case err = <-done:
 	case <-time.After(30 * time.Second):
-		close(disk.free)
+		close(disk.unblock)
 		t.Fatal("the log waits until its files are removed")
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	store(40, 42)
-	close(disk.free)
+	close(disk.unblock)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -67,9 +67,9 @@ func TestRemovalInTheBackground(t *testing.T) {
 	}
 }
 
-// TestShortenedFile checks that the next start removes a file that a process had truncated and was
-// about to remove.
-func TestShortenedFile(t *testing.T) {
+// TestOpenRemovesPartlyDeletedFile checks that the next start removes a file that a process had
+// truncated and was about to remove.
+func TestOpenRemovesPartlyDeletedFile(t *testing.T) {
 	dir := t.TempDir()
 	left := filepath.Join(dir, fmt.Sprintf("%020d-%016x.wal", 1, 99))
 	for range 2 {

@@ -15,9 +15,9 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// repairing is a meta store of raft-wal that repairs the newest log file before raft-wal v0.4.2
-// opens it. After a power loss, or a close at the wrong moment, raft-wal leaves two problems that
-// make a log unusable:
+// repairingMetaStore is a meta store of raft-wal that repairs the newest log file before raft-wal
+// v0.4.2 opens it. After a power loss, or a close at the wrong moment, raft-wal leaves two problems
+// that make a log unusable:
 //
 //   - The batch that fills a file ends with an index frame, and raft-wal begins the next file only
 //     after it has answered that batch. If the process stops in between, the file is sealed but the
@@ -31,16 +31,16 @@ import (
 // checksum and a whole batch after it is damage, not a torn write. So is anything that makes the
 // log end before the mark. Damage is an error that names the file, and then nothing is changed
 // (contract R7).
-type repairing struct {
+type repairingMetaStore struct {
 	types.MetaStore
-	files types.VFS
-	mark  *tailMarker
+	files  types.VFS
+	marker *tailMarker
 }
 
-var _ types.MetaStore = repairing{}
+var _ types.MetaStore = repairingMetaStore{}
 
 // Load reads the meta data and repairs the newest file.
-func (r repairing) Load(dir string) (types.PersistentState, error) {
+func (r repairingMetaStore) Load(dir string) (types.PersistentState, error) {
 	s, err := r.MetaStore.Load(dir)
 	if err != nil {
 		return s, err
@@ -56,22 +56,22 @@ func (r repairing) Load(dir string) (types.PersistentState, error) {
 		end = f.MaxIndex
 	}
 	if n := len(s.Segments); n == 0 || !s.Segments[n-1].SealTime.IsZero() {
-		return s, r.mark.check(dir, end)
+		return s, r.marker.check(dir, end)
 	}
 	return r.repair(dir, s, end)
 }
 
 // checkSealed verifies the header of a full file. raft-wal does so too, but its errors do not name
 // the file. The entries are verified one by one when they are read (checksum.go).
-func (r repairing) checkSealed(dir string, info types.SegmentInfo) error {
-	name := logFile(dir, info)
+func (r repairingMetaStore) checkSealed(dir string, info types.SegmentInfo) error {
+	name := segmentPath(dir, info)
 	f, err := r.files.OpenReader(dir, segment.FileName(info))
 	if err != nil {
 		return fmt.Errorf("open raft log: %w", err)
 	}
-	head := make([]byte, walHeader)
+	head := make([]byte, walHeaderLen)
 	_, err = f.ReadAt(head, 0)
-	if err == nil && string(head) != string(walHead(info)) {
+	if err == nil && string(head) != string(encodeWALHeader(info)) {
 		err = fmt.Errorf("%w: its header is not the one it was made with, restore the folder from a copy",
 			types.ErrCorrupt)
 	}
@@ -82,12 +82,12 @@ func (r repairing) checkSealed(dir string, info types.SegmentInfo) error {
 }
 
 // repair repairs the newest file. end is the last entry before it.
-func (r repairing) repair(dir string, s types.PersistentState, end uint64) (types.PersistentState, error) {
+func (r repairingMetaStore) repair(dir string, s types.PersistentState, end uint64) (types.PersistentState, error) {
 	last := &s.Segments[len(s.Segments)-1]
-	name := logFile(dir, *last)
+	name := segmentPath(dir, *last)
 	f, err := r.files.OpenWriter(dir, segment.FileName(*last))
 	if errors.Is(err, os.ErrNotExist) {
-		return s, r.mark.check(name+" is missing", end) // if the mark allows it, raft-wal creates the file
+		return s, r.marker.check(name+" is missing", end) // if the mark allows it, raft-wal creates the file
 	}
 	if err != nil {
 		return s, fmt.Errorf("open raft log: %w", err)
@@ -97,10 +97,10 @@ func (r repairing) repair(dir string, s types.PersistentState, end uint64) (type
 		end = last.BaseIndex + tail.entries - 1
 	}
 	if err == nil {
-		err = r.mark.check(fmt.Sprintf("at byte %d", tail.end), end)
+		err = r.marker.check(fmt.Sprintf("at byte %d", tail.end), end)
 	}
 	if err == nil {
-		err = clearBehind(f, tail.end)
+		err = zeroFrom(f, tail.end)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return s, fmt.Errorf("raft log file %s: %w", name, err)
@@ -120,8 +120,8 @@ func (r repairing) repair(dir string, s types.PersistentState, end uint64) (type
 	return s, r.MetaStore.CommitState(s)
 }
 
-// walHead is the header of a file of the log.
-func walHead(info types.SegmentInfo) []byte {
+// encodeWALHeader is the header of a file of the log.
+func encodeWALHeader(info types.SegmentInfo) []byte {
 	head := binary.LittleEndian.AppendUint64(nil, walMagic)
 	for _, n := range []uint64{info.BaseIndex, info.ID, info.Codec} {
 		head = binary.LittleEndian.AppendUint64(head, n)
@@ -134,57 +134,57 @@ func walHead(info types.SegmentInfo) []byte {
 // bytes, which belongs to the first batch.
 const (
 	walMagic       = 0x58eb6b0d // the last of its eight bytes is version 0
-	walHeader      = 32
-	walFrameHeader = 8
+	walHeaderLen   = 32
+	frameHeaderLen = 8
 	frameEntry     = 1
 	frameIndex     = 2
 	frameCommit    = 3
 )
 
-// tail describes the whole batches of a file.
-type tail struct {
+// tailInfo describes the whole batches of a file.
+type tailInfo struct {
 	end        int64  // offset after the last one; 0: there is none
 	entries    uint64 // number of entries in them
 	indexStart uint64 // offset of the index if they seal the file, else 0
 }
 
 // scanTail reads a file up to its last whole batch.
-func scanTail(f io.ReaderAt) (tail, error) {
-	var good, now tail // now: the batch being read
-	var torn bool      // a batch with a wrong checksum was found
+func scanTail(f io.ReaderAt) (tailInfo, error) {
+	var good, current tailInfo // now: the batch being read
+	var torn bool              // a batch with a wrong checksum was found
 	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	in := bufio.NewReaderSize(io.NewSectionReader(f, 0, math.MaxInt64), 256<<10)
-	at, err := io.CopyN(sum, in, walHeader)
+	offset, err := io.CopyN(sum, in, walHeaderLen)
 	for err == nil {
-		var h [walFrameHeader]byte
+		var h [frameHeaderLen]byte
 		if _, err = io.ReadFull(in, h[:]); err != nil {
 			break
 		}
 		value := binary.LittleEndian.Uint32(h[4:])
 		switch h[0] {
 		case frameCommit:
-			at += walFrameHeader
-			whole := sum.Sum32() == value
-			if whole && torn {
+			offset += frameHeaderLen
+			intact := sum.Sum32() == value
+			if intact && torn {
 				return good, fmt.Errorf("%w: the batch behind byte %d has another checksum, "+
 					"and batches behind it are whole: restore the folder from a copy", types.ErrCorrupt, good.end)
 			}
-			if torn = torn || !whole; whole {
-				good = now
-				good.end = at
+			if torn = torn || !intact; intact {
+				good = current
+				good.end = offset
 			}
 			sum.Reset()
 		case frameEntry, frameIndex:
 			if h[0] == frameEntry {
-				now.entries++
+				current.entries++
 			} else {
-				now.indexStart = uint64(at) + walFrameHeader
+				current.indexStart = uint64(offset) + frameHeaderLen
 			}
 			sum.Write(h[:])
-			size := (int64(value) + walFrameHeader - 1) / walFrameHeader * walFrameHeader
+			size := (int64(value) + frameHeaderLen - 1) / frameHeaderLen * frameHeaderLen
 			var n int64
 			n, err = io.CopyN(sum, in, size)
-			at += walFrameHeader + n
+			offset += frameHeaderLen + n
 		default: // zeros, or a torn frame header
 			return good, nil
 		}
@@ -195,9 +195,9 @@ func scanTail(f io.ReaderAt) (tail, error) {
 	return good, nil
 }
 
-// clearBehind overwrites the file with zeros from an offset to its end, if it is not zero already,
+// zeroFrom overwrites the file with zeros from an offset to its end, if it is not zero already,
 // and syncs it.
-func clearBehind(f types.WritableFile, from int64) error {
+func zeroFrom(f types.WritableFile, from int64) error {
 	buf := make([]byte, 256<<10)
 	zeros := make([]byte, 256<<10)
 	changed := false

@@ -18,27 +18,27 @@ import (
 
 const smallFile = 4 << 10 // so that a few entries fill it
 
-// brokenOff is a file system on which no second file can be created. A full file stays the newest
-// one, as after a power loss before the next was created.
-type brokenOff struct {
+// singleSegmentFS is a file system on which no second file can be created. A full file stays the
+// newest one, as after a power loss before the next was created.
+type singleSegmentFS struct {
 	types.VFS
-	made int
+	created int
 }
 
-func (b *brokenOff) Create(dir, name string, size uint64) (types.WritableFile, error) {
+func (b *singleSegmentFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	if strings.HasSuffix(name, ".wal") {
-		b.made++
+		b.created++
 	}
-	if b.made > 1 && strings.HasSuffix(name, ".wal") {
+	if b.created > 1 && strings.HasSuffix(name, ".wal") {
 		return nil, errors.New("power is off")
 	}
 	return b.VFS.Create(dir, name, size)
 }
 
-// deaf is a meta store that loses the state written when a file is full.
-type deaf struct{ types.MetaStore }
+// singleSegmentMetaStore is a meta store that loses the state written when a file is full.
+type singleSegmentMetaStore struct{ types.MetaStore }
 
-func (d deaf) CommitState(s types.PersistentState) error {
+func (d singleSegmentMetaStore) CommitState(s types.PersistentState) error {
 	if len(s.Segments) > 1 {
 		return errors.New("power is off")
 	}
@@ -49,11 +49,12 @@ func walEntry(i uint64) *raft.Log {
 	return &raft.Log{Index: i, Term: 1, Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i)}, 500)}
 }
 
-// fullLog creates a folder whose log has n entries in one file, without a next file even if it is
+// writeLog creates a folder whose log has n entries in one file, without a next file even if it is
 // full. It returns the file.
-func fullLog(t *testing.T, dir string, n uint64) string {
+func writeLog(t *testing.T, dir string, n uint64) string {
 	t.Helper()
-	w, err := OpenWAL(dir, &brokenOff{VFS: fs.New()}, deaf{&metaFile{fs: vfs.Default}}, smallFile, zerolog.Nop())
+	w, err := OpenWAL(dir, &singleSegmentFS{VFS: fs.New()}, singleSegmentMetaStore{&metaFile{fs: vfs.Default}},
+		smallFile, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,12 +108,13 @@ func checkLog(t *testing.T, dir string, n uint64) {
 	}
 }
 
-// filling is the number of entries that fill a file. The batch of the last one ends with the index.
-const filling = 8
+// entriesPerFile is the number of entries that fill a file. The batch of the last one ends with the
+// index.
+const entriesPerFile = 8
 
-func TestFilling(t *testing.T) {
-	for n, full := range map[uint64]bool{filling - 1: false, filling: true} {
-		f, err := os.Open(fullLog(t, t.TempDir(), n))
+func TestScanTailDetectsSealedFile(t *testing.T) {
+	for n, full := range map[uint64]bool{entriesPerFile - 1: false, entriesPerFile: true} {
+		f, err := os.Open(writeLog(t, t.TempDir(), n))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -126,33 +128,33 @@ func TestFilling(t *testing.T) {
 	}
 }
 
-func TestFullFileThatWasNotFollowed(t *testing.T) {
+func TestInterruptedRotationIsRepaired(t *testing.T) {
 	dir := t.TempDir()
-	fullLog(t, dir, filling)
-	checkLog(t, dir, filling)
+	writeLog(t, dir, entriesPerFile)
+	checkLog(t, dir, entriesPerFile)
 }
 
 // The same bytes count as a torn batch if its entry was never acknowledged, and as damage if it
 // was.
-func TestTornBatchOfAFullFile(t *testing.T) {
+func TestMarkerTellsTornBatchFromCorruption(t *testing.T) {
 	for _, where := range []string{"in the entry", "in the commit"} {
 		t.Run(where, func(t *testing.T) {
 			dir := t.TempDir()
-			name := fullLog(t, dir, filling)
-			end, before := wholeEnd(t, name), wholeEnd(t, fullLog(t, t.TempDir(), filling-1))
-			damage := map[string]int64{"in the entry": before + 100, "in the commit": end - 2}[where]
-			flip(t, name, damage)
-			mustRefuse(t, dir, name, "ends with entry 7 but entry 8 was acknowledged")
-			setMark(t, dir, filling-1)
-			checkLog(t, dir, filling-1)
+			name := writeLog(t, dir, entriesPerFile)
+			end, before := validEnd(t, name), validEnd(t, writeLog(t, t.TempDir(), entriesPerFile-1))
+			offset := map[string]int64{"in the entry": before + 100, "in the commit": end - 2}[where]
+			flipBit(t, name, offset)
+			mustReject(t, dir, name, "ends with entry 7 but entry 8 was acknowledged")
+			setMarker(t, dir, entriesPerFile-1)
+			checkLog(t, dir, entriesPerFile-1)
 		})
 	}
 }
 
 func TestRestOfATornBatchIsCleared(t *testing.T) {
 	dir := t.TempDir()
-	name := fullLog(t, dir, 3)
-	end := wholeEnd(t, name)
+	name := writeLog(t, dir, 3)
+	end := validEnd(t, name)
 	f, err := os.OpenFile(name, os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -166,24 +168,24 @@ func TestRestOfATornBatchIsCleared(t *testing.T) {
 	checkLog(t, dir, 3)
 }
 
-func TestDamageBelowWholeBatchesIsNamed(t *testing.T) {
+func TestCorruptionBeforeIntactBatchIsReported(t *testing.T) {
 	dir := t.TempDir()
-	name := fullLog(t, dir, 4)
-	flip(t, name, wholeEnd(t, fullLog(t, t.TempDir(), 1))+100) // in entry 2
+	name := writeLog(t, dir, 4)
+	flipBit(t, name, validEnd(t, writeLog(t, t.TempDir(), 1))+100) // in entry 2
 	_, err := reopen(dir)
 	if err == nil || !errors.Is(err, types.ErrCorrupt) || !strings.Contains(err.Error(), name) {
 		t.Errorf("opened with %v", err)
 	}
 }
 
-func TestEmptyAndNewLogs(t *testing.T) {
+func TestEmptyLogAcceptsAppends(t *testing.T) {
 	dir := t.TempDir()
-	fullLog(t, dir, 0)
+	writeLog(t, dir, 0)
 	checkLog(t, dir, 0)
 	checkLog(t, t.TempDir(), 0)
 }
 
-func wholeEnd(t *testing.T, name string) int64 {
+func validEnd(t *testing.T, name string) int64 {
 	t.Helper()
 	f, err := os.Open(name)
 	if err != nil {
@@ -196,14 +198,14 @@ func wholeEnd(t *testing.T, name string) int64 {
 	return tail.end
 }
 
-func flip(t *testing.T, name string, at int64) {
+func flipBit(t *testing.T, name string, at int64) {
 	t.Helper()
-	text, err := os.ReadFile(name)
+	data, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	text[at] ^= 0x10
-	if err := os.WriteFile(name, text, 0o600); err != nil {
+	data[at] ^= 0x10
+	if err := os.WriteFile(name, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -212,8 +214,8 @@ func flip(t *testing.T, name string, at int64) {
 // the file.
 func FuzzScanTail(f *testing.F) {
 	f.Add([]byte{})
-	f.Add(append(make([]byte, walHeader), frameCommit, 0, 0, 0, 1, 2, 3, 4))
-	f.Add(append(make([]byte, walHeader), frameEntry, 0, 0, 0, 0xff, 0xff, 0xff, 0xff))
+	f.Add(append(make([]byte, walHeaderLen), frameCommit, 0, 0, 0, 1, 2, 3, 4))
+	f.Add(append(make([]byte, walHeaderLen), frameEntry, 0, 0, 0, 0xff, 0xff, 0xff, 0xff))
 	f.Fuzz(func(t *testing.T, file []byte) {
 		tail, err := scanTail(bytes.NewReader(file))
 		if err != nil && !errors.Is(err, types.ErrCorrupt) {

@@ -17,9 +17,9 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// segmentBytes is the size of one file of the raft log. Files are preallocated, so even a small log
-// takes this much disk space.
-const segmentBytes = 64 << 20
+// defaultSegmentBytes is the size of one file of the raft log. Files are preallocated, so even a
+// small log takes this much disk space.
+const defaultSegmentBytes = 64 << 20
 
 // Store keeps the raft log and the few values (term, vote) that raft must not lose. StoreLogs
 // returns once everything is durable.
@@ -33,19 +33,19 @@ type Store interface {
 type syncer interface{ Sync() error }
 
 var (
-	_ Store                  = (*store)(nil)
-	_ raft.MonotonicLogStore = (*store)(nil)
-	_ syncer                 = (*store)(nil)
-	_ measured               = (*store)(nil)
-	_ tailCutter             = (*store)(nil)
+	_ Store                  = (*walStore)(nil)
+	_ raft.MonotonicLogStore = (*walStore)(nil)
+	_ syncer                 = (*walStore)(nil)
+	_ sizer                  = (*walStore)(nil)
+	_ tailTruncater          = (*walStore)(nil)
 )
 
-// store is raft-wal with the mark beside it.
-type store struct {
+// walStore is raft-wal with the mark beside it.
+type walStore struct {
 	*wal.WAL
-	mark    *tailMarker
-	removed *remover
-	bytes   atomic.Int64 // of its full files
+	marker      *tailMarker
+	remover     *remover
+	sealedBytes atomic.Int64 // of its full files
 }
 
 // OpenDisk opens the log in a folder on disk, and creates the folder if it is missing (its parent
@@ -55,7 +55,7 @@ func OpenDisk(dir string, fileBytes int, log zerolog.Logger) (Store, error) {
 		return nil, err
 	}
 	if fileBytes == 0 {
-		fileBytes = segmentBytes
+		fileBytes = defaultSegmentBytes
 	}
 	return OpenWAL(dir, fs.New(), &metaFile{fs: vfs.Default}, fileBytes, log)
 }
@@ -66,15 +66,18 @@ func OpenDisk(dir string, fileBytes int, log zerolog.Logger) (Store, error) {
 func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, log zerolog.Logger) (Store, error) {
 	disk := files
 	files = &dirSyncFS{VFS: disk}
-	m, err := openMark(dir, files, log)
+	m, err := openMarker(dir, files, log)
 	if err != nil {
 		return nil, fmt.Errorf("open raft log: %w", err)
 	}
-	s := &store{mark: m, removed: newRemover(files, disk, log)}
-	meta = sizing{MetaStore: repairing{MetaStore: meta, files: files, mark: m}, bytes: &s.bytes}
-	w, err := unpanicked(func() (*wal.WAL, error) {
+	s := &walStore{marker: m, remover: newRemover(files, disk, log)}
+	meta = sizingMetaStore{
+		MetaStore: repairingMetaStore{MetaStore: meta, files: files, marker: m},
+		bytes:     &s.sealedBytes,
+	}
+	w, err := catchPanic(func() (*wal.WAL, error) {
 		return wal.Open(dir, wal.WithLogger(NewLogger(log, nil).Named("wal")), wal.WithSegmentSize(fileBytes),
-			wal.WithSegmentFiler(segment.NewFiler(dir, s.removed)), wal.WithMetaStore(meta))
+			wal.WithSegmentFiler(segment.NewFiler(dir, s.remover)), wal.WithMetaStore(meta))
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open raft log %s: %w", dir, err), meta.Close(), m.close())
@@ -85,19 +88,19 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 		err = m.check(dir, last)
 	}
 	if err == nil {
-		err = m.begin(dir, files)
+		err = m.prepare(dir, files)
 	}
 	if err != nil {
 		err = errors.Join(fmt.Errorf("open raft log: %w", err), w.Close())
-		s.removed.close()
+		s.remover.close()
 		return nil, errors.Join(err, m.close())
 	}
 	return s, nil
 }
 
-// unpanicked turns a panic of raft-wal into an error: raft-wal trusts the bytes that it reads and
+// catchPanic turns a panic of raft-wal into an error: raft-wal trusts the bytes that it reads and
 // may panic on damaged ones.
-func unpanicked[T any](run func() (T, error)) (got T, err error) {
+func catchPanic[T any](run func() (T, error)) (got T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("the files are damaged, restore the folder from a copy: %v", p)
@@ -107,15 +110,15 @@ func unpanicked[T any](run func() (T, error)) (got T, err error) {
 }
 
 // StoreLog stores one entry.
-func (s *store) StoreLog(e *raft.Log) error { return s.StoreLogs([]*raft.Log{e}) }
+func (s *walStore) StoreLog(e *raft.Log) error { return s.StoreLogs([]*raft.Log{e}) }
 
 // StoreLogs stores entries with one fsync, and notes the last one in the mark before any caller is
 // answered.
-func (s *store) StoreLogs(entries []*raft.Log) error {
+func (s *walStore) StoreLogs(entries []*raft.Log) error {
 	if err := s.WAL.StoreLogs(entries); err != nil || len(entries) == 0 {
 		return err
 	}
-	if err := s.mark.note(entries[len(entries)-1].Index); err != nil {
+	if err := s.marker.advance(entries[len(entries)-1].Index); err != nil {
 		// %v: hides ENOSPC, because this must not be retried even if the disk is full
 		return fmt.Errorf("after the entries were stored: %v", err)
 	}
@@ -124,16 +127,16 @@ func (s *store) StoreLogs(entries []*raft.Log) error {
 
 // DeleteRange removes entries from either end of the log. It refuses a range that holds the last
 // acknowledged entry: that one must never be lost.
-func (s *store) DeleteRange(from, to uint64) error {
-	if noted := s.mark.index.Load(); from <= noted && noted <= to {
-		return fmt.Errorf("raft log: entries %d to %d may not be removed, entry %d was acknowledged", from, to, noted)
+func (s *walStore) DeleteRange(from, to uint64) error {
+	if acked := s.marker.index.Load(); from <= acked && acked <= to {
+		return fmt.Errorf("raft log: entries %d to %d may not be removed, entry %d was acknowledged", from, to, acked)
 	}
 	return s.WAL.DeleteRange(from, to)
 }
 
-// CutTail removes the entries from this index to the end. They were stored here but never
+// TruncateTail removes the entries from this index to the end. They were stored here but never
 // committed.
-func (s *store) CutTail(from uint64) error {
+func (s *walStore) TruncateTail(from uint64) error {
 	last, err := s.WAL.LastIndex()
 	if err != nil || from > last {
 		return err
@@ -142,63 +145,63 @@ func (s *store) CutTail(from uint64) error {
 	if err != nil {
 		return err
 	}
-	left := from - 1
+	newLast := from - 1
 	if from <= first {
-		left = 0 // the log will be empty
+		newLast = 0 // the log will be empty
 	}
-	if err := s.mark.lower(left); err != nil {
+	if err := s.marker.rewind(newLast); err != nil {
 		return err
 	}
 	return s.WAL.DeleteRange(from, last)
 }
 
 // Bytes returns the size of the full files of the log.
-func (s *store) Bytes() int64 { return s.bytes.Load() }
+func (s *walStore) Bytes() int64 { return s.sealedBytes.Load() }
 
 // Sync makes the mark durable; it is not synced with each entry.
-func (s *store) Sync() error { return s.mark.sync() }
+func (s *walStore) Sync() error { return s.marker.sync() }
 
 // Close closes the log.
-func (s *store) Close() error {
+func (s *walStore) Close() error {
 	err := s.WAL.Close()
-	s.removed.close()
-	return errors.Join(err, s.mark.sync(), s.mark.close())
+	s.remover.close()
+	return errors.Join(err, s.marker.sync(), s.marker.close())
 }
 
-// logFile names a file of the log.
-func logFile(dir string, info types.SegmentInfo) string {
+// segmentPath names a file of the log.
+func segmentPath(dir string, info types.SegmentInfo) string {
 	return filepath.Join(dir, segment.FileName(info))
 }
 
-// measured is a Store that knows its size.
-type measured interface{ Bytes() int64 }
+// sizer is a Store that knows its size.
+type sizer interface{ Bytes() int64 }
 
-// sizing is a meta store of raft-wal that records the total size of the full log files.
-type sizing struct {
+// sizingMetaStore is a meta store of raft-wal that records the total size of the full log files.
+type sizingMetaStore struct {
 	types.MetaStore
 	bytes *atomic.Int64
 }
 
-var _ types.MetaStore = sizing{}
+var _ types.MetaStore = sizingMetaStore{}
 
 // Load reads the meta data.
-func (z sizing) Load(dir string) (types.PersistentState, error) {
+func (z sizingMetaStore) Load(dir string) (types.PersistentState, error) {
 	s, err := z.MetaStore.Load(dir)
-	z.note(s)
+	z.updateSize(s)
 	return s, err
 }
 
 // CommitState replaces the list of log files.
-func (z sizing) CommitState(s types.PersistentState) error {
+func (z sizingMetaStore) CommitState(s types.PersistentState) error {
 	err := z.MetaStore.CommitState(s)
 	if err == nil {
-		z.note(s)
+		z.updateSize(s)
 	}
 	return err
 }
 
-// note adds up the sealed files. Each counts up to its index, which is at its end.
-func (z sizing) note(s types.PersistentState) {
+// updateSize adds up the sealed files. Each counts up to its index, which is at its end.
+func (z sizingMetaStore) updateSize(s types.PersistentState) {
 	n := int64(0)
 	for _, f := range s.Segments {
 		if !f.SealTime.IsZero() {

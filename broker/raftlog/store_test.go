@@ -16,18 +16,18 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// told is what a log has acknowledged: entries 1..last, each with its term. While the end is
+// ackedState is what a log has acknowledged: entries 1..last, each with its term. While the end is
 // deleted, entries from cutting on may or may not exist.
-type told struct {
-	terms   []uint64 // term of entry i+1
-	cutting uint64   // 0 = nothing is being deleted
+type ackedState struct {
+	terms        []uint64 // term of entry i+1
+	truncateFrom uint64   // 0 = nothing is being deleted
 }
 
-// tailCut is a disk at the moment of a power loss.
-type tailCut struct {
-	at   crashwal.Event
-	disk *crashwal.FS
-	told told
+// crashImage is a disk at the moment of a power loss.
+type crashImage struct {
+	event crashwal.Event
+	disk  *crashwal.FS
+	acked ackedState
 }
 
 func termEntry(index, term uint64) *raft.Log {
@@ -37,21 +37,23 @@ func termEntry(index, term uint64) *raft.Log {
 	}
 }
 
-// TestPowerLossWhileTheEndIsTakenBack checks a follower that stores entries, deletes an overruled
+// TestTailTruncationSurvivesPowerLoss checks a follower that stores entries, deletes an overruled
 // end, across files and back to the very beginning, and stores others. After a power loss at any
 // disk event, the log opens with the last entry stored at each index, and takes new ones.
-func TestPowerLossWhileTheEndIsTakenBack(t *testing.T) {
+func TestTailTruncationSurvivesPowerLoss(t *testing.T) {
 	var mu sync.Mutex // the log creates its files in a goroutine of its own
-	var now told
-	var made []tailCut
+	var acked ackedState
+	var images []crashImage
 	var disk *crashwal.FS
 	rng := rand.New(rand.NewPCG(14, 1))
 	disk = crashwal.New(func(e crashwal.Event) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, percent := range []int{0, 50, 100} {
-			made = append(made, tailCut{
-				e, disk.CrashClone(percent, rng, nil), told{append([]uint64(nil), now.terms...), now.cutting},
+			images = append(images, crashImage{
+				e, disk.CrashClone(percent, rng, nil), ackedState{
+					append([]uint64(nil), acked.terms...), acked.truncateFrom,
+				},
 			})
 		}
 	})
@@ -69,7 +71,7 @@ func TestPowerLossWhileTheEndIsTakenBack(t *testing.T) {
 			if err := s.StoreLog(termEntry(next, term)); err != nil {
 				t.Fatal(err)
 			}
-			update(func() { now.terms = append(now.terms, term) })
+			update(func() { acked.terms = append(acked.terms, term) })
 			next++
 		}
 		if step.back == 0 {
@@ -79,28 +81,28 @@ func TestPowerLossWhileTheEndIsTakenBack(t *testing.T) {
 		if err := s.(syncer).Sync(); err != nil { // as a flush does: the mark is on disk now
 			t.Fatal(err)
 		}
-		update(func() { now.cutting = from })
-		if err := s.(tailCutter).CutTail(from); err != nil {
+		update(func() { acked.truncateFrom = from })
+		if err := s.(tailTruncater).TruncateTail(from); err != nil {
 			t.Fatal(err)
 		}
-		update(func() { now = told{terms: now.terms[:from-1]} })
+		update(func() { acked = ackedState{terms: acked.terms[:from-1]} })
 		next = from
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if len(made) < 300 {
-		t.Errorf("%d moments: the test does not test", len(made))
+	if len(images) < 300 {
+		t.Errorf("%d moments: the test does not test", len(images))
 	}
-	for i, m := range made {
+	for i, m := range images {
 		if err := checkTail(m); err != nil {
-			t.Fatalf("moment %d, %s %s, done %v, told %+v: %v", i, m.at.Op, m.at.Name, m.at.Done, m.told, err)
+			t.Fatalf("moment %d, %s %s, done %v, told %+v: %v", i, m.event.Op, m.event.Name, m.event.Done, m.acked, err)
 		}
 	}
 }
 
 // checkTail opens the log of a moment, compares it with what was acknowledged, and stores more.
-func checkTail(m tailCut) error {
+func checkTail(m crashImage) error {
 	s, err := OpenWAL(crashwal.Dir, m.disk, m.disk.Meta(), smallFile, zerolog.Nop())
 	if err != nil {
 		return err
@@ -109,19 +111,19 @@ func checkTail(m tailCut) error {
 	if err != nil {
 		return err
 	}
-	least := uint64(len(m.told.terms))
-	if m.told.cutting > 0 {
-		least = m.told.cutting - 1
+	minLast := uint64(len(m.acked.terms))
+	if m.acked.truncateFrom > 0 {
+		minLast = m.acked.truncateFrom - 1
 	}
-	if last < least || last > uint64(len(m.told.terms))+1 {
+	if last < minLast || last > uint64(len(m.acked.terms))+1 {
 		return fmt.Errorf("the log ends at entry %d", last)
 	}
-	for i := uint64(1); i <= min(last, uint64(len(m.told.terms))); i++ {
+	for i := uint64(1); i <= min(last, uint64(len(m.acked.terms))); i++ {
 		var e raft.Log
 		if err := s.GetLog(i, &e); err != nil {
 			return err
 		}
-		if want := termEntry(i, m.told.terms[i-1]); e.Term != want.Term || !bytes.Equal(e.Data, want.Data) {
+		if want := termEntry(i, m.acked.terms[i-1]); e.Term != want.Term || !bytes.Equal(e.Data, want.Data) {
 			return fmt.Errorf("entry %d is of term %d", i, e.Term)
 		}
 	}

@@ -13,17 +13,17 @@ import (
 // notFound is the error text of raft's stable stores for a missing key.
 const notFound = "not found"
 
-// begin founds a cluster in an empty log: entry 1, of term 1, names its members.
+// bootstrapSingleNode founds a cluster in an empty log: entry 1, of term 1, names its members.
 // raft.BootstrapCluster does the same, but a power loss between its two writes leaves a term
 // without members; raft takes that for a cluster, and no node ever leads. Without entry 1 no
 // election can have taken place, so a later term means that the log is lost. One of several nodes
 // does not found its cluster here (fresh.go).
-func (n *Node) begin() error {
+func (n *Node) bootstrapSingleNode() error {
 	last, err := n.store.LastIndex()
-	if err != nil || last > 0 || n.o.Cluster != nil {
+	if err != nil || last > 0 || n.opts.Cluster != nil {
 		return err
 	}
-	members := n.o.founders()
+	members := n.opts.initialConfiguration()
 	switch term, err := n.store.GetUint64([]byte(raftlog.CurrentTermKey)); {
 	case err != nil && err.Error() != notFound:
 		return err
@@ -34,7 +34,7 @@ func (n *Node) begin() error {
 	if err := n.store.SetUint64([]byte(raftlog.CurrentTermKey), 1); err != nil {
 		return err
 	}
-	return n.logs.StoreLog(&raft.Log{
+	return n.raftLog.StoreLog(&raft.Log{
 		Index: 1,
 		Term:  1,
 		Type:  raft.LogConfiguration,
@@ -45,33 +45,33 @@ func (n *Node) begin() error {
 // checkMembership reads the members of the cluster, and refuses the folder of another node: raft
 // would wait forever for a leader, which this node may not become.
 func (n *Node) checkMembership(id raft.ServerID) (err error) {
-	if n.members, err = readMembers(n.logs, n.store); err != nil {
+	if n.members, err = readMembers(n.raftLog, n.store); err != nil {
 		return err
 	}
 	var names []string
-	for _, s := range n.members.list.Servers {
+	for _, s := range n.members.config.Servers {
 		names = append(names, string(s.ID))
 	}
 	switch found := slices.Contains(names, string(id)); {
-	case n.o.Cluster == nil && found && len(names) > 1:
+	case n.opts.Cluster == nil && found && len(names) > 1:
 		return fmt.Errorf("the raft log in %s is of a cluster of the nodes %s: "+
 			"start this one with QUEEN_RAFT_TOKEN and the address that the others know (QUEEN_RAFT_PEERS or "+
 			"QUEEN_RAFT_LISTEN)",
-			n.o.Dir, strings.Join(names, ", "))
-	case found, n.o.Cluster != nil:
-		// it waits to be added or for the cluster to begin, or it was removed; sameNode checks
+			n.opts.Dir, strings.Join(names, ", "))
+	case found, n.opts.Cluster != nil:
+		// it waits to be added or for the cluster to begin, or it was removed; checkNodeID checks
 		// whose log it is
 		return nil
 	}
 	return fmt.Errorf("the raft log in %s is that of node %s, and this is node %s: "+
 		"give it its own number again (QUEEN_RAFT_NODE_ID), or use another folder",
-		n.o.Dir, strings.Join(names, ", "), id)
+		n.opts.Dir, strings.Join(names, ", "), id)
 }
 
-// Continue prepares a log to go on from a snapshot that a leader sent. It removes entries of the
-// history that the snapshot replaces, and stores the members that the snapshot names. It is safe to
-// call again.
-func Continue(dir string, s raftlog.Store, index uint64, p Point) error {
+// ResumeFromSnapshot prepares a log to go on from a snapshot that a leader sent. It removes entries
+// of the history that the snapshot replaces, and stores the members that the snapshot names. It is
+// safe to call again.
+func ResumeFromSnapshot(dir string, s raftlog.Store, index uint64, p SnapshotMeta) error {
 	l := raftlog.New(s, raftlog.Options{Clustered: true, Applied: func() uint64 { return 0 }})
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -83,26 +83,27 @@ func Continue(dir string, s raftlog.Store, index uint64, p Point) error {
 	}
 	same := false
 	if first <= index && index <= last {
-		var at raft.Log
-		if err := l.GetLog(index, &at); err != nil {
+		var entry raft.Log
+		if err := l.GetLog(index, &entry); err != nil {
 			return fmt.Errorf("the raft log in %s is damaged, restore the folder from a copy: %w", dir, err)
 		}
-		same = at.Term == p.Term
+		same = entry.Term == p.Term
 	}
 	if last > 0 && !same && first != index+1 {
 		if err := l.DeleteRange(first, last); err != nil {
 			return fmt.Errorf("raft log in %s: make room for what follows a snapshot: %w", dir, err)
 		}
 	}
-	have, err := readMembers(l, s)
-	if err == nil && have.index > p.MembersAt {
+	stored, err := readMembers(l, s)
+	if err == nil && stored.index > p.MembersIndex {
 		return nil
 	}
-	list, err := decodeMembers(p.Members)
+	config, err := decodeMembers(p.Members)
 	if err != nil {
 		return err
 	}
-	if err := s.Set([]byte(membersKey), members{index: p.MembersAt, data: p.Members, list: list}.encode()); err != nil {
+	if err := s.Set([]byte(membersKey),
+		configEntry{index: p.MembersIndex, data: p.Members, config: config}.encode()); err != nil {
 		return fmt.Errorf("raft log in %s: keep the members of the cluster: %w", dir, err)
 	}
 	return nil

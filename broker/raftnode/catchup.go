@@ -9,8 +9,8 @@ import (
 	"queen/broker/raftlog"
 )
 
-// lookEvery is the poll interval of the loops that wait for this node to catch up.
-const lookEvery = 10 * time.Millisecond
+// pollInterval is the poll interval of the loops that wait for this node to catch up.
+const pollInterval = 10 * time.Millisecond
 
 // lastCommand returns the index of the last command in the log after applied, or applied if there
 // is none.
@@ -31,19 +31,19 @@ func lastCommand(l *raftlog.Log, applied, last uint64) (uint64, error) {
 // the log at boot. If the leader lacks some of those entries, they are removed and never applied;
 // then the current end of the log is enough.
 func (n *Node) catchUp(ctx context.Context, last uint64) {
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		if _, leader := n.raft.LeaderWithID(); leader != "" && n.raft.CommitIndex() > 0 &&
-			n.machine.to.Applied() >= min(last, n.raft.LastIndex()) {
+			n.fsm.state.Applied() >= min(last, n.raft.LastIndex()) {
 			// the log clock follows another node's clock: from now on this node's clock has to
 			// prove a leap
-			if string(leader) != n.o.NodeID {
+			if string(leader) != n.opts.NodeID {
 				n.clockMu.Lock()
-				n.clock.begun = true
+				n.clock.started = true
 				n.clockMu.Unlock()
 			}
-			close(n.caught)
+			close(n.caughtUp)
 			return
 		}
 		select {
@@ -56,4 +56,4 @@ func (n *Node) catchUp(ctx context.Context, last uint64) {
 
 // CaughtUp returns a channel that is closed once this node has heard from a leader and has applied
 // what was in its log at the start.
-func (n *Node) CaughtUp() <-chan struct{} { return n.caught }
+func (n *Node) CaughtUp() <-chan struct{} { return n.caughtUp }

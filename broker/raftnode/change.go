@@ -34,112 +34,112 @@ const (
 
 // ChangeError is a refused change. Code is an error code of the API.
 type ChangeError struct {
-	Code string
-	Text string
+	Code    string
+	Message string
 }
 
 var _ error = (*ChangeError)(nil)
 
-func (e *ChangeError) Error() string { return e.Text }
+func (e *ChangeError) Error() string { return e.Message }
 
-func refused(code, format string, args ...any) *ChangeError {
-	return &ChangeError{Code: code, Text: fmt.Sprintf(format, args...)}
+func changeErrorf(code, format string, args ...any) *ChangeError {
+	return &ChangeError{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// Change changes the members. The leader does it; any other node forwards the request. Each step
-// changes one member, so that the majorities before and after it overlap. If a step fails, the
-// earlier ones stay done. Each step names the membership that it was checked against, and repeating
-// a change is safe.
-func (n *Node) Change(ctx context.Context, c Change) (Membership, error) {
-	if n.o.Cluster == nil {
-		return n.Membership(), refused("bad_request",
+// ChangeMembership changes the members. The leader does it; any other node forwards the request.
+// Each step changes one member, so that the majorities before and after it overlap. If a step
+// fails, the earlier ones stay done. Each step names the membership that it was checked against,
+// and repeating a change is safe.
+func (n *Node) ChangeMembership(ctx context.Context, c Change) (Membership, error) {
+	if n.opts.Cluster == nil {
+		return n.Membership(), changeErrorf("bad_request",
 			"this node is alone: start it with QUEEN_RAFT_PEERS that name it, and QUEEN_RAFT_TOKEN, "+
 				"so that others can reach it")
 	}
-	if !n.Leads() {
-		return n.calls.change(ctx, c)
+	if !n.IsLeader() {
+		return n.forwarder.sendChange(ctx, c)
 	}
-	ctx, cancel := withLimit(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	select {
 	case n.changing <- struct{}{}:
 	case <-ctx.Done():
-		return n.Membership(), refused("in_flight",
+		return n.Membership(), changeErrorf("in_flight",
 			"another change of the members took all of the time; nothing of this one was begun: repeat it")
 	}
 	defer func() { <-n.changing }()
-	err := n.change(ctx, c)
+	err := n.applyChange(ctx, c)
 	return n.Membership(), err
 }
 
-func withLimit(ctx context.Context) (context.Context, context.CancelFunc) {
+func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, set := ctx.Deadline(); set {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(ctx, changeLimit)
+	return context.WithTimeout(ctx, defaultChangeTimeout)
 }
 
-func (n *Node) change(ctx context.Context, c Change) error {
+func (n *Node) applyChange(ctx context.Context, c Change) error {
 	m := n.Membership()
 	if m.ChangeInFlight {
-		return refused("in_flight", "another change of the members is not committed yet: wait until it is")
+		return changeErrorf("in_flight", "another change of the members is not committed yet: wait until it is")
 	}
 	switch {
 	case c.Op == OpAdd && len(c.IDs) == 1:
-		return n.add(ctx, m, c)
+		return n.addLearner(ctx, m, c)
 	case c.Op == OpPromote && len(c.IDs) > 0:
-		return n.promote(ctx, m, c)
+		return n.promoteLearners(ctx, m, c)
 	case c.Op == OpVoters && len(c.IDs) > 0:
 		return n.setVoters(ctx, m, c)
 	case c.Op == OpVoters:
-		return refused("last_voter", "a cluster without a voter decides nothing")
+		return changeErrorf("last_voter", "a cluster without a voter decides nothing")
 	case c.Op == OpRemove && len(c.IDs) == 1:
-		return n.remove(ctx, m, c.IDs[0])
+		return n.removeMember(ctx, m, c.IDs[0])
 	}
-	return refused("bad_request", "%q with %d nodes is no change of the members", c.Op, len(c.IDs))
+	return changeErrorf("bad_request", "%q with %d nodes is no change of the members", c.Op, len(c.IDs))
 }
 
-func (n *Node) add(ctx context.Context, m Membership, c Change) error {
+func (n *Node) addLearner(ctx context.Context, m Membership, c Change) error {
 	id := c.IDs[0]
 	for what, address := range map[string]string{"raft": c.Raft, "http": c.HTTP} {
-		if host, port, err := net.SplitHostPort(address); err != nil || host == "" || port == "" {
-			return refused("bad_request", "the %s address %q is no host:port", what, address)
+		if host, mux, err := net.SplitHostPort(address); err != nil || host == "" || mux == "" {
+			return changeErrorf("bad_request", "the %s address %q is no host:port", what, address)
 		}
 	}
 	if id < 1 {
-		return refused("bad_request", "%d is no node id, it must be a whole number from 1", id)
+		return changeErrorf("bad_request", "%d is no node id, it must be a whole number from 1", id)
 	}
-	for _, have := range m.Members {
+	for _, existing := range m.Members {
 		switch {
-		case have.NodeID != id && have.Raft == c.Raft:
-			return refused("address_mismatch", "node %d has the raft address %s", have.NodeID, c.Raft)
-		case have.NodeID == id && (have.Raft != c.Raft || have.HTTP != c.HTTP):
-			return refused("address_mismatch",
+		case existing.NodeID != id && existing.Raft == c.Raft:
+			return changeErrorf("address_mismatch", "node %d has the raft address %s", existing.NodeID, c.Raft)
+		case existing.NodeID == id && (existing.Raft != c.Raft || existing.HTTP != c.HTTP):
+			return changeErrorf("address_mismatch",
 				"node %d is a member at %s/%s: remove it before it is added with other addresses",
-				id, have.Raft, have.HTTP)
-		case have.NodeID == id && have.Voter:
-			return refused("already_voter", "node %d is a voter already", id)
-		case have.NodeID == id:
+				id, existing.Raft, existing.HTTP)
+		case existing.NodeID == id && existing.Voter:
+			return changeErrorf("already_voter", "node %d is a voter already", id)
+		case existing.NodeID == id:
 			return nil
 		}
 	}
 	at := peer.Member{Raft: c.Raft, HTTP: c.HTTP}
-	return n.settle(ctx, n.raft.AddNonvoter(raft.ServerID(strconv.Itoa(id)), raft.ServerAddress(at.Address()),
-		m.MembershipIndex, left(ctx)))
+	return n.awaitChange(ctx, n.raft.AddNonvoter(raft.ServerID(strconv.Itoa(id)), raft.ServerAddress(at.Address()),
+		m.MembershipIndex, timeLeft(ctx)))
 }
 
-func (n *Node) promote(ctx context.Context, m Membership, c Change) error {
+func (n *Node) promoteLearners(ctx context.Context, m Membership, c Change) error {
 	for _, id := range c.IDs {
-		one, ok := find(m, id)
+		member, ok := findMember(m, id)
 		if !ok {
-			return refused("not_a_learner", "node %d is no learner: add it first", id)
+			return changeErrorf("not_a_learner", "node %d is no learner: add it first", id)
 		}
-		if !one.Voter && !c.Force && (one.Live == nil || !*one.Live || *one.Lag > promoteMaxLag) {
-			return refused("learner_behind",
+		if !member.Voter && !c.Force && (member.Live == nil || !*member.Live || *member.Lag > promoteMaxLag) {
+			return changeErrorf("learner_behind",
 				"node %d does not answer or lacks more than %d entries: wait, or say force", id, promoteMaxLag)
 		}
 	}
-	if err := enough(m, append(slices.Clone(m.Voters), c.IDs...)); err != nil {
+	if err := checkQuorum(m, append(slices.Clone(m.Voters), c.IDs...)); err != nil {
 		return err
 	}
 	for _, id := range c.IDs {
@@ -152,129 +152,129 @@ func (n *Node) promote(ctx context.Context, m Membership, c Change) error {
 
 func (n *Node) makeVoter(ctx context.Context, id int) error {
 	m := n.Membership()
-	one, ok := find(m, id)
+	member, ok := findMember(m, id)
 	switch {
 	case !ok:
-		return refused("membership_changed", "node %d was removed meanwhile", id)
-	case one.Voter:
+		return changeErrorf("membership_changed", "node %d was removed meanwhile", id)
+	case member.Voter:
 		return nil
 	}
 	address, _ := n.addressOf(strconv.Itoa(id))
-	return n.settle(ctx, n.raft.AddVoter(raft.ServerID(strconv.Itoa(id)), raft.ServerAddress(address),
-		m.MembershipIndex, left(ctx)))
+	return n.awaitChange(ctx, n.raft.AddVoter(raft.ServerID(strconv.Itoa(id)), raft.ServerAddress(address),
+		m.MembershipIndex, timeLeft(ctx)))
 }
 
 func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
 	for _, id := range c.IDs {
-		if _, ok := find(m, id); !ok {
-			return refused("not_a_member", "node %d is no member: add it first", id)
+		if _, ok := findMember(m, id); !ok {
+			return changeErrorf("not_a_member", "node %d is no member: add it first", id)
 		}
 	}
-	if err := enough(m, c.IDs); err != nil {
+	if err := checkQuorum(m, c.IDs); err != nil {
 		return err
 	}
-	if err := n.promote(ctx, m, c); err != nil {
+	if err := n.promoteLearners(ctx, m, c); err != nil {
 		return err
 	}
 	for _, id := range m.Voters {
 		if slices.Contains(c.IDs, id) {
 			continue
 		}
-		if err := n.settle(ctx, n.raft.DemoteVoter(raft.ServerID(strconv.Itoa(id)), n.Membership().MembershipIndex,
-			left(ctx))); err != nil {
+		if err := n.awaitChange(ctx, n.raft.DemoteVoter(raft.ServerID(strconv.Itoa(id)), n.Membership().MembershipIndex,
+			timeLeft(ctx))); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (n *Node) remove(ctx context.Context, m Membership, id int) error {
-	one, ok := find(m, id)
+func (n *Node) removeMember(ctx context.Context, m Membership, id int) error {
+	member, ok := findMember(m, id)
 	if !ok {
 		return nil // so that a repeated request succeeds
 	}
-	if one.Voter {
+	if member.Voter {
 		rest := slices.DeleteFunc(slices.Clone(m.Voters), func(v int) bool { return v == id })
 		if len(rest) == 0 {
-			return refused("last_voter", "node %d is the last voter: a cluster without one decides nothing", id)
+			return changeErrorf("last_voter", "node %d is the last voter: a cluster without one decides nothing", id)
 		}
-		if err := enough(m, rest); err != nil {
+		if err := checkQuorum(m, rest); err != nil {
 			return err
 		}
 	}
-	return n.settle(ctx, n.raft.RemoveServer(raft.ServerID(strconv.Itoa(id)), m.MembershipIndex, left(ctx)))
+	return n.awaitChange(ctx, n.raft.RemoveServer(raft.ServerID(strconv.Itoa(id)), m.MembershipIndex, timeLeft(ctx)))
 }
 
-// enough refuses a change unless a majority answers both among the current voters and among the new
-// ones.
-func enough(m Membership, then []int) error {
-	for _, voters := range [][]int{m.Voters, then} {
+// checkQuorum refuses a change unless a majority answers both among the current voters and among
+// the new ones.
+func checkQuorum(m Membership, newVoters []int) error {
+	for _, voters := range [][]int{m.Voters, newVoters} {
 		seen := map[int]bool{}
 		live := 0
 		for _, id := range voters {
-			if one, ok := find(m, id); ok && !seen[id] && one.Live != nil && *one.Live {
+			if member, ok := findMember(m, id); ok && !seen[id] && member.Live != nil && *member.Live {
 				live++
 			}
 			seen[id] = true
 		}
 		if live < len(seen)/2+1 {
-			return refused("no_quorum",
+			return changeErrorf("no_quorum",
 				"of the voters %v only %d answer: a majority has to, or the cluster would stand still", voters, live)
 		}
 	}
 	return nil
 }
 
-func find(m Membership, id int) (Member, bool) {
-	i := slices.IndexFunc(m.Members, func(one Member) bool { return one.NodeID == id })
+func findMember(m Membership, id int) (Member, bool) {
+	i := slices.IndexFunc(m.Members, func(member Member) bool { return member.NodeID == id })
 	if i < 0 {
 		return Member{}, false
 	}
 	return m.Members[i], true
 }
 
-// left returns the time until the deadline of ctx.
-func left(ctx context.Context) time.Duration {
-	if at, set := ctx.Deadline(); set {
-		return max(time.Millisecond, time.Until(at))
+// timeLeft returns the time until the deadline of ctx.
+func timeLeft(ctx context.Context) time.Duration {
+	if deadline, set := ctx.Deadline(); set {
+		return max(time.Millisecond, time.Until(deadline))
 	}
-	return changeLimit
+	return defaultChangeTimeout
 }
 
-// applied waits until this node has applied the entry that names the new members.
-func (n *Node) applied(ctx context.Context, index uint64) error {
-	tick := time.NewTicker(lookEvery)
+// waitForConfiguration waits until this node has applied the entry that names the new members.
+func (n *Node) waitForConfiguration(ctx context.Context, index uint64) error {
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	for n.kept().index < index {
+	for n.appliedMembers().index < index {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return refused("timeout", "the change is committed, and not applied here in time")
+			return changeErrorf("timeout", "the change is committed, and not applied here in time")
 		}
 	}
 	return nil
 }
 
-// settle waits for one step and maps its error to a ChangeError.
-func (n *Node) settle(ctx context.Context, f raft.IndexFuture) error {
+// awaitChange waits for one step and maps its error to a ChangeError.
+func (n *Node) awaitChange(ctx context.Context, f raft.IndexFuture) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()
 	select {
 	case <-ctx.Done():
-		return refused("timeout",
+		return changeErrorf("timeout",
 			"the change is not committed in time; it may still be: read the members before it is repeated")
 	case err := <-done:
 		switch {
 		case err == nil:
-			return n.applied(ctx, f.Index())
+			return n.waitForConfiguration(ctx, f.Index())
 		case errors.Is(err, raft.ErrEnqueueTimeout):
-			return refused("timeout", "the change was not begun in time: repeat it")
+			return changeErrorf("timeout", "the change was not begun in time: repeat it")
 		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost),
 			errors.Is(err, raft.ErrLeadershipTransferInProgress):
-			return refused("leader_changed",
+			return changeErrorf("leader_changed",
 				"the leader changed meanwhile: read the members before the change is repeated (%v)", err)
 		}
-		return refused("membership_changed",
+		return changeErrorf("membership_changed",
 			"the members changed meanwhile: read them before the change is repeated (%v)", err)
 	}
 }

@@ -8,8 +8,8 @@ import (
 
 // The limits of the log clock (contract R4, design invariant 1).
 const (
-	leapLimit = 10 * time.Second // a wall clock that is further ahead than this has leapt
-	leapProof = 60 * time.Second // how long a leap must last before it is believed
+	jumpThreshold    = 10 * time.Second // a wall clock that is further ahead than this has leapt
+	jumpConfirmDelay = 60 * time.Second // how long a leap must last before it is believed
 )
 
 // Clock decides which time a leader proposes. It reads no clock itself, and is not safe for
@@ -33,10 +33,10 @@ type Clock struct {
 	last   record.Micros // the point: value of the log clock
 	lastAt time.Duration // the point: monotonic moment
 
-	begun   bool          // a proposal was made: from now on a leap has to last to be believed
-	leaping bool          // the wall clock has leapt, and is not believed yet
-	leapAt  time.Duration // monotonic moment of the leap
-	leapOff record.Micros // wall minus monotonic at that moment; a different value means another leap
+	started     bool          // a proposal was made: from now on a leap has to last to be believed
+	jumpPending bool          // the wall clock has leapt, and is not believed yet
+	jumpAt      time.Duration // monotonic moment of the leap
+	jumpOffset  record.Micros // wall minus monotonic at that moment; a different value means another leap
 }
 
 // Applied records that the log clock has the value now, at the monotonic moment mono.
@@ -51,7 +51,7 @@ func (c *Clock) Applied(now record.Micros, mono time.Duration) {
 // clock (time since any fixed moment of this process).
 func (c *Clock) Propose(wall record.Micros, mono time.Duration) record.Micros {
 	p := c.choose(wall, mono)
-	c.begun = true
+	c.started = true
 	c.last = p
 	c.lastAt = max(mono, c.lastAt)
 	return p
@@ -59,20 +59,20 @@ func (c *Clock) Propose(wall record.Micros, mono time.Duration) record.Micros {
 
 func (c *Clock) choose(wall record.Micros, mono time.Duration) record.Micros {
 	steady := c.last + micros(max(0, mono-c.lastAt))
-	if !c.begun || wall-steady <= micros(leapLimit) {
-		c.leaping = false
+	if !c.started || wall-steady <= micros(jumpThreshold) {
+		c.jumpPending = false
 		return max(wall, c.floor(mono))
 	}
 	off := wall - micros(mono)
-	if !c.leaping || off-c.leapOff > micros(leapLimit) || c.leapOff-off > micros(leapLimit) {
-		c.leaping = true
-		c.leapAt = mono
-		c.leapOff = off
+	if !c.jumpPending || off-c.jumpOffset > micros(jumpThreshold) || c.jumpOffset-off > micros(jumpThreshold) {
+		c.jumpPending = true
+		c.jumpAt = mono
+		c.jumpOffset = off
 	}
-	if mono-c.leapAt < leapProof {
+	if mono-c.jumpAt < jumpConfirmDelay {
 		return steady
 	}
-	c.leaping = false
+	c.jumpPending = false
 	return wall
 }
 

@@ -16,7 +16,7 @@ type clockStep struct {
 	want  int64
 }
 
-func TestClock(t *testing.T) {
+func TestClockSmoothsWallClockJumps(t *testing.T) {
 	const T = record.Micros(1_000_000_000_000)
 	ms := func(n int64) record.Micros { return T + record.Micros(n)*1000 }
 	const hour = 3_600_000
@@ -75,7 +75,7 @@ func TestClock(t *testing.T) {
 // Under load, an entry is applied some time after it was proposed, and others are proposed
 // meanwhile. That slows neither the floor (wall clock far behind) nor the steady line (a jump that
 // is not trusted yet).
-func TestClockUnderLoad(t *testing.T) {
+func TestApplyLatencyDoesNotSlowClock(t *testing.T) {
 	const start = record.Micros(1 << 50)
 	for _, tt := range []struct {
 		name string

@@ -20,81 +20,85 @@ import (
 	"queen/internal/testutil/pipenet"
 )
 
-// cluster is some nodes on one in-memory network, in a synctest bubble.
-type cluster struct {
-	t      *testing.T
-	net    pipenet.Net
-	stores map[string]*memStore
-	tapes  map[string]*tape
-	nodes  map[string]*Node
-	first  []peer.Member
+// testCluster is some nodes on one in-memory network, in a synctest bubble.
+type testCluster struct {
+	t             *testing.T
+	net           pipenet.Net
+	stores        map[string]*memStore
+	states        map[string]*fakeState
+	nodes         map[string]*Node
+	initialVoters []peer.Member
 	// changes the options of each node at each start; nil = no change
-	change func(id string, p *peer.Options, o *Options)
+	configure func(id string, p *peer.Options, o *Options)
 }
 
 // noSnapshots is an owner without snapshots.
 type noSnapshots struct{}
 
-func (noSnapshots) Newest() (uint64, Point, int64, bool)   { return 0, Point{}, 0, false }
-func (noSnapshots) Send(uint64) (io.ReadCloser, error)     { return nil, errNoStream }
-func (noSnapshots) Receive(uint64, Point) (Arrival, error) { return nil, errNoStream }
+func (noSnapshots) Latest() (uint64, SnapshotMeta, int64, bool) { return 0, SnapshotMeta{}, 0, false }
+func (noSnapshots) Send(uint64) (io.ReadCloser, error)          { return nil, errNoSnapshots }
+func (noSnapshots) Receive(uint64, SnapshotMeta) (IncomingSnapshot, error) {
+	return nil, errNoSnapshots
+}
 
-func member(id string) peer.Member {
+func testMember(id string) peer.Member {
 	return peer.Member{ID: id, Raft: "raft-" + id, HTTP: "http-" + id}
 }
 
-func newCluster(t *testing.T, n int) *cluster { return newClusterOf(t, n, nil) }
+func newCluster(t *testing.T, n int) *testCluster { return newClusterWith(t, n, nil) }
 
-func newClusterOf(t *testing.T, n int, change func(string, *peer.Options, *Options)) *cluster {
-	c := &cluster{
-		t: t, stores: map[string]*memStore{}, tapes: map[string]*tape{}, nodes: map[string]*Node{}, change: change,
+func newClusterWith(t *testing.T, n int, configure func(string, *peer.Options, *Options)) *testCluster {
+	c := &testCluster{
+		t: t, stores: map[string]*memStore{}, states: map[string]*fakeState{}, nodes: map[string]*Node{},
+		configure: configure,
 	}
 	for i := range n {
-		c.first = append(c.first, member(fmt.Sprint(i+1)))
+		c.initialVoters = append(c.initialVoters, testMember(fmt.Sprint(i+1)))
 	}
-	for _, m := range c.first {
+	for _, m := range c.initialVoters {
 		c.start(m.ID, false)
 	}
 	return c
 }
 
 // start opens a node with the log and the machine that it had, if any.
-func (c *cluster) start(id string, join bool) {
+func (c *testCluster) start(id string, join bool) {
 	c.t.Helper()
 	if c.stores[id] == nil {
-		c.stores[id], c.tapes[id] = newMemStore(), &tape{}
+		c.stores[id], c.states[id] = newMemStore(), &fakeState{}
 	}
-	l, err := c.net.Listen(member(id).Raft)
+	l, err := c.net.Listen(testMember(id).Raft)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	p := peer.Options{Self: member(id), Token: "secret", Listener: l, Dial: c.net.Dialer(member(id).Raft),
-		Seed: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop()}
+	p := peer.Options{Self: testMember(id), Token: "secret", Listener: l, Dial: c.net.Dialer(testMember(id).Raft),
+		ClusterID: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop()}
 	o := Options{
 		Dir: "node-" + id, NodeID: id, Now: time.Now, OpenStore: func(string) (raftlog.Store, error) {
 			return c.stores[id], nil
 		}, Log: zerolog.Nop(), Fatal: func(err error) { c.t.Errorf("node %s: fatal: %v", id, err) },
-		Cluster: &Cluster{Self: member(id), First: c.first, Join: join}, Snapshots: noSnapshots{}, Restart: func() {
+		Cluster: &Cluster{Self: testMember(id), InitialVoters: c.initialVoters, Join: join}, Snapshots: noSnapshots{},
+		Restart: func() {
 			c.t.Error("a snapshot came in")
 		},
 	}
 	if join {
-		o.Cluster.First = nil
+		o.Cluster.InitialVoters = nil
 	}
-	if c.change != nil {
-		c.change(id, &p, &o)
+	if c.configure != nil {
+		c.configure(id, &p, &o)
 	}
-	if o.Cluster.Port, err = peer.New(p); err != nil {
+	if o.Cluster.Mux, err = peer.New(p); err != nil {
 		c.t.Fatal(err)
 	}
-	n, err := Open(c.t.Context(), o, c.tapes[id])
+	n, err := Open(c.t.Context(), o, c.states[id])
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	c.nodes[id] = n
 }
 
-func (c *cluster) stop(id string) {
+func (c *testCluster) stop(id string) {
 	c.t.Helper()
 	if err := c.nodes[id].Close(); err != nil {
 		c.t.Errorf("close node %s: %v", id, err)
@@ -102,13 +106,13 @@ func (c *cluster) stop(id string) {
 	delete(c.nodes, id)
 }
 
-func (c *cluster) stopAll() {
+func (c *testCluster) stopAll() {
 	for _, id := range c.ids() {
 		c.stop(id)
 	}
 }
 
-func (c *cluster) ids() []string {
+func (c *testCluster) ids() []string {
 	var ids []string
 	for id := range c.nodes {
 		ids = append(ids, id)
@@ -117,16 +121,16 @@ func (c *cluster) ids() []string {
 	return ids
 }
 
-// leader waits until one of the nodes leads, the others know it, and all may vote. A node that has
-// just been founded may not vote for a moment, so a cluster that loses its leader by then gets no
-// other.
-func (c *cluster) leader(among ...string) string {
+// waitForLeader waits until one of the nodes leads, the others know it, and all may vote. A node
+// that has just been founded may not vote for a moment, so a cluster that loses its leader by then
+// gets no other.
+func (c *testCluster) waitForLeader(among ...string) string {
 	c.t.Helper()
 	for range 2000 {
-		at := slices.IndexFunc(among, func(id string) bool { return c.nodes[id].Leads() })
+		at := slices.IndexFunc(among, func(id string) bool { return c.nodes[id].IsLeader() })
 		if at >= 0 && !slices.ContainsFunc(among, func(id string) bool {
 			_, known := c.nodes[id].raft.LeaderWithID()
-			return string(known) != among[at] || c.nodes[id].fresh.holds()
+			return string(known) != among[at] || c.nodes[id].voteGate.isClosed()
 		}) {
 			return among[at]
 		}
@@ -137,27 +141,27 @@ func (c *cluster) leader(among ...string) string {
 }
 
 // others returns the running nodes except one.
-func (c *cluster) others(id string) []string {
+func (c *testCluster) others(id string) []string {
 	return slices.DeleteFunc(c.ids(), func(other string) bool { return other == id })
 }
 
-// cut cuts a node off from others, or reconnects it.
-func (c *cluster) cut(id string, from []string, on bool) {
+// partition cuts a node off from others, or reconnects it.
+func (c *testCluster) partition(id string, from []string, on bool) {
 	for _, other := range from {
-		c.net.Cut(member(id).Raft, member(other).Raft, on)
-		c.net.Cut(member(other).Raft, member(id).Raft, on)
+		c.net.Cut(testMember(id).Raft, testMember(other).Raft, on)
+		c.net.Cut(testMember(other).Raft, testMember(id).Raft, on)
 	}
 }
 
 // push proposes a text and waits for at most 5 s.
-func (c *cluster) push(id, text string) error {
+func (c *testCluster) push(id, text string) error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
 	defer cancel()
 	_, err := c.nodes[id].Propose(ctx, command.KindPush, []byte(text))
 	return err
 }
 
-func (c *cluster) caughtUp(id string) {
+func (c *testCluster) waitCaughtUp(id string) {
 	c.t.Helper()
 	select {
 	case <-c.nodes[id].CaughtUp():
@@ -166,29 +170,29 @@ func (c *cluster) caughtUp(id string) {
 	}
 }
 
-// TestThreeNodes checks that a command given to any node is applied on all, in one order and with
-// one stamp, and that the node that took it answers.
-func TestThreeNodes(t *testing.T) {
+// TestAllNodesApplyInSameOrder checks that a command given to any node is applied on all, in one
+// order and with one stamp, and that the node that took it answers.
+func TestAllNodesApplyInSameOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
-		c.leader(c.ids()...)
+		c.waitForLeader(c.ids()...)
 		var wg sync.WaitGroup
 		for _, id := range c.ids() {
-			c.caughtUp(id)
+			c.waitCaughtUp(id)
 			for i := range 20 {
 				wg.Go(func() {
 					text := fmt.Sprintf("%s-%d", id, i)
-					stamp, err := c.nodes[id].Propose(t.Context(), command.KindPush, []byte(text))
+					timestamp, err := c.nodes[id].Propose(t.Context(), command.KindPush, []byte(text))
 					if err != nil {
 						t.Errorf("%s: %v", text, err)
 						return
 					}
-					own := c.tapes[id]
+					own := c.states[id]
 					own.mu.Lock()
 					defer own.mu.Unlock()
-					if at := slices.Index(own.bodies, text); at < 0 || own.stamps[at] != stamp.(record.Micros) {
-						t.Errorf("%s was answered %v, and is not applied so on node %s", text, stamp, id)
+					if at := slices.Index(own.bodies, text); at < 0 || own.timestamps[at] != timestamp.(record.Micros) {
+						t.Errorf("%s was answered %v, and is not applied so on node %s", text, timestamp, id)
 					}
 				})
 			}
@@ -197,35 +201,35 @@ func TestThreeNodes(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		for _, id := range c.ids()[1:] {
-			if a, b := c.tapes["1"], c.tapes[id]; !slices.Equal(a.bodies, b.bodies) ||
-				!slices.Equal(a.stamps, b.stamps) || len(a.bodies) != 60 {
+			if a, b := c.states["1"], c.states[id]; !slices.Equal(a.bodies, b.bodies) ||
+				!slices.Equal(a.timestamps, b.timestamps) || len(a.bodies) != 60 {
 				t.Errorf("node %s applied %d commands, node 1 %d, not the same", id, len(b.bodies), len(a.bodies))
 			}
 		}
 	})
 }
 
-// TestLeaderStops checks that the remaining nodes keep everything that was acknowledged, and go on
-// within 4 s. The old leader catches up when it returns.
-func TestLeaderStops(t *testing.T) {
-	for _, cut := range []bool{false, true} {
-		t.Run(fmt.Sprintf("cut %v", cut), func(t *testing.T) {
+// TestClusterSurvivesLeaderLoss checks that the remaining nodes keep everything that was
+// acknowledged, and go on within 4 s. The old leader catches up when it returns.
+func TestClusterSurvivesLeaderLoss(t *testing.T) {
+	for _, partitioned := range []bool{false, true} {
+		t.Run(fmt.Sprintf("cut %v", partitioned), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3)
 				defer c.stopAll()
-				old := c.leader(c.ids()...)
+				old := c.waitForLeader(c.ids()...)
 				if err := c.push(old, "before"); err != nil {
 					t.Fatal(err)
 				}
 				others := c.others(old)
-				began := time.Now()
-				if cut {
-					c.cut(old, others, true)
+				start := time.Now()
+				if partitioned {
+					c.partition(old, others, true)
 				} else {
 					c.stop(old)
 				}
-				next := c.leader(others...)
-				if took := time.Since(began); took > 4*time.Second {
+				next := c.waitForLeader(others...)
+				if took := time.Since(start); took > 4*time.Second {
 					t.Errorf("another node leads after %s", took)
 				}
 				for _, id := range others {
@@ -233,18 +237,19 @@ func TestLeaderStops(t *testing.T) {
 						t.Errorf("node %s: %v", id, err)
 					}
 				}
-				if cut {
-					if err := c.push(old, "nowhere"); !errors.Is(err, ErrNoLeader) && !errors.Is(err, ErrUnclear) {
+				if partitioned {
+					if err := c.push(old, "nowhere"); !errors.Is(err, ErrNoLeader) &&
+						!errors.Is(err, ErrOutcomeUnknown) {
 						t.Errorf("a node without a majority answers %v", err)
 					}
-					c.cut(old, others, false)
+					c.partition(old, others, false)
 				} else {
 					c.start(old, false)
 				}
 				time.Sleep(30 * time.Second)
 				synctest.Wait()
-				want := c.tapes[next].seen()
-				if got := c.tapes[old].seen(); !slices.Equal(got, want) || !slices.Contains(want, "before") ||
+				want := c.states[next].pushed()
+				if got := c.states[old].pushed(); !slices.Equal(got, want) || !slices.Contains(want, "before") ||
 					!slices.Contains(want, "meanwhile "+others[0]) {
 					t.Errorf("the node that was away applied %q, the others %q", got, want)
 				}

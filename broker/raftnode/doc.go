@@ -15,8 +15,8 @@
 //
 //   - An answer without an error means that the command is durable and applied on this node.
 //
-//   - A command is proposed at most once. ErrUnclear means that the outcome is unknown; every other
-//     error means that it did not happen.
+//   - A command is proposed at most once. ErrOutcomeUnknown means that the outcome is unknown;
+//     every other error means that it did not happen.
 //
 //   - Each term begins with a barrier: no command is proposed before this node has applied
 //     everything that earlier leaders may have committed.

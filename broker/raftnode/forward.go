@@ -30,20 +30,20 @@ const (
 	proposePath   = "/propose"
 	headerKind    = "Queen-Command"
 	headerRequest = "Queen-Request"
-	requestBytes  = 16
-	maxRefusal    = 4096 // bytes of a refusal's text that are read
-	idleStreams   = 64
-	idleLimit     = time.Minute
+	requestIDLen  = 16
+	maxErrorBytes = 4096 // bytes of a refusal's text that are read
+	maxIdleConns  = 64
+	idleTimeout   = time.Minute
 )
 
 // HTTP statuses of the leader's answer.
 const (
-	statusApplied  = http.StatusNoContent
-	statusNoLeader = http.StatusServiceUnavailable
-	statusUnclear  = http.StatusGatewayTimeout
-	statusFull     = http.StatusInsufficientStorage
-	statusTooLarge = http.StatusRequestEntityTooLarge
-	statusUnknown  = http.StatusBadRequest
+	statusApplied        = http.StatusNoContent
+	statusNoLeader       = http.StatusServiceUnavailable
+	statusOutcomeUnknown = http.StatusGatewayTimeout
+	statusDiskFull       = http.StatusInsufficientStorage
+	statusTooLarge       = http.StatusRequestEntityTooLarge
+	statusUnknownCommand = http.StatusBadRequest
 )
 
 // errNotSent marks calls that cannot have reached the leader.
@@ -54,60 +54,60 @@ type forwarder struct {
 	node   *Node
 	client *http.Client
 	server *http.Server
-	done   sync.WaitGroup
+	wg     sync.WaitGroup
 }
 
-func newCalls(n *Node) *forwarder {
-	c := &forwarder{node: n}
-	c.client = &http.Client{Transport: &http.Transport{
+func newForwarder(n *Node) *forwarder {
+	f := &forwarder{node: n}
+	f.client = &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			id, _, _ := strings.Cut(address, ":")
 			id = strings.TrimPrefix(id, hostPrefix)
-			where, ok := n.addressOf(id)
+			peerAddr, ok := n.addressOf(id)
 			if !ok {
 				return nil, fmt.Errorf("%w: node %s is no member", errNotSent, id)
 			}
-			conn, err := n.o.Cluster.Port.Dial(ctx, id, where, peer.Forward)
+			conn, err := n.opts.Cluster.Mux.Dial(ctx, id, peerAddr, peer.Forward)
 			if err != nil {
 				return nil, fmt.Errorf("%w: %w", errNotSent, err)
 			}
 			return conn, nil
 		},
-		MaxIdleConnsPerHost: idleStreams, IdleConnTimeout: idleLimit, DisableCompression: true,
+		MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleTimeout, DisableCompression: true,
 	}}
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST "+proposePath, c.take)
-	mux.HandleFunc("POST "+changePath, c.takeChange)
-	c.server = &http.Server{Handler: mux, ReadHeaderTimeout: callTimeout, IdleTimeout: 2 * idleLimit}
-	return c
+	mux.HandleFunc("POST "+proposePath, f.handlePropose)
+	mux.HandleFunc("POST "+changePath, f.handleChange)
+	f.server = &http.Server{Handler: mux, ReadHeaderTimeout: rpcTimeout, IdleTimeout: 2 * idleTimeout}
+	return f
 }
 
 const hostPrefix = "node-" // the prefix keeps a node id from being read as an IP address
 
-func (c *forwarder) start(l net.Listener) {
-	c.done.Go(func() {
-		if err := c.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) &&
+func (f *forwarder) start(l net.Listener) {
+	f.wg.Go(func() {
+		if err := f.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) &&
 			!errors.Is(err, net.ErrClosed) {
-			c.node.fail(fmt.Errorf("serve forwarded commands: %w", err))
+			f.node.fail(fmt.Errorf("serve forwarded commands: %w", err))
 		}
 	})
 }
 
-func (c *forwarder) close() error {
-	err := c.server.Close()
-	c.client.CloseIdleConnections()
-	c.done.Wait()
+func (f *forwarder) close() error {
+	err := f.server.Close()
+	f.client.CloseIdleConnections()
+	f.wg.Wait()
 	if errors.Is(err, net.ErrClosed) {
 		return nil
 	}
 	return err
 }
 
-// take handles a forwarded command on the leader: it proposes it like one of its own.
-func (c *forwarder) take(w http.ResponseWriter, r *http.Request) {
+// handlePropose handles a forwarded command on the leader: it proposes it like one of its own.
+func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
 	kind, err := strconv.ParseUint(r.Header.Get(headerKind), 10, 8)
 	id, err2 := hex.DecodeString(r.Header.Get(headerRequest))
-	if err != nil || err2 != nil || len(id) != requestBytes {
+	if err != nil || err2 != nil || len(id) != requestIDLen {
 		http.Error(w, "a command needs a kind and a request id", http.StatusBadRequest)
 		return
 	}
@@ -118,7 +118,7 @@ func (c *forwarder) take(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	status, text := c.propose(r.Context(), command.Kind(kind), [requestBytes]byte(id), body.Bytes())
+	status, text := f.propose(r.Context(), command.Kind(kind), [requestIDLen]byte(id), body.Bytes())
 	if status != statusApplied {
 		http.Error(w, text, status)
 		return
@@ -126,13 +126,13 @@ func (c *forwarder) take(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(status)
 }
 
-func (c *forwarder) propose(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (int, string) {
-	if c.node.o.Admit != nil {
-		if err := c.node.o.Admit(kind, body); err != nil {
+func (f *forwarder) propose(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (int, string) {
+	if f.node.opts.Admit != nil {
+		if err := f.node.opts.Admit(kind, body); err != nil {
 			return statusOf(err), err.Error()
 		}
 	}
-	_, err := c.node.own(ctx, kind, request, body)
+	_, err := f.node.proposeLocal(ctx, kind, request, body)
 	if err == nil {
 		return statusApplied, ""
 	}
@@ -142,34 +142,34 @@ func (c *forwarder) propose(ctx context.Context, kind command.Kind, request [16]
 func statusOf(err error) int {
 	switch {
 	case errors.Is(err, sinkapi.ErrOutcomeUnknown):
-		return statusUnclear
+		return statusOutcomeUnknown
 	case errors.Is(err, raftlog.ErrDiskFull):
-		return statusFull
+		return statusDiskFull
 	case errors.Is(err, ErrTooLarge):
 		return statusTooLarge
-	case errors.Is(err, ErrUnknown):
-		return statusUnknown
+	case errors.Is(err, ErrUnknownCommand):
+		return statusUnknownCommand
 	}
 	return statusNoLeader // the command did not happen
 }
 
-// lent is a request body that the caller may reuse once it is closed.
-type lent struct {
+// borrowedBody is a request body that the caller may reuse once it is closed.
+type borrowedBody struct {
 	*bytes.Reader
 	once   sync.Once
 	closed chan struct{}
 }
 
 // Close returns the body to the caller.
-func (l *lent) Close() error {
+func (l *borrowedBody) Close() error {
 	l.once.Do(func() { close(l.closed) })
 	return nil
 }
 
 // send forwards a command to the leader. Its errors are those of Propose; nil means that the leader
 // has applied the command.
-func (c *forwarder) send(ctx context.Context, leader string, kind command.Kind, request [16]byte, body []byte) error {
-	l := &lent{Reader: bytes.NewReader(body), closed: make(chan struct{})}
+func (f *forwarder) send(ctx context.Context, leader string, kind command.Kind, request [16]byte, body []byte) error {
+	l := &borrowedBody{Reader: bytes.NewReader(body), closed: make(chan struct{})}
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+leader+proposePath, l)
 	if err != nil {
 		return err
@@ -182,38 +182,38 @@ func (c *forwarder) send(ctx context.Context, leader string, kind command.Kind, 
 	}
 	r.Header.Set(headerKind, strconv.Itoa(int(kind)))
 	r.Header.Set(headerRequest, hex.EncodeToString(request[:]))
-	resp, err := c.client.Do(r)
+	resp, err := f.client.Do(r)
 	switch {
 	case errors.Is(err, errNotSent):
 		return fmt.Errorf("%w: %w", ErrNoLeader, err)
 	case err != nil:
-		return fmt.Errorf("%w (forwarded to node %s: %w)", ErrUnclear, leader, err)
+		return fmt.Errorf("%w (forwarded to node %s: %w)", ErrOutcomeUnknown, leader, err)
 	}
 	defer drain(resp.Body)
 	if resp.StatusCode == statusApplied {
 		return nil
 	}
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxRefusal))
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
 	if err != nil {
 		text = []byte(err.Error())
 	}
-	why := fmt.Sprintf("node %s: %s", leader, strings.TrimSpace(string(text)))
+	reason := fmt.Sprintf("node %s: %s", leader, strings.TrimSpace(string(text)))
 	switch resp.StatusCode {
 	case statusNoLeader:
-		return fmt.Errorf("%w (%s)", ErrNoLeader, why)
-	case statusFull:
-		return fmt.Errorf("%w (%s)", raftlog.ErrDiskFull, why)
+		return fmt.Errorf("%w (%s)", ErrNoLeader, reason)
+	case statusDiskFull:
+		return fmt.Errorf("%w (%s)", raftlog.ErrDiskFull, reason)
 	case statusTooLarge:
 		return ErrTooLarge
-	case statusUnknown:
-		return fmt.Errorf("%w (%s)", ErrUnknown, why)
+	case statusUnknownCommand:
+		return fmt.Errorf("%w (%s)", ErrUnknownCommand, reason)
 	}
-	return fmt.Errorf("%w (%s)", ErrUnclear, why)
+	return fmt.Errorf("%w (%s)", ErrOutcomeUnknown, reason)
 }
 
 // drain reads the rest of an answer, so that its stream can be reused.
 func drain(body io.ReadCloser) {
-	_, _ = io.Copy(io.Discard, io.LimitReader(body, maxRefusal)) // the content does not matter any more
+	_, _ = io.Copy(io.Discard, io.LimitReader(body, maxErrorBytes)) // the content does not matter any more
 	_ = body.Close()
 }
 
@@ -223,18 +223,18 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 		return nil, ErrTooLarge
 	}
 	_, leader := n.raft.LeaderWithID()
-	if leader == "" || string(leader) == n.o.NodeID || n.dead() {
+	if leader == "" || string(leader) == n.opts.NodeID || n.hasFailed() {
 		return nil, ErrNoLeader
 	}
-	request, err := n.request()
+	request, err := n.newRequestID()
 	if err != nil {
 		return nil, err
 	}
-	limit, cancel := context.WithTimeoutCause(ctx, answerLimit, fmt.Errorf("no answer within %s", answerLimit))
+	waitCtx, cancel := context.WithTimeoutCause(ctx, proposeTimeout, fmt.Errorf("no answer within %s", proposeTimeout))
 	defer cancel()
-	result := n.machine.expect(request)
-	defer n.machine.forget(request)
-	if err := n.hand(limit, leader, kind, request, body); err != nil {
+	result := n.fsm.addWaiter(request)
+	defer n.fsm.removeWaiter(request)
+	if err := n.sendToLeader(waitCtx, leader, kind, request, body); err != nil {
 		select {
 		case r := <-result: // applied here although the leader's answer was lost
 			return r, nil
@@ -245,31 +245,33 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	select {
 	case r := <-result:
 		return r, nil
-	case <-limit.Done():
+	case <-waitCtx.Done():
 		return nil, fmt.Errorf("%w (it is applied on node %s, and not here yet: %w)",
-			ErrUnclear, leader, context.Cause(limit))
+			ErrOutcomeUnknown, leader, context.Cause(waitCtx))
 	case <-n.failed:
-		return nil, fmt.Errorf("%w (it is applied on node %s, and this node has failed)", ErrUnclear, leader)
+		return nil, fmt.Errorf("%w (it is applied on node %s, and this node has failed)", ErrOutcomeUnknown, leader)
 	case <-n.closed:
-		return nil, fmt.Errorf("%w (it is applied on node %s, and this node stops)", ErrUnclear, leader)
+		return nil, fmt.Errorf("%w (it is applied on node %s, and this node stops)", ErrOutcomeUnknown, leader)
 	}
 }
 
-// hand sends a command to the leader and waits for the answer, but only while no other node becomes
-// leader.
-func (n *Node) hand(ctx context.Context, leader raft.ServerID, kind command.Kind, request [16]byte, body []byte) error {
-	ctx, end := context.WithCancelCause(ctx)
-	defer end(nil)
-	defer n.handed.to(string(leader), end)()
-	if _, now := n.raft.LeaderWithID(); now != leader { // the leader changed before the call was registered
+// sendToLeader sends a command to the leader and waits for the answer, but only while no other node
+// becomes leader.
+func (n *Node) sendToLeader(
+	ctx context.Context, leader raft.ServerID, kind command.Kind, request [16]byte, body []byte,
+) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer n.forwards.register(string(leader), cancel)()
+	if _, current := n.raft.LeaderWithID(); current != leader { // the leader changed before the call was registered
 		return ErrNoLeader
 	}
-	return n.calls.send(ctx, string(leader), kind, request, body)
+	return n.forwarder.send(ctx, string(leader), kind, request, body)
 }
 
-// request creates a random command id.
-func (n *Node) request() (id [16]byte, err error) {
-	if _, err := io.ReadFull(n.o.Rand, id[:]); err != nil {
+// newRequestID creates a random command id.
+func (n *Node) newRequestID() (id [16]byte, err error) {
+	if _, err := io.ReadFull(n.opts.Rand, id[:]); err != nil {
 		return id, fmt.Errorf("request id: %w", err)
 	}
 	return id, nil

@@ -10,20 +10,22 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// TestForwardedIsReadOnce checks that a large forwarded command is not copied while it is read.
-// (With the race detector there are two buffers; io.ReadAll makes five.)
-func TestForwardedIsReadOnce(t *testing.T) {
+// TestForwardedBodyIsNotCopied checks that a large forwarded command is not copied while it is
+// read. (With the race detector there are two buffers; io.ReadAll makes five.)
+func TestForwardedBodyIsNotCopied(t *testing.T) {
 	got := 0
 	c := &forwarder{
-		node: &Node{o: Options{Admit: func(_ command.Kind, body []byte) error { got = len(body); return ErrUnknown }}},
+		node: &Node{
+			opts: Options{Admit: func(_ command.Kind, body []byte) error { got = len(body); return ErrUnknownCommand }},
+		},
 	}
 	body := make([]byte, 8<<20)
 	hostile.Bounded(t, 5*len(body)/2, 1, func() {
 		r := httptest.NewRequest("POST", proposePath, bytes.NewReader(body))
 		r.Header.Set(headerKind, "3")
-		r.Header.Set(headerRequest, strings.Repeat("00", requestBytes))
+		r.Header.Set(headerRequest, strings.Repeat("00", requestIDLen))
 		w := httptest.NewRecorder()
-		if c.take(w, r); w.Code != statusUnknown || got != len(body) {
+		if c.handlePropose(w, r); w.Code != statusUnknownCommand || got != len(body) {
 			t.Errorf("%d %s, %d bytes", w.Code, w.Body, got)
 		}
 	})

@@ -14,10 +14,10 @@ import (
 	"queen/broker/raftlog"
 )
 
-// expected matches warnings and errors that raft logs when nothing is wrong: on a lone node at
+// isRoutine matches warnings and errors that raft logs when nothing is wrong: on a lone node at
 // every start, in a cluster whenever another node stops, and events that this package logs itself
 // (lead, watchLeader).
-func expected(message string, args []any) bool {
+func isRoutine(message string, args []any) bool {
 	switch message {
 	case "heartbeat timeout reached, starting election", "no known peers, aborting election",
 		"failed to decode incoming command", "peer has newer term, stopping replication",
@@ -38,9 +38,9 @@ func expected(message string, args []any) bool {
 	return false
 }
 
-// absentPeer matches messages about a node that does not answer. raft repeats them several times a
-// second for each such node.
-func absentPeer(message string) bool {
+// isPeerUnreachable matches messages about a node that does not answer. raft repeats them several
+// times a second for each such node.
+func isPeerUnreachable(message string) bool {
 	switch message {
 	case "failed to appendEntries to", "failed to heartbeat to", "failed to contact", "failed to make requestVote RPC",
 		"failed to make prevote RPC", "failed to pipeline appendEntries",
@@ -51,36 +51,36 @@ func absentPeer(message string) bool {
 	return false
 }
 
-// voteless is what raft logs, once, on a node that hears from no leader and has no vote to elect
-// one.
-const voteless = "heartbeat timeout reached, not part of a stable configuration or a non-voter, not triggering a leader election"
+// nonVoterMessage is what raft logs, once, on a node that hears from no leader and has no vote to
+// elect one.
+const nonVoterMessage = "heartbeat timeout reached, not part of a stable configuration or a non-voter, not triggering a leader election"
 
-// absentEvery is how often a node that does not answer is reported.
-const absentEvery = 30 * time.Second
+// unreachableLogInterval is how often a node that does not answer is reported.
+const unreachableLogInterval = 30 * time.Second
 
-// logger returns the logger for raft.
-func logger(log zerolog.Logger, now func() time.Time) hclog.Logger {
-	filter := &logSink{log: log, now: now}
+// newRaftLogger returns the logger for raft.
+func newRaftLogger(log zerolog.Logger, now func() time.Time) hclog.Logger {
+	filter := &logFilter{log: log, now: now}
 	return raftlog.NewLogger(log, filter.demote)
 }
 
-// logSink keeps raft's routine and repetitive messages out of the operator's log.
-type logSink struct {
+// logFilter keeps raft's routine and repetitive messages out of the operator's log.
+type logFilter struct {
 	log zerolog.Logger
 	now func() time.Time
 
-	mu   sync.Mutex
-	said map[string]time.Time // by peer
+	mu         sync.Mutex
+	lastLogged map[string]time.Time // by peer
 }
 
 // demote reports whether a message belongs at debug level. For some it logs a clearer replacement.
-func (s *logSink) demote(message string, args []any) bool {
+func (f *logFilter) demote(message string, args []any) bool {
 	switch {
-	case expected(message, args):
-	case absentPeer(message):
-		s.sayAbsent(args)
-	case message == voteless:
-		s.log.Warn().
+	case isRoutine(message, args):
+	case isPeerUnreachable(message):
+		f.logUnreachable(args)
+	case message == nonVoterMessage:
+		f.log.Warn().
 			Msg("this node hears from no leader and has no vote in the cluster: " +
 				"if it was removed from the cluster, stop it")
 	default:
@@ -89,10 +89,10 @@ func (s *logSink) demote(message string, args []any) bool {
 	return true
 }
 
-// sayAbsent reports a node that does not answer, at most once per absentEvery.
-func (s *logSink) sayAbsent(args []any) {
+// logUnreachable reports a node that does not answer, at most once per unreachableLogInterval.
+func (f *logFilter) logUnreachable(args []any) {
 	id := ""
-	why := error(nil)
+	reason := error(nil)
 	for i := 0; i+1 < len(args); i += 2 {
 		switch v := args[i+1].(type) {
 		case raft.Server:
@@ -100,7 +100,7 @@ func (s *logSink) sayAbsent(args []any) {
 		case raft.ServerID:
 			id = string(v)
 		case error:
-			why = v
+			reason = v
 		}
 	}
 	if id == "" { // a second message about the same node that only has its address
@@ -108,20 +108,20 @@ func (s *logSink) sayAbsent(args []any) {
 	}
 	// the node does answer: this is the first election of a new cluster (over the wire, an error is
 	// only its text)
-	if why != nil && why.Error() == errFresh.Error() {
+	if reason != nil && reason.Error() == errCannotVote.Error() {
 		return
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := s.now()
-	if last, ok := s.said[id]; ok && now.Sub(last) < absentEvery {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := f.now()
+	if last, ok := f.lastLogged[id]; ok && now.Sub(last) < unreachableLogInterval {
 		return
 	}
-	if s.said == nil {
-		s.said = map[string]time.Time{}
+	if f.lastLogged == nil {
+		f.lastLogged = map[string]time.Time{}
 	}
-	s.said[id] = now
-	s.log.Warn().Str("node", id).AnErr("why", why).
+	f.lastLogged[id] = now
+	f.log.Warn().Str("node", id).AnErr("why", reason).
 		Msg("another node of the cluster does not answer: it is asked again; see whether it runs, " +
 			"and whether its raft port can be reached from here")
 }

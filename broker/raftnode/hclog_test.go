@@ -14,19 +14,20 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestWhatRaftSays checks that an ordinary start, stop or removal of a node logs nothing that looks
-// like a fault.
-func TestWhatRaftSays(t *testing.T) {
+// TestRoutineRaftMessagesAreDemoted checks that an ordinary start, stop or removal of a node logs
+// nothing that looks like a fault.
+func TestRoutineRaftMessagesAreDemoted(t *testing.T) {
 	var b bytes.Buffer
-	l := logger(zerolog.New(&b).Level(zerolog.InfoLevel), time.Now)
+	l := newRaftLogger(zerolog.New(&b).Level(zerolog.InfoLevel), time.Now)
 	l.Error("failed to accept connection", "error", fmt.Errorf("accept: %w", net.ErrClosed))
 	l.Warn("Election timeout reached, restarting election")
-	l.Error("failed to make requestVote RPC", "target", raft.Server{ID: "2"}, "error", errors.New(errFresh.Error()))
+	l.Error("failed to make requestVote RPC", "target", raft.Server{ID: "2"}, "error",
+		errors.New(errCannotVote.Error()))
 	if b.Len() > 0 {
 		t.Errorf("a stop and the elections of a new cluster say %s", &b)
 	}
 	l.Error("failed to accept connection", "error", io.ErrUnexpectedEOF)
-	l.Warn(voteless)
+	l.Warn(nonVoterMessage)
 	lines := strings.Split(b.String(), "\n")
 	if len(lines) != 3 || !strings.Contains(lines[0], `"level":"error"`) ||
 		!strings.Contains(lines[1], "if it was removed from the cluster, stop it") {

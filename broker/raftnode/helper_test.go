@@ -19,18 +19,18 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// tape is a Machine that records what it applied. Its clock follows docs/formats.md section 2.
-type tape struct {
-	mu      sync.Mutex
-	applied uint64
-	now     record.Micros
-	bodies  []string
-	stamps  []record.Micros
-	kinds   map[command.Kind]int
-	fail    func(index uint64) error
+// fakeState is a Machine that records what it applied. Its clock follows docs/formats.md section 2.
+type fakeState struct {
+	mu         sync.Mutex
+	applied    uint64
+	now        record.Micros
+	bodies     []string
+	timestamps []record.Micros
+	kinds      map[command.Kind]int
+	fail       func(index uint64) error
 }
 
-func (m *tape) Apply(index uint64, entry []byte) ([]any, error) {
+func (m *fakeState) Apply(index uint64, entry []byte) ([]any, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if index <= m.applied {
@@ -54,7 +54,7 @@ func (m *tape) Apply(index uint64, entry []byte) ([]any, error) {
 		m.kinds[c.Kind]++
 		if c.Kind == command.KindPush {
 			m.bodies = append(m.bodies, string(c.Body))
-			m.stamps = append(m.stamps, m.now)
+			m.timestamps = append(m.timestamps, m.now)
 		}
 		results = append(results, m.now)
 	}
@@ -62,19 +62,23 @@ func (m *tape) Apply(index uint64, entry []byte) ([]any, error) {
 	return results, nil
 }
 
-func (m *tape) Applied() uint64 { m.mu.Lock(); defer m.mu.Unlock(); return m.applied }
+func (m *fakeState) Applied() uint64 { m.mu.Lock(); defer m.mu.Unlock(); return m.applied }
 
-func (m *tape) Now() record.Micros { m.mu.Lock(); defer m.mu.Unlock(); return m.now }
+func (m *fakeState) Now() record.Micros { m.mu.Lock(); defer m.mu.Unlock(); return m.now }
 
-func (m *tape) seen() []string { m.mu.Lock(); defer m.mu.Unlock(); return slices.Clone(m.bodies) }
+func (m *fakeState) pushed() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.bodies)
+}
 
 // memStore is raft's in-memory store. It counts writes, and can hold or fail them.
 type memStore struct {
 	*raft.InmemStore
-	writes atomic.Int64
-	gate   atomic.Pointer[chan struct{}] // nil = open; otherwise writes of commands wait until it is closed
-	fail   atomic.Pointer[error]
-	most   atomic.Int64 // most bytes of entries in one write
+	writes        atomic.Int64
+	gate          atomic.Pointer[chan struct{}] // nil = open; otherwise writes of commands wait until it is closed
+	fail          atomic.Pointer[error]
+	maxWriteBytes atomic.Int64 // most bytes of entries in one write
 }
 
 func newMemStore() *memStore { return &memStore{InmemStore: raft.NewInmemStore()} }
@@ -91,12 +95,12 @@ func (s *memStore) StoreLogs(l []*raft.Log) error {
 	for _, e := range l {
 		size += int64(len(e.Data))
 	}
-	s.most.Store(max(s.most.Load(), size)) // only one goroutine writes
+	s.maxWriteBytes.Store(max(s.maxWriteBytes.Load(), size)) // only one goroutine writes
 	return s.InmemStore.StoreLogs(l)
 }
 
-// hold makes writes wait until release is called.
-func (s *memStore) hold() (release func()) {
+// blockWrites makes writes wait until release is called.
+func (s *memStore) blockWrites() (release func()) {
 	gate := make(chan struct{})
 	s.gate.Store(&gate)
 	return func() { close(gate) }
@@ -104,14 +108,14 @@ func (s *memStore) hold() (release func()) {
 
 func (s *memStore) Close() error { return nil }
 
-type rig struct {
+type testNode struct {
 	*Node
 	fatal chan error
 }
 
-func open(t *testing.T, m StateMachine, change func(*Options)) *rig {
+func openNode(t *testing.T, m StateMachine, configure func(*Options)) *testNode {
 	t.Helper()
-	r, err := tryOpen(m, change)
+	r, err := tryOpen(m, configure)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,17 +127,17 @@ func open(t *testing.T, m StateMachine, change func(*Options)) *rig {
 	return r
 }
 
-func tryOpen(m StateMachine, change func(*Options)) (*rig, error) {
+func tryOpen(m StateMachine, configure func(*Options)) (*testNode, error) {
 	fatal := make(chan error, 1)
 	o := Options{Dir: "unused", NodeID: "1", Now: time.Now, Log: zerolog.Nop(), Fatal: func(err error) { fatal <- err }}
-	change(&o)
+	configure(&o)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	n, err := Open(ctx, o, m)
-	return &rig{Node: n, fatal: fatal}, err
+	return &testNode{Node: n, fatal: fatal}, err
 }
 
-func on(s *memStore) func(*Options) {
+func withStore(s *memStore) func(*Options) {
 	return func(o *Options) { o.OpenStore = func(string) (raftlog.Store, error) { return s, nil } }
 }
 
@@ -154,8 +158,8 @@ func waitFor(t *testing.T, ok func() bool) {
 }
 
 // queued returns the number of commands in the queue.
-func (p *rig) queued() int {
-	p.prop.mu.Lock()
-	defer p.prop.mu.Unlock()
-	return len(p.prop.queue)
+func (p *testNode) queued() int {
+	p.proposer.mu.Lock()
+	defer p.proposer.mu.Unlock()
+	return len(p.proposer.queue)
 }

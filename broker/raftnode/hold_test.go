@@ -12,24 +12,24 @@ import (
 	"queen/broker/peer"
 )
 
-// TestEachHoldHasItsTime checks how long the log is kept for followers: for one that is briefly
-// behind, each time that the log is to be truncated, and for one that gets nothing, for ten
+// TestLogHoldExpiresPerFollower checks how long the log is kept for followers: for one that is
+// briefly behind, each time that the log is to be truncated, and for one that gets nothing, for ten
 // minutes.
-func TestEachHoldHasItsTime(t *testing.T) {
+func TestLogHoldExpiresPerFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
-		began := time.Now()
-		c := newClusterOf(t, 5, func(_ string, _ *peer.Options, o *Options) {
-			o.Elapsed = func() time.Duration { return time.Since(began) + time.Duration(ahead.Load()) }
+		start := time.Now()
+		c := newClusterWith(t, 5, func(_ string, _ *peer.Options, o *Options) {
+			o.Elapsed = func() time.Duration { return time.Since(start) + time.Duration(ahead.Load()) }
 		})
 		defer c.stopAll()
-		leader := c.leader(c.ids()...)
+		leader := c.waitForLeader(c.ids()...)
 		behind, other := c.others(leader)[0], c.others(leader)[1]
-		later := func(by time.Duration) {
+		advance := func(by time.Duration) {
 			ahead.Add(int64(by))
 			time.Sleep(time.Second) // those that can answer do
 		}
-		cut := func(want bool) {
+		truncate := func(want bool) {
 			t.Helper()
 			for n := range 5 {
 				if err := c.push(leader, fmt.Sprint(n)); err != nil {
@@ -37,110 +37,112 @@ func TestEachHoldHasItsTime(t *testing.T) {
 				}
 			}
 			time.Sleep(100 * time.Millisecond) // those that can get the entries have them
-			if whole, err := c.nodes[leader].Truncate(c.tapes[leader].Applied()); whole != want || err != nil {
-				t.Errorf("after %s the log is cut: %v, %v, want %v", c.nodes[leader].o.Elapsed(), whole, err, want)
+			if complete, err := c.nodes[leader].Truncate(c.states[leader].Applied()); complete != want || err != nil {
+				t.Errorf("after %s the log is cut: %v, %v, want %v",
+					c.nodes[leader].opts.Elapsed(), complete, err, want)
 			}
 		}
 		for range 3 {
-			c.cut(behind, []string{leader}, true)
-			cut(false)
-			c.cut(behind, []string{leader}, false)
-			later(holdLimit + time.Minute)
+			c.partition(behind, []string{leader}, true)
+			truncate(false)
+			c.partition(behind, []string{leader}, false)
+			advance(maxHoldTime + time.Minute)
 		}
-		c.cut(behind, []string{leader}, true)
+		c.partition(behind, []string{leader}, true)
 		for range 2 {
-			cut(false)
-			ahead.Add(int64(liveWithin) / 2)
+			truncate(false)
+			ahead.Add(int64(holdAckTimeout) / 2)
 		}
-		c.nodes[leader].followers.note(behind, 0, true) // it answers, and gets nothing
-		ahead.Add(int64(holdLimit))
-		c.nodes[leader].followers.note(behind, 0, true)
-		cut(true)
+		c.nodes[leader].progress.recordAck(behind, 0, true) // it answers, and gets nothing
+		ahead.Add(int64(maxHoldTime))
+		c.nodes[leader].progress.recordAck(behind, 0, true)
+		truncate(true)
 		time.Sleep(time.Second)
 		// briefly behind: it has its own time, although the other has used up its own
-		c.cut(other, []string{leader}, true)
-		cut(false)
-		c.cut(other, []string{leader}, false)
-		c.cut(behind, []string{leader}, false)
+		c.partition(other, []string{leader}, true)
+		truncate(false)
+		c.partition(other, []string{leader}, false)
+		c.partition(behind, []string{leader}, false)
 	})
 }
 
-// late is an owner with a snapshot. A node that gets it does not confirm it before it is told to.
-type late struct {
+// blockingSnapshots is an owner with a snapshot. A node that gets it does not confirm it before it
+// is told to.
+type blockingSnapshots struct {
 	noSnapshots
-	index  atomic.Uint64 // 0 = there is none yet
-	point  Point
-	whole  chan struct{} // one has arrived
-	answer chan struct{} // closed = it is confirmed
+	index    atomic.Uint64 // 0 = there is none yet
+	meta     SnapshotMeta
+	received chan struct{} // one has arrived
+	release  chan struct{} // closed = it is confirmed
 }
 
-func (l *late) Newest() (uint64, Point, int64, bool) {
+func (l *blockingSnapshots) Latest() (uint64, SnapshotMeta, int64, bool) {
 	index := l.index.Load()
-	return index, l.point, 3, index > 0
+	return index, l.meta, 3, index > 0
 }
-func (l *late) Send(uint64) (io.ReadCloser, error) {
+func (l *blockingSnapshots) Send(uint64) (io.ReadCloser, error) {
 	return io.NopCloser(strings.NewReader("all")), nil
 }
-func (l *late) Receive(uint64, Point) (Arrival, error) { return l, nil }
-func (l *late) Write(b []byte) (int, error)            { return len(b), nil }
-func (l *late) Drop() error                            { return nil }
-func (l *late) Keep() error {
+func (l *blockingSnapshots) Receive(uint64, SnapshotMeta) (IncomingSnapshot, error) { return l, nil }
+func (l *blockingSnapshots) Write(b []byte) (int, error)                            { return len(b), nil }
+func (l *blockingSnapshots) Abort() error                                           { return nil }
+func (l *blockingSnapshots) Commit() error {
 	select {
-	case l.whole <- struct{}{}:
+	case l.received <- struct{}{}:
 	default:
 	}
-	<-l.answer
-	return errNoStream
+	<-l.release
+	return errNoSnapshots
 }
 
-// TestTheLogIsKeptBehindASnapshotThatWasSent checks that the log after a snapshot is kept while the
+// TestLogIsKeptAfterSentSnapshot checks that the log after a snapshot is kept while the
 // follower still examines it. Otherwise the follower would need another snapshot, again and again.
-func TestTheLogIsKeptBehindASnapshotThatWasSent(t *testing.T) {
+func TestLogIsKeptAfterSentSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
-		began := time.Now()
-		s := &late{whole: make(chan struct{}, 1), answer: make(chan struct{})}
-		c := newClusterOf(t, 3, func(_ string, _ *peer.Options, o *Options) {
+		start := time.Now()
+		s := &blockingSnapshots{received: make(chan struct{}, 1), release: make(chan struct{})}
+		c := newClusterWith(t, 3, func(_ string, _ *peer.Options, o *Options) {
 			o.Snapshots = s
-			o.Elapsed = func() time.Duration { return time.Since(began) + time.Duration(ahead.Load()) }
+			o.Elapsed = func() time.Duration { return time.Since(start) + time.Duration(ahead.Load()) }
 		})
 		defer c.stopAll()
-		defer close(s.answer)
-		leader := c.leader(c.ids()...)
+		defer close(s.release)
+		leader := c.waitForLeader(c.ids()...)
 		behind, node := c.others(leader)[0], c.nodes[leader]
-		cut := func() (at uint64, whole bool) {
+		truncate := func() (at uint64, complete bool) {
 			for n := range 5 {
 				if err := c.push(leader, fmt.Sprint(n)); err != nil {
 					t.Fatal(err)
 				}
 			}
-			at = c.tapes[leader].Applied()
-			whole, err := node.Truncate(at)
+			at = c.states[leader].Applied()
+			complete, err := node.Truncate(at)
 			if err != nil {
 				t.Fatal(err)
 			}
-			return at, whole
+			return at, complete
 		}
-		c.cut(behind, []string{leader}, true)
-		if _, whole := cut(); whole {
+		c.partition(behind, []string{leader}, true)
+		if _, complete := truncate(); complete {
 			t.Fatal("the log is not kept at all")
 		}
-		ahead.Add(int64(holdLimit))
+		ahead.Add(int64(maxHoldTime))
 		time.Sleep(time.Second)
-		node.followers.note(behind, 0, true)
-		at, whole := cut()
-		if !whole {
+		node.progress.recordAck(behind, 0, true)
+		at, complete := truncate()
+		if !complete {
 			t.Fatal("the log is kept for longer than the limit")
 		}
 		var err error
-		if s.point, err = node.Point(at); err != nil {
+		if s.meta, err = node.SnapshotMeta(at); err != nil {
 			t.Fatal(err)
 		}
 		s.index.Store(at)
-		c.cut(behind, []string{leader}, false)
-		<-s.whole
+		c.partition(behind, []string{leader}, false)
+		<-s.received
 		time.Sleep(time.Second)
-		if _, whole := cut(); whole || node.Status().FirstLog > at {
+		if _, complete := truncate(); complete || node.Status().FirstLog > at {
 			t.Errorf("the log begins at entry %d, and node %s has a snapshot of entry %d",
 				node.Status().FirstLog, behind, at)
 		}

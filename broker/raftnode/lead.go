@@ -7,39 +7,39 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// barrierEvery is how often a new leader retries the barrier that begins its term.
-const barrierEvery = 20 * time.Millisecond
+// barrierRetryDelay is how often a new leader retries the barrier that begins its term.
+const barrierRetryDelay = 20 * time.Millisecond
 
-// lead follows the leadership, and begins each term in which this node leads. raft announces a term
-// only once. It refuses the barrier while it still ends an earlier leadership transfer (up to
-// callTimeout, if the target does not answer). So lead retries for as long as raft leads here: no
-// other node will become leader meanwhile.
-func (n *Node) lead(ctx context.Context) {
-	var again <-chan time.Time // nil: nothing to retry
+// leadershipLoop follows the leadership, and begins each term in which this node leads. raft
+// announces a term only once. It refuses the barrier while it still ends an earlier leadership
+// transfer (up to rpcTimeout, if the target does not answer). So lead retries for as long as raft
+// leads here: no other node will become leader meanwhile.
+func (n *Node) leadershipLoop(ctx context.Context) {
+	var retry <-chan time.Time // nil: nothing to retry
 	for {
 		leader := true
-		said := again != nil
+		logged := retry != nil
 		select {
 		case <-ctx.Done():
 			return
 		case leader = <-n.raft.LeaderCh():
-			n.leads.Store(false)
-			if n.followers != nil {
-				n.followers.forget()
+			n.leading.Store(false)
+			if n.progress != nil {
+				n.progress.reset()
 			}
-		case <-again:
+		case <-retry:
 		}
-		again = nil
-		if !leader || n.dead() {
+		retry = nil
+		if !leader || n.hasFailed() {
 			continue
 		}
 		// A node that is not raft's leader now is told again when its next term begins.
 		if err := n.beginTerm(); err != nil && n.raft.State() == raft.Leader {
-			if !said {
-				n.o.Log.Warn().Err(err).Uint64("term", n.raft.CurrentTerm()).
+			if !logged {
+				n.opts.Log.Warn().Err(err).Uint64("term", n.raft.CurrentTerm()).
 					Msg("this node was elected and cannot take commands yet: it tries until it can")
 			}
-			again = time.After(barrierEvery)
+			retry = time.After(barrierRetryDelay)
 		}
 	}
 }
@@ -50,23 +50,23 @@ func (n *Node) beginTerm() error {
 	if err := n.raft.Barrier(0).Error(); err != nil {
 		return err
 	}
-	if n.dead() {
+	if n.hasFailed() {
 		return nil
 	}
 	// a snapshot replaces the state at the next start: until then this node cannot decide anything
-	if n.machine.replaced.Load() {
-		n.done.Go(n.tryHandOver)
+	if n.fsm.replaced.Load() {
+		n.wg.Go(n.tryTransferLeadership)
 		return nil
 	}
-	n.leads.Store(true)
-	if n.o.Cluster != nil {
-		n.o.Log.Info().Uint64("term", n.raft.CurrentTerm()).Msg("this node leads the cluster")
+	n.leading.Store(true)
+	if n.opts.Cluster != nil {
+		n.opts.Log.Info().Uint64("term", n.raft.CurrentTerm()).Msg("this node leads the cluster")
 	}
-	n.done.Go(n.tryRename)
+	n.wg.Go(n.tryUpdateAddress)
 	select {
-	case <-n.led:
+	case <-n.firstLed:
 	default:
-		close(n.led)
+		close(n.firstLed)
 	}
 	return nil
 }
@@ -74,8 +74,8 @@ func (n *Node) beginTerm() error {
 // watchLeader logs who leads, or that no leader is known. It also ends the wait for commands that
 // were forwarded to an earlier leader.
 func (n *Node) watchLeader(ctx context.Context) {
-	seen := make(chan raft.Observation, 8)
-	o := raft.NewObserver(seen, false, func(o *raft.Observation) bool {
+	events := make(chan raft.Observation, 8)
+	o := raft.NewObserver(events, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
 	})
@@ -85,18 +85,18 @@ func (n *Node) watchLeader(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case one := <-seen:
-			l := one.Data.(raft.LeaderObservation)
+		case event := <-events:
+			l := event.Data.(raft.LeaderObservation)
 			if l.LeaderID != "" {
-				n.handed.leads(string(l.LeaderID))
+				n.forwards.onLeaderChange(string(l.LeaderID))
 			}
 			switch string(l.LeaderID) {
 			case "":
-				n.o.Log.Warn().Uint64("term", n.raft.CurrentTerm()).
+				n.opts.Log.Warn().Uint64("term", n.raft.CurrentTerm()).
 					Msg("no leader is known: commands wait for an election")
-			case n.o.NodeID: // lead logs this, once the node accepts commands
+			case n.opts.NodeID: // lead logs this, once the node accepts commands
 			default:
-				n.o.Log.Info().Str("node", string(l.LeaderID)).Uint64("term", n.raft.CurrentTerm()).
+				n.opts.Log.Info().Str("node", string(l.LeaderID)).Uint64("term", n.raft.CurrentTerm()).
 					Msg("another node leads the cluster")
 			}
 		}

@@ -18,47 +18,47 @@ import (
 
 // If the disk never answers, each caller gets an answer after 30 s, not earlier: unclear, or
 // refused if its command was not taken.
-func TestDeadline(t *testing.T) {
+func TestProposeTimesOutOnHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
 		fatal := func(err error) { t.Error("fatal:", err) }
 		o := Options{Dir: "unused", NodeID: "1", Now: time.Now, Log: zerolog.Nop(), Fatal: fatal}
-		on(s)(&o)
-		n, err := Open(t.Context(), o, &tape{})
+		withStore(s)(&o)
+		n, err := Open(t.Context(), o, &fakeState{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		release := s.hold()
+		release := s.blockWrites()
 		type end struct {
 			err  error
 			took time.Duration
 		}
 		ends := make(chan end)
-		began := time.Now()
+		start := time.Now()
 		for i := range 40 { // more than may be in flight
 			go func() {
 				_, err := n.Propose(context.Background(), command.KindPush, fmt.Appendf(nil, "%d", i))
-				ends <- end{err, time.Since(began)}
+				ends <- end{err, time.Since(start)}
 			}()
 			synctest.Wait()
 		}
-		unclear, refused := 0, 0
+		unknown, rejected := 0, 0
 		for range 40 {
 			e := <-ends
 			switch {
-			case e.took != answerLimit:
+			case e.took != proposeTimeout:
 				t.Errorf("answered after %s: %v", e.took, e.err)
 			case errors.Is(e.err, sinkapi.ErrOutcomeUnknown):
-				unclear++
+				unknown++
 			case errors.Is(e.err, ErrNoLeader):
-				refused++
+				rejected++
 			default:
 				t.Errorf("answer %v", e.err)
 			}
 		}
-		if unclear == 0 || unclear > 2*maxEntries+1 || unclear+refused != 40 {
-			t.Errorf("%d unclear, %d refused", unclear, refused)
+		if unknown == 0 || unknown > 2*maxInflightEntries+1 || unknown+rejected != 40 {
+			t.Errorf("%d unclear, %d refused", unknown, rejected)
 		}
 		release()
 		if err := n.Close(); err != nil {
@@ -67,26 +67,26 @@ func TestDeadline(t *testing.T) {
 	})
 }
 
-func TestFullDiskHeals(t *testing.T) {
-	s, m := newMemStore(), &tape{}
-	n := open(t, m, on(s))
+func TestNodeRecoversFromFullDisk(t *testing.T) {
+	s, m := newMemStore(), &fakeState{}
+	n := openNode(t, m, withStore(s))
 	full := fmt.Errorf("write: %w", error(syscall.ENOSPC))
 	s.fail.Store(&full)
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("first")); !errors.Is(err, raftlog.ErrDiskFull) ||
 		!errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("the command that met the full disk: %v", err)
 	}
-	waitFor(t, func() bool { return !n.Leads() })
+	waitFor(t, func() bool { return !n.IsLeader() })
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("second")); !errors.Is(err, raftlog.ErrDiskFull) ||
 		errors.Is(err, sinkapi.ErrOutcomeUnknown) {
 		t.Errorf("the next one: %v", err)
 	}
 	s.fail.Store(nil)
-	waitFor(t, n.Leads)
+	waitFor(t, n.IsLeader)
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("third")); err != nil {
 		t.Errorf("with room again: %v", err)
 	}
-	if got := m.seen(); len(got) == 0 || got[len(got)-1] != "third" {
+	if got := m.pushed(); len(got) == 0 || got[len(got)-1] != "third" {
 		t.Errorf("applied %q", got)
 	}
 }

@@ -25,108 +25,108 @@ type StateMachine interface {
 	Now() record.Micros
 }
 
-// errBroken is the outcome of entries after a machine error. They are in the log, and are applied
-// after a restart.
-var errBroken = errors.New("the state stopped at an error")
+// errStateFailed is the outcome of entries after a machine error. They are in the log, and are
+// applied after a restart.
+var errStateFailed = errors.New("the state stopped at an error")
 
-// outcome is the machine's result for one entry.
-type outcome struct {
+// applyResult is the machine's result for one entry.
+type applyResult struct {
 	results []any
 	err     error
 }
 
-// machine is the raft.FSM around a Machine. It stops at the first error: later entries must not be
+// fsm is the raft.FSM around a Machine. It stops at the first error: later entries must not be
 // applied to a state that lacks one.
 //
 // It also reports the members that entries name, and passes results to callers that forwarded a
 // command and wait until it is applied here.
-type machine struct {
-	to      StateMachine
-	applied func() // called after each entry that was applied
-	members func(index uint64, list raft.Configuration)
-	fatal   func(error)
-	broken  atomic.Bool
+type fsm struct {
+	state           StateMachine
+	onApply         func() // called after each entry that was applied
+	onConfiguration func(index uint64, config raft.Configuration)
+	fatal           func(error)
+	failed          atomic.Bool
 	// replaced: a snapshot was received and replaces the state at the next start. The entries after
 	// it are applied then.
 	replaced atomic.Bool
 
 	mu      sync.Mutex
-	waiting map[[16]byte]chan any // by request id; each channel holds one result
+	waiters map[[16]byte]chan any // by request id; each channel holds one result
 }
 
 var (
-	_ raft.FSM                = (*machine)(nil)
-	_ raft.ConfigurationStore = (*machine)(nil)
+	_ raft.FSM                = (*fsm)(nil)
+	_ raft.ConfigurationStore = (*fsm)(nil)
 )
 
-// expect returns a channel that receives the result of a command when it is applied here.
-func (m *machine) expect(request [16]byte) <-chan any {
+// addWaiter returns a channel that receives the result of a command when it is applied here.
+func (m *fsm) addWaiter(request [16]byte) <-chan any {
 	c := make(chan any, 1)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.waiting == nil {
-		m.waiting = map[[16]byte]chan any{}
+	if m.waiters == nil {
+		m.waiters = map[[16]byte]chan any{}
 	}
-	m.waiting[request] = c
+	m.waiters[request] = c
 	return c
 }
 
-// forget ends the wait that expect began.
-func (m *machine) forget(request [16]byte) {
+// removeWaiter ends the wait that expect began.
+func (m *fsm) removeWaiter(request [16]byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.waiting, request)
+	delete(m.waiters, request)
 }
 
-// tell sends the results of an entry to the callers that wait for them.
-func (m *machine) tell(entry []byte, results []any) {
+// notifyWaiters sends the results of an entry to the callers that wait for them.
+func (m *fsm) notifyWaiters(entry []byte, results []any) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.waiting) == 0 {
+	if len(m.waiters) == 0 {
 		return
 	}
-	for i, request := range command.Requests(entry) {
-		if c := m.waiting[request]; c != nil && i < len(results) {
-			delete(m.waiting, request)
+	for i, request := range command.RequestIDs(entry) {
+		if c := m.waiters[request]; c != nil && i < len(results) {
+			delete(m.waiters, request)
 			c <- results[i]
 		}
 	}
 }
 
 // Apply applies one entry; its result is an outcome.
-func (m *machine) Apply(entry *raft.Log) any {
-	if m.broken.Load() {
-		return outcome{err: errBroken}
+func (m *fsm) Apply(entry *raft.Log) any {
+	if m.failed.Load() {
+		return applyResult{err: errStateFailed}
 	}
 	if m.replaced.Load() {
-		return outcome{err: errReplaced}
+		return applyResult{err: errReplaced}
 	}
-	results, err := m.to.Apply(entry.Index, entry.Data)
+	results, err := m.state.Apply(entry.Index, entry.Data)
 	if err != nil {
-		m.broken.Store(true)
+		m.failed.Store(true)
 		m.fatal(err)
-		return outcome{err: err}
+		return applyResult{err: err}
 	}
-	m.applied()
-	m.tell(entry.Data, results)
-	return outcome{results: results}
+	m.onApply()
+	m.notifyWaiters(entry.Data, results)
+	return applyResult{results: results}
 }
 
 // StoreConfiguration reports the members that a committed entry names.
-func (m *machine) StoreConfiguration(index uint64, list raft.Configuration) {
-	if !m.broken.Load() && !m.replaced.Load() {
-		m.members(index, list)
+func (m *fsm) StoreConfiguration(index uint64, config raft.Configuration) {
+	if !m.failed.Load() && !m.replaced.Load() {
+		m.onConfiguration(index, config)
 	}
 }
 
 // Snapshot refuses: raft is never asked for one (truncate.go).
-func (m *machine) Snapshot() (raft.FSMSnapshot, error) { return nil, errNoStream }
+func (m *fsm) Snapshot() (raft.FSMSnapshot, error) { return nil, errNoSnapshots }
 
 // Restore is called after a snapshot was received. It reads nothing: the owner installs the
 // snapshot at the next start.
-func (m *machine) Restore(r io.ReadCloser) error {
+func (m *fsm) Restore(r io.ReadCloser) error {
 	if !m.replaced.Load() {
-		return errNoStream
+		return errNoSnapshots
 	}
 	return r.Close()
 }

@@ -18,62 +18,62 @@ import (
 // a broken snapshot beside an intact state must not keep a node from starting.
 const membersKey = "Members"
 
-// members are the nodes of the cluster, as one log entry names them.
-type members struct {
-	index uint64 // index of the entry that names them
-	data  []byte // data of that entry
-	list  raft.Configuration
+// configEntry are the nodes of the cluster, as one log entry names them.
+type configEntry struct {
+	index  uint64 // index of the entry that names them
+	data   []byte // data of that entry
+	config raft.Configuration
 }
 
 // readMembers reads the members of the cluster: those of the newest applied entry that named them,
 // or else those of entry 1. raft itself reads the entries that are not applied yet. A node that
 // waits to be added has neither.
-func readMembers(l *raftlog.Log, s raftlog.Store) (members, error) {
+func readMembers(l *raftlog.Log, s raftlog.Store) (configEntry, error) {
 	first, err := l.FirstIndex()
 	if err != nil {
-		return members{}, err
+		return configEntry{}, err
 	}
 	value, err := s.Get([]byte(membersKey))
 	if err != nil && err.Error() != notFound {
-		return members{}, err
+		return configEntry{}, err
 	}
 	if first > 1 || len(value) > 0 {
-		return keptMembers(value)
+		return decodeConfigEntry(value)
 	}
 	if first == 0 {
-		return members{}, nil
+		return configEntry{}, nil
 	}
 	var e raft.Log
 	if err := l.GetLog(1, &e); err != nil {
-		return members{}, err
+		return configEntry{}, err
 	}
 	if e.Type != raft.LogConfiguration {
-		return members{}, fmt.Errorf("raft log entry 1 does not name the members of the cluster: %w",
+		return configEntry{}, fmt.Errorf("raft log entry 1 does not name the members of the cluster: %w",
 			raftlog.ErrCorruptEntry)
 	}
-	list, err := decodeMembers(e.Data)
-	return members{index: 1, data: e.Data, list: list}, err
+	config, err := decodeMembers(e.Data)
+	return configEntry{index: 1, data: e.Data, config: config}, err
 }
 
-// keptMembers decodes the value of membersKey.
-func keptMembers(value []byte) (members, error) {
+// decodeConfigEntry decodes the value of membersKey.
+func decodeConfigEntry(value []byte) (configEntry, error) {
 	if len(value) <= 8 {
-		return members{}, errors.New("the raft log begins behind its entry 1, " +
+		return configEntry{}, errors.New("the raft log begins behind its entry 1, " +
 			"and raft/meta does not name the members of the cluster: restore the folder from a copy")
 	}
-	list, err := decodeMembers(value[8:])
-	return members{index: binary.BigEndian.Uint64(value), data: value[8:], list: list}, err
+	config, err := decodeMembers(value[8:])
+	return configEntry{index: binary.BigEndian.Uint64(value), data: value[8:], config: config}, err
 }
 
-// noteMembers stores the members that a committed entry names. They are durable before the log may
+// storeMembers stores the members that a committed entry names. They are durable before the log may
 // be cut after that entry (Truncate).
-func (n *Node) noteMembers(index uint64, list raft.Configuration) {
+func (n *Node) storeMembers(index uint64, config raft.Configuration) {
 	n.membersMu.Lock()
 	defer n.membersMu.Unlock()
 	if index <= n.members.index {
 		return
 	}
-	m := members{index: index, data: raft.EncodeConfiguration(list), list: list}
+	m := configEntry{index: index, data: raft.EncodeConfiguration(config), config: config}
 	if err := n.store.Set([]byte(membersKey), m.encode()); err != nil {
 		n.fail(fmt.Errorf("raft log: keep the members of the cluster: %w", err))
 		return
@@ -81,18 +81,18 @@ func (n *Node) noteMembers(index uint64, list raft.Configuration) {
 	n.members = m
 }
 
-func (n *Node) kept() members {
+func (n *Node) appliedMembers() configEntry {
 	n.membersMu.Lock()
 	defer n.membersMu.Unlock()
 	return n.members
 }
 
-func (m members) encode() []byte {
+func (m configEntry) encode() []byte {
 	return append(binary.BigEndian.AppendUint64(nil, m.index), m.data...)
 }
 
 // decodeMembers decodes raft's configuration, and turns a panic of raft into an error.
-func decodeMembers(data []byte) (list raft.Configuration, err error) {
+func decodeMembers(data []byte) (config raft.Configuration, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("the members of the cluster cannot be read: %v: %w", p, raftlog.ErrCorruptEntry)

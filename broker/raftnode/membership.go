@@ -12,8 +12,8 @@ import (
 
 // Limits that a membership change is checked against.
 const (
-	memberLive    = 3 * heartbeatTimeout // a node counts as live if its last answer is no older than this
-	promoteMaxLag = 1000                 // how many entries a learner may lack when it becomes a voter
+	livenessTimeout = 3 * heartbeatTimeout // a node counts as live if its last answer is no older than this
+	promoteMaxLag   = 1000                 // how many entries a learner may lack when it becomes a voter
 )
 
 // Membership describes the members of the cluster, in the format of the API (contract R3).
@@ -51,58 +51,59 @@ type Member struct {
 
 // Membership returns the members as this node knows them.
 func (n *Node) Membership() Membership {
-	kept := n.kept()
+	applied := n.appliedMembers()
 	latest := n.raft.GetConfiguration().Configuration()
 	committed := n.raft.CommitIndex()
 	// raft uses new members before their entry is committed and applied
-	inFlight := !slices.Equal(latest.Servers, kept.list.Servers)
+	inFlight := !slices.Equal(latest.Servers, applied.config.Servers)
 	_, leader := n.raft.LeaderWithID()
 	m := Membership{
-		NodeID: number(raft.ServerID(n.o.NodeID)), Source: "follower", Term: n.raft.CurrentTerm(), Voters: []int{},
+		NodeID: numericID(raft.ServerID(n.opts.NodeID)), Source: "follower", Term: n.raft.CurrentTerm(),
+		Voters:          []int{},
 		Learners:        []int{},
-		MembershipIndex: kept.index, MembershipCommitted: !inFlight, ChangeInFlight: inFlight,
-		LastLogIndex: n.raft.LastIndex(), CommittedIndex: committed, LiveWithinMs: memberLive.Milliseconds(),
+		MembershipIndex: applied.index, MembershipCommitted: !inFlight, ChangeInFlight: inFlight,
+		LastLogIndex: n.raft.LastIndex(), CommittedIndex: committed, LiveWithinMs: livenessTimeout.Milliseconds(),
 		PromoteMaxLag: promoteMaxLag,
 		Members:       []Member{},
 	}
 	if leader != "" {
-		id := number(leader)
+		id := numericID(leader)
 		m.Leader = &id
 	}
-	leads := n.raft.State() == raft.Leader
-	if leads {
+	isLeader := n.raft.State() == raft.Leader
+	if isLeader {
 		m.Source = "leader"
 	} else if last := n.raft.LastContact(); !last.IsZero() {
-		m.ViewAgeMs = max(0, n.o.Now().Sub(last).Milliseconds())
+		m.ViewAgeMs = max(0, n.opts.Now().Sub(last).Milliseconds())
 	}
 	servers := slices.Clone(latest.Servers)
-	slices.SortFunc(servers, func(a, b raft.Server) int { return number(a.ID) - number(b.ID) })
+	slices.SortFunc(servers, func(a, b raft.Server) int { return numericID(a.ID) - numericID(b.ID) })
 	for _, s := range servers {
 		if s.Suffrage == raft.Voter {
-			m.Voters = append(m.Voters, number(s.ID))
+			m.Voters = append(m.Voters, numericID(s.ID))
 		} else {
-			m.Learners = append(m.Learners, number(s.ID))
+			m.Learners = append(m.Learners, numericID(s.ID))
 		}
-		m.Members = append(m.Members, n.member(s, leads, m.LastLogIndex))
+		m.Members = append(m.Members, n.describeMember(s, isLeader, m.LastLogIndex))
 	}
 	return m
 }
 
-func (n *Node) member(s raft.Server, leads bool, last uint64) Member {
-	at := peer.Parse(string(s.ID), string(s.Address))
-	m := Member{NodeID: number(s.ID), Voter: s.Suffrage == raft.Voter, Raft: at.Raft, HTTP: at.HTTP}
-	if !leads {
+func (n *Node) describeMember(s raft.Server, isLeader bool, last uint64) Member {
+	addr := peer.ParseMember(string(s.ID), string(s.Address))
+	m := Member{NodeID: numericID(s.ID), Voter: s.Suffrage == raft.Voter, Raft: addr.Raft, HTTP: addr.HTTP}
+	if !isLeader {
 		return m
 	}
 	matched := last
 	lag := uint64(0)
 	ack := int64(0)
 	live := true
-	if string(s.ID) != n.o.NodeID {
-		f, heard := n.heard(string(s.ID))
-		since := n.o.Elapsed() - f.at
-		matched, lag, live = f.matched, last-min(last, f.matched), heard && since <= memberLive
-		if ack = since.Milliseconds(); !heard {
+	if string(s.ID) != n.opts.NodeID {
+		f, known := n.progressOf(string(s.ID))
+		since := n.opts.Elapsed() - f.lastAck
+		matched, lag, live = f.matched, last-min(last, f.matched), known && since <= livenessTimeout
+		if ack = since.Milliseconds(); !known {
 			m.Matched = &matched
 			m.Lag = &lag
 			m.Live = &live
@@ -116,15 +117,15 @@ func (n *Node) member(s raft.Server, leads bool, last uint64) Member {
 	return m
 }
 
-func (n *Node) heard(id string) (follower, bool) {
-	if n.followers == nil {
-		return follower{}, false
+func (n *Node) progressOf(id string) (progress, bool) {
+	if n.progress == nil {
+		return progress{}, false
 	}
-	return n.followers.of(id)
+	return n.progress.get(id)
 }
 
-// number converts a node id, which is a number in this product.
-func number(id raft.ServerID) int {
+// numericID converts a node id, which is a number in this product.
+func numericID(id raft.ServerID) int {
 	n, err := strconv.Atoi(string(id))
 	if err != nil {
 		return 0
@@ -132,5 +133,5 @@ func number(id raft.ServerID) int {
 	return n
 }
 
-// changeLimit is how long a change may take when the caller sets no deadline.
-const changeLimit = 30 * time.Second
+// defaultChangeTimeout is how long a change may take when the caller sets no deadline.
+const defaultChangeTimeout = 30 * time.Second

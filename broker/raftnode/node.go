@@ -24,7 +24,7 @@ import (
 // leader's heartbeat.
 const (
 	electionTimeout = 20 * time.Millisecond
-	drainLimit      = 10 * time.Second // how long Close waits for commands in flight
+	drainTimeout    = 10 * time.Second // how long Close waits for commands in flight
 )
 
 // Options of a Node. Dir, NodeID, Now and Fatal are required.
@@ -42,8 +42,8 @@ type Options struct {
 	// everything and starts again. It must not wait for Close.
 	Restart func()
 	// Admit checks commands that another node forwards, before they are proposed; nil: none is
-	// refused. It must refuse a command that cannot be applied with ErrUnknown: in the log, that
-	// command would stop every node.
+	// refused. It must refuse a command that cannot be applied with ErrUnknownCommand: in the log,
+	// that command would stop every node.
 	Admit func(kind command.Kind, body []byte) error
 	Now   func() time.Time // wall clock
 	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of
@@ -77,7 +77,7 @@ func (o Options) Validate() error {
 	return errors.Join(append(errs, o.validateCluster())...)
 }
 
-func (o Options) defaults() Options {
+func (o Options) withDefaults() Options {
 	if o.Elapsed == nil {
 		now := o.Now
 		start := o.Now()
@@ -100,40 +100,40 @@ func (o Options) defaults() Options {
 // leadership), pack and answer (proposer.go) and catchUp; in a cluster also the server of forwarded
 // commands (forward.go), watchLeader and ripen. Close waits for all of them.
 type Node struct {
-	o         Options
+	opts      Options
 	store     raftlog.Store
-	logs      *raftlog.Log
-	machine   *machine
+	raftLog   *raftlog.Log
+	fsm       *fsm
 	raft      *raft.Raft
-	prop      *proposer
-	calls     *forwarder     // nil: a cluster of one
-	followers *followers     // nil: a cluster of one
-	carrier   *peerTransport // nil: a cluster of one
-	fresh     fresh
-	handed    pendingForwards
+	proposer  *proposer
+	forwarder *forwarder       // nil: a cluster of one
+	progress  *progressTracker // nil: a cluster of one
+	transport *peerTransport   // nil: a cluster of one
+	voteGate  voteGate
+	forwards  pendingForwards
 
 	changing  chan struct{} // holds one token during a membership change: one change at a time
 	membersMu sync.Mutex
-	members   members // of the newest applied entry that names them
+	members   configEntry // of the newest applied entry that names them
 
 	clockMu sync.Mutex
 	clock   Clock
 
-	leads  atomic.Bool   // leader, and the barrier of this term is applied
-	led    chan struct{} // closed when leads becomes true for the first time
-	caught chan struct{} // closed when the machine has applied what was in the log at boot
-	closed chan struct{} // closed by Close
-	failed chan struct{} // closed by the first fatal error
-	cause  error         // that error; readable once failed is closed
-	fail1  sync.Once
+	leading  atomic.Bool   // leader, and the barrier of this term is applied
+	firstLed chan struct{} // closed when leads becomes true for the first time
+	caughtUp chan struct{} // closed when the machine has applied what was in the log at boot
+	closed   chan struct{} // closed by Close
+	failed   chan struct{} // closed by the first fatal error
+	cause    error         // that error; readable once failed is closed
+	failOnce sync.Once
 
-	runs    atomic.Bool                // raft has started
-	restart atomic.Pointer[time.Timer] // set when a snapshot was received
+	running      atomic.Bool                // raft has started
+	restartTimer atomic.Pointer[time.Timer] // set when a snapshot was received
 
-	stop    context.CancelFunc
-	done    sync.WaitGroup
-	close1  sync.Once
-	closing error
+	stop      context.CancelFunc
+	wg        sync.WaitGroup
+	closeOnce sync.Once
+	closeErr  error
 }
 
 // Open starts the node in o.Dir. An empty folder becomes a cluster of one. For a cluster of one,
@@ -144,12 +144,12 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	o = o.defaults()
+	o = o.withDefaults()
 	n := &Node{
-		o:        o,
-		led:      make(chan struct{}),
+		opts:     o,
+		firstLed: make(chan struct{}),
 		failed:   make(chan struct{}),
-		caught:   make(chan struct{}),
+		caughtUp: make(chan struct{}),
 		closed:   make(chan struct{}),
 		changing: make(chan struct{}, 1),
 	}
@@ -158,21 +158,21 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 		return nil, err
 	}
 	n.store = store
-	n.logs = raftlog.New(store, raftlog.Options{
+	n.raftLog = raftlog.New(store, raftlog.Options{
 		CacheBytes: o.CacheBytes,
 		Fatal:      n.fail,
 		Clustered:  o.Cluster != nil,
 		Applied: func() uint64 {
-			if n.machine.replaced.Load() { // the next start replaces the current state, so it does not count
+			if n.fsm.replaced.Load() { // the next start replaces the current state, so it does not count
 				return 0
 			}
 			return m.Applied()
 		},
-		IsLeader: func() bool { return n.runs.Load() && n.raft.State() == raft.Leader },
+		IsLeader: func() bool { return n.running.Load() && n.raft.State() == raft.Leader },
 	})
-	n.logs.SetBase(o.Base)
-	n.machine = &machine{to: m, applied: n.noteTime, members: n.noteMembers, fatal: n.fail}
-	n.noteTime()
+	n.raftLog.SetBase(o.Base)
+	n.fsm = &fsm{state: m, onApply: n.observeAppliedTime, onConfiguration: n.storeMembers, fatal: n.fail}
+	n.observeAppliedTime()
 	if err := n.start(m.Applied()); err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
@@ -180,7 +180,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 		return n, nil
 	}
 	select {
-	case <-n.led:
+	case <-n.firstLed:
 		return n, nil
 	case <-n.failed:
 		return nil, errors.Join(n.cause, n.Close())
@@ -191,113 +191,113 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 
 // start checks that the log continues the state, and starts raft.
 func (n *Node) start(applied uint64) error {
-	last, err := raftlog.CheckBounds(n.o.Dir, n.store, applied, n.o.Base)
+	last, err := raftlog.CheckBounds(n.opts.Dir, n.store, applied, n.opts.Base)
 	if err != nil {
 		return err
 	}
-	if err := n.sameNode(); err != nil {
+	if err := n.checkNodeID(); err != nil {
 		return err
 	}
-	if err := n.readFresh(applied); err != nil {
-		return fmt.Errorf("raft log in %s: %w", n.o.Dir, err)
+	if err := n.loadVoteGate(applied); err != nil {
+		return fmt.Errorf("raft log in %s: %w", n.opts.Dir, err)
 	}
-	if err := n.begin(); err != nil {
-		return fmt.Errorf("begin a cluster in %s: %w", n.o.Dir, err)
+	if err := n.bootstrapSingleNode(); err != nil {
+		return fmt.Errorf("begin a cluster in %s: %w", n.opts.Dir, err)
 	}
-	if err := n.checkMembership(raft.ServerID(n.o.NodeID)); err != nil {
+	if err := n.checkMembership(raft.ServerID(n.opts.NodeID)); err != nil {
 		return err
 	}
-	if last, err = lastCommand(n.logs, applied, last); err != nil {
+	if last, err = lastCommand(n.raftLog, applied, last); err != nil {
 		return err
 	}
-	state, err := standingAt(n.logs, n.members, applied)
+	snapshots, err := newSnapshotStore(n.raftLog, n.members, applied)
 	if err == nil {
-		state.of = n.o.Snapshots
-		state.runs = &n.runs
-		state.kept = n.arrived
-		err = n.run(state)
+		snapshots.snapshots = n.opts.Snapshots
+		snapshots.running = &n.running
+		snapshots.onReceived = n.onSnapshotReceived
+		err = n.startRaft(snapshots)
 	}
 	if err != nil {
-		return fmt.Errorf("start raft in %s: %w", n.o.Dir, err)
+		return fmt.Errorf("start raft in %s: %w", n.opts.Dir, err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	n.stop = stop
-	n.prop = newProposer(n.raft, n.nextTime, n.Leads)
-	n.done.Go(func() { n.lead(ctx) })
-	n.done.Go(func() { n.prop.pack(ctx) })
-	n.done.Go(n.prop.answer)
-	n.done.Go(func() { n.catchUp(ctx, last) })
-	if n.o.Cluster != nil {
-		n.calls = newCalls(n)
-		n.calls.start(n.o.Cluster.Port.Lane(peer.Forward))
-		n.done.Go(func() { n.watchLeader(ctx) })
-		n.done.Go(func() { n.waitUntilCanVote(ctx) })
+	n.proposer = newProposer(n.raft, n.nextTime, n.IsLeader)
+	n.wg.Go(func() { n.leadershipLoop(ctx) })
+	n.wg.Go(func() { n.proposer.packLoop(ctx) })
+	n.wg.Go(n.proposer.respondLoop)
+	n.wg.Go(func() { n.catchUp(ctx, last) })
+	if n.opts.Cluster != nil {
+		n.forwarder = newForwarder(n)
+		n.forwarder.start(n.opts.Cluster.Mux.Listener(peer.Forward))
+		n.wg.Go(func() { n.watchLeader(ctx) })
+		n.wg.Go(func() { n.waitUntilCanVote(ctx) })
 	}
 	return nil
 }
 
-// run starts raft. raft first reads all entries that the state lacks, and panics on one that it
-// cannot read. run turns the panic into an error, so that the boot ends with one line.
-func (n *Node) run(state snapshotStore) (err error) {
+// startRaft starts raft. raft first reads all entries that the state lacks, and panics on one that
+// it cannot read. run turns the panic into an error, so that the boot ends with one line.
+func (n *Node) startRaft(snapshots snapshotStore) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("the raft log is damaged, restore the folder from a copy: %v", p)
 		}
 	}()
 	stable := raftlog.NewStableStore(n.store, n.fail)
-	n.raft, err = raft.NewRaft(n.config(), n.machine, n.logs, stable, state, n.transport())
-	n.runs.Store(err == nil)
+	n.raft, err = raft.NewRaft(n.raftConfig(), n.fsm, n.raftLog, stable, snapshots, n.newTransport())
+	n.running.Store(err == nil)
 	return err
 }
 
-func (n *Node) config() *raft.Config {
+func (n *Node) raftConfig() *raft.Config {
 	c := raft.DefaultConfig()
-	c.LocalID = raft.ServerID(n.o.NodeID)
+	c.LocalID = raft.ServerID(n.opts.NodeID)
 	c.HeartbeatTimeout = electionTimeout
 	c.ElectionTimeout = electionTimeout
 	c.LeaderLeaseTimeout = electionTimeout
-	c.MaxAppendEntries = maxEntries     // bounds an RPC and one StoreLogs; an entry may have up to 48 MiB
-	c.BatchApplyCh = true               // entries in flight wait inside raft, so one fsync takes all of them
-	c.SnapshotInterval = 24 * time.Hour // raft takes no snapshots (truncate.go)
+	c.MaxAppendEntries = maxInflightEntries // bounds an RPC and one StoreLogs; an entry may have up to 48 MiB
+	c.BatchApplyCh = true                   // entries in flight wait inside raft, so one fsync takes all of them
+	c.SnapshotInterval = 24 * time.Hour     // raft takes no snapshots (truncate.go)
 	c.SnapshotThreshold = math.MaxUint64
 	c.NoSnapshotRestoreOnStart = true
 	c.NoLegacyTelemetry = true
-	c.Logger = logger(n.o.Log, n.o.Now)
-	n.tune(c)
+	c.Logger = newRaftLogger(n.opts.Log, n.opts.Now)
+	n.configureCluster(c)
 	return c
 }
 
 // Propose makes one command durable, applies it, and returns the machine's result. It waits for at
-// most 30 s. ErrTooLarge, ErrNoLeader and the end of ctx mean that nothing happened. ErrUnclear
-// means that the command may have happened, or may still happen. A full disk is
+// most 30 s. ErrTooLarge, ErrNoLeader and the end of ctx mean that nothing happened.
+// ErrOutcomeUnknown means that the command may have happened, or may still happen. A full disk is
 // raftlog.ErrDiskFull; for the command that meets it first the outcome is unclear as well. The
 // caller must not change the body before Propose returns.
 func (n *Node) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
-	if n.calls != nil && !n.Leads() {
+	if n.forwarder != nil && !n.IsLeader() {
 		return n.forward(ctx, kind, body)
 	}
-	request, err := n.request()
+	request, err := n.newRequestID()
 	if err != nil {
 		return nil, err
 	}
-	return n.own(ctx, kind, request, body)
+	return n.proposeLocal(ctx, kind, request, body)
 }
 
-// own proposes a command on this node.
-func (n *Node) own(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (any, error) {
-	result, err := n.prop.propose(ctx, kind, request, body)
-	if errors.Is(err, ErrNoLeader) && n.logs.DiskFull() {
+// proposeLocal proposes a command on this node.
+func (n *Node) proposeLocal(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (any, error) {
+	result, err := n.proposer.propose(ctx, kind, request, body)
+	if errors.Is(err, ErrNoLeader) && n.raftLog.DiskFull() {
 		return nil, raftlog.ErrDiskFull // a leader that cannot write its log steps down
 	}
 	return result, err
 }
 
-// Leads says whether this node accepts proposals.
-func (n *Node) Leads() bool {
-	return n.leads.Load() && !n.dead() && !n.machine.replaced.Load()
+// IsLeader says whether this node accepts proposals.
+func (n *Node) IsLeader() bool {
+	return n.leading.Load() && !n.hasFailed() && !n.fsm.replaced.Load()
 }
 
-func (n *Node) dead() bool {
+func (n *Node) hasFailed() bool {
 	select {
 	case <-n.failed:
 		return true
@@ -307,16 +307,16 @@ func (n *Node) dead() bool {
 }
 
 func (n *Node) nextTime() record.Micros {
-	wall := record.Micros(n.o.Now().UnixMicro())
-	mono := n.o.Elapsed()
+	wall := record.Micros(n.opts.Now().UnixMicro())
+	mono := n.opts.Elapsed()
 	n.clockMu.Lock()
 	defer n.clockMu.Unlock()
 	return n.clock.Propose(wall, mono)
 }
 
-func (n *Node) noteTime() {
-	now := n.machine.to.Now()
-	mono := n.o.Elapsed()
+func (n *Node) observeAppliedTime() {
+	now := n.fsm.state.Now()
+	mono := n.opts.Elapsed()
 	n.clockMu.Lock()
 	defer n.clockMu.Unlock()
 	n.clock.Applied(now, mono)
@@ -324,21 +324,21 @@ func (n *Node) noteTime() {
 
 // fail stops the node's work and tells the owner, once.
 func (n *Node) fail(err error) {
-	n.fail1.Do(func() {
-		n.leads.Store(false)
+	n.failOnce.Do(func() {
+		n.leading.Store(false)
 		n.cause = err
 		close(n.failed)
-		n.o.Fatal(err)
+		n.opts.Fatal(err)
 	})
 }
 
 // Flush makes the mark durable, which is not synced with each entry (mark.go). A disk failure is
 // fatal.
 func (n *Node) Flush() error {
-	if n.dead() {
+	if n.hasFailed() {
 		return nil
 	}
-	if err := n.logs.Sync(); err != nil {
+	if err := n.raftLog.Sync(); err != nil {
 		err = fmt.Errorf("raft log: %w", err)
 		n.fail(err)
 		return err
@@ -349,31 +349,31 @@ func (n *Node) Flush() error {
 // Close answers the commands in flight, refuses those in the queue, and stops raft and its store.
 // It is safe to call twice.
 func (n *Node) Close() error {
-	n.close1.Do(func() {
+	n.closeOnce.Do(func() {
 		close(n.closed)
-		if t := n.restart.Load(); t != nil {
+		if t := n.restartTimer.Load(); t != nil {
 			t.Stop()
 		}
-		n.tryHandOver()
-		n.leads.Store(false)
+		n.tryTransferLeadership()
+		n.leading.Store(false)
 		n.stop()
 		drained := make(chan struct{})
-		go func() { n.done.Wait(); close(drained) }()
-		limit := time.NewTimer(drainLimit)
-		defer limit.Stop()
+		go func() { n.wg.Wait(); close(drained) }()
+		timeout := time.NewTimer(drainTimeout)
+		defer timeout.Stop()
 		select {
 		case <-drained: // while raft still runs, so that the answers are true
-		case <-limit.C:
+		case <-timeout.C:
 		}
-		down := n.raft.Shutdown()
+		shutdown := n.raft.Shutdown()
 		var err error
-		if n.calls != nil { // raft waits for streams that it reads and writes: end them first
-			err = errors.Join(n.calls.close(), n.o.Cluster.Port.Close())
-			n.carrier.interrupt()
+		if n.forwarder != nil { // raft waits for streams that it reads and writes: end them first
+			err = errors.Join(n.forwarder.close(), n.opts.Cluster.Mux.Close())
+			n.transport.interrupt()
 		}
-		n.closing = errors.Join(down.Error(), err, n.store.Close())
+		n.closeErr = errors.Join(shutdown.Error(), err, n.store.Close())
 	})
-	return n.closing
+	return n.closeErr
 }
 
 // defaultCacheBytes is how much of the newest entries stays in memory for followers.

@@ -16,11 +16,11 @@ import (
 	"queen/internal/sinkapi"
 )
 
-func TestOneWriteServesAllThatWait(t *testing.T) {
+func TestConcurrentProposalsShareWrites(t *testing.T) {
 	const callers = 500
-	s, m := newMemStore(), &tape{}
-	n := open(t, m, on(s))
-	release := s.hold()
+	s, m := newMemStore(), &fakeState{}
+	n := openNode(t, m, withStore(s))
+	release := s.blockWrites()
 	before := s.writes.Load()
 	var wg sync.WaitGroup
 	for i := range callers {
@@ -32,69 +32,69 @@ func TestOneWriteServesAllThatWait(t *testing.T) {
 	}
 	// The first write is held until every caller waits, so that the other commands have to share
 	// the next writes.
-	waitFor(t, func() bool { return n.Status().Waiting == callers })
+	waitFor(t, func() bool { return n.Status().Pending == callers })
 	release()
 	wg.Wait()
-	if writes := s.writes.Load() - before; writes > maxEntries+2 {
+	if writes := s.writes.Load() - before; writes > maxInflightEntries+2 {
 		t.Errorf("%d callers took %d writes", callers, writes)
 	}
-	if got := len(m.seen()); got != callers {
+	if got := len(m.pushed()); got != callers {
 		t.Errorf("%d of %d commands applied", got, callers)
 	}
-	if w := n.Status().Waiting; w != 0 {
+	if w := n.Status().Pending; w != 0 {
 		t.Errorf("%d commands still counted as waiting", w)
 	}
 }
 
-func TestNoAnswerBeforeTheWriteIsDone(t *testing.T) {
-	s, m := newMemStore(), &tape{}
-	n := open(t, m, on(s))
-	release := s.hold()
-	answers := make(chan error, 3)
+func TestProposeWaitsForWrite(t *testing.T) {
+	s, m := newMemStore(), &fakeState{}
+	n := openNode(t, m, withStore(s))
+	release := s.blockWrites()
+	results := make(chan error, 3)
 	for i := range 3 {
 		go func() {
 			_, err := n.Propose(context.Background(), command.KindPush, fmt.Appendf(nil, "%d", i))
-			answers <- err
+			results <- err
 		}()
 	}
-	waitFor(t, func() bool { return n.Status().Waiting == 3 })
+	waitFor(t, func() bool { return n.Status().Pending == 3 })
 	select {
-	case err := <-answers:
+	case err := <-results:
 		t.Fatalf("answered (%v) while the write was held", err)
 	case <-time.After(200 * time.Millisecond):
 	}
-	if got := m.seen(); len(got) != 0 {
+	if got := m.pushed(); len(got) != 0 {
 		t.Fatalf("applied %q while the write was held", got)
 	}
 	release()
 	for range 3 {
-		if err := <-answers; err != nil {
+		if err := <-results; err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-func TestEndOfContext(t *testing.T) {
-	s, m := newMemStore(), &tape{}
-	n := open(t, m, on(s))
-	release := s.hold()
+func TestCancelWithdrawsOnlyQueuedProposals(t *testing.T) {
+	s, m := newMemStore(), &fakeState{}
+	n := openNode(t, m, withStore(s))
+	release := s.blockWrites()
 	ctx, cancel := context.WithCancel(context.Background())
-	answers := make(chan error, 64)
+	results := make(chan error, 64)
 	propose := func(body string) {
-		go func() { _, err := n.Propose(ctx, command.KindPush, []byte(body)); answers <- err }()
+		go func() { _, err := n.Propose(ctx, command.KindPush, []byte(body)); results <- err }()
 	}
 	propose("in flight")
-	waitFor(t, func() bool { return n.queued() == 0 && n.Status().Waiting == 1 })
+	waitFor(t, func() bool { return n.queued() == 0 && n.Status().Pending == 1 })
 	for range 40 { // one is in raft, some fill what may be in flight, the rest waits in the queue
 		propose("later")
 	}
-	waitFor(t, func() bool { return n.Status().Waiting == 41 })
+	waitFor(t, func() bool { return n.Status().Pending == 41 })
 	cancel()
-	unclear, withdrawn := 0, 0
+	unknown, withdrawn := 0, 0
 	for range 41 {
-		switch err := <-answers; {
+		switch err := <-results; {
 		case errors.Is(err, sinkapi.ErrOutcomeUnknown):
-			unclear++
+			unknown++
 		case errors.Is(err, context.Canceled):
 			withdrawn++
 		default:
@@ -102,14 +102,14 @@ func TestEndOfContext(t *testing.T) {
 		}
 	}
 	release()
-	waitFor(t, func() bool { return n.Status().Waiting == 0 })
-	if applied := len(m.seen()); applied != unclear || unclear == 0 {
-		t.Errorf("%d unclear and %d withdrawn, but %d applied", unclear, withdrawn, applied)
+	waitFor(t, func() bool { return n.Status().Pending == 0 })
+	if applied := len(m.pushed()); applied != unknown || unknown == 0 {
+		t.Errorf("%d unclear and %d withdrawn, but %d applied", unknown, withdrawn, applied)
 	}
 }
 
-func TestTooLargeIsRefusedBeforeRaft(t *testing.T) {
-	n := open(t, &tape{}, on(newMemStore()))
+func TestOversizedCommandIsRejected(t *testing.T) {
+	n := openNode(t, &fakeState{}, withStore(newMemStore()))
 	last := n.raft.LastIndex()
 	body := make([]byte, command.MaxEntry-command.HeaderSize)
 	if _, err := n.Propose(t.Context(), command.KindPush, body); !errors.Is(err, ErrTooLarge) {
@@ -124,9 +124,9 @@ func TestTooLargeIsRefusedBeforeRaft(t *testing.T) {
 }
 
 func TestEntriesStayBelowTheGroupSize(t *testing.T) {
-	s, m := newMemStore(), &tape{}
-	n := open(t, m, on(s))
-	release := s.hold()
+	s, m := newMemStore(), &fakeState{}
+	n := openNode(t, m, withStore(s))
+	release := s.blockWrites()
 	const size = 100 << 10
 	var wg sync.WaitGroup
 	for i := range 40 {
@@ -140,7 +140,7 @@ func TestEntriesStayBelowTheGroupSize(t *testing.T) {
 			}
 		})
 	}
-	waitFor(t, func() bool { return n.Status().Waiting == 40 })
+	waitFor(t, func() bool { return n.Status().Pending == 40 })
 	release()
 	wg.Wait()
 	for i := uint64(1); i <= n.raft.LastIndex(); i++ {
@@ -155,15 +155,15 @@ func TestEntriesStayBelowTheGroupSize(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(e.Data) > groupBytes && len(cs) != 1 {
+		if len(e.Data) > maxGroupBytes && len(cs) != 1 {
 			t.Errorf("entry %d has %d bytes and %d commands", i, len(e.Data), len(cs))
 		}
 	}
 }
 
 func TestMachineErrorStopsTheNode(t *testing.T) {
-	s, m := newMemStore(), &tape{}
-	n := open(t, m, on(s))
+	s, m := newMemStore(), &fakeState{}
+	n := openNode(t, m, withStore(s))
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("good")); err != nil {
 		t.Fatal(err)
 	}
@@ -189,17 +189,17 @@ func TestMachineErrorStopsTheNode(t *testing.T) {
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("after")); !errors.Is(err, ErrNoLeader) {
 		t.Errorf("after the error: %v", err)
 	}
-	if got := m.seen(); !slices.Equal(got, []string{"good"}) {
+	if got := m.pushed(); !slices.Equal(got, []string{"good"}) {
 		t.Errorf("applied %q", got)
 	}
-	if n.Status().Failure == "" || n.Leads() {
+	if n.Status().Failure == "" || n.IsLeader() {
 		t.Errorf("status %+v", n.Status())
 	}
 }
 
 func TestBrokenDiskStopsTheNode(t *testing.T) {
 	s := newMemStore()
-	n := open(t, &tape{}, on(s))
+	n := openNode(t, &fakeState{}, withStore(s))
 	eio := errors.New("input/output error")
 	s.fail.Store(&eio)
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("x")); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
@@ -211,19 +211,19 @@ func TestBrokenDiskStopsTheNode(t *testing.T) {
 }
 
 func TestTickWhenNothingIsProposed(t *testing.T) {
-	m := &tape{}
-	open(t, m, on(newMemStore()))
+	m := &fakeState{}
+	openNode(t, m, withStore(newMemStore()))
 	waitFor(t, func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.kinds[command.KindTick] >= 2 })
 	if first := m.Now(); first == 0 {
 		t.Error("ticks did not move the clock")
 	}
 }
 
-func TestOpenTime(t *testing.T) {
+func TestSingleNodeOpensQuickly(t *testing.T) {
 	least := time.Hour
 	for range 3 {
 		start := time.Now()
-		n := open(t, &tape{}, func(o *Options) { o.Dir = t.TempDir() })
+		n := openNode(t, &fakeState{}, func(o *Options) { o.Dir = t.TempDir() })
 		took := time.Since(start)
 		t.Logf("ready after %s", took.Round(time.Millisecond))
 		least = min(least, took) // a disk may stall for a while
@@ -236,7 +236,7 @@ func TestOpenTime(t *testing.T) {
 	}
 }
 
-func TestValidate(t *testing.T) {
+func TestValidateReportsAllMissingOptions(t *testing.T) {
 	err := Options{}.Validate()
 	for _, want := range []string{"no folder", "no node id", "no clock", "no handler"} {
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -13,23 +13,23 @@ import (
 	"queen/internal/testutil/pipenet"
 )
 
-// layer is a StreamLayer on pipes.
-type layer struct {
+// pipeLayer is a StreamLayer on pipes.
+type pipeLayer struct {
 	net.Listener
 	net *pipenet.Net
 }
 
-func (l layer) Dial(to raft.ServerAddress, limit time.Duration) (net.Conn, error) {
+func (l pipeLayer) Dial(to raft.ServerAddress, limit time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	return l.net.Dialer("a")(ctx, string(to))
 }
 
-// TestNobodyReadsThePipeline checks that the sender of a pipeline does not block when raft no
+// TestPipelineSendsWithoutConsumer checks that the sender of a pipeline does not block when raft no
 // longer reads its answers. raft stops reading at an answer that reveals a gap or a newer term,
 // while it still sends. If the sender blocked, the follower would get nothing more, and the node
 // could not stop.
-func TestNobodyReadsThePipeline(t *testing.T) {
+func TestPipelineSendsWithoutConsumer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n pipenet.Net
 		ends := map[string]*raft.NetworkTransport{}
@@ -39,7 +39,7 @@ func TestNobodyReadsThePipeline(t *testing.T) {
 				t.Fatal(err)
 			}
 			ends[address] = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-				Stream: layer{l, &n}, MaxPool: 1, Timeout: callTimeout,
+				Stream: pipeLayer{l, &n}, MaxPool: 1, Timeout: rpcTimeout,
 			})
 		}
 		ctx, stop := context.WithCancel(t.Context())
@@ -57,8 +57,8 @@ func TestNobodyReadsThePipeline(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		looked := 0
-		p := newPipeline(inner, func(raft.AppendFuture) { looked++ })
+		observed := 0
+		p := newPipeline(inner, func(raft.AppendFuture) { observed++ })
 		const calls = 20
 		sent := make(chan error, 1)
 		go func() {
@@ -80,13 +80,13 @@ func TestNobodyReadsThePipeline(t *testing.T) {
 			t.Error("the sender still waits for somebody to read the answers")
 		}
 		synctest.Wait()
-		for i := range uint64(looked) { // a reader gets them in order
+		for i := range uint64(observed) { // a reader gets them in order
 			if got := (<-p.Consumer()).Request().PrevLogEntry; got != i {
 				t.Errorf("answer %d is that of call %d", i, got)
 			}
 		}
-		if looked != calls {
-			t.Errorf("%d of %d calls were answered", looked, calls)
+		if observed != calls {
+			t.Errorf("%d of %d calls were answered", observed, calls)
 		}
 		stop()
 		if err := errors.Join(p.Close(), ends["a"].Close(), ends["b"].Close()); err != nil {

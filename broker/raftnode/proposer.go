@@ -18,20 +18,20 @@ import (
 
 // Limits of a proposer (design section 4).
 const (
-	groupBytes    = 256 << 10              // waiting commands are joined into one entry up to this size
-	maxEntries    = 8                      // entries in flight
-	inflightBytes = 64 << 20               // total bytes of the entries in flight
-	entryShare    = inflightBytes >> 3     // each entry counts for at least this much of inflightBytes
-	tickEvery     = 500 * time.Millisecond // without commands, a tick moves the log clock this often
-	answerLimit   = 30 * time.Second       // after this time the outcome of a proposal counts as unknown
+	maxGroupBytes      = 256 << 10              // waiting commands are joined into one entry up to this size
+	maxInflightEntries = 8                      // entries in flight
+	maxInflightBytes   = 64 << 20               // total bytes of the entries in flight
+	minEntryWeight     = maxInflightBytes >> 3  // each entry counts for at least this much of maxInflightBytes
+	tickInterval       = 500 * time.Millisecond // without commands, a tick moves the log clock this often
+	proposeTimeout     = 30 * time.Second       // after this time the outcome of a proposal counts as unknown
 )
 
-// Errors of Propose. Only ErrUnclear means that the outcome is unknown.
+// Errors of Propose. Only ErrOutcomeUnknown means that the outcome is unknown.
 var (
-	ErrNoLeader = errors.New("this node does not lead the cluster")
-	ErrUnclear  = fmt.Errorf("raft: %w", sinkapi.ErrOutcomeUnknown)
-	ErrTooLarge = fmt.Errorf("command is larger than a raft entry may be (%d bytes)", command.MaxEntry)
-	ErrUnknown  = errors.New(
+	ErrNoLeader       = errors.New("this node does not lead the cluster")
+	ErrOutcomeUnknown = fmt.Errorf("raft: %w", sinkapi.ErrOutcomeUnknown)
+	ErrTooLarge       = fmt.Errorf("command is larger than a raft entry may be (%d bytes)", command.MaxEntry)
+	ErrUnknownCommand = errors.New(
 		"the leader does not know this command: its node may be of an older version, bring all to one")
 )
 
@@ -56,17 +56,17 @@ type applier interface {
 // before its command is packed: the caller may give up at any moment, and may then reuse the body.
 type proposer struct {
 	log   applier
-	time  func() record.Micros // returns the time for the next entry
+	now   func() record.Micros // returns the time for the next entry
 	ready func() bool          // this node leads and has applied the barrier of its term
 
 	mu     sync.Mutex
 	queue  []*proposal
 	closed bool
 
-	wake   chan struct{} // holds one token while the queue may hold something
-	room   *semaphore.Weighted
-	flight chan flight
-	busy   atomic.Int64 // commands queued or in flight
+	wake     chan struct{} // holds one token while the queue may hold something
+	capacity *semaphore.Weighted
+	inflight chan inflightEntry
+	pending  atomic.Int64 // commands queued or in flight
 }
 
 // proposal is one queued or packed command.
@@ -74,17 +74,17 @@ type proposal struct {
 	kind    command.Kind
 	body    []byte
 	request [16]byte
-	packed  bool        // guarded by proposer.mu
-	done    chan answer // buffered: holds one answer
+	packed  bool          // guarded by proposer.mu
+	done    chan response // buffered: holds one answer
 }
 
-type answer struct {
+type response struct {
 	result any
 	err    error
 }
 
-// flight is one entry that was handed to raft.
-type flight struct {
+// inflightEntry is one entry that was handed to raft.
+type inflightEntry struct {
 	group  []*proposal
 	future raft.ApplyFuture
 	weight int64
@@ -92,10 +92,10 @@ type flight struct {
 
 func newProposer(log applier, now func() record.Micros, ready func() bool) *proposer {
 	return &proposer{
-		log: log, time: now, ready: ready,
-		wake:   make(chan struct{}, 1),
-		room:   semaphore.NewWeighted(inflightBytes),
-		flight: make(chan flight, maxEntries),
+		log: log, now: now, ready: ready,
+		wake:     make(chan struct{}, 1),
+		capacity: semaphore.NewWeighted(maxInflightBytes),
+		inflight: make(chan inflightEntry, maxInflightEntries),
 	}
 }
 
@@ -107,19 +107,19 @@ func (p *proposer) propose(ctx context.Context, kind command.Kind, request [16]b
 	if !p.ready() {
 		return nil, ErrNoLeader
 	}
-	c := &proposal{kind: kind, body: body, request: request, done: make(chan answer, 1)}
+	c := &proposal{kind: kind, body: body, request: request, done: make(chan response, 1)}
 	if !p.enqueue(c) {
 		return nil, ErrNoLeader
 	}
-	limit := time.NewTimer(answerLimit)
-	defer limit.Stop()
+	timeout := time.NewTimer(proposeTimeout)
+	defer timeout.Stop()
 	select {
-	case a := <-c.done:
-		return a.result, a.err
+	case resp := <-c.done:
+		return resp.result, resp.err
 	case <-ctx.Done():
-		return p.giveUp(c, ctx.Err())
-	case <-limit.C:
-		return p.giveUp(c, fmt.Errorf("%w: no answer within %s", ErrNoLeader, answerLimit))
+		return p.abandon(c, ctx.Err())
+	case <-timeout.C:
+		return p.abandon(c, fmt.Errorf("%w: no answer within %s", ErrNoLeader, proposeTimeout))
 	}
 }
 
@@ -130,46 +130,46 @@ func (p *proposer) enqueue(c *proposal) bool {
 		return false
 	}
 	p.queue = append(p.queue, c)
-	p.busy.Add(1)
-	p.poke()
+	p.pending.Add(1)
+	p.signal()
 	return true
 }
 
-func (p *proposer) poke() {
+func (p *proposer) signal() {
 	select {
 	case p.wake <- struct{}{}:
 	default:
 	}
 }
 
-// giveUp ends the wait for a command. If raft has not seen the command, it is withdrawn; otherwise
+// abandon ends the wait for a command. If raft has not seen the command, it is withdrawn; otherwise
 // its outcome is unknown.
-func (p *proposer) giveUp(c *proposal, why error) (any, error) {
+func (p *proposer) abandon(c *proposal, reason error) (any, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c.packed {
-		return nil, fmt.Errorf("%w (%w)", ErrUnclear, why)
+		return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, reason)
 	}
 	for i, q := range p.queue {
 		if q == c {
 			p.queue = append(p.queue[:i], p.queue[i+1:]...)
-			p.busy.Add(-1)
+			p.pending.Add(-1)
 			break
 		}
 	}
 	select {
-	case a := <-c.done: // the proposer was closed meanwhile
-		return a.result, a.err
+	case resp := <-c.done: // the proposer was closed meanwhile
+		return resp.result, resp.err
 	default:
-		return nil, fmt.Errorf("propose: %w", why)
+		return nil, fmt.Errorf("propose: %w", reason)
 	}
 }
 
-// pack runs until ctx ends. Afterwards the queue is empty and accepts nothing more.
-func (p *proposer) pack(ctx context.Context) {
-	defer close(p.flight)
-	defer p.refuse()
-	tick := time.NewTimer(tickEvery)
+// packLoop runs until ctx ends. Afterwards the queue is empty and accepts nothing more.
+func (p *proposer) packLoop(ctx context.Context) {
+	defer close(p.inflight)
+	defer p.rejectQueued()
+	tick := time.NewTimer(tickInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -179,62 +179,62 @@ func (p *proposer) pack(ctx context.Context) {
 		case <-tick.C:
 			p.tick()
 		}
-		for p.waiting() {
-			if !p.send(ctx) {
+		for p.hasQueued() {
+			if !p.submitEntry(ctx) {
 				return
 			}
-			tick.Reset(tickEvery)
+			tick.Reset(tickInterval)
 		}
-		tick.Reset(tickEvery)
+		tick.Reset(tickInterval)
 	}
 }
 
 // tick queues a tick command if this node leads. Nobody waits for its answer.
 func (p *proposer) tick() {
 	if p.ready() {
-		p.enqueue(&proposal{kind: command.KindTick, done: make(chan answer, 1)})
+		p.enqueue(&proposal{kind: command.KindTick, done: make(chan response, 1)})
 	}
 }
 
-func (p *proposer) waiting() bool {
+func (p *proposer) hasQueued() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.queue) > 0
 }
 
-// send waits for room in flight and hands one entry to raft.
-func (p *proposer) send(ctx context.Context) bool {
-	if p.room.Acquire(ctx, entryShare) != nil {
+// submitEntry waits for room in flight and hands one entry to raft.
+func (p *proposer) submitEntry(ctx context.Context) bool {
+	if p.capacity.Acquire(ctx, minEntryWeight) != nil {
 		return false
 	}
-	group, entry := p.take()
+	group, entry := p.nextGroup()
 	if len(group) == 0 { // all were withdrawn meanwhile
-		p.room.Release(entryShare)
+		p.capacity.Release(minEntryWeight)
 		return true
 	}
-	weight := int64(entryShare)
+	weight := int64(minEntryWeight)
 	if extra := int64(len(entry)) - weight; extra > 0 {
 		// Only this goroutine acquires room, so waiting while it holds a share cannot deadlock. The
 		// wait does not end with ctx: the group is packed already, and a close must not lose it.
 		// Room is released as entries in flight are answered.
-		if err := p.room.Acquire(context.WithoutCancel(ctx), extra); err != nil {
+		if err := p.capacity.Acquire(context.WithoutCancel(ctx), extra); err != nil {
 			panic(err) // cannot happen: there is no deadline, and extra is less than the total
 		}
 		weight += extra
 	}
-	p.flight <- flight{group: group, future: p.log.Apply(entry, 0), weight: weight}
+	p.inflight <- inflightEntry{group: group, future: p.log.Apply(entry, 0), weight: weight}
 	return true
 }
 
-// take removes the commands of the next entry from the queue and encodes them.
-func (p *proposer) take() ([]*proposal, []byte) {
+// nextGroup removes the commands of the next entry from the queue and encodes them.
+func (p *proposer) nextGroup() ([]*proposal, []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := 0
 	size := 1
 	for n < len(p.queue) {
 		more := command.HeaderSize + len(p.queue[n].body)
-		if n > 0 && size+more > groupBytes {
+		if n > 0 && size+more > maxGroupBytes {
 			break
 		}
 		size += more
@@ -248,68 +248,73 @@ func (p *proposer) take() ([]*proposal, []byte) {
 	if n == 0 {
 		return nil, nil
 	}
-	return group, p.entry(group, size)
+	return group, p.encodeEntry(group, size)
 }
 
-// entry encodes a group. All its commands carry the same time; it is spread when they are applied.
-// The caller holds mu.
-func (p *proposer) entry(group []*proposal, size int) []byte {
-	at := p.time()
+// encodeEntry encodes a group. All its commands carry the same time; it is spread when they are
+// applied. The caller holds mu.
+func (p *proposer) encodeEntry(group []*proposal, size int) []byte {
+	at := p.now()
 	entry := command.AppendEntry(make([]byte, 0, size))
 	for _, c := range group {
-		entry = command.AppendCommand(entry, command.Command{Kind: c.kind, Time: at, Request: c.request, Body: c.body})
+		entry = command.AppendCommand(entry, command.Command{
+			Kind:      c.kind,
+			Time:      at,
+			RequestID: c.request,
+			Body:      c.body,
+		})
 		c.packed = true
 		c.body = nil
 	}
 	return entry
 }
 
-// refuse answers the commands that are still queued when the proposer closes.
-func (p *proposer) refuse() {
+// rejectQueued answers the commands that are still queued when the proposer closes.
+func (p *proposer) rejectQueued() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
 	for _, c := range p.queue {
-		p.busy.Add(-1)
-		c.done <- answer{err: ErrNoLeader}
+		p.pending.Add(-1)
+		c.done <- response{err: ErrNoLeader}
 	}
 	p.queue = nil
 }
 
-// answer gives each command its result. It ends when pack has ended and everything in flight is
-// answered.
-func (p *proposer) answer() {
-	for f := range p.flight {
-		results, err := settle(f.future, len(f.group))
-		p.room.Release(f.weight)
+// respondLoop gives each command its result. It ends when pack has ended and everything in flight
+// is answered.
+func (p *proposer) respondLoop() {
+	for f := range p.inflight {
+		results, err := awaitResults(f.future, len(f.group))
+		p.capacity.Release(f.weight)
 		for i, c := range f.group {
-			a := answer{err: err}
+			resp := response{err: err}
 			if err == nil {
-				a.result = results[i]
+				resp.result = results[i]
 			}
-			p.busy.Add(-1)
-			c.done <- a
+			p.pending.Add(-1)
+			c.done <- resp
 		}
 	}
 }
 
-// settle waits for an entry and maps the outcome to results or an error of Propose.
-func settle(f raft.ApplyFuture, n int) ([]any, error) {
+// awaitResults waits for an entry and maps the outcome to results or an error of Propose.
+func awaitResults(f raft.ApplyFuture, n int) ([]any, error) {
 	switch err := f.Error(); {
 	case err == nil:
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return nil, ErrNoLeader // raft returns these before it writes anything
 	default:
-		return nil, fmt.Errorf("%w (%w)", ErrUnclear, err)
+		return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, err)
 	}
-	o, ok := f.Response().(outcome)
+	o, ok := f.Response().(applyResult)
 	switch {
 	case !ok:
-		return nil, fmt.Errorf("%w (the state gave no outcome)", ErrUnclear)
+		return nil, fmt.Errorf("%w (the state gave no outcome)", ErrOutcomeUnknown)
 	case o.err != nil:
-		return nil, fmt.Errorf("%w (%w)", ErrUnclear, o.err)
+		return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, o.err)
 	case len(o.results) != n:
-		return nil, fmt.Errorf("%w (%d results for %d commands)", ErrUnclear, len(o.results), n)
+		return nil, fmt.Errorf("%w (%d results for %d commands)", ErrOutcomeUnknown, len(o.results), n)
 	}
 	return o.results, nil
 }

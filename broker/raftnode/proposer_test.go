@@ -12,25 +12,25 @@ import (
 	"queen/internal/record"
 )
 
-// oneEntry is a log that keeps the entry it is given and never answers.
-type oneEntry struct{ got chan []byte }
+// capturingApplier is a log that keeps the entry it is given and never answers.
+type capturingApplier struct{ got chan []byte }
 
-func (l oneEntry) Apply(entry []byte, _ time.Duration) raft.ApplyFuture {
+func (l capturingApplier) Apply(entry []byte, _ time.Duration) raft.ApplyFuture {
 	l.got <- entry
-	return endless{}
+	return failedFuture{}
 }
 
-// endless never succeeds: it ends with an error after the test, which nobody waits for.
-type endless struct{ raft.ApplyFuture }
+// failedFuture never succeeds: it ends with an error after the test, which nobody waits for.
+type failedFuture struct{ raft.ApplyFuture }
 
-func (endless) Error() error { return errors.New("over") }
+func (failedFuture) Error() error { return errors.New("over") }
 
-// TestBodyIsTheCallersAgain checks that the caller may reuse the body once Propose has returned,
-// even if it gave up while the command was being packed. The entry holds what was proposed. (With
-// -race the test fails even if the bytes happen to be right.)
-func TestBodyIsTheCallersAgain(t *testing.T) {
+// TestBodyIsReusableAfterPropose checks that the caller may reuse the body once Propose has
+// returned, even if it gave up while the command was being packed. The entry holds what was
+// proposed. (With -race the test fails even if the bytes happen to be right.)
+func TestBodyIsReusableAfterPropose(t *testing.T) {
 	packing := make(chan struct{})
-	log := oneEntry{got: make(chan []byte, 1)}
+	log := capturingApplier{got: make(chan []byte, 1)}
 	returned := make(chan struct{})
 	now := func() record.Micros { // the moment between taking a command and encoding it
 		close(packing)
@@ -43,14 +43,14 @@ func TestBodyIsTheCallersAgain(t *testing.T) {
 	p := newProposer(log, now, func() bool { return true })
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
-	go func() { p.pack(ctx); close(done) }()
+	go func() { p.packLoop(ctx); close(done) }()
 	caller, giveUp := context.WithCancel(t.Context())
 	go func() { <-packing; giveUp() }()
 	body := []byte("what was proposed")
 	_, err := p.propose(caller, command.KindPush, [16]byte{}, body)
 	copy(body, "something else...")
 	close(returned)
-	if !errors.Is(err, ErrUnclear) {
+	if !errors.Is(err, ErrOutcomeUnknown) {
 		t.Errorf("a command that was packed: %v", err)
 	}
 	commands, err := command.Decode(<-log.got)
@@ -59,5 +59,5 @@ func TestBodyIsTheCallersAgain(t *testing.T) {
 	}
 	stop()
 	<-done
-	p.answer()
+	p.respondLoop()
 }

@@ -21,8 +21,8 @@ import (
 
 func TestRestartReplays(t *testing.T) {
 	dir := t.TempDir()
-	m := &tape{}
-	n := open(t, m, func(o *Options) { o.Dir = dir })
+	m := &fakeState{}
+	n := openNode(t, m, func(o *Options) { o.Dir = dir })
 	big := bytes.Repeat([]byte("b"), 3<<20)
 	for i := range 20 {
 		body := binary.BigEndian.AppendUint32(nil, uint32(i))
@@ -43,35 +43,35 @@ func TestRestartReplays(t *testing.T) {
 		t.Errorf("propose after close: %v", err)
 	}
 
-	again := &tape{} // a state that lost everything
-	open(t, again, func(o *Options) { o.Dir = dir })
-	if !slices.Equal(again.seen(), m.seen()) {
-		t.Fatalf("replayed %d commands, had %d", len(again.seen()), len(m.seen()))
+	again := &fakeState{} // a state that lost everything
+	openNode(t, again, func(o *Options) { o.Dir = dir })
+	if !slices.Equal(again.pushed(), m.pushed()) {
+		t.Fatalf("replayed %d commands, had %d", len(again.pushed()), len(m.pushed()))
 	}
-	if !slices.Equal(again.stamps, m.stamps) {
+	if !slices.Equal(again.timestamps, m.timestamps) {
 		t.Error("replayed stamps differ")
 	}
 }
 
 // A node refuses the folder of another node, and the error names both.
-func TestFolderOfAnotherNode(t *testing.T) {
+func TestSingleNodeRejectsLogOfAnotherNode(t *testing.T) {
 	s := newMemStore()
-	n, err := tryOpen(&tape{}, on(s))
+	n, err := tryOpen(&fakeState{}, withStore(s))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	_, err = tryOpen(&tape{}, func(o *Options) { on(s)(o); o.NodeID = "2" })
+	_, err = tryOpen(&fakeState{}, func(o *Options) { withStore(s)(o); o.NodeID = "2" })
 	if err == nil || !strings.Contains(err.Error(), "that of node 1, and this is node 2") {
 		t.Errorf("opened as node 2: %v", err)
 	}
 }
 
-func TestRestartWithAHalfFullState(t *testing.T) {
-	s, m := newMemStore(), &tape{}
-	n := open(t, m, on(s))
+func TestRestartReplaysOnlyUnappliedEntries(t *testing.T) {
+	s, m := newMemStore(), &fakeState{}
+	n := openNode(t, m, withStore(s))
 	for i := range 10 {
 		if _, err := n.Propose(t.Context(), command.KindPush, []byte{byte(i)}); err != nil {
 			t.Fatal(err)
@@ -80,16 +80,16 @@ func TestRestartWithAHalfFullState(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	half := &tape{applied: m.applied - 5, now: m.now}
-	open(t, half, on(s))
-	if got := len(half.seen()); got >= 10 || got == 0 {
+	half := &fakeState{applied: m.applied - 5, now: m.now}
+	openNode(t, half, withStore(s))
+	if got := len(half.pushed()); got >= 10 || got == 0 {
 		t.Errorf("a state that had all but 5 entries was given %d commands", got)
 	}
 }
 
-func TestRefusesALogThatDoesNotFitTheState(t *testing.T) {
+func TestGapBetweenLogAndStateIsRejected(t *testing.T) {
 	s := newMemStore()
-	n := open(t, &tape{}, on(s))
+	n := openNode(t, &fakeState{}, withStore(s))
 	for range 10 {
 		if _, err := n.Propose(t.Context(), command.KindPush, []byte("x")); err != nil {
 			t.Fatal(err)
@@ -99,35 +99,35 @@ func TestRefusesALogThatDoesNotFitTheState(t *testing.T) {
 		t.Fatal(err)
 	}
 	last, _ := s.LastIndex()
-	if _, err := tryOpen(&tape{applied: last + 1}, on(s)); err == nil ||
+	if _, err := tryOpen(&fakeState{applied: last + 1}, withStore(s)); err == nil ||
 		!strings.Contains(err.Error(), "the end of the log is lost") {
 		t.Errorf("state ahead of the log: %v", err)
 	}
 	if err := s.DeleteRange(1, 5); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tryOpen(&tape{applied: 4}, on(s)); err == nil ||
+	if _, err := tryOpen(&fakeState{applied: 4}, withStore(s)); err == nil ||
 		!strings.Contains(err.Error(), "begins at entry 6 but the state ends at entry 4") {
 		t.Errorf("state behind the log: %v", err)
 	}
 }
 
-// unreadable fails to read one entry.
-type unreadable struct {
+// unreadableStore fails to read one entry.
+type unreadableStore struct {
 	*memStore
 	index uint64
 }
 
-func (u *unreadable) GetLog(index uint64, into *raft.Log) error {
+func (u *unreadableStore) GetLog(index uint64, into *raft.Log) error {
 	if index == u.index {
 		return errors.New("checksum differs")
 	}
 	return u.memStore.GetLog(index, into)
 }
 
-func TestUnreadableEntryIsOneLine(t *testing.T) {
+func TestUnreadableEntryFailsOpenWithoutPanic(t *testing.T) {
 	s := newMemStore()
-	n := open(t, &tape{}, on(s))
+	n := openNode(t, &fakeState{}, withStore(s))
 	for range 5 {
 		if _, err := n.Propose(t.Context(), command.KindPush, []byte("x")); err != nil {
 			t.Fatal(err)
@@ -136,8 +136,8 @@ func TestUnreadableEntryIsOneLine(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	_, err := tryOpen(&tape{}, func(o *Options) {
-		o.OpenStore = func(string) (raftlog.Store, error) { return &unreadable{s, 4}, nil }
+	_, err := tryOpen(&fakeState{}, func(o *Options) {
+		o.OpenStore = func(string) (raftlog.Store, error) { return &unreadableStore{s, 4}, nil }
 	})
 	if err == nil || !strings.Contains(err.Error(), "the raft log is damaged") ||
 		!strings.Contains(err.Error(), "checksum differs") {
@@ -145,12 +145,12 @@ func TestUnreadableEntryIsOneLine(t *testing.T) {
 	}
 }
 
-// TestContinueRefusesADamagedEntry checks that Continue does not empty the log when it cannot read
-// the entry at the snapshot's index.
-func TestContinueRefusesADamagedEntry(t *testing.T) {
-	s, m := filled(t, 10)
-	p := Point{
-		Term: 1, MembersAt: 1, Members: raft.EncodeConfiguration(raft.Configuration{
+// TestResumeFromSnapshotRejectsCorruptEntry checks that Continue does not empty the log when it
+// cannot read the entry at the snapshot's index.
+func TestResumeFromSnapshotRejectsCorruptEntry(t *testing.T) {
+	s, m := filledStore(t, 10)
+	p := SnapshotMeta{
+		Term: 1, MembersIndex: 1, Members: raft.EncodeConfiguration(raft.Configuration{
 			Servers: []raft.Server{{ID: "1", Address: "1"}},
 		}),
 	}
@@ -158,13 +158,13 @@ func TestContinueRefusesADamagedEntry(t *testing.T) {
 	if err := s.InmemStore.GetLog(m.applied-2, &e); err != nil {
 		t.Fatal(err)
 	}
-	whole := e
+	intact := e
 	e.Data = bytes.Clone(e.Data)
 	e.Data[len(e.Data)-1] ^= 1
 	if err := s.InmemStore.StoreLog(&e); err != nil {
 		t.Fatal(err)
 	}
-	if err := Continue("raft", s, e.Index, p); err == nil ||
+	if err := ResumeFromSnapshot("raft", s, e.Index, p); err == nil ||
 		!strings.Contains(err.Error(), fmt.Sprintf("raft log entry %d", e.Index)) {
 		t.Errorf("with a damaged entry: %v", err)
 	}
@@ -172,18 +172,18 @@ func TestContinueRefusesADamagedEntry(t *testing.T) {
 	if err != nil || last < m.applied {
 		t.Fatalf("the refusal left a log that ends at entry %d of %d, %v", last, m.applied, err)
 	}
-	if err := s.InmemStore.StoreLog(&whole); err != nil {
+	if err := s.InmemStore.StoreLog(&intact); err != nil {
 		t.Fatal(err)
 	}
 	// the same entry: the log goes on; another one: nothing of it counts
-	for _, term := range []uint64{whole.Term, whole.Term + 1} {
-		if err := Continue("raft", s, whole.Index, Point{
-			Term: term, MembersAt: p.MembersAt, Members: p.Members,
+	for _, term := range []uint64{intact.Term, intact.Term + 1} {
+		if err := ResumeFromSnapshot("raft", s, intact.Index, SnapshotMeta{
+			Term: term, MembersIndex: p.MembersIndex, Members: p.Members,
 		}); err != nil {
 			t.Fatal(err)
 		}
 		want := last
-		if term != whole.Term {
+		if term != intact.Term {
 			want = 0
 		}
 		if got, err := s.LastIndex(); err != nil || got != want {
@@ -192,12 +192,12 @@ func TestContinueRefusesADamagedEntry(t *testing.T) {
 	}
 }
 
-// TestTheEndBehindASnapshotIsTakenBack checks a node whose entries after an installed snapshot are
-// all overruled, and which loses power while it deletes them. It starts with an empty log at the
-// snapshot's index.
-func TestTheEndBehindASnapshotIsTakenBack(t *testing.T) {
+// TestStartsWithLogTruncatedBackToSnapshot checks a node whose entries after an installed snapshot
+// are all overruled, and which loses power while it deletes them. It starts with an empty log at
+// the snapshot's index.
+func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const stands = 100
+		const snapshotIndex = 100
 		disk := crashwal.New(nil)
 		open := func() raftlog.Store {
 			t.Helper()
@@ -208,46 +208,50 @@ func TestTheEndBehindASnapshotIsTakenBack(t *testing.T) {
 			return s
 		}
 		s := open()
-		list := raft.EncodeConfiguration(raft.Configuration{
+		config := raft.EncodeConfiguration(raft.Configuration{
 			Servers: []raft.Server{{ID: "1", Address: "1"}, {ID: "2", Address: "2"}, {ID: "3", Address: "3"}},
 		})
-		if err := Continue(crashwal.Dir, s, stands, Point{Term: 3, MembersAt: 1, Members: list}); err != nil {
+		if err := ResumeFromSnapshot(crashwal.Dir, s, snapshotIndex,
+			SnapshotMeta{Term: 3, MembersIndex: 1, Members: config}); err != nil {
 			t.Fatal(err)
 		}
 		for i := range uint64(20) {
-			if err := s.StoreLog(&raft.Log{Index: stands + 1 + i, Term: 4, Data: make([]byte, 500)}); err != nil {
+			if err := s.StoreLog(&raft.Log{
+				Index: snapshotIndex + 1 + i, Term: 4, Data: make([]byte, 500),
+			}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		l := raftlog.New(s, raftlog.Options{
 			Clustered: true,
 			Fatal:     func(err error) { t.Error(err) },
-			Applied:   func() uint64 { return stands },
+			Applied:   func() uint64 { return snapshotIndex },
 		})
-		if err := l.DeleteRange(stands+1, stands+20); err != nil {
+		if err := l.DeleteRange(snapshotIndex+1, snapshotIndex+20); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
 		disk = disk.CrashClone(0, nil, nil)
-		c := &cluster{
-			t: t, stores: map[string]*memStore{}, tapes: map[string]*tape{}, nodes: map[string]*Node{},
-			first: []peer.Member{member("1"), member("2"), member("3")},
+		c := &testCluster{
+			t: t, stores: map[string]*memStore{}, states: map[string]*fakeState{}, nodes: map[string]*Node{},
+			initialVoters: []peer.Member{testMember("1"), testMember("2"), testMember("3")},
 		}
-		c.change = func(_ string, _ *peer.Options, o *Options) {
+		c.configure = func(_ string, _ *peer.Options, o *Options) {
 			s := open()
-			if last, err := raftlog.Check(o.Dir, s, stands, raftlog.Base{Index: stands, Term: 3}); err != nil ||
+			if last, err := raftlog.Check(o.Dir, s, snapshotIndex,
+				raftlog.Base{Index: snapshotIndex, Term: 3}); err != nil ||
 				last != 0 {
 				t.Errorf("a log that ends at entry %d: %v", last, err)
 			}
-			o.Base = raftlog.Base{Index: stands, Term: 3}
+			o.Base = raftlog.Base{Index: snapshotIndex, Term: 3}
 			o.OpenStore = func(string) (raftlog.Store, error) { return s, nil }
 		}
-		c.stores["1"], c.tapes["1"] = newMemStore(), &tape{applied: stands}
+		c.stores["1"], c.states["1"] = newMemStore(), &fakeState{applied: snapshotIndex}
 		for range 2 {
 			c.start("1", false)
-			if at := c.nodes["1"].Status(); at.Applied != stands || at.LastLog != stands {
+			if at := c.nodes["1"].Status(); at.Applied != snapshotIndex || at.LastLog != snapshotIndex {
 				t.Errorf("it stands at entry %d, and knows %d", at.Applied, at.LastLog)
 			}
 			c.stop("1")
@@ -255,13 +259,13 @@ func TestTheEndBehindASnapshotIsTakenBack(t *testing.T) {
 	})
 }
 
-func TestLostLogIsRefused(t *testing.T) {
+func TestLostLogIsDetected(t *testing.T) {
 	s := newMemStore()
 	// the power failed between the first two writes of a new log
 	if err := s.SetUint64([]byte(raftlog.CurrentTermKey), 1); err != nil {
 		t.Fatal(err)
 	}
-	n := open(t, &tape{}, on(s))
+	n := openNode(t, &fakeState{}, withStore(s))
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -273,7 +277,7 @@ func TestLostLogIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.InmemStore = withTerm(t, s)
-	if _, err := tryOpen(&tape{}, on(s)); err == nil || !strings.Contains(err.Error(), "the log is lost") {
+	if _, err := tryOpen(&fakeState{}, withStore(s)); err == nil || !strings.Contains(err.Error(), "the log is lost") {
 		t.Errorf("an empty log in a later term: %v", err)
 	}
 }

@@ -16,21 +16,21 @@ import (
 // Snapshots stores the owner's snapshots. Only followers that are too far behind for the log need
 // them.
 type Snapshots interface {
-	// Newest describes the newest durable snapshot; ok is false when there is none.
-	Newest() (index uint64, p Point, size int64, ok bool)
+	// Latest describes the newest durable snapshot; ok is false when there is none.
+	Latest() (index uint64, p SnapshotMeta, size int64, ok bool)
 	// Send opens the snapshot at this index as a stream of the size that Newest returned. The
 	// snapshot is kept until the stream is read to its end or closed.
 	Send(index uint64) (io.ReadCloser, error)
 	// Receive begins to store a snapshot that a leader sends. Once Keep has returned, this snapshot
 	// must replace the state.
-	Receive(index uint64, p Point) (Arrival, error)
+	Receive(index uint64, p SnapshotMeta) (IncomingSnapshot, error)
 }
 
-// Arrival is a snapshot that is being received.
-type Arrival interface {
+// IncomingSnapshot is a snapshot that is being received.
+type IncomingSnapshot interface {
 	io.Writer
-	Keep() error // the snapshot is complete
-	Drop() error // the snapshot is incomplete
+	Commit() error // the snapshot is complete
+	Abort() error  // the snapshot is incomplete
 }
 
 // restartDelay is the time between receiving a snapshot and telling the owner to restart. raft
@@ -48,19 +48,19 @@ const restartDelay = 500 * time.Millisecond
 // sends one. Otherwise Create must return an error, not a sink that discards: raft would take the
 // discarded snapshot for a good one and truncate the log below it.
 type snapshotStore struct {
-	at   *raft.SnapshotMeta // nil: the state is empty
-	of   Snapshots          // nil: a cluster of one
-	runs *atomic.Bool       // raft has started
-	kept func(raftlog.Base) // called when a snapshot was received completely
+	initial    *raft.SnapshotMeta // nil: the state is empty
+	snapshots  Snapshots          // nil: a cluster of one
+	running    *atomic.Bool       // raft has started
+	onReceived func(raftlog.Base) // called when a snapshot was received completely
 }
 
 var _ raft.SnapshotStore = snapshotStore{}
 
 const stateID = "state"
 
-// standingAt describes a state that has applied this index. The log still holds that entry, or a
-// snapshot covers it.
-func standingAt(l *raftlog.Log, m members, applied uint64) (snapshotStore, error) {
+// newSnapshotStore describes a state that has applied this index. The log still holds that entry,
+// or a snapshot covers it.
+func newSnapshotStore(l *raftlog.Log, m configEntry, applied uint64) (snapshotStore, error) {
 	if applied == 0 {
 		return snapshotStore{}, nil
 	}
@@ -68,88 +68,92 @@ func standingAt(l *raftlog.Log, m members, applied uint64) (snapshotStore, error
 	if err := l.GetLog(applied, &last); err != nil {
 		return snapshotStore{}, err
 	}
-	return snapshotStore{at: &raft.SnapshotMeta{
+	return snapshotStore{initial: &raft.SnapshotMeta{
 		Version: raft.SnapshotVersionMax, ID: stateID, Index: applied, Term: last.Term,
-		Configuration: m.list, ConfigurationIndex: m.index,
+		Configuration: m.config, ConfigurationIndex: m.index,
 	}}, nil
 }
 
 // Create begins to receive a snapshot from a leader.
 func (s snapshotStore) Create(
-	_ raft.SnapshotVersion, index, term uint64, list raft.Configuration, listIndex uint64, _ raft.Transport,
+	_ raft.SnapshotVersion, index, term uint64, config raft.Configuration, configIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
-	if s.of == nil {
-		return nil, errNoStream
+	if s.snapshots == nil {
+		return nil, errNoSnapshots
 	}
-	a, err := s.of.Receive(index, Point{Term: term, MembersAt: listIndex, Members: raft.EncodeConfiguration(list)})
+	a, err := s.snapshots.Receive(index, SnapshotMeta{
+		Term:         term,
+		MembersIndex: configIndex,
+		Members:      raft.EncodeConfiguration(config),
+	})
 	if err != nil {
 		return nil, err
 	}
-	return &snapshotSink{Arrival: a, id: fmt.Sprint(index), kept: func() {
-		s.kept(raftlog.Base{Index: index, Term: term})
+	return &snapshotSink{IncomingSnapshot: a, id: fmt.Sprint(index), onCommit: func() {
+		s.onReceived(raftlog.Base{Index: index, Term: term})
 	}}, nil
 }
 
 // List returns at most one snapshot.
 func (s snapshotStore) List() ([]*raft.SnapshotMeta, error) {
-	if s.runs == nil || !s.runs.Load() {
-		if s.at == nil {
+	if s.running == nil || !s.running.Load() {
+		if s.initial == nil {
 			return nil, nil
 		}
-		return []*raft.SnapshotMeta{s.at}, nil
+		return []*raft.SnapshotMeta{s.initial}, nil
 	}
-	meta, err := s.newest()
+	meta, err := s.latest()
 	if meta == nil || err != nil {
 		return nil, err
 	}
 	return []*raft.SnapshotMeta{meta}, nil
 }
 
-func (s snapshotStore) newest() (*raft.SnapshotMeta, error) {
-	if s.of == nil {
+func (s snapshotStore) latest() (*raft.SnapshotMeta, error) {
+	if s.snapshots == nil {
 		return nil, nil
 	}
-	index, p, size, ok := s.of.Newest()
+	index, p, size, ok := s.snapshots.Latest()
 	if !ok {
 		return nil, nil
 	}
-	list, err := decodeMembers(p.Members)
+	config, err := decodeMembers(p.Members)
 	if err != nil {
 		return nil, err
 	}
 	return &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, ID: fmt.Sprint(index), Index: index, Term: p.Term,
-		Configuration: list, ConfigurationIndex: p.MembersAt, Size: size}, nil
+		Configuration: config, ConfigurationIndex: p.MembersIndex, Size: size}, nil
 }
 
 // Open opens the newest snapshot for a follower. raft also opens one that was just received, to
 // restore the state from it. The owner does that at the next start, so raft gets an empty stream.
 func (s snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	if s.of == nil {
-		return nil, nil, errNoStream
+	if s.snapshots == nil {
+		return nil, nil, errNoSnapshots
 	}
-	meta, err := s.newest()
+	meta, err := s.latest()
 	if err != nil {
 		return nil, nil, err
 	}
 	if meta == nil || meta.ID != id {
-		return &raft.SnapshotMeta{ID: id}, io.NopCloser(nothing{}), nil
+		return &raft.SnapshotMeta{ID: id}, io.NopCloser(emptyReader{}), nil
 	}
-	r, err := s.of.Send(meta.Index)
+	r, err := s.snapshots.Send(meta.Index)
 	return meta, r, err
 }
 
-// nothing is an empty stream.
-type nothing struct{}
+// emptyReader is an empty stream.
+type emptyReader struct{}
 
-func (nothing) Read([]byte) (int, error) { return 0, io.EOF }
+func (emptyReader) Read([]byte) (int, error) { return 0, io.EOF }
 
 // snapshotSink is the sink that raft writes a received snapshot to.
 type snapshotSink struct {
-	Arrival
-	id   string
-	kept func()
-	once sync.Once
-	err  error
+	IncomingSnapshot
+	id       string
+	onCommit func()
+	once     sync.Once
+	err      error
 }
 
 var _ raft.SnapshotSink = (*snapshotSink)(nil)
@@ -160,8 +164,8 @@ func (a *snapshotSink) ID() string { return a.id }
 // Close keeps the complete snapshot.
 func (a *snapshotSink) Close() error {
 	a.once.Do(func() {
-		if a.err = a.Keep(); a.err == nil {
-			a.kept()
+		if a.err = a.Commit(); a.err == nil {
+			a.onCommit()
 		}
 	})
 	return a.err
@@ -169,16 +173,16 @@ func (a *snapshotSink) Close() error {
 
 // Cancel drops an incomplete snapshot.
 func (a *snapshotSink) Cancel() error {
-	a.once.Do(func() { a.err = a.Drop() })
+	a.once.Do(func() { a.err = a.Abort() })
 	return a.err
 }
 
-// arrived stops the machine: the snapshot replaces the state at the next start.
-func (n *Node) arrived(at raftlog.Base) {
-	n.logs.SetBase(at)
-	n.machine.replaced.Store(true)
-	n.leads.Store(false)
-	n.restart.Store(time.AfterFunc(restartDelay, n.o.Restart))
+// onSnapshotReceived stops the machine: the snapshot replaces the state at the next start.
+func (n *Node) onSnapshotReceived(base raftlog.Base) {
+	n.raftLog.SetBase(base)
+	n.fsm.replaced.Store(true)
+	n.leading.Store(false)
+	n.restartTimer.Store(time.AfterFunc(restartDelay, n.opts.Restart))
 }
 
 var errReplaced = errors.New("the state is being replaced by a snapshot from the leader")

@@ -21,10 +21,10 @@ func (s *readCounter) GetLog(index uint64, into *raft.Log) error {
 	return s.memStore.GetLog(index, into)
 }
 
-func filled(t *testing.T, entries int) (*memStore, *tape) {
+func filledStore(t *testing.T, entries int) (*memStore, *fakeState) {
 	t.Helper()
-	s, m := newMemStore(), &tape{}
-	n := open(t, m, on(s))
+	s, m := newMemStore(), &fakeState{}
+	n := openNode(t, m, withStore(s))
 	for i := range entries {
 		if _, err := n.Propose(t.Context(), command.KindPush, []byte{byte(i)}); err != nil {
 			t.Fatal(err)
@@ -36,14 +36,14 @@ func filled(t *testing.T, entries int) (*memStore, *tape) {
 	return s, m
 }
 
-// TestStartReadsWhatTheStateMisses checks that a start reads little more than the entries that the
-// state lacks, however long the log is.
-func TestStartReadsWhatTheStateMisses(t *testing.T) {
-	s, m := filled(t, 300)
+// TestStartupReadsOnlyUnappliedEntries checks that a start reads little more than the entries that
+// the state lacks, however long the log is.
+func TestStartupReadsOnlyUnappliedEntries(t *testing.T) {
+	s, m := filledStore(t, 300)
 	for _, misses := range []uint64{0, 7} {
-		again := &tape{applied: m.applied - misses, now: m.now}
+		again := &fakeState{applied: m.applied - misses, now: m.now}
 		c := &readCounter{memStore: s}
-		n := open(t, again, func(o *Options) {
+		n := openNode(t, again, func(o *Options) {
 			o.OpenStore = func(string) (raftlog.Store, error) { return c, nil }
 			o.CacheBytes = -1
 		})
@@ -53,7 +53,7 @@ func TestStartReadsWhatTheStateMisses(t *testing.T) {
 		if _, err := n.Propose(t.Context(), command.KindPush, []byte("next")); err != nil {
 			t.Fatal(err)
 		}
-		if seen := again.seen(); len(seen) > int(misses)+1 || (len(seen) > 1) != (misses > 0) ||
+		if seen := again.pushed(); len(seen) > int(misses)+1 || (len(seen) > 1) != (misses > 0) ||
 			seen[len(seen)-1] != "next" {
 			t.Errorf("applied %q", seen)
 		}

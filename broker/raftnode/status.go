@@ -13,8 +13,8 @@ type Status struct {
 	LastLog  uint64
 	Commit   uint64
 	Applied  uint64 // by the machine; raft's own count moves before the machine has applied
-	Waiting  int64  // commands queued or in flight
-	Full     bool   // the disk is full, or nearly: pushes are refused
+	Pending  int64  // commands queued or in flight
+	DiskFull bool   // the disk is full, or nearly: pushes are refused
 	Failure  string // the fatal error, if there was one
 }
 
@@ -23,19 +23,19 @@ func (n *Node) Status() Status {
 	_, leader := n.raft.LeaderWithID()
 	first, _ := n.store.FirstIndex() // 0 once the store is closed
 	s := Status{
-		ID:       n.o.NodeID,
+		ID:       n.opts.NodeID,
 		Role:     strings.ToLower(n.raft.State().String()),
 		Leader:   string(leader),
-		Ready:    n.Leads(),
+		Ready:    n.IsLeader(),
 		Term:     n.raft.CurrentTerm(),
 		FirstLog: first,
 		LastLog:  n.raft.LastIndex(),
 		Commit:   n.raft.CommitIndex(),
-		Applied:  n.machine.to.Applied(),
-		Waiting:  n.prop.busy.Load(),
-		Full:     n.logs.DiskFull(),
+		Applied:  n.fsm.state.Applied(),
+		Pending:  n.proposer.pending.Load(),
+		DiskFull: n.raftLog.DiskFull(),
 	}
-	if n.dead() {
+	if n.hasFailed() {
 		s.Failure = n.cause.Error()
 	}
 	return s

@@ -11,33 +11,33 @@ import (
 	"queen/broker/raftlog"
 )
 
-// sickStore fails to store one of raft's values.
-type sickStore struct {
+// failingStableStore fails to store one of raft's values.
+type failingStableStore struct {
 	*memStore
-	key   string
-	err   error
-	times atomic.Int64 // number of failures to come
+	key      string
+	err      error
+	failures atomic.Int64 // number of failures to come
 }
 
-func (s *sickStore) Set(key, value []byte) error {
-	if string(key) == s.key && s.times.Add(-1) >= 0 {
+func (s *failingStableStore) Set(key, value []byte) error {
+	if string(key) == s.key && s.failures.Add(-1) >= 0 {
 		return s.err
 	}
 	return s.memStore.Set(key, value)
 }
 
-func (s *sickStore) SetUint64(key []byte, value uint64) error {
-	if string(key) == s.key && s.times.Add(-1) >= 0 {
+func (s *failingStableStore) SetUint64(key []byte, value uint64) error {
+	if string(key) == s.key && s.failures.Add(-1) >= 0 {
 		return s.err
 	}
 	return s.memStore.SetUint64(key, value)
 }
 
 // elect opens a node that already has a log, so that the failure happens in its election.
-func elect(t *testing.T, s *sickStore) (*rig, error) {
+func elect(t *testing.T, s *failingStableStore) (*testNode, error) {
 	t.Helper()
-	m := &tape{}
-	before, err := tryOpen(m, on(s.memStore))
+	m := &fakeState{}
+	before, err := tryOpen(m, withStore(s.memStore))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,10 +47,10 @@ func elect(t *testing.T, s *sickStore) (*rig, error) {
 	return tryOpen(m, func(o *Options) { o.OpenStore = func(string) (raftlog.Store, error) { return s, nil } })
 }
 
-// TestTermNotStored checks that a node ends with an error if the disk fails to store a term or a
-// vote. It must neither panic nor hang. If there is no room for a vote, the node does not vote, and
-// tries again.
-func TestTermNotStored(t *testing.T) {
+// TestStableStoreFailureStopsNode checks that a node ends with an error if the disk fails to store
+// a term or a vote. It must neither panic nor hang. If there is no room for a vote, the node does
+// not vote, and tries again.
+func TestStableStoreFailureStopsNode(t *testing.T) {
 	for _, c := range []struct {
 		key  string
 		err  error
@@ -61,8 +61,8 @@ func TestTermNotStored(t *testing.T) {
 		{"LastVoteCand", syscall.EIO, true}, {"LastVoteCand", syscall.ENOSPC, false},
 	} {
 		t.Run(fmt.Sprintf("%s %v", c.key, c.err), func(t *testing.T) {
-			s := &sickStore{memStore: newMemStore(), key: c.key, err: c.err}
-			s.times.Store(1)
+			s := &failingStableStore{memStore: newMemStore(), key: c.key, err: c.err}
+			s.failures.Store(1)
 			r, err := elect(t, s)
 			if !c.ends {
 				if err != nil {
@@ -76,8 +76,8 @@ func TestTermNotStored(t *testing.T) {
 			if !errors.Is(err, c.err) || !strings.Contains(err.Error(), "store "+c.key) {
 				t.Fatalf("open: %v, want %v of %s", err, c.err, c.key)
 			}
-			if told := <-r.fatal; !errors.Is(told, c.err) {
-				t.Errorf("fatal: %v", told)
+			if cause := <-r.fatal; !errors.Is(cause, c.err) {
+				t.Errorf("fatal: %v", cause)
 			}
 		})
 	}

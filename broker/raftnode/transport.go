@@ -13,29 +13,29 @@ import (
 	"queen/broker/peer"
 )
 
-// streams is the StreamLayer of raft's transport. Its addresses have the form `id=address`, so that
-// a stream goes to a certain node and not just to a place.
-type streams struct {
+// streamLayer is the StreamLayer of raft's transport. Its addresses have the form `id=address`, so
+// that a stream goes to a certain node and not just to a place.
+type streamLayer struct {
 	net.Listener
-	port *peer.Mux
-	open *links
+	mux   *peer.Mux
+	conns *connSet
 }
 
-var _ raft.StreamLayer = streams{}
+var _ raft.StreamLayer = streamLayer{}
 
 // Dial opens a stream of raft's calls.
-func (s streams) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+func (s streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	id, at, _ := strings.Cut(string(address), "=")
-	c, err := s.port.Dial(ctx, id, at, peer.Raft)
+	id, addr, _ := strings.Cut(string(address), "=")
+	c, err := s.mux.Dial(ctx, id, addr, peer.Raft)
 	if err != nil {
 		return nil, err
 	}
-	return s.open.add(c), nil
+	return s.conns.add(c), nil
 }
 
-func at(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
+func peerAddress(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 	return raft.ServerAddress(id) + "=" + address
 }
 
@@ -43,9 +43,9 @@ func at(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 // followers answer, because raft does not tell how far they are.
 type peerTransport struct {
 	*raft.NetworkTransport
-	seen     *followers
-	arriving *rpcFilter
-	open     *links
+	progress *progressTracker
+	filter   *rpcFilter
+	conns    *connSet
 }
 
 var (
@@ -55,7 +55,7 @@ var (
 )
 
 // Consumer gives raft the calls of other nodes.
-func (c *peerTransport) Consumer() <-chan raft.RPC { return c.arriving.out }
+func (c *peerTransport) Consumer() <-chan raft.RPC { return c.filter.out }
 
 // EncodePeer names a node in calls and votes.
 func (c *peerTransport) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
@@ -64,20 +64,20 @@ func (c *peerTransport) EncodePeer(id raft.ServerID, address raft.ServerAddress)
 
 // interrupt ends everything that waits for another node. Call it only while raft shuts down.
 func (c *peerTransport) interrupt() {
-	c.arriving.close()
-	c.open.close()
+	c.filter.close()
+	c.conns.close()
 }
 
-// maxAppend limits the bytes of entries in one call (a single entry may be larger). It bounds the
-// memory that a lagging follower costs, and what has to arrive within callTimeout.
-const maxAppend = 8 << 20
+// maxAppendBytes limits the bytes of entries in one call (a single entry may be larger). It bounds
+// the memory that a lagging follower costs, and what has to arrive within rpcTimeout.
+const maxAppendBytes = 8 << 20
 
-// shorten drops the entries of a call that exceed maxAppend. raft reads the call again afterwards,
-// and continues after the last entry in it.
-func shorten(args *raft.AppendEntriesRequest) {
+// limitEntries drops the entries of a call that exceed maxAppendBytes. raft reads the call again
+// afterwards, and continues after the last entry in it.
+func limitEntries(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range args.Entries {
-		if size += len(e.Data); i > 0 && size > maxAppend {
+		if size += len(e.Data); i > 0 && size > maxAppendBytes {
 			args.Entries = args.Entries[:i]
 			return
 		}
@@ -88,20 +88,20 @@ func shorten(args *raft.AppendEntriesRequest) {
 func (c *peerTransport) AppendEntriesPipeline(
 	id raft.ServerID, target raft.ServerAddress,
 ) (raft.AppendPipeline, error) {
-	p, err := c.NetworkTransport.AppendEntriesPipeline(id, at(id, target))
+	p, err := c.NetworkTransport.AppendEntriesPipeline(id, peerAddress(id, target))
 	if err != nil {
 		return nil, err
 	}
-	return newPipeline(p, func(f raft.AppendFuture) { c.note(id, f.Request(), f.Response(), f.Error()) }), nil
+	return newPipeline(p, func(f raft.AppendFuture) { c.recordResponse(id, f.Request(), f.Response(), f.Error()) }), nil
 }
 
 // AppendEntries calls a follower.
 func (c *peerTransport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
-	shorten(args)
-	err := c.NetworkTransport.AppendEntries(id, at(id, target), args, resp)
-	c.note(id, args, resp, err)
+	limitEntries(args)
+	err := c.NetworkTransport.AppendEntries(id, peerAddress(id, target), args, resp)
+	c.recordResponse(id, args, resp, err)
 	return err
 }
 
@@ -109,14 +109,14 @@ func (c *peerTransport) AppendEntries(
 func (c *peerTransport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
-	return c.NetworkTransport.RequestVote(id, at(id, target), args, resp)
+	return c.NetworkTransport.RequestVote(id, peerAddress(id, target), args, resp)
 }
 
 // RequestPreVote calls a voter.
 func (c *peerTransport) RequestPreVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
-	return c.NetworkTransport.RequestPreVote(id, at(id, target), args, resp)
+	return c.NetworkTransport.RequestPreVote(id, peerAddress(id, target), args, resp)
 }
 
 // InstallSnapshot sends a snapshot, unless the follower already has the entry that the snapshot
@@ -125,33 +125,33 @@ func (c *peerTransport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
 	data io.Reader,
 ) error {
-	ask := &raft.AppendEntriesRequest{
+	req := &raft.AppendEntriesRequest{
 		RPCHeader:    args.RPCHeader,
 		Term:         args.Term,
 		Leader:       args.Leader,
 		PrevLogEntry: args.LastLogIndex,
 		PrevLogTerm:  args.LastLogTerm,
 	}
-	var has raft.AppendEntriesResponse
-	if err := c.AppendEntries(id, target, ask, &has); err != nil {
+	var probe raft.AppendEntriesResponse
+	if err := c.AppendEntries(id, target, req, &probe); err != nil {
 		return err
 	}
-	if has.Success {
-		*resp = raft.InstallSnapshotResponse{RPCHeader: has.RPCHeader, Term: has.Term, Success: true}
+	if probe.Success {
+		*resp = raft.InstallSnapshotResponse{RPCHeader: probe.RPCHeader, Term: probe.Term, Success: true}
 		return nil
 	}
-	c.seen.send(string(id), args.LastLogIndex)
-	return c.NetworkTransport.InstallSnapshot(id, at(id, target), args, resp, data)
+	c.progress.recordSnapshot(string(id), args.LastLogIndex)
+	return c.NetworkTransport.InstallSnapshot(id, peerAddress(id, target), args, resp, data)
 }
 
 // TimeoutNow asks a node to take over the leadership.
 func (c *peerTransport) TimeoutNow(
 	id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
 ) error {
-	return c.NetworkTransport.TimeoutNow(id, at(id, target), args, resp)
+	return c.NetworkTransport.TimeoutNow(id, peerAddress(id, target), args, resp)
 }
 
-func (c *peerTransport) note(
+func (c *peerTransport) recordResponse(
 	id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, err error,
 ) {
 	if err != nil || resp.Term > args.Term {
@@ -164,7 +164,7 @@ func (c *peerTransport) note(
 			matched = args.Entries[k-1].Index
 		}
 	}
-	c.seen.note(string(id), matched, resp.Success)
+	c.progress.recordAck(string(id), matched, resp.Success)
 }
 
 // pipeline passes the answers of a raft pipeline on, and shows each to a callback. It keeps reading
@@ -179,14 +179,14 @@ type pipeline struct {
 	once sync.Once
 }
 
-func newPipeline(inner raft.AppendPipeline, look func(raft.AppendFuture)) *pipeline {
+func newPipeline(inner raft.AppendPipeline, observe func(raft.AppendFuture)) *pipeline {
 	p := &pipeline{AppendPipeline: inner, out: make(chan raft.AppendFuture), stop: make(chan struct{})}
-	go p.pass(look)
+	go p.relay(observe)
 	return p
 }
 
-// pass gives the answers to raft in order.
-func (p *pipeline) pass(look func(raft.AppendFuture)) {
+// relay gives the answers to raft in order.
+func (p *pipeline) relay(observe func(raft.AppendFuture)) {
 	var waiting []raft.AppendFuture // few: raft reads at once, and sends little after it stops reading
 	for {
 		var out chan raft.AppendFuture
@@ -197,7 +197,7 @@ func (p *pipeline) pass(look func(raft.AppendFuture)) {
 		}
 		select {
 		case f := <-p.AppendPipeline.Consumer():
-			look(f) // it has its answer by now
+			observe(f) // it has its answer by now
 			waiting = append(waiting, f)
 		case out <- next:
 			waiting = waiting[1:]
@@ -211,7 +211,7 @@ func (p *pipeline) pass(look func(raft.AppendFuture)) {
 func (p *pipeline) AppendEntries(
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
-	shorten(args)
+	limitEntries(args)
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 
@@ -224,92 +224,92 @@ func (p *pipeline) Close() error {
 	return p.AppendPipeline.Close()
 }
 
-// follower is what this node knows about another node.
-type follower struct {
-	matched uint64        // the highest entry that it is known to have
-	at      time.Duration // time of its last answer, monotonic
-	sent    uint64        // the entry that the newest snapshot sent to it covers: it only lacks later ones
+// progress is what this node knows about another node.
+type progress struct {
+	matched       uint64        // the highest entry that it is known to have
+	lastAck       time.Duration // time of its last answer, monotonic
+	snapshotIndex uint64        // the entry that the newest snapshot sent to it covers: it only lacks later ones
 }
 
-// held describes a part of the log that is kept for a follower.
-type held struct {
+// logHold describes a part of the log that is kept for a follower.
+type logHold struct {
 	since time.Duration // monotonic
 	below uint64        // the entry at which the log was to be cut at that time
 }
 
-// followers records what this node heard from the others.
-type followers struct {
+// progressTracker records what this node heard from the others.
+type progressTracker struct {
 	elapsed func() time.Duration
 	mu      sync.Mutex
-	by      map[string]follower
-	held    map[string]held
+	byID    map[string]progress
+	holds   map[string]logHold
 }
 
-func newFollowers(elapsed func() time.Duration) *followers {
-	return &followers{elapsed: elapsed, by: map[string]follower{}, held: map[string]held{}}
+func newProgressTracker(elapsed func() time.Duration) *progressTracker {
+	return &progressTracker{elapsed: elapsed, byID: map[string]progress{}, holds: map[string]logHold{}}
 }
 
-// note records an answer. A follower that refuses entries may have lost its disk, and has no more
-// than it says.
-func (f *followers) note(id string, matched uint64, success bool) {
+// recordAck records an answer. A follower that refuses entries may have lost its disk, and has no
+// more than it says.
+func (f *progressTracker) recordAck(id string, matched uint64, success bool) {
 	now := f.elapsed()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	one := f.by[id]
-	if one.at = now; success {
-		one.matched = max(one.matched, matched)
+	p := f.byID[id]
+	if p.lastAck = now; success {
+		p.matched = max(p.matched, matched)
 	} else {
-		one.matched = min(one.matched, matched)
+		p.matched = min(p.matched, matched)
 	}
-	f.by[id] = one
+	f.byID[id] = p
 }
 
-// send records that a node is being sent a snapshot. Once it has all of it, the node is silent for
-// a while.
-func (f *followers) send(id string, index uint64) {
+// recordSnapshot records that a node is being sent a snapshot. Once it has all of it, the node is
+// silent for a while.
+func (f *progressTracker) recordSnapshot(id string, index uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	one := f.by[id]
-	one.sent = index
-	f.by[id] = one
+	p := f.byID[id]
+	p.snapshotIndex = index
+	f.byID[id] = p
 }
 
-// hold returns where the log may be cut for this node, when it is to be cut at index: at index, or
-// lower if the node still needs entries. The time limit applies to each node separately, so that
-// one that answers but makes no progress does not cost the others their log.
-func (f *followers) hold(id string, index uint64) uint64 {
+// truncationLimit returns where the log may be cut for this node, when it is to be cut at index: at
+// index, or lower if the node still needs entries. The time limit applies to each node separately,
+// so that one that answers but makes no progress does not cost the others their log.
+func (f *progressTracker) truncationLimit(id string, index uint64) uint64 {
 	now := f.elapsed()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	one, heard := f.by[id]
-	has := max(one.matched, one.sent)
-	if !heard || now-one.at > liveWithin || has >= index {
-		delete(f.held, id)
+	p, known := f.byID[id]
+	reached := max(p.matched, p.snapshotIndex)
+	if !known || now-p.lastAck > holdAckTimeout || reached >= index {
+		delete(f.holds, id)
 		return index
 	}
-	h, ok := f.held[id]
-	if !ok || has >= h.below { // the entries that were kept until now have arrived
-		h = held{since: now, below: index}
-		f.held[id] = h
+	h, ok := f.holds[id]
+	if !ok || reached >= h.below { // the entries that were kept until now have arrived
+		h = logHold{since: now, below: index}
+		f.holds[id] = h
 	}
-	if now-h.since > holdLimit {
+	if now-h.since > maxHoldTime {
 		return index
 	}
-	return has
+	return reached
 }
 
-// of returns what was heard of a node.
-func (f *followers) of(id string) (follower, bool) {
+// get returns what was heard of a node.
+func (f *progressTracker) get(id string) (progress, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	one, ok := f.by[id]
-	return one, ok
+	p, ok := f.byID[id]
+	return p, ok
 }
 
-// forget drops all records: what a node had under an earlier leader it may have lost under another.
-func (f *followers) forget() {
+// reset drops all records: what a node had under an earlier leader it may have lost under another.
+func (f *progressTracker) reset() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	clear(f.by)
-	clear(f.held)
+	clear(f.byID)
+	clear(f.holds)
 }

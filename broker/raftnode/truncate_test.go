@@ -13,15 +13,16 @@ import (
 	"queen/broker/raftlog"
 )
 
-// TestTruncate checks that a truncated log opens only for a state that has the removed entries. The
-// members and the term are still known, and new entries follow the remaining ones.
-func TestTruncate(t *testing.T) {
-	dir, m := t.TempDir(), &tape{}
+// TestTruncatedLogNeedsMatchingState checks that a truncated log opens only for a state that has
+// the removed entries. The members and the term are still known, and new entries follow the
+// remaining ones.
+func TestTruncatedLogNeedsMatchingState(t *testing.T) {
+	dir, m := t.TempDir(), &fakeState{}
 	disk := func(o *Options) {
 		o.Dir = dir
 		o.OpenStore = func(dir string) (raftlog.Store, error) { return raftlog.OpenDisk(dir, 64<<10, zerolog.Nop()) }
 	}
-	n := open(t, m, disk)
+	n := openNode(t, m, disk)
 	for i := range 40 {
 		if _, err := n.Propose(t.Context(), command.KindPush,
 			append([]byte{byte(i)}, bytes.Repeat([]byte("b"), 8<<10)...)); err != nil {
@@ -33,29 +34,29 @@ func TestTruncate(t *testing.T) {
 		t.Errorf("%d bytes in full files", full)
 	}
 	at := m.Applied()
-	before, err := n.Point(at)
-	if err != nil || before.Term == 0 || before.MembersAt != 1 {
+	before, err := n.SnapshotMeta(at)
+	if err != nil || before.Term == 0 || before.MembersIndex != 1 {
 		t.Fatal(before, err)
 	}
 	if _, err := n.Truncate(at + 1); err == nil {
 		t.Error("what was not applied may be cut off")
 	}
 	for range 2 {
-		if whole, err := n.Truncate(at); err != nil || !whole {
+		if complete, err := n.Truncate(at); err != nil || !complete {
 			t.Fatal(err)
 		}
 	}
 	if first := n.Status().FirstLog; first != at || n.LogBytes() > 128<<10 {
 		t.Errorf("the log begins at entry %d, want %d, with %d bytes", first, at, n.LogBytes())
 	}
-	if after, err := n.Point(at); err != nil || after.Term != before.Term {
+	if after, err := n.SnapshotMeta(at); err != nil || after.Term != before.Term {
 		t.Errorf("%+v, %v", after, err)
 	}
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
 	for _, missing := range []uint64{1, 2, at} {
-		if _, err := tryOpen(&tape{applied: at - missing}, disk); err == nil ||
+		if _, err := tryOpen(&fakeState{applied: at - missing}, disk); err == nil ||
 			!strings.Contains(err.Error(), "what lies between is missing") {
 			t.Errorf("a state that is %d entries behind the first one: %v", missing, err)
 		}
@@ -64,33 +65,36 @@ func TestTruncate(t *testing.T) {
 		!strings.Contains(err.Error(), "that of node 1, and this is node 2") {
 		t.Errorf("another node: %v", err)
 	}
-	again := &tape{applied: m.applied, now: m.now}
-	n = open(t, again, disk)
-	if after, err := n.Point(at); err != nil || after.MembersAt != 1 || !bytes.Equal(after.Members, before.Members) {
+	again := &fakeState{applied: m.applied, now: m.now}
+	n = openNode(t, again, disk)
+	if after, err := n.SnapshotMeta(at); err != nil || after.MembersIndex != 1 ||
+		!bytes.Equal(after.Members, before.Members) {
 		t.Errorf("after a restart %+v, %v, want %+v", after, err, before)
 	}
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("next")); err != nil {
 		t.Fatal(err)
 	}
-	if got := again.seen(); !slices.Equal(got, []string{"next"}) {
+	if got := again.pushed(); !slices.Equal(got, []string{"next"}) {
 		t.Errorf("applied %q", got)
 	}
 }
 
-// TestMembersLost checks that a log without entry 1 is refused if nothing else names the members.
-func TestMembersLost(t *testing.T) {
-	s, m := filled(t, 10)
+// TestMissingMembershipIsDetected checks that a log without entry 1 is refused if nothing else
+// names the members.
+func TestMissingMembershipIsDetected(t *testing.T) {
+	s, m := filledStore(t, 10)
 	if err := s.DeleteRange(1, m.applied-1); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tryOpen(&tape{applied: m.applied, now: m.now}, on(s)); err == nil ||
+	if _, err := tryOpen(&fakeState{applied: m.applied, now: m.now}, withStore(s)); err == nil ||
 		!strings.Contains(err.Error(), "does not name the members") {
 		t.Errorf("%v", err)
 	}
 	if err := s.Set([]byte(membersKey), []byte("12345678 what raft cannot read")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tryOpen(&tape{applied: m.applied, now: m.now}, on(s)); !errors.Is(err, raftlog.ErrCorruptEntry) {
+	if _, err := tryOpen(&fakeState{applied: m.applied, now: m.now}, withStore(s)); !errors.Is(err,
+		raftlog.ErrCorruptEntry) {
 		t.Errorf("%v", err)
 	}
 }
@@ -98,12 +102,12 @@ func TestMembersLost(t *testing.T) {
 // TestRaftTakesNoSnapshots checks that raft cannot take a snapshot itself, after which it would
 // truncate the log.
 func TestRaftTakesNoSnapshots(t *testing.T) {
-	s, m := newMemStore(), &tape{}
-	n := open(t, m, on(s))
+	s, m := newMemStore(), &fakeState{}
+	n := openNode(t, m, withStore(s))
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("x")); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.raft.Snapshot().Error(); err == nil || !strings.Contains(err.Error(), errNoStream.Error()) {
+	if err := n.raft.Snapshot().Error(); err == nil || !strings.Contains(err.Error(), errNoSnapshots.Error()) {
 		t.Errorf("%v", err)
 	}
 	if first, err := s.FirstIndex(); first != 1 || err != nil {

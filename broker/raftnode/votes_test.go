@@ -20,36 +20,37 @@ import (
 	"queen/broker/raftlog"
 )
 
-// nameless makes nodes without an address of their own, like those that wait to be added.
-func nameless(id string, p *peer.Options, o *Options) {
+// withoutAddress makes nodes without an address of their own, like those that wait to be added.
+func withoutAddress(id string, p *peer.Options, o *Options) {
 	p.Self = peer.Member{ID: id}
 	o.Cluster.Self = p.Self
 }
 
-// TestOneVoteATerm checks that a node votes for only one node per term, even if none of them has an
-// address of its own.
-func TestOneVoteATerm(t *testing.T) {
+// TestOneVotePerTerm checks that a node votes for only one node per term, even if none of them has
+// an address of its own.
+func TestOneVotePerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClusterOf(t, 3, nameless)
+		c := newClusterWith(t, 3, withoutAddress)
 		defer c.stopAll()
-		leader := c.leader(c.ids()...)
+		leader := c.waitForLeader(c.ids()...)
 		voter := c.others(leader)[0]
 		time.Sleep(time.Second) // no node is fresh any more
 		var granted []string
 		for _, id := range c.others(voter) {
-			by := c.nodes[id].carrier
-			ask := &raft.RequestVoteRequest{
+			transport := c.nodes[id].transport
+			req := &raft.RequestVoteRequest{
 				RPCHeader: raft.RPCHeader{
-					ProtocolVersion: 3, ID: []byte(id), Addr: by.EncodePeer(raft.ServerID(id), by.LocalAddr()),
+					ProtocolVersion: 3, ID: []byte(id),
+					Addr: transport.EncodePeer(raft.ServerID(id), transport.LocalAddr()),
 				},
 				Term: 1000, LastLogIndex: 1 << 30, LastLogTerm: 999, LeadershipTransfer: true,
 			}
-			var said raft.RequestVoteResponse
-			if err := by.RequestVote(raft.ServerID(voter), raft.ServerAddress(member(voter).Address()), ask,
-				&said); err != nil {
+			var resp raft.RequestVoteResponse
+			if err := transport.RequestVote(raft.ServerID(voter), raft.ServerAddress(testMember(voter).Address()), req,
+				&resp); err != nil {
 				t.Fatal(err)
 			}
-			if said.Term == 1000 && said.Granted {
+			if resp.Term == 1000 && resp.Granted {
 				granted = append(granted, id)
 			}
 		}
@@ -59,56 +60,56 @@ func TestOneVoteATerm(t *testing.T) {
 	})
 }
 
-// lag is a connection on which each write takes a while.
-type lag struct{ net.Conn }
+// slowConn is a connection on which each write takes a while.
+type slowConn struct{ net.Conn }
 
-func (l lag) Write(b []byte) (int, error) {
+func (l slowConn) Write(b []byte) (int, error) {
 	time.Sleep(30 * time.Millisecond)
 	return l.Conn.Write(b)
 }
 
-func lagging(p *peer.Options) {
+func withLatency(p *peer.Options) {
 	dial := p.Dial
 	p.Dial = func(ctx context.Context, to string) (net.Conn, error) {
 		c, err := dial(ctx, to)
 		if err != nil {
 			return nil, err
 		}
-		return lag{c}, nil
+		return slowConn{c}, nil
 	}
 }
 
-// reign records which nodes lead in which term.
-type reign struct {
-	mu sync.Mutex
-	of map[uint64]map[string]bool
+// leaderHistory records which nodes lead in which term.
+type leaderHistory struct {
+	mu     sync.Mutex
+	byTerm map[uint64]map[string]bool
 }
 
 // watch records each new leader. raft reports it at that moment.
-func (r *reign) watch(c *cluster) {
+func (r *leaderHistory) watch(c *testCluster) {
 	for id, n := range c.nodes {
 		n.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 			if state, ok := o.Data.(raft.RaftState); ok && state == raft.Leader {
-				r.leads(c.t, o.Raft.CurrentTerm(), id)
+				r.record(c.t, o.Raft.CurrentTerm(), id)
 			}
 			return false
 		}))
 	}
 }
 
-func (r *reign) leads(t *testing.T, term uint64, id string) {
+func (r *leaderHistory) record(t *testing.T, term uint64, id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.of[term] == nil {
-		r.of[term] = map[string]bool{}
+	if r.byTerm[term] == nil {
+		r.byTerm[term] = map[string]bool{}
 	}
-	if r.of[term][id] = true; len(r.of[term]) > 1 { // fail at once: the consequences may end the test first
-		t.Errorf("term %d has the leaders %v", term, r.of[term])
+	if r.byTerm[term][id] = true; len(r.byTerm[term]) > 1 { // fail at once: the consequences may end the test first
+		t.Errorf("term %d has the leaders %v", term, r.byTerm[term])
 	}
 }
 
 // pushAll pushes from every node until ctx ends, and returns what was acknowledged.
-func (c *cluster) pushAll(ctx context.Context) map[string]bool {
+func (c *testCluster) pushAll(ctx context.Context) map[string]bool {
 	var mu sync.Mutex
 	acked := map[string]bool{}
 	var work sync.WaitGroup
@@ -132,16 +133,19 @@ func (c *cluster) pushAll(ctx context.Context) map[string]bool {
 	return acked
 }
 
-// TestOneLeaderATerm checks that a term has at most one leader, when two nodes without addresses of
-// their own repeatedly start elections at the same moment, under load and on a slow network.
+// TestOneLeaderPerTerm checks that a term has at most one leader, when two nodes without addresses
+// of their own repeatedly start elections at the same moment, under load and on a slow network.
 // Acknowledged commands are applied on all nodes, in one order.
-func TestOneLeaderATerm(t *testing.T) {
+func TestOneLeaderPerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClusterOf(t, 3, func(id string, p *peer.Options, o *Options) { nameless(id, p, o); lagging(p) })
+		c := newClusterWith(t, 3, func(id string, p *peer.Options, o *Options) {
+			withoutAddress(id, p, o)
+			withLatency(p)
+		})
 		defer c.stopAll()
-		c.leader(c.ids()...)
+		c.waitForLeader(c.ids()...)
 		time.Sleep(2 * time.Second)
-		r := &reign{of: map[uint64]map[string]bool{}}
+		r := &leaderHistory{byTerm: map[uint64]map[string]bool{}}
 		ctx, stop := context.WithCancel(t.Context())
 		var work sync.WaitGroup
 		defer func() { stop(); work.Wait() }() // before the nodes stop, even if the test ends early
@@ -150,11 +154,11 @@ func TestOneLeaderATerm(t *testing.T) {
 		work.Go(func() { acked = c.pushAll(ctx) })
 		const elections = 10
 		for range elections {
-			leader := c.leader(c.ids()...)
+			leader := c.waitForLeader(c.ids()...)
 			for _, id := range c.others(leader) {
 				work.Go(func() {
-					if err := c.nodes[leader].carrier.TimeoutNow(raft.ServerID(id),
-						raft.ServerAddress(member(id).Address()),
+					if err := c.nodes[leader].transport.TimeoutNow(raft.ServerID(id),
+						raft.ServerAddress(testMember(id).Address()),
 						&raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3}},
 						&raft.TimeoutNowResponse{}); err != nil {
 						t.Error(err)
@@ -167,20 +171,21 @@ func TestOneLeaderATerm(t *testing.T) {
 		work.Wait()
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
-		if len(r.of) <= elections/2 || len(acked) < 100 {
-			t.Errorf("%d terms with a leader, %d pushes acknowledged: the test does not test", len(r.of), len(acked))
+		if len(r.byTerm) <= elections/2 || len(acked) < 100 {
+			t.Errorf("%d terms with a leader, %d pushes acknowledged: the test does not test",
+				len(r.byTerm), len(acked))
 		}
-		c.sameEverywhere(acked)
+		c.checkConverged(acked)
 	})
 }
 
-// sameEverywhere checks that every node applied the same commands in the same order, including all
+// checkConverged checks that every node applied the same commands in the same order, including all
 // acknowledged ones.
-func (c *cluster) sameEverywhere(acked map[string]bool) {
+func (c *testCluster) checkConverged(acked map[string]bool) {
 	c.t.Helper()
-	want := c.tapes[c.ids()[0]].seen()
+	want := c.states[c.ids()[0]].pushed()
 	for _, id := range c.ids() {
-		got := c.tapes[id].seen()
+		got := c.states[id].pushed()
 		if !slices.Equal(got, want) {
 			c.t.Errorf("node %s applied %d commands, node %s %d, not the same", id, len(got), c.ids()[0], len(want))
 		}
@@ -196,33 +201,35 @@ func (c *cluster) sameEverywhere(acked map[string]bool) {
 	}
 }
 
-// TestAReplacedNodeDoesNotLead checks that a node that waits for a restart, because its state is
-// being replaced, passes the leadership on if it gets it.
-func TestAReplacedNodeDoesNotLead(t *testing.T) {
+// TestNodeAwaitingRestoreDoesNotLead checks that a node that waits for a restart, because its state
+// is being replaced, passes the leadership on if it gets it.
+func TestNodeAwaitingRestoreDoesNotLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		restarts := make(chan string, 1)
-		c := newClusterOf(t, 3, func(id string, _ *peer.Options, o *Options) { o.Restart = func() { restarts <- id } })
+		c := newClusterWith(t, 3, func(id string, _ *peer.Options, o *Options) {
+			o.Restart = func() { restarts <- id }
+		})
 		defer c.stopAll()
-		leader := c.leader(c.ids()...)
+		leader := c.waitForLeader(c.ids()...)
 		if err := c.push(leader, "before"); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 		id := c.others(leader)[0]
 		n := c.nodes[id]
-		n.arrived(raftlog.Base{Index: n.machine.to.Applied() + 100, Term: 1})
-		had := c.tapes[id].seen()
+		n.onSnapshotReceived(raftlog.Base{Index: n.fsm.state.Applied() + 100, Term: 1})
+		had := c.states[id].pushed()
 		if err := c.nodes[leader].raft.LeadershipTransferToServer(raft.ServerID(id),
-			raft.ServerAddress(member(id).Address())).Error(); err != nil {
+			raft.ServerAddress(testMember(id).Address())).Error(); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)
-		if n.raft.State() == raft.Leader || n.Leads() {
+		if n.raft.State() == raft.Leader || n.IsLeader() {
 			t.Errorf("node %s leads the cluster and its state is being replaced", id)
-		} else if next := c.leader(c.others(id)...); c.push(next, "after") != nil {
+		} else if next := c.waitForLeader(c.others(id)...); c.push(next, "after") != nil {
 			t.Errorf("node %s does not take a push", next)
 		}
-		if got := c.tapes[id].seen(); !slices.Equal(got, had) {
+		if got := c.states[id].pushed(); !slices.Equal(got, had) {
 			t.Errorf("a state that is being replaced went on: %q", got)
 		}
 		if got := <-restarts; got != id {
@@ -231,52 +238,54 @@ func TestAReplacedNodeDoesNotLead(t *testing.T) {
 	})
 }
 
-// TestPowerLossAtTheBeginning checks that a cluster starts even if some or all founders lost power
-// after they wrote the first term, and before the first entry.
-func TestPowerLossAtTheBeginning(t *testing.T) {
+// TestBootstrapSurvivesPowerLoss checks that a cluster starts even if some or all founders lost
+// power after they wrote the first term, and before the first entry.
+func TestBootstrapSurvivesPowerLoss(t *testing.T) {
 	for half := 1; half <= 3; half++ {
 		t.Run(fmt.Sprint(half), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := &cluster{
-					t: t, stores: map[string]*memStore{}, tapes: map[string]*tape{}, nodes: map[string]*Node{},
-					first: []peer.Member{member("1"), member("2"), member("3")},
+				c := &testCluster{
+					t: t, stores: map[string]*memStore{}, states: map[string]*fakeState{}, nodes: map[string]*Node{},
+					initialVoters: []peer.Member{testMember("1"), testMember("2"), testMember("3")},
 				}
 				defer c.stopAll()
-				for i, m := range c.first {
-					c.stores[m.ID], c.tapes[m.ID] = newMemStore(), &tape{}
+				for i, m := range c.initialVoters {
+					c.stores[m.ID], c.states[m.ID] = newMemStore(), &fakeState{}
 					if i < half {
-						if err := errors.Join(c.stores[m.ID].SetUint64([]byte(freshKey), 1),
+						if err := errors.Join(c.stores[m.ID].SetUint64([]byte(voteGateKey), 1),
 							c.stores[m.ID].SetUint64([]byte(raftlog.CurrentTermKey), 1)); err != nil {
 							t.Fatal(err)
 						}
 					}
 					c.start(m.ID, false)
 				}
-				c.leader(c.ids()...)
+				c.waitForLeader(c.ids()...)
 				if err := c.push("1", "first"); err != nil {
 					t.Error(err)
 				}
 				time.Sleep(time.Second)
-				c.sameEverywhere(map[string]bool{"first": true})
+				c.checkConverged(map[string]bool{"first": true})
 			})
 		})
 	}
 }
 
-// TestAnotherNodesFolder checks that a node does not start on the log of another one. It could vote
-// a second time in the same term.
-func TestAnotherNodesFolder(t *testing.T) {
+// TestMemberRejectsLogOfAnotherNode checks that a node does not start on the log of another one. It
+// could vote a second time in the same term.
+func TestMemberRejectsLogOfAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
-		c.leader(c.ids()...)
+		c.waitForLeader(c.ids()...)
 		c.stop("2")
 		for _, join := range []bool{false, true} {
-			var port *peer.Mux
-			l, err := c.net.Listen(member("3").Raft + "'")
+			var mux *peer.Mux
+			l, err := c.net.Listen(testMember("3").Raft + "'")
 			if err == nil {
-				port, err = peer.New(peer.Options{
-					Self: member("3"), Token: "secret", Listener: l, Seed: func() [16]byte { return [16]byte{} },
+				mux, err = peer.New(peer.Options{
+					Self: testMember("3"), Token: "secret", Listener: l, ClusterID: func() [16]byte {
+						return [16]byte{}
+					},
 					Now: time.Now, Log: zerolog.Nop(),
 				})
 			}
@@ -286,16 +295,16 @@ func TestAnotherNodesFolder(t *testing.T) {
 			o := Options{
 				Dir: "node-2", NodeID: "3", Now: time.Now, Log: zerolog.Nop(),
 				Fatal: func(err error) { t.Error("fatal:", err) }, Snapshots: noSnapshots{}, Restart: func() {},
-				Cluster: &Cluster{Port: port, Self: member("3"), First: c.first, Join: join},
+				Cluster: &Cluster{Mux: mux, Self: testMember("3"), InitialVoters: c.initialVoters, Join: join},
 			}
-			on(c.stores["2"])(&o)
-			n, err := Open(t.Context(), o, c.tapes["2"])
+			withStore(c.stores["2"])(&o)
+			n, err := Open(t.Context(), o, c.states["2"])
 			if err == nil {
 				t.Errorf("node 3 runs on the log of node 2: %v", n.Close())
 			} else if !strings.Contains(err.Error(), "is that of node 2, and this is node 3") {
 				t.Errorf("join %v: %v", join, err)
 			}
-			if err := port.Close(); err != nil {
+			if err := mux.Close(); err != nil {
 				t.Error(err)
 			}
 		}

@@ -97,7 +97,7 @@ type Store struct {
 
 	maxOpenFiles int // approximate limit of files open for appending
 
-	startWriteback func(f vfs.File, from, length int64) // durable.TryBeginWriting, except in tests
+	startWriteback func(f vfs.File, from, length int64) // durable.StartWriteback, except in tests
 }
 
 // queueLog is the log of one queue. Its slices only grow or are replaced (Drop), because Views hold
@@ -135,7 +135,7 @@ func Open(opts Options) (*Store, error) {
 		queues:         make(map[record.QueueID]*queueLog),
 		files:          make(map[*appendFile]struct{}),
 		maxOpenFiles:   appendFileLimit(),
-		startWriteback: durable.TryBeginWriting,
+		startWriteback: durable.StartWriteback,
 	}
 	return s, nil
 }

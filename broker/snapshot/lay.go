@@ -15,24 +15,24 @@ import (
 // Restore converts a snapshot to a state and segments in two empty folders, durably. Files that
 // never change are hard-linked, the others are copied. It does not change the snapshot. If it
 // fails, the caller must remove what it created.
-func Restore(disk vfs.FS, f Found, stateDir, segmentsDir string) error {
-	if f.Fault != nil {
-		return f.Fault
+func Restore(disk vfs.FS, f Info, stateDir, segmentsDir string) error {
+	if f.Err != nil {
+		return f.Err
 	}
 	var links []string
 	for _, file := range f.Manifest.Files {
-		folder, name, _ := strings.Cut(file.Path, "/")
-		from := disk.PathJoin(f.Dir, folder, name)
+		subdir, name, _ := strings.Cut(file.Path, "/")
+		from := disk.PathJoin(f.Dir, subdir, name)
 		to := disk.PathJoin(stateDir, name)
 		var err error
 		switch {
-		case folder == segmentsName:
+		case subdir == segmentsName:
 			links = append(links, name)
-		case folder != stateName: // FORMAT
-		case linked(name):
+		case subdir != stateName: // FORMAT
+		case isImmutable(name):
 			err = disk.Link(from, to)
 		default:
-			err = copySmall(disk, from, to)
+			err = copyFile(disk, from, to)
 		}
 		if err != nil {
 			return fmt.Errorf("lay out %s: %w", from, err)
@@ -44,7 +44,7 @@ func Restore(disk vfs.FS, f Found, stateDir, segmentsDir string) error {
 	return segment.RestoreLinks(disk, disk.PathJoin(f.Dir, segmentsName), links, segmentsDir)
 }
 
-func copySmall(disk vfs.FS, from, to string) error {
+func copyFile(disk vfs.FS, from, to string) error {
 	in, err := disk.Open(from)
 	if err != nil {
 		return err

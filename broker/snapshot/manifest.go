@@ -21,41 +21,41 @@ const (
 
 // Manifest is the content of the file SNAPSHOT.
 type Manifest struct {
-	Seed      [16]byte // seed of the cluster
-	Applied   uint64   // raft index of the last entry that the state has applied
-	Term      uint64   // term of that entry
-	MembersAt uint64   // raft index of the entry that named the members of the cluster
-	Members   []byte   // data of that entry
-	Files     []File   // in path order
+	ClusterID    [16]byte // seed of the cluster
+	Applied      uint64   // raft index of the last entry that the state has applied
+	Term         uint64   // term of that entry
+	MembersIndex uint64   // raft index of the entry that named the members of the cluster
+	Members      []byte   // data of that entry
+	Files        []File   // in path order
 }
 
 // File is one file of a snapshot.
 type File struct {
-	Path   string // relative to the snapshot's folder, with slashes
-	Length int64  // bytes; a segment may be longer
-	Summed bool   // false: the file format has its own checksums
-	Sum    uint32 // CRC32C of the whole file
+	Path        string // relative to the snapshot's folder, with slashes
+	Length      int64  // bytes; a segment may be longer
+	HasChecksum bool   // false: the file format has its own checksums
+	Checksum    uint32 // CRC32C of the whole file
 }
 
-func sum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
 // encode returns the manifest as text.
 func (m *Manifest) encode() []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s\nseed %x\napplied %d\nterm %d\nmembers %d %x\n",
-		firstLine, m.Seed, m.Applied, m.Term, m.MembersAt, m.Members)
+		firstLine, m.ClusterID, m.Applied, m.Term, m.MembersIndex, m.Members)
 	for _, f := range m.Files {
-		word := "-"
-		if f.Summed {
-			word = fmt.Sprintf("%08x", f.Sum)
+		sumField := "-"
+		if f.HasChecksum {
+			sumField = fmt.Sprintf("%08x", f.Checksum)
 		}
-		fmt.Fprintf(&b, "file %d %s %s\n", f.Length, word, f.Path)
+		fmt.Fprintf(&b, "file %d %s %s\n", f.Length, sumField, f.Path)
 	}
-	return append(b.Bytes(), endOf(b.Bytes())...)
+	return append(b.Bytes(), trailer(b.Bytes())...)
 }
 
-// endOf returns the last line of a manifest, which holds the checksum of the text before it.
-func endOf(text []byte) string { return fmt.Sprintf("end %08x\n", sum(text)) }
+// trailer returns the last line of a manifest, which holds the checksum of the text before it.
+func trailer(text []byte) string { return fmt.Sprintf("end %08x\n", checksum(text)) }
 
 // decode parses exactly what encode writes, and refuses everything else.
 func decode(text []byte) (*Manifest, error) {
@@ -65,7 +65,7 @@ func decode(text []byte) (*Manifest, error) {
 	}
 	body := bytes.TrimSuffix(text, []byte("\n"))
 	last := bytes.LastIndexByte(body, '\n') + 1
-	if string(text[last:]) != endOf(text[:last]) {
+	if string(text[last:]) != trailer(text[:last]) {
 		return nil, errors.New("its checksum differs, the file is cut or damaged")
 	}
 	lines := strings.Split(strings.TrimSuffix(string(text[:last]), "\n"), "\n")
@@ -74,22 +74,23 @@ func decode(text []byte) (*Manifest, error) {
 		return nil, errors.New("it has too few lines")
 	}
 	m := &Manifest{}
-	var seed, members string
+	var clusterID, members string
 	for i, read := range []struct {
 		format string
 		into   []any
 	}{
-		{"seed %s", []any{&seed}},
+		{"seed %s", []any{&clusterID}},
 		{"applied %d", []any{&m.Applied}},
 		{"term %d", []any{&m.Term}},
-		{"members %d %s", []any{&m.MembersAt, &members}},
+		{"members %d %s", []any{&m.MembersIndex, &members}},
 	} {
 		if _, err := fmt.Sscanf(lines[i+1], read.format, read.into...); err != nil {
 			return nil, fmt.Errorf("line %d, %q: %w", i+2, lines[i+1], err)
 		}
 	}
-	if n, err := hex.Decode(m.Seed[:], []byte(seed[:min(len(seed), 32)])); err != nil || n != len(m.Seed) {
-		return nil, fmt.Errorf("seed %q", seed)
+	if n, err := hex.Decode(m.ClusterID[:], []byte(clusterID[:min(len(clusterID), 32)])); err != nil ||
+		n != len(m.ClusterID) {
+		return nil, fmt.Errorf("seed %q", clusterID)
 	}
 	var err error
 	if m.Members, err = hex.DecodeString(members); err != nil {
@@ -109,8 +110,8 @@ func decode(text []byte) (*Manifest, error) {
 }
 
 func parseFile(line string) (f File, err error) {
-	var word string
-	if _, err := fmt.Sscanf(line, "file %d %s %s", &f.Length, &word, &f.Path); err != nil {
+	var sumField string
+	if _, err := fmt.Sscanf(line, "file %d %s %s", &f.Length, &sumField, &f.Path); err != nil {
 		return f, err
 	}
 	for part := range strings.SplitSeq(f.Path, "/") {
@@ -118,8 +119,8 @@ func parseFile(line string) (f File, err error) {
 			return f, errors.New("a path that leads out of the folder")
 		}
 	}
-	if f.Summed = word != "-"; f.Summed {
-		_, err = fmt.Sscanf(word, "%08x", &f.Sum)
+	if f.HasChecksum = sumField != "-"; f.HasChecksum {
+		_, err = fmt.Sscanf(sumField, "%08x", &f.Checksum)
 	}
 	return f, err
 }

@@ -11,15 +11,16 @@ import (
 	"queen/internal/record"
 )
 
-func example() *Manifest {
+func exampleManifest() *Manifest {
 	return &Manifest{
-		Seed: [16]byte([]byte("0123456789abcdef")), Applied: 4711, Term: 3, MembersAt: 1, Members: []byte{0x81, 0xa7},
+		ClusterID: [16]byte([]byte("0123456789abcdef")), Applied: 4711, Term: 3, MembersIndex: 1,
+		Members: []byte{0x81, 0xa7},
 		Files: []File{
-			{Path: "FORMAT", Length: 51, Summed: true, Sum: 0xabc},
+			{Path: "FORMAT", Length: 51, HasChecksum: true, Checksum: 0xabc},
 			{Path: "segments/0000000000000001-00000001.idx", Length: 136},
 			{Path: "segments/0000000000000001-00000001.seg", Length: 67108990},
 			{Path: "state/000008.sst", Length: 12345},
-			{Path: "state/MANIFEST-000009", Length: 0, Summed: true},
+			{Path: "state/MANIFEST-000009", Length: 0, HasChecksum: true},
 		},
 	}
 }
@@ -38,19 +39,20 @@ file 0 00000000 state/MANIFEST-000009
 end 6f336d41
 `
 
-func TestManifest(t *testing.T) {
-	if got := string(example().encode()); got != exampleText {
+func TestManifestMatchesDocumentedFormat(t *testing.T) {
+	if got := string(exampleManifest().encode()); got != exampleText {
 		t.Errorf("encodes to\n%s\nwant\n%s", got, exampleText)
 	}
 	m, err := decode([]byte(exampleText))
 	if err != nil || m.Applied != 4711 || m.Term != 3 || len(m.Files) != 5 || m.Files[2].Length != 67108990 ||
-		m.Files[0].Sum != 0xabc {
+		m.Files[0].Checksum != 0xabc {
 		t.Errorf("%+v, %v", m, err)
 	}
 }
 
-// TestManifestDamage checks that a truncated manifest and one with a flipped bit are refused.
-func TestManifestDamage(t *testing.T) {
+// TestCorruptManifestIsRejected checks that a truncated manifest and one with a flipped bit are
+// refused.
+func TestCorruptManifestIsRejected(t *testing.T) {
 	for i := range exampleText {
 		if _, err := decode([]byte(exampleText[:i])); err == nil {
 			t.Errorf("cut at byte %d: accepted", i)
@@ -76,7 +78,7 @@ func FuzzManifest(f *testing.F) {
 	f.Add([]byte("queen snapshot 1\nseed \napplied -1\nterm 1\nmembers 1 \nfile 1 - ../x\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if i := bytes.LastIndex(text, []byte("end ")); i >= 0 {
-			text = append(bytes.Clone(text[:i]), endOf(text[:i])...)
+			text = append(bytes.Clone(text[:i]), trailer(text[:i])...)
 		}
 		m, err := decode(text)
 		if err != nil {
@@ -93,13 +95,13 @@ func FuzzManifest(f *testing.F) {
 	})
 }
 
-// TestPinned checks the size of the files that only the snapshot still holds, because the state has
-// rewritten or removed them.
-func TestPinned(t *testing.T) {
+// TestPinnedBytesCountsUnsharedFiles checks the size of the files that only the snapshot still
+// holds, because the state has rewritten or removed them.
+func TestPinnedBytesCountsUnsharedFiles(t *testing.T) {
 	disk := vfs.NewMem()
 	want, gone := int64(12345+136+67108990), true
 	check := func(what string) {
-		n, err := example().Pinned(disk, "/state", func(queue record.QueueID, seg uint32) bool {
+		n, err := exampleManifest().PinnedBytes(disk, "/state", func(queue record.QueueID, seg uint32) bool {
 			return gone && queue == 1 && seg == 1
 		})
 		if n != want || err != nil {

@@ -16,90 +16,90 @@ import (
 // list of files as in SNAPSHOT, then each file up to its recorded length, followed by a checksum.
 // The checksums protect the transfer; in the list, only some files have one.
 const (
-	streamHead = "QSNAP\x01"
-	sumBytes   = 4
-	maxText    = 64 << 20 // limit for the list of files, in bytes
+	streamMagic      = "QSNAP\x01"
+	checksumLen      = 4
+	maxManifestBytes = 64 << 20 // limit for the list of files, in bytes
 )
 
 // StreamSize returns the length of the stream that Send returns for a manifest.
 func StreamSize(m *Manifest) int64 {
-	size := int64(len(streamHead) + 4 + len(m.encode()))
+	size := int64(len(streamMagic) + 4 + len(m.encode()))
 	for _, f := range m.Files {
-		size += f.Length + sumBytes
+		size += f.Length + checksumLen
 	}
 	return size
 }
 
 // Send opens a snapshot as one stream. It must not be removed until the stream is closed.
-func Send(disk vfs.FS, f Found) (io.ReadCloser, error) {
-	if f.Fault != nil {
-		return nil, f.Fault
+func Send(disk vfs.FS, f Info) (io.ReadCloser, error) {
+	if f.Err != nil {
+		return nil, f.Err
 	}
 	text := f.Manifest.encode()
-	head := binary.BigEndian.AppendUint32([]byte(streamHead), uint32(len(text)))
-	return &outgoing{disk: disk, dir: f.Dir, left: f.Manifest.Files, head: append(head, text...)}, nil
+	head := binary.BigEndian.AppendUint32([]byte(streamMagic), uint32(len(text)))
+	return &streamReader{disk: disk, dir: f.Dir, files: f.Manifest.Files, buf: append(head, text...)}, nil
 }
 
-// outgoing reads the files of a snapshot one after the other.
-type outgoing struct {
-	disk vfs.FS
-	dir  string
-	left []File
-	head []byte // what comes before the next file content: the list, or a checksum
+// streamReader reads the files of a snapshot one after the other.
+type streamReader struct {
+	disk  vfs.FS
+	dir   string
+	files []File
+	buf   []byte // what comes before the next file content: the list, or a checksum
 
-	file vfs.File
-	name string
-	rest int64 // remaining bytes of file
-	sum  hash.Hash32
+	file      vfs.File
+	name      string
+	remaining int64 // remaining bytes of file
+	sum       hash.Hash32
 }
 
 // Read returns the next bytes of the stream.
-func (o *outgoing) Read(b []byte) (int, error) {
+func (r *streamReader) Read(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil
 	}
-	if len(o.head) > 0 {
-		n := copy(b, o.head)
-		o.head = o.head[n:]
+	if len(r.buf) > 0 {
+		n := copy(b, r.buf)
+		r.buf = r.buf[n:]
 		return n, nil
 	}
-	if o.file == nil {
-		if len(o.left) == 0 {
+	if r.file == nil {
+		if len(r.files) == 0 {
 			return 0, io.EOF
 		}
-		if err := o.open(); err != nil {
+		if err := r.open(); err != nil {
 			return 0, err
 		}
 	}
-	if o.rest == 0 {
-		o.head = binary.BigEndian.AppendUint32(nil, o.sum.Sum32())
-		err := o.file.Close()
-		if o.file = nil; err != nil {
-			return 0, fmt.Errorf("%s: %w", o.name, err)
+	if r.remaining == 0 {
+		r.buf = binary.BigEndian.AppendUint32(nil, r.sum.Sum32())
+		err := r.file.Close()
+		if r.file = nil; err != nil {
+			return 0, fmt.Errorf("%s: %w", r.name, err)
 		}
-		return o.Read(b)
+		return r.Read(b)
 	}
-	n, err := o.file.Read(b[:min(int64(len(b)), o.rest)])
-	o.sum.Write(b[:n])
-	if o.rest -= int64(n); err != nil && (o.rest > 0 || !errors.Is(err, io.EOF)) {
-		return n, fmt.Errorf("%s, %d bytes before its end: %w", o.name, o.rest, err)
+	n, err := r.file.Read(b[:min(int64(len(b)), r.remaining)])
+	r.sum.Write(b[:n])
+	if r.remaining -= int64(n); err != nil && (r.remaining > 0 || !errors.Is(err, io.EOF)) {
+		return n, fmt.Errorf("%s, %d bytes before its end: %w", r.name, r.remaining, err)
 	}
 	return n, nil
 }
 
-func (o *outgoing) open() (err error) {
-	next := o.left[0]
-	o.left = o.left[1:]
-	o.name = o.disk.PathJoin(o.dir, o.disk.PathJoin(strings.Split(next.Path, "/")...))
-	o.file, err = o.disk.Open(o.name, vfs.SequentialReadsOption)
-	o.rest, o.sum = next.Length, crc32.New(crc32.MakeTable(crc32.Castagnoli))
+func (r *streamReader) open() (err error) {
+	next := r.files[0]
+	r.files = r.files[1:]
+	r.name = r.disk.PathJoin(r.dir, r.disk.PathJoin(strings.Split(next.Path, "/")...))
+	r.file, err = r.disk.Open(r.name, vfs.SequentialReadsOption)
+	r.remaining, r.sum = next.Length, crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	return err
 }
 
 // Close closes the stream.
-func (o *outgoing) Close() error {
-	if o.file == nil {
+func (r *streamReader) Close() error {
+	if r.file == nil {
 		return nil
 	}
-	return o.file.Close()
+	return r.file.Close()
 }

@@ -11,12 +11,13 @@ import (
 	"queen/internal/durable"
 )
 
-// written returns the folder of a snapshot with some content, and the stream that Send makes of it.
-func written(t *testing.T) (Found, []byte) {
+// exampleStream returns the folder of a snapshot with some content, and the stream that Send makes
+// of it.
+func exampleStream(t *testing.T) (Info, []byte) {
 	t.Helper()
 	disk := vfs.NewMem()
 	m := &Manifest{
-		Seed: [16]byte([]byte("0123456789abcdef")), Applied: 4711, Term: 3, MembersAt: 1, Members: []byte{0x81},
+		ClusterID: [16]byte([]byte("0123456789abcdef")), Applied: 4711, Term: 3, MembersIndex: 1, Members: []byte{0x81},
 	}
 	for _, f := range []struct {
 		path, text string
@@ -25,16 +26,16 @@ func written(t *testing.T) (Found, []byte) {
 		{"FORMAT", "queen data 3\n", true}, {"segments/a.seg", strings.Repeat("x", 5000), false},
 		{"state/000001.sst", "", false}, {"state/MANIFEST-1", "m", true},
 	} {
-		dir := "/from/" + folderName(4711)
-		if folder, _, in := strings.Cut(f.path, "/"); in {
-			dir += "/" + folder
+		dir := "/from/" + dirName(4711)
+		if subdir, _, in := strings.Cut(f.path, "/"); in {
+			dir += "/" + subdir
 		}
 		if err := disk.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		one := File{Path: f.path, Length: int64(len(f.text)), Summed: f.summed}
+		one := File{Path: f.path, Length: int64(len(f.text)), HasChecksum: f.summed}
 		if f.summed {
-			one.Sum = sum([]byte(f.text))
+			one.Checksum = checksum([]byte(f.text))
 		}
 		m.Files = append(m.Files, one)
 		if err := durable.WriteFile(disk, dir, f.path[strings.LastIndex(f.path, "/")+1:],
@@ -42,7 +43,7 @@ func written(t *testing.T) (Found, []byte) {
 			t.Fatal(err)
 		}
 	}
-	found := Found{Dir: "/from/" + folderName(4711), Name: folderName(4711), Index: 4711, Manifest: m}
+	found := Info{Dir: "/from/" + dirName(4711), Name: dirName(4711), Index: 4711, Manifest: m}
 	r, err := Send(disk, found)
 	if err != nil {
 		t.Fatal(err)
@@ -54,25 +55,25 @@ func written(t *testing.T) (Found, []byte) {
 	return found, text
 }
 
-func receive(t *testing.T, disk vfs.FS, text []byte, piece int) error {
+func receive(t *testing.T, disk vfs.FS, text []byte, chunkSize int) error {
 	t.Helper()
 	in, err := Receive(disk, "/to/snapshots", [16]byte([]byte("0123456789abcdef")), 4711, 3)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for len(text) > 0 && err == nil {
-		n := min(piece, len(text))
+		n := min(chunkSize, len(text))
 		_, err = in.Write(text[:n])
 		text = text[n:]
 	}
 	if err != nil {
-		if err := in.Drop(); err != nil {
+		if err := in.Abort(); err != nil {
 			t.Fatal(err)
 		}
 		return err
 	}
-	if _, err = in.Whole(); err == nil {
-		err = in.Keep()
+	if _, err = in.Finish(); err == nil {
+		err = in.Commit()
 	}
 	return err
 }
@@ -80,14 +81,14 @@ func receive(t *testing.T, disk vfs.FS, text []byte, piece int) error {
 // TestSendAndReceive checks that a received snapshot is the one that was sent, in pieces of any
 // size, and passes its checks.
 func TestSendAndReceive(t *testing.T) {
-	_, text := written(t)
-	for _, piece := range []int{1, 3, 100, 1 << 20} {
+	_, text := exampleStream(t)
+	for _, chunkSize := range []int{1, 3, 100, 1 << 20} {
 		disk := vfs.NewMem()
-		if err := receive(t, disk, text, piece); err != nil {
+		if err := receive(t, disk, text, chunkSize); err != nil {
 			t.Fatal(err)
 		}
 		found, err := Find(disk, "/to/snapshots", [16]byte([]byte("0123456789abcdef")))
-		if err != nil || len(found) != 1 || found[0].Fault != nil {
+		if err != nil || len(found) != 1 || found[0].Err != nil {
 			t.Fatalf("%+v, %v", found, err)
 		}
 		r, err := Send(disk, found[0])
@@ -101,10 +102,10 @@ func TestSendAndReceive(t *testing.T) {
 	}
 }
 
-// TestReceiveDamage checks that a stream that is truncated or has a flipped bit adds no snapshot,
-// and leaves the existing one.
-func TestReceiveDamage(t *testing.T) {
-	_, text := written(t)
+// TestCorruptStreamIsRejected checks that a stream that is truncated or has a flipped bit adds no
+// snapshot, and leaves the existing one.
+func TestCorruptStreamIsRejected(t *testing.T) {
+	_, text := exampleStream(t)
 	disk := vfs.NewMem()
 	if err := receive(t, disk, text, 1<<20); err != nil {
 		t.Fatal(err)
@@ -124,7 +125,7 @@ func TestReceiveDamage(t *testing.T) {
 		t.Error("a byte too many: taken")
 	}
 	found, err := Find(disk, "/to/snapshots", [16]byte{})
-	if err != nil || len(found) != 1 || found[0].Fault != nil {
+	if err != nil || len(found) != 1 || found[0].Err != nil {
 		t.Errorf("the one that was there: %+v, %v", found, err)
 	}
 }

@@ -22,10 +22,10 @@ type Source struct {
 	FS       vfs.FS
 	Format   string // path of the data folder's FORMAT file
 	Root     string // folder of the snapshots; created if missing
-	Newest   uint64 // index of its newest complete snapshot, which is not taken again; 0: none
+	Latest   uint64 // index of its newest complete snapshot, which is not taken again; 0: none
 	State    *state.State
 	Segments *segment.Store
-	Point    func(index uint64) (raftnode.Point, error) // describes an entry of the raft log
+	Meta     func(index uint64) (raftnode.SnapshotMeta, error) // describes an entry of the raft log
 }
 
 // ErrNoLinks means that the file system has no hard links: a snapshot would have to copy
@@ -45,29 +45,29 @@ func Take(s Source) (*Manifest, error) {
 }
 
 func (s Source) take() (*Manifest, error) {
-	if err := s.begin(); err != nil {
+	if err := s.prepareDir(); err != nil {
 		return nil, err
 	}
-	dir := s.FS.PathJoin(s.Root, newName)
+	dir := s.FS.PathJoin(s.Root, pendingName)
 	if err := s.State.Checkpoint(s.FS.PathJoin(dir, stateName)); err != nil {
 		return nil, err
 	}
-	at, err := state.ReadPosition(s.FS, s.FS.PathJoin(dir, stateName))
-	if err != nil || at.Applied == s.Newest {
+	pos, err := state.ReadPosition(s.FS, s.FS.PathJoin(dir, stateName))
+	if err != nil || pos.Applied == s.Latest {
 		return nil, err
 	}
-	log, err := s.Point(at.Applied)
+	meta, err := s.Meta(pos.Applied)
 	if err != nil {
 		return nil, err
 	}
 	m := &Manifest{
-		Seed:      at.ClusterID,
-		Applied:   at.Applied,
-		Term:      log.Term,
-		MembersAt: log.MembersAt,
-		Members:   log.Members,
+		ClusterID:    pos.ClusterID,
+		Applied:      pos.Applied,
+		Term:         meta.Term,
+		MembersIndex: meta.MembersIndex,
+		Members:      meta.Members,
 	}
-	if err := s.linkSegments(dir, at.Tails, m); err != nil {
+	if err := s.linkSegments(dir, pos.Tails, m); err != nil {
 		return nil, err
 	}
 	if err := s.listState(dir, m); err != nil {
@@ -77,8 +77,9 @@ func (s Source) take() (*Manifest, error) {
 	return m, s.finish(dir, m)
 }
 
-// begin creates an empty folder for the new snapshot. It removes the remains of earlier attempts.
-func (s Source) begin() error {
+// prepareDir creates an empty folder for the new snapshot. It removes the remains of earlier
+// attempts.
+func (s Source) prepareDir() error {
 	if _, err := s.FS.Stat(s.Root); errors.Is(err, fs.ErrNotExist) {
 		if err := s.FS.MkdirAll(s.Root, 0o755); err != nil {
 			return fmt.Errorf("make %s: %w", s.Root, err)
@@ -92,7 +93,7 @@ func (s Source) begin() error {
 	if err := Clean(s.FS, s.Root, ""); err != nil {
 		return err
 	}
-	dir := s.FS.PathJoin(s.Root, newName)
+	dir := s.FS.PathJoin(s.Root, pendingName)
 	if err := s.FS.MkdirAll(s.FS.PathJoin(dir, segmentsName), 0o755); err != nil {
 		return fmt.Errorf("make %s: %w", dir, err)
 	}
@@ -104,9 +105,9 @@ func (s Source) begin() error {
 }
 
 func (s Source) linkSegments(dir string, tails []state.QueueTail, m *Manifest) error {
-	folder := s.FS.PathJoin(dir, segmentsName)
+	subdir := s.FS.PathJoin(dir, segmentsName)
 	for _, t := range tails {
-		links, err := s.Segments.Link(t.Queue, t.Tail, t.Dropped, folder)
+		links, err := s.Segments.Link(t.Queue, t.Tail, t.Dropped, subdir)
 		if err != nil {
 			return err
 		}
@@ -114,7 +115,7 @@ func (s Source) linkSegments(dir string, tails []state.QueueTail, m *Manifest) e
 			m.Files = append(m.Files, File{Path: segmentsName + "/" + l.Name, Length: l.Length})
 		}
 	}
-	return durable.SyncDir(s.FS, folder)
+	return durable.SyncDir(s.FS, subdir)
 }
 
 // listState adds pebble's files and FORMAT to the manifest. It syncs the files that are not hard
@@ -144,14 +145,14 @@ func (s Source) listState(dir string, m *Manifest) error {
 	return durable.SyncDir(s.FS, s.FS.PathJoin(dir, stateName))
 }
 
-// linked says whether a file of the state is one that pebble never changes: the snapshot then
+// isImmutable says whether a file of the state is one that pebble never changes: the snapshot then
 // shares it through a hard link.
-func linked(name string) bool {
+func isImmutable(name string) bool {
 	return strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob")
 }
 
 func (s Source) describe(path string) (File, error) {
-	if linked(path) {
+	if isImmutable(path) {
 		info, err := s.FS.Stat(path)
 		if err != nil {
 			return File{}, fmt.Errorf("snapshot: %w", err)
@@ -169,7 +170,7 @@ func (s Source) describe(path string) (File, error) {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return File{}, fmt.Errorf("snapshot: read %s: %w", path, err)
 	}
-	return File{Length: int64(len(text)), Summed: true, Sum: sum(text)}, nil
+	return File{Length: int64(len(text)), HasChecksum: true, Checksum: checksum(text)}, nil
 }
 
 // finish writes the manifest and gives the snapshot its final name.
@@ -177,7 +178,7 @@ func (s Source) finish(dir string, m *Manifest) error {
 	if err := durable.WriteFile(s.FS, dir, manifestName, m.encode()); err != nil {
 		return err
 	}
-	to := s.FS.PathJoin(s.Root, folderName(m.Applied))
+	to := s.FS.PathJoin(s.Root, dirName(m.Applied))
 	// a broken snapshot of the same entry: a complete one would not be taken again
 	if err := s.FS.RemoveAll(to); err != nil {
 		return fmt.Errorf("snapshot: %w", err)

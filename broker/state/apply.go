@@ -127,8 +127,8 @@ func Check(kind command.Kind, body []byte) error {
 
 func decodeEffect(c command.Command) (effect, error) {
 	switch c.Kind {
-	case command.KindFound:
-		clusterID, err := command.DecodeFound(c.Body)
+	case command.KindBootstrap:
+		clusterID, err := command.DecodeBootstrap(c.Body)
 		return bootstrapEffect{clusterID: clusterID}, err
 	case command.KindTick:
 		if len(c.Body) > 0 {

@@ -151,7 +151,7 @@ func TestErrorsAreFinal(t *testing.T) {
 		"not an entry":    []byte("x"),
 		"version":         {2},
 		"tick with body":  entry(1, command.Command{Kind: command.KindTick, Body: []byte{1}}),
-		"bootstrap body":  entry(1, command.Command{Kind: command.KindFound}),
+		"bootstrap body":  entry(1, command.Command{Kind: command.KindBootstrap}),
 		"push body":       entry(1, command.Command{Kind: command.KindPush}),
 		"push block":      entry(1, command.Command{Kind: command.KindPush, Body: short.Append(nil)}),
 		"push count":      entry(1, command.Command{Kind: command.KindPush, Body: p.Append(nil)}),

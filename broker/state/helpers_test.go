@@ -106,7 +106,7 @@ func (n *node) apply(at record.Micros, commands ...command.Command) []any {
 func tickCmd() command.Command { return command.Command{Kind: command.KindTick} }
 
 func bootstrapCmd(clusterID [16]byte) command.Command {
-	return command.Command{Kind: command.KindFound, Body: clusterID[:]}
+	return command.Command{Kind: command.KindBootstrap, Body: clusterID[:]}
 }
 
 func kvCmd(ops ...kv.Op) command.Command {

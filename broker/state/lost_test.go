@@ -39,7 +39,7 @@ func TestReportedLossesDoNotSlowRetention(t *testing.T) {
 		start := time.Now()
 		out := n.apply(at, command.Command{
 			Kind: command.KindRetain, Body: command.Retain{
-				Most: state.Unbounded, Queues: []record.QueueID{1},
+				MaxAppends: state.Unbounded, Queues: []record.QueueID{1},
 			}.Append(nil),
 		})
 		took = append(took, time.Since(start))

@@ -37,7 +37,7 @@ type retainEffect struct{ command.Retain }
 // apply returns a RetainResult.
 func (r retainEffect) apply(tx *transaction) (any, error) {
 	var out RetainResult
-	budget := r.Most
+	budget := r.MaxAppends
 	for _, id := range r.Queues {
 		q := tx.s.queues[id]
 		if q == nil {

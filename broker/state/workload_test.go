@@ -111,7 +111,7 @@ func randomRemoval(rng *rand.Rand, next *uint32, at record.Micros, k map[string]
 	case 3, 4, 5:
 		return command.Command{
 			Kind: command.KindRetain, Body: command.Retain{
-				Most: 1 + rng.Uint64N(6), Queues: someQueues(rng),
+				MaxAppends: 1 + rng.Uint64N(6), Queues: someQueues(rng),
 			}.Append(nil),
 		}
 	case 6:

@@ -9,9 +9,9 @@ import (
 	"queen/internal/durable"
 )
 
-// TestTryBeginWriting checks that any file is accepted, even if the system does not support the
-// call for it, and that it can be written and synced as before.
-func TestTryBeginWriting(t *testing.T) {
+// TestStartWritebackAcceptsAnyFile checks that any file is accepted, even if the system does not
+// support the call for it, and that it can be written and synced as before.
+func TestStartWritebackAcceptsAnyFile(t *testing.T) {
 	disk, err := vfs.Default.Create(filepath.Join(t.TempDir(), "file"), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
@@ -22,13 +22,13 @@ func TestTryBeginWriting(t *testing.T) {
 	}
 	// the last: EBADF
 	for name, f := range map[string]vfs.File{
-		"of the system": disk, "in memory": memory, "that is not open": descriptor{disk},
+		"of the system": disk, "in memory": memory, "that is not open": badFdFile{disk},
 	} {
 		for range 2 {
 			if _, err := f.Write([]byte("some bytes")); err != nil {
 				t.Errorf("a file %s: %v", name, err)
 			}
-			durable.TryBeginWriting(f, 0, 10)
+			durable.StartWriteback(f, 0, 10)
 		}
 		if err := f.Sync(); err != nil {
 			t.Errorf("a file %s: %v", name, err)
@@ -41,7 +41,7 @@ func TestTryBeginWriting(t *testing.T) {
 	}
 }
 
-// descriptor is a file whose descriptor is not open.
-type descriptor struct{ vfs.File }
+// badFdFile is a file whose descriptor is not open.
+type badFdFile struct{ vfs.File }
 
-func (descriptor) Fd() uintptr { return 1 << 20 }
+func (badFdFile) Fd() uintptr { return 1 << 20 }

@@ -4,5 +4,5 @@ package durable
 
 import "github.com/cockroachdb/pebble/v2/vfs"
 
-// TryBeginWriting does nothing, except on Linux.
-func TryBeginWriting(vfs.File, int64, int64) {}
+// StartWriteback does nothing, except on Linux.
+func StartWriteback(vfs.File, int64, int64) {}

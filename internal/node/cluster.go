@@ -63,7 +63,7 @@ func clusterOptions(c config.Config, l net.Listener) (*broker.Cluster, error) {
 		}
 	}
 	if t := c.Cluster.TLS; t != (config.TLS{}) {
-		tlsConfig, err := peer.Files{Cert: t.Cert, Key: t.Key, CA: t.CA}.Load()
+		tlsConfig, err := peer.TLSFiles{Cert: t.Cert, Key: t.Key, CA: t.CA}.Load()
 		if err != nil {
 			return nil, fmt.Errorf("load raft TLS files (QUEEN_RAFT_TLS_*): %w", err)
 		}

@@ -158,8 +158,8 @@ type Conflict struct {
 // and reads in them are linearizable.
 type KV interface {
 	// Batch runs ops as one log entry. Exactly one of results, lost and err is set. An err that
-	// wraps ErrUnclear means that the batch may or may not have happened; any other err means that
-	// it has not.
+	// wraps ErrOutcomeUnknown means that the batch may or may not have happened; any other err
+	// means that it has not.
 	Batch(ctx context.Context, ops []Op) (results []Result, lost *Conflict, err error)
 }
 

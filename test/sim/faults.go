@@ -136,7 +136,7 @@ func (sim *simulation) changeVoters(ctx context.Context, ids []int) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	change := raftnode.Change{Op: raftnode.OpVoters, IDs: ids, Force: true}
-	if _, err := proc.broker.Node().Change(ctx, change); err == nil {
+	if _, err := proc.broker.Node().ChangeMembership(ctx, change); err == nil {
 		sim.count(fmt.Sprintf("voters are %d of the nodes", len(ids)))
 	} else {
 		sim.count("voter change rejected or outcome unknown")

@@ -28,9 +28,9 @@ func TestUvarintIsMinimal(t *testing.T) {
 	}
 }
 
-// TestFaultsStick checks that after the first error all reads return zero, and that this error is
-// reported.
-func TestFaultsStick(t *testing.T) {
+// TestFirstErrorIsSticky checks that after the first error all reads return zero, and that this
+// error is reported.
+func TestFirstErrorIsSticky(t *testing.T) {
 	r := wire.NewReader([]byte{5, 'a', 'b'})
 	if s := r.String(); s != "" {
 		t.Errorf("%q", s)
@@ -45,7 +45,7 @@ func TestFaultsStick(t *testing.T) {
 	}
 }
 
-func TestEnd(t *testing.T) {
+func TestEndRejectsTrailingBytes(t *testing.T) {
 	r := wire.NewReader(wire.AppendBytes(wire.AppendString(nil, "a"), []byte("bc")))
 	if r.String() != "a" || r.End() == nil {
 		t.Error("bytes that are left over are no fault")
@@ -56,9 +56,9 @@ func TestEnd(t *testing.T) {
 	}
 }
 
-// TestCount checks that an impossible number of items is refused before anything is allocated for
-// it.
-func TestCount(t *testing.T) {
+// TestCountIsBoundedByInput checks that an impossible number of items is refused before anything is
+// allocated for it.
+func TestCountIsBoundedByInput(t *testing.T) {
 	for n, ok := range map[uint64]bool{0: true, 2: true, 3: false, math.MaxUint64: false} {
 		r := wire.NewReader(append(binary.AppendUvarint(nil, n), 1, 2, 3, 4, 5))
 		if got := r.Count(2); (r.Err() == nil) != ok || ok && got != int(n) {

@@ -29,11 +29,11 @@ type Authority struct {
 func New(t *testing.T) *Authority {
 	t.Helper()
 	a := &Authority{dir: t.TempDir(), key: newKey(t)}
-	text := a.sign(t, &x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign},
+	der := a.sign(t, &x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign},
 		&a.key.PublicKey)
-	a.CA = a.write(t, "ca.pem", "CERTIFICATE", text)
+	a.CA = a.write(t, "ca.pem", "CERTIFICATE", der)
 	var err error
-	if a.cert, err = x509.ParseCertificate(text); err != nil {
+	if a.cert, err = x509.ParseCertificate(der); err != nil {
 		t.Fatal(err)
 	}
 	return a
@@ -44,18 +44,20 @@ func New(t *testing.T) *Authority {
 func (a *Authority) Node(t *testing.T, host string) (cert, key string) {
 	t.Helper()
 	k := newKey(t)
-	ask := &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
-	if ip := net.ParseIP(host); ip != nil {
-		ask.IPAddresses = []net.IP{ip}
-	} else {
-		ask.DNSNames = []string{host}
+	template := &x509.Certificate{
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
-	signed := a.sign(t, ask, &k.PublicKey)
-	text, err := x509.MarshalECPrivateKey(k)
+	if ip := net.ParseIP(host); ip != nil {
+		template.IPAddresses = []net.IP{ip}
+	} else {
+		template.DNSNames = []string{host}
+	}
+	signed := a.sign(t, template, &k.PublicKey)
+	der, err := x509.MarshalECPrivateKey(k)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return a.write(t, host+".pem", "CERTIFICATE", signed), a.write(t, host+"-key.pem", "EC PRIVATE KEY", text)
+	return a.write(t, host+".pem", "CERTIFICATE", signed), a.write(t, host+"-key.pem", "EC PRIVATE KEY", der)
 }
 
 func newKey(t *testing.T) *ecdsa.PrivateKey {
@@ -76,17 +78,17 @@ func (a *Authority) sign(t *testing.T, c *x509.Certificate, key *ecdsa.PublicKey
 	if parent == nil {
 		parent = c
 	}
-	text, err := x509.CreateCertificate(rand.Reader, c, parent, key, a.key)
+	der, err := x509.CreateCertificate(rand.Reader, c, parent, key, a.key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return text
+	return der
 }
 
-func (a *Authority) write(t *testing.T, name, kind string, text []byte) string {
+func (a *Authority) write(t *testing.T, name, kind string, der []byte) string {
 	t.Helper()
 	path := filepath.Join(a.dir, name)
-	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: text}), 0o600); err != nil {
+	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return path

@@ -16,7 +16,7 @@ import (
 // FS is such a disk.
 type FS struct {
 	*vfs.MemFS
-	twice sync.Mutex // held by Link, Lock and CrashClone
+	mu sync.Mutex // held by Link, Lock and CrashClone
 }
 
 // New returns an empty disk.
@@ -24,22 +24,22 @@ func New() *FS { return &FS{MemFS: vfs.NewCrashableMem()} }
 
 // Link implements vfs.FS.
 func (f *FS) Link(oldname, newname string) error {
-	f.twice.Lock()
-	defer f.twice.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	return f.MemFS.Link(oldname, newname)
 }
 
 // Lock implements vfs.FS.
 func (f *FS) Lock(name string) (io.Closer, error) {
-	f.twice.Lock()
-	defer f.twice.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	return f.MemFS.Lock(name)
 }
 
 // CrashClone returns the disk that a crash at this moment would leave. No other operation runs
 // meanwhile.
 func (f *FS) CrashClone(cfg vfs.CrashCloneCfg) *FS {
-	f.twice.Lock()
-	defer f.twice.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	return &FS{MemFS: f.MemFS.CrashClone(cfg)}
 }

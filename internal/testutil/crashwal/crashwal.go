@@ -37,12 +37,12 @@ type Op string
 
 // The operations that a hook is told about.
 const (
-	Create    Op = "create"
-	Write     Op = "write"
-	Sync      Op = "sync"
-	Delete    Op = "delete"
-	CommitSet Op = "commit state" // raft-wal's own state
-	SetStable Op = "set stable"   // raft's term and vote
+	Create      Op = "create"
+	Write       Op = "write"
+	Sync        Op = "sync"
+	Delete      Op = "delete"
+	CommitState Op = "commit state" // raft-wal's own state
+	SetStable   Op = "set stable"   // raft's term and vote
 )
 
 // Event is a moment at which a machine may stop: just before (Done false) and just after an
@@ -66,10 +66,10 @@ type Event struct {
 type FS struct {
 	hook func(Event)
 
-	mu    sync.Mutex
-	live  map[string]*file // names that a reader sees
-	saved map[string]*file // names that survive a crash
-	meta  meta
+	mu     sync.Mutex
+	live   map[string]*file // names that a reader sees
+	synced map[string]*file // names that survive a crash
+	meta   meta
 }
 
 var (
@@ -81,7 +81,7 @@ var (
 // New returns an empty disk. hook, if not nil, is called at every moment at which a machine may
 // stop, by the goroutine that changes the disk. No lock is held, so it may call CrashClone.
 func New(hook func(Event)) *FS {
-	return &FS{hook: hook, live: make(map[string]*file), saved: make(map[string]*file), meta: newMeta()}
+	return &FS{hook: hook, live: make(map[string]*file), synced: make(map[string]*file), meta: newMeta()}
 }
 
 // Open opens the raft log on the disk, as a process does at its start.
@@ -99,44 +99,44 @@ func Open(disk *FS) (*wal.WAL, error) {
 
 // file is one file's bytes. All of it is guarded by FS.mu.
 type file struct {
-	data    []byte   // what a reader sees
-	saved   []byte   // what survives a crash
-	unsaved []extent // what was written since the last Sync, in order
+	data   []byte   // what a reader sees
+	synced []byte   // what survives a crash
+	dirty  []extent // what was written since the last Sync, in order
 }
 
 type extent struct{ off, end int }
 
-func (f *file) save() {
-	for len(f.saved) < len(f.data) {
-		f.saved = append(f.saved, make([]byte, len(f.data)-len(f.saved))...)
+func (f *file) sync() {
+	for len(f.synced) < len(f.data) {
+		f.synced = append(f.synced, make([]byte, len(f.data)-len(f.synced))...)
 	}
-	for _, e := range f.unsaved {
-		copy(f.saved[e.off:e.end], f.data[e.off:e.end])
+	for _, e := range f.dirty {
+		copy(f.synced[e.off:e.end], f.data[e.off:e.end])
 	}
-	f.unsaved = nil
+	f.dirty = nil
 }
 
-// step runs one change between its two events.
-func (d *FS) step(op Op, name string, change func() error) error {
-	d.tell(Event{Op: op, Name: name})
+// mutate runs one change between its two events.
+func (d *FS) mutate(op Op, name string, change func() error) error {
+	d.emit(Event{Op: op, Name: name})
 	d.mu.Lock()
 	err := change()
 	d.mu.Unlock()
-	d.tell(Event{Op: op, Name: name, Done: true})
+	d.emit(Event{Op: op, Name: name, Done: true})
 	return err
 }
 
-func (d *FS) tell(e Event) {
+func (d *FS) emit(e Event) {
 	if d.hook != nil {
 		d.hook(e)
 	}
 }
 
-// saveNames makes the folder durable. The caller holds mu.
-func (d *FS) saveNames() {
-	clear(d.saved)
+// syncDir makes the folder durable. The caller holds mu.
+func (d *FS) syncDir() {
+	clear(d.synced)
 	for name, f := range d.live {
-		d.saved[name] = f
+		d.synced[name] = f
 	}
 }
 
@@ -170,7 +170,7 @@ func (d *FS) Create(dir, name string, size uint64) (types.WritableFile, error) {
 		return nil, err
 	}
 	var f *file
-	err := d.step(Create, name, func() error {
+	err := d.mutate(Create, name, func() error {
 		if d.live[name] != nil {
 			return pathError("open", name, fs.ErrExist)
 		}
@@ -189,12 +189,12 @@ func (d *FS) Delete(dir, name string) error {
 	if err := checkDir("remove", dir); err != nil {
 		return err
 	}
-	return d.step(Delete, name, func() error {
+	return d.mutate(Delete, name, func() error {
 		if d.live[name] == nil {
 			return pathError("remove", name, fs.ErrNotExist)
 		}
 		delete(d.live, name)
-		d.saveNames()
+		d.syncDir()
 		return nil
 	})
 }
@@ -260,31 +260,31 @@ func (w *writer) WriteAt(b []byte, off int64) (int, error) {
 	if off < 0 {
 		return 0, errors.New("negative offset")
 	}
-	return len(b), w.d.step(Write, w.name, func() error {
+	return len(b), w.d.mutate(Write, w.name, func() error {
 		f := w.f
 		end := int(off) + len(b)
 		if grow := end - len(f.data); grow > 0 {
 			f.data = append(f.data, make([]byte, grow)...)
 		}
 		copy(f.data[off:], b)
-		f.unsaved = append(f.unsaved, extent{off: int(off), end: end})
+		f.dirty = append(f.dirty, extent{off: int(off), end: end})
 		return nil
 	})
 }
 
 func (w *writer) Sync() error {
-	return w.d.step(Sync, w.name, func() error {
-		w.f.save()
+	return w.d.mutate(Sync, w.name, func() error {
+		w.f.sync()
 		if w.created {
 			w.created = false
-			w.d.saveNames()
+			w.d.syncDir()
 		}
 		return nil
 	})
 }
 
-// sector is the number of bytes that a disk writes completely or not at all.
-const sector = 512
+// sectorSize is the number of bytes that a disk writes completely or not at all.
+const sectorSize = 512
 
 // CrashClone returns the disk that a machine finds when it stops now: all that is durable, and of
 // the rest each name, each sector and a state just being committed with a chance of percent in 100
@@ -296,16 +296,16 @@ func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 	defer d.mu.Unlock()
 	c := New(hook)
 	c.meta = d.meta.clone(keep)
-	names := make([]string, 0, len(d.live)+len(d.saved))
+	names := make([]string, 0, len(d.live)+len(d.synced))
 	for name := range d.live {
 		names = append(names, name)
 	}
-	for name := range d.saved {
+	for name := range d.synced {
 		names = append(names, name)
 	}
 	slices.Sort(names) // a seed gives the same clone each time
 	for _, name := range slices.Compact(names) {
-		f := d.saved[name]
+		f := d.synced[name]
 		if f == nil {
 			if f = d.live[name]; !keep() {
 				continue
@@ -313,18 +313,18 @@ func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 		}
 		c.live[name] = f.clone(keep)
 	}
-	c.saveNames()
+	c.syncDir()
 	return c
 }
 
 func (f *file) clone(keep func() bool) *file {
-	data := slices.Clone(f.saved)
+	data := slices.Clone(f.synced)
 	if len(f.data) > len(data) && keep() { // the length is there without the bytes
 		data = append(data, make([]byte, len(f.data)-len(data))...)
 	}
-	for _, e := range f.unsaved {
-		for off := e.off; off < e.end; off = (off/sector + 1) * sector {
-			end := min((off/sector+1)*sector, e.end)
+	for _, e := range f.dirty {
+		for off := e.off; off < e.end; off = (off/sectorSize + 1) * sectorSize {
+			end := min((off/sectorSize+1)*sectorSize, e.end)
 			if !keep() {
 				continue
 			}
@@ -334,5 +334,5 @@ func (f *file) clone(keep func() bool) *file {
 			copy(data[off:end], f.data[off:end])
 		}
 	}
-	return &file{data: data, saved: slices.Clone(data)}
+	return &file{data: data, synced: slices.Clone(data)}
 }

@@ -17,42 +17,42 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// log is what was acknowledged: entries first..last, and values of the stable store.
-type log struct {
-	first, last uint64
-	vote        string
-	pendingVote string
-	cutting     uint64 // entries before this one are being deleted
-	dropping    uint64 // entries from this one on are being deleted
+// ackedState is what was acknowledged: entries first..last, and values of the stable store.
+type ackedState struct {
+	first, last  uint64
+	vote         string
+	pendingVote  string
+	deleteBefore uint64 // entries before this one are being deleted
+	deleteFrom   uint64 // entries from this one on are being deleted
 }
 
 type crash struct {
 	disk *FS
-	want log
+	want ackedState
 	at   Event
 }
 
-func entry(i uint64, life int) *raft.Log {
+func entry(i uint64, term int) *raft.Log {
 	size := int(i*7919) % 9000
 	if i%50 == 0 {
 		size = SegmentSize + 1000 // larger than a segment
 	}
 	return &raft.Log{
-		Index: i, Term: uint64(life), Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i), byte(life)}, size/2),
+		Index: i, Term: uint64(term), Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i), byte(term)}, size/2),
 	}
 }
 
 // checkLog opens a disk and looks for every acknowledged entry.
-func checkLog(disk *FS, want log, life int) error {
+func checkLog(disk *FS, want ackedState, term int) error {
 	w, err := Open(disk)
 	if err != nil {
 		return err
 	}
-	err = checkOpen(w, want, life)
+	err = checkOpen(w, want, term)
 	return errors.Join(err, w.Close())
 }
 
-func checkOpen(w *wal.WAL, want log, life int) error {
+func checkOpen(w *wal.WAL, want ackedState, term int) error {
 	first, err := w.FirstIndex()
 	if err != nil {
 		return err
@@ -61,10 +61,10 @@ func checkOpen(w *wal.WAL, want log, life int) error {
 	if err != nil {
 		return err
 	}
-	if want.last > 0 && first != want.first && (first > want.cutting || first < want.first) {
+	if want.last > 0 && first != want.first && (first > want.deleteBefore || first < want.first) {
 		return fmt.Errorf("first index %d, want %d", first, want.first)
 	}
-	if last < want.last && (want.dropping == 0 || last < want.dropping-1) {
+	if last < want.last && (want.deleteFrom == 0 || last < want.deleteFrom-1) {
 		return fmt.Errorf("last index %d, %d was acknowledged", last, want.last)
 	}
 	for i := max(first, 1); i <= min(last, want.last); i++ {
@@ -72,7 +72,7 @@ func checkOpen(w *wal.WAL, want log, life int) error {
 		if err := w.GetLog(i, &got); err != nil {
 			return fmt.Errorf("entry %d: %w", i, err)
 		}
-		if e := entry(i, life); got.Term != e.Term || !bytes.Equal(got.Data, e.Data) {
+		if e := entry(i, term); got.Term != e.Term || !bytes.Equal(got.Data, e.Data) {
 			return fmt.Errorf("entry %d differs", i)
 		}
 	}
@@ -88,10 +88,10 @@ func checkOpen(w *wal.WAL, want log, life int) error {
 
 // runLog stores, votes and truncates, and calls stop at every moment at which a machine may stop,
 // with all that was acknowledged so far.
-func runLog(t *testing.T, stop func(disk *FS, want log, at Event)) {
+func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 	t.Helper()
 	var mu sync.Mutex // the log creates its next segment in a goroutine of its own
-	var ack log
+	var ack ackedState
 	var disk *FS
 	disk = New(func(e Event) {
 		mu.Lock()
@@ -125,14 +125,14 @@ func runLog(t *testing.T, stop func(disk *FS, want log, at Event)) {
 		switch {
 		case round%10 == 7: // from the front, as after a snapshot
 			to := ack.first + (next-ack.first)/2
-			update(func() { ack.cutting = to + 1 })
+			update(func() { ack.deleteBefore = to + 1 })
 			must(w.DeleteRange(ack.first, to))
-			update(func() { ack.first, ack.cutting = to+1, 0 })
+			update(func() { ack.first, ack.deleteBefore = to+1, 0 })
 		case round%10 == 4: // from the back, as after a conflict
-			update(func() { ack.dropping = next - 2 })
+			update(func() { ack.deleteFrom = next - 2 })
 			must(w.DeleteRange(next-2, next-1))
 			next -= 2
-			update(func() { ack.last, ack.dropping = next-1, 0 })
+			update(func() { ack.last, ack.deleteFrom = next-1, 0 })
 		}
 	}
 	must(w.Close())
@@ -149,7 +149,7 @@ func TestAcknowledgedEntriesSurvive(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	ops := make(map[Op]int)
 	n, sealed := 0, 0
-	runLog(t, func(disk *FS, want log, at Event) {
+	runLog(t, func(disk *FS, want ackedState, at Event) {
 		ops[at.Op]++
 		if at.Done && at.Op == Write {
 			return // the same disk as before the sync that follows
@@ -162,7 +162,7 @@ func TestAcknowledgedEntriesSurvive(t *testing.T) {
 				t.Fatalf("crash %+v, %d%% of the rest kept: %v", at, percent, err)
 			}
 			if percent == 0 {
-				err := goOn(second)
+				err := appendAndCrash(second)
 				if errors.Is(err, types.ErrSealed) {
 					sealed++
 				} else if err != nil {
@@ -171,7 +171,7 @@ func TestAcknowledgedEntriesSurvive(t *testing.T) {
 			}
 		}
 	})
-	for _, op := range []Op{Create, Write, Sync, Delete, CommitSet, SetStable} {
+	for _, op := range []Op{Create, Write, Sync, Delete, CommitState, SetStable} {
 		if ops[op] == 0 {
 			t.Errorf("no %s happened", op)
 		}
@@ -179,8 +179,8 @@ func TestAcknowledgedEntriesSurvive(t *testing.T) {
 	t.Logf("%d crashes (%d left a sealed tail), events %v", n, sealed, ops)
 }
 
-// goOn appends to the log, crashes again, and looks for the new entry.
-func goOn(disk *FS) error {
+// appendAndCrash appends to the log, crashes again, and looks for the new entry.
+func appendAndCrash(disk *FS) error {
 	w, err := Open(disk)
 	if err != nil {
 		return err
@@ -213,7 +213,7 @@ func goOn(disk *FS) error {
 
 // The simulated disk loses exactly what was not made durable. On a disk that never loses anything,
 // the test above would always pass.
-func TestWhatIsDurable(t *testing.T) {
+func TestOnlySyncedDataSurvives(t *testing.T) {
 	disk := New(nil)
 	lost := func(name string) bool {
 		_, err := disk.CrashClone(0, nil, nil).OpenReader(Dir, name)
@@ -292,7 +292,7 @@ func TestDeleteIsDurable(t *testing.T) {
 }
 
 // Without the sync, acknowledged entries are missing. This shows that the test above can fail.
-func TestALyingDiskIsFound(t *testing.T) {
+func TestCheckLogDetectsLostEntry(t *testing.T) {
 	disk := New(nil)
 	w, err := Open(disk)
 	if err != nil {
@@ -308,7 +308,7 @@ func TestALyingDiskIsFound(t *testing.T) {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := checkLog(before, log{first: 1, last: 3}, 1); err == nil {
+	if err := checkLog(before, ackedState{first: 1, last: 3}, 1); err == nil {
 		t.Error("a lost entry is not noticed")
 	}
 }

@@ -34,14 +34,14 @@ func cloneState(s types.PersistentState) types.PersistentState {
 
 // Meta returns the meta store of the disk. It stays with the disk: closing it keeps what was
 // committed.
-func (d *FS) Meta() types.MetaStore { return &store{d: d} }
+func (d *FS) Meta() types.MetaStore { return &metaStore{d: d} }
 
-type store struct{ d *FS }
+type metaStore struct{ d *FS }
 
-var _ types.MetaStore = (*store)(nil)
+var _ types.MetaStore = (*metaStore)(nil)
 
 // Load implements types.MetaStore.
-func (s *store) Load(dir string) (types.PersistentState, error) {
+func (s *metaStore) Load(dir string) (types.PersistentState, error) {
 	if err := checkDir("load", dir); err != nil {
 		return types.PersistentState{}, err
 	}
@@ -51,11 +51,11 @@ func (s *store) Load(dir string) (types.PersistentState, error) {
 }
 
 // commit runs a change as a transaction that a crash finds done or not done.
-func (s *store) commit(op Op, name string, change func(*meta)) error {
+func (s *metaStore) commit(op Op, name string, change func(*meta)) error {
 	s.d.mu.Lock()
 	s.d.meta.pending = change
 	s.d.mu.Unlock()
-	return s.d.step(op, name, func() error {
+	return s.d.mutate(op, name, func() error {
 		change(&s.d.meta)
 		s.d.meta.pending = nil
 		return nil
@@ -63,20 +63,20 @@ func (s *store) commit(op Op, name string, change func(*meta)) error {
 }
 
 // CommitState implements types.MetaStore.
-func (s *store) CommitState(state types.PersistentState) error {
+func (s *metaStore) CommitState(state types.PersistentState) error {
 	state = cloneState(state)
-	return s.commit(CommitSet, "", func(m *meta) { m.state = cloneState(state) })
+	return s.commit(CommitState, "", func(m *meta) { m.state = cloneState(state) })
 }
 
 // GetStable implements types.MetaStore.
-func (s *store) GetStable(key []byte) ([]byte, error) {
+func (s *metaStore) GetStable(key []byte) ([]byte, error) {
 	s.d.mu.Lock()
 	defer s.d.mu.Unlock()
 	return slices.Clone(s.d.meta.stable[string(key)]), nil
 }
 
 // SetStable implements types.MetaStore; a nil value deletes the key.
-func (s *store) SetStable(key, value []byte) error {
+func (s *metaStore) SetStable(key, value []byte) error {
 	k := string(key)
 	v := slices.Clone(value)
 	return s.commit(SetStable, k, func(m *meta) {
@@ -89,4 +89,4 @@ func (s *store) SetStable(key, value []byte) error {
 }
 
 // Close implements types.MetaStore.
-func (s *store) Close() error { return nil }
+func (s *metaStore) Close() error { return nil }

@@ -19,26 +19,26 @@ import (
 
 // Net is the network. Its zero value has no listeners and no cut links.
 type Net struct {
-	mu      sync.Mutex
-	listens map[string]*listener
-	cut     map[[2]string]bool
-	conns   map[*conn]bool
-	unheard map[*conn]bool // closed while their link was cut: the other side does not know
-	changed chan struct{}  // closed at each change of a link
+	mu           sync.Mutex
+	listeners    map[string]*listener
+	cut          map[[2]string]bool
+	conns        map[*conn]bool
+	pendingClose map[*conn]bool // closed while their link was cut: the other side does not know
+	changed      chan struct{}  // closed at each change of a link
 }
 
 // Listen opens an address, which is any text.
 func (n *Net) Listen(address string) (net.Listener, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.listens == nil {
-		n.listens = map[string]*listener{}
+	if n.listeners == nil {
+		n.listeners = map[string]*listener{}
 	}
-	if n.listens[address] != nil {
+	if n.listeners[address] != nil {
 		return nil, fmt.Errorf("listen on %s: it is taken", address)
 	}
 	l := &listener{net: n, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
-	n.listens[address] = l
+	n.listeners[address] = l
 	return l, nil
 }
 
@@ -47,15 +47,15 @@ func (n *Net) Dialer(from string) func(ctx context.Context, to string) (net.Conn
 	return func(ctx context.Context, to string) (net.Conn, error) {
 		for {
 			n.mu.Lock()
-			l := n.listens[to]
+			l := n.listeners[to]
 			blocked := n.blocked(from, to)
-			changed := n.change()
+			changed := n.changeSignal()
 			n.mu.Unlock()
 			if !blocked && l == nil {
 				return nil, fmt.Errorf("dial %s: connection refused", to)
 			}
 			if !blocked {
-				return n.join(ctx, from, l)
+				return n.connect(ctx, from, l)
 			}
 			select {
 			case <-changed:
@@ -66,13 +66,13 @@ func (n *Net) Dialer(from string) func(ctx context.Context, to string) (net.Conn
 	}
 }
 
-func (n *Net) join(ctx context.Context, from string, l *listener) (net.Conn, error) {
+func (n *Net) connect(ctx context.Context, from string, l *listener) (net.Conn, error) {
 	a, b := net.Pipe()
-	here := n.note(&conn{Conn: a, net: n, from: from, to: l.address, done: make(chan struct{})})
-	there := n.note(&conn{Conn: b, net: n, from: l.address, to: from, done: make(chan struct{})})
+	local := n.track(&conn{Conn: a, net: n, from: from, to: l.address, done: make(chan struct{})})
+	remote := n.track(&conn{Conn: b, net: n, from: l.address, to: from, done: make(chan struct{})})
 	select {
-	case l.conns <- there:
-		return here, nil
+	case l.conns <- remote:
+		return local, nil
 	case <-l.stop:
 		return nil, fmt.Errorf("dial %s: connection refused", l.address)
 	case <-ctx.Done():
@@ -80,7 +80,7 @@ func (n *Net) join(ctx context.Context, from string, l *listener) (net.Conn, err
 	}
 }
 
-func (n *Net) note(c *conn) *conn {
+func (n *Net) track(c *conn) *conn {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.conns == nil {
@@ -95,18 +95,18 @@ func (n *Net) note(c *conn) *conn {
 // again.
 func (n *Net) Kill(address string) {
 	n.mu.Lock()
-	l := n.listens[address]
-	var ended []*conn
+	l := n.listeners[address]
+	var conns []*conn
 	for c := range n.conns {
 		if c.from == address || c.to == address {
-			ended = append(ended, c)
+			conns = append(conns, c)
 		}
 	}
 	n.mu.Unlock()
 	if l != nil {
 		_ = l.Close() // it never fails
 	}
-	for _, c := range ended {
+	for _, c := range conns {
 		_ = c.Close()
 	}
 }
@@ -120,13 +120,13 @@ func (n *Net) Cut(from, to string, cut bool) {
 		n.cut = map[[2]string]bool{}
 	}
 	n.cut[[2]string{from, to}] = cut
-	for c := range n.unheard {
+	for c := range n.pendingClose {
 		if !n.cut[[2]string{c.from, c.to}] {
-			delete(n.unheard, c)
+			delete(n.pendingClose, c)
 			_ = c.Conn.Close() // of a pipe, which cannot fail
 		}
 	}
-	close(n.change())
+	close(n.changeSignal())
 	n.changed = nil
 }
 
@@ -136,8 +136,8 @@ func (n *Net) blocked(from, to string) bool {
 	return n.cut[[2]string{from, to}] || n.cut[[2]string{to, from}]
 }
 
-// change returns the channel that the next change of a link closes. The caller holds mu.
-func (n *Net) change() chan struct{} {
+// changeSignal returns the channel that the next change of a link closes. The caller holds mu.
+func (n *Net) changeSignal() chan struct{} {
 	if n.changed == nil {
 		n.changed = make(chan struct{})
 	}
@@ -165,8 +165,8 @@ func (l *listener) Close() error {
 	l.once.Do(func() {
 		close(l.stop)
 		l.net.mu.Lock()
-		if l.net.listens[l.address] == l {
-			delete(l.net.listens, l.address)
+		if l.net.listeners[l.address] == l {
+			delete(l.net.listeners, l.address)
 		}
 		l.net.mu.Unlock()
 	})
@@ -196,7 +196,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	for {
 		c.net.mu.Lock()
 		cut := c.net.cut[[2]string{c.from, c.to}]
-		changed := c.net.change()
+		changed := c.net.changeSignal()
 		c.net.mu.Unlock()
 		if !cut {
 			return c.Conn.Write(b)
@@ -204,15 +204,15 @@ func (c *conn) Write(b []byte) (int, error) {
 		c.mu.Lock()
 		deadline := c.deadline
 		c.mu.Unlock()
-		var late <-chan time.Time
+		var timeout <-chan time.Time
 		if !deadline.IsZero() {
 			timer := time.NewTimer(time.Until(deadline))
 			defer timer.Stop()
-			late = timer.C
+			timeout = timer.C
 		}
 		select {
 		case <-changed:
-		case <-late:
+		case <-timeout:
 			if c.closed() {
 				return 0, net.ErrClosed
 			}
@@ -246,10 +246,10 @@ func (c *conn) Close() error {
 	if !c.net.cut[[2]string{c.from, c.to}] {
 		return c.Conn.Close()
 	}
-	if c.net.unheard == nil {
-		c.net.unheard = map[*conn]bool{}
+	if c.net.pendingClose == nil {
+		c.net.pendingClose = map[*conn]bool{}
 	}
-	c.net.unheard[c] = true
+	c.net.pendingClose[c] = true
 	return c.Conn.SetDeadline(time.Unix(1, 0)) // ends reads and writes at this end
 }
 
@@ -263,19 +263,19 @@ func (c *conn) closed() bool {
 }
 
 func (c *conn) SetDeadline(t time.Time) error {
-	return c.keep(func() error { c.deadline = t; return c.Conn.SetDeadline(t) })
+	return c.ifOpen(func() error { c.deadline = t; return c.Conn.SetDeadline(t) })
 }
 
 func (c *conn) SetReadDeadline(t time.Time) error {
-	return c.keep(func() error { return c.Conn.SetReadDeadline(t) })
+	return c.ifOpen(func() error { return c.Conn.SetReadDeadline(t) })
 }
 
 func (c *conn) SetWriteDeadline(t time.Time) error {
-	return c.keep(func() error { c.deadline = t; return c.Conn.SetWriteDeadline(t) })
+	return c.ifOpen(func() error { c.deadline = t; return c.Conn.SetWriteDeadline(t) })
 }
 
-// keep sets deadlines while the stream is open.
-func (c *conn) keep(set func() error) error {
+// ifOpen sets deadlines while the stream is open.
+func (c *conn) ifOpen(set func() error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed() {

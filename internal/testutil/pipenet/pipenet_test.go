@@ -14,9 +14,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestACutLinkSaysNothing checks that data written on a cut link, and the end of a stream, arrive
-// when the link is restored. Close returns at once.
-func TestACutLinkSaysNothing(t *testing.T) {
+// TestCutLinkBlocksWritesAndClose checks that data written on a cut link, and the end of a stream,
+// arrive when the link is restored. Close returns at once.
+func TestCutLinkBlocksWritesAndClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n Net
 		l, err := n.Listen("b")
@@ -43,16 +43,16 @@ func TestACutLinkSaysNothing(t *testing.T) {
 		if _, err := a.Write([]byte("x")); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("written on a cut link: %v", err)
 		}
-		own, heard := make(chan error, 1), make(chan error, 1)
-		go func() { _, err := a.Read(make([]byte, 1)); own <- err }()
-		go func() { _, err := b.Read(make([]byte, 1)); heard <- err }()
+		localErr, remoteErr := make(chan error, 1), make(chan error, 1)
+		go func() { _, err := a.Read(make([]byte, 1)); localErr <- err }()
+		go func() { _, err := b.Read(make([]byte, 1)); remoteErr <- err }()
 		synctest.Wait()
 		for range 2 {
 			if err := a.Close(); err != nil {
 				t.Error(err)
 			}
 		}
-		if err := <-own; !errors.Is(err, net.ErrClosed) {
+		if err := <-localErr; !errors.Is(err, net.ErrClosed) {
 			t.Errorf("who closed reads %v", err)
 		}
 		if _, err := a.Write([]byte("x")); !errors.Is(err, net.ErrClosed) {
@@ -60,12 +60,12 @@ func TestACutLinkSaysNothing(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		select {
-		case err := <-heard:
+		case err := <-remoteErr:
 			t.Errorf("the end of a stream crossed a cut link: %v", err)
 		default:
 		}
 		n.Cut("a", "b", false)
-		if err := <-heard; !errors.Is(err, io.EOF) {
+		if err := <-remoteErr; !errors.Is(err, io.EOF) {
 			t.Errorf("when it heals the other side reads %v", err)
 		}
 	})
