@@ -1,9 +1,12 @@
 package raftnode
 
 import (
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"queen/broker/peer"
 	"queen/internal/record"
 )
 
@@ -128,6 +131,46 @@ func FuzzClock(f *testing.F) {
 			if floor := start + micros(mono/2); before < floor {
 				t.Fatalf("proposed %d, below half the monotonic time (%d)", before, floor)
 			}
+		}
+	})
+}
+
+// TestNewLeaderDelaysClockJump checks a node whose wall clock jumps ahead by an hour while it
+// follows. When it becomes the leader, its clock is trusted after 60 s, not at once.
+func TestNewLeaderDelaysClockJump(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var ahead [4]atomic.Int64
+		start := time.Now()
+		c := newClusterWith(t, 3, func(id string, _ *peer.Options, o *Options) {
+			o.Now = func() time.Time { return time.Now().Add(time.Duration(ahead[id[0]-'0'].Load())) }
+			o.Elapsed = func() time.Duration { return time.Since(start) }
+		})
+		defer c.stopAll()
+		first := c.waitForLeader(c.ids()...)
+		for _, id := range c.ids() {
+			c.waitCaughtUp(id)
+		}
+		if err := c.push(first, "before"); err != nil {
+			t.Fatal(err)
+		}
+		for _, id := range c.others(first) {
+			ahead[id[0]-'0'].Store(int64(time.Hour))
+		}
+		c.stop(first)
+		next := c.waitForLeader(c.ids()...)
+		led := time.Now()
+		for time.Since(led) < 70*time.Second {
+			if err := c.push(next, "after"); err != nil {
+				t.Fatal(err)
+			}
+			off := time.Duration(c.states[next].Now()-record.Micros(time.Now().UnixMicro())) * time.Microsecond
+			switch since := time.Since(led); {
+			case since < jumpConfirmDelay-time.Second && off > jumpThreshold:
+				t.Fatalf("after %s of leading the log clock is %s ahead", since, off)
+			case since > jumpConfirmDelay+5*time.Second && off < time.Hour-time.Minute:
+				t.Fatalf("after %s of leading its wall clock is not believed: %s", since, off)
+			}
+			time.Sleep(time.Second)
 		}
 	})
 }

@@ -1,221 +1,15 @@
 package raftnode
 
 import (
-	"bytes"
 	"context"
-	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
-	"strconv"
-	"strings"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
-	"queen/broker/peer"
-	"queen/broker/raftlog"
-	"queen/internal/sinkapi"
 )
-
-// A follower forwards its commands to the leader, over HTTP on a separate stream (docs/formats.md
-// section 9). The leader answers once it has applied the command, and sends no result. The follower
-// takes the result from its own machine when the command, known by its request id, is applied here.
-// So a follower answers from the state that it shows, and results need no encoding.
-const (
-	proposePath   = "/propose"
-	headerKind    = "Queen-Command"
-	headerRequest = "Queen-Request"
-	requestIDLen  = 16
-	maxErrorBytes = 4096 // bytes of a refusal's text that are read
-	maxIdleConns  = 64
-	idleTimeout   = time.Minute
-)
-
-// HTTP statuses of the leader's answer.
-const (
-	statusApplied        = http.StatusNoContent
-	statusNoLeader       = http.StatusServiceUnavailable
-	statusOutcomeUnknown = http.StatusGatewayTimeout
-	statusDiskFull       = http.StatusInsufficientStorage
-	statusTooLarge       = http.StatusRequestEntityTooLarge
-	statusUnknownCommand = http.StatusBadRequest
-)
-
-// errNotSent marks calls that cannot have reached the leader.
-var errNotSent = errors.New("the leader could not be reached")
-
-// forwarder is the client and the server of forwarded commands.
-type forwarder struct {
-	node   *Node
-	client *http.Client
-	server *http.Server
-	wg     sync.WaitGroup
-}
-
-func newForwarder(n *Node) *forwarder {
-	f := &forwarder{node: n}
-	f.client = &http.Client{Transport: &http.Transport{
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			id, _, _ := strings.Cut(address, ":")
-			id = strings.TrimPrefix(id, hostPrefix)
-			peerAddr, ok := n.addressOf(id)
-			if !ok {
-				return nil, fmt.Errorf("%w: node %s is no member", errNotSent, id)
-			}
-			conn, err := n.opts.Cluster.Mux.Dial(ctx, id, peerAddr, peer.Forward)
-			if err != nil {
-				return nil, fmt.Errorf("%w: %w", errNotSent, err)
-			}
-			return conn, nil
-		},
-		MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleTimeout, DisableCompression: true,
-	}}
-	mux := http.NewServeMux()
-	mux.HandleFunc("POST "+proposePath, f.handlePropose)
-	mux.HandleFunc("POST "+changePath, f.handleChange)
-	f.server = &http.Server{Handler: mux, ReadHeaderTimeout: rpcTimeout, IdleTimeout: 2 * idleTimeout}
-	return f
-}
-
-const hostPrefix = "node-" // the prefix keeps a node id from being read as an IP address
-
-func (f *forwarder) start(l net.Listener) {
-	f.wg.Go(func() {
-		if err := f.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) &&
-			!errors.Is(err, net.ErrClosed) {
-			f.node.fail(fmt.Errorf("serve forwarded commands: %w", err))
-		}
-	})
-}
-
-func (f *forwarder) close() error {
-	err := f.server.Close()
-	f.client.CloseIdleConnections()
-	f.wg.Wait()
-	if errors.Is(err, net.ErrClosed) {
-		return nil
-	}
-	return err
-}
-
-// handlePropose handles a forwarded command on the leader: it proposes it like one of its own.
-func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
-	kind, err := strconv.ParseUint(r.Header.Get(headerKind), 10, 8)
-	id, err2 := hex.DecodeString(r.Header.Get(headerRequest))
-	if err != nil || err2 != nil || len(id) != requestIDLen {
-		http.Error(w, "a command needs a kind and a request id", http.StatusBadRequest)
-		return
-	}
-	var body bytes.Buffer
-	// avoids copies while a large push is received
-	body.Grow(int(min(max(r.ContentLength, 0), command.MaxEntry)) + bytes.MinRead)
-	if _, err := body.ReadFrom(http.MaxBytesReader(w, r.Body, command.MaxEntry)); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-	status, text := f.propose(r.Context(), command.Kind(kind), [requestIDLen]byte(id), body.Bytes())
-	if status != statusApplied {
-		http.Error(w, text, status)
-		return
-	}
-	w.WriteHeader(status)
-}
-
-func (f *forwarder) propose(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (int, string) {
-	if f.node.opts.Admit != nil {
-		if err := f.node.opts.Admit(kind, body); err != nil {
-			return statusOf(err), err.Error()
-		}
-	}
-	_, err := f.node.proposeLocal(ctx, kind, request, body)
-	if err == nil {
-		return statusApplied, ""
-	}
-	return statusOf(err), err.Error()
-}
-
-func statusOf(err error) int {
-	switch {
-	case errors.Is(err, sinkapi.ErrOutcomeUnknown):
-		return statusOutcomeUnknown
-	case errors.Is(err, raftlog.ErrDiskFull):
-		return statusDiskFull
-	case errors.Is(err, ErrTooLarge):
-		return statusTooLarge
-	case errors.Is(err, ErrUnknownCommand):
-		return statusUnknownCommand
-	}
-	return statusNoLeader // the command did not happen
-}
-
-// borrowedBody is a request body that the caller may reuse once it is closed.
-type borrowedBody struct {
-	*bytes.Reader
-	once   sync.Once
-	closed chan struct{}
-}
-
-// Close returns the body to the caller.
-func (l *borrowedBody) Close() error {
-	l.once.Do(func() { close(l.closed) })
-	return nil
-}
-
-// send forwards a command to the leader. Its errors are those of Propose; nil means that the leader
-// has applied the command.
-func (f *forwarder) send(ctx context.Context, leader string, kind command.Kind, request [16]byte, body []byte) error {
-	l := &borrowedBody{Reader: bytes.NewReader(body), closed: make(chan struct{})}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+leader+proposePath, l)
-	if err != nil {
-		return err
-	}
-	r.ContentLength = int64(len(body))
-	if len(body) == 0 {
-		r.Body = http.NoBody
-	} else {
-		defer func() { <-l.closed }()
-	}
-	r.Header.Set(headerKind, strconv.Itoa(int(kind)))
-	r.Header.Set(headerRequest, hex.EncodeToString(request[:]))
-	resp, err := f.client.Do(r)
-	switch {
-	case errors.Is(err, errNotSent):
-		return fmt.Errorf("%w: %w", ErrNoLeader, err)
-	case err != nil:
-		return fmt.Errorf("%w (forwarded to node %s: %w)", ErrOutcomeUnknown, leader, err)
-	}
-	defer drain(resp.Body)
-	if resp.StatusCode == statusApplied {
-		return nil
-	}
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
-	if err != nil {
-		text = []byte(err.Error())
-	}
-	reason := fmt.Sprintf("node %s: %s", leader, strings.TrimSpace(string(text)))
-	switch resp.StatusCode {
-	case statusNoLeader:
-		return fmt.Errorf("%w (%s)", ErrNoLeader, reason)
-	case statusDiskFull:
-		return fmt.Errorf("%w (%s)", raftlog.ErrDiskFull, reason)
-	case statusTooLarge:
-		return ErrTooLarge
-	case statusUnknownCommand:
-		return fmt.Errorf("%w (%s)", ErrUnknownCommand, reason)
-	}
-	return fmt.Errorf("%w (%s)", ErrOutcomeUnknown, reason)
-}
-
-// drain reads the rest of an answer, so that its stream can be reused.
-func drain(body io.ReadCloser) {
-	_, _ = io.Copy(io.Discard, io.LimitReader(body, maxErrorBytes)) // the content does not matter any more
-	_ = body.Close()
-}
 
 // forward sends a command to the leader and waits until it is applied on this node.
 func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any, error) {
@@ -275,4 +69,46 @@ func (n *Node) newRequestID() (id [16]byte, err error) {
 		return id, fmt.Errorf("request id: %w", err)
 	}
 	return id, nil
+}
+
+// pendingForwards tracks the commands that this node has forwarded to a leader and that are not
+// answered yet. If that leader hangs, the others elect a new one; without this, callers would wait
+// for the old one until proposeTimeout. Nobody can say yet whether such a command is in the log, so
+// its outcome is unknown.
+type pendingForwards struct {
+	mu    sync.Mutex
+	calls map[*pendingForward]struct{}
+}
+
+type pendingForward struct {
+	leader string
+	cancel context.CancelCauseFunc
+}
+
+// register registers a call to a leader. end is called when another node becomes leader, unless
+// done was called before.
+func (p *pendingForwards) register(leader string, cancel context.CancelCauseFunc) (done func()) {
+	c := &pendingForward{leader: leader, cancel: cancel}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.calls == nil {
+		p.calls = map[*pendingForward]struct{}{}
+	}
+	p.calls[c] = struct{}{}
+	return func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.calls, c)
+	}
+}
+
+// onLeaderChange cancels the calls to every node except the new leader.
+func (p *pendingForwards) onLeaderChange(leader string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.calls {
+		if c.leader != leader {
+			c.cancel(fmt.Errorf("node %s leads now", leader))
+		}
+	}
 }

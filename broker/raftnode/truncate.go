@@ -1,7 +1,6 @@
 package raftnode
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
@@ -87,5 +86,3 @@ func (n *Node) truncationLimit(index uint64) uint64 {
 // LogBytes returns the size of the full log files: about what a snapshot could free, to within one
 // file. It is 0 if the store does not know its size.
 func (n *Node) LogBytes() int64 { return n.raftLog.Size() }
-
-var errNoSnapshots = errors.New("this node has no follower: no snapshot is sent or received")

@@ -215,18 +215,6 @@ func (m *Mux) finishHandshake(c net.Conn, k Kind) {
 	m.handshaking = slices.DeleteFunc(m.handshaking, func(other net.Conn) bool { return other == c })
 }
 
-// acceptedConn is an accepted connection. Its user or the port closes it.
-type acceptedConn struct {
-	net.Conn
-	mux *Mux
-}
-
-// Close closes it.
-func (s *acceptedConn) Close() error {
-	s.mux.trackConn(s.Conn, false)
-	return s.Conn.Close()
-}
-
 // trackConn adds or removes an accepted connection. It returns false if the port is closed; then it
 // has closed the connection.
 func (m *Mux) trackConn(c net.Conn, add bool) bool {
@@ -353,3 +341,15 @@ type raftAddr string
 func (raftAddr) Network() string { return "queen" }
 
 func (n raftAddr) String() string { return string(n) }
+
+// acceptedConn is an accepted connection. Its user or the port closes it.
+type acceptedConn struct {
+	net.Conn
+	mux *Mux
+}
+
+// Close closes it.
+func (s *acceptedConn) Close() error {
+	s.mux.trackConn(s.Conn, false)
+	return s.Conn.Close()
+}

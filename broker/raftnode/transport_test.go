@@ -3,7 +3,10 @@ package raftnode
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -91,6 +94,52 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 		stop()
 		if err := errors.Join(p.Close(), ends["a"].Close(), ends["b"].Close()); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// TestAppendEntriesSizeIsBounded checks that one call carries at most 8 MiB of entries, or
+// a single larger entry, and that the follower gets all of them.
+func TestAppendEntriesSizeIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.stopAll()
+		leader := c.waitForLeader(c.ids()...)
+		offline := c.others(leader)[0]
+		time.Sleep(time.Second)
+		c.stop(offline)
+		const mib = 1 << 20
+		for i, size := range []int{3 * mib, 3 * mib, 3 * mib, 3 * mib, 9 * mib, 3 * mib, 1, 2} {
+			if err := c.push(leader, strings.Repeat(string(rune('a'+i)), size)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.stores[offline].maxWriteBytes.Store(0)
+		c.start(offline, false)
+		time.Sleep(10 * time.Second)
+		synctest.Wait()
+		if got, want := c.states[offline].pushed(), c.states[leader].pushed(); !slices.Equal(got, want) ||
+			len(want) != 8 {
+			t.Errorf("the follower has %d commands, the leader %d", len(got), len(want))
+		}
+		if maxBytes := c.stores[offline].maxWriteBytes.Load(); maxBytes < 9*mib || maxBytes > 9*mib+1000 {
+			t.Errorf("one call carried %d bytes of entries", maxBytes)
+		}
+		c.stop(offline)
+		for i := range 6 {
+			if err := c.push(leader, strings.Repeat(fmt.Sprint(i), 3*mib)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.stores[offline].maxWriteBytes.Store(0)
+		c.start(offline, false)
+		time.Sleep(10 * time.Second)
+		synctest.Wait()
+		if maxBytes := c.stores[offline].maxWriteBytes.Load(); maxBytes < 3*mib || maxBytes > maxAppendBytes {
+			t.Errorf("one call carried %d bytes of entries", maxBytes)
+		}
+		if got := len(c.states[offline].pushed()); got != 14 {
+			t.Errorf("the follower has %d commands of 14", got)
 		}
 	})
 }

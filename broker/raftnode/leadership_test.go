@@ -1,11 +1,16 @@
 package raftnode
 
 import (
+	"errors"
+	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"queen/broker/command"
 )
 
 // sendTimeoutNow makes one node ask another to take the leadership, as raft does in a transfer, and
@@ -65,4 +70,90 @@ func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 			"before": true, "after, from " + leader: true, "after, from " + third: true, "after, from " + offline: true,
 		})
 	})
+}
+
+// TestLeadershipChangeKeepsOutcomesAccurate checks commands on every node while the leadership
+// moves. An acknowledged command is applied once, on all nodes. A refused one is applied nowhere,
+// so it may be sent again. An unclear one is applied once or not at all.
+func TestLeadershipChangeKeepsOutcomesAccurate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.stopAll()
+		leader := c.waitForLeader(c.ids()...)
+		for _, id := range c.ids() {
+			c.waitCaughtUp(id)
+		}
+		blockInbound := func(id string, others []string, on bool) {
+			for _, other := range others {
+				c.net.Cut(testMember(other).Raft, testMember(id).Raft, on)
+			}
+		}
+		var mu sync.Mutex
+		results := map[string]error{}
+		var wg sync.WaitGroup
+		stop := make(chan struct{})
+		for _, id := range c.ids() {
+			node := c.nodes[id]
+			for w := range 4 {
+				wg.Go(func() {
+					for i := 0; ; i++ {
+						select {
+						case <-stop:
+							return
+						case <-time.After(5 * time.Millisecond):
+						}
+						text := fmt.Sprintf("%s-%d-%d", id, w, i)
+						_, err := node.Propose(t.Context(), command.KindPush, []byte(text))
+						mu.Lock()
+						results[text] = err
+						mu.Unlock()
+					}
+				})
+			}
+		}
+		for i := range 6 {
+			time.Sleep(50 * time.Millisecond)
+			if others := c.others(leader); i%3 == 2 { // the others get entries but cannot answer, and go on with them
+				blockInbound(leader, others, true)
+				next := c.waitForLeader(others...)
+				blockInbound(leader, others, false)
+				leader = next
+			} else {
+				c.sendTimeoutNow(leader, others[i%2])
+				leader = c.waitForLeader(c.ids()...)
+			}
+		}
+		close(stop)
+		wg.Wait()
+		time.Sleep(time.Second)
+		synctest.Wait()
+		c.checkOutcomes(results)
+	})
+}
+
+// checkOutcomes compares the answer to each command with what every node applied.
+func (c *testCluster) checkOutcomes(results map[string]error) {
+	c.t.Helper()
+	done, unknown := 0, 0
+	for _, id := range c.ids() {
+		times := map[string]int{}
+		for _, text := range c.states[id].pushed() {
+			times[text]++
+		}
+		for text, err := range results {
+			switch n := times[text]; {
+			case err == nil && n == 1:
+				done++
+			case errors.Is(err, ErrOutcomeUnknown) && n <= 1:
+				unknown++
+			case errors.Is(err, ErrNoLeader) && n == 0:
+			default:
+				c.t.Errorf("node %s applied %s %d times, its answer was %v", id, text, n, err)
+			}
+		}
+	}
+	if c.t.Logf("%d commands: %d done, %d unclear, on each node", len(results), done/3, unknown/3); done == 0 ||
+		unknown == 0 {
+		c.t.Error("the test does not test")
+	}
 }

@@ -186,3 +186,5 @@ func (n *Node) onSnapshotReceived(base raftlog.Base) {
 }
 
 var errReplaced = errors.New("the state is being replaced by a snapshot from the leader")
+
+var errNoSnapshots = errors.New("this node has no follower: no snapshot is sent or received")

@@ -216,28 +216,3 @@ func (n *Node) tryBootstrap(ctx context.Context) (bool, error) {
 	}
 	return true, nil
 }
-
-// checkNodeID stores which node owns this log, and refuses any other node: it could vote a second
-// time in a term in which the owner has voted.
-func (n *Node) checkNodeID() error {
-	const key = "Node"
-	value, err := n.store.Get([]byte(key))
-	if err != nil && err.Error() != notFound {
-		return err
-	}
-	if len(value) > 0 && string(value) != n.opts.NodeID {
-		return fmt.Errorf("the raft log in %s is that of node %s, and this is node %s: "+
-			"give it its own number again (QUEEN_RAFT_NODE_ID), or use another folder", n.opts.Dir, value,
-			n.opts.NodeID)
-	}
-	if len(value) > 0 || n.opts.Cluster == nil {
-		return nil
-	}
-	return n.store.Set([]byte(key), []byte(n.opts.NodeID))
-}
-
-// encodePeer is a node's identity in raft's calls and votes. It is unique even if two nodes were
-// given the same address.
-func encodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
-	return []byte(peerAddress(id, address))
-}

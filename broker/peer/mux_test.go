@@ -2,14 +2,18 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
+
+	"queen/internal/testutil/pipenet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -195,4 +199,128 @@ func TestIdleConnectionDoesNotBlockOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	closeConn(c)
+}
+
+// cancelingConn is a stream that breaks off while its caller leaves.
+type cancelingConn struct {
+	net.Conn
+	cancel context.CancelFunc
+}
+
+func (c cancelingConn) Read([]byte) (int, error) {
+	c.cancel()
+	return 0, io.ErrUnexpectedEOF
+}
+
+// TestDialTimesOutOnSilentPeer checks that a dial to a silent node ends at its time limit, with an
+// error that says so. If the node hangs up just when the limit or the caller closes the stream,
+// only the dial ends.
+func TestDialTimesOutOnSilentPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var ends []net.Conn
+		defer func() {
+			for _, c := range ends {
+				closeConn(c)
+			}
+		}()
+		var cancel context.CancelFunc // nil = the stream stays open and silent
+		dial := func(context.Context, string) (net.Conn, error) {
+			local, remote := net.Pipe()
+			ends = append(ends, remote)
+			if cancel != nil {
+				return cancelingConn{local, cancel}, nil
+			}
+			return local, nil
+		}
+		var n pipenet.Net
+		l, err := n.Listen("raft-1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		p, err := New(Options{
+			Self: Member{ID: "1", Raft: "raft-1", HTTP: "http-1"}, Token: "secret", Listener: l, Dial: dial,
+			ClusterID: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop(),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Close()
+		address, start := Member{ID: "2", Raft: "raft-2", HTTP: "http-2"}.Address(), time.Now()
+		if c, err := p.Dial(t.Context(), "2", address, Raft); c != nil || !errors.Is(err, errDialTimeout) ||
+			time.Since(start) != dialTimeout {
+			t.Errorf("a node that says nothing, after %s: %v, %v", time.Since(start), c, err)
+		}
+		for range 100 {
+			var ctx context.Context
+			ctx, cancel = context.WithCancel(t.Context())
+			defer cancel()
+			if c, err := p.Dial(ctx, "2", address, Raft); c != nil || !errors.Is(err, context.Canceled) {
+				t.Fatalf("a node that hangs up while the caller leaves: %v, %v", c, err)
+			}
+		}
+	})
+}
+
+// TestPendingHandshakesAreBounded checks that silent connections from strangers occupy at most
+// maxHandshakes places, each only as long as a greeting may take, and never keep a node of the
+// cluster out.
+func TestPendingHandshakesAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var n pipenet.Net
+		muxes := map[string]*Mux{}
+		for _, id := range []string{"1", "2"} {
+			l, err := n.Listen("raft-" + id)
+			if err != nil {
+				t.Fatal(err)
+			}
+			muxes[id], err = New(Options{
+				Self: Member{ID: id, Raft: "raft-" + id, HTTP: "http-" + id}, Token: "secret", Listener: l,
+				Dial:      n.Dialer("raft-" + id),
+				ClusterID: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop(),
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer muxes[id].Close()
+		}
+		const idleConns = 3 * maxHandshakes
+		var silent []net.Conn
+		held := func() (n int) {
+			muxes["2"].mu.Lock()
+			defer muxes["2"].mu.Unlock()
+			return len(muxes["2"].accepted)
+		}
+		for dial := n.Dialer("stranger"); len(silent) < idleConns; {
+			c, err := dial(t.Context(), "raft-2")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer closeConn(c)
+			silent = append(silent, c)
+			if _, err := io.ReadFull(c, make([]byte, len(handshakeMagic)+1+nonceLen)); err != nil {
+				t.Errorf("connection %d is not greeted: %v", len(silent), err)
+			}
+			synctest.Wait()
+		}
+		if got := held(); got != maxHandshakes {
+			t.Errorf("%d of %d silent connections are held open, want %d", got, idleConns, maxHandshakes)
+		}
+		for _, kind := range []Kind{Raft, Forward} {
+			go func() {
+				if c, err := muxes["2"].Listener(kind).Accept(); err == nil {
+					closeConn(c)
+				}
+			}()
+			c, err := muxes["1"].Dial(t.Context(), "2", muxes["2"].opts.Self.Address(), kind)
+			if err != nil {
+				t.Fatalf("a node of the cluster is kept out: %v", err)
+			}
+			closeConn(c)
+		}
+		time.Sleep(handshakeTimeout + time.Second)
+		synctest.Wait()
+		if got := held(); got > 0 {
+			t.Errorf("%d silent connections are held open after %s", got, handshakeTimeout)
+		}
+	})
 }

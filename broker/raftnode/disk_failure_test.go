@@ -1,0 +1,267 @@
+package raftnode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/rs/zerolog"
+
+	"queen/broker/command"
+	"queen/broker/peer"
+	"queen/broker/raftlog"
+	"queen/internal/sinkapi"
+)
+
+// TestFullDiskAfterTailTruncationIsFatal checks a follower that has deleted the overruled end of
+// its log, and then meets a full disk before it has stored the new entries. raft would go on with a
+// wrong view of the log, so the node ends. After a restart it catches up with the others.
+func TestFullDiskAfterTailTruncationIsFatal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fatal := make(chan error, 3)
+		c := newClusterWith(t, 3, func(_ string, _ *peer.Options, o *Options) {
+			o.Fatal = func(err error) { fatal <- err }
+		})
+		defer c.stopAll()
+		old := c.waitForLeader(c.ids()...)
+		if err := c.push(old, "before"); err != nil {
+			t.Fatal(err)
+		}
+		others := c.others(old)
+		c.partition(old, others, true)
+		for i := range 10 {
+			go func() {
+				if err := c.push(old, fmt.Sprint("overruled ", i)); err == nil {
+					t.Error("acknowledged without a majority")
+				}
+			}()
+		}
+		next := c.waitForLeader(others...)
+		for _, id := range others {
+			if err := c.push(id, "meanwhile "+id); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(10 * time.Second)
+		full := error(syscall.ENOSPC)
+		c.stores[old].fail.Store(&full)
+		c.partition(old, others, false)
+		select {
+		case err := <-fatal:
+			if !errors.Is(err, syscall.ENOSPC) {
+				t.Errorf("it ended with %v", err)
+			}
+		case <-time.After(20 * time.Second):
+			t.Error("the node goes on with a log of which it does not know the end")
+		}
+		c.stores[old].fail.Store(nil) // there is room again
+		c.stop(old)
+		c.start(old, false)
+		time.Sleep(20 * time.Second)
+		synctest.Wait()
+		if got, want := c.states[old].pushed(), c.states[next].pushed(); !slices.Equal(got, want) ||
+			!slices.Contains(want, "meanwhile "+others[0]) {
+			t.Errorf("after a restart node %s applied %q, the others %q", old, got, want)
+		}
+		if len(fatal) > 0 {
+			t.Errorf("fatal: %v", <-fatal)
+		}
+	})
+}
+
+// TestFullDiskLeavesMembershipUnchanged checks a leader whose disk is full when it changes the
+// members. raft takes the change as made, so the node ends. After a restart it has the members that
+// its log names.
+func TestFullDiskLeavesMembershipUnchanged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fatal := make(chan error, 3)
+		c := newClusterWith(t, 3, func(_ string, _ *peer.Options, o *Options) {
+			o.Fatal = func(err error) { fatal <- err }
+		})
+		defer c.stopAll()
+		leader := c.waitForLeader(c.ids()...)
+		for _, id := range c.ids() {
+			c.waitCaughtUp(id)
+		}
+		full := error(syscall.ENOSPC)
+		c.stores[leader].fail.Store(&full)
+		other := c.others(leader)[0]
+		if m, err := c.nodes[leader].ChangeMembership(t.Context(), Change{
+			Op: OpRemove, IDs: []int{numericID(raft.ServerID(other))},
+		}); err == nil {
+			t.Errorf("node %s is removed: %+v", other, m)
+		}
+		c.stores[leader].fail.Store(nil) // there is room again
+		if len(fatal) > 0 {
+			<-fatal
+			c.stop(leader)
+			c.start(leader, false)
+		}
+		time.Sleep(10 * time.Second)
+		synctest.Wait()
+		for _, id := range c.ids() {
+			if m := c.nodes[id].Membership(); len(m.Voters) != 3 || m.ChangeInFlight {
+				t.Errorf("nobody was removed, and node %s knows the voters %v, a change is in flight: %v",
+					id, m.Voters, m.ChangeInFlight)
+			}
+		}
+		if len(fatal) > 0 {
+			t.Errorf("fatal: %v", <-fatal)
+		}
+	})
+}
+
+// If the disk never answers, each caller gets an answer after 30 s, not earlier: unclear, or
+// refused if its command was not taken.
+func TestProposeTimesOutOnHungDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemStore()
+		fatal := func(err error) { t.Error("fatal:", err) }
+		o := Options{Dir: "unused", NodeID: "1", Now: time.Now, Log: zerolog.Nop(), Fatal: fatal}
+		withStore(s)(&o)
+		n, err := Open(t.Context(), o, &fakeState{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		release := s.blockWrites()
+		type end struct {
+			err  error
+			took time.Duration
+		}
+		ends := make(chan end)
+		start := time.Now()
+		for i := range 40 { // more than may be in flight
+			go func() {
+				_, err := n.Propose(context.Background(), command.KindPush, fmt.Appendf(nil, "%d", i))
+				ends <- end{err, time.Since(start)}
+			}()
+			synctest.Wait()
+		}
+		unknown, rejected := 0, 0
+		for range 40 {
+			e := <-ends
+			switch {
+			case e.took != proposeTimeout:
+				t.Errorf("answered after %s: %v", e.took, e.err)
+			case errors.Is(e.err, sinkapi.ErrOutcomeUnknown):
+				unknown++
+			case errors.Is(e.err, ErrNoLeader):
+				rejected++
+			default:
+				t.Errorf("answer %v", e.err)
+			}
+		}
+		if unknown == 0 || unknown > 2*maxInflightEntries+1 || unknown+rejected != 40 {
+			t.Errorf("%d unclear, %d refused", unknown, rejected)
+		}
+		release()
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestNodeRecoversFromFullDisk(t *testing.T) {
+	s, m := newMemStore(), &fakeState{}
+	n := openNode(t, m, withStore(s))
+	full := fmt.Errorf("write: %w", error(syscall.ENOSPC))
+	s.fail.Store(&full)
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("first")); !errors.Is(err, raftlog.ErrDiskFull) ||
+		!errors.Is(err, sinkapi.ErrOutcomeUnknown) {
+		t.Errorf("the command that met the full disk: %v", err)
+	}
+	waitFor(t, func() bool { return !n.IsLeader() })
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("second")); !errors.Is(err, raftlog.ErrDiskFull) ||
+		errors.Is(err, sinkapi.ErrOutcomeUnknown) {
+		t.Errorf("the next one: %v", err)
+	}
+	s.fail.Store(nil)
+	waitFor(t, n.IsLeader)
+	if _, err := n.Propose(t.Context(), command.KindPush, []byte("third")); err != nil {
+		t.Errorf("with room again: %v", err)
+	}
+	if got := m.pushed(); len(got) == 0 || got[len(got)-1] != "third" {
+		t.Errorf("applied %q", got)
+	}
+}
+
+// failingStableStore fails to store one of raft's values.
+type failingStableStore struct {
+	*memStore
+	key      string
+	err      error
+	failures atomic.Int64 // number of failures to come
+}
+
+func (s *failingStableStore) Set(key, value []byte) error {
+	if string(key) == s.key && s.failures.Add(-1) >= 0 {
+		return s.err
+	}
+	return s.memStore.Set(key, value)
+}
+
+func (s *failingStableStore) SetUint64(key []byte, value uint64) error {
+	if string(key) == s.key && s.failures.Add(-1) >= 0 {
+		return s.err
+	}
+	return s.memStore.SetUint64(key, value)
+}
+
+// elect opens a node that already has a log, so that the failure happens in its election.
+func elect(t *testing.T, s *failingStableStore) (*testNode, error) {
+	t.Helper()
+	m := &fakeState{}
+	before, err := tryOpen(m, withStore(s.memStore))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := before.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return tryOpen(m, func(o *Options) { o.OpenStore = func(string) (raftlog.Store, error) { return s, nil } })
+}
+
+// TestStableStoreFailureStopsNode checks that a node ends with an error if the disk fails to store
+// a term or a vote. It must neither panic nor hang. If there is no room for a vote, the node does
+// not vote, and tries again.
+func TestStableStoreFailureStopsNode(t *testing.T) {
+	for _, c := range []struct {
+		key  string
+		err  error
+		ends bool
+	}{
+		{"CurrentTerm", syscall.EIO, true}, {"CurrentTerm", syscall.ENOSPC, true},
+		{"LastVoteTerm", syscall.EIO, true}, {"LastVoteTerm", syscall.ENOSPC, false},
+		{"LastVoteCand", syscall.EIO, true}, {"LastVoteCand", syscall.ENOSPC, false},
+	} {
+		t.Run(fmt.Sprintf("%s %v", c.key, c.err), func(t *testing.T) {
+			s := &failingStableStore{memStore: newMemStore(), key: c.key, err: c.err}
+			s.failures.Store(1)
+			r, err := elect(t, s)
+			if !c.ends {
+				if err != nil {
+					t.Fatal(err)
+				}
+				if err := r.Close(); err != nil {
+					t.Error(err)
+				}
+				return
+			}
+			if !errors.Is(err, c.err) || !strings.Contains(err.Error(), "store "+c.key) {
+				t.Fatalf("open: %v, want %v of %s", err, c.err, c.key)
+			}
+			if cause := <-r.fatal; !errors.Is(cause, c.err) {
+				t.Errorf("fatal: %v", cause)
+			}
+		})
+	}
+}
