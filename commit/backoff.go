@@ -3,6 +3,8 @@ package commit
 import (
 	"context"
 	"time"
+
+	"queen/internal/retry"
 )
 
 // maxShutdownDelay is the longest wait while the process is stopping: short, but not zero, which would be a
@@ -20,11 +22,7 @@ type Backoff struct {
 
 // Delay returns the delay before attempt n+1, n counted from 0.
 func (b Backoff) Delay(n int) time.Duration {
-	d := b.Max
-	if n < 32 && b.First<<n > 0 && b.First<<n < b.Max {
-		d = b.First << n
-	}
-	return time.Duration(float64(d) * (0.75 + b.Random()/2))
+	return retry.Backoff{First: b.First, Max: b.Max, Jitter: retry.Scale(0.75, 1.25, b.Random)}.Delay(n)
 }
 
 // Wait waits for d, or until ctx ends, whose error it then returns.
@@ -47,4 +45,12 @@ func (b Backoff) Wait(ctx context.Context, d time.Duration) error {
 		return context.Cause(ctx)
 	}
 	return nil
+}
+
+// retryCleanup retries the deletion of entries with delays from 100 ms to 1 s. It gives up after 10 s, which is safe because the entries expire.
+func retryCleanup(ctx context.Context, attempt func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	backoff := retry.Backoff{First: 100 * time.Millisecond, Max: time.Second}
+	return backoff.Do(ctx, func() error { return attempt(ctx) })
 }

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"queen/internal/record"
 	"queen/internal/sinkapi"
 	"queen/stages"
@@ -30,7 +32,7 @@ type Lease struct {
 	store       *Store
 	keys        Keys
 	incarnation string // 16 hex digits, new for each handle
-	writeLock   chan struct{}
+	writeLock   *semaphore.Weighted
 
 	mu               sync.Mutex
 	version          uint64
@@ -58,7 +60,7 @@ type Store struct {
 // NewLease returns a handle that holds nothing yet. incarnation is 16 hex digits, new for each
 // handle.
 func NewLease(store *Store, keys Keys, incarnation string) *Lease {
-	return &Lease{store: store, keys: keys, incarnation: incarnation, writeLock: make(chan struct{}, 1)}
+	return &Lease{store: store, keys: keys, incarnation: incarnation, writeLock: semaphore.NewWeighted(1)}
 }
 
 func (l *Lease) key() string { return l.keys.Lease() }
@@ -175,6 +177,13 @@ func (l *Lease) Held() bool {
 	return l.held && l.conflict == nil
 }
 
+// mayHold reports whether the row may be ours.
+func (l *Lease) mayHold() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.claimed
+}
+
 // Deadline is when Check begins to fail unless the row is written again before.
 func (l *Lease) Deadline() time.Time {
 	l.mu.Lock()
@@ -212,24 +221,15 @@ func (l *Lease) marshal(since int64) ([]byte, error) {
 }
 
 func (l *Lease) lock(ctx context.Context) error {
-	select {
-	case l.writeLock <- struct{}{}:
-		return nil
-	case <-ctx.Done():
+	if l.writeLock.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
+	return nil
 }
 
-func (l *Lease) tryLock() bool {
-	select {
-	case l.writeLock <- struct{}{}:
-		return true
-	default:
-		return false
-	}
-}
+func (l *Lease) tryLock() bool { return l.writeLock.TryAcquire(1) }
 
-func (l *Lease) unlock() { <-l.writeLock }
+func (l *Lease) unlock() { l.writeLock.Release(1) }
 
 // recordWrite notes a write that succeeded.
 func (l *Lease) recordWrite(version uint64, sent time.Time) {

@@ -14,7 +14,6 @@ import (
 	"queen/commit"
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
-	"queen/stages"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -125,17 +124,17 @@ func TestNeverFencesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		slow := slowKV{kv}
-		w := newFixture()
-		w.kv = kv
-		l := commit.NewLease(&commit.Store{KV: slow, Log: w, Now: time.Now, Sink: "default", Instance: "n",
+		fx := newFixture()
+		fx.kv = kv
+		l := commit.NewLease(&commit.Store{KV: slow, Log: fx, Now: time.Now, Sink: "default", Instance: "n",
 			TTL:     time.Second,
 			Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Random: func() float64 { return 0 }}},
 			commit.NewKeys("default", "q"), "a")
 		if c, err := l.Acquire(t.Context(), true); err != nil || !c.Held {
 			t.Fatal(c, err)
 		}
-		g := commit.NewLedger(l, sinkapi.QueueInfo{ID: queueID, Name: "q"}, w)
-		pos, err := g.Recover(t.Context(), true)
+		ledger := commit.NewLedger(l, sinkapi.QueueInfo{ID: queueID, Name: "q"}, fx)
+		pos, err := ledger.Recover(t.Context(), true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -157,8 +156,8 @@ func TestNeverFencesItself(t *testing.T) {
 				refreshed++
 			}
 		})
-		p := &process{fixture: w, lease: l, ledger: g, pos: pos}
-		w.onCommit = func(c commit.CommittedWindow) { p.pos = commit.Position{K: c.Pointer.K, At: c.Pointer.End} }
+		p := &process{fixture: fx, lease: l, ledger: ledger, pos: pos}
+		fx.onCommit = func(c commit.CommittedWindow) { p.pos = commit.Position{K: c.Pointer.K, At: c.Pointer.End} }
 		for range 40 {
 			if err := p.commitTinyWindow(t); err != nil {
 				t.Fatal(err)
@@ -169,7 +168,7 @@ func TestNeverFencesItself(t *testing.T) {
 		if p.pos.K != 40 || refreshed < 10 {
 			t.Errorf("k = %d after %d refreshes", p.pos.K, refreshed)
 		}
-		if text := w.out.String(); strings.Contains(text, "event:") {
+		if text := fx.out.String(); strings.Contains(text, "event:") {
 			t.Error(text)
 		}
 	})
@@ -221,72 +220,10 @@ func (h *hangingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Resu
 	return h.KV.Batch(ctx, ops)
 }
 
-// commitTinyWindow runs one window that ends one microsecond after it starts.
-func (p *process) commitTinyWindow(t *testing.T) error {
-	o := commit.Options{
-		Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Uploads: p.fixture, ResolveIntent: p.resolveIntent,
-		Crash: func(string) {}, Memory: p.fixture,
-	}
-	w := stages.Window{K: p.pos.K + 1, Start: p.pos.At, KeyStart: p.pos.At, End: p.pos.At + 1}
-	return commit.NewIntentStage(o).Do(t.Context(), w, func(job *stages.Job) error {
-		up := &stages.Uploaded{Job: job, Manifest: "m"}
-		return commit.NewCommitStage(o).Do(t.Context(), up)
-	})
-}
-
 type slowKV struct{ sinkapi.KV }
 
 func (s slowKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	<-time.After(40 * time.Millisecond)
 	defer func() { <-time.After(40 * time.Millisecond) }()
 	return s.KV.Batch(ctx, ops)
-}
-
-func TestBackoff(t *testing.T) {
-	low := commit.Backoff{First: time.Second, Max: time.Minute, Random: func() float64 { return 0 }}
-	high := low
-	high.Random = func() float64 { return 0.999 }
-	for n, want := range []time.Duration{1, 2, 4, 8, 16, 32, 60, 60, 60} {
-		want *= time.Second
-		if d := low.Delay(n); d != want*3/4 {
-			t.Errorf("attempt %d: at least %v, want %v", n, d, want*3/4)
-		}
-		if d := high.Delay(n); d >= want*5/4 || d < want*124/100 {
-			t.Errorf("attempt %d: at most %v, want just below %v", n, d, want*5/4)
-		}
-	}
-	if d := low.Delay(1000); d != 45*time.Second {
-		t.Errorf("attempt 1000: %v", d)
-	}
-}
-
-// A stop shortens waits to a quarter of a second, both those that run and later ones, but never to
-// zero.
-func TestBackoffHurries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		stopping := make(chan struct{})
-		b := commit.Backoff{Stopping: stopping}
-		go func() {
-			<-time.After(10 * time.Second)
-			close(stopping)
-		}()
-		start := time.Now()
-		for _, want := range []time.Duration{10*time.Second + 250*time.Millisecond, 250 * time.Millisecond} {
-			if err := b.Wait(t.Context(), time.Minute); err != nil {
-				t.Fatal(err)
-			}
-			if took := time.Since(start); took != want {
-				t.Errorf("waited %v, want %v", took, want)
-			}
-			start = time.Now()
-		}
-		if err := b.Wait(t.Context(), time.Millisecond); err != nil || time.Since(start) != time.Millisecond {
-			t.Errorf("a short wait took %v: %v", time.Since(start), err)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		if b.Wait(ctx, time.Minute) == nil {
-			t.Error("waited although the context had ended")
-		}
-	})
 }

@@ -3,7 +3,6 @@ package commit
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"queen/internal/record"
 	"queen/internal/sinkapi"
@@ -77,17 +76,7 @@ func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 // Leave deletes the row if it is of this process. A failure is retried after 100 ms, doubling to 1
 // s, for at most 10 s in all; then the row expires.
 func (p *Presence) Leave(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	for wait := 100 * time.Millisecond; ; wait = min(2*wait, time.Second) {
-		err := p.tryLeave(ctx)
-		if err == nil {
-			return nil
-		}
-		if pause(ctx, wait) != nil {
-			return err
-		}
-	}
+	return retryCleanup(ctx, p.tryLeave)
 }
 
 func (p *Presence) tryLeave(ctx context.Context) error {

@@ -27,8 +27,8 @@ func TestBeat(t *testing.T) {
 		kv.Put("s3:default:node:lease", `{"instance":"a queue of that name","incarnation":"x","sinceMs":1}`, 0)
 		kv.Put("s3:other:node=n9", `{"instance":"n9","incarnation":"x","sinceMs":1}`, 0)
 		for i := range 2500 {
-			kv.Put(fmt.Sprintf("s3:default:node=n%04d",
-				i), fmt.Sprintf(`{"instance":"n%04d","incarnation":"x","sinceMs":1}`, i), 0)
+			value := fmt.Sprintf(`{"instance":"n%04d","incarnation":"x","sinceMs":1}`, i)
+			kv.Put(fmt.Sprintf("s3:default:node=n%04d", i), value, 0)
 		}
 		var batches []string
 		kv.Trace(func(line string) { batches = append(batches, line) })
@@ -37,7 +37,9 @@ func TestBeat(t *testing.T) {
 		if err != nil || len(entries) != 2501 || len(batches) != 3 {
 			t.Fatalf("%d rows in %d batches: %v", len(entries), len(batches), err)
 		}
-		if want := `kv put node=node-1%40host ttl=3s {"instance":"node-1@host","incarnation":"00000000000000a1","sinceMs":946684800000} -> `; !strings.HasPrefix(batches[0], want) {
+		const want = `kv put node=node-1%40host ttl=3s ` +
+			`{"instance":"node-1@host","incarnation":"00000000000000a1","sinceMs":946684800000} -> `
+		if !strings.HasPrefix(batches[0], want) {
 			t.Error(batches[0])
 		}
 		if name := commit.HolderOf(entries[2500]); name != "node-1@host" || commit.HolderOf(entries[0]) != "n0000" {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -101,32 +100,19 @@ func refreshBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*
 // this node lacks, costs the log nothing.
 func Release(ctx context.Context, kv sinkapi.KV, leases []*Lease) (left int, err error) {
 	leases = slices.DeleteFunc(slices.Clone(leases), func(l *Lease) bool { return !l.mayHold() })
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	pause := 100 * time.Millisecond
-	for {
-		var rest []*Lease
-		for at := 0; at < len(leases); at += maxBatchOps {
-			some := leases[at:min(at+maxBatchOps, len(leases))]
-			if e := releaseBatch(ctx, kv, some); e != nil {
-				rest = append(rest, some...)
-				err = e
+	err = retryCleanup(ctx, func(ctx context.Context) (lastErr error) {
+		var failed []*Lease
+		for batch := range slices.Chunk(leases, maxBatchOps) {
+			if err := releaseBatch(ctx, kv, batch); err != nil {
+				failed = append(failed, batch...)
+				lastErr = err
 			}
 		}
-		if len(rest) == 0 {
-			return 0, nil
-		}
-		leases = rest
-		timer := time.NewTimer(pause)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-			markReleased(rest)
-			return len(rest), err
-		}
-		pause = min(2*pause, time.Second)
-	}
+		leases = failed
+		return lastErr
+	})
+	markReleased(leases)
+	return len(leases), err
 }
 
 func releaseBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
@@ -174,13 +160,6 @@ func deleteEntries(ctx context.Context, kv sinkapi.KV, ops []sinkapi.Op) error {
 		}
 	}
 	return nil
-}
-
-// mayHold reports whether the row may be ours.
-func (l *Lease) mayHold() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.claimed
 }
 
 // markReleased marks the handles as released.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -184,9 +185,11 @@ func TestSpreadMemory(t *testing.T) {
 			var held, manifest, inFlight int64
 			up, err := s.upload(t.Context(), st, &pool, func() {
 				held, manifest = max(held, pool.InUse()), max(manifest, manifestPool.InUse())
-				if st.window != nil {
-					inFlight = max(inFlight, int64(len(st.window.puts.slots)))
-				}
+				synctest.Wait()
+				pending := slices.DeleteFunc(b.s3.Requests(), func(r fakes3.Request) bool {
+					return r.Op != "put" || r.Status != 0
+				})
+				inFlight = max(inFlight, int64(len(pending)))
 			})
 			if err != nil {
 				t.Fatal(err)

@@ -55,8 +55,8 @@ func TestManifestStrings(t *testing.T) {
 	m.Lost = []LostRange{{Partition: m.Queue, From: 9007199254740993, To: 1<<63 - 1}, {Partition: "p", From: 0, To: 0}}
 	m.Objects = append(m.Objects, Object{Key: "z"})
 	text := m.Append(nil)
-	if want := `"queue":"a\"\\/\b\f\n\r\t\u0000\u001f` + "\x7f<&>\u2028é😀" + `","k":1`; !strings.Contains(string(text),
-		want) {
+	want := `"queue":"a\"\\/\b\f\n\r\t\u0000\u001f` + "\x7f<&>\u2028é😀" + `","k":1`
+	if !strings.Contains(string(text), want) {
 		t.Errorf("no %s in\n%s", want, text)
 	}
 	got, err := ParseManifest(text)

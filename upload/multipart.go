@@ -8,6 +8,8 @@ import (
 	"hash"
 	"sync"
 
+	"golang.org/x/sync/semaphore"
+
 	"queen/stages"
 	"queen/upload/s3client"
 )
@@ -35,44 +37,44 @@ type partBuffer struct {
 	sum    string // of all of it, hex; "" = not known yet
 }
 
-func (s *partBuffer) add(c stages.Chunk) {
-	s.chunks = append(s.chunks, c)
-	s.size += int64(len(c.Data))
+func (part *partBuffer) add(c stages.Chunk) {
+	part.chunks = append(part.chunks, c)
+	part.size += int64(len(c.Data))
 }
 
 // updateHash hashes the chunks added since the last call.
-func (s *partBuffer) updateHash() {
-	if s.sha == nil {
-		s.sha = sha256.New()
+func (part *partBuffer) updateHash() {
+	if part.sha == nil {
+		part.sha = sha256.New()
 	}
-	for ; s.hashed < len(s.chunks); s.hashed++ {
-		s.sha.Write(s.chunks[s.hashed].Data)
+	for ; part.hashed < len(part.chunks); part.hashed++ {
+		part.sha.Write(part.chunks[part.hashed].Data)
 	}
 }
 
 // sha256 returns the hash of the whole span.
-func (s *partBuffer) sha256() string {
-	if s.sum == "" {
-		s.updateHash()
-		s.sum = hex.EncodeToString(s.sha.Sum(nil))
+func (part *partBuffer) sha256() string {
+	if part.sum == "" {
+		part.updateHash()
+		part.sum = hex.EncodeToString(part.sha.Sum(nil))
 	}
-	return s.sum
+	return part.sum
 }
 
-func (s *partBuffer) data() [][]byte {
-	out := make([][]byte, len(s.chunks))
-	for i, c := range s.chunks {
+func (part *partBuffer) data() [][]byte {
+	out := make([][]byte, len(part.chunks))
+	for i, c := range part.chunks {
 		out[i] = c.Data
 	}
 	return out
 }
 
 // release gives the chunks back: nothing reads them any more.
-func (s *partBuffer) release() {
-	for _, c := range s.chunks {
+func (part *partBuffer) release() {
+	for _, c := range part.chunks {
 		c.Release()
 	}
-	s.chunks = nil
+	part.chunks = nil
 }
 
 // multipartUpload sends the parts of one upload in parallel.
@@ -83,7 +85,7 @@ type multipartUpload struct {
 	hook   func(point string)
 	ctx    context.Context // of this upload: it spans several calls and ends with the first failing part
 	cancel context.CancelCauseFunc
-	slots  chan struct{}
+	slots  *semaphore.Weighted // limits the parts in flight
 	group  sync.WaitGroup
 
 	mu        sync.Mutex
@@ -92,35 +94,35 @@ type multipartUpload struct {
 }
 
 func newMultipartUpload(ctx context.Context, c *s3client.Client, key, id string, hook func(string)) *multipartUpload {
-	p := &multipartUpload{client: c, key: key, id: id, hook: hook, slots: make(chan struct{}, partsInFlight)}
-	p.ctx, p.cancel = context.WithCancelCause(ctx)
-	return p
+	u := &multipartUpload{client: c, key: key, id: id, hook: hook, slots: semaphore.NewWeighted(partsInFlight)}
+	u.ctx, u.cancel = context.WithCancelCause(ctx)
+	return u
 }
 
 // send starts to send the next part, and waits only for room. It takes ownership of the span,
 // whether it fails or not.
-func (p *multipartUpload) send(s *partBuffer) error {
-	n, err := p.reservePart()
+func (u *multipartUpload) send(part *partBuffer) error {
+	n, err := u.reservePart()
 	if err != nil {
-		s.release()
+		part.release()
 		return err
 	}
-	goSafe(&p.group, p.cancel, func() {
-		etag, err := p.client.UploadPart(p.ctx, p.key, p.id, int32(n+1), s.data(), s.sha256())
-		s.release()
+	goSafe(&u.group, u.cancel, func() {
+		etag, err := u.client.UploadPart(u.ctx, u.key, u.id, int32(n+1), part.data(), part.sha256())
+		part.release()
 		if err != nil {
-			p.cancel(err)
+			u.cancel(err)
 			return
 		}
-		p.mu.Lock()
-		p.etags[n] = etag
-		p.completed++
-		midUpload := p.completed < len(p.etags)
-		p.mu.Unlock()
+		u.mu.Lock()
+		u.etags[n] = etag
+		u.completed++
+		midUpload := u.completed < len(u.etags)
+		u.mu.Unlock()
 		if midUpload {
-			p.hook(PointMidUpload)
+			u.hook(PointMidUpload)
 		}
-		<-p.slots
+		u.slots.Release(1)
 	})
 	return nil
 }
@@ -136,36 +138,32 @@ func goSafe(group *sync.WaitGroup, fail context.CancelCauseFunc, fn func()) {
 }
 
 // reservePart waits for room for one more part and returns its number, from 0.
-func (p *multipartUpload) reservePart() (n int, err error) {
-	select {
-	case p.slots <- struct{}{}:
-	case <-p.ctx.Done():
+func (u *multipartUpload) reservePart() (n int, err error) {
+	if u.slots.Acquire(u.ctx, 1) != nil {
+		return 0, context.Cause(u.ctx)
 	}
-	if p.ctx.Err() != nil {
-		return 0, context.Cause(p.ctx)
-	}
-	p.mu.Lock()
-	n = len(p.etags)
-	p.etags = append(p.etags, "")
-	midUpload := p.completed > 0
-	p.mu.Unlock()
+	u.mu.Lock()
+	n = len(u.etags)
+	u.etags = append(u.etags, "")
+	midUpload := u.completed > 0
+	u.mu.Unlock()
 	if n >= maxParts {
-		return 0, p.client.WrapError(s3client.OpMultipartPart, p.key,
+		return 0, u.client.WrapError(s3client.OpMultipartPart, u.key,
 			fmt.Errorf("the object has more than %d parts, and no store takes more: set a smaller QUEEN_S3_TARGET_MB",
 				maxParts))
 	}
 	if midUpload {
-		p.hook(PointMidUpload)
+		u.hook(PointMidUpload)
 	}
 	return n, nil
 }
 
 // wait returns the tags of all parts once they are there.
-func (p *multipartUpload) wait() ([]string, error) {
-	p.group.Wait()
-	if p.ctx.Err() != nil {
-		return nil, context.Cause(p.ctx)
+func (u *multipartUpload) wait() ([]string, error) {
+	u.group.Wait()
+	if u.ctx.Err() != nil {
+		return nil, context.Cause(u.ctx)
 	}
-	p.cancel(nil)
-	return p.etags, nil
+	u.cancel(nil)
+	return u.etags, nil
 }

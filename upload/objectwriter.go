@@ -52,15 +52,16 @@ type objectWriter struct {
 
 // maxSinglePut is the most that one PUT carries, in bytes. An object that would need more memory
 // than parts in flight do is sent in parts.
-func maxSinglePut(part, threshold int64) int64 { return min(threshold, (partsInFlight+1)*part) }
+func maxSinglePut(partSize, threshold int64) int64 { return min(threshold, (partsInFlight+1)*partSize) }
 
 // Memory returns how many bytes of chunks a stage with these options holds at most: a full PUT and
 // the chunk that exceeds it, or the parts in flight and the one being filled. It does not include
 // what the encoder and the edge before the stage hold, nor the buffers of connections (some 50 KB a
 // request).
-func Memory(part, threshold int64) int64 {
-	return max(maxSinglePut(part, threshold)/stages.ChunkBytes+1,
-		(partsInFlight+1)*part/stages.ChunkBytes) * stages.ChunkBytes
+func Memory(partSize, threshold int64) int64 {
+	single := maxSinglePut(partSize, threshold)/stages.ChunkBytes + 1
+	multipart := (partsInFlight + 1) * partSize / stages.ChunkBytes
+	return max(single, multipart) * stages.ChunkBytes
 }
 
 // newObjectWriter starts an object; small says that it is expected to go in one PUT.
@@ -83,70 +84,70 @@ func newObjectWriter(opts StageOptions, key, contentType string, small bool, bef
 
 // write takes ownership of a chunk, whether it fails or not. It blocks while the maximum number of
 // parts is in flight.
-func (o *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
+func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 	if len(chunk.Data) == 0 {
 		chunk.Release()
 		return nil
 	}
-	o.sha.Write(chunk.Data)
-	o.size += int64(len(chunk.Data))
-	if o.md5 != nil && o.size <= o.putLimit {
-		o.md5.Write(chunk.Data)
+	w.sha.Write(chunk.Data)
+	w.size += int64(len(chunk.Data))
+	if w.md5 != nil && w.size <= w.putLimit {
+		w.md5.Write(chunk.Data)
 	}
-	o.buffer(chunk)
-	if o.upload == nil {
-		if o.size <= o.putLimit {
+	w.buffer(chunk)
+	if w.upload == nil {
+		if w.size <= w.putLimit {
 			return nil
 		}
-		if err := o.startMultipart(ctx); err != nil {
+		if err := w.startMultipart(ctx); err != nil {
 			return err
 		}
 	}
-	for len(o.pending) > 0 && o.pending[0].size >= o.partSize {
-		if err := o.upload.send(o.popPart()); err != nil {
+	for len(w.pending) > 0 && w.pending[0].size >= w.partSize {
+		if err := w.upload.send(w.popPart()); err != nil {
 			return err
 		}
-		if o.sequential {
-			o.upload.group.Wait() // the next send, or wait, returns its error
+		if w.sequential {
+			w.upload.group.Wait() // the next send, or wait, returns its error
 		}
 	}
-	if len(o.pending) > 0 && !o.pending[0].first {
-		o.pending[0].updateHash()
+	if len(w.pending) > 0 && !w.pending[0].first {
+		w.pending[0].updateHash()
 	}
 	return nil
 }
 
 // buffer puts a chunk into the part that it belongs to.
-func (o *objectWriter) buffer(chunk stages.Chunk) {
-	if n := len(o.pending); n == 0 || o.pending[n-1].size >= o.partSize {
-		o.pending = append(o.pending, &partBuffer{first: o.size == int64(len(chunk.Data))})
+func (w *objectWriter) buffer(chunk stages.Chunk) {
+	if n := len(w.pending); n == 0 || w.pending[n-1].size >= w.partSize {
+		w.pending = append(w.pending, &partBuffer{first: w.size == int64(len(chunk.Data))})
 	}
-	last := o.pending[len(o.pending)-1]
+	last := w.pending[len(w.pending)-1]
 	last.add(chunk)
-	if last.first && last.size >= o.partSize {
-		last.sum = o.sum()
+	if last.first && last.size >= w.partSize {
+		last.sum = w.sum()
 	}
 }
 
 // sum is the hash of all bytes so far.
-func (o *objectWriter) sum() string { return hex.EncodeToString(o.sha.Sum(nil)) }
+func (w *objectWriter) sum() string { return hex.EncodeToString(w.sha.Sum(nil)) }
 
 // popPart removes the first part of what is held.
-func (o *objectWriter) popPart() *partBuffer {
-	out := o.pending[0]
-	o.pending = o.pending[1:]
+func (w *objectWriter) popPart() *partBuffer {
+	out := w.pending[0]
+	w.pending = w.pending[1:]
 	return out
 }
 
-func (o *objectWriter) startMultipart(ctx context.Context) error {
-	if err := o.beforeSend(ctx); err != nil {
+func (w *objectWriter) startMultipart(ctx context.Context) error {
+	if err := w.beforeSend(ctx); err != nil {
 		return err
 	}
-	id, err := o.client.CreateMultipart(ctx, o.key, o.contentType)
+	id, err := w.client.CreateMultipart(ctx, w.key, w.contentType)
 	if err != nil {
 		return err
 	}
-	o.upload = newMultipartUpload(ctx, o.client, o.key, id, o.hook)
+	w.upload = newMultipartUpload(ctx, w.client, w.key, id, w.hook)
 	return nil
 }
 
@@ -157,83 +158,83 @@ type objectSummary struct {
 }
 
 // summary returns what a manifest says of an object whose last chunk has come.
-func (o *objectWriter) summary() objectSummary { return objectSummary{bytes: o.size, sha256: o.sum()} }
+func (w *objectWriter) summary() objectSummary { return objectSummary{bytes: w.size, sha256: w.sum()} }
 
 // pendingChunks returns how many chunks are held and not being sent.
-func (o *objectWriter) pendingChunks() (n int64) {
-	for _, s := range o.pending {
-		n += int64(len(s.chunks))
+func (w *objectWriter) pendingChunks() (n int64) {
+	for _, part := range w.pending {
+		n += int64(len(part.chunks))
 	}
 	return n
 }
 
 // finish sends what is left. When it returns nil, the store has the object. parts is how many
 // requests carried it.
-func (o *objectWriter) finish(ctx context.Context) (parts int, err error) {
-	sum := o.sum()
-	if o.upload == nil {
-		return 1, o.putSingle(ctx, sum)
+func (w *objectWriter) finish(ctx context.Context) (parts int, err error) {
+	sum := w.sum()
+	if w.upload == nil {
+		return 1, w.putSingle(ctx, sum)
 	}
-	for len(o.pending) > 0 {
-		last := o.popPart()
+	for len(w.pending) > 0 {
+		last := w.popPart()
 		if last.first {
 			last.sum = sum
 		}
-		if err := o.upload.send(last); err != nil {
+		if err := w.upload.send(last); err != nil {
 			return 0, err
 		}
 	}
-	etags, err := o.upload.wait()
+	etags, err := w.upload.wait()
 	if err != nil {
 		return 0, err
 	}
-	if err := o.client.CompleteMultipart(ctx, o.key, o.upload.id, etags, o.size); err != nil {
+	if err := w.client.CompleteMultipart(ctx, w.key, w.upload.id, etags, w.size); err != nil {
 		return 0, err
 	}
-	o.upload = nil // there is nothing to abort any more
+	w.upload = nil // there is nothing to abort any more
 	return len(etags), nil
 }
 
 // putSingle sends everything in one PUT.
-func (o *objectWriter) putSingle(ctx context.Context, sha256Hex string) error {
-	if err := o.beforeSend(ctx); err != nil {
+func (w *objectWriter) putSingle(ctx context.Context, sha256Hex string) error {
+	if err := w.beforeSend(ctx); err != nil {
 		return err
 	}
 	var all [][]byte
-	for _, s := range o.pending {
-		all = append(all, s.data()...)
+	for _, part := range w.pending {
+		all = append(all, part.data()...)
 	}
-	if o.md5 == nil {
-		o.md5 = md5.New()
+	if w.md5 == nil {
+		w.md5 = md5.New()
 		for _, data := range all {
-			o.md5.Write(data)
+			w.md5.Write(data)
 		}
 	}
-	err := o.client.PutChunks(ctx, o.key, o.contentType, all, s3client.Digests{
+	err := w.client.PutChunks(ctx, w.key, w.contentType, all, s3client.Digests{
 		SHA256: sha256Hex,
-		MD5:    base64.StdEncoding.EncodeToString(o.md5.Sum(nil)),
+		MD5:    base64.StdEncoding.EncodeToString(w.md5.Sum(nil)),
 	})
-	o.releasePending()
+	w.releasePending()
 	return err
 }
 
 // releasePending releases what is not sent.
-func (o *objectWriter) releasePending() {
-	for _, s := range o.pending {
-		s.release()
+func (w *objectWriter) releasePending() {
+	for _, part := range w.pending {
+		part.release()
 	}
-	o.pending = nil
+	w.pending = nil
 }
 
 // abort ends an object that is not finished. It is safe on any object and works although ctx has
 // ended.
-func (o *objectWriter) abort(ctx context.Context) {
-	o.releasePending()
-	if u := o.upload; u != nil {
-		o.upload = nil
+func (w *objectWriter) abort(ctx context.Context) {
+	w.releasePending()
+	if u := w.upload; u != nil {
+		w.upload = nil
 		u.cancel(errAborted)
 		u.group.Wait()
-		o.client.AbortMultipart(ctx, o.key, u.id)
+		w.client.AbortMultipart(ctx, w.key, u.id)
 	}
 }
 

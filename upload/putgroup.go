@@ -3,6 +3,8 @@ package upload
 import (
 	"context"
 	"sync"
+
+	"golang.org/x/sync/semaphore"
 )
 
 // putsInFlight is how many objects of a window are sent at once, each in one request: as many as
@@ -23,8 +25,8 @@ type putGroup struct {
 	cancel    context.CancelCauseFunc
 	maxChunks int64 // chunks
 	hook      func(point string)
-	slots     chan struct{}
-	finished  chan struct{} // signals that one has ended
+	slots     *semaphore.Weighted // limits the requests in flight
+	finished  chan struct{}       // signals that one has ended
 	group     sync.WaitGroup
 
 	mu   sync.Mutex
@@ -32,79 +34,75 @@ type putGroup struct {
 }
 
 func newPutGroup(ctx context.Context, maxChunks int64, hook func(string)) *putGroup {
-	p := &putGroup{maxChunks: maxChunks, hook: hook, slots: make(chan struct{}, putsInFlight), finished: make(chan struct{}, 1)}
-	p.ctx, p.cancel = context.WithCancelCause(ctx)
-	return p
+	g := &putGroup{maxChunks: maxChunks, hook: hook, slots: semaphore.NewWeighted(putsInFlight), finished: make(chan struct{}, 1)}
+	g.ctx, g.cancel = context.WithCancelCause(ctx)
+	return g
 }
 
 // start starts to send an object, and waits only for its turn. It takes ownership of the object,
 // whether it fails or not.
-func (p *putGroup) start(o *objectWriter) error {
-	select {
-	case p.slots <- struct{}{}:
-	case <-p.ctx.Done():
-	}
-	if p.ctx.Err() != nil {
+func (g *putGroup) start(o *objectWriter) error {
+	if g.slots.Acquire(g.ctx, 1) != nil {
 		o.releasePending()
-		return context.Cause(p.ctx)
+		return context.Cause(g.ctx)
 	}
 	n := o.pendingChunks()
-	p.addHeld(n)
-	goSafe(&p.group, p.cancel, func() {
-		if _, err := o.finish(p.ctx); err != nil {
-			p.cancel(err)
+	g.addHeld(n)
+	goSafe(&g.group, g.cancel, func() {
+		if _, err := o.finish(g.ctx); err != nil {
+			g.cancel(err)
 		} else {
-			p.hook(PointMidUpload)
+			g.hook(PointMidUpload)
 		}
-		p.addHeld(-n)
-		<-p.slots
+		g.addHeld(-n)
+		g.slots.Release(1)
 		select {
-		case p.finished <- struct{}{}:
+		case g.finished <- struct{}{}:
 		default:
 		}
 	})
 	return nil
 }
 
-func (p *putGroup) addHeld(chunks int64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.held += chunks
+func (g *putGroup) addHeld(chunks int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.held += chunks
 }
 
 // waitForCapacity waits until this many more chunks can be held beside those in flight.
-func (p *putGroup) waitForCapacity(chunks int64) error {
-	return p.waitUntil(func(held int64) bool { return held+chunks <= p.maxChunks })
+func (g *putGroup) waitForCapacity(chunks int64) error {
+	return g.waitUntil(func(held int64) bool { return held+chunks <= g.maxChunks })
 }
 
 // waitIdle waits until nothing is in flight.
-func (p *putGroup) waitIdle() error {
-	return p.waitUntil(func(held int64) bool { return held == 0 })
+func (g *putGroup) waitIdle() error {
+	return g.waitUntil(func(held int64) bool { return held == 0 })
 }
 
 // waitUntil reads what is held before it checks for a failure. An object that fails reports that before
 // it releases its chunks, so chunks that are free here were not freed by a failure. The other way
 // round, an object could fail in between, and the window would count as sent without it.
-func (p *putGroup) waitUntil(ready func(held int64) bool) error {
+func (g *putGroup) waitUntil(ready func(held int64) bool) error {
 	for {
-		p.mu.Lock()
-		ok := p.held == 0 || ready(p.held)
-		p.mu.Unlock()
-		if p.ctx.Err() != nil {
-			return context.Cause(p.ctx)
+		g.mu.Lock()
+		ok := g.held == 0 || ready(g.held)
+		g.mu.Unlock()
+		if g.ctx.Err() != nil {
+			return context.Cause(g.ctx)
 		}
 		if ok {
 			return nil
 		}
 		select {
-		case <-p.finished:
-		case <-p.ctx.Done():
+		case <-g.finished:
+		case <-g.ctx.Done():
 		}
 	}
 }
 
 // stop cancels what is in flight and waits for it. It is safe to call twice.
-func (p *putGroup) stop() {
-	p.cancel(errAborted)
-	p.group.Wait()
+func (g *putGroup) stop() {
+	g.cancel(errAborted)
+	g.group.Wait()
 }

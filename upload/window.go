@@ -45,9 +45,26 @@ func (s *Stage) startWindow(ctx context.Context, job *stages.Job) (*windowUpload
 	if err != nil {
 		return nil, err
 	}
-	w := &windowUpload{stage: s, job: job, ext: ext, contentType: contentType, multiObject: in.Layout != "merged",
-		manifest: &Manifest{Sink: s.opts.Sink, Tenant: s.opts.Tenant, Queue: job.Queue.Name, K: in.K, Start: in.Start, End: in.End,
-			Format: in.Format, Compression: in.Compression, Layout: in.Layout, Writer: in.Writer, CommittedAt: in.At}}
+	w := &windowUpload{
+		stage:       s,
+		job:         job,
+		ext:         ext,
+		contentType: contentType,
+		multiObject: in.Layout != "merged",
+		manifest: &Manifest{
+			Sink:        s.opts.Sink,
+			Tenant:      s.opts.Tenant,
+			Queue:       job.Queue.Name,
+			K:           in.K,
+			Start:       in.Start,
+			End:         in.End,
+			Format:      in.Format,
+			Compression: in.Compression,
+			Layout:      in.Layout,
+			Writer:      in.Writer,
+			CommittedAt: in.At,
+		},
+	}
 	for _, l := range job.Listing.Lost {
 		w.manifest.Lost = append(w.manifest.Lost, LostRange{Partition: l.Partition, From: l.From, To: l.To})
 	}
@@ -185,9 +202,11 @@ func (w *windowUpload) addToTotals(s objectSummary, st stages.Stats) {
 		return
 	}
 	if w.manifest.MinTS == nil {
-		w.manifest.MinTS, w.manifest.MaxTS = new(st.MinTS), new(st.MaxTS)
+		w.manifest.MinTS = new(st.MinTS)
+		w.manifest.MaxTS = new(st.MaxTS)
 	}
-	*w.manifest.MinTS, *w.manifest.MaxTS = min(*w.manifest.MinTS, st.MinTS), max(*w.manifest.MaxTS, st.MaxTS)
+	*w.manifest.MinTS = min(*w.manifest.MinTS, st.MinTS)
+	*w.manifest.MaxTS = max(*w.manifest.MaxTS, st.MaxTS)
 }
 
 // finish sends the manifest once the store has answered for every object.

@@ -39,7 +39,9 @@ func keepPushing(ctx context.Context, url string, tick <-chan time.Time, out io.
 
 // pushOrder pushes one more order of one of seven customers.
 func pushOrder(ctx context.Context, url string, n int) error {
-	body := fmt.Sprintf(`{"items":[{"queue":"orders","partition":"cust-%d","payload":{"order":%d,"status":"new","total":%d.50}}]}`, 1+n%7, n, n%90)
+	body := fmt.Sprintf(
+`{"items":[{"queue":"orders","partition":"cust-%d","payload":{"order":%d,"status":"new","total":%d.50}}]}`,
+1+n%7, n, n%90)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/api/v1/push", strings.NewReader(body))
 	if err != nil {
 		return err

@@ -54,7 +54,11 @@ func printBucket(dirs directories, out io.Writer) error {
 	fmt.Fprintf(out, `
 The lake stays in %s. With DuckDB, for example:
 
-    duckdb -c "SELECT queue, partition, \"offset\", ts, payload FROM read_json('%s/queen/tenant=*/queue=orders/dt=*/hour=*/*.jsonl.zst', format = 'newline_delimited', hive_partitioning = true, columns = {partition: 'VARCHAR', \"offset\": 'BIGINT', transactionId: 'VARCHAR', ts: 'TIMESTAMPTZ', payload: 'JSON'}) ORDER BY partition, ts, \"offset\""
+    duckdb -c "SELECT queue, partition, \"offset\", ts, payload `+
+`FROM read_json('%s/queen/tenant=*/queue=orders/dt=*/hour=*/*.jsonl.zst', `+
+`format = 'newline_delimited', hive_partitioning = true, `+
+`columns = {partition: 'VARCHAR', \"offset\": 'BIGINT', transactionId: 'VARCHAR', `+
+`ts: 'TIMESTAMPTZ', payload: 'JSON'}) ORDER BY partition, ts, \"offset\""
 `, root, root)
 	return nil
 }

@@ -31,61 +31,61 @@ var _ io.ReadSeeker = (*chunkReader)(nil)
 var errDetached = errors.New("the attempt that this body belongs to is over")
 
 func newChunkReader(chunks [][]byte) *chunkReader {
-	b := &chunkReader{chunks: chunks}
+	r := &chunkReader{chunks: chunks}
 	for _, c := range chunks {
-		b.size += int64(len(c))
+		r.size += int64(len(c))
 	}
-	return b
+	return r
 }
 
 // detach waits for a read in progress; later ones fail.
-func (b *chunkReader) detach() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.chunks = nil
-	b.detached = true
+func (r *chunkReader) detach() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.chunks = nil
+	r.detached = true
 }
 
-func (b *chunkReader) Read(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.detached {
+func (r *chunkReader) Read(p []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.detached {
 		return 0, errDetached
 	}
-	for b.chunk < len(b.chunks) && b.off == len(b.chunks[b.chunk]) {
-		b.chunk = b.chunk + 1
-		b.off = 0
+	for r.chunk < len(r.chunks) && r.off == len(r.chunks[r.chunk]) {
+		r.chunk++
+		r.off = 0
 	}
-	if b.chunk == len(b.chunks) {
+	if r.chunk == len(r.chunks) {
 		return 0, io.EOF
 	}
-	n := copy(p, b.chunks[b.chunk][b.off:])
-	b.off += n
-	b.pos += int64(n)
+	n := copy(p, r.chunks[r.chunk][r.off:])
+	r.off += n
+	r.pos += int64(n)
 	return n, nil
 }
 
-func (b *chunkReader) Seek(offset int64, whence int) (int64, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (r *chunkReader) Seek(offset int64, whence int) (int64, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	switch whence {
 	case io.SeekCurrent:
-		offset += b.pos
+		offset += r.pos
 	case io.SeekEnd:
-		offset += b.size
+		offset += r.size
 	}
-	if offset < 0 || offset > b.size {
-		return 0, fmt.Errorf("seek to %d of %d bytes", offset, b.size)
+	if offset < 0 || offset > r.size {
+		return 0, fmt.Errorf("seek to %d of %d bytes", offset, r.size)
 	}
-	b.pos = offset
-	b.chunk = 0
-	b.off = 0
-	for left := offset; b.chunk < len(b.chunks); b.chunk++ {
-		if left <= int64(len(b.chunks[b.chunk])) {
-			b.off = int(left)
+	r.pos = offset
+	r.chunk = 0
+	r.off = 0
+	for left := offset; r.chunk < len(r.chunks); r.chunk++ {
+		if left <= int64(len(r.chunks[r.chunk])) {
+			r.off = int(left)
 			break
 		}
-		left -= int64(len(b.chunks[b.chunk]))
+		left -= int64(len(r.chunks[r.chunk]))
 	}
-	return b.pos, nil
+	return r.pos, nil
 }

@@ -15,6 +15,7 @@ import (
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"golang.org/x/sync/semaphore"
 )
 
 // credentialSource is where the credentials of a client come from.
@@ -28,7 +29,7 @@ import (
 type credentialSource struct {
 	load func(ctx context.Context) (aws.CredentialsProvider, error) // nil: they are fixed
 
-	renewing chan struct{} // holds one token while renew reads
+	renewing *semaphore.Weighted // serializes renew
 
 	mu       sync.Mutex
 	provider aws.CredentialsProvider // nil: not loaded yet
@@ -60,17 +61,19 @@ func (o *Options) newCredentialSource() *credentialSource {
 		}
 	}
 	region := o.Region
-	return &credentialSource{renewing: make(chan struct{}, 1), load: func(ctx context.Context) (aws.CredentialsProvider, error) {
+	load := func(ctx context.Context) (aws.CredentialsProvider, error) {
 		// Connections are not kept, since this runs about once an hour. Proxy variables are
 		// ignored, as for the store itself.
 		client := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
-			t.Proxy, t.DisableKeepAlives = nil, true
+			t.Proxy = nil
+			t.DisableKeepAlives = true
 		})
 		c, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client),
 			awsconfig.WithDefaultRegion(region),
 			awsconfig.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = expiryWindow }))
 		return c.Credentials, err
-	}}
+	}
+	return &credentialSource{load: load, renewing: semaphore.NewWeighted(1)}
 }
 
 // Retrieve implements aws.CredentialsProvider: it is called for each request. Its error is a
@@ -129,12 +132,10 @@ func (s *credentialSource) renew(ctx context.Context, gen int) bool {
 	if s.load == nil {
 		return false
 	}
-	select {
-	case s.renewing <- struct{}{}:
-	case <-ctx.Done():
+	if s.renewing.Acquire(ctx, 1) != nil {
 		return false
 	}
-	defer func() { <-s.renewing }()
+	defer s.renewing.Release(1)
 	if s.generation() != gen {
 		return true
 	}
@@ -166,9 +167,9 @@ type signer struct {
 var _ s3.HTTPSignerV4 = (*signer)(nil)
 
 // SignHTTP implements s3.HTTPSignerV4.
-func (s *signer) SignHTTP(ctx context.Context, c aws.Credentials, r *http.Request, payloadHash, service, region string,
-	at time.Time,
-	options ...func(*v4.SignerOptions),
+func (s *signer) SignHTTP(
+	ctx context.Context, c aws.Credentials, r *http.Request, payloadHash, service, region string,
+	at time.Time, options ...func(*v4.SignerOptions),
 ) error {
 	s.mu.Lock()
 	if s.signer == nil || s.secret != c.SecretAccessKey {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"golang.org/x/sync/semaphore"
 
 	"queen/internal/testutil/fakes3"
 )
@@ -51,12 +52,14 @@ func TestB11Sources(t *testing.T) {
 		},
 		"file": func(t *testing.T, dir string) {
 			writeFile(t, dir, "credentials",
-				"[default]\naws_access_key_id=AKIDSOURCE\naws_secret_access_key=source-secret\naws_session_token=source-token\n")
+				"[default]\naws_access_key_id=AKIDSOURCE\naws_secret_access_key=source-secret\n"+
+					"aws_session_token=source-token\n")
 		},
 		"profile": func(t *testing.T, dir string) {
 			t.Setenv("AWS_PROFILE", "lake")
 			writeFile(t, dir, "credentials", "[default]\naws_access_key_id=no\naws_secret_access_key=no\n"+
-				"[lake]\naws_access_key_id=AKIDSOURCE\naws_secret_access_key=source-secret\naws_session_token=source-token\n")
+				"[lake]\naws_access_key_id=AKIDSOURCE\naws_secret_access_key=source-secret\n"+
+				"aws_session_token=source-token\n")
 		},
 		"process": func(t *testing.T, dir string) {
 			writeFile(t, dir, "give",
@@ -85,7 +88,8 @@ func TestB11Sources(t *testing.T) {
 					fmt.Fprint(w, "imds-token")
 				case strings.HasSuffix(r.URL.Path, "/lake-role"):
 					fmt.Fprintf(w,
-						`{"Code":"Success","AccessKeyId":%q,"SecretAccessKey":%q,"Token":%q,"Expiration":"2099-01-01T00:00:00Z"}`, want.Access, want.Secret, want.Token)
+						`{"Code":"Success","AccessKeyId":%q,"SecretAccessKey":%q,"Token":%q,"Expiration":"2099-01-01T00:00:00Z"}`,
+						want.Access, want.Secret, want.Token)
 				default:
 					fmt.Fprint(w, "lake-role")
 				}
@@ -252,9 +256,10 @@ func (hangingProvider) Retrieve(ctx context.Context) (aws.Credentials, error) {
 // A hanging source of credentials holds no request beyond its own deadline, and no request waits
 // behind another.
 func TestSlowSourceIsBounded(t *testing.T) {
-	k := &credentialSource{renewing: make(chan struct{}, 1), load: func(context.Context) (aws.CredentialsProvider, error) {
-		return hangingProvider{}, nil
-	}}
+	k := &credentialSource{
+		renewing: semaphore.NewWeighted(1),
+		load:     func(context.Context) (aws.CredentialsProvider, error) { return hangingProvider{}, nil },
+	}
 	first, endFirst := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() {

@@ -1,6 +1,7 @@
 package s3client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,7 +48,7 @@ func (e *Error) Error() string {
 	case e.Code == "" && e.Message == "" && e.Err != nil && e.Status < 300:
 		fmt.Fprintf(&b, "%d, but %v", e.Status, e.Err)
 	default:
-		b.WriteString(strings.TrimSpace(fmt.Sprintf("%d %s", e.Status, firstOf(e.Code, http.StatusText(e.Status)))))
+		b.WriteString(strings.TrimSpace(fmt.Sprintf("%d %s", e.Status, cmp.Or(e.Code, http.StatusText(e.Status)))))
 		if e.Message != "" && e.Message != e.Code {
 			fmt.Fprintf(&b, ": %s", strings.TrimRight(e.Message, "."))
 		}
@@ -79,13 +80,6 @@ func IsAccessDenied(err error) bool {
 // WrapError adds the request to an error that does not come from the store.
 func (c *Client) WrapError(op Op, key string, err error) error {
 	return fmt.Errorf("%s s3://%s/%s: %w", op, c.opts.Bucket, key, err)
-}
-
-func firstOf(a, b string) string {
-	if a != "" {
-		return a
-	}
-	return b
 }
 
 // Limits for a store's own words, in characters: it may send anything, and they go into logs and
@@ -124,15 +118,18 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 			e.RetryAfter = min(time.Duration(s)*time.Second, maxRetryAfter)
 		}
 		e.skew = clockSkew(resp.Response)
-		e.RequestID = sanitize(firstOf(h.Get("X-Amz-Request-Id"), h.Get("X-Guploader-Uploadid")), maxField)
+		e.RequestID = sanitize(cmp.Or(h.Get("X-Amz-Request-Id"), h.Get("X-Guploader-Uploadid")), maxField)
 	}
 	var api smithy.APIError
 	if errors.As(err, &api) {
-		e.Code, e.Message = sanitize(api.ErrorCode(), maxField), sanitize(api.ErrorMessage(), maxMessage)
+		e.Code = sanitize(api.ErrorCode(), maxField)
+		e.Message = sanitize(api.ErrorMessage(), maxMessage)
 	}
 	if text := http.StatusText(e.Status); e.Code == "UnknownError" ||
 		e.Message == text && e.Code == strings.ReplaceAll(text, " ", "") {
-		e.Code, e.Message = "", "" // the SDK's words for an answer without an error document
+		// These are the SDK's placeholders for a response without an error document.
+		e.Code = ""
+		e.Message = ""
 	}
 	if e.Message == "UnknownError" {
 		e.Message = "" // and for a document without words
@@ -170,7 +167,7 @@ func (c *Client) transportError(err error) error {
 		return err
 	}
 	switch {
-	case sendErr.Err == io.EOF, sendErr.Err == io.ErrUnexpectedEOF:
+	case sendErr.Err == io.EOF, sendErr.Err == io.ErrUnexpectedEOF: //nolint:errorlint // a wrapped EOF has context
 		return fmt.Errorf("the connection was closed: %w", sendErr.Err)
 	case strings.HasSuffix(sendErr.Err.Error(), "timeout awaiting response headers"):
 		return fmt.Errorf("the request was taken, and no answer began within %v", c.opts.ResponseTimeout)

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"queen/internal/retry"
 	"queen/internal/testutil/fakes3"
 )
 
@@ -23,7 +24,7 @@ func (b *testBucket) putUntilSuccess(t *testing.T, key string, data []byte) {
 			t.Errorf("%s: %v", key, err)
 			return
 		}
-		if sleep(t.Context(), time.Second) != nil {
+		if retry.Sleep(t.Context(), time.Second) != nil {
 			return
 		}
 	}

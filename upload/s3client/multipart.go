@@ -26,7 +26,8 @@ var errNoETag = errors.New("its answer has no ETag")
 func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (id string, err error) {
 	err = c.retry(ctx, OpMultipartCreate, key, func(ctx context.Context) error {
 		out, err := c.api.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
-			Bucket: aws.String(c.opts.Bucket), Key: aws.String(key),
+			Bucket:               aws.String(c.opts.Bucket),
+			Key:                  aws.String(key),
 			ContentType:          aws.String(contentType),
 			ServerSideEncryption: types.ServerSideEncryption(c.opts.SSE),
 			SSEKMSKeyId:          c.kmsKey(),
@@ -51,8 +52,12 @@ func (c *Client) UploadPart(
 		b := newChunkReader(chunks)
 		defer b.detach()
 		out, err := c.api.UploadPart(ctx, &s3.UploadPartInput{
-			Bucket: aws.String(c.opts.Bucket), Key: aws.String(key), UploadId: aws.String(id), PartNumber: aws.Int32(n),
-			ContentLength: aws.Int64(b.size), Body: b,
+			Bucket:        aws.String(c.opts.Bucket),
+			Key:           aws.String(key),
+			UploadId:      aws.String(id),
+			PartNumber:    aws.Int32(n),
+			ContentLength: aws.Int64(b.size),
+			Body:          b,
 		}, withPayloadHash(sha256Hex))
 		if err != nil {
 			return err
@@ -78,7 +83,9 @@ func (c *Client) CompleteMultipart(ctx context.Context, key, id string, etags []
 	err := c.retry(ctx, OpMultipartComplete, key, func(ctx context.Context) error {
 		attempts++
 		out, err := c.api.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
-			Bucket: aws.String(c.opts.Bucket), Key: aws.String(key), UploadId: aws.String(id),
+			Bucket:          aws.String(c.opts.Bucket),
+			Key:             aws.String(key),
+			UploadId:        aws.String(id),
 			MultipartUpload: &types.CompletedMultipartUpload{Parts: parts},
 		})
 		if err == nil {
@@ -132,7 +139,9 @@ func (c *Client) AbortMultipart(ctx context.Context, key, id string) {
 	defer cancel()
 	_ = c.retry(ctx, OpMultipartAbort, key, func(ctx context.Context) error {
 		_, err := c.api.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{
-			Bucket: aws.String(c.opts.Bucket), Key: aws.String(key), UploadId: aws.String(id),
+			Bucket:   aws.String(c.opts.Bucket),
+			Key:      aws.String(key),
+			UploadId: aws.String(id),
 		})
 		return err
 	})

@@ -40,8 +40,10 @@ func (c *Client) PutChunks(ctx context.Context, key, contentType string, chunks 
 		b := newChunkReader(chunks)
 		defer b.detach()
 		out, err := c.api.PutObject(ctx, &s3.PutObjectInput{
-			Bucket: aws.String(c.opts.Bucket), Key: aws.String(key),
-			Body: b, ContentLength: aws.Int64(b.size),
+			Bucket:               aws.String(c.opts.Bucket),
+			Key:                  aws.String(key),
+			Body:                 b,
+			ContentLength:        aws.Int64(b.size),
 			ContentType:          aws.String(contentType),
 			ContentMD5:           aws.String(sums.MD5),
 			ServerSideEncryption: types.ServerSideEncryption(c.opts.SSE),

@@ -37,8 +37,9 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 		return c.WrapError(OpHead, key, context.Cause(ctx))
 	}
 	head := c.newError(OpHead, key, err)
-	if head.Status < 300 && context.Cause(attemptCtx) == errAttemptTimeout {
-		head.Retryable, head.Err = true, fmt.Errorf("none came within %v", limit)
+	if head.Status < 300 && errors.Is(context.Cause(attemptCtx), errAttemptTimeout) {
+		head.Retryable = true
+		head.Err = fmt.Errorf("none came within %v", limit)
 		head.Hint = c.hint(head, nil)
 	}
 	if head.Status < 300 || head.Retryable {

@@ -33,28 +33,28 @@ type objectReader struct {
 	offset int64         // bytes of the object that were read
 }
 
-func (o *objectReader) Read(p []byte) (int, error) {
-	n, err := o.body.Read(p)
-	o.offset += int64(n)
-	if err == nil || err == io.EOF {
+func (r *objectReader) Read(p []byte) (int, error) {
+	n, err := r.body.Read(p)
+	r.offset += int64(n)
+	if err == nil || err == io.EOF { //nolint:errorlint // only a bare EOF marks the end of the object
 		return n, err
 	}
 	if n > 0 {
 		return n, nil // a broken body returns its error again
 	}
-	if o.offset == o.body.from || o.ctx.Err() != nil {
+	if r.offset == r.body.from || r.ctx.Err() != nil {
 		return 0, err
 	}
-	next, err := o.client.openAt(o.ctx, o.key, o.offset, o.body.etag)
+	next, err := r.client.openAt(r.ctx, r.key, r.offset, r.body.etag)
 	if err != nil {
 		return 0, err
 	}
-	_ = o.body.Close()
-	o.body = next
-	return o.Read(p)
+	_ = r.body.Close()
+	r.body = next
+	return r.Read(p)
 }
 
-func (o *objectReader) Close() error { return o.body.Close() }
+func (r *objectReader) Close() error { return r.body.Close() }
 
 // openAt requests an object from a byte on; if etag is not nil, the object must still have it.
 func (c *Client) openAt(ctx context.Context, key string, from int64, etag *string) (body *responseBody, err error) {
@@ -119,7 +119,7 @@ func (b *responseBody) Read(p []byte) (int, error) {
 	b.idle.Reset(b.timeout)
 	n, err := b.ReadCloser.Read(p)
 	b.idle.Stop()
-	if err != nil && context.Cause(b.ctx) == errIdle {
+	if err != nil && errors.Is(context.Cause(b.ctx), errIdle) {
 		err = b.wrapError(fmt.Errorf("%w: no byte of it has come for %v", errIdle, b.timeout))
 	}
 	return n, err

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net"
 	"time"
+
+	"queen/internal/retry"
 )
 
 // Waits between the attempts of one request: full jitter in [step/10, step], step doubling from the
@@ -33,7 +35,9 @@ var errAttemptTimeout = errors.New("the attempt took too long")
 // It returns nil, ctx's cause or the permit's refusal with the request named, or the *Error of the
 // last attempt.
 func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx context.Context) error) error {
-	step, rejection := firstRetryDelay, (*Error)(nil) // changed: the refusal after which something has changed
+	backoff := retry.Backoff{First: firstRetryDelay, Max: maxRetryDelay, Jitter: retry.Scale(0.1, 1, c.opts.Random)}
+	waits := 0
+	var rejection *Error // the error that used up the one immediate retry
 	for n := 1; ; n++ {
 		if err := c.checkPermit(op); err != nil {
 			return c.WrapError(op, key, err)
@@ -56,10 +60,10 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 		if !e.Retryable || n >= c.opts.Attempts || timedOut && c.opts.Contended() {
 			return e
 		}
-		if err := sleep(ctx, max(c.jitter(step), e.RetryAfter)); err != nil {
+		if err := retry.Sleep(ctx, max(backoff.Delay(waits), e.RetryAfter)); err != nil {
 			return c.WrapError(op, key, err)
 		}
-		step = min(2*step, maxRetryDelay)
+		waits++
 	}
 }
 
@@ -80,9 +84,10 @@ func (c *Client) attemptOnce(
 		return nil, false
 	}
 	e = c.newError(op, key, err)
-	expired := context.Cause(attemptCtx) == errAttemptTimeout
+	expired := errors.Is(context.Cause(attemptCtx), errAttemptTimeout)
 	if expired && e.Status < 300 {
-		e.Retryable, e.Err = true, fmt.Errorf("%w: over %v", errAttemptTimeout, c.opts.RequestTimeout)
+		e.Retryable = true
+		e.Err = fmt.Errorf("%w: over %v", errAttemptTimeout, c.opts.RequestTimeout)
 		e.Hint = c.hint(e, nil)
 	}
 	var netErr net.Error
@@ -114,21 +119,4 @@ func (c *Client) checkPermit(op Op) error {
 		return nil
 	}
 	return c.permit()
-}
-
-func (c *Client) jitter(step time.Duration) time.Duration {
-	low := step / 10
-	return low + time.Duration(c.opts.Random()*float64(step-low))
-}
-
-// sleep waits for d or returns the cause of ctx's end.
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

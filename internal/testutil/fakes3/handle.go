@@ -122,7 +122,7 @@ func (s *Server) respond(rec *Request, rule Rule, r *http.Request, data []byte) 
 	if s.opts.Proxy != nil {
 		s.opts.Proxy(r)
 	}
-	if resp, ok := s.authenticate(r, data); !ok {
+	if resp, ok := s.authenticate(r, rec.SHA256); !ok {
 		return resp
 	}
 	resp := s.execute(rec, data)

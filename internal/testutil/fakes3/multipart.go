@@ -69,7 +69,7 @@ func (s *Server) completeUpload(rec *Request, data []byte) response {
 	if err := xml.Unmarshal(data, &list); err != nil || len(list.Parts) == 0 {
 		return errorResponse(400, "MalformedXML", "The XML you provided was not well-formed.")
 	}
-	var whole bytes.Buffer
+	var parts [][]byte
 	for i, p := range list.Parts {
 		o, ok := u.parts[p.PartNumber]
 		if !ok || o.etag != p.ETag {
@@ -81,9 +81,9 @@ func (s *Server) completeUpload(rec *Request, data []byte) response {
 		if i < len(list.Parts)-1 && len(o.data) < minPart {
 			return errorResponse(400, "EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size")
 		}
-		whole.Write(o.data)
+		parts = append(parts, o.data)
 	}
-	o := object{data: whole.Bytes(), contentType: u.contentType, etag: fmt.Sprintf(`"%s-%d"`, id, len(list.Parts))}
+	o := object{data: bytes.Join(parts, nil), contentType: u.contentType, etag: fmt.Sprintf(`"%s-%d"`, id, len(list.Parts))}
 	s.objects[u.key] = o
 	delete(s.uploads, id)
 	return xmlResponse(completeResult{Bucket: s.opts.Bucket, Key: u.key, ETag: o.etag})

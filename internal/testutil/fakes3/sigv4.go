@@ -28,7 +28,7 @@ const maxSkew = 15 * time.Minute
 
 // authenticate checks the date, the keys and the signature of a request, as far as the server was given
 // any. ok = the request is accepted.
-func (s *Server) authenticate(r *http.Request, body []byte) (resp response, ok bool) {
+func (s *Server) authenticate(r *http.Request, bodyHash string) (resp response, ok bool) {
 	if s.opts.Now != nil {
 		date, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
 		if err != nil || date.Sub(s.opts.Now()).Abs() > maxSkew {
@@ -53,7 +53,7 @@ func (s *Server) authenticate(r *http.Request, body []byte) (resp response, ok b
 	if secret == "" {
 		return resp, true
 	}
-	if err := checkSignature(r, secret, body); err != nil {
+	if err := checkSignature(r, secret, bodyHash); err != nil {
 		return errorResponse(http.StatusForbidden, "SignatureDoesNotMatch", err.Error()), false
 	}
 	return resp, true
@@ -61,7 +61,7 @@ func (s *Server) authenticate(r *http.Request, body []byte) (resp response, ok b
 
 // checkSignature computes the AWS Signature Version 4 of a request from what arrived and compares
 // it with the one it carries.
-func checkSignature(r *http.Request, secret string, body []byte) error {
+func checkSignature(r *http.Request, secret, bodyHash string) error {
 	fields, ok := strings.CutPrefix(r.Header.Get("Authorization"), "AWS4-HMAC-SHA256 ")
 	if !ok {
 		return errors.New("no AWS4-HMAC-SHA256 authorization")
@@ -75,9 +75,8 @@ func checkSignature(r *http.Request, secret string, body []byte) error {
 	if len(scope) != 2 {
 		return errors.New("no credential scope")
 	}
-	sum := sha256.Sum256(body)
 	hash := r.Header.Get("X-Amz-Content-Sha256")
-	if hash != hex.EncodeToString(sum[:]) {
+	if hash != bodyHash {
 		return fmt.Errorf("x-amz-content-sha256 is %q and not the hash of the body", hash)
 	}
 	canonical := strings.Join([]string{

@@ -7,82 +7,10 @@ import (
 	"time"
 
 	"queen/internal/record"
+	"queen/internal/retry"
 	"queen/internal/sinkapi"
 	"queen/stages"
 )
-
-// Crash points of this package (contract S15).
-const (
-	PointAfterIntent  = "after_intent"
-	PointBeforeCommit = "before_commit"
-	PointAfterCommit  = "after_commit"
-)
-
-// OutputSpec are the values that shape the bytes and keys of the windows that this process begins;
-// an intent records them (contract B1).
-type OutputSpec struct {
-	Format, Compression      string
-	Level                    int
-	Layout, Align            string
-	Prefix, Bucket, Endpoint string
-	Writer, Encoder          string
-}
-
-// UploadFinder looks for a window that an earlier life uploaded completely.
-type UploadFinder interface {
-	// FindUpload returns the upload that fits the intent, or false when the bucket holds none. A look
-	// that failed is an error.
-	FindUpload(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error)
-}
-
-// WindowLock lets one window at a time through Begin to Finish.
-type WindowLock chan struct{}
-
-// NewWindowLock returns the turns of one pass.
-func NewWindowLock() WindowLock { return make(WindowLock, 1) }
-
-func (t WindowLock) lock(ctx context.Context) error {
-	select {
-	case t <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
-func (t WindowLock) unlock() { <-t }
-
-// Options is what Begin and Finish of one pass need besides the ledger.
-type Options struct {
-	Ledger     *Ledger
-	WindowLock WindowLock
-	Output     OutputSpec
-	// how long a request of the old owner may still be in flight; a window waits for it before
-	// another encoder redoes it
-	MaxRequestDuration time.Duration
-	Uploads            UploadFinder
-	// ResolveIntent reports whether this binary can write the intent: as it is, with another encoder (then
-	// repinned differs), or not at all (then err is a whole sentence).
-	ResolveIntent func(in sinkapi.Intent) (repinned sinkapi.Intent, err error)
-	Crash         func(point string)
-	// BeforeIntent is called right before the intent of a new window is written, and returns the queue as
-	// it is by then. Its error ends the pass, and nothing is written. nil = the queue is taken as
-	// it was when adopted.
-	BeforeIntent func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error)
-	// AfterCommit is called when a window is committed, while its turn and its slot are still held. nil
-	// does nothing.
-	AfterCommit func(ctx context.Context, c CommittedWindow)
-	// Memory is the memory to write one window. All of it is taken before the intent (no
-	// hold-and-wait), and Finish gives it back.
-	Memory Reservation
-}
-
-// Reservation is one window's share of the node's memory: Take waits for all that the window needs. Give
-// is safe without Take, and twice.
-type Reservation interface {
-	Acquire(ctx context.Context, w stages.Window) error
-	Release()
-}
 
 // IntentStage fixes a window: it writes the intent (or finds it, in a redo). When this node has
 // applied the intent, IntentStage lists the window from a view in which that intent is the open
@@ -169,7 +97,7 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 		return corruptError("window %d is to be redone and its intent is not open", w.K)
 	}
 	job.Intent = *s.ledger.open
-	repinned, err := s.resolveIntent(job.Intent)
+	resolved, err := s.resolveIntent(job.Intent)
 	if err != nil {
 		return fatalError("window %d was begun with values this binary does not know: %w", w.K, err)
 	}
@@ -184,15 +112,16 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 		return err
 	}
 	if ok {
-		up.Job, job.Finished = job, up
+		up.Job = job
+		job.Finished = up
 		return nil
 	}
-	if repinned != job.Intent {
+	if resolved != job.Intent {
 		// This encoder puts different bytes under the same keys. So record that first, and let the
 		// old owner's requests that are still in flight land before ours.
-		repinned.NotBefore = s.ledger.store().Log.SafeTime().Add(s.opts.MaxRequestDuration)
-		job.Intent = repinned
-		if err := s.writeIntent(ctx, repinned); err != nil {
+		resolved.NotBefore = s.ledger.store().Log.SafeTime().Add(s.opts.MaxRequestDuration)
+		job.Intent = resolved
+		if err := s.writeIntent(ctx, resolved); err != nil {
 			return err
 		}
 	}
@@ -233,7 +162,7 @@ func (s *IntentStage) waitNotBefore(ctx context.Context, w stages.Window, t reco
 		if err := s.ledger.lease.Check(); err != nil {
 			return err
 		}
-		if err := pause(ctx, min(remaining, time.Second)); err != nil {
+		if err := retry.Sleep(ctx, min(remaining, time.Second)); err != nil {
 			return err
 		}
 	}
@@ -253,8 +182,8 @@ func (s *IntentStage) writeIntent(ctx context.Context, in sinkapi.Intent) error 
 
 // listWindow waits until this node has applied the intent, and lists the window.
 func (s *IntentStage) listWindow(ctx context.Context, job *stages.Job) error {
-	wait := time.Millisecond
-	for {
+	backoff := retry.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
+	for n := 0; ; n++ {
 		l, err := s.ledger.store().Log.Listing(ctx, s.ledger.queue.ID, s.ledger.store().Sink, job.Intent.K)
 		if err == nil {
 			if l.K != job.Intent.K || l.End != job.Intent.End {
@@ -272,12 +201,8 @@ func (s *IntentStage) listWindow(ctx context.Context, job *stages.Job) error {
 		if err := s.ledger.lease.Check(); err != nil {
 			return err
 		}
-		if err := pause(ctx, wait); err != nil {
+		if err := retry.Sleep(ctx, backoff.Delay(n)); err != nil {
 			return err
 		}
-		wait = min(2*wait, 100*time.Millisecond)
 	}
 }
-
-// pause waits for d or until ctx ends, even while the process is stopping.
-func pause(ctx context.Context, d time.Duration) error { return Backoff{}.Wait(ctx, d) }

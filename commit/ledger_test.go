@@ -20,8 +20,8 @@ import (
 // changed intent row reveals it.
 func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newFixture()
-		p := w.newProcess(t, &datadriven.TestData{})
+		fx := newFixture()
+		p := fx.newProcess(t, &datadriven.TestData{})
 		if c, err := p.lease.Acquire(t.Context(), true); err != nil || !c.Held {
 			t.Fatal(c, err)
 		}
@@ -35,25 +35,25 @@ func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 		recoverLedger()
 		begin := func(ctx context.Context, end record.Micros) error {
 			o := commit.Options{
-				Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, Uploads: w, ResolveIntent: p.resolveIntent,
-				Crash: func(string) {}, Memory: w,
+				Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, Uploads: fx, ResolveIntent: p.resolveIntent,
+				Crash: func(string) {}, Memory: fx,
 			}
 			win := stages.Window{K: 1, Start: p.pos.At, KeyStart: p.pos.At, End: end, Reason: stages.Size}
 			return commit.NewIntentStage(o).Do(ctx, win, func(*stages.Job) error { return nil })
 		}
-		w.faults = []fault{{"intent", committest.Delayed}}
+		fx.faults = []fault{{"intent", committest.Delayed}}
 		short, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		if err := begin(short, 2_000_000); err == nil {
 			t.Fatal("an intent without an answer is no success")
 		}
 		recoverLedger() // it has not arrived yet, so the rows show none
-		w.kv.ApplyDelayed()
-		if lost, err := commit.Refresh(t.Context(), w.kv, []*commit.Lease{p.lease}); err != nil || len(lost) != 0 {
+		fx.kv.ApplyDelayed()
+		if lost, err := commit.Refresh(t.Context(), fx.kv, []*commit.Lease{p.lease}); err != nil || len(lost) != 0 {
 			t.Fatalf("lost %d: %v", len(lost), err)
 		}
 		err := begin(t.Context(), 3_000_000)
-		if entry := string(w.kv.Get("s3:default:q:intent").Value); !strings.Contains(entry, `"tEnd":2000000`) {
+		if entry := string(fx.kv.Get("s3:default:q:intent").Value); !strings.Contains(entry, `"tEnd":2000000`) {
 			t.Errorf("the intent up to 2000000 had landed and was written over unread: %s", entry)
 		}
 		if commit.KindOf(err) != commit.Retry || err == nil {

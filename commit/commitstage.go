@@ -17,13 +17,6 @@ type CommittedWindow struct {
 	Lost    []record.Range
 }
 
-// pendingCommit is a window whose pointer was sent but not yet seen in its row. The next adoption
-// finds out whether it landed.
-type pendingCommit struct {
-	window CommittedWindow
-	value  []byte // of the row
-}
-
 // CommitStage moves the pointer of an uploaded window with a fenced write, and gives the turn back.
 // It is the end of the pipeline.
 type CommitStage struct {
@@ -58,7 +51,10 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 		return fmt.Errorf("commit window %d of %s: %w", p.K, s.ledger.queue.Name, err)
 	}
 	// The window is committed even if the lease is gone by now; the next write finds that out.
-	s.ledger.k, s.ledger.end, s.ledger.open, s.ledger.pending = p.K, p.End, nil, nil
+	s.ledger.k = p.K
+	s.ledger.end = p.End
+	s.ledger.open = nil
+	s.ledger.pending = nil
 	s.ledger.listener.Committed(window)
 	s.opts.Crash(PointAfterCommit)
 	if s.opts.AfterCommit != nil {
