@@ -7,16 +7,15 @@ import (
 	"queen/internal/retry"
 )
 
-// maxShutdownDelay is the longest wait while the process is stopping: short, but not zero, which would be a
-// hot loop.
+// maxShutdownDelay is the longest wait while the process is stopping: short, but not zero, which
+// would be a hot loop.
 const maxShutdownDelay = 250 * time.Millisecond
 
-// Backoff is the rule for everything that is retried without limit: delays double from First to
-// Max, each multiplied by a random factor in [0.75, 1.25). Once Hurry is closed, no wait is longer
-// than 250 ms (contract S13).
+// Backoff is the sink's policy for unlimited retries: a retry.Backoff with a jitter factor in
+// [0.75, 1.25), whose waits are capped at 250 ms once Stopping is closed (contract S13).
 type Backoff struct {
 	First, Max time.Duration
-	Random     func() float64  // in [0, 1); safe for several goroutines
+	Random     func() float64  // returns values in [0, 1); must be safe for concurrent use
 	Stopping   <-chan struct{} // closed when the process is stopping; nil = never
 }
 
@@ -25,7 +24,7 @@ func (b Backoff) Delay(n int) time.Duration {
 	return retry.Backoff{First: b.First, Max: b.Max, Jitter: retry.Scale(0.75, 1.25, b.Random)}.Delay(n)
 }
 
-// Wait waits for d, or until ctx ends, whose error it then returns.
+// Wait sleeps for d, or less during shutdown. If ctx ends first, it returns the cause.
 func (b Backoff) Wait(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -47,7 +46,8 @@ func (b Backoff) Wait(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// retryCleanup retries the deletion of entries with delays from 100 ms to 1 s. It gives up after 10 s, which is safe because the entries expire.
+// retryCleanup retries the deletion of entries with delays from 100 ms to 1 s. It gives up after 10
+// s, which is safe because the entries expire.
 func retryCleanup(ctx context.Context, attempt func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

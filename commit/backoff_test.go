@@ -9,7 +9,7 @@ import (
 	"queen/commit"
 )
 
-func TestBackoff(t *testing.T) {
+func TestBackoffDoublesWithJitter(t *testing.T) {
 	low := commit.Backoff{First: time.Second, Max: time.Minute, Random: func() float64 { return 0 }}
 	high := low
 	high.Random = func() float64 { return 0.999 }
@@ -27,9 +27,8 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
-// A stop shortens waits to a quarter of a second, both those that run and later ones, but never to
-// zero.
-func TestBackoffHurries(t *testing.T) {
+// Shutdown caps current and later waits at 250 ms.
+func TestShutdownShortensBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stopping := make(chan struct{})
 		b := commit.Backoff{Stopping: stopping}

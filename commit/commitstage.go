@@ -9,16 +9,16 @@ import (
 	"queen/stages"
 )
 
-// CommittedWindow is a window whose pointer has landed.
+// CommittedWindow is a window whose commit pointer has been written.
 type CommittedWindow struct {
 	Intent  sinkapi.Intent
-	Redo    bool // the intent was found, not written, by the pass that committed it
+	Redo    bool // the intent was found, not written, by the pipeline run that committed it
 	Pointer sinkapi.Pointer
 	Lost    []record.Range
 }
 
-// CommitStage moves the pointer of an uploaded window with a fenced write, and gives the turn back.
-// It is the end of the pipeline.
+// CommitStage is the last stage of the pipeline. It advances the commit pointer with a fenced
+// write, then releases the window's memory and the window lock.
 type CommitStage struct {
 	opts   Options
 	ledger *Ledger
@@ -27,9 +27,9 @@ type CommitStage struct {
 // NewCommitStage returns the stage.
 func NewCommitStage(opts Options) *CommitStage { return &CommitStage{opts: opts, ledger: opts.Ledger} }
 
-// Do writes the pointer row of a window. Do itself tells the ledger's listener, at once, because a
-// cancelled pipeline hands nothing on. When no answer came and reading the row back failed too, the
-// next Adopt of this ledger tells the listener.
+// Do commits a window. It notifies the listener directly, because a cancelled pipeline would drop
+// an emitted value. If the outcome is unknown and cannot be read back, the ledger's next Recover
+// notifies the listener instead.
 func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	s.opts.Crash(PointBeforeCommit)
 	p := sinkapi.Pointer{

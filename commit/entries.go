@@ -12,7 +12,7 @@ import (
 // Keys are the keys of one queue of one sink (docs/formats.md section 8). They are built on demand,
 // since a sink may have ten thousand idle queues.
 type Keys struct {
-	base string // what all of them begin with
+	base string // common prefix
 }
 
 // NewKeys returns the keys of a queue whose name is given in its escaped form.
@@ -20,13 +20,13 @@ func NewKeys(sink, escapedQueue string) Keys {
 	return Keys{base: "s3:" + sink + ":" + escapedQueue + ":"}
 }
 
-// Lease is the key of the lease row.
+// Lease is the key of the lease entry.
 func (k Keys) Lease() string { return k.base + "lease" }
 
-// Start is the key of the row that says where the queue starts.
+// Start is the key of the entry that says where the queue starts.
 func (k Keys) Start() string { return k.of(startEntry) }
 
-// Intent is the key of the row that fixes the next window.
+// Intent is the key of the entry that fixes the next window.
 func (k Keys) Intent() string { return k.of(intentEntry) }
 
 // Committed is the key of the pointer.
@@ -34,29 +34,29 @@ func (k Keys) Committed() string { return k.of(pointerEntry) }
 
 func (k Keys) of(t target) string { return k.base + t.name() }
 
-// MaxLen returns the length in bytes of the longest key; a KV store takes 512 (contract B9).
+// MaxLen returns the length in bytes of the longest key; the KV store allows 512 (contract B9).
 func (k Keys) MaxLen() int { return len(k.Committed()) }
 
-// target is a row of a queue that only fenced writes change.
+// target is an entry of a queue that only fenced writes change.
 type target int
 
 const (
 	startEntry target = iota
 	intentEntry
 	pointerEntry
-	numTargets int = iota // how many there are
+	numTargets int = iota
 )
 
 func (t target) name() string { return [numTargets]string{"start", "intent", "committed"}[t] }
 
-// leaseValue is the lease row.
+// leaseValue is the value of a lease or presence entry.
 type leaseValue struct {
 	Instance    string `json:"instance"`
 	Incarnation string `json:"incarnation"`
 	SinceMs     int64  `json:"sinceMs"`
 }
 
-// parseLease reads a lease row; one that cannot be read is held by "unknown".
+// parseLease reads a lease entry; one that cannot be read is held by "unknown".
 func parseLease(value []byte) leaseValue {
 	var d leaseValue
 	if err := json.Unmarshal(value, &d); err != nil || d.Instance == "" {
@@ -65,11 +65,11 @@ func parseLease(value []byte) leaseValue {
 	return d
 }
 
-// HolderOf returns the name of the node that a lease row or presence row belongs to. A row that
-// cannot be read is held by "unknown".
+// HolderOf returns the name of the node that a lease entry or presence entry belongs to. An entry
+// that cannot be read is held by "unknown".
 func HolderOf(entry sinkapi.Entry) string { return parseLease(entry.Value).Instance }
 
-// sameJSON reports whether b may be what the store shows for a: it compacts JSON.
+// sameJSON reports whether a and b are equal apart from whitespace, which the store removes.
 func sameJSON(a, b []byte) bool {
 	if bytes.Equal(a, b) {
 		return true
@@ -78,20 +78,19 @@ func sameJSON(a, b []byte) bool {
 	return json.Compact(&x, a) == nil && json.Compact(&y, b) == nil && bytes.Equal(x.Bytes(), y.Bytes())
 }
 
-// queueEntries is all that the store knows of a queue, read at one moment. A row that does not exist has
-// version 0.
+// queueEntries is a consistent snapshot of a queue's KV entries. A missing entry has version 0.
 type queueEntries struct {
 	lease   sinkapi.Entry
 	targets [numTargets]sinkapi.Entry
 }
 
-// readEntries reads the four rows in one getMany, which goes through the log.
+// readEntries reads the four entries in one getMany, which goes through the log.
 func readEntries(ctx context.Context, kv sinkapi.KV, k Keys) (queueEntries, error) {
 	results, conflict, err := kv.Batch(ctx, []sinkapi.Op{
 		{Kind: sinkapi.OpGetMany, Keys: []string{k.Committed(), k.Intent(), k.Lease(), k.Start()}},
 	})
 	if err != nil || conflict != nil || len(results) != 1 {
-		return queueEntries{}, transientError("read rows of %s: %w", k.Lease(), batchError(err))
+		return queueEntries{}, transientError("read KV entries of %s: %w", k.Lease(), batchError(err))
 	}
 	var r queueEntries
 	for _, entry := range results[0].Entries {
@@ -109,8 +108,8 @@ func readEntries(ctx context.Context, kv sinkapi.KV, k Keys) (queueEntries, erro
 	return r, nil
 }
 
-// errBadResponse is the cause when the store's answer does not fit the batch.
-var errBadResponse = errors.New("the answer does not fit the batch")
+// errBadResponse means that the results do not correspond to the operations of the batch.
+var errBadResponse = errors.New("KV response does not match the request")
 
 func batchError(err error) error {
 	if err == nil {

@@ -6,20 +6,19 @@ import (
 	"time"
 )
 
-// Kind says how the caller has to react to an error. It is set where the error is made.
+// Kind tells the caller how to handle an error.
 type Kind uint8
 
-// The kinds.
+// Error kinds.
 const (
-	// Retry: nothing is wrong with the queue; start it again from its rows after Wait.
+	// Retry means that the queue should recover from its entries after Error.Delay.
 	Retry Kind = iota
-	// Fenced: another process holds the queue. Not an error of this node: look again after a TTL.
+	// Fenced means that another process holds the lease. The caller may try again after a TTL.
 	Fenced
-	// Fatal: only a person, or a node with another binary or setting, can help. The text is a whole
-	// sentence.
+	// Fatal means that an operator must intervene, or that a node with another version or
+	// configuration must take over.
 	Fatal
-	// Corrupt: what this node reads from its own log does not fit together; another node may have a
-	// good copy.
+	// Corrupt means that this node's log is inconsistent. Another node may have a good copy.
 	Corrupt
 )
 
@@ -31,9 +30,9 @@ func (k Kind) String() string {
 // Error is an error with its kind.
 type Error struct {
 	Kind         Kind
-	Delay        time.Duration // Retry: how long; negative = the caller's own back-off
+	Delay        time.Duration // Retry: negative means the caller's own backoff
 	Holder       string        // Fenced: who holds the queue now
-	SameInstance bool          // Fenced: the holder carries this node's own name in another incarnation
+	SameInstance bool          // Fenced: the holder is another process with this node's name
 	Err          error
 }
 
@@ -49,13 +48,13 @@ func KindOf(err error) Kind {
 	return Retry
 }
 
-// staleError ends a pass whose rows have changed since it last saw them: the next one starts from the
-// rows at once.
+// staleError means that the cached entries are outdated. It ends the pipeline run, and the next one
+// recovers without a delay.
 func staleError(format string, args ...any) error {
 	return &Error{Kind: Retry, Err: fmt.Errorf(format, args...)}
 }
 
-// transientError ends one attempt; the caller backs off by its own rule.
+// transientError fails one attempt, which the caller retries with backoff.
 func transientError(format string, args ...any) error {
 	return &Error{Kind: Retry, Delay: -1, Err: fmt.Errorf(format, args...)}
 }

@@ -27,18 +27,18 @@ type fixture struct {
 	kv       *committest.KV
 	out      strings.Builder
 	safe     record.Micros
-	since    time.Time // the log clock runs since then; zero = it stands still
+	since    time.Time // when the log clock was started; zero = frozen
 	applyLag int       // number of listings that find the intent not applied yet
 	bucket   map[string]bool
 	procs    map[string]*process
 	faults   []fault
 
-	onBatch  func(entry string) // called for each batch, with the row it writes
+	onBatch  func(entry string) // called for each batch, with the entry it writes
 	onCommit func(commit.CommittedWindow)
 }
 
 type fault struct {
-	entry string // the written row that triggers it: lease (alone), start, intent, committed; or read
+	entry string // the written entry that triggers it: lease (on its own), start, intent, committed; or read
 	kind  committest.Fault
 }
 
@@ -51,7 +51,9 @@ type process struct {
 }
 
 func newFixture() *fixture {
-	fx := &fixture{kv: committest.New(time.Now), safe: 1_000_000, bucket: map[string]bool{}, procs: map[string]*process{}}
+	fx := &fixture{
+		kv: committest.New(time.Now), safe: 1_000_000, bucket: map[string]bool{}, procs: map[string]*process{},
+	}
 	fx.kv.Trace(func(line string) { fx.printf("%s", line) })
 	fx.kv.Script(fx.nextFault)
 	return fx
@@ -79,7 +81,7 @@ func (fx *fixture) nextFault(ops []sinkapi.Op) committest.Fault {
 	return committest.None
 }
 
-// newProcess opens a process in this world: a lease and a ledger.
+// newProcess creates a simulated process with a lease and a ledger.
 func (fx *fixture) newProcess(t *testing.T, d *datadriven.TestData) *process {
 	instance, incarnation, encoder := "node-1", "00000000000000a1", "e1"
 	d.MaybeScanArgs(t, "instance", &instance)
@@ -87,18 +89,20 @@ func (fx *fixture) newProcess(t *testing.T, d *datadriven.TestData) *process {
 	d.MaybeScanArgs(t, "encoder", &encoder)
 	p := &process{fixture: fx, spec: commit.OutputSpec{Format: "jsonl", Compression: "zstd", Level: 3, Layout: "merged",
 		Align: "hour", Prefix: "queen", Bucket: "b", Endpoint: "http://s3", Writer: "w1", Encoder: encoder}}
-	p.lease = commit.NewLease(&commit.Store{KV: fx.kv, Log: fx, Now: time.Now, Sink: "default", RetentionWait: sinkapi.DefaultWait,
+	p.lease = commit.NewLease(&commit.Store{
+		KV: fx.kv, Log: fx, Now: time.Now, Sink: "default", RetentionWait: sinkapi.DefaultWait,
 		Instance: instance, TTL: 30*time.Second + 500*time.Millisecond,
-		Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Random: func() float64 { return 0.5 }}},
+		Backoff: commit.Backoff{First: time.Second, Max: time.Minute, Random: func() float64 { return 0.5 }},
+	},
 		commit.NewKeys("default", "q"), incarnation)
 	p.ledger = commit.NewLedger(p.lease, sinkapi.QueueInfo{ID: queueID, Name: "q"}, fx)
 	return p
 }
 
-// errCrash is the panic of a crash point. The process is gone, with everything that it knew.
+// errCrash is the panic value of a crash point.
 var errCrash = errors.New("crashed")
 
-// runWindow runs one window from begin to finish, with an uploader that prints what it would put.
+// runWindow runs one window from intent to commit, with an uploader that prints what it would put.
 func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 	win := stages.Window{K: p.pos.K + 1, Start: p.pos.At, Reason: stages.Size}
 	var end, keyStart int64
@@ -106,7 +110,7 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 	d.MaybeScanArgs(t, "k", &win.K)
 	win.End = record.Micros(end)
 	if win.KeyStart = win.Start; win.KeyStart == record.Beginning {
-		d.ScanArgs(t, "shown", &keyStart)
+		d.ScanArgs(t, "key-start", &keyStart)
 		win.KeyStart = record.Micros(keyStart)
 	}
 	if d.Cmd == "redo" {
@@ -115,7 +119,7 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 		}
 	}
 	if d.Cmd != "redo" {
-		p.fixture.safe = max(p.fixture.safe, win.End) // no window is cut above it
+		p.fixture.safe = max(p.fixture.safe, win.End) // windows never end after the safe time
 	}
 	crash := "never"
 	d.MaybeScanArgs(t, "crash", &crash)
@@ -132,7 +136,8 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 		}
 	}
 	o := commit.Options{
-		Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, MaxRequestDuration: 20 * time.Second, Uploads: p.fixture,
+		Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, MaxRequestDuration: 20 * time.Second,
+		Uploads:       p.fixture,
 		ResolveIntent: p.resolveIntent, Crash: at, Memory: p.fixture,
 	}
 	p.fixture.onCommit = func(c commit.CommittedWindow) { p.pos = commit.Position{K: c.Pointer.K, At: c.Pointer.End} }
@@ -148,7 +153,7 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	if d.HasArg("stop") { // the pass ends while the pointer batch is in flight
+	if d.HasArg("stop") { // the pipeline run ends while the pointer batch is in flight
 		p.fixture.onBatch = func(entry string) {
 			if entry == "committed" {
 				cancel()
@@ -202,13 +207,13 @@ func manifestOf(job *stages.Job) string {
 	return fmt.Sprintf("windows/%d.json at=%s encoder=%s", job.Intent.K, job.Intent.At, job.Intent.Encoder)
 }
 
-// FindUpload implements commit.Finisher with the printed bucket.
+// FindUpload implements commit.UploadFinder.
 func (fx *fixture) FindUpload(_ context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
 	fx.printf("GET %d.json: %v", job.Intent.K, fx.bucket[manifestOf(job)])
 	return &stages.Uploaded{Manifest: manifestOf(job), Records: 2, Bytes: 10}, fx.bucket[manifestOf(job)], nil
 }
 
-// resolveIntent is a binary that writes jsonl with the encoder of its pins.
+// resolveIntent simulates a binary that supports only jsonl, with the encoder in p.spec.
 func (p *process) resolveIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if in.Format != "jsonl" {
 		return in, fmt.Errorf("format %q", in.Format)
@@ -225,12 +230,14 @@ func (fx *fixture) Committed(c commit.CommittedWindow) {
 	fx.onCommit(c)
 }
 
-func (fx *fixture) PreconditionLost(string)            { fx.printf("event: precondition lost") }
-func (fx *fixture) Retrying(_, step string, err error) { fx.printf("event: %s waits: %v", step, err) }
-func (fx *fixture) EntryIgnored(_, key string)         { fx.printf("event: %s ignored", key) }
+func (fx *fixture) PreconditionLost(string) { fx.printf("event: precondition lost") }
+func (fx *fixture) Retrying(_, step string, err error) {
+	fx.printf("event: %s retrying: %v", step, err)
+}
+func (fx *fixture) EntryIgnored(_, key string) { fx.printf("event: %s ignored", key) }
 
-// SafeTime and the methods below implement sinkapi.Log over the rows: an intent in the store counts
-// as applied.
+// SafeTime and the methods below implement sinkapi.Log over the entries: an intent in the store
+// counts as applied.
 func (fx *fixture) SafeTime() record.Micros {
 	if fx.since.IsZero() {
 		return fx.safe
@@ -257,7 +264,9 @@ func (fx *fixture) ChangedQueues(context.Context, record.Micros) ([]record.Queue
 	return nil, fx.SafeTime(), nil
 }
 
-func (fx *fixture) Headers(context.Context, record.QueueID, record.Micros, record.Micros) iter.Seq2[record.Header, error] {
+func (fx *fixture) Headers(
+	context.Context, record.QueueID, record.Micros, record.Micros,
+) iter.Seq2[record.Header, error] {
 	return func(func(record.Header, error) bool) {}
 }
 
@@ -280,13 +289,13 @@ func formatMicros(m record.Micros) string {
 	return strconv.FormatInt(int64(m), 10)
 }
 
-// formatError formats an error with its kind and its wait.
+// formatError formats an error with its kind and delay.
 func formatError(err error) string {
 	if err == nil {
 		return "ok"
 	}
 	if e, ok := errors.AsType[*commit.Error](err); ok {
-		return fmt.Sprintf("%s wait=%s twin=%v: %v", e.Kind, e.Delay, e.SameInstance, err)
+		return fmt.Sprintf("%s delay=%s sameInstance=%v: %v", e.Kind, e.Delay, e.SameInstance, err)
 	}
 	return "error: " + err.Error()
 }

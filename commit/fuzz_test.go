@@ -7,8 +7,9 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// FuzzLease checks that every lease row has a holder, whatever it contains, and that reading a row
-// and writing it again keeps its meaning. A store that compacts JSON does not change a row.
+// FuzzLease checks that every lease entry has a holder, whatever it contains, and that reading an
+// entry and writing it again keeps its meaning. A store that compacts JSON does not change an
+// entry.
 func FuzzLease(f *testing.F) {
 	f.Add([]byte(`{"instance":"node-1","incarnation":"0123456789abcdef","sinceMs":1790935200000}`))
 	f.Add([]byte(`{"instance":"","incarnation":null}`))
@@ -18,7 +19,7 @@ func FuzzLease(f *testing.F) {
 	f.Fuzz(func(t *testing.T, value []byte) {
 		doc := parseLease(value)
 		if doc.Instance == "" {
-			t.Fatalf("%q is held by nobody", value)
+			t.Fatalf("%q has no holder", value)
 		}
 		text, err := sinkapi.MarshalEntry(doc)
 		if err != nil {
@@ -28,7 +29,7 @@ func FuzzLease(f *testing.F) {
 			t.Fatalf("%q is read as %+v, and then as %+v", value, doc, again)
 		}
 		if json.Valid(value) && !sameJSON(value, value) || !sameJSON(text, append([]byte(" "), text...)) {
-			t.Fatalf("%q is not what it is", value)
+			t.Fatalf("sameJSON is false for equivalent forms of %q", value)
 		}
 	})
 }

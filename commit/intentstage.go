@@ -25,7 +25,7 @@ var _ stages.Stage[stages.Window, *stages.Job] = (*IntentStage)(nil)
 // NewIntentStage returns the stage.
 func NewIntentStage(opts Options) *IntentStage { return &IntentStage{opts: opts, ledger: opts.Ledger} }
 
-// Do waits for the queue's turn and emits one job for a window. The turn is given back by Finish.
+// Do acquires the window lock and the window's memory and emits one job. CommitStage releases both.
 func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages.Job) error) error {
 	if err := s.opts.WindowLock.lock(ctx); err != nil {
 		return err
@@ -54,7 +54,7 @@ func (s *IntentStage) Drain(context.Context, func(*stages.Job) error) error { re
 
 func (s *IntentStage) startWindow(ctx context.Context, w stages.Window, job *stages.Job) error {
 	if s.ledger.open != nil || w.K != s.ledger.k+1 {
-		return corruptError("window %d does not follow the pointer at %d", w.K, s.ledger.k)
+		return corruptError("window %d does not follow the commit pointer at %d", w.K, s.ledger.k)
 	}
 	spec := s.opts.Output
 	job.Intent = sinkapi.Intent{
@@ -91,20 +91,20 @@ func (s *IntentStage) startWindow(ctx context.Context, w stages.Window, job *sta
 	return nil
 }
 
-// redoWindow continues with the open intent as it was written, whatever the present settings say.
+// redoWindow continues with the open intent as it was written, regardless of the current settings.
 func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stages.Job) error {
 	if s.ledger.open == nil || s.ledger.open.K != w.K {
-		return corruptError("window %d is to be redone and its intent is not open", w.K)
+		return corruptError("cannot redo window %d: its intent is not open", w.K)
 	}
 	job.Intent = *s.ledger.open
 	resolved, err := s.resolveIntent(job.Intent)
 	if err != nil {
-		return fatalError("window %d was begun with values this binary does not know: %w", w.K, err)
+		return fatalError("the intent of window %d is not supported by this version: %w", w.K, err)
 	}
 	if safe := s.ledger.store().Log.SafeTime(); job.Intent.End > safe {
 		// Such a window may still get new records, so two listings of it may differ (contract S5).
-		return fatalError("the row %s ends window %d at %s and the log's safe time is %s: no sink wrote that; "+
-			"restore the row or delete it",
+		return fatalError("KV entry %s is invalid: window %d ends at %s, after the log's safe time %s; "+
+			"restore the entry or delete it",
 			s.ledger.key(intentEntry), w.K, job.Intent.End.ISO(), safe.ISO())
 	}
 	up, ok, err := s.opts.Uploads.FindUpload(ctx, job)
@@ -117,8 +117,8 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 		return nil
 	}
 	if resolved != job.Intent {
-		// This encoder puts different bytes under the same keys. So record that first, and let the
-		// old owner's requests that are still in flight land before ours.
+		// This encoder writes different bytes to the same keys. Record that first, then wait out
+		// any requests that the previous owner still has in flight.
 		resolved.NotBefore = s.ledger.store().Log.SafeTime().Add(s.opts.MaxRequestDuration)
 		job.Intent = resolved
 		if err := s.writeIntent(ctx, resolved); err != nil {
@@ -128,7 +128,8 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 	return s.waitNotBefore(ctx, w, job.Intent.NotBefore)
 }
 
-// resolveIntent calls Known, unless the intent has something that no binary may accept (contract B1).
+// resolveIntent rejects an intent with unknown fields (contract B1) and passes others to
+// Options.ResolveIntent.
 func (s *IntentStage) resolveIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if in.Unknown != "" {
 		return in, errors.New(in.Unknown)
@@ -136,15 +137,16 @@ func (s *IntentStage) resolveIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	return s.opts.ResolveIntent(in)
 }
 
-// waitNotBefore waits until the safe time has reached t; before that, a request of the old owner may still
-// be in flight. t is on the log clock: if this process ends, the next one waits for the rest, and a
-// drain does not shorten the wait. The safe time from which t was computed is not older than our
-// claim of the queue, because the rows of this pass were read through the log after the claim, and
-// the old owner begins no request after that. The log clock may leap, which makes no request
-// faster. So whatever was left of the wait when this process first saw t also has to pass on its
-// own clock.
+// waitNotBefore waits until the safe time reaches t, after which the previous owner can have no
+// request in flight.
 //
-// The slot is given back during the wait, since nothing is written.
+// t is on the log clock, so the wait survives a restart, and a drain does not shorten it. The safe
+// time from which t was computed is no older than our claim, because the entries were read through
+// the log after the claim, and the previous owner starts no request after that. The log clock may
+// jump forward, so the time that remained when this process first saw t must also pass on the local
+// clock.
+//
+// The window's memory is released during the wait.
 func (s *IntentStage) waitNotBefore(ctx context.Context, w stages.Window, t record.Micros) error {
 	store := s.ledger.store()
 	localDeadline := s.ledger.localNotBefore(t)
@@ -187,7 +189,7 @@ func (s *IntentStage) listWindow(ctx context.Context, job *stages.Job) error {
 		l, err := s.ledger.store().Log.Listing(ctx, s.ledger.queue.ID, s.ledger.store().Sink, job.Intent.K)
 		if err == nil {
 			if l.K != job.Intent.K || l.End != job.Intent.End {
-				return corruptError("the log lists window %d up to %d, the intent says %d up to %d",
+				return corruptError("the log lists window %d up to %d, but the intent has %d up to %d",
 					l.K, l.End, job.Intent.K, job.Intent.End)
 			}
 			job.Listing = l
@@ -196,8 +198,8 @@ func (s *IntentStage) listWindow(ctx context.Context, job *stages.Job) error {
 		if !errors.Is(err, sinkapi.ErrNoIntent) {
 			return fmt.Errorf("list: %w", err)
 		}
-		// Another owner may have committed the window meanwhile; then the intent never opens here
-		// and the lease says why.
+		// Another owner may have committed the window in the meantime. The intent then never opens
+		// here, and the lease check ends the loop.
 		if err := s.ledger.lease.Check(); err != nil {
 			return err
 		}

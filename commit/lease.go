@@ -14,20 +14,20 @@ import (
 	"queen/stages"
 )
 
-// Lease is this process's handle on the lease row of one queue (contract S3, S4).
+// Lease is this process's handle on the lease entry of one queue (contract S3, S4).
 //
 // Invariants:
 //
-//   - One write at a time: whoever writes the row holds the turn from building the batch to
-//     absorbing its answer, so a refresh and a fenced batch never fence each other.
-//   - version is the version of the row as this handle last wrote or found it; versions are opaque
-//     and never computed.
+//   - Writes are serialized: writeLock is held from building a batch until its response is
+//     recorded, so a refresh and a fenced batch never fence each other.
+//   - version is the version of the entry as this handle last wrote or found it; versions are
+//     opaque and never computed.
 //   - deadline is the moment just before the last successful write was sent, plus the TTL, on this
-//     process's monotonic clock. The row cannot run out before it, because the store starts
+//     process's monotonic clock. The entry cannot expire before it, because the store starts
 //     counting later than we do.
 //   - Once lost is set the handle writes nothing until Acquire succeeds again.
 //
-// The row itself decides who owns the queue; the handle only remembers what it was told.
+// The KV entry is the source of truth for ownership; the handle only caches it.
 type Lease struct {
 	store       *Store
 	keys        Keys
@@ -38,22 +38,23 @@ type Lease struct {
 	version          uint64
 	sinceMs          int64
 	held             bool
-	conflict         error
+	lost             error
 	deadline         time.Time
-	unconfirmedSince time.Time // when the earliest write without a clear answer was sent; zero = none
-	claimed          bool      // a claim was sent since the last release: the row may be ours, whatever the answer was
+	unconfirmedSince time.Time // send time of the earliest write with an unknown outcome, or zero
+	claimed          bool      // a claim was sent since the last release, so the entry may be ours
 }
 
-// Store is what all leases and ledgers of a sink share: where its rows are, and who writes them.
+// Store holds the dependencies and settings shared by all leases and ledgers of a sink.
 type Store struct {
 	KV       sinkapi.KV
-	Log      sinkapi.Log // leases do not need it
+	Log      sinkapi.Log // used only by ledgers
 	Now      stages.Now
 	Sink     string
 	Instance string        // name of this node; survives a restart
-	TTL      time.Duration // of a lease; whole seconds are counted, at least one
-	Backoff  Backoff       // of writes that are tried again
-	// how long retention of every kind waits for this sink past a record's deadline (contract S10)
+	TTL      time.Duration // lease TTL; see RoundTTL
+	Backoff  Backoff       // for retrying fenced writes
+	// RetentionWait is how long retention waits for this sink past a record's deadline (contract
+	// S10).
 	RetentionWait record.Micros
 }
 
@@ -67,28 +68,27 @@ func (l *Lease) key() string { return l.keys.Lease() }
 
 func (l *Lease) ttl() time.Duration { return RoundTTL(l.store.TTL) }
 
-// RoundTTL returns the TTL that the store is given for a configured one.
+// RoundTTL rounds d down to whole seconds, with a minimum of one.
 func RoundTTL(d time.Duration) time.Duration {
 	return max(time.Second, d.Truncate(time.Second))
 }
 
-// Claim is the answer to Acquire.
+// Claim is the result of Acquire.
 type Claim struct {
 	Held         bool   // the queue is ours
-	Holder       string // else: whose it is
-	SameInstance bool   // the holder carries our own name in another incarnation
+	Holder       string // the owner, if not Held
+	SameInstance bool   // the owner is another process with this node's name
 }
 
-// Acquire reads the row and takes it if it is free or ours. With atStart, it also takes over the
-// row of an earlier incarnation of this node. Without, such a row belongs to another process: two
-// processes under one name would otherwise take it from each other for ever.
+// Acquire reads the entry and takes it if it is free or ours. With atStart, it also takes over the
+// entry of an earlier incarnation of this node. Otherwise such an entry belongs to another process:
+// two processes under one name must not take it from each other forever.
 func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 	if err := l.lock(ctx); err != nil {
 		return Claim{}, err
 	}
 	defer l.unlock()
-	// An unclear claim is settled by looking again, and so is a lost race. Three looks are enough:
-	// each one tells more.
+	// If the outcome of a claim is unknown, the next attempt's read resolves it.
 	var err error
 	for range 3 {
 		var c Claim
@@ -102,7 +102,7 @@ func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 	results, conflict, err := l.store.KV.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: l.key()}})
 	if err != nil || conflict != nil || len(results) != 1 {
-		return Claim{}, transientError("look at lease %s: %w", l.key(), batchError(err))
+		return Claim{}, transientError("read lease %s: %w", l.key(), batchError(err))
 	}
 	op := sinkapi.Op{Kind: sinkapi.OpPutIfAbsent, Key: l.key(), TTL: l.ttl()}
 	since := l.store.Now().UnixMilli()
@@ -111,7 +111,7 @@ func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 		doc := parseLease(entry.Value)
 		sameInstance := doc.Instance == l.store.Instance && doc.Incarnation != l.incarnation
 		if doc.Instance != l.store.Instance || sameInstance && !atStart {
-			l.observe(entry) // whatever the handle believed: it is not ours
+			l.observe(entry) // marks the lease as lost
 			return Claim{Holder: doc.Instance, SameInstance: sameInstance}, nil
 		}
 		if !sameInstance {
@@ -136,70 +136,70 @@ func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 	case !results[0].Applied:
 		doc := parseLease(results[0].Entry.Value)
 		if results[0].Entry.Version == 0 || doc.Incarnation == l.incarnation {
-			// it ran out, or our own late write won: look again
+			// The entry expired, or our own delayed write won. Read it again.
 			return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), sinkapi.ErrOutcomeUnknown)
 		}
-		l.observe(results[0].Entry) // the handle may have held the row until now
+		l.observe(results[0].Entry) // the handle may have held the entry until now
 
-		// Losing the race is an answer, not an error.
+		// Losing the race is not an error.
 		return Claim{Holder: doc.Instance, SameInstance: doc.Instance == l.store.Instance}, nil
 	}
 	l.mu.Lock()
 	l.sinceMs = since
 	l.held = true
-	l.conflict = nil
+	l.lost = nil
 	l.mu.Unlock()
 	l.recordWrite(results[0].Entry.Version, sent)
 	return Claim{Held: true}, nil
 }
 
 // Check returns nil while this process may send requests for the queue: it holds the lease and its
-// own deadline has not passed. The client of the bucket asks it before each attempt of a request;
-// batches of KV have the fence.
+// own deadline has not passed. The S3 client calls it before each attempt; KV writes rely on the
+// fence instead.
 func (l *Lease) Check() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case l.conflict != nil:
-		return l.conflict
+	case l.lost != nil:
+		return l.lost
 	case !l.held:
 		return staleError("lease %s: not held", l.key())
 	case !l.store.Now().Before(l.deadline):
-		return staleError("lease %s: not refreshed for its time to live", l.key())
+		return staleError("lease %s: not refreshed within its TTL", l.key())
 	}
 	return nil
 }
 
-// Held reports whether the handle believes that it holds the row, whatever the deadline says.
+// Held reports whether the lease was ours when last observed, ignoring the deadline.
 func (l *Lease) Held() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.held && l.conflict == nil
+	return l.held && l.lost == nil
 }
 
-// mayHold reports whether the row may be ours.
+// mayHold reports whether the entry may be ours.
 func (l *Lease) mayHold() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.claimed
 }
 
-// Deadline is when Check begins to fail unless the row is written again before.
+// Deadline returns the time at which Check starts to fail unless the lease is refreshed.
 func (l *Lease) Deadline() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.deadline
 }
 
-// Lost returns why the lease was lost, nil while it was not.
+// Lost returns the reason why the lease was lost, or nil.
 func (l *Lease) Lost() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.conflict
+	return l.lost
 }
 
-// fence is operation 0 of every batch: the lease row, rewritten at the version this handle knows.
-// The caller holds the turn.
+// fence returns operation 0 of every batch: the lease entry, rewritten at the version this handle
+// knows. The caller holds writeLock.
 func (l *Lease) fence() (sinkapi.Op, error) {
 	l.mu.Lock()
 	version := l.version
@@ -231,7 +231,7 @@ func (l *Lease) tryLock() bool { return l.writeLock.TryAcquire(1) }
 
 func (l *Lease) unlock() { l.writeLock.Release(1) }
 
-// recordWrite notes a write that succeeded.
+// recordWrite records a successful write and extends the deadline.
 func (l *Lease) recordWrite(version uint64, sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -251,23 +251,22 @@ func (l *Lease) recordUnconfirmed(sent time.Time) {
 	}
 }
 
-// observe notes the row as a read, or a failed write, shows it. It returns true if the row is ours;
-// otherwise the lease is lost.
+// observe updates the handle from an entry returned by a read or a failed write. It reports whether
+// the entry is ours; if not, the lease is marked as lost.
 func (l *Lease) observe(entry sinkapi.Entry) bool {
 	doc := parseLease(entry.Value)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case entry.Version == 0:
-		// It expired and nobody holds it. Another owner may have come, committed and gone in
-		// between.
-		l.conflict = staleError("lease %s: ran out", l.key())
+		// The lease expired. Another owner may have acquired it, committed and released it since.
+		l.lost = staleError("lease %s: expired", l.key())
 	case doc.Instance != l.store.Instance || doc.Incarnation != l.incarnation:
-		l.conflict = fencedError(l.key(), doc, doc.Instance == l.store.Instance)
+		l.lost = fencedError(l.key(), doc, doc.Instance == l.store.Instance)
 	default:
 		if l.version != entry.Version && !l.unconfirmedSince.IsZero() {
-			// One of our unclear writes had landed. Whichever it was, it was not sent before the
-			// earliest of them.
+			// One of our unconfirmed writes was applied. Conservatively assume that it was the
+			// earliest.
 			if d := l.unconfirmedSince.Add(l.ttl()); d.After(l.deadline) {
 				l.deadline = d
 			}

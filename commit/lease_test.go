@@ -28,7 +28,7 @@ func newLeases(kv *committest.KV, n int) (all []*commit.Lease) {
 
 // All leases of a node are refreshed and released in batches of 256, and stay valid as long as they
 // are refreshed.
-func TestRefreshAndReleaseMany(t *testing.T) {
+func TestRefreshAndReleaseAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		all := newLeases(kv, 600)
@@ -57,7 +57,7 @@ func TestRefreshAndReleaseMany(t *testing.T) {
 			t.Errorf("left %d: %v", left, err)
 		}
 		if keys := kv.Keys(); len(keys) != 0 {
-			t.Errorf("%d rows left", len(keys))
+			t.Errorf("%d entries left", len(keys))
 		}
 		if all[0].Held() || all[0].Check() == nil {
 			t.Error("a released lease is held")
@@ -65,8 +65,8 @@ func TestRefreshAndReleaseMany(t *testing.T) {
 	})
 }
 
-// A release that keeps failing ends after ten seconds. Nobody refreshes the rows any more, so they
-// expire.
+// A release that keeps failing ends after ten seconds. Nobody refreshes the entries any more, so
+// they expire.
 func TestReleaseGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -85,16 +85,16 @@ func TestReleaseGivesUp(t *testing.T) {
 			t.Errorf("gave up after %v", took)
 		}
 		kv.Script(nil)
-		kv.Trace(func(line string) { t.Errorf("a lease that was given up is written: %s", line) })
+		kv.Trace(func(line string) { t.Errorf("released lease was written: %s", line) })
 		if _, err := commit.Refresh(t.Context(), kv, all); err != nil || all[0].Held() {
 			t.Errorf("held %v: %v", all[0].Held(), err)
 		}
 	})
 }
 
-// Releasing a lease that was never claimed costs the log nothing. A lease whose claim had no answer
-// may have been acquired, so its row is deleted.
-func TestReleaseOfWhatWasNotClaimed(t *testing.T) {
+// Releasing a lease that was never claimed sends no batch. A lease whose claim had no response may
+// have been acquired, so its entry is deleted.
+func TestReleaseSkipsUnclaimedLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		all := newLeases(kv, 2)
@@ -109,9 +109,9 @@ func TestReleaseOfWhatWasNotClaimed(t *testing.T) {
 		}
 		kv.Script(nil)
 		if left, err := commit.Release(t.Context(), kv, all); left != 0 || err != nil || len(kv.Keys()) != 0 {
-			t.Errorf("left %d: %v, rows %v", left, err, kv.Keys())
+			t.Errorf("left %d: %v, entries %v", left, err, kv.Keys())
 		}
-		kv.Trace(func(line string) { t.Errorf("given back again: %s", line) })
+		kv.Trace(func(line string) { t.Errorf("released twice: %s", line) })
 		if left, err := commit.Release(t.Context(), kv, all); left != 0 || err != nil {
 			t.Errorf("left %d: %v", left, err)
 		}
@@ -119,8 +119,8 @@ func TestReleaseOfWhatWasNotClaimed(t *testing.T) {
 }
 
 // Concurrent refreshes and batches of one lease never fence each other (contract B2), even on a
-// slow store. A refused write would cost two more batches to read the rows again.
-func TestNeverFencesItself(t *testing.T) {
+// slow store. A rejected write would cost two more batches to read the entries again.
+func TestLeaseNeverFencesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		slow := slowKV{kv}
@@ -140,7 +140,7 @@ func TestNeverFencesItself(t *testing.T) {
 		}
 		kv.Trace(func(line string) {
 			if strings.Contains(line, "not applied") || strings.Contains(line, "=> lost") {
-				t.Errorf("refused: %s", line)
+				t.Errorf("rejected: %s", line)
 			}
 		})
 		ctx, cancel := context.WithCancel(t.Context())
@@ -175,7 +175,7 @@ func TestNeverFencesItself(t *testing.T) {
 }
 
 // A batch that hangs while it holds one lease does not hold up the refresh of the others.
-func TestRefreshPassesByABusyLease(t *testing.T) {
+func TestRefreshSkipsBusyLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		hung := &hangingKV{KV: kv, resume: make(chan struct{})}

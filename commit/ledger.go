@@ -9,77 +9,78 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// Ledger is one queue's rows as this process last saw and wrote them, and the only way to write
-// them.
+// Ledger caches a queue's start, intent and commit pointer entries and performs all writes to them.
 //
-// A write is a round, repeated until the rows give a clear answer:
+// A write is retried until its outcome is known. Each attempt holds the lease's write lock:
 //
-//	take the lease's turn
-//	an earlier round was unclear? read the rows and decide
-//	batch [fence, target]; both required
-//	   applied  -> absorb both versions, done
-//	   refused  -> not written: give the turn back, wait, next round
-//	   unclear, or a precondition lost (whatever index it names) -> read the rows and decide
+//	if the previous outcome is still unknown, read back
+//	send [fence, target], both required
+//	    applied                                -> record both versions; done
+//	    rejected                               -> back off and retry
+//	    outcome unknown or precondition failed -> read back
 //
-// Decide, from all four rows read at one moment: the lease is ours at whatever version -> adopt it;
-// then the target is what we wanted to write -> done; the target is as we knew it -> next round;
-// anything else -> the pass ends and starts again from the rows. Another holder -> fenced. No
-// holder -> the pass ends; the next one acquires again.
+// Reading back fetches all four entries atomically:
+//
+//	target has the new value            -> done
+//	lease is ours, target is unchanged  -> retry with the current lease version
+//	lease is ours, target has changed   -> end the pipeline run and recover
+//	lease has another holder            -> fenced
+//	lease has no holder                 -> end the pipeline run and acquire it again
 type Ledger struct {
-	lease    *Lease // it knows the store and the keys
+	lease    *Lease
 	listener Listener
 	queue    sinkapi.QueueInfo
 
-	versions [numTargets]uint64 // versions of the rows as last seen; guarded by the lease's turn
+	versions [numTargets]uint64 // last seen; guarded by lease.writeLock
 
-	// These need no lock. Adopt writes them while no pass runs. In a pass, only Begin touches them
-	// until it has emitted its job, and then only Finish. Turns lets Begin go on only when Finish
-	// is done.
-	k         uint64        // of the pointer as last seen; 0 when there is none
-	end       record.Micros // of the pointer
+	// The remaining fields need no lock. Recover writes them between pipeline runs. During a run
+	// they belong to the holder of the WindowLock: IntentStage until it emits its job, then
+	// CommitStage.
+	k         uint64        // last committed window, or 0
+	end       record.Micros // end of that window
 	start     record.Micros
 	open      *sinkapi.Intent // the intent that is open, if any
-	pending   *pendingCommit  // the pointer that was sent last, while nobody knows whether it landed
+	pending   *pendingCommit  // the last commit, while its outcome is unknown
 	redoDelay redoDelay
 }
 
-// Position is where a queue continues.
+// Position is where a queue resumes.
 type Position struct {
-	K    uint64          // of the last committed window, 0 before the first
-	At   record.Micros   // tEnd of the pointer, else where the queue starts
+	K    uint64          // last committed window, or 0
+	At   record.Micros   // end of that window, or the queue's start
 	Redo *sinkapi.Intent // the intent of window K+1 when it is open already
 
 	Manifest string // key of the last committed window's manifest, "" before the first
 }
 
-// pendingCommit is a window whose pointer was sent but not yet seen in its row. The next adoption
-// finds out whether it landed.
+// pendingCommit is a commit with an unknown outcome. The next Recover resolves it.
 type pendingCommit struct {
 	window CommittedWindow
-	value  []byte // of the row
+	value  []byte // the encoded commit pointer
 }
 
-// redoDelay is the wait after an intent was rewritten for another encoder, on this process's own clock.
+// redoDelay is the wait after an intent was rewritten for another encoder, on this process's own
+// clock.
 type redoDelay struct {
 	notBefore record.Micros // Intent.NotBefore
 	until     time.Time
 }
 
-// Listener is told what people want to know. No decision depends on it.
+// Listener receives events for logs and metrics. The protocol does not depend on it.
 type Listener interface {
-	// PreconditionLost: a batch was sent and rolled back because the lease was not ours any more.
+	// PreconditionLost is called when a batch was rolled back because the lease was lost.
 	PreconditionLost(queue string)
-	// Committed: the pointer of a window is known to have landed. Once for each window of this
-	// ledger, except for one whose answer was lost and whose row nobody could read back before the
-	// process ended, the queue was recreated, or another owner moved the pointer on.
+	// Committed is called once per committed window. The call is missed only if the response was
+	// lost and, before the entry could be read back, the process exited, the queue was recreated or
+	// another owner advanced the pointer.
 	Committed(window CommittedWindow)
-	// Retrying: a step failed and is retried automatically.
+	// Retrying is called when a step failed and will be retried.
 	Retrying(queue, step string, err error)
-	// EntryIgnored: a row cannot be read and counts as absent.
+	// EntryIgnored is called when an unparsable entry is treated as missing.
 	EntryIgnored(queue, key string)
 }
 
-// NewLedger returns the ledger of a queue with this lease. It knows nothing until Adopt.
+// NewLedger returns the ledger of a queue. Call Recover before using it.
 func NewLedger(lease *Lease, queue sinkapi.QueueInfo, listener Listener) *Ledger {
 	return &Ledger{lease: lease, queue: queue, listener: listener}
 }
@@ -88,10 +89,11 @@ func (l *Ledger) store() *Store { return l.lease.store }
 
 func (l *Ledger) key(t target) string { return l.lease.keys.of(t) }
 
-// Recover reads the rows of a queue whose lease was just acquired, or whose last pass ended in an
-// error, and returns where it continues. The very first adoption decides where the queue starts
-// (contract S11): with latest at this node's present safe time, otherwise at the beginning. The
-// setting is never consulted again.
+// Recover reads the queue's entries and returns where it resumes. Call it after acquiring the lease
+// and after a failed pipeline run.
+//
+// The first recovery of a queue fixes its start (contract S11): the current safe time if latest is
+// set, otherwise the beginning of the log. Later calls ignore latest.
 func (l *Ledger) Recover(ctx context.Context, latest bool) (Position, error) {
 	r, err := l.loadEntries(ctx)
 	if err != nil {
@@ -120,8 +122,8 @@ func (l *Ledger) Recover(ctx context.Context, latest bool) (Position, error) {
 	return p, nil
 }
 
-// writeStart writes the start row: where the queue starts, which stays as it was decided, and how
-// long retention waits for this sink, which follows the settings.
+// writeStart writes the start entry. The start position never changes, but the retention wait
+// follows the current settings.
 func (l *Ledger) writeStart(ctx context.Context, at record.Micros) (sinkapi.Entry, error) {
 	value, err := sinkapi.MarshalEntry(sinkapi.StartAt(at, l.store().RetentionWait))
 	if err != nil {
@@ -151,8 +153,8 @@ func (l *Ledger) loadEntries(ctx context.Context) (queueEntries, error) {
 	return r, nil
 }
 
-// resolvePending reports a window as committed if this process sent its pointer, never got an answer,
-// and the row now holds that very pointer.
+// resolvePending reports a window as committed if this process sent its pointer, never got a
+// response, and the entry now holds that very pointer.
 func (l *Ledger) resolvePending(pointer sinkapi.Entry) {
 	if d := l.pending; d != nil && pointer.Version != 0 && sameJSON(pointer.Value, d.value) {
 		l.listener.Committed(d.window)
@@ -160,7 +162,7 @@ func (l *Ledger) resolvePending(pointer sinkapi.Entry) {
 	l.pending = nil
 }
 
-// restorePosition derives the queue's position from its rows.
+// restorePosition derives the queue's position from its entries.
 func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 	l.k = 0
 	l.end = 0
@@ -169,35 +171,35 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 	var pointer sinkapi.Pointer
 	var err error
 	if r.targets[pointerEntry].Version != 0 {
-		// A pointer that cannot be read is not "no pointer": counting from 1 again would write
-		// records twice.
+		// An unparsable pointer must not be treated as missing: restarting at window 1 would
+		// duplicate records.
 		if pointer, err = sinkapi.ParsePointer(r.targets[pointerEntry].Value); err != nil {
-			return Position{}, fatalError("the row %s cannot be read (%w): restore it, "+
-				"or delete it to mirror the queue from its start row again", l.key(pointerEntry), err)
+			return Position{}, fatalError("KV entry %s cannot be read (%w): restore it, "+
+				"or delete it to mirror the queue again from its start entry", l.key(pointerEntry), err)
 		}
 	}
 	l.k = pointer.K
 	l.end = pointer.End
-	// A correct pointer is a guard below the safe time of its writer, and these rows were read
-	// through the log after it. A pointer in the future would skip every record up to there, with
-	// no lag to show for it.
+	// A valid pointer trails its writer's safe time by the guard, and these entries were read
+	// through the log after it was written. A pointer in the future would silently skip every
+	// record before it.
 	safe := l.store().Log.SafeTime()
 	if l.k > 0 && l.end > safe {
 		return Position{}, fatalError(
-			"the row %s says that the lake is complete through %s and the log's safe time is %s: no sink wrote that; "+
-				"restore the row, or delete it to mirror the queue from its start row again", l.key(pointerEntry),
+			"KV entry %s is invalid: the commit pointer %s is after the log's safe time %s; restore the entry, "+
+				"or delete it to mirror the queue again from its start entry", l.key(pointerEntry),
 			l.end.ISO(), safe.ISO())
 	}
 	l.resolvePending(r.targets[pointerEntry])
 	if l.start, err = sinkapi.ParseStart(r.targets[startEntry].Value); err != nil && l.k == 0 {
 		return Position{},
-			fatalError("the row %s cannot be read (%w): restore it, or delete it to decide the start of the queue again",
+			fatalError("KV entry %s cannot be read (%w): restore it, or delete it to reset the queue's start position",
 				l.key(startEntry), err)
 	}
 	if l.k == 0 && l.start > safe {
 		return Position{},
-			fatalError("the row %s starts the queue at %s and the log's safe time is %s: no sink wrote that; "+
-				"restore the row, or delete it to decide the start of the queue again", l.key(startEntry),
+			fatalError("KV entry %s is invalid: the start position %s is after the log's safe time %s; "+
+				"restore the entry, or delete it to reset the queue's start position", l.key(startEntry),
 				l.start.ISO(), safe.ISO())
 	}
 	p := Position{K: l.k, At: l.nextStart(), Manifest: pointer.Manifest}
@@ -216,7 +218,7 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 	return p, nil
 }
 
-// nextStart is where the next window starts.
+// nextStart returns where the next window starts.
 func (l *Ledger) nextStart() record.Micros {
 	if l.k > 0 {
 		return l.end
@@ -224,12 +226,12 @@ func (l *Ledger) nextStart() record.Micros {
 	return l.start
 }
 
-// HasOpenIntent reports whether a window is between its intent and its pointer. Call it only while no pass
-// runs.
+// HasOpenIntent reports whether a window has an intent but is not committed. Call it only between
+// pipeline runs.
 func (l *Ledger) HasOpenIntent() bool { return l.open != nil }
 
-// localNotBefore returns when the wait until t is over on this process's own clock, counted from when
-// this process first saw t.
+// localNotBefore converts t from the log clock to the local clock, as of the first call with that
+// t.
 func (l *Ledger) localNotBefore(t record.Micros) time.Time {
 	if l.redoDelay.notBefore != t {
 		l.redoDelay = redoDelay{notBefore: t, until: l.store().Now().Add(t.Sub(l.store().Log.SafeTime()))}
@@ -237,8 +239,8 @@ func (l *Ledger) localNotBefore(t record.Micros) time.Time {
 	return l.redoDelay.until
 }
 
-// write puts value into a row with a fenced write. landed is true when the row holds it, even if
-// err says that the lease has gone since: for a pointer that is what counts.
+// write stores value in an entry with a fenced write. applied can be true even if err reports that
+// the lease has since been lost.
 func (l *Ledger) write(ctx context.Context, step string, t target, value []byte) (applied bool, err error) {
 	outcomeUnknown := false
 	for n := 0; ; n++ {
@@ -259,11 +261,11 @@ func (l *Ledger) write(ctx context.Context, step string, t target, value []byte)
 	}
 }
 
-// errOwnVersion: the fence met a newer version that is our own. The ledger knows it now, so the next round
-// need not wait.
-var errOwnVersion = errors.New("lost to our own newer version")
+// errOwnVersion means that the fence failed against a newer version written by this process. That
+// version is now known, so the write can be retried immediately.
+var errOwnVersion = errors.New("lease version changed by an earlier write of this process")
 
-// tryWrite is one round. An error with a negative wait asks for another one.
+// tryWrite makes one attempt. It returns a transientError if the write should be retried.
 func (l *Ledger) tryWrite(ctx context.Context, t target, value []byte, outcomeUnknown *bool) (applied bool, err error) {
 	if err := l.lease.lock(ctx); err != nil {
 		return false, err
@@ -316,8 +318,8 @@ func (l *Ledger) tryWrite(ctx context.Context, t target, value []byte, outcomeUn
 	return true, nil
 }
 
-// readBack reads the rows to find out what became of a write of value to a row: landed; not landed
-// and no error (write again); or an error that says why not. The caller holds the turn.
+// readBack reads the entries to determine the outcome of a write. (false, nil) means that it was
+// not applied and can be retried. The caller holds lease.writeLock.
 func (l *Ledger) readBack(ctx context.Context, t target, value []byte) (applied bool, err error) {
 	r, err := readEntries(ctx, l.store().KV, l.lease.keys)
 	if err != nil {

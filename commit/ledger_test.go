@@ -15,10 +15,10 @@ import (
 	"queen/stages"
 )
 
-// An intent that arrives late, after its pass has ended, is not overwritten unread. The next
-// refresh learns the new version of the lease, so the fence of the next pass matches: only the
-// changed intent row reveals it.
-func TestLandedIntentIsNotWrittenOver(t *testing.T) {
+// An intent that arrives late, after its pipeline run has ended, is not overwritten unread. The
+// next refresh learns the new version of the lease, so the fence of the next pipeline run matches:
+// only the changed intent entry reveals it.
+func TestDelayedIntentIsNotOverwritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture()
 		p := fx.newProcess(t, &datadriven.TestData{})
@@ -35,8 +35,9 @@ func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 		recoverLedger()
 		begin := func(ctx context.Context, end record.Micros) error {
 			o := commit.Options{
-				Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, Uploads: fx, ResolveIntent: p.resolveIntent,
-				Crash: func(string) {}, Memory: fx,
+				Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, Uploads: fx,
+				ResolveIntent: p.resolveIntent,
+				Crash:         func(string) {}, Memory: fx,
 			}
 			win := stages.Window{K: 1, Start: p.pos.At, KeyStart: p.pos.At, End: end, Reason: stages.Size}
 			return commit.NewIntentStage(o).Do(ctx, win, func(*stages.Job) error { return nil })
@@ -45,16 +46,16 @@ func TestLandedIntentIsNotWrittenOver(t *testing.T) {
 		short, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		if err := begin(short, 2_000_000); err == nil {
-			t.Fatal("an intent without an answer is no success")
+			t.Fatal("intent succeeded without a response")
 		}
-		recoverLedger() // it has not arrived yet, so the rows show none
+		recoverLedger() // it has not arrived yet, so the entries show none
 		fx.kv.ApplyDelayed()
 		if lost, err := commit.Refresh(t.Context(), fx.kv, []*commit.Lease{p.lease}); err != nil || len(lost) != 0 {
 			t.Fatalf("lost %d: %v", len(lost), err)
 		}
 		err := begin(t.Context(), 3_000_000)
 		if entry := string(fx.kv.Get("s3:default:q:intent").Value); !strings.Contains(entry, `"tEnd":2000000`) {
-			t.Errorf("the intent up to 2000000 had landed and was written over unread: %s", entry)
+			t.Errorf("the delayed intent up to 2000000 was overwritten: %s", entry)
 		}
 		if commit.KindOf(err) != commit.Retry || err == nil {
 			t.Errorf("the second intent: %v", err)

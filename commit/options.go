@@ -17,8 +17,8 @@ const (
 	PointAfterCommit  = "after_commit"
 )
 
-// OutputSpec are the values that shape the bytes and keys of the windows that this process begins;
-// an intent records them (contract B1).
+// OutputSpec holds the settings that determine the bytes and keys of new windows. Each intent
+// records them (contract B1).
 type OutputSpec struct {
 	Format, Compression      string
 	Level                    int
@@ -27,17 +27,17 @@ type OutputSpec struct {
 	Writer, Encoder          string
 }
 
-// UploadFinder looks for a window that an earlier life uploaded completely.
+// UploadFinder looks for a window that an earlier attempt uploaded completely.
 type UploadFinder interface {
-	// FindUpload returns the upload that fits the intent, or false when the bucket holds none. A look
-	// that failed is an error.
+	// FindUpload returns the upload that matches the job's intent, or false if there is none. A
+	// failed lookup is an error.
 	FindUpload(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error)
 }
 
-// WindowLock lets one window at a time through Begin to Finish.
+// WindowLock allows one window at a time between IntentStage and CommitStage.
 type WindowLock struct{ sem *semaphore.Weighted }
 
-// NewWindowLock returns the turns of one pass.
+// NewWindowLock returns the lock for one pipeline run.
 func NewWindowLock() WindowLock { return WindowLock{sem: semaphore.NewWeighted(1)} }
 
 func (l WindowLock) lock(ctx context.Context) error {
@@ -49,33 +49,33 @@ func (l WindowLock) lock(ctx context.Context) error {
 
 func (l WindowLock) unlock() { l.sem.Release(1) }
 
-// Options is what Begin and Finish of one pass need besides the ledger.
+// Options configures the IntentStage and CommitStage of one pipeline run.
 type Options struct {
 	Ledger     *Ledger
 	WindowLock WindowLock
 	Output     OutputSpec
-	// how long a request of the old owner may still be in flight; a window waits for it before
-	// another encoder redoes it
+	// MaxRequestDuration is how long a request of the previous owner may stay in flight. A redo
+	// with a different encoder waits this long.
 	MaxRequestDuration time.Duration
 	Uploads            UploadFinder
-	// ResolveIntent reports whether this binary can write the intent: as it is, with another encoder (then
-	// resolved differs), or not at all (then err is a whole sentence).
+	// ResolveIntent returns the intent as this binary would write it: unchanged, or with a
+	// different encoder. It fails if the intent is not supported.
 	ResolveIntent func(in sinkapi.Intent) (resolved sinkapi.Intent, err error)
-	Crash         func(point string)
-	// BeforeIntent is called right before the intent of a new window is written, and returns the queue as
-	// it is by then. Its error ends the pass, and nothing is written. nil = the queue is taken as
-	// it was when adopted.
+	// Crash is called at each crash point.
+	Crash func(point string)
+	// BeforeIntent, if set, is called right before a new intent is written and returns the queue's
+	// current metadata. An error ends the pipeline run without a write.
 	BeforeIntent func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error)
-	// AfterCommit is called when a window is committed, while its turn and its slot are still held. nil
-	// does nothing.
+	// AfterCommit, if set, is called after a commit while the window lock and memory are still
+	// held.
 	AfterCommit func(ctx context.Context, c CommittedWindow)
-	// Memory is the memory to write one window. All of it is taken before the intent (no
-	// hold-and-wait), and Finish gives it back.
+	// Memory is acquired in full before the intent (no hold-and-wait) and released after the
+	// commit.
 	Memory Reservation
 }
 
-// Reservation is one window's share of the node's memory: Take waits for all that the window needs. Give
-// is safe without Take, and twice.
+// Reservation is one window's share of the node's memory. Acquire blocks until all of it is
+// available. Release does nothing if none is held.
 type Reservation interface {
 	Acquire(ctx context.Context, w stages.Window) error
 	Release()

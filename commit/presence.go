@@ -8,33 +8,33 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// presencePageSize is how many presence rows are read at once.
+// presencePageSize is how many presence entries are read at once.
 const presencePageSize = 1000
 
-// Presence is this process's presence row, one of those that say which nodes run a sink (contract
-// S7). It is not safe for concurrent use.
+// Presence maintains the KV entry that announces that this node runs a sink (contract S7). It is
+// not safe for concurrent use.
 type Presence struct {
 	store       *Store
 	incarnation string // 16 hex digits, new for each process
-	since       int64  // wall clock of the first beat, milliseconds; 0 = there was none
+	since       int64  // Unix milliseconds of the first heartbeat, or 0
 }
 
-// NewPresence returns the handle of a process whose row is not written yet. incarnation is 16 hex
+// NewPresence returns the handle of a process whose entry is not written yet. incarnation is 16 hex
 // digits, new for each handle.
 func NewPresence(store *Store, incarnation string) *Presence {
 	return &Presence{store: store, incarnation: incarnation}
 }
 
-// PresencePrefix is what the keys of all presence rows of a sink begin with. No key of a queue
-// begins with it: the queue's name is escaped and has no '='.
+// PresencePrefix returns the key prefix of a sink's presence entries. No key of a queue begins with
+// it: the queue's name is escaped and has no '='.
 func PresencePrefix(sink string) string { return "s3:" + sink + ":node=" }
 
 func (p *Presence) key() string {
 	return PresencePrefix(p.store.Sink) + record.EscapeName(p.store.Instance)
 }
 
-// Heartbeat rewrites the row and returns the rows of all live nodes, this one included. They come
-// from the same batch; more than 1000 rows take further batches.
+// Heartbeat rewrites the entry and returns the entries of all live nodes, this one included. They
+// come from the same batch; more than 1000 entries take further batches.
 func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 	if p.since == 0 {
 		p.since = p.store.Now().UnixMilli()
@@ -58,7 +58,7 @@ func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 		})
 		results, conflict, err := p.store.KV.Batch(ctx, ops)
 		if err != nil || conflict != nil || len(results) != len(ops) {
-			return nil, fmt.Errorf("presence row %s: %w", p.key(), batchError(err))
+			return nil, fmt.Errorf("presence entry %s: %w", p.key(), batchError(err))
 		}
 		page := results[len(results)-1]
 		entries = append(entries, page.Entries...)
@@ -66,15 +66,15 @@ func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 			return entries, nil
 		}
 		if n := len(page.Entries); n == 0 || page.Entries[n-1].Key <= after {
-			return nil, fmt.Errorf("presence rows after %q: %w", after, errBadResponse)
+			return nil, fmt.Errorf("presence entries after %q: %w", after, errBadResponse)
 		}
 		after = page.Entries[len(page.Entries)-1].Key
 		ops = nil
 	}
 }
 
-// Leave deletes the row if it is of this process. A failure is retried after 100 ms, doubling to 1
-// s, for at most 10 s in all; then the row expires.
+// Leave deletes the entry if this process wrote it. It retries for up to 10 s, then leaves the
+// entry to expire.
 func (p *Presence) Leave(ctx context.Context) error {
 	return retryCleanup(ctx, p.tryLeave)
 }
@@ -82,7 +82,7 @@ func (p *Presence) Leave(ctx context.Context) error {
 func (p *Presence) tryLeave(ctx context.Context) error {
 	results, _, err := p.store.KV.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: p.key()}})
 	if err != nil || len(results) != 1 {
-		return fmt.Errorf("read presence row %s: %w", p.key(), batchError(err))
+		return fmt.Errorf("read presence entry %s: %w", p.key(), batchError(err))
 	}
 	entry := results[0].Entry
 	if !results[0].Found || parseLease(entry.Value).Incarnation != p.incarnation {
@@ -91,7 +91,7 @@ func (p *Presence) tryLeave(ctx context.Context) error {
 	if err := deleteEntries(ctx, p.store.KV, []sinkapi.Op{
 		{Kind: sinkapi.OpDelete, Key: p.key(), Expect: &entry.Version},
 	}); err != nil {
-		return fmt.Errorf("delete presence row %s: %w", p.key(), err)
+		return fmt.Errorf("delete presence entry %s: %w", p.key(), err)
 	}
 	return nil
 }

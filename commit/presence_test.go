@@ -19,9 +19,9 @@ func newPresence(kv sinkapi.KV, instance, incarnation string) *commit.Presence {
 	}, incarnation)
 }
 
-// One batch writes the presence row and reads the first thousand rows of the sink's nodes. Each
-// further thousand costs one more batch.
-func TestBeat(t *testing.T) {
+// One batch writes the presence entry and reads the first thousand entries of the sink's nodes.
+// Each further thousand costs one more batch.
+func TestHeartbeatListsNodesInPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		kv.Put("s3:default:node:lease", `{"instance":"a queue of that name","incarnation":"x","sinceMs":1}`, 0)
@@ -35,7 +35,7 @@ func TestBeat(t *testing.T) {
 		p := newPresence(kv, "node-1@host", "00000000000000a1")
 		entries, err := p.Heartbeat(t.Context())
 		if err != nil || len(entries) != 2501 || len(batches) != 3 {
-			t.Fatalf("%d rows in %d batches: %v", len(entries), len(batches), err)
+			t.Fatalf("%d entries in %d batches: %v", len(entries), len(batches), err)
 		}
 		const want = `kv put node=node-1%40host ttl=3s ` +
 			`{"instance":"node-1@host","incarnation":"00000000000000a1","sinceMs":946684800000} -> `
@@ -43,7 +43,7 @@ func TestBeat(t *testing.T) {
 			t.Error(batches[0])
 		}
 		if name := commit.HolderOf(entries[2500]); name != "node-1@host" || commit.HolderOf(entries[0]) != "n0000" {
-			t.Errorf("the last is %s", name)
+			t.Errorf("last holder is %s", name)
 		}
 		<-time.After(2 * time.Second)
 		if _, err := p.Heartbeat(t.Context()); err != nil {
@@ -51,14 +51,14 @@ func TestBeat(t *testing.T) {
 		}
 		if entry := kv.Get("s3:default:node=node-1%40host"); !strings.Contains(string(entry.Value),
 			`"sinceMs":946684800000}`) {
-			t.Errorf("since the first beat: %s", entry.Value)
+			t.Errorf("sinceMs changed: %s", entry.Value)
 		}
 		<-time.After(2 * time.Second)
 		if entry := kv.Get("s3:default:node=node-1%40host"); entry.Version == 0 {
-			t.Error("the row ran out between two beats")
+			t.Error("entry expired between heartbeats")
 		}
 		if err := p.Leave(t.Context()); err != nil || kv.Get("s3:default:node=node-1%40host").Version != 0 {
-			t.Errorf("the row is still there: %v", err)
+			t.Errorf("the entry is still there: %v", err)
 		}
 	})
 }
@@ -73,21 +73,21 @@ func (f noCursorKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Resu
 	return f.KV.Batch(ctx, ops)
 }
 
-// A beat ends with an error if the store returns the same page again. Otherwise it would read
+// A heartbeat ends with an error if the store returns the same page again. Otherwise it would read
 // forever.
-func TestBeatEnds(t *testing.T) {
+func TestHeartbeatRejectsRepeatedPage(t *testing.T) {
 	kv := committest.New(time.Now)
 	for i := range 1500 {
 		kv.Put(fmt.Sprintf("s3:default:node=n%04d", i), `{}`, 0)
 	}
 	if _, err := newPresence(noCursorKV{kv}, "n", "a").Heartbeat(t.Context()); err == nil {
-		t.Error("the same page twice is no error")
+		t.Error("Heartbeat accepted a repeated page")
 	}
 }
 
-// Leave does not delete a row that another process wrote under the same name, and gives up after
+// Leave does not delete an entry that another process wrote under the same name, and gives up after
 // ten seconds if the store keeps failing.
-func TestLeave(t *testing.T) {
+func TestLeaveDeletesOnlyOwnEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		p, next := newPresence(kv, "n", "a1"), newPresence(kv, "n", "a2")
@@ -97,7 +97,7 @@ func TestLeave(t *testing.T) {
 			}
 		}
 		if err := p.Leave(t.Context()); err != nil || kv.Get("s3:default:node=n").Version == 0 {
-			t.Errorf("the row of the next life is gone: %v", err)
+			t.Errorf("the next incarnation's entry was deleted: %v", err)
 		}
 		fails := 5
 		kv.Script(func([]sinkapi.Op) committest.Fault {
@@ -107,7 +107,7 @@ func TestLeave(t *testing.T) {
 			return committest.None
 		})
 		if err := next.Leave(t.Context()); err != nil || kv.Get("s3:default:node=n").Version != 0 {
-			t.Errorf("through a leaderless moment: %v", err)
+			t.Errorf("Leave during an election: %v", err)
 		}
 		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		start := time.Now()
@@ -117,9 +117,9 @@ func TestLeave(t *testing.T) {
 	})
 }
 
-// Leave deletes the presence row even if a delayed beat arrives between its read and its delete,
-// and changes the version.
-func TestLeaveMeetsALateBeat(t *testing.T) {
+// Leave deletes the presence entry even if a delayed heartbeat arrives between its read and its
+// delete, and changes the version.
+func TestLeaveHandlesDelayedHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		p := newPresence(racingKV{kv, sinkapi.OpDelete, kv.ApplyDelayed}, "n", "a1")
@@ -128,11 +128,11 @@ func TestLeaveMeetsALateBeat(t *testing.T) {
 		}
 		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.Delayed })
 		if _, err := p.Heartbeat(t.Context()); err == nil {
-			t.Fatal("the answer was not lost")
+			t.Fatal("the response was not lost")
 		}
 		kv.Script(nil)
 		if err := p.Leave(t.Context()); err != nil || len(kv.Keys()) != 0 {
-			t.Errorf("%v, rows %v", err, kv.Keys())
+			t.Errorf("%v, entries %v", err, kv.Keys())
 		}
 	})
 }

@@ -14,13 +14,13 @@ import (
 // maxBatchOps is how many operations one batch may have.
 const maxBatchOps = 256
 
-// maxConcurrentBatches is how many refresh batches are in flight at once. Those that wait while the log
-// syncs one entry go into the next one together, so many leases cost fewer syncs than batches.
+// maxConcurrentBatches is how many refresh batches are in flight at once. Those that wait while the
+// log syncs one entry go into the next one together, so many leases cost fewer syncs than batches.
 const maxConcurrentBatches = 4
 
-// Refresh rewrites the rows of all held leases, 256 to a batch, and returns those that turned out
-// to be lost. It skips leases that are being written at this moment: a fenced batch refreshes its
-// own. An error concerns the batches that had no clear answer; the next refresh settles their
+// Refresh rewrites the entries of all held leases, 256 to a batch, and returns those that turned
+// out to be lost. It skips leases that are being written at this moment: a fenced batch refreshes
+// its own. The error covers the batches that failed; the next refresh resolves the state of their
 // leases.
 func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease, err error) {
 	batches := slices.Collect(slices.Chunk(leases, maxBatchOps))
@@ -39,7 +39,7 @@ func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease
 	_ = group.Wait() // each batch has its own error
 	for _, p := range panics {
 		if p != nil {
-			panic(p) // here the caller can guard against it
+			panic(p) // on the caller's goroutine, where it can be recovered
 		}
 	}
 	return slices.Concat(losses...), errors.Join(errs...)
@@ -93,11 +93,9 @@ func refreshBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*
 	return lost, nil
 }
 
-// Release reads each lease row, and deletes it at its version if it belongs to this incarnation. A
-// failure is retried after 100 ms, doubling to 1 s, for at most 10 s in all. After that the rows
-// expire, since none of these handles refreshes its row any more. It returns how many leases it
-// could not release. A lease that was never claimed, such as that of a queue whose encryption key
-// this node lacks, costs the log nothing.
+// Release deletes the lease entries that belong to this incarnation and returns how many leases it
+// could not release. It retries for up to 10 s, then leaves the rest to expire. Leases that were
+// never claimed, for example because this node lacks the queue's encryption key, are skipped.
 func Release(ctx context.Context, kv sinkapi.KV, leases []*Lease) (left int, err error) {
 	leases = slices.DeleteFunc(slices.Clone(leases), func(l *Lease) bool { return !l.mayHold() })
 	err = retryCleanup(ctx, func(ctx context.Context) (lastErr error) {
@@ -139,16 +137,16 @@ func releaseBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
 	}
 	if len(ops) > 0 {
 		if err := deleteEntries(ctx, kv, ops); err != nil {
-			return fmt.Errorf("release %d leases: %w", len(ops), err) // unclear too: the next look finds out
+			return fmt.Errorf("release %d leases: %w", len(ops), err) // the retry resolves an unknown outcome
 		}
 	}
 	markReleased(leases)
 	return nil
 }
 
-// deleteEntries deletes rows at the versions that were just read. It is an error if one has another
-// version by now: an earlier write of this process, whose answer was lost, may have landed in
-// between, so the caller has to look again.
+// deleteEntries deletes entries at the versions that were just read. It is an error if one has
+// another version by now: an earlier write of this process, whose response was lost, may have been
+// applied in between, so the caller has to read again.
 func deleteEntries(ctx context.Context, kv sinkapi.KV, ops []sinkapi.Op) error {
 	results, _, err := kv.Batch(ctx, ops)
 	if err != nil || len(results) != len(ops) {
@@ -156,7 +154,7 @@ func deleteEntries(ctx context.Context, kv sinkapi.KV, ops []sinkapi.Op) error {
 	}
 	for i, r := range results {
 		if !r.Applied && r.Entry.Version != 0 {
-			return fmt.Errorf("%s was written meanwhile", ops[i].Key)
+			return fmt.Errorf("%s was modified concurrently", ops[i].Key)
 		}
 	}
 	return nil
@@ -166,7 +164,9 @@ func deleteEntries(ctx context.Context, kv sinkapi.KV, ops []sinkapi.Op) error {
 func markReleased(leases []*Lease) {
 	for _, l := range leases {
 		l.mu.Lock()
-		l.held, l.claimed, l.conflict = false, false, staleError("lease %s: given back", l.key())
+		l.held = false
+		l.claimed = false
+		l.lost = staleError("lease %s: released", l.key())
 		l.mu.Unlock()
 	}
 }

@@ -14,8 +14,7 @@ import (
 	"queen/internal/testutil/committest"
 )
 
-// countingKV is a store whose batches take a second each. A batch that writes the key in fails gets an
-// error.
+// countingKV tracks peak concurrency. Each batch takes a second, and one that writes failKey fails.
 type countingKV struct {
 	sinkapi.KV
 	failKey       string
@@ -30,7 +29,7 @@ func (k *countingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Res
 	<-time.After(time.Second)
 	for _, op := range ops {
 		if op.Key == k.failKey {
-			return nil, nil, errors.New("no answer")
+			return nil, nil, errors.New("no response")
 		}
 	}
 	return k.KV.Batch(ctx, ops)
@@ -38,7 +37,7 @@ func (k *countingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Res
 
 // Eight refresh batches run four at a time. Refresh reports lost leases and failed batches,
 // whatever happens to the other batches.
-func TestRefreshesTogether(t *testing.T) {
+func TestRefreshRunsBatchesConcurrently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		all := newLeases(kv, 8*256)
@@ -63,7 +62,7 @@ func TestRefreshesTogether(t *testing.T) {
 		if took := time.Since(start); took != 2*time.Second || slow.peak.Load() != 4 {
 			t.Errorf("%s, at most %d batches at once", took, slow.peak.Load())
 		}
-		if err == nil || strings.Count(err.Error(), "no answer") != 1 {
+		if err == nil || strings.Count(err.Error(), "no response") != 1 {
 			t.Errorf("%v", err)
 		}
 		if len(lost) != 2 || lost[0] != all[5] || lost[1] != all[2000] {
@@ -80,7 +79,7 @@ func (panickingKV) Batch(context.Context, []sinkapi.Op) ([]sinkapi.Result, *sink
 }
 
 // A panic in a refresh batch reaches the caller's goroutine, where it can be recovered.
-func TestRefreshPanicsWhereItIsCalled(t *testing.T) {
+func TestRefreshPropagatesPanic(t *testing.T) {
 	kv := committest.New(time.Now)
 	all := newLeases(kv, 300)
 	for _, l := range all {
@@ -97,8 +96,7 @@ func TestRefreshPanicsWhereItIsCalled(t *testing.T) {
 	t.Errorf("%d lost, %v", len(lost), err)
 }
 
-// racingKV is a store that calls before right ahead of each batch whose first operation is of one
-// kind.
+// racingKV calls before ahead of each batch whose first operation has the given kind.
 type racingKV struct {
 	sinkapi.KV
 	kind   sinkapi.OpKind
@@ -112,9 +110,9 @@ func (r racingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result
 	return r.KV.Batch(ctx, ops)
 }
 
-// Release deletes a lease row even if a delayed refresh arrives between its read and its delete,
+// Release deletes a lease entry even if a delayed refresh arrives between its read and its delete,
 // and changes the version.
-func TestReleaseMeetsALateRefresh(t *testing.T) {
+func TestReleaseHandlesDelayedRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
 		all := newLeases(kv, 2)
@@ -125,18 +123,17 @@ func TestReleaseMeetsALateRefresh(t *testing.T) {
 		}
 		kv.Script(func([]sinkapi.Op) committest.Fault { return committest.Delayed })
 		if _, err := commit.Refresh(t.Context(), kv, all); err == nil {
-			t.Fatal("the answer was not lost")
+			t.Fatal("the response was not lost")
 		}
 		kv.Script(nil)
 		if left, err := commit.Release(t.Context(), racingKV{kv, sinkapi.OpDelete, kv.ApplyDelayed}, all); left != 0 ||
 			err != nil || len(kv.Keys()) != 0 {
-			t.Errorf("left %d: %v, rows %v", left, err, kv.Keys())
+			t.Errorf("left %d: %v, entries %v", left, err, kv.Keys())
 		}
 	})
 }
 
-// A node that loses the race for its own expired lease to another node no longer believes that it
-// holds it.
+// A node that loses the race to reacquire its lease marks it as lost.
 func TestLostRaceIsNotHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)

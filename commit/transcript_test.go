@@ -37,7 +37,7 @@ func (fx *fixture) step(t *testing.T, d *datadriven.TestData) string {
 	case "acquire":
 		c, err := p.lease.Acquire(t.Context(), d.HasArg("at-start"))
 		fx.printf("%+v %s", c, formatError(err))
-	case "adopt":
+	case "recover":
 		var err error
 		p.pos, err = p.ledger.Recover(t.Context(), d.HasArg("latest"))
 		fx.printf("k=%d at=%s redo=%v %s", p.pos.K, formatMicros(p.pos.At), p.pos.Redo != nil, formatError(err))
@@ -76,15 +76,17 @@ func (fx *fixture) arrange(t *testing.T, d *datadriven.TestData, name string) {
 		fx.printf("%s", time.Now().UTC().Format(time.TimeOnly))
 	case "clock":
 		fx.since = time.Now()
-	case "behind":
+	case "apply-lag":
 		fx.applyLag = int(parseMicros(t, name))
 	case "fault":
 		kinds := map[string]committest.Fault{
-			"unclear-applied": committest.UnknownApplied, "unclear-unapplied": committest.UnknownNotApplied,
-			"not-leader": committest.NotLeader, "late": committest.Delayed,
+			"unknown-applied":     committest.UnknownApplied,
+			"unknown-not-applied": committest.UnknownNotApplied,
+			"not-leader":          committest.NotLeader,
+			"delayed":             committest.Delayed,
 		}
 		fx.faults = append(fx.faults, fault{name, kinds[d.CmdArgs[1].Key]})
-	case "land":
+	case "apply-delayed":
 		fx.kv.ApplyDelayed()
 	case "delete":
 		fx.kv.Delete("s3:default:q:" + name)
@@ -94,7 +96,7 @@ func (fx *fixture) arrange(t *testing.T, d *datadriven.TestData, name string) {
 			ttl = 30 * time.Second
 		}
 		fx.printf("@%d", fx.kv.Put("s3:default:q:"+name, d.Input, ttl))
-	case "rows":
+	case "entries":
 		for _, k := range fx.kv.Keys() {
 			fx.printf("%s %s", k, fx.kv.Get(k).Value)
 		}

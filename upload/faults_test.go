@@ -18,9 +18,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// P36: the error names each missing right, and no unnecessary right is needed: PutObject and
-// GetObject are enough to upload a window.
-func TestP36MissingRight(t *testing.T) {
+// P36: errors name the missing permission. PutObject and GetObject are enough to upload a window.
+func TestErrorNamesMissingPermission(t *testing.T) {
 	for op, permission := range map[string]string{
 		"put": "s3:PutObject", "multipart_create": "s3:PutObject", "multipart_part": "s3:PutObject",
 		"multipart_complete": "s3:PutObject", "list": "s3:ListBucket", "multipart_abort": "s3:AbortMultipartUpload",
@@ -33,7 +32,7 @@ func TestP36MissingRight(t *testing.T) {
 			switch op {
 			case "list", "get", "head", "multipart_abort":
 				if err != nil {
-					t.Errorf("without %s on %s no window goes up: %v", permission, op, err)
+					t.Errorf("upload failed without %s on %s: %v", permission, op, err)
 				}
 			default:
 				if err == nil || !strings.Contains(err.Error(), permission+" on this bucket and prefix") {
@@ -53,7 +52,7 @@ func TestP36MissingRight(t *testing.T) {
 
 // P34: an attempt aborts only its own upload. Uploads of others stay, even for the same key, and
 // the next attempt starts a new one.
-func TestP34ForeignUploadsStay(t *testing.T) {
+func TestForeignUploadsAreNotAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		foreign, err := b.CreateMultipart(t.Context(), testDataKey, "text/plain")
@@ -63,12 +62,13 @@ func TestP34ForeignUploadsStay(t *testing.T) {
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Part: 2, Times: 1, Status: 400, Code: "InvalidRequest"})
 		s := newTestStage(b, 5<<20, nil)
 		if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(40<<20)); err == nil {
-			t.Fatal("no failure")
+			t.Fatal("upload succeeded, want an error")
 		}
 		if b.s3.OpenUploads() != 1 {
-			t.Errorf("%d open uploads, the foreign one alone should be left", b.s3.OpenUploads())
+			t.Errorf("%d open uploads, want only the foreign one", b.s3.OpenUploads())
 		}
-		if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(40<<20)); err != nil || b.s3.OpenUploads() != 1 {
+		if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(40<<20)); err != nil ||
+			b.s3.OpenUploads() != 1 {
 			t.Errorf("the next attempt: %v, %d open uploads", err, b.s3.OpenUploads())
 		}
 		var ids []string
@@ -92,17 +92,18 @@ func TestP34ForeignUploadsStay(t *testing.T) {
 
 // P37: encryption headers are sent only where stores accept them, and not at all if no encryption
 // is set.
-func TestP37RefusedEncryption(t *testing.T) {
+func TestEncryptionWorksWithStrictStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct{ sse, key string }{{"", ""}, {"AES256", ""}, {"aws:kms", ""}, {"aws:kms", "key-1"}} {
 			b := newTestBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
 				query := r.URL.Query()
 				createsObject := r.Method == http.MethodPut && !query.Has("partNumber") || query.Has("uploads")
 				if !createsObject && r.Header.Get("X-Amz-Server-Side-Encryption") != "" {
-					r.Header.Set("X-Amz-Content-Sha256", "refused") // so that the signature fails
+					r.Header.Set("X-Amz-Content-Sha256", "rejected") // so that the signature fails
 				}
 			}}, func(o *s3client.Options) { o.SSE, o.KMSKeyID = c.sse, c.key })
-			if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(17<<20)); err != nil {
+			if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
+				fakes3.Pattern(17<<20)); err != nil {
 				t.Errorf("%+v: %v", c, err)
 			}
 			for _, r := range b.s3.Requests() {
@@ -116,9 +117,9 @@ func TestP37RefusedEncryption(t *testing.T) {
 }
 
 // P56: the client uses only what works alike in all stores: no DELETE of an object, no condition,
-// no listing, and no key that is the folder of another, which a store on a file system could not
+// no listing, and no key that is the directory of another, which a store on a file system could not
 // hold.
-func TestP56OnlyWhatAllStoresHave(t *testing.T) {
+func TestOnlyPortableOperationsAreUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Part: 2, Times: 1, Status: 400, Code: "InvalidRequest"})
@@ -144,31 +145,31 @@ func TestP56OnlyWhatAllStoresHave(t *testing.T) {
 		for _, a := range keys {
 			for _, c := range keys {
 				if strings.HasPrefix(c, a+"/") {
-					t.Errorf("%s lies below the key %s", c, a)
+					t.Errorf("key %s is nested under key %s", c, a)
 				}
 			}
 		}
 	})
 }
 
-// P57: when two completions race and a gateway answers one with 404 or 409, the object decides
-// whether the upload succeeded. Otherwise there is a new attempt.
-func TestP57RacingCompletes(t *testing.T) {
+// P57: when two completions race and a gateway fails one with 404 or 409, the stored object
+// determines whether the upload succeeded. Otherwise there is a new attempt.
+func TestRacingCompletionsConverge(t *testing.T) {
 	for name, rules := range map[string][]fakes3.Rule{
-		"the winner's answer was lost": {{Op: "multipart_complete", Times: 1, Disconnect: fakes3.BeforeResponse}},
-		"a conflict that passes":       {{Op: "multipart_complete", Times: 1, Status: 409, Code: "OperationAborted"}},
-		"a conflict, and it is done": {{
+		"response lost":         {{Op: "multipart_complete", Times: 1, Disconnect: fakes3.BeforeResponse}},
+		"conflict, not applied": {{Op: "multipart_complete", Times: 1, Status: 409, Code: "OperationAborted"}},
+		"conflict, applied": {{
 			Op: "multipart_complete", Times: 1, Status: 409, Code: "OperationAborted", Apply: true,
 		}},
-		"busy, and it is done": {{
+		"500, applied": {{
 			Op: "multipart_complete", Times: 1, Status: 500, Code: "InternalError", Apply: true,
 		}},
-		"a put that meets a late one": {{Op: "put", Times: 2, Status: 409, Code: "ConditionalRequestConflict"}},
-		"good status, error, and done": {{
+		"PUT conflicts with a delayed one": {{Op: "put", Times: 2, Status: 409, Code: "ConditionalRequestConflict"}},
+		"200 with error, applied": {{
 			Op: "multipart_complete", Times: 1, Status: 200, Code: "InternalError", Apply: true,
 		}},
-		"good status, error, not done": {{Op: "multipart_complete", Times: 2, Status: 200, Code: "InternalError"}},
-		"an upload that a rule removed": {{Op: "multipart_complete", Times: 1, Status: 500}, {
+		"200 with error, not applied": {{Op: "multipart_complete", Times: 2, Status: 200, Code: "InternalError"}},
+		"removed by a lifecycle rule": {{Op: "multipart_complete", Times: 1, Status: 500}, {
 			Op: "multipart_complete", Times: 1, Status: 404, Code: "NoSuchUpload",
 		}},
 	} {
@@ -188,20 +189,21 @@ func TestP57RacingCompletes(t *testing.T) {
 	}
 }
 
-// P17: fifty temporary faults of all kinds lose nothing: in the end the whole window is there.
-func TestP17FiftyFaults(t *testing.T) {
+// P17: the whole window is stored despite fifty transient faults of all kinds.
+func TestUploadSurvivesTransientFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Times: 10, Disconnect: fakes3.BeforeBody}, fakes3.Rule{Times: 10, Status: 500},
 			fakes3.Rule{Times: 10, Status: 503},
-			fakes3.Rule{Times: 10, Disconnect: fakes3.MidBody}, fakes3.Rule{Times: 10, Disconnect: fakes3.BeforeResponse})
+			fakes3.Rule{Times: 10, Disconnect: fakes3.MidBody},
+			fakes3.Rule{Times: 10, Disconnect: fakes3.BeforeResponse})
 		data := fakes3.Pattern(40 << 20)
 		s := newTestStage(b, 5<<20, nil)
 		for n := 0; ; n++ {
 			up, err := uploadWindow(t.Context(), s, testJob(), data)
 			if err == nil {
 				if up.Records != 3 {
-					t.Error("another window came out")
+					t.Error("wrong record count")
 				}
 				break
 			}
@@ -218,15 +220,15 @@ func TestP17FiftyFaults(t *testing.T) {
 	})
 }
 
-// An answer that no store gives for a stored object is not a success, whatever its status: it may
-// come from a proxy. The number of parts in an ETag must match the parts sent.
-func TestAnswersThatAreNoSuccess(t *testing.T) {
+// A 2xx response without a valid ETag may come from a proxy and must be retried. The part count in
+// an ETag must match the parts sent.
+func TestInvalidSuccessResponseIsRetried(t *testing.T) {
 	md5 := strings.Repeat("0", 32)
 	for name, rule := range map[string]fakes3.Rule{
-		"no content":          {Op: "put", Status: 204, Times: 1},
-		"a page of a proxy":   {Op: "put", Status: 200, Body: "<html>maintenance</html>", Times: 1},
-		"a page for complete": {Op: "multipart_complete", Status: 200, Body: "<html>maintenance</html>", Times: 1},
-		"another part count": {Op: "multipart_complete", Status: 200, Times: 1,
+		"no content":              {Op: "put", Status: 204, Times: 1},
+		"proxy page for PUT":      {Op: "put", Status: 200, Body: "<html>maintenance</html>", Times: 1},
+		"proxy page for complete": {Op: "multipart_complete", Status: 200, Body: "<html>maintenance</html>", Times: 1},
+		"wrong part count": {Op: "multipart_complete", Status: 200, Times: 1,
 			Body: `<CompleteMultipartUploadResult><ETag>&quot;` + md5 +
 				`-9&quot;</ETag></CompleteMultipartUploadResult>`},
 	} {
@@ -242,15 +244,15 @@ func TestAnswersThatAreNoSuccess(t *testing.T) {
 				t.Fatalf("%s: %v", name, err)
 			}
 			if got, _ := b.s3.Object(testDataKey); !bytes.Equal(got, data) {
-				t.Errorf("%s: taken for a success, and %d bytes are stored", name, len(got))
+				t.Errorf("%s: treated as success with %d bytes stored", name, len(got))
 			}
 		})
 	}
 }
 
-// P26: when the store refuses the credentials, all sources are read again. The current window
+// P26: when the store rejects the credentials, all sources are read again. The current window
 // continues with the new ones, its parts and its manifest, and nothing is restarted.
-func TestP26RotatedWhileAWindowIsOnItsWay(t *testing.T) {
+func TestCredentialRotationDoesNotRestartUpload(t *testing.T) {
 	dir := fakes3.IsolateCredentials(t)
 	b := newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) {
 		o.AccessKey, o.SecretKey, o.UseDefaultCredentials = "", "", true
@@ -277,13 +279,13 @@ func TestP26RotatedWhileAWindowIsOnItsWay(t *testing.T) {
 		t.Errorf("%d bytes stored, %d open uploads", len(got), b.s3.OpenUploads())
 	}
 	if b.count("multipart_create 200") != 1 {
-		t.Error("the upload was begun anew")
+		t.Error("the upload was restarted")
 	}
 }
 
 // P31: each attempt of each request needs a permit, also a retry. Without one it is not sent.
-func TestP31PermitIsAskedBeforeEachAttempt(t *testing.T) {
-	errDenied := errors.New("the lease may have run out")
+func TestPermitIsCheckedBeforeEachAttempt(t *testing.T) {
+	errDenied := errors.New("lease expired")
 	for _, c := range []struct {
 		name    string
 		permits int
@@ -292,9 +294,9 @@ func TestP31PermitIsAskedBeforeEachAttempt(t *testing.T) {
 		sent    string
 	}{
 		{"before the first request", 0, fakes3.Rule{}, 1 << 20, ""},
-		{"between two tries", 1, fakes3.Rule{Op: "put", Status: 500}, 1 << 20, "put"},
+		{"between two attempts", 1, fakes3.Rule{Op: "put", Status: 500}, 1 << 20, "put"},
 		{"between the object and its manifest", 1, fakes3.Rule{}, 1 << 20, "put"},
-		{"between the parts and their end", 3, fakes3.Rule{}, MaxPart + 1<<20,
+		{"before completion", 3, fakes3.Rule{}, MaxPart + 1<<20,
 			"multipart_create multipart_part multipart_part multipart_abort"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -314,7 +316,8 @@ func TestP31PermitIsAskedBeforeEachAttempt(t *testing.T) {
 				stage := NewStage(StageOptions{
 					Client: permitted, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, Describe: describe,
 				})
-				if _, err := uploadWindow(t.Context(), stage, testJob(), fakes3.Pattern(c.size)); !errors.Is(err, errDenied) {
+				if _, err := uploadWindow(t.Context(), stage, testJob(), fakes3.Pattern(c.size)); !errors.Is(err,
+					errDenied) {
 					t.Errorf("error %v", err)
 				}
 				if got := ops(b.s3.Requests()); got != c.sent {

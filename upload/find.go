@@ -10,18 +10,16 @@ import (
 	"queen/upload/s3client"
 )
 
-// Identity says whose windows a manifest describes.
+// Identity identifies the sink and queue that a manifest belongs to.
 type Identity struct{ Sink, Tenant, Queue string }
 
-// FindUploaded looks for the manifest of an intent's window. It is found if there is a manifest that
-// matches the intent: the same window, bounds, format, compression, layout, writer and `at`, of the
-// same sink, tenant and queue. Then the whole window is in the bucket, and only the pointer has to
-// move. The result's Job is nil.
+// FindUploaded looks for a manifest that matches id and the intent's window number, bounds, format,
+// compression, layout, writer and `at`. If there is one, the whole window is in the bucket and only
+// the commit remains. The result's Job is nil.
 //
-// An absent, unreadable or different manifest is found=false: the window is uploaded again, to the
-// same keys. So is a refused request (403 AccessDenied): stores answer so for an absent object that
-// the access key may not list. Any other failure is an error, because it does not say that the
-// manifest is absent; it is an *s3client.Error whose Retryable says whether to look again.
+// A missing, unparsable or different manifest counts as not found, and so does 403 AccessDenied;
+// the window is then uploaded again to the same keys. Any other failure is returned, because the
+// manifest may exist.
 //
 // `at` is compared because an intent that is rewritten for another encoder gets a new one, and the
 // manifest of the first encoder must not stand for the objects of the second.
@@ -34,7 +32,7 @@ func FindUploaded(
 		return nil, false, ignoreAccessDenied(err)
 	}
 	if m == nil || !m.matchesIntent(id, in) {
-		return nil, false, nil // it is written anew, as the intent says
+		return nil, false, nil // it will be overwritten
 	}
 	up := &stages.Uploaded{Manifest: key, Records: m.Records, Bytes: m.Bytes}
 	for _, l := range m.Lost {
@@ -43,11 +41,11 @@ func FindUploaded(
 	return up, true, nil
 }
 
-// FindConflictingManifest reports whether window k has a manifest that the present life of the
-// queue cannot have written. If this life has no intent of that window (own is nil), that is any
-// manifest; otherwise one with other bounds, of another sink, tenant or queue, or one that cannot
-// be read. Overwriting it would take windows out of the lake. 403 AccessDenied counts as absent, as
-// in FindUploaded; any other failure is an error.
+// FindConflictingManifest reports whether window k has a manifest that this incarnation of the
+// queue cannot have written. Overwriting it would remove data from the lake. own is this
+// incarnation's intent for the window. If it is nil, every manifest conflicts; otherwise only one
+// that is unparsable or has different bounds or a different identity. As in FindUploaded, 403
+// AccessDenied counts as not found.
 func FindConflictingManifest(
 	ctx context.Context, c *s3client.Client, id Identity, prefix string, k uint64, own *sinkapi.Intent,
 ) (key string, conflict bool, err error) {
@@ -59,8 +57,8 @@ func FindConflictingManifest(
 	return key, m == nil || !m.describesWindow(id, *own), nil
 }
 
-// fetchManifest reads a manifest without keeping its objects, since there may be very many. m is nil if
-// the object is not a manifest.
+// fetchManifest reads a manifest without keeping its objects, since there may be very many. m is
+// nil if the object is not a manifest.
 func fetchManifest(ctx context.Context, c *s3client.Client, key string) (m *Manifest, found bool, err error) {
 	found, err = c.Stream(ctx, key, func(body io.Reader) {
 		if m, err = readManifest(body, func(Object) {}); err != nil {
@@ -70,8 +68,8 @@ func fetchManifest(ctx context.Context, c *s3client.Client, key string) (m *Mani
 	return m, found, err
 }
 
-// ignoreAccessDenied returns err, or nil for 403 AccessDenied, which may stand for an absent object that the
-// access key may not list.
+// ignoreAccessDenied returns err, or nil for 403 AccessDenied, which may stand for an absent object
+// that the access key may not list.
 func ignoreAccessDenied(err error) error {
 	if s3client.IsAccessDenied(err) {
 		return nil

@@ -21,7 +21,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const testSecret = "the-secret-of-the-tests"
 
-// testBucket is a client with a scripted store. The real SDK runs in between.
+// testBucket is a client connected to a fake S3 server through the real SDK.
 type testBucket struct {
 	*s3client.Client
 	s3     *fakes3.Server
@@ -112,8 +112,8 @@ func newTestStage(b *testBucket, threshold int64, hook func(string)) *Stage {
 	})
 }
 
-// uploadWindow uploads an object through the stage in chunks, as an encoder makes them, and returns the
-// result. Afterwards it checks that the stage holds no chunk.
+// uploadWindow uploads an object through the stage in chunks, as an encoder makes them, and returns
+// the result. Afterwards it checks that the stage holds no chunk.
 func uploadWindow(ctx context.Context, s *Stage, job *stages.Job, data []byte) (*stages.Uploaded, error) {
 	var out *stages.Uploaded
 	emit := func(u *stages.Uploaded) error {
@@ -146,6 +146,6 @@ func newChunk(pool *stages.ChunkPool, job *stages.Job, data []byte) stages.Chunk
 // mustBeReleased panics if chunks are still in use.
 func mustBeReleased(pool *stages.ChunkPool) {
 	if n := pool.InUse(); n != 0 {
-		panic(fmt.Sprintf("%d bytes of chunks are out, and nothing is under way", n))
+		panic(fmt.Sprintf("%d bytes of chunks leaked", n))
 	}
 }

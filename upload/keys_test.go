@@ -13,7 +13,7 @@ import (
 )
 
 // Keys are those of the published example and its variants.
-func TestKeys(t *testing.T) {
+func TestKeysMatchSpecification(t *testing.T) {
 	key := func(change func(*sinkapi.Intent)) string {
 		in := testIntent()
 		change(&in)
@@ -49,13 +49,13 @@ func TestKeys(t *testing.T) {
 		in := testIntent()
 		change(&in)
 		if k, err := DataKey(in, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "x"}); err == nil {
-			t.Errorf("a value of a later version was taken: %s", k)
+			t.Errorf("unknown value accepted: %s", k)
 		}
 	}
 }
 
 // P14: names that other encoders confuse have different keys.
-func TestP14DistinctKeys(t *testing.T) {
+func TestSimilarNamesHaveDistinctKeys(t *testing.T) {
 	seen := map[string]string{}
 	for _, name := range []string{"a b", "a%20b", "a/b", "a=b", "a:b", "a+b", "a~b", "..", "ключ", "a"} {
 		k, err := DataKey(testIntent(), KeyParams{Tenant: testTenant, Queue: name, Ext: "jsonl"})
@@ -72,29 +72,30 @@ func TestP14DistinctKeys(t *testing.T) {
 	}
 }
 
-// P15 and contract B9: a queue whose keys are too long for stores is refused when it is adopted.
-func TestP15LongNames(t *testing.T) {
+// P15 and contract B9: a queue whose keys are too long for stores is rejected up front.
+func TestOverlongKeysAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		prefix, queue string
-		words         string // "" = accepted
+		wantErr       string // "" = accepted
 	}{
 		{"plain", "queen", "orders", ""},
 		{"longest plain name", "queen", strings.Repeat("q", 255-len("queue=")), ""},
 		{"one more", "queen", strings.Repeat("q", 256-len("queue=")),
 			"the segment queue= of its object keys would have 256 bytes"},
-		{"42 Cyrillic letters", "queen", strings.Repeat("ж", 42), "after percent-encoding, stores take 255"},
+		{"42 Cyrillic letters", "queen", strings.Repeat("ж", 42), "after percent-encoding, the limit is 255"},
 		{"41 Cyrillic letters", "queen", strings.Repeat("ж", 41), ""},
 		{"prefix segment", strings.Repeat("p", 256), "orders", "QUEEN_S3_PREFIX has a segment of 256 bytes"},
-		{"in all", strings.Repeat("pppppppppppp/", 60) + "p", strings.Repeat("q", 200),
-			"stores take 1024; use a shorter prefix"},
+		{"total length", strings.Repeat("pppppppppppp/", 60) + "p", strings.Repeat("q", 200),
+			"the limit is 1024; use a shorter prefix"},
 	} {
 		err := ValidateKeyLengths(c.prefix, testTenant, c.queue, "merged")
 		var e *KeyError
 		switch {
-		case c.words == "" && err != nil:
+		case c.wantErr == "" && err != nil:
 			t.Errorf("%s: %v", c.name, err)
-		case c.words != "" && (!errors.As(err, &e) || e.Queue != c.queue || !strings.Contains(err.Error(), c.words)):
+		case c.wantErr != "" && (!errors.As(err, &e) || e.Queue != c.queue ||
+			!strings.Contains(err.Error(), c.wantErr)):
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
@@ -102,7 +103,7 @@ func TestP15LongNames(t *testing.T) {
 
 // The keys of partitions match testdata/partitions.golden and never collide, even for long names
 // and names that other encoders confuse.
-func TestPartitionKeys(t *testing.T) {
+func TestPartitionKeysDoNotCollide(t *testing.T) {
 	in := testIntent()
 	in.Layout = "per-partition"
 	var out strings.Builder
@@ -138,9 +139,9 @@ func TestPartitionKeys(t *testing.T) {
 	}
 }
 
-// The date in a key follows the alignment. If an intent starts before every stamp, it is that of
-// the first record, or else of the window's end.
-func TestPathTime(t *testing.T) {
+// The date in a key follows the alignment. If an intent starts before every timestamp, it is that
+// of the first record, or else of the window's end.
+func TestKeyDateFollowsAlignment(t *testing.T) {
 	const first, end = 1791003600000000, 1791093600000000 // 2026-10-03T05:00, 2026-10-04T06:00
 	for _, c := range []struct {
 		start, first record.Micros
@@ -174,16 +175,16 @@ func TestPathTime(t *testing.T) {
 	}
 	in := testIntent()
 	if key, err := DataKey(in, KeyParams{Object: &stages.Object{}}); err == nil {
-		t.Errorf("an object of a partition in a merged window: %s", key)
+		t.Errorf("merged layout accepted a partition: %s", key)
 	}
 	in.Layout = "per-partition"
 	if key, err := DataKey(in, KeyParams{}); err == nil {
-		t.Errorf("an object of no partition: %s", key)
+		t.Errorf("per-partition layout accepted no partition: %s", key)
 	}
 }
 
-// When a queue is adopted, the longest possible key is checked for the configured layout.
-func TestLongestPartitionKey(t *testing.T) {
+// The longest possible key is checked for the configured layout.
+func TestKeyLengthCheckDependsOnLayout(t *testing.T) {
 	prefix := strings.Repeat("pppppppppppp/", 40) + "p"
 	for layout, fits := range map[string]bool{"merged": true, "per-partition": false} {
 		if err := ValidateKeyLengths(prefix, testTenant, strings.Repeat("q", 240), layout); (err == nil) != fits {

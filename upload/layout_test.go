@@ -38,7 +38,7 @@ func newPartitionedWindow() *partitionedWindow {
 	return s
 }
 
-// windowWithPartitions returns a spread of n partitions with small objects.
+// windowWithPartitions returns a window of n partitions with small objects.
 func windowWithPartitions(n int) *partitionedWindow {
 	s := newPartitionedWindow()
 	for i := range n {
@@ -47,7 +47,7 @@ func windowWithPartitions(n int) *partitionedWindow {
 	return s
 }
 
-// upload pushes the window through a stage, and calls most after each chunk.
+// upload pushes the window through a stage, and calls beforeChunk if it is not nil.
 func (s *partitionedWindow) upload(
 	ctx context.Context, st *Stage, pool *stages.ChunkPool, beforeChunk func(),
 ) (up *stages.Uploaded, err error) {
@@ -65,7 +65,8 @@ func (s *partitionedWindow) upload(
 			if j == len(chunks)-1 {
 				in.EndOfObject, in.EndOfJob = i < len(s.objects)-1, i == len(s.objects)-1
 				in.Stats = stages.Stats{
-					Records: o.offsets.Last - o.offsets.First + 1, Partitions: 1, MinTS: record.Micros(1791009457000000 + i),
+					Records: o.offsets.Last - o.offsets.First + 1, Partitions: 1,
+					MinTS: record.Micros(1791009457000000 + i),
 					MaxTS: record.Micros(1791009457500000 - i),
 				}
 			}
@@ -81,7 +82,8 @@ func (s *partitionedWindow) upload(
 	return up, nil
 }
 
-// checkStored fails the test unless the bucket holds every object of the window and a matching manifest.
+// checkStored fails the test unless the bucket holds every object of the window and a matching
+// manifest.
 func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.Uploaded) {
 	t.Helper()
 	text, _ := b.s3.Object(testManifestKey)
@@ -91,19 +93,22 @@ func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.
 	}
 	var records, size int64
 	for i, o := range s.objects {
-		key, err := DataKey(s.job.Intent, KeyParams{Tenant: testTenant, Queue: "orders", Ext: "jsonl.zst", Object: &o.offsets})
+		key, err := DataKey(s.job.Intent, KeyParams{
+			Tenant: testTenant, Queue: "orders", Ext: "jsonl.zst", Object: &o.offsets,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		want := Object{
-			Key: key, Bytes: int64(len(o.data)), Records: o.offsets.Last - o.offsets.First + 1, SHA256: fakes3.SHA256(o.data), Range: &o.offsets,
+			Key: key, Bytes: int64(len(o.data)), Records: o.offsets.Last - o.offsets.First + 1,
+			SHA256: fakes3.SHA256(o.data), Range: &o.offsets,
 		}
 		if got, _ := b.s3.Object(key); !bytes.Equal(got, o.data) {
 			t.Fatalf("%s has %d bytes of %d", key, len(got), len(o.data))
 		}
 		if got := m.Objects[i]; *got.Range != *want.Range || got.Key != want.Key || got.Bytes != want.Bytes ||
 			got.Records != want.Records || got.SHA256 != want.SHA256 {
-			t.Fatalf("the manifest says %+v, want %+v", got, want)
+			t.Fatalf("manifest entry %+v, want %+v", got, want)
 		}
 		records, size = records+want.Records, size+want.Bytes
 	}
@@ -117,9 +122,9 @@ func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.
 	}
 }
 
-// Small objects are uploaded concurrently, large ones in parts and alone. The manifest comes last
-// and lists them in the order of the partitions.
-func TestSpreadWindow(t *testing.T) {
+// Small objects are uploaded concurrently, large ones in parts and one at a time. The manifest
+// comes last and lists them in the order of the partitions.
+func TestPartitionedWindowUploadsManifestLast(t *testing.T) {
 	for name, sizes := range map[string][]int{
 		"none": {}, "one": {10}, "small": {10, 20, 30}, "large between": {10, 7 << 20, 20},
 		"large first": {12 << 20, 1}, "all large": {6 << 20, 6 << 20},
@@ -158,8 +163,8 @@ func TestSpreadWindow(t *testing.T) {
 
 // With a slow store, the number of concurrent objects is limited, and memory stays within Memory
 // and ManifestMemory, whatever the number and sizes of the objects.
-func TestSpreadMemory(t *testing.T) {
-	// MiB, MiB, least number of concurrent objects
+func TestPartitionedWindowMemoryIsBounded(t *testing.T) {
+	// Sizes are in MiB; objects is the minimum expected concurrency.
 	for _, c := range []struct{ part, threshold, objects int64 }{{5, 64, 12}, {5, 5, 12},
 		{16, 64, putsInFlight}}[:rounds.Of(3, 1)] {
 		synctest.Test(t, func(t *testing.T) {
@@ -196,11 +201,11 @@ func TestSpreadMemory(t *testing.T) {
 			}
 			s.checkStored(t, b, up)
 			if bound := Memory(c.part*mib, c.threshold*mib); held > bound || held < bound-mib {
-				t.Errorf("%v: %d MiB of objects were held, Memory says %d", c, held/mib, bound/mib)
+				t.Errorf("%v: %d MiB of objects were held, the bound is %d", c, held/mib, bound/mib)
 			}
 			if text, _ := b.s3.Object(testManifestKey); manifest > ManifestMemory || len(text) < 2*MinPart ||
 				manifestPool.InUse() != 0 {
-				t.Errorf("%v: a manifest of %d bytes held %d bytes, ManifestMemory is %d; %d are out",
+				t.Errorf("%v: a manifest of %d bytes held %d bytes, ManifestMemory is %d; %d leaked",
 					c, len(text), manifest, ManifestMemory, manifestPool.InUse())
 			}
 			if inFlight < c.objects || inFlight > 16 {
@@ -213,13 +218,13 @@ func TestSpreadMemory(t *testing.T) {
 // If any object of a window cannot be stored, the window fails with the name of that object,
 // without a manifest, and releases everything. The next attempt puts the same bytes under the same
 // keys.
-func TestSpreadFaults(t *testing.T) {
+func TestFailedObjectFailsWindow(t *testing.T) {
 	for _, n := range []int{0, 1, 20, 38, 39} {
 		for name, rule := range map[string]fakes3.Rule{
-			"refused":   {Status: 403, Code: "AccessDenied"},
-			"no answer": {Disconnect: fakes3.BeforeResponse},
-			"torn":      {Disconnect: fakes3.MidBody},
-			"mute":      {Delay: time.Hour},
+			"rejected":    {Status: 403, Code: "AccessDenied"},
+			"no response": {Disconnect: fakes3.BeforeResponse},
+			"torn":        {Disconnect: fakes3.MidBody},
+			"timeout":     {Delay: time.Hour},
 		} {
 			t.Run(fmt.Sprintf("%s at %d", name, n), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
@@ -237,7 +242,7 @@ func TestSpreadFaults(t *testing.T) {
 						t.Errorf("got %v", err)
 					}
 					if _, exists := b.s3.Object(testManifestKey); exists || manifestPool.InUse() != 0 {
-						t.Errorf("a manifest: %v, %d bytes are out", exists, manifestPool.InUse())
+						t.Errorf("manifest exists: %v, %d bytes leaked", exists, manifestPool.InUse())
 					}
 					before := map[string]string{}
 					for _, key := range b.s3.Keys() {
@@ -264,7 +269,7 @@ func TestSpreadFaults(t *testing.T) {
 
 // If a part of a long manifest or its completion fails, there is no manifest and no open upload,
 // and the next attempt stores it.
-func TestLongManifestFaults(t *testing.T) {
+func TestFailedMultipartManifestIsAborted(t *testing.T) {
 	for _, op := range []string{"multipart_create", "multipart_part", "multipart_complete"}[:rounds.Of(3, 1)] {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
@@ -282,8 +287,9 @@ func TestLongManifestFaults(t *testing.T) {
 				!strings.Contains(err.Error(), testManifestKey) {
 				t.Errorf("%s: %v", op, err)
 			}
-			if _, exists := b.s3.Object(testManifestKey); exists || b.s3.OpenUploads() != 0 || manifestPool.InUse() != 0 {
-				t.Errorf("%s: a manifest: %v, %d open uploads, %d bytes out",
+			if _, exists := b.s3.Object(testManifestKey); exists || b.s3.OpenUploads() != 0 ||
+				manifestPool.InUse() != 0 {
+				t.Errorf("%s: manifest exists: %v, %d open uploads, %d bytes leaked",
 					op, exists, b.s3.OpenUploads(), manifestPool.InUse())
 			}
 			b.s3.ClearRules()
@@ -298,7 +304,7 @@ func TestLongManifestFaults(t *testing.T) {
 
 // A redo sends nothing if its window is already uploaded, even with hundreds of objects. If the
 // manifest is that of another window, it sends everything.
-func TestSpreadRedo(t *testing.T) {
+func TestRedoSkipsUploadedPartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		var pool stages.ChunkPool
@@ -326,8 +332,8 @@ func TestSpreadRedo(t *testing.T) {
 	})
 }
 
-// When a pass ends, its running uploads end too.
-func TestSpreadIsCut(t *testing.T) {
+// When a pipeline run ends, its running uploads end too.
+func TestCancelStopsConcurrentPuts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "put", Hold: make(chan struct{})})
@@ -335,7 +341,8 @@ func TestSpreadIsCut(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(10*time.Second, func() { cancel(errLeaseLost) })
 		var pool stages.ChunkPool
-		if _, err := windowWithPartitions(100).upload(ctx, newTestStage(b, 5<<20, nil), &pool, nil); !errors.Is(err, errLeaseLost) {
+		if _, err := windowWithPartitions(100).upload(ctx, newTestStage(b, 5<<20, nil), &pool, nil); !errors.Is(err,
+			errLeaseLost) {
 			t.Error(err)
 		}
 		if n := len(b.s3.Requests()); n > putsInFlight {

@@ -9,7 +9,7 @@ import (
 	"queen/stages"
 )
 
-// Manifest says what a window consists of (docs/formats.md 7.3). It is a pure function of the
+// Manifest lists the contents of a window (docs/formats.md 7.3). It is a pure function of the
 // intent and of the bytes that were sent, so a redo writes the same manifest.
 type Manifest struct {
 	Sink        string        `json:"sink"`
@@ -39,20 +39,21 @@ type Object struct {
 	Bytes   int64  `json:"bytes"` // stored, after compression
 	Records int64  `json:"records"`
 	SHA256  string `json:"sha256"` // lower-case hex of the stored bytes
-	// Range says which of several objects of the window it is: partition, firstOffset, lastOffset. nil
-	// = it is the only one, and the three are left out.
+	// Range holds partition, firstOffset and lastOffset. It is nil in the merged layout, where
+	// these fields are omitted.
 	Range *stages.Object `json:"-"`
 }
 
-// LostRange is a range of offsets, both ends included, that retention removed before the sink read it.
+// LostRange is a range of offsets, both ends included, that retention removed before the sink read
+// it.
 type LostRange struct {
 	Partition string `json:"partition"`
 	From      int64  `json:"from"`
 	To        int64  `json:"to"`
 }
 
-// describesWindow reports whether a manifest describes the window of an intent, in whatever format it was
-// written.
+// describesWindow reports whether a manifest describes the window of an intent, in whatever format
+// it was written.
 func (m *Manifest) describesWindow(id Identity, in sinkapi.Intent) bool {
 	return m.Sink == id.Sink && m.Tenant == id.Tenant && m.Queue == id.Queue && m.K == in.K && m.Start == in.Start &&
 		m.End == in.End

@@ -48,7 +48,7 @@ func TestManifestGolden(t *testing.T) {
 }
 
 // Every string in a manifest is read back unchanged, and escaped only where the format requires it.
-func TestManifestStrings(t *testing.T) {
+func TestManifestStringsRoundTrip(t *testing.T) {
 	m := goldenManifest()
 	m.Queue = "a\"\\/\b\f\n\r\t\x00\x1f\x7f<&>\u2028é😀"
 	m.MinTS, m.MaxTS = nil, nil
@@ -133,7 +133,7 @@ func TestLongManifestIsRead(t *testing.T) {
 			t.Fatal(c)
 		}
 		if _, err := ParseManifest(bytes.Replace(text, []byte(c[0]), []byte(c[1]), 1)); err == nil {
-			t.Errorf("taken: %s", c[1])
+			t.Errorf("accepted: %s", c[1])
 		}
 	}
 }

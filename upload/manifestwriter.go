@@ -2,11 +2,11 @@ package upload
 
 import "context"
 
-// manifestWriter is the manifest of a window, written while its objects are: a window of 100,000
-// partitions has tens of megabytes of them.
+// manifestWriter streams a manifest while the window's objects are uploaded. With 100,000
+// partitions it is tens of megabytes long.
 type manifestWriter struct {
 	sidecar *Sidecar
-	buf     []byte // scratch: what is written next
+	buf     []byte // scratch space
 	first   bool   // no object has been written
 }
 
@@ -26,7 +26,7 @@ func (w *manifestWriter) addObject(ctx context.Context, o Object) error {
 // the manifest.
 func (w *manifestWriter) finish(ctx context.Context, m *Manifest) error {
 	w.buf = m.appendTotals(w.buf)
-	for i, l := range m.Lost { // retention may have taken something of each partition
+	for i, l := range m.Lost { // there may be one range per partition
 		w.buf = l.append(w.buf, i == 0)
 		if err := w.flush(ctx); err != nil {
 			return err
@@ -45,5 +45,5 @@ func (w *manifestWriter) flush(ctx context.Context) error {
 	return err
 }
 
-// abort gives the manifest up if it is not finished.
+// abort discards an unfinished manifest.
 func (w *manifestWriter) abort(ctx context.Context) { w.sidecar.Abort(ctx) }

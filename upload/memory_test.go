@@ -20,7 +20,7 @@ const mib = 1 << 20
 
 // With a slow store, the encoder runs ahead as far as it may. Then the stage holds exactly as much
 // as Memory says, and never more.
-func TestMemoryIsKnown(t *testing.T) {
+func TestPeakMemoryMatchesBound(t *testing.T) {
 	for _, c := range []struct{ part, threshold, size, want int64 }{ // MiB
 		{16, 64, 66, 49}, {16, 5, 66, 48}, {5, 64, 26, 16}, {5, 5, 26, 15}, {5, 12, 26, 15}, {8, 20, 33, 24},
 		{5, 64, 15, 16},
@@ -49,7 +49,7 @@ func TestMemoryIsKnown(t *testing.T) {
 				mustBeReleased(&pool)
 				bound := Memory(c.part*mib, c.threshold*mib)
 				if bound != c.want*mib || peak > bound || c.size*mib >= bound && peak != bound {
-					t.Errorf("%d MiB were held, Memory says %d, want %d", peak/mib, bound/mib, c.want)
+					t.Errorf("%d MiB were held, the bound is %d, want %d", peak/mib, bound/mib, c.want)
 				}
 				if got, _ := b.s3.Object(testDataKey); !bytes.Equal(got, data) {
 					t.Errorf("the object has %d bytes of %d", len(got), len(data))
@@ -61,7 +61,7 @@ func TestMemoryIsKnown(t *testing.T) {
 
 // Parts have the configured size, except for the last. A single PUT carries at most three times
 // that size.
-func TestPartSize(t *testing.T) {
+func TestPartsHaveConfiguredSize(t *testing.T) {
 	for _, c := range []struct {
 		part, threshold int64 // MiB
 		size            int
@@ -103,9 +103,9 @@ func TestPartSize(t *testing.T) {
 	}
 }
 
-// An impossible part size fails the window before anything is sent, and the error gives the allowed
+// An invalid part size fails the window before anything is sent, and the error gives the allowed
 // range.
-func TestImpossibleParts(t *testing.T) {
+func TestInvalidPartSizeIsRejected(t *testing.T) {
 	for _, part := range []int64{1, 4 * mib, 5*mib + 1, 17 * mib, -1} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
@@ -125,10 +125,12 @@ func TestImpossibleParts(t *testing.T) {
 
 // Parts are hashed while they fill, so that nothing is left to hash after the last byte, and no
 // byte of the first part is hashed twice.
-func TestHashesAreReady(t *testing.T) {
+func TestPartsAreHashedIncrementally(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
-		o := newObjectWriter(StageOptions{Client: b.Client, PartSize: 5 * mib, Threshold: 5 * mib, Hook: func(string) {}}, "k",
+		o := newObjectWriter(StageOptions{
+			Client: b.Client, PartSize: 5 * mib, Threshold: 5 * mib, Hook: func(string) {},
+		}, "k",
 			"text/plain", true, func(context.Context) error { return nil })
 		var pool stages.ChunkPool
 		for i, d := range chunked(fakes3.Pattern(13*mib), stages.ChunkBytes) {
@@ -137,7 +139,7 @@ func TestHashesAreReady(t *testing.T) {
 			}
 			for _, s := range o.pending {
 				if s.first && s.sha != nil || !s.first && o.upload != nil && s.hashed != len(s.chunks) {
-					t.Errorf("chunk %d: a part of %d chunks, the first %v, %d of them hashed by itself",
+					t.Errorf("chunk %d: part has %d chunks, first=%v, hashed=%d",
 						i, len(s.chunks), s.first, s.hashed)
 				}
 			}
@@ -149,7 +151,7 @@ func TestHashesAreReady(t *testing.T) {
 
 // The MD5 of a single PUT is correct whether it was computed ahead or not. After an object in parts
 // it is not computed ahead.
-func TestMD5IsGuessed(t *testing.T) {
+func TestMD5IsComputedSpeculatively(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		s := NewStage(StageOptions{
@@ -168,7 +170,7 @@ func TestMD5IsGuessed(t *testing.T) {
 						t.Fatal(err)
 					}
 					if (s.window.obj.md5 != nil) != c.ahead {
-						t.Errorf("object %d: an MD5 ahead of time: %v", i, !c.ahead)
+						t.Errorf("object %d: speculative MD5 = %v", i, !c.ahead)
 					}
 					continue
 				}
@@ -191,7 +193,7 @@ func TestMD5IsGuessed(t *testing.T) {
 }
 
 // The manifest is written in pieces, however many records were lost.
-func TestManifestOfManyLosses(t *testing.T) {
+func TestLostRangesAreStreamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		job := testJob()
@@ -216,7 +218,7 @@ func TestManifestOfManyLosses(t *testing.T) {
 			t.Fatalf("a manifest of %d bytes: %v", len(text), err)
 		}
 		if n := cap(writer.buf); n > 64<<10 {
-			t.Errorf("%d bytes were held beside the chunks", n)
+			t.Errorf("scratch buffer grew to %d bytes", n)
 		}
 	})
 }

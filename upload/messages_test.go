@@ -15,7 +15,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/errors.golden")
 
-// TestErrorMessages triggers the errors that this package reports to operators and compares them with testdata/errors.golden.
+// TestErrorMessages triggers the errors that this package reports to operators and compares them
+// with testdata/errors.golden.
 func TestErrorMessages(t *testing.T) {
 	const path = "testdata/errors.golden"
 	got := strings.Join(uploadErrors(t), "\n") + "\n"

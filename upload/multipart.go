@@ -27,14 +27,14 @@ const (
 	maxParts = 10_000
 )
 
-// partBuffer is one part: the chunks of it, and their hash as far as it is known.
+// partBuffer holds the chunks of one part and their running hash.
 type partBuffer struct {
 	chunks []stages.Chunk
 	size   int64
-	first  bool      // the first part of the object: its hash is the object's so far, so no byte is hashed twice
-	sha    hash.Hash // of the first `hashed` chunks; nil = of none
+	first  bool      // the first part reuses the object's running hash
+	sha    hash.Hash // covers chunks[:hashed]; may be nil
 	hashed int
-	sum    string // of all of it, hex; "" = not known yet
+	sum    string // final hex digest, or "" if not yet computed
 }
 
 func (part *partBuffer) add(c stages.Chunk) {
@@ -52,7 +52,7 @@ func (part *partBuffer) updateHash() {
 	}
 }
 
-// sha256 returns the hash of the whole span.
+// sha256 returns the hash of the whole part.
 func (part *partBuffer) sha256() string {
 	if part.sum == "" {
 		part.updateHash()
@@ -69,7 +69,7 @@ func (part *partBuffer) data() [][]byte {
 	return out
 }
 
-// release gives the chunks back: nothing reads them any more.
+// release returns the chunks to their pool.
 func (part *partBuffer) release() {
 	for _, c := range part.chunks {
 		c.Release()
@@ -83,7 +83,7 @@ type multipartUpload struct {
 	key    string
 	id     string
 	hook   func(point string)
-	ctx    context.Context // of this upload: it spans several calls and ends with the first failing part
+	ctx    context.Context // cancelled when a part fails
 	cancel context.CancelCauseFunc
 	slots  *semaphore.Weighted // limits the parts in flight
 	group  sync.WaitGroup
@@ -99,8 +99,8 @@ func newMultipartUpload(ctx context.Context, c *s3client.Client, key, id string,
 	return u
 }
 
-// send starts to send the next part, and waits only for room. It takes ownership of the span,
-// whether it fails or not.
+// send waits for a slot and uploads the next part in the background. It takes ownership of the
+// part, even on error.
 func (u *multipartUpload) send(part *partBuffer) error {
 	n, err := u.reservePart()
 	if err != nil {
@@ -137,7 +137,7 @@ func goSafe(group *sync.WaitGroup, fail context.CancelCauseFunc, fn func()) {
 	})
 }
 
-// reservePart waits for room for one more part and returns its number, from 0.
+// reservePart waits for a slot and returns the next part's index, counted from 0.
 func (u *multipartUpload) reservePart() (n int, err error) {
 	if u.slots.Acquire(u.ctx, 1) != nil {
 		return 0, context.Cause(u.ctx)
@@ -149,7 +149,7 @@ func (u *multipartUpload) reservePart() (n int, err error) {
 	u.mu.Unlock()
 	if n >= maxParts {
 		return 0, u.client.WrapError(s3client.OpMultipartPart, u.key,
-			fmt.Errorf("the object has more than %d parts, and no store takes more: set a smaller QUEEN_S3_TARGET_MB",
+			fmt.Errorf("object exceeds the S3 limit of %d parts: lower QUEEN_S3_TARGET_MB",
 				maxParts))
 	}
 	if midUpload {
@@ -158,7 +158,7 @@ func (u *multipartUpload) reservePart() (n int, err error) {
 	return n, nil
 }
 
-// wait returns the tags of all parts once they are there.
+// wait waits for all parts and returns their ETags.
 func (u *multipartUpload) wait() ([]string, error) {
 	u.group.Wait()
 	if u.ctx.Err() != nil {

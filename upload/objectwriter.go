@@ -13,15 +13,14 @@ import (
 	"queen/upload/s3client"
 )
 
-// objectWriter streams one data object to a bucket: in one PUT up to the limit, above it in parts that
-// are sent while the next ones are being made.
+// objectWriter streams one object to a bucket. Up to putLimit it uses a single PUT; above that it
+// uploads parts while later ones are still being encoded.
 //
 // Invariants:
-//   - The bytes are hashed in the order in which they come, so the hash is that of the object,
-//     however it is sent. All digests of a request are ready when the body is whole. (The MD5 is a
-//     guess: an object that is sent in parts does not need it, so it is computed on the way only if
-//     the last object went in one PUT.)
-//   - No request is sent before begin has returned nil.
+//   - Bytes are hashed in order as they arrive, so digests are ready when a body is complete and
+//     the object's hash does not depend on how it is sent. Only a single PUT needs the MD5, so it
+//     is computed speculatively, if the previous object fit in one.
+//   - No request is sent before beforeSend has returned nil.
 //   - At most Memory bytes are held. Chunks are kept, not copied, and are released when the request
 //     that carries them is over and nothing can read them any more, or when the object is aborted.
 //   - The first failing part fails the object. Every goroutine ends before finish or abort returns,
@@ -30,33 +29,33 @@ import (
 //
 // Outline:
 //
-//	write   -> keep the chunk; above the limit cut parts and send them
+//	write   -> buffer the chunk; above putLimit, send each full part
 //	finish  -> PUT everything, or send the last part, wait, complete
 //	abort   -> cancel, wait, abort the upload
 type objectWriter struct {
 	client      *s3client.Client
 	key         string
 	contentType string
-	partSize    int64                           // bytes of a part
-	putLimit    int64                           // bytes up to which one PUT carries all
-	beforeSend  func(ctx context.Context) error // once, right before the first request
+	partSize    int64                           // bytes
+	putLimit    int64                           // largest single PUT, in bytes
+	beforeSend  func(ctx context.Context) error // called before the first request
 	hook        func(point string)              // the crash point between two parts
 	sequential  bool                            // one part is sent at a time, and write waits for it
 
 	sha     hash.Hash
 	md5     hash.Hash // only a single PUT needs it; nil = computed when the PUT is sent
 	size    int64
-	pending []*partBuffer    // parts not sent yet; all but the last are whole
-	upload  *multipartUpload // nil until the limit is passed
+	pending []*partBuffer    // parts not sent yet; all but the last are full
+	upload  *multipartUpload // nil until size exceeds putLimit
 }
 
-// maxSinglePut is the most that one PUT carries, in bytes. An object that would need more memory
-// than parts in flight do is sent in parts.
+// maxSinglePut returns the size limit of a single PUT, which must not need more memory than a
+// multipart upload.
 func maxSinglePut(partSize, threshold int64) int64 { return min(threshold, (partsInFlight+1)*partSize) }
 
 // Memory returns how many bytes of chunks a stage with these options holds at most: a full PUT and
 // the chunk that exceeds it, or the parts in flight and the one being filled. It does not include
-// what the encoder and the edge before the stage hold, nor the buffers of connections (some 50 KB a
+// what the encoder and the input channel hold, nor the buffers of connections (about 50 KB per
 // request).
 func Memory(partSize, threshold int64) int64 {
 	single := maxSinglePut(partSize, threshold)/stages.ChunkBytes + 1
@@ -64,8 +63,10 @@ func Memory(partSize, threshold int64) int64 {
 	return max(single, multipart) * stages.ChunkBytes
 }
 
-// newObjectWriter starts an object; small says that it is expected to go in one PUT.
-func newObjectWriter(opts StageOptions, key, contentType string, small bool, beforeSend func(context.Context) error) *objectWriter {
+// newObjectWriter starts an object. If small is set, it is expected to fit in one PUT.
+func newObjectWriter(
+	opts StageOptions, key, contentType string, small bool, beforeSend func(context.Context) error,
+) *objectWriter {
 	obj := &objectWriter{
 		client:      opts.Client,
 		key:         key,
@@ -82,8 +83,8 @@ func newObjectWriter(opts StageOptions, key, contentType string, small bool, bef
 	return obj
 }
 
-// write takes ownership of a chunk, whether it fails or not. It blocks while the maximum number of
-// parts is in flight.
+// write takes ownership of a chunk, even on error. It blocks while the maximum number of parts is
+// in flight.
 func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 	if len(chunk.Data) == 0 {
 		chunk.Release()
@@ -132,7 +133,7 @@ func (w *objectWriter) buffer(chunk stages.Chunk) {
 // sum is the hash of all bytes so far.
 func (w *objectWriter) sum() string { return hex.EncodeToString(w.sha.Sum(nil)) }
 
-// popPart removes the first part of what is held.
+// popPart removes and returns the first pending part.
 func (w *objectWriter) popPart() *partBuffer {
 	out := w.pending[0]
 	w.pending = w.pending[1:]
@@ -151,13 +152,13 @@ func (w *objectWriter) startMultipart(ctx context.Context) error {
 	return nil
 }
 
-// objectSummary is what a manifest says of an object.
+// objectSummary is an object's size and hash, for the manifest.
 type objectSummary struct {
 	bytes  int64
 	sha256 string
 }
 
-// summary returns what a manifest says of an object whose last chunk has come.
+// summary must be called after the last write.
 func (w *objectWriter) summary() objectSummary { return objectSummary{bytes: w.size, sha256: w.sum()} }
 
 // pendingChunks returns how many chunks are held and not being sent.
@@ -218,7 +219,7 @@ func (w *objectWriter) putSingle(ctx context.Context, sha256Hex string) error {
 	return err
 }
 
-// releasePending releases what is not sent.
+// releasePending releases the chunks of all pending parts.
 func (w *objectWriter) releasePending() {
 	for _, part := range w.pending {
 		part.release()
@@ -226,8 +227,7 @@ func (w *objectWriter) releasePending() {
 	w.pending = nil
 }
 
-// abort ends an object that is not finished. It is safe on any object and works although ctx has
-// ended.
+// abort discards an unfinished object. It is safe in any state, even if ctx is cancelled.
 func (w *objectWriter) abort(ctx context.Context) {
 	w.releasePending()
 	if u := w.upload; u != nil {
@@ -238,4 +238,4 @@ func (w *objectWriter) abort(ctx context.Context) {
 	}
 }
 
-var errAborted = errors.New("the upload was given up")
+var errAborted = errors.New("upload aborted")

@@ -16,7 +16,7 @@ import (
 const (
 	// maxString is the limit for a string of a manifest, in bytes: no name or key comes near it.
 	maxString = 1 << 20
-	// maxLost is the limit for what is kept of `lost`, in bytes of its text.
+	// maxLost limits the encoded size of the `lost` array, in bytes.
 	maxLost = 256 << 20
 )
 
@@ -32,9 +32,8 @@ func ParseManifest(text []byte) (*Manifest, error) {
 	return m, nil
 }
 
-// readManifest reads a manifest as strictly as ParseManifest and passes its objects on one by one,
-// so that they take no memory: a window of 100,000 partitions has tens of megabytes of them. Sums
-// and numbers are not compared with each other.
+// readManifest is like ParseManifest but passes the objects to visit instead of keeping them,
+// because they can take tens of megabytes. It does not check the totals.
 func readManifest(r io.Reader, visit func(Object)) (*Manifest, error) {
 	p := &manifestParser{r: bufio.NewReaderSize(r, 32<<10)}
 	m := &Manifest{Lost: []LostRange{}}
@@ -64,13 +63,13 @@ func readManifest(r io.Reader, visit func(Object)) (*Manifest, error) {
 	p.literal(`}`)
 	p.end()
 	if p.err != nil {
-		return nil, fmt.Errorf("manifest: it is not in the form that queen writes, or it was cut short: %w", p.err)
+		return nil, fmt.Errorf("manifest is malformed or truncated: %w", p.err)
 	}
 	return m, nil
 }
 
-// manifestParser reads from the front of a text. After the first error it reads nothing more and
-// returns zeros.
+// manifestParser is a streaming parser with a sticky error: after a failure, its methods return
+// zero values.
 type manifestParser struct {
 	r            *bufio.Reader
 	offset       int64 // bytes
@@ -137,7 +136,7 @@ func (p *manifestParser) lost() (l LostRange) {
 }
 
 // more reports whether another element of a list begins here, and skips the comma before it. An
-// element begins with open; close ends the list.
+// element begins with opening; closing ends the list.
 func (p *manifestParser) more(opening, closing byte) bool {
 	b, err := p.r.Peek(1)
 	if p.err != nil || err != nil || b[0] == closing {
@@ -153,7 +152,7 @@ func (p *manifestParser) more(opening, closing byte) bool {
 	return p.err == nil
 }
 
-// accept skips text if it comes here, and reports whether it did.
+// accept consumes text if it is next in the input, and reports whether it was.
 func (p *manifestParser) accept(text string) bool {
 	if b, err := p.r.Peek(len(text)); p.err != nil || err != nil || string(b) != text {
 		return false
@@ -178,7 +177,7 @@ func (p *manifestParser) integer() int64 {
 	return n
 }
 
-// digits reads what a number may consist of into raw.
+// digits reads the characters of a number into raw.
 func (p *manifestParser) digits() []byte {
 	p.raw = p.raw[:0]
 	for p.err == nil && len(p.raw) < 21 {

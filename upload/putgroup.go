@@ -7,40 +7,44 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// putsInFlight is how many objects of a window are sent at once, each in one request: as many as
-// the client keeps connections.
+// putsInFlight limits the concurrent PUTs of a window. It equals the client's connection pool size.
 const putsInFlight = 16
 
 // putGroup sends whole objects of one window in parallel, each in one request.
 //
 // Invariants:
-//   - The chunks that they hold, and those that room has granted, are at most `most` together.
-//   - The first that fails ends the others, and its error is what each later call returns.
-//   - When idle returns nil, the store has confirmed all of them. After stop no goroutine runs and
-//     no chunk is held.
+//   - Chunks in flight plus those granted by waitForCapacity never exceed maxChunks.
+//   - The first failure cancels the other requests and is returned by every later call.
+//   - When waitIdle returns nil, the store has confirmed all objects. After stop no goroutine runs
+//     and no chunk is held.
 //
-// start, room, idle and stop are called by one goroutine.
+// start, waitForCapacity, waitIdle and stop must be called from one goroutine.
 type putGroup struct {
-	ctx       context.Context // of the window: it spans several calls and ends with the first object that fails
+	ctx       context.Context // cancelled when an object fails
 	cancel    context.CancelCauseFunc
-	maxChunks int64 // chunks
+	maxChunks int64
 	hook      func(point string)
 	slots     *semaphore.Weighted // limits the requests in flight
-	finished  chan struct{}       // signals that one has ended
+	finished  chan struct{}       // signalled when a request ends
 	group     sync.WaitGroup
 
 	mu   sync.Mutex
-	held int64 // chunks
+	held int64 // chunks in flight
 }
 
 func newPutGroup(ctx context.Context, maxChunks int64, hook func(string)) *putGroup {
-	g := &putGroup{maxChunks: maxChunks, hook: hook, slots: semaphore.NewWeighted(putsInFlight), finished: make(chan struct{}, 1)}
+	g := &putGroup{
+		maxChunks: maxChunks,
+		hook:      hook,
+		slots:     semaphore.NewWeighted(putsInFlight),
+		finished:  make(chan struct{}, 1),
+	}
 	g.ctx, g.cancel = context.WithCancelCause(ctx)
 	return g
 }
 
-// start starts to send an object, and waits only for its turn. It takes ownership of the object,
-// whether it fails or not.
+// start waits for a slot and uploads an object in the background. It takes ownership of the object,
+// even on error.
 func (g *putGroup) start(o *objectWriter) error {
 	if g.slots.Acquire(g.ctx, 1) != nil {
 		o.releasePending()
@@ -70,7 +74,7 @@ func (g *putGroup) addHeld(chunks int64) {
 	g.held += chunks
 }
 
-// waitForCapacity waits until this many more chunks can be held beside those in flight.
+// waitForCapacity waits until this many more chunks can be held in addition to those in flight.
 func (g *putGroup) waitForCapacity(chunks int64) error {
 	return g.waitUntil(func(held int64) bool { return held+chunks <= g.maxChunks })
 }
@@ -80,9 +84,9 @@ func (g *putGroup) waitIdle() error {
 	return g.waitUntil(func(held int64) bool { return held == 0 })
 }
 
-// waitUntil reads what is held before it checks for a failure. An object that fails reports that before
-// it releases its chunks, so chunks that are free here were not freed by a failure. The other way
-// round, an object could fail in between, and the window would count as sent without it.
+// waitUntil waits until ready returns true or nothing is in flight. It must read held before
+// checking for failure: a failed request cancels ctx before it decrements held. In the opposite
+// order, a request could fail between the two reads and be mistaken for a success.
 func (g *putGroup) waitUntil(ready func(held int64) bool) error {
 	for {
 		g.mu.Lock()

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// hookContext is a context that runs a function right after the first look at it.
+// hookContext runs hook right after the first call to Err.
 type hookContext struct {
 	context.Context
 	hook func()
@@ -23,13 +23,13 @@ func (b *hookContext) Err() error {
 
 // An object that fails while the window checks whether it has to wait must not count as sent: the
 // manifest would name it.
-func TestFailureBetweenTwoLooks(t *testing.T) {
+func TestFailureDuringWaitIsReported(t *testing.T) {
 	for name, wait := range map[string]func(p *putGroup) error{
 		"idle": (*putGroup).waitIdle,
 		"room": func(p *putGroup) error { return p.waitForCapacity(1) },
 	} {
 		p := newPutGroup(t.Context(), 1, func(string) {})
-		errDenied := errors.New("refused")
+		errDenied := errors.New("rejected")
 		p.addHeld(1)
 		fail := func() { // as start's goroutine does
 			p.cancel(errDenied)

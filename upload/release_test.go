@@ -15,8 +15,7 @@ import (
 	"queen/upload/s3client"
 )
 
-// fakeEncoder is a fake of the stage before: it makes a window of n chunks, and then fails if it has an
-// error.
+// fakeEncoder emits a window of n chunks and then returns err.
 type fakeEncoder struct {
 	pool *stages.ChunkPool
 	n    int
@@ -41,72 +40,87 @@ func (fakeEncoder) Drain(context.Context, func(stages.Chunk) error) error { retu
 
 // All chunks of a failed window are released when the pipeline has ended and the stage is closed,
 // wherever they were: in the encoder, between the stages, in a hanging part, or in a waiting one.
-func TestDeadWindowsGiveEverythingBack(t *testing.T) {
+func TestFailedWindowReleasesAllChunks(t *testing.T) {
 	errLeaseLost := errors.New("the lease is lost")
 	for _, c := range []struct {
-		name   string
-		rule   func() fakes3.Rule
-		deaf   bool
-		chunks int
-		enc    error
-		redo   bool
-		says   string
+		name      string
+		rule      func() fakes3.Rule
+		blackhole bool
+		chunks    int
+		encodeErr error
+		redo      bool
+		wantErr   string
 	}{
 		{
-			name: "a part has no answer", rule: func() fakes3.Rule {
-				return fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})}
-			}, chunks: 40, says: errLeaseLost.Error(),
+			name:    "a part has no response",
+			rule:    func() fakes3.Rule { return fakes3.Rule{Op: "multipart_part", Hold: make(chan struct{})} },
+			chunks:  40,
+			wantErr: errLeaseLost.Error(),
 		},
 		{
-			name: "a part is not read", rule: func() fakes3.Rule {
-				return fakes3.Rule{Op: "multipart_part", Stall: make(chan struct{})}
-			}, chunks: 40, says: errLeaseLost.Error(),
+			name:    "a part is not read",
+			rule:    func() fakes3.Rule { return fakes3.Rule{Op: "multipart_part", Stall: make(chan struct{})} },
+			chunks:  40,
+			wantErr: errLeaseLost.Error(),
 		},
 		{
-			name: "the upload is never begun", rule: func() fakes3.Rule {
-				return fakes3.Rule{Op: "multipart_create", Hold: make(chan struct{})}
-			}, chunks: 40, says: errLeaseLost.Error(),
+			name:    "create has no response",
+			rule:    func() fakes3.Rule { return fakes3.Rule{Op: "multipart_create", Hold: make(chan struct{})} },
+			chunks:  40,
+			wantErr: errLeaseLost.Error(),
 		},
 		{
-			name: "a PUT has no answer", rule: func() fakes3.Rule {
-				return fakes3.Rule{Op: "put", Hold: make(chan struct{})}
-			}, chunks: 4, says: errLeaseLost.Error(),
+			name:    "a PUT has no response",
+			rule:    func() fakes3.Rule { return fakes3.Rule{Op: "put", Hold: make(chan struct{})} },
+			chunks:  4,
+			wantErr: errLeaseLost.Error(),
 		},
 		{
-			name: "a PUT is not read", rule: func() fakes3.Rule {
-				return fakes3.Rule{Op: "put", Stall: make(chan struct{})}
-			}, chunks: 4, says: errLeaseLost.Error(),
-		},
-		{name: "deaf", rule: func() fakes3.Rule { return fakes3.Rule{} }, deaf: true, chunks: 40, says: errLeaseLost.Error()},
-		{
-			name: "a part is refused", rule: func() fakes3.Rule {
-				return fakes3.Rule{Op: "multipart_part", Part: 2, Status: 403}
-			}, chunks: 40, says: "403",
+			name:    "a PUT is not read",
+			rule:    func() fakes3.Rule { return fakes3.Rule{Op: "put", Stall: make(chan struct{})} },
+			chunks:  4,
+			wantErr: errLeaseLost.Error(),
 		},
 		{
-			name: "a PUT is refused", rule: func() fakes3.Rule { return fakes3.Rule{Op: "put", Status: 403} },
-			chunks: 4, says: "403",
+			name: "blackhole", rule: func() fakes3.Rule { return fakes3.Rule{} }, blackhole: true, chunks: 40,
+			wantErr: errLeaseLost.Error(),
 		},
 		{
-			name: "complete is refused", rule: func() fakes3.Rule {
-				return fakes3.Rule{Op: "multipart_complete", Status: 403}
-			}, chunks: 40, says: "403",
+			name:    "a part is rejected",
+			rule:    func() fakes3.Rule { return fakes3.Rule{Op: "multipart_part", Part: 2, Status: 403} },
+			chunks:  40,
+			wantErr: "403",
 		},
 		{
-			name: "the look before it is refused", rule: func() fakes3.Rule {
-				return fakes3.Rule{Op: "get", Status: 400}
-			}, chunks: 40, redo: true, says: "400",
+			name:    "a PUT is rejected",
+			rule:    func() fakes3.Rule { return fakes3.Rule{Op: "put", Status: 403} },
+			chunks:  4,
+			wantErr: "403",
 		},
 		{
-			name: "the encoder fails", rule: func() fakes3.Rule { return fakes3.Rule{} }, chunks: 33,
-			enc: errors.New("a body is damaged"), says: "a body is damaged",
+			name:    "complete is rejected",
+			rule:    func() fakes3.Rule { return fakes3.Rule{Op: "multipart_complete", Status: 403} },
+			chunks:  40,
+			wantErr: "403",
+		},
+		{
+			name:   "manifest lookup is rejected",
+			rule:   func() fakes3.Rule { return fakes3.Rule{Op: "get", Status: 400} },
+			chunks: 40,
+			redo:   true, wantErr: "400",
+		},
+		{
+			name:      "the encoder fails",
+			rule:      func() fakes3.Rule { return fakes3.Rule{} },
+			chunks:    33,
+			encodeErr: errors.New("a body is corrupt"), wantErr: "a body is corrupt",
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Script(c.rule())
-				b.s3.SetBlackhole(c.deaf)
+				b.s3.SetBlackhole(c.blackhole)
 				ctx, cancel := context.WithCancelCause(t.Context())
 				time.AfterFunc(30*time.Second, func() { cancel(errLeaseLost) })
 				var pool stages.ChunkPool
@@ -119,18 +133,18 @@ func TestDeadWindowsGiveEverythingBack(t *testing.T) {
 				stages.Source(r, "job", func(_ context.Context, emit func(*stages.Job) error) error {
 					return emit(job)
 				}).
-					Via(stages.Via(r, "encode", fakeEncoder{&pool, c.chunks, c.enc}, 0)).
+					Via(stages.Via(r, "encode", fakeEncoder{&pool, c.chunks, c.encodeErr}, 0)).
 					Via(stages.Via(r, "upload", up, 1)).
 					To(stages.Sink(r, "done", func(context.Context, *stages.Uploaded) error { return nil }))
 				err := r.Wait()
 				up.Close(ctx)
-				if err == nil || !strings.Contains(err.Error(), c.says) {
+				if err == nil || !strings.Contains(err.Error(), c.wantErr) {
 					t.Errorf("got %v", err)
 				}
 				if n := pool.InUse(); n != 0 {
-					t.Errorf("%d bytes never came back", n)
+					t.Errorf("%d bytes leaked", n)
 				}
-				if n := b.s3.OpenUploads(); n != 0 && !c.deaf && c.name != "the upload is never begun" {
+				if n := b.s3.OpenUploads(); n != 0 && !c.blackhole && c.name != "create has no response" {
 					t.Errorf("%d uploads are open", n)
 				}
 			})
@@ -163,7 +177,7 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 		}
 		s.Close(t.Context())
 	})
-	var pool stages.ChunkPool // and one that was known to be uploaded
+	var pool stages.ChunkPool // same for a job that is already marked finished
 	job := testJob()
 	job.Finished = &stages.Uploaded{}
 	if err := NewStage(StageOptions{}).Do(t.Context(), newChunk(&pool, job, []byte("x")), func(*stages.Uploaded) error {
@@ -176,7 +190,7 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 
 // Memory is reused: consecutive windows take little more of it than one. (With the race detector, a
 // pool drops a quarter of what is put into it.)
-func TestChunksGoRound(t *testing.T) {
+func TestChunksAreReused(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection may empty the pool
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -204,12 +218,15 @@ func TestChunksGoRound(t *testing.T) {
 }
 
 // A panic in a request ends its window, not the process, on whichever goroutine the request runs.
-func TestPanicBelowARequest(t *testing.T) {
+func TestPanicInRequestFailsWindow(t *testing.T) {
 	for _, c := range []struct {
 		op     s3client.Op
 		layout string
 		size   int
-	}{{s3client.OpMultipartPart, "merged", 20 << 20}, {s3client.OpPut, "merged", 1000}, {s3client.OpPut, "per-partition", 1000}} {
+	}{
+		{s3client.OpMultipartPart, "merged", 20 << 20}, {s3client.OpPut, "merged", 1000},
+		{s3client.OpPut, "per-partition", 1000},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) {
 				o.Observe = func(op s3client.Op, _ int) {

@@ -12,11 +12,12 @@ import (
 )
 
 // P6: requests have no default checksums, trailers or chunked bodies of the SDK, which some stores
-// refuse.
-func TestP6NoChecksumHeaders(t *testing.T) {
+// reject.
+func TestNoChecksumHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
-		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(20<<20)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
+			fakes3.Pattern(20<<20)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -39,7 +40,7 @@ func TestP6NoChecksumHeaders(t *testing.T) {
 }
 
 // P35: an ETag is an opaque string, whatever it looks like.
-func TestP35OpaqueETags(t *testing.T) {
+func TestETagsAreOpaque(t *testing.T) {
 	for _, tag := range []string{`"abc-2"`, "unquoted", `"` + strings.Repeat("f", 32) + `"`, `W/"x<&>'y"`} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{ETag: func([]byte) string { return tag }}, nil)
@@ -55,10 +56,11 @@ func TestP35OpaqueETags(t *testing.T) {
 }
 
 // P37: encryption headers are sent with PUT and multipart create only.
-func TestP37EncryptionHeaders(t *testing.T) {
+func TestEncryptionHeadersOnlyOnCreation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) { o.SSE, o.KMSKeyID = "aws:kms", "key-1" })
-		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(17<<20)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
+			fakes3.Pattern(17<<20)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -75,10 +77,11 @@ func TestP37EncryptionHeaders(t *testing.T) {
 }
 
 // P38 and P39: objects have no Content-Encoding, and no request has an empty or unwanted header.
-func TestP38P39NoUnwantedHeaders(t *testing.T) {
+func TestNoUnwantedHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
-		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(17<<20)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
+			fakes3.Pattern(17<<20)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -97,12 +100,13 @@ func TestP38P39NoUnwantedHeaders(t *testing.T) {
 }
 
 // Every request is counted under its operation and status code.
-func TestObserve(t *testing.T) {
+func TestEveryRequestIsObserved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Times: 1, Status: 503},
 			fakes3.Rule{Op: "put", Times: 1, Disconnect: fakes3.BeforeBody})
-		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(17<<20)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
+			fakes3.Pattern(17<<20)); err != nil {
 			t.Fatal(err)
 		}
 		if _, _, err := b.Get(t.Context(), testManifestKey, 1<<20); err != nil {

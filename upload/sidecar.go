@@ -13,14 +13,14 @@ const SidecarMemory = MinPart + stages.ChunkBytes
 // ManifestMemory is what the manifest takes while a window with several objects is uploaded.
 const ManifestMemory = SidecarMemory
 
-// Sidecar is an object beside the data: a manifest or a checkpoint. It is written sequentially and
+// Sidecar writes a metadata object: a manifest or a checkpoint. It is written sequentially and
 // takes little memory. A short one is sent in one request, a long one in parts of MinPart, one at a
 // time. The object does not exist before Finish.
 type Sidecar struct {
 	out    *objectWriter
 	chunks *stages.ChunkPool
 	buf    *stages.Buffer // being filled; nil = none yet
-	n      int            // bytes in it
+	n      int            // bytes used in buf
 }
 
 // NewSidecar starts an object. It sends nothing.
@@ -35,7 +35,7 @@ func NewSidecar(o StageOptions, key, contentType string) *Sidecar {
 	return s
 }
 
-// Write copies text into chunks and passes on the full ones.
+// Write copies data into chunks and passes on the full ones.
 func (s *Sidecar) Write(ctx context.Context, data []byte) error {
 	for len(data) > 0 {
 		if s.buf == nil {
@@ -73,7 +73,7 @@ func (s *Sidecar) Finish(ctx context.Context) error {
 	return err
 }
 
-// Abort gives up the object if it is not finished, and releases everything held for it.
+// Abort discards the object if it is not finished, and releases everything held for it.
 func (s *Sidecar) Abort(ctx context.Context) {
 	stages.Chunk{Buffer: s.buf}.Release()
 	s.buf = nil

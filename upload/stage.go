@@ -1,6 +1,8 @@
-// Package upload is the pipeline stage that writes a window to a bucket: first its data objects, then its manifest. It also defines the object keys and the manifest format (docs/formats.md 7).
+// Package upload is the pipeline stage that writes a window to a bucket: first its data objects,
+// then its manifest. It also defines the object keys and the manifest format (docs/formats.md 7).
 //
-// Requests are sent through package s3client. An uploaded window is not committed until package commit has advanced the commit pointer.
+// Requests are sent through package s3client. An uploaded window is not committed until package
+// commit has advanced the commit pointer.
 package upload
 
 import (
@@ -13,22 +15,22 @@ import (
 
 // The crash points of this package (contract S15).
 const (
-	// between two parts; for an object sent in one request, after it and before the manifest
+	// PointMidUpload is between two parts, or between a single PUT and the manifest.
 	PointMidUpload   = "mid_upload"
 	PointAfterUpload = "after_upload" // after the manifest
 )
 
-// StageOptions are what a sink knows about its uploads.
+// StageOptions configures a Stage.
 type StageOptions struct {
 	Client       *s3client.Client
 	Sink, Tenant string
 	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT;
 	// it is never more than three parts.
 	Threshold int64
-	// PartSize is the size in bytes of every part but the last, a whole number of chunks from MinPart
-	// to MaxPart; 0 = MaxPart. With Threshold it decides what the stage holds (Memory).
+	// PartSize is the size in bytes of every part but the last, a whole number of chunks from
+	// MinPart to MaxPart; 0 = MaxPart. With Threshold it decides what the stage holds (Memory).
 	PartSize int64
-	// Chunks is where the memory for manifests comes from; nil = a pool of its own.
+	// Chunks provides the buffers for manifests. If nil, the stage uses its own pool.
 	Chunks *stages.ChunkPool
 	// Describe returns the extension and the media type of a format. They come from the registry,
 	// which this package does not know.
@@ -38,17 +40,19 @@ type StageOptions struct {
 }
 
 // Stage uploads one window at a time: its objects while they are still being encoded (window.go),
-// then its manifest. Chunks come in order and the one marked End makes it emit what was uploaded.
+// then its manifest. Chunks arrive in order, and the result is emitted after the one marked
+// EndOfJob.
 //
 // Invariants:
 //   - A redo looks for a finished upload once more right before its first request, because the old
-//     owner's may have landed since; if it is there, nothing is sent and its manifest is committed.
+//     owner's may have completed in the meantime; if it is there, nothing is sent and its manifest
+//     is committed.
 //   - The manifest exists only after the store has confirmed all objects completely, and has the
-//     hashes of the bytes that were sent. (Parts of a long manifest are sent earlier; they are no
-//     object until the upload is completed, which is done last.)
-//   - Nothing is deleted. A failed upload is aborted, the one that this stage began and no other.
+//     hashes of the bytes that were sent. (Parts of a long manifest are sent earlier; they are not
+//     visible until the upload is completed, which is done last.)
+//   - Nothing is deleted. The stage aborts only its own failed uploads.
 //   - For a window with one object the stage holds at most Memory; with several, ManifestMemory
-//     more, however many they are.
+//     more, however many there are.
 //   - Between windows, after a window that failed, and after Close it holds no chunk.
 //
 // Close must be called when the pipeline has ended: a pipeline that is cancelled calls neither Do
@@ -56,7 +60,7 @@ type StageOptions struct {
 type Stage struct {
 	opts             StageOptions
 	window           *windowUpload
-	lastWasMultipart bool // the last object went up in parts: the next one probably does
+	lastWasMultipart bool // predicts whether the next object will be multipart
 }
 
 var _ stages.Stage[stages.Chunk, *stages.Uploaded] = (*Stage)(nil)
@@ -73,23 +77,22 @@ func (o *StageOptions) setDefaults() {
 	}
 }
 
-// Validate reports a part size that no upload can have.
+// Validate checks the part size.
 func (o *StageOptions) Validate() error {
 	if o.PartSize != 0 && (o.PartSize < MinPart || o.PartSize > MaxPart || o.PartSize%stages.ChunkBytes != 0) {
-		return fmt.Errorf("upload: parts of %d bytes: want a multiple of %d from %d to %d",
+		return fmt.Errorf("upload: invalid part size %d: want a multiple of %d from %d to %d",
 			o.PartSize, stages.ChunkBytes, MinPart, MaxPart)
 	}
 	return nil
 }
 
-// NewStage returns the stage; it does nothing yet. Options that are not valid fail its first
-// window.
+// NewStage returns an upload stage. Invalid options fail its first window.
 func NewStage(o StageOptions) *Stage {
 	o.setDefaults()
 	return &Stage{opts: o}
 }
 
-// Do takes one chunk. The ctx of all chunks of a window must be that of the pipeline.
+// Do consumes one chunk. ctx must be the pipeline's context for all chunks of a window.
 func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploaded) error) error {
 	if done := in.Job.Finished; done != nil {
 		in.Release()
@@ -107,7 +110,7 @@ func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploa
 	}
 	if s.window.job != in.Job {
 		in.Release()
-		return fmt.Errorf("upload: a chunk of window %d in the middle of window %d",
+		return fmt.Errorf("upload: got a chunk of window %d while uploading window %d",
 			in.Job.Intent.K, s.window.job.Intent.K)
 	}
 	if err := s.window.handleChunk(ctx, in); err != nil {
@@ -123,19 +126,18 @@ func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploa
 	return emit(up)
 }
 
-// Drain has nothing to emit; it gives up an unfinished window.
+// Drain emits nothing. If a window is unfinished, it aborts it and returns an error.
 func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error {
 	if s.window == nil {
 		return nil
 	}
 	k := s.window.job.Intent.K
 	s.Close(ctx)
-	return fmt.Errorf("upload: window %d ended in the middle", k)
+	return fmt.Errorf("upload: input ended before the last chunk of window %d", k)
 }
 
-// Close gives up the window in progress, if there is one: it waits for the stage's goroutines and
-// aborts the upload it began, which takes at most some seconds, although ctx has ended. It is safe
-// to call twice.
+// Close aborts the window in progress, if any, and waits for the stage's goroutines. This may take
+// a few seconds even if ctx is cancelled. It is safe to call twice.
 func (s *Stage) Close(ctx context.Context) {
 	if s.window != nil {
 		s.window.abort(ctx)

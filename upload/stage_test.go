@@ -21,8 +21,8 @@ import (
 )
 
 // The transcripts in testdata/stage list every request of a window in order of arrival, and
-// concurrent parts by number. DATA and MANIFEST stand for the two keys, which TestKeys checks.
-// Commands:
+// concurrent parts by number. DATA and MANIFEST stand for the two keys, which
+// TestKeysMatchSpecification checks. Commands:
 //
 //	upload bytes=<n> threshold=<n> [redo] [lost] [script=<name>]
 func TestTranscripts(t *testing.T) {
@@ -47,7 +47,7 @@ func TestTranscripts(t *testing.T) {
 			s := newTestStage(b, int64(threshold), func(point string) {
 				mu.Lock()
 				defer mu.Unlock()
-				fmt.Fprintf(&out, "point %s behind request %d\n", point, len(b.s3.Requests()))
+				fmt.Fprintf(&out, "point %s after request %d\n", point, len(b.s3.Requests()))
 			})
 			start := time.Now()
 			up, err := uploadWindow(t.Context(), s, job, fakes3.Pattern(size))
@@ -70,7 +70,7 @@ func TestTranscripts(t *testing.T) {
 	})
 }
 
-// slowParts delays the answers to parts 1, 2 and so on by these seconds.
+// slowParts delays the responses to parts 1, 2 and so on by these seconds.
 func slowParts(seconds ...int) []fakes3.Rule {
 	var out []fakes3.Rule
 	for i, d := range seconds {
@@ -79,8 +79,8 @@ func slowParts(seconds ...int) []fakes3.Rule {
 	return out
 }
 
-// scripts returns the rules of the store in the transcripts. Each part is answered at its own time,
-// so that the transcript is always the same.
+// scripts returns the rules of the store in the transcripts. Each part completes at a different
+// time, so that the transcript is always the same.
 func scripts(name string) []fakes3.Rule {
 	switch name {
 	case "":
@@ -89,14 +89,14 @@ func scripts(name string) []fakes3.Rule {
 		return slowParts(1, 3, 5)
 	case "late-first-part":
 		return slowParts(5, 1, 2)
-	case "part-refused":
+	case "part-rejected":
 		denied := fakes3.Rule{
 			Op: "multipart_part", Part: 2, Delay: time.Second, Status: 403, Code: "AccessDenied", Body: "Access Denied",
 		}
 		return append([]fakes3.Rule{denied}, slowParts(2)...)
 	case "put-busy":
 		return []fakes3.Rule{{Op: "put", Times: 2, Status: 503, Code: "SlowDown", Body: "slow down"}}
-	case "manifest-refused":
+	case "manifest-rejected":
 		return []fakes3.Rule{
 			{Op: "put", Key: "0000000001.json", Status: 403, Code: "AccessDenied", Body: "Access Denied"},
 		}
@@ -104,36 +104,38 @@ func scripts(name string) []fakes3.Rule {
 	panic("no script " + name)
 }
 
-// P8: a completion that answers 200 with an error document is retried. If the upload is gone then,
-// the object decides whether it succeeded.
-func TestP8CompleteAnswersErrorWith200(t *testing.T) {
+// P8: a completion that returns 200 with an error document is retried. If the upload is gone then,
+// the stored object determines whether it succeeded.
+func TestCompletionWithErrorBodyIsRetried(t *testing.T) {
 	const broken = `<?xml version="1.0" encoding="UTF-8"?>` +
 		"\n<Error><Code>InternalError</Code><Message>We encountered an internal error.</Message></Error>"
 	for _, c := range []struct {
 		name    string
 		rules   []fakes3.Rule
-		fails   string // "" = the window is uploaded
+		wantErr string // "" = the window is uploaded
 		request string
 	}{
 		{"twice, then it works", []fakes3.Rule{{Op: "multipart_complete", Times: 2, Status: 200, Body: broken}}, "",
 			"multipart_complete multipart_complete multipart_complete put"},
-		{"it had landed", []fakes3.Rule{
+		{"applied despite the error", []fakes3.Rule{
 			{Op: "multipart_complete", Times: 1, Status: 200, Body: broken, Apply: true},
 		}, "",
 			"multipart_complete multipart_complete head put"},
-		{"the answer was lost", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Disconnect: fakes3.BeforeResponse}}, "",
+		{"the response was lost", []fakes3.Rule{
+			{Op: "multipart_complete", Times: 1, Disconnect: fakes3.BeforeResponse},
+		}, "",
 			"multipart_complete multipart_complete head put"},
-		{"an answer without a tag", []fakes3.Rule{
+		{"response without an ETag", []fakes3.Rule{
 			{Op: "multipart_complete", Times: 1, Status: 200, Body: "<CompleteMultipartUploadResult/>"},
 		}, "",
 			"multipart_complete multipart_complete put"},
-		{"half an answer", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Disconnect: fakes3.MidResponse}}, "",
+		{"truncated response", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Disconnect: fakes3.MidResponse}}, "",
 			"multipart_complete multipart_complete head put"},
 		{"gone at once", []fakes3.Rule{{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}},
 			"404 NoSuchUpload",
 			"multipart_complete multipart_abort"},
 		{"gone, and no object", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Status: 500},
-			{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}}, "the object is not whole",
+			{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}}, "the object is incomplete",
 			"multipart_complete multipart_complete head multipart_abort"},
 		{"never", []fakes3.Rule{{Op: "multipart_complete", Status: 200, Body: broken}}, "InternalError",
 			strings.Repeat("multipart_complete ", 6) + "multipart_abort"},
@@ -145,8 +147,8 @@ func TestP8CompleteAnswersErrorWith200(t *testing.T) {
 				data := fakes3.Pattern(17 << 20)
 				_, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), data)
 				_, manifest := b.s3.Object(testManifestKey)
-				if c.fails != "" {
-					if err == nil || !strings.Contains(err.Error(), c.fails) || manifest {
+				if c.wantErr != "" {
+					if err == nil || !strings.Contains(err.Error(), c.wantErr) || manifest {
 						t.Errorf("got %v, manifest %v", err, manifest)
 					}
 				} else if got, _ := b.s3.Object(testDataKey); err != nil || !bytes.Equal(got, data) || !manifest {
@@ -163,7 +165,7 @@ func TestP8CompleteAnswersErrorWith200(t *testing.T) {
 
 // P34: a cancelled upload is aborted even though its context has ended. Uploads of others are not
 // touched.
-func TestP34AbortOutlivesTheCancel(t *testing.T) {
+func TestAbortOutlivesTheCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		foreign, err := b.CreateMultipart(t.Context(), testDataKey, "application/zstd")
@@ -191,7 +193,7 @@ func TestP34AbortOutlivesTheCancel(t *testing.T) {
 
 // P34: Close aborts the upload of a pipeline that was cancelled between two chunks, because its
 // stages are not called again.
-func TestP34CloseAborts(t *testing.T) {
+func TestCloseAbortsUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		s := newTestStage(b, 5<<20, nil)
@@ -209,12 +211,12 @@ func TestP34CloseAborts(t *testing.T) {
 			t.Errorf("%d open uploads: %s", b.s3.OpenUploads(), fakes3.Transcript(b.s3.Requests()))
 		}
 		if err := s.Drain(ctx, nil); err != nil {
-			t.Errorf("drain of nothing: %v", err)
+			t.Errorf("Drain after Close: %v", err)
 		}
 	})
 }
 
-func TestDrainRefusesHalfAWindow(t *testing.T) {
+func TestDrainRejectsPartialWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		s := newTestStage(b, 5<<20, nil)
@@ -222,7 +224,7 @@ func TestDrainRefusesHalfAWindow(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := s.Drain(t.Context(), nil); err == nil {
-			t.Error("half a window drained")
+			t.Error("Drain accepted a partial window")
 		}
 		if n := len(b.s3.Requests()); n != 0 {
 			t.Errorf("%d requests", n)
@@ -230,8 +232,8 @@ func TestDrainRefusesHalfAWindow(t *testing.T) {
 	})
 }
 
-// A window that an earlier life has uploaded passes without a request.
-func TestFinishedJobPasses(t *testing.T) {
+// A window that an earlier process uploaded is passed on without a request.
+func TestFinishedJobSendsNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		job := testJob()
@@ -295,7 +297,7 @@ func TestRedoFindsAFinishedUpload(t *testing.T) {
 }
 
 // An upload counts as finished only if its manifest matches the intent.
-func TestFinished(t *testing.T) {
+func TestFindUploadedRequiresMatchingManifest(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -304,7 +306,7 @@ func TestFinished(t *testing.T) {
 			return found, err
 		}
 		if found, err := find(id, testIntent()); found || err != nil {
-			t.Errorf("nothing there: %v %v", found, err)
+			t.Errorf("empty bucket: %v %v", found, err)
 		}
 		job := testJob()
 		job.Listing.Lost = []record.Range{{Partition: "p", From: 1, To: 2}}
@@ -335,7 +337,7 @@ func TestFinished(t *testing.T) {
 		} {
 			other, in := id, testIntent()
 			change(&other, &in)
-			// The manifest found under that key is this one, whatever the difference
+			// Store the original manifest under the key that will be looked up.
 			text, _ := b.s3.Object(testManifestKey)
 			b.s3.Put(ManifestKey(in.Prefix, other.Tenant, other.Queue, in.K), text)
 			if found, err := find(other, in); found || err != nil {
@@ -345,13 +347,13 @@ func TestFinished(t *testing.T) {
 		text, _ := b.s3.Object(testManifestKey)
 		b.s3.Put(testManifestKey, append(text[:len(text):len(text)], '\n'))
 		if found, err := find(id, testIntent()); found || err != nil {
-			t.Errorf("not our bytes: %v %v", found, err)
+			t.Errorf("non-canonical manifest: %v %v", found, err)
 		}
 	})
 }
 
-// P36: AccessDenied for a missing manifest counts as "not there". Any other failure is an error.
-func TestP36RefusedLookIsAbsent(t *testing.T) {
+// P36: AccessDenied for a missing manifest counts as not found. Any other failure is an error.
+func TestAccessDeniedCountsAsNotFound(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -365,15 +367,16 @@ func TestP36RefusedLookIsAbsent(t *testing.T) {
 			t.Errorf("InvalidAccessKeyId: %v %v", found, err)
 		}
 		var e *s3client.Error
-		if _, found, err := FindUploaded(t.Context(), b.Client, id, testIntent()); found || !errors.As(err, &e) || !e.Retryable {
+		if _, found, err := FindUploaded(t.Context(), b.Client, id, testIntent()); found || !errors.As(err, &e) ||
+			!e.Retryable {
 			t.Errorf("503: %v %v", found, err)
 		}
 	})
 }
 
-// A manifest from another life of the queue is recognized. If there is an own intent, a manifest
-// with the same bounds comes from an own attempt.
-func TestOtherLife(t *testing.T) {
+// A manifest from another incarnation of the queue is a conflict. One with the same bounds as the
+// open intent comes from an earlier attempt and is not.
+func TestConflictingManifestIsDetected(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -383,9 +386,10 @@ func TestOtherLife(t *testing.T) {
 			return other, err
 		}
 		if other, err := find(id, nil); other || err != nil {
-			t.Errorf("nothing there: %v %v", other, err)
+			t.Errorf("empty bucket: %v %v", other, err)
 		}
-		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(1000)); err != nil {
+		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
+			fakes3.Pattern(1000)); err != nil {
 			t.Fatal(err)
 		}
 		written, ended, started := in, in, in
@@ -398,7 +402,7 @@ func TestOtherLife(t *testing.T) {
 			own  *sinkapi.Intent
 			want bool
 		}{
-			{"no intent", id, nil, true}, {"own", id, &in, false}, {"own, written otherwise", id, &written, false},
+			{"no intent", id, nil, true}, {"own", id, &in, false}, {"own, different format", id, &written, false},
 			{"end", id, &ended, true},
 			{"start", id, &started, true}, {"sink", Identity{"other", id.Tenant, id.Queue}, &in, true},
 		} {

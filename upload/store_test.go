@@ -35,7 +35,7 @@ func realStore(t *testing.T, change func(*s3client.Options)) *s3client.Client {
 	return c
 }
 
-// hostileKeys returns keys that are as hostile as a prefix and an escaped name can be, and more.
+// hostileKeys returns keys with characters and lengths that stores tend to mishandle.
 func hostileKeys() []string {
 	return []string{
 		"plain", "a b", "a+b", "a%20b", "a%2Fb", "50%",
@@ -48,7 +48,7 @@ func hostileKeys() []string {
 
 // P14: a real store accepts each key with its signature and returns it unchanged, with PUT, GET,
 // HEAD and in a listing in byte order.
-func TestP14RealStoreTakesEveryKey(t *testing.T) {
+func TestRealStoreAcceptsEveryKey(t *testing.T) {
 	c := realStore(t, nil)
 	prefix := "names/"
 	for i, key := range hostileKeys() {
@@ -82,9 +82,9 @@ func TestP14RealStoreTakesEveryKey(t *testing.T) {
 	}
 }
 
-// No setting and no name produces these keys, because stores resolve them. Their signature is still
-// valid: the store's answer is about the key.
-func TestRealStoreAndResolvedKeys(t *testing.T) {
+// Stores normalize these keys, so the sink never produces them. Their signature must still be
+// valid.
+func TestRealStoreVerifiesUnnormalizedKeys(t *testing.T) {
 	c := realStore(t, nil)
 	for _, key := range []string{"x/../y", "x//y", "./z", "..", "a/./b", "/lead"} {
 		err := c.Put(t.Context(), key, "text/plain", []byte("x"))
@@ -96,11 +96,11 @@ func TestRealStoreAndResolvedKeys(t *testing.T) {
 }
 
 // B8: errors also explain the cause with a real store.
-func TestRealStoreFaultsAreSaid(t *testing.T) {
+func TestRealStoreErrorsHaveHints(t *testing.T) {
 	for wantText, change := range map[string]func(*s3client.Options){
 		"there is no bucket \"other\"":          func(o *s3client.Options) { o.Bucket = "other" },
 		"the secret key is wrong":               func(o *s3client.Options) { o.SecretKey = "wrong" },
-		"the store does not know this access":   func(o *s3client.Options) { o.AccessKey = "nobody" },
+		"unknown access key":                    func(o *s3client.Options) { o.AccessKey = "nobody" },
 		"the bucket is not in region eu-west-9": func(o *s3client.Options) { o.Region = "eu-west-9" },
 		"can be reached from here":              func(o *s3client.Options) { o.Endpoint = "http://127.0.0.1:1" },
 	} {
@@ -110,7 +110,7 @@ func TestRealStoreFaultsAreSaid(t *testing.T) {
 			t.Errorf("put: %v, want %q", err, wantText)
 		}
 		if err := c.Probe(t.Context(), "queen"); err == nil {
-			t.Errorf("the probe is content, want %q", wantText)
+			t.Errorf("probe succeeded, want %q", wantText)
 		} else if !strings.Contains(err.Error(), wantText) {
 			t.Errorf("probe: %v, want %q", err, wantText)
 		}
@@ -125,9 +125,9 @@ func TestRealStoreFaultsAreSaid(t *testing.T) {
 	}
 }
 
-// A real store takes windows in parts with each encryption setting. Completing twice, aborting and
-// missing uploads work as expected.
-func TestRealStoreWindows(t *testing.T) {
+// A real store accepts windows in parts with each encryption setting. Completing twice, aborting
+// and missing uploads work as expected.
+func TestRealStoreAcceptsMultipartWindows(t *testing.T) {
 	for i, sse := range []string{"", "AES256", "aws:kms"} {
 		c := realStore(t, func(o *s3client.Options) { o.SSE, o.Attempts = sse, 6 })
 		job := testJob()
@@ -156,7 +156,7 @@ func TestRealStoreWindows(t *testing.T) {
 		c.AbortMultipart(t.Context(), key, id)
 		_, err = c.UploadPart(t.Context(), key, id, 1, [][]byte{[]byte("x")}, fakes3.SHA256([]byte("x")))
 		if e, ok := errors.AsType[*s3client.Error](err); !ok || e.Code != "NoSuchUpload" {
-			t.Errorf("a part of an upload that was given up: %v", err)
+			t.Errorf("part of an aborted upload: %v", err)
 		}
 		if _, found, err := c.Get(t.Context(), "not-there", 10); found || err != nil {
 			t.Errorf("absent: %v %v", found, err)

@@ -10,25 +10,25 @@ import (
 	"queen/upload/s3client"
 )
 
-// windowUpload is the window in progress: the object whose chunks are arriving, the objects in flight in
-// one request each, and the manifest.
+// windowUpload is the window in progress: the object whose chunks are arriving, the objects in
+// flight in one request each, and the manifest.
 //
 // Outline:
 //
-//	open   -> the first chunk of an object
-//	close  -> its last one: send what is left of it, note it in the manifest
-//	finish -> the last chunk of the window: wait for all objects, complete the manifest
-//	abort  -> give up whatever is in progress
+//	openObject  -> on the first chunk of an object
+//	closeObject -> on its last chunk: send the rest, add it to the manifest
+//	finish      -> on the last chunk of the window: wait for all objects, complete the manifest
+//	abort       -> discard everything in progress
 type windowUpload struct {
 	stage            *Stage
 	job              *stages.Job
 	ext, contentType string
-	manifest         *Manifest       // without its objects
-	multiObject      bool            // the layout may make several objects
-	obj              *objectWriter   // whose chunks come; nil = none
-	puts             *putGroup       // whole objects in flight
-	manifestWriter   *manifestWriter // where the manifest goes
-	started          bool            // a request may be sent
+	manifest         *Manifest     // without its objects
+	multiObject      bool          // the layout may make several objects
+	obj              *objectWriter // the object being written, or nil
+	puts             *putGroup     // whole objects in flight
+	manifestWriter   *manifestWriter
+	started          bool // beforeSend has succeeded
 	result           *stages.Uploaded
 }
 
@@ -68,13 +68,14 @@ func (s *Stage) startWindow(ctx context.Context, job *stages.Job) (*windowUpload
 	for _, l := range job.Listing.Lost {
 		w.manifest.Lost = append(w.manifest.Lost, LostRange{Partition: l.Partition, From: l.From, To: l.To})
 	}
-	// the chunk that waits for room is held too
+	// One chunk is reserved for the caller of waitForCapacity.
 	w.puts = newPutGroup(ctx, Memory(s.opts.PartSize, s.opts.Threshold)/stages.ChunkBytes-1, s.opts.Hook)
-	w.manifestWriter = newManifestWriter(s.opts, ManifestKey(in.Prefix, s.opts.Tenant, job.Queue.Name, in.K), w.manifest)
+	w.manifestWriter = newManifestWriter(s.opts, ManifestKey(in.Prefix, s.opts.Tenant, job.Queue.Name, in.K),
+		w.manifest)
 	return w, nil
 }
 
-// handleChunk handles one chunk and takes ownership of it. After the last one, done is set.
+// handleChunk handles one chunk and takes ownership of it. After the last one, result is set.
 func (w *windowUpload) handleChunk(ctx context.Context, in stages.Chunk) error {
 	if w.result != nil {
 		in.Release()
@@ -89,7 +90,7 @@ func (w *windowUpload) handleChunk(ctx context.Context, in stages.Chunk) error {
 }
 
 func (w *windowUpload) writeChunk(ctx context.Context, in stages.Chunk) error {
-	if w.multiObject && in.Object == nil { // the end of a window that holds nothing
+	if w.multiObject && in.Object == nil { // the end of an empty window
 		in.Release()
 		return w.finish(ctx)
 	}
@@ -115,7 +116,13 @@ func (w *windowUpload) openObject(offsetRange *stages.Object) error {
 	if w.obj != nil {
 		return nil
 	}
-	n := KeyParams{Tenant: w.stage.opts.Tenant, Queue: w.job.Queue.Name, Ext: w.ext, Object: offsetRange, First: record.Beginning}
+	n := KeyParams{
+		Tenant: w.stage.opts.Tenant,
+		Queue:  w.job.Queue.Name,
+		Ext:    w.ext,
+		Object: offsetRange,
+		First:  record.Beginning,
+	}
 	if w.job.Listing.Records > 0 {
 		n.First = w.job.Listing.MinTS
 	}
@@ -127,8 +134,8 @@ func (w *windowUpload) openObject(offsetRange *stages.Object) error {
 	return nil
 }
 
-// waitForCapacity waits until the chunk can be held beside what is in flight. An object that is sent in parts
-// takes all the memory.
+// waitForCapacity waits until the chunk can be held in addition to what is in flight. An object
+// that is sent in parts takes all the memory.
 func (w *windowUpload) waitForCapacity(in stages.Chunk) error {
 	if !w.multiObject {
 		return nil
@@ -160,14 +167,14 @@ func (w *windowUpload) beforeSend(ctx context.Context) error {
 	return nil
 }
 
-// closeObject sends the rest of an object whose chunks have all come. If it is one of several and needs
-// only one request, it is sent while the next ones come.
+// closeObject sends the rest of an object and adds it to the manifest. In a multi-object window, an
+// object that fits in one PUT is sent in the background.
 func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Object, st stages.Stats) error {
 	obj := w.obj
 	s := obj.summary()
-	if s.bytes == 0 && w.job.Listing.Records > 0 { // the uncompressed text of an empty window has none
+	if s.bytes == 0 && w.job.Listing.Records > 0 { // only an empty, uncompressed window has no bytes
 		return obj.client.WrapError(s3client.OpPut, obj.key,
-			fmt.Errorf("the encoder made an object without a byte of a window with %d records: nothing is written",
+			fmt.Errorf("internal error: encoder produced an empty object for %d records",
 				w.job.Listing.Records))
 	}
 	if w.multiObject && obj.upload == nil {
@@ -190,7 +197,13 @@ func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Obje
 	}
 	w.stage.lastWasMultipart = s.bytes > obj.putLimit
 	w.addToTotals(s, st)
-	return w.manifestWriter.addObject(ctx, Object{Key: obj.key, Bytes: s.bytes, Records: st.Records, SHA256: s.sha256, Range: offsetRange})
+	return w.manifestWriter.addObject(ctx, Object{
+		Key:     obj.key,
+		Bytes:   s.bytes,
+		Records: st.Records,
+		SHA256:  s.sha256,
+		Range:   offsetRange,
+	})
 }
 
 // addToTotals adds an object to the sums of the manifest.
@@ -209,7 +222,7 @@ func (w *windowUpload) addToTotals(s objectSummary, st stages.Stats) {
 	*w.manifest.MaxTS = max(*w.manifest.MaxTS, st.MaxTS)
 }
 
-// finish sends the manifest once the store has answered for every object.
+// finish sends the manifest once the store has confirmed every object.
 func (w *windowUpload) finish(ctx context.Context) error {
 	if err := w.puts.waitIdle(); err != nil {
 		return err
@@ -232,7 +245,7 @@ func (w *windowUpload) finish(ctx context.Context) error {
 	return nil
 }
 
-// abort gives up what is in progress. It is safe at any time and works although ctx has ended.
+// abort discards all uploads in progress. It is safe at any time, even if ctx is cancelled.
 func (w *windowUpload) abort(ctx context.Context) {
 	w.puts.stop()
 	if w.obj != nil {

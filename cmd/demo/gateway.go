@@ -11,8 +11,8 @@ import (
 	"github.com/versity/versitygw/embedgw"
 )
 
-// gateway is an S3 store on a folder. Its metadata is in a second folder, so that the file system
-// need not support extended attributes.
+// gateway is an S3 store on a directory. Its metadata is in a second directory, so that the file
+// system need not support extended attributes.
 type gateway struct {
 	address string
 	cancel  context.CancelFunc
@@ -33,7 +33,7 @@ func startGateway(ctx context.Context, dirs directories) (*gateway, error) {
 	if err != nil {
 		return nil, fmt.Errorf("s3 store: %w", err)
 	}
-	// it has to outlive Queen, which still writes while it stops
+	// The store must outlive Queen, which still writes during shutdown.
 	run, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	g := &gateway{address: address, cancel: cancel, done: make(chan error, 1)}
 	go func() {
@@ -54,7 +54,7 @@ func (g *gateway) wait(ctx context.Context) error {
 		}
 		select {
 		case err := <-g.done:
-			return fmt.Errorf("s3 store ended: %w", err)
+			return fmt.Errorf("s3 store exited: %w", err)
 		case <-ctx.Done():
 			return fmt.Errorf("s3 store did not start: %w", ctx.Err())
 		case <-tick.C:
@@ -68,6 +68,6 @@ func (g *gateway) stop() error {
 	case err := <-g.done:
 		return err
 	case <-time.After(5 * time.Second):
-		return nil // it waits for connections that nobody uses any more; the process ends now anyway
+		return nil // it is only waiting for idle connections, and the process is about to exit
 	}
 }

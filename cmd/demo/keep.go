@@ -9,12 +9,11 @@ import (
 	"time"
 )
 
-// keepPushing goes on after the tour: it pushes an order at each tick, and prints a line whenever a window
-// reaches the bucket, until the user ends it.
+// keepPushing pushes an order on each tick and prints a line per committed window, until ctx ends.
 func keepPushing(ctx context.Context, url string, tick <-chan time.Time, out io.Writer) error {
-	fmt.Fprintf(out, "\nOrders go on, two a second, until you press Ctrl-C. Look at %s/status, or at the lake.\n", url)
+	fmt.Fprintf(out, "\nPushing two orders per second until you press Ctrl-C. Watch %s/status or the lake.\n", url)
 	seen, err := fetchStatus(ctx, url)
-	for pushed := len(sampleRecords()); err == nil; { // they are of two orders, so the next one is the third
+	for pushed := len(sampleRecords()); err == nil; { // the samples cover orders 1 and 2, so the next is 3
 		select {
 		case <-tick:
 		case <-ctx.Done():
@@ -32,7 +31,7 @@ func keepPushing(ctx context.Context, url string, tick <-chan time.Time, out io.
 		}
 	}
 	if ctx.Err() != nil {
-		return nil // told to end during a request
+		return nil // cancelled during a request
 	}
 	return err
 }
@@ -40,8 +39,8 @@ func keepPushing(ctx context.Context, url string, tick <-chan time.Time, out io.
 // pushOrder pushes one more order of one of seven customers.
 func pushOrder(ctx context.Context, url string, n int) error {
 	body := fmt.Sprintf(
-`{"items":[{"queue":"orders","partition":"cust-%d","payload":{"order":%d,"status":"new","total":%d.50}}]}`,
-1+n%7, n, n%90)
+		`{"items":[{"queue":"orders","partition":"cust-%d","payload":{"order":%d,"status":"new","total":%d.50}}]}`,
+		1+n%7, n, n%90)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/api/v1/push", strings.NewReader(body))
 	if err != nil {
 		return err

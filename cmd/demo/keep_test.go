@@ -14,10 +14,9 @@ import (
 	"time"
 )
 
-// TestKeep checks that the demo pushes one order per tick, and prints a line for each window with
-// the numbers of pushed and mirrored records. A refused order ends it with that error. A requested
-// end is no error.
-func TestKeep(t *testing.T) {
+// The demo pushes one order per tick, and prints a line for each window with the numbers of pushed
+// and mirrored records. A rejected order ends it with that error. Cancellation is not an error.
+func TestKeepPushingReportsWindows(t *testing.T) {
 	var mu sync.Mutex
 	stored := len(sampleRecords()) // all of it is mirrored at once, in one window per two records
 	broker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -45,7 +44,7 @@ func TestKeep(t *testing.T) {
 	var out bytes.Buffer
 	if err := keepPushing(t.Context(), broker.URL, tick, &out); err == nil ||
 		!strings.Contains(err.Error(), "the disk is full") {
-		t.Errorf("an order that is refused: %v", err)
+		t.Errorf("rejected order: %v", err)
 	}
 	const want = "    window 2 is in the bucket: 4 records pushed, 4 mirrored\n    window 3 is in the bucket: " +
 		"6 records pushed, 6 mirrored\n"
@@ -55,12 +54,12 @@ func TestKeep(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	time.AfterFunc(0, stop)
 	if err := keepPushing(ctx, broker.URL, tick, io.Discard); err != nil {
-		t.Errorf("told to end: %v", err)
+		t.Errorf("after cancel: %v", err)
 	}
 }
 
-// TestMakeKeep checks that make demo continues only with KEEP set.
-func TestMakeKeep(t *testing.T) {
+// make demo passes --keep only if KEEP is set.
+func TestMakeDemoPassesKeepFlag(t *testing.T) {
 	for arg, want := range map[string]bool{"KEEP=": false, "KEEP=0": false, "KEEP=1": true, "KEEP=yes": true} {
 		text, err := exec.CommandContext(t.Context(), "make", "-C", "../..", "-n", "demo", arg).CombinedOutput()
 		if err != nil {

@@ -1,9 +1,9 @@
 // Command demo is Queen and an S3 store in one process: it pushes three records, waits until they
 // are in the bucket, and shows what is there. Once it is built, it needs no installation and no
-// network. Everything it writes is in one folder, whose name it prints.
+// network. Everything it writes is in one directory, whose name it prints.
 //
-// The store is versitygw on a folder, so that each object is a plain file. The demo is a separate
-// module because the broker must not link a store.
+// The store is versitygw on a directory, so that each object is a plain file. The demo is a
+// separate module because the broker must not link a store.
 package main
 
 import (
@@ -25,16 +25,16 @@ import (
 	"queen/internal/node"
 )
 
-// timeout is the time limit for the whole tour. The window of the demo is 10 s; the rest is guard,
-// discovery and upload.
+// timeout limits the demo, apart from --keep. A window takes 10 s, plus guard, discovery and
+// upload.
 const timeout = 60 * time.Second
 
 const bucket = "lake"
 
 func main() {
 	dir := flag.String("dir", "",
-		"folder for the data and the lake (default: a new one in the system's temporary folder)")
-	keep := flag.Bool("keep", false, "go on with a trickle of orders until told to end")
+		"directory for the data and the lake (default: a new temporary directory)")
+	keep := flag.Bool("keep", false, "keep pushing orders until interrupted")
 	verbose := flag.Bool("v", false, "show the log lines of broker and sink")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -49,8 +49,8 @@ func main() {
 	}
 }
 
-// directories are the folders of the demo, with absolute paths: the store changes the working directory
-// of the process.
+// directories holds the demo's paths. They are absolute because the store changes the working
+// directory.
 type directories struct{ root, data, buckets, attributes string }
 
 func makeDirectories(dir string) (directories, error) {
@@ -72,8 +72,8 @@ func makeDirectories(dir string) (directories, error) {
 	return dirs, err
 }
 
-// runDemo shows everything, in the order in which a newcomer would do it. With goOn it ends when its
-// context does.
+// runDemo starts the store and Queen, pushes the sample records and verifies the lake. With keep,
+// it continues until parent ends.
 func runDemo(parent context.Context, dir string, verbose, keep bool, out io.Writer) (err error) {
 	ctx, cancel := context.WithTimeout(parent, timeout)
 	defer cancel()
@@ -81,7 +81,7 @@ func runDemo(parent context.Context, dir string, verbose, keep bool, out io.Writ
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "Everything of this demo is in %s\n\n", dirs.root)
+	fmt.Fprintf(out, "The demo's files are in %s\n\n", dirs.root)
 	g, err := startGateway(ctx, dirs)
 	if err != nil {
 		return err
@@ -120,7 +120,7 @@ func runDemo(parent context.Context, dir string, verbose, keep bool, out io.Writ
 	return keepPushing(parent, n.URL(), tick.C, out)
 }
 
-// settings returns the environment of Queen. Yours would look the same.
+// settings returns Queen's environment variables.
 func settings(store string, dirs directories) []string {
 	return []string{
 		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + dirs.data,
@@ -143,7 +143,7 @@ func startQueen(ctx context.Context, env []string, logs io.Writer) (*node.Node, 
 		Now:    time.Now,
 		Log:    logline.New(logs, false, time.Now),
 		Fatal: func(err error) {
-			fmt.Fprintln(os.Stderr, "demo: queen cannot go on:", err)
+			fmt.Fprintln(os.Stderr, "demo: queen failed:", err)
 			os.Exit(1)
 		},
 	})
@@ -153,7 +153,7 @@ func startQueen(ctx context.Context, env []string, logs io.Writer) (*node.Node, 
 	return n, n.Open(ctx)
 }
 
-// verifyLake reads the lake back by rules of its own and compares every record with the broker's log.
+// verifyLake reads the lake back and compares every record with the broker's log.
 func verifyLake(ctx context.Context, dirs directories, broker string, out io.Writer) error {
 	o := lake.Options{Prefix: "queen", Log: lake.HTTPLog{URL: broker, Client: newHTTPClient()}}
 	summary, err := lake.Verify(ctx, lake.Dir(filepath.Join(dirs.buckets, bucket)), o, func(problem lake.Problem) {
@@ -163,7 +163,7 @@ func verifyLake(ctx context.Context, dirs directories, broker string, out io.Wri
 		return err
 	}
 	if summary.Problems > 0 || summary.Records != int64(len(sampleRecords())) {
-		return fmt.Errorf("the lake is not what it should be: %s", summary)
+		return fmt.Errorf("lake verification failed: %s", summary)
 	}
 	fmt.Fprintf(out, "\nqueen lake verify --broker: ok: %s\n", summary)
 	return nil

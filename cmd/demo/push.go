@@ -14,7 +14,8 @@ import (
 
 func newHTTPClient() *http.Client { return &http.Client{Timeout: 10 * time.Second} }
 
-// sampleRecords are the three of the user guide. 42.00 must still be 42.00 in the bucket.
+// sampleRecords returns the three records from the user guide. 42.00 must still be 42.00 in the
+// bucket.
 func sampleRecords() []string {
 	return []string{
 		`{"queue":"orders","partition":"cust-1","payload":{"order":1,"status":"new","total":42.00}}`,
@@ -37,7 +38,7 @@ func push(ctx context.Context, url string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "Queen answered: %.200s…\n", response)
+	fmt.Fprintf(out, "Response: %.200s…\n", response)
 	return nil
 }
 
@@ -113,7 +114,7 @@ func waitForWindows(ctx context.Context, url string, out io.Writer) error {
 		case <-tick.C:
 		case <-ctx.Done():
 			if errors.Is(ctx.Err(), context.Canceled) {
-				return errors.New("ended before the window was in the bucket")
+				return errors.New("interrupted before the window was committed")
 			}
 			return fmt.Errorf("the records did not reach the bucket in %s: %w", timeout, ctx.Err())
 		}

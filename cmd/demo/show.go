@@ -11,8 +11,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// printBucket prints the keys of the bucket, then its manifests as they are, then the lines of its data
-// objects.
+// printBucket prints the keys of the bucket, then its manifests as they are, then the lines of its
+// data objects.
 func printBucket(dirs directories, out io.Writer) error {
 	root := filepath.Join(dirs.buckets, bucket)
 	var data, manifests []string
@@ -26,7 +26,7 @@ func printBucket(dirs directories, out io.Writer) error {
 			return err
 		}
 		if strings.HasPrefix(key, ".") {
-			return nil // the store's own
+			return nil // internal to the store
 		}
 		fmt.Fprintln(out, "    "+key)
 		if strings.HasSuffix(key, ".jsonl.zst") {
@@ -55,10 +55,10 @@ func printBucket(dirs directories, out io.Writer) error {
 The lake stays in %s. With DuckDB, for example:
 
     duckdb -c "SELECT queue, partition, \"offset\", ts, payload `+
-`FROM read_json('%s/queen/tenant=*/queue=orders/dt=*/hour=*/*.jsonl.zst', `+
-`format = 'newline_delimited', hive_partitioning = true, `+
-`columns = {partition: 'VARCHAR', \"offset\": 'BIGINT', transactionId: 'VARCHAR', `+
-`ts: 'TIMESTAMPTZ', payload: 'JSON'}) ORDER BY partition, ts, \"offset\""
+		`FROM read_json('%s/queen/tenant=*/queue=orders/dt=*/hour=*/*.jsonl.zst', `+
+		`format = 'newline_delimited', hive_partitioning = true, `+
+		`columns = {partition: 'VARCHAR', \"offset\": 'BIGINT', transactionId: 'VARCHAR', `+
+		`ts: 'TIMESTAMPTZ', payload: 'JSON'}) ORDER BY partition, ts, \"offset\""
 `, root, root)
 	return nil
 }

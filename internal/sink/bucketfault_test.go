@@ -27,21 +27,21 @@ func TestBucketFaults(t *testing.T) {
 	}{
 		{"down", "the connection was closed: EOF (check that http://fakes3.test can be reached from here)", 110,
 			fakes3.Rule{Disconnect: fakes3.BeforeBody}},
-		{"busy", "503 SlowDown: Please reduce your request rate (the store wants fewer requests; it is asked again, " +
-			"more slowly)", 20,
+		{"busy", "503 SlowDown: Please reduce your request rate (throttled by the store; retrying at a lower rate)", 20,
 			fakes3.Rule{Status: 503, Code: "SlowDown", Body: "Please reduce your request rate.", SkipEvery: 10}},
-		{"hangs", "no answer began within 1m0s (check that http://fakes3.test can be reached from here)", 110,
+		{"hangs", "timed out after 1m0s waiting for response headers (check that http://fakes3.test can be " +
+			"reached from here)", 110,
 			fakes3.Rule{}},
 		{"half-read bodies", "(check that http://fakes3.test can be reached from here)", 110,
 			fakes3.Rule{Op: "put", Disconnect: fakes3.MidBody}},
 		{"200 with an error",
-			"500 InternalError: We encountered an internal error (the store or a proxy before it is busy or broken; " +
-				"it is asked again)", 110,
+			"500 InternalError: We encountered an internal error (the store or a proxy is overloaded or " +
+				"failing; retrying)", 110,
 			fakes3.Rule{
 				Op: "put", Key: data, Status: 200, Code: "InternalError", Body: "We encountered an internal error.",
 			}},
 		{"wrong clock",
-			"behind the store's; the store takes about 15 minutes: set this machine's clock, with NTP for example)",
+			"behind the store's; the allowed skew is about 15 minutes: set this machine's clock, with NTP for example)",
 			110,
 			fakes3.Rule{Status: 403, Code: "RequestTimeTooSkewed", Header: http.Header{"Date": {ahead}}}},
 		{"wrong region",
@@ -51,7 +51,7 @@ func TestBucketFaults(t *testing.T) {
 				Status: 301, Code: "PermanentRedirect", Header: http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}},
 			}},
 		{"missing permission",
-			"(the access key needs s3:PutObject on this bucket and prefix; a wrong secret or clock can look the same)",
+			"(the access key needs s3:PutObject on this bucket and prefix; also check the secret key and the clock)",
 			110,
 			fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"}},
 	} {

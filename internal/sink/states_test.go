@@ -213,12 +213,12 @@ var longName = strings.Repeat("é", 60)
 func bucketStates() []stateCase {
 	return []stateCase{
 		{
-			name: "the store is busy", state: "filling", ok: true, wantText: "it is asked again",
+			name: "the store is busy", state: "filling", ok: true, wantText: "retrying at a lower rate",
 			change:  func(c *config.Sink) { c.MaxWindow = time.Minute },
 			prepare: rejecting("put", 503, "SlowDown"), until: failing,
 		},
 		{
-			name: "the store is busy, for long", state: "upload", wantText: "it is asked again",
+			name: "the store is busy, for long", state: "upload", wantText: "retrying at a lower rate",
 			prepare: rejecting("put", 503, "SlowDown"),
 			until:   func(w *fixture, l *process) bool { return unhealthy(w, l) && failing(w, l) },
 		},

@@ -34,16 +34,16 @@ func bucketFaults() []bucketFault {
 	return []bucketFault{
 		{"down", harness.Down, "(check that http://127.0.0.1:", long, 30},
 		{"busy", harness.ThrottleNineOfTen(),
-			"503 SlowDown: Please reduce your request rate (the store wants fewer requests; it is asked again, " +
-				"more slowly)", long, 8},
+			"503 SlowDown: Please reduce your request rate (throttled by the store; retrying at a lower rate)", long,
+			8},
 		{"half-read bodies", harness.HalfRead, "(check that http://127.0.0.1:", long, 30},
 		{"200 with an error",
 			harness.OnlyUploads(harness.Reject(200, "InternalError", "We encountered an internal error.", nil)),
-			"500 InternalError: We encountered an internal error (the store or a proxy before it is busy or broken; " +
-				"it is asked again)", long, 30},
+			"500 InternalError: We encountered an internal error (the store or a proxy is overloaded or " +
+				"failing; retrying)", long, 30},
 		{"wrong clock", harness.Reject(403, "RequestTimeTooSkewed", "The difference is too large.",
 			map[string]string{"Date": harness.DateAhead(2 * time.Hour)}),
-			"behind the store's; the store takes about 15 minutes: set this machine's clock, with NTP for example)",
+			"behind the store's; the allowed skew is about 15 minutes: set this machine's clock, with NTP for example)",
 			brief, 6},
 		{"wrong region", harness.Reject(301, "PermanentRedirect", "Use another endpoint.",
 			map[string]string{"X-Amz-Bucket-Region": "eu-west-1"}),
@@ -51,7 +51,7 @@ func bucketFaults() []bucketFault {
 			brief, 6},
 		{"missing permission", harness.OnlyUploads(harness.Reject(403, "AccessDenied", "Access Denied", nil)),
 			"403 AccessDenied: Access Denied (the access key needs s3:PutObject on this bucket and prefix; " +
-				"a wrong secret or clock can look the same)", brief, 6},
+				"also check the secret key and the clock)", brief, 6},
 		// the object is there, and its window is not committed
 		{"manifests only",
 			harness.OnlyKeysWith("/_queen/",

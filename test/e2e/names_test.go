@@ -55,7 +55,7 @@ func nameCases() []nameCase {
 		nameCase{
 			text: strings.Repeat("n", 250), wantError: "the segment queue= of its object keys would have 256 bytes",
 		},
-		nameCase{text: strings.Repeat("ж", 42), wantError: "after percent-encoding, stores take 255"},
+		nameCase{text: strings.Repeat("ж", 42), wantError: "after percent-encoding, the limit is 255"},
 		nameCase{text: strings.Repeat("n", 1<<20), rejected: true},
 		nameCase{text: "", rejected: true},
 	)

@@ -7,28 +7,28 @@ import (
 	"sync"
 )
 
-// chunkReader reads a list of chunks as one stream that can be rewound. So the chunks need not be joined,
-// and an attempt can start again from the first byte.
+// chunkReader reads a list of chunks as one seekable stream, so that a request body can be sent and
+// resent without copying.
 //
-// An attempt can end while the transport still sends its body: the store answered early, or the
-// attempt was cancelled. So the caller detaches the body when the attempt returns, and from then on
-// no byte of the chunks is read: they may belong to another window by now. (This version of the SDK
-// closes its hold on a body too, but memory safety must not depend on that.)
+// An attempt can return while the transport is still sending its body, because the store responded
+// early or the attempt was cancelled. The caller therefore detaches the reader when the attempt
+// returns. After that the chunks are never read and may be reused for another window. (The current
+// SDK has a similar guard, but correctness must not depend on it.)
 type chunkReader struct {
 	size int64
 
 	mu       sync.Mutex
 	chunks   [][]byte
 	detached bool
-	pos      int64 // position of the stream
-	chunk    int   // the chunk that at lies in
-	off      int   // and where in it
+	pos      int64 // offset in the stream
+	chunk    int   // index of the chunk that contains pos
+	off      int   // offset in that chunk
 }
 
 var _ io.ReadSeeker = (*chunkReader)(nil)
 
 // errDetached is the error of reading the body of an attempt that has ended.
-var errDetached = errors.New("the attempt that this body belongs to is over")
+var errDetached = errors.New("request body read after the attempt ended")
 
 func newChunkReader(chunks [][]byte) *chunkReader {
 	r := &chunkReader{chunks: chunks}

@@ -15,8 +15,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// earlyConn is a connection to a store that answers as soon as it has seen the start of a request.
-// Its writes are slow: the one with the first bytes of the body returns only when late is closed,
+// earlyConn is a connection to a store that responds as soon as it has seen the start of a request.
+// Its writes are slow: the one with the first bytes of the body returns only when resume is closed,
 // and reports success although the connection was closed in between.
 type earlyConn struct {
 	response string
@@ -75,10 +75,10 @@ func (*earlyConn) SetDeadline(time.Time) error      { return nil }
 func (*earlyConn) SetReadDeadline(time.Time) error  { return nil }
 func (*earlyConn) SetWriteDeadline(time.Time) error { return nil }
 
-// No byte of a body is read after the request has ended. A store may answer before it has read the
+// No byte of a body is read after the request has ended. A store may respond before it has read the
 // body, while the transport still sends it. The chunks are then reused for another window, whose
 // bytes must not go out under the first one's key.
-func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
+func TestBodyIsNotReadAfterResponse(t *testing.T) {
 	const chunkSize = 1 << 20
 	const ok = "HTTP/1.1 200 OK\r\nETag: \"x\"\r\nContent-Length: 0\r\n\r\n"
 	const forbidden = "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n"
@@ -87,8 +87,8 @@ func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 		part     bool
 		fails    bool
 	}{
-		"part": {ok, true, false}, "put": {ok, false, false}, "refused part": {forbidden, true, true},
-		"refused put": {forbidden, false, true},
+		"part": {ok, true, false}, "put": {ok, false, false}, "rejected part": {forbidden, true, true},
+		"rejected put": {forbidden, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -106,7 +106,8 @@ func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 				if c.part {
 					_, err = client.UploadPart(t.Context(), "k", "id", 1, [][]byte{chunk}, fakes3.SHA256(chunk))
 				} else {
-					err = client.PutChunks(t.Context(), "k", "text/plain", [][]byte{chunk}, Digests{fakes3.SHA256(chunk), ""})
+					err = client.PutChunks(t.Context(), "k", "text/plain", [][]byte{chunk},
+						Digests{fakes3.SHA256(chunk), ""})
 				}
 				if (err != nil) != c.fails {
 					t.Fatal(err)
@@ -114,23 +115,24 @@ func TestBodyIsNotReadAfterItsAnswer(t *testing.T) {
 				for i := range chunk {
 					chunk[i] = '!'
 				}
-				close(conn.resume) // and the transport continues
+				close(conn.resume) // let the transport continue
 				synctest.Wait()
 				conn.mu.Lock()
 				defer conn.mu.Unlock()
 				if conn.writes < 2 || conn.sent.Len() > chunkSize {
-					t.Errorf("%d writes of %d bytes: the test does not test anything", conn.writes, conn.sent.Len())
+					t.Errorf("%d writes of %d bytes: the response did not interrupt the body",
+						conn.writes, conn.sent.Len())
 				}
 				if n := bytes.Count(conn.sent.Bytes(), []byte("!!!!")); n != 0 {
-					t.Errorf("the bytes of another window went out: %d of %d", 4*n, conn.sent.Len())
+					t.Errorf("reused chunk was sent: %d of %d bytes", 4*n, conn.sent.Len())
 				}
 			})
 		})
 	}
 }
 
-// A detached body returns no more bytes, wherever it was.
-func TestDetachedBody(t *testing.T) {
+// Reads fail after detach, even following a seek.
+func TestDetachedReaderFails(t *testing.T) {
 	b := newChunkReader([][]byte{[]byte("ab"), []byte("cd")})
 	buf := make([]byte, 3)
 	if n, err := b.Read(buf); n != 2 || err != nil {
@@ -147,8 +149,9 @@ func TestDetachedBody(t *testing.T) {
 	}
 }
 
-// FuzzChunkReaderSeek checks that a body can be read again from any byte, given in any of the three ways,
-// however it is split into chunks. A position outside of the object is refused and changes nothing.
+// FuzzChunkReaderSeek checks that a body can be read again from any offset, with any whence,
+// however it is split into chunks. A position outside of the object is rejected and changes
+// nothing.
 func FuzzChunkReaderSeek(f *testing.F) {
 	f.Add([]byte("hello world"), 3, 5)
 	f.Fuzz(func(t *testing.T, data []byte, size, at int) {
@@ -161,11 +164,11 @@ func FuzzChunkReaderSeek(f *testing.F) {
 				t.Errorf("seek to %d of %d bytes: %d", at, len(data), n)
 			}
 			if rest := readRest(t, b); !bytes.Equal(rest, data) {
-				t.Errorf("after a seek that was refused: %q, want %q", rest, data)
+				t.Errorf("after a seek that was rejected: %q, want %q", rest, data)
 			}
 			return
 		}
-		// each read ends at the end
+		// Each iteration leaves the reader at EOF.
 		for whence, offset := range []int{
 			io.SeekStart: at, io.SeekCurrent: at - len(data), io.SeekEnd: at - len(data),
 		} {

@@ -1,8 +1,11 @@
-// Package s3client is a client for one bucket of an S3-compatible store. It is the only package that imports the AWS SDK.
+// Package s3client is a client for one bucket of an S3-compatible store. It is the only package
+// that imports the AWS SDK.
 //
-// On top of the SDK it adds retries with a timeout per attempt, a concurrency limit that adapts to throttling, credential reloading, and errors that tell an operator what to do.
+// On top of the SDK it adds retries with a timeout per attempt, a concurrency limit that adapts to
+// throttling, credential reloading, and errors that tell an operator what to do.
 //
-// The sink uses only PUT, GET, HEAD and multipart uploads (contract S2); List and Open are for tools that read a lake. The client cannot delete objects.
+// The sink uses only PUT, GET, HEAD and multipart uploads (contract S2); List and Open are for
+// tools that read a lake. The client cannot delete objects.
 package s3client
 
 import (
@@ -22,56 +25,58 @@ import (
 	"queen/internal/secret"
 )
 
-// Client is one bucket. It is safe for concurrent use. Each call makes up to Attempts attempts with
-// waits between them and then returns an *Error; ctx ends it at once.
+// Client sends requests to one bucket. It is safe for concurrent use. Each call makes up to
+// Options.Attempts attempts with backoff and then returns an *Error. Cancelling ctx ends it
+// immediately.
 type Client struct {
 	opts      Options
 	api       *s3.Client
 	transport *http.Transport
 	creds     *credentialSource
 	limiter   *adaptiveLimiter
-	permit    func() error // asked before each attempt; nil = none is needed
+	permit    func() error // see WithPermit; may be nil
 }
 
-// Options describe a bucket and how to talk to it. The zero value of each field below the
-// first block is its default.
+// Options configures a Client. Endpoint, Region, Bucket and credentials are required.
 type Options struct {
 	Endpoint  string // http:// or https://, host, optional port
 	Region    string // the region that requests are signed for
 	Bucket    string
 	AccessKey string
 	SecretKey secret.String
-	// SessionToken belongs to temporary keys.
+	// SessionToken is required with temporary credentials.
 	SessionToken secret.String
-	// UseDefaultCredentials uses the credentials of this process instead of given ones (credentials.go). They
-	// belong to the operator: never write with them to a bucket that somebody else names.
+	// UseDefaultCredentials selects the default AWS credential chain instead of the keys above.
+	// Those credentials belong to the operator: never use them for a bucket that somebody else
+	// configures.
 	UseDefaultCredentials bool
-	PathStyle             bool // bucket in the path and not in the host name
+	PathStyle             bool // put the bucket in the URL path instead of the host name
 
 	SSE      string // "", AES256 or aws:kms
 	KMSKeyID string // with aws:kms
 
-	// nil: a dialer with a limit of 5 s
+	// Dial opens connections. The default has a timeout of 5 s.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	// called for each attempt; code 0 = no answer
+	// Observe is called with the HTTP status of each attempt, or 0 if there was no response.
 	Observe  func(op Op, code int)
-	Attempts int // tries of one request; 6
-	// of one attempt, body included; 120 s
+	Attempts int // maximum attempts per request; the default is 6
+	// RequestTimeout limits one attempt, including the body. The default is 120 s.
 	RequestTimeout time.Duration
-	// from the end of a request to the start of its answer; 60 s
+	// ResponseTimeout limits the wait for the response headers. The default is 60 s.
 	ResponseTimeout time.Duration
-	// for aborting a failed upload, asked each time; nil = 10 s
+	// AbortTimeout returns the current timeout for AbortMultipart. The default is MaxAbortTimeout.
 	AbortTimeout func() time.Duration
-	// in [0, 1), for waits; math/rand/v2
+	// Random returns values in [0, 1) for backoff jitter. The default is rand.Float64.
 	Random func() float64
-	// see retry.go: somebody waits for what the caller holds; nil = never
+	// Contended reports whether others are waiting for a resource that the caller holds. While it
+	// returns true, an attempt that times out is not retried. It may be nil.
 	Contended func() bool
 }
 
 const (
 	dialTimeout = 5 * time.Second
 	tlsTimeout  = 10 * time.Second
-	idleTimeout = 50 * time.Second // below the minute after which servers and NATs forget a connection
+	idleTimeout = 50 * time.Second // servers and NATs often drop idle connections after a minute
 )
 
 func (o *Options) setDefaults() {
@@ -101,13 +106,13 @@ func (o *Options) setDefaults() {
 	}
 }
 
-// Validate reports every problem of the options. It does not talk to the store.
+// Validate reports all invalid options. It sends no request.
 func (o *Options) Validate() error {
 	var problems []error
 	u, err := url.Parse(o.Endpoint)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
 		problems = append(problems,
-			fmt.Errorf("endpoint: %q is not http:// or https:// with a host and nothing behind it", o.Endpoint))
+			fmt.Errorf("endpoint: %q must be an http:// or https:// URL with a host and no path", o.Endpoint))
 	}
 	for _, f := range []struct{ name, value string }{
 		{"region", o.Region}, {"bucket", o.Bucket},
@@ -119,7 +124,7 @@ func (o *Options) Validate() error {
 	return errors.Join(append(problems, o.validateCredentials()...)...)
 }
 
-// New returns the client of a bucket. It sends nothing.
+// New returns a client. It sends no request.
 func New(o Options) (*Client, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -131,7 +136,7 @@ func New(o Options) (*Client, error) {
 		ResponseHeaderTimeout: o.ResponseTimeout,
 		IdleConnTimeout:       idleTimeout,
 		MaxIdleConnsPerHost:   16,
-		DisableCompression:    true, // objects are stored bytes: nothing may unpack them on the way
+		DisableCompression:    true, // objects must be read exactly as stored
 	}}
 	c.api = s3.New(s3.Options{
 		BaseEndpoint:               aws.String(strings.TrimRight(o.Endpoint, "/")),
@@ -141,7 +146,7 @@ func New(o Options) (*Client, error) {
 		HTTPSignerV4:               &signer{},
 		RequestChecksumCalculation: aws.RequestChecksumCalculationWhenRequired,
 		ResponseChecksumValidation: aws.ResponseChecksumValidationWhenRequired,
-		Retryer:                    aws.NopRetryer{}, // retries are ours: two layers would multiply
+		Retryer:                    aws.NopRetryer{}, // SDK retries would multiply with ours
 		HTTPClient: &http.Client{
 			Transport:     &observingTransport{next: c.transport, observe: o.Observe},
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -154,14 +159,14 @@ func New(o Options) (*Client, error) {
 	return c, nil
 }
 
-// WithPermit returns this client with a permit: permit is called before each attempt, on the
-// goroutine of the request. Its error ends the call, and nothing is sent. So a process that stood
-// still while its lease expired sends nothing when it wakes.
+// WithPermit returns a copy of the client that calls permit before each attempt, on the request's
+// goroutine. If permit fails, the call returns its error without sending. This keeps a process that
+// was paused while its lease expired from writing when it resumes.
 func (c *Client) WithPermit(permit func() error) *Client {
 	clone := *c
 	clone.permit = permit
 	return &clone
 }
 
-// Close drops idle connections. Requests in flight are not touched.
+// Close closes idle connections. Requests in flight are not affected.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }

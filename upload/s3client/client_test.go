@@ -11,7 +11,7 @@ import (
 )
 
 // An access key or a bucket that the store does not know is an error, not an absent object.
-func TestAbsentIsTheKey(t *testing.T) {
+func TestOnlyMissingKeyIsNotFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		for _, code := range []string{"UnknownAccessKey", "NoSuchBucket"} {
@@ -27,8 +27,8 @@ func TestAbsentIsTheKey(t *testing.T) {
 	})
 }
 
-// A GET whose body breaks off is repeated as a whole.
-func TestHalfReadAnswer(t *testing.T) {
+// A GET with a truncated body is retried from the start.
+func TestGetRetriesTruncatedBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		data := fakes3.Pattern(100_000)
@@ -48,10 +48,10 @@ func TestHalfReadAnswer(t *testing.T) {
 			t.Errorf("head: %d %v %v", size, found, err)
 		}
 		if _, found, err := b.Head(t.Context(), "none"); found || err != nil {
-			t.Errorf("head of nothing: %v %v", found, err)
+			t.Errorf("Head of a missing key: %v %v", found, err)
 		}
 		if _, err := b.Open(t.Context(), "none"); !IsNotFound(err) {
-			t.Errorf("open of nothing: %v", err)
+			t.Errorf("Open of a missing key: %v", err)
 		}
 	})
 }

@@ -18,37 +18,36 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// credentialSource is where the credentials of a client come from.
+// credentialSource provides a client's credentials.
 //
-// Fixed ones come from the settings. Ambient ones are those of this process, found in the ways and
-// the order of the AWS SDK: the AWS_ variables, a web identity token, the shared files (static
-// keys, a role, a credential_process), a container's address, the instance's profile. Temporary
-// ones are fetched again a minute before they expire. When the store refuses the credentials, all
-// sources are read again, including files, since keys in a file are replaced without an expiry
-// date.
+// They are either static or come from the SDK's default chain: AWS_ variables, a web identity
+// token, the shared files (static keys, a role, a credential_process), the container endpoint and
+// the instance profile. Temporary credentials are refreshed a minute before they expire. When the
+// store rejects the credentials, the whole chain is reloaded, because keys in a file are rotated
+// without an expiry date.
 type credentialSource struct {
-	load func(ctx context.Context) (aws.CredentialsProvider, error) // nil: they are fixed
+	load func(ctx context.Context) (aws.CredentialsProvider, error) // nil for static credentials
 
 	renewing *semaphore.Weighted // serializes renew
 
 	mu       sync.Mutex
 	provider aws.CredentialsProvider // nil: not loaded yet
-	loads    int                     // how often from was set, to tell one source from another
-	last     aws.Credentials         // what was handed out last
-	gen      int                     // how often renew found other credentials
+	loads    int                     // incremented when provider is replaced
+	last     aws.Credentials         // most recently returned by Retrieve
+	gen      int                     // incremented when renew finds new credentials
 }
 
 var _ aws.CredentialsProvider = (*credentialSource)(nil)
 
-// expiryWindow is how long before their expiry temporary credentials are fetched again: a request is
-// signed once and may wait a little before it is sent.
+// expiryWindow is how long before their expiry temporary credentials are fetched again: a request
+// is signed once and may wait a little before it is sent.
 const expiryWindow = time.Minute
 
-// credentialsError is why a request could not be signed.
+// credentialsError means that a request could not be signed.
 type credentialsError struct{ err error }
 
 func (e *credentialsError) Error() string {
-	return "there are no credentials to sign it with: " +
+	return "no credentials available: " +
 		sanitize(strings.TrimPrefix(e.err.Error(), "failed to refresh cached credentials, "), maxMessage)
 }
 
@@ -57,7 +56,8 @@ func (e *credentialsError) Unwrap() error { return e.err }
 func (o *Options) newCredentialSource() *credentialSource {
 	if !o.UseDefaultCredentials {
 		return &credentialSource{
-			provider: credentials.NewStaticCredentialsProvider(o.AccessKey, string(o.SecretKey), string(o.SessionToken)),
+			provider: credentials.NewStaticCredentialsProvider(o.AccessKey, string(o.SecretKey),
+				string(o.SessionToken)),
 		}
 	}
 	region := o.Region
@@ -70,7 +70,9 @@ func (o *Options) newCredentialSource() *credentialSource {
 		})
 		c, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client),
 			awsconfig.WithDefaultRegion(region),
-			awsconfig.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = expiryWindow }))
+			awsconfig.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) {
+				o.ExpiryWindow = expiryWindow
+			}))
 		return c.Credentials, err
 	}
 	return &credentialSource{load: load, renewing: semaphore.NewWeighted(1)}
@@ -83,12 +85,12 @@ func (s *credentialSource) Retrieve(ctx context.Context) (aws.Credentials, error
 	if err != nil {
 		return aws.Credentials{}, &credentialsError{err: err}
 	}
-	creds, err := provider.Retrieve(ctx) // it may take a while, and a request waits no longer than its own limit
+	creds, err := provider.Retrieve(ctx) // may block, so it runs without the lock
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
 		if s.load != nil && s.loads == n {
-			s.provider = nil // what is missing may be there by the next request
+			s.provider = nil // reload on the next request
 		}
 		return aws.Credentials{}, &credentialsError{err: err}
 	}
@@ -98,8 +100,8 @@ func (s *credentialSource) Retrieve(ctx context.Context) (aws.Credentials, error
 	return creds, nil
 }
 
-// loadProvider returns the source of credentials, and loads it first if needed. Loading reads files and
-// sends no request.
+// loadProvider returns the provider, and loads it first if needed. Loading reads files and sends no
+// request.
 func (s *credentialSource) loadProvider(ctx context.Context) (provider aws.CredentialsProvider, load int, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +114,7 @@ func (s *credentialSource) loadProvider(ctx context.Context) (provider aws.Crede
 	return s.provider, s.loads, nil
 }
 
-// setProvider takes a loaded source. The caller holds the lock.
+// setProvider replaces the provider. The caller holds mu.
 func (s *credentialSource) setProvider(provider aws.CredentialsProvider) {
 	s.provider = provider
 	s.loads++
@@ -125,9 +127,9 @@ func (s *credentialSource) generation() int {
 	return s.gen
 }
 
-// renew reads all sources again, after the store has refused what was used when the generation was
-// gen. It reports whether there are other credentials now. Of several requests that were refused at
-// once, one reads and the others wait for it.
+// renew reloads the chain after the store has rejected the credentials of generation gen, and
+// reports whether they have changed. If several requests are rejected concurrently, one reloads and
+// the others wait for it.
 func (s *credentialSource) renew(ctx context.Context, gen int) bool {
 	if s.load == nil {
 		return false
@@ -141,7 +143,7 @@ func (s *credentialSource) renew(ctx context.Context, gen int) bool {
 	}
 	provider, err := s.load(ctx)
 	if err != nil {
-		return false // what is used now may still be good for something
+		return false // keep the current credentials
 	}
 	creds, err := provider.Retrieve(ctx)
 	s.mu.Lock()
@@ -155,9 +157,8 @@ func (s *credentialSource) renew(ctx context.Context, gen int) bool {
 	return true
 }
 
-// signer signs with the SDK's signer. That one caches what it derives from a secret by the id of
-// the key alone, so it would never use a new secret under the same id. So each secret gets an SDK
-// signer of its own here.
+// signer keeps one SDK signer per secret. The SDK caches signing keys by access key ID only, so it
+// would ignore a secret that is rotated under the same ID.
 type signer struct {
 	mu     sync.Mutex
 	secret string
@@ -174,7 +175,7 @@ func (s *signer) SignHTTP(
 	s.mu.Lock()
 	if s.signer == nil || s.secret != c.SecretAccessKey {
 		s.secret = c.SecretAccessKey
-		// S3 signs the path as it is sent
+		// S3 signs the path exactly as it is sent.
 		s.signer = v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true })
 	}
 	current := s.signer
@@ -186,7 +187,8 @@ func sameCredentials(a, b aws.Credentials) bool {
 	return a.AccessKeyID == b.AccessKeyID && a.SecretAccessKey == b.SecretAccessKey && a.SessionToken == b.SessionToken
 }
 
-// isCredentialsRejected reports whether an answer is about the credentials, so that new ones may help.
+// isCredentialsRejected reports whether a response is about the credentials, so that new ones may
+// help.
 func isCredentialsRejected(e *Error) bool {
 	switch e.Code {
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAccessKeyId", "UnknownAccessKey",
@@ -196,13 +198,14 @@ func isCredentialsRejected(e *Error) bool {
 	return false
 }
 
-// validateCredentials reports what is wrong with the credentials of options.
+// validateCredentials checks the credential options.
 func (o *Options) validateCredentials() []error {
 	var problems []error
 	given := o.AccessKey != "" || o.SecretKey != "" || o.SessionToken != ""
 	switch {
 	case o.UseDefaultCredentials && given:
-		problems = append(problems, errors.New("access key: given, although those of the process are to be used"))
+		problems = append(problems,
+			errors.New("access key: must not be set together with the default credential chain"))
 	case !o.UseDefaultCredentials && o.AccessKey == "":
 		problems = append(problems, errors.New("access key: not set"))
 	}
@@ -210,7 +213,7 @@ func (o *Options) validateCredentials() []error {
 		problems = append(problems, errors.New("secret key: not set"))
 	}
 	if strings.ContainsFunc(o.AccessKey, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
-		problems = append(problems, fmt.Errorf("access key: %q holds a space or a control character", o.AccessKey))
+		problems = append(problems, fmt.Errorf("access key: %q contains a space or a control character", o.AccessKey))
 	}
 	return problems
 }

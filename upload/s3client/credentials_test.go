@@ -20,8 +20,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// newDefaultCredentialsBucket returns a bucket whose client uses the credentials of the process. It runs in real time,
-// since some of them are fetched over TCP.
+// newDefaultCredentialsBucket returns a bucket whose client uses the default credential chain. It
+// runs in real time, since some credentials are fetched over TCP.
 func newDefaultCredentialsBucket(t *testing.T, c fakes3.Credentials) *testBucket {
 	t.Helper()
 	b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
@@ -42,7 +42,7 @@ func writeFile(t *testing.T, dir, name, text string) {
 
 // B11: requests are signed with credentials from every source of the AWS SDK, including the session
 // token.
-func TestB11Sources(t *testing.T) {
+func TestDefaultChainSupportsEverySource(t *testing.T) {
 	want := fakes3.Credentials{Access: "AKIDSOURCE", Secret: "source-secret", Token: "source-token"}
 	for name, prepare := range map[string]func(t *testing.T, dir string){
 		"environment": func(t *testing.T, _ string) {
@@ -64,7 +64,8 @@ func TestB11Sources(t *testing.T) {
 		"process": func(t *testing.T, dir string) {
 			writeFile(t, dir, "give",
 				"#!/bin/sh\necho '"+
-					`{"Version":1,"AccessKeyId":"AKIDSOURCE","SecretAccessKey":"source-secret","SessionToken":"source-token"}`+"'\n")
+					`{"Version":1,"AccessKeyId":"AKIDSOURCE",`+
+					`"SecretAccessKey":"source-secret","SessionToken":"source-token"}`+"'\n")
 			writeFile(t, dir, "config", "[default]\ncredential_process="+filepath.Join(dir, "give")+"\n")
 		},
 		"web identity": func(t *testing.T, dir string) {
@@ -88,7 +89,8 @@ func TestB11Sources(t *testing.T) {
 					fmt.Fprint(w, "imds-token")
 				case strings.HasSuffix(r.URL.Path, "/lake-role"):
 					fmt.Fprintf(w,
-						`{"Code":"Success","AccessKeyId":%q,"SecretAccessKey":%q,"Token":%q,"Expiration":"2099-01-01T00:00:00Z"}`,
+						`{"Code":"Success",`+
+							`"AccessKeyId":%q,"SecretAccessKey":%q,"Token":%q,"Expiration":"2099-01-01T00:00:00Z"}`,
 						want.Access, want.Secret, want.Token)
 				default:
 					fmt.Fprint(w, "lake-role")
@@ -116,7 +118,7 @@ func serveHTTP(t *testing.T, h http.HandlerFunc) *httptest.Server {
 	return s
 }
 
-// newFakeSTS returns credentials for a web token; n counts from 1.
+// newFakeSTS starts a server that exchanges a web token for issue(n); n counts calls from 1.
 func newFakeSTS(t *testing.T, issue func(n int) fakes3.Credentials, ttl time.Duration) *httptest.Server {
 	t.Helper()
 	var n atomic.Int64
@@ -128,8 +130,10 @@ func newFakeSTS(t *testing.T, issue func(n int) fakes3.Credentials, ttl time.Dur
 		}
 		c := issue(int(n.Add(1)))
 		fmt.Fprintf(w,
-			`<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleWithWebIdentityResult><Credentials>`+
-				`<AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey><SessionToken>%s</SessionToken><Expiration>%s</Expiration>`+
+			`<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">`+
+				`<AssumeRoleWithWebIdentityResult><Credentials>`+
+				`<AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey>`+
+				`<SessionToken>%s</SessionToken><Expiration>%s</Expiration>`+
 				`</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`,
 			c.Access, c.Secret, c.Token, time.Now().Add(ttl).UTC().Format(time.RFC3339))
 	})
@@ -137,7 +141,7 @@ func newFakeSTS(t *testing.T, issue func(n int) fakes3.Credentials, ttl time.Dur
 
 // B11: configured keys take precedence over all other credentials of the process, and temporary
 // ones include their token.
-func TestB11GivenKeysComeFirst(t *testing.T) {
+func TestStaticKeysTakePrecedence(t *testing.T) {
 	fakes3.IsolateCredentials(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "other")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "other")
@@ -154,13 +158,13 @@ func TestB11GivenKeysComeFirst(t *testing.T) {
 
 // B11: without credentials, the error says what is missing and what to do. They are used as soon as
 // they exist.
-func TestB11None(t *testing.T) {
+func TestMissingCredentialsAreReportedAndReloaded(t *testing.T) {
 	dir := fakes3.IsolateCredentials(t)
 	b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A", Secret: "S"})
 	err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 	var e *Error
 	if !errors.As(err, &e) || !e.Retryable || e.Status != 0 ||
-		!strings.Contains(err.Error(), "no credentials to sign it with") ||
+		!strings.Contains(err.Error(), "no credentials available") ||
 		!strings.Contains(err.Error(), "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY") {
 		t.Fatalf("got %v", err)
 	}
@@ -173,9 +177,9 @@ func TestB11None(t *testing.T) {
 	}
 }
 
-// P26: temporary credentials are renewed before they expire, so that no request is refused, and not
-// for each request.
-func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
+// P26: temporary credentials are renewed before they expire, so that no request is rejected, and
+// not for each request.
+func TestCredentialsAreRefreshedBeforeExpiry(t *testing.T) {
 	dir := fakes3.IsolateCredentials(t)
 	var mu sync.Mutex
 	issued := 0
@@ -211,9 +215,9 @@ func TestP26FetchedAgainBeforeTheyExpire(t *testing.T) {
 	}
 }
 
-// P26: a refusal because of credentials is always reported as such. Nothing is dropped, and the
+// P26: a rejection because of credentials is always reported as such. Nothing is dropped, and the
 // same request succeeds once they are right.
-func TestP26RefusedUntilRotated(t *testing.T) {
+func TestRejectedCredentialsAreReloaded(t *testing.T) {
 	for name, to := range map[string]fakes3.Credentials{
 		"unknown key": {Access: "A2", Secret: "S2"}, "wrong secret": {Access: "A1", Secret: "S2"},
 		"expired token": {Access: "A1", Secret: "S1", Token: "T2"},
@@ -228,7 +232,7 @@ func TestP26RefusedUntilRotated(t *testing.T) {
 				t.Fatalf("%d requests: %v", len(b.s3.Requests()), err)
 			}
 			if err := b.Probe(t.Context(), "queen"); err == nil {
-				t.Error("the probe does not see it")
+				t.Error("probe succeeded with invalid credentials")
 			}
 			text := fmt.Sprintf("[default]\naws_access_key_id=%s\naws_secret_access_key=%s\n", to.Access, to.Secret)
 			if to.Token != "" {
@@ -253,9 +257,8 @@ func (hangingProvider) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	return aws.Credentials{}, context.Cause(ctx)
 }
 
-// A hanging source of credentials holds no request beyond its own deadline, and no request waits
-// behind another.
-func TestSlowSourceIsBounded(t *testing.T) {
+// A hung provider blocks a request only until its own context ends, regardless of other requests.
+func TestHungProviderRespectsContext(t *testing.T) {
 	k := &credentialSource{
 		renewing: semaphore.NewWeighted(1),
 		load:     func(context.Context) (aws.CredentialsProvider, error) { return hangingProvider{}, nil },

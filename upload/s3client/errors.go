@@ -17,26 +17,25 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// Error is a request that failed, at the store or on the way to it.
+// Error describes a failed request.
 type Error struct {
 	Op         Op
 	Bucket     string
 	Key        string
-	Status     int           // HTTP status of the answer; 0 = no answer
-	Code       string        // the store's own code; "" when it gave none
-	Message    string        // the store's own words, one line, at most 300 characters
-	RequestID  string        // under which the store's own log has it; "" when it gave none
-	Hint       string        // what to do about it; "" when there is nothing to add
+	Status     int           // HTTP status of the response; 0 = no response
+	Code       string        // S3 error code, if any
+	Message    string        // S3 error message, as one line of at most 300 characters
+	RequestID  string        // the store's request ID, if any
+	Hint       string        // advice for the operator, if any
 	Retryable  bool          // the same request may succeed later
-	RetryAfter time.Duration // what the answer asked for, at most 60 s
-	Err        error         // cause; its text is not shown when the store answered
+	RetryAfter time.Duration // from the Retry-After header, at most 60 s
+	Err        error         // cause; not printed if the store returned an error
 
-	// how far the clock that signed the request is ahead of the one that dated the answer; 0 = not
-	// known
+	// skew is how far the signing clock is ahead of the store's clock, or 0 if unknown.
 	skew time.Duration
 }
 
-// Error says in one sentence what was asked, what the store said, and what to do.
+// Error formats the request, the store's response and the hint on one line.
 func (e *Error) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s s3://%s/%s: ", e.Op, e.Bucket, e.Key)
@@ -44,7 +43,7 @@ func (e *Error) Error() string {
 	case e.Status == 0 && (!e.Retryable || errors.Is(e.Err, errThrottled) || errors.As(e.Err, new(*credentialsError))):
 		fmt.Fprintf(&b, "not sent: %v", e.Err)
 	case e.Status == 0:
-		fmt.Fprintf(&b, "no answer: %v", e.Err)
+		fmt.Fprintf(&b, "no response: %v", e.Err)
 	case e.Code == "" && e.Message == "" && e.Err != nil && e.Status < 300:
 		fmt.Fprintf(&b, "%d, but %v", e.Status, e.Err)
 	default:
@@ -65,31 +64,33 @@ func (e *Error) Error() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// IsNotFound reports whether err means that the key does not exist. Some stores also return 404 for an unknown bucket or access key, so the error code is checked too. A HEAD response has no body and therefore no code.
+// IsNotFound reports whether err means that the key does not exist. Some stores also return 404 for
+// an unknown bucket or access key, so the error code is checked too. A HEAD response has no body
+// and therefore no code.
 func IsNotFound(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Status == http.StatusNotFound && (e.Code == "" || e.Code == "NoSuchKey" || e.Code == "NotFound")
 }
 
-// IsAccessDenied reports whether err is 403 AccessDenied. Stores also return it for a missing object if the access key lacks s3:ListBucket.
+// IsAccessDenied reports whether err is 403 AccessDenied. Stores also return it for a missing
+// object if the access key lacks s3:ListBucket.
 func IsAccessDenied(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Status == http.StatusForbidden && e.Code == "AccessDenied"
 }
 
-// WrapError adds the request to an error that does not come from the store.
+// WrapError prefixes err with the operation and the object's URL.
 func (c *Client) WrapError(op Op, key string, err error) error {
 	return fmt.Errorf("%s s3://%s/%s: %w", op, c.opts.Bucket, key, err)
 }
 
-// Limits for a store's own words, in characters: it may send anything, and they go into logs and
-// status.
+// Length limits, in characters, for untrusted text from the store that appears in logs and status.
 const (
 	maxMessage = 300
 	maxField   = 80
 )
 
-// sanitize turns a store's text into one line, and cuts it to a number of characters.
+// sanitize turns text into one printable line of at most limit characters.
 func sanitize(text string, limit int) string {
 	var b strings.Builder
 	n := 0
@@ -107,7 +108,7 @@ func sanitize(text string, limit int) string {
 
 const maxRetryAfter = 60 * time.Second
 
-// newError makes an *Error of what the SDK returned for one attempt.
+// newError converts the SDK's error for one attempt.
 func (c *Client) newError(op Op, key string, err error) *Error {
 	e := &Error{Op: op, Bucket: c.opts.Bucket, Key: key, Err: err}
 	var resp *smithyhttp.ResponseError
@@ -132,15 +133,15 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 		e.Message = ""
 	}
 	if e.Message == "UnknownError" {
-		e.Message = "" // and for a document without words
+		e.Message = "" // the placeholder for an error document without a message
 	}
 	if e.Status == 0 {
 		e.Err = c.transportError(err)
 	}
 	if e.Status >= 200 && e.Status < 300 {
-		e.Err = fmt.Errorf("its answer ended early: %w", resp.Err)
+		e.Err = fmt.Errorf("the response is truncated: %w", resp.Err)
 		if decodeErr, ok := errors.AsType[*smithy.DeserializationError](err); ok {
-			e.Err = fmt.Errorf("its answer cannot be read: %w", decodeErr.Unwrap())
+			e.Err = fmt.Errorf("the response cannot be parsed: %w", decodeErr.Unwrap())
 		}
 	}
 	var bad *badResponseError
@@ -153,8 +154,8 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 	return e
 }
 
-// transportError returns why there is no answer. It leaves out how the SDK and the transport name the
-// request, since Op and Key do that already.
+// transportError returns the reason why there was no response, without the request description that
+// the SDK and net/http add.
 func (c *Client) transportError(err error) error {
 	if credsErr, ok := errors.AsType[*credentialsError](err); ok {
 		return credsErr
@@ -170,12 +171,12 @@ func (c *Client) transportError(err error) error {
 	case sendErr.Err == io.EOF, sendErr.Err == io.ErrUnexpectedEOF: //nolint:errorlint // a wrapped EOF has context
 		return fmt.Errorf("the connection was closed: %w", sendErr.Err)
 	case strings.HasSuffix(sendErr.Err.Error(), "timeout awaiting response headers"):
-		return fmt.Errorf("the request was taken, and no answer began within %v", c.opts.ResponseTimeout)
+		return fmt.Errorf("timed out after %v waiting for response headers", c.opts.ResponseTimeout)
 	}
 	return sendErr.Err
 }
 
-// badResponseError is an answer with a good status that ended early or is not what it should be.
+// badResponseError is a 2xx response that is truncated or invalid.
 type badResponseError struct {
 	status int
 	err    error
@@ -183,17 +184,17 @@ type badResponseError struct {
 
 func (s *badResponseError) Error() string { return s.err.Error() }
 
-// isRetryable decides by what happened, not by which layer reported it: no answer, 408, 429, 5xx and
-// broken answers may pass; every other 4xx is final.
+// isRetryable classifies a failure. Transport errors, 408, 429, 5xx and invalid responses are
+// retryable; other 3xx and 4xx responses are permanent.
 func isRetryable(e *Error, err error) bool {
 	switch e.Code {
-	// Stores give these a status of 400, but they mean that a body was damaged or stalled in
+	// These may come with status 400, but they mean that a body was corrupted or stalled in
 	// transit, or that the store is overloaded.
 	case "RequestTimeout", "BadDigest", "IncompleteBody", "XAmzContentSHA256Mismatch", "SlowDown", "InternalError",
 		"ServiceUnavailable":
 		return true
-	// And these one of 409: something else was done to the key at the same moment, a late request
-	// of our own for example.
+	// These come with status 409: a concurrent request, possibly a delayed one of ours, used the
+	// same key.
 	case "OperationAborted", "ConditionalRequestConflict":
 		return true
 	}
@@ -203,10 +204,10 @@ func isRetryable(e *Error, err error) bool {
 	case e.Status >= 300:
 		return false
 	case e.Status >= 200:
-		return true // a good status with an answer that cannot be read
+		return true // 2xx with an invalid body
 	}
 	if _, ok := errors.AsType[*credentialsError](err); ok {
-		return true // their source may be down for a moment
+		return true // the provider may be temporarily unavailable
 	}
 	var sendErr *smithyhttp.RequestSendError
 	var cancelled *smithy.CanceledError

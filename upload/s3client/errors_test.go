@@ -12,20 +12,20 @@ import (
 )
 
 // Each failure is classified as retryable or not, and its error says what to do (contract B8).
-func TestErrorsSayWhatToDo(t *testing.T) {
+func TestErrorsAreClassifiedAndHaveHints(t *testing.T) {
 	for _, c := range []struct {
 		status    int
 		code      string
 		message   string
 		header    http.Header
 		retryable bool
-		words     string
+		wantText  string
 	}{
 		{400, "RequestTimeTooSkewed", "The difference is too large.", nil, false, "set this machine's clock"},
 		{403, "RequestTimeTooSkewed", "The difference is too large.", nil, false, "set this machine's clock"},
 		{403, "AccessDenied", "Access Denied", nil, false, "s3:PutObject"},
 		{403, "AccessDenied", "not authorized to perform: kms:GenerateDataKey", nil, false, "kms:Decrypt"},
-		{403, "InvalidAccessKeyId", "no such key", nil, false, "does not know this access key"},
+		{403, "InvalidAccessKeyId", "no such key", nil, false, "unknown access key"},
 		{403, "SignatureDoesNotMatch", "no match", nil, false, "secret key is wrong"},
 		{301, "PermanentRedirect", "use the endpoint", http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}}, false,
 			"the bucket is in region eu-west-1, requests are signed for us-east-1"},
@@ -55,9 +55,9 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 					e.Op != OpPut || e.Key != "queen/k" || e.Bucket != "lake" {
 					t.Fatalf("got %#v", e)
 				}
-				if !strings.Contains(err.Error(), c.words) ||
+				if !strings.Contains(err.Error(), c.wantText) ||
 					!strings.HasPrefix(err.Error(), "put s3://lake/queen/k: ") {
-					t.Errorf("words: %s", err)
+					t.Errorf("unexpected message: %s", err)
 				}
 				if strings.Contains(err.Error(), testSecret) {
 					t.Error("the secret is in the error")
@@ -74,21 +74,21 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	}
 }
 
-func TestNoAnswerSaysWhere(t *testing.T) {
+func TestTransportErrorNamesEndpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 		b.s3.Script(fakes3.Rule{Disconnect: fakes3.BeforeBody})
 		err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 		var e *Error
 		if !errors.As(err, &e) || !e.Retryable || e.Status != 0 ||
-			err.Error() != "put s3://lake/k: no answer: the connection was closed: "+
+			err.Error() != "put s3://lake/k: no response: the connection was closed: "+
 				"EOF (check that http://fakes3.test can be reached from here)" {
 			t.Fatalf("got %v", err)
 		}
 	})
 }
 
-func TestOptions(t *testing.T) {
+func TestOptionsAreValidatedAndHideSecret(t *testing.T) {
 	_, err := New(Options{Endpoint: "minio:9000/x"})
 	if err == nil {
 		t.Fatal("accepted")
@@ -100,12 +100,12 @@ func TestOptions(t *testing.T) {
 	}
 	o := Options{SecretKey: testSecret}
 	if s := fmt.Sprintf("%v %+v %#v %s", o, o, o, o.SecretKey); strings.Contains(s, testSecret) {
-		t.Errorf("the secret shows: %s", s)
+		t.Errorf("secret is printed: %s", s)
 	}
 }
 
 // A store's message is shown as one printable line of limited length.
-func TestStoresWordsAreTamed(t *testing.T) {
+func TestServerMessageIsSanitized(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{

@@ -15,7 +15,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const testSecret = "the-secret-of-the-tests"
 
-// testBucket is a client with a scripted store. The real SDK runs in between.
+// testBucket is a client connected to a fake S3 server through the real SDK.
 type testBucket struct {
 	*Client
 	s3     *fakes3.Server

@@ -11,7 +11,7 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// hint says what to do about an error (contract B8). The store's own words are shown beside it.
+// hint returns advice for the operator, which is printed after the store's message (contract B8).
 func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	if e.Status == 0 {
 		return c.transportHint(e)
@@ -20,63 +20,63 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	case "RequestTimeTooSkewed":
 		return clockHint(e.skew)
 	case "InvalidAccessKeyId", "UnknownAccessKey", "XAdminUserNotFound":
-		return "the store does not know this access key: correct it, or make one with these rights"
+		return "unknown access key: correct it or create it in the store"
 	case "ExpiredToken", "TokenRefreshRequired", "InvalidToken":
-		return "the credentials have expired or their session token is not theirs: give new ones"
+		return "the credentials have expired or the session token is invalid: provide new credentials"
 	case "SignatureDoesNotMatch":
-		return "the secret key is wrong, the region is not the bucket's, or a proxy changes requests on the way"
+		return "the secret key is wrong, the region does not match the bucket, or a proxy modifies requests"
 	case "NoSuchBucket":
 		return fmt.Sprintf("there is no bucket %q at %s: create it or correct its name", c.opts.Bucket, c.opts.Endpoint)
 	case "KeyTooLongError", "XMinioInvalidObjectName":
 		return "the key is too long or not allowed in this store: use a shorter prefix or queue name"
 	case "ObjectParentIsFile", "XMinioParentIsObject":
-		return "an object lies where this key needs a folder, and queen wrote none there: use another prefix"
+		return "a parent directory of this key is an object that queen did not write: use another prefix"
 	case "XMinioStorageFull", "QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "InsufficientStorage":
-		return "the store is full: make room or raise its quota; nothing is lost meanwhile"
+		return "the store is full: free up space or raise the quota; no data is lost"
 	case "PermanentRedirect", "AuthorizationHeaderMalformed", "IllegalLocationConstraintException", "TemporaryRedirect":
 		return c.regionHint(resp)
 	case "NoSuchUpload":
-		return "somebody else ended the upload, a lifecycle rule of less than a day for example; it is begun anew"
+		return "the multipart upload was aborted externally, for example by a lifecycle rule; restarting it"
 	case "SlowDown", "QpsLimitExceeded":
-		return "the store wants fewer requests; it is asked again, more slowly"
+		return "throttled by the store; retrying at a lower rate"
 	}
 	return c.statusHint(e, resp)
 }
 
-// statusHint decides by the status, for an answer whose code says nothing more.
+// statusHint returns the hint for a response without a specific error code.
 func (c *Client) statusHint(e *Error, resp *smithyhttp.ResponseError) string {
 	switch {
 	case strings.HasPrefix(e.Code, "KMS"):
-		return "the key of QUEEN_S3_SSE_KMS_KEY_ID is not there, not enabled, " +
-			"or in another region than the bucket: correct it"
+		return "the key in QUEEN_S3_SSE_KMS_KEY_ID does not exist, is disabled, or is not in the bucket's region"
 	case e.Status < 300:
-		return "something else than the store may have answered: check what stands between here and " + c.opts.Endpoint
+		return "the response may not be from the store: check any proxy in front of " + c.opts.Endpoint
 	case e.Status == http.StatusMovedPermanently, e.Status == http.StatusTemporaryRedirect:
 		return c.regionHint(resp)
 	case e.Status == http.StatusForbidden && strings.Contains(strings.ToLower(e.Message), "kms"):
 		return "the key must allow kms:GenerateDataKey and, for multipart uploads, kms:Decrypt"
 	case e.Status == http.StatusForbidden && e.Code == "" && e.Op != OpHead:
-		return "the answer does not say why: the access key may lack " + requiredPermission(e.Op) +
-			", or something between here and " + c.opts.Endpoint + " has answered"
+		return "no reason given: the access key may lack " + requiredPermission(e.Op) +
+			", or a proxy in front of " + c.opts.Endpoint + " rejected the request"
 	case e.Status == http.StatusForbidden:
 		return "the access key needs " + requiredPermission(e.Op) +
-			" on this bucket and prefix; a wrong secret or clock can look the same"
+			" on this bucket and prefix; also check the secret key and the clock"
 	case e.Status == http.StatusNotFound:
-		return fmt.Sprintf("check that there is a bucket %q at %s, and that QUEEN_S3_PATH_STYLE is as the store wants it", c.opts.Bucket, c.opts.Endpoint)
+		return fmt.Sprintf("check that bucket %q exists at %s and that QUEEN_S3_PATH_STYLE is correct",
+			c.opts.Bucket, c.opts.Endpoint)
 	case e.Status == http.StatusPreconditionFailed && e.Op == OpGet:
-		return "the object was written again while it was read: start anew"
+		return "the object was overwritten while being read: run the command again"
 	case e.Status == http.StatusNotImplemented:
-		return "the store does not have what was asked for: unset QUEEN_S3_SSE if it is set, or use another store"
+		return "not supported by the store: unset QUEEN_S3_SSE if it is set, or use another store"
 	case e.Status >= 500, e.Status == http.StatusTooManyRequests:
-		return "the store or a proxy before it is busy or broken; it is asked again"
+		return "the store or a proxy is overloaded or failing; retrying"
 	case e.Status == http.StatusConflict && e.Retryable:
-		return "another request for the same key was under way; it is asked again"
+		return "conflict with a concurrent request for the same key; retrying"
 	case e.Retryable:
-		return "the request was damaged or stalled on its way; it is sent again"
+		return "the request was corrupted or stalled in transit; retrying"
 	case e.Code == "" && e.Op != OpHead:
-		return "the answer is not that of an S3 store: check the scheme and the port of " + c.opts.Endpoint
+		return "not an S3 response: check the scheme and the port of " + c.opts.Endpoint
 	}
-	return "the store refuses the request as it is: check what it supports, and the settings of this bucket"
+	return "the store rejected the request: check its supported features and the bucket's settings"
 }
 
 func (c *Client) transportHint(e *Error) string {
@@ -85,30 +85,29 @@ func (c *Client) transportHint(e *Error) string {
 	switch {
 	case errors.As(e.Err, new(*credentialsError)):
 		return "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, or give this process AWS credentials: " +
-			"docs/operate.md says how"
+			"see docs/operate.md"
 	case errors.Is(e.Err, errThrottled):
-		return "nothing is lost; it is tried again"
+		return "retrying; no data is lost"
 	case errors.As(e.Err, &dns):
-		return fmt.Sprintf("the name of the endpoint %s cannot be resolved: check the endpoint, path style and DNS",
+		return fmt.Sprintf("cannot resolve the endpoint %s: check the endpoint, path style and DNS",
 			c.opts.Endpoint)
 	case strings.Contains(text, "HTTP response to HTTPS client"):
-		return fmt.Sprintf("what listens at %s speaks plain HTTP: write http://, or correct the port", c.opts.Endpoint)
+		return fmt.Sprintf("the server at %s uses plain HTTP: use http:// or correct the port", c.opts.Endpoint)
 	case errors.Is(e.Err, errAttemptTimeout):
-		return "the store or the way to " + c.opts.Endpoint + " is too slow for it; nothing is lost, it is tried again"
+		return "the store or the network to " + c.opts.Endpoint + " is too slow; retrying; no data is lost"
 	case strings.Contains(text, "tls:") && !strings.Contains(text, "certificate"):
-		return "no TLS connection can be made: check that " + c.opts.Endpoint + " speaks TLS 1.2 or newer there"
+		return "TLS handshake failed: check that " + c.opts.Endpoint + " supports TLS 1.2 or newer"
 	case strings.Contains(text, "x509:"), strings.Contains(text, "tls:"):
-		return "the store's certificate is not accepted here: check the endpoint; " +
-			"SSL_CERT_FILE names a file with the authorities to trust"
+		return "certificate verification failed: check the endpoint, or set SSL_CERT_FILE to a CA bundle"
 	case !e.Retryable:
-		return "no request can be made of these settings: check endpoint, region and bucket name"
+		return "invalid request settings: check the endpoint, region and bucket name"
 	}
 	return "check that " + c.opts.Endpoint + " can be reached from here"
 }
 
-// clockHint says how far the clocks are apart.
+// clockHint describes the clock skew.
 func clockHint(offset time.Duration) string {
-	const advice = "the store takes about 15 minutes: set this machine's clock, with NTP for example"
+	const advice = "the allowed skew is about 15 minutes: set this machine's clock, with NTP for example"
 	switch {
 	case offset < 0:
 		return fmt.Sprintf("this machine's clock is %v behind the store's; %s", -offset, advice)
@@ -118,8 +117,8 @@ func clockHint(offset time.Duration) string {
 	return "this machine's clock and the store's are too far apart; " + advice
 }
 
-// clockSkew is how far the clock with which a request was signed is ahead of the store's, which dates
-// its answer; 0 when either is not there.
+// clockSkew returns the request's signing time minus the response's Date, or 0 if either is
+// missing.
 func clockSkew(resp *smithyhttp.Response) time.Duration {
 	if resp.Response == nil || resp.Request == nil {
 		return 0
@@ -135,14 +134,15 @@ func clockSkew(resp *smithyhttp.Response) time.Duration {
 func (c *Client) regionHint(resp *smithyhttp.ResponseError) string {
 	if resp != nil && resp.Response != nil {
 		if r := sanitize(resp.Response.Header.Get("x-amz-bucket-region"), maxField); r != "" {
-			return fmt.Sprintf("the bucket is in region %s, requests are signed for %s: set the region and its endpoint", r, c.opts.Region)
+			return fmt.Sprintf("the bucket is in region %s, requests are signed for %s: "+
+				"set the region and its endpoint", r, c.opts.Region)
 		}
 	}
-	return fmt.Sprintf("the bucket is not in region %s, or its endpoint is another one: set the region and endpoint",
+	return fmt.Sprintf("the bucket is not in region %s or has a different endpoint: set the region and endpoint",
 		c.opts.Region)
 }
 
-// requiredPermission is the right that an operation needs.
+// requiredPermission returns the IAM permission that op needs.
 func requiredPermission(op Op) string {
 	switch op {
 	case OpGet, OpHead:

@@ -8,27 +8,25 @@ import (
 	"time"
 )
 
-// adaptiveLimiter limits how many requests to one bucket are in flight at once, after the store has
-// said that they are too many. The waits between attempts slow down one request; brake slows down
-// all requests to this bucket, and to no other.
+// adaptiveLimiter limits concurrent requests to one bucket once the store starts throttling.
+// Backoff slows down a single request; the limiter slows down all requests to the bucket.
 //
-// Each 503 or 429 halves the limit, down to one; each request that succeeds raises it by one. Above
-// `plenty` there is no limit again. Waiting requests get their turn in order.
+// Each 503 or 429 halves the limit, down to one, and each success raises it by one (AIMD). Above
+// maxLimit the limit is removed. Waiters are served in FIFO order.
 type adaptiveLimiter struct {
 	mu       sync.Mutex
-	limit    int // 0 = no bound
+	limit    int // 0 = unlimited
 	inFlight int
-	waiters  []chan struct{} // closed when it is the waiter's turn, which then counts as busy
+	waiters  []chan struct{} // closed when granted a slot, which is then counted in inFlight
 }
 
-// maxLimit is more requests than a node has in flight to one bucket.
+// maxLimit exceeds the number of requests that a node has in flight to one bucket.
 const maxLimit = 64
 
-// errThrottled is a request that did not get its turn.
-var errThrottled = errors.New(
-	"it did not get its turn: the store has asked for fewer requests, and those before it take long")
+// errThrottled is returned when acquire times out.
+var errThrottled = errors.New("timed out waiting for a request slot: the store is throttling requests")
 
-// acquire waits for a turn, at most d.
+// acquire waits up to timeout for a slot.
 func (l *adaptiveLimiter) acquire(ctx context.Context, timeout time.Duration) error {
 	l.mu.Lock()
 	if l.limit == 0 || l.inFlight < l.limit {
@@ -51,7 +49,7 @@ func (l *adaptiveLimiter) acquire(ctx context.Context, timeout time.Duration) er
 	}
 }
 
-// cancelWait ends a wait. A turn that came at the same moment is taken all the same.
+// cancelWait removes a waiter and returns cause, or nil if it has just been granted a slot.
 func (l *adaptiveLimiter) cancelWait(ready chan struct{}, cause error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,7 +61,7 @@ func (l *adaptiveLimiter) cancelWait(ready chan struct{}, cause error) error {
 	return cause
 }
 
-// release ends a request that had its turn: e is what became of it, nil = success.
+// release frees a slot and adjusts the limit. e is the request's error, or nil on success.
 func (l *adaptiveLimiter) release(e *Error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -86,7 +84,7 @@ func (l *adaptiveLimiter) release(e *Error) {
 	}
 }
 
-// isThrottled reports whether the store wants fewer requests.
+// isThrottled reports whether e is a throttling response.
 func isThrottled(e *Error) bool {
 	return e.Status == 429 || e.Status == 503 || e.Code == "SlowDown"
 }

@@ -13,7 +13,7 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// putUntilSuccess puts as the sink does: it repeats what may succeed later, after at least a second.
+// putUntilSuccess repeats a Put after retryable errors, as the sink does.
 func (b *testBucket) putUntilSuccess(t *testing.T, key string, data []byte) {
 	for {
 		err := b.Put(t.Context(), key, "text/plain", data)
@@ -30,9 +30,9 @@ func (b *testBucket) putUntilSuccess(t *testing.T, key string, data []byte) {
 	}
 }
 
-// P27: when nine of ten requests are answered 503 for 2 minutes, the rate drops to a trickle and
-// everything still arrives. Afterwards the client uses the whole bandwidth again.
-func TestP27NineOfTenAre503(t *testing.T) {
+// P27: when nine of ten requests get 503 for 2 minutes, the rate drops sharply and everything still
+// arrives. Afterwards the client uses the whole bandwidth again.
+func TestThrottlingLowersRequestRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Random = func() float64 { return 0.5 } })
 		b.s3.Script(fakes3.Rule{Op: "put", Status: 503, Code: "SlowDown", SkipEvery: 10, Delay: time.Second},
@@ -76,12 +76,12 @@ func TestP27NineOfTenAre503(t *testing.T) {
 			t.Errorf("requests in each half minute: %v", rates)
 		}
 		if n := b.count("put 503"); n == 0 || b.count("put 200") != 400 {
-			t.Errorf("%d answered 503, %d answered 200", n, b.count("put 200"))
+			t.Errorf("%d responses with 503, %d with 200", n, b.count("put 200"))
 		}
 		b.limiter.mu.Lock()
 		defer b.limiter.mu.Unlock()
 		if b.limiter.limit != 0 || b.limiter.inFlight != 0 || len(b.limiter.waiters) != 0 {
-			t.Errorf("the bound is %d afterwards, %d are busy, %d wait",
+			t.Errorf("limit %d, %d in flight, %d waiters; want all 0",
 				b.limiter.limit, b.limiter.inFlight, len(b.limiter.waiters))
 		}
 	})
@@ -89,7 +89,7 @@ func TestP27NineOfTenAre503(t *testing.T) {
 
 // P27: after many requests got a 503, they are sent one by one, and with each success one more at a
 // time.
-func TestP27OneByOneAfter503(t *testing.T) {
+func TestLimitRecoversAdditively(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Random = func() float64 { return 1 } })
 		all := make(chan struct{})
@@ -100,10 +100,10 @@ func TestP27OneByOneAfter503(t *testing.T) {
 		}
 		synctest.Wait()
 		close(all)
-		time.Sleep(1200 * time.Millisecond) // their waits are over, and the first one is running
+		time.Sleep(1200 * time.Millisecond) // the backoff is over and the first retry is in flight
 		synctest.Wait()
 		if n := len(b.s3.Requests()); n != 33 {
-			t.Errorf("%d requests are under way, want 1", n-32)
+			t.Errorf("%d requests in flight, want 1", n-32)
 		}
 		time.Sleep(500 * time.Millisecond)
 		synctest.Wait()
@@ -117,16 +117,15 @@ func TestP27OneByOneAfter503(t *testing.T) {
 	})
 }
 
-// A request that does not get its turn fails after a while, like one without an answer. Otherwise
-// it would wait forever for a store that hangs.
-func TestTurnIsBounded(t *testing.T) {
+// Waiting for a slot times out, so that a hung store cannot block a request forever.
+func TestWaitForSlotTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Contended = func() bool { return true } })
 		b.s3.Script(fakes3.Rule{Times: 1, Status: 429})
 		if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil { // throttled once: the limit is 2 now
 			t.Fatal(err)
 		}
-		b.s3.Script(fakes3.Rule{Stall: make(chan struct{})}) // each holds its turn for the 120 s of an attempt
+		b.s3.Script(fakes3.Rule{Stall: make(chan struct{})}) // each holds its slot for the 120 s of an attempt
 		var group sync.WaitGroup
 		for range 2 {
 			group.Go(func() { _ = b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(1<<20)) })
@@ -136,7 +135,7 @@ func TestTurnIsBounded(t *testing.T) {
 		checkDuration(t, 60*time.Second, 60*time.Second, func() {
 			err := b.Put(t.Context(), "k2", "text/plain", []byte("x"))
 			if e, ok := errors.AsType[*Error](err); !ok || !e.Retryable || !errors.Is(err, errThrottled) ||
-				!strings.Contains(err.Error(), "did not get its turn") {
+				!strings.Contains(err.Error(), "waiting for a request slot") {
 				t.Errorf("got %v", err)
 			}
 		})

@@ -29,21 +29,22 @@ const testKey = "queen/k"
 
 var update = flag.Bool("update", false, "write testdata/errors.golden")
 
-// TestErrorMessages triggers the errors that operators see in lastError, bucket.error, the log and `queen lake`, and compares them with testdata/errors.golden.
+// TestErrorMessages triggers the errors that operators see in lastError, bucket.error, the log and
+// `queen lake`, and compares them with testdata/errors.golden.
 func TestErrorMessages(t *testing.T) {
 	var b strings.Builder
 	section := func(title string, lines []string) {
 		fmt.Fprintf(&b, "# %s\n", title)
 		for _, line := range lines {
-			// depends on which of the two ends closed first
+			// The text depends on which end closed first.
 			line = strings.ReplaceAll(line, "io: read/write on closed pipe", "unexpected EOF")
 			fmt.Fprintf(&b, "%s\n", ports.ReplaceAllString(line, "127.0.0.1:PORT"))
 		}
 		b.WriteString("\n")
 	}
-	section("what a store says", serverErrors(t))
-	section("answers that are none", invalidResponseErrors(t))
-	section("no answer", transportErrors(t))
+	section("S3 errors", serverErrors(t))
+	section("invalid responses", invalidResponseErrors(t))
+	section("no response", transportErrors(t))
 	section("credentials", credentialErrors(t))
 	section("reads", readErrors(t))
 	section("options", optionErrors())
@@ -59,16 +60,16 @@ func TestErrorMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got != string(want) {
-		t.Errorf("the sentences are not those of %s; look at the difference after -update:\n%s", name, got)
+		t.Errorf("messages differ from %s; run with -update and review the diff:\n%s", name, got)
 	}
 	if strings.Contains(got, testSecret) || strings.Contains(got, "operation error S3") {
-		t.Error("a sentence holds the secret, or the SDK's words")
+		t.Error("a message contains the secret or the SDK's prefix")
 	}
 }
 
 var ports = regexp.MustCompile(`127\.0\.0\.1:\d+(->127\.0\.0\.1:\d+)?`)
 
-// serverErrors returns the errors for refusals with a document.
+// serverErrors returns the messages for S3 error documents.
 func serverErrors(t *testing.T) []string {
 	var out []string
 	id := http.Header{"X-Amz-Request-Id": {"4442587FB7D0A2F9"}}
@@ -183,7 +184,7 @@ func serverErrors(t *testing.T) []string {
 	return out
 }
 
-// failureOf returns the client's error for a refused request of one kind.
+// failureOf returns the client's error for a rejected request of one kind.
 func (b *testBucket) failureOf(t *testing.T, op Op) error {
 	return b.retry(t.Context(), op, testKey, func(ctx context.Context) error {
 		_, err := b.api.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{
@@ -193,8 +194,8 @@ func (b *testBucket) failureOf(t *testing.T, op Op) error {
 	})
 }
 
-// invalidResponseErrors returns the errors for answers of a broken store, or of something that is not a
-// store.
+// invalidResponseErrors returns the errors for responses from a broken store, or of something that
+// is not a store.
 func invalidResponseErrors(t *testing.T) []string {
 	var out []string
 	synctest.Test(t, func(t *testing.T) {
@@ -224,7 +225,9 @@ func invalidResponseErrors(t *testing.T) []string {
 				Op: "multipart_complete", Status: 200, Body: `<CompleteMultipartUploadResult><ETag>"` +
 					strings.Repeat("0", 32) + `-9"</ETag></CompleteMultipartUploadResult>`,
 			}, completeMultipart},
-			{fakes3.Rule{Op: "multipart_complete", Status: 200, Body: strings.Repeat(" ", 1000), Disconnect: fakes3.MidResponse},
+			{fakes3.Rule{
+				Op: "multipart_complete", Status: 200, Body: strings.Repeat(" ", 1000), Disconnect: fakes3.MidResponse,
+			},
 				completeMultipart},
 			{fakes3.Rule{Op: "get", Disconnect: fakes3.MidResponse}, func(b *testBucket) error {
 				b.s3.Put("k", fakes3.Pattern(1000))
@@ -259,7 +262,7 @@ func completeMultipart(b *testBucket) error {
 	return b.CompleteMultipart(context.Background(), testKey, "upload-1", []string{"x"}, 1)
 }
 
-// transportErrors returns the errors for requests without an answer. Network faults are real here.
+// transportErrors returns the errors for requests without a response. Network faults are real here.
 func transportErrors(t *testing.T) []string {
 	var out []string
 	put := func(c *Client) string {
@@ -320,9 +323,9 @@ func transportErrors(t *testing.T) []string {
 		out = append(out, b.Put(t.Context(), testKey, "text/plain", []byte("x")).Error(),
 			b.notSentError(OpPut, testKey, errThrottled).Error())
 		ctx, cancel := context.WithCancelCause(t.Context())
-		cancel(errors.New("the sink stops"))
+		cancel(errors.New("sink stopping"))
 		out = append(out, b.Put(ctx, testKey, "text/plain", []byte("x")).Error(), b.Probe(ctx, "queen").Error())
-		_, _, err := b.WithPermit(func() error { return errors.New("the lease may have run out") }).
+		_, _, err := b.WithPermit(func() error { return errors.New("lease expired") }).
 			Head(t.Context(), testKey)
 		out = append(out, err.Error())
 	})
@@ -338,7 +341,7 @@ func credentialErrors(t *testing.T) []string {
 	}
 }
 
-// readAll reads an object whose body breaks off, and returns the final error.
+// readAll reads an object whose body is interrupted, and returns the final error.
 func readAll(t *testing.T, b *testBucket, key string) error {
 	body, err := b.Open(t.Context(), key)
 	if err != nil {
@@ -352,7 +355,9 @@ func readAll(t *testing.T, b *testBucket, key string) error {
 func optionErrors() []string {
 	var out []string
 	for _, o := range []Options{
-		{Endpoint: "minio:9000/x"}, {Endpoint: "http://a", Region: "r", Bucket: "b", UseDefaultCredentials: true, AccessKey: "a"},
+		{Endpoint: "minio:9000/x"}, {
+			Endpoint: "http://a", Region: "r", Bucket: "b", UseDefaultCredentials: true, AccessKey: "a",
+		},
 		{Endpoint: "http://a", Region: "r", Bucket: "b", AccessKey: "a b", SecretKey: testSecret},
 	} {
 		out = append(out, strings.Split(o.Validate().Error(), "\n")...)

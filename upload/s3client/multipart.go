@@ -15,14 +15,14 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
-// MaxAbortTimeout is the time limit for aborting a failed upload. The abort must outlive the
+// MaxAbortTimeout is the default timeout for aborting a failed upload. The abort must outlive the
 // cancellation that made the upload fail, and end soon.
 const MaxAbortTimeout = 10 * time.Second
 
-// errNoETag is an answer without the tag that completing the upload needs.
-var errNoETag = errors.New("its answer has no ETag")
+// errNoETag is returned for a successful write whose response lacks an ETag.
+var errNoETag = errors.New("the response has no ETag")
 
-// CreateMultipart begins a multipart upload. Encryption is requested here, and not again for its parts.
+// CreateMultipart starts a multipart upload. Server-side encryption is set here, not on the parts.
 func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (id string, err error) {
 	err = c.retry(ctx, OpMultipartCreate, key, func(ctx context.Context) error {
 		out, err := c.api.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
@@ -36,15 +36,15 @@ func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (
 			return err
 		}
 		if id = aws.ToString(out.UploadId); id == "" {
-			return &badResponseError{status: http.StatusOK, err: errors.New("its answer has no upload id")}
+			return &badResponseError{status: http.StatusOK, err: errors.New("the response has no upload ID")}
 		}
 		return nil
 	})
 	return id, err
 }
 
-// UploadPart sends part number n (from 1), whose hash is sha256Hex, and returns its tag as the store
-// wrote it: an opaque string, never a checksum. After it has returned, nothing reads the chunks.
+// UploadPart sends part n, counted from 1, and returns its opaque ETag. The chunks are not read
+// after it returns.
 func (c *Client) UploadPart(
 	ctx context.Context, key, id string, n int32, chunks [][]byte, sha256Hex string,
 ) (etag string, err error) {
@@ -70,10 +70,9 @@ func (c *Client) UploadPart(
 	return etag, err
 }
 
-// CompleteMultipart joins the parts. A good status proves nothing, since the answer can be an error
-// document. An earlier attempt may also have succeeded with its answer lost, so that the next one
-// finds no such upload. Then the object decides: either it is there with all its bytes, or it is
-// not.
+// CompleteMultipart assembles the parts. A 200 response may still contain an error document. If a
+// retry gets NoSuchUpload, an earlier attempt may have succeeded and lost its response, so the
+// upload counts as complete if the object exists with the expected size.
 func (c *Client) CompleteMultipart(ctx context.Context, key, id string, etags []string, size int64) error {
 	parts := make([]types.CompletedPart, len(etags))
 	for i, tag := range etags {
@@ -99,14 +98,14 @@ func (c *Client) CompleteMultipart(ctx context.Context, key, id string, etags []
 	}
 	got, found, headErr := c.Head(ctx, key)
 	if h, ok := errors.AsType[*Error](headErr); ok && h.Status == http.StatusForbidden {
-		headErr = nil // without s3:ListBucket, an object that is not there is refused
+		headErr = nil // without s3:ListBucket, a missing object returns 403
 	}
 	switch {
 	case headErr != nil:
 		return headErr
 	case !found || got != size:
-		e.Retryable = true // a new upload of the same bytes settles it
-		e.Hint = fmt.Sprintf("the upload is gone and the object is not whole: it has %d of %d bytes; it is begun anew",
+		e.Retryable = true // uploading the same bytes again is safe
+		e.Hint = fmt.Sprintf("the upload no longer exists and the object is incomplete (%d of %d bytes); restarting it",
 			got, size)
 		return e
 	}
@@ -124,15 +123,14 @@ func checkCompleted(etag string, parts int) error {
 	if n, err := strconv.Atoi(count); len(digest) == 32 && hexErr == nil && err == nil && n != parts {
 		return &badResponseError{
 			status: http.StatusOK,
-			err:    fmt.Errorf("its answer says that the object has %d parts, %d were sent", n, parts),
+			err:    fmt.Errorf("the response reports %d parts and %d were sent", n, parts),
 		}
 	}
 	return nil
 }
 
-// AbortMultipart aborts an upload that this process began, to free its parts. Its outcome does not
-// matter, since the bucket's lifecycle rule for incomplete uploads removes what is left. It works
-// although ctx has ended.
+// AbortMultipart aborts an upload to free its parts, even if ctx is cancelled. It is best effort:
+// the bucket's lifecycle rule for incomplete uploads removes what is left.
 func (c *Client) AbortMultipart(ctx context.Context, key, id string) {
 	abortTimeout := c.opts.AbortTimeout()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)

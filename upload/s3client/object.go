@@ -17,7 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
-// Put writes one object in one request. Content-MD5 lets the store refuse a body that was damaged
+// Put writes one object in one request. Content-MD5 lets the store reject a body that was corrupted
 // in transit.
 func (c *Client) Put(ctx context.Context, key, contentType string, data []byte) error {
 	sha := sha256.Sum256(data)
@@ -28,13 +28,13 @@ func (c *Client) Put(ctx context.Context, key, contentType string, data []byte) 
 	})
 }
 
-// Digests are what a request says of its body.
+// Digests holds the checksums of a request body.
 type Digests struct {
 	SHA256 string // hex
 	MD5    string // base64
 }
 
-// PutChunks sends chunks as one object. After it has returned, nothing reads them.
+// PutChunks writes chunks as one object. They are not read after it returns.
 func (c *Client) PutChunks(ctx context.Context, key, contentType string, chunks [][]byte, sums Digests) error {
 	return c.retry(ctx, OpPut, key, func(ctx context.Context) error {
 		b := newChunkReader(chunks)
@@ -50,7 +50,7 @@ func (c *Client) PutChunks(ctx context.Context, key, contentType string, chunks 
 			SSEKMSKeyId:          c.kmsKey(),
 		}, withPayloadHash(sums.SHA256))
 		if err == nil && aws.ToString(out.ETag) == "" {
-			// a store that has the object sends a tag, so something else has answered
+			// Stores always return an ETag, so this response came from something else.
 			return &badResponseError{status: http.StatusOK, err: errNoETag}
 		}
 		return err
@@ -64,8 +64,7 @@ func (c *Client) kmsKey() *string {
 	return aws.String(c.opts.KMSKeyID)
 }
 
-// Get reads an object of at most limit bytes into memory. An object that is not there is
-// found=false and no error.
+// Get reads an object of at most limit bytes into memory. A missing object is not an error.
 func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte, found bool, err error) {
 	err = c.retry(ctx, OpGet, key, func(ctx context.Context) error {
 		out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)})
@@ -75,7 +74,7 @@ func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte,
 		defer out.Body.Close()
 		data, err = io.ReadAll(io.LimitReader(out.Body, limit+1))
 		if err != nil {
-			return &badResponseError{status: http.StatusOK, err: fmt.Errorf("its body ended early: %w", err)}
+			return &badResponseError{status: http.StatusOK, err: fmt.Errorf("the body is truncated: %w", err)}
 		}
 		return nil
 	})
@@ -84,13 +83,13 @@ func (c *Client) Get(ctx context.Context, key string, limit int64) (data []byte,
 	}
 	if err == nil && int64(len(data)) > limit {
 		err = c.WrapError(OpGet, key,
-			fmt.Errorf("the object is longer than the %d bytes that are read of one: something else than queen wrote it", limit))
+			fmt.Errorf("object exceeds the read limit of %d bytes; it was not written by queen", limit))
 	}
 	return data, err == nil, err
 }
 
-// Stream reads an object with fn. When the answer breaks off, the whole object is requested again
-// and fn starts anew. An object that is not there is found=false and no error.
+// Stream passes an object's body to fn. If the body is truncated, the request is retried and fn is
+// called again from the start. A missing object is not an error.
 func (c *Client) Stream(ctx context.Context, key string, fn func(body io.Reader)) (found bool, err error) {
 	err = c.retry(ctx, OpGet, key, func(ctx context.Context) error {
 		out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)})
@@ -100,7 +99,7 @@ func (c *Client) Stream(ctx context.Context, key string, fn func(body io.Reader)
 		defer out.Body.Close()
 		body := &errorRecorder{r: out.Body}
 		if fn(body); body.err != nil {
-			return &badResponseError{status: http.StatusOK, err: fmt.Errorf("its body ended early: %w", body.err)}
+			return &badResponseError{status: http.StatusOK, err: fmt.Errorf("the body is truncated: %w", body.err)}
 		}
 		return nil
 	})
@@ -110,10 +109,10 @@ func (c *Client) Stream(ctx context.Context, key string, fn func(body io.Reader)
 	return err == nil, err
 }
 
-// errorRecorder notes how a reader failed.
+// errorRecorder records the last read error.
 type errorRecorder struct {
 	r   io.Reader
-	err error // other than the end
+	err error // never io.EOF
 }
 
 func (r *errorRecorder) Read(p []byte) (int, error) {
@@ -124,7 +123,7 @@ func (r *errorRecorder) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Head returns the size of an object. One that is not there is found=false and no error.
+// Head returns the size of an object. A missing object is not an error.
 func (c *Client) Head(ctx context.Context, key string) (size int64, found bool, err error) {
 	err = c.retry(ctx, OpHead, key, func(ctx context.Context) error {
 		out, err := c.api.HeadObject(ctx, &s3.HeadObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)})

@@ -15,17 +15,16 @@ import (
 // probeSendTimeout is how long a probe may take to connect and send.
 const probeSendTimeout = 5 * time.Second
 
-// Probe checks whether the bucket answers, with a HEAD of "<prefix>/"; "not found" is as good as
-// "found" (contract B8). The answer to a HEAD cannot say what was not found, or why it was refused.
-// So a GET of the same key follows in these cases, and a missing bucket or an unknown access key
-// becomes an error with the store's own code. Each request is one attempt; the caller decides when
-// to probe again.
+// Probe checks that the bucket is accessible with a HEAD of "<prefix>/", which need not exist
+// (contract B8). A HEAD response has no error code, so a 404 or a rejection is followed by a GET of
+// the same key to detect a missing bucket or an unknown access key. These requests are not retried;
+// the caller decides when to probe again.
 //
-// If this machine's clock is wrong, the SDK learns the store's time from the answer and signs with
-// it from then on. So a HEAD that was refused for that is sent once more.
+// If this machine's clock is wrong, the SDK learns the store's time from the response and signs
+// with it from then on. So a HEAD that was rejected for that is sent once more.
 func (c *Client) Probe(ctx context.Context, prefix string) error {
 	key := prefix + "/"
-	limit := c.opts.ResponseTimeout + probeSendTimeout // tells an answer that does not begin from a request that is not accepted
+	limit := c.opts.ResponseTimeout + probeSendTimeout // longer, so that a response timeout is reported as such
 	attemptCtx, cancel := context.WithTimeoutCause(ctx, limit, errAttemptTimeout)
 	defer cancel()
 	gen := c.creds.generation()
@@ -39,7 +38,7 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 	head := c.newError(OpHead, key, err)
 	if head.Status < 300 && errors.Is(context.Cause(attemptCtx), errAttemptTimeout) {
 		head.Retryable = true
-		head.Err = fmt.Errorf("none came within %v", limit)
+		head.Err = fmt.Errorf("timed out after %v", limit)
 		head.Hint = c.hint(head, nil)
 	}
 	if head.Status < 300 || head.Retryable {
@@ -67,10 +66,10 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 	return get
 }
 
-// probeWithMarker tells a store that hides absent keys from one that refuses to read. AWS answers 403
-// to both when the access key lacks s3:ListBucket, which the sink does not need. So it creates the
-// key that it looked for: an empty object, like the folders that S3 consoles create. If it can be
-// read, all is well, and the next probe finds it at once.
+// probeWithMarker distinguishes a missing key from missing read permission. AWS returns 403 for
+// both if the access key lacks s3:ListBucket, which the sink does not need. It creates the key as
+// an empty directory marker and reads it back. Later probes find the marker with their first
+// request.
 func (c *Client) probeWithMarker(ctx context.Context, key string, denied *Error) error {
 	if err := c.Put(ctx, key, "application/x-directory", nil); err != nil {
 		return err
@@ -81,20 +80,21 @@ func (c *Client) probeWithMarker(ctx context.Context, key string, denied *Error)
 	return nil
 }
 
-// skewThreshold is how far a clock must be off to count as the reason of a refusal.
+// skewThreshold is the clock skew above which a rejection is attributed to the clock.
 const skewThreshold = 4 * time.Minute
 
 func (c *Client) probeHead(ctx context.Context, key string) error {
 	in := &s3.HeadObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)}
 	_, err := c.api.HeadObject(ctx, in)
 	var resp *smithyhttp.ResponseError
-	if errors.As(err, &resp) && resp.HTTPStatusCode() == http.StatusForbidden && clockSkew(resp.Response).Abs() > skewThreshold {
+	if errors.As(err, &resp) && resp.HTTPStatusCode() == http.StatusForbidden && clockSkew(resp.Response).
+		Abs() > skewThreshold {
 		_, err = c.api.HeadObject(ctx, in)
 	}
 	return err
 }
 
-// probeGet returns an *Error, or the error of closing the answer.
+// probeGet returns an *Error, or the error of closing the response.
 func (c *Client) probeGet(ctx context.Context, key string) error {
 	out, err := c.api.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)})
 	if err != nil {

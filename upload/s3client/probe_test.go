@@ -11,9 +11,9 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// P36: the probe needs no more rights than the sink, and tells a refused request from an absent
-// object.
-func TestP36Probe(t *testing.T) {
+// P36: the probe needs no more permissions than the sink, and tells a rejected request from an
+// absent object.
+func TestProbeDistinguishesMissingKeyFromRejection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		if err := b.Probe(t.Context(), "queen"); err != nil {
@@ -22,14 +22,14 @@ func TestP36Probe(t *testing.T) {
 		if r := b.s3.Requests(); len(r) != 2 || r[0].Op != "head" || r[0].Key != "queen/" || r[1].Op != "get" {
 			t.Errorf("requests: %s", fakes3.Transcript(r))
 		}
-		// a HEAD cannot tell them from a missing key
+		// A HEAD cannot distinguish these from a missing key.
 		for _, code := range []string{"NoSuchBucket", "UnknownAccessKey"} {
 			b.s3.Script(fakes3.Rule{Op: "get", Status: 404, Code: code, Times: 1})
 			if err := b.Probe(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), code) {
 				t.Errorf("404 %s: %v", code, err)
 			}
 		}
-		// no right to list, which is not needed
+		// s3:ListBucket is not required.
 		b.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied", Times: 1})
 		if err := b.Probe(t.Context(), "queen"); err != nil {
 			t.Errorf("403 where the key is absent: %v", err)
@@ -41,7 +41,7 @@ func TestP36Probe(t *testing.T) {
 			t.Errorf("403 without a reason: %v", err)
 		}
 		if err := b.Probe(t.Context(), "queen"); err == nil {
-			t.Error("a refused HEAD is good as soon as a GET finds nothing")
+			t.Error("probe succeeded although HEAD was rejected")
 		}
 		b.s3.Script(fakes3.Rule{Status: 403})
 		err := b.Probe(t.Context(), "queen")
@@ -52,9 +52,10 @@ func TestP36Probe(t *testing.T) {
 	})
 }
 
-// P36: an access key that may not list gets 403 for every key that is not there. That is enough for
-// the sink. Without the right to read or to write it is not, and the probe names what is missing.
-func TestP36ProbeWithoutListing(t *testing.T) {
+// P36: an access key that may not list gets 403 for every key that does not exist. That is enough
+// for the sink. Without permission to read or to write it is not, and the probe names what is
+// missing.
+func TestProbeWorksWithoutListPermission(t *testing.T) {
 	for op, permission := range map[string]string{"put": "s3:PutObject", "head": "s3:GetObject"} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{DenyMissingKeys: true}, nil)
@@ -78,7 +79,7 @@ func TestP36ProbeWithoutListing(t *testing.T) {
 	})
 }
 
-// B8: the probe names the bucket's region, although the answer to its first request has no body.
+// B8: the probe names the bucket's region, although the response to its first request has no body.
 func TestProbeNamesTheRegion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)

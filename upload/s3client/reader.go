@@ -12,10 +12,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// Open streams an object. When the body breaks off, or no byte of it comes for ResponseTimeout, it
-// requests the rest, as long as the last answer brought something: an audit of hours must not end
-// with one connection. For an absent object, it returns an error that IsNotFound reports. It is for
-// tools: the sink reads nothing large.
+// Open streams an object. If the body is truncated or stalls for ResponseTimeout, the reader
+// resumes with a range request, provided that the last response made progress. A long audit thus
+// survives dropped connections. Use IsNotFound to detect a missing object.
 func (c *Client) Open(ctx context.Context, key string) (io.ReadCloser, error) {
 	first, err := c.openAt(ctx, key, 0, nil)
 	if err != nil {
@@ -24,12 +23,12 @@ func (c *Client) Open(ctx context.Context, key string) (io.ReadCloser, error) {
 	return &objectReader{client: c, ctx: ctx, key: key, body: first}, nil
 }
 
-// objectReader is the body of an object, of one answer or of several.
+// objectReader reads an object across one or more responses.
 type objectReader struct {
 	client *Client
 	ctx    context.Context
 	key    string
-	body   *responseBody // the answer that is being read
+	body   *responseBody // the response that is being read
 	offset int64         // bytes of the object that were read
 }
 
@@ -56,7 +55,7 @@ func (r *objectReader) Read(p []byte) (int, error) {
 
 func (r *objectReader) Close() error { return r.body.Close() }
 
-// openAt requests an object from a byte on; if etag is not nil, the object must still have it.
+// openAt requests an object from an offset. If etag is not nil, the object must still match it.
 func (c *Client) openAt(ctx context.Context, key string, from int64, etag *string) (body *responseBody, err error) {
 	in := &s3.GetObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key), IfMatch: etag}
 	if from > 0 {
@@ -91,19 +90,19 @@ func (c *Client) openAt(ctx context.Context, key string, from int64, etag *strin
 }
 
 var (
-	errIdle       = errors.New("the object has stopped in the middle") // a body that no longer brings anything
-	errWrongRange = errors.New("the store was asked for the rest of the object and sent something else")
+	errIdle       = errors.New("download stalled")
+	errWrongRange = errors.New("the response does not match the requested range")
 )
 
-// coversRemainder reports whether an answer holds the object from a byte on, to its end. It may hold another
-// part than was requested, and says so.
+// coversRemainder reports whether a Content-Range runs from the given offset to the end of the
+// object. A server may return a different range than was requested.
 func coversRemainder(contentRange string, from int64) bool {
 	var first, last, size int64
 	n, _ := fmt.Sscanf(contentRange, "bytes %d-%d/%d", &first, &last, &size)
 	return n == 3 && first == from && last == size-1
 }
 
-// responseBody is the body of one answer, given up when no byte of it comes for a while.
+// responseBody is the body of one response, with an idle timeout.
 type responseBody struct {
 	io.ReadCloser
 	ctx       context.Context
@@ -111,7 +110,7 @@ type responseBody struct {
 	idle      *time.Timer
 	timeout   time.Duration
 	wrapError func(error) error
-	from      int64 // where in the object it begins
+	from      int64 // offset of the body in the object
 	etag      *string
 }
 
@@ -120,7 +119,7 @@ func (b *responseBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.idle.Stop()
 	if err != nil && errors.Is(context.Cause(b.ctx), errIdle) {
-		err = b.wrapError(fmt.Errorf("%w: no byte of it has come for %v", errIdle, b.timeout))
+		err = b.wrapError(fmt.Errorf("%w: no data for %v", errIdle, b.timeout))
 	}
 	return n, err
 }

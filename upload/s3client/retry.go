@@ -10,30 +10,28 @@ import (
 	"queen/internal/retry"
 )
 
-// Waits between the attempts of one request: full jitter in [step/10, step], step doubling from the
-// first to the last.
+// The nominal delay d between attempts doubles within these bounds. The actual delay is random in
+// [d/10, d].
 const (
 	firstRetryDelay = time.Second
 	maxRetryDelay   = 60 * time.Second
 )
 
-// errAttemptTimeout is the cause of an attempt that took too long.
-var errAttemptTimeout = errors.New("the attempt took too long")
+// errAttemptTimeout is the cancellation cause when RequestTimeout expires.
+var errAttemptTimeout = errors.New("request timed out")
 
-// retry makes attempts until one succeeds, one fails for good, ctx ends, or they are used up. Each
-// has its own deadline.
+// retry calls attempt until it succeeds, fails permanently, ctx ends or the attempts are exhausted.
+// Each attempt has its own deadline.
 //
-// While somebody waits for what the caller holds (Wanted), an attempt that runs into a time limit
-// is the last one: a store that accepts requests and never answers would otherwise block it for all
-// attempts, minutes each. Attempts that fail quickly are repeated all the same: their waits are 31
-// s together unless the store asks for more, and giving up a multipart upload for one busy answer
-// would mean sending all of its parts again.
+// While Options.Contended returns true, a timeout is not retried: a hung store would otherwise tie
+// up the caller's resources for minutes per attempt. Fast failures are still retried. Their delays
+// total 31 s unless Retry-After asks for more, and abandoning a multipart upload over one 503 would
+// mean resending every part.
 //
-// A final refusal gets one more attempt at once if something has changed since: there are other
-// credentials, or the store's time is known now.
+// A permanent error gets one immediate retry if the credentials have changed or the clock skew has
+// been corrected.
 //
-// It returns nil, ctx's cause or the permit's refusal with the request named, or the *Error of the
-// last attempt.
+// It returns nil, the wrapped error of ctx or the permit, or the *Error of the last attempt.
 func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx context.Context) error) error {
 	backoff := retry.Backoff{First: firstRetryDelay, Max: maxRetryDelay, Jitter: retry.Scale(0.1, 1, c.opts.Random)}
 	waits := 0
@@ -55,7 +53,7 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 			continue
 		}
 		if rejection != nil && e.Code == "RequestTimeTooSkewed" && rejection.Code == e.Code {
-			return rejection // a store that refuses its own time; the first answer says how far the clocks are apart
+			return rejection // the correction failed; only the first error has the real skew
 		}
 		if !e.Retryable || n >= c.opts.Attempts || timedOut && c.opts.Contended() {
 			return e
@@ -67,11 +65,11 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 	}
 }
 
-// attemptOnce makes one attempt when it is its turn. slow says that a time limit ended it.
+// attemptOnce makes one attempt, subject to the limiter.
 func (c *Client) attemptOnce(
 	ctx context.Context, op Op, key string, attempt func(ctx context.Context) error,
 ) (e *Error, timedOut bool) {
-	if op != OpMultipartAbort { // an abort relieves the store
+	if op != OpMultipartAbort { // aborts free the store's resources, so they are not limited
 		if err := c.limiter.acquire(ctx, c.opts.ResponseTimeout); err != nil {
 			return c.notSentError(op, key, err), true
 		}
@@ -87,7 +85,7 @@ func (c *Client) attemptOnce(
 	expired := errors.Is(context.Cause(attemptCtx), errAttemptTimeout)
 	if expired && e.Status < 300 {
 		e.Retryable = true
-		e.Err = fmt.Errorf("%w: over %v", errAttemptTimeout, c.opts.RequestTimeout)
+		e.Err = fmt.Errorf("%w after %v", errAttemptTimeout, c.opts.RequestTimeout)
 		e.Hint = c.hint(e, nil)
 	}
 	var netErr net.Error
@@ -101,8 +99,9 @@ func (c *Client) notSentError(op Op, key string, cause error) *Error {
 	return e
 }
 
-// refreshSigning reports whether a refused request may be accepted now: the SDK has seen the store's clock
-// in its answer, or the process has other credentials.
+// refreshSigning reloads rejected credentials and reports whether a retry would be signed
+// differently: with new credentials, or with the store's time, which the SDK takes from the
+// response.
 func (c *Client) refreshSigning(ctx context.Context, e *Error, gen int) bool {
 	if e.Code == "RequestTimeTooSkewed" || !isCredentialsRejected(e) {
 		return e.skew.Abs() > skewThreshold
@@ -112,8 +111,8 @@ func (c *Client) refreshSigning(ctx context.Context, e *Error, gen int) bool {
 	return c.creds.renew(ctx, gen)
 }
 
-// checkPermit asks for the permit of one attempt. Aborting an upload needs none: it affects only what
-// this client began, and it is due precisely when the permit is lost.
+// checkPermit checks the permit for one attempt. Aborts are exempt: they affect only this client's
+// uploads and are needed precisely when the permit is lost.
 func (c *Client) checkPermit(op Op) error {
 	if c.permit == nil || op == OpMultipartAbort {
 		return nil

@@ -13,32 +13,32 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// P18: an attempt has a time limit if the store accepts it and never answers, never reads, or stops
+// P18: an attempt has a timeout if the store accepts it and never responds, never reads, or stops
 // reading in the middle of a body.
-func TestP18SilenceIsBounded(t *testing.T) {
+func TestHungAttemptTimesOut(t *testing.T) {
 	for _, c := range []struct {
-		name string
-		rule fakes3.Rule
-		deaf bool
-		most time.Duration // for one attempt
+		name      string
+		rule      fakes3.Rule
+		blackhole bool
+		limit     time.Duration // for one attempt
 	}{
-		{name: "held", rule: fakes3.Rule{Hold: make(chan struct{})}, most: 60 * time.Second},
-		{name: "stalled body", rule: fakes3.Rule{Stall: make(chan struct{})}, most: 120 * time.Second},
-		{name: "deaf", deaf: true, most: 120 * time.Second},
+		{name: "held", rule: fakes3.Rule{Hold: make(chan struct{})}, limit: 60 * time.Second},
+		{name: "stalled body", rule: fakes3.Rule{Stall: make(chan struct{})}, limit: 120 * time.Second},
+		{name: "blackhole", blackhole: true, limit: 120 * time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				if c.rule.Hold != nil {
-					c.rule.Hold = make(chan struct{}) // a channel of this bubble
+					c.rule.Hold = make(chan struct{}) // must be created inside the synctest bubble
 				}
 				if c.rule.Stall != nil {
 					c.rule.Stall = make(chan struct{})
 				}
 				b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
 				b.s3.Script(c.rule)
-				b.s3.SetBlackhole(c.deaf)
+				b.s3.SetBlackhole(c.blackhole)
 				var err error
-				checkDuration(t, c.most, c.most+time.Second, func() {
+				checkDuration(t, c.limit, c.limit+time.Second, func() {
 					err = b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(1<<20))
 				})
 				var e *Error
@@ -46,7 +46,7 @@ func TestP18SilenceIsBounded(t *testing.T) {
 					t.Fatalf("got %v", err)
 				}
 				if n := b.count("put 0"); n != 1 {
-					t.Errorf("counted %d attempts without an answer", n)
+					t.Errorf("counted %d attempts without a response", n)
 				}
 			})
 		})
@@ -54,11 +54,11 @@ func TestP18SilenceIsBounded(t *testing.T) {
 }
 
 // P18: when its context ends, a hanging request ends at once.
-func TestP18CancelEndsAHungRequest(t *testing.T) {
+func TestCancelEndsHungRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Hold: make(chan struct{})})
-		cause := errors.New("the sink stops")
+		cause := errors.New("sink stopping")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(3*time.Second, func() { cancel(cause) })
 		checkDuration(t, 3*time.Second, 3*time.Second, func() {
@@ -71,7 +71,7 @@ func TestP18CancelEndsAHungRequest(t *testing.T) {
 
 // P27: a client gets through ten minutes of 503 with growing waits, and the SDK adds no retries of
 // its own.
-func TestP27TenMinutesOf503(t *testing.T) {
+func TestRetriesOutlastTenMinutesOf503(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Status: 503, Code: "SlowDown", Body: "Please reduce your request rate."})
@@ -94,16 +94,16 @@ func TestP27TenMinutesOf503(t *testing.T) {
 			t.Errorf("took %v in %d rounds", took, rounds)
 		}
 		if n := b.count("put 503"); n < 115 || n > 125 {
-			t.Errorf("%d attempts answered 503", n)
+			t.Errorf("%d attempts got 503", n)
 		}
 		if n := b.count("put 200"); n != 1 {
-			t.Errorf("%d attempts answered 200", n)
+			t.Errorf("%d attempts got 200", n)
 		}
 	})
 }
 
-// P27: waits are random in [step/10, step]. Retry-After is a lower limit, of at most a minute.
-func TestP27Waits(t *testing.T) {
+// P27: delays are random in [d/10, d]. Retry-After is a lower bound, capped at one minute.
+func TestDelaysHonorJitterAndRetryAfter(t *testing.T) {
 	for _, c := range []struct {
 		random     float64
 		retryAfter string
@@ -142,7 +142,7 @@ func TestP27Waits(t *testing.T) {
 }
 
 // P40: a retry sends the whole body again from its first byte, with its length.
-func TestP40BodyIsReplayed(t *testing.T) {
+func TestRetryResendsWholeBody(t *testing.T) {
 	for _, cut := range []fakes3.DisconnectPoint{fakes3.BeforeBody, fakes3.MidBody, fakes3.BeforeResponse} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
@@ -163,9 +163,9 @@ func TestP40BodyIsReplayed(t *testing.T) {
 	}
 }
 
-// B8: if the clock is off by an hour, the client learns the store's time from the first refusal.
+// B8: if the clock is off by an hour, the client learns the store's time from the first rejection.
 // Later requests are signed with it and accepted.
-func TestWrongClockIsLearned(t *testing.T) {
+func TestClockSkewIsCorrected(t *testing.T) {
 	for _, ahead := range []time.Duration{time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{Now: func() time.Time { return time.Now().Add(ahead) }}, nil)
@@ -184,9 +184,9 @@ func TestWrongClockIsLearned(t *testing.T) {
 	}
 }
 
-// B8: if the store refuses even its own time, the client retries only once, and the error gives the
+// B8: if the store rejects even its own time, the client retries only once, and the error gives the
 // difference of the clocks.
-func TestWrongClockIsSaid(t *testing.T) {
+func TestPersistentClockSkewIsReported(t *testing.T) {
 	for ahead, wantText := range map[time.Duration]string{
 		2 * time.Hour:     "this machine's clock is 2h0m0s behind the store's",
 		-90 * time.Minute: "this machine's clock is 1h30m0s ahead of the store's",
@@ -203,8 +203,9 @@ func TestWrongClockIsSaid(t *testing.T) {
 	}
 }
 
-// P18: an answer that arrives byte by byte ends with the attempt, for every kind of request.
-func TestP18TrickledAnswers(t *testing.T) {
+// P18: a response that arrives byte by byte is subject to RequestTimeout, for every kind of
+// request.
+func TestSlowResponseTimesOut(t *testing.T) {
 	for name, c := range map[string]struct {
 		rule fakes3.Rule
 		do   func(ctx context.Context, b *testBucket) error
@@ -225,7 +226,7 @@ func TestP18TrickledAnswers(t *testing.T) {
 				}
 				return b.CompleteMultipart(ctx, "k", id, []string{etag}, 1)
 			}},
-		"refusal": {fakes3.Rule{Op: "put", Status: 403, Body: strings.Repeat(" ", 1000), Trickle: time.Second},
+		"rejection": {fakes3.Rule{Op: "put", Status: 403, Body: strings.Repeat(" ", 1000), Trickle: time.Second},
 			func(ctx context.Context, b *testBucket) error {
 				return b.Put(ctx, "k", "text/plain", []byte("x"))
 			}},
@@ -237,7 +238,7 @@ func TestP18TrickledAnswers(t *testing.T) {
 			checkDuration(t, 120*time.Second, 121*time.Second, func() {
 				err := c.do(t.Context(), b)
 				if e, ok := errors.AsType[*Error](err); !ok ||
-					!strings.Contains(err.Error(), "the attempt took too long: over 2m0s") && e.Status < 300 {
+					!strings.Contains(err.Error(), "request timed out after 2m0s") && e.Status < 300 {
 					t.Errorf("%s: %v", name, err)
 				}
 			})
@@ -245,33 +246,35 @@ func TestP18TrickledAnswers(t *testing.T) {
 	}
 }
 
-// While somebody waits for the caller's memory, an attempt that reached a time limit is the last
-// one. One that fails fast is still retried.
-func TestSlowAttemptIsTheLastWhileWanted(t *testing.T) {
+// Under contention a timeout is not retried, but a fast failure is.
+func TestTimeoutIsNotRetriedWhenContended(t *testing.T) {
 	for _, c := range []struct {
-		name   string
-		rule   func() fakes3.Rule
-		wanted bool
-		sent   int
-		most   time.Duration
+		name      string
+		rule      func() fakes3.Rule
+		contended bool
+		sent      int
+		limit     time.Duration
 	}{
-		{"no answer, wanted", func() fakes3.Rule { return fakes3.Rule{Hold: make(chan struct{})} }, true, 1,
+		{"no response, contended", func() fakes3.Rule { return fakes3.Rule{Hold: make(chan struct{})} }, true, 1,
 			61 * time.Second},
-		{"stalled, wanted", func() fakes3.Rule { return fakes3.Rule{Stall: make(chan struct{})} }, true, 1,
+		{"stalled, contended", func() fakes3.Rule { return fakes3.Rule{Stall: make(chan struct{})} }, true, 1,
 			121 * time.Second},
-		{"no answer", func() fakes3.Rule { return fakes3.Rule{Hold: make(chan struct{})} }, false, 6,
+		{"no response", func() fakes3.Rule { return fakes3.Rule{Hold: make(chan struct{})} }, false, 6,
 			391 * time.Second},
-		{"busy, wanted", func() fakes3.Rule { return fakes3.Rule{Status: 503} }, true, 6, 32 * time.Second},
-		{"cut, wanted", func() fakes3.Rule { return fakes3.Rule{Disconnect: fakes3.BeforeBody} }, true, 6, 32 * time.Second},
+		{"503, contended", func() fakes3.Rule { return fakes3.Rule{Status: 503} }, true, 6, 32 * time.Second},
+		{"disconnected, contended", func() fakes3.Rule { return fakes3.Rule{Disconnect: fakes3.BeforeBody} }, true, 6,
+			32 * time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, func(o *Options) {
-					o.Contended = func() bool { return c.wanted }
+					o.Contended = func() bool { return c.contended }
 				})
 				b.s3.Script(c.rule())
 				var err error
-				checkDuration(t, 0, c.most, func() { err = b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(1<<20)) })
+				checkDuration(t, 0, c.limit, func() {
+					err = b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(1<<20))
+				})
 				var e *Error
 				if !errors.As(err, &e) || !e.Retryable {
 					t.Errorf("got %v", err)

@@ -12,7 +12,7 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// Op names a request as the metric queen_s3_s3_requests_total does.
+// Op is a request type, as labelled in the metric queen_s3_s3_requests_total.
 type Op string
 
 // All operations.
@@ -28,7 +28,7 @@ const (
 	OpMultipartAbort    Op = "multipart_abort"
 )
 
-// opOf reads the operation off a request, so that what is counted is what went over the wire.
+// opOf derives the operation from the HTTP request, so that metrics count what was actually sent.
 func opOf(r *http.Request) Op {
 	q := r.URL.Query()
 	switch r.Method {
@@ -79,12 +79,11 @@ func (o *observingTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 	return resp, nil
 }
 
-// maxDocument is the limit for an answer that is not an object, in bytes: such an answer is read
-// into memory as a whole, whoever sent it. The largest one is a page of a listing, 1000 keys of 1
-// KiB.
+// maxDocument limits the size in bytes of responses other than object bodies, because the SDK reads
+// them into memory. The largest valid one is a list page with 1000 keys of 1 KiB.
 const maxDocument = 16 << 20
 
-// limitedBody is the body of such an answer.
+// limitedBody fails reads beyond maxDocument.
 type limitedBody struct {
 	io.ReadCloser
 	remaining int64
@@ -99,14 +98,13 @@ func (d *limitedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-var errResponseTooLarge = fmt.Errorf("its answer is longer than %d MiB", maxDocument>>20)
+var errResponseTooLarge = fmt.Errorf("response is longer than %d MiB", maxDocument>>20)
 
-// apiOptions change the SDK's requests where stores differ from the one it was made for.
+// apiOptions adapts the SDK's requests to stores other than AWS.
 func apiOptions() []func(*middleware.Stack) error {
 	return []func(*middleware.Stack) error{
-		// Front ends of some stores rewrite Accept-Encoding on the way, so it must not be signed;
-		// the SDK would. Without it nothing asks for a compressed answer, since the transport does
-		// not either.
+		// Some front ends rewrite Accept-Encoding, which breaks the signature. Removing the header
+		// is safe because the transport does not request compression either.
 		func(s *middleware.Stack) error {
 			return s.Finalize.Insert(finalizeMiddleware("queenUnsignedHeaders",
 				func(ctx context.Context, r *smithyhttp.Request) context.Context {
@@ -119,8 +117,8 @@ func apiOptions() []func(*middleware.Stack) error {
 	}
 }
 
-// withPayloadHash makes a request carry and sign this hash of its body, over TLS too, and saves the SDK
-// from hashing it again for each attempt.
+// withPayloadHash makes a request carry and sign this hash of its body, over TLS too, and saves the
+// SDK from hashing it again for each attempt.
 func withPayloadHash(sha256Hex string) func(*s3.Options) {
 	return func(o *s3.Options) {
 		o.APIOptions = append(o.APIOptions, func(s *middleware.Stack) error {

@@ -12,7 +12,7 @@ import (
 )
 
 // P7: Accept-Encoding is not signed, because some front ends rewrite it on the way.
-func TestP7AcceptEncodingIsNotSigned(t *testing.T) {
+func TestAcceptEncodingIsNotSigned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
 			r.Header.Set("Accept-Encoding", r.Header.Get("Accept-Encoding")+",gzip(gfe)")
@@ -41,7 +41,7 @@ func TestP7AcceptEncodingIsNotSigned(t *testing.T) {
 }
 
 // P14: a key is percent-encoded once more on the wire, including `=` and `%`.
-func TestP14KeyOnTheWire(t *testing.T) {
+func TestKeyIsEscapedOnTheWire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		if err := b.Put(t.Context(), "queen/queue=a%2Fb/w", "text/plain", []byte("x")); err != nil {
@@ -57,7 +57,7 @@ func TestP14KeyOnTheWire(t *testing.T) {
 }
 
 // Without path style, the bucket is part of the host name.
-func TestVirtualHost(t *testing.T) {
+func TestVirtualHostAddressing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.PathStyle = false })
 		if err := b.Put(t.Context(), "queen/k", "text/plain", []byte("x")); err != nil {
@@ -70,7 +70,7 @@ func TestVirtualHost(t *testing.T) {
 }
 
 // The client reads at most 16 MiB of a document, however much the store sends.
-func TestEndlessDocuments(t *testing.T) {
+func TestResponseSizeIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("x", maxDocument+1)
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts = 1 })
@@ -82,7 +82,7 @@ func TestEndlessDocuments(t *testing.T) {
 		}
 		err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 		if e, ok := errors.AsType[*Error](err); !ok || e.Status != 403 || e.Retryable || len(err.Error()) > 1000 {
-			t.Errorf("refusal: %.300v", err)
+			t.Errorf("rejection: %.300v", err)
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 				t.Errorf("%d: %d requests, %v", status, len(b.s3.Requests()), err)
 			}
 			if err := b.Probe(t.Context(), "queen"); err == nil {
-				t.Errorf("%d: the probe is content", status)
+				t.Errorf("%d: probe succeeded, want an error", status)
 			}
 		})
 	}
@@ -108,7 +108,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 
 // P61: a thousand failures of every kind leave no connection and no goroutine behind (TestMain
 // checks for goroutines).
-func TestP61NothingIsLeft(t *testing.T) {
+func TestFailuresLeakNoConnections(t *testing.T) {
 	b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts, o.Dial = 1, nil })
 	endpoint, err := b.s3.ListenTCP()
 	if err != nil {
@@ -124,7 +124,8 @@ func TestP61NothingIsLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 	faults := []fakes3.Rule{
-		{Disconnect: fakes3.BeforeBody}, {Disconnect: fakes3.MidBody}, {Op: "put", Disconnect: fakes3.BeforeResponse}, {Op: "put", Status: 503},
+		{Disconnect: fakes3.BeforeBody}, {Disconnect: fakes3.MidBody}, {Op: "put", Disconnect: fakes3.BeforeResponse},
+		{Op: "put", Status: 503},
 		{Status: 403, Code: "AccessDenied"}, {Status: 200}, {Status: 500, Body: "<x"},
 	}
 	run := func(n int) {
@@ -132,13 +133,13 @@ func TestP61NothingIsLeft(t *testing.T) {
 			b.s3.ClearRules()
 			b.s3.Script(faults[i%len(faults)])
 			if err := client.Put(t.Context(), "k", "text/plain", fakes3.Pattern(10_000)); err == nil {
-				t.Fatalf("fault %d is none", i%len(faults))
+				t.Fatalf("Put succeeded despite fault %d", i%len(faults))
 			}
 			if i%3 == 0 {
 				_, _, _ = client.Get(t.Context(), "long", 10)
 				_ = client.Probe(t.Context(), "queen")
 			}
-			if b.s3.ClearRules(); i%10 == 0 { // the rest of the answer is not read
+			if b.s3.ClearRules(); i%10 == 0 { // the rest of the response is not read
 				if _, _, err := client.Get(t.Context(), "long", 10); err == nil {
 					t.Fatal("an object over the limit is read")
 				}

@@ -1,7 +1,7 @@
-// Package committest is an in-memory key-value store that answers batches as the broker does: a
-// batch is atomic, versions are unique over the store and rise, a required operation that fails
-// rolls everything back, and rows expire on a clock that the test sets. Faults are scripted per
-// batch. It is not a broker: it has no log and no tenants. Package commit is tested with it.
+// Package committest is an in-memory key-value store that executes batches as the broker does: a
+// batch is atomic, versions are unique and increasing, a required operation that fails rolls
+// everything back, and entries expire on a clock that the test sets. Faults are scripted per batch.
+// It is not a broker: it has no log and no tenants. Package commit is tested with it.
 package committest
 
 import (
@@ -19,19 +19,19 @@ import (
 	"queen/stages"
 )
 
-// Fault is what goes wrong with a batch.
+// Fault is a failure injected into a batch.
 type Fault uint8
 
 // The faults.
 const (
 	None              Fault = iota
-	UnknownApplied          // the batch is applied, the answer is lost
-	UnknownNotApplied       // the batch is not applied, the answer is lost
-	NotLeader               // the batch is not applied, and the answer says so
-	Delayed                 // the answer is lost, and the batch is applied only when the test calls KV.ApplyDelayed
+	UnknownApplied          // the batch is applied, the response is lost
+	UnknownNotApplied       // the batch is not applied, the response is lost
+	NotLeader               // the batch is not applied, and the response says so
+	Delayed                 // the response is lost, and the batch is applied only when the test calls KV.ApplyDelayed
 )
 
-// ErrNoLeader is the answer of NotLeader.
+// ErrNoLeader is returned for the NotLeader fault.
 var ErrNoLeader = errors.New("no leader")
 
 type storedEntry struct {
@@ -69,7 +69,7 @@ func (k *KV) Script(f func(ops []sinkapi.Op) Fault) {
 	k.fault = f
 }
 
-// Trace sets the function that gets each batch and its answer as text.
+// Trace sets the function that gets each batch and its response as text.
 func (k *KV) Trace(f func(line string)) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -110,7 +110,7 @@ func (k *KV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *si
 	return results, conflict, err
 }
 
-// ApplyDelayed applies the batches with the fault Late, in their order.
+// ApplyDelayed applies the Delayed batches in order.
 func (k *KV) ApplyDelayed() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -123,28 +123,28 @@ func (k *KV) ApplyDelayed() {
 	k.delayed = nil
 }
 
-// Get returns a live row, with version 0 when there is none.
+// Get returns a live entry, with version 0 when there is none.
 func (k *KV) Get(key string) sinkapi.Entry {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.get(key)
 }
 
-// Put writes a row from outside, as another process would; ttl 0 = for ever.
+// Put writes an entry from outside, as another process would; ttl 0 = forever.
 func (k *KV) Put(key, value string, ttl time.Duration) uint64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.put(sinkapi.Op{Key: key, Value: []byte(value), TTL: ttl, Forever: ttl == 0}).Version
 }
 
-// Delete removes a row from outside.
+// Delete removes an entry from outside.
 func (k *KV) Delete(key string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.entries, key)
 }
 
-// Keys returns the keys of all live rows in byte order.
+// Keys returns the keys of all live entries in byte order.
 func (k *KV) Keys() []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -202,7 +202,7 @@ func (k *KV) get(key string) sinkapi.Entry {
 }
 
 func (k *KV) put(op sinkapi.Op) sinkapi.Entry {
-	k.version += 7 // opaque: nobody may count on +1
+	k.version += 7 // versions are opaque, so callers must not assume +1
 	r := storedEntry{value: bytes.Clone(op.Value), version: k.version}
 	if !op.Forever {
 		r.expires = k.Now().Add(op.TTL)
@@ -241,7 +241,7 @@ func (k *KV) apply(ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict) {
 	return results, nil
 }
 
-// restore puts rows back; a row of version 0 was not there.
+// restore rolls entries back; version 0 means that the entry did not exist.
 func (k *KV) restore(undo map[string]storedEntry) {
 	for key, r := range undo {
 		if r.version == 0 {
@@ -302,7 +302,7 @@ func (k *KV) applyMultiKey(op sinkapi.Op, r *sinkapi.Result) {
 	}
 }
 
-// mustBeValid panics on what the broker would refuse as a bad request: such a batch is a fault of the
+// mustBeValid panics on what the broker would reject as a bad request: such a batch is a bug in the
 // code under test.
 func mustBeValid(ops []sinkapi.Op) {
 	written := map[string]bool{}
@@ -315,7 +315,7 @@ func mustBeValid(ops []sinkapi.Op) {
 			written[op.Key] = true
 		}
 		if put && op.Forever == (op.TTL != 0) || put && op.TTL%time.Second != 0 {
-			panic(fmt.Sprintf("put %s: exactly one of whole seconds and for ever, have %v and %v",
+			panic(fmt.Sprintf("put %s: want either a TTL in whole seconds or Forever, got %v and %v",
 				op.Key, op.TTL, op.Forever))
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// render shows a batch and its answer, one line per operation, keys by their last part.
+// render shows a batch and its response, one line per operation, keys by their last part.
 func render(ops []sinkapi.Op, results []sinkapi.Result, conflict *sinkapi.Conflict, err error) string {
 	var b strings.Builder
 	for i, op := range ops {

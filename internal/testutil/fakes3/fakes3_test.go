@@ -61,7 +61,7 @@ func TestObjectsOverTCPAndPipe(t *testing.T) {
 	}
 	if code, text := do(t, pipe, "GET", s.Endpoint()+"/b/none", nil); code != 404 ||
 		!strings.Contains(text, "<Code>NoSuchKey</Code>") {
-		t.Fatalf("GET of nothing: %d %q", code, text)
+		t.Fatalf("GET of a missing key: %d %q", code, text)
 	}
 	if code, _ := do(t, pipe, "DELETE", s.Endpoint()+"/b/a", nil); code != 405 {
 		t.Fatalf("DELETE: %d", code)
@@ -72,7 +72,7 @@ func TestObjectsOverTCPAndPipe(t *testing.T) {
 	}
 }
 
-func TestListPages(t *testing.T) {
+func TestListIsPaginated(t *testing.T) {
 	s := New(Options{Bucket: "b"})
 	defer s.Close()
 	c := client(s)
@@ -92,7 +92,7 @@ func TestListPages(t *testing.T) {
 	}
 }
 
-func TestMultipart(t *testing.T) {
+func TestCompleteValidatesParts(t *testing.T) {
 	s := New(Options{Bucket: "b", ETag: func(data []byte) string { return fmt.Sprintf("tag-%d", len(data)) }})
 	defer s.Close()
 	c := client(s)
@@ -133,7 +133,7 @@ func TestMultipart(t *testing.T) {
 	}
 }
 
-func TestRules(t *testing.T) {
+func TestRulesApplyInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Options{Bucket: "b"})
 		defer s.Close()
@@ -163,13 +163,13 @@ func TestRules(t *testing.T) {
 			t.Errorf("third put: %d after %v", code, time.Since(start))
 		}
 		if code, _ := do(t, c, "PUT", url, []byte("4444")); code != 0 {
-			t.Errorf("fourth put was answered: %d", code)
+			t.Errorf("fourth put got a response: %d", code)
 		}
 		if data, _ := s.Object("dir/k"); string(data) != "4444" {
-			t.Errorf("the cut put left %q", data)
+			t.Errorf("disconnected put stored %q", data)
 		}
 		if code, text := do(t, c, "GET", url, nil); code != 200 || !strings.HasPrefix(text, "broken: ") {
-			t.Errorf("half an answer: %d %q", code, text)
+			t.Errorf("truncated response: %d %q", code, text)
 		}
 		c.Timeout = time.Minute
 		if code, text := do(t, c, "HEAD", url, nil); code != 0 {
@@ -195,11 +195,11 @@ func TestCloseEndsHeldRequests(t *testing.T) {
 		synctest.Wait()
 		s.Close()
 		if code := <-done; code != 0 {
-			t.Errorf("answered %d", code)
+			t.Errorf("got status %d, want no response", code)
 		}
 		s.Close()
 		if _, err := s.Dial(t.Context(), "", ""); err == nil {
-			t.Error("a closed server accepts")
+			t.Error("Dial succeeded after Close")
 		}
 		c.CloseIdleConnections()
 	})

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// response is the answer of an operation.
+// response is the result of an operation.
 type response struct {
 	status int
 	header http.Header
@@ -51,7 +51,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 	s.writeResponse(w, r, rec, s.respond(rec, rule, r, data), rule)
 }
 
-// sleep waits for d and reports whether to go on.
+// sleep waits for d and reports whether to continue.
 func (s *Server) sleep(r *http.Request, d time.Duration) bool {
 	if d <= 0 {
 		return true
@@ -67,7 +67,7 @@ func (s *Server) sleep(r *http.Request, d time.Duration) bool {
 	return false
 }
 
-// disconnect closes the connection without an answer.
+// disconnect closes the connection without a response.
 func disconnect() { panic(http.ErrAbortHandler) }
 
 func (s *Server) record(r *http.Request) (*Request, Rule) {
@@ -107,7 +107,7 @@ func opOf(r *http.Request) string {
 	}
 }
 
-// respond runs the operation, unless the rule puts another answer in its place.
+// respond executes the operation, unless the rule overrides the response.
 func (s *Server) respond(rec *Request, rule Rule, r *http.Request, data []byte) response {
 	if rule.Status != 0 {
 		if rule.Apply {
@@ -162,7 +162,7 @@ func (s *Server) writeResponse(w http.ResponseWriter, r *http.Request, rec *Requ
 }
 
 func (s *Server) trickle(w http.ResponseWriter, r *http.Request, body []byte, interval time.Duration) {
-	// Wait a moment, so that the client finishes sending its request: if the answer begins before
+	// Wait a moment, so that the client finishes sending its request: if the response begins before
 	// that, it may lose the connection.
 	if !s.sleep(r, time.Millisecond) {
 		disconnect()
@@ -204,7 +204,7 @@ func (s *Server) execute(rec *Request, data []byte) response {
 		delete(s.uploads, rec.Query.Get("uploadId"))
 		return response{status: 204}
 	default:
-		return errorResponse(405, "MethodNotAllowed", "not something the sink may ask for")
+		return errorResponse(405, "MethodNotAllowed", "The specified method is not allowed.")
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // Transcript lists requests as "op key status" with the named headers. Consecutive parts are sorted
-// by number.
+// by number, in place.
 func Transcript(reqs []Request, headers ...string) string {
 	var out strings.Builder
 	slices.SortStableFunc(reqs, func(a, b Request) int {
@@ -45,7 +45,7 @@ func SHA256(data []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Pattern returns n bytes that differ from place to place.
+// Pattern returns n deterministic pseudo-random bytes.
 func Pattern(n int) []byte {
 	out := make([]byte, n)
 	x := uint32(1)
@@ -56,7 +56,9 @@ func Pattern(n int) []byte {
 	return out
 }
 
-// IsolateCredentials hides the host's AWS credentials from a test: environment variables, shared files and the metadata service. It returns the directory in which the SDK then looks for the files "credentials" and "config".
+// IsolateCredentials hides the host's AWS credentials from a test: environment variables, shared
+// files and the metadata service. It returns the directory in which the SDK then looks for the
+// files "credentials" and "config".
 func IsolateCredentials(t *testing.T) (dir string) {
 	t.Helper()
 	for _, line := range os.Environ() {

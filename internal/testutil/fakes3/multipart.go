@@ -8,7 +8,7 @@ import (
 	"strconv"
 )
 
-// minPart is the smallest size of a part that is not the last, as S3 has it.
+// minPart is S3's minimum size for every part but the last.
 const minPart = 5 << 20
 
 type upload struct {
@@ -83,7 +83,11 @@ func (s *Server) completeUpload(rec *Request, data []byte) response {
 		}
 		parts = append(parts, o.data)
 	}
-	o := object{data: bytes.Join(parts, nil), contentType: u.contentType, etag: fmt.Sprintf(`"%s-%d"`, id, len(list.Parts))}
+	o := object{
+		data:        bytes.Join(parts, nil),
+		contentType: u.contentType,
+		etag:        fmt.Sprintf(`"%s-%d"`, id, len(list.Parts)),
+	}
 	s.objects[u.key] = o
 	delete(s.uploads, id)
 	return xmlResponse(completeResult{Bucket: s.opts.Bucket, Key: u.key, ETag: o.etag})

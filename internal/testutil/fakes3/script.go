@@ -26,45 +26,45 @@ type Request struct {
 	Bytes  int64  // of the body that was read
 	SHA256 string // of the body that was read, hex; "" while it is not read
 	Body   []byte // of requests other than put and multipart_part
-	Status int    // what it was answered; 0 = nothing
+	Status int    // of the response; 0 = none was sent
 }
 
 // DisconnectPoint says where a connection is closed.
 type DisconnectPoint int
 
-// The places where a rule can cut.
+// Disconnect points.
 const (
 	NoDisconnect   DisconnectPoint = iota
 	BeforeBody                     // before the body is read
 	MidBody                        // after half of the body
-	BeforeResponse                 // after the request has taken effect, without an answer
-	MidResponse                    // after half of the answer's body
+	BeforeResponse                 // after the request has taken effect, without a response
+	MidResponse                    // after half of the response's body
 )
 
-// Rule changes the answers to some requests. The first rule that matches a request and is not used
-// up acts on it.
+// Rule changes the responses to some requests. The first rule that matches a request and is not
+// used up acts on it.
 type Rule struct {
 	Op        string // "" = any
 	Key       string // path.Match pattern over the whole key or its last segment; "" = any
 	Part      int    // number of a multipart_part; 0 = any
-	Skip      int    // this many matching requests pass first
-	Times     int    // then it acts this many times; 0 = always
-	SkipEvery int    // one in this many of the requests on which it would act passes; 0 = none
+	Skip      int    // ignore this many matching requests first
+	Times     int    // then apply this many times; 0 = always
+	SkipEvery int    // ignore every nth matching request; 0 = none
 
 	Delay      time.Duration   // before anything else
 	Hold       <-chan struct{} // wait for it after the body was read; nil = do not wait
 	Stall      <-chan struct{} // read half of the body, then wait for it; nil = do not
 	Disconnect DisconnectPoint
-	// Trickle sends the answer's body byte by byte, with so much time before each.
+	// Trickle sends the response body byte by byte, with this delay before each.
 	Trickle time.Duration
-	// Status other than 0 answers with it, Body and Header instead of the operation; with Apply the
-	// operation takes effect before.
+	// Status, if not 0, is returned with Body and Header instead of the real response. The
+	// operation then takes effect only if Apply is set.
 	Status int
 	Code   string // makes Body an S3 error document
 	Body   string
 	Header http.Header
 	Apply  bool
-	// EditHeader changes the headers of an answer that the operation gave.
+	// EditHeader modifies the headers of the real response.
 	EditHeader func(h http.Header)
 
 	seen int
@@ -79,15 +79,14 @@ func (s *Server) Script(rules ...Rule) {
 	}
 }
 
-// ClearRules forgets all rules.
+// ClearRules removes all rules.
 func (s *Server) ClearRules() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.rules = nil
 }
 
-// matchRule finds the rule for a request; a copy, so that the handler needs no lock. The caller holds
-// the lock.
+// matchRule returns a copy of the rule for a request. The caller holds mu.
 func (s *Server) matchRule(rec *Request) Rule {
 	for _, r := range s.rules {
 		if r.Op != "" && r.Op != rec.Op || r.Key != "" && !matches(r.Key, rec.Key) ||
@@ -114,7 +113,7 @@ func matches(pattern, key string) bool {
 }
 
 // wait blocks until the channel, the request's connection or the server ends. It reports whether to
-// go on.
+// continue.
 func (s *Server) wait(r *http.Request, c <-chan struct{}) bool {
 	select {
 	case <-c:
@@ -125,7 +124,7 @@ func (s *Server) wait(r *http.Request, c <-chan struct{}) bool {
 	return false
 }
 
-// readBody takes at most limit bytes of a body (all if negative) into the record.
+// readBody reads and records at most limit bytes of the body, or all of it if limit is negative.
 func (s *Server) readBody(rec *Request, r *http.Request, limit int64) ([]byte, error) {
 	src := io.Reader(r.Body)
 	if limit >= 0 {

@@ -1,8 +1,8 @@
 // Package fakes3 is a scripted S3 server for tests: objects in memory, every request recorded, and
-// rules that delay, hold, cut or change any answer.
+// rules that delay, hold, interrupt or replace any response.
 //
 // It listens on TCP and on net.Pipe (Dial fits http.Transport.DialContext), so the real AWS SDK
-// runs against it inside testing/synctest, where ten minutes of back-off take no time. It speaks
+// runs against it inside testing/synctest, where ten minutes of backoff take no time. It speaks
 // PUT, GET, HEAD, LIST v2 and multipart, of one bucket in path style, and checks signatures when it
 // is given a secret (sigv4.go). It is not a real store: it keeps nothing on disk and has no
 // versions or permissions. script.go has the rules, handle.go the operations.
@@ -17,19 +17,19 @@ import (
 	"time"
 )
 
-// Options of a server.
+// Options configures a Server.
 type Options struct {
 	Bucket string
-	Secret string // not empty: requests must be signed with it; Accept names others
-	// Now is the server's clock: it dates answers, and it refuses a request whose date is more than
-	// 15 minutes off. nil: any date is accepted.
+	Secret string // if set, requests must be signed with it; see also SetCredentials
+	// Now, if set, is the server's clock. It sets the Date header, and requests with a skew above
+	// 15 minutes are rejected.
 	Now func() time.Time
 	// Proxy changes a request before its signature is checked, as a front end in between would.
 	Proxy func(r *http.Request)
-	// DenyMissingKeys answers 403 for a key that is not there, as AWS does when the access key lacks
-	// s3:ListBucket.
+	// DenyMissingKeys returns 403 for a key that does not exist, as AWS does when the access key
+	// lacks s3:ListBucket.
 	DenyMissingKeys bool
-	// ETag makes the tag of an object or part; nil: its quoted MD5.
+	// ETag computes the ETag of an object or part. The default is the quoted MD5.
 	ETag func(data []byte) string
 }
 
@@ -43,7 +43,7 @@ type Server struct {
 	pipes    *pipeListener
 	http     *http.Server
 	serve    sync.WaitGroup
-	handlers sync.WaitGroup // handlers
+	handlers sync.WaitGroup
 	closed   chan struct{}
 
 	mu        sync.Mutex
@@ -52,7 +52,7 @@ type Server struct {
 	nextID    int
 	requests  []*Request
 	rules     []*Rule
-	accepted  *Credentials // nil: whoever signs with Options.Secret
+	accepted  *Credentials // if nil, only Options.Secret is checked
 	blackhole bool
 	isClosed  bool
 }
@@ -87,7 +87,7 @@ func (s *Server) ListenTCP() (endpoint string, err error) {
 // Endpoint returns the URL for clients that use Dial.
 func (s *Server) Endpoint() string { return "http://fakes3.test" }
 
-// Dial connects to the server whatever the address. A deaf server accepts and never reads.
+// Dial connects to the server, ignoring the address.
 func (s *Server) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	client, server := net.Pipe()
 	s.mu.Lock()
@@ -150,7 +150,7 @@ func (s *Server) Keys() []string {
 	return sortedKeys(s.objects)
 }
 
-// OpenUploads returns how many multipart uploads were begun and neither completed nor aborted.
+// OpenUploads returns how many multipart uploads were started and neither completed nor aborted.
 func (s *Server) OpenUploads() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

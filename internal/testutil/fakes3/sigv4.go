@@ -16,7 +16,7 @@ import (
 // Credentials are the keys that a server accepts.
 type Credentials struct{ Access, Secret, Token string }
 
-// SetCredentials makes these the only credentials that are taken from now on.
+// SetCredentials makes the server accept only c.
 func (s *Server) SetCredentials(c Credentials) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -26,8 +26,8 @@ func (s *Server) SetCredentials(c Credentials) {
 // maxSkew is how far the date of a request may be from the server's clock.
 const maxSkew = 15 * time.Minute
 
-// authenticate checks the date, the keys and the signature of a request, as far as the server was given
-// any. ok = the request is accepted.
+// authenticate checks a request's date, credentials and signature, where configured. If ok is
+// false, resp is the error response.
 func (s *Server) authenticate(r *http.Request, bodyHash string) (resp response, ok bool) {
 	if s.opts.Now != nil {
 		date, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
